@@ -14,7 +14,7 @@ type pendingResponses struct {
 	waits int    // number of them in Machine.waiting
 }
 
-// pendingAnswer is an answer that waits for a Write.
+// queuedResponse is a response that waits for a Write.
 type pendingAnswer struct {
 	due     uint64
 	by      *pendingResponses
@@ -32,7 +32,8 @@ func (m *Machine) answer(rep *replica, to id.UUID, msg peer.Message) {
 	m.sendWhenDurable(&rep.pendingResponses, rep.Cluster, to, msg)
 }
 
-// sendWhenDurable sends msg as soon as Write by.due is durable, or drops it if maxWaits is reached.
+// sendWhenDurable sends msg as soon as Write owner.due is durable, or drops it if
+// maxPendingResponses is reached.
 func (m *Machine) sendWhenDurable(by *pendingResponses, c id.Cluster, to id.UUID, msg peer.Message) {
 	switch {
 	case by.due <= m.durable:
@@ -45,7 +46,7 @@ func (m *Machine) sendWhenDurable(by *pendingResponses, c id.Cluster, to id.UUID
 	}
 }
 
-// forgetAnswers drops the pending responses of by, which have become invalid.
+// dropResponses drops the pending responses of owner, which have become invalid.
 func (m *Machine) forgetAnswers(by *pendingResponses) {
 	m.waiting = slices.DeleteFunc(m.waiting, func(a pendingAnswer) bool { return a.by == by })
 	by.waits = 0

@@ -141,7 +141,7 @@ type Budget struct {
 // only within their own share.
 func (r Budget) Full() bool { return r.Common+groupBytes > r.Limit }
 
-// Room returns how much of the budget is in use.
+// Budget returns the usage of the shared budget.
 func (m *Machine) Room() Budget { return Budget{Common: m.common, Limit: m.cfg.Common} }
 
 // Limits on the frames queued for the machine.

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Scripts and programs of other versions read these strings in /status.
+// TestDiskInStatus pins the strings in /status, which scripts and other versions parse.
 func TestDiskInStatus(t *testing.T) {
 	for text, disk := range map[string]Disk{
 		`"ok"`:                    {State: DiskOK},
@@ -28,7 +28,7 @@ func TestDiskInStatus(t *testing.T) {
 	}
 }
 
-// FuzzDisk: whatever can be read is written so that it reads the same again.
+// FuzzDisk checks that every accepted text survives a round trip.
 func FuzzDisk(f *testing.F) {
 	f.Add([]byte("full and stuck for 3s"))
 	f.Add([]byte("hung for ever"))

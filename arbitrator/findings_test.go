@@ -12,26 +12,26 @@ func TestFindings(t *testing.T) {
 		story func(*Status)
 		want  string
 	}{
-		{"all is well", func(*Status) {}, ""},
+		{"healthy", func(*Status) {}, ""},
 		{"the disk is full", func(s *Status) { s.Disk.State = DiskFull }, "DISK_FULL arbitrator"},
-		{"the disk is full and nothing can be written over", func(s *Status) { s.Disk.State = DiskStuck }, "DISK_FULL arbitrator"},
+		{"disk full with nothing to overwrite", func(s *Status) { s.Disk.State = DiskStuck }, "DISK_FULL arbitrator"},
 		{"the disk hangs", func(s *Status) { s.Disk.State = DiskHung }, "DISK_HUNG arbitrator"},
-		{"it has forgotten something", func(s *Status) { s.Clusters[0].Tainted = 2 }, "TAINTED cluster 5"},
-		{"its room is used up", func(s *Status) { s.Room = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
-		{"it takes no more clusters", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_FULL arbitrator"},
-		{"it is an old copy", func(s *Status) {
+		{"tainted records", func(s *Status) { s.Clusters[0].Tainted = 2 }, "TAINTED cluster 5"},
+		{"budget exhausted", func(s *Status) { s.Room = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
+		{"cluster limit reached", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_FULL arbitrator"},
+		{"stale directory", func(s *Status) {
 			c := &s.Clusters[0]
 			c.OldCopy, c.Tainted = true, 3
 			for i := range c.Hosts {
 				c.Hosts[i].Connected, c.Hosts[i].Refuses = false, true
 			}
 		}, "STALE_DIRECTORY arbitrator"},
-		{"it is an old copy, and a host is away", func(s *Status) {
+		{"stale directory and an offline host", func(s *Status) {
 			c := &s.Clusters[0]
 			c.OldCopy, c.Tainted = true, 3
 			c.Hosts[0].Connected, c.Hosts[0].Refuses, c.Hosts[1].Connected = false, true, false
 		}, "STALE_DIRECTORY arbitrator, HOST_OFFLINE dnode 2 of cluster 5"},
-		{"it has just started, and nobody has said yet that it is an old copy", func(s *Status) {
+		{"just started, not yet reported as stale", func(s *Status) {
 			c := &s.Clusters[0]
 			c.Tainted = 3
 			for i := range c.Hosts {
@@ -42,15 +42,15 @@ func TestFindings(t *testing.T) {
 			s.Clusters[0].Replicas, s.Clusters[0].Retired = 0, 3
 			s.Clusters[0].Hosts[0].Connected, s.Clusters[0].Hosts[1].Connected = false, false
 		}, ""},
-		{"one cluster of an open arbitrator calls it an old copy", func(s *Status) {
+		{"open enrolment, one cluster reports it as stale", func(s *Status) {
 			s.Open, s.Clusters = true, append(s.Clusters, ClusterStatus{Cluster: 66, Replicas: 1, OldCopy: true})
 		}, "UNVERIFIED_CLAIM arbitrator"},
-		{"all clusters of an open arbitrator call it an old copy", func(s *Status) { s.Open, s.Clusters[0].OldCopy = true, true }, "STALE_DIRECTORY arbitrator"},
-		{"a host of an open arbitrator is an old copy", func(s *Status) {
+		{"open enrolment, all clusters report it as stale", func(s *Status) { s.Open, s.Clusters[0].OldCopy = true, true }, "STALE_DIRECTORY arbitrator"},
+		{"open enrolment, stale host", func(s *Status) {
 			s.Open, s.Clusters[0].Hosts[1].OldCopy = true, true
 		}, "UNVERIFIED_CLAIM dnode 2 of cluster 5"},
-		{"a host is away", func(s *Status) { s.Clusters[0].Hosts[1].Connected = false }, "HOST_OFFLINE dnode 2 of cluster 5"},
-		{"a host is an old copy", func(s *Status) {
+		{"offline host", func(s *Status) { s.Clusters[0].Hosts[1].Connected = false }, "HOST_OFFLINE dnode 2 of cluster 5"},
+		{"stale host", func(s *Status) {
 			s.Clusters[0].Hosts[1].OldCopy, s.Clusters[0].Hosts[1].Connected = true, false
 		}, "STALE_DIRECTORY dnode 2 of cluster 5"},
 	} {
@@ -63,7 +63,7 @@ func TestFindings(t *testing.T) {
 			for _, f := range s.Findings() {
 				got = append(got, fmt.Sprintf("%s %s", f.Code, f.Object))
 				if f.What == "" || f.Next == "" {
-					t.Errorf("%s says %q, next %q", f.Code, f.What, f.Next)
+					t.Errorf("%s: incomplete finding: What %q, Next %q", f.Code, f.What, f.Next)
 				}
 			}
 			if g := strings.Join(got, ", "); g != c.want {

@@ -12,21 +12,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// history is a group of two data replicas and an arbitrator whose record names few terms,
-// with all the time in the world to elect each other and to leave things half done. What
-// the data replicas do is written out here, as Raft has it.
+// raftModel is a group of two data replicas and an arbitrator whose record stores only one or two
+// terms. The data replicas are a hand-written model of Raft, in which elections can happen at any
+// time and interrupt replication.
 type history struct {
 	*testing.T
 	*rand.Rand
 	m         *Machine
 	logs      [2][]id.Term // terms of entries 1, 2, ...
-	terms     [2]id.Term   // that they know
-	committed []id.Term    // for good
+	terms     [2]id.Term   // current term of each data replica
+	committed []id.Term    // terms of the committed entries
 
 	leader         int // -1: none
 	term           id.Term
-	commit         int // that the leader knows
-	other, witness int // up to where they hold the leader's log
+	commit         int // the leader's commit index
+	other, witness int // match indexes of the follower and the arbitrator
 	seq            uint64
 }
 
@@ -38,7 +38,7 @@ func newHistory(t *testing.T, seed uint64) *history {
 	return h
 }
 
-// ask returns the arbitrator's answer, if it gives one.
+// send delivers msg and returns the arbitrator's response, or nil.
 func (h *history) ask(msg peer.Message) *peer.Message {
 	msg.Group, msg.To = 7, 3
 	effects := h.m.Step(0, []Event{Received{Cluster: 1, From: hostA, To: own, Messages: []peer.Message{msg}}})
@@ -62,7 +62,7 @@ func last(log []id.Term) id.Term {
 	return log[len(log)-1]
 }
 
-// elect has one data replica ask the other or the arbitrator for its vote.
+// elect makes a random data replica request a vote from the other one or from the arbitrator.
 func (h *history) elect() {
 	x := h.IntN(2)
 	log, y := h.logs[x], 1-x
@@ -96,7 +96,7 @@ func (h *history) write() {
 	h.logs[h.leader] = append(slices.Clone(h.logs[h.leader]), h.term)
 }
 
-// replicate brings the other data replica some of the log: what differs goes.
+// replicate sends a prefix of the leader's log to the follower, which drops conflicting entries.
 func (h *history) replicate() {
 	log, y := h.logs[h.leader], 1-h.leader
 	if h.terms[y] > h.term {
@@ -111,7 +111,7 @@ func (h *history) replicate() {
 	h.other = to
 }
 
-// feed tells the arbitrator of some of the log, or only of what is committed.
+// feed sends the arbitrator a random range of log positions, or only the commit index.
 func (h *history) feed() {
 	log := h.logs[h.leader]
 	base := max(h.commit, h.witness)
@@ -145,7 +145,7 @@ func (h *history) feed() {
 	}
 }
 
-// settle commits what two of three hold of the leader's term.
+// advanceCommit commits the last entry on two of the three members, if it has the leader's term.
 func (h *history) settle() {
 	log, n := h.logs[h.leader], max(h.other, h.witness)
 	if n <= h.commit || log[n-1] != h.term {
@@ -157,8 +157,8 @@ func (h *history) settle() {
 	}
 }
 
-// TestForgottenTermsAreSafe: whatever happened before, nobody is ever elected who lacks
-// what is committed, and every feed is answered.
+// TestDiscardedTermsAreSafe checks over random histories that every elected leader has all
+// committed entries, and that every feed gets a response.
 func TestForgottenTermsAreSafe(t *testing.T) {
 	committed, seeds := 0, sample.Of(t, 0, 3000)
 	for _, seed := range seeds {

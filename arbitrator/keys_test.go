@@ -7,9 +7,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Keys of a new secret count once they are durable: the cluster ends the old one then, and
-// would find nobody here who knows it after a power cut. Whoever has only the secret before
-// the newest tells none.
+// TestKeysTakeEffectOnceDurable checks that the keys of a new secret are not used before they are
+// durable. The cluster revokes the old secret once they are used, so losing them in a power cut
+// would lock it out. A host that has only the previous secret cannot announce keys.
 func TestKeysCountOnceDurable(t *testing.T) {
 	s := newTestStore()
 	first := peer.VotesKeys{Newest: peer.VotesKey{1}}
@@ -20,7 +20,7 @@ func TestKeysCountOnceDurable(t *testing.T) {
 		news = s.HasNewerKeys(r)
 		op, written := s.Announce(r)
 		if written != news {
-			t.Errorf("%+v is news: %v, and is written: %v", votes, news, written)
+			t.Errorf("%+v: HasNewerKeys = %v, but Announce = %v", votes, news, written)
 		}
 		if !news {
 			return durable, false
@@ -36,19 +36,19 @@ func TestKeysCountOnceDurable(t *testing.T) {
 		t.Errorf("the second secret: written %+v", durable)
 	}
 	if now, _ := s.VotesKeys(tale); now != first {
-		t.Errorf("before it is durable the store goes by %+v", now)
+		t.Errorf("keys in force before the sync: %+v", now)
 	}
 	if _, again := tell(second, first.Newest); again {
-		t.Error("it is written twice")
+		t.Error("the same keys were written twice")
 	}
 	s.Confirm(announced{tale, second})
 	if now, _ := s.VotesKeys(tale); now != second {
-		t.Errorf("once it is durable the store goes by %+v", now)
+		t.Errorf("keys in force after the sync: %+v", now)
 	}
 	if _, news := tell(peer.VotesKeys{Number: 2, Newest: peer.VotesKey{9}, Former: first.Newest}, first.Newest); news {
-		t.Error("whoever has only the former secret says which is the next")
+		t.Error("a host with only the previous secret announced new keys")
 	}
 	if _, news := tell(peer.VotesKeys{Number: 1, Newest: second.Newest}, second.Newest); !news {
-		t.Error("the end of the former secret is no news")
+		t.Error("the revocation of the previous secret was not accepted")
 	}
 }

@@ -35,7 +35,7 @@ const (
 	aliveWithin = 15 * time.Second
 )
 
-// heard records a message from the leader. needs is true if the arbitrator is not idle.
+// noteLeader records a message from the leader. engaged is true if the arbitrator is not idle.
 func (t *activity) heard(now time.Duration, needs bool) {
 	if t.leader, t.seekFrom, t.seekTo = now, 0, 0; needs {
 		t.needs = now
@@ -47,8 +47,8 @@ func (m *Machine) voteRetryWindow(c id.Cluster) time.Duration {
 	return max(seekWithin, seekElections*m.electionOf(c))
 }
 
-// noteVoteRequest records a vote request. It starts a new series if the previous request is older than
-// again.
+// noteVoteRequest records a vote request. It starts a new series if the previous request is older
+// than retryWindow.
 func (t *activity) noteVoteRequest(now, again time.Duration) {
 	if t.seekFrom == 0 || now-t.seekTo > again {
 		t.seekFrom = now
@@ -71,7 +71,7 @@ type connView struct {
 	heard     time.Duration // the last frame of any host; zero: none yet
 	connected map[id.UUID]bool
 	all       bool          // all hosts of the cluster are connected
-	again     time.Duration // Machine.voteRetryWindow; leads fills it in
+	again     time.Duration // Machine.voteRetryWindow; set by dataStatus
 }
 
 // leads returns the group counts of cluster c, and the number of groups that each host leads.

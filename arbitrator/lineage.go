@@ -29,7 +29,7 @@ func (s *Store) Begin(nonce uint64) error {
 func (s *Store) Lineage() peer.Lineage { return s.starts }
 
 // Verify returns an error if lineage l does not continue the recorded history of host directory u,
-// and otherwise records l (R42). It also refuses a process that Overruled has detected. news is
+// and otherwise records l (R42). It also refuses a process that DeclaredLost has detected. isNew is
 // true if the directory is refused as stale for the first time. Unknown hosts are accepted.
 func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err error) {
 	s.mu.Lock()
@@ -101,8 +101,8 @@ func (s *Store) DeclaredLost(from peer.Remote) bool {
 	return true
 }
 
-// UnsavedHosts returns the operations that store the changes made by Verify and Heard since the
-// last call.
+// UnsavedHosts returns the operations that store the changes made by Verify and NoteSequence since
+// the last call.
 func (s *Store) UnsavedHosts() []wal.Op {
 	s.mu.Lock()
 	defer s.mu.Unlock()

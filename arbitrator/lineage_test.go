@@ -27,8 +27,8 @@ func write(t *testing.T, s *Store, ops ...wal.Op) {
 	}
 }
 
-// Every start is counted before it says anything, with the generation that it
-// found; an older one of the same disk is told from it.
+// TestStartsAreCounted checks that Begin durably records each start with the generation that it
+// found, so that a host can detect a stale copy of the directory.
 func TestStartsAreCounted(t *testing.T) {
 	disk, seen := waltest.NewDisk(1), peer.LastSeen{}
 	var copied *waltest.Disk
@@ -39,7 +39,7 @@ func TestStartsAreCounted(t *testing.T) {
 		}
 		o := s.Lineage()
 		if err := o.Check(); err != nil || o.Boot != start+1 || o.Nonce != 100+start || o.Sequence != start {
-			t.Fatalf("start %d says %+v, %v", start+1, o, err)
+			t.Fatalf("start %d: lineage %+v, %v", start+1, o, err)
 		}
 		var err error
 		if seen, err = seen.Verify(o); err != nil {
@@ -58,15 +58,15 @@ func TestStartsAreCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := seen.Verify(s.Lineage()); err == nil {
-		t.Errorf("a copy that says %+v continues %+v", s.Lineage(), seen)
+		t.Errorf("stale lineage %+v was accepted after %+v", s.Lineage(), seen)
 	}
 }
 
-// startsTested is more than a lineage tells of.
+// startsTested exceeds the number of starts that a lineage records.
 const startsTested = peer.MaxHistory + 5
 
-// What was seen of a host outlives a power cut once it was written, and an old
-// copy of the host's directory is refused, in its own cluster only.
+// TestLineagesPersist checks that a host's saved position survives a power cut, and that a stale
+// copy of its directory is refused, but only in its own cluster.
 func TestLineagesAreKept(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := openStore(t, disk)
@@ -75,11 +75,11 @@ func TestLineagesAreKept(t *testing.T) {
 	from := peer.Remote{Cluster: tale, UUID: u, Host: 1, Addr: "a:6030", Start: first.Start}
 	s.Heard(from, 6)
 	if _, err := s.Verify(tale, u, first); err != nil || len(s.Clusters()) > 0 || s.UnsavedHosts() != nil {
-		t.Errorf("a cluster that never enrolled left something: %v", err)
+		t.Errorf("a cluster that never enrolled left state behind: %v", err)
 	}
 	op, _ := s.Adopt(tale, peer.VotesKeys{Newest: peer.VotesKey{42}})
 	write(t, s, op)
-	s.Heard(from, 6) // its first word
+	s.Heard(from, 6) // the first report registers the host
 	if ops := s.UnsavedHosts(); len(ops) != 1 {
 		t.Fatalf("%d operations", len(ops))
 	} else {
@@ -115,11 +115,11 @@ func TestLineagesAreKept(t *testing.T) {
 		}
 	}
 	if m := s.Clusters()[tale][1]; m.Seen.Nonce != 13 || !m.Stale {
-		t.Errorf("in the end %+v", m)
+		t.Errorf("final state of the host: %+v", m)
 	}
 }
 
-// TestRenew: a directory that begins anew remembers nothing, and is another one.
+// TestReinitialize checks that a reinitialized directory has a new identity and no other state.
 func TestRenew(t *testing.T) {
 	disk := waltest.NewDisk(5)
 	s := openStore(t, disk)
@@ -137,7 +137,7 @@ func TestRenew(t *testing.T) {
 	s = openStore(t, disk)
 	_, known := s.VotesKeys(1)
 	if s.UUID() == was || s.Generation() != 0 || len(s.Records()) > 0 || known || s.Lineage().Boot != 0 {
-		t.Errorf("left: %v, generation %d, cluster known %v, %+v", s.UUID(), s.Generation(), known, s.Lineage())
+		t.Errorf("state after reinitializing: %v, generation %d, cluster known %v, %+v", s.UUID(), s.Generation(), known, s.Lineage())
 	}
 	if err := s.Log().Close(); err != nil {
 		t.Error(err)

@@ -13,12 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// disk is a store that may lose what was not synced, and the judge of what the
-// machine says: every answer must be covered by what is durable.
+// checkedDisk is a store that may lose unsynced writes. It also checks that every response of the
+// machine is covered by durable state.
 type disk struct {
 	t       *testing.T
 	durable map[Key]Record
-	alone   Survivor // durable, of the one cluster
+	alone   Survivor // durable survivor of the only cluster
 	pending []Write
 	seq     uint64
 }
@@ -67,7 +67,7 @@ func (d *disk) take(effects []Effect) {
 		case Send:
 			for _, m := range e.Messages {
 				if m.Kind == peer.KindSurvivor && m.Survivor.Permission == peer.Permitted && d.alone.Directory != e.To {
-					d.t.Fatalf("%v may go on alone, durable is %+v", e.To.Short(), d.alone)
+					d.t.Fatalf("%v was granted a forced recovery, but the durable survivor is %+v", e.To.Short(), d.alone)
 				}
 				d.judge(Key{e.Cluster, m.Group, m.From}, m)
 			}
@@ -75,7 +75,7 @@ func (d *disk) take(effects []Effect) {
 	}
 }
 
-// outdated reports whether a newer tombstone stands for a replica.
+// coveredByTombstone reports whether k's group has a durable tombstone with a higher replica id.
 func (d *disk) outdated(k Key) bool {
 	for _, rec := range d.durable {
 		if rec.Group == k.Group && rec.Replica > k.Replica && rec.Retired {
@@ -85,7 +85,7 @@ func (d *disk) outdated(k Key) bool {
 	return false
 }
 
-// judge fails the test if m says something that a power cut could unsay.
+// checkResponse fails the test if m depends on state that a power cut could lose.
 func (d *disk) judge(k Key, m peer.Message) {
 	rec, there := d.durable[k]
 	switch {
@@ -106,7 +106,7 @@ func (d *disk) judge(k Key, m peer.Message) {
 	}
 }
 
-// oddsmaker draws messages, plausible ones and nonsense, from a few groups.
+// messageGen generates random messages, valid and invalid, for a few groups.
 type oddsmaker struct{ *rand.Rand }
 
 func (o oddsmaker) message() peer.Message {
@@ -141,7 +141,7 @@ func (o oddsmaker) message() peer.Message {
 	return m
 }
 
-// feed draws a feed that passes Check, most of the time.
+// feed generates a feed that usually passes Check.
 func (o oddsmaker) feed(term uint64) *peer.Feed {
 	f := &peer.Feed{Seq: uint64(1 + o.IntN(9)), Term: id.Term(term), Lease: o.IntN(4) == 0, BaseCommitted: o.IntN(2) == 0}
 	if o.IntN(8) > 0 {
@@ -156,12 +156,12 @@ func (o oddsmaker) feed(term uint64) *peer.Feed {
 	return f
 }
 
-// play drives a machine by seed through random messages, syncs and power cuts.
+// runRandom drives a machine through seeded random messages, syncs and power cuts.
 func play(t *testing.T, seed uint64, steps int) {
 	o := oddsmaker{rand.New(rand.NewPCG(seed, 1))}
 	d := &disk{t: t, durable: map[Key]Record{}}
 	cfg := DefaultConfig()
-	cfg.Watch = 0 // so that permission is given now and then
+	cfg.Watch = 0 // so that some forced recoveries are permitted
 	m := NewMachine(cfg, own, 0, nil)
 	now := time.Duration(0)
 	for range steps {
@@ -187,15 +187,15 @@ func play(t *testing.T, seed uint64, steps int) {
 	}
 }
 
-// Whatever is received in whatever order, no answer says more than what is
-// durable, no vote changes within a term, and no record contradicts itself.
+// TestResponsesAreDurable checks, for random messages in random order, that every response is
+// covered by durable state, no vote changes within a term, and all records stay valid.
 func TestNothingSaidIsForgotten(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 3000) {
 		play(t, seed, 60)
 	}
 }
 
-// FuzzStep: no message makes the machine panic or break a record.
+// FuzzStep checks that no message makes the machine panic or produce an invalid record.
 func FuzzStep(f *testing.F) {
 	f.Add(uint64(1), uint64(7), uint64(2), uint64(10), uint64(2), uint64(12), uint64(11), true)
 	f.Fuzz(func(t *testing.T, seed, from, term, base, baseTerm, last, commit uint64, committed bool) {
@@ -221,7 +221,7 @@ func FuzzStep(f *testing.F) {
 	})
 }
 
-// A hung disk bounds what waits for it.
+// TestPendingResponsesAreBounded checks the limit on responses that wait for a hung disk.
 func TestWaitingAnswersAreBounded(t *testing.T) {
 	m := NewMachine(DefaultConfig(), own, 0, nil)
 	enroll := peer.Message{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: own}}
@@ -268,8 +268,8 @@ func BenchmarkStep(b *testing.B) {
 	}
 }
 
-// TestSpent: a directory begins anew once no vote is left in it. One cluster can't
-// take the votes of another.
+// TestCanReinitialize checks that a stale directory can be reinitialized only when no record can
+// vote any more. One cluster's report does not disable the records of another.
 func TestSpent(t *testing.T) {
 	vote := func(c id.Cluster, g id.Group) Record { return Record{Key: Key{Cluster: c, Group: g, Replica: 3}} }
 	retired := vote(2, 9)
@@ -283,23 +283,23 @@ func TestSpent(t *testing.T) {
 			m.Step(0, []Event{RolledBack{Cluster: c.cluster}})
 		}
 		if got := m.Spent(); got != c.want {
-			t.Errorf("after the word of a host of cluster %d: spent %v, want %v", c.cluster, got, c.want)
+			t.Errorf("after a stale report from cluster %d: CanReinitialize = %v, want %v", c.cluster, got, c.want)
 		}
 	}
 }
 
-// TestStrangersEndNothing: an arbitrator that serves nobody yet keeps its identity,
-// whatever a cluster says that has no vote in it.
+// TestUnknownClusterCannotReinitialize checks that an arbitrator without clusters keeps its
+// identity when an unknown cluster reports it as stale.
 func TestStrangersEndNothing(t *testing.T) {
 	m := NewMachine(DefaultConfig(), id.UUID{0xee}, 0, nil)
 	m.Step(0, []Event{RolledBack{Cluster: 1}})
 	if m.Spent() {
-		t.Error("the word of a stranger is enough to begin anew")
+		t.Error("a report from an unknown cluster allows reinitialization")
 	}
 }
 
-// Records returns a copy of all records, ordered by Key. Changes that no Write
-// has carried yet are in it.
+// Records returns a copy of all records, ordered by Key. It includes changes that are not yet part
+// of a Write.
 func (m *Machine) Records() []Record {
 	var out []Record
 	for _, c := range m.clusters {

@@ -59,7 +59,7 @@ func (r *Record) termDiscarded(i id.Index) bool {
 	return i > r.Commit && len(r.Runs) > 0 && i < r.Runs[0].First
 }
 
-// trimRuns discards the oldest runs until no more than most remain.
+// trimRuns discards the oldest runs until at most limit remain.
 func (r *Record) trimRuns(most int) {
 	if n := len(r.Runs); n > most {
 		r.Runs = slices.Clone(r.Runs[n-most:])
@@ -80,7 +80,8 @@ func feedTermAt(f *peer.Feed, i id.Index) (id.Term, bool) {
 	return term, true
 }
 
-// termAt returns the term of entry i, which must be within Commit..Last and not vague.
+// termAt returns the term of entry i, which must be within Commit..Last. Its term must not have
+// been discarded.
 func (r *Record) termAt(i id.Index) id.Term {
 	for k := len(r.Runs) - 1; k >= 0; k-- {
 		if r.Runs[k].First <= i {
@@ -138,14 +139,14 @@ func (r *Record) compact(i id.Index, term id.Term) {
 	r.Commit, r.CommitTerm, r.Runs = i, term, runs
 }
 
-// storage adapts a Record to raft.Storage. It takes the terms of vague entries from the current
-// feed. It is read-only: the library returns its changes through Ready.
+// storage adapts a Record to raft.Storage. It takes discarded terms from the current feed. It is
+// read-only: the library returns its changes through Ready.
 type storage struct {
 	rec  *Record
 	feed *peer.Feed // nil if the current message is not a feed
 }
 
-// termAt returns the term of entry i. For a vague entry it returns the leader's term for that
+// termAt returns the term of entry i. If that was discarded, it returns the leader's term for the
 // entry, clamped to the possible range, so that an impossible term shows as a conflict.
 func (s storage) termAt(i id.Index) id.Term {
 	if !s.rec.termDiscarded(i) {

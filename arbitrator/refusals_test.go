@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// A host that has called this directory an old copy is believed until it connects,
-// or another directory is in its place.
+// TestRefusals checks that a host's refusal of this directory as stale stays in effect until that
+// host connects or another directory replaces it.
 func TestRefusals(t *testing.T) {
 	at := time.Unix(1000, 0)
 	r := refusals{}
@@ -24,17 +24,17 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"at once", tale, hosts(hostA), false, time.Second, true, true},
 		{"in another cluster", tale + 1, hosts(hostA), false, time.Second, false, false},
-		{"the copy does not know the host", tale, nil, false, time.Second, true, true},
+		{"the host is not in the store", tale, nil, false, time.Second, true, true},
 		{"the host has died since", tale, hosts(hostA), false, time.Hour, true, false},
 		{"it was replaced since", tale, hosts(hostB), false, time.Hour, false, false},
 		{"it has connected", tale, hosts(hostA), true, time.Second, false, true},
 	} {
 		now, connected := at.Add(c.after), map[id.UUID]bool{hostA: c.connected}
 		if got := r.inEffect(c.cluster, c.hosts, connected, now); got != c.stand {
-			t.Errorf("%s: an old copy: %v, want %v", c.name, got, c.stand)
+			t.Errorf("%s: inEffect = %v, want %v", c.name, got, c.stand)
 		}
 		if got := r.lately(c.cluster, hostA, now); got != c.lately {
-			t.Errorf("%s: refused lately: %v, want %v", c.name, got, c.lately)
+			t.Errorf("%s: isRecent = %v, want %v", c.name, got, c.lately)
 		}
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// TestElectedTenThousandTimes: a host is elected again and again and never gets as far as
-// a commit, so that its log ends with an entry of each term. The arbitrator's record stays
-// small, refuses nothing, and knows all the time whose log is as long as what it was told.
+// TestElectedTenThousandTimes elects a host repeatedly without a commit, so that its log ends with
+// one entry per term. The arbitrator's record must stay small, accept every feed, and still vote
+// only for a candidate whose log is up to date.
 func TestElectedTenThousandTimes(t *testing.T) {
 	sample.SkipBulk(t)
 	const times, committed, first = 10_000, id.Index(100), id.Term(2)
@@ -43,10 +43,10 @@ func TestElectedTenThousandTimes(t *testing.T) {
 		return r != nil && !r.GetReject()
 	}
 	said(peer.Message{Kind: peer.KindEnroll, Enroll: &peer.Enroll{Witness: own}})
-	// The entry that the leader of a term begins with.
+	// entry returns the index of the first entry of a term's leader.
 	entry := func(term id.Term) id.Index { return committed + id.Index(term-first) }
 	seq := uint64(0)
-	// feed tells of the leader's whole log, in as many feeds as it takes.
+	// feed sends the positions of the leader's whole log, in as many feeds as needed.
 	feed := func(term id.Term, commit id.Index) {
 		t.Helper()
 		for base := committed; base < entry(term); {
@@ -71,7 +71,7 @@ func TestElectedTenThousandTimes(t *testing.T) {
 			t.Fatalf("no vote in term %d", term)
 		}
 		if term%1000 != 2 && term < first+times {
-			continue // it led for a moment only
+			continue // this leader sends no feed before it is replaced
 		}
 		feed(term, 0)
 		rec := m.Records()[0]
@@ -84,7 +84,7 @@ func TestElectedTenThousandTimes(t *testing.T) {
 		t.Error("elected without the last entry")
 	}
 	if !vote(1, last+2, entry(last), last) {
-		t.Error("not elected with everything")
+		t.Error("not elected with a complete log")
 	}
 	last += 2
 	seq++
@@ -92,6 +92,6 @@ func TestElectedTenThousandTimes(t *testing.T) {
 		Seq: seq, Term: last, Base: entry(last - 2), BaseTerm: last - 2, Runs: []peer.Run{{First: entry(last-2) + 1, Term: last}}, Last: entry(last-2) + 1,
 	}})
 	if a.Answer == nil || a.Answer.Reject || a.Answer.Last != entry(last-2)+1 {
-		t.Errorf("its first entry: %+v", a)
+		t.Errorf("feed of the new leader's first entry: %+v", a)
 	}
 }

@@ -73,8 +73,8 @@ type pending struct {
 }
 
 // NewServer returns a server for a store from OpenStore and its records. addr is the listen
-// address, used only in status output. enrol is the key that new clusters must have; if it is zero,
-// any cluster may enrol.
+// address, used only in status output. enrolKey is the key that new clusters must have; if it is
+// zero, any cluster may enrol.
 func NewServer(store *Store, records []Record, addr string, enrol peer.Secret, log *slog.Logger) *Server {
 	if enrol == (peer.Secret{}) { // any machine can invent a cluster and cause its log records
 		log = loglimit.New(log)
@@ -261,7 +261,7 @@ func (s *Server) receive(events []Event) []Event {
 	return events
 }
 
-// others returns the other connected hosts in the cluster of but.
+// otherHosts returns the connected hosts in the cluster of except, without except itself.
 func others(links []peer.Link, but peer.Remote) (list []Present) {
 	for _, l := range links {
 		if r := l.Remote; r.Cluster == but.Cluster && r.UUID != but.UUID && l.Classes[peer.Beats] {

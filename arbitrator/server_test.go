@@ -25,7 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// running is a server under test.
+// testServer is a server under test.
 type running struct {
 	*Server
 	addr string
@@ -62,12 +62,12 @@ func serveKeyed(t *testing.T, fs wal.FS, key peer.Secret) *running {
 	return r
 }
 
-// client is a host that speaks to an arbitrator.
+// client is a host connected to an arbitrator.
 type client struct {
 	*peer.Net
 	witness id.UUID
 	answers chan peer.Message
-	refused chan string // why, at the first attempts
+	refused chan string // reason of the first rejection as stale
 }
 
 func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *client {
@@ -103,7 +103,7 @@ func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *cl
 	return c
 }
 
-// carry runs the connections of a host until the test is over.
+// runNet runs the connections of a host until the test ends.
 func carry(t *testing.T, n *peer.Net) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -160,8 +160,8 @@ func status(t *testing.T, s *Server) Status {
 
 var hostOne = peer.Identity{Cluster: tale, Host: 1, Secret: peer.Secret{42}}
 
-// A cluster enrols, votes, and finds its vote again after the arbitrator has
-// lost power; a thief of the cluster's number does not get in.
+// TestVoteSurvivesPowerCut checks that a cluster can enrol and vote, that the status reflects
+// this, and that the vote is still there after a power cut.
 func TestServerRemembers(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := serve(t, disk)
@@ -185,13 +185,13 @@ func TestServerRemembers(t *testing.T) {
 		t.Errorf("status: %+v", st)
 	}
 	if d := st.Clusters[0].Data; d != (DataStatus{Groups: 1}) {
-		t.Errorf("nobody leads yet, and the status says %+v", d)
+		t.Errorf("status without a leader: %+v", d)
 	}
 	a.ask(t, peer.Message{Kind: peer.KindFeed, Group: 7, From: 1, To: 3, Feed: &peer.Feed{
 		Seq: 1, Term: 2, Base: 1, BaseTerm: 2, BaseCommitted: true, Last: 1, Commit: 1,
 	}})
 	if c := status(t, s.Server).Clusters[0]; c.Data != (DataStatus{Groups: 1, Sync: 1}) || c.Hosts[0].Leads != 1 {
-		t.Errorf("after a pulse the status says %+v", c)
+		t.Errorf("status after a pulse: %+v", c)
 	}
 	disk.PowerOff()
 	if err := s.stop(); err == nil {
@@ -211,7 +211,7 @@ func TestServerRemembers(t *testing.T) {
 	}
 }
 
-// A guest may ask which cluster an end point belongs to.
+// TestLookup checks that an unauthenticated peer can look up the cluster of an endpoint.
 func TestLookup(t *testing.T) {
 	s := serve(t, waltest.NewDisk(2))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
@@ -233,8 +233,8 @@ func TestLookup(t *testing.T) {
 	}
 }
 
-// A host that asks about its own end point is told where the others are: they
-// can let it in again.
+// TestLookupListsOtherHosts checks that a lookup returns the endpoints of the cluster's other
+// hosts, which can readmit the caller.
 func TestLookupNamesTheOthers(t *testing.T) {
 	s := serve(t, waltest.NewDisk(2))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
@@ -248,8 +248,8 @@ func TestLookupNamesTheOthers(t *testing.T) {
 	}
 }
 
-// Two sites have the same private addresses. Of the one that asks which host is gone it
-// is told about that one, and each finds its own.
+// TestLookupOfTwoSites uses two clusters with the same private addresses. A lookup without a
+// cluster returns the host that has been silent longest. With a cluster, it returns that cluster.
 func TestLookupOfTwoSites(t *testing.T) {
 	s := serve(t, waltest.NewDisk(2))
 	other := peer.Identity{Cluster: tale - 1, Host: 1, Secret: peer.Secret{43}}
@@ -276,7 +276,7 @@ func TestLookupOfTwoSites(t *testing.T) {
 	}
 }
 
-// Two that claim the same cluster number: the first to enrol has it.
+// TestFirstEnrolmentWins checks that if two clusters claim one ID, the first to enrol owns it.
 func TestFirstEnrolmentCounts(t *testing.T) {
 	s := serve(t, waltest.NewDisk(3))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
@@ -290,42 +290,42 @@ func TestFirstEnrolmentCounts(t *testing.T) {
 	}
 	select {
 	case m := <-thief.answers:
-		t.Errorf("the thief was answered: %+v", m)
+		t.Errorf("the impostor got a response: %+v", m)
 	default:
 	}
 }
 
-// When all places for clusters are taken the next one is told so, and the status says
-// it. Those that have one go on.
+// TestClusterLimit checks that at MaxClusters a new cluster is refused and the status reports it.
+// Known clusters can still enrol replicas.
 func TestNoPlaceForAnotherCluster(t *testing.T) {
 	s := serve(t, waltest.NewDisk(5))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
 	a.enroll(t, 7, 3)
 	for c := range id.Cluster(MaxClusters - 1) {
 		if _, ok := s.store.Adopt(1000+c, peer.VotesKeys{Newest: peer.VotesKey{1}}); !ok {
-			t.Fatalf("no place for cluster %d", c)
+			t.Fatalf("cluster %d was refused below the limit", c)
 		}
 	}
 	late := peer.Identity{Cluster: tale + 1, Host: 3, Secret: peer.Secret{43}}
 	if got := connect(t, s.addr, s.store.UUID(), late).enroll(t, 7, 3); got.Refusal != peer.Full {
-		t.Errorf("enrolled all the same: %+v", got)
+		t.Errorf("enrolment beyond the limit: %+v", got)
 	}
 	if got := a.enroll(t, 8, 3); got.Kind != peer.KindEnrolled {
-		t.Errorf("a cluster that has a place: %+v", got)
+		t.Errorf("enrolment by a known cluster: %+v", got)
 	}
 	st := status(t, s.Server)
 	if found := st.Findings(); !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.ArbitratorFull }) {
-		t.Errorf("the status finds %+v", found)
+		t.Errorf("findings: %+v", found)
 	}
 }
 
-// With an enrolment key nobody enrols who lacks it. A cluster that has enrolled before
-// there was one goes on.
+// TestEnrolmentKey checks that a new cluster needs the enrolment key, if one is set. A cluster
+// that enrolled before the key was set is not affected.
 func TestEnrolmentKey(t *testing.T) {
 	disk, key := waltest.NewDisk(6), peer.Secret{77}
 	open := serve(t, disk)
 	if !status(t, open.Server).Open {
-		t.Error("the status does not say that anybody may enrol")
+		t.Error("the status does not report open enrolment")
 	}
 	connect(t, open.addr, open.store.UUID(), hostOne).enroll(t, 7, 3)
 	if err := open.stop(); err != nil {
@@ -333,7 +333,7 @@ func TestEnrolmentKey(t *testing.T) {
 	}
 	s := serveKeyed(t, disk, key)
 	if status(t, s.Server).Open {
-		t.Error("the status says that anybody may enrol")
+		t.Error("the status reports open enrolment despite the key")
 	}
 	if got := connect(t, s.addr, s.store.UUID(), hostTwo).enroll(t, 8, 3); got.Kind != peer.KindEnrolled {
 		t.Errorf("a cluster that has enrolled before: %+v", got)
@@ -360,7 +360,7 @@ func TestEnrolmentKey(t *testing.T) {
 	}
 }
 
-// A full disk stops no votes: the log has a reserve for them.
+// TestDiskFull checks that voting continues on a full disk, using the WAL's reserve.
 func TestDiskFull(t *testing.T) {
 	disk := waltest.NewDisk(4)
 	s := serve(t, disk)
@@ -377,8 +377,8 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// An old copy that another cluster has votes in stays one. Its status says so, and
-// nothing that is true of other arbitrators only.
+// TestStatusOfStaleDirectory checks the status of a stale directory that is not reinitialized,
+// because another cluster still has votes in it. The status has exactly one finding.
 func TestStatusOfOldCopy(t *testing.T) {
 	s := serve(t, waltest.NewDisk(7))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
@@ -395,10 +395,10 @@ func TestStatusOfOldCopy(t *testing.T) {
 	var st Status
 	for end := time.Now().Add(20 * time.Second); len(st.Clusters) == 0 || !st.Clusters[0].OldCopy; time.Sleep(10 * time.Millisecond) {
 		if st = status(t, s.Server); time.Now().After(end) {
-			t.Fatalf("the status does not say that it is an old copy: %+v", st)
+			t.Fatalf("the status does not report a stale directory: %+v", st)
 		}
 	}
-	// Without an enrolment key that cluster may be a stranger's.
+	// Without an enrolment key, any machine could have enrolled that cluster.
 	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.UnverifiedClaim || strings.Contains(found[0].Next, "aside") {
 		t.Errorf("with open enrolment: found %+v", found)
 	}
@@ -411,7 +411,7 @@ func TestStatusOfOldCopy(t *testing.T) {
 	}
 }
 
-// roomyDisk says how much room it has.
+// freeSpaceDisk is a disk that reports a settable amount of free space.
 type roomyDisk struct {
 	*waltest.Disk
 	free atomic.Uint64
@@ -419,7 +419,8 @@ type roomyDisk struct {
 
 func (d *roomyDisk) FreeBytes() (uint64, error) { return d.free.Load(), nil }
 
-// An operator sees that the disk is full, while votes go on: it is healthy.
+// TestLowSpaceStatus checks that the status reports a full disk while voting continues and
+// /healthz succeeds.
 func TestNoRoom(t *testing.T) {
 	disk := &roomyDisk{Disk: waltest.NewDisk(4)}
 	disk.free.Store(minFreeBytes - 1)
@@ -447,7 +448,7 @@ func TestNoRoom(t *testing.T) {
 	await(DiskOK)
 }
 
-// A failed sync stops the process: nobody knows what is on the disk.
+// TestFailedSync checks that a failed sync stops the server, because the disk state is unknown.
 func TestFailedSync(t *testing.T) {
 	disk := waltest.NewDisk(5)
 	s := serve(t, disk)
@@ -456,7 +457,7 @@ func TestFailedSync(t *testing.T) {
 	disk.FailSyncs(1)
 	a.Send(a.witness, peer.Beats, []peer.Message{{Kind: peer.KindEnroll, Group: 8, To: 3, Enroll: &peer.Enroll{Witness: a.witness}}})
 	if err := s.stop(); err == nil || !strings.Contains(err.Error(), "vote store") {
-		// The batch may not have reached the disk before the stop: then the last one has failed.
+		// If the server stops before it writes this batch, its final sync fails instead.
 		t.Errorf("after a failed sync: %v", err)
 	}
 }
@@ -478,14 +479,14 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// A cluster that floods waits for itself; others pass it by.
+// TestIntakeIsFair checks that a cluster that floods the intake does not delay other clusters.
 func TestIntakeIsFair(t *testing.T) {
 	in := newIntake()
 	flood := frame{peer.Remote{Cluster: 1}, make([]peer.Message, 600)}
 	frames := 0
 	for in.offer(flood) == nil {
 		if frames++; frames > maxFrames {
-			t.Fatal("a cluster may queue without end")
+			t.Fatal("a cluster's queue is unbounded")
 		}
 	}
 	in.put(t.Context(), frame{peer.Remote{Cluster: 2}, make([]peer.Message, 1)})
@@ -507,8 +508,8 @@ func TestIntakeIsFair(t *testing.T) {
 	}
 }
 
-// FuzzLookup: whatever a guest asks, it is refused or told who answers, and no cluster that
-// is not there.
+// FuzzLookup checks that a lookup on an empty store either fails or returns only the arbitrator's
+// identity.
 func FuzzLookup(f *testing.F) {
 	f.Add([]byte(`{"end_point":"host:6030"}`))
 	f.Add([]byte(`{"end_point":7}`))

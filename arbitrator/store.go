@@ -23,12 +23,12 @@ import (
 // machine's records. It encodes changes as WAL operations, with one WAL group (a slot) per object,
 // and decodes them when it is opened.
 //
-// Only OpenStore, Begin and Renew do I/O. The owner appends all other operations in the order in
-// which they were returned, and syncs. The identity is stored in the WAL itself, so a wiped or
-// replaced WAL is a different directory (R29).
+// Only OpenStore, Begin and Reinitialize do I/O. The owner appends all other operations in the
+// order in which they were returned, and syncs. The identity is stored in the WAL itself, so a
+// wiped or replaced WAL is a different directory (R29).
 //
-// VotesKeys, HasNewerKeys, Lookup, Clusters, Verify, Heard, Lives and Overruled are safe for
-// concurrent use. All other methods must be called from one goroutine.
+// VotesKeys, HasNewerKeys, Lookup, Clusters, Verify, NoteSequence, MarkAlive and DeclaredLost are
+// safe for concurrent use. All other methods must be called from one goroutine.
 type Store struct {
 	log        *wal.Log
 	disk       wal.SpaceReporter // nil if the file system does not report free space
@@ -57,7 +57,7 @@ type knownCluster struct {
 	announced peer.VotesKeys // last announced; newer than votes until they are durable
 	hosts     map[id.Host]Member
 	over      id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Superseded
-	serves    uint64  // nonce of the process that was found serving from over
+	serves    uint64  // nonce of the process that was found serving from lostDirectory
 }
 
 // A Member is the last known state of one host of a cluster.
@@ -153,7 +153,7 @@ func (s *Store) Renew() error {
 	return nil
 }
 
-// newIdentity generates a new identity.
+// newIdentity generates a new key and the UUID derived from it.
 func (s *Store) newIdentity() {
 	s.key = peer.NewKey()
 	s.uuid = s.key.UUID()

@@ -21,8 +21,8 @@ import (
 
 var smallSegments = wal.Options{SegmentBytes: 16 << 10, CacheBytes: 4 << 10}
 
-// What was synced is there after a power cut at any write; what was not may be
-// there or not, but never by half.
+// TestStoreSurvivesPowerCuts crashes the store at random writes. Synced records must survive. An
+// unsynced version of a record may or may not survive, but never partly.
 func TestStoreSurvivesPowerCuts(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 300) {
 		o := oddsmaker{rand.New(rand.NewPCG(seed, 3))}
@@ -65,11 +65,11 @@ func TestStoreSurvivesPowerCuts(t *testing.T) {
 	}
 }
 
-// removed stands among the versions of a record for none.
+// removed marks a deletion in the list of a record's versions.
 var removed Record
 
-// drive plays random messages until the disk dies, and notes what is durable
-// and what may be.
+// drive applies random messages for steps steps or until the disk fails. It records the synced
+// version of each record in durable, and unsynced versions in later.
 func drive(o oddsmaker, m *Machine, store *Store, durable map[Key]Record, later map[Key][]Record, steps int) (synced uint64) {
 	log := store.Log()
 	synced = store.Generation()
@@ -131,7 +131,7 @@ func checkRecords(t *testing.T, seed uint64, got []Record, durable map[Key]Recor
 	}
 }
 
-// samples is one of everything that the store holds.
+// samples returns an encoded example of everything that the store holds.
 func samples() (names []string, metas [][]byte) {
 	add := func(name string, meta []byte) { names, metas = append(names, name), append(metas, meta) }
 	s := &Store{key: peer.Key{1, 2, 3}, generation: 1000}
@@ -159,7 +159,7 @@ func newTestStore() *Store {
 	return s
 }
 
-// The format does not change by accident: testdata/votes.golden.
+// TestStoreFormat compares the encoding with testdata/votes.golden.
 func TestStoreFormat(t *testing.T) {
 	var b strings.Builder
 	names, metas := samples()
@@ -172,7 +172,7 @@ func TestStoreFormat(t *testing.T) {
 	golden.Promise(t, "votes.golden", []byte(b.String()))
 }
 
-// FuzzStoreRead: what is read is either refused or written back the same.
+// FuzzStoreRead checks that every accepted slot survives a round trip.
 func FuzzStoreRead(f *testing.F) {
 	_, metas := samples()
 	for _, meta := range metas {
@@ -198,7 +198,7 @@ func FuzzStoreRead(f *testing.F) {
 		default:
 			again = s.identityOp().Meta
 		}
-		// A number may be written in more than one way; what it says counts.
+		// A varint has several encodings, so compare the decoded values.
 		s2 := newTestStore()
 		if err := s2.read(2, again); err != nil || !reflect.DeepEqual(s.records, s2.records) || !reflect.DeepEqual(s.survivors, s2.survivors) || !reflect.DeepEqual(s.starts, s2.starts) || s.uuid != s2.uuid {
 			t.Errorf("%x reads back as %x: %v", meta, again, err)
@@ -206,7 +206,7 @@ func FuzzStoreRead(f *testing.F) {
 	})
 }
 
-// A wiped directory is another directory.
+// TestEmptyDirectoryGetsNewIdentity checks that two empty directories get different identities.
 func TestWipeIsAnotherIdentity(t *testing.T) {
 	open := func(seed uint64) id.UUID {
 		s, err := OpenStore(waltest.NewDisk(seed), smallSegments)
@@ -220,7 +220,7 @@ func TestWipeIsAnotherIdentity(t *testing.T) {
 	}
 }
 
-// Slots that were given back are used again.
+// TestSlotsAreReused checks that the slot of a removed record is allocated again.
 func TestSlotsAreReused(t *testing.T) {
 	s := newTestStore()
 	s.next = 2
@@ -229,6 +229,6 @@ func TestSlotsAreReused(t *testing.T) {
 	s.Ops(Write{Seq: 2, Removed: []Key{rec(3).Key}})
 	third := s.Ops(Write{Seq: 3, Records: []Record{rec(5)}})
 	if third[0].Group != first[0].Group || s.next != 4 || !bytes.Equal(third[0].Meta, appendRecord(nil, &Record{Key: rec(5).Key})) {
-		t.Errorf("slot %d after %d was given back", third[0].Group, first[0].Group)
+		t.Errorf("got slot %d after slot %d was freed", third[0].Group, first[0].Group)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// The hosts and directories of the stories.
+// The directories of the hosts and arbitrators in the scripts.
 var (
 	hostA     = id.UUID{0xa}
 	hostB     = id.UUID{0xb}
@@ -23,14 +23,14 @@ var (
 	elsewhere = id.UUID{0xe}
 )
 
-const tale = id.Cluster(9) // the cluster of the stories
+const tale = id.Cluster(9) // the default cluster of the tests
 
-// story drives one machine by the commands of a script, over a store that
-// forgets what was not synced.
+// scriptRunner drives one machine with the commands of a script. Its store loses unsynced writes
+// on a restart.
 type story struct {
 	m       *Machine
 	now     time.Duration
-	heard   time.Duration // the last frame
+	heard   time.Duration // time of the last frame
 	store   map[Key]Record
 	alone   []Survivor // in the store
 	pending []Write
@@ -48,7 +48,7 @@ func TestStories(t *testing.T) {
 
 func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 	switch d.Cmd {
-	case "say": // one frame: host, who else is connected, then a message per line
+	case "say": // one frame; the arguments name the sender and connected hosts, each line is a message
 		r := Received{Cluster: tale, From: hostA, To: own}
 		for _, arg := range d.CmdArgs {
 			switch arg.Key {
@@ -78,7 +78,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 		}
 		s.heard = s.now
 		return s.show(s.m.Step(s.now, []Event{r}))
-	case "ask": // a host asks until it is not told to ask again
+	case "ask": // like "say", but repeats while the response is "ask again"
 		for {
 			said := s.do(t, &datadriven.TestData{Pos: d.Pos, Cmd: "say", CmdArgs: d.CmdArgs, Input: d.Input})
 			if !strings.Contains(said, "ask again") {
@@ -108,7 +108,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 		}
 		s.now += d
 		return ""
-	case "room": // groups that each cluster has room for itself, that all share, and what is in use
+	case "room": // sets each cluster's share and the common budget, in groups, and prints the usage
 		if len(d.CmdArgs) > 0 {
 			var share, common int
 			d.ScanArgs(t, "share", &share)
@@ -116,7 +116,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 			s.m.cfg.Share, s.m.cfg.Common = share*groupBytes, common*groupBytes
 		}
 		return fmt.Sprintf("%d of %d common", s.m.Room().Common/groupBytes, s.m.cfg.Common/groupBytes)
-	case "restart": // what was not synced is gone
+	case "restart": // loses unsynced writes
 		var records []Record
 		for _, rec := range s.store {
 			if err := rec.Check(); err != nil {
@@ -130,7 +130,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 		return s.show(s.m.Step(s.now, []Event{RolledBack{Cluster: tale}}))
 	case "records":
 		return s.records()
-	case "status": // which hosts are connected
+	case "status": // the arguments name the connected hosts
 		return s.leads(d)
 	default:
 		d.Fatalf(t, "unknown command %s", d.Cmd)
@@ -138,7 +138,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 	}
 }
 
-// leads shows what a status screen is told of the groups.
+// leads formats the group counts that the status would report.
 func (s *story) leads(d *datadriven.TestData) string {
 	hosts := map[string]id.UUID{"a": hostA, "b": hostB}
 	look := connView{now: s.now, heard: s.heard, connected: map[id.UUID]bool{}}
@@ -259,7 +259,7 @@ func showMessage(m peer.Message) string {
 	return fmt.Sprintf("%skind %d", head, m.Kind)
 }
 
-// parseMessage reads "feed 7/3 from=1 seq=1 ..." and the like.
+// parseMessage parses a script line such as "feed 7/3 from=1 seq=1 ...".
 func parseMessage(t *testing.T, line string) peer.Message {
 	t.Helper()
 	words := strings.Fields(line)
@@ -317,7 +317,7 @@ func parseMessage(t *testing.T, line string) peer.Message {
 		m.Kind, m.Enroll = peer.KindEnroll, &peer.Enroll{Witness: witness}
 	case "retire":
 		m.Kind, m.Enroll = peer.KindRetire, &peer.Enroll{Witness: witness}
-	case "survive": // the seats that the host knows of
+	case "survive": // the arguments are the arbitrator's replicas that the host knows of
 		m = peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: witness, OthersLost: flag["others-lost"]}}
 		for _, w := range words[1:] {
 			var x peer.Seat

@@ -42,7 +42,7 @@ type watch struct {
 	since, last time.Duration
 }
 
-// over records a request from by and reports whether its requests have spanned the duration long.
+// elapsed records a request from by and reports whether its requests have spanned wait.
 func (w *watch) over(now time.Duration, by id.UUID, long time.Duration) bool {
 	if w.by != by || now-w.last > watchGap {
 		*w = watch{by: by, since: now}

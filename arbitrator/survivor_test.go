@@ -12,8 +12,8 @@ import (
 
 var hostTwo = peer.Identity{Cluster: tale, Host: 2, Secret: peer.Secret{42}}
 
-// Nobody goes on alone while another host is connected. When it has gone there is
-// no permission at once either, for it may come back.
+// TestRecoveryRefusedWhileOtherHostConnected checks that a forced recovery is refused while another
+// host is connected. Even without one it is not permitted immediately, as a host may reconnect.
 func TestNoLeaveWhileAnotherHostIsThere(t *testing.T) {
 	s := serve(t, waltest.NewDisk(1))
 	uuid := s.store.UUID()
@@ -24,17 +24,17 @@ func TestNoLeaveWhileAnotherHostIsThere(t *testing.T) {
 		t.Errorf("alone: %+v", got)
 	}
 	b := connect(t, s.addr, uuid, hostTwo)
-	b.ask(t, peer.Message{Kind: peer.KindPing}) // once it is answered, the server knows the connection, too
+	b.ask(t, peer.Message{Kind: peer.KindPing}) // the response proves that the server has registered the connection
 	if got := a.ask(t, ask).Survivor; got == nil || *got != (peer.Survivor{Permission: peer.OtherLives, Directory: peer.Key{8: 2}.UUID(), Dnode: 2}) {
-		t.Errorf("beside dnode 2: %+v", got)
+		t.Errorf("with dnode 2 connected: %+v", got)
 	}
 	if got := b.ask(t, ask).Survivor; got == nil || got.Permission != peer.OtherLives || got.Dnode != 1 {
-		t.Errorf("beside dnode 1: %+v", got)
+		t.Errorf("with dnode 1 connected: %+v", got)
 	}
 }
 
-// A cluster that an emptied arbitrator has never seen is remembered from its first
-// question on.
+// TestRecoveryRequestRegistersCluster checks that a wiped arbitrator registers an unknown cluster
+// on its first forced recovery request.
 func TestEmptiedArbitratorTakesTheQuestion(t *testing.T) {
 	s := serve(t, waltest.NewDisk(1))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
@@ -44,8 +44,8 @@ func TestEmptiedArbitratorTakesTheQuestion(t *testing.T) {
 	}
 }
 
-// A survivor that was called lost and serves all the same is told so, and stops.
-// With tnode recover it may still ask.
+// TestSurvivorDeclaredLostIsRefused checks that a survivor that was declared lost is refused, with
+// the reason, once it serves. tnode recover can still connect from its directory.
 func TestOverruledSurvivorIsRefused(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	store := openStore(t, disk)
@@ -60,26 +60,27 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 	s := serve(t, disk)
 	tool := connect(t, s.addr, s.store.UUID(), hostOne)
 	if got := tool.ask(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
-		t.Errorf("the tool is not heard: %+v", got)
+		t.Errorf("ping from tnode recover: %+v", got)
 	}
-	tool.AnnounceSequence(5) // it is none: it serves
+	tool.AnnounceSequence(5) // only a serving host sends this
 	select {
 	case why := <-tool.refused:
 		if !strings.Contains(why, peer.GivenUp) {
 			t.Errorf("refused because %q", why)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("it may serve on")
+		t.Error("the host that was declared lost was not refused")
 	}
 	other := connect(t, s.addr, s.store.UUID(), hostTwo)
 	other.AnnounceSequence(5)
 	if got := other.ask(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
-		t.Errorf("the host that went on is not heard: %+v", got)
+		t.Errorf("ping from the current survivor: %+v", got)
 	}
 }
 
-// What a crash leaves of the Write that gives permission names who asked, so that it
-// can ask again, though some of its votes are gone and some are not.
+// TestRecoveryResumesAfterPartialWrite starts from a crash during the Write that grants permission:
+// the survivor is stored, but only some records are retired. That host can repeat its request, and
+// other hosts are refused.
 func TestLeaveCutByACrash(t *testing.T) {
 	m := NewMachine(DefaultConfig(), own, 1, []Record{
 		{Key: Key{tale, 7, 3}, Retired: true}, {Key: Key{tale, 8, 3}},
@@ -103,14 +104,14 @@ func TestLeaveCutByACrash(t *testing.T) {
 		t.Errorf("another host gets answer %d, want %d", got, peer.OtherContinued)
 	}
 	if got := ask(hostA); got != peer.Permitted {
-		t.Errorf("who had asked gets answer %d, want %d", got, peer.Permitted)
+		t.Errorf("the survivor gets answer %d, want %d", got, peer.Permitted)
 	}
 	if live, _, _ := m.ClusterCounts(tale); live > 0 {
 		t.Errorf("%d replicas may still vote", live)
 	}
 }
 
-// Every Write of a survivor is found again, the newest one.
+// TestSurvivorsPersist checks that the latest survivor of each cluster survives a power cut.
 func TestSurvivorsAreKept(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := openStore(t, disk)

@@ -32,7 +32,7 @@ func shard(group id.Group) Shard {
 	}
 }
 
-// table is a table with all types, some of whose values are NULL.
+// randomTable returns a table with a column of every type and random values, some of them NULL.
 func table(name string, rows int, r *rand.Rand) Table {
 	t := Table{Name: name, Time: pumps.Columns[0], Rows: &sql.Rows{}}
 	var columns []sql.Column
@@ -65,7 +65,7 @@ func table(name string, rows int, r *rand.Rand) Table {
 	return t
 }
 
-// part writes a part with these tables.
+// encodePart returns the part of a vgroup with these tables, followed by one day part per table.
 func part(t testing.TB, s Shard, tables ...Table) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -102,7 +102,7 @@ func part(t testing.TB, s Shard, tables ...Table) []byte {
 	return b.Bytes()
 }
 
-// all reads a backup to its end, and gives its tables with all rows of each together.
+// readAll reads a backup to its end and returns its tables, each with all of its rows.
 func all(from io.Reader) (r *Reader, tables []Table, whole bool, err error) {
 	r = NewReader(from)
 	for {
@@ -202,7 +202,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
-// TestPack: tables of a frame make a frame again.
+// TestPack checks that tables survive a round trip through a single frame.
 func TestPack(t *testing.T) {
 	_, want := sample(t)
 	f, err := Pack(want)
@@ -216,7 +216,7 @@ func TestPack(t *testing.T) {
 	same(t, got, want)
 }
 
-// TestRecorded: what earlier versions wrote is read for ever.
+// TestReadOlderFormats checks that backups written by earlier versions remain readable.
 func TestRecorded(t *testing.T) {
 	_, want := sample(t)
 	for _, name := range []string{"first", "days"} {
@@ -226,18 +226,19 @@ func TestRecorded(t *testing.T) {
 		}
 		_, got, whole, err := all(bytes.NewReader(b))
 		if err != nil || !whole {
-			t.Fatalf("%s: whole is %v: %v", name, whole, err)
+			t.Fatalf("%s: manifest read: %v, error: %v", name, whole, err)
 		}
 		same(t, got, want)
 	}
 }
 
-// TestHalfIsNotWhole: a backup that ends early, or lacks a part, is not taken for one.
+// TestIncompleteBackupIsRejected checks that a backup is not accepted as complete if it is
+// truncated, or if parts are missing or swapped.
 func TestHalfIsNotWhole(t *testing.T) {
 	b, _ := sample(t)
 	for n := range b {
 		if _, _, whole, err := all(bytes.NewReader(b[:n])); whole || err != nil && !errors.Is(err, ErrTruncated) {
-			t.Fatalf("the first %d of %d bytes: whole is %v, %v", n, len(b), whole, err)
+			t.Fatalf("the first %d of %d bytes: manifest read: %v, error: %v", n, len(b), whole, err)
 		}
 	}
 	parts := bytes.Split(b, []byte(magic))
@@ -247,27 +248,27 @@ func TestHalfIsNotWhole(t *testing.T) {
 			swapped[from], swapped[to] = swapped[to], swapped[from]
 			for _, wrong := range [][][]byte{without, swapped} {
 				if _, _, whole, err := all(bytes.NewReader(bytes.Join(wrong, []byte(magic)))); !errors.Is(err, ErrCorrupt) {
-					t.Errorf("parts %d to %d missing or swapped: whole is %v, %v", from, to, whole, err)
+					t.Errorf("parts %d to %d missing or swapped: manifest read: %v, error: %v", from, to, whole, err)
 				}
 			}
 		}
 	}
 }
 
-// TestDamageIsFound: no byte can change unnoticed.
+// TestCorruptionIsDetected checks that a flipped bit in any byte causes an error.
 func TestDamageIsFound(t *testing.T) {
 	b, _ := sample(t)
 	for n := range b {
 		b[n] ^= 4
 		if _, _, _, err := all(bytes.NewReader(b)); err == nil {
-			t.Fatalf("byte %d changed, and nobody noticed", n)
+			t.Fatalf("corruption of byte %d was not detected", n)
 		}
 		b[n] ^= 4
 	}
 }
 
-// FuzzRead: whatever the bytes are, they are refused or read to their end; what a frame
-// holds is refused or fits together.
+// FuzzRead checks that the decoders do not panic on arbitrary input, and that a decoded table is
+// consistent and can be encoded again.
 func FuzzRead(f *testing.F) {
 	b, tables := sample(f)
 	f.Add(b, byte(0))
@@ -298,7 +299,7 @@ func FuzzRead(f *testing.F) {
 		}
 		again := read(table.append(nil, 0, table.Rows.Len(), table.Continued))
 		if again.table(); again.end() != nil {
-			t.Fatalf("what was read can't be written: %v", again.Err())
+			t.Fatalf("decoded table does not round-trip: %v", again.Err())
 		}
 	})
 }

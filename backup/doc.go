@@ -2,8 +2,8 @@
 // versions. docs/format/backup.md specifies the encoding.
 //
 // A backup is a sequence of parts. Each part is a magic string followed by checksummed frames. The
-// part of a vgroup is followed by one part for each day of rows that it lists. A final part, Whole,
-// lists all vgroups.
+// part of a vgroup is followed by one part for each day of rows that it lists. A final part, the
+// Manifest, lists all vgroups.
 //
 // The package opens no files or connections. It is independent of the storage engine, so that every
 // later version can read the backups that this version writes.

@@ -147,7 +147,7 @@ func (f Frame) day() (Day, error) {
 	return d, r.end()
 }
 
-// Known is the set of days, by digest, that the receiver already has and that need not be sent.
+// DigestSet identifies the days that the receiver already has and that need not be sent.
 type Known map[Digest]bool
 
 // MaxKnown is the maximum number of digests in a request. It corresponds to 179 years.
@@ -161,7 +161,7 @@ func (k Known) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeKnown decodes the output of Known.Append.
+// DecodeDigestSet decodes the output of DigestSet.Append.
 func DecodeKnown(b []byte) (Known, error) {
 	const each = len(Digest{})
 	if len(b)%each != 0 || len(b) > MaxKnown*each {

@@ -69,14 +69,14 @@ type Manifest struct {
 	Users []User `json:"users,omitempty"`
 }
 
-// MissingVgroup is a vgroup that is missing from a backup.
+// MissingVgroup records why a vgroup could not be backed up.
 type MissingVgroup struct {
 	Database string   `json:"database"`
 	Group    id.Group `json:"vgroup"`
 	Reason   string   `json:"reason"`
 }
 
-// String describes the gap in one line.
+// String describes the missing vgroup in one line.
 func (g MissingVgroup) String() string {
 	return fmt.Sprintf("%s, vgroup %d: not backed up: %s", g.Database, g.Group, g.Reason)
 }

@@ -28,7 +28,7 @@ type Table struct {
 	Values []sql.Value  // one value per tag
 	Time   sql.Column   // the timestamp column
 	Rows   *sql.Rows
-	// Stamps and Origins hold the version of each row: the HLC timestamp of the write and the
+	// HLCTimes and Origins hold the version of each row: the HLC timestamp of the write and the
 	// cluster in which it was made.
 	Stamps    []hlc.Timestamp
 	Origins   []id.Cluster

@@ -196,8 +196,8 @@ func (r *reader) corruptErr() error {
 	return nil
 }
 
-// end is like wrong but also returns an error if unread bytes remain.
+// end is like corruptErr but also returns an error if unread bytes remain.
 func (r *reader) end() error {
-	_ = r.End() // wrong returns the error
+	_ = r.End() // corruptErr returns the error
 	return r.corruptErr()
 }

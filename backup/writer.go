@@ -53,7 +53,7 @@ func (w *Writer) Stable(s *Stable) error {
 }
 
 // Table writes a table with zero or more of its rows, and returns the uncompressed size in bytes.
-// Further rows of the same table may follow in the next call, with t.More set.
+// Further rows of the same table may follow in the next call, with t.Continued set.
 func (w *Writer) Table(t *Table) (int, error) {
 	written, more := 0, t.Continued
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {

@@ -11,7 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// randomCluster has hosts numbered from 1 and groups from 1, the metadata.
+// randomCluster returns a cluster whose hosts and groups are numbered from 1. Group 1 is the
+// metadata group.
 func randomCluster(seed uint64) (c Cluster) {
 	r := rand.New(rand.NewPCG(seed, 17))
 	sites, racks := []string{"", "a", "b"}[:1+r.IntN(3)], []string{"", "7", "8", "9"}[:1+r.IntN(4)]
@@ -42,7 +43,8 @@ func randomCluster(seed uint64) (c Cluster) {
 	return c
 }
 
-// shared counts the pairs of hosts that are in one site, and those in one rack.
+// sharedDomains returns the number of host pairs that share a site and the number that share a
+// rack.
 func shared(c Cluster, hosts []id.Host) []int {
 	n := []int{0, 0}
 	for i, a := range hosts {
@@ -59,7 +61,8 @@ func shared(c Cluster, hosts []id.Host) []int {
 	return n
 }
 
-// furtherApart returns hosts with one exchanged for another, if they share less then.
+// lessCrowded returns hosts with one of them replaced by another, if that reduces the number of
+// shared failure domains. Otherwise it returns nil.
 func furtherApart(c Cluster, hosts []id.Host, another id.Host) []id.Host {
 	for i := range hosts {
 		with := slices.Clone(hosts)
@@ -75,12 +78,12 @@ func hasRoom(h Host, bytes uint64) bool {
 	return h.DiskBytes == 0 || 5*(h.DiskBytes-h.FreeBytes+bytes) <= 4*h.DiskBytes
 }
 
-// carryOut makes a move, which has to be possible and to do no harm.
+// applyMove applies m to c. It fails the test if the move is invalid or violates M1.
 func carryOut(t *testing.T, c Cluster, m Move) {
 	g := &c.Groups[slices.IndexFunc(c.Groups, func(g Group) bool { return g.ID == m.Group })]
 	if m.Kind == Leader {
 		if g.Leader != m.From || g.LeaderPinned || !slices.Contains(g.Hosts, m.To) {
-			t.Fatalf("%+v can't be done to %+v", m, g)
+			t.Fatalf("invalid move %+v for group %+v", m, g)
 		}
 		g.Leader = m.To
 		return
@@ -88,11 +91,11 @@ func carryOut(t *testing.T, c Cluster, m Move) {
 	from, to, was := &c.Hosts[m.From-1], &c.Hosts[m.To-1], shared(c, g.Hosts)
 	pinned := m.Reason <= EmptyHost && slices.Contains(g.Pinned, m.From)
 	if !slices.Contains(g.Hosts, m.From) || slices.Contains(g.Hosts, m.To) || m.Bytes != g.Bytes || pinned || to.Drained || !hasRoom(*to, g.Bytes) {
-		t.Fatalf("%+v can't be done to %+v and %+v", m, g, to)
+		t.Fatalf("invalid move %+v for group %+v and target %+v", m, g, to)
 	}
 	g.Hosts = append(slices.DeleteFunc(g.Hosts, func(n id.Host) bool { return n == m.From }), m.To)
 	if slices.Compare(shared(c, g.Hosts), was) > 0 {
-		t.Fatalf("M1: %+v brings replicas together", m)
+		t.Fatalf("M1: %+v increases crowding", m)
 	}
 	g.Pinned = append(g.Pinned, m.To)
 	if g.Leader == m.From {
@@ -103,16 +106,17 @@ func carryOut(t *testing.T, c Cluster, m Move) {
 	}
 }
 
-// FuzzPlan: a plan can be carried out, copies no more replicas than there are, and keeps M1, M4 and M6.
+// FuzzPlan checks that a plan is executable, has no more replica moves than there are replicas,
+// and preserves M1, M4 and M6.
 func FuzzPlan(f *testing.F) {
-	for _, seed := range append(sample.Of(f, 0, 1000), 2048, 2461, 88766, 101710, 132534, 147776) { // the last ones have failed once
+	for _, seed := range append(sample.Of(f, 0, 1000), 2048, 2461, 88766, 101710, 132534, 147776) { // the explicit seeds are regressions
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		c := randomCluster(seed)
 		moves := Plan(c)
 		if !reflect.DeepEqual(c, randomCluster(seed)) || !slices.Equal(moves, Plan(c)) {
-			t.Fatal("the question was changed, or has two answers")
+			t.Fatal("Plan modified its input or is not deterministic")
 		}
 		if _, due := Due(c); due && len(moves) == 0 || len(c.Hosts) <= 2 && len(moves) > 0 {
 			t.Fatalf("%d hosts, due: %v, and the plan is %+v", len(c.Hosts), due, moves)
@@ -128,12 +132,12 @@ func FuzzPlan(f *testing.F) {
 			replicas += len(g.Hosts)
 			for _, h := range c.Hosts {
 				if better := furtherApart(c, g.Hosts, h.ID); better != nil && hasRoom(h, g.Bytes) && len(c.Hosts) > 2 && !c.Hosts[0].Drained {
-					t.Fatalf("M1: group %d stays on %v, but %v share less", g.ID, g.Hosts, better)
+					t.Fatalf("M1: group %d stays on %v, but %v are less crowded", g.ID, g.Hosts, better)
 				}
 			}
 		}
 		if copies > replicas {
-			t.Fatalf("%d copies for %d replicas: %+v", copies, replicas, moves)
+			t.Fatalf("%d replica moves for %d replicas: %+v", copies, replicas, moves)
 		}
 		if again := Plan(c); len(again) > 0 {
 			t.Fatalf("M4: after the plan there is another: %+v", again)
@@ -147,8 +151,8 @@ func FuzzPlan(f *testing.F) {
 	})
 }
 
-// comesToRest lets the pins lapse. A replica may then find a better place still, but no layout
-// comes twice, and at the end M4 holds without any pin.
+// checkConverges clears the pins and plans again until the plan is empty. Replicas may move again,
+// but no layout may recur, and M4 must finally hold without pins.
 func comesToRest(t *testing.T, c Cluster) {
 	for seen := map[string]bool{}; ; {
 		for i := range c.Groups {
@@ -160,7 +164,7 @@ func comesToRest(t *testing.T, c Cluster) {
 		}
 		layout := fmt.Sprint(c.Groups)
 		if seen[layout] {
-			t.Fatalf("M4: it goes round in circles through %s", layout)
+			t.Fatalf("M4: layout recurs: %s", layout)
 		}
 		seen[layout] = true
 		for _, m := range moves {
@@ -172,7 +176,8 @@ func comesToRest(t *testing.T, c Cluster) {
 	}
 }
 
-// staysAtRest lets the writes to some groups grow by a fifth, and those to all others shrink.
+// checkStable checks that no move is due if the write rate of the selected groups grows by 20% and
+// that of all others shrinks by 20%.
 func staysAtRest(t *testing.T, c Cluster, grows func(Group) bool) {
 	c.Groups = slices.Clone(c.Groups)
 	for i, g := range c.Groups {

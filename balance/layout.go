@@ -62,8 +62,9 @@ const (
 	// replicaBytes is the fixed cost of a replica, roughly its memory use. It spreads empty
 	// replicas evenly by count.
 	replicaBytes = 16 << 20
-	// halfWeightWriteRate is the total write rate, in bytes per second, at which writes get half their full
-	// weight. Lower rates are negligible for a host, and their distribution is mostly noise.
+	// halfWeightWriteRate is the total write rate, in bytes per second, at which writes get half
+	// their full weight. Lower rates are negligible for a host, and their distribution is mostly
+	// noise.
 	halfWeightWriteRate = 64 << 10
 	// margin is the smallest significant load difference: a tenth of a fair share.
 	margin = 0.1
@@ -158,8 +159,8 @@ func (l *Layout) count(g *Group, h *host, sign int) {
 	h.writes += float64(sign) * writes
 }
 
-// add and remove are like count, but also adjust the free disk space, which does not reflect the
-// change yet.
+// add and remove are like adjustLoad, but also adjust the free disk space, which does not reflect
+// the change yet.
 func (l *Layout) add(g *Group, h *host) {
 	l.count(g, h, +1)
 	h.FreeBytes -= min(g.Bytes, h.FreeBytes)
@@ -174,7 +175,7 @@ func (l *Layout) remove(g *Group, h *host) {
 // of replicas in any group.
 const sameSite = 1 << 8
 
-// crowding returns the penalty for the sites and racks that h shares with others, excluding but.
+// crowding returns the penalty for the sites and racks that h shares with others, ignoring except.
 func (h *host) crowding(others []*host, but *host) (n int) {
 	if h.Site == "" && h.Rack == "" {
 		return 0

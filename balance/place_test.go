@@ -28,18 +28,18 @@ func TestPlace(t *testing.T) {
 		among    []Candidate // nil: all
 		g        Group
 		replicas int
-		want     places // for one group after the other
+		want     places // results of consecutive calls
 	}{
 		{"two hosts, two replicas: each group is on both", Cluster{Hosts: two}, nil, on(0), 2, places{{1, 2}, {1, 2}}},
-		{"one of them is away: groups begin on the other", Cluster{Hosts: two}, []Candidate{{ID: 1}}, on(0), 2, places{{1}, {1}}},
+		{"one host offline: groups start on the other", Cluster{Hosts: two}, []Candidate{{ID: 1}}, on(0), 2, places{{1}, {1}}},
 		{"single replicas are spread evenly", Cluster{Hosts: two}, nil, on(0), 1, places{{1}, {2}, {1}, {2}}},
-		{"so are pairs, over an odd number of hosts", Cluster{Hosts: three}, nil, on(0), 2, places{{1, 2}, {3, 1}, {2, 3}}},
+		{"pairs are spread evenly over an odd number of hosts", Cluster{Hosts: three}, nil, on(0), 2, places{{1, 2}, {3, 1}, {2, 3}}},
 		{"a new host is filled first", Cluster{three, []Group{on(0, 1, 2), on(0, 1, 2)}}, nil, on(0), 1, places{{3}, {3}, {1}}},
 		{"equal hosts are taken in the order given", Cluster{Hosts: two}, []Candidate{{ID: 2}, {ID: 1}}, on(0), 1, places{{2}}},
-		{"a low rank goes before an empty host", Cluster{two, []Group{on(0, 2)}}, []Candidate{{1, 1}, {2, 0}}, on(0), 2, places{{2, 1}}},
-		{"without hosts there is no place", Cluster{}, nil, on(0), 1, places{nil}},
+		{"rank takes precedence over load", Cluster{two, []Group{on(0, 2)}}, []Candidate{{1, 1}, {2, 0}}, on(0), 2, places{{2, 1}}},
+		{"no hosts", Cluster{}, nil, on(0), 1, places{nil}},
 		{"a replacement goes where the load is least", Cluster{two, uneven}, nil, on(gib), 1, places{{2}, {2}}},
-		{"new groups go by number", Cluster{two, uneven}, nil, on(0), 1, places{{1}, {1}, {2}}},
+		{"new groups are spread by replica count", Cluster{two, uneven}, nil, on(0), 1, places{{1}, {1}, {2}}},
 		{"another rack goes before an empty host", Cluster{[]Host{{ID: 1, Rack: "7"}, {ID: 2, Rack: "7"}, {ID: 3, Rack: "8"}}, []Group{on(gib, 3)}}, nil, on(gib, 1), 1, places{{3}}},
 		{"another site goes before another rack", Cluster{Hosts: []Host{{ID: 1, Site: "a", Rack: "7"}, {ID: 2, Site: "a", Rack: "8"}, {ID: 3, Site: "b", Rack: "7"}}}, nil, on(0), 2, places{{1, 3}, {2, 3}}},
 		{"drained hosts and full disks come last", Cluster{Hosts: []Host{{ID: 1, Drained: true}, {ID: 2, Disk: Disk{100, 19}}, {ID: 3}}}, nil, on(0), 2, places{{3, 1}, {3, 2}}},
@@ -58,8 +58,8 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-// FuzzPlace: a group gets as many different hosts as it can have, and no other host would
-// set its replicas further apart (M1).
+// FuzzPlace checks that a group gets as many distinct hosts as possible, and that no other host
+// would reduce its crowding (M1).
 func FuzzPlace(f *testing.F) {
 	for seed := range uint64(100) {
 		f.Add(seed, uint8(seed%5))
@@ -72,7 +72,7 @@ func FuzzPlace(f *testing.F) {
 		}
 		for _, h := range c.Hosts {
 			if better := furtherApart(c, place, h.ID); better != nil {
-				t.Fatalf("got %v, but %v share less: %+v", place, better, c.Hosts)
+				t.Fatalf("got %v, but %v are less crowded: %+v", place, better, c.Hosts)
 			}
 		}
 	})

@@ -54,8 +54,8 @@ type option struct {
 	fair     float64
 }
 
-// moveCostFraction is the fraction of its own weight that a move must gain in addition to margin. It prevents
-// copying a huge replica only to make another host almost as busy.
+// moveCostFraction is the fraction of its own weight that a move must gain in addition to
+// loadMargin. It prevents copying a huge replica only to make another host almost as busy.
 const moveCostFraction = 0.1
 
 // useful is the criterion of Plan: the target ends well below the source's previous load.
@@ -67,11 +67,12 @@ func (o option) direct() bool {
 	return o.useful() && o.from-o.off/2 >= o.fair && o.to+o.on/2 <= o.fair
 }
 
-// loadFluctuation is the factor by which two loads diverge if one grows and the other shrinks by 20% (M4).
+// loadFluctuation is the factor by which two loads diverge if one grows and the other shrinks by
+// 20% (M4).
 const loadFluctuation = 1.2 / 0.8
 
-// certain is the criterion of Due: the move would be useful even if a swing had inflated the
-// difference between the hosts. No move is therefore certain after a plan has been executed.
+// robust is the criterion of Due: the move would be useful even if loadFluctuation had inflated
+// the difference between the hosts. No move is therefore robust after a plan has been executed.
 func (o option) certain() bool {
 	extra := o.on - o.off + margin
 	return loadFluctuation*(o.to+moveCostFraction*o.off)+max(extra, loadFluctuation*extra) <= o.from-o.off
@@ -81,7 +82,7 @@ func (o option) loads() (from, to Change) {
 	return Change{o.from / o.fair, (o.from - o.off) / o.fair}, Change{o.to / o.fair, (o.to + o.on) / o.fair}
 }
 
-// A mover plans the best move of g that satisfies worth, and reports whether there was one.
+// A mover plans the best move of g that satisfies accept, and reports whether there was one.
 type mover func(g *group, worth func(option) bool) bool
 
 // planner simulates moves on a cluster.
@@ -126,7 +127,7 @@ func newPlanner(c Cluster) *planner {
 	return p
 }
 
-// once plans the first move that satisfies worth, and reports whether there was one.
+// planOne plans the first move that satisfies accept, and reports whether there was one.
 func (p *planner) once(move mover, worth func(option) bool) bool {
 	return slices.ContainsFunc(p.groups, func(g *group) bool { return move(g, worth) })
 }
@@ -201,11 +202,11 @@ func (p *planner) exchange(g *group, worth func(option) bool) bool {
 	return false
 }
 
-// gap returns an option that tests whether high significantly exceeds low.
+// loadGap returns the loads of a zero-weight move, to test whether high significantly exceeds low.
 func gap(high, low float64) option { return option{from: high, to: low} }
 
-// exchangeSet selects the replicas to move from target to source in exchange for g, so that both hosts
-// end well below the source's previous load. It returns nil if it finds no such set.
+// exchangeSet selects the replicas to move from target to source in exchange for g, so that both
+// hosts end well below the source's previous load. It returns nil if it finds no such set.
 func (p *planner) exchangeSet(g *group, source, target *host, worth func(option) bool) (back []*group) {
 	if !g.mayGo(source, target) {
 		return nil

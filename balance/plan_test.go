@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// TestPlans runs testdata/plans. Hosts are numbered from 1 and groups from 2, line by line;
-// sizes are in GiB, writes in KiB/s; the first host of a group leads it.
+// TestPlans runs testdata/plans. Hosts are numbered from 1 and groups from 2, in input order.
+// Sizes are in GiB and write rates in KiB/s. The first host of a group is its leader.
 func TestPlans(t *testing.T) {
 	datadriven.RunTest(t, "testdata/plans", func(t *testing.T, d *datadriven.TestData) string {
 		var c Cluster
@@ -58,7 +58,8 @@ func (c *Cluster) read(t *testing.T, line string) {
 	}
 }
 
-// outgrown is a pair with 10,000 groups, and hosts that have just joined it.
+// expandedCluster returns a cluster with 10,000 groups on its first two hosts. The other hosts are
+// empty.
 func outgrown(hosts int) (c Cluster) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range hosts {
@@ -70,8 +71,8 @@ func outgrown(hosts int) (c Cluster) {
 	return c
 }
 
-// Many small groups are spread although no single one makes a difference, and hardly more
-// is copied than the half that has to be.
+// Many small groups are spread although no single move is significant. Half of the bytes must be
+// copied, and the plan may copy at most 55%.
 func TestTenThousandGroups(t *testing.T) {
 	c := outgrown(4)
 	var copied, all uint64

@@ -70,7 +70,7 @@ func (a *resultDecoder) open(status int) error {
 	return nil
 }
 
-// readHead reads the answer up to its first row, or to its end if it has no "data".
+// readHeader reads the response up to its first row, or to its end if it has no "data".
 func (a *resultDecoder) readHead() (o outcome, err error) {
 	d := json.NewDecoder(io.TeeReader(io.LimitReader(a.from, maxValue), &a.start))
 	d.UseNumber()

@@ -11,7 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// FuzzAnswer: whatever a host answers, in however small pieces, is refused or has rows.
+// FuzzAnswer checks that any response yields either rows or an error, and that the result is the
+// same if the response arrives one byte at a time.
 func FuzzAnswer(f *testing.F) {
 	f.Add([]byte(`{"code":0,"column_meta":[["ts","TIMESTAMP",8],["v","DOUBLE",8]],"data":[["2024-05-01T08:00:00.000Z",1.5],[null,"x"]],"rows":2}`), 200)
 	f.Add([]byte(`{"code":9728,"desc":"syntax error"}`), 200)
@@ -37,7 +38,7 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// An answer that is cut off anywhere, or has a misplaced comma, must not pass as whole.
+// A response that is truncated at any point, or has a misplaced comma, must be rejected.
 func TestBrokenAnswers(t *testing.T) {
 	broken := []string{`{"data":[[1][2]]}`, `{"data":[,[1]]}`, `{"data":[[1],]}`, `{"data":[[1],,[2]]}`, `{"data":[}`, `{"data":[1]}`, `[]`}
 	for _, whole := range []string{changed, `{"code":0,"desc":"no rows"}`} {
@@ -52,12 +53,12 @@ func TestBrokenAnswers(t *testing.T) {
 	}
 }
 
-// oneByOne gives one byte at a time.
+// oneByteReader returns at most one byte per Read.
 type oneByOne struct{ *bytes.Reader }
 
 func (o oneByOne) Read(b []byte) (int, error) { return o.Reader.Read(b[:min(len(b), 1)]) }
 
-// FuzzCells: a row that is JSON has the cells that encoding/json finds in it.
+// FuzzCells checks that appendCells agrees with encoding/json on every valid JSON array.
 func FuzzCells(f *testing.F) {
 	for _, row := range []string{`[]`, `[1,-2.5e3,"a","\u00e9\n",null,true,false]`, `[ {"a":[1]} , [2] ]`, `["],["]`} {
 		f.Add(row)

@@ -69,7 +69,7 @@ func (c Config) Check() error {
 type Client struct {
 	config Config
 	http   *http.Client
-	// first routes to EndPoints only; either also includes the secondary cluster. Without a
+	// primary routes to EndPoints only; anyCluster also includes the secondary cluster. Without a
 	// secondary cluster they are the same route.
 	first, either *route
 }
@@ -136,9 +136,9 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 	return rows, err
 }
 
-// run sends the statement to one host after another until take succeeds on a response or the retry
-// policy ends the attempts. If take returns an error, it must close the exchange. ctx is caller
-// with the statement timeout applied.
+// run sends the statement to one host after another until consume succeeds on a response or the
+// retry policy ends the attempts. If consume returns an error, it must close the exchange. ctx is
+// caller with the statement timeout applied.
 func (c *Client) run(ctx, caller context.Context, statement string, take func(*exchange) error) error {
 	r := c.first
 	if forEitherCluster(statement) {

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// host serves one answer and counts how often it was asked.
+// fakeHost is an HTTP server that counts its requests.
 type host struct {
 	*httptest.Server
 	asked atomic.Int64
@@ -60,7 +60,7 @@ func dial(t *testing.T, endPoints ...string) *Client {
 	return c
 }
 
-// closedPort is an address that refuses connections.
+// closedPort returns an address that refuses connections.
 func closedPort(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -81,8 +81,8 @@ func TestNextHost(t *testing.T) {
 	}{
 		{"refused connection", closedPort(t), "CREATE DATABASE d", nil},
 		{"no master", masterless.addr(), "CREATE DATABASE d", nil},
-		{"connection cut, harmless to repeat", cut.addr(), "INSERT INTO t VALUES (1, 1)", nil},
-		{"connection cut, not to be repeated", cut.addr(), "CREATE DATABASE d", ErrUnknownOutcome},
+		{"connection lost, idempotent statement", cut.addr(), "INSERT INTO t VALUES (1, 1)", nil},
+		{"connection lost, non-idempotent statement", cut.addr(), "CREATE DATABASE d", ErrUnknownOutcome},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := good.asked.Load()
@@ -100,7 +100,7 @@ func TestNextHost(t *testing.T) {
 	}
 }
 
-// What a host has said is told, not that the next try ran out of time.
+// If a retry times out, the client returns the earlier server error instead of the timeout.
 func TestLastWordOfAHost(t *testing.T) {
 	first := true
 	h := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -115,7 +115,7 @@ func TestLastWordOfAHost(t *testing.T) {
 	c.config.Timeout = 200 * time.Millisecond
 	_, err := c.Exec(context.Background(), "INSERT INTO t VALUES (1, 1)")
 	if err == nil || !strings.Contains(err.Error(), "it is cut off") {
-		t.Errorf("got %v, want what the host had said", err)
+		t.Errorf("got %v, want the earlier server error", err)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestCells(t *testing.T) {
 	}
 }
 
-// A statement that ends its hosts does not go from one to the next for ever.
+// A statement that crashes its hosts is retried only once.
 func TestStatementThatEndsHosts(t *testing.T) {
 	for name, count := range map[string]int{"one host": 1, "three hosts": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -161,7 +161,7 @@ func TestStatementThatEndsHosts(t *testing.T) {
 			}
 			_, err := dial(t, endPoints...).Query(context.Background(), "SELECT * FROM everything")
 			if err == nil || !strings.Contains(err.Error(), "not retried") {
-				t.Errorf("got %v, want that it was not repeated again", err)
+				t.Errorf("got %v, want a 'not retried' error", err)
 			}
 			if n := asked.Load(); n != 2 {
 				t.Errorf("it ran %d times, want twice", n)
@@ -188,21 +188,21 @@ func TestStatementThatEndsHosts(t *testing.T) {
 		c.config.TryTimeout = 50 * time.Millisecond
 		_, err := c.Query(context.Background(), "SELECT * FROM everything")
 		if err == nil || !strings.Contains(err.Error(), "not retried") || hosts[0].asked.Load() != 1 {
-			t.Errorf("got %v, want that it was not repeated again", err)
+			t.Errorf("got %v, want a 'not retried' error and one request to the first host", err)
 		}
 	})
 }
 
-// A stream gives rows while others are still made, and says if they were not all.
+// A Stream returns rows before the response is complete, and reports a truncated result.
 func TestStream(t *testing.T) {
 	const head = `{"code":0,"column_meta":[["n","BIGINT",8],["s","VARCHAR",9]],"data":[[1,"a\"]b"]`
 	for _, c := range []struct {
 		name, rest string
 		cut        bool
-		want       string // of the error
+		want       string // substring of the error
 	}{
 		{"whole", ",[2,null]],\"rows\":2,\"timing\":5}", false, ""},
-		{"given up by the host", ",[2,null]\n{\"code\":1803,\"desc\":\"no memory\"}", true, "result truncated after 2 rows: no memory (0x070B)"},
+		{"aborted by the host", ",[2,null]\n{\"code\":1803,\"desc\":\"no memory\"}", true, "result truncated after 2 rows: no memory (0x070B)"},
 		{"cut between rows", ",[2,null]", true, "unexpected EOF"},
 		{"cut before its end", ",[2,null]]", true, "unexpected EOF"},
 	} {
@@ -239,8 +239,8 @@ func TestStream(t *testing.T) {
 	}
 }
 
-// Whatever pieces an answer comes in, it reads the same, and each connection is used
-// again.
+// A response that arrives one byte at a time is decoded correctly, and consecutive statements
+// reuse one connection.
 func TestAnswerInPieces(t *testing.T) {
 	const text = `{"code":0,"column_meta":[["n","DOUBLE",8],["j","JSON",9]], "data":[ [-1.5e-7,{"a":[1,"}"]}] ,[true,"\u00e9"],[],[false,12] ],"rows":4}` + "\n"
 	a := &resultDecoder{from: iotest.OneByteReader(strings.NewReader(text))}
@@ -265,7 +265,7 @@ func TestAnswerInPieces(t *testing.T) {
 	first := <-from
 	for range 4 {
 		if other := <-from; other != first {
-			t.Errorf("a connection of its own for a statement after another one: %s, %s", first, other)
+			t.Errorf("the connection was not reused: %s, %s", first, other)
 		}
 	}
 }
@@ -279,20 +279,20 @@ func unavailable(body string) func(http.ResponseWriter, *http.Request) {
 	}
 }
 
-// A host that no operator has let in is no reason to wait for long, and none not
-// to ask another.
+// If a host has not been admitted to a cluster, the client retries only briefly, and fails over to
+// another host if there is one.
 func TestOutsiders(t *testing.T) {
 	lone := serve(t, unavailable(outside))
 	_, err := dial(t, lone.addr()).Query(context.Background(), "SELECT 1")
 	var refused *Error
 	if !errors.As(err, &refused) || refused.Code != CodeNoDnode || !strings.HasPrefix(err.Error(), "Dnode does not exist") {
-		t.Errorf("got %v, want what the host says", err)
+		t.Errorf("got %v, want the server's error", err)
 	}
 	good := serve(t, say(changed))
 	if _, err := dial(t, lone.addr(), good.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
 		t.Errorf("with another host: %v", err)
 	}
-	// It is let in meanwhile.
+	// The host is admitted while the client retries.
 	var asked atomic.Int64
 	late := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if asked.Add(1) < 5 {
@@ -302,12 +302,12 @@ func TestOutsiders(t *testing.T) {
 		say(changed)(w, r)
 	})
 	if _, err := dial(t, late.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
-		t.Errorf("let in meanwhile: %v", err)
+		t.Errorf("host admitted during the retries: %v", err)
 	}
 }
 
-// What must not run twice is given the time that it takes: another host could
-// not tell what became of it.
+// TryTimeout does not apply to a statement that is not idempotent, because the statement cannot be
+// retried on another host.
 func TestSlowAndNotRepeatable(t *testing.T) {
 	slow := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		select {
@@ -320,11 +320,11 @@ func TestSlowAndNotRepeatable(t *testing.T) {
 	c := dial(t, slow.addr(), other.addr())
 	c.config.TryTimeout = 50 * time.Millisecond
 	if _, err := c.Exec(context.Background(), "CREATE DATABASE d"); err != nil {
-		t.Errorf("got %v, want the answer", err)
+		t.Errorf("got %v, want success", err)
 	}
 }
 
-// A query that takes longer than the first tries is not asked for ever anew.
+// A query that outlasts TryTimeout eventually succeeds, because the attempt timeout grows.
 func TestSlowQuery(t *testing.T) {
 	slow := func() *host {
 		return serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -338,7 +338,7 @@ func TestSlowQuery(t *testing.T) {
 	c := dial(t, slow().addr(), slow().addr())
 	c.config.TryTimeout = 50 * time.Millisecond
 	if _, err := c.Query(context.Background(), "SELECT 1"); err != nil {
-		t.Errorf("got %v, want the answer", err)
+		t.Errorf("got %v, want success", err)
 	}
 }
 

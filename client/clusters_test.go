@@ -16,16 +16,17 @@ import (
 	"time"
 )
 
-// What a host of a wire does, if it gives no answer.
+// Behaviors of a host in a fakeNetwork. Any other value is the body of the host's response.
 const (
 	down      = ""          // refuses connections
-	unplugged = "unplugged" // never takes them
-	frozen    = "frozen"    // takes statements and says nothing
-	dying     = "dying"     // takes them and hangs up
+	unplugged = "unplugged" // lets connection attempts time out
+	frozen    = "frozen"    // reads statements and never responds
+	dying     = "dying"     // reads a statement and closes the connection
 	busy      = "busy"      // answers pings at once, and statements after 10 s
 )
 
-// wire is hosts under fake time. It notes who was dialled when.
+// fakeNetwork is a client with in-memory hosts, for use with synctest. It records the host and
+// time of each dial.
 type wire struct {
 	*Client
 	mu    sync.Mutex
@@ -78,7 +79,7 @@ func (w *wire) dial(ctx context.Context, endPoint string) (net.Conn, error) {
 	return near, nil
 }
 
-// exec wants a statement to end so after these tries.
+// exec runs a statement and checks the sequence of dials and the resulting error.
 func (w *wire) exec(t *testing.T, statement, tries string, want error) {
 	t.Helper()
 	w.mu.Lock()
@@ -98,7 +99,7 @@ const (
 	full      = `{"code":2327,"desc":"not enough disk space"}`
 )
 
-// listed is as tnode sql -h a,b has it.
+// twoHostConfig returns a configuration like that of tnode sql -h a,b.
 func listed() Config {
 	config := DefaultConfig()
 	config.EndPoints, config.Unreachable = []string{"a:1", "b:1"}, time.Second
@@ -128,13 +129,14 @@ func TestOnlyWhatIsHarmlessIsRepeated(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWire(t, listed(), map[string]string{"a": c.a, "b": changed})
 				w.exec(t, c.statement, c.tries, c.want)
-				w.exec(t, c.statement, "b", nil) // the next one does not meet the same fate
+				w.exec(t, c.statement, "b", nil) // the next statement avoids the failed host
 			})
 		})
 	}
 }
 
-// The other cluster may not have the table yet. That does not say that the row is nowhere.
+// The other cluster may not have the table yet. Its rejection does not prove that the first
+// attempt failed to store the row.
 func TestRefusalAfterAnUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWire(t, listed(), map[string]string{"a": dying, "b": `{"code":9731,"desc":"Table does not exist"}`})

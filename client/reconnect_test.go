@@ -48,7 +48,7 @@ func TestParseURL(t *testing.T) {
 	}
 }
 
-// No keys that are taken leave a statement less time than Timeout.
+// FuzzKeys checks that no accepted options give a statement less time than Timeout.
 func FuzzKeys(f *testing.F) {
 	f.Add("enableAutoReconnect=true&slaveClusterHost=b,[::1]&reconnectIntervalMs=18446744073709551615&reconnectRetryCount=18446744073709551615")
 	f.Fuzz(func(t *testing.T, keys string) {
@@ -56,7 +56,7 @@ func FuzzKeys(f *testing.F) {
 			t.Errorf("in a connection string: got %v", c.statementTime())
 		}
 		if c := DefaultConfig(); c.Reconnect.Set(keys) == nil && c.statementTime() < c.Timeout {
-			t.Errorf("by themselves: got %v", c.statementTime())
+			t.Errorf("with Reconnect.Set: got %v", c.statementTime())
 		}
 	})
 }
@@ -85,7 +85,7 @@ func TestClusterIsLeftOnlyWhenAllItsHostsFail(t *testing.T) {
 		w.exec(t, insertRow, "a2 a1", nil)
 		w.hosts["a1"], w.hosts["a2"] = frozen, frozen
 		w.exec(t, insertNow, "a1", ErrUnknownOutcome)
-		w.exec(t, insertNow, "a2 a2@2s", ErrUnknownOutcome) // and a ping
+		w.exec(t, insertNow, "a2 a2@2s", ErrUnknownOutcome) // the second dial is a ping
 		w.hosts["a1"] = changed
 		w.exec(t, insertNow, "b1", nil)
 		w.hosts["b1"] = down
@@ -101,7 +101,7 @@ func TestWhatIsAboutOneClusterStaysThere(t *testing.T) {
 			w.exec(t, statement, "a1 a2", syscall.EHOSTUNREACH)
 		}
 		if _, err := w.Get(t.Context(), "/api/v1/summary"); !errors.Is(err, syscall.EHOSTUNREACH) {
-			t.Errorf("a page: got %v, want that no host of the first cluster answers", err)
+			t.Errorf("Get: got %v, want EHOSTUNREACH from the primary cluster", err)
 		}
 	})
 }

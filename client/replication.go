@@ -119,7 +119,7 @@ type PipeSource struct {
 }
 
 // Checksum holds counts and checksums of a database's contents. Clusters that hold the same writes
-// have equal summaries, regardless of their numbers of vgroups. Equal values that were written to
+// have equal checksums, regardless of their numbers of vgroups. Equal values that were written to
 // each cluster separately count as different writes.
 type Checksum struct {
 	Tables      uint64 `json:"tables"`      // includes super tables
@@ -128,15 +128,15 @@ type Checksum struct {
 	Sum         uint64 `json:"sum"` // checksum of the rows
 }
 
-// Summary computes the summary of a database. The server reads all rows with timestamps at or after
-// oldest, in the database's precision. Rows written concurrently may or may not be included.
-// Summary requires READ on the database. All of the client's hosts must belong to one cluster.
+// Checksum computes the checksum of a database. The server reads all rows with timestamps at or
+// after oldest, in the database's precision. Rows written concurrently may or may not be included.
+// Checksum requires READ on the database. All of the client's hosts must belong to one cluster.
 func (c *Client) Summary(ctx context.Context, database string, oldest int64) (Checksum, error) {
 	return c.SummaryBetween(ctx, database, oldest, math.MaxInt64)
 }
 
-// SummaryBetween is like Summary but covers only timestamps in [oldest, before). Use it to exclude
-// recent rows that may still be changing.
+// ChecksumBetween is like Checksum but covers only timestamps in [oldest, before). Use it to
+// exclude recent rows that may still be changing.
 func (c *Client) SummaryBetween(ctx context.Context, database string, oldest, before int64) (Checksum, error) {
 	var sum Checksum
 	params := url.Values{"database": {database}, "oldest": {strconv.FormatInt(oldest, 10)}, "before": {strconv.FormatInt(before, 10)}}

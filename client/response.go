@@ -16,7 +16,7 @@ import (
 )
 
 // response is the HTTP response of one host. A watchdog cancels the request if the
-// host sends nothing for longer than patience.
+// host sends nothing for longer than idleTimeout.
 type response struct {
 	host        string
 	status      int

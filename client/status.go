@@ -79,7 +79,7 @@ type Database struct {
 	BackedUp time.Time `json:"backed_up,omitzero"`
 }
 
-// Alarm is an ongoing problem. What describes it, and Next is the recommended action.
+// Alarm is an ongoing problem, with a description and the recommended action.
 type Alarm struct {
 	Code        string    `json:"code"`
 	Level       string    `json:"level"` // critical, warning, notice

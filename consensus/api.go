@@ -142,7 +142,7 @@ type Snapshotter interface {
 	// Snapshot opens a view of the applied state that can be read while Apply continues. It is
 	// never called concurrently with Apply, and must return quickly.
 	Snapshot() (Snapshot, error)
-	// Finished returns the image of a snapshot that was completely received but not installed,
+	// Finished returns the metadata of a snapshot that was completely received but not installed,
 	// if there is one. It may have been received by an earlier process.
 	Finished() (Image, bool)
 	// Receive starts receiving a snapshot, or resumes after a broken connection or a crash. It
@@ -169,8 +169,8 @@ type Snapshot interface {
 	// chunk. A chunk is at most about 64 KiB, and next is never empty. A nil position selects the
 	// first chunk. The same position always yields the same chunk. At the end, Read returns io.EOF.
 	Read(after []byte) (piece, next []byte, err error)
-	// Digest returns a digest of all chunks, which IncomingSnapshot.Finish verifies. It may have to read the
-	// whole snapshot.
+	// Digest returns a digest of all chunks, which IncomingSnapshot.Finish verifies. It may have to
+	// read the whole snapshot.
 	Digest(ctx context.Context) ([]byte, error)
 	Close() error
 }
@@ -183,8 +183,8 @@ type SpacePinner interface {
 	PinsSpace() bool
 }
 
-// An IncomingSnapshot is a snapshot that is being received. Its methods are called by one goroutine at a time.
-// It must be closed.
+// An IncomingSnapshot is a snapshot that is being received. Its methods are called by one goroutine
+// at a time. It must be closed.
 type IncomingSnapshot interface {
 	// After returns the position to resume from; all earlier chunks have been received. It is nil
 	// at the start, and the last position returned by Snapshot.Read once all chunks have arrived.
@@ -196,6 +196,6 @@ type IncomingSnapshot interface {
 	// deletes it and returns an error. After a temporary failure, such as a lack of disk space or
 	// file descriptors, the data is kept so that Receive can resume.
 	Finish(ctx context.Context, digest []byte) error
-	// Close releases the Copy. The data on disk is kept for Receive or Install.
+	// Close releases all resources. The data on disk is kept for Receive or Install.
 	Close() error
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// fullMachine can make no checkpoint while its disk is full.
+// fullMachine is a state machine whose Checkpoint fails while full is set.
 type fullMachine struct {
 	*listMachine
 	full  atomic.Bool
@@ -29,8 +29,7 @@ func (m *fullMachine) Checkpoint(ctx context.Context) (id.Index, error) {
 	return index, err
 }
 
-// A full disk heals by itself: a checkpoint that finds no room is tried again,
-// and the group goes on.
+// A checkpoint that fails with ErrDiskFull is retried, and the group keeps running.
 func TestACheckpointWithoutRoomIsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := newCluster(t).add('a')
@@ -55,14 +54,14 @@ func TestACheckpointWithoutRoomIsTriedAgain(t *testing.T) {
 		sm.full.Store(false)
 		time.Sleep(2 * checkpointEvery)
 		if s, _ := host.Status(2); s.Faulty != nil || uint64(s.Applied) != sm.made.Load() {
-			t.Errorf("after there was room: fault %v, the checkpoint is at %d, applied is %d", s.Faulty, sm.made.Load(), s.Applied)
+			t.Errorf("after space was freed: fault %v, checkpoint %d, applied %d", s.Faulty, sm.made.Load(), s.Applied)
 		}
 		host.cluster.kill(host)
 	})
 }
 
-// A group that is not written to makes no checkpoints, though its log ends with
-// entries that are not for the state machine: those with which leaders begin.
+// An idle group makes no checkpoints, even though its log ends with a new leader's empty entry,
+// which the state machine never applies.
 func TestAQuietGroupMakesNoCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := newCluster(t).add('a')
@@ -76,12 +75,12 @@ func TestAQuietGroupMakesNoCheckpoints(t *testing.T) {
 		}
 		time.Sleep(2 * checkpointEvery)
 		if s, _ := host.Status(2); s.Applied == 0 {
-			t.Fatal("no leader has begun")
+			t.Fatal("no leader entry was applied")
 		}
 		before := sm.calls.Load()
 		time.Sleep(20 * checkpointEvery)
 		if n := sm.calls.Load() - before; n > 0 {
-			t.Errorf("%d checkpoints of a group in which nothing happened", n)
+			t.Errorf("an idle group made %d checkpoints", n)
 		}
 		if _, err := host.Propose(t.Context(), 2, []byte("x")); err != nil {
 			t.Fatal(err)

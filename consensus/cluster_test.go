@@ -26,11 +26,11 @@ type cluster struct {
 	mu    sync.Mutex
 	hosts map[id.UUID]*testHost
 	arb   *arbitrator.Machine
-	deaf  atomic.Bool              // the arbitrator is told nothing
-	alone atomic.Pointer[testHost] // what it says is lost, and what is said to it
+	deaf  atomic.Bool              // messages to the arbitrator are dropped
+	alone atomic.Pointer[testHost] // messages from and to this host are dropped
 	start time.Time
 	conf  Config
-	bulk  atomic.Int64 // nanoseconds that entries take from host to host
+	bulk  atomic.Int64 // extra latency of Bulk messages, in nanoseconds
 }
 
 // testHost is one Host with its log and state machine.
@@ -44,7 +44,7 @@ type testHost struct {
 	done    chan struct{}
 }
 
-// lockedLog is a waltest.MemoryLog whose writes are durable a moment later.
+// lockedLog is a waltest.MemoryLog with a lock. Its writes become durable after 100 µs.
 type lockedLog struct {
 	mu   sync.Mutex
 	mem  *waltest.MemoryLog
@@ -88,7 +88,7 @@ func (l *lockedLog) Pinned(g id.Group, after id.Index) uint64 {
 	return l.mem.Pinned(g, after)
 }
 
-// listMachine applies by appending, and answers with the length.
+// listMachine is a state machine that appends each entry to a list and returns the list's length.
 type listMachine struct {
 	mu      sync.Mutex
 	applied []string
@@ -96,7 +96,7 @@ type listMachine struct {
 	serves  bool
 	closed  bool
 	fail    error
-	shelf   *shelf // its disk
+	shelf   *shelf
 }
 
 func (m *listMachine) Apply(entries []Entry) ([]any, error) {
@@ -143,7 +143,7 @@ func (m *listMachine) list() []string {
 	return slices.Clone(m.applied)
 }
 
-// newCluster is a cluster without hosts. Those that are there when the test is over end.
+// newCluster returns a cluster without hosts. Hosts that still run when the test ends are stopped.
 func newCluster(t *testing.T) *cluster {
 	cl := &cluster{hosts: map[id.UUID]*testHost{}, arb: arbitrator.NewMachine(arbitrator.DefaultConfig(), arbUUID, 0, nil), start: time.Now(), conf: DefaultConfig()}
 	t.Cleanup(func() {
@@ -155,7 +155,7 @@ func newCluster(t *testing.T) *cluster {
 	return cl
 }
 
-// newPair is a cluster of two hosts with group 2.
+// newPair returns a cluster of two hosts that replicate group 2.
 func newPair(t *testing.T) (cl *cluster, master, other *testHost) {
 	t.Helper()
 	cl = newCluster(t)
@@ -167,7 +167,7 @@ func (cl *cluster) add(name byte) *testHost {
 	return cl.startHost(id.UUID{name}, waltest.NewMemoryLog(), newShelf())
 }
 
-// startHost starts a host over what an earlier one left on its disk.
+// startHost starts a host on the given WAL and disk, which may come from an earlier host.
 func (cl *cluster) startHost(u id.UUID, mem *waltest.MemoryLog, s *shelf) *testHost {
 	r := &testHost{cluster: cl, uuid: u, log: &lockedLog{mem: mem}, list: s.open(mem)}
 	r.Host = New(cl.conf, r.uuid, Log{r.log, r.log}, r, slog.New(slog.DiscardHandler))
@@ -222,7 +222,7 @@ func (cl *cluster) ask(from *testHost, msgs []peer.Message) {
 	}
 }
 
-// kill ends a host at once; the others learn that its port refuses them.
+// kill stops a host without a goodbye, and reports LinkRefused to the other hosts.
 func (cl *cluster) kill(r *testHost) {
 	r.stop()
 	<-r.done
@@ -238,7 +238,7 @@ func (cl *cluster) kill(r *testHost) {
 	}
 }
 
-// pair makes group 2 of two hosts and returns its master and the other.
+// pair creates group 2 on two hosts and returns the leader and the follower.
 func (cl *cluster) pair(t *testing.T, a, b *testHost) (master, other *testHost) {
 	t.Helper()
 	ctx := t.Context()
@@ -289,7 +289,7 @@ func (r *testHost) Call(ctx context.Context, to id.UUID, method string, req []by
 	}
 }
 
-// again starts a host that has left.
+// restart starts a killed host again and attaches group 2.
 func (cl *cluster) again(t *testing.T, r *testHost) *testHost {
 	t.Helper()
 	n := cl.startHost(r.uuid, r.log.mem, r.list.shelf)
@@ -311,8 +311,8 @@ func (cl *cluster) again(t *testing.T, r *testHost) *testHost {
 	return n
 }
 
-// lag makes a pair of hosts, of which the second is away and so far behind that
-// the first has compacted its log.
+// laggingPair creates a pair of hosts. The second is stopped, and the first has compacted the
+// entries that the second lacks.
 func (cl *cluster) lag(t *testing.T, entries int) (master, other *testHost) {
 	t.Helper()
 	cl.conf.KeepForReplicaBytes = 500 // five entries of a waltest.MemoryLog
@@ -326,7 +326,7 @@ func (cl *cluster) lag(t *testing.T, entries int) (master, other *testHost) {
 	}
 	time.Sleep(2 * checkpointEvery)
 	if start := master.log.Groups()[0].Start.Index; start < id.Index(entries/2) {
-		t.Fatalf("the log begins after %d: no copy is needed", start)
+		t.Fatalf("the log starts after %d, so no snapshot is needed", start)
 	}
 	return master, other
 }
@@ -341,13 +341,13 @@ func (cl *cluster) end(t *testing.T, hosts ...*testHost) {
 	}
 }
 
-// within waits until c is closed.
+// waitClosed waits up to a minute for c to be closed.
 func within(t *testing.T, c <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-c:
 	case <-time.After(time.Minute):
-		t.Fatal("no copy within a minute")
+		t.Fatal("the snapshot transfer did not get there within a minute")
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Retained implements Retainer: the last value "hold n" counts.
+// Retained implements Retainer. The last value "hold n" sets the pin, and "hold 0" removes it.
 func (m *listMachine) Retained() (after id.Index, held bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -28,7 +28,7 @@ func (m *listMachine) Retained() (after id.Index, held bool) {
 	return 0, false
 }
 
-// write proposes a value so many times, and waits until the log may have gone.
+// write proposes value the given number of times, and waits for checkpoints and log compaction.
 func (r *testHost) write(t *testing.T, value string, times int) {
 	t.Helper()
 	for range times {
@@ -58,7 +58,7 @@ func values(entries []Entry) (text string) {
 	return text
 }
 
-// P6, on the leader and on the other one.
+// This test checks P6 on both the leader and the follower.
 func TestAHeldLogGoesOnlyBeyondItsBudgetOrForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
@@ -69,7 +69,7 @@ func TestAHeldLogGoesOnlyBeyondItsBudgetOrForRoom(t *testing.T) {
 		cl.kill(other)
 		other = cl.again(t, other)
 		if got, err := other.Committed(t.Context(), 2, 3, 2); values(got) != "4:x 5:x " {
-			t.Errorf("after a start: got %q, %v", values(got), err)
+			t.Errorf("after a restart: got %q, %v", values(got), err)
 		}
 		master.write(t, "x", 9)
 		wantLogAfter(t, 3, master, other)
@@ -107,7 +107,7 @@ func TestCommittedGivesNothingThatIsUndone(t *testing.T) {
 		}
 		other.write(t, "done", 1)
 		if got, err := master.Committed(t.Context(), 2, 3, 1000); values(got) != "4: 5: 6:done " {
-			t.Errorf("got %q, %v, want an election, a change of members and a value", values(got), err)
+			t.Errorf("got %q, %v, want an election, a membership change and a value", values(got), err)
 		}
 	})
 }
@@ -123,10 +123,10 @@ func TestEntriesAreReadFromTheMemberThatHasThem(t *testing.T) {
 			t.Errorf("got %q, %v", values(got), err)
 		}
 		if _, err := master.CommittedAnywhere(t.Context(), 2, 2, 2); !errors.Is(err, ErrLogCompacted) {
-			t.Errorf("what nobody has: %v", err)
+			t.Errorf("entries that no member has: %v", err)
 		}
 		if _, err := other.serveReadLog(t.Context(), id.UUID{'z'}, appendUvarints(nil, 2, 3, 1)); !errors.Is(err, core.ErrNotMember) {
-			t.Errorf("a stranger: %v", err)
+			t.Errorf("request from a non-member: %v", err)
 		}
 		cl.kill(other)
 		if _, err := master.CommittedAnywhere(t.Context(), 2, 3, 2); !errors.Is(err, ErrLogCompacted) {
@@ -135,13 +135,14 @@ func TestEntriesAreReadFromTheMemberThatHasThem(t *testing.T) {
 	})
 }
 
-// An answer is refused, or is one entry at least without a gap. No request gets a stranger any.
+// FuzzLent checks that a log response is either rejected or holds at least one entry, without
+// gaps, and that no request from a non-member is served.
 func FuzzLent(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{2, 1, 'x', 3, 0})
 	f.Fuzz(func(t *testing.T, answer []byte) {
 		if _, err := new(Host).serveReadLog(t.Context(), id.UUID{1}, answer); err == nil {
-			t.Error("a stranger is answered")
+			t.Error("a request from a non-member was served")
 		}
 		if got, err := parseLogResponse(answer, 7); err == nil && got[len(got)-1].Index != id.Index(7+len(got)) {
 			t.Errorf("got %q", values(got))

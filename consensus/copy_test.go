@@ -23,19 +23,19 @@ func TestCopy(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		sameLists(t, master, other)
 		if s := other.list.shelf; s.installs != 1 || s.wrote != 100 {
-			t.Errorf("%d copies of %d pieces, want one of 100", s.installs, s.wrote)
+			t.Errorf("installed %d snapshots with %d chunks, want one with 100", s.installs, s.wrote)
 		}
 		time.Sleep(sweepEvery)
 		if n := master.list.shelf.opened.Load(); n != 0 {
-			t.Errorf("%d snapshots are open, and their reader is back in the log", n)
+			t.Errorf("%d snapshots are still open after the receiver caught up", n)
 		}
 		if _, err := master.Propose(t.Context(), 2, []byte("after it")); err != nil {
 			t.Fatal(err)
 		}
-		cl.kill(master) // and the copy leads, with the arbitrator's vote
+		cl.kill(master) // the receiver becomes leader with the arbitrator's vote
 		time.Sleep(time.Second)
 		if _, err := other.Propose(t.Context(), 2, []byte("alone")); err != nil {
-			t.Errorf("the host with the copy does not go on: %v", err)
+			t.Errorf("the receiver did not take over: %v", err)
 		}
 		if n := len(other.list.list()); n != 102 {
 			t.Errorf("it holds %d values, want 102", n)
@@ -45,12 +45,12 @@ func TestCopy(t *testing.T) {
 	})
 }
 
-// A process that ends anywhere in a copy leaves one whole state behind, and goes
-// on where it was.
+// A receiver that crashes at any step of a transfer keeps one complete state and resumes where it
+// stopped.
 func TestCopyIsResumed(t *testing.T) {
 	for _, at := range []struct {
 		act string
-		n   int // the how manieth
+		n   int // which occurrence of op, from 1
 	}{{"receive", 1}, {"write", 1}, {"write", 50}, {"write", 100}, {"finish", 1}, {"close", 1}, {"install", 1}} {
 		t.Run(fmt.Sprintf("%s %d", at.act, at.n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -59,7 +59,7 @@ func TestCopyIsResumed(t *testing.T) {
 				s := other.list.shelf
 				reached := make(chan struct{})
 				n := 0
-				s.step = func(act string) error { // from here on nothing happens on this disk
+				s.step = func(act string) error { // after the crash, all disk operations fail
 					if act == at.act {
 						if n++; n == at.n {
 							close(reached)
@@ -78,7 +78,7 @@ func TestCopyIsResumed(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				sameLists(t, master, other)
 				if s.wrote != 100 {
-					t.Errorf("%d pieces were written, want each of 100 once", s.wrote)
+					t.Errorf("%d chunks were written, want each of 100 once", s.wrote)
 				}
 				cl.end(t, master, other)
 			})
@@ -86,9 +86,8 @@ func TestCopyIsResumed(t *testing.T) {
 	}
 }
 
-// A copy that was finished when its host died is used, though nobody has the
-// snapshot open any more, nor remembers that there is a copy: a leader keeps its log
-// for a while when it begins.
+// A snapshot that was finished before the receiver crashed is still used, although the source has
+// restarted and has no record of it. This works because a new leader retains its log for a while.
 func TestFinishedCopyNeedsNoSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -120,13 +119,13 @@ func TestFinishedCopyNeedsNoSource(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		sameLists(t, master, other)
 		if s.wrote != 100 || s.installs != 1 {
-			t.Errorf("%d pieces were written, %d copies installed, want 100 and 1", s.wrote, s.installs)
+			t.Errorf("%d chunks were written, %d snapshots installed, want 100 and 1", s.wrote, s.installs)
 		}
 		cl.end(t, master, other)
 	})
 }
 
-// The other side dies: its snapshot is gone, and the copy begins again.
+// If the source crashes, its snapshot is lost and the transfer starts over.
 func TestCopyFromADyingHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -145,7 +144,7 @@ func TestCopyFromADyingHost(t *testing.T) {
 		cl.kill(master)
 		time.Sleep(3 * time.Second)
 		if s, _ := other.Status(2); s.Role == RoleMaster {
-			t.Error("a host that lacks what was acknowledged leads")
+			t.Error("a host that lacks acknowledged entries became leader")
 		}
 		master = cl.again(t, master)
 		time.Sleep(20 * time.Second)
@@ -154,7 +153,7 @@ func TestCopyFromADyingHost(t *testing.T) {
 	})
 }
 
-// However long it takes to check a copy, the log behind it stays.
+// The log after a snapshot is retained however long the receiver takes to verify the snapshot.
 func TestLogStaysWhileACopyIsFinished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -175,14 +174,14 @@ func TestLogStaysWhileACopyIsFinished(t *testing.T) {
 		time.Sleep(2 * readIdle)
 		sameLists(t, master, other)
 		if s := other.list.shelf; s.installs != 1 {
-			t.Errorf("%d copies, want one", s.installs)
+			t.Errorf("installed %d snapshots, want one", s.installs)
 		}
 		cl.end(t, master, other)
 	})
 }
 
-// What was written while a copy was made may be far more than is kept for a replica
-// that is away. It stays until the replica has it, however long that takes.
+// The entries written during a transfer may far exceed KeepForReplicaBytes. They are retained while
+// the receiver catches up, even if that is slow.
 func TestLogStaysForWhoComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -204,7 +203,7 @@ func TestLogStaysForWhoComesBack(t *testing.T) {
 		time.Sleep(10 * checkpointEvery)
 		sameLists(t, master, other)
 		if s := other.list.shelf; s.installs != 1 {
-			t.Errorf("%d copies, want one", s.installs)
+			t.Errorf("installed %d snapshots, want one", s.installs)
 		}
 		if g := master.log.Groups()[0]; g.Start.Index+6 < g.Checkpoint {
 			t.Errorf("the log is kept from %d on, with its checkpoint at %d", g.Start.Index+1, g.Checkpoint)
@@ -213,8 +212,8 @@ func TestLogStaysForWhoComesBack(t *testing.T) {
 	})
 }
 
-// A leader whose disk is full compacts its log behind a copy that is read. Its reader is
-// told at once, and finishes the next one.
+// A leader with a full disk compacts the log after a snapshot that is being read. That transfer is
+// aborted at once, and the receiver finishes only the next snapshot.
 func TestCopyOfACutLogEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -244,16 +243,16 @@ func TestCopyOfACutLogEnds(t *testing.T) {
 		time.Sleep(10 * checkpointEvery)
 		sameLists(t, master, other)
 		if s := other.list.shelf; s.installs != 1 || finished.Load() != 1 {
-			t.Errorf("%d copies were finished, %d installed, want one", finished.Load(), s.installs)
+			t.Errorf("%d snapshots were finished, %d installed, want one", finished.Load(), s.installs)
 		}
 		cl.end(t, master, other)
 	})
 }
 
-// A replica that can't finish a copy, as its disk is too small or damaged, does not keep its
-// leader's log for ever.
+// A replica that cannot finish a snapshot, because its disk is too small or damaged, does not pin
+// the leader's log indefinitely.
 func TestLogIsNotKeptForACopyInVain(t *testing.T) {
-	for name, spoil := range map[string]int{"no room": 0, "always damaged": math.MaxInt} {
+	for name, spoil := range map[string]int{"disk full": 0, "always damaged": math.MaxInt} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cl := newCluster(t)
@@ -284,8 +283,8 @@ func TestLogIsNotKeptForACopyInVain(t *testing.T) {
 	}
 }
 
-// A snapshot that can't be read is given up for a new one: it would keep a bad file for ever
-// that its replica has long repaired.
+// An unreadable snapshot is replaced by a new one. Otherwise it would keep using a damaged file
+// that its replica has already repaired.
 func TestUnreadableSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -307,7 +306,7 @@ func TestUnreadableSnapshot(t *testing.T) {
 	})
 }
 
-// A damaged copy is thrown away.
+// A corrupt snapshot is discarded and fetched again.
 func TestDamagedCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -317,14 +316,13 @@ func TestDamagedCopy(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		sameLists(t, master, other)
 		if s := other.list.shelf; s.wrote != 300 || s.installs != 1 {
-			t.Errorf("%d pieces, %d installed, want 300 and 1", s.wrote, s.installs)
+			t.Errorf("%d chunks written, %d snapshots installed, want 300 and 1", s.wrote, s.installs)
 		}
 		cl.end(t, master, other)
 	})
 }
 
-// While a copy is under way both sides say how far it is; dropping the replica
-// ends it at once.
+// Both hosts report the progress of a transfer. Dropping the replica ends the transfer at once.
 func TestCopyIsSeenAndDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
@@ -340,7 +338,7 @@ func TestCopyIsSeenAndDropped(t *testing.T) {
 		for _, h := range []*testHost{master, other} {
 			st, _ := h.Status(2)
 			if m := st.Members[1]; other.uuid == m.UUID && (m.CopyBytes == 0 || h == master && m.CopyDone == 0) {
-				t.Errorf("the copy is not seen: %+v", m)
+				t.Errorf("the status shows no snapshot progress: %+v", m)
 			}
 		}
 		if err := other.Drop(t.Context(), 2); err != nil {
@@ -351,7 +349,7 @@ func TestCopyIsSeenAndDropped(t *testing.T) {
 			t.Errorf("after the drop there is %+v", st)
 		}
 		cl.end(t, other)
-		for range 3 { // nobody reads, so the log is let go
+		for range 3 { // the snapshot becomes idle, which unpins the log
 			time.Sleep(readIdle)
 			if _, err := master.Propose(t.Context(), 2, []byte("x")); err != nil {
 				t.Fatal(err)
@@ -368,7 +366,7 @@ func TestCopyIsSeenAndDropped(t *testing.T) {
 	})
 }
 
-// A group that the machine has stopped lets nobody wait.
+// When the machine halts a group, its waiting callers get ErrStopped.
 func TestHaltAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
@@ -382,8 +380,8 @@ func TestHaltAnswers(t *testing.T) {
 	})
 }
 
-// TestCopyBodiesGolden compares the wire form of each body with the one that
-// other versions of this program were built with.
+// TestSnapshotMessagesGolden checks that the encoding of each request and response stays
+// compatible with other versions.
 func TestCopyBodiesGolden(t *testing.T) {
 	var got strings.Builder
 	for _, body := range []struct {
@@ -401,8 +399,8 @@ func TestCopyBodiesGolden(t *testing.T) {
 	golden.Promise(t, "copy.golden", []byte(got.String()))
 }
 
-// FuzzCopyBodies: what a decoder takes is what encodes to the same bytes, and it
-// panics at nothing.
+// FuzzCopyBodies checks that the snapshot decoders never panic, and that accepted input survives a
+// round trip.
 func FuzzCopyBodies(f *testing.F) {
 	f.Add(openCopy{group: 2, above: 70}.encode())
 	f.Add(openedCopy{snapshot: SnapshotID{1}, image: Image{Index: 9, Term: 2, Record: exampleRecord(f)}, bytes: 100}.encode())
@@ -429,13 +427,13 @@ func FuzzCopyBodies(f *testing.F) {
 		if p, err := decodeChunks(b); err == nil {
 			again, err := decodeChunks(p.encode())
 			if err != nil || len(again.list) != len(p.list) || again.end != p.end {
-				t.Errorf("%d pieces became %d, %v", len(p.list), len(again.list), err)
+				t.Errorf("%d chunks became %d, %v", len(p.list), len(again.list), err)
 			}
 		}
 	})
 }
 
-// exampleRecord is the configuration of package core's record.golden.
+// exampleRecord returns the configuration in package core's record.golden.
 func exampleRecord(t testing.TB) []byte {
 	b, err := hex.DecodeString("03040801080202010100000000000000000000000000000000020200000000000000000000000000000001")
 	if err != nil {

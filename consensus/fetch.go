@@ -26,7 +26,7 @@ const (
 	progressLogInterval = 10 * time.Second
 )
 
-// fetchers is the number of snapshots that can be received at once, including one for the mnode.
+// numFetchers is the number of snapshots that can be received at once, including one for the mnode.
 const fetchers = core.MaxFetches + 1
 
 // fetches runs Fetch effects one at a time until ctx ends. Run starts one such goroutine for each
@@ -109,7 +109,8 @@ func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
 	return o.image, nil
 }
 
-// hasCopy returns the image of a snapshot that an earlier Fetch completed, if it satisfies f.
+// finishedSnapshot returns the metadata of a snapshot that an earlier Fetch completed, if it
+// satisfies f.
 func (r *replica) hasCopy(f core.Fetch) (image Image, ok bool) {
 	err := r.guarded(func(sm Snapshotter) error {
 		image, ok = sm.Finished()
@@ -118,8 +119,8 @@ func (r *replica) hasCopy(f core.Fetch) (image Image, ok bool) {
 	return image, err == nil && ok && image.Index > f.Above && image.Index >= f.Begins
 }
 
-// cancelFetch cancels the group's running Fetch. It cannot cancel the wrong one, because the machine
-// starts no new Fetch until the previous one has reported its result.
+// cancelFetch cancels the group's running Fetch. It cannot cancel the wrong one, because the
+// machine starts no new Fetch until the previous one has reported its result.
 func (h *Host) cancelFetch(e core.AbortFetch) {
 	if r := h.replica(e.Group); r != nil {
 		r.mu.Lock()

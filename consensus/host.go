@@ -88,7 +88,7 @@ type barrier struct {
 const applyWorkers = 4
 
 // New returns a Host that is idle until Run is called. The owner of the WAL must call Durable
-// after each sync, and the owner of the network must call Receive and Linked.
+// after each sync, and the owner of the network must call Receive and LinkChanged.
 func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger) *Host {
 	h := &Host{conf: conf, self: self, wal: log, net: net, log: logger, start: time.Now()}
 	h.inbox.init()

@@ -26,7 +26,7 @@ func TestTheOtherHostGoesOn(t *testing.T) {
 				for i := range 50 {
 					data := fmt.Sprintf("%d.%d", c, i)
 					if _, err := master.Propose(t.Context(), 2, []byte(data)); err != nil {
-						return // killed in between
+						return // the leader was killed
 					}
 					mu.Lock()
 					acked[data] = true
@@ -40,11 +40,11 @@ func TestTheOtherHostGoesOn(t *testing.T) {
 		time.Sleep(time.Second)
 
 		if _, err := master.Propose(t.Context(), 2, []byte("x")); !errors.Is(err, ErrNoGroup) && !errors.Is(err, ErrStopped) {
-			t.Errorf("stopped host proposes: %v", err)
+			t.Errorf("proposal on a stopped host: %v", err)
 		}
 		n, err := other.Propose(t.Context(), 2, []byte("last"))
 		if err != nil {
-			t.Fatalf("the other host does not go on: %v", err)
+			t.Fatalf("the other host did not take over: %v", err)
 		}
 		if err := other.Read(t.Context(), 2); err != nil {
 			t.Fatalf("read: %v", err)
@@ -61,9 +61,9 @@ func TestTheOtherHostGoesOn(t *testing.T) {
 	})
 }
 
-// A leader that was cut off does not know what becomes of its last entry. Whoever waits
-// for it hears that when the lead is lost: not when the network is back, and never the
-// result of the entry that another leader has put in its place.
+// A partitioned leader cannot learn the outcome of its last entry. The proposal must fail as soon
+// as leadership is lost, not when the partition heals, and must never return the result of the
+// entry that replaced it.
 func TestLostLeadEndsTheWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
@@ -75,7 +75,7 @@ func TestLostLeadEndsTheWait(t *testing.T) {
 		}()
 		time.Sleep(5 * time.Second)
 		if _, err := other.Propose(t.Context(), 2, []byte("in its place")); err != nil {
-			t.Fatalf("the other host does not go on: %v", err)
+			t.Fatalf("the other host did not take over: %v", err)
 		}
 		select {
 		case err := <-answered:
@@ -83,12 +83,12 @@ func TestLostLeadEndsTheWait(t *testing.T) {
 				t.Errorf("got %v, want %v", err, ErrUnknownOutcome)
 			}
 		default:
-			t.Error("the lead is lost, and the proposer still waits")
+			t.Error("the proposal is still pending after leadership was lost")
 		}
 		cl.alone.Store(nil)
 		time.Sleep(3 * time.Second)
 		if got := master.list.list(); !slices.Equal(got, []string{"in its place"}) {
-			t.Errorf("back again it has %v", got)
+			t.Errorf("after the partition healed, the old leader has %v", got)
 		}
 	})
 }
@@ -102,7 +102,7 @@ func TestFollowerNamesTheLeader(t *testing.T) {
 			t.Errorf("got %v, want a NotLeaderError that names %s", err, master.uuid.Short())
 		}
 		if err := other.Read(t.Context(), 2); !errors.As(err, &nl) {
-			t.Errorf("a follower reads: %v", err)
+			t.Errorf("read on a follower: %v", err)
 		}
 		if _, err := other.Propose(t.Context(), 9, []byte("x")); !errors.Is(err, ErrNoGroup) {
 			t.Errorf("got %v, want %v", err, ErrNoGroup)
@@ -123,18 +123,18 @@ func TestHandOver(t *testing.T) {
 	})
 }
 
-// A leader without room on its disk refuses writes: another takes over, and
-// commits with the arbitrator.
+// A leader with a full disk refuses writes. The other host takes over and commits with the
+// arbitrator.
 func TestFullLeaderGivesWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, master, other := newPair(t)
 		master.DiskSpace(true)
 		time.Sleep(time.Second)
 		if _, err := master.Propose(t.Context(), 2, []byte("no room")); err == nil {
-			t.Error("a full host takes a write")
+			t.Error("a full host accepted a write")
 		}
 		if _, err := other.Propose(t.Context(), 2, []byte("room")); err != nil {
-			t.Errorf("the other host does not go on: %v", err)
+			t.Errorf("the other host did not take over: %v", err)
 		}
 		other.DiskSpace(true)
 		time.Sleep(time.Second)
@@ -142,13 +142,13 @@ func TestFullLeaderGivesWay(t *testing.T) {
 		other.DiskSpace(false)
 		time.Sleep(time.Second)
 		if got, want := master.list.list(), other.list.list(); !slices.Equal(got, want) {
-			t.Errorf("with room again the one that was full has %v, the other %v", got, want)
+			t.Errorf("after space was freed, the old leader has %v, the new one %v", got, want)
 		}
 	})
 }
 
-// A full host takes no entries from others: without the arbitrator nobody could
-// commit in its place, and readers keep the leader they have.
+// A full host accepts no entries as a follower, so without the arbitrator no other leader could
+// commit. The full host therefore remains leader and keeps serving reads.
 func TestFullLeaderStaysWithoutArbitrator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, _ := newPair(t)
@@ -178,7 +178,7 @@ func TestAStateMachineThatFailsStopsItsGroupOnly(t *testing.T) {
 			t.Error("the failed group is not faulty")
 		}
 		if _, err := other.Propose(t.Context(), 2, []byte("y")); err != nil {
-			t.Errorf("the other host does not go on: %v", err)
+			t.Errorf("the other host did not take over: %v", err)
 		}
 	})
 }
@@ -214,8 +214,8 @@ func TestRestartReplaysFromTheMark(t *testing.T) {
 	})
 }
 
-// A host that died while it dropped a replica does not attach it again, but
-// must still forget its log.
+// A host that crashed while dropping a replica does not attach it again, but must still be able to
+// delete its log.
 func TestDropWithoutAttach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, _, other := newPair(t)
@@ -233,7 +233,7 @@ func TestDropWithoutAttach(t *testing.T) {
 	})
 }
 
-// A change that was planned for other voters than the group has is refused.
+// A membership change is refused if it was planned for a different set of voters.
 func TestStaleChangeOfMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, master, other := newPair(t)
@@ -244,7 +244,7 @@ func TestStaleChangeOfMembers(t *testing.T) {
 		}
 		c.Voters = c.Voters[:3]
 		if err := master.ChangeMembers(t.Context(), 2, c); err != nil {
-			t.Errorf("planned for the three that there are: %v", err)
+			t.Errorf("planned for the three actual voters: %v", err)
 		}
 	})
 }

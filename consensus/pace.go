@@ -25,8 +25,8 @@ const (
 	// rateCredit is the unused time that a receiver may make up for. It covers the round trip
 	// between two requests.
 	rateCredit = 20 * time.Millisecond
-	// baselineWindows is the number of windows in the baseline. The last 20 s are the best predictor of
-	// the cluster's load.
+	// baselineWindows is the number of windows in the baseline. The last 20 s are the best
+	// predictor of the cluster's load.
 	baselineWindows = 40
 )
 
@@ -37,11 +37,12 @@ type rateProfile struct {
 }
 
 var (
-	// urgentProfile is for under-replicated data. It goes from the minimum to the maximum rate in about
-	// ten seconds.
+	// urgentProfile is for under-replicated data. It goes from the minimum to the maximum rate in
+	// about ten seconds.
 	urgentProfile = rateProfile{begin: 0.25, faster: 0.05, tolerance: 1.5}
-	// backgroundProfile is for a move, during which no data is at risk. It must keep p99 latency within 1.5
-	// times the baseline, and p99 rises sooner than the measure that pace uses (docs/benchmarks).
+	// backgroundProfile is for a move, during which no data is at risk. It must keep p99 latency
+	// within 1.5 times the baseline, and p99 rises sooner than the measure that rateLimiter uses
+	// (docs/benchmarks).
 	backgroundProfile = rateProfile{faster: 0.02, tolerance: 1.25}
 )
 
@@ -64,7 +65,7 @@ type rateLimiter struct {
 		next    time.Time   // when the next byte may be sent
 		rate    float64     // bytes per second; zero if no transfer has started
 		gait    rateProfile // of the most urgent transfer
-		hurried time.Time   // time of the last brisk request
+		hurried time.Time   // time of the last request with urgentProfile
 		sent    time.Time   // when the last byte was sent
 		window  struct {
 			since        time.Time
@@ -101,8 +102,8 @@ func (p *rateLimiter) take(n int, g rateProfile) time.Duration {
 	return at.Sub(now)
 }
 
-// profileFor returns the gait for a snapshot of a group that this host leads. It is gentle if the
-// group has at least two data voters and all of them are in sync.
+// profileFor returns the profile for a snapshot of a group that this host leads. It is
+// backgroundProfile if the group has at least two data voters and all of them are in sync.
 func profileFor(s Status) rateProfile {
 	voters := 0
 	for _, m := range s.Members {

@@ -24,7 +24,7 @@ func TestPace(t *testing.T) {
 		if took := time.Since(begun); took != 2*time.Second {
 			t.Errorf("the fifth 500 bytes went after %s, want 2s", took)
 		}
-		time.Sleep(time.Minute) // what was not sent then is not made up for
+		time.Sleep(time.Minute) // idle time does not allow a later burst
 		begun = time.Now()
 		for range 3 {
 			_ = loop.Pause(t.Context(), p.take(500, urgentProfile)) // t's context does not end here
@@ -40,8 +40,8 @@ func TestPace(t *testing.T) {
 	})
 }
 
-// TestPaceOfADistantReader: a reader that needs some time for the way to a host and back gets
-// as much as others, and who needs far more gets no more at once than an answer holds.
+// A short round trip does not lower a receiver's rate. A receiver with a long round trip gets at
+// most one full response per round trip.
 func TestPaceOfADistantReader(t *testing.T) {
 	const n = 64 << 10
 	for _, test := range []struct {
@@ -63,7 +63,7 @@ func TestPaceOfADistantReader(t *testing.T) {
 				if err := loop.Pause(t.Context(), wait); err != nil {
 					t.Fatal(err)
 				}
-				p.observeWrite(time.Millisecond) // without a calm time the pace stays what it is
+				p.observeWrite(time.Millisecond) // without a baseline, the rate stays at its initial value
 				time.Sleep(test.away)
 			}
 			p.want(test.away.String()+" away", float64(sent)/time.Since(begun).Seconds(), test.want)
@@ -71,7 +71,7 @@ func TestPaceOfADistantReader(t *testing.T) {
 	}
 }
 
-// paced drives a pace through times in which writes take this or that.
+// limiterTest drives a rateLimiter with simulated transfers and write latencies.
 type paced struct {
 	t    *testing.T
 	asks rateProfile
@@ -80,15 +80,15 @@ type paced struct {
 
 const pacedMost = 30_000_000
 
-// writes makes 100 writes a second for so long, each of which takes as long.
+// writes records 100 writes per second for the given length of time, each with latency took.
 func (p *paced) writes(length, took time.Duration) {
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		p.observeWrite(took)
 	}
 }
 
-// copies sends pieces for so long, beside writes that take as long as write says
-// at this pace, and returns the mean pace over the second half.
+// transfers sends chunks for the given length of time and returns the mean rate over the second
+// half. write returns the latency of concurrent writes at a rate, or zero for no writes.
 func (p *paced) copies(length time.Duration, write func(rate float64) time.Duration) (bytesPerSecond float64) {
 	p.t.Helper()
 	const n = 256 << 10
@@ -125,8 +125,8 @@ func (p *paced) want(what string, got, want float64) {
 	}
 }
 
-// TestPaceGivesWay: a copy goes as fast as it may while writes take what they
-// took before it, and slower while they take longer. It never stops.
+// A transfer runs at the maximum rate while write latency stays near the baseline, and slows down
+// while it is higher. It never stops.
 func TestPaceGivesWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
@@ -134,8 +134,8 @@ func TestPaceGivesWay(t *testing.T) {
 		p.want("writes as before", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
 		p.want("writes take a little longer", p.copies(time.Minute, always(2500*time.Microsecond)), pacedMost)
 		p.want("writes take twice as long", p.copies(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
-		p.want("for long", p.copies(10*time.Minute, always(4*time.Millisecond)), minSnapshotRate)
-		p.want("ten times as many", p.copies(time.Minute, func(float64) time.Duration {
+		p.want("after ten minutes of slow writes", p.copies(10*time.Minute, always(4*time.Millisecond)), minSnapshotRate)
+		p.want("ten times as many writes", p.copies(time.Minute, func(float64) time.Duration {
 			for range 9 {
 				p.observeWrite(2 * time.Millisecond)
 			}
@@ -146,7 +146,7 @@ func TestPaceGivesWay(t *testing.T) {
 	})
 }
 
-// TestPaceFindsWhatFits: beyond a pace the copy is what slows writes down.
+// If writes slow down only above some transfer rate, the rate settles near that value.
 func TestPaceFindsWhatFits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
@@ -159,13 +159,13 @@ func TestPaceFindsWhatFits(t *testing.T) {
 			return 2 * time.Millisecond
 		})
 		if got < fits*0.6 || got > fits*1.1 {
-			t.Errorf("%.1f MB/s, %.1f fit", got/1e6, fits/1e6)
+			t.Errorf("got %.1f MB/s, want about %.1f", got/1e6, fits/1e6)
 		}
 	})
 }
 
-// TestPaceFeelsStalls: one long stall among a hundred quick writes counts as what
-// it is to those who wait.
+// A rare long stall among many fast writes is weighted by the delay that it causes, and lowers the
+// rate.
 func TestPaceFeelsStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
@@ -178,12 +178,12 @@ func TestPaceFeelsStalls(t *testing.T) {
 			return 2 * time.Millisecond
 		})
 		if got > pacedMost/3 {
-			t.Errorf("%.1f MB/s beside stalls", got/1e6)
+			t.Errorf("got %.1f MB/s despite stalls", got/1e6)
 		}
 	})
 }
 
-// TestPaceForgetsAStall: one long stall before a copy does not make it deaf.
+// One long stall before a transfer does not inflate the baseline.
 func TestPaceForgetsAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
@@ -194,15 +194,14 @@ func TestPaceForgetsAStall(t *testing.T) {
 	})
 }
 
-// TestPaceWithoutACalmTime: a host that has led no write before the copy does not
-// know what they take.
+// A host that led no write before the transfer has no baseline, and keeps the initial rate.
 func TestPaceWithoutACalmTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
 		p.want("first writes", p.copies(time.Minute, always(50*time.Millisecond)), urgentProfile.begin*pacedMost)
 		time.Sleep(baselineDelay)
 		p.writes(30*time.Second, 50*time.Millisecond)
-		p.want("the next copy", p.copies(time.Minute, always(50*time.Millisecond)), pacedMost)
+		p.want("next transfer", p.copies(time.Minute, always(50*time.Millisecond)), pacedMost)
 	})
 }
 
@@ -214,7 +213,7 @@ func TestMovesGiveWaySooner(t *testing.T) {
 		p.want("at first", p.mu.rate, minSnapshotRate)
 		p.want("writes as before", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
 		p.want("writes take 1.4 times as long", p.copies(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
-		p.want("beside a copy that is needed", p.copies(time.Minute, func(float64) time.Duration {
+		p.want("alongside an urgent transfer", p.copies(time.Minute, func(float64) time.Duration {
 			p.take(1, urgentProfile)
 			return 2800 * time.Microsecond
 		}), pacedMost)

@@ -19,8 +19,8 @@ type replica struct {
 	group    id.Group
 	sm       StateMachine
 	attached id.Index // sm.Applied() when the replica was attached
-	// busy is held for reading during Apply, Checkpoint, Snapshot and the use of a Copy, and for
-	// writing during Install and Close. Lock order: busy, then mu.
+	// busy is held for reading during Apply, Checkpoint, Snapshot and the use of an
+	// IncomingSnapshot, and for writing during Install and Close. Lock order: busy, then mu.
 	busy sync.RWMutex
 
 	mu struct {

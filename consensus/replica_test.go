@@ -33,8 +33,8 @@ func (f *flaky) Checkpoint(context.Context) (id.Index, error) { return 0, nil }
 func (f *flaky) LeaderChanged(id.Term, id.UUID, bool)         {}
 func (f *flaky) Close() error                                 { return nil }
 
-// A state machine that could not apply a batch gets no later one, though more
-// were on their way to it, and nobody waits for them for ever.
+// After Apply fails, the state machine gets none of the batches that were already queued, and all
+// waiting callers are released.
 func TestNothingIsAppliedAfterAFailure(t *testing.T) {
 	h := &Host{}
 	h.inbox.init()
@@ -62,7 +62,7 @@ func TestNothingIsAppliedAfterAFailure(t *testing.T) {
 				t.Errorf("%s: got %v, want %v", what, o.err, c.want)
 			}
 		default:
-			t.Errorf("%s waits for ever", what)
+			t.Errorf("%s is still waiting", what)
 		}
 	}
 	events, _ := h.inbox.take()
@@ -75,8 +75,8 @@ func TestNothingIsAppliedAfterAFailure(t *testing.T) {
 	}
 }
 
-// An entry that comes to stand where a proposal was expected is an answer only if it is
-// of the same term: else another leader has written it.
+// The entry at a proposal's index provides its result only if the terms match. Otherwise another
+// leader wrote the entry.
 func TestAnswerIsOfTheSameTerm(t *testing.T) {
 	r := newReplica(1, &flaky{})
 	for _, c := range []struct {

@@ -33,12 +33,12 @@ const (
 	answerBytes = 256 << 10
 )
 
-// outgoingSnapshot is a local snapshot that another host is fetching. It stays open after the last chunk,
-// because the receiver can lose the data until its WAL refers to the snapshot.
+// outgoingSnapshot is a local snapshot that another host is fetching. It stays open after the last
+// chunk, because the receiver can lose the data until its WAL refers to the snapshot.
 //
 // It ends when the receiver is replicating from the log again, opens another snapshot, or makes no
-// progress for readIdle. Without that limit, a receiver that lacks disk space or finds every
-// snapshot damaged would pin the log until this host's disk is full.
+// progress for snapshotIdleTimeout. Without that limit, a receiver that lacks disk space or finds
+// every snapshot damaged would pin the log until this host's disk is full.
 type outgoingSnapshot struct {
 	openedCopy
 	replica  *replica
@@ -46,10 +46,10 @@ type outgoingSnapshot struct {
 	progress *progress
 	holder   SpacePinner // snap, if it implements SpacePinner
 
-	// turn is a cancellable lock for snap. It holds a token while snap is unused.
+	// sem is a cancellable lock for snap. It holds a token while snap is unused.
 	turn chan struct{}
 
-	// ---- guarded by turn ----
+	// ---- guarded by sem ----
 	snap  Snapshot // nil once closed
 	after []byte   // the furthest position read
 	again bool     // the receiver started over, so a new snapshot would serve as well
@@ -57,7 +57,7 @@ type outgoingSnapshot struct {
 	mu struct {
 		sync.Mutex
 		used   time.Time               // time of the last progress
-		cancel context.CancelCauseFunc // cancels the holder of turn
+		cancel context.CancelCauseFunc // cancels the holder of sem
 		ended  error                   // why the transfer ended; nil while it may continue
 	}
 }
@@ -84,7 +84,7 @@ func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snap
 }
 
 // markProgress records that the receiver made progress, unless it has started over. The caller must
-// hold turn.
+// hold sem.
 func (s *outgoingSnapshot) markProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +93,7 @@ func (s *outgoingSnapshot) markProgress() {
 	}
 }
 
-// end fails current and future reads with why. It does not wait for a running read.
+// end fails current and future reads with cause. It does not wait for a running read.
 func (s *outgoingSnapshot) end(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -293,7 +293,7 @@ func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (diges
 	return digest, refusal(err)
 }
 
-// dismiss ends a host's snapshot transfer. sweep closes the snapshot later.
+// dismiss ends a host's snapshot transfer. closeIdleSnapshots closes the snapshot later.
 func (h *Host) dismiss(e core.Dismiss) {
 	r := h.replica(e.Group)
 	if r == nil {
@@ -402,7 +402,7 @@ func refusal(err error) error {
 	return err
 }
 
-// refused is the inverse of refusal.
+// fromCallError is the inverse of toCallError.
 func refused(err error) error {
 	if said, ok := errors.AsType[*peer.CallError](err); ok && said.Code == codeCompacted {
 		return core.ErrCompacted
@@ -436,7 +436,7 @@ type chunkList struct {
 	end  bool // the snapshot has no further chunks
 }
 
-// chunk is one chunk of a snapshot and the position after it.
+// chunk is a part of a snapshot's data and the position after it.
 type chunk struct{ data, next []byte }
 
 func (o openCopy) encode() []byte {

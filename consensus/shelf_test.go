@@ -16,17 +16,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// shelf is the disk of a listMachine: checkpoints, and copies on their way in.
+// fakeDisk is the disk of a listMachine. It holds checkpoints and an incoming snapshot.
 type shelf struct {
 	mu       sync.Mutex
 	saved    map[id.Index][]string
-	copied   *listCopy // the one that is received, or finished
-	wrote    int       // pieces, all in all
+	copied   *listCopy // the snapshot that is being received or is finished
+	wrote    int       // over all snapshots
 	installs int
-	opened   atomic.Int64 // snapshots that are open
-	spoil    int          // so many copies turn out to be damaged
+	opened   atomic.Int64 // number of open snapshots
+	spoil    int          // number of further snapshots that fail verification
 
-	// step, if not nil, is called before each act on a copy.
+	// hook, if not nil, is called before each snapshot operation. An error fails the operation.
 	step func(act string) error
 }
 
@@ -48,8 +48,8 @@ func (s *shelf) before(act string) error {
 	return step(act)
 }
 
-// open is what a state machine does at start: it takes the finished copy that
-// the log's checkpoint names, or what was saved there.
+// open simulates a state machine's startup. It loads the finished snapshot at the WAL's checkpoint
+// or, if there is none, the state that was saved at that index.
 func (s *shelf) open(log *waltest.MemoryLog) *listMachine {
 	m := &listMachine{shelf: s}
 	for _, g := range log.Groups() {
@@ -64,7 +64,7 @@ func (s *shelf) open(log *waltest.MemoryLog) *listMachine {
 	return m
 }
 
-// Snapshot implements Snapshotter: every entry is a piece.
+// Snapshot implements Snapshotter. Each entry is one chunk.
 func (m *listMachine) Snapshot() (Snapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -108,7 +108,7 @@ func digestOf(list []string) []byte {
 	return sum[:]
 }
 
-// listCopy is a copy on a shelf.
+// incomingList is an IncomingSnapshot on a fakeDisk.
 type listCopy struct {
 	s        *shelf
 	snapshot SnapshotID
@@ -157,7 +157,7 @@ func (c *listCopy) Write(piece, next []byte) error {
 	c.s.wrote++
 	c.list = append(c.list, string(piece))
 	if string(next) != strconv.Itoa(len(c.list)) {
-		return fmt.Errorf("piece %s is number %d", next, len(c.list))
+		return fmt.Errorf("chunk %s arrived at position %d", next, len(c.list))
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (m *listMachine) Install(index id.Index) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.copied == nil || !s.copied.finished || s.copied.image.Index != index {
-		return fmt.Errorf("no finished copy of %d", index)
+		return fmt.Errorf("no finished snapshot at index %d", index)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

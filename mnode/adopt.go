@@ -18,8 +18,8 @@ const (
 	grantsAtOnce = 256
 )
 
-// A GrantTombstone is the tombstone of a user or of one grant. It applies to accounts of that name that
-// were created at or before At. An account created later is a different user.
+// A GrantTombstone records the removal of a user or of one grant. It applies to accounts of that
+// name that were created at or before At. An account created later is a different user.
 type GrantTombstone struct {
 	User  string // empty: all users; replaces the oldest tombstones when the list is full
 	Grant Grant  `json:",omitzero"` // zero: the whole account
@@ -57,8 +57,8 @@ func (v *View) Offered(pipe string) (users []User) {
 	return users
 }
 
-// MissingUser returns a user offered by another cluster, reduced to the grants that this cluster should
-// import. It returns false if there is nothing to import.
+// MissingUser returns a user offered by another cluster, reduced to the grants that this cluster
+// should import. It returns false if there is nothing to import.
 func (v *View) MissingUser(offered User) (User, bool) {
 	var withdrawn []Grant
 	for _, w := range v.Withdrawals {

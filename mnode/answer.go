@@ -86,8 +86,8 @@ func (s *Master) Report(r Report) (ReportResponse, error) {
 	return answer, nil
 }
 
-// storeReport stores a report and wakes the master loop if the report contains a relevant change. It
-// reports whether the host's Unready reason has changed.
+// storeReport stores a report and wakes the master loop if the report contains a relevant change.
+// It reports whether the host's Unready reason has changed.
 func (s *Master) storeReport(d Dnode, h ReceivedReport) (refit bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,9 +114,9 @@ func sameGroups(a, b Report) bool {
 	return true
 }
 
-// mismatch returns the settings in r that differ from this host's, with both values (A38). The
-// arbitrator setting may also equal the current arbitrator or the last adopted configuration, which
-// allows a rolling change. mismatch also detects a host that claims another member's end point.
+// checkSettings returns the settings in r that differ from this host's, with both values (A38).
+// The arbitrator setting may also equal the current arbitrator or the last adopted configuration,
+// which allows a rolling change. It also detects a host that claims another member's end point.
 func (s *Master) mismatch(v *View, r Report) Unready {
 	var keys []string
 	for k, want := range s.cfg.Settings {
@@ -147,8 +147,9 @@ func (v *View) whyNoMember(r Report) string {
 	return d.whyDropped(r.EndPoint)
 }
 
-// SeedReports seeds the facts with the reports and tasks last received from the master. If this host
-// takes over, it then neither shows all hosts as offline for a second nor loses task start times.
+// SeedReports fills the facts with the reports and tasks last received from the master. If this
+// host takes over, it then neither shows all hosts as offline for a second nor loses task start
+// times.
 func (s *Master) SeedReports(told []Relayed, tasks []Task, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,7 +167,7 @@ func (s *Master) SeedReports(told []Relayed, tasks []Task, at time.Time) {
 
 // Join admits a host by binding its directory u to the dnode created for endPoint. It is
 // idempotent, so a host may retry after a lost response. vouched is set if the host has the joinKey
-// or runs on the machine that it contacted. reads is the feature level of its binary.
+// or runs on the machine that it contacted. hostLevel is the feature level of its binary.
 func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, reads level.Level) (Dnode, *View, error) {
 	if _, err := s.Newest(ctx); err != nil {
 		return Dnode{}, nil, err
@@ -220,8 +221,8 @@ func (v *View) GoneText(d Dnode, by id.UUID) string {
 	return GoneText(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, by), helper)
 }
 
-// GoneText is like View.GoneText, for callers that have no View. proof is the result of
-// Introduction.
+// MissingDirectoryMessage is like the View method of that name, for callers that have no View.
+// proof is the result of ProofClause.
 func GoneText(d id.Host, c id.Cluster, proof, helper string) string {
 	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, run RESTORE DNODE %d%s on %s",
 		d, c, d, proof, helper)

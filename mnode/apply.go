@@ -65,7 +65,7 @@ func reject(code uint16, format string, args ...any) Result {
 }
 
 func refuseWith(err error) Result {
-	if e, ok := err.(*Error); ok { //nolint:errorlint // made two lines above by fail, never wrapped
+	if e, ok := err.(*Error); ok { //nolint:errorlint // fail returns an unwrapped *Error
 		return Result{Err: e}
 	}
 	return reject(CodeParameter, "%v", err)

@@ -230,8 +230,8 @@ func (v *View) moving() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.Moves() && g.State == Formed })
 }
 
-// checkWithFacts extends check with the master's facts, so that a move that would be cancelled later is
-// rejected immediately.
+// checkWithFacts extends check with the master's facts, so that a move that would be cancelled
+// later is rejected immediately.
 func (c MoveGroup) checkWithFacts(now time.Time, v *View, f *Facts) error {
 	if err := c.check(v); err != nil {
 		return err

@@ -16,18 +16,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// testLoad is what a testCluster has to balance.
+// testLoad holds the load and the injected faults for balancing tests.
 type testLoad struct {
-	on      bool // the key balance of all hosts
+	on      bool // the balance setting of all hosts
 	usage   map[id.Group]Usage
-	full    id.Host     // whose disk is
-	slow    id.Host     // whose copies do not end
-	broken  id.Host     // that can make no replica
-	refuses id.Host     // that takes no group over
-	crash   func() bool // as in settle, while time passes
+	full    id.Host     // host whose disk is full
+	slow    id.Host     // host whose learners never catch up
+	broken  id.Host     // host that cannot create replicas
+	refuses id.Host     // host that rejects leader transfers
+	crash   func() bool // passed to settle by runFor
 }
 
-// tell adds the load to a report.
+// addTo adds the load to a report.
 func (l *testLoad) tell(r *Report) {
 	r.Balance, r.DiskBytes, r.FreeBytes = l.on, 1000<<30, 900<<30
 	if r.Dnode == l.full {
@@ -41,7 +41,7 @@ func (l *testLoad) tell(r *Report) {
 	}
 }
 
-// copies lets learners catch up, but for those on the slow host.
+// catchUpLearners brings all members up to date, except for learners on the slow host.
 func (w *testCluster) copies() {
 	for _, raft := range w.rafts {
 		for i, m := range raft.members {
@@ -62,7 +62,7 @@ func (w *testCluster) shift(a BalanceLeader) {
 	w.act(a.Transfer)
 }
 
-// checkMove is M2, after a change that has removed somebody.
+// checkMove checks M2 after a membership change that removed a voter.
 func (w *testCluster) checkMove(raft *testRaft) {
 	g, good := w.v.group(raft.group), 0
 	for _, m := range raft.members {
@@ -75,7 +75,7 @@ func (w *testCluster) checkMove(raft *testRaft) {
 	}
 }
 
-// pass lets the master work for a while.
+// runFor runs the master for the given simulated time.
 func (w *testCluster) pass(span time.Duration) {
 	for end := w.now.Add(span); w.now.Before(end); {
 		w.now = w.now.Add(min(span/4, time.Minute))
@@ -86,7 +86,7 @@ func (w *testCluster) pass(span time.Duration) {
 	}
 }
 
-// balancing carries out the lines of a script that are about moves.
+// runBalanceCommand executes a script command about moves or balancing.
 func (w *testCluster) balancing(d *datadriven.TestData) string {
 	number := func(key string) (n uint64) {
 		d.MaybeScanArgs(w.t, key, &n)
@@ -94,7 +94,7 @@ func (w *testCluster) balancing(d *datadriven.TestData) string {
 	}
 	group, dnode := id.Group(number("group")), id.Host(number("dnode"))
 	switch d.Cmd {
-	case "hosts": // hosts n=N: as many join as it takes; all have balance 1, or with "off" 0
+	case "hosts": // hosts n=N [off]: add hosts up to N; all have balance 1, or 0 with "off"
 		for n := w.v.NextDnode; uint64(n) <= number("n"); n++ {
 			at := fmt.Sprintf("h%d:6030", n)
 			w.commit(CreateDnode{EndPoint: at})
@@ -102,14 +102,14 @@ func (w *testCluster) balancing(d *datadriven.TestData) string {
 		}
 		w.load.on = !d.HasArg("off")
 		w.settle(nil)
-	case "use": // use group=N [to=N] gib=N kibs=N: what groups hold, and what is written to them a second
+	case "use": // use group=N [to=N] gib=N kibs=N: set the size and write rate of groups
 		for g := group; g <= max(group, id.Group(number("to"))); g++ {
 			w.load.usage[g] = Usage{Bytes: number("gib") << 30, WrittenPerSecond: number("kibs") << 10}
 		}
 	case "trouble": // trouble [full=N] [slow=N] [refuses=N] [broken=N]
 		w.load.broken = id.Host(number("broken"))
 		w.load.full, w.load.slow, w.load.refuses = id.Host(number("full")), id.Host(number("slow")), id.Host(number("refuses"))
-	case "pass": // pass <time> [steps]: without steps, only what is decided about moves
+	case "pass": // pass <time> [steps]: without steps, print only actions about moves
 		span, err := time.ParseDuration(d.CmdArgs[0].Key)
 		if err != nil {
 			w.t.Fatal(err)
@@ -126,7 +126,7 @@ func (w *testCluster) balancing(d *datadriven.TestData) string {
 		return outcome1(w.commit(BeginRound{Scope: Scope{Leaders: d.HasArg("leaders"), Group: group}}))
 	case "redistribute": // redistribute group=N on=(N,N)
 		return w.redistribute(d, group)
-	case "kill": // kill [group=N]: its move, or else the round
+	case "kill": // kill [group=N]: cancel the group's move, or else the round
 		g, _ := w.v.Group(group)
 		return outcome1(w.commit(Kill{cmp.Or(g.Move.Number, w.v.Balance.Round.Number)}))
 	default:
@@ -143,7 +143,7 @@ func (w *testCluster) redistribute(d *datadriven.TestData, group id.Group) strin
 		c.Hosts = append(c.Hosts, id.Host(n))
 	}
 	w.reconcile()
-	if err := c.checkWithFacts(w.now, w.v, &w.facts); err != nil { // as Master.Exec
+	if err := c.checkWithFacts(w.now, w.v, &w.facts); err != nil { // as Master.Exec does
 		return outcome1(refuseWith(err))
 	}
 	return outcome1(w.commit(c))
@@ -156,7 +156,7 @@ func (w *testCluster) told(steps bool) string {
 	return strings.Join(lines, "")
 }
 
-// places shows the hosts of each group, a star for its leader, and the tasks.
+// placementText lists the hosts of each group, with a star for the leader, followed by the tasks.
 func (w *testCluster) places() string {
 	var b strings.Builder
 	for _, g := range w.v.Groups {
@@ -191,8 +191,8 @@ func (w *testCluster) planText() string {
 	return b.String()
 }
 
-// The story of each trigger is told once for each of its steps, with a master that dies
-// before that step: the replicas end where they do without that.
+// Each trigger script is rerun with a master crash before one of its steps. The final placement
+// must equal that of a run without a crash.
 func TestMasterDiesBetweenAnyTwoSteps(t *testing.T) {
 	paths, _ := filepath.Glob("testdata/stories/trigger_*")
 	if len(paths) == 0 {
@@ -216,13 +216,13 @@ func TestMasterDiesBetweenAnyTwoSteps(t *testing.T) {
 		want, steps := tell(0)
 		for _, at := range sample.Of(t, 1, uint64(steps)) {
 			if got, _ := tell(int(at)); got != want {
-				t.Fatalf("%s, the master dies before step %d of %d: got\n%s\nwant\n%s", path, at, steps, got, want)
+				t.Fatalf("%s, master crash before step %d of %d: got\n%s\nwant\n%s", path, at, steps, got, want)
 			}
 		}
 	}
 }
 
-// move is what an operator and the load do about balance in TestAnyOrderEnds.
+// move changes the load of a random group and commits a random balancing command.
 func (c *chaos) move() {
 	g, hosts := c.v.Groups[c.rng.IntN(len(c.v.Groups))], c.v.holders()
 	c.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
@@ -234,7 +234,7 @@ func (c *chaos) move() {
 	c.say("%T %+v: %v", command, command, c.commit(command).Error())
 }
 
-// FuzzParseLabels: what was read is printed so that it reads the same.
+// FuzzParseLabels checks that parsed labels round-trip through String.
 func FuzzParseLabels(f *testing.F) {
 	for text, want := range map[string]string{"": "", " DC = b ,rack=7": "rack=7,dc=b", "rak=7": "refused", "rack=1,rack=2": "refused", "rack=": "refused"} {
 		if got, err := ParseLabels(text); (err != nil) != (want == "refused") || err == nil && got.String() != want {
@@ -245,7 +245,7 @@ func FuzzParseLabels(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		labels, _ := ParseLabels(text)
 		if again, err := ParseLabels(labels.String()); err != nil || again != labels {
-			t.Errorf("%q is %+v, and then %+v, %v", text, labels, again, err)
+			t.Errorf("%q parsed as %+v, but round-trips to %+v, %v", text, labels, again, err)
 		}
 	})
 }

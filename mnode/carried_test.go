@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// A change of members that only the arbitrator's vote could end waits for the directory
-// that votes. Whoever else answers at its address does not help.
+// A membership change that needs the arbitrator's vote waits for the directory that holds the
+// witness. Another directory at the same address does not count.
 func TestWhoCarriesAChange(t *testing.T) {
 	want := []Member{{Replica: 1, Dnode: 1, UUID: uuidA}, {Replica: 2, Dnode: 2, UUID: uuidB}, {Replica: 3, UUID: uuidW, Witness: true}}
 	for _, c := range []struct {
@@ -18,10 +18,10 @@ func TestWhoCarriesAChange(t *testing.T) {
 		linked  bool
 		carried bool
 	}{
-		{"the arbitrator", uuidW, time.Second, false, true},
-		{"nobody lately", uuidW, time.Hour, false, false},
-		{"another directory", id.UUID{0x66}, time.Second, false, false},
-		{"another one, and the former is connected", id.UUID{0x66}, time.Second, true, true},
+		{"arbitrator responds", uuidW, time.Second, false, true},
+		{"no recent response", uuidW, time.Hour, false, false},
+		{"another directory responds", id.UUID{0x66}, time.Second, false, false},
+		{"another directory responds, former one is connected", id.UUID{0x66}, time.Second, true, true},
 	} {
 		f := Facts{
 			Interval: time.Second, Arbitrator: ArbitratorResponse{UUID: c.answers, At: t0.Add(-c.ago)}, Linked: map[id.UUID]bool{uuidW: c.linked},
@@ -29,7 +29,7 @@ func TestWhoCarriesAChange(t *testing.T) {
 		}
 		p := planner{now: t0, v: &View{}, f: &f}
 		if got := p.quorumReachable(want); got != c.carried {
-			t.Errorf("%s answers, one data host is away: carried %v, want %v", c.name, got, c.carried)
+			t.Errorf("%s, one data host offline: got %v, want %v", c.name, got, c.carried)
 		}
 	}
 }

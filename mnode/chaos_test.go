@@ -11,14 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// chaos does to a cluster whatever an operator and bad luck do, in any order.
+// chaos applies operator commands and faults to a cluster in random order.
 type chaos struct {
 	*testCluster
 	rng   *rand.Rand
 	story []string
-	uuids byte // handed out
+	uuids byte // number of UUIDs allocated
 	names int
-	dead  map[id.Host]bool // and dropped: never up again
+	dead  map[id.Host]bool // dropped hosts that never come back
 }
 
 func (c *chaos) say(format string, args ...any) {
@@ -30,14 +30,14 @@ func (c *chaos) uuid() id.UUID {
 	return id.UUID{c.uuids, 0xcc}
 }
 
-// member is any member, with its host.
+// member returns a random dnode and its host.
 func (c *chaos) member() (Dnode, *testHost) {
 	live := c.v.Live()
 	d := live[c.rng.IntN(len(live))]
 	return d, c.hosts[d.ID]
 }
 
-// step does one thing.
+// step performs one random operation.
 func (c *chaos) step() {
 	switch c.rng.IntN(18) {
 	case 0:
@@ -48,7 +48,7 @@ func (c *chaos) step() {
 		if d, _ := c.member(); d.UUID != c.rafts[id.Mnode].leader {
 			dead := c.whole() && !c.alone(d.ID)
 			r := c.commit(DropDnode{Dnode: d.ID})
-			c.say("drop dnode %d, which is dead: %v: %v", d.ID, dead, r.Error())
+			c.say("drop dnode %d (dead: %v): %v", d.ID, dead, r.Error())
 			if r.Err == nil && dead {
 				c.dead[d.ID] = true
 				c.hosts[d.ID].up = false
@@ -105,7 +105,7 @@ func (c *chaos) step() {
 	c.rounds(c.rng.IntN(4), nil)
 }
 
-// wait lets it be known who is silent.
+// wait advances the clock until the master considers silent hosts offline.
 func (c *chaos) wait() { c.now = c.now.Add(2 * quietIntervals * c.facts.Interval) }
 
 func (c *chaos) join() {
@@ -115,8 +115,8 @@ func (c *chaos) join() {
 	c.say("create dnode %d: %v", n, c.addHost(n, c.uuid(), at).Error())
 }
 
-// loseOne takes a directory for good, of a cluster that is whole: more than one
-// at a time nothing has to survive.
+// loseDirectory permanently destroys one directory. It first heals the cluster, which only has to
+// survive one loss at a time.
 func (c *chaos) loseOne() {
 	c.heal()
 	c.settle(nil)
@@ -126,7 +126,7 @@ func (c *chaos) loseOne() {
 	if c.rng.IntN(3) == 0 {
 		c.say("the arbitrator is wiped")
 		c.arb.uuid, c.arb.records = c.uuid(), map[Enrolment]bool{}
-		c.rounds(2, nil) // it is noticed
+		c.rounds(2, nil) // let the master detect the wipe
 		return
 	}
 	d, h := c.member()
@@ -148,7 +148,7 @@ func (c *chaos) alone(n id.Host) bool {
 	return slices.ContainsFunc(c.v.Groups, func(g Group) bool { _, on := g.at(n); return on && len(g.Data()) == 1 })
 }
 
-// whole reports whether everybody is up, and nothing is under way.
+// healthy reports whether all machines are up and no work is pending.
 func (c *chaos) whole() bool {
 	c.reconcile()
 	actions, tasks := Plan(c.now, c.v, &c.facts)
@@ -156,7 +156,7 @@ func (c *chaos) whole() bool {
 	return len(actions) == 0 && len(tasks) == 0 && !down && c.arb.up
 }
 
-// heal brings everybody back but the dead.
+// heal restarts all machines except the dead hosts.
 func (c *chaos) heal() {
 	for n, h := range c.hosts {
 		h.up = !c.dead[n]
@@ -171,8 +171,8 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	return &chaos{testCluster: newTestCluster(t, true), rng: rand.New(rand.NewPCG(seed, 2)), dead: map[id.Host]bool{}}
 }
 
-// TestAnyOrderEnds: whatever is typed and whoever dies, once all are back but the
-// dead, every group is as it should be and nothing waits.
+// After any sequence of commands and faults, once all hosts but the dead ones are back, every
+// group must have the right members and no task may remain.
 func TestAnyOrderEnds(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 200) {
 		newChaos(t, seed).run(t, seed)
@@ -196,7 +196,7 @@ func (c *chaos) run(t *testing.T, seed uint64) {
 	}
 }
 
-// wrong says what is not as it should be.
+// violation describes the first deviation from the expected final state, or returns "".
 func (c *chaos) wrong() string {
 	if _, tasks := Plan(c.now, c.v, &c.facts); len(tasks) > 0 {
 		return fmt.Sprintf("%+v is not done", tasks[0])

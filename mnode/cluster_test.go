@@ -16,9 +16,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// testCluster is a cluster as its master sees it: hosts that make themselves equal to
-// the View they have, an arbitrator, and groups whose membership is what was
-// last changed. It is the other side of Plan, without time and disks.
+// testCluster simulates the environment of Plan, without real time or disks. It has hosts that
+// reconcile their replicas with the View, arbitrators, and Raft groups that apply membership
+// changes immediately.
 type testCluster struct {
 	t       *testing.T
 	now     time.Time
@@ -26,34 +26,34 @@ type testCluster struct {
 	index   id.Index
 	facts   Facts
 	hosts   map[id.Host]*testHost
-	arb     *testArbitrator // the one in force, or the first
+	arb     *testArbitrator // the current arbitrator, or the first
 	arbs    map[string]*testArbitrator
-	config  string // the arbitrator in every host's configuration, but for those that have their own
+	config  string // arbitrator setting of the hosts that have no setting of their own
 	rafts   map[id.Group]*testRaft
 	vgroups map[id.Group]*testVgroup
-	leader  id.Host // of all groups that it can lead, as with two hosts (R44)
+	leader  id.Host // preferred leader of all groups, as with two hosts (R44)
 	log     *strings.Builder
 	load    testLoad
 
-	commands []Envelope // all that were committed
+	commands []Envelope // all committed commands
 }
 
-// testHost has replicas; a group that it ever held and lost is never made again.
+// testHost is a simulated data host. A voter's replica that it has lost is never recreated.
 type testHost struct {
 	uuid     id.UUID
 	endPoint string
 	up       bool
 	seen     *View
 	held     map[id.Group]id.Replica
-	config   string // its own arbitrator key, empty: as everybody's
-	behind   int    // levels between its program and the newest
+	config   string // its own arbitrator setting; empty: testCluster.config
+	behind   int    // number of feature levels that its binary is behind the newest
 }
 
 type testArbitrator struct {
 	uuid    id.UUID
 	up      bool
-	full    bool               // it has no room for another record
-	records map[Enrolment]bool // false: retired for ever
+	full    bool               // it has no space for another record
+	records map[Enrolment]bool // false: permanently retired
 }
 
 // testRaft is the configuration that a group has applied.
@@ -86,7 +86,7 @@ func newTestCluster(t *testing.T, arbitrator bool) *testCluster {
 	return w
 }
 
-// newMaster is a master that knows nothing but the log.
+// newMaster simulates a master change by discarding all unreplicated state.
 func (w *testCluster) newMaster() {
 	w.facts = Facts{
 		NumOfMnodes: 3, Interval: time.Second, OfflineThreshold: 10 * 24 * time.Hour, Began: w.now,
@@ -103,18 +103,18 @@ func (w *testCluster) commit(c Command) Result {
 	w.commands = append(w.commands, e)
 	r := e.apply(next, w.index, 1)
 	if err := next.check(); err != nil {
-		w.t.Fatalf("%+v made a state that breaks %v", c, err)
+		w.t.Fatalf("%+v violates an invariant: %v", c, err)
 	}
 	w.v = next
 	return r
 }
 
-// create makes a database on some hosts, as Master.proposeDatabase does.
+// create creates a database on the given hosts, as Master.proposeDatabase does.
 func (w *testCluster) create(name string, o Options, hosts []id.Host) Result {
 	return w.commit(CreateDatabase{Name: name, Options: o, Hosts: place(hosts, w.facts.layout(w.v), o.Vgroups, o.Replica)})
 }
 
-// reconcile makes every host that is up equal to the View, and lets it report.
+// reconcile makes every running host apply the View and send a report.
 func (w *testCluster) reconcile() {
 	for _, h := range w.hosts {
 		if h.up {
@@ -145,8 +145,8 @@ func (w *testCluster) reconcile() {
 	}
 }
 
-// elect gives every group that has a quorum and no leader one: the host w.leader,
-// if that can lead it.
+// elect chooses a leader for every group that has a quorum but no leader. It prefers the host
+// w.leader.
 func (w *testCluster) elect() {
 	for _, raft := range w.rafts {
 		if w.leads(raft, raft.leader) && w.quorum(raft) {
@@ -165,7 +165,7 @@ func (w *testCluster) elect() {
 	}
 }
 
-// leads reports whether a directory is that of a data voter that is up.
+// canLead reports whether directory u is a running data voter of the group.
 func (w *testCluster) leads(raft *testRaft, u id.UUID) bool {
 	return w.holds(raft, u) && slices.ContainsFunc(raft.members, func(m consensus.MemberStatus) bool {
 		return m.UUID == u && !m.Witness && !m.Learner
@@ -249,8 +249,8 @@ func (w *testCluster) quorum(raft *testRaft) bool {
 	return up > all/2
 }
 
-// arbitrates reports whether an arbitrator's directory is up, and where hosts
-// look for it.
+// arbitratorUp reports whether the arbitrator with directory u is running at an end point that is
+// recorded in the View.
 func (w *testCluster) arbitrates(u id.UUID) bool {
 	return w.serving(u) != nil
 }
@@ -264,8 +264,8 @@ func (w *testCluster) serving(u id.UUID) *testArbitrator {
 	return nil
 }
 
-// holds reports whether a directory is up and has its replica: a group that was
-// formed without it never gave it one.
+// hasLiveReplica reports whether the host with directory u is running and has a replica of the
+// group. It has none if the group was formed without it.
 func (w *testCluster) holds(raft *testRaft, u id.UUID) bool {
 	for _, h := range w.hosts {
 		if h.uuid == u {
@@ -286,7 +286,7 @@ func (w *testCluster) enrolled(e Enrolment) bool {
 	return false
 }
 
-// retired reports whether an arbitrator has a record and votes with it no more.
+// retired reports whether a running arbitrator has retired the record e.
 func (w *testCluster) retired(e Enrolment) bool {
 	a := w.serving(e.Witness)
 	if a == nil {
@@ -305,7 +305,7 @@ func (w *testCluster) alive(u id.UUID) bool {
 	return false
 }
 
-// act carries out one action and says so.
+// act executes one action and logs it.
 func (w *testCluster) act(a Action) {
 	switch a := a.(type) {
 	case Propose:
@@ -325,11 +325,11 @@ func (w *testCluster) act(a Action) {
 			return
 		}
 		if live, known := arb.records[a.Enrolment]; !a.Retire && known && !live {
-			w.facts.Retired[a.Enrolment] = true // as Master.act does
+			w.facts.Retired[a.Enrolment] = true // as Master.execute does
 			fmt.Fprintf(w.log, "enroll group %d replica %d: it was retired\n", a.Group, a.Replica)
 			return
 		}
-		if !a.Retire { // as Master.act
+		if !a.Retire { // as Master.execute does
 			w.facts.ArbitratorFull = map[Enrolment]bool{a.Enrolment: arb.full}
 			if arb.full {
 				fmt.Fprintf(w.log, "enroll group %d replica %d: no room\n", a.Group, a.Replica)
@@ -353,7 +353,7 @@ func (w *testCluster) act(a Action) {
 		raft := w.rafts[a.Group]
 		i := slices.IndexFunc(raft.members, func(m consensus.MemberStatus) bool { return m.Replica == a.To })
 		if i < 0 || !w.leads(raft, raft.members[i].UUID) {
-			w.t.Fatalf("%+v: it can't lead", a)
+			w.t.Fatalf("%+v: the target cannot lead", a)
 		}
 		raft.leader, raft.term = raft.members[i].UUID, raft.term+1
 		fmt.Fprintf(w.log, "transfer group %d: to %d\n", a.Group, a.To)
@@ -416,8 +416,8 @@ func sinceStart(at time.Time) string {
 	return at.Sub(t0).Round(time.Minute).String()
 }
 
-// change applies a membership change as consensus would, and checks the rules
-// that only the planner can keep.
+// change applies a membership change as package consensus would, and checks the rules that only
+// the planner enforces.
 func (w *testCluster) change(a Change) {
 	raft := w.rafts[a.Group]
 	w.facts.Changing[a.Group] = w.now
@@ -443,7 +443,7 @@ func (w *testCluster) change(a Change) {
 	}
 	fmt.Fprintln(w.log)
 	if !w.quorum(raft) {
-		w.t.Fatalf("group %d stops: too few of its new voters are there", a.Group)
+		w.t.Fatalf("group %d lost its quorum: too few of its new voters are up", a.Group)
 	}
 	if slices.ContainsFunc(w.v.group(a.Group).Data(), func(m Member) bool { return !m.Joining && slices.Contains(a.Change.Remove, m.Replica) }) {
 		w.checkMove(raft)
@@ -462,15 +462,15 @@ func (w *testCluster) change(a Change) {
 	}
 }
 
-// settle lets the master work until it has nothing to do; crash decides before
-// every step whether the master is replaced by one that knows only the log.
+// settle runs the master until it is idle. If crash is not nil, it is called before every action,
+// and the master is replaced if it returns true.
 func (w *testCluster) settle(crash func() bool) {
 	w.rounds(manyRounds, crash)
 }
 
 const manyRounds = 10000
 
-// rounds lets the master work n times.
+// rounds runs up to n planning rounds.
 func (w *testCluster) rounds(n int, crash func() bool) {
 	idle := 0
 	for range n {
@@ -498,7 +498,7 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 		if done && w.log.Len() > before {
 			idle = 0
 		} else if idle++; idle > 2*int(actionTimeout/time.Second) {
-			return // nothing is waited for that time alone brings
+			return // no timeout is pending
 		} else {
 			w.now = w.now.Add(time.Second)
 		}
@@ -521,7 +521,7 @@ func onlyEnrolments(actions []Action) bool {
 	return !slices.ContainsFunc(actions, func(a Action) bool { _, ok := a.(Enroll); return !ok })
 }
 
-// addHost starts a dnode that was created, and lets it in.
+// addHost admits and starts the host of a dnode that has been created.
 func (w *testCluster) addHost(n id.Host, u id.UUID, endPoint string) Result {
 	r := w.commit(AdmitDnode{EndPoint: endPoint, UUID: u, Vouched: true})
 	if r.Err == nil {
@@ -530,7 +530,7 @@ func (w *testCluster) addHost(n id.Host, u id.UUID, endPoint string) Result {
 	return r
 }
 
-// String shows the state as an operator would want to see it.
+// String lists the groups with their members, followed by the tasks.
 func (w *testCluster) String() string {
 	var b strings.Builder
 	for _, g := range w.v.Groups {
@@ -562,8 +562,8 @@ func (w *testCluster) String() string {
 	return b.String()
 }
 
-// The same story with the master replaced before random steps ends in the same
-// place: nothing depends on what a master remembers.
+// A fixed scenario must reach the same final state when the master is replaced before random
+// steps. No progress may depend on the master's unreplicated state.
 func TestAnyMasterFinishes(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -583,13 +583,13 @@ func TestAnyMasterFinishes(t *testing.T) {
 		w.commit(DropDatabase{Name: "demo"})
 		w.settle(crash)
 		w.hosts[2].up = false
-		w.create("third", o, w.v.holders()) // on a host that is away
+		w.create("third", o, w.v.holders()) // includes the offline host
 		w.settle(crash)
 		w.hosts[2].up = true
 		w.settle(crash)
 		for _, g := range w.v.Vgroups("third") {
 			if _, arbitrated := g.Witness(); g.State != Formed || len(g.Data()) != 2 || !arbitrated {
-				t.Fatalf("seed %d: created with a host away, and now %+v\nafter\n%s", seed, g, w.log)
+				t.Fatalf("seed %d: group created with a host offline is now %+v\nafter\n%s", seed, g, w.log)
 			}
 		}
 		w.commit(DropDatabase{Name: "third"})
@@ -599,7 +599,7 @@ func TestAnyMasterFinishes(t *testing.T) {
 		w.settle(crash)
 		w.commit(AlterReplica{Name: "other", Replica: 3})
 		w.settle(crash)
-		w.commit(RestoreDnode{Dnode: 2}) // its directory is gone
+		w.commit(RestoreDnode{Dnode: 2}) // its directory is lost
 		w.hosts[2].up = false
 		w.settle(crash)
 		w.addHost(2, id.UUID{0xb2}, "b:6030")
@@ -625,8 +625,8 @@ func TestAnyMasterFinishes(t *testing.T) {
 	}
 }
 
-// members is who votes in each group: dnodes by number, w for the arbitrator.
-// Replica ids depend on how often a step was begun, so they are left out.
+// members lists the members of each group: dnodes by number, and w for the arbitrator. It omits
+// replica IDs, which depend on how often a step was restarted.
 func (w *testCluster) members() string {
 	var b strings.Builder
 	for _, g := range w.v.Groups {

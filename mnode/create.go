@@ -120,7 +120,8 @@ func (s *Master) awaitService(ctx context.Context, database string) error {
 	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }
 
-// createWaitReason returns a message suffix with the reason the creation is blocked, or "" if unknown.
+// createWaitReason returns a message suffix with the reason the creation is blocked, or "" if it
+// is unknown.
 func (s *Master) createWaitReason(v *View, database string) string {
 	for _, t := range s.Tasks() {
 		if g, ok := v.Group(t.Group); ok && g.Database == database && t.Waiting != "" {

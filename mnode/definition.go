@@ -121,7 +121,7 @@ const (
 	keptRefusals       = 64
 )
 
-// An Order is the part of a Definition that is sent to a vgroup.
+// A DefinitionRequest is the part of a Definition that is sent to a vgroup.
 type Order struct {
 	Number uint64
 	// Floor is the lowest unfinished number. A vgroup may discard its records of lower numbers.
@@ -323,7 +323,7 @@ func (s *Master) defineWaitReason(c Define) string {
 	return ""
 }
 
-// defined records that a vgroup has carried out or refused a definition.
+// recordDefinitionStep records that a vgroup has applied or rejected a definition.
 func (s *Master) defined(step Step, refusal *Error) {
 	s.updateFacts(func(f *Facts) { f.Defined[step] = refusal })
 }

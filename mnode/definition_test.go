@@ -16,12 +16,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// testVgroup is what a vgroup holds: tables, and the definitions that it has carried out.
+// testVgroup holds the tables of a vgroup and the definitions that it has applied.
 type testVgroup struct {
-	tables map[string]string // by name: "plain", or that it is a super table
+	tables map[string]string // "plain" or "super", by table name
 	done   map[uint64]*Error
 	floor  uint64
-	slow   bool // it never ends a pass under a seal
+	slow   bool // never completes its final pass while sealed
 }
 
 func (w *testCluster) vgroup(n id.Group) *testVgroup {
@@ -33,10 +33,10 @@ func (w *testCluster) vgroup(n id.Group) *testVgroup {
 
 func (w *testCluster) tables(n id.Group) map[string]string { return w.vgroup(n).tables }
 
-// spread carries an order out, as a vgroup does.
+// applyDefinition applies a definition as a vgroup would.
 func (w *testCluster) spread(a ApplyDefinition) {
 	if raft := w.rafts[a.Group]; raft.leader.IsZero() {
-		fmt.Fprintf(w.log, "%s: no answer\n", a.key()) // it was led when the master heard of it last
+		fmt.Fprintf(w.log, "%s: no answer\n", a.key()) // the leader was lost after its last report
 		return
 	}
 	s, o := w.vgroup(a.Group), a.Order
@@ -44,7 +44,7 @@ func (w *testCluster) spread(a ApplyDefinition) {
 	switch verb, name, _ := strings.Cut(string(o.Text), " "); {
 	case again, verb == "delete":
 	case o.Number < s.floor:
-		w.t.Fatalf("%s: it has ended", a.key())
+		w.t.Fatalf("%s: the definition has already finished", a.key())
 	case verb == "create" && s.tables[name] != "" && !o.Lenient:
 		refusal = fail(0x0603, "%s exists", name)
 	case verb == "drop" && s.tables[name] != "super" && !o.Lenient:
@@ -66,7 +66,7 @@ func (w *testCluster) spread(a ApplyDefinition) {
 	w.facts.Defined[Step{o.Number, a.Group}] = refusal
 }
 
-// define is a statement about a super table.
+// define executes a script command about a super table.
 func (w *testCluster) define(d *datadriven.TestData, path string) string {
 	database, table, _ := strings.Cut(path, ".")
 	c := Define{Database: database, Table: table, Drop: d.Cmd == "drop-stable", Lenient: d.HasArg("lenient")}
@@ -91,8 +91,8 @@ func (w *testCluster) listTables() string {
 	return b.String()
 }
 
-// Masters die before random steps, a vgroup is away for a time: in the end all
-// vgroups of a database hold the same super tables.
+// All vgroups of a database must end up with the same super tables, although the master changes
+// before random steps and some vgroups are temporarily offline.
 func TestDefinitionsEndEverywhere(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 100) {
 		rng := rand.New(rand.NewPCG(seed, 2))
@@ -128,7 +128,7 @@ func TestDefinitionsEndEverywhere(t *testing.T) {
 	}
 }
 
-// Only the same statement waits for one that is under way; any other takes its own turn.
+// Only an identical statement is merged with a pending one. Any other gets its own number.
 func TestWhichDefinitionIsARepetition(t *testing.T) {
 	alter, create := Define{Alter: true, Text: "add a"}, Define{Lenient: true, Text: "create"}
 	remove := Define{Delete: Moment{Now: 1}, Text: "delete"}
@@ -155,7 +155,7 @@ func FuzzSQL(f *testing.F) {
 	f.Add("site = 'Z\xfcrich' OR site = '東京'")
 	f.Fuzz(func(t *testing.T, text string) {
 		var got SQL
-		_ = got.UnmarshalText([]byte(text)) // it must not panic
+		_ = got.UnmarshalText([]byte(text)) // must not panic
 		encoded, err := json.Marshal(SQL(text))
 		if err == nil {
 			err = json.Unmarshal(encoded, &got)

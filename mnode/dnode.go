@@ -182,8 +182,8 @@ func (c MarkOffline) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(c.Dnode)}
 }
 
-// checkRestorable returns an error if the directory of dnode n cannot be abandoned because it holds the
-// only replica of a vgroup.
+// checkRestorable returns an error if the directory of dnode n cannot be abandoned because it
+// holds the only replica of a vgroup.
 func (v *View) checkRestorable(n id.Host) (kept *Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {

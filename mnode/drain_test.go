@@ -8,7 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// drainedPair is two hosts of which the first leads, with one machine just drained.
+// drainedPair returns a cluster of two hosts, led by the first, in which machine n has just been
+// drained.
 func drainedPair(t *testing.T, n id.Host) *testCluster {
 	w := newTestCluster(t, true)
 	w.commit(CreateDnode{EndPoint: "b:6030"})
@@ -21,7 +22,7 @@ func drainedPair(t *testing.T, n id.Host) *testCluster {
 func TestDrainSparesAHostThatCannotLead(t *testing.T) {
 	for _, c := range []struct {
 		name      string
-		asked     time.Duration // ago, in vain
+		asked     time.Duration // time since the last, unsuccessful transfer request
 		found     alarm.Code
 		transfers int
 	}{
@@ -37,7 +38,7 @@ func TestDrainSparesAHostThatCannotLead(t *testing.T) {
 		other.Report.Findings = []alarm.Finding{{Code: c.found}}
 		w.facts.Hosts[2] = other
 		if actions, tasks := Plan(w.now, w.v, &w.facts); len(actions) != c.transfers || len(tasks) != 1 {
-			t.Errorf("%s: got %v and %v, want %d hand-overs and a task", c.name, actions, tasks, c.transfers)
+			t.Errorf("%s: got %v and %v, want %d transfers and a task", c.name, actions, tasks, c.transfers)
 		}
 	}
 }

@@ -97,7 +97,8 @@ func (f *Facts) silent(now time.Time, d Dnode) time.Duration {
 // quietIntervals is the number of status intervals that a host may miss and still count as ready.
 const quietIntervals = 3
 
-// Fresh returns the report of dnode n if this master received it within quietIntervals.
+// Fresh returns the report of dnode n if this master received it within the last maxMissedReports
+// status intervals.
 func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
 	h, ok := f.Hosts[n]
 	if !ok || h.Relayed || now.Sub(h.At) > quietIntervals*f.Interval {
@@ -122,8 +123,8 @@ func (f *Facts) usable(now time.Time, d Dnode) bool {
 	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == ""
 }
 
-// availableHosts returns the hosts that are ready to receive new replicas. known is false while the list
-// may be incomplete, because a host's report to this master is missing but not yet overdue.
+// availableHosts returns the hosts that are ready to receive new replicas. known is false while
+// the list may be incomplete, because a host's report is missing but not yet overdue.
 func (f *Facts) availableHosts(now time.Time, v *View) (hosts []id.Host, known bool) {
 	known = true
 	for _, d := range v.Live() {
@@ -157,8 +158,8 @@ func (f *Facts) leader(now time.Time, v *View, g Group) (GroupReport, Dnode, boo
 	return best, host, best.Term > 0
 }
 
-// arbitratorSilent reports whether the arbitrator has been silent for more than quietIntervals, counting
-// from needed at the earliest.
+// arbitratorSilent reports whether the arbitrator has not responded for more than maxMissedReports
+// status intervals, counting from needed at the earliest.
 func (f *Facts) arbitratorSilent(now time.Time, v *View, needed time.Time) bool {
 	last := needed
 	for _, at := range []time.Time{f.Began, v.Arbitrator.Since} {
@@ -218,7 +219,7 @@ type BalanceFacts struct {
 	shifts map[id.Group]shifted // from the last cooldownIntervals; copied on write
 }
 
-// shifted records a requested Shift.
+// leaderTransfer records a requested BalanceLeader action.
 type shifted struct {
 	term id.Term
 	at   time.Time
@@ -238,7 +239,8 @@ func (b *BalanceFacts) recent(now, at time.Time) bool {
 	return now.Sub(at).Abs() < cooldownIntervals*b.Interval
 }
 
-// shiftRequestedAt returns when a Shift was requested in the replica's current term, or zero if none was.
+// transferRequestedAt returns when a BalanceLeader action was requested in the replica's current
+// term, or zero if none was.
 func (b *BalanceFacts) shiftRequestedAt(line GroupReport) time.Time {
 	if s := b.shifts[line.Group]; s.term == line.Term {
 		return s.at
@@ -278,8 +280,8 @@ func (s *Master) noticeLoad(now time.Time, v *View, f *Facts) {
 	s.mu.facts.Balance = f.Balance
 }
 
-// balanceInput returns the input to package balance for round r, including the leaders and the pins that
-// keep replicas and leaders in place.
+// balanceInput returns the input to package balance for round r, including the leaders and the
+// pins that keep replicas and leaders in place.
 func (f *Facts) balanceInput(now time.Time, v *View, r Round) balance.Cluster {
 	c := f.cluster(v)
 	for i := range c.Groups {

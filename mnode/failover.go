@@ -64,8 +64,8 @@ func failoverNamed(list []Failover, name consensus.Leadership) int {
 	return slices.IndexFunc(list, func(f Failover) bool { return f.Name == name })
 }
 
-// withNewLeaderReport returns f updated with the new leader's report. It keeps a cause that the former leader
-// reported or that was inferred from its restart.
+// withNewLeaderReport returns f updated with the new leader's report. It keeps a cause that the
+// former leader reported or that was inferred from its restart.
 func (f Failover) withNewLeaderReport(c consensus.Failover) Failover {
 	f.Groups, f.Ended, f.Mode = c.Groups, c.Ended, c.Mode
 	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
@@ -75,8 +75,8 @@ func (f Failover) withNewLeaderReport(c consensus.Failover) Failover {
 	return f
 }
 
-// withOldLeaderReport returns f updated with the former leader's report. That report explains a silence and rules
-// out a crash. A cause that was announced before the change is already recorded and is kept.
+// withOldLeaderReport returns f updated with the former leader's report. That report explains a
+// silence and rules out a crash. A cause that was announced before the change is kept.
 func (f Failover) withOldLeaderReport(d consensus.Deposition) Failover {
 	f.Told = true
 	if f.From == f.To {

@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// takeover is a master that met two hosts, and what they report.
+// failoverFixture holds the View and the Facts of a master in a cluster of two hosts.
 type takeover struct {
 	t     *testing.T
 	v     *View
@@ -25,22 +25,22 @@ func newTakeover(t *testing.T) *takeover {
 	return w
 }
 
-// newMaster forgets everything that is not in the log.
+// newMaster discards all unreplicated state.
 func (w *takeover) newMaster() {
 	w.facts = Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{}}
 	w.report(1, 11, consensus.History{})
 	w.report(2, 21, consensus.History{})
 }
 
-// report is what a host says: what is in the View already, it says no more.
+// report stores a report of host n. Like a real host, it omits history that is already in the
+// View.
 func (w *takeover) report(n id.Host, boot uint64, h consensus.History) {
 	d, _ := w.v.Dnode(n)
 	r := Report{Dnode: n, UUID: d.UUID, Boot: boot, History: w.v.UnrecordedHistory(n, h)}
 	w.facts.Hosts[n] = ReceivedReport{Report: r, At: t0}
 }
 
-// plan carries out what there is to note about changes of master, and returns
-// how much that was.
+// plan applies the NoteFailover commands that Plan proposes and returns their number.
 func (w *takeover) plan() (noted int) {
 	actions, _ := Plan(t0, w.v, &w.facts)
 	for _, a := range actions {
@@ -64,12 +64,12 @@ func (w *takeover) plan() (noted int) {
 func (w *takeover) last() Failover {
 	w.t.Helper()
 	if len(w.v.Failovers) == 0 {
-		w.t.Fatal("no change of master is known")
+		w.t.Fatal("no failover is recorded")
 	}
 	return w.v.Failovers[len(w.v.Failovers)-1]
 }
 
-// seen is a change of two groups from dnode 1 to dnode 2, as dnode 2 saw it.
+// newLeaderHistory returns dnode 2's report of taking over two groups from dnode 1.
 func seen(term id.Term, cause consensus.Cause) consensus.History {
 	return consensus.History{Failovers: []consensus.Failover{{
 		Leadership: consensus.Leadership{Group: 1, Term: term}, Groups: 2, From: uuidA,
@@ -79,7 +79,7 @@ func seen(term id.Term, cause consensus.Cause) consensus.History {
 	}}}
 }
 
-// says is the same change as dnode 1 saw it, which lists other groups.
+// oldLeaderHistory returns dnode 1's report of the same failover. Its list of groups differs.
 func says(cause consensus.Cause, stood time.Duration) consensus.History {
 	return consensus.History{Depositions: []consensus.Deposition{{
 		Ended: []consensus.Leadership{{Group: 5, Term: 2}, {Group: 9, Term: 2}}, Cause: cause, Stood: stood,
@@ -89,19 +89,19 @@ func says(cause consensus.Cause, stood time.Duration) consensus.History {
 func TestCauseComesFromBothSides(t *testing.T) {
 	const silent, killed, stopped = consensus.CauseSilent, consensus.CauseKilled, consensus.CauseStopped
 	for name, c := range map[string]struct {
-		seen consensus.Cause // by the new master
-		says consensus.Cause // unknown: nothing, the former one does not come back
-		boot uint64          // of the former one, when it is back
+		seen consensus.Cause // reported by the new leader
+		says consensus.Cause // reported by the former leader; CauseUnknown: no report
+		boot uint64          // Report.Boot of the former leader after the failover
 		want consensus.Cause
 	}{
-		"silent, and not back yet":        {seen: silent, boot: 11, want: silent},
-		"it stood still":                  {seen: silent, says: consensus.CauseFrozen, boot: 11, want: consensus.CauseFrozen},
-		"its cable was pulled":            {seen: silent, says: consensus.CauseCut, boot: 11, want: consensus.CauseCut},
-		"it has started anew":             {seen: silent, boot: 12, want: killed},
-		"refused, but it lives":           {seen: killed, says: consensus.CauseCut, boot: 11, want: consensus.CauseCut},
-		"killed":                          {seen: killed, boot: 12, want: killed},
-		"it said goodbye":                 {seen: stopped, boot: 12, want: stopped},
-		"it handed over and was cut then": {seen: consensus.CauseDiskFull, says: consensus.CauseCut, boot: 11, want: consensus.CauseDiskFull},
+		"silent, and not back yet":      {seen: silent, boot: 11, want: silent},
+		"frozen":                        {seen: silent, says: consensus.CauseFrozen, boot: 11, want: consensus.CauseFrozen},
+		"partitioned":                   {seen: silent, says: consensus.CauseCut, boot: 11, want: consensus.CauseCut},
+		"restarted":                     {seen: silent, boot: 12, want: killed},
+		"connection refused, but alive": {seen: killed, says: consensus.CauseCut, boot: 11, want: consensus.CauseCut},
+		"killed":                        {seen: killed, boot: 12, want: killed},
+		"clean shutdown":                {seen: stopped, boot: 12, want: stopped},
+		"partitioned after a transfer":  {seen: consensus.CauseDiskFull, says: consensus.CauseCut, boot: 11, want: consensus.CauseDiskFull},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newTakeover(t)
@@ -113,14 +113,14 @@ func TestCauseComesFromBothSides(t *testing.T) {
 			}
 			w.report(1, c.boot, h)
 			w.plan()
-			w.report(2, 21, seen(7, c.seen)) // again: it must not undo what is known since
+			w.report(2, 21, seen(7, c.seen)) // a repeated report must not undo later information
 			w.plan()
 			f := w.last()
 			if f.Cause != c.want || f.From != 1 || f.To != 2 || f.Groups != 2 {
 				t.Errorf("got %v from %d to %d of %d groups, want %v from 1 to 2 of 2", f.Cause, f.From, f.To, f.Groups, c.want)
 			}
 			if f.Info() == "" {
-				t.Errorf("%v says nothing to an operator", f.Cause)
+				t.Errorf("cause %v has no explanation", f.Cause)
 			}
 		})
 	}
@@ -131,21 +131,21 @@ func TestFailoverIsNotedOnce(t *testing.T) {
 	first := seen(7, consensus.CauseSilent)
 	w.report(2, 21, first)
 	if n := w.plan(); n != 1 {
-		t.Fatalf("noted %d times, want once", n)
+		t.Fatalf("recorded %d times, want once", n)
 	}
 	if h := w.v.UnrecordedHistory(2, first); !h.Empty() {
-		t.Errorf("the host would say %+v again", h)
+		t.Errorf("the host would report %+v again", h)
 	}
 	first.Failovers[0].FirstWrite = time.Second
 	w.report(2, 21, first)
 	w.plan()
 	w.report(1, 11, says(consensus.CauseFrozen, time.Second))
 	w.plan()
-	w.newMaster() // which the hosts tell everything that is not in the log
+	w.newMaster() // the hosts report only what is not in the log
 	w.report(2, 21, first)
 	w.report(1, 11, says(consensus.CauseFrozen, time.Second))
 	if n := w.plan(); n != 0 || len(w.v.Failovers) != 1 {
-		t.Errorf("a new master noted %d more, there are %d", n, len(w.v.Failovers))
+		t.Errorf("a new master proposed %d more records, and there are %d", n, len(w.v.Failovers))
 	}
 	if f := w.last(); f.FirstWrite != time.Second || f.Stood != time.Second || f.Cause != consensus.CauseFrozen || f.Boot != 11 {
 		t.Errorf("got %+v", f)
@@ -164,9 +164,9 @@ func TestFailoversAreBounded(t *testing.T) {
 	if n := len(w.v.Failovers); n != keptFailovers {
 		t.Fatalf("%d are kept, want %d", n, keptFailovers)
 	}
-	w.report(2, 21, seen(3, consensus.CauseKilled)) // has left the list long ago
+	w.report(2, 21, seen(3, consensus.CauseKilled)) // evicted long ago
 	if n := w.plan(); n != 0 || w.last().Name.Term != keptFailovers+49 {
-		t.Errorf("an old change came back as the newest: %+v", w.last())
+		t.Errorf("an evicted failover was recorded as the newest: %+v", w.last())
 	}
 }
 
@@ -178,6 +178,6 @@ func TestHungDiskCountsFromItsLastWord(t *testing.T) {
 	}
 	f.Cause = consensus.CauseFrozen
 	if _, detection, write = f.Times(); detection != f.Detection || write != f.FirstWrite {
-		t.Errorf("frozen: got %v, %v; silence is measured already", detection, write)
+		t.Errorf("frozen: got %v, %v; want the times unchanged", detection, write)
 	}
 }

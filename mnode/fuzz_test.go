@@ -14,8 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// FuzzHash: a stored password hash is refused, or is the one way to write what it says, at
-// a cost that a host can bear.
+// FuzzHash checks that parseHash accepts only canonical hashes with the standard cost.
 func FuzzHash(f *testing.F) {
 	f.Add(testHash)
 	f.Add("$argon2id$v=19$m=8,t=1,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
@@ -35,7 +34,7 @@ func FuzzHash(f *testing.F) {
 	})
 }
 
-// FuzzProof: what somebody typed is refused, or is the beginning of an identity.
+// FuzzProof checks that parseProof accepts only a sufficiently long prefix of a UUID.
 func FuzzProof(f *testing.F) {
 	f.Add(Proof(uuidA))
 	f.Add("3F9A 1C22:07be-55d1")
@@ -51,8 +50,8 @@ func FuzzProof(f *testing.F) {
 	})
 }
 
-// FuzzPosition: from whatever position a copy is asked for, it is refused, ends there, or
-// goes on behind it.
+// FuzzPosition checks that reading a snapshot from any position fails, returns io.EOF, or advances
+// the position.
 func FuzzPosition(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 3})
@@ -64,12 +63,12 @@ func FuzzPosition(f *testing.F) {
 			t.Errorf("after %x: %d bytes up to %x", after, len(piece), next)
 		}
 		if errors.Is(err, io.EOF) && len(after) != 8 {
-			t.Errorf("%x is taken for the end", after)
+			t.Errorf("malformed position %x returned io.EOF", after)
 		}
 	})
 }
 
-// FuzzReport: whatever a host reports, the master can show it, and has a plan.
+// FuzzReport checks that no report causes a panic when it is formatted or passed to Plan.
 func FuzzReport(f *testing.F) {
 	v := &View{}
 	for i, c := range everyCommand()[:3] {
@@ -95,7 +94,7 @@ func FuzzReport(f *testing.F) {
 			return
 		}
 		if shown := fmt.Sprintf("%+v", r); strings.Contains(shown, "(PANIC=") && !bytes.Contains(b, []byte("PANIC")) {
-			t.Errorf("it can't be shown: %s", shown)
+			t.Errorf("formatting the report panicked: %s", shown)
 		}
 		facts := Facts{NumOfMnodes: 3, Interval: time.Second, Hosts: map[id.Host]ReceivedReport{1: {Report: r, At: t0}, 2: {Report: r, At: t0}}}
 		Plan(t0.Add(time.Second), v.clone(), &facts)

@@ -14,15 +14,15 @@ func TestAlterKeep(t *testing.T) {
 		orders        int
 	}{
 		{7 * minutesPerDay, 7 * minutesPerDay, 1},
-		{6, 7 * minutesPerDay, 1}, // not months
+		{6, 7 * minutesPerDay, 1}, // 6 minutes, probably meant as months
 		{maxKeep + 1, 7 * minutesPerDay, 1},
 		{30 * minutesPerDay, 30 * minutesPerDay, 2},
-		{7 * minutesPerDay, 7 * minutesPerDay, 3}, // no repetition of the first
+		{7 * minutesPerDay, 7 * minutesPerDay, 3}, // not a duplicate of the first
 	} {
 		Define{Database: "d", Text: SQL(Span(step.minutes)), KeepMinutes: step.minutes}.apply(v, time.Time{})
 		o := v.Databases[0].Options
 		if o.KeepMinutes != step.want || len(v.Definitions) != step.orders || o.FirstKeep() != DefaultOptions().FirstKeep() {
-			t.Errorf("%+v: got %+v and %d orders", step, o, len(v.Definitions))
+			t.Errorf("%+v: got %+v and %d definitions", step, o, len(v.Definitions))
 		}
 	}
 }

@@ -39,8 +39,8 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 	golden.Check(t, "first-level", []byte(strings.Join(unleveled, "\n")+"\n"))
 }
 
-// fields calls see with every field of a type as JSON names it, and the level that it
-// needs. One that came later is left out while it is empty, or old programs would stop.
+// walkFields calls visit with the JSON path and the required level of every field of a type. A
+// field added at a later level must be omitted when empty, or older versions would stop.
 func fields(t *testing.T, path string, of reflect.Type, since level.Level, see func(string, level.Level)) {
 	for of.Kind() == reflect.Slice || of.Kind() == reflect.Pointer {
 		of = of.Elem()
@@ -66,26 +66,26 @@ func fields(t *testing.T, path string, of reflect.Type, since level.Level, see f
 			t.Errorf("%s.%s of level %d is written when it is empty: add omitzero", path, name, needs)
 		}
 		if needs > level.Newest {
-			t.Errorf("%s.%s has level %d, this program %d", path, name, needs, level.Newest)
+			t.Errorf("%s.%s has level %d, but the newest is %d", path, name, needs, level.Newest)
 		}
 		see(path+"."+name, needs)
 		fields(t, path+"."+name, f.Type, needs, see)
 	}
 }
 
-// texts reports whether values of a type are written as they see fit.
+// hasMarshaler reports whether a type has a custom JSON or text encoding.
 func texts(of reflect.Type) bool {
 	p := reflect.PointerTo(of)
 	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
-// readable is a shaky one on which reads succeed.
+// readableExecutor is a flakyExecutor whose reads succeed.
 type readable struct{ shaky }
 
 func (*readable) Read(context.Context, id.Group) error { return nil }
 
-// A cluster whose hosts do not all know a command does not get it, and no host comes in
-// that does not know what it has got.
+// A command above the cluster's feature level is not proposed, and a host below that level is not
+// admitted.
 func TestNothingAboveTheLevel(t *testing.T) {
 	m := openTest(t, t.TempDir())
 	applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash}, CreateDnode{EndPoint: "b:6030"})
@@ -96,39 +96,39 @@ func TestNothingAboveTheLevel(t *testing.T) {
 	since[kindOf(DropUser{})] = level.First
 	defer delete(since, kindOf(DropUser{}))
 	exec := func() Result {
-		r, _ := s.Exec(t.Context(), Request{}, DropUser{Name: "u"}) // what a shaky one does with it is not asked
+		r, _ := s.Exec(t.Context(), Request{}, DropUser{Name: "u"}) // the executor's error is irrelevant here
 		return r
 	}
 	if r := exec(); !errors.Is(r.Error(), &Error{Code: CodeConflict}) || len(out.proposed) > 0 {
 		t.Errorf("at level 0: got %v and %d proposals, want a refusal", r.Error(), len(out.proposed))
 	}
 	if got := needs(SetLevel{Level: level.Newest}); got != level.None {
-		t.Errorf("to raise the level takes level %d: it could never begin", got)
+		t.Errorf("SetLevel requires level %d, so the level could never be raised", got)
 	}
 	applyAll(t, m, 4, SetLevel{Level: level.First})
 	if exec(); len(out.proposed) != 1 {
 		t.Error("the level has risen, and the command is not proposed")
 	}
 	if _, _, err := s.Join(t.Context(), "b:6030", uuidB, true, level.None); !errors.Is(err, &Error{Code: CodeRefused}) {
-		t.Errorf("a host with an older program: got %v, want a refusal", err)
+		t.Errorf("join with an older binary: got %v, want a refusal", err)
 	}
 	report := Report{Dnode: 1, UUID: uuidA, EndPoint: "a:6030"}
 	if _, err := s.Report(report); !errors.Is(err, &Error{Code: CodeRefused}) {
-		t.Errorf("a member that has come back with an older program: got %v, want a refusal", err)
+		t.Errorf("report with an older binary: got %v, want a refusal", err)
 	}
 	if r := s.Remarks(); len(r) == 0 || r[0].Reason != olderProgram {
-		t.Errorf("the master says of it %+v", r)
+		t.Errorf("got the problems %+v, want an outdated binary", r)
 	}
 	report.Level = level.First
 	if _, err := s.Report(report); err != nil || len(s.Remarks()) > 0 && s.Remarks()[0].Dnode == 1 {
-		t.Errorf("with the right program: got %v and %+v", err, s.Remarks())
+		t.Errorf("after the upgrade: got %v and %+v", err, s.Remarks())
 	}
 	if n := strings.Count(log.String(), olderProgram); n != 2 {
 		t.Errorf("the log names %d hosts, want each of 2 once:\n%s", n, log)
 	}
 }
 
-// A program that is too old stops before it reads what it does not know.
+// A binary must reject commands and Views of a feature level that it does not support.
 func TestNewerLevelStopsTheReplica(t *testing.T) {
 	b, err := Envelope{At: t0, Command: SetLevel{Level: level.Newest + 1}}.Encode()
 	if err != nil {

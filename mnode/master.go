@@ -28,7 +28,7 @@ type Executor interface {
 	// Transfer asks the leader of a group to transfer leadership to another voter. Later reports
 	// show whether the transfer succeeded.
 	Transfer(ctx context.Context, leader id.UUID, group id.Group, to id.Replica) error
-	// Define asks a vgroup to apply an Order. refusal is set if the vgroup rejected it.
+	// Define asks a vgroup to apply a definition. refusal is set if the vgroup rejected it.
 	Define(ctx context.Context, group id.Group, o Order) (refusal *Error, err error)
 	// Push sends a View to a host.
 	Push(ctx context.Context, to id.UUID, v *View) error
@@ -70,7 +70,8 @@ const (
 // A Master collects host reports and executes the actions of Plan while this host leads the mnode
 // group. It resets its state at the start of every term that it leads.
 //
-// Lock order: Master.mu is held alone. Only methods of Facts and heard.Notify are called under it.
+// Lock order: Master.mu is held alone. Only methods of Facts and reported.Notify are called under
+// it.
 type Master struct {
 	cfg      MasterConfig
 	mnode    *Mnode
@@ -176,7 +177,7 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 	}
 }
 
-// begin resets the state for a new term. Earlier reports are kept only as Hearsay.
+// beginTerm resets the state for a new term. Earlier reports are kept, but marked as Relayed.
 func (s *Master) begin(term id.Term) {
 	s.log.Info("became mnode master", "term", term)
 	s.running, s.retry, s.failed = map[string]bool{}, map[string]time.Time{}, map[string]failure{}
@@ -193,8 +194,8 @@ func (s *Master) begin(term id.Term) {
 	s.reported.Notify()
 }
 
-// reconcile runs Plan and starts the actions that are not yet in progress. It returns the maximum delay
-// until the next call.
+// reconcile runs Plan and starts the actions that are not yet in progress. It returns the maximum
+// delay until the next call.
 func (s *Master) reconcile(ctx context.Context) time.Duration {
 	now := time.Now()
 	s.again = now.Add(s.cfg.Interval)
@@ -275,8 +276,8 @@ func (s *Master) leading() error {
 	return &consensus.NotLeaderError{Group: id.Mnode, Leader: s.mnode.mu.leader}
 }
 
-// leadingAfterPropose is like leading, for a statement that is already in the log. Its error also wraps
-// consensus.ErrUnknownOutcome, because the next master completes the statement.
+// checkLeaderAfterPropose is like checkLeader, for a statement that is already in the log. Its
+// error also wraps consensus.ErrUnknownOutcome, because the next master completes the statement.
 func (s *Master) leadingAfterPropose() error {
 	if err := s.leading(); err != nil {
 		return fmt.Errorf("%w: the statement was accepted: %w", consensus.ErrUnknownOutcome, err)
@@ -399,8 +400,8 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 	return result, err
 }
 
-// asked records the directory that answered at the end point of a future arbitrator. Only
-// one end point is asked at a time, so the answer replaces all earlier ones.
+// recordProbe records the directory that responded at the end point of a prospective arbitrator.
+// Only one end point is probed at a time, so the response replaces all earlier ones.
 func (s *Master) asked(endPoint string, u id.UUID) {
 	answer := ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
 	s.updateFacts(func(f *Facts) { f.Probed = map[string]ArbitratorResponse{endPoint: answer} })

@@ -14,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// shaky is an Executor on which the first proposal fails. Nothing else of it is
-// used while a cluster has one host.
+// flakyExecutor is an Executor whose first proposal fails. It implements only the methods that a
+// cluster of one host needs.
 type shaky struct {
 	Executor
 	proposed []time.Time
@@ -31,8 +31,7 @@ func (o *shaky) Propose(context.Context, id.Group, []byte) (any, error) {
 
 func (o *shaky) Linked(id.UUID) bool { return true }
 
-// An action that fails is tried again after retryAfter, also when nothing else
-// happens that would make the master look.
+// A failed action is retried after retryDelay, even if no other event wakes the master.
 func TestFailedActionIsTriedAgainSoon(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -61,8 +60,8 @@ func TestFailedActionIsTriedAgainSoon(t *testing.T) {
 	})
 }
 
-// emptied is an Executor with another arbitrator than the cluster knows, to which
-// there is no connection.
+// wipedArbitratorExecutor is an Executor that has no connections. Its arbitrator responds with a
+// different UUID than the recorded one.
 type emptied struct {
 	shaky
 	asked int
@@ -75,7 +74,7 @@ func (o *emptied) AskArbitrator(context.Context, string) (id.UUID, error) {
 	return uuidC, nil
 }
 
-// A host alone asks no arbitrator, but a survivor does: it must be seen there.
+// A single host does not contact the arbitrator, unless it is the survivor of a recovery.
 func TestSurvivorLooksForTheArbitrator(t *testing.T) {
 	for _, survivor := range []bool{false, true} {
 		dir := t.TempDir()
@@ -95,14 +94,13 @@ func TestSurvivorLooksForTheArbitrator(t *testing.T) {
 			cancel()
 			<-ended
 			if asked := out.asked > 0; asked != survivor || asked && s.Facts().Arbitrator.UUID != uuidC {
-				t.Errorf("survivor: %t; asked %d times, and knows of %s", survivor, out.asked, s.Facts().Arbitrator.UUID.Short())
+				t.Errorf("survivor: %t; probed %d times, and recorded arbitrator %s", survivor, out.asked, s.Facts().Arbitrator.UUID.Short())
 			}
 		})
 	}
 }
 
-// A host that says it is where another one is does not fit; once the other has
-// gone elsewhere it does.
+// A host that claims the end point of another member is not ready until that member has moved.
 func TestTwoHostsAtOneEndPoint(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -119,32 +117,31 @@ func TestTwoHostsAtOneEndPoint(t *testing.T) {
 			return a.Reason
 		}
 		if got := say(1, uuidA, "a:6030"); got != "" {
-			t.Errorf("the only one there: %q", got)
+			t.Errorf("sole host at the end point: got %q, want no reason", got)
 		}
 		if got, want := say(2, uuidB, "a:6030"), "fqdn and serverPort give the endpoint a:6030, which belongs to dnode 1"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		say(1, uuidA, "a2:6030")
 		if got := say(2, uuidB, "a:6030"); got != "" {
-			t.Errorf("the other has gone elsewhere: %q", got)
+			t.Errorf("after the other host moved: got %q, want no reason", got)
 		}
 	})
 }
 
-// Another arbitrator has been set, and the last answer came from the old one: it
-// says nothing about who answers at the new end point.
+// After the arbitrator is changed, the last response of the former one must not be attributed to
+// the new end point.
 func TestAnswersBelongToAnEndPoint(t *testing.T) {
 	w := newTestCluster(t, true)
 	w.settle(nil)
 	w.commit(SetArbitrator{EndPoint: "w2:6042", UUID: id.UUID{0xe2}, Configured: "w:6042"})
 	actions, _ := Plan(w.now, w.v, &w.facts)
 	if len(actions) > 0 {
-		t.Errorf("the plan wants %+v, want nothing", actions)
+		t.Errorf("got the actions %+v, want none", actions)
 	}
 }
 
-// TestAMasterForgetsWhatIsNoMore: databases that come and go leave nothing
-// behind in a master that leads for years, nor do actions that failed once.
+// Dropped databases and failed actions must not leak memory in a long-lived master.
 func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
 	w := newTestCluster(t, true)
 	w.commit(CreateDnode{EndPoint: "b:6030"})
@@ -162,11 +159,11 @@ func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
 	w.reconcile()
 	for e := range w.facts.Enrolled {
 		if e.Group != id.Mnode {
-			t.Errorf("%+v is known as enrolled, and the group is gone", e)
+			t.Errorf("enrollment %+v of a removed group was not pruned", e)
 		}
 	}
 	if n := len(w.facts.Retired); n > 0 {
-		t.Errorf("%d retired replicas of groups that are gone are known", n)
+		t.Errorf("%d retired replicas of removed groups were not pruned", n)
 	}
 	if n := len(w.facts.Hosts); n != 2 {
 		t.Errorf("reports of %d hosts are kept, want 2", n)
@@ -180,11 +177,11 @@ func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
 		}
 	})
 	if n := len(s.retry) + len(s.failed); n > 10*maxActions {
-		t.Errorf("%d actions of the past are remembered", n)
+		t.Errorf("%d entries for past actions were not pruned", n)
 	}
 }
 
-// deposed is the log of a master that leads no more once it has proposed something.
+// deposingExecutor is an Executor that loses leadership right after it applies a proposal.
 type deposed struct {
 	shaky
 	m *Mnode
@@ -196,8 +193,8 @@ func (o *deposed) Propose(_ context.Context, _ id.Group, data []byte) (any, erro
 	return results[0], err
 }
 
-// What stands in the log is done, whoever carries it on: the master that has put it there
-// says so, though it leads no more.
+// The next master completes a statement that is in the log. A master that loses leadership after
+// proposing it must therefore report an unknown outcome, not a failure.
 func TestAcceptedIsNotUndone(t *testing.T) {
 	for _, c := range []Command{
 		Define{Database: "demo", Table: "st", Text: "CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (x INT)"},
@@ -212,7 +209,7 @@ func TestAcceptedIsNotUndone(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := s.Exec(t.Context(), Request{Boot: 1, Seq: 1}, c); !errors.Is(err, consensus.ErrUnknownOutcome) {
-			t.Errorf("%T: got %v, want that nobody here knows what becomes of it", c, err)
+			t.Errorf("%T: got %v, want ErrUnknownOutcome", c, err)
 		}
 	}
 }

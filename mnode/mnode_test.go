@@ -29,7 +29,7 @@ var (
 	t0    = time.Date(2026, 11, 21, 8, 0, 0, 0, time.UTC)
 )
 
-// everyCommand is one of each kind, with every field set.
+// everyCommand returns at least one command of each kind.
 func everyCommand() []Command {
 	o := DefaultOptions()
 	o.Replica, o.Others = 2, []Option{{Name: "comp", Value: "2"}}
@@ -117,7 +117,7 @@ func TestEveryKindIsTestedAndRoundTrips(t *testing.T) {
 	}
 }
 
-// The log is read by later versions: these bytes may never change.
+// Later versions read the log, so these encodings must never change.
 func TestGoldenCommands(t *testing.T) {
 	var b bytes.Buffer
 	for _, c := range everyCommand() {
@@ -144,7 +144,7 @@ func TestUnknownCommandsStopTheReplica(t *testing.T) {
 	}
 	m := openTest(t, t.TempDir())
 	if _, err := m.Apply([]consensus.Entry{{Index: 2, Term: 1, Data: field}}); err == nil {
-		t.Error("a command that is not understood was applied")
+		t.Error("a command with an unknown field was applied")
 	}
 }
 
@@ -203,7 +203,7 @@ func TestRestartReplaysOverTheCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	if twice, _ := EncodeView(back); !bytes.Equal(twice, b) {
-		t.Error("a view that was read is written differently")
+		t.Error("the view's encoding does not round-trip")
 	}
 }
 
@@ -278,7 +278,7 @@ func TestRepeatedRequestIsAnsweredNotRun(t *testing.T) {
 		Envelope{Request: Request{Boot: 9, Seq: uint64(i) + 2}, Command: DropUser{Name: "nobody"}}.apply(v, id.Index(i)+5, 2)
 	}
 	if len(v.Recent) != maxRecentResults {
-		t.Errorf("got %d remembered answers, want %d", len(v.Recent), maxRecentResults)
+		t.Errorf("got %d cached results, want %d", len(v.Recent), maxRecentResults)
 	}
 }
 
@@ -310,13 +310,13 @@ func TestDatabaseNames(t *testing.T) {
 	} {
 		r := onFirstDnode(name, "").apply(v.clone(), t0)
 		if got := r.Err == nil; got != ok {
-			t.Errorf("create database %q: got %v, want it taken: %v", name, r.Err, ok)
+			t.Errorf("create database %q: got %v, want accepted: %v", name, r.Err, ok)
 		}
 	}
 }
 
-// The whole state is in one file and goes to every host: whatever an operator may
-// create, and a script in a loop, has a bound.
+// The whole state is stored in one file and sent to every host, so the number of objects that an
+// operator or a script can create must be bounded.
 func TestUsersAreBounded(t *testing.T) {
 	v := &View{}
 	for i := range maxUsers {
@@ -329,7 +329,7 @@ func TestUsersAreBounded(t *testing.T) {
 	}
 }
 
-// Whatever DecodeEnvelope accepts can be encoded again and applied.
+// FuzzDecodeEnvelope checks that any decoded command can be encoded again and applied.
 func FuzzDecodeEnvelope(f *testing.F) {
 	for _, c := range everyCommand() {
 		b, _ := Envelope{Request: Request{1, 2}, At: t0, Command: c}.Encode()
@@ -346,7 +346,7 @@ func FuzzDecodeEnvelope(f *testing.F) {
 		}
 		again, err := e.Encode()
 		if err != nil {
-			t.Fatalf("decoded %+v can't be encoded: %v", e, err)
+			t.Fatalf("decoded %+v cannot be encoded: %v", e, err)
 		}
 		twice, err := DecodeEnvelope(again)
 		if err != nil || !reflect.DeepEqual(normalise(e), normalise(twice)) {
@@ -355,18 +355,18 @@ func FuzzDecodeEnvelope(f *testing.F) {
 		v := base.clone()
 		e.apply(v, 9, 1)
 		if err := v.check(); err != nil {
-			t.Fatalf("%+v made a state that breaks %v", e, err)
+			t.Fatalf("%+v violates an invariant: %v", e, err)
 		}
 	})
 }
 
-// normalise makes nil and empty lists equal, as JSON does.
+// normalize returns the encoding of e, for comparisons that ignore differences lost in JSON.
 func normalise(e Envelope) string {
 	b, _ := e.Encode()
 	return string(b)
 }
 
-// Whatever DecodeView accepts is a state that commands can be applied to.
+// FuzzDecodeView checks that commands can be applied to any decoded View.
 func FuzzDecodeView(f *testing.F) {
 	v := &View{}
 	for i, c := range everyCommand()[:3] {

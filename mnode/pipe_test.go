@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// pipeCommands is one of each kind, for everyCommand.
+// pipeCommands returns the pipe-related part of everyCommand.
 func pipeCommands() []Command {
 	return []Command{
 		CreatePipe{Name: "ab", Lenient: true, Change: PipeChange{All: true, Hosts: []string{"b1:6041"}, User: "u", Password: "p", CA: new("")}},
@@ -32,7 +32,7 @@ func pipeCommands() []Command {
 	}
 }
 
-// piped is a cluster with the databases a, b and log, and the pipe ab for all.
+// pipeFixture is a cluster with the databases a, b and log, and a pipe ab that selects all.
 type piped struct {
 	*View
 	t   *testing.T
@@ -52,14 +52,15 @@ func plainDatabase(name string) Command {
 	return onFirstDnode(name, "")
 }
 
-// try also checks that the View before stays as it was, and that a refusal changes nothing.
+// tryApply applies a command. It checks that the previous View is not modified, and that a rejected
+// command has no effect.
 func (c *piped) try(command Command) error {
 	c.t.Helper()
 	was, text := c.View, fmt.Sprint(c.View)
 	c.View, c.now = was.clone(), c.now.Add(time.Second)
 	err := Envelope{At: c.now, Command: command}.apply(c.View, 1, 1).Error()
 	if fmt.Sprint(was) != text || err != nil && !reflect.DeepEqual(c.View, was) {
-		c.t.Fatalf("%+v has changed what it must not: %v", command, err)
+		c.t.Fatalf("%+v modified the previous View, or had an effect although rejected: %v", command, err)
 	}
 	return err
 }
@@ -136,7 +137,7 @@ func TestSkipsOutliveTheirPipe(t *testing.T) {
 	c.do(skip, skip, DropPipe{Name: "ab"}, CreatePipe{Name: "ab", Change: toB})
 	c.refuses(skip, "no such task")
 	if len(c.Skips) != 1 || c.Skips[0].At.IsZero() || c.Skips[0].Reason != strings.Repeat("東", maxSkipReason/3) {
-		t.Errorf("got %+v, want one with its time and the beginning of its reason", c.Skips)
+		t.Errorf("got %+v, want one skip with a time and a truncated reason", c.Skips)
 	}
 }
 
@@ -149,11 +150,11 @@ func TestPipeWithOtherHostsKeepsHTTPSAndForgetsItsSink(t *testing.T) {
 	}
 	c.do(AlterPipe{"ab", PipeChange{Hosts: []string{"c1:6041"}, Password: "p"}}, learn)
 	if p := c.Pipes[0]; p.Sink.URLs[0] != "https://c1:6041" || p.Known.Cluster != 0 {
-		t.Errorf("with another: got %v and %v", p.Sink.URLs, p.Known)
+		t.Errorf("with another host: got %v and %v", p.Sink.URLs, p.Known)
 	}
 }
 
-// rights is what the user u may do.
+// grantsText formats the grants of the user u.
 func (c *piped) rights() string {
 	u, exists := c.User("u")
 	if !exists {
@@ -182,9 +183,9 @@ func TestPipesBringNoUserOrGrantBack(t *testing.T) {
 		{a, DropDatabase{Name: "a"}, "*.*:r", "*.*:r a.*:rw"},
 		{a, plainDatabase("a"), "*.*:r", "*.*:r a.*:rw"},
 		{a, DropUser{"u"}, "no user", "*.*:r a.*:rw"},
-		{a, user, "", "*.*:r a.*:rw"}, // somebody else
+		{a, user, "", "*.*:r a.*:rw"}, // a new account of the same name
 		{b, DropUser{"u"}, "", ""},
-		{b, GrantRights{"u", Grant{Database: "log", Read: true}}, "", "log.*:r"}, // no pipe takes it
+		{b, GrantRights{"u", Grant{Database: "log", Read: true}}, "", "log.*:r"}, // no pipe selects the database
 		{b, DropUser{"u"}, "", "no user"},
 	} {
 		step.at.do(step.command)
@@ -202,7 +203,7 @@ func TestPipesBringNoUserOrGrantBack(t *testing.T) {
 		b.withdraw(User{Name: fmt.Sprint(i)}, Grant{}, b.now)
 	}
 	if _, lacks := b.MissingUser(a.Offered("ab")[0]); lacks || len(b.Withdrawals) != maxWithdrawals {
-		t.Errorf("with %d withdrawals the user comes back: %t", len(b.Withdrawals), lacks)
+		t.Errorf("with %d tombstones, the user would be imported again: %t", len(b.Withdrawals), lacks)
 	}
 }
 
@@ -247,9 +248,9 @@ func TestSchemaOwner(t *testing.T) {
 		{"ownership is taken", SetSchemaOwner{Database: "a"}, 7, true},
 		{"the former owner's greeting is stale", heard(0, created-1, 5), 7, true},
 		{"a higher term wins", heard(3, created+1, 6), 6, false},
-		{"no pipe leaves", SetReplicate{"a", false}, 6, true},
-		{"a pipe leaves again", SetReplicate{"a", true}, 6, false},
-		{"the last pipe takes the record with it", DropPipe{Name: "ab"}, 7, true},
+		{"no outgoing pipe", SetReplicate{"a", false}, 6, true},
+		{"outgoing pipe again", SetReplicate{"a", true}, 6, false},
+		{"dropping the last pipe clears the record", DropPipe{Name: "ab"}, 7, true},
 	} {
 		c.do(step.command)
 		if got, owns := c.SchemaOwner("a"), c.OwnsSchema("a"); got.Cluster != step.owner || owns != step.owns {

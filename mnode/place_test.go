@@ -16,8 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// TestPlacesAreChecked: whoever placed vgroups knew an earlier state than the one that
-// the command meets. What can't be had any more changes nothing, and is no answer.
+// A placement is chosen from an earlier View than the one that the command is applied to. If it is
+// no longer valid, the command has no effect and its result is not cached.
 func TestPlacesAreChecked(t *testing.T) {
 	w := newTestCluster(t, true)
 	for _, d := range []struct {
@@ -27,7 +27,7 @@ func TestPlacesAreChecked(t *testing.T) {
 		n := id.Host(w.commit(CreateDnode{EndPoint: d.endPoint}).Number)
 		w.addHost(n, d.uuid, d.endPoint)
 	}
-	w.commit(CreateDnode{EndPoint: "e:6030"}) // its host has never come
+	w.commit(CreateDnode{EndPoint: "e:6030"}) // never joins
 	w.commit(DropDnode{Dnode: 4})
 	o := DefaultOptions()
 	o.Replica = 2
@@ -40,7 +40,7 @@ func TestPlacesAreChecked(t *testing.T) {
 		{"fewer hosts than replicas", [][]id.Host{{1}, {2, 3}}, true},
 		{"a dnode that is being dropped", [][]id.Host{{1, 2}, {3, 4}}, false},
 		{"a dnode without a directory", [][]id.Host{{1, 2}, {3, 5}}, false},
-		{"a dnode that never was", [][]id.Host{{1, 2}, {3, 9}}, false},
+		{"an unknown dnode", [][]id.Host{{1, 2}, {3, 9}}, false},
 		{"one host twice", [][]id.Host{{1, 2}, {3, 3}}, false},
 		{"more hosts than replicas", [][]id.Host{{1, 2}, {1, 2, 3}}, false},
 		{"no host", [][]id.Host{{1, 2}, {}}, false},
@@ -49,7 +49,7 @@ func TestPlacesAreChecked(t *testing.T) {
 		v := w.v.clone()
 		r := Envelope{Request: Request{Boot: 1, Seq: 1}, At: w.now, Command: CreateDatabase{Name: "demo", Options: o, Hosts: x.hosts}}.apply(v, v.Index, v.Term)
 		if (r.Err == nil) != x.taken || !x.taken && !errors.Is(r.Err, errStale) {
-			t.Errorf("%s: got %v, want it taken: %v", x.name, r.Err, x.taken)
+			t.Errorf("%s: got %v, want accepted: %v", x.name, r.Err, x.taken)
 		}
 		if !x.taken {
 			if !reflect.DeepEqual(v, w.v) {
@@ -69,7 +69,8 @@ func TestPlacesAreChecked(t *testing.T) {
 	}
 }
 
-// instant is an Executor whose log commits at once; before is run ahead of the first command.
+// instantExecutor is an Executor that commits immediately. It calls before ahead of the first
+// command.
 type instant struct {
 	shaky
 	mu     sync.Mutex
@@ -91,7 +92,7 @@ func (o *instant) Propose(_ context.Context, _ id.Group, data []byte) (any, erro
 	return results[0], nil
 }
 
-// placing is a master of three hosts that all answer.
+// newPlacementMaster returns the master of three hosts that have all reported.
 func placing(t *testing.T, dir string) (*Master, *instant) {
 	m := openTest(t, dir)
 	applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
@@ -108,8 +109,8 @@ func placing(t *testing.T, dir string) (*Master, *instant) {
 	return s, out
 }
 
-// TestHostDroppedMeanwhile: a dnode is dropped between the choice of a database's hosts
-// and its command. The master chooses anew, and the request has one answer.
+// A dnode is dropped after the hosts of a database were chosen, but before the command is applied.
+// The master must choose again, and a retry must return the same result.
 func TestHostDroppedMeanwhile(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) { dropMeanwhile(t, dir) })
@@ -120,7 +121,7 @@ func dropMeanwhile(t *testing.T, dir string) {
 	out.before = func() { applyAll(t, out.m, out.m.Applied()+1, DropDnode{Dnode: 2}) }
 	o := DefaultOptions()
 	o.Replica, o.Vgroups = 2, 1
-	for range 2 { // the second time the answer was lost
+	for range 2 { // the second call is a retry after a lost response
 		r, err := s.proposeDatabase(t.Context(), Request{Boot: 1, Seq: 1}, CreateDatabase{Name: "demo", Options: o})
 		if err != nil || r.Err != nil || r.Number != uint64(firstVgroup) {
 			t.Fatalf("got %+v, %v, want vgroup %d", r, err, firstVgroup)
@@ -132,8 +133,7 @@ func dropMeanwhile(t *testing.T, dir string) {
 	}
 }
 
-// TestDatabasesAtOnce: databases that are created at the same time count each other's
-// replicas.
+// The placements of concurrently created databases must account for each other's replicas.
 func TestDatabasesAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -104,8 +104,8 @@ func (p *planner) placeAgain(g Group, hosts []id.Host) {
 	p.do(Propose{PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.unarbitrated(g)}})
 }
 
-// missed reports whether a member of a new group is unavailable: its directory is lost, or it has
-// been silent for more than quietIntervals.
+// unavailable reports whether the directory of a new group's member is lost, or has not responded
+// for more than maxMissedReports status intervals.
 func (p *planner) missed(m Member) bool {
 	if m.Witness {
 		return m.UUID != p.v.Arbitrator.UUID || p.f.arbitratorSilent(p.now, p.v, m.Created)
@@ -216,8 +216,8 @@ func (f *Facts) disk(n id.Host) balance.Disk {
 	return balance.Disk{DiskBytes: r.DiskBytes, FreeBytes: r.FreeBytes}
 }
 
-// balanceGroup returns the target hosts and the size of g. It takes the size from the replica that has
-// been measured longest, because the figures of a new replica are unreliable.
+// balanceGroup returns the target hosts and the size of g. It takes the size from the replica that
+// has been measured longest, because the figures of a new replica are unreliable.
 func (f *Facts) balanceGroup(v *View, g Group) balance.Group {
 	best := Usage{Watched: -1}
 	for _, m := range g.Data() {
@@ -233,8 +233,8 @@ func (f *Facts) balanceGroup(v *View, g Group) balance.Group {
 	return out
 }
 
-// validPlacement reports whether every host list in places is valid: between one and replicas distinct hosts
-// (A6), all of which may hold replicas.
+// validPlacement reports whether every host list in places has between one and replicas distinct
+// hosts (A6), all of which may hold replicas.
 func (v *View) validPlacement(places [][]id.Host, replicas int) bool {
 	return !slices.ContainsFunc(places, func(hosts []id.Host) bool {
 		different := slices.Compact(slices.Sorted(slices.Values(hosts)))

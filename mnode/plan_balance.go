@@ -89,8 +89,8 @@ func (p *planner) switchedOff() string {
 	return ""
 }
 
-// balanceBlocker returns the reason balancing must wait, or "" if the cluster is healthy. A degraded
-// cluster needs its resources for recovery.
+// balanceBlocker returns the reason balancing must wait, or "" if the cluster is healthy. A
+// degraded cluster needs its resources for recovery.
 func (p *planner) balanceBlocker() string {
 	if slices.ContainsFunc(p.v.Databases, func(d Database) bool { return d.Split.Phase != NoSplit }) {
 		return "a database is being split"
@@ -172,8 +172,8 @@ func (p *planner) nextHost(g Group) bool {
 	return true
 }
 
-// moveFailure returns the reason a move must be cancelled, or "" if it can continue. lasting is set if
-// the balancer could not detect the cause itself and would plan the same move again.
+// moveFailure returns the reason a move must be cancelled, or "" if it can continue. lasting is
+// set if the balancer could not detect the cause itself and would plan the same move again.
 func (p *planner) moveFailure(g Group) (failure string, lasting bool) {
 	if n := p.v.wanted(g); n != 0 && n != len(g.Move.Hosts) {
 		return fmt.Sprintf("the database was changed to REPLICA %d", n), false
@@ -199,8 +199,8 @@ func (p *planner) moveFailure(g Group) (failure string, lasting bool) {
 	return "", false
 }
 
-// remainingInSync reports whether the remaining voters are in sync. A move must not remove a healthy replica
-// while another one lags (M2).
+// remainingInSync reports whether the remaining voters are in sync. A move must not remove a
+// healthy replica while another one lags (M2).
 func (p *planner) remainingInSync(g Group, line GroupReport, keep []Member) bool {
 	i := slices.IndexFunc(keep, func(m Member) bool { return !m.Joining && (!p.answers(m) || !inSync(line, m)) })
 	if i >= 0 {

@@ -165,8 +165,8 @@ func (p *planner) drain() {
 	}
 }
 
-// transferFromDrained transfers leadership of g to the eligible host that leads the fewest groups. It returns
-// the wait reason for the task.
+// transferFromDrained transfers leadership of g to the eligible host that leads the fewest groups.
+// It returns the wait reason for the task.
 func (p *planner) transferFromDrained(g Group, leads map[id.Host]int) (waiting string) {
 	line, from, _ := p.f.leader(p.now, p.v, g)
 	fit := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.canTakeOver(line, m) })
@@ -193,15 +193,15 @@ func (p *planner) canTakeOver(line GroupReport, m Member) bool {
 
 const awaitsItsTurn = "vgroups are moved off a healthy dnode one at a time, with a pause after each"
 
-// throttledEvacuation reports whether a vgroup has all t replicas and needs another only because a dnode is
-// being dropped.
+// throttledEvacuation reports whether a vgroup has all t replicas and needs another only because a
+// dnode is being dropped.
 func (p *planner) throttledEvacuation(g Group, t int) bool {
 	lacking := func(m Member) bool { return m.Joining || p.v.gone(m) || !p.answers(m) }
 	return p.v.evacuates(g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
 }
 
-// takeTurn reports whether an unhurried vgroup may start its move now. Only the first call in each
-// plan can return true.
+// tryStartEvacuation reports whether a throttled evacuation may start its move now. Only the first
+// call in each plan can return true.
 func (p *planner) takeTurn() bool {
 	first := !p.turnTaken
 	p.turnTaken = true

@@ -56,14 +56,14 @@ func (p *planner) unneeded(g Group, line GroupReport) {
 	}
 }
 
-// noChangeInFlight reports whether all membership changes of g that this master or its predecessor requested
-// have finished or timed out.
+// noChangeInFlight reports whether all membership changes of g that this master or its predecessor
+// requested have finished or timed out.
 func (p *planner) noChangeInFlight(g Group) bool {
 	return p.now.Sub(p.f.Began) > actionTimeout && p.now.Sub(p.f.Changing[g.ID]) > actionTimeout
 }
 
-// quorumReachable reports whether a majority of want is reachable. Otherwise a change to want could not
-// complete and would stall the group.
+// quorumReachable reports whether a majority of want is reachable. Otherwise a change to want
+// could not complete and would stall the group.
 func (p *planner) quorumReachable(want []Member) bool {
 	n := 0
 	for _, m := range want {
@@ -91,8 +91,8 @@ func (p *planner) leaderless(g Group) {
 	}
 }
 
-// syncVoters updates the View to match the configuration that Raft has applied. It reports whether it
-// proposed a command.
+// syncVoters updates the View to match the configuration that Raft has applied. It reports whether
+// it proposed a command.
 func (p *planner) syncVoters(g Group, line GroupReport) bool {
 	voters := line.voters()
 	var noted []id.Replica
@@ -119,10 +119,11 @@ func (p *planner) syncVoters(g Group, line GroupReport) bool {
 	return true
 }
 
-// cancelJoin cancels a join that is no longer wanted, and reports whether it found one. That is the
-// case if the dnode is being dropped or has lost its directory again, the arbitrator was replaced,
-// the replica count was lowered, the move was cancelled, or the host is offline and another is
-// available. It first waits until no pending change can still promote the member (see calm).
+// cancelJoin cancels a join that is no longer wanted, and reports whether it found one. That is
+// the case if the dnode is being dropped or has lost its directory again, the arbitrator was
+// replaced, the replica count was lowered, the move was cancelled, or the host is offline and
+// another is available. It first waits until no pending change can still promote the member (see
+// noChangeInFlight).
 func (p *planner) cancelJoin(g Group, line GroupReport, leader Dnode, t int) bool {
 	extra := len(p.staying(g)) - t
 	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
@@ -159,9 +160,9 @@ func (p *planner) replaceable(g Group, m Member) bool {
 	return !restored && p.f.silent(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.v.Live(), func(x Dnode) bool { return p.free(g, x) })
 }
 
-// forgetLeavers deletes a former member once every remaining data replica has applied its removal (R24). It
-// reports whether further changes must wait. An unreachable arbitrator blocks nothing, because its
-// old replica ID is no longer used.
+// deleteLeavingMembers deletes a former member once every remaining data replica has applied its
+// removal (R24). It reports whether further changes must wait. An unreachable arbitrator blocks
+// nothing, because its old replica ID is no longer used.
 func (p *planner) forgetLeavers(g Group) bool {
 	for _, m := range g.Members {
 		if !m.Leaving {

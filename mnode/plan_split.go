@@ -123,8 +123,8 @@ func (p *planner) shipped(db Database) (behind string, final bool) {
 	return behind, final
 }
 
-// switchBlocker returns the reason a switch is unsafe, or "" if it is safe. It is unsafe if it would reduce
-// redundancy, or if one more failure would leave the database sealed.
+// switchBlocker returns the reason a switch is unsafe, or "" if it is safe. It is unsafe if it
+// would reduce redundancy, or if one more failure would leave the database sealed.
 func (p *planner) switchBlocker(db Database) string {
 	if why := p.v.sealRisk(db); why != "" {
 		return why

@@ -130,10 +130,10 @@ func (p *planner) voters(g Group, line GroupReport, leader Dnode, t int) (want [
 	return append(keep, w), ok
 }
 
-// partitionMembers divides the data members of g into those that should vote and the voters that may leave.
-// leave starts with the members whose dnode is being dropped or has lost its directory, ordered
-// leader first and then reachable ones. Surplus voters follow. A joining member is in neither list
-// until it has caught up.
+// partitionMembers divides the data members of g into those that should vote and the voters that
+// may leave. leave starts with the members whose dnode is being dropped or has lost its directory,
+// ordered leader first and then reachable ones. Surplus voters follow. A joining member is in
+// neither list until it has caught up.
 func (p *planner) partitionMembers(g Group, line GroupReport, leader Dnode, t int) (keep, leave []Member) {
 	var joined []Member
 	for _, m := range g.Data() {

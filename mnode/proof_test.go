@@ -37,8 +37,8 @@ func TestLoopback(t *testing.T) {
 	}
 }
 
-// Who is let in: the directory whose proof was typed, or anybody that somebody
-// vouches for where none was.
+// Only the directory that matches the proof is admitted. Without a proof, any host that is vouched
+// for is admitted.
 func TestAdmits(t *testing.T) {
 	u := id.UUID{0x3f, 0x9a, 0x1c, 0x22, 0x07, 0xbe, 0x55, 0xd1, 0x90, 0xac, 0xff}
 	for name, c := range map[string]struct {

@@ -14,14 +14,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// What a command does is part of the log's format: an old log is read again after an
-// upgrade, and hosts of two versions apply the same entries meanwhile. So whatever the
-// version of a testdata/*.recorded did is done for ever. Its lines are
+// The effect of a command is part of the log format: an old log is replayed after an upgrade, and
+// hosts of two versions apply the same entries during one. The behavior captured in
+// testdata/*.recorded must therefore never change. The lines of such a file are
 //
-//	<index> <number or refusal> <CRC-32 of the state after it> <header in hex> <body>
+//	<index> <number or error code> <CRC-32 of the state after it> <header in hex> <body>
 //	state <snapshot>, at the end of each cluster's log
 //
-// A recording is never written again. A new form of commands gets another one:
+// A recording is never rewritten. To add one for a new form of commands, run
 //
 //	go test ./mnode -run TestRecord -record NAME
 func TestRecordedLogIsAppliedAsItWas(t *testing.T) {
@@ -59,14 +59,14 @@ func applyRecorded(t *testing.T, name string) {
 	}
 }
 
-// The file of a checkpoint, here that of a cluster with a database, is read for ever.
+// A recorded checkpoint file, of a cluster with a database, must remain readable.
 func TestRecordedCheckpoint(t *testing.T) {
 	if v, err := load("testdata/checkpoint"); err != nil || len(v.Databases) == 0 {
 		t.Errorf("got %+v, %v", v, err)
 	}
 }
 
-// compareSnapshot reads a recorded snapshot and writes it again.
+// compareSnapshot checks that a recorded snapshot round-trips and matches want.
 func compareSnapshot(t *testing.T, want *View, snapshot []byte) {
 	t.Helper()
 	read, err := DecodeView(snapshot)
@@ -88,7 +88,7 @@ func number(r Result) string {
 	return fmt.Sprint(r.Number)
 }
 
-// digest is a checksum of a state without the texts of refusals, which may change.
+// digest returns a checksum of v without the error texts of cached results, which may change.
 func digest(t *testing.T, v *View) uint32 {
 	t.Helper()
 	v = v.clone()
@@ -106,7 +106,7 @@ func digest(t *testing.T, v *View) uint32 {
 
 var recording = flag.String("record", "", "record what commands do now, in testdata/NAME.recorded")
 
-// TestRecord records clusters to which anything happens, and one that gets every command.
+// TestRecord records one cluster that applies every command and three with random operations.
 func TestRecord(t *testing.T) {
 	if *recording == "" {
 		t.Skip("without -record")

@@ -124,8 +124,8 @@ func (v *View) checkRenumber(survivor id.Host, r Renumbered) error {
 	return nil
 }
 
-// replicaIDGap is the distance between a new replica ID and the known ones. It far exceeds the number of
-// IDs that the lost part of the log can have allocated.
+// replicaIDGap is the distance between a new replica ID and the known ones. It far exceeds the
+// number of IDs that the lost part of the log can have allocated.
 const replicaIDGap = 1000
 
 // Survive returns the command that makes the dnode with this directory the sole survivor. It

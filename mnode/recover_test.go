@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// pairView is two hosts, an arbitrator, a group of both, one that is being made
-// and one of the host that is lost.
+// pairView returns a cluster of two hosts and an arbitrator. It has one formed vgroup on both
+// hosts, one that is being created, and one that is only on the first host.
 func pairView() *View {
 	a := Member{Replica: 1, Dnode: 1, UUID: uuidA}
 	b := Member{Replica: 2, Dnode: 2, UUID: uuidB}
@@ -63,8 +63,8 @@ func TestSurvivorGoesOnAlone(t *testing.T) {
 		t.Errorf("a group that the survivor never had has changed: %+v", g)
 	}
 
-	// The new master retires the arbitrator's old replicas, and gives nothing to
-	// the host that was given up.
+	// The new master retires the arbitrator's old replicas and assigns nothing to the abandoned
+	// host.
 	line := func(n id.Group) GroupReport {
 		return GroupReport{Status: consensus.Status{Group: n, Self: 4 + replicaIDGap, Formed: true, Role: consensus.RoleMaster, Leader: uuidB, Term: 9, Members: []consensus.MemberStatus{
 			{Member: consensus.Member{Replica: 4 + replicaIDGap, UUID: uuidB}, Role: consensus.RoleMaster},
@@ -85,7 +85,7 @@ func TestSurvivorGoesOnAlone(t *testing.T) {
 			}
 			retired++
 		case Change:
-			t.Errorf("members change: %+v", a)
+			t.Errorf("unexpected membership change: %+v", a)
 		}
 	}
 	if retired != 2 {
@@ -95,22 +95,22 @@ func TestSurvivorGoesOnAlone(t *testing.T) {
 
 func TestRecoverIsChecked(t *testing.T) {
 	for name, c := range map[string]Recover{
-		"nobody survives":           {Survivor: 9},
-		"another's replica":         {Survivor: 2, Replicas: []Renumbered{{Group: 2, From: 1, To: 2000}}},
-		"the arbitrator's replica":  {Survivor: 2, Replicas: []Renumbered{{Group: 2, From: 3, To: 2000}}},
-		"an id that was given out":  {Survivor: 2, Replicas: []Renumbered{{Group: 2, From: 2, To: 3}}},
-		"a group that is not known": {Survivor: 2, Replicas: []Renumbered{{Group: 77, From: 2, To: 2000}}},
+		"unknown survivor":         {Survivor: 9},
+		"another host's replica":   {Survivor: 2, Replicas: []Renumbered{{Group: 2, From: 1, To: 2000}}},
+		"the arbitrator's replica": {Survivor: 2, Replicas: []Renumbered{{Group: 2, From: 3, To: 2000}}},
+		"allocated replica ID":     {Survivor: 2, Replicas: []Renumbered{{Group: 2, From: 2, To: 3}}},
+		"unknown group":            {Survivor: 2, Replicas: []Renumbered{{Group: 77, From: 2, To: 2000}}},
 	} {
 		v := pairView()
 		if r := c.apply(v, t0); r.Err == nil {
-			t.Errorf("%s: it was done", name)
+			t.Errorf("%s: accepted", name)
 		}
 		if g, _ := v.Group(2); len(g.Members) != 3 {
-			t.Errorf("%s: refused, and done in part: %+v", name, g.Members)
+			t.Errorf("%s: rejected, but partly applied: %+v", name, g.Members)
 		}
 	}
 	if _, err := pairView().Survive(uuidC); err == nil {
-		t.Error("a directory that is no member survives")
+		t.Error("a directory that is not a member was accepted as the survivor")
 	}
 	s := &Master{mnode: &Mnode{}, cfg: MasterConfig{Self: uuidA}}
 	s.mnode.mu.leads = true
@@ -172,6 +172,6 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 		}
 	}
 	if want := []string{"[2 5] 2", "DELETE[] 2", "DELETE[] 5", "CREATE[] 2"}; !slices.Equal(orders, want) {
-		t.Errorf("got the orders %q, want %q", orders, want)
+		t.Errorf("got the requests %q, want %q", orders, want)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Hosts of two versions report to each other: a replica has the names that it always had.
+// Hosts of different versions exchange reports, so the JSON names of a GroupReport must not change.
 func TestGroupReportOnTheWire(t *testing.T) {
 	const recorded = `{"Group":2,"Replica":4,"Epoch":8,"Formed":true,"Role":3,"Leader":"01000000000000000000000000000000","Term":3,"Last":9,"Applied":7,"Mode":1,"Feed":"open","Tables":5,"Fault":"open: bad block",` +
 		`"Members":[{"Replica":4,"UUID":"01000000000000000000000000000000","Witness":false,"Learner":false,"Role":3,"Match":9,"CopyBytes":0,"CopyDone":0}],"Refusal":1,"Unanswered":2}`

@@ -27,7 +27,8 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-// Whatever the option says, which may come from another cluster, there is a budget.
+// FuzzRetention checks that any option value, which may come from another cluster, yields a valid
+// budget.
 func FuzzRetention(f *testing.F) {
 	f.Add("18014398509481984") // 2^64 bytes
 	f.Add("x")

@@ -246,7 +246,7 @@ type SavedGrant struct {
 	Created      time.Time // of the database; unlike the name, it survives UNDROP ... AS
 }
 
-// forgetGrants ends the grants in db that gone selects, and saves them if the drop has a grace
+// removeGrants removes the grants in db that match selects, and saves them if the drop has a grace
 // period. It also discards saved grants whose grace period has ended, and the oldest ones
 // beyond maxGrants: the mnode does not see every purge of a table.
 func (v *View) forgetGrants(db Database, grace Grace, withDatabase bool, now time.Time, gone func(Grant) bool) {

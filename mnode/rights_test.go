@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// withUser is a cluster with databases plant and ship, and an account.
+// viewWithUser returns a cluster with the databases plant and ship and the user joe.
 func withUser(t *testing.T) *View {
 	t.Helper()
 	v := &View{}
@@ -25,8 +25,8 @@ func withUser(t *testing.T) *View {
 	return v
 }
 
-// What each account may do after each command: r, w and s for what it may read,
-// write and see in plant, of plant.pumps, plant.p1 which is made of it, and in ship.
+// Each case lists the privileges after its commands: r, w and s for read, write and see. They are
+// given for plant, the super table plant.pumps, its child table plant.p1, and ship.
 func TestGrantsAndRevokes(t *testing.T) {
 	read, write := Grant{Read: true}, Grant{Write: true}
 	all := Grant{Read: true, Write: true}
@@ -40,32 +40,32 @@ func TestGrantsAndRevokes(t *testing.T) {
 		name     string
 		commands []Command
 		want     string // plant, plant.pumps, plant.p1, ship
-		refused  uint16 // the last one
+		refused  uint16 // error code of the last command
 	}{
 		{"nothing", nil, "- - - -", 0},
 		{"a database", []Command{grant(on(read, "plant", "", ""))}, "rs rs rs -", 0},
 		{"everything", []Command{grant(all)}, "rws rws rws rws", 0},
-		{"a super table and what is made of it", []Command{grant(on(write, "plant", "pumps", ""))}, "s ws ws -", 0},
+		{"a super table and its child tables", []Command{grant(on(write, "plant", "pumps", ""))}, "s ws ws -", 0},
 		{"one child", []Command{grant(on(read, "plant", "p1", "pumps"))}, "s - rs -", 0},
-		{"one after the other", []Command{grant(on(read, "plant", "", "")), grant(on(write, "plant", "", ""))}, "rws rws rws -", 0},
-		{"half of it back", []Command{grant(on(all, "plant", "", "")), revoke(on(write, "plant", "", ""))}, "rs rs rs -", 0},
-		{"what is narrower goes, too", []Command{
+		{"grants accumulate", []Command{grant(on(read, "plant", "", "")), grant(on(write, "plant", "", ""))}, "rws rws rws -", 0},
+		{"partial revoke", []Command{grant(on(all, "plant", "", "")), revoke(on(write, "plant", "", ""))}, "rs rs rs -", 0},
+		{"revoke removes narrower grants", []Command{
 			grant(on(read, "plant", "p1", "pumps")), grant(on(read, "plant", "pumps", "")), revoke(on(all, "plant", "", "")),
 		}, "- - - -", 0},
-		{"with a super table its children", []Command{grant(on(read, "plant", "p1", "pumps")), revoke(on(read, "plant", "pumps", ""))}, "- - - -", 0},
-		{"what a wider one keeps is refused", []Command{grant(on(read, "plant", "", "")), revoke(on(read, "plant", "p1", "pumps"))}, "rs rs rs -", CodeConflict},
-		{"also through the super table", []Command{grant(on(read, "plant", "pumps", "")), revoke(on(read, "plant", "p1", "pumps"))}, "s rs rs -", CodeConflict},
+		{"revoke on a super table covers its child tables", []Command{grant(on(read, "plant", "p1", "pumps")), revoke(on(read, "plant", "pumps", ""))}, "- - - -", 0},
+		{"revoke under a database grant is rejected", []Command{grant(on(read, "plant", "", "")), revoke(on(read, "plant", "p1", "pumps"))}, "rs rs rs -", CodeConflict},
+		{"revoke under a super table grant is rejected", []Command{grant(on(read, "plant", "pumps", "")), revoke(on(read, "plant", "p1", "pumps"))}, "s rs rs -", CodeConflict},
 		{"no such database", []Command{grant(on(read, "plan", "", ""))}, "- - - -", CodeNoDatabase},
 		{"a grant of nothing", []Command{grant(on(Grant{}, "plant", "", ""))}, "- - - -", CodeParameter},
 		{"no such user", []Command{GrantRights{User: "jo", Grant: read}}, "- - - -", CodeInvalidUser},
-		{"a database goes, and comes again", []Command{
+		{"database dropped and recreated", []Command{
 			grant(on(all, "plant", "", "")), DropDatabase{Name: "plant"}, onFirstDnode("plant", ""),
 		}, "- - - -", 0},
-		{"a table goes", []Command{
+		{"table dropped", []Command{
 			grant(on(all, "plant", "pumps", "")), grant(on(read, "plant", "p1", "pumps")), ForgetTables{Database: "plant", Tables: []string{"pumps"}},
 		}, "- - - -", 0},
-		{"a user goes, and comes again", []Command{grant(all), DropUser{Name: "joe"}, CreateUser{Name: "joe", Hash: testHash}}, "- - - -", 0},
-		{"a database of its own", []Command{DropDatabase{Name: "ship"}, onFirstDnode("ship", "joe")}, "- - - rws", 0},
+		{"user dropped and recreated", []Command{grant(all), DropUser{Name: "joe"}, CreateUser{Name: "joe", Hash: testHash}}, "- - - -", 0},
+		{"database owner", []Command{DropDatabase{Name: "ship"}, onFirstDnode("ship", "joe")}, "- - - rws", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v := withUser(t)
@@ -104,7 +104,7 @@ func TestGrantsAndRevokes(t *testing.T) {
 	}
 }
 
-// Grants go to every host with every change, so a script in a loop has a bound.
+// Grants are sent to every host on every change, so their number must be bounded.
 func TestGrantsAreBounded(t *testing.T) {
 	v := withUser(t)
 	for i := range maxGrants {
@@ -113,11 +113,11 @@ func TestGrantsAreBounded(t *testing.T) {
 		}
 	}
 	if r := (GrantRights{User: "joe", Grant: Grant{Database: "plant", Table: "more", Read: true}}).apply(v, t0); r.Err == nil {
-		t.Error("there is no end")
+		t.Error("a grant beyond maxGrants was accepted")
 	}
 }
 
-// The password that everybody knows is told apart whoever gets it, also a second time.
+// User.Default tracks the default password for any account, even if that password is set again.
 func TestFirstPasswordIsKnown(t *testing.T) {
 	v := withUser(t)
 	for _, c := range []struct {
@@ -134,19 +134,19 @@ func TestFirstPasswordIsKnown(t *testing.T) {
 			t.Fatal(r.Err)
 		}
 		if u, _ := v.User(c.user); u.Default != c.want {
-			t.Errorf("after %+v it is said to be the first: %v", c.command, u.Default)
+			t.Errorf("after %+v: got Default %v", c.command, u.Default)
 		}
 	}
 }
 
-// A super user stays one: nobody can lock the last one out.
+// A superuser cannot be disabled, dropped or restricted, so the cluster always has one.
 func TestRootStays(t *testing.T) {
 	v := withUser(t)
 	for _, c := range []Command{
 		AlterUser{Name: "root", Account: Account{Enable: new(bool)}}, DropUser{Name: "root"}, RevokeRights{User: "root", Grant: Grant{Read: true}},
 	} {
 		if r := c.apply(v, t0); r.Err == nil {
-			t.Errorf("%+v was done", c)
+			t.Errorf("%+v was accepted", c)
 		}
 	}
 }
@@ -167,12 +167,12 @@ func TestReplicatePrivilege(t *testing.T) {
 	want("b", true, true, true)
 	c.refuses(RevokeRights{"u", Grant{Database: "b", Table: "t", Read: true}}, "would keep the privilege")
 
-	// The creator gets it, and must not read through it after REVOKE READ.
+	// The creator of a database gets REPLICATE, which must not allow reads after REVOKE READ.
 	c.do(onFirstDnode("own", "u"))
 	want("own", true, true, true)
 	before, _ := c.User("u")
 	c.do(RevokeRights{"u", Grant{Database: "own", Read: true}}, RevokeRights{"u", Grant{Database: "b", Replicate: true}})
-	c.do(AdoptUser{before}) // a pipe brings nothing back
+	c.do(AdoptUser{before}) // a pipe must not restore revoked privileges
 	want("own", false, true, false)
 	want("b", false, false, false)
 }

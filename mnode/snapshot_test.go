@@ -15,7 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// copyOf gives to a finished copy of what from holds, as that of an entry.
+// transferSnapshot sends a snapshot of from to the replica to, labeled with the given index. It
+// finishes the transfer but does not install the snapshot.
 func copyOf(t *testing.T, from, to *Mnode, index id.Index) error {
 	t.Helper()
 	s, err := from.Snapshot()
@@ -47,18 +48,18 @@ func copyOf(t *testing.T, from, to *Mnode, index id.Index) error {
 	return c.Finish(t.Context(), digest)
 }
 
-// oneMore is one more command.
+// extraCommand returns a command to apply after a snapshot.
 func oneMore() Command {
 	return CreateUser{Name: "reader", Hash: testHash}
 }
 
-// TestCopyMovesTheState: a copy shows nothing until it is installed, then it is
-// the state, and the log goes on behind it.
+// A received snapshot is invisible until it is installed. It then replaces the state, and the log
+// continues after its index.
 func TestCopyMovesTheState(t *testing.T) {
 	from, to := openTest(t, t.TempDir()), openTest(t, t.TempDir())
 	applyAll(t, from, 2, everyCommand()[:3]...)
 	applyAll(t, to, 2, everyCommand()[:1]...)
-	if err := copyOf(t, from, to, 9); err != nil { // 5 to 9 have no commands
+	if err := copyOf(t, from, to, 9); err != nil { // entries 5 to 9 contain no commands
 		t.Fatal(err)
 	}
 	if at := to.View().Index; at != 2 {
@@ -71,7 +72,7 @@ func TestCopyMovesTheState(t *testing.T) {
 	select {
 	case <-changed:
 	default:
-		t.Error("nobody was told of the new state")
+		t.Error("watchers were not notified of the new state")
 	}
 	applyAll(t, from, 10, oneMore())
 	applyAll(t, to, 10, oneMore())
@@ -79,12 +80,11 @@ func TestCopyMovesTheState(t *testing.T) {
 		t.Errorf("got %+v, want %+v", to.View(), from.View())
 	}
 	if left, err := to.snapshotIndexes(); len(left) > 0 || err != nil {
-		t.Errorf("copies %v, %v are left", left, err)
+		t.Errorf("leftover snapshots: %v, %v", left, err)
 	}
 }
 
-// TestLargeStateGoesInPieces cuts a state that is longer than a piece, at
-// positions that give the same pieces again.
+// A large snapshot is read in chunks, and reading the same position again returns the same chunk.
 func TestLargeStateGoesInPieces(t *testing.T) {
 	s := &snapshot{index: 5, encoded: []byte(strings.Repeat("0123456789", 3*chunkBytes/10+1))}
 	var whole, after []byte
@@ -107,19 +107,18 @@ func TestLargeStateGoesInPieces(t *testing.T) {
 	}
 }
 
-// TestOpenByMark dies at every step of a copy: which state is opened is decided
-// by the log's checkpoint, and by how far the old state had been brought without the
-// copy.
+// The replica restarts at each stage of a snapshot installation. The state that Open loads depends
+// on the WAL's checkpoint and on how far the state file has advanced without the snapshot.
 func TestOpenByMark(t *testing.T) {
 	for name, c := range map[string]struct {
 		checkpointed id.Index
-		checkpoint   bool // the old state passes the copy, at entry 12
+		checkpoint   bool // the state file advances past the snapshot, to entry 12
 		want         id.Index
 	}{
-		"the log has not named it":  {checkpointed: 2, want: 2},
-		"the log has named it":      {checkpointed: 9, want: 9},
-		"the log has overtaken it":  {checkpointed: 12, checkpoint: true, want: 12},
-		"not yet in its checkpoint": {checkpointed: 9, checkpoint: true, want: 12},
+		"snapshot not recorded in the WAL":                {checkpointed: 2, want: 2},
+		"snapshot recorded in the WAL":                    {checkpointed: 9, want: 9},
+		"state file and WAL checkpoint past the snapshot": {checkpointed: 12, checkpoint: true, want: 12},
+		"only the state file past the snapshot":           {checkpointed: 9, checkpoint: true, want: 12},
 	} {
 		t.Run(name, func(t *testing.T) {
 			from, dir := openTest(t, t.TempDir()), t.TempDir()
@@ -146,16 +145,16 @@ func TestOpenByMark(t *testing.T) {
 				t.Errorf("opened at entry %d, want %d", m.Applied(), c.want)
 			}
 			if err := m.Install(c.checkpointed); c.checkpointed <= c.want && err != nil {
-				t.Errorf("installed once more: %v", err)
+				t.Errorf("repeated Install: %v", err)
 			}
 			if left, err := m.snapshotIndexes(); len(left) > 0 || err != nil {
-				t.Errorf("copies %v, %v are left", left, err)
+				t.Errorf("leftover snapshots: %v, %v", left, err)
 			}
 		})
 	}
 }
 
-// TestBrokenCopyIsNotTaken: a copy that is not what was sent leaves no trace.
+// A corrupt snapshot is rejected and leaves no file behind.
 func TestBrokenCopyIsNotTaken(t *testing.T) {
 	from, to := openTest(t, t.TempDir()), openTest(t, t.TempDir())
 	applyAll(t, from, 2, everyCommand()[:3]...)
@@ -183,11 +182,11 @@ func TestBrokenCopyIsNotTaken(t *testing.T) {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	if err := copyOf(t, from, to, 3); err == nil { // it holds entry 4
-		t.Error("a copy that holds more than its index is taken")
+	if err := copyOf(t, from, to, 3); err == nil { // the snapshot contains entry 4
+		t.Error("a snapshot with entries beyond its index was accepted")
 	}
 	if err := to.Install(9); err == nil {
-		t.Error("a copy that is not there is installed")
+		t.Error("a missing snapshot was installed")
 	}
 	names, err := os.ReadDir(to.dir)
 	if err != nil || len(names) != 0 {
@@ -195,8 +194,8 @@ func TestBrokenCopyIsNotTaken(t *testing.T) {
 	}
 }
 
-// TestEveryFieldTravels: whatever there is in a View is in a checkpoint and in a
-// copy, also a field that is added tomorrow.
+// Every field of a View, including any that is added later, must survive the encoding used for
+// checkpoints and snapshots.
 func TestEveryFieldTravels(t *testing.T) {
 	want := new(View)
 	fill(t, reflect.ValueOf(want).Elem(), "View")
@@ -210,7 +209,7 @@ func TestEveryFieldTravels(t *testing.T) {
 	}
 }
 
-// fill gives every part of a value something that is not zero.
+// fill sets every part of v to a nonzero value.
 func fill(t *testing.T, v reflect.Value, name string) {
 	t.Helper()
 	if at, ok := v.Addr().Interface().(*time.Time); ok {
@@ -222,7 +221,7 @@ func fill(t *testing.T, v reflect.Value, name string) {
 		for i := range v.NumField() {
 			field := v.Type().Field(i)
 			if !field.IsExported() {
-				t.Fatalf("%s.%s is in no checkpoint: its name begins with a small letter", name, field.Name)
+				t.Fatalf("%s.%s is unexported, so checkpoints omit it", name, field.Name)
 			}
 			fill(t, v.Field(i), name+"."+field.Name)
 		}
@@ -251,11 +250,11 @@ func fill(t *testing.T, v reflect.Value, name string) {
 	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		v.SetUint(1)
 	default:
-		t.Fatalf("%s is a %s: say here how to fill it", name, v.Kind())
+		t.Fatalf("%s is a %s: add a case for that kind to fill", name, v.Kind())
 	}
 }
 
-// TestNewerStateIsNamed: whoever goes back to an older version is told what to do.
+// A View with an unknown field yields ErrNewer, which gives the remedy after a downgrade.
 func TestNewerStateIsNamed(t *testing.T) {
 	m := openTest(t, t.TempDir())
 	applyAll(t, m, 2, everyCommand()[:1]...)

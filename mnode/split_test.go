@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// shipped is what the master of a vgroup says that ships in no time.
+// shipped returns the progress reported by a vgroup leader that copies its data instantly.
 func (w *testCluster) shipped(v *View, g Group) Shipped {
 	db, _ := v.Database(g.Database)
 	if !db.Split.Filling() || !v.Serves(g) {
@@ -20,7 +20,7 @@ func (w *testCluster) shipped(v *View, g Group) Shipped {
 	return Shipped{Pass: 1, Round: db.Split.Round, Final: db.Split.Phase == Sealed && !w.vgroup(g.ID).slow}
 }
 
-// pairToSplit has a database d in the vgroups 2 and 3.
+// pairToSplit returns a cluster of two hosts with a database d in vgroups 2 and 3.
 func pairToSplit(t *testing.T) *testCluster {
 	w := newTestCluster(t, true)
 	w.commit(CreateDnode{EndPoint: "b:6030"})
@@ -32,7 +32,7 @@ func pairToSplit(t *testing.T) *testCluster {
 	return w
 }
 
-// split does what Master.splitDatabase does.
+// split starts a split of d, as Master.splitDatabase does.
 func (w *testCluster) split(vgroups int) (err error) {
 	c := SplitDatabase{Name: "d", Vgroups: vgroups}
 	if needed, _ := c.check(w.v); needed {
@@ -49,7 +49,7 @@ func (w *testCluster) d() Database {
 	return db
 }
 
-// reach lets the master work until the split of d is in a phase.
+// runUntilPhase runs the master until the split of d reaches phase.
 func (w *testCluster) reach(phase SplitPhase, crash func() bool) {
 	w.t.Helper()
 	for n := 0; w.d().Split.Phase != phase; n++ {
@@ -68,7 +68,8 @@ func sealedPair(t *testing.T) *testCluster {
 	return w
 }
 
-// A new master comes between any two steps, and at one of them a host is away for a while.
+// A split completes although the master changes before random steps and a host is temporarily
+// offline.
 func TestAnyMasterSplits(t *testing.T) {
 	for seed := range uint64(24) {
 		rng, w := rand.New(rand.NewPCG(seed, 1)), pairToSplit(t)
@@ -80,7 +81,7 @@ func TestAnyMasterSplits(t *testing.T) {
 		if w.hosts[2].up = seed%3 == 0; !w.hosts[2].up {
 			w.settle(crash)
 			if w.d().Split.Phase == Sealed {
-				t.Fatalf("seed %d: with a host away it stays sealed", seed)
+				t.Fatalf("seed %d: the database stays sealed while a host is offline", seed)
 			}
 			w.hosts[2].up = true
 		}
@@ -92,7 +93,7 @@ func TestAnyMasterSplits(t *testing.T) {
 	}
 }
 
-// However a seal ends without a switch, hosts may lift it, and a switch that was under way is refused.
+// If a seal ends without a switch, for any reason, hosts may lift it and a late switch is rejected.
 func TestSealIsGivenUp(t *testing.T) {
 	for name, event := range map[string]func(*testCluster){
 		"a slow vgroup": func(w *testCluster) { w.vgroup(3).slow = true; w.rounds(4, nil) },
@@ -113,7 +114,7 @@ func TestSealIsGivenUp(t *testing.T) {
 			w := sealedPair(t)
 			round := w.d().Split.Round
 			if w.v.SealExpired(w.d(), round) || w.v.SealExpired(w.d(), round+1) {
-				t.Fatal("a seal in force, or one that the View does not know yet, may be lifted")
+				t.Fatal("the current seal, or one newer than the View, counts as expired")
 			}
 			event(w)
 			w.commit(StepSplit{Name: "d", Round: round, To: Switched})
@@ -145,7 +146,7 @@ func TestSplitGoesOnWhileMembersChange(t *testing.T) {
 	}
 }
 
-// A definition that comes during the seal, or from a stale host, begins in the right new vgroup.
+// A definition that arrives during the seal, or from a stale host, starts in the right new vgroup.
 func TestDefinitionsAcrossTheSwitch(t *testing.T) {
 	w := sealedPair(t)
 	next := w.d().Split.Groups
@@ -153,7 +154,7 @@ func TestDefinitionsAcrossTheSwitch(t *testing.T) {
 		if name := fmt.Sprint("t", n); Shard(name, 4) >= 2 {
 			w.tables(next[Shard(name, 4)])[name] = "plain"
 			w.commit(Define{Database: "d", Table: name, Text: SQL("create " + name), First: Shard(name, 2)})
-			w.settle(nil) // spread fails the test if another vgroup is first
+			w.settle(nil) // applyDefinition fails the test if another vgroup is first
 		}
 	}
 	if n := len(w.tables(2)) + len(w.tables(3)); n > 0 {
@@ -184,14 +185,14 @@ func TestSplitIsRefused(t *testing.T) {
 	want(8, "being split into 4")
 	w.reach(Switched, nil)
 	if w.commit(Kill{w.d().Split.Epoch}).Err == nil {
-		t.Error("it is called off after the switch")
+		t.Error("the split was cancelled after the switch")
 	}
 	w.now = w.now.Add(supersededFor - 2*time.Second)
 	w.rounds(1, nil)
 	want(8, "has just been split")
 }
 
-// New vgroups that began without the arbitrator do not take over before they have its vote.
+// New vgroups that were created without the arbitrator do not take over until it is a voter.
 func TestSwitchWaitsForTheArbitrator(t *testing.T) {
 	w := pairToSplit(t)
 	w.arb.up = false
@@ -209,7 +210,8 @@ func TestSwitchWaitsForTheArbitrator(t *testing.T) {
 	w.reach(NoSplit, nil)
 }
 
-// The old vgroups are not dropped while a new one has no master: they may be all that is left.
+// The old vgroups are not dropped while a new one has no leader, because they may hold the only
+// remaining data.
 func TestOldVgroupsOutliveLostSuccessors(t *testing.T) {
 	w := sealedPair(t)
 	w.reach(Switched, nil)

@@ -273,9 +273,9 @@ func (m *Mnode) adopt(index id.Index) error {
 	return errors.Join(checkfile.SyncDir(m.dir), m.removeSnapshots(index))
 }
 
-// recoverSnapshot completes a snapshot installation that was interrupted by a restart. index is that of
-// the state file, and checkpointed is the WAL's checkpoint. It adopts the newest snapshot in
-// (index, checkpointed], reports whether there was one, and removes all others.
+// recoverSnapshot completes a snapshot installation that was interrupted by a restart. index is
+// that of the state file, and checkpointed is the WAL's checkpoint. It adopts the newest snapshot
+// in (index, checkpointed], reports whether there was one, and removes all others.
 //
 // An ordinary checkpoint writes the state file before it advances the WAL's checkpoint. A snapshot
 // in that range must therefore have been recorded in the WAL for installation.

@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 )
 
-// TestCheckpointOnAFullDisk: a checkpoint for which there is no room leaves the
-// old file, says so in a way that the group goes on, and works once there is.
+// On a full disk, a checkpoint keeps the old file and returns consensus.ErrDiskFull, which does not
+// stop the group. It succeeds once space is available.
 func TestCheckpointOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	m := openTest(t, dir)
@@ -18,7 +18,7 @@ func TestCheckpointOnAFullDisk(t *testing.T) {
 	if _, err := m.Checkpoint(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	full := filepath.Join(dir, fileName+".new") // what is written there meets a full disk
+	full := filepath.Join(dir, fileName+".new") // writes to this temporary file fail with ENOSPC
 	if err := os.Symlink("/dev/full", full); err != nil {
 		t.Fatal(err)
 	}
@@ -33,6 +33,6 @@ func TestCheckpointOnAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if at, err := m.Checkpoint(t.Context()); err != nil || at != 4 {
-		t.Errorf("with room: got %d, %v", at, err)
+		t.Errorf("with free space: got %d, %v", at, err)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// TestStories runs the scripts in testdata/stories: what is typed and what
-// happens, then what the master does about it.
+// TestStories runs the scripts in testdata/stories. Each consists of operator commands and faults,
+// followed by the expected actions of the master.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
 		var w *testCluster
@@ -28,7 +28,7 @@ func TestStories(t *testing.T) {
 	})
 }
 
-// run carries out one line of a script.
+// run executes one script command.
 func (w *testCluster) run(d *datadriven.TestData) string {
 	w.log.Reset()
 	name := func() string { return d.CmdArgs[0].String() }
@@ -50,7 +50,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 			fmt.Fprintf(&list, "dnode %d at %s\n", d.ID, d.EndPoint)
 		}
 		return list.String()
-	case "moved": // moved <end point> dnode=N: the host was renumbered
+	case "moved": // moved <end point> dnode=N: the host has a new address
 		w.hosts[id.Host(dnode)].endPoint = name()
 	case "restore-dnode":
 		d.ScanArgs(w.t, "dnode", &n)
@@ -67,7 +67,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		return w.trash(d, name())
 	case "create-stable", "drop-stable", "delete-rows": // <database>.<table> [first=N]
 		return w.define(d, name())
-	case "create-table": // <database>.<table> group=N: a plain one
+	case "create-table": // <database>.<table> group=N: a plain table
 		d.ScanArgs(w.t, "group", &n)
 		w.tables(id.Group(n))[name()] = "plain"
 	case "tables":
@@ -76,16 +76,16 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		var u string
 		d.ScanArgs(w.t, "uuid", &u)
 		w.arbs[name()] = &testArbitrator{uuid: id.UUID{hexByte(u)}, up: true, records: map[Enrolment]bool{}}
-	case "alter-cluster-arbitrator": // as Master.setArbitrator, which asks first
+	case "alter-cluster-arbitrator": // like Master.setArbitrator, which probes it first
 		return w.alterArbitrator(d)
 	case "configure": // configure [<arbitrator>] [dnode=N]
 		return w.configure(d, id.Host(dnode))
-	case "upgrade": // upgrade <dnode> [behind=N]: it runs a program so many levels behind the newest
+	case "upgrade": // upgrade <dnode> [behind=N]: run a binary N levels behind the newest
 		fmt.Sscanf(name(), "%d", &n)
 		h := w.hosts[id.Host(n)]
 		h.behind = 0
 		d.MaybeScanArgs(w.t, "behind", &h.behind)
-	case "level-before": // the cluster was made by programs one level behind the newest
+	case "level-before": // the cluster was created by binaries one level behind the newest
 		w.v = w.v.clone()
 		w.v.Level--
 	case "wait": // wait <time>
@@ -103,11 +103,11 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 			fmt.Sscanf(name(), "%d", &n)
 			w.hosts[id.Host(n)].up = d.Cmd == "up"
 		}
-	case "fill-arbitrator", "empty-arbitrator": // strangers take all its room, and leave
+	case "fill-arbitrator", "empty-arbitrator": // other clusters use up or release its capacity
 		w.arb.full = d.Cmd == "fill-arbitrator"
 	case "wipe-arbitrator":
 		w.arb.uuid, w.arb.records = id.UUID{w.arb.uuid[0] + 1}, map[Enrolment]bool{}
-	case "retire-all": // as it does for tnode recover
+	case "retire-all": // as the arbitrator does for tnode recover
 		for e := range w.arb.records {
 			w.arb.records[e] = false
 		}
@@ -122,10 +122,10 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 			}
 		}
 	case "settle":
-		w.now = w.now.Add(10 * w.facts.Interval) // whoever is silent is known to be
+		w.now = w.now.Add(10 * w.facts.Interval) // long enough to detect offline hosts
 		w.settle(nil)
 		return w.log.String() + w.String()
-	case "stray": // a member that was taken back comes to vote all the same
+	case "stray": // a member whose join was cancelled becomes a voter anyway
 		var group, replica int
 		d.ScanArgs(w.t, "group", &group)
 		d.ScanArgs(w.t, "replica", &replica)
@@ -177,7 +177,7 @@ func (w *testCluster) database(d *datadriven.TestData, name string) string {
 		return outcome1(w.commit(AlterReplica{Name: name, Replica: o.Replica}))
 	}
 	d.MaybeScanArgs(w.t, "vgroups", &o.Vgroups)
-	w.reconcile() // as Master.awaitReports
+	w.reconcile() // as Master.awaitReports does
 	hosts, _ := w.facts.availableHosts(w.now, w.v)
 	return outcome1(w.create(name, o, hosts))
 }

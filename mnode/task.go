@@ -18,8 +18,8 @@ type Task struct {
 	// Database and Table are set for a super table statement.
 	Database, Table string `json:",omitempty"`
 	NoRoom          bool   `json:",omitempty"` // blocked because the arbitrator is full
-	// Since is the start time by this host's clock. The master sends the task's age in For
-	// instead, because the clocks of hosts may differ.
+	// Since is the start time by this host's clock. The master sends the task's age instead,
+	// because the clocks of hosts may differ.
 	Since time.Time `json:"-"`
 	For   time.Duration
 }
@@ -34,9 +34,9 @@ func (s *Master) Tasks() []Task {
 	return s.mu.tasks
 }
 
-// WithRecorded returns the master's task list, told, plus the moves, splits and balancing round
-// recorded in v. The list lags by one report, so without them an operation that has just started
-// would appear to be finished.
+// WithRecorded returns the tasks reported by the master, plus the moves, splits and balancing
+// round recorded in v. The reported list lags by one report, so without them an operation that has
+// just started would appear to be finished.
 func (v *View) WithRecorded(now time.Time, told []Task) []Task {
 	tasks := slices.Clip(told)
 	add := func(t Task) {
@@ -122,7 +122,7 @@ type Remark struct {
 // second.
 const refusedJoinAge = 5 * time.Second
 
-// Remarks returns the master's remarks, ordered by dnode.
+// DnodeProblems returns the problems that the master has detected, ordered by dnode.
 func (s *Master) Remarks() []Remark {
 	now, v := time.Now(), s.mnode.View()
 	s.mu.Lock()

@@ -7,9 +7,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// TestTwoPlansFromOneRecord: a master plans again before what it has decided is
-// in the record, and has heard of another host meanwhile. The second decision is
-// for a place that is taken by then, and changes nothing.
+// The master plans again before its first proposal is applied, and has received another host's
+// report in between. The second proposal uses a replica ID that is taken by then, and has no
+// effect.
 func TestTwoPlansFromOneRecord(t *testing.T) {
 	v := &View{
 		Index: 20, Cluster: Cluster{ID: 7}, NextDnode: 4, NextGroup: 2,
@@ -36,14 +36,14 @@ func TestTwoPlansFromOneRecord(t *testing.T) {
 				}
 			}
 		}
-		t.Fatalf("nobody is to join: %+v", actions)
+		t.Fatalf("no AddMember was proposed: %+v", actions)
 		return AddMember{}
 	}
 	first := decided()
 	f.Hosts[2] = ReceivedReport{At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 20}}
 	second := decided()
 	if first.Dnode != 3 || second.Dnode != 2 {
-		t.Fatalf("dnodes %d and %d are to join, want 3 and 2", first.Dnode, second.Dnode)
+		t.Fatalf("AddMember proposed for dnodes %d and %d, want 3 and 2", first.Dnode, second.Dnode)
 	}
 	for _, x := range []struct {
 		what string
@@ -51,7 +51,7 @@ func TestTwoPlansFromOneRecord(t *testing.T) {
 		done bool
 	}{{"the first decision", first, true}, {"the second", second, false}, {"the first once more", first, true}} {
 		if r := x.c.apply(v, t0); (r.Err == nil) != x.done {
-			t.Errorf("%s: %v, want it done: %v", x.what, r.Err, x.done)
+			t.Errorf("%s: got %v, want accepted: %v", x.what, r.Err, x.done)
 		}
 	}
 	if g, _ := v.Group(id.Mnode); len(g.Data()) != 2 {

@@ -80,7 +80,7 @@ func TestAddressBookSurvivesRestartWithoutDNS(t *testing.T) {
 	}
 }
 
-// Whatever the file contains, the address book is usable.
+// FuzzOpenAddressBook checks that the address book is usable with any file content.
 func FuzzOpenAddressBook(f *testing.F) {
 	f.Add([]byte(`{"peer:6030":"10.0.0.1:6030"}`))
 	f.Add([]byte(`null`))

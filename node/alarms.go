@@ -29,8 +29,8 @@ import (
 // alarmInterval is the interval between alarm checks.
 const alarmInterval = time.Second
 
-// alarms polls for findings, logs each alarm when it is raised or cleared, and publishes the
-// active alarms. The look function supplies the findings; alarm.Board decides how long a finding
+// alarmMonitor polls for findings, logs each alarm when it is raised or cleared, and publishes the
+// active alarms. The check function supplies the findings; alarm.Board decides how long a finding
 // must last to become an alarm.
 type alarms struct {
 	look     func() ([]alarm.Finding, consensus.Mode)
@@ -188,7 +188,7 @@ type notifier struct {
 	ledger  alarm.Ledger // alerts that the mnode leader sends
 	alone   alarm.Ledger // alerts that this host sends while there is no leader
 	master  time.Time    // when this host became the mnode leader; zero if it is not
-	adopted time.Time    // Duty.ToldAt of the state that ledger last adopted
+	adopted time.Time    // AlertDuty.NotifiedAt of the state that ledger last adopted
 }
 
 // Notified returns the notified alarms in this host's copy of the mnode leader's ledger.
@@ -262,7 +262,7 @@ func (t *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Ala
 	return true
 }
 
-// check updates t.trouble. Every host verifies that the command is executable, so that a
+// check updates t.failure. Every host verifies that the command is executable, so that a
 // problem shows before the host has to send an alert.
 func (t *notifier) check() {
 	if err := unix.Access(string(t.command), unix.X_OK); err != nil {

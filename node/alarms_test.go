@@ -16,8 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
-// An alarm is logged when it is raised and when it is cleared, and not in
-// between; while it holds the metrics show it.
+// An alarm is logged only when it is raised and when it is cleared. The metrics show it while it
+// is active.
 func TestAlarmsAreSaidOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -38,9 +38,9 @@ func TestAlarmsAreSaidOnce(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- a.run(ctx) }()
 
-		time.Sleep(time.Minute + alarmInterval/2) // between two looks
+		time.Sleep(time.Minute + alarmInterval/2) // between two checks
 		if got := scrape(); strings.Contains(got, "HOST_OFFLINE") || !strings.Contains(got, `tnode_alarms{level="warning"} 0`) {
-			t.Errorf("all is well, and the metrics say\n%s", got)
+			t.Errorf("metrics of a healthy cluster:\n%s", got)
 		}
 		if o := a.outlook(); o.mode != consensus.ModeSync || time.Since(o.since) < 59*time.Second {
 			t.Errorf("mode %v since %v", o.mode, o.since)
@@ -60,7 +60,7 @@ func TestAlarmsAreSaidOnce(t *testing.T) {
 		lines := strings.Split(strings.TrimSpace(log.String()), "\n")
 		if len(lines) != 2 || !strings.Contains(lines[0], `level=WARN msg="alarm raised" code=HOST_OFFLINE object="dnode 2"`) ||
 			!strings.Contains(lines[1], `level=INFO msg="alarm cleared" code=HOST_OFFLINE object="dnode 2" duration=1h0m0s`) {
-			t.Errorf("the log says\n%s", log.String())
+			t.Errorf("unexpected log:\n%s", log.String())
 		}
 		if len(a.Alarms()) != 0 {
 			t.Errorf("alarms at the end: %v", a.Alarms())

@@ -76,7 +76,7 @@ func (c *clock) own() (time.Time, hlc.Offset) {
 	return now, c.settingOf(now)
 }
 
-// settingOf returns the setting of a clock that shows t now.
+// offsetOf returns the offset of a clock that shows t now.
 func (c *clock) settingOf(t time.Time) hlc.Offset {
 	return time.Duration(t.UnixNano()) - time.Since(c.began)
 }
@@ -340,7 +340,7 @@ func (g *clockGuard) findings(host string) []alarm.Finding {
 	}}
 }
 
-// Zone is the time zone in which timestamps without one are meant.
+// Zone returns the time zone that applies to timestamps without an explicit zone.
 func Zone(c conf.Config) (*time.Location, error) {
 	if c.Timezone == "" {
 		return machineZone("/etc/localtime"), nil
@@ -352,12 +352,12 @@ func Zone(c conf.Config) (*time.Location, error) {
 	return zone, nil
 }
 
-// machineZone is the zone of this machine under its own name, if that can be found out.
-// Otherwise its name is "Local".
+// machineZone returns this machine's time zone under its own name, if the name can be determined.
+// Otherwise the zone is named "Local".
 func machineZone(link string) *time.Location {
 	name, set := os.LookupEnv("TZ")
 	if !set {
-		target, _ := os.Readlink(link) // a copy has no name
+		target, _ := os.Readlink(link) // fails if the file is not a symbolic link
 		if _, name, set = strings.Cut(target, "zoneinfo/"); !set {
 			return time.Local
 		}

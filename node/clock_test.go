@@ -25,7 +25,7 @@ func TestStampsIgnoreAWrongClock(t *testing.T) {
 		"behind at start":          {right, right, -year, 0, true},
 		"the other host is silent": {silent, right, 0, 0, false},
 		"the arbitrator is silent": {right, silent, 0, 0, true},
-		"older programs":           {older, older, 0, firstClocksWithin, false},
+		"older binaries":           {older, older, 0, firstClocksWithin, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var ahead, asked atomic.Int64
@@ -35,14 +35,14 @@ func TestStampsIgnoreAWrongClock(t *testing.T) {
 				func() []otherClock { asked.Add(1); return []otherClock{c.arbitrator} }, slog.New(slog.DiscardHandler))
 			go func() { _ = clock.run(t.Context()) }()
 			if got := clock.Now().Sub(clock.began); got != c.waits {
-				t.Errorf("%s: the first stamp is %v after the start, want %v", name, got, c.waits)
+				t.Errorf("%s: the first timestamp is %v after the start, want %v", name, got, c.waits)
 			}
 			for _, leap := range []time.Duration{0, year, 0, 0} {
 				ahead.Store(int64(leap))
 				asked.Store(0)
 				for range 30 {
 					if off := time.Until(clock.Now()); off != 0 {
-						t.Fatalf("%s: with a clock %v ahead stamps are %v ahead", name, leap, off)
+						t.Fatalf("%s: with a clock %v ahead, timestamps are %v ahead", name, leap, off)
 					}
 					time.Sleep(time.Second)
 				}

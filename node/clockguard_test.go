@@ -30,8 +30,8 @@ func runGuard(t *testing.T, dir string, offset time.Duration, others []otherCloc
 	check(g)
 }
 
-// A host that was switched off for a weekend doubts its clock, also across
-// restarts, until any second clock confirms it.
+// A host that was switched off for a weekend distrusts its clock, even across restarts, until a
+// second clock confirms it.
 func TestSecondClockConfirmsJump(t *testing.T) {
 	const weekend = 60 * time.Hour
 	right := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
@@ -113,7 +113,7 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 	}
 }
 
-// FuzzClockFile: no content of the clock file keeps a host from starting.
+// FuzzClockFile checks that a host starts with any content in the clock file.
 func FuzzClockFile(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte("\xff\xff\xff\xff\xff\xff\xff\xff"))

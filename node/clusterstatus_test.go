@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// The second host is away: one screen has everything that follows from it.
+// The status shows every consequence of the second host being offline.
 func TestDescribe(t *testing.T) {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	members := []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}

@@ -17,6 +17,6 @@ func TestClientsLeaveFilesToTheStores(t *testing.T) {
 		t.Errorf("got %d of %d open files, want half", got, limit.Cur)
 	}
 	if got := clients(10, log); got != 10 {
-		t.Errorf("got %d, want the 10 that were wanted", got)
+		t.Errorf("got %d, want the requested 10", got)
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// TestToGive: what a host with a damaged replica of group 3 hands over, and to whom.
+// TestPlanTransfers checks which groups a host with a damaged replica of group 3 transfers, and to
+// which member.
 func TestToGive(t *testing.T) {
 	here, b, c := id.UUID{1}, id.UUID{2}, id.UUID{3}
 	member := func(r id.Replica, u id.UUID, role consensus.Role) consensus.MemberStatus {
@@ -17,7 +18,7 @@ func TestToGive(t *testing.T) {
 	group := func(g id.Group, role consensus.Role, mode consensus.Mode, others ...consensus.MemberStatus) consensus.Status {
 		feed := consensus.FeedShut
 		if len(others) == 2 {
-			feed = consensus.FeedNone // of an odd group
+			feed = consensus.FeedNone // an odd group has no arbitrator
 		}
 		return consensus.Status{Group: g, Role: role, Mode: mode, Feed: feed, Members: append(others, member(1, here, role))}
 	}
@@ -29,13 +30,13 @@ func TestToGive(t *testing.T) {
 		well   []id.UUID
 		want   string
 	}{
-		{"it leads everything: the metadata first", []consensus.Status{group(1, leads, consensus.ModeSync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, "1 to 2"},
-		{"another one leads the metadata", []consensus.Status{group(1, follows, 0, onB), group(2, leads, consensus.ModeSync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, "3 to 2"},
-		{"it leads nothing", []consensus.Status{group(1, follows, 0, onB), group(3, follows, 0, onB)}, []id.UUID{b}, ""},
+		{"leads all groups: metadata first", []consensus.Status{group(1, leads, consensus.ModeSync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, "1 to 2"},
+		{"another host leads the metadata", []consensus.Status{group(1, follows, 0, onB), group(2, leads, consensus.ModeSync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, "3 to 2"},
+		{"leads no group", []consensus.Status{group(1, follows, 0, onB), group(3, follows, 0, onB)}, []id.UUID{b}, ""},
 		{"the other host's disk is damaged, too", []consensus.Status{group(3, leads, consensus.ModeSync, onB)}, nil, ""},
-		{"the metadata can't go: nothing else does, it would come back", []consensus.Status{group(1, leads, consensus.ModeAsync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, ""},
-		{"three replicas, one of them away", []consensus.Status{group(3, leads, consensus.ModeAsync, member(3, c, consensus.RoleOffline), onB)}, []id.UUID{b}, "3 to 2"},
-		{"the other one lags", []consensus.Status{group(3, leads, consensus.ModeSyncRecover, lags)}, []id.UUID{b}, ""},
+		{"metadata cannot be transferred, so no other group is", []consensus.Status{group(1, leads, consensus.ModeAsync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, ""},
+		{"three replicas, one offline", []consensus.Status{group(3, leads, consensus.ModeAsync, member(3, c, consensus.RoleOffline), onB)}, []id.UUID{b}, "3 to 2"},
+		{"the other replica lags", []consensus.Status{group(3, leads, consensus.ModeSyncRecover, lags)}, []id.UUID{b}, ""},
 	} {
 		got := ""
 		for _, g := range planTransfers([]id.Group{3}, x.groups, x.well) {

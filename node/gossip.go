@@ -288,8 +288,8 @@ func (g *gossip) unasked(links []peer.Link) (open []peer.Remote) {
 	return open
 }
 
-// sought returns the other members with their candidate gossip addresses. The where function
-// returns the endpoints at which a member may be dialled.
+// expectedHosts returns the other members with their candidate gossip addresses. The endPoints
+// function returns the endpoints at which a member may be dialled.
 func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where func(mnode.Dnode) []string) []membership.ExpectedHost {
 	up := map[id.UUID]peer.Remote{}
 	for _, l := range links {

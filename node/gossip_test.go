@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// testGossip is the gossip of dnode 1, which is not running.
+// testGossip returns the gossip state of dnode 1, without starting gossip.
 func testGossip(log *bytes.Buffer) *gossip {
 	g := newGossip(conf.Config{GossipPort: 7000}, nil, slog.New(slog.NewTextHandler(log, nil)))
 	g.keys.Store(&gossipKeys{newest: membership.Key{1}})
@@ -25,13 +25,13 @@ func linkTo(n byte, boot uint64, addr string) peer.Link {
 	return peer.Link{State: peer.LinkUp, Remote: peer.Remote{UUID: id.UUID{n}, Host: id.Host(n), Addr: addr, Start: peer.Start{Boot: boot}}}
 }
 
-// TestSought: members are sought where they are connected from, where they said
-// that they gossip, and else where a configuration like this one's has it.
+// TestExpectedHosts checks the candidate addresses of members. They use the gossip port that a
+// member has reported, or else the ports that this host's configuration suggests.
 func TestSought(t *testing.T) {
 	g := testGossip(&bytes.Buffer{})
 	v := &mnode.View{Dnodes: []mnode.Dnode{
 		{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}, {ID: 3, EndPoint: "c:1", UUID: id.UUID{3}},
-		{ID: 4, EndPoint: "d:1"}, // admitted, was never here
+		{ID: 4, EndPoint: "d:1"}, // admitted, but has never joined
 	}}
 	links := []peer.Link{linkTo(2, 5, "b2:1"), linkTo(9, 1, ""), {Remote: peer.Remote{UUID: id.UUID{3}, Host: 3}}}
 	links[1].Remote.Host = 0 // the arbitrator
@@ -47,26 +47,26 @@ func TestSought(t *testing.T) {
 	}
 	two := membership.ExpectedHost{UUID: id.UUID{2}, Dnode: 2, Linked: true, Addrs: []string{"b2:2", "b2:7000", "b:2", "b:7000"}}
 	three := membership.ExpectedHost{UUID: id.UUID{3}, Dnode: 3, Addrs: []string{"c:2", "c:7000"}}
-	expect("nobody was asked", two, three)
+	expect("before any reply", two, three)
 	if open := g.unasked(links); len(open) != 1 || open[0].Host != 2 {
-		t.Errorf("asks %+v, want dnode 2 alone", open)
+		t.Errorf("pending hosts = %+v, want only dnode 2", open)
 	}
 	g.noteAnswer(links[0].Remote, gossipInfo{Port: 9, Print: membership.Key{1}.Fingerprint()})
 	two.Addrs = []string{"b2:9", "b:9"}
-	expect("the connected one has answered", two, three)
+	expect("after the connected host replied", two, three)
 	if open := g.unasked(links); len(open) > 0 {
-		t.Errorf("asks %+v again", open)
+		t.Errorf("pending hosts after the reply = %+v, want none", open)
 	}
 	links[0].Remote.Start.Boot++
 	if open := g.unasked(links); len(open) != 1 {
-		t.Errorf("after its next start asks %+v, want dnode 2", open)
+		t.Errorf("pending hosts after its restart = %+v, want dnode 2", open)
 	}
 	g.noteAnswer(links[0].Remote, gossipInfo{Port: 9, Print: membership.Key{2}.Fingerprint()})
-	two.Linked = false // that it is not heard is explained
-	expect("its key is another one", two, three)
+	two.Linked = false // the key mismatch explains why no gossip arrives
+	expect("key mismatch", two, three)
 }
 
-// TestOtherKeyIsSaidOnce: and so is its end.
+// A key mismatch is logged once when it begins and once when it ends.
 func TestOtherKeyIsSaidOnce(t *testing.T) {
 	var log bytes.Buffer
 	g := testGossip(&log)
@@ -77,12 +77,11 @@ func TestOtherKeyIsSaidOnce(t *testing.T) {
 	}
 	if lines := strings.Split(strings.TrimSpace(log.String()), "\n"); len(lines) != 2 ||
 		!strings.Contains(lines[0], "key mismatch") || !strings.Contains(lines[1], "keys match again") {
-		t.Errorf("the log says\n%s", &log)
+		t.Errorf("unexpected log:\n%s", &log)
 	}
 }
 
-// TestGoneByConnection: a refused connection says that a process has ended, until
-// it is connected again.
+// After a refused connection, a process counts as exited until it is connected again.
 func TestGoneByConnection(t *testing.T) {
 	g := testGossip(&bytes.Buffer{})
 	r := linkTo(2, 1, "b:1").Remote
@@ -98,7 +97,7 @@ func TestGoneByConnection(t *testing.T) {
 	}
 }
 
-// A clone that leaves says nothing of the true host, as long as that is connected.
+// A clone that leaves the gossip does not affect the real host while that host is connected.
 func TestGossipOfAnotherStart(t *testing.T) {
 	g, remote := testGossip(&bytes.Buffer{}), linkTo(2, 1, "b:1").Remote
 	for _, c := range []struct {

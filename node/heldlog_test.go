@@ -10,7 +10,7 @@ func TestGrowthOfAHeldLog(t *testing.T) {
 	for i := range uint64(100) {
 		shipped, stuck = shipped.next(0, i%10*1000, 1000, 2*time.Second), stuck.next(0, (i+1)*1000, 0, 2*time.Second)
 		if shipped.bytesPerSecond != 500 || stuck.bytesPerSecond != 500 {
-			t.Fatalf("look %d: %+v while it is shipped, %+v while others fill its segments; want 500 a second", i, shipped, stuck)
+			t.Fatalf("sample %d: %+v while streaming, %+v while other groups fill its segments; want 500 bytes/s", i, shipped, stuck)
 		}
 	}
 }

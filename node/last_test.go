@@ -10,8 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// TestStartThisHostFirst: a host says so when others lack what it has committed,
-// and only then.
+// A host logs the warning if and only if other hosts lack entries that it has committed.
 func TestStartThisHostFirst(t *testing.T) {
 	self, other, witness := id.UUID{1}, id.UUID{2}, id.UUID{3}
 	leads := func(match id.Index) consensus.Status {
@@ -38,7 +37,7 @@ func TestStartThisHostFirst(t *testing.T) {
 		{"it led in sync and lost its quorum", []consensus.Status{leads(10), leaderless}, false},
 		{"the other has caught up", []consensus.Status{leads(9), leads(10)}, false},
 		{"the other has taken over", []consensus.Status{leads(9), follows}, false},
-		{"it followed, and knows of no leader", []consensus.Status{follows, leaderless}, false},
+		{"it followed, then lost its leader", []consensus.Status{follows, leaderless}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var now []consensus.Status
@@ -55,7 +54,7 @@ func TestStartThisHostFirst(t *testing.T) {
 				return "dnode 2"
 			})
 			if got := strings.Contains(said.String(), "start this host first") && strings.Contains(said.String(), `others="dnode 2"`); got != c.want {
-				t.Errorf("said %q, want a word: %v", said.String(), c.want)
+				t.Errorf("logged %q, want a warning: %v", said.String(), c.want)
 			}
 		})
 	}

@@ -44,19 +44,19 @@ func TestStatementsAreTimedByKind(t *testing.T) {
 		}
 	}
 	if strings.Contains(w.Body.String(), `kind="drop"`) {
-		t.Error("what never ran is shown")
+		t.Error("metrics include a statement kind that never ran")
 	}
 }
 
 func TestZone(t *testing.T) {
 	for name, ok := range map[string]bool{"": true, "UTC": true, "Mars/Olympus": false} {
 		if _, err := Zone(conf.Config{Timezone: name}); (err == nil) != ok {
-			t.Errorf("timezone %q: got %v, want it known: %v", name, err, ok)
+			t.Errorf("timezone %q: got %v, want valid: %v", name, err, ok)
 		}
 	}
 }
 
-// What the cluster owed a client counts apart from what a client got wrong.
+// Failures caused by the cluster are counted separately from client errors.
 func TestUnservedStatements(t *testing.T) {
 	times := &timed{runner: runnerFunc(func(s string) error {
 		switch s {
@@ -75,7 +75,7 @@ func TestUnservedStatements(t *testing.T) {
 	}
 }
 
-// The furthest data replica counts, not the arbitrator, which is told little.
+// The lag is that of the slowest data replica. The arbitrator receives few updates and is ignored.
 func TestLag(t *testing.T) {
 	self, other := id.UUID{1}, id.UUID{2}
 	s := consensus.Status{Leader: self, Commit: 100, Members: []consensus.MemberStatus{

@@ -8,15 +8,14 @@ import (
 	"testing"
 )
 
-// Parts stop in the reverse order of their start; some can be stopped before
-// the others, which go on.
+// Components stop in reverse start order. Some can be stopped early while the others keep running.
 func TestLayersStopInOrder(t *testing.T) {
 	l := newLayers(slog.New(slog.DiscardHandler), nil)
 	var ended []string
 	for _, name := range []string{"log", "network", "groups", "host", "http"} {
 		l.start(name, func(ctx context.Context) error {
 			<-ctx.Done()
-			ended = append(ended, name) // one after the other: each is awaited
+			ended = append(ended, name) // no race: components are stopped one at a time
 			return ctx.Err()
 		})
 	}
@@ -30,12 +29,12 @@ func TestLayersStopInOrder(t *testing.T) {
 	}
 	select {
 	case err := <-l.failed:
-		t.Errorf("a part that was stopped failed: %v", err)
+		t.Errorf("a stopped component reported a failure: %v", err)
 	default:
 	}
 }
 
-// A part that ends by itself is a failure of the host.
+// A component that exits without being stopped fails the host.
 func TestLayerThatEnds(t *testing.T) {
 	l := newLayers(slog.New(slog.DiscardHandler), nil)
 	broken := errors.New("broken")
@@ -46,12 +45,12 @@ func TestLayerThatEnds(t *testing.T) {
 	l.stop()
 }
 
-// The log is flushed when a part panics, and only then: flushing ends it.
+// The log is flushed only when a component panics, because flushing ends logging.
 func TestPanicFlushesTheLog(t *testing.T) {
 	flushed := 0
 	l := newLayers(slog.New(slog.DiscardHandler), func() { flushed++ })
 	if err := l.run(t.Context(), func(context.Context) error { return nil }); err != nil || flushed != 0 {
-		t.Errorf("a part that returns: %v, flushed %d times", err, flushed)
+		t.Errorf("component that returns: %v, flushed %d times", err, flushed)
 	}
 	defer func() {
 		if p := recover(); p != "broken" || flushed != 1 {

@@ -34,8 +34,8 @@ func TestLogFileIsBounded(t *testing.T) {
 	}
 }
 
-// A file that can't be begun costs no message: the old one is written on, and a
-// new one is begun as soon as that is possible.
+// A failed rotation loses no message. Writes continue to the old file, and rotation succeeds as
+// soon as a new file can be created.
 func TestLogFileGoesOnWithTheOldOne(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	path := filepath.Join(dir, "tnode.log")
@@ -46,7 +46,7 @@ func TestLogFileGoesOnWithTheOldOne(t *testing.T) {
 	}
 	l.size = maxLogBytes
 	if _, err := l.Write([]byte("one\n")); err != nil {
-		t.Errorf("with no directory to begin a file in: %v", err)
+		t.Errorf("write without a log directory: %v", err)
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -61,9 +61,8 @@ func TestLogFileGoesOnWithTheOldOne(t *testing.T) {
 	}
 }
 
-// A disk that does not answer at start is not waited for; the first message is
-// written when it does. Here it is a named pipe, whose opening waits for a
-// reader.
+// OpenLog does not wait for a disk that hangs at startup. The first message is written once the
+// disk responds. The test uses a named pipe, which blocks in open until it has a reader.
 func TestLogFileThatIsLate(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "tnode.log")
@@ -93,7 +92,7 @@ func TestLogFileThatIsLate(t *testing.T) {
 	}
 }
 
-// A log that can't be had is an error at start.
+// OpenLog returns an error if the log file cannot be created.
 func TestLogFileThatCanNotBe(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestUsableMemory: the tightest of all limits counts, wherever it stands.
+// The lowest of all memory limits applies, regardless of its source.
 func TestUsableMemory(t *testing.T) {
 	const machine = "MemFree: 1 kB\nMemTotal:       8388608 kB\n"
 	for _, c := range []struct {
@@ -17,7 +17,7 @@ func TestUsableMemory(t *testing.T) {
 		{"no Linux", nil, 4 << 30},
 		{"the machine", map[string]string{"proc/meminfo": machine, "sys/fs/cgroup/memory.max": "max\n"}, 8 << 30},
 		{"a container", map[string]string{"proc/meminfo": machine, "proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "1073741824\n"}, 1 << 30},
-		{"a unit of systemd", map[string]string{"proc/meminfo": machine, "proc/self/cgroup": "0::/system.slice/tnode.service\n",
+		{"a systemd unit", map[string]string{"proc/meminfo": machine, "proc/self/cgroup": "0::/system.slice/tnode.service\n",
 			"sys/fs/cgroup/system.slice/tnode.service/memory.max": "max\n", "sys/fs/cgroup/system.slice/memory.max": "2147483648\n"}, 2 << 30},
 		{"an old kernel", map[string]string{"proc/meminfo": machine, "sys/fs/cgroup/memory/memory.limit_in_bytes": "536870912\n"}, 512 << 20},
 	} {
@@ -38,6 +38,6 @@ func TestUsableMemory(t *testing.T) {
 		})
 	}
 	if got := statementMemory(1); got != leastMemory {
-		t.Errorf("got %d for too little, want %d", got, leastMemory)
+		t.Errorf("got %d for a setting below the minimum, want %d", got, leastMemory)
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// An old copy is a stale data directory, such as one restored from a disk image. Its host has
+// A stale data directory is an outdated one, such as one restored from a disk image. Its host has
 // forgotten acknowledgements and votes, so its vote or its log could undo committed writes (R42).
 // The whole host therefore permanently stops participating in the cluster. The process keeps
 // running so that an operator can read the reason.
 //
-//	           refused by a host, or at its start by the arbitrator
-//	serving ─────────────────────────────────────────────────────▶ old copy
-//	   ▲                                                            │   ▲
-//	   └── tnode start --trust-directory, if only an arbitrator ────┘   │
-//	       has refused it                                               │
-//	                    start with a directory that is marked as one ───┘
+//	          rejected by a host, or at startup by the arbitrator
+//	serving ──────────────────────────────────────────────────────▶ stale
+//	   ▲                                                             │ ▲
+//	   └── tnode start --trust-directory, if only an arbitrator ─────┘ │
+//	       has rejected it                                             │
+//	                 start with a directory that is marked as stale ───┘
 //
 // A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
 // process, its later rejections are therefore ignored, unless they report that another host was

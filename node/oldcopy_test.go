@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// Whose word stops a host: a data host's always, an arbitrator's if it has not let this
-// process in before, or if others went on alone.
+// A rejection by a data host always stops a host. A rejection by an arbitrator does so only if that
+// arbitrator has not accepted this process before, or if another host was recovered without it.
 func TestWhoMayCallADirectoryOld(t *testing.T) {
 	arb, other := id.UUID{9}, id.UUID{8}
 	for name, c := range map[string]struct {
@@ -20,11 +20,11 @@ func TestWhoMayCallADirectoryOld(t *testing.T) {
 		why   string
 		stops bool
 	}{
-		"a data host":                             {arb, peer.Remote{Host: 2, UUID: id.UUID{2}}, "old", true},
-		"the arbitrator at the start":             {id.UUID{}, peer.Remote{UUID: arb}, "old", true},
-		"the arbitrator later":                    {arb, peer.Remote{UUID: arb}, "old", false},
-		"another arbitrator":                      {other, peer.Remote{UUID: arb}, "old", true},
-		"the arbitrator later, as others went on": {arb, peer.Remote{UUID: arb}, peer.GivenUp + " on b", true},
+		"a data host":                 {arb, peer.Remote{Host: 2, UUID: id.UUID{2}}, "old", true},
+		"the arbitrator at the start": {id.UUID{}, peer.Remote{UUID: arb}, "old", true},
+		"the arbitrator later":        {arb, peer.Remote{UUID: arb}, "old", false},
+		"another arbitrator":          {other, peer.Remote{UUID: arb}, "old", true},
+		"the arbitrator later, after another host's recovery": {arb, peer.Remote{UUID: arb}, peer.GivenUp + " on b", true},
 	} {
 		record, err := host.OpenRecord(t.TempDir())
 		if err != nil {
@@ -44,7 +44,7 @@ func TestWhoMayCallADirectoryOld(t *testing.T) {
 	}
 }
 
-// An operator takes back what an arbitrator has said, and not what a data host has.
+// An operator can override a stale mark set by an arbitrator, but not one set by a data host.
 func TestTrustDirectory(t *testing.T) {
 	for _, arbitrator := range []id.UUID{{9}, {}} {
 		record, err := host.OpenRecord(t.TempDir())
@@ -57,10 +57,10 @@ func TestTrustDirectory(t *testing.T) {
 		err = record.Trust()
 		if arbitrator.IsZero() {
 			if err == nil || record.OldCopy() == "" || !strings.Contains(err.Error(), "a data host found") {
-				t.Errorf("the word of a data host was taken back: %v", err)
+				t.Errorf("a data host's stale mark was overridden: %v", err)
 			}
 		} else if err != nil || record.OldCopy() != "" || !record.IgnoresRejection(arbitrator) || record.IgnoresRejection(id.UUID{8}) {
-			t.Errorf("the word of an arbitrator stays: %v, %q", err, record.OldCopy())
+			t.Errorf("an arbitrator's stale mark was not overridden: %v, %q", err, record.OldCopy())
 		}
 		if err := record.Close(); err != nil {
 			t.Error(err)

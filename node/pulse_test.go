@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// An old copy runs no groups, and its process stays to say what it is: a watchdog must not
-// take it for one that hangs, or it would be started again for ever.
+// A host with a stale directory runs no groups, but stays up to report its state. It must send
+// heartbeats, or the watchdog would restart it forever.
 func TestPulseOfWhoRunsNoGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		said := ""
@@ -24,15 +24,15 @@ func TestPulseOfWhoRunsNoGroups(t *testing.T) {
 		}
 		time.Sleep(2 * maxTickDelay)
 		if n.heartbeat(); said != "" {
-			t.Errorf("its loop hangs, and it says that it lives: %s", said)
+			t.Errorf("sent a heartbeat although the consensus loop hangs: %s", said)
 		}
 		n.host.BecomeOldCopy("an old copy", "put the true one back\nMAINPID=1")
 		if n.heartbeat(); said == "" {
-			t.Error("an old copy counts as a host that hangs")
+			t.Error("a stale host sent no heartbeat")
 		}
-		// The service manager takes each line for something that this process says of itself.
+		// The service manager parses each line as a notification from this process.
 		if strings.Contains(said, "\n") {
-			t.Errorf("what came from another machine is a line of its own: %q", said)
+			t.Errorf("text from another machine injected a line: %q", said)
 		}
 	})
 }

@@ -120,7 +120,7 @@ func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 	p.waits, p.failing = waits, failed
 }
 
-// due returns how many items to purge now for disk space; here is the number of candidates. It
+// due returns how many items to purge now for disk space; local is the number of candidates. It
 // starts with one and escalates while that does not help. It escalates faster while rows are being
 // rejected, as there is no time for many rounds.
 func (p *purger) due(elapsed time.Duration, here int) int {

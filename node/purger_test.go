@@ -29,14 +29,14 @@ func TestPurger(t *testing.T) {
 		room        spaceLevel
 		left        string
 	}{
-		{"the clock leaps a year for some minutes", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
-		{"it is set right", time.Hour, time.Hour, spaceLow, "elsewhere old new recovered"},
-		{"it leaps again", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
-		{"the disk needs room for a moment", time.Hour, tightFor - purgeEvery, spaceTight, "elsewhere old new recovered"},
-		{"the host takes no entries: it would gain nothing", time.Hour, 4 * tightFor, spaceNone, "elsewhere old new recovered"},
-		{"it lasts: the oldest one that is here goes", time.Hour, tightFor, spaceTight, "elsewhere new recovered"},
-		{"the grace is over: that is for the master to say", day, 11 * time.Minute, spaceLow, "new recovered"},
-		{"after tnode recover there is a second grace", 2 * day, day, spaceLow, "new"},
+		{"the clock jumps a year ahead for a few minutes", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
+		{"the clock is corrected", time.Hour, time.Hour, spaceLow, "elsewhere old new recovered"},
+		{"the clock jumps again", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
+		{"disk space is briefly low", time.Hour, tightFor - purgeEvery, spaceTight, "elsewhere old new recovered"},
+		{"the WAL accepts no entries, so nothing is purged", time.Hour, 4 * tightFor, spaceNone, "elsewhere old new recovered"},
+		{"disk space stays low: the oldest local item is purged", time.Hour, tightFor, spaceTight, "elsewhere new recovered"},
+		{"the grace period expires: only the leader purges", day, 11 * time.Minute, spaceLow, "new recovered"},
+		{"tnode recover adds a second grace period", 2 * day, day, spaceLow, "new"},
 	} {
 		p.room = func() spaceLevel { return step.room }
 		for range step.span / purgeEvery {
@@ -74,7 +74,7 @@ func TestPurgerWaitsForRunningTime(t *testing.T) {
 	}
 }
 
-// Whoever drops many small tables to make room does not wait for each of them.
+// An operator who drops many small tables to free disk space does not wait one round per table.
 func TestPurgerHurriesWhileRowsAreRefused(t *testing.T) {
 	left := 900
 	p := purger{

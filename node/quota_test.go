@@ -31,7 +31,7 @@ func TestCatalogQuota(t *testing.T) {
 			}
 			return group
 		}
-		// This is host 1. Host 2 has less memory, and its report of the shared vgroup is old.
+		// This is host 1. Host 2 has less memory, and its report of the shared vgroup is out of date.
 		mine, shared, theirs := on(2, 1), on(3, 1, 2), on(4, 2)
 		used := int64(530)
 		q := &catalogQuota{limit: 1000, used: func() int64 { return used }, reportDelay: time.Second, reserved: map[id.Host]int64{}}

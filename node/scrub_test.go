@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// TestScrubTimes: the first scrub begins soon after the start, the next ones come at
-// their interval, and without one there are none. A part that ends would end the host.
+// The first scrub begins soon after startup, and later ones follow at the interval. A zero interval
+// disables scrubbing. run must not return early, because that would stop the host.
 func TestScrubTimes(t *testing.T) {
 	for _, c := range []struct {
 		every time.Duration
@@ -23,7 +23,7 @@ func TestScrubTimes(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 3*24*time.Hour+time.Second)
 			defer cancel()
 			if err := s.run(ctx); err != nil || ctx.Err() == nil {
-				t.Errorf("every %v: ended with %v before it was told to", c.every, err)
+				t.Errorf("every %v: run returned %v before its context ended", c.every, err)
 			}
 			if scrubs != c.want {
 				t.Errorf("every %v: %d scrubs in three days, want %d", c.every, scrubs, c.want)

@@ -44,9 +44,9 @@ type leaderTransfer struct {
 	to consensus.MemberStatus
 }
 
-// planTransfers plans the leader transfers of damaged groups to the healthy hosts in well. With two
-// data hosts, all leaders follow the mnode leader (R44). If this host leads the mnode, only that
-// group is transferred, because any group transferred earlier would move back.
+// planTransfers plans the leader transfers of damaged groups to the healthy hosts. With two data
+// hosts, all leaders follow the mnode leader (R44). If this host leads the mnode, only that group
+// is transferred, because any group transferred earlier would move back.
 func planTransfers(damaged []id.Group, led []consensus.Status, well []id.UUID) []leaderTransfer {
 	led = slices.DeleteFunc(slices.Clone(led), func(s consensus.Status) bool { return s.Role != consensus.RoleMaster })
 	if slices.ContainsFunc(led, func(s consensus.Status) bool { return s.Group == id.Mnode }) {

@@ -34,7 +34,7 @@ const (
 	spaceNone                    // no log entry is accepted; the groups continue without this host
 )
 
-// watermarks holds the watermarks of a disk: a level begins when the free bytes fall below its mark.
+// watermarks holds the thresholds of a disk: a level begins when the free bytes fall below its mark.
 type watermarks struct {
 	below [spaceNone + 1]uint64
 	// step is how many bytes may still arrive until a level takes effect on all hosts.
@@ -57,7 +57,7 @@ func marksOf(size, segment, stores uint64) watermarks {
 // the hysteresis prevents flapping.
 func (m watermarks) ends(r spaceLevel) uint64 { return m.below[r] + m.below[r]/8 }
 
-// room returns the level for the given free bytes, if the previous level is was.
+// level returns the level for the given free bytes and previous level.
 func (m watermarks) room(free uint64, was spaceLevel) spaceLevel {
 	for r := spaceNone; r > spaceAmple; r-- {
 		if free < m.below[r] || r <= was && free < m.ends(r) {
@@ -159,7 +159,8 @@ func (s *diskMonitor) look(free, size uint64) {
 // logFull records whether the WAL writer has run out of space.
 func (s *diskMonitor) logFull(full bool) { s.note(func(st *diskState) { st.logFull = full }) }
 
-// note applies change under the lock. If the level changes, it notifies the stores and s.tell.
+// update applies change under the lock. If the level changes, it notifies the stores and calls
+// s.onChange.
 func (s *diskMonitor) note(change func(*diskState)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
-// A disk of 1 GiB fills, and is freed again.
+// A disk of 1 GiB fills up and is then freed.
 func TestRoom(t *testing.T) {
 	m := marksOf(1<<30, 16<<20, 48<<20)
 	now := spaceAmple
@@ -18,17 +18,18 @@ func TestRoom(t *testing.T) {
 		want    spaceLevel
 	}{
 		{360, spaceAmple}, {359, spaceLow}, {240, spaceLow}, {239, spaceTight}, {144, spaceTight}, {143, spaceFull},
-		{143 - 48, spaceFull}, // the stores take all that they may, and entries go on
+		{143 - 48, spaceFull}, // the stores use their whole reserve; log entries are still accepted
 		{63, spaceNone}, {71, spaceNone}, {72, spaceFull}, {161, spaceFull}, {162, spaceTight}, {270, spaceLow}, {405, spaceAmple},
 		{0, spaceNone}, {1000, spaceAmple},
 	} {
 		if now = m.room(step.freeMiB<<20, now); now != step.want {
-			t.Fatalf("%d MiB free: got room %d, want %d", step.freeMiB, now, step.want)
+			t.Fatalf("%d MiB free: got level %d, want %d", step.freeMiB, now, step.want)
 		}
 	}
 }
 
-// Each change is told once, whoever found it, and the alarm advises only what works.
+// Each level change is reported once, regardless of its source. The alarm suggests only remedies
+// that work at that level.
 func TestSpace(t *testing.T) {
 	var told []spaceLevel
 	s := newSpace(t.TempDir(), 64<<20, func(r spaceLevel) { told = append(told, r) }, slog.New(slog.DiscardHandler))

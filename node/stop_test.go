@@ -9,23 +9,22 @@ import (
 	"time"
 )
 
-// A part that never stops, such as a store on a dead disk, must not keep the
-// process.
+// A component that never stops, such as a store on a dead disk, must not keep the process alive.
 func TestStopDoesNotWaitForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		forever := make(chan struct{})
 		if within(stopWithin, func() { <-forever }) {
-			t.Error("what never ends has ended")
+			t.Error("a function that blocks forever did not time out")
 		}
 		close(forever)
 		if !within(stopWithin, func() { time.Sleep(stopWithin / 2) }) {
-			t.Error("what ends in time was left behind")
+			t.Error("a function that returns in time timed out")
 		}
 	})
 }
 
-// Others see that a host has failed when nobody answers at its end point any
-// more: that may not wait for its stores.
+// Other hosts detect a failure when the endpoint stops responding, so a failed host must close the
+// network without waiting for its stores.
 func TestFailedHostLeavesTheNetworkFirst(t *testing.T) {
 	for _, c := range []struct {
 		failed bool
@@ -45,13 +44,13 @@ func TestFailedHostLeavesTheNetworkFirst(t *testing.T) {
 		for _, name := range []string{"log", "network", "host", "http"} {
 			n.components.start(name, func(ctx context.Context) error {
 				<-ctx.Done()
-				ended = append(ended, name) // one after the other: each is awaited
+				ended = append(ended, name) // no race: components are stopped one at a time
 				return nil
 			})
 		}
 		n.shutDown(ctx)
 		if !slices.Equal(ended, c.want) {
-			t.Errorf("a part has failed: %v: stopped %v, want %v", c.failed, ended, c.want)
+			t.Errorf("component failed: %v: stopped %v, want %v", c.failed, ended, c.want)
 		}
 	}
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// script writes an alertCommand that appends a line to the file that it returns.
+// writeAlertScript creates an alertCommand that runs the given shell lines. The returned function
+// reads the file that the script knows as $out.
 func script(t *testing.T, lines string) (command alertCommand, said func() string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -30,7 +31,7 @@ func script(t *testing.T, lines string) (command alertCommand, said func() strin
 	}
 }
 
-// pairOfTellers are two hosts that know the same alarms, as tests say.
+// notifierPair simulates two hosts that see the same leader and alarms, which the test sets.
 type pairOfTellers struct {
 	sync.Mutex
 	master  id.Host
@@ -74,8 +75,8 @@ func startTellers(ctx context.Context, command alertCommand) *pairOfTellers {
 	return p
 }
 
-// The master tells. Its successor tells what is new and what has gone, and not what
-// was told before. While there is no master each host says so.
+// The leader sends the alerts. Its successor sends only the alarms that were raised or cleared
+// since. While there is no leader, each host sends an alert about that.
 func TestTellersOfTwoMasters(t *testing.T) {
 	command, said := script(t, `echo "$ALERT_FROM $ALERT_STATE $ALERT_CODE" >>"$out"`)
 	synctest.Test(t, func(t *testing.T) {
@@ -85,7 +86,7 @@ func TestTellersOfTwoMasters(t *testing.T) {
 		for _, step := range []struct {
 			master id.Host
 			codes  []alarm.Code
-			want   []string // more is said, in any order
+			want   []string // the new alerts, in any order
 		}{
 			{1, nil, nil},
 			{1, []alarm.Code{alarm.DefaultPassword}, []string{"dnode 1 raised DEFAULT_PASSWORD"}},
@@ -101,7 +102,7 @@ func TestTellersOfTwoMasters(t *testing.T) {
 			got := said()
 			for _, line := range step.want {
 				if n := strings.Count(got, line); n != 1 {
-					t.Errorf("%q is said %d times in\n%s", line, n, got)
+					t.Errorf("%q was sent %d times in\n%s", line, n, got)
 				}
 			}
 			news := strings.TrimSpace(strings.TrimPrefix(got, want))
@@ -114,8 +115,7 @@ func TestTellersOfTwoMasters(t *testing.T) {
 	})
 }
 
-// An alertCommand that fails is an alarm of its own until it works, and then what it
-// owed is told.
+// A failing alertCommand raises its own alarm. Once it works again, the pending alerts are sent.
 func TestAlertCommandFails(t *testing.T) {
 	command, said := script(t, `[ -e "$out.mended" ] || { echo no mail server; exit 3; }; echo "$ALERT_CODE" >>"$out"`)
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestAlertCommandFails(t *testing.T) {
 		if found := p.tellers[1].findings("dnode 1"); len(found) > 0 || said() != "HOST_OFFLINE" {
 			t.Errorf("told %q, found %+v", said(), found)
 		}
-		if err := os.Remove(string(command)); err != nil { // the host that does not tell misses it, too
+		if err := os.Remove(string(command)); err != nil { // the host that sends no alerts must notice this too
 			t.Fatal(err)
 		}
 		time.Sleep(2 * alarmInterval)
@@ -145,7 +145,7 @@ func TestAlertCommandFails(t *testing.T) {
 	})
 }
 
-// What there is to say reaches the program as it is, whatever is in it.
+// The alert text reaches the program unchanged, even if it contains shell syntax.
 func TestAlertCommandIsNoShell(t *testing.T) {
 	command, said := script(t, `{ echo "$#|$ALERT_TEXT|$ALERT_NEXT|$ALERT_JSON"; cat; } >"$out"`)
 	const evil = "`touch /tmp/x` $(id) \"; rm -rf '"
@@ -168,8 +168,8 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 	}
 }
 
-// A program that hangs is ended with all that it has started; one that leaves
-// something running has done its part.
+// A program that hangs is killed with all its children. A program that exits and leaves a child
+// running has succeeded.
 func TestAlertCommandHangs(t *testing.T) {
 	command, said := script(t, `echo $$ >"$out"; sleep 600 & sleep 600`)
 	_, err := command.exec(t.Context(), message{}, 300*time.Millisecond)
@@ -183,7 +183,7 @@ func TestAlertCommandHangs(t *testing.T) {
 	}
 	command, _ = script(t, `sleep 3 &`)
 	if output, err := command.exec(t.Context(), message{}, 20*time.Second); err != nil {
-		t.Errorf("it leaves something running: %v, %s", err, output)
+		t.Errorf("command that leaves a child running: %v, %s", err, output)
 	}
 }
 
@@ -200,8 +200,8 @@ func runs(group string) bool {
 	return false
 }
 
-// The examples of the manual do what it says: programs of these names note what they
-// are given.
+// TestAlertExamples runs the example scripts in the manual, with fake sendmail and curl programs
+// that record their input.
 func TestAlertExamples(t *testing.T) {
 	page, err := os.ReadFile("../docs/operate/being-told.md")
 	if err != nil {
@@ -233,11 +233,12 @@ func TestAlertExamples(t *testing.T) {
 	}
 }
 
-// The last answer of a master came between two looks, and so did its death.
+// The previous leader's state is adopted even if its last response and its crash both fall between
+// two checks.
 func TestLastWordOfAMasterIsAdopted(t *testing.T) {
 	duty := host.Duty{Master: 2, Self: 2, Told: []alarm.Notified{{Code: alarm.DefaultPassword}}, ToldAt: time.Now()}
 	next := &notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.Duty { return duty }}
 	if next.sendPending(t.Context()); len(next.Notified()) != 1 {
-		t.Errorf("it takes %v for told, want %v", next.Notified(), duty.Told)
+		t.Errorf("Notified() = %v, want %v", next.Notified(), duty.Told)
 	}
 }

@@ -3,15 +3,16 @@
 // stops streams, and package vnode encodes batches and applies them at the sink.
 //
 // A pipe is a record in the mnode that links a source cluster to a sink. A stream is the part of a
-// pipe that runs on one vgroup of the source. [Stream] is a pure state machine that decides the next
-// action, [Sender] performs it, and [Receiver] routes deliveries to the vgroups of the sink.
+// pipe that runs on one vgroup of the source. [Stream] is a pure state machine that decides the
+// next action, [Sender] performs it, and [Receiver] routes deliveries to the vgroups of the sink.
 //
-// Each vgroup of the sink stores a checkpoint per stream (vnode.StreamCheckpoint). The source retains its log
-// with a retention pin (vnode.RetentionPin), which also stores the stream's progress. A stream begins with a
-// handshake ([Hello] and [Welcome]) that fetches the checkpoints. If the log can continue from them,
-// the stream ships committed entries in batches. Otherwise it starts a resync ([Repair]): it pins
-// the log at a new entry, the anchor, and ships from there. Between batches it compares checksums of
-// the older rows with the sink and sends the ranges that differ.
+// Each vgroup of the sink stores a checkpoint per stream (vnode.StreamCheckpoint). The source
+// retains its log with a retention pin (vnode.RetentionPin), which also stores the stream's
+// progress. A stream begins with a handshake ([Hello] and [Welcome]) that fetches the checkpoints.
+// If the log can continue from them, the stream ships committed entries in batches. Otherwise it
+// starts a [Resync]: it pins the log at a new entry, the resync start, and ships from there.
+// Between batches it compares checksums of the older rows with the sink and sends the ranges that
+// differ.
 //
 // Invariants (docs/pipes.md explains how each is maintained):
 //

@@ -14,7 +14,7 @@ func TestFullDiskLeavesNoHalfLine(t *testing.T) {
 	if err := errors.Join(appendWhole(path, []byte("one\n")), os.Truncate(path, 1<<30), syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was)); err != nil {
 		t.Fatal(err)
 	}
-	// The limit holds for all files of this process, so it is far out.
+	// The limit applies to all files of this process, so it must be large.
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 1<<30 + 2, Max: was.Max}); err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ type Sender struct {
 	batch      Task // most recently started batch
 	lastLogged Status
 	roster     vnode.TableCache
-	// uncounted holds the counts of failed batches that are not yet reported, indexed by Act.
+	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
 	uncounted [SaveProgress + 1]Counts
 }
 
@@ -250,7 +250,8 @@ func (s *Sender) publish(now time.Duration) {
 		next.Repair = Resync{Pass: 1, Why: m.why}
 	}
 	next.Sink, next.Skew = s.welcome.Cluster, s.skew
-	// Stale and Undescribed normally resolve on the next attempt, so report them only if they persist.
+	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
+	// persist.
 	if t.Tries > 2 || t.Tries > 0 && t.Cause != Stale && t.Cause != UnknownTable {
 		next.Failure, next.Failing, next.Refusals = t.Failure, now-t.Since, t.Refusals
 	}

@@ -18,12 +18,12 @@ import (
 //
 //	                    the log can continue from the sink's checkpoints
 //	start ─▶ greeting ─────────────────────────────────────────────────────▶ shipping ◀─┐
-//	          ▲    │ new sink, diverged history, or restored sink              │  ▲     │ during a resync:
-//	          │    ▼                                                           │  │     │ alternate until a
-//	          │ anchoring ◀───────────────── log compacted ────────────────────┘  │     │ pass finds nothing
-//	          │    └─▶ resetting ── the sink has the anchor; a resync starts ─────┴─────┘
-//	          │
-//	          └── from any phase after a failure and a backoff; from shipping also every greetEvery
+//	           ▲  │ new sink, diverged history, or restored sink               │  ▲     │ during a resync:
+//	           │  ▼                                                            │  │     │ alternate until a
+//	           │ starting resync ◀─────────── log compacted ───────────────────┘  │     │ pass finds nothing
+//	           │  └─▶ resetting ── the sink has the resync start ─────────────────┴─────┘
+//	           │
+//	           └── from any phase after a failure and a backoff; from shipping also every handshakeInterval
 //
 // After MaxRefusals consecutive refusals the stream counts as stopped and retries once a minute. A
 // pipe stopped by an operator has no Stream, but keeps its retention pin.
@@ -47,7 +47,7 @@ type Stream struct {
 	began    time.Duration // start time of the last effect
 	greeting Greeted       // result of the last handshake
 	why      string        // reason for the resync
-	doubt    bool          // Effect.MayHaveLostEntries of the next Anchor
+	doubt    bool          // Effect.MayHaveLostEntries of the next StartResync
 	lost     bool          // the sink has yet to receive vnode.Delivery.SourceLost
 	halved   int           // how many times the batch size is halved for a slow link
 	owed     pendingActions
@@ -65,7 +65,7 @@ const (
 	Shipping
 )
 
-// pendingActions lists the pending actions of a Stream.
+// pendingActions lists the actions that a Stream still has to perform.
 type pendingActions struct {
 	confirm bool // the stream is ahead of its retention pin
 	note    bool // the sink has confirmed the progress; store it in the pin
@@ -302,18 +302,18 @@ func union(a, b []id.Cluster) []id.Cluster {
 	return slices.Compact(all)
 }
 
-// An Action is an action that a Stream requests.
+// An Action is an operation that a Stream asks its Sender to perform.
 type Action uint8
 
 // The actions, each with the event that reports its success. Any may result in a *Failure instead.
 const (
 	Wait         Action = iota // wait until Effect.Until or for a new entry; nil
 	Greet                      // fetch the sink's checkpoints; Greeted
-	Anchor                     // pin the log at a new entry to start a resync; Anchored
+	Anchor                     // pin the log at a new entry; ResyncStarted
 	Ship                       // send the entries after Stream.Read; Shipped
-	Compare                    // run the next step of Stream.Repair; Compared
+	Compare                    // run the next step of the resync; Compared
 	Confirm                    // advance the positions of Effect.Vgroups to Stream.At; Confirmed
-	SaveProgress               // store Stream.Progress in the retention pin; Noted
+	SaveProgress               // store Stream.Progress in the retention pin; ProgressSaved
 )
 
 func (a Action) String() string {
@@ -325,19 +325,19 @@ type Effect struct {
 	Action
 	Until              time.Duration // for Wait: the deadline
 	ForLog             bool          // for Wait: a new entry ends the wait
-	MayHaveLostEntries bool          // for Anchor: this vgroup may have lost entries that the sink has
+	MayHaveLostEntries bool          // for StartResync: this vgroup may have lost entries that the sink has
 	Vgroups            []int         // for Confirm: indexes into the sink's vgroups
 }
 
-// An Event is the result of an Effect. Its Receipts field, if any, holds the checkpoints of all
-// vgroups of the sink, in order.
+// An Event is the result of an Effect. Its Checkpoints field, if any, has one element for each
+// vgroup of the sink, in order.
 type Event interface{ event() }
 
 type (
 	// Greeted holds the stream state stored at the source and at the sink.
 	Greeted struct {
 		Hold     vnode.RetentionPin
-		Noted    Progress // decoded from Hold
+		Noted    Progress // decoded from Pin
 		Sink     string   // identifies the sink's origin and vgroups
 		Resyncs  uint32   // number of resyncs requested by an operator
 		Receipts []vnode.StreamCheckpoint
@@ -379,11 +379,11 @@ func (*Failure) event()      {}
 type Progress struct {
 	Sink    string
 	Resyncs uint32   `json:",omitzero"`
-	Counts  []uint64 // lower bounds of the sink's Receipt.Count values
+	Counts  []uint64 // lower bounds of the sink's StreamCheckpoint.Count values
 	Repair  Resync   `json:",omitzero"`
 }
 
-// Resync is the state of a resync, which compares all data older than the stream's anchor with the
+// Resync is the state of a resync, which compares all data older than Stream.ResyncStart with the
 // sink. It repeats until a full pass over the vgroup finds nothing missing.
 type Resync struct {
 	Pass   int // starts at 1; zero when finished

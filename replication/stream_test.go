@@ -17,23 +17,25 @@ func (p Phase) String() string {
 	return [...]string{"greeting", "anchoring", "resetting", "shipping"}[p]
 }
 
-// story is a Stream between a log and a sink of two vgroups, of which the first gets all rows.
+// streamSim runs a Stream between a simulated log and a sink with two vgroups. The first vgroup
+// receives all rows.
 type story struct {
 	Stream
 	now    time.Duration
 	event  Event
 	latest id.Index
-	ends   Greeted // what both remember
-	lacks  int64   // rows from before the anchor
+	ends   Greeted // persistent state of the source and the sink
+	lacks  int64   // rows from before the resync start
 	fails  map[Action]Cause
 	lines  []string
 }
 
-// The commands change the world, and then the stream runs for=DURATION (default 1s):
+// Each command changes the environment and then runs the stream for=DURATION (default 1s):
 //
 //	run | write | new-master | fail ACT CAUSE | mend | put-back | other-history | third-silent | lack
 //
-// It prints each act but a greeting without consequence. Equal lines are counted.
+// The output lists every action except waits, successful handshakes and empty confirmations.
+// Consecutive equal lines are collapsed and counted.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
 		s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
@@ -150,7 +152,8 @@ func TestTimeUnderWayCountsAsLingering(t *testing.T) {
 	}
 }
 
-// Only a comparison may carry the news that ends what makes each batch fail.
+// A resync must compare even if every batch fails with Gap, because only a comparison may deliver
+// the drops that end those failures.
 func TestRepairGoesOnThoughEachBatchMeetsAGap(t *testing.T) {
 	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}}
 	for range 50 {
@@ -163,5 +166,5 @@ func TestRepairGoesOnThoughEachBatchMeetsAGap(t *testing.T) {
 			s.event = FailureOf(vnode.ErrGap)
 		}
 	}
-	t.Error("it anchors again and again, and never compares")
+	t.Error("the stream restarts its resync repeatedly and never compares")
 }

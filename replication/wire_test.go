@@ -22,7 +22,7 @@ var (
 	someRequest = Request{Database: "d", Group: 3, Delivery: vnode.Delivery{Stream: someStream, StreamCheckpoint: someReceipt, Cut: 9, Parcel: []byte("a\nparcel")}}
 )
 
-// bodies is one of each thing that another version has to read.
+// bodies returns one encoding of each message that another version must be able to read.
 func bodies(t testing.TB) (list [][]byte) {
 	add := func(b []byte, err error) {
 		if list = append(list, b); err != nil {
@@ -67,7 +67,8 @@ func TestBodiesAreBoundedAndChecked(t *testing.T) {
 	}
 }
 
-// No bytes make a reader panic, and a request that is read has the same parcel when it is written again.
+// FuzzWire checks that no input makes a decoder panic, and that the batch of a decoded request
+// round-trips.
 func FuzzWire(f *testing.F) {
 	for _, b := range bodies(f) {
 		f.Add(b)
@@ -89,12 +90,12 @@ func FuzzHello(f *testing.F) {
 	f.Add([]byte(`{"Pipe":"ab","Database":"d","To":9}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, err := DecodeHello(b); err != nil && h.Database != "" {
-			t.Errorf("got %+v beside %v", h, err)
+			t.Errorf("got %+v together with the error %v", h, err)
 		}
 	})
 }
 
-// The source shows the text, and has dnodes with the same numbers.
+// The error text is shown at the source, whose dnodes have the same numbers as the sink's.
 func TestLimitOfSinkNamesSink(t *testing.T) {
 	for _, err := range []error{vnode.ErrCatalogFull, &mnode.Error{Code: mnode.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
 		want := Failure{Cause: Refused, Text: "at the sink: " + err.Error()}

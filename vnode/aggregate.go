@@ -167,7 +167,7 @@ func (a *aggregation) addGroups(t *Table) error {
 	return nil
 }
 
-// window sets a.now to the window that contains ts, and creates it if necessary.
+// window sets a.current to the window that contains ts, and creates it if necessary.
 func (a *aggregation) window(ts int64) error {
 	if a.current != nil && ts >= a.current.Start && ts < a.current.End {
 		return nil

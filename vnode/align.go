@@ -105,7 +105,7 @@ func (op AlignStable) append(dst []byte) []byte {
 }
 
 func (a *applier) alignStable(op AlignStable) outcome {
-	// Record the Number and follow the statement's Date. The work is done outside once,
+	// Record the Number and follow the statement's Date. The work is done outside runOnce,
 	// because all states of an alignment have the same Number.
 	a.once(op.Numbered, func() outcome { return outcome{} })
 	if len(op.State) == 0 || slices.ContainsFunc(a.state.executed, func(x executed) bool { return x.Number > op.Number }) {

@@ -6,7 +6,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// The numbers by which vgroups align a super table survive a split.
+// A split preserves the serial and the revision by which vgroups align a super table.
 func TestSplitKeepsRevisions(t *testing.T) {
 	s := newSplitting(t, 1)
 	create := CreateStable{Name: "st", Columns: createSensor("st").(CreateTable).Columns, Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}

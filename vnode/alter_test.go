@@ -17,7 +17,7 @@ func alterPumps(action sql.AlterAction, tag bool, name string) Alter {
 	return Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: action, Tag: tag, Column: intColumn(name)}}
 }
 
-// An insert is encoded, overtaken by ALTERs, and applied.
+// An insert is encoded before several ALTERs and applied after them.
 func TestInsertAcrossAlters(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, createPumps)
@@ -33,7 +33,7 @@ func TestInsertAcrossAlters(t *testing.T) {
 		t.Errorf("got tags %v, want 2 and NULL", got)
 	}
 	if _, err := v.Aggregate(t.Context(), AggregateRequest{Table: "st", Shape: shape, Columns: []string{"v"}}); !errors.Is(err, ErrSchemaChanged) {
-		t.Errorf("a query that takes v for a DOUBLE: got %v, want %v", err, ErrSchemaChanged)
+		t.Errorf("query planned with the old schema: got %v, want %v", err, ErrSchemaChanged)
 	}
 }
 
@@ -47,7 +47,7 @@ func TestReaderKeepsItsTags(t *testing.T) {
 	}
 }
 
-// The mnode's next master orders the same once more.
+// A new leader of the mnode may send the same numbered statements again.
 func TestNumberedChangesRunOnce(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	remove, drop := Delete{Table: "st", Stable: true, Range: Range{}.whole(), Numbered: Numbered{1, 1}}, alterPumps(sql.AlterDrop, false, "v")
@@ -56,7 +56,7 @@ func TestNumberedChangesRunOnce(t *testing.T) {
 	wantLines(t, scanText(t, v, ScanRequest{Table: "p"}), "p 2 2")
 }
 
-// everyChange is a statement of each kind that came with DELETE and ALTER.
+// alterAndDeleteOps holds one Alter and one Delete.
 var everyChange = []Op{
 	Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}},
 	Delete{Table: "st", Stable: true, Range: Range{-5, 9}, Rows: 7, Numbered: Numbered{4, 2}, some: true, picked: []objectID{3, 1 << 30}},
@@ -89,7 +89,7 @@ func addColumn(table string, stable bool, c sql.Column) Alter {
 	return Alter{Name: table, Stable: stable, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}}
 }
 
-// BenchmarkManyChildren is how long a statement about 100,000 children holds up their vgroup.
+// BenchmarkManyChildren measures how long a statement about 100,000 children blocks their vgroup.
 func BenchmarkManyChildren(b *testing.B) {
 	v, _ := leader(b, testConfig(b.TempDir()))
 	write(b, v, createPumps)
@@ -139,7 +139,8 @@ func TestDeleteOfManyTables(t *testing.T) {
 	}
 }
 
-// BenchmarkManyDrops is the time of DROP and UNDROP of a super table of which 100,000 children were dropped singly.
+// BenchmarkManyDrops measures DROP and UNDROP of a super table after 100,000 of its children were
+// dropped one by one.
 func BenchmarkManyDrops(b *testing.B) {
 	v, _ := leader(b, testConfig(b.TempDir()))
 	write(b, v, createPumps)

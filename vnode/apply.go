@@ -279,7 +279,7 @@ type position struct {
 	index     id.Index
 	stamp     hlc.Timestamp // the largest HLC timestamp applied so far
 	dedupFrom id.Index      // statement ids in older entries have expired (R46)
-	aged      hlc.Timestamp // the reference time for KEEP; see age
+	aged      hlc.Timestamp // the reference time for KEEP; see advanceRetentionTime
 	horizon   horizon
 	skips     uint64 // checksum of the skipped entries; stored in a separate record
 }
@@ -287,18 +287,19 @@ type position struct {
 // maxRetentionStep caps the time between two consecutive entries that counts towards retention.
 const maxRetentionStep = 6 * time.Hour
 
-// age advances p.aged towards p.stamp. before is the value of p.stamp before the current entry.
-// This drives retention until the log has a horizon, which then supplies the time (keep.go).
+// advanceRetentionTime advances p.retentionTime towards p.hlcTime. before is the value of p.hlcTime
+// before the current entry. This drives retention until the log has a horizon, which then supplies
+// the time (keep.go).
 //
 // HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
 // corrected a second later. If retention followed the jump, it would delete all rows. One entry
-// therefore advances p.aged by at most twice maxRetentionStep. A log that was idle for longer catches
-// up at twice the speed of the clock.
+// therefore advances p.retentionTime by at most twice maxRetentionStep. A log that was idle for
+// longer catches up at twice the speed of the clock.
 func (p *position) age(before hlc.Timestamp) {
 	if p.horizon.keep != 0 {
 		return
 	}
-	if before == 0 && p.aged == 0 { // the successor of a split receives p.aged in its first entry
+	if before == 0 && p.aged == 0 { // the successor of a split receives p.retentionTime in its first entry
 		p.aged = p.stamp
 		return
 	}

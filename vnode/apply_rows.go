@@ -75,7 +75,7 @@ func (a *applier) checkTarget(in *insertTable) fault {
 }
 
 // target returns the table that receives the rows of an insert, and creates it
-// if necessary. The insert must have passed refusal.
+// if necessary. The insert must have passed checkTarget.
 func (a *applier) target(in *insertTable) *Table {
 	if in.id != 0 {
 		return a.state.catalog.tableOf(in.id)

@@ -14,9 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// What the store does by itself, under fake time.
+// This file tests the background work of the store, mostly with a fake clock.
 
-// running is a leader on a disk, with a table d and all its background work.
+// runningLeader returns a leader on disk that has a table d and runs the store's background work.
 func running(t *testing.T, disk *store.Disk) *Vnode {
 	cfg := testConfig(t.TempDir())
 	cfg.Disk = disk
@@ -28,7 +28,7 @@ func running(t *testing.T, disk *store.Disk) *Vnode {
 	return v
 }
 
-// fill writes so many long blocks to d, each behind the one before.
+// fillBlocks writes the given number of 1,000-row blocks to d, in ascending time order.
 func fill(t *testing.T, v *Vnode, blocks int) {
 	for range blocks {
 		rows := noisyRows(1000)
@@ -39,7 +39,7 @@ func fill(t *testing.T, v *Vnode, blocks int) {
 	}
 }
 
-// flushedAfter reports whether a replica needs no log after a while.
+// flushedAfter waits for d, and reports whether the replica has flushed all applied entries.
 func flushedAfter(t *testing.T, v *Vnode, d time.Duration) bool {
 	time.Sleep(d)
 	synctest.Wait()
@@ -48,7 +48,7 @@ func flushedAfter(t *testing.T, v *Vnode, d time.Duration) bool {
 	return index == v.Applied()
 }
 
-// rowBytesAfter is the size of a replica's files of rows after a while.
+// rowBytesAfter waits for d, and returns the total size of the replica's row files.
 func rowBytesAfter(t *testing.T, v *Vnode, d time.Duration) (bytes int64) {
 	flushedAfter(t, v, d)
 	paths, err := filepath.Glob(filepath.Join(v.current.Load().dir, "*.rows"))
@@ -68,19 +68,19 @@ func TestWhenAHeadIsFlushed(t *testing.T) {
 		disk := store.NewDisk(func() (uint64, uint64) { return free.Load(), 64 * 100_000 })
 		quiet, busy := running(t, disk), running(t, disk)
 		if flushedAfter(t, quiet, 9*time.Minute) || !flushedAfter(t, quiet, time.Minute) {
-			t.Error("a quiet replica is not flushed after ten minutes")
+			t.Error("an idle replica was not flushed between minute nine and minute ten")
 		}
 		fill(t, quiet, 1)
 		if fill(t, busy, 20); !flushedAfter(t, quiet, time.Second) {
-			t.Error("a quiet replica holds the log of a busy host")
+			t.Error("an idle replica pins the WAL of a busy host")
 		}
 		free.Store(0)
 		disk.SetLowSpace(true)
-		if fill(t, quiet, 60); flushedAfter(t, quiet, time.Minute) { // Apply does not wait for room
-			t.Error("a flush has begun without room")
+		if fill(t, quiet, 60); flushedAfter(t, quiet, time.Minute) { // Apply does not wait for disk space
+			t.Error("flushed without free disk space")
 		}
 		if free.Store(1 << 30); !flushedAfter(t, quiet, 2*time.Second) || mustDigest(t, quiet).Rows != 61_000 {
-			t.Error("not everything is flushed once there is room")
+			t.Error("not all rows were flushed after disk space was freed")
 		}
 	})
 }
@@ -101,20 +101,20 @@ func TestGarbageGoesWithinSeconds(t *testing.T) {
 			}
 		}
 		erase(10)
-		want("with half of it erased", 10)
+		want("after deleting half of the rows", 10)
 		erase(11)
-		want("with little more", 10)
+		want("after deleting one more block", 10)
 		disk.SetLowSpace(true)
-		want("on a tight disk", 9)
+		want("with low disk space", 9)
 		view := v.current.Load().view()
 		write(t, v, Trash{Name: "d"})
-		want("while somebody reads", 9)
+		want("while a view is open", 9)
 		view.Close()
 		want("afterwards", 0)
 	})
 }
 
-// While a backup holds the files, a sweep takes room and frees none.
+// While a reader such as a backup keeps the files open, compaction uses disk space and frees none.
 func TestNoSweepsBehindALongReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := store.NewDisk(func() (uint64, uint64) { return 1 << 20, 64 * 50_000 })

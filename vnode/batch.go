@@ -28,7 +28,7 @@ type batcher struct {
 		leader id.UUID // zero if unknown
 		queue  []*waiter
 		bytes  int
-		floor  hlc.Timestamp // lower bound for new HLC timestamps; see lift
+		floor  hlc.Timestamp // lower bound for new HLC timestamps; see raiseFloor
 	}
 	wake loop.Bell // signals that the queue may be non-empty
 

@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// benchEntries makes entries of perEntry statements, each with rows rows of
-// one of tables tables, from the timestamp at on.
+// benchEntries returns entries of perEntry statements each. A statement inserts the given number of
+// rows into one of the tables. The timestamps start at at.
 func benchEntries(v *Vnode, from id.Index, at int64, entries, perEntry, tables, rows int) []consensus.Entry {
 	list := make([]consensus.Entry, entries)
 	e := new(encoder)
@@ -33,7 +33,7 @@ func benchEntries(v *Vnode, from id.Index, at int64, entries, perEntry, tables, 
 	return list
 }
 
-// benchVnode is a shard with tables d0 to d(n-1) of a super table.
+// benchVnode returns a leader with the child tables d0 to d(n-1) of one super table.
 func benchVnode(b *testing.B, n int) (*Vnode, *testLog) {
 	l := &testLog{}
 	v, err := Open(testConfig(b.TempDir()), 0, l, func() time.Time { return testNow }, slog.New(slog.DiscardHandler))
@@ -62,7 +62,7 @@ func BenchmarkApply(b *testing.B) {
 				next += entries
 				at += int64(entries*c.perEntry*c.rows/100) * 1000
 				b.StartTimer()
-				for i := 0; i < entries; i += 8 { // what a busy group has ready at once
+				for i := 0; i < entries; i += 8 { // the batch size of a busy group
 					if _, err := v.Apply(list[i : i+8]); err != nil {
 						b.Fatal(err)
 					}
@@ -75,12 +75,12 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// BenchmarkAverage is avg per minute over an hour of 1,000 series, one row a
+// BenchmarkAverage computes per-minute averages over an hour of 1,000 series with one row per
 // second: 3.6 million rows.
 func BenchmarkAverage(b *testing.B) {
 	v, l := benchVnode(b, 1000)
 	next := id.Index(len(l.entries) + 1)
-	for i := range 4 { // quarters of an hour, 900 rows a block
+	for i := range 4 { // four quarters of an hour, 900 rows per block
 		for _, e := range benchEntries(v, next, testNow.UnixMilli()+int64(i)*900_000, 125, 8, 1000, 900) {
 			if _, err := v.Apply([]consensus.Entry{e}); err != nil {
 				b.Fatal(err)
@@ -131,7 +131,7 @@ func BenchmarkAverage(b *testing.B) {
 	})
 }
 
-// BenchmarkWrite is single-row statements of 64 callers through the batcher.
+// BenchmarkWrite sends statements of 1 or 1,000 rows from 64 goroutines through the batcher.
 func BenchmarkWrite(b *testing.B) {
 	for _, rows := range []int{1, 1000} {
 		b.Run(fmt.Sprintf("%drows", rows), func(b *testing.B) {

@@ -260,8 +260,8 @@ func (s *Schema) columnsAt(version uint32) (columns []sql.Column, err error) {
 }
 
 // measure returns the decoded size of an untrusted block. It returns ErrTooLarge for a block
-// that is more than twice as large as splits allows. A block of the one-row form has the size
-// zero: it does not repeat anything.
+// that is more than twice as large as blockBoundaries allows. A block of the one-row form has the
+// size zero: it does not repeat anything.
 func (b *blockDecoder) measure(h *blockHeader, s *Schema) (size store.DecodedSize, err error) {
 	if h.oneRow {
 		return size, nil
@@ -298,7 +298,8 @@ func (b *blockDecoder) measure(h *blockHeader, s *Schema) (size store.DecodedSiz
 	return store.DecodedSize{Bytes: total + text, TextBytes: text}, nil
 }
 
-// leastRowBytes returns the size that splits counts for a row in which all columns are absent.
+// minRowBytes returns the size that blockBoundaries counts for a row in which all columns are
+// absent.
 func leastRowBytes(columns int) int { return 8 + 2*columns }
 
 // plainSize returns the decoded size of a block without dictionaries and absent values.

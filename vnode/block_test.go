@@ -21,8 +21,8 @@ var allColumns = []sql.Column{
 	{Name: "t", Type: sql.TypeTimestamp},
 }
 
-// sensorRows is the data of the measurements: one row a second, a slow wave
-// with noise and two decimals, a counter of ten values.
+// sensorRows returns typical sensor data with one row per second. The double is a slow wave with
+// noise and two decimals. The integer is one of ten random values.
 func sensorRows(n int, start int64, jitter int) *sql.Rows {
 	rng := rand.New(rand.NewPCG(uint64(n), uint64(jitter)))
 	r := sql.NewRows(sensorColumns, n)
@@ -39,7 +39,7 @@ func sensorRows(n int, start int64, jitter int) *sql.Rows {
 	return r
 }
 
-// noisyRows is sensorRows with doubles that are no short decimals.
+// noisyRows is like sensorRows, but the doubles are not short decimals.
 func noisyRows(n int) *sql.Rows {
 	rng := rand.New(rand.NewPCG(1, 2))
 	r := sensorRows(n, 1_700_000_000_000, 0)
@@ -49,7 +49,7 @@ func noisyRows(n int) *sql.Rows {
 	return r
 }
 
-// randomRows is n rows of allColumns with everything that is hard to encode.
+// randomRows returns n rows of allColumns, including values that are hard to encode.
 func randomRows(rng *rand.Rand, n int) *sql.Rows {
 	r := sql.NewRows(allColumns, n)
 	ts := rng.Int64N(1 << 41)
@@ -117,7 +117,7 @@ func encode(r *sql.Rows, stamps *rowVersions) []byte {
 	return new(encoder).appendBlock(nil, r, 0, r.Len(), 3, stamps)
 }
 
-// sameRows reports the first difference, bit for bit.
+// sameRows compares rows bit for bit, and returns an error for the first difference.
 func sameRows(got, want *sql.Rows) error {
 	if got.Len() != want.Len() {
 		return fmt.Errorf("got %d rows, want %d", got.Len(), want.Len())
@@ -168,7 +168,7 @@ func TestBlockRoundTrip(t *testing.T) {
 		}
 		for i := range want.Timestamps {
 			if stamps != nil && gotStamps.at(i) != stamps.at(i) {
-				t.Fatalf("seed %d row %d: got stamp %v, want %v", seed, i, gotStamps.at(i), stamps.at(i))
+				t.Fatalf("seed %d row %d: got version %v, want %v", seed, i, gotStamps.at(i), stamps.at(i))
 			}
 		}
 	}
@@ -195,7 +195,7 @@ func TestBlockAggregates(t *testing.T) {
 		t.Errorf("got %+v, want min %v max %v sum %v", c, low, high, sum)
 	}
 	if h.rows != 1000 || h.first != rows.Timestamps[0] || h.last != rows.Timestamps[999] {
-		t.Errorf("got head %+v", h)
+		t.Errorf("got header %+v", h)
 	}
 }
 
@@ -203,7 +203,7 @@ func TestBlockSizes(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		rows *sql.Rows
-		most float64 // bytes a row
+		most float64 // bytes per row
 	}{
 		{"sensor", sensorRows(1000, 1_700_000_000_000, 0), 1.6},
 		{"jitter", sensorRows(1000, 1_700_000_000_000, 3), 2.1},
@@ -219,8 +219,7 @@ func TestBlockSizes(t *testing.T) {
 	}
 }
 
-// TestBlockGolden keeps the format: blocks written by an older version must be
-// read by all newer ones.
+// TestBlockGolden pins the block format: every newer version must read the blocks of older ones.
 func TestBlockGolden(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for name, rows := range map[string]*sql.Rows{
@@ -232,8 +231,8 @@ func TestBlockGolden(t *testing.T) {
 	golden.Promise(t, "block-all.golden", encode(randomRows(rng, 50), nil))
 }
 
-// FuzzBlock: no bytes make the decoder panic, and what it accepts has as many
-// values in every column as the head says.
+// FuzzBlock checks that the decoder never panics, and that every column of an accepted block has
+// one value per row.
 func FuzzBlock(f *testing.F) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	for i := range 12 {
@@ -252,8 +251,7 @@ func FuzzBlock(f *testing.F) {
 	})
 }
 
-// TestShortMergedBlock: a block that says that its only row has a stamp of its own
-// is refused, as it has no place for one.
+// The one-row format has no field for a row version, so a header that sets both flags is corrupt.
 func TestShortMergedBlock(t *testing.T) {
 	src := encode(sensorRows(1, 1_700_000_000_000, 0), nil)
 	if _, err := parseHead(src); err != nil {
@@ -309,7 +307,7 @@ func BenchmarkBlockDecode(b *testing.B) {
 	}
 }
 
-// everything is the projection that leaves n columns as they are.
+// identityProjection returns the projection that keeps all n columns in order.
 func everything(n int) projection {
 	from := make([]int, n)
 	for i := range from {

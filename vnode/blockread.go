@@ -38,7 +38,7 @@ func project(from []int, n int) projection {
 }
 
 // decode replaces the contents of dst with the rows of a block. dst must have the projected
-// columns, and columns must be those of the block's schema version. On entry, stamps holds the
+// columns, and columns must be those of the block's schema version. On entry, versions holds the
 // version of the block. decode adds the versions of rows and values that have their own.
 func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
 	dst.Reset()
@@ -262,7 +262,7 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 }
 
 // decodeOneRow appends the row of a single-row block to dst. If a wanted value may be absent,
-// stamps must be non-nil and describe only this row.
+// versions must be non-nil and describe only this row.
 func decodeOneRow(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
 	d := newDecoder(h.body)
 	dst.Timestamps = append(dst.Timestamps, h.first)

@@ -21,7 +21,7 @@ type encoder struct {
 }
 
 // appendBlock appends rows [from, to) as one block. There must be 1 to maxBlockRows rows, with
-// strictly increasing timestamps and the columns of the given schema version. stamps holds the
+// strictly increasing timestamps and the columns of the given schema version. versions holds the
 // versions of these rows, or is nil.
 func (e *encoder) appendBlock(dst []byte, rows *sql.Rows, from, to int, schema uint32, stamps *rowVersions) []byte {
 	return e.appendPlaced(dst, &placed{rows: rows}, len(rows.Columns), from, to, schema, stamps)
@@ -203,8 +203,8 @@ func (e *encoder) appendFloatColumn(values []float64, extra []byte, single bool)
 	return codecGorilla, extra
 }
 
-// digitsOf returns the smallest number of decimal places, not less than least, that represents v
-// exactly. ok is false if there is none.
+// digitsOf returns the smallest number of decimal places, not less than minDigits, that represents
+// v exactly. ok is false if there is none.
 func digitsOf(v float64, least int, single bool) (digits int, ok bool) {
 	for digits = least; digits < len(powers); digits++ {
 		if single {

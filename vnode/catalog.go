@@ -21,7 +21,7 @@ type catalog struct {
 	plain    int                              // the number of plain tables in byID
 	stables  map[string]*Stable               // excludes those in the trash
 	trash    map[objectID]*Trashed
-	// removals changes whenever a table is hidden or replaced. See Roster.
+	// removals changes whenever a table is hidden or replaced. See TableCache.
 	removals atomic.Uint64
 
 	// orphans holds sets of children of purged super tables that still have records.

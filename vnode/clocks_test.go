@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// pairLog is the log of two replicas, which both apply an entry at once.
+// pairLog is a log that applies each entry immediately to two replicas.
 type pairLog struct {
 	mu      sync.Mutex
 	both    []*Vnode
@@ -37,8 +37,8 @@ func (l *pairLog) Propose(_ context.Context, _ id.Group, data []byte) (result an
 
 func (l *pairLog) Read(context.Context, id.Group) error { return nil }
 
-// TestClocksApart: the clocks of two hosts are hours apart, and step back. What
-// was written later replaces what was written before, whoever leads.
+// The clocks of two hosts are hours apart and jump in both directions. A later write replaces an
+// earlier one, whichever host is the leader.
 func TestClocksApart(t *testing.T) {
 	l := &pairLog{}
 	clocks := []time.Time{testNow.Add(time.Hour), testNow.Add(-time.Hour)}
@@ -56,7 +56,7 @@ func TestClocksApart(t *testing.T) {
 		lead(t, v)
 	}
 	term := id.Term(1)
-	// through lets one host lead, which writes the same row with another value.
+	// writeVia makes one host the leader, and overwrites the same row through it.
 	through := func(leader int, value float64) {
 		t.Helper()
 		term++
@@ -71,9 +71,9 @@ func TestClocksApart(t *testing.T) {
 	write(t, l.both[0], CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
 	through(0, 1)                         // an hour ahead
 	through(1, 2)                         // an hour behind
-	clocks[0] = testNow.AddDate(-1, 0, 0) // set back
+	clocks[0] = testNow.AddDate(-1, 0, 0) // jump back
 	through(0, 3)
-	clocks[1] = testNow.AddDate(0, 0, 1) // and forward
+	clocks[1] = testNow.AddDate(0, 0, 1) // jump forward
 	through(1, 4)
 	clocks[1] = testNow
 	through(1, 5)
@@ -91,9 +91,8 @@ func TestClocksApart(t *testing.T) {
 	}
 }
 
-// TestAClockThatLeapsRemovesNothing: a host whose clock is a year ahead leads
-// for a moment. What is younger than KEEP by the clocks of all others stays, and
-// so does what is written after it.
+// The leader's clock is briefly a year ahead. Rows that are within KEEP by the correct time are
+// retained, and so are rows that are written afterwards.
 func TestAClockThatLeapsRemovesNothing(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 10 * 24 * time.Hour
@@ -123,7 +122,7 @@ func TestAClockThatLeapsRemovesNothing(t *testing.T) {
 	}
 }
 
-// TestRowsGrowOldSteadily: pauses are caught up with, leaps are not followed.
+// The retention time catches up after an idle period, but does not follow a clock jump.
 func TestRowsGrowOldSteadily(t *testing.T) {
 	const start = hlc.Timestamp(1_700_000_000_000_000_000)
 	var p position
@@ -138,7 +137,7 @@ func TestRowsGrowOldSteadily(t *testing.T) {
 		step(time.Minute)
 	}
 	if behind() != 0 {
-		t.Errorf("got %s behind in a log that is written, want none", behind())
+		t.Errorf("got %s behind in an active log, want none", behind())
 	}
 	step(62 * time.Hour) // a weekend
 	if want := 50 * time.Hour; behind() != want {
@@ -153,9 +152,9 @@ func TestRowsGrowOldSteadily(t *testing.T) {
 	aged := p.aged
 	step(365 * 24 * time.Hour)
 	for range 1000 {
-		step(1) // a clock that was set back
+		step(1) // the clock was corrected, so HLC timestamps advance by one
 	}
 	if got := time.Duration(p.aged - aged); got > 2*maxRetentionStep+2000 {
-		t.Errorf("a leap of a year made rows older by %s", got)
+		t.Errorf("a clock jump of a year advanced the retention time by %s", got)
 	}
 }

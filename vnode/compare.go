@@ -17,9 +17,9 @@ import (
 )
 
 // This file implements the source side of a resync, which finds the data that a sink lacks from
-// before the stream's resync start (the anchor). A resync visits the table tombstones and then
-// the tables in order of id, in bounded steps. Survey sends the state of each table and a
-// checksum for each row range. Fetch sends the rows of the ranges that differ.
+// before the stream's resync start. A resync visits the table tombstones and then the tables in
+// order of id, in bounded steps. ResyncStep sends the state of each table and a checksum for each
+// row range. Fetch sends the rows of the ranges that differ.
 
 // Cursor is the position of an incremental scan of a vgroup. It is valid on any replica of the
 // vgroup. The zero value is the start.
@@ -70,8 +70,8 @@ func (x *batchBuilder) addStretch(t tableAs, span Range, sum rowSum) {
 	p.addChecksum(n, RowRange{t.id, span}, sum)
 }
 
-// Fetch returns a batch with the rows in the given ranges, as of the resync start anchor. It
-// returns ErrGap if the resync must restart.
+// Fetch returns a batch with the rows in the given ranges, as of resyncStart. It returns ErrGap if
+// the resync must restart.
 func (v *Vnode) Fetch(ctx context.Context, stretches []RowRange, anchor Position, to Sink) (b *Batch, err error) {
 	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
 		x, tables := s.newDispatch(to), map[objectID]*Table{}
@@ -120,7 +120,7 @@ func (s *rowVersions) allAbove(row int, cut hlc.Timestamp) bool {
 	return s.at(row).stamp > cut && !slices.ContainsFunc(s.cells, older)
 }
 
-// walk is one bounded step of a scan of the data that a vgroup had at the position anchor.
+// catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
 type walk struct {
 	Cursor
 	state  *state
@@ -218,8 +218,8 @@ func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) er
 		if w.Time = times[r.lo]; w.left <= 0 {
 			return errStop
 		}
-		// Rows newer than the anchor cost no budget. Otherwise the scan might never catch up
-		// with a writer.
+		// Rows newer than the resync start cost no budget. Otherwise the scan might never catch
+		// up with a writer.
 		if sum.add(r); sum.rowSum == before {
 			return nil
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// TestReadBesideAlter: while a request looks for its tables a column is added,
-// and a row comes that has it. The request reads rows and columns of one moment.
+// While a request selects its tables, a column is added and a row is written with the new schema.
+// The request must read rows and columns as of the same log entry.
 func TestReadBesideAlter(t *testing.T) {
 	for name, read := range map[string]func(v *Vnode, pick func(*Table) bool) (int64, error){
 		"scan": func(v *Vnode, pick func(*Table) bool) (rows int64, err error) {
@@ -38,7 +38,7 @@ func TestReadBesideAlter(t *testing.T) {
 			}
 			write(t, v, row(0))
 			rows, err := read(v, func(*Table) bool {
-				if v.Stable("st").Schema().Version > 1 { // it is asked again, as the catalog has changed
+				if v.Stable("st").Schema().Version > 1 { // the filter runs again because the catalog has changed
 					return true
 				}
 				write(t, v, addColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt}))
@@ -52,13 +52,13 @@ func TestReadBesideAlter(t *testing.T) {
 	}
 }
 
-// passedBy is a log whose entries were passed by: nobody here has applied them.
+// noResultLog is a log whose proposals succeed without being applied on this host.
 type passedBy struct{ *testLog }
 
 func (passedBy) Propose(context.Context, id.Group, []byte) (any, error) { return nil, nil }
 
-// TestAnEntryWithoutResult: a statement that nobody here knows the result of is to
-// be repeated; it does not end the process.
+// A statement without a result on this host fails with ErrUnknownOutcome, so that the caller
+// retries it. It must not cause a panic.
 func TestAnEntryWithoutResult(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), passedBy{})
 	lead(t, v)

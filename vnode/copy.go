@@ -83,7 +83,7 @@ type snapshotReceiver struct {
 	hash   resumableHash // of every record up to after
 	load   *store.Loader // nil once closed
 	kept   []byte        // the value of after in the progress file
-	failed error         // sticky error; a new Receive may resume from kept
+	failed error         // sticky error; a new Receive may resume from syncedKey
 }
 
 type resumableHash interface {

@@ -18,14 +18,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/powercut"
 )
 
-// TestCopyGolden keeps the formats of a copy.
+// TestSnapshotGolden pins the formats of the progress file and of a snapshot chunk.
 func TestCopyGolden(t *testing.T) {
 	golden.Promise(t, "progress5.golden", progress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), files: []byte("files"), hashed: []byte("hash"), after: []byte("d-key")}.append(nil))
 	golden.Promise(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
 }
 
-// FuzzPiece: a piece that is accepted has rising keys, and read again after it
-// was written by this version gives the same records.
+// FuzzPiece checks that an accepted snapshot chunk has ascending keys, and that its records survive
+// a round trip.
 func FuzzPiece(f *testing.F) {
 	f.Add(appendRecord(appendRecord(nil, []byte("a"), []byte("1")), []byte("b"), nil), []byte(nil))
 	f.Fuzz(func(t *testing.T, piece, after []byte) {
@@ -33,7 +33,7 @@ func FuzzPiece(f *testing.F) {
 		last := after
 		err := eachRecord(piece, after, func(key, value, _ []byte) error {
 			if bytes.Compare(key, last) <= 0 {
-				t.Fatalf("key %x behind %x", key, last)
+				t.Fatalf("key %x follows %x", key, last)
 			}
 			last = key
 			again = appendRecord(again, key, value)
@@ -53,7 +53,7 @@ func FuzzPiece(f *testing.F) {
 	})
 }
 
-// FuzzProgress: what is accepted is written and read as the same again.
+// FuzzProgress checks that an accepted progress record survives a round trip.
 func FuzzProgress(f *testing.F) {
 	f.Add(progress{snapshot: consensus.SnapshotID{1}, image: imageOf(5), files: []byte("files"), hashed: []byte("hash"), after: []byte("k")}.append(nil))
 	f.Fuzz(func(t *testing.T, src []byte) {
@@ -68,9 +68,9 @@ func FuzzProgress(f *testing.F) {
 	})
 }
 
-// TestDieAtEveryStep copies the directory of a replica after every step of a
-// copy: whatever is opened there has the state that the log's checkpoint belongs to,
-// and a copy that was under way goes on.
+// TestCrashAtEverySnapshotStep copies a replica's directory after every step of a snapshot
+// transfer. Each copy must open with the state that belongs to the log's checkpoint, and must be
+// able to complete the transfer.
 func TestDieAtEveryStep(t *testing.T) {
 	const old, index = 60, 110
 	from := openTest(t, testConfig(t.TempDir()), nil)
@@ -94,7 +94,7 @@ func TestDieAtEveryStep(t *testing.T) {
 						return
 					}
 					if image, ok := left.Finished(); ok != (step == "finished") || ok && !reflect.DeepEqual(image, imageOf(index)) {
-						t.Errorf("a copy is finished: %v, of %+v", ok, image)
+						t.Errorf("snapshot finished: %v, image %+v", ok, image)
 					} else if !ok {
 						finish(t, n, mustReceive(t, left, 1, index))
 					}
@@ -115,13 +115,13 @@ func TestDieAtEveryStep(t *testing.T) {
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
-	after("broken off", old)
+	after("interrupted", old)
 	c = mustReceive(t, v, 1, index)
 	if c.After() == nil {
-		t.Error("a copy that was broken off begins again")
+		t.Error("the interrupted transfer restarted from the beginning")
 	}
 	pieces(t, n, c, -1)
-	after("all is written", old)
+	after("all chunks written", old)
 	finish(t, n, c)
 	after("finished", old, index)
 	if err := v.Install(index); err != nil {
@@ -133,7 +133,7 @@ func TestDieAtEveryStep(t *testing.T) {
 	if err := other.Close(); err != nil {
 		t.Fatal(err)
 	}
-	after("next copy", index)
+	after("next snapshot", index)
 	ended := v.nextEnded()
 	if err := v.removeState(ended); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func TestDieAtEveryStep(t *testing.T) {
 	after("old state discarded", index)
 	gone, err := filepath.Glob(filepath.Join(v.cfg.Dir, gonePrefix+"*", "store.manifest"))
 	if err != nil || len(gone) != 1 {
-		t.Fatalf("discarded are %v, %v", gone, err)
+		t.Fatalf("got discarded manifests %v, %v, want one", gone, err)
 	}
 	if err := os.Remove(gone[0]); err != nil {
 		t.Fatal(err)
@@ -154,12 +154,12 @@ func TestDieAtEveryStep(t *testing.T) {
 	if err := v.Close(); err != nil {
 		t.Fatal(err)
 	}
-	v = openAt(t, v.cfg, index+5) // a checkpoint has passed the next copy
+	v = openAt(t, v.cfg, index+5) // the checkpoint has reached the index of the next snapshot
 	wantStates(t, v, index)
 }
 
-// TestRemovalGoesOn: what is removed goes file by file, with a rest in between. What
-// a stop leaves of it is no state, and the next run removes it.
+// A discarded directory is deleted one file at a time, with a pause after each. If the deletion is
+// interrupted, the remains are not mistaken for a state, and the next Run deletes them.
 func TestRemovalGoesOn(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v := openTest(t, cfg, nil)
@@ -179,7 +179,7 @@ func TestRemovalGoesOn(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if err := v.dirs.clear(ended); !errors.Is(err, context.Canceled) || left() != 4 {
-		t.Errorf("%d of 5 files are left when nobody has time to rest, %v", left(), err)
+		t.Errorf("%d of 5 files are left after a canceled removal, want 4: %v", left(), err)
 	}
 	must(t, v.Close())
 	v = openAt(t, cfg, 10)
@@ -193,7 +193,7 @@ func TestRemovalGoesOn(t *testing.T) {
 	}
 }
 
-// die copies the directory of v as it is, opens the copy and lets look use it.
+// withCrashCopy simulates a crash. It copies the directory of v, opens the copy and calls check.
 func die(t *testing.T, v *Vnode, checkpointed id.Index, look func(*Vnode)) {
 	t.Helper()
 	cfg := v.cfg
@@ -204,8 +204,8 @@ func die(t *testing.T, v *Vnode, checkpointed id.Index, look func(*Vnode)) {
 	look(openAt(t, cfg, checkpointed))
 }
 
-// TestWrongLog: a replica whose states are all newer than its log does not
-// begin anew, and keeps them.
+// If all states of a replica are newer than its log, Open fails and keeps them. It must not start
+// with an empty state.
 func TestWrongLog(t *testing.T) {
 	from, cfg := openTest(t, testConfig(t.TempDir()), nil), testConfig(t.TempDir())
 	applyCuts(t, from, 1, 60)
@@ -225,21 +225,20 @@ func TestWrongLog(t *testing.T) {
 	}
 }
 
-// In the environment these make TestPowerCutAtCopy the process that cuts its own
-// power.
+// These environment variables make TestPowerCutAtCopy run as the child process that cuts the power.
 const (
 	copyCutDir  = "VNODE_COPY_CUT_DIR"
 	copyCutStep = "VNODE_COPY_CUT_STEP"
 	copyCutHow  = "VNODE_COPY_CUT_HOW"
 )
 
-// What the replica of TestPowerCutAtCopy has of its own, what the copy brings,
-// and what it applies after that.
+// In TestPowerCutAtCopy, the replica has applied cutOld entries, receives a snapshot at cutIndex,
+// and then applies entries up to cutLater.
 const cutOld, cutIndex, cutLater id.Index = 60, 120, 140
 
-// TestPowerCutAtCopy cuts the power at each step of a copy that promises
-// something: what is noted of it while it is written and when it breaks off, the
-// finished copy, and the installed one once the old state is gone.
+// TestPowerCutAtCopy cuts the power at each step of a snapshot transfer that must be durable: after
+// progress is saved during the transfer or on an interruption, after the snapshot is finished, and
+// after it is installed and the old state is removed.
 func TestPowerCutAtCopy(t *testing.T) {
 	if dir := os.Getenv(copyCutDir); dir != "" {
 		cutPowerAtCopy(t, dir)
@@ -277,7 +276,7 @@ func TestPowerCutAtCopy(t *testing.T) {
 					}
 					if checkpointed == cutOld {
 						if _, ok := v.Finished(); ok != (step == "finished") {
-							t.Errorf("a copy is finished: %v", ok)
+							t.Errorf("snapshot finished: %v", ok)
 						} else if !ok {
 							goOn(t, v, from)
 						}
@@ -288,7 +287,7 @@ func TestPowerCutAtCopy(t *testing.T) {
 							t.Errorf("copied: got %+v, want %+v", got, want[cutIndex])
 						}
 					}
-					if err := v.Close(); err != nil { // before the volume goes
+					if err := v.Close(); err != nil { // before the volume is removed
 						t.Error(err)
 					}
 				})
@@ -297,18 +296,18 @@ func TestPowerCutAtCopy(t *testing.T) {
 	}
 }
 
-// goOn completes the copy that v has of a snapshot.
+// resumeTransfer resumes and completes the partial snapshot of v.
 func goOn(t *testing.T, v *Vnode, from consensus.Snapshot) {
 	t.Helper()
 	c := mustReceive(t, v, 1, cutIndex)
 	if c.After() == nil {
-		t.Error("the copy begins again")
+		t.Error("the transfer restarted from the beginning")
 	}
 	finish(t, from, c)
 }
 
-// cutPowerAtCopy brings a replica to a step, cuts the power at once, and says
-// so. It does not return.
+// cutPowerAtSnapshot runs a transfer up to a step, cuts the power immediately, and prints the name
+// of the step. It does not return.
 func cutPowerAtCopy(t *testing.T, dir string) {
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, cutIndex)
@@ -351,5 +350,5 @@ func cutPowerAtCopy(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	fmt.Print(step)
-	os.Exit(0) // a close would write for ever
+	os.Exit(0) // Close would retry its writes forever
 }

@@ -299,7 +299,8 @@ func (r *reader) applyTombstones(c *cursor) {
 }
 
 // combine appends to c the current row of newest, which is one of sources. Each column gets the
-// newest value that any source has in its current row. Values up to the version erased are absent.
+// newest value that any source has in its current row. Values up to the version deletedUpTo are
+// absent.
 func (r *reader) combine(c, newest *cursor, sources []*cursor, erased version) {
 	row, whole := c.rows.Len(), newest.version(newest.at)
 	c.rows.Timestamps = append(c.rows.Timestamps, newest.time())

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A DELETE before a restore does not excuse the loss of the restored rows.
+// Restored rows are repaired even though an earlier DELETE covers their time range.
 func TestRestoredRowsAreFetched(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		write(p, p.a, Delete{Table: "t1", Range: Range{}.whole()})
@@ -19,7 +19,8 @@ func TestRestoredRowsAreFetched(t *testing.T) {
 	})
 }
 
-// A range that was given up is no gap after a restart, though the file still has others.
+// A damaged range that DELETE has cleared stays cleared after a restart, even if the file has other
+// damaged ranges.
 func TestGivenUpStaysGivenUp(t *testing.T) {
 	for what, table := range map[string]string{"block": "t0", "page": "t69", "list": "t69", "file": "t69"} {
 		t.Run(what, func(t *testing.T) {
@@ -42,14 +43,15 @@ func TestGivenUpStaysGivenUp(t *testing.T) {
 	}
 }
 
-// A file system that answers nothing proves no loss, to a client or to the other replica.
+// A file system that fails every request does not prove that rows are lost. Clients and the other
+// replica get ErrDiskFailure.
 func TestDeadFileSystemIsNoLoss(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		p.apart = true
 		dir := p.a.current.Load().dir
 		must(p, os.Rename(dir, dir+".away"))
 		if err := p.read("t0", Range{}); !errors.Is(err, ErrDiskFailure) || errors.Is(err, ErrDamaged) {
-			p.Errorf("got %v, want ErrDiskFails", err)
+			p.Errorf("got %v, want ErrDiskFailure", err)
 		}
 		change(p, rowFiles(p, p.b)[0], flipAt(100))
 		if _, err := p.b.Digest(p.Context()); err == nil || p.b.Damage().Reason != ErrDiskFailure.Error() {
@@ -65,10 +67,10 @@ func TestRefusedCopyIsToldOf(t *testing.T) {
 		flushNow(p, p.a)
 		change(p, rowFiles(p, p.a)[1], flipAt(10))
 		if err := p.read("t1", Range{}); err == nil || p.a.Damage().SnapshotBlocked {
-			p.Errorf("the other is only behind: got %v, %+v", err, p.a.Damage())
+			p.Errorf("before a snapshot is requested: got %v, %+v", err, p.a.Damage())
 		}
 		if _, err := p.a.Snapshot(); err == nil || !p.a.Damage().SnapshotBlocked {
-			p.Errorf("it asks for a copy: got %v, %+v", err, p.a.Damage())
+			p.Errorf("after a snapshot is requested: got %v, %+v", err, p.a.Damage())
 		}
 	})
 }

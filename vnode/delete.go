@@ -14,7 +14,7 @@ import (
 type Delete struct {
 	Table  string
 	Stable bool // Table is a super table; delete from its children
-	// Tables, if set, filters the tables. It is evaluated when Pick or Write is called.
+	// Tables, if set, filters the tables. It is evaluated when SelectTables or Write is called.
 	Tables func(*Table) bool
 	Shape  SchemaHash // as in ScanRequest
 	Range  Range      // taken literally: the zero Range is empty

@@ -15,8 +15,8 @@ import (
 // Delivery is a request that carries one batch of a stream's changes to one vgroup of the sink.
 type Delivery struct {
 	Stream StreamID
-	// Receipt is the stream checkpoint. Its Count is the value that the source expects the vgroup
-	// to have. Its Position, Horizon and Omitted are the new values to store.
+	// In the stream checkpoint, Count is the value that the source expects the vgroup to have.
+	// Position, Horizon and Omitted are the new values to store.
 	StreamCheckpoint
 	// Cut is set during a resync. Only versions up to this HLC timestamp are compared, and only
 	// missing rows are stored.
@@ -323,7 +323,7 @@ type conflictBuffer struct {
 }
 
 const (
-	// keepBytes is the size at which losers is flushed.
+	// maxConflictBufferBytes is the size at which a conflictBuffer is flushed.
 	keepBytes = 1 << 20
 	// valueBytes is the memory of a value and its name, without text.
 	valueBytes = 64
@@ -345,7 +345,7 @@ func (c *catalog) writtenUpTo(newest hlc.Timestamp) {
 func (x *translation) countConflicts(ctx context.Context, c *cursor, to *destination) error {
 	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, to.table.series)
 	next := 0 // the first row that has not been checked
-	// judgeUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
+	// checkUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
 	// as the last of them.
 	judgeUpTo := func(end int, own *cursor, at int) (err error) {
 		for ; next < end && err == nil; next++ {

@@ -27,7 +27,7 @@ type Digest struct {
 }
 
 // Digest reads a snapshot of the replica and hashes the name, columns, tags and row checksum
-// (see summer) of each table. The result does not depend on how rows are laid out in blocks.
+// (see rowHasher) of each table. The result does not depend on how rows are laid out in blocks.
 // If Digest encounters damage that is then repaired, it starts again.
 func (v *Vnode) Digest(ctx context.Context) (Digest, error) {
 	for {
@@ -139,7 +139,7 @@ const allVersions hlc.Timestamp = math.MaxUint64
 
 // checksum returns the row checksum of a table in a range.
 func (e *Export) checksum(ctx context.Context, t *Table, span Range) (rowSum, error) {
-	t = withCurrentSchema(t).frozen() // the summer and the reader need the same schema
+	t = withCurrentSchema(t).frozen() // the hasher and the reader need the same schema
 	s := newSummer(t.Name, t.Schema(), allVersions)
 	err := e.runs(ctx, t, span, func(r run) error {
 		s.add(r)

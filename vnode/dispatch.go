@@ -13,7 +13,7 @@ type Sink struct {
 	Stream StreamID
 	// Applied holds, for each vgroup of the sink, the last entry of this log that it has received.
 	Applied []id.Index
-	// VgroupOf returns the index in Has of the vgroup that a name hashes to.
+	// VgroupOf returns the index in Applied of the vgroup that a name hashes to.
 	VgroupOf func(name string) int
 	// Direct lists the origins that have their own pipes to the sink. Their rows are omitted.
 	Direct []id.Cluster
@@ -28,7 +28,7 @@ type Sink struct {
 	Describe bool
 	// Skips, if set, reports whether an operator has excluded a table or super table from an entry.
 	Skips func(name string, entry id.Index) bool
-	// Roster, if set, is the table cache that the stream's previous batch used.
+	// Cache, if set, is the table cache that the stream's previous batch used.
 	Roster *TableCache
 }
 
@@ -43,7 +43,7 @@ type Batch struct {
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at
 	// or after the DROP, which may be later than Upto.
 	Horizon id.Index
-	// Rows counts the rows in Parcels. Filtered counts rows that the sink already has or receives
+	// Rows counts the rows in Payloads. Filtered counts rows that the sink already has or receives
 	// from their origin, or that Sink.OwnOnly omits. Skipped counts rows that Sink.Skips excludes.
 	Rows, Filtered, Skipped int64
 }
@@ -261,7 +261,7 @@ type rosterKey struct {
 	vgroups  int // of the sink
 }
 
-// cachedTable is the Roster entry of a table. It includes the table's number in the last payload that
+// cachedTable is an entry of a TableCache. It includes the table's number in the last payload that
 // contained it.
 type cachedTable struct {
 	table       objectID
@@ -284,7 +284,7 @@ func (r *TableCache) begin(c *catalog, vgroups int) {
 	}
 }
 
-// find returns the entry of a table, or nil. The pointer is valid until the next call of enrol.
+// find returns the entry of a table, or nil. The pointer is valid until the next call of findOrAdd.
 func (r *TableCache) find(table objectID) *cachedTable {
 	at := r.next // collectors write their tables in the same order each time
 	if at == len(r.seats) || r.seats[at].table != table {

@@ -10,7 +10,7 @@
 //
 // Write encodes rows into blocks in the caller's goroutine, and the validator checks the
 // statement (validate.go). The batcher packs the queued statements into one log entry
-// (batch.go). Apply then stores the same block bytes on every replica (apply.go).
+// (batcher.go). Apply then stores the same block bytes on every replica (apply.go).
 //
 // # Versions
 //

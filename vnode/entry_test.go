@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// everyOp is one statement of each kind but insert.
+// everyOp holds sample statements that create and drop tables and set tags.
 var everyOp = []Op{
 	CreateStable{Name: "st", Columns: tableColumns(allColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}, IfNotExists: true},
 	CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)},
@@ -22,7 +22,7 @@ var everyOp = []Op{
 	Trash{Stable: true, Name: "st", Numbered: Numbered{Number: 300, Floor: 299}},
 }
 
-// testEntry is an entry with every kind of statement.
+// testEntry returns an entry with the statements of everyOp and an insert.
 func testEntry() []byte {
 	data := appendEntryHead(nil, entryHead{first: 1 << 60, origin: testCluster, dedupFrom: 5, count: len(everyOp) + 1})
 	for i, op := range everyOp {
@@ -42,7 +42,7 @@ func testEntry() []byte {
 func TestEntryRoundTrip(t *testing.T) {
 	d := newDecoder(testEntry())
 	if h := d.entryHead(); h.first != 1<<60 || h.origin != testCluster || h.dedupFrom != 5 || h.count != len(everyOp)+1 {
-		t.Errorf("got head %+v", h)
+		t.Errorf("got header %+v", h)
 	}
 	for i, want := range everyOp {
 		kind, who, body := d.statement()
@@ -57,7 +57,7 @@ func TestEntryRoundTrip(t *testing.T) {
 	golden.Promise(t, "entry.golden", testEntry())
 }
 
-// TestStoreGolden keeps the formats of the store's records.
+// TestStoreGolden pins the formats of the store's records.
 func TestStoreGolden(t *testing.T) {
 	schema := newSchema(tableColumns(allColumns...), []sql.Column{{Name: "x", Type: sql.TypeInt}}, 2<<positionBits, 1<<60)
 	schema.drop("b", false)
@@ -80,8 +80,7 @@ func TestStoreGolden(t *testing.T) {
 	golden.Promise(t, "ids.golden", ids)
 }
 
-// TestRejectedEntry: an entry that this version does not write stops the group
-// and leaves the store as it was.
+// Apply fails on a truncated entry and leaves the store unchanged.
 func TestRejectedEntry(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	before := mustDigest(t, v)
@@ -97,7 +96,7 @@ func TestRejectedEntry(t *testing.T) {
 	})
 }
 
-// TestNewerBytesAreNamed: what a newer version wrote is not called damaged.
+// Data in a newer format is reported as ErrNewer, not as ErrCorrupt.
 func TestNewerBytesAreNamed(t *testing.T) {
 	entry := testEntry()
 	entry[0]++
@@ -116,8 +115,8 @@ func TestNewerBytesAreNamed(t *testing.T) {
 	}
 }
 
-// FuzzEntry: no bytes make the decoder of entries panic, and an op that it
-// accepts is written again as the same bytes.
+// FuzzEntry checks that the entry decoder never panics, and that an accepted op can be encoded and
+// decoded again.
 func FuzzEntry(f *testing.F) {
 	f.Add(testEntry())
 	for _, op := range everyChange {
@@ -149,7 +148,7 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-// FuzzStore: no bytes in the store make the decoders of its records panic.
+// FuzzStore checks that the decoders of the store's records never panic.
 func FuzzStore(f *testing.F) {
 	f.Add([]byte{1})
 	f.Fuzz(func(_ *testing.T, value []byte) {

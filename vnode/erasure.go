@@ -13,16 +13,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// rangeTombstone is a range tombstone, written by DELETE. It hides the values of a series in a time range
-// whose version is upTo or older, whenever they arrive. It hides a whole row if all writes to the
-// row are that old.
+// rangeTombstone records a DELETE. It hides the values of a series in a time range whose version is
+// upTo or older, whenever they arrive. It hides a whole row if all writes to the row are that old.
 type rangeTombstone struct {
 	Range
 	upTo  version
 	index id.Index // of the log entry; files written after it hold no covered value
 }
 
-// rangeTombstones holds the range tombstones of one series. They are sorted by time and do not overlap.
+// rangeTombstones holds the tombstones of one series. They are sorted by time and do not overlap.
 type rangeTombstones []rangeTombstone
 
 const erasuresVersion = 1

@@ -165,7 +165,7 @@ func (v *Vnode) Newest() hlc.Timestamp { return v.position().stamp }
 type Day struct {
 	Number int64 // days since 1970-01-01 UTC
 	Rows   uint64
-	// Digest covers the timestamps, versions and values of the rows (see summer), and the
+	// Digest covers the timestamps, versions and values of the rows (see rowHasher), and the
 	// identity, columns and tags of their tables. It does not depend on how rows are laid
 	// out in blocks, so all replicas of a group agree.
 	Digest [sha256.Size]byte

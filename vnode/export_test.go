@@ -12,13 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// exported is what an export has given.
+// exported holds the result of an export.
 type exported struct {
 	days   []Day
 	tables map[string][]string // a line for each row, with its version
 }
 
-// export reads all of an export, and runs during once it has begun.
+// export reads a whole export. It calls hook after the export has been opened.
 func export(t testing.TB, v *Vnode, during func()) exported {
 	t.Helper()
 	got := exported{tables: map[string][]string{}}
@@ -53,14 +53,14 @@ func export(t testing.TB, v *Vnode, during func()) exported {
 	return got
 }
 
-// sensors is a replica with a super table, and how its tables are made.
+// sensorLeader returns a leader with a super table, and a USING clause for its children.
 func sensors(t *testing.T, cfg Config) (*Vnode, *Using) {
 	v, _ := leader(t, cfg)
 	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	return v, &Using{Stable: "st", Tags: []sql.Value{{}}}
 }
 
-// TestExport: an export shows one moment, also of tables that are dropped meanwhile.
+// An export is a point-in-time view. It includes tables that are dropped while it is open.
 func TestExport(t *testing.T) {
 	v, using := sensors(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...)})
@@ -78,8 +78,8 @@ func TestExport(t *testing.T) {
 
 const dayMillis = 24 * 60 * 60 * 1000
 
-// TestDigestsOfDays: the digest of a day changes with what an export gives of it, and with
-// nothing else. The days lie around the start of 1970, where timestamps change their sign.
+// The digest of a day changes if and only if the exported data of that day changes. The days lie
+// around the start of 1970, where timestamps change their sign.
 func TestDigestsOfDays(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 100 * 365 * 24 * time.Hour
@@ -104,7 +104,7 @@ func TestDigestsOfDays(t *testing.T) {
 		{"a table without rows", []Op{CreateChild{Name: "b", Using: *using}}, nil},
 		{"a row with an old version", []Op{restored}, []int64{1}},
 		{"the same once more", []Op{restored}, nil},
-		{"a table made anew", []Op{Trash{Name: "b"}, restored}, []int64{1}},
+		{"a recreated table", []Op{Trash{Name: "b"}, restored}, []int64{1}},
 		{"another tag", []Op{SetTags{Table: "b", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1}}}}, []int64{1}},
 		{"a table dropped", []Op{Trash{Name: "b"}}, []int64{1}},
 		{"another column", []Op{addColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt})}, []int64{-1, 0, 1, 5}},
@@ -124,7 +124,7 @@ func TestDigestsOfDays(t *testing.T) {
 		}
 		mergeAll(t, v)
 		if before = export(t, v, func() {}).days; !slices.Equal(before, days) {
-			t.Errorf("%s: a merge has changed the days", step.name)
+			t.Errorf("%s: compaction changed the days", step.name)
 		}
 	}
 }
@@ -143,7 +143,7 @@ func TestDayDigestCoversValues(t *testing.T) {
 	}
 }
 
-// TestDayThatKeepCuts: rows that KEEP has taken from a day are neither in its digest nor given.
+// The expired rows of a day are neither exported nor included in its digest.
 func TestDayThatKeepCuts(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 24 * time.Hour

@@ -105,7 +105,7 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 	}
 }
 
-// singleRow is the fast path for the next table of an insert, if the table is in the Roster and
+// singleRow is the fast path for the next table of an insert, if the table is in the TableCache and
 // receives one row. It reports whether it has consumed the table.
 func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 	table, block, rest := cutSingle(d.rest())

@@ -17,12 +17,12 @@ func ints(list ...int64) (values []sql.Value) {
 	return values
 }
 
-// noChange takes a log entry and changes nothing.
+// noChange uses a log entry and changes nothing.
 var noChange = Trash{Name: "missing", IfExists: true}
 
 var createPumps = CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{intColumn("x"), intColumn("y")}}
 
-// pump is an insert into the child p, which it creates.
+// pump returns an insert into the child table p, which it creates if necessary.
 func pump(triples ...float64) Insert {
 	in := insertInto("p", triples...)
 	in.Tables[0].Using = &Using{Stable: "st", Tags: ints(1, 2)}
@@ -43,7 +43,8 @@ func restore(t testing.TB, v *Vnode, in Op) {
 	}
 }
 
-// Each case ends with an older row and tag by a pipe, at a replica that was started again and at a successor.
+// In each case, a pipe finally delivers an older row and tag to a restarted replica and to the
+// successor of a split.
 func TestOlderWriteBringsNothingBack(t *testing.T) {
 	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
 	for _, c := range []struct {
@@ -54,13 +55,13 @@ func TestOlderWriteBringsNothingBack(t *testing.T) {
 		{"dropped", []Op{Trash{Name: "p"}}, "0 []"},
 		{"in the trash", []Op{trash}, "0 []"},
 		{"purged", []Op{trash, Purge{Name: "p", Dropped: 1}}, "0 []"},
-		{"made anew", []Op{trash, pump(2, 2, 2)}, "1 [p 2 2 2]"},
+		{"recreated", []Op{trash, pump(2, 2, 2)}, "1 [p 2 2 2]"},
 		{"with its super table", []Op{Trash{Stable: true, Name: "st"}, createPumps}, "0 []"},
-		{"both made anew", []Op{trashAll, createPumps, pump(2, 2, 2)}, "1 [p 2 2 2]"},
+		{"both recreated", []Op{trashAll, createPumps, pump(2, 2, 2)}, "1 [p 2 2 2]"},
 		{"deleted", []Op{Delete{Table: "st", Stable: true, Range: Range{}.whole()}}, "1 []"},
 		{"undropped", []Op{trash, Undrop{Name: "p", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
 		{"undropped with its super table", []Op{trashAll, Undrop{Name: "st", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
-		{"its namesake undropped", []Op{Trash{Name: "p"}, pump(2, 2, 2), trash, Undrop{Name: "p", Dropped: 1}}, "1 [p 2 2 2]"},
+		{"later table of that name undropped", []Op{Trash{Name: "p"}, pump(2, 2, 2), trash, Undrop{Name: "p", Dropped: 1}}, "1 [p 2 2 2]"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a, b := newSites(t)
@@ -73,7 +74,7 @@ func TestOlderWriteBringsNothingBack(t *testing.T) {
 			_, err := split.shipper().Pass(t.Context(), 1)
 			a.must(err)
 			a.restart()
-			for i, s := range []*site{a, successor} { // from the log, then by a comparison
+			for i, s := range []*site{a, successor} { // first from the log, then by a resync
 				b.must(b.ship(s))
 				if got := fmt.Sprint(len(s.Tables()), scanText(t, s.Vnode, ScanRequest{Table: "st"})); got != c.want {
 					t.Errorf("tables and rows of replica %d: got %s, want %s", i, got, c.want)
@@ -109,16 +110,16 @@ func TestRestoreBringsBack(t *testing.T) {
 	want("p 3 5 5")
 }
 
-// Hosts keep the shapes of tables, and learn of a change only by this refusal.
+// Hosts cache the schemas of tables, and detect a change only through ErrSchemaChanged.
 func TestShapeChangesWithWhatAPipeBrings(t *testing.T) {
 	plain := CreateTable{Name: "p", Columns: createPumps.Columns}
 	other := CreateTable{Name: "p", Columns: tableColumns(intColumn("z"))}
 	for name, c := range map[string]struct{ before, change []Op }{
 		"a column of a super table": {[]Op{createPumps, pump()}, []Op{alterPumps(sql.AlterAdd, false, "z")}},
 		"a tag":                     {[]Op{createPumps, pump()}, []Op{alterPumps(sql.AlterDrop, true, "x")}},
-		"a super table made anew":   {[]Op{createPumps, pump()}, []Op{Trash{Stable: true, Name: "st"}, createPumps, pump()}},
+		"a recreated super table":   {[]Op{createPumps, pump()}, []Op{Trash{Stable: true, Name: "st"}, createPumps, pump()}},
 		"a column of a table":       {[]Op{plain}, []Op{Alter{Name: "p", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: intColumn("z")}}}},
-		"a table made anew":         {[]Op{plain}, []Op{Trash{Name: "p"}, other}},
+		"a recreated table":         {[]Op{plain}, []Op{Trash{Name: "p"}, other}},
 	} {
 		a, b := newSites(t)
 		a.run(c.before...)
@@ -129,7 +130,7 @@ func TestShapeChangesWithWhatAPipeBrings(t *testing.T) {
 		a.run(c.change...)
 		a.must(a.ship(b))
 		if _, err := b.Write(t.Context(), Statement{Op: in}); !errors.Is(err, ErrSchemaChanged) {
-			t.Errorf("%s: rows of the former shape get %v", name, err)
+			t.Errorf("%s: insert with the old schema hash: got %v", name, err)
 		}
 	}
 }

@@ -14,19 +14,19 @@ import (
 // A name can be dropped and reused, so it may refer to several tables over time. Clusters must
 // agree on which table a DROP refers to, although their statements have no common order.
 //
-// Each table has an incarnation, and each name has a table tombstone (lastDrop). Both only grow
-// when two clusters merge them, so the result does not depend on the order of deliveries. A
-// table is visible unless the lastDrop of its name covers its incarnation. UNDROP does not
-// remove the tombstone. It gives the table a new incarnation of the same generation, and every
-// cluster that receives it restores its own copy of that generation.
+// Each table has an incarnation, and each name has a tableTombstone. Both only grow when two
+// clusters merge them, so the result does not depend on the order of deliveries. A table is visible
+// unless the tombstone of its name covers its incarnation. UNDROP does not remove the tombstone. It
+// gives the table a new incarnation of the same generation, and every cluster that receives it
+// restores its own copy of that generation.
 //
 //	time 10  A creates t   incarnation {generation 0, since 10}, shipped to B
-//	time 20  A drops t     lastDrop {of 10, at 20} covers it
+//	time 20  A drops t     tombstone {of 10, at 20} covers it
 //	time 30  A creates t   incarnation {generation 20, since 30}
-//	time 40  B drops t     lastDrop {of 10, at 40} does not cover A's new table
+//	time 40  B drops t     tombstone {of 10, at 40} does not cover A's new table
 //
 // Only shared drops are recorded: those made while the database had an outgoing pipe, and those
-// that a pipe delivered. Other drops are local. See piping.
+// that a pipe delivered. Other drops are local. See pipeState.
 
 // incarnation identifies a table, column or tag from its CREATE, ADD, RENAME or
 // UNDROP until the next DROP or RENAME.
@@ -104,9 +104,8 @@ func (d *decoder) incarnation() incarnation {
 	return i
 }
 
-// tableTombstone is the table tombstone of a name, and summarises all its shared drops. The zero value
-// covers nothing. After concurrent drops, of and at may come from different drops; see Limits in
-// docs/pipes.md.
+// tableTombstone summarises all shared drops of a name. The zero value covers nothing. After
+// concurrent drops, of and at may come from different drops; see Limits in docs/pipes.md.
 type tableTombstone struct {
 	of hlc.Timestamp // incarnation.since of the dropped table
 	at hlc.Timestamp // when it was dropped
@@ -152,8 +151,8 @@ func (l tableTombstone) next(now hlc.Timestamp) incarnation {
 	return incarnation{generation: l.at, since: max(now, l.newest()+1)}
 }
 
-// undoneMarker prefixes an encoded lastDrop that includes an UNDROP. It would decode as of=0 and
-// at=1, which is invalid, so it is unambiguous.
+// undropMarker prefixes an encoded tableTombstone that includes an UNDROP. It would decode as of=0
+// and at=1, which is invalid, so it is unambiguous.
 var undoneMarker = []byte{0, 1}
 
 func (l tableTombstone) append(dst []byte) []byte {
@@ -213,7 +212,7 @@ func (who identity) key() []byte {
 	return appendBytes(appendBool(dropsOf(who.name), who.stable), who.under)
 }
 
-// dropRecord is a lastDrop in the store. See docs/format/pipe.md.
+// dropRecord is a tableTombstone in the store. See docs/format/pipe.md.
 type dropRecord struct {
 	identity
 	tableTombstone
@@ -228,7 +227,7 @@ func (d *decoder) dropRecord() dropRecord {
 	return dropRecord{identity{d.name(), d.byte() != 0, d.text()}, d.lastDrop(), id.Index(d.uvarint())}
 }
 
-// dropRecordOf returns the record of an identity. Its lastDrop is zero if there is none.
+// dropRecordOf returns the record of an identity. Its tableTombstone is zero if there is none.
 func dropRecordOf(records store.Records, who identity) dropRecord {
 	record := records.Get(who.key())
 	if record == nil {
@@ -273,7 +272,7 @@ func (p *pipeState) sharedDrops(records store.Records, prefix []byte, wanted fun
 
 // mergeDrop adds a drop to the record of an identity.
 func (a *applier) mergeDrop(who identity, l tableTombstone) {
-	a.state.catalog.removals.Add(1) // rosters cache the record
+	a.state.catalog.removals.Add(1) // a TableCache holds a copy of the record
 	a.state.store.Set(who.key(), dropRecord{who, a.state.lastDropLocked(who).merge(l), a.index()}.value())
 }
 

@@ -185,7 +185,7 @@ func (in *inserter) rows(p *target, all placed) error {
 }
 
 // blocks appends a table whose rows are in ascending order, with one block between each pair of
-// adjacent splits.
+// adjacent boundaries.
 func (in *inserter) blocks(p *target, all *placed, splits []int) error {
 	if p.blocks = len(splits) - 1; p.blocks > 0 {
 		first, last := all.rows.Timestamps[splits[0]], all.rows.Timestamps[splits[p.blocks]-1]

@@ -172,8 +172,8 @@ func (a *applier) setKeep(op SetKeep) outcome {
 }
 
 // reopen makes the timestamps before retained writable again. Some of their old rows may still be
-// on disk, while the tombstones of DELETEs in that range are gone. So it erases every version up
-// to now in that range. Later writes have larger versions and are not affected.
+// on disk, while the tombstones of DELETEs in that range are gone. So it adds a range tombstone for
+// every version up to now in that range. Later writes have larger versions and are not affected.
 func (a *applier) reopen() {
 	h := &a.at.horizon
 	upTo := version{stamp: max(a.at.stamp, a.version.stamp), origin: math.MaxUint64}

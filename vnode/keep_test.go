@@ -11,7 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 )
 
-// aging is a leader with a clock that the test moves, and a row for each of the last 60 minutes.
+// agingLeader is a leader whose clock the test controls. newAgingLeader gives it one row for each
+// of the last 60 minutes.
 type aging struct {
 	*Vnode
 	t    *testing.T
@@ -87,8 +88,8 @@ func TestRowsGrowOldWithoutWrites(t *testing.T) {
 	}
 }
 
-// For a minute a host leads whose clock is years ahead. Rows grow older by that minute, and go on
-// growing old afterwards, although the stamps stay years ahead.
+// For one minute the leader's clock is years ahead. Rows age by only that minute. They continue to
+// expire afterwards, although the HLC timestamps stay years ahead.
 func TestLeaderYearsAhead(t *testing.T) {
 	const leap = 3 * 365 * 24 * time.Hour
 	a := newAging(t, keptAnHour(t))
@@ -109,8 +110,8 @@ func TestSteadyClock(t *testing.T) {
 		name                string
 		ahead, lasts, moves time.Duration
 	}{
-		{"a weekend is doubted", 60 * time.Hour, 6 * time.Hour, 6 * time.Hour},
-		{"and then believed", 60 * time.Hour, 7 * time.Hour, 67 * time.Hour},
+		{"a jump of a weekend is ignored at first", 60 * time.Hour, 6 * time.Hour, 6 * time.Hour},
+		{"and then accepted", 60 * time.Hour, 7 * time.Hour, 67 * time.Hour},
 		{"a year ahead for a month", 365 * day, 30 * day, 30 * day},
 		{"behind", -day, time.Hour, 0},
 	} {
@@ -120,13 +121,13 @@ func TestSteadyClock(t *testing.T) {
 			logged = max(logged, clock.step(hlc.At(testNow.Add(c.ahead+passed)), logged, time.Minute))
 		}
 		if got := logged.Time().Sub(testNow); got != c.moves {
-			t.Errorf("%s: rows grew older by %v, want %v", c.name, got, c.moves)
+			t.Errorf("%s: the clock advanced by %v, want %v", c.name, got, c.moves)
 		}
 	}
 }
 
-// What a shorter KEEP has taken stays gone under a longer one: here, after a restart, and in
-// the successor of a split. An order that comes again changes nothing.
+// Rows that expired under a shorter KEEP do not return under a longer one, also after a restart and
+// in the successor of a split. A repeated numbered statement has no effect.
 func TestKeepChanges(t *testing.T) {
 	cfg := keptAnHour(t)
 	a := newAging(t, cfg)
@@ -150,8 +151,8 @@ func TestKeepChanges(t *testing.T) {
 	}
 }
 
-// A longer KEEP brings back what a shorter one has hidden, but not what was deleted before or
-// meanwhile. The hidden rows and their tombstones survive a flush, a restart and a split.
+// A longer KEEP restores the rows that a shorter one has hidden, but not those that were deleted
+// before or meanwhile. The hidden rows and their tombstones survive a flush, a restart and a split.
 func TestShorterKeepIsUndone(t *testing.T) {
 	cfg := keptAnHour(t)
 	a := newAging(t, cfg)
@@ -187,9 +188,9 @@ func TestKeepGraceEnds(t *testing.T) {
 		want        int
 	}{
 		{"not yet", 15 * time.Second, false, false, 60},
-		{"with time", 25 * time.Second, false, false, 10},
-		{"not for a moment without room", lowDiskDelay - time.Second, true, false, 60},
-		{"on a tight disk", lowDiskDelay, true, false, 10},
+		{"after the grace period", 25 * time.Second, false, false, 10},
+		{"not after briefly low disk space", lowDiskDelay - time.Second, true, false, 60},
+		{"after sustained low disk space", lowDiskDelay, true, false, 10},
 		{"at once on a full disk", 0, false, true, 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -284,7 +285,7 @@ func TestLongerKeepDuringSplit(t *testing.T) {
 }
 
 // After a longer KEEP, a pipe refills the range that has expired. Until then a restore must not
-// write there, because the pipe back would carry its values over the other cluster's.
+// write there, because the reverse pipe would overwrite the other cluster's values.
 func TestLongerKeepAtSink(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, pump(-3_600_000, 1, 1), pump(0, 2, 2))
@@ -327,7 +328,8 @@ func TestKeepAfterCreationWithWrongClock(t *testing.T) {
 	}
 }
 
-// Without room rows are refused, but not those that were stored before, nor what makes room.
+// A full disk refuses new rows. It accepts a duplicate of an earlier insert, and statements that
+// free disk space.
 func TestNoRoomForRows(t *testing.T) {
 	var full error
 	cfg := testConfig(t.TempDir())
@@ -416,7 +418,7 @@ func TestKeepGraceSurvivesWrongClock(t *testing.T) {
 	})
 }
 
-// confirmClock passes two seconds in which the operator has just confirmed the clock.
+// confirmClock simulates two seconds during which the operator has just confirmed the clock.
 func (a *aging) confirmClock() {
 	a.cfg.ClockConfirmed = func() bool { return true }
 	a.pass(2 * time.Second)

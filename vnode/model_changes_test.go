@@ -13,9 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// DELETE, ALTER and KEEP in the model.
+// This file adds DELETE, ALTER and KEEP to the model.
 
-// modelDetails is what a table has beside its rows.
+// modelDetails holds the state of a table other than its rows.
 type modelDetails struct {
 	tags   map[string]sql.Value
 	erased []rangeTombstone // every DELETE
@@ -41,7 +41,7 @@ func (m *model) add(name string, u *Using) {
 	}
 }
 
-// under is a table, or the children of a super table.
+// under returns the children of the super table with a name, or else that name itself.
 func (m *model) under(name string) (tables []string, stable bool) {
 	if tables, stable = m.stables[name]; stable {
 		return tables, true
@@ -49,7 +49,7 @@ func (m *model) under(name string) (tables []string, stable bool) {
 	return []string{name}, false
 }
 
-// anyOf is one of some names; empty if there are none.
+// anyOf returns a random element of names, or "" if there is none.
 func (g *generator) anyOf(names []string) string {
 	if len(names) == 0 {
 		return ""
@@ -77,8 +77,8 @@ func (g *generator) setTag() {
 	}
 }
 
-// delete erases a range around rows that are there. Now and then it is foreign, with the version
-// of such a row: it takes some values of a row and leaves others.
+// delete deletes a range around an existing row. Sometimes the DELETE comes from another cluster
+// and has the version of that row, so that it removes only some values of other rows.
 func (g *generator) delete() {
 	name := g.anyOf(append(slices.Sorted(maps.Keys(g.tables)), slices.Sorted(maps.Keys(g.stables))...))
 	tables, stable := g.under(name)
@@ -110,7 +110,7 @@ func (g *generator) delete() {
 	}
 }
 
-// deliverErasure has a pipe bring an older DELETE of some tables.
+// deliverTombstone simulates a pipe that delivers an older DELETE of some tables.
 func (g *generator) deliverErasure(tables []string, e rangeTombstone) {
 	x := g.v.current.Load().newDispatch(Sink{Applied: []id.Index{0}})
 	for _, name := range tables {
@@ -126,7 +126,7 @@ func (g *generator) deliverErasure(tables []string, e rangeTombstone) {
 	}
 }
 
-// erase returns how many rows the range had.
+// deleteRange applies a range tombstone to the model, and returns how many rows the range had.
 func (m *model) erase(table string, e rangeTombstone) (rows int64) {
 	m.details[table].erased = append(m.details[table].erased, e)
 	for ts, row := range m.tables[table] {
@@ -141,7 +141,7 @@ func (m *model) erase(table string, e rangeTombstone) (rows int64) {
 	return rows
 }
 
-// alter draws from few names, so that they come back, with other types.
+// alter picks from a few names, so that names are reused with other types.
 func (g *generator) alter() {
 	name := g.anyOf(slices.Sorted(maps.Keys(g.columns)))
 	if name == "" {
@@ -207,8 +207,8 @@ func (g *generator) checkDefinitions(v *Vnode) {
 	}
 }
 
-// age changes KEEP, and lets time pass. Windows are two to four seconds wide then. A longer KEEP
-// accepts older rows again, but does not bring back those that have expired.
+// age changes KEEP and advances the time. The store's windows are then two to four seconds wide. A
+// longer KEEP accepts older rows again, but does not restore those that have expired.
 func (g *generator) age() {
 	keep := time.Duration(30_000+g.rng.IntN(4000)) * time.Millisecond
 	if keep%(3*time.Millisecond) == 0 { // one time in three

@@ -21,13 +21,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// More seeds: go test ./vnode -run TestModel -first 100 -seeds 50.
+// To run more seeds: go test ./vnode -run TestModel -first 100 -seeds 50.
 var (
 	firstSeed = flag.Uint64("first", 0, "first seed of TestModel")
 	seeds     = flag.Uint64("seeds", 12, "how many seeds TestModel runs")
 )
 
-// model is what a shard should hold, kept as simply as can be.
+// model is a simple reference implementation of a shard's contents.
 type model struct {
 	tables  map[string]map[int64]modelRow
 	stables map[string][]string
@@ -43,7 +43,7 @@ type modelRow struct {
 	cells  map[string]version // of the values
 }
 
-// with is the row after another write to it.
+// with returns the row after the write o.
 func (r modelRow) with(o modelRow) modelRow {
 	if r.values == nil {
 		return o
@@ -59,10 +59,10 @@ func (r modelRow) with(o modelRow) modelRow {
 	return r
 }
 
-// generator makes random statements for a shard and keeps the model in step.
+// generator writes random statements to a shard and applies them to the model.
 type generator struct {
-	aged    time.Duration // the time of the log, from testNow on
-	oldest  int64         // timestamp that is kept
+	aged    time.Duration // the time of the log, relative to testNow
+	oldest  int64         // the oldest timestamp within KEEP
 	expired int64         // the largest value that oldest has had
 	t       testing.TB
 	rng     *rand.Rand
@@ -81,7 +81,7 @@ func newGenerator(t testing.TB, seed uint64, v *Vnode) *generator {
 	}}
 }
 
-// columnsOf is the columns of a table.
+// columnsOf returns the columns of a table.
 func (m *model) columnsOf(table string) []sql.Column {
 	for stable, children := range m.stables {
 		if slices.Contains(children, table) {
@@ -200,7 +200,7 @@ func (g *generator) insert() {
 		in.Stamp, in.Origin = hlc.At(testNow)+hlc.Timestamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
 	}
 	var op Insert
-	for range 1 + g.rng.IntN(4)/3 { // now and then twice, with other columns
+	for range 1 + g.rng.IntN(4)/3 { // sometimes twice, with other columns
 		in.Rows = g.rows(g.columnsOf(in.Table))
 		op.Tables = append(op.Tables, in)
 	}
@@ -210,7 +210,7 @@ func (g *generator) insert() {
 	}
 	for _, in := range op.Tables {
 		for i, ts := range in.Rows.Timestamps {
-			if in.Origin != 0 { // an old version is not promised to be accepted where rows have expired
+			if in.Origin != 0 { // rows with an old version may be hidden where rows have expired
 				in.Rows.Timestamps[i] = max(ts, g.expired)
 			}
 		}
@@ -271,7 +271,7 @@ func (g *generator) restore(in TableRows) {
 	}
 }
 
-// rows makes a few or many rows that overlap others, some of the columns.
+// rows returns a few or many rows with a random subset of columns. They overlap earlier rows.
 func (g *generator) rows(columns []sql.Column) *sql.Rows {
 	columns = slices.DeleteFunc(slices.Clone(columns), func(sql.Column) bool { return g.rng.IntN(8) == 0 })
 	n := 1
@@ -281,12 +281,12 @@ func (g *generator) rows(columns []sql.Column) *sql.Rows {
 	r := sql.NewRows(columns, n)
 	ts := testNow.UnixMilli() + g.rng.Int64N(20_000)
 	if g.rng.IntN(2) == 0 {
-		ts -= ts % 4000 // where others are
+		ts -= ts % 4000 // make overlaps likely
 	}
 	for range n {
 		r.Timestamps = append(r.Timestamps, max(ts, g.oldest))
 		if ts += 1 + g.rng.Int64N(40); g.rng.IntN(50) == 0 {
-			ts -= g.rng.Int64N(100) // out of order, and twice
+			ts -= g.rng.Int64N(100) // produce out-of-order and duplicate timestamps
 		}
 		for j := range r.Columns {
 			if g.rng.IntN(6) == 0 {
@@ -300,7 +300,7 @@ func (g *generator) rows(columns []sql.Column) *sql.Rows {
 	return r
 }
 
-// lines is what a scan of a table should give.
+// lines returns the expected result of a scan of a table.
 func (m *model) lines(table string, span Range, descending bool) []string {
 	var lines []string
 	times := slices.Sorted(maps.Keys(m.tables[table]))
@@ -320,7 +320,7 @@ func (m *model) lines(table string, span Range, descending bool) []string {
 	return lines
 }
 
-// check compares everything that can be read with the model.
+// check compares the trash, definitions, exports, scans and aggregates of v with the model.
 func (g *generator) check(v *Vnode) {
 	g.t.Helper()
 	g.checkTrash(v)
@@ -420,7 +420,7 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 	}
 }
 
-// together is the groups of ts%3 as one, if each holds only what is its own.
+// mergeRowGroups checks that each group has only rows whose ts%3 is its key, and merges the groups.
 func (g *generator) together(groups []Group) []Group {
 	g.t.Helper()
 	all := map[int64]*Window{}
@@ -446,7 +446,7 @@ func (g *generator) together(groups []Group) []Group {
 	return []Group{one}
 }
 
-// mergeAll flushes, and does all that the background would.
+// flushAndCompact flushes v and runs all pending compactions.
 func mergeAll(t testing.TB, v *Vnode) {
 	t.Helper()
 	s := v.current.Load().store
@@ -463,9 +463,9 @@ func mustDigest(t testing.TB, v *Vnode) Digest {
 	return d
 }
 
-// TestModel compares a shard with the model while blocks are merged at random
-// moments, and with replicas that applied the same log in other portions, with
-// other merges, replayed, killed and copied.
+// TestModel compares a shard with the model while it is compacted at random moments. It also checks
+// replicas that apply the same log in other batches and with other compactions, including after a
+// replay, a crash and a snapshot transfer.
 func TestModel(t *testing.T) {
 	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -513,7 +513,7 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// feed applies entries in portions of random size, with merges in between.
+// applyInBatches applies entries in batches of random size, with random compactions in between.
 func feed(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.Entry) {
 	t.Helper()
 	for len(entries) > 0 {
@@ -528,7 +528,8 @@ func feed(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.Entry) {
 	}
 }
 
-// testKill kills a replica with rows in memory, and replays from a checkpoint that the log may have.
+// testKill crashes a replica that may have unflushed rows, and replays the log from a random index
+// up to its checkpoint.
 func testKill(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
 	t.Helper()
 	v := openTest(t, g.config(), nil)
@@ -544,7 +545,8 @@ func testKill(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 	})
 }
 
-// config is that of another replica. Its disk may be so small that files have a few blocks.
+// config returns the configuration of another replica. Its disk may be so small that files have
+// only a few blocks.
 func (g *generator) config() Config {
 	cfg, size := g.v.cfg, uint64(1)<<(18+g.rng.IntN(12))
 	cfg.Dir, cfg.Disk = g.t.TempDir(), store.NewDisk(func() (uint64, uint64) { return 1 << 40, size })

@@ -14,7 +14,7 @@ import (
 // Clusters identify a column or tag by its name, its type and its incarnation. A shared DROP or
 // RENAME leaves a retirement, which applies to the columns that it covers, by the same rule as a
 // table tombstone. A schema therefore describes all its changes, and two schemas can be merged in
-// any order. See unite.go.
+// any order. See Schema.merge.
 
 // naming records when the columns and tags of a schema got their names. It is immutable.
 // See docs/format/pipe.md.

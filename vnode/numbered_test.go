@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// TestNumbered: a numbered statement is carried out once, however late it comes again,
-// also after it was forgotten, by a replica that was restarted, and in a replay.
+// A numbered statement is executed once, however late it is repeated. That also holds after its
+// record was deleted, and in a replay.
 func TestNumbered(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	stable := func(name string, number, floor uint64) CreateStable {
@@ -44,21 +44,21 @@ func TestNumbered(t *testing.T) {
 	}
 	write(t, v, stable("st", 2, 2))
 	gone("created late")
-	for n := range uint64(4) { // what has ended is forgotten
+	for n := range uint64(4) { // each floor deletes the records of finished statements
 		if _, err := checkpoint(v); err != nil {
 			t.Fatal(err)
 		}
 		write(t, v, stable("other", 4+n, 4+n).lenient())
 	}
 	if n := countKeys(t, v, keyExecuted); n > 3 {
-		t.Errorf("%d numbered statements are remembered", n)
+		t.Errorf("got %d records of numbered statements, want at most 3", n)
 	}
 	write(t, v, stable("st", 2, 2))
-	gone("created when it was forgotten")
+	gone("repeated after its record was deleted")
 
 	want := mustDigest(t, v)
 	again := openTest(t, testConfig(t.TempDir()), nil)
-	for _, from := range []int{0, 0, 3, len(l.entries) - 2} { // the last ones find the effects of later entries
+	for _, from := range []int{0, 0, 3, len(l.entries) - 2} { // the later replays start on a state that has all entries
 		for i := from; i < len(l.entries); i++ {
 			if _, err := again.Apply([]consensus.Entry{l.entries[i]}); err != nil {
 				t.Fatal(err)

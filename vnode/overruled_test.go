@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// lost is what a site was given to keep.
+// conflictLines returns the conflicts that the site has saved, one per line.
 func (s *site) lost() (lines []string) {
 	s.t.Helper()
 	for _, r := range s.overruled {
@@ -21,12 +21,12 @@ func (s *site) lost() (lines []string) {
 		lines = append(lines, line)
 	}
 	if s.counted != int64(len(lines)) {
-		s.t.Errorf("%d rows were counted, and %q kept", s.counted, lines)
+		s.t.Errorf("%d conflicts were counted, but %q were saved", s.counted, lines)
 	}
 	return lines
 }
 
-// While they are apart A writes rows, and then B does something.
+// While the sites are disconnected, A writes rows and then B runs statements.
 func TestWhatLosesIsCountedOnce(t *testing.T) {
 	onlyV := pump(2, 7, 7)
 	onlyV.Tables[0].Rows.Columns = onlyV.Tables[0].Rows.Columns[:1]
@@ -45,7 +45,7 @@ func TestWhatLosesIsCountedOnce(t *testing.T) {
 		{"a repetition", three, []Op{three}, nil},
 		{"DELETE", three, []Op{Delete{Table: "p", Range: from(3)}}, []string{"p 3 v=5 n=5", "p 4 v=5 n=5"}},
 		{"DELETE, then a row", three, []Op{Delete{Table: "p", Range: from(2)}, pump(3, 5, 5)}, []string{"p 2 v=5 n=5", "p 4 v=5 n=5"}},
-		{"a tag behind the row", one, []Op{pump(2, 6, 5), SetTags{"p", []string{"y"}, ints(6)}}, []string{"p 2 v=5"}},
+		{"a tag after the row", one, []Op{pump(2, 6, 5), SetTags{"p", []string{"y"}, ints(6)}}, []string{"p 2 v=5"}},
 		{"a new column", one, []Op{pump(2, 6, 5), alterPumps(sql.AlterAdd, false, "a")}, []string{"p 2 v=5"}},
 	} {
 		for _, how := range []string{"A first", "B first", "from files", "by a comparison"} {
@@ -62,7 +62,7 @@ func TestWhatLosesIsCountedOnce(t *testing.T) {
 					mergeAll(t, b.Vnode)
 					b.restart()
 				case "by a comparison":
-					a.must(a.SetPipes(t.Context(), []uint64{2})) // lets the log go
+					a.must(a.SetPipes(t.Context(), []uint64{2})) // releases the log, which forces a resync
 				}
 				a.must(exchange(a, b))
 				wantLines(t, b.lost(), c.want...)
@@ -83,7 +83,7 @@ func TestToOverwriteWhatHasArrivedOverrulesNothing(t *testing.T) {
 	wantLines(t, append(a.lost(), b.lost()...))
 }
 
-// What makes counting cheap: a backlog reads no table that the sink has not written to since.
+// Conflict detection is cheap because a delivery reads no table that the sink has not written since.
 func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, pump(1, 1, 1), createSensor("own"))
@@ -122,7 +122,7 @@ func TestFullSinkKeepsNoLosersYet(t *testing.T) {
 	wantLines(t, b.lost(), "p 2 v=5 n=5")
 }
 
-// Names are printed in statements that an operator runs.
+// Names are printed in statements that an operator runs, so they must be safe to quote.
 func TestParcelWithANameThatCannotBeQuoted(t *testing.T) {
 	for _, name := range []string{"table", "super", "column", "renamed"} {
 		a, b := newSites(t)

@@ -72,7 +72,7 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 }
 
 // bestWidth returns the bit width with the shortest encoding, and the number of exceptions at
-// that width. most is the width of the largest difference.
+// that width. maxWidth is the width of the largest difference.
 func bestWidth(values []int64, base int64, most int) (width, exceptions int) {
 	var byLength [65]int
 	for _, v := range values {

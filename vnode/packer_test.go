@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// checkpoint flushes a replica, and is what the log is told then.
+// checkpoint flushes a replica and returns its checkpoint.
 func checkpoint(v *Vnode) (id.Index, error) {
 	if err := v.current.Load().store.Flush(context.Background()); err != nil {
 		return 0, err
@@ -20,7 +20,7 @@ func checkpoint(v *Vnode) (id.Index, error) {
 	return v.Checkpoint(context.Background())
 }
 
-// countBlocks is how many blocks the files of a replica have once it is flushed and compacted.
+// countBlocks flushes and compacts a replica, and returns the number of blocks in its files.
 func countBlocks(t testing.TB, v *Vnode) (n int) {
 	t.Helper()
 	mergeAll(t, v)
@@ -35,10 +35,10 @@ func countBlocks(t testing.TB, v *Vnode) (n int) {
 	return n
 }
 
-// longBytes makes a block long.
+// longBytes is the size at which a block counts as large.
 const longBytes = 4 << 10
 
-// longRows is rows with texts.
+// longRows returns one row for each text.
 func longRows(texts ...string) *sql.Rows {
 	rows := sql.NewRows([]sql.Column{{Name: "s", Type: sql.TypeVarchar, Length: 4 * longBytes}}, len(texts))
 	for i, text := range texts {
@@ -48,8 +48,8 @@ func longRows(texts ...string) *sql.Rows {
 	return rows
 }
 
-// TestLongBlocks: blocks of one row and of several are read again, where one
-// overwrites the other, and their values go with the table.
+// Large blocks of one row and of several rows are read correctly when one overwrites the other.
+// They are removed when the table is dropped.
 func TestLongBlocks(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "x", Columns: tableColumns(longRows().Columns[0].Column)})
@@ -71,8 +71,7 @@ func TestLongBlocks(t *testing.T) {
 	}
 }
 
-// TestWrittenAgain: of large blocks that are written again and again the store does
-// not keep all that they ever were.
+// The store does not keep every version of a large block that is overwritten repeatedly.
 func TestWrittenAgain(t *testing.T) {
 	texts := make([]string, 512)
 	for i := range texts {
@@ -97,8 +96,8 @@ func TestWrittenAgain(t *testing.T) {
 	}
 }
 
-// TestLongestRow: a row that just fits into a block is read again when the rows that
-// it overwrites were merged.
+// A row that just fits into a block can be read after it was compacted with the rows that it
+// overwrites.
 func TestLongestRow(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	blob := blobColumn("b")

@@ -238,7 +238,7 @@ func (s *state) tagStates(t *Table, schema *Schema) (tags []tagState) {
 	return tags
 }
 
-// pipeBatchWriter encodes a parcel. The zero value is an empty batch.
+// pipeBatchWriter encodes a pipeBatch. The zero value is an empty batch.
 type pipeBatchWriter struct {
 	definitions, tables, stretches, blocks section
 
@@ -247,7 +247,7 @@ type pipeBatchWriter struct {
 	last         blockChain
 	decodedBytes int // as counted by the sink's validator
 
-	serial uint64   // unique among the writers of a Roster
+	serial uint64   // unique among the writers of a TableCache
 	child  struct { // cache for the last child that was added by name only
 		schema     *Schema
 		definition int
@@ -269,7 +269,7 @@ func (p *pipeBatchWriter) release() {
 	parcelWriters.Put(p)
 }
 
-// section is one encoded list of a parcel.
+// section is one encoded list of a pipeBatch.
 type section struct {
 	count int
 	bytes []byte

@@ -9,7 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// BenchmarkPipe is what each end pays for a batch of two statements with a row for each of 4,000 tables.
+// BenchmarkPipe measures the cost at the source and at the sink of a batch of two statements, each
+// with one row for each of 4,000 tables.
 func BenchmarkPipe(b *testing.B) {
 	b.Run("one writes", func(b *testing.B) { benchmarkPipe(b, false) })
 	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see deliver.go

@@ -18,18 +18,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// site is a cluster of one vgroup that has pipes. All sites of a test share a clock.
+// site is a cluster with one vgroup, for tests of pipes. All sites of a test share a clock.
 type site struct {
 	*Vnode
 	t     testing.TB
 	log   *testLog
 	clock *time.Time
 
-	overruled []Conflict // that it was given to keep
-	counted   int64      // as overruled
+	overruled []Conflict // the conflicts passed to SaveConflicts
+	counted   int64      // the conflicts that deliveries have reported
 }
 
-// newSites makes clusters that have no pipes yet.
+// newSites returns two clusters that have no pipes yet.
 func newSites(t testing.TB) (a, b *site) {
 	clock := testNow
 	open := func(cluster id.Cluster) *site {
@@ -108,7 +108,7 @@ func (s *site) send(to *site, b *Batch, cut hlc.Timestamp) (differ []RowRange, _
 	return differ, nil
 }
 
-// ship brings another site what it lacks: from the log, or else by a comparison.
+// ship sends another site the changes that it lacks, from the log if possible or else by a resync.
 func (s *site) ship(to *site) error {
 	ctx, after := s.t.Context(), s.sink(to).Applied[0]
 	b, err := s.Extract(after, s.log.entries[after:], s.sink(to))
@@ -132,7 +132,7 @@ func (s *site) ship(to *site) error {
 	return err
 }
 
-// exchange ships both ways, often enough for every answer to an answer.
+// exchange ships in both directions, often enough to deliver the changes that deliveries cause.
 func exchange(a, b *site) (err error) {
 	for range 4 {
 		err = errors.Join(a.ship(b), b.ship(a))
@@ -149,7 +149,7 @@ func (s *site) summary() (sum Summary) {
 	return sum
 }
 
-// text is all tables with their tags and rows, and the columns in the order of their names.
+// text formats all tables with their tags and rows. Columns are sorted by name.
 func (s *site) text() string {
 	var lines []string
 	for _, t := range s.Tables() {
@@ -170,7 +170,8 @@ func renamePumps(from, to string) Op {
 	return Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
 }
 
-// Both sites have one row. While they are apart A does something, then B, then A again.
+// Both sites start with the same row. While they are disconnected, A runs statements, then B, and
+// then A again.
 func TestSitesBecomeEqual(t *testing.T) {
 	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
 	all, two := Delete{Table: "st", Stable: true, Range: Range{}.whole()}, []Op{pump(2, 2, 2)}
@@ -187,22 +188,22 @@ func TestSitesBecomeEqual(t *testing.T) {
 		{"a row after DELETE", []Op{all}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
 		{"a row before DROP", nil, two, []Op{trash}, ""},
 		{"a row after DROP", []Op{trash}, two, nil, ""},
-		{"both make it anew", []Op{trash, pump(3, 3, 3)}, []Op{trash, pump(2, 2, 2)}, []Op{pump(4, 4, 4)}, "[n v] " + tags + " [p 2 2 2 p 3 3 3 p 4 4 4]"},
-		{"both make the super table anew", []Op{trashAll, createPumps, pump(3, 3, 3)}, []Op{trashAll, createPumps, pump(2, 2, 2)}, nil, "[n v] " + tags + " [p 2 2 2 p 3 3 3]"},
-		{"both make a column anew", anew, append(anew, pump(2, 2, 2)), []Op{pump(3, 3, 3)}, "[n v] " + tags + " [p 1 1 null p 2 2 2 p 3 3 3]"},
+		{"both recreate the table", []Op{trash, pump(3, 3, 3)}, []Op{trash, pump(2, 2, 2)}, []Op{pump(4, 4, 4)}, "[n v] " + tags + " [p 2 2 2 p 3 3 3 p 4 4 4]"},
+		{"both recreate the super table", []Op{trashAll, createPumps, pump(3, 3, 3)}, []Op{trashAll, createPumps, pump(2, 2, 2)}, nil, "[n v] " + tags + " [p 2 2 2 p 3 3 3]"},
+		{"both recreate a column", anew, append(anew, pump(2, 2, 2)), []Op{pump(3, 3, 3)}, "[n v] " + tags + " [p 1 1 null p 2 2 2 p 3 3 3]"},
 		{"DELETE, DROP, UNDROP", []Op{all, trash, Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
 		{"DELETE, and DROP and UNDROP elsewhere", []Op{all}, []Op{trash, Undrop{Name: "p", Dropped: 1}}, nil, "[n v] " + tags + " []"},
 		{"DELETE, DROP STABLE, UNDROP", []Op{all, trashAll, Undrop{Name: "st", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
-		{"UNDROP of an earlier namesake", []Op{trash, pump(3, 3, 3), Trash{Name: "p", Grace: Grace{3, 4}}, Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
-		{"made anew", nil, two, []Op{trash, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
+		{"UNDROP of an earlier table of that name", []Op{trash, pump(3, 3, 3), Trash{Name: "p", Grace: Grace{3, 4}}, Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"a recreated table", nil, two, []Op{trash, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
 		{"UNDROP", []Op{trash}, two, []Op{Undrop{Name: "p", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
 		{"DROP STABLE", []Op{trashAll}, two, nil, ""},
-		{"a super table made anew", []Op{trashAll}, two, []Op{createPumps, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
+		{"a recreated super table", []Op{trashAll}, two, []Op{createPumps, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
 		{"UNDROP of a super table", []Op{trashAll}, two, []Op{Undrop{Name: "st", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
 		{"two ADDs", []Op{alterPumps(sql.AlterAdd, false, "a")}, []Op{alterPumps(sql.AlterAdd, false, "b")}, nil, "[a b n v] " + tags + " [p 1 null null 1 1]"},
 		{"a row under the old name", []Op{renamePumps("v", "w")}, two, nil, "[n w] " + tags + " [p 1 1 1 p 2 2 2]"},
 		{"two RENAMEs", []Op{renamePumps("v", "a")}, []Op{renamePumps("v", "b")}, nil, "[a b n] " + tags + " [p 1 1 1 1]"},
-		{"a column made anew", []Op{alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v")}, two, nil, "[n v] " + tags + " [p 1 1 null p 2 2 null]"},
+		{"a recreated column", []Op{alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v")}, two, nil, "[n v] " + tags + " [p 1 1 null p 2 2 null]"},
 		{"DROP TAG", []Op{alterPumps(sql.AlterDrop, true, "x")}, []Op{SetTags{"p", []string{"x", "y"}, ints(5, 6)}}, nil, "[n v] [y=6] [p 1 1 1]"},
 	} {
 		for _, first := range []string{"A", "B"} {
@@ -237,7 +238,8 @@ func TestJoiningRemovesNothing(t *testing.T) {
 	}
 }
 
-// A DELETE that picked its tables before the first pipe began must remove the rows, here and at the sink.
+// A DELETE that selected its tables before the first pipe was created must remove the rows at the
+// source and at the sink.
 func TestDeletePickedBeforeFirstPipe(t *testing.T) {
 	a, b := newSites(t)
 	op := Delete{Table: "st", Stable: true, Range: Range{}.whole(), Tables: func(*Table) bool { return true }}
@@ -281,7 +283,7 @@ func TestConflictEndsByItsAdvice(t *testing.T) {
 	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p", Columns: []string{"v"}}), "p 1 1")
 }
 
-// firstDelivery is one with everything in it that a parcel can have, for a sink that is empty.
+// firstDelivery returns a delivery for an empty sink, with definitions, tables, tombstones and rows.
 func firstDelivery(t testing.TB) (a, b *site, d Delivery) {
 	a, b = newSites(t)
 	a.must(exchange(a, b))
@@ -304,7 +306,8 @@ func TestDeliveryHasEffectOnce(t *testing.T) {
 	}
 }
 
-// Clusters are upgraded one by one: the recorded parcel, and the sum of its rows, hold for ever.
+// Clusters are upgraded one at a time, so the recorded batch and the checksum of its rows must stay
+// valid in all later versions.
 func TestPipeGolden(t *testing.T) {
 	a, b, d := firstDelivery(t)
 	d.Parcel = golden.Promise(t, "parcel.golden", d.Parcel)
@@ -338,11 +341,12 @@ func TestIdleGroupHoldsNoLog(t *testing.T) {
 	idle := a.Applied()
 	a.run(insertInto("d", 4, 4, 4), SetKeep{Keep: time.Hour})
 	if after, held := a.Retained(); !held || after != idle {
-		t.Errorf("the log is held after %d (%t), want %d", after, held, idle)
+		t.Errorf("the log is pinned after %d (%t), want %d", after, held, idle)
 	}
 }
 
-// A parcel is refused, or leaves a vgroup that can be read, flushed and opened again.
+// FuzzDeliver checks that a batch is either refused, or leaves a vgroup that can be read, flushed
+// and reopened.
 func FuzzDeliver(f *testing.F) {
 	_, _, d := firstDelivery(f)
 	f.Add(d.Parcel, false)
@@ -362,12 +366,13 @@ func FuzzDeliver(f *testing.F) {
 		}
 		before := b.summary()
 		if b.restart(); b.summary() != before {
-			t.Errorf("after a start: got %v, want %v", b.summary(), before)
+			t.Errorf("after a restart: got %v, want %v", b.summary(), before)
 		}
 	})
 }
 
-// The cluster that drops and undrops may never have had some rows. They return from the other one's trash.
+// The cluster that runs DROP and UNDROP may never have had some rows. They are restored from the
+// other cluster's trash.
 func TestUndropShowsEachClustersOwnCopy(t *testing.T) {
 	for _, drop := range []Trash{{Name: "p", Grace: Grace{1, 2}}, {Name: "st", Stable: true, Grace: Grace{1, 2}}} {
 		a, b := newSites(t)
@@ -383,7 +388,7 @@ func TestUndropShowsEachClustersOwnCopy(t *testing.T) {
 		mergeAll(t, b.Vnode)
 		b.restart()
 		a.run(Undrop{Name: drop.Name, Dropped: 1})
-		if err := a.ship(b); errors.Is(err, ErrStaleDelivery) { // the UNDROP has made b ask for a new comparison
+		if err := a.ship(b); errors.Is(err, ErrStaleDelivery) { // the UNDROP has made b request a resync
 			a.must(a.ship(b))
 		}
 		wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
@@ -405,7 +410,7 @@ func TestUndropStableLeavesDroppedChildInTrash(t *testing.T) {
 	}
 }
 
-// A comparison refills a one-way sink after a local removal. What the source deleted stays deleted.
+// A resync refills a one-way sink after a local removal. Rows that the source deleted stay deleted.
 func TestComparisonRefillsASink(t *testing.T) {
 	for _, harm := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
@@ -415,7 +420,7 @@ func TestComparisonRefillsASink(t *testing.T) {
 		a.must(a.ship(b))
 		for range 2 {
 			b.run(harm)
-			a.must(a.SetPipes(t.Context(), []uint64{2})) // releases the log, so that the next ship compares
+			a.must(a.SetPipes(t.Context(), []uint64{2})) // releases the log, which forces a resync
 			a.must(a.ship(b))
 			mergeAll(t, b.Vnode)
 			if b.restart(); b.text() != a.text() || b.summary() != a.summary() {
@@ -471,8 +476,8 @@ func TestInventedStreams(t *testing.T) {
 	}
 }
 
-// A source that does not know of a DROP COLUMN goes on writing the column. The sink counts the
-// rows that it stores without it, but not those whose column the source has dropped too.
+// A source that has not seen a DROP COLUMN continues to write the column. The sink counts the rows
+// that it stores without it, unless the source has dropped the column too.
 func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
 	drop := []Op{alterPumps(sql.AlterDrop, false, "v")}
 	for _, c := range []struct {

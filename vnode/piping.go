@@ -45,7 +45,7 @@ type pipeState struct {
 	holds        []RetentionPin // retention pins, without their notes
 	// receiptsFrom is the initial delivery count of a new stream. Values are never reused.
 	receiptsFrom uint64
-	lost         hlc.Timestamp // see Lost
+	lost         hlc.Timestamp // see LostBefore
 }
 
 // shares reports whether a removal that was shared at the given entry is still shared.
@@ -86,7 +86,7 @@ func (s *state) loadPiping(records store.Records) (err error) {
 	return errors.Join(err, unread, walkDrops(records, allDrops, allDrops, func(dropRecord) error { return nil }))
 }
 
-// pipingView is an immutable snapshot of piping, for readers that do not hold the store's lock.
+// pipeStateView is an immutable copy of a pipeState, for readers that do not hold the store's lock.
 type pipingView struct {
 	pipeState
 	outdated chan struct{} // closed when a newer snapshot is published
@@ -274,8 +274,8 @@ func (a *applier) forgetVoids(upTo id.Index) {
 	a.state.piping.voids -= len(gone)
 }
 
-// Position identifies a log entry. Stamp, its HLC timestamp, distinguishes it from an entry that
-// had the same index before the log lost its tail. The zero Position identifies no entry.
+// Position identifies a log entry. Its HLC timestamp distinguishes it from an entry that had the
+// same index before the log lost its tail. The zero Position identifies no entry.
 type Position struct {
 	Index id.Index
 	Stamp hlc.Timestamp
@@ -298,18 +298,18 @@ func (d *decoder) position() Position {
 	return Position{id.Index(d.uvarint()), hlc.Timestamp(d.uvarint())}
 }
 
-// RetentionPin is a retention pin: it keeps the log entries that an outgoing pipe still needs. It is
-// replicated, so every replica retains the same entries and a new leader can resume from it.
+// RetentionPin keeps the log entries that an outgoing pipe still needs. It is replicated, so every
+// replica retains the same entries and a new leader can resume from it.
 type RetentionPin struct {
 	Pipe uint64
 	// ResyncStart is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
 	ResyncStart Position
 	At          Position // confirmed by every vgroup of the sink
 	After       id.Index // entries after this are retained; At, or later if there is nothing to ship
-	Note        []byte   // opaque state of the sender; empty until the first Advance
+	Note        []byte   // opaque state of the sender; empty until the first AdvancePin
 }
 
-// RetentionPin returns the retention pin of a pipe, or the zero Hold if it has none.
+// RetentionPin returns the retention pin of a pipe, or the zero value if it has none.
 func (v *Vnode) RetentionPin(pipe uint64) RetentionPin {
 	s := v.current.Load()
 	s.store.Lock()
@@ -347,15 +347,15 @@ func (p *pipeState) retained() id.Index {
 	return after
 }
 
-// StartResync proposes a new entry and pins the log for a pipe from that entry on. Set doubt if this
-// vgroup may have lost entries; its incoming streams then resync too.
+// StartResync proposes a new entry and pins the log for a pipe from that entry on. Set mayHaveLost
+// if this vgroup may have lost entries; its incoming streams then resync too.
 func (v *Vnode) StartResync(ctx context.Context, pipe uint64, doubt bool) (RetentionPin, error) {
 	_, err := v.propose(ctx, opHold, appendHold(pipe, Position{}, doubt, nil))
 	return v.RetentionPin(pipe), err
 }
 
-// Lost returns the HLC timestamp of the last Anchor with doubt set. Rows that were written in
-// this vgroup before that time may be missing from it.
+// LostBefore returns the HLC timestamp of the last StartResync with mayHaveLost set. Rows that were
+// written in this vgroup before that time may be missing from it.
 func (v *Vnode) Lost() hlc.Timestamp { return v.current.Load().piped.Load().lost }
 
 // Advance moves the retention pin of a pipe forward and stores note with it. It has no effect if
@@ -369,8 +369,8 @@ func appendHold(pipe uint64, at Position, doubt bool, note []byte) []byte {
 	return appendBytes(appendBool(at.append(binary.AppendUvarint(nil, pipe)), doubt), note)
 }
 
-// hold applies Anchor and Advance. It is a barrier, so its HLC timestamp is larger than that of
-// every earlier statement.
+// pin applies StartResync and AdvancePin. It is a barrier, so its HLC timestamp is larger than that
+// of every earlier statement.
 func (a *applier) hold(d *decoder) (outcome, error) {
 	pipe, at, doubt, note := d.uvarint(), d.position(), d.byte() != 0, d.bytes()
 	if err := d.end(); err != nil {
@@ -393,7 +393,7 @@ func (a *applier) hold(d *decoder) (outcome, error) {
 	return outcome{}, nil
 }
 
-// release removes the retention pins of all pipes that are not in but.
+// releasePins removes the retention pins of all pipes that are not in keep.
 func (a *applier) release(but []uint64) {
 	p := &a.state.piping
 	p.holds = slices.DeleteFunc(p.holds, func(h RetentionPin) bool {

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// some is a few rows with some columns of a schema, in any order.
+// randomSparseRows returns count rows with a random subset of a schema's columns, in random order.
 func some(r *rand.Rand, s *Schema, from int64, count int) *sql.Rows {
 	rows := &sql.Rows{}
 	for i := range count {
@@ -31,8 +31,7 @@ func some(r *rand.Rand, s *Schema, from int64, count int) *sql.Rows {
 	return rows
 }
 
-// spelt appends rows to dst, which has all columns, with a NULL for each that is
-// missing.
+// appendWithNulls appends rows to dst, which has all columns. Missing columns are filled with NULL.
 func spelt(dst, rows *sql.Rows) {
 	dst.Timestamps = append(dst.Timestamps, rows.Timestamps...)
 	for i := range dst.Columns {
@@ -85,8 +84,8 @@ func TestPlacedRowsKeepTheirValues(t *testing.T) {
 	}
 }
 
-// TestManyNamesOfAWideTable: a statement that names another column of a wide table for
-// each row would unfold to all of them.
+// A statement that names another column of a wide table in each row is refused, because every row
+// would be padded to all columns.
 func TestManyNamesOfAWideTable(t *testing.T) {
 	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}
 	for i := range 4000 {
@@ -103,9 +102,9 @@ func TestManyNamesOfAWideTable(t *testing.T) {
 		all = append(all, p)
 	}
 	if _, err := joined(all, s); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("16 million NULLs of 4,000 values: %v", err)
+		t.Errorf("16 million NULLs for 4,000 values: got %v, want ErrTooLarge", err)
 	}
 	if _, err := joined(all[:200], s); err != nil {
-		t.Errorf("a few: %v", err)
+		t.Errorf("200 rows: %v", err)
 	}
 }

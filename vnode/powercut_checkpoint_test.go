@@ -14,13 +14,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/powercut"
 )
 
-// checkpointDir, in the environment, makes TestPowerCutAtCheckpoint the process
-// that cuts its own power.
+// checkpointDir is the environment variable that makes TestPowerCutAtCheckpoint run as the child
+// process that cuts the power.
 const checkpointDir = "VNODE_CHECKPOINT_DIR"
 
-// TestPowerCutAtCheckpoint cuts the power in the moment in which a checkpoint is
-// reached. Everything must be there, and the replica must know so
-// and serve, although the log has nothing more to replay.
+// TestPowerCutAtCheckpoint cuts the power immediately after a checkpoint. The replica must have all
+// data, report the checkpoint as applied and serve reads, although there is nothing to replay.
 func TestPowerCutAtCheckpoint(t *testing.T) {
 	if dir := os.Getenv(checkpointDir); dir != "" {
 		cutOwnPower(t, dir)
@@ -34,12 +33,12 @@ func TestPowerCutAtCheckpoint(t *testing.T) {
 	}
 	var at id.Index
 	if _, err := fmt.Sscanf(string(out), "checkpoint %d", &at); err != nil {
-		t.Fatalf("replica says %q: %v", out, err)
+		t.Fatalf("unexpected replica output %q: %v", out, err)
 	}
 	volume.Restore()
 	v := openTest(t, testConfig(filepath.Join(volume.Dir(), "v")), nil)
 	if v.Applied() != at {
-		t.Errorf("checkpoint %d was reached, %d is there", at, v.Applied())
+		t.Errorf("checkpoint %d was reached, but the applied index is %d", at, v.Applied())
 	}
 	reference := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, reference, 1, at)
@@ -47,13 +46,13 @@ func TestPowerCutAtCheckpoint(t *testing.T) {
 	if want := mustDigest(t, reference); err != nil || got != want {
 		t.Errorf("after checkpoint %d: %+v, %v, want %+v", at, got, err, want)
 	}
-	if err := v.Close(); err != nil { // before the volume goes
+	if err := v.Close(); err != nil { // before the volume is removed
 		t.Error(err)
 	}
 }
 
-// cutOwnPower applies entries, reaches a checkpoint,
-// says so and cuts the power at once. It does not return.
+// cutOwnPower applies entries, reaches a checkpoint, cuts the power immediately and prints the
+// checkpoint. It does not return.
 func cutOwnPower(t *testing.T, dir string) {
 	v, err := Open(testConfig(dir), 0, nil, func() time.Time { return testNow }, slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// chores is the kinds of work that change the files of a store. Each prepares a replica that has one
-// file of rows, and says how many it has when the work is done.
+// storeTasks lists the kinds of work that change the files of a store. Each function prepares a
+// replica that has one row file, and returns the number of row files after the work.
 var chores = map[string]func(*testing.T, *Vnode) (files int){
 	"flush": func(t *testing.T, v *Vnode) int { fill(t, v, 10); return 2 },
 	"merge": func(t *testing.T, v *Vnode) int {
@@ -33,26 +33,26 @@ var chores = map[string]func(*testing.T, *Vnode) (files int){
 		return 1
 	},
 	"expiry": func(t *testing.T, v *Vnode) int {
-		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: noisyRows(1000)}}}) // years ago
+		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: noisyRows(1000)}}}) // rows that are years old
 		flushNow(t, v)
 		write(t, v, SetKeep{Keep: 24 * time.Hour})
 		flushNow(t, v)
 		return 1
 	},
-	"repair": func(*testing.T, *Vnode) int { return 2 }, // run spoils it
+	"repair": func(*testing.T, *Vnode) int { return 2 }, // run corrupts the file
 }
 
-// chore is one of them on a volume.
+// storeTask runs one of storeTasks on a volume.
 type chore struct {
 	*testing.T
 	volume *powercut.Volume
 	cfg    Config
-	sound  *testLog // with a replica that nothing happens to
+	sound  *testLog // the log of a replica without faults
 	spoilt bool
 	files  int
 }
 
-// atEachStep calls try with 0, 1, ... for each chore, until it has struck behind the last step.
+// atEachStep calls try with n = 0, 1, ... for each task, until n is past the task's last step.
 func atEachStep(t *testing.T, try func(c *chore, n int) (step string)) {
 	powercut.Trace()
 	for name, prepare := range chores {
@@ -63,7 +63,7 @@ func atEachStep(t *testing.T, try func(c *chore, n int) (step string)) {
 			fill(t, v, 10)
 			flushNow(t, v)
 			c.sound, c.files, c.cfg = log, prepare(t, v), testConfig(filepath.Join(c.volume.Dir(), "v"))
-			if c.spoilt { // no other replica makes up for what the others lose
+			if c.spoilt { // in the other tasks, a peer could hide a loss of rows
 				c.cfg.Peers = func() []Peer { return []Peer{peerOf(v)} }
 			}
 			var steps []string
@@ -78,7 +78,7 @@ func atEachStep(t *testing.T, try func(c *chore, n int) (step string)) {
 	}
 }
 
-// run does the chore on a fresh copy of the files, with a strike at a step, and kills the replica.
+// run runs the task on a fresh copy of the files, injects a fault at step n, and kills the replica.
 func (c *chore) run(n int, strike powercut.Strike) (step string, durable id.Index, err error) {
 	must(c, os.RemoveAll(c.cfg.Dir))
 	must(c, os.CopyFS(c.cfg.Dir, os.DirFS(c.sound.v.cfg.Dir)))
@@ -96,18 +96,19 @@ func (c *chore) run(n int, strike powercut.Strike) (step string, durable id.Inde
 	return step, durable, err
 }
 
-// start opens the replica, whose log has gone up to durable, and wants all rows.
+// start opens the replica, checks that it has the entries up to durable, replays the rest of the
+// log, and checks that it has all rows.
 func (c *chore) start(durable id.Index) *Vnode {
 	v := openTest(c, c.cfg, nil)
 	if v.Applied() < durable {
-		c.Fatalf("entry %d was durable, %d is there", durable, v.Applied())
+		c.Fatalf("entry %d was durable, but the applied index is %d", durable, v.Applied())
 	}
 	catchUp(c, v, c.sound)
 	wantSame(c, v, c.sound.v)
 	return v
 }
 
-// finish wants the chore done after all, and nothing left over.
+// finish completes the task, and checks that no extra row files are left.
 func (c *chore) finish(v *Vnode) {
 	wantSound(c, v, c.sound.v)
 	if got := rowFiles(c, v); len(got) != c.files {
@@ -116,8 +117,8 @@ func (c *chore) finish(v *Vnode) {
 	must(c, v.Close())
 }
 
-// TestPowerCutAtEachStep: whichever system call is the last, and whether or not the journal gets
-// ahead of the data, the replica starts and has every row.
+// The replica starts and has every row, whichever system call is the last before the power cut, and
+// whether or not the file system's journal is ahead of the data.
 func TestPowerCutAtEachStep(t *testing.T) {
 	for _, how := range []powercut.How{powercut.NoLogFlush, powercut.LogFlush} {
 		t.Run(how.String(), func(t *testing.T) {
@@ -131,15 +132,15 @@ func TestPowerCutAtEachStep(t *testing.T) {
 	}
 }
 
-// TestPowerCutVolumeFullAtEachStep: another program takes the last block, whatever was reserved. The
-// replica starts on the full disk and has every row, and goes on once there is room.
+// Another program fills the disk at each step, regardless of reservations. The replica starts on
+// the full disk, has every row, and resumes its work once space is freed.
 func TestPowerCutVolumeFullAtEachStep(t *testing.T) {
 	atEachStep(t, func(c *chore, n int) string {
 		step, durable, err := c.run(n, powercut.Strike{Fill: true})
 		if (err != nil || n == 0) && !store.IsShortage(err) {
 			c.Fatalf("full before step %d, %s: got %v, want a shortage", n, step, err)
 		}
-		c.volume.Fill() // what the failed work has given back
+		c.volume.Fill() // take the space that the failed work has freed
 		v := c.start(durable)
 		if _, err := checkpoint(v); err != nil && !store.IsShortage(err) {
 			c.Fatal(err)
@@ -150,8 +151,8 @@ func TestPowerCutVolumeFullAtEachStep(t *testing.T) {
 	})
 }
 
-// TestPowerCutVolumeChangesAByte: the scrub finds what the page cache hides, and the file is written
-// again from there, without another replica.
+// A scrub finds corruption that the page cache hides. The file is rewritten from the page cache,
+// without another replica.
 func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	volume := powercut.NewVolume(t, 16)
 	v, _ := leader(t, testConfig(filepath.Join(volume.Dir(), "v")))
@@ -161,7 +162,7 @@ func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	want := mustDigest(t, v)
 	f, err := os.Open(rowFiles(t, v)[0])
 	must(t, err)
-	cached, err := unix.Mmap(int(f.Fd()), 0, 4096, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED) // so it stays there
+	cached, err := unix.Mmap(int(f.Fd()), 0, 4096, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED) // keeps the page in the cache
 	must(t, errors.Join(err, f.Close()))
 	volume.Spoil(cached[2048:2100])
 	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().Problem == "" {
@@ -175,7 +176,7 @@ func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	}
 }
 
-// TestPowerCutUnderAReader: every open fails with EIO, and the statement can be repeated.
+// After a power cut, every open fails with EIO. A read must return the retryable ErrDiskFailure.
 func TestPowerCutUnderAReader(t *testing.T) {
 	volume := powercut.NewVolume(t, 16)
 	v, _ := leader(t, testConfig(filepath.Join(volume.Dir(), "v")))
@@ -185,6 +186,6 @@ func TestPowerCutUnderAReader(t *testing.T) {
 	volume.Cut(powercut.NoLogFlush)
 	v.Abandon()
 	if _, err := v.Count(t.Context(), Delete{Table: "d", Range: Range{}.whole()}); !errors.Is(err, ErrDiskFailure) {
-		t.Errorf("got %v, want ErrDiskFails", err)
+		t.Errorf("got %v, want ErrDiskFailure", err)
 	}
 }

@@ -21,14 +21,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/powercut"
 )
 
-// cutDir, in the environment, makes TestPowerCut the process whose power is
-// cut.
+// cutDir is the environment variable that makes TestPowerCut run as the child process whose power
+// is cut.
 const cutDir = "VNODE_POWER_CUT_DIR"
 
 const cutTables = 50
 
-// cutEntry is entry index of a log that is the same whenever it is made: DDL,
-// then large blocks and single rows, some of which overwrite others.
+// cutEntry returns the entry at index of a deterministic log. The log has DDL, followed by large
+// blocks and single rows, some of which overwrite others.
 func cutEntry(index id.Index) consensus.Entry {
 	h := entryHead{first: hlc.At(testNow) + hlc.Timestamp(index)<<stampShift, origin: testCluster, count: 1}
 	var data []byte
@@ -63,8 +63,8 @@ func cutEntry(index id.Index) consensus.Entry {
 	return consensus.Entry{Index: index, Term: 1, Data: append(appendEntryHead(nil, h), data...)}
 }
 
-// runUntilCut applies entries, with the store's work beside, and says which
-// checkpoints it has reached, until somebody ends the process.
+// runUntilCut applies entries while the store's background work runs, and prints each checkpoint
+// that it reaches. It runs until the process is killed.
 func runUntilCut(t *testing.T, dir string) {
 	v, err := Open(testConfig(dir), 0, nil, func() time.Time { return testNow }, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -92,8 +92,8 @@ func runUntilCut(t *testing.T, dir string) {
 	}
 }
 
-// TestPowerCut cuts the power of a file system under a busy replica: what a
-// checkpoint promised is there, and a replay from it gives what the log says.
+// TestPowerCut cuts the power of a file system under a busy replica. The data up to the last
+// checkpoint must survive, and a replay from there must reach the state of a reference replica.
 // It needs root, loop devices and ext4.
 func TestPowerCut(t *testing.T) {
 	if dir := os.Getenv(cutDir); dir != "" {
@@ -133,7 +133,7 @@ func cutPower(t *testing.T, volume *powercut.Volume, checkpoints int, how powerc
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		text, ok := strings.CutPrefix(lines.Text(), "checkpoint ")
 		if !ok {
-			t.Logf("replica says %s", lines.Text())
+			t.Logf("replica output: %s", lines.Text())
 			continue
 		}
 		n, err := strconv.ParseUint(text, 10, 64)
@@ -152,8 +152,8 @@ func cutPower(t *testing.T, volume *powercut.Volume, checkpoints int, how powerc
 	return at
 }
 
-// replayAfterCut opens what is left, replays the log from the checkpoint and
-// compares the replica with one that never failed.
+// replayAfterCut reopens the replica, replays the log from the checkpoint, and compares the result
+// with a replica that never failed.
 func replayAfterCut(t *testing.T, volume *powercut.Volume, at id.Index, reference *Vnode) {
 	t.Helper()
 	v, err := Open(testConfig(filepath.Join(volume.Dir(), "v")), 0, nil, func() time.Time { return testNow }, slog.New(slog.DiscardHandler))
@@ -166,7 +166,7 @@ func replayAfterCut(t *testing.T, volume *powercut.Volume, at id.Index, referenc
 		}
 	}()
 	if v.current.Load().openedAt < at {
-		t.Errorf("checkpoint %d was reached, only %d is there", at, v.current.Load().openedAt)
+		t.Errorf("checkpoint %d was reached, but the store has only entry %d", at, v.current.Load().openedAt)
 	}
 	end := max(v.current.Load().openedAt, at) + 20
 	for index := at + 1; index <= end; index++ {

@@ -201,8 +201,8 @@ func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (
 const freeTombstones = 4
 
 // CheckDelete returns an ErrCatalogFull if the catalog is at its limit and op would add a range
-// tombstone to a table that already has freeTombstones. op must be a result of Pick, which fixes
-// the set of tables that it affects. CheckDelete reserves nothing.
+// tombstone to a table that already has freeTombstones. op must be a result of SelectTables, which
+// fixes the set of tables that it affects. CheckDelete reserves nothing.
 func (v *Vnode) CheckDelete(op Delete) error {
 	s, err := v.enter()
 	if err != nil {

@@ -42,7 +42,7 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 			for i := range int64(2 * foldBlocks) { // these are folded with the old blocks
 				write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
 			}
-			// Each reader calls sample with its results. sample ends it once all blocks have begun.
+			// Each reader calls sample with its results. sample stops it once all blocks are open.
 			check := func(name string, read func(sample func(last int64) error) error) {
 				before, peak := liveHeap(), int64(0)
 				err := read(func(last int64) error {
@@ -126,7 +126,7 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 // Apply must not rewrite the recent rows of a table with columns that were added since: one
 // INSERT could make it do so for thousands of child tables.
 func TestAddedColumnsDoNotInflateTails(t *testing.T) {
-	const narrowRows, rows = 60, 400 // a tail is due after 64 to 320 rows
+	const narrowRows, rows = 60, 400 // a tail is packed after 64 to 320 rows
 	v, _ := leader(t, testConfig(t.TempDir()))
 	wide := widestColumns()[:256]
 	write(t, v, CreateTable{Name: "t", Columns: wide[:2]})

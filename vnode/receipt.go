@@ -18,7 +18,8 @@ type StreamID struct {
 	Pipe         uint64
 }
 
-// StreamCheckpoint is a vgroup's checkpoint of an incoming stream. It is stored atomically with the rows.
+// StreamCheckpoint is a vgroup's progress in an incoming stream. It is stored atomically with the
+// rows.
 type StreamCheckpoint struct {
 	// Count increases by one with each delivery. A delivery takes effect only if it is based on
 	// the current count (P3). That makes retries and deliveries from a former leader harmless,
@@ -132,8 +133,8 @@ func (s *state) receiptLocked(of StreamID) StreamCheckpoint {
 	return StreamCheckpoint{Count: s.piping.receiptsFrom}
 }
 
-// resetReceipts forces a full resync of the incoming streams of this vgroup, except those from the
-// cluster spared, which may be zero.
+// resetStreamCheckpoints forces a full resync of the incoming streams of this vgroup. It leaves out
+// those from the cluster except, which may be zero.
 func (a *applier) resetReceipts(spared id.Cluster) {
 	s, sparedPrefix := a.state.store, binary.AppendUvarint([]byte{keyStreamCheckpoint}, uint64(spared))
 	var keys [][]byte
@@ -192,7 +193,7 @@ func (a *applier) putPiped(t *Table, b *pipedBlock) error {
 	return a.putRows(t, b.newest, b.oldest(), b.block, &b.head)
 }
 
-// pipedBlock is a block that is sent between clusters. In a parcel, its table is an index into
+// pipedBlock is a block that is sent between clusters. In a pipeBatch, its table is an index into
 // pipeBatch.tables.
 type pipedBlock struct {
 	shippedBlock
@@ -201,7 +202,7 @@ type pipedBlock struct {
 	path []id.Cluster
 }
 
-// earliest returns a lower bound of the HLC timestamps in the block. It does not need b.head.
+// earliest returns a lower bound of the HLC timestamps in the block. It does not need b.header.
 func (b *pipedBlock) earliest() hlc.Timestamp {
 	flags, merged := b.block[0], b.path[0] >= resyncPathFlag
 	if flags&flagStamps != 0 || merged && flags&versionMask == partialVersion {

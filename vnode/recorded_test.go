@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// recordedStore writes what testdata/store holds: several files, pages and windows, rows in parts,
-// a range tombstone and a table with two series.
+// recordedStore writes the contents of testdata/store: several files, pages and windows, partial
+// rows, a range tombstone and a table with two series.
 func recordedStore(t *testing.T) *Vnode {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
@@ -32,8 +32,8 @@ func recordedStore(t *testing.T) *Vnode {
 	return v
 }
 
-// The files of the first version of the store are read for ever. Before release 0.1.0, deleting
-// testdata/store records them again.
+// Every later version must read the files of the first version of the store. Before release 0.1.0,
+// deleting testdata/store records them again.
 func TestRecordedStore(t *testing.T) {
 	today, cfg := recordedStore(t), testConfig(t.TempDir())
 	if _, err := os.Stat("testdata/store"); os.IsNotExist(err) {
@@ -48,7 +48,7 @@ func TestRecordedStore(t *testing.T) {
 	}
 }
 
-// A block of one row in parts is only ever in the log.
+// A block with one partial row is normally only in the log, so testdata/store does not cover it.
 func TestPartialRowGolden(t *testing.T) {
 	golden.Promise(t, "block-part.golden", appendOneRow(nil, &placed{rows: only(1, numbers(1, 0, 7)), places: []int{1}}, 2, 0, 1))
 }

@@ -188,7 +188,7 @@ type repairs struct {
 
 	copyWanted atomic.Bool // a snapshot was refused because of the current damage
 
-	// Guarded by turn:
+	// Guarded by sem:
 	advanced time.Time // when damaged ranges were last found or filled
 	gaveUp   time.Time
 	reread   time.Time
@@ -377,8 +377,8 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	return p.Encode(), nil
 }
 
-// Scrub reads and verifies all files of the replica. It calls rest with the size of each chunk
-// that it has read. rest throttles the scrub by blocking.
+// Scrub reads and verifies all files of the replica. It calls throttle with the size of each chunk
+// that it has read. throttle limits the rate of the scrub by blocking.
 //
 // Corruption is not returned as an error: Run repairs it, and Damage reports it until then. An
 // error means that the scrub is incomplete. It is the cause of ctx, ErrClosed, ErrReplaced, or

@@ -33,7 +33,7 @@ func rowFiles(t testing.TB, v *Vnode) []string {
 	return paths
 }
 
-// flipAt changes a bit at an offset; a negative one counts from the end.
+// flipAt returns a function that flips a bit at an offset. A negative offset counts from the end.
 func flipAt(at int) func([]byte) []byte {
 	return func(b []byte) []byte { b[(at+len(b))%len(b)] ^= 1; return b }
 }
@@ -49,11 +49,12 @@ func wantSame(t testing.TB, v, like *Vnode) {
 	}
 }
 
-// wantSound does the work that is due. Then the files are right, and have all rows.
+// wantHealthy runs all pending compactions and repairs. It then checks that the files of v are
+// undamaged, and that v has the same rows as reference.
 func wantSound(t testing.TB, v, like *Vnode) {
 	t.Helper()
 	mergeAll(t, v)
-	v.current.Load().repair(t.Context()) // what that has found
+	v.current.Load().repair(t.Context()) // repair the damage that compaction has found
 	mergeAll(t, v)
 	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().Problem != "" {
 		t.Fatalf("still damaged: %+v", v.Damage())
@@ -61,16 +62,16 @@ func wantSound(t testing.TB, v, like *Vnode) {
 	wantSame(t, v, like)
 }
 
-// twins is two replicas of the tables t0, t1, ... of st. a leads, and has them in one file of two
-// pages; b in two files, and other blocks.
+// replicaPair is two replicas with the child tables t0, t1, ... of st. a is the leader, and has
+// them in one file of two pages. b has them in two files, with different blocks.
 type twins struct {
 	*testing.T
 	a, b  *Vnode
 	log   *testLog
-	apart bool // a does not reach b
+	apart bool // a cannot reach b
 }
 
-const twinTables, twinRows = 70, 40_000 // rows of t0, which has more than a patch takes; the others have 20
+const twinTables, twinRows = 70, 40_000 // t0 has pairRows rows, more than one repair response holds; the others have 20
 
 func withTwins(t *testing.T, test func(*twins)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -106,7 +107,7 @@ func (p *twins) insert(table, from, n int) {
 	write(p, p.a, Insert{Tables: []TableRows{{Table: fmt.Sprint("t", table), Using: using, Rows: rows}}})
 }
 
-// kill starts a again with what it has flushed, and replays the log.
+// kill restarts a without a flush, and replays the log.
 func (p *twins) kill() {
 	p.a.Abandon()
 	must(p, p.a.Close())
@@ -137,7 +138,7 @@ func (p *twins) spoil(what string) {
 	}
 }
 
-// TestWhateverIsLostIsFetched, with its versions: a later part of a row, and a DELETE, still hold.
+// Lost rows are fetched with their versions, so a later partial write and a DELETE still apply.
 func TestWhateverIsLostIsFetched(t *testing.T) {
 	for what := range spoilers {
 		t.Run(what, func(t *testing.T) {
@@ -147,7 +148,7 @@ func TestWhateverIsLostIsFetched(t *testing.T) {
 				p.spoil(what)
 				must(p, p.read("st", Range{}))
 				if catchUp(p, p.b, p.log); p.a.Damage().Problem == "" {
-					p.Error("no damage is told of")
+					p.Error("no damage is reported")
 				}
 				wantSame(p, p.a, p.b)
 				p.apart = true
@@ -161,7 +162,7 @@ func TestWhateverIsLostIsFetched(t *testing.T) {
 	}
 }
 
-// TestReadersGoOnBehindARepair: no row comes twice, and none is left out.
+// A scan that resumes after a repair neither repeats nor omits a row.
 func TestReadersGoOnBehindARepair(t *testing.T) {
 	for _, req := range []ScanRequest{{}, {Descending: true}, {Limit: twinRows - 7}} {
 		withTwins(t, func(p *twins) {
@@ -181,7 +182,7 @@ func TestReadersGoOnBehindARepair(t *testing.T) {
 	})
 }
 
-// TestSecondExportIsRepaired, however many blocks of a file are lost.
+// The second export succeeds, however many blocks of a file are lost.
 func TestSecondExportIsRepaired(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		p.spoil("sectors")
@@ -193,7 +194,7 @@ func TestSecondExportIsRepaired(t *testing.T) {
 	})
 }
 
-// TestBothAreDamaged: each repairs the other, with nothing but a scrub to tell them.
+// Two damaged replicas repair each other. Only a scrub detects the damage.
 func TestBothAreDamaged(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		want := mustDigest(p, p.a)
@@ -213,7 +214,7 @@ func TestBothAreDamaged(t *testing.T) {
 	})
 }
 
-// TestOnlyWhatBothHaveLostIsLost: one a whole file, the other a block of it.
+// One replica loses a whole file, and the other one block of it. Only that block's rows are lost.
 func TestOnlyWhatBothHaveLostIsLost(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		p.spoil("file")
@@ -228,7 +229,7 @@ func TestOnlyWhatBothHaveLostIsLost(t *testing.T) {
 	})
 }
 
-// TestRepairMindsTheLog: nothing is taken from a replica that lacks entries of the file, nor from one
+// A replica takes no repair data from a peer that lacks entries of the damaged file, or from a peer
 // that is ahead.
 func TestRepairMindsTheLog(t *testing.T) {
 	withTwins(t, func(p *twins) {
@@ -248,7 +249,8 @@ func TestRepairMindsTheLog(t *testing.T) {
 	})
 }
 
-// TestFileStaysUntilItsRowsAreFlushed: a kill in between has them fetched again.
+// A damaged file is kept until the fetched rows are flushed. After an earlier crash, they are
+// fetched again.
 func TestFileStaysUntilItsRowsAreFlushed(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		p.spoil("block")
@@ -258,13 +260,14 @@ func TestFileStaysUntilItsRowsAreFlushed(t *testing.T) {
 			must(p, p.a.current.Load().store.Compact(p.Context()))
 		}
 		if p.kill(); p.a.Damage().Problem == "" {
-			p.Error("the damage is forgotten")
+			p.Error("the damage is not reported after a restart")
 		}
 		wantSound(p, p.a, p.b)
 	})
 }
 
-// TestNoBlockIsKeptTwice: the gaps of a lost file cover the blocks of another one.
+// The damaged ranges of a lost file cover blocks of another file. The repair must not duplicate
+// those blocks.
 func TestNoBlockIsKeptTwice(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		p.insert(1, 100, 1)
@@ -279,8 +282,8 @@ func TestNoBlockIsKeptTwice(t *testing.T) {
 	})
 }
 
-// TestNoOtherCopy: the error names what is lost, the rest is served, no copy is made that lacks rows,
-// and each way out ends it.
+// Without a reachable peer, the error names the lost rows, the other rows are served, and snapshots
+// are refused. Each remedy clears the damage.
 func TestNoOtherCopy(t *testing.T) {
 	first := Range{From: testNow.UnixMilli(), To: testNow.UnixMilli() + blockRows}
 	for name, wayOut := range map[string]func(*twins){
@@ -307,7 +310,7 @@ func TestNoOtherCopy(t *testing.T) {
 				}
 				must(p, errors.Join(p.read("t1", Range{}), p.read("t0", Range{From: first.To, To: 2 * first.To})))
 				if _, err := p.a.Snapshot(); !errors.Is(err, ErrDamaged) {
-					p.Errorf("a copy: got %v, want ErrDamaged", err)
+					p.Errorf("snapshot: got %v, want ErrDamaged", err)
 				}
 				wayOut(p)
 				catchUp(p, p.b, p.log)
@@ -318,7 +321,7 @@ func TestNoOtherCopy(t *testing.T) {
 	}
 }
 
-// TestMergeCopiesNoBadByte: it is the first to meet one.
+// If a compaction is the first to read a corrupt block, it fails and does not copy the block.
 func TestMergeCopiesNoBadByte(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		for i := range 6 {

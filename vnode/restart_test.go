@@ -19,7 +19,7 @@ func applyCuts(t testing.TB, v *Vnode, first, last id.Index) {
 	}
 }
 
-// TestHalfABatchIsNeverFlushed: Apply has failed behind entries that it has taken.
+// If Apply fails in the middle of a batch, the earlier entries of that batch are not flushed.
 func TestHalfABatchIsNeverFlushed(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 4)
@@ -35,9 +35,8 @@ func TestHalfABatchIsNeverFlushed(t *testing.T) {
 	}
 }
 
-// TestInsertBehindADrop applies rows that were proposed by a table's id just
-// before it was dropped: they are not stored, and the answer says so, on every
-// replica.
+// An insert that refers to a table by id is applied just after the table was dropped. Its outcome
+// must be faultNoTable.
 func TestInsertBehindADrop(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	create := CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)}
@@ -68,7 +67,7 @@ func TestInsertBehindADrop(t *testing.T) {
 	}
 }
 
-// TestDigestBesideApply takes digests while a long batch is applied: what they show are whole entries.
+// Digests that are taken while a long batch is applied reflect only whole entries.
 func TestDigestBesideApply(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 60)
@@ -100,8 +99,8 @@ func TestDigestBesideApply(t *testing.T) {
 	}
 }
 
-// TestInsertWholeOrNotAtAll: one of two tables is dropped while an insert is on its
-// way. The rows of the other are not stored either, so it can be repeated.
+// One of two tables is dropped while an insert is in flight. The rows of the other table are not
+// stored either, so the insert can be retried.
 func TestInsertWholeOrNotAtAll(t *testing.T) {
 	var v *Vnode
 	l := &testLog{}
@@ -112,7 +111,7 @@ func TestInsertWholeOrNotAtAll(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		write(t, v, CreateTable{Name: name, Columns: tableColumns(sensorColumns...)})
 	}
-	l.fail = func(n int) error { // the entry is made, and the drop gets before it
+	l.fail = func(n int) error { // commit the drop just before the insert's entry
 		l.fail = nil
 		op := Trash{Name: "a"}
 		head := entryHead{first: v.position().stamp + 1, origin: testCluster, count: 1}
@@ -125,7 +124,7 @@ func TestInsertWholeOrNotAtAll(t *testing.T) {
 	both := Insert{Tables: []TableRows{{Table: "a", Rows: noisyRows(2)}, {Table: "b", Rows: noisyRows(3)}}}
 	_, err := v.Write(t.Context(), Statement{ID: StatementID{5, 5}, Op: both})
 	if !errors.Is(err, ErrNoTable) {
-		t.Errorf("got %v, want that there is no table", err)
+		t.Errorf("got %v, want ErrNoTable", err)
 	}
 	wantLines(t, scanText(t, v, ScanRequest{Table: "b"}))
 }

@@ -60,7 +60,7 @@ func (v *Vnode) fill(ctx context.Context, tables []TableRows, at version) error 
 }
 
 // absentCells returns rows with NULL in place of every cell that the table has, and without
-// the existing rows that would gain nothing. The result is valid for the returned shape.
+// the existing rows that would gain nothing. The result is valid for the returned schema hash.
 func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (out *sql.Rows, shape SchemaHash, err error) {
 	times := rows.Timestamps
 	if len(times) == 0 {
@@ -87,7 +87,7 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (
 }
 
 // subtractFrom returns rows without the cells that are already stored.
-// The reading must have the columns of rows.
+// The snapshot must have the columns of rows.
 func (in *querySnapshot) subtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
 	if len(in.tables) != 1 {
 		return nil, ErrNoTable // a super table has taken the name

@@ -74,7 +74,7 @@ func TestRestoredNullKeepsUnshippedValue(t *testing.T) {
 	wantOnBoth(t, a, b, "p 1 7 1")
 }
 
-// interposed runs a function once, before the second statement that the vnode prepares.
+// beforeSecondWrite calls do once, before the second statement that the vnode prepares.
 func interposed(v *Vnode, do func()) {
 	calls := 0
 	v.cfg.CheckWriteSpace = func() error {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestCopyBrokenOffOften: each loader goes on behind the files of the one before.
+// A transfer is interrupted many times. Each loader resumes after the files of the previous one.
 func TestCopyBrokenOffOften(t *testing.T) {
 	const index, breaks = 120, 18
 	from := openTest(t, testConfig(t.TempDir()), nil)
@@ -14,10 +14,10 @@ func TestCopyBrokenOffOften(t *testing.T) {
 	for i := range breaks {
 		c := mustReceive(t, v, 1, index)
 		if i > 0 && c.After() == nil {
-			t.Fatalf("the copy begins again after break %d", i)
+			t.Fatalf("the transfer restarted after interruption %d", i)
 		}
 		if pieces(t, n, c, 1) {
-			t.Fatalf("the copy is whole after %d pieces", i)
+			t.Fatalf("the snapshot is complete after only %d chunks", i)
 		}
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
@@ -34,8 +34,7 @@ func TestCopyBrokenOffOften(t *testing.T) {
 	}
 }
 
-// TestCopyWrittenTwice: files that were synced and not noted before the process
-// died are fetched again.
+// Files that were synced, but not recorded in the progress file before a crash, are fetched again.
 func TestCopyWrittenTwice(t *testing.T) {
 	const index = 120
 	from := openTest(t, testConfig(t.TempDir()), nil)
@@ -47,14 +46,14 @@ func TestCopyWrittenTwice(t *testing.T) {
 	must(t, in.sync())
 	pieces(t, n, c, 1)
 	kept := fmt.Sprintf("%x", in.kept)
-	// The files reach the disk, the note of them does not.
+	// Sync the files without updating the progress file.
 	if _, err := in.load.Cut(); err != nil {
 		t.Fatal(err)
 	}
 	die(t, v, 0, func(left *Vnode) {
 		c := mustReceive(t, left, 1, index)
 		if got := fmt.Sprintf("%x", c.After()); got != kept {
-			t.Errorf("the copy goes on from %s, noted is %s", got, kept)
+			t.Errorf("the transfer resumes after %s, want %s", got, kept)
 		}
 		finish(t, n, c)
 		if err := left.Install(index); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// The batch to compare with has no roster, and is kept from the short cut by having Skips.
+// The reference batch uses no shared TableCache, and sets Skips to disable the fast path.
 func TestRosterChangesNoBatch(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, CreateTable{Name: "d", Columns: createPumps.Columns})
@@ -50,14 +50,14 @@ func TestRosterChangesNoBatch(t *testing.T) {
 	}
 }
 
-// The short cuts take a block for what the long way takes it.
+// FuzzSingleRow checks that the fast paths interpret a block as the general path does.
 func FuzzSingleRow(f *testing.F) {
 	columns := []sql.Column{{Name: "n", Type: sql.TypeInt}, {Name: "v", Type: sql.TypeDouble}, {Name: "s", Type: sql.TypeVarchar, Length: 2}}
 	for _, text := range []string{"\x02ab", "\x03abc", "\x01ab", "\x02a", ""} {
 		f.Add(append([]byte{plainRow, 1, 9, 7, 1, 5}, text...))
 	}
 	f.Fuzz(func(t *testing.T, block []byte) {
-		head := blockHeader{stamped: true, timesBytes: 1} // of an earlier block
+		head := blockHeader{stamped: true, timesBytes: 1} // left over from an earlier block
 		want, wrong := parseHead(block)
 		if err := head.parse(block); (err == nil) != (wrong == nil) || !reflect.DeepEqual(head, want) {
 			t.Fatalf("got %+v, %v, want %+v, %v", head, err, want, wrong)

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// TestRun lets everything work at once: writers, readers, checkpoints, digests
-// and the store's work, and then closes.
+// TestRun runs writers, readers, checkpoints, digests and the store's background work concurrently,
+// and then closes the replica.
 func TestRun(t *testing.T) {
 	l := &testLog{}
 	v := openTest(t, testConfig(t.TempDir()), l)
@@ -74,12 +74,12 @@ func TestRun(t *testing.T) {
 	}
 	running.Wait()
 	if _, err := v.Write(t.Context(), Statement{Op: noChange}); err == nil {
-		t.Error("a closed replica takes a statement")
+		t.Error("a closed replica accepted a statement")
 	}
 	if err := v.Scan(t.Context(), ScanRequest{Table: "st"}, nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("scan of a closed replica: got %v", err)
 	}
 	if blocks := countBlocks(t, openTest(t, v.cfg, nil)); blocks >= writers*each/2 {
-		t.Errorf("%d blocks for %d rows: nothing was merged", blocks, writers*each)
+		t.Errorf("%d blocks for %d rows: nothing was compacted", blocks, writers*each)
 	}
 }

@@ -48,7 +48,7 @@ type Schema struct {
 
 	changed objectID     // the statement that created this version
 	all     []sql.Column // see All
-	layout  uint64       // hash of all and tags; see Shape
+	layout  uint64       // hash of all and tags; see Hash
 	tags    []sql.Column // super tables only
 	vacant  []int        // the slots of dropped tags, in ascending order; see maxTagSlots
 	naming  naming
@@ -63,14 +63,14 @@ type Schema struct {
 // order, and of the log position of the last change. The position alone is not
 // unique: one statement can alter several tables.
 //
-// A host that lays out rows by a cached or replicated schema sends its Shape along,
+// A host that lays out rows by a cached or replicated schema sends its hash along,
 // and the leader refuses the rows if the table has another. Zero matches any schema.
 type SchemaHash uint64
 
-// Shape returns the shape of the newest version.
+// Hash returns the SchemaHash of the newest version.
 func (s *Schema) Shape() SchemaHash { return SchemaHash(s.layout ^ uint64(s.changed)) }
 
-// fits reports whether data that was laid out for shape h is valid for schema s.
+// matches reports whether data that was laid out for the schema with hash h is valid for s.
 func (h SchemaHash) fits(s *Schema) bool { return h == 0 || h == s.Shape() }
 
 // All returns the timestamp column followed by the columns of the newest version. The caller must
@@ -152,7 +152,7 @@ type Table struct {
 	Created time.Time
 
 	id     objectID
-	series store.Series              // the series that receives new rows; see erasure.go
+	series store.Series              // the series that receives new rows; see seriesKey
 	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
 	tags   atomic.Pointer[tagValues] // child tables only; written by Apply only
 	history

@@ -13,8 +13,8 @@ import (
 
 func noRest(context.Context, int) error { return nil }
 
-// filled makes a replica with enough rows for several blocks, closes it, and returns
-// its only file of rows.
+// closedReplica creates a replica with several blocks and closes it. It returns the configuration
+// and the path of the only row file.
 func filled(t testing.TB) (cfg Config, path string) {
 	t.Helper()
 	cfg = testConfig(t.TempDir())
@@ -54,7 +54,7 @@ func change(t testing.TB, path string, how func(content []byte) []byte) {
 	}
 }
 
-// TestOpenDamaged: records that are damaged are an error of their replica.
+// Open returns ErrDamaged if the records file is damaged.
 func TestOpenDamaged(t *testing.T) {
 	cfg, path := filled(t)
 	path = filepath.Join(filepath.Dir(path), "00000002.records")
@@ -90,8 +90,8 @@ func TestOpenDamaged(t *testing.T) {
 	}
 }
 
-// TestScrub: it reads every byte once, goes on behind a finding, and has manifest and records written
-// again. (FuzzFile of the store changes each byte of a file.)
+// A scrub reads every byte once and continues after it finds damage. Damaged manifests and records
+// are rewritten. (FuzzFile in package store changes each byte of a file.)
 func TestScrub(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		v := p.b
@@ -107,7 +107,7 @@ func TestScrub(t *testing.T) {
 		}
 		err := v.Scrub(p.Context(), func(_ context.Context, bytes int) error { read += bytes; return nil })
 		if err != nil || read != size || v.Damage().Problem != "" {
-			p.Fatalf("a sound store: %d of %d bytes read, %v, %+v", read, size, err, v.Damage())
+			p.Fatalf("undamaged store: %d of %d bytes read, %v, %+v", read, size, err, v.Damage())
 		}
 		for _, pattern := range []string{"*.rows", "*.records", "*.manifest"} {
 			for _, path := range find(pattern) {
@@ -123,25 +123,25 @@ func TestScrub(t *testing.T) {
 	})
 }
 
-// TestScrubHoldsNoRoom: it lets go of a file that is swept meanwhile.
+// A scrub releases a file that a concurrent compaction has made obsolete.
 func TestScrubHoldsNoRoom(t *testing.T) {
 	withTwins(t, func(p *twins) {
 		write(p, p.a, Trash{Stable: true, Name: "st"})
 		read := 0
 		must(p, p.a.Scrub(p.Context(), func(_ context.Context, bytes int) error {
 			if mergeAll(p, p.a); len(rowFiles(p, p.a)) > 0 {
-				p.Error("the file stays")
+				p.Error("the obsolete file was not removed")
 			}
 			read += bytes
 			return nil
 		}))
 		if read > 100_000 {
-			p.Errorf("it has read on: %d bytes", read)
+			p.Errorf("the scrub continued to read the obsolete file: %d bytes", read)
 		}
 	})
 }
 
-// TestScrubEnds: what ends a scrub is no damage.
+// A scrub that is canceled, or whose replica is closed, returns that cause and not ErrDamaged.
 func TestScrubEnds(t *testing.T) {
 	cfg, _ := filled(t)
 	v := openTest(t, cfg, nil)
@@ -162,8 +162,7 @@ func TestScrubEnds(t *testing.T) {
 	}
 }
 
-// TestScrubBesideMerges: a file that is merged into others while it is read is
-// no damage.
+// A file that is compacted while a scrub reads it is not reported as damaged.
 func TestScrubBesideMerges(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
@@ -194,6 +193,6 @@ func TestScrubBesideMerges(t *testing.T) {
 	close(done)
 	scrubbing.Wait()
 	if scrubs == 0 {
-		t.Error("no scrub has ended")
+		t.Error("no scrub has completed")
 	}
 }

@@ -138,7 +138,7 @@ type changed struct {
 // whole table.
 const maxSpans = 4
 
-// note records that rows in span were written with an HLC timestamp of at least stamp. If there
+// note records that rows in span were written with an HLC timestamp of at least hlcTime. If there
 // are too many spans, it merges the two closest.
 func (c changes) note(table objectID, span Range, stamp hlc.Timestamp) {
 	if c == nil {
@@ -193,7 +193,7 @@ func (x *changed) gap(i int) uint64 {
 // later catalog change was applied.
 func (s *splitState) admits(t fencingToken) bool { return t.round > s.closed && !t.before(s.last) }
 
-// adoptTables applies a tablesShipment. It is a barrier: the added objects take the ids that
+// adoptTables applies a catalogBatch. It is a barrier: the added objects take the ids that
 // follow its own log position, which it returns in the outcome.
 func (a *applier) adoptTables(d *decoder) (outcome, error) {
 	in, added := d.tablesShipment()

@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// TestShape: rows that were laid out by other columns than the table has are
-// refused, unless they are a repetition of what was stored when it had them.
+// Rows that were laid out for an outdated schema are refused, unless the statement is a duplicate
+// of one that was stored under that schema.
 func TestShape(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)})
@@ -16,7 +16,7 @@ func TestShape(t *testing.T) {
 	write(t, v, CreateChild{Name: "c", Using: Using{Stable: "st", Tags: []sql.Value{{}}}})
 	old, super := v.Table("t").Schema().Shape(), v.Stable("st").Schema().Shape()
 	if child := v.Table("c").Schema().Shape(); old == super || child != super {
-		t.Errorf("shapes of a table, a super table and its child: %d, %d, %d", old, super, child)
+		t.Errorf("schema hashes of a table, a super table and its child: %d, %d, %d", old, super, child)
 	}
 	insert := Statement{ID: StatementID{1, 1}, Op: Insert{Tables: []TableRows{{Table: "t", Rows: numbers(1, 2, 3), Shape: old}}}}
 	if _, err := v.Write(t.Context(), insert); err != nil {
@@ -33,7 +33,7 @@ func TestShape(t *testing.T) {
 }
 
 // A pipe alters several tables at one log position. Hosts reuse a cached schema for
-// every table with the same shape, so the shapes must still differ.
+// every table with the same schema hash, so the hashes must still differ.
 func TestTablesAlteredTogetherHaveDistinctShapes(t *testing.T) {
 	a, b := newSites(t)
 	a.run(
@@ -49,6 +49,6 @@ func TestTablesAlteredTogetherHaveDistinctShapes(t *testing.T) {
 		t.Fatalf("the new column did not arrive: %v, %v", p1.Live(), p2.Live())
 	}
 	if p1.Shape() == p2.Shape() {
-		t.Errorf("%v and %v both have shape %d", p1.Live(), p2.Live(), p1.Shape())
+		t.Errorf("%v and %v both have schema hash %d", p1.Live(), p2.Live(), p1.Shape())
 	}
 }

@@ -86,8 +86,8 @@ func (s *successor) workOn(tables []item, due changes) map[item]*changed {
 	return work
 }
 
-// handshake fences off former Shippers, and sets s.has to the items that the successor already has. It
-// returns the ids of the successor's other objects, which must be removed.
+// handshake fences off former Shippers, and sets s.ids to the items that the successor already has.
+// It returns the ids of the successor's other objects, which must be removed.
 func (s *successor) handshake(ctx context.Context, m *splitSnapshot, items []item) ([]objectID, error) {
 	if _, err := s.change(ctx, m, catalogBatch{}); err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (s *successor) handshake(ctx context.Context, m *splitSnapshot, items []ite
 	return slices.Sorted(maps.Values(there)), nil
 }
 
-// forget removes everything except items from s.has, and returns the removed ids.
+// retainOnly removes everything except items from s.ids, and returns the removed ids.
 func (s *successor) forget(items []item) []objectID {
 	was, kept := s.has, 0
 	for _, it := range items {
@@ -188,7 +188,7 @@ type rowSender struct {
 	blocks       []byte // the encoded blocks of the next batch
 	count        int    // number of blocks
 	decodedBytes int    // decoded size of the blocks
-	work         int    // bytes since the last pause
+	work         int    // bytes since the last call of Route.Throttle
 }
 
 const (
@@ -263,7 +263,7 @@ func (c *rowSender) send(ctx context.Context) error {
 	return c.throttle(ctx, shippedCost*len(request))
 }
 
-// comparison is the state of one call of survey.
+// comparison is the state of one call of findMissingRows.
 type comparison struct {
 	to      *successor
 	lacking changes
@@ -320,7 +320,7 @@ func (x *comparison) add(ctx context.Context, it item, span Range, s *rowHasher)
 	return x.ask(ctx)
 }
 
-// ask sends the pending checksums, and records the ranges that differ in x.lacking.
+// send sends the pending checksums, and records the ranges that differ in x.missing.
 func (x *comparison) ask(ctx context.Context) error {
 	same, err := x.to.route.Send(ctx, x.to.number, append([]byte{askRows}, x.body...))
 	if err != nil {

@@ -118,7 +118,7 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	return m.final && err == nil, err
 }
 
-// partition partitions items into the super tables and the tables of each successor, and resets the
+// partition divides items into the super tables and the tables of each successor, and resets the
 // progress.
 func (s *Shipper) partition(items []item) (stables []item, tables [][]item) {
 	tables = make([][]item, len(s.successors))
@@ -136,7 +136,7 @@ func (s *Shipper) partition(items []item) (stables []item, tables [][]item) {
 }
 
 // A split resumes by comparing the old vgroup with each successor. Tables are compared by
-// fingerprint, and ranges of rows by row checksum (see summer).
+// fingerprint, and ranges of rows by row checksum (see rowHasher).
 
 // item is a snapshot of the definition of a table or super table, live or in the trash. Any
 // change other than to its rows produces a different item, which is shipped again.
@@ -321,8 +321,8 @@ const (
 	surveyRows      = 1 << 18 // rows in all ranges
 )
 
-// fencingToken is a fencing token that orders the batches of all leaders of a group. A successor rejects
-// batches with a stale token.
+// fencingToken orders the batches of all leaders of a group. A successor rejects batches with a
+// stale token.
 type fencingToken struct {
 	round    uint64
 	term     id.Term // the term of the sending leader
@@ -380,7 +380,7 @@ func (d *decoder) tablesShipment() (s catalogBatch, added []object) {
 	return s, added
 }
 
-// shippedBlock is one block in a batch of rows. A batch is a ticket followed by such blocks.
+// shippedBlock is one block in a batch of rows. A batch is a fencingToken followed by such blocks.
 type shippedBlock struct {
 	table  objectID
 	newest version // newest version; applies to all rows unless they have their own

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// splitting is a vgroup with its successors, over a wire that delivers everything twice.
+// testSplit is a vgroup and its successors, connected by a network that delivers each request twice.
 type splitting struct {
 	old  *Vnode
 	log  *testLog
@@ -23,8 +23,8 @@ type splitting struct {
 	logs []*testLog
 
 	mu       sync.Mutex
-	requests [][][]byte // by successor, lost ones too
-	breaks   int        // the wire loses the request that brings this to zero
+	requests [][][]byte // by successor, including lost requests
+	breaks   int        // decremented by each request; the one that makes it zero is lost
 }
 
 var errWire = errors.New("wire is broken")
@@ -59,7 +59,7 @@ func (s *splitting) send(ctx context.Context, to int, request []byte) ([]byte, e
 	return s.next[to].Adopt(ctx, request)
 }
 
-// echo delivers an old request to each successor.
+// redeliver sends a random earlier request to each successor again.
 func (s *splitting) echo(ctx context.Context, rng *rand.Rand) {
 	for to, list := range s.requests {
 		if len(list) > 0 {
@@ -78,7 +78,8 @@ func (s *splitting) finish(t testing.TB, x *Shipper, round uint64) {
 	}
 }
 
-// holdings is all that some replicas have, the trash included: rows with their versions by table.
+// contents returns the rows and versions of all tables of the replicas, including the trash. The
+// keys are the encoded table records.
 func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -112,8 +113,8 @@ func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
 	return all
 }
 
-// Random statements go on between passes, while the wire breaks, masters change and old requests
-// arrive. With one successor the model goes on there, so its trash is tried, too.
+// Random statements run between passes, while requests are lost, the leader changes and old
+// requests arrive. With one successor, the model then continues there, which also tests its trash.
 func TestShippingModel(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds/3; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -166,7 +167,7 @@ func createSensor(name string) Op {
 	return CreateTable{Name: name, Columns: tableColumns(sensorColumns...)}
 }
 
-// Another master sends only what is missing, and the pass under the seal reads only what is new.
+// A new Shipper sends only the missing rows, and the pass under the seal reads only the new ones.
 func TestShippingGoesOn(t *testing.T) {
 	s, rng := newSplitting(t, 1), rand.New(rand.NewPCG(1, 1))
 	write(t, s.old, createSensor("t"))
@@ -187,7 +188,7 @@ func TestShippingGoesOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	if before, after := first.bytes.Load(), second.bytes.Load(); after == 0 || after > before/2 {
-		t.Errorf("%d bytes were sent before the break, and %d after it", before, after)
+		t.Errorf("%d bytes were sent before the interruption, and %d after it", before, after)
 	}
 	write(t, s.old, insertInto("t", 0, 1, 2))
 	write(t, s.old, insertInto("t", 1e6, 1, 2))
@@ -198,8 +199,8 @@ func TestShippingGoesOn(t *testing.T) {
 	}
 }
 
-// What clients write to a successor stays, whatever the clock of the old master was and whoever
-// still ships.
+// Writes to a successor win over shipped rows, even if the old leader's clock was ahead or a stale
+// Shipper is still running.
 func TestSuccessorTakesOver(t *testing.T) {
 	s := newSplitting(t, 1)
 	next, ahead := s.next[0], insertInto("t", 1, 1, 1)
@@ -217,7 +218,7 @@ func TestSuccessorTakesOver(t *testing.T) {
 	write(t, next, insertInto("t", 1, 5, 5))
 	s.old.LeaderChanged(2, id.UUID{1}, true)
 	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, errStaleBatch) {
-		t.Errorf("a master that has not heard of the switch: got %v, want %v", err, errStaleBatch)
+		t.Errorf("pass of a stale leader after the switch: got %v, want %v", err, errStaleBatch)
 	}
 	wantLines(t, scanText(t, next, ScanRequest{Table: "t"}), "t 1 5 5", "t 2 2 2")
 }
@@ -237,7 +238,7 @@ func TestSeal(t *testing.T) {
 	}
 	want("seal", v.Seal(ctx, 1), nil)
 	out, _ := v.submit(ctx, opCreateTable, StatementID{1, 1}, appendOp(nil, createSensor("t")))
-	want("a statement behind the seal in the queue", out.fault.err(), ErrSealed)
+	want("a statement queued after the seal", out.fault.err(), ErrSealed)
 	want("unseal, and the seal once more", errors.Join(v.Unseal(ctx, 1), v.Seal(ctx, 1)), nil)
 	want("the statement again", create(1), nil)
 	want("the next seal, and a late unseal", errors.Join(v.Seal(ctx, 3), v.Unseal(ctx, 1), v.Close()), nil)
@@ -268,7 +269,7 @@ func TestChangesCoverWhatWasNoted(t *testing.T) {
 	}
 }
 
-// No request stops the replica that it is sent to.
+// FuzzAdopt checks that no request makes Apply fail on the successor.
 func FuzzAdopt(f *testing.F) {
 	s := newSplitting(f, 1)
 	write(f, s.old, createSensor("t"))
@@ -283,13 +284,13 @@ func FuzzAdopt(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, request []byte) {
 		if _, err := s.next[0].Adopt(t.Context(), request); int(s.next[0].Applied()) != len(s.logs[0].entries) {
-			t.Fatalf("it is in the log, and can't be applied: %v", err)
+			t.Fatalf("an entry is in the log and cannot be applied: %v", err)
 		}
 	})
 }
 
-// BenchmarkSealedPass is what clients wait for in a vgroup of 100,000 tables, 1,000 of which
-// have a new row.
+// BenchmarkSealedPass measures how long clients wait for the final pass of a vgroup with 100,000
+// tables, 1,000 of which have a new row.
 func BenchmarkSealedPass(b *testing.B) {
 	s := newSplitting(b, 2)
 	write(b, s.old, CreateStable{Name: "s", Columns: tableColumns(sensorColumns...)})

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestCopyOutlivesAShortage: a whole copy that can't become a store, as the process
-// has no descriptor left, is finished later with what is there.
+// A fully received snapshot cannot be finished because the process has no free file descriptor. A
+// later attempt finishes it from the data that was already received.
 func TestCopyOutlivesAShortage(t *testing.T) {
 	const index = 60
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
@@ -21,12 +21,12 @@ func TestCopyOutlivesAShortage(t *testing.T) {
 	must(t, c.(*snapshotReceiver).sync())
 	err = withDescriptors(t, 0, func() error { return c.Finish(t.Context(), digest) })
 	if err == nil {
-		t.Fatal("the copy is finished without descriptors")
+		t.Fatal("the snapshot was finished without file descriptors")
 	}
 	must(t, c.Close())
 	c = mustReceive(t, to, 1, index)
 	if c.After() == nil {
-		t.Errorf("the copy begins again after: %v", err)
+		t.Errorf("the transfer restarted after: %v", err)
 	}
 	finish(t, n, c)
 	must(t, to.Install(index))
@@ -35,8 +35,7 @@ func TestCopyOutlivesAShortage(t *testing.T) {
 	}
 }
 
-// TestUnreadableCopyBeginsAgain: a copy that can never be opened is not tried for
-// ever.
+// A received snapshot that cannot be opened is discarded, and the transfer restarts.
 func TestUnreadableCopyBeginsAgain(t *testing.T) {
 	const index = 60
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
@@ -56,26 +55,26 @@ func TestUnreadableCopyBeginsAgain(t *testing.T) {
 		c := mustReceive(t, to, 1, index)
 		if c.After() == nil {
 			if try != 2 {
-				t.Errorf("the copy begins again at try %d, want %d", try, 2)
+				t.Errorf("the transfer restarted at attempt %d, want %d", try, 2)
 			}
 			finish(t, n, c)
 			break
 		}
 		pieces(t, n, c, -1)
 		if err := c.Finish(t.Context(), digest); err == nil {
-			t.Fatal("a damaged table is a copy")
+			t.Fatal("a snapshot with a damaged file was accepted")
 		}
 		must(t, c.Close())
 	}
 	must(t, to.Install(index))
 }
 
-// withDescriptors calls do while this process may open so many files more.
+// withDescriptors calls do while the process may open only the given number of additional files.
 func withDescriptors(t *testing.T, more uint64, do func() error) error {
 	t.Helper()
 	var was syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &was))
-	next, err := os.Open(os.DevNull) // the lowest that is free
+	next, err := os.Open(os.DevNull) // gets the lowest free descriptor
 	must(t, err)
 	free := uint64(next.Fd())
 	must(t, next.Close())

@@ -119,7 +119,7 @@ func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
 	return n.sum.hash.Sum(nil), nil
 }
 
-// runningDigest is the running digest of the records that were read in order.
+// runningDigest hashes the records that were read in order.
 type runningDigest struct {
 	hash  hash.Hash
 	after []byte // the key of the last hashed record

@@ -48,7 +48,7 @@ func mustSnapshot(t testing.TB, v *Vnode) consensus.Snapshot {
 	return n
 }
 
-// imageOf is what consensus says of a copy.
+// imageOf returns the consensus metadata of a snapshot at index.
 func imageOf(index id.Index) consensus.Image {
 	return consensus.Image{Index: index, Term: 3, Record: []byte("members")}
 }
@@ -62,8 +62,8 @@ func mustReceive(t testing.TB, v *Vnode, of byte, index id.Index) consensus.Inco
 	return c
 }
 
-// pieces hands over up to n pieces, all if n is negative. It reports whether the
-// copy has everything.
+// sendChunks transfers up to n chunks, or all if n is negative. It reports whether it has reached
+// the end of the snapshot.
 func pieces(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot, n int) (all bool) {
 	t.Helper()
 	for ; n != 0; n-- {
@@ -81,7 +81,7 @@ func pieces(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot
 	return false
 }
 
-// finish completes a copy.
+// finishTransfer sends the remaining chunks, and finishes and closes the incoming snapshot.
 func finish(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot) {
 	t.Helper()
 	pieces(t, from, to, -1)
@@ -94,9 +94,9 @@ func finish(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot
 	}
 }
 
-// testCopy copies the state that a replica has after some entries to one that
-// has fewer, with broken connections and restarts of the receiver, while the
-// sender goes on. Then the receiver is given the rest.
+// testSnapshotTransfer sends a snapshot, taken after some entries, to a replica that has applied no
+// more than those. The transfer is interrupted and the receiver restarts, while the sender applies
+// further entries. The receiver then applies the rest of the log.
 func testCopy(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
 	t.Helper()
 	has, sent := g.rng.IntN(len(entries)), 1+g.rng.IntN(len(entries)-1)
@@ -129,20 +129,20 @@ func testCopy(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 		}
 	}
 	if got := receiver.Applied(); got != id.Index(has) {
-		t.Errorf("with a copy beside it the state is at %d, want %d", got, has)
+		t.Errorf("before Install the state is at %d, want %d", got, has)
 	}
 	if g.rng.IntN(2) == 0 {
 		if err := receiver.Install(index); err != nil {
 			t.Fatal(err)
 		}
-	} else { // it dies before it could, but after the log has named the copy
+	} else { // stop after the log has recorded the snapshot, but before Install
 		if err := receiver.Close(); err != nil {
 			t.Fatal(err)
 		}
 		receiver = openAt(t, cfg, index)
 	}
 	if got := receiver.Applied(); got != index {
-		t.Errorf("with the copy of %d the state is at %d", index, got)
+		t.Errorf("after installing the snapshot at %d the state is at %d", index, got)
 	}
 	feed(t, g.rng, receiver, entries[sent:])
 	feed(t, g.rng, sender, later)
@@ -154,8 +154,7 @@ func testCopy(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 	g.check(receiver)
 }
 
-// TestCopyRemembers: a statement that was carried out before the copy is
-// answered from it, and not carried out again (R46).
+// A statement that was executed before the snapshot is deduplicated on the receiver (R46).
 func TestCopyRemembers(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
@@ -175,11 +174,11 @@ func TestCopyRemembers(t *testing.T) {
 	feed(t, rand.New(rand.NewPCG(1, 1)), to, l.entries[2:])
 	wantLines(t, scanText(t, to, ScanRequest{Table: "d"}), "d 1 2 2")
 	if _, known := to.Outcome(once.ID); !known {
-		t.Error("the copy does not know the statement")
+		t.Error("the statement is not in the receiver's dedup window")
 	}
 }
 
-// TestCopyOfNothing copies a replica that has applied nothing yet.
+// TestEmptySnapshot transfers the snapshot of a replica that has applied nothing yet.
 func TestCopyOfNothing(t *testing.T) {
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
 	finish(t, mustSnapshot(t, from), mustReceive(t, to, 1, 3))
@@ -191,12 +190,12 @@ func TestCopyOfNothing(t *testing.T) {
 	}
 }
 
-// TestSnapshotPieces: pieces are bounded, the same position gives the same
-// piece, and the digest does not depend on where they are cut.
+// Chunks have a bounded size, and the same position returns the same chunk. The digest does not
+// depend on the chunk boundaries.
 func TestSnapshotPieces(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 66)
-	mergeAll(t, v) // of rows in memory it is not known how many were overwritten
+	mergeAll(t, v) // Bytes cannot estimate how many unflushed rows were overwritten
 	applyCuts(t, v, 67, 70)
 	n := mustSnapshot(t, v)
 	var after, all []byte
@@ -211,31 +210,31 @@ func TestSnapshotPieces(t *testing.T) {
 			t.Fatalf("at %x: %d bytes, then %d, next %x, %v", after, len(piece), len(again), next, err)
 		}
 		if len(piece) > chunkBytes {
-			t.Errorf("at %x: a piece of %d bytes", after, len(piece))
+			t.Errorf("at %x: a chunk of %d bytes", after, len(piece))
 		}
 		all, after = append(all, piece...), next
 		total++
-		applyCuts(t, v, id.Index(70+total), id.Index(70+total)) // the view stays
+		applyCuts(t, v, id.Index(70+total), id.Index(70+total)) // must not change the snapshot
 	}
 	if total < 3 {
-		t.Fatalf("only %d pieces", total)
+		t.Fatalf("only %d chunks", total)
 	}
 	if about := n.Bytes(); about < uint64(len(all))*9/10 || about > uint64(len(all))*11/10 {
-		t.Errorf("about %d bytes, there were %d", about, len(all))
+		t.Errorf("estimated %d bytes, read %d", about, len(all))
 	}
 	got, err := n.Digest(t.Context())
 	sum := sha256.Sum256(all)
 	if want := sum[:]; err != nil || !bytes.Equal(got, want) {
 		t.Errorf("digest %x, %v, want %x", got, err, want)
 	}
-	fresh := &snapshot{state: v.current.Load(), dump: n.(*snapshot).dump, sum: runningDigest{hash: sha256.New()}} // read by nobody
+	fresh := &snapshot{state: v.current.Load(), dump: n.(*snapshot).dump, sum: runningDigest{hash: sha256.New()}} // a snapshot that was never read
 	if again, err := fresh.Digest(t.Context()); err != nil || !bytes.Equal(got, again) {
 		t.Errorf("digest %x, %v when nothing was read, want %x", again, err, got)
 	}
 }
 
-// TestBrokenCopy: a copy that is not what was sent is refused and removed; the
-// replica goes on, and so does the next copy.
+// A snapshot that differs from what was sent is refused. The replica continues to work, and the
+// next transfer succeeds.
 func TestBrokenCopy(t *testing.T) {
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, 60)
@@ -254,7 +253,7 @@ func TestBrokenCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := short.Finish(t.Context(), digest); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("a copy that ends early: got %v", err)
+		t.Errorf("truncated snapshot: got %v", err)
 	}
 	if err := short.Close(); err != nil {
 		t.Error(err)
@@ -269,21 +268,21 @@ func TestBrokenCopy(t *testing.T) {
 			t.Errorf("%s: got %v", name, err)
 		}
 		if err := c.Write(piece, next); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("%s: a copy that has failed goes on: %v", name, err)
+			t.Errorf("%s: Write after a failure: got %v, want ErrCorrupt", name, err)
 		}
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
 	}
-	if early := mustReceive(t, to, 3, 59); true { // it holds entry 60
+	if early := mustReceive(t, to, 3, 59); true { // the snapshot contains entry 60
 		pieces(t, n, early, -1)
 		if err := early.Finish(t.Context(), digest); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("a copy that holds more than its index: got %v", err)
+			t.Errorf("snapshot with entries beyond its index: got %v", err)
 		}
 		_ = early.Close()
 	}
 	if err := to.Install(60); err == nil {
-		t.Error("a copy that is not there is installed")
+		t.Error("Install succeeded without a snapshot")
 	}
 	applyCuts(t, to, 4, 4)
 	finish(t, n, mustReceive(t, to, 4, 60))
@@ -295,15 +294,15 @@ func TestBrokenCopy(t *testing.T) {
 	}
 }
 
-// TestFullDisk: a copy for which there is no room fails, and the old state
-// serves; with room it goes on where it was.
+// A transfer fails if the disk is full, and the old state stays usable. The transfer can be
+// completed once there is space.
 func TestFullDisk(t *testing.T) {
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, 200)
 	n := mustSnapshot(t, from)
 	cfg := testConfig(t.TempDir())
 	full := errors.New("disk nearly full")
-	left := 2 // pieces
+	left := 2 // chunks until the disk is full
 	cfg.CheckSnapshotSpace = func() error {
 		if left--; left < 0 {
 			return full
@@ -340,9 +339,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestOvertaken: a finished copy that the log has overtaken is never taken, at
-// whatever moment the process dies; a copy that finishes behind a checkpoint is
-// refused.
+// A finished snapshot is discarded before the checkpoint passes its index, so a restart never
+// selects it. A snapshot that finishes after the checkpoint has passed it is refused.
 func TestOvertaken(t *testing.T) {
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, 60)
@@ -353,9 +351,9 @@ func TestOvertaken(t *testing.T) {
 	finish(t, n, mustReceive(t, to, 1, 60))
 	applyCuts(t, to, 51, 80)
 	dir := to.dirs.dir
-	to.dirs.dir = filepath.Join(dir, "nowhere") // the finished copy can't be put out of the way
+	to.dirs.dir = filepath.Join(dir, "nowhere") // discarding the finished snapshot now fails
 	if at, err := checkpoint(to); err == nil {
-		t.Errorf("with a finished copy in the way the checkpoint is %d, %v", at, err)
+		t.Errorf("got checkpoint %d, %v, although the finished snapshot was not discarded", at, err)
 	}
 	to.dirs.dir = dir
 	at, err := checkpoint(to)
@@ -363,7 +361,7 @@ func TestOvertaken(t *testing.T) {
 		t.Fatalf("got checkpoint %d, %v", at, err)
 	}
 	if image, ok := to.Finished(); ok {
-		t.Errorf("there is still a copy of %d", image.Index)
+		t.Errorf("the snapshot at %d was not discarded", image.Index)
 	}
 	late := mustReceive(t, to, 2, 90)
 	pieces(t, n, late, -1)
@@ -373,7 +371,7 @@ func TestOvertaken(t *testing.T) {
 	}
 	digest, _ := n.Digest(t.Context())
 	if err := late.Finish(t.Context(), digest); !errors.Is(err, errSnapshotObsolete) {
-		t.Errorf("a copy that comes too late: got %v", err)
+		t.Errorf("obsolete snapshot: got %v", err)
 	}
 	_ = late.Close()
 	want := mustDigest(t, to)
@@ -387,8 +385,8 @@ func TestOvertaken(t *testing.T) {
 	wantStates(t, to, 0)
 }
 
-// wantStates wants the states with these indexes, and nothing else but what is
-// being removed.
+// wantStates checks that the replica's directory has exactly the states with these indexes. It
+// ignores discarded directories.
 func wantStates(t testing.TB, v *Vnode, want ...id.Index) {
 	t.Helper()
 	names, err := os.ReadDir(v.cfg.Dir)
@@ -410,9 +408,9 @@ func wantStates(t testing.TB, v *Vnode, want ...id.Index) {
 	}
 }
 
-// TestReadersOfAnOldState: a query that reads when a copy is installed is told so, and
-// sees nothing of the copy; the old state goes once it has left. So do readers
-// of a replica that closes.
+// A query that is running when a snapshot is installed fails with ErrReplaced, and sees none of the
+// snapshot's data. The old state is removed after the query has ended. A query on a replica that is
+// closing fails with ErrClosed.
 func TestReadersOfAnOldState(t *testing.T) {
 	from, cfg := openTest(t, testConfig(t.TempDir()), nil), testConfig(t.TempDir())
 	applyCuts(t, from, 1, 120)
@@ -437,7 +435,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 		if err := to.Install(120); err != nil {
 			t.Fatal(err)
 		}
-		if got, want := mustDigest(t, to), mustDigest(t, from); got != want { // others see it at once
+		if got, want := mustDigest(t, to), mustDigest(t, from); got != want { // new readers see the snapshot immediately
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	})
@@ -464,7 +462,7 @@ func eventually(t testing.TB, what string, is func() bool) {
 	t.Helper()
 	for end := time.Now().Add(20 * time.Second); !is(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not yet: %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }

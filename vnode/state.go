@@ -166,7 +166,7 @@ func (s *state) leave() {
 	s.signalIdleLocked()
 }
 
-// end rejects new users, and cancels the contexts of the current users with the cause why.
+// end rejects new users, and cancels the contexts of the current users with reason as the cause.
 func (s *state) end(why error) {
 	s.finish(why)
 	s.use.Lock()

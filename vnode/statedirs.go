@@ -39,7 +39,7 @@ type stateDirs struct {
 	sem       chan struct{}
 	discarded loop.Bell // signals that there may be directories to delete
 
-	// Guarded by turn:
+	// Guarded by sem:
 	reached      id.Index        // the highest checkpoint that the log may have
 	finished     consensus.Image // the finished snapshot that is not known to be installed; zero if none
 	partialIndex id.Index        // index of the partial snapshot, open or not; zero if none
@@ -124,7 +124,7 @@ func (d *stateDirs) states() ([]id.Index, error) {
 	return list, nil
 }
 
-// lock acquires d.turn, and returns the function that releases it.
+// lock acquires d.sem, and returns the function that releases it.
 func (d *stateDirs) lock() (give func()) {
 	<-d.sem
 	return func() { d.sem <- struct{}{} }
@@ -172,7 +172,7 @@ func (d *stateDirs) discardCopy() error {
 	return err
 }
 
-// discardStale discards the partial snapshot if it is closed and obsolete. The caller holds d.turn.
+// discardStale discards the partial snapshot if it is closed and obsolete. The caller holds d.sem.
 func (d *stateDirs) discardStale() error {
 	if d.open || d.partialIndex > d.reached {
 		return nil
@@ -197,8 +197,8 @@ func (d *stateDirs) keep(image consensus.Image) error {
 	return nil
 }
 
-// discardObsolete discards the snapshots that a checkpoint at index makes obsolete. The log may set its
-// checkpoint to index only after overtake has succeeded.
+// discardObsolete discards the snapshots that a checkpoint at index makes obsolete. The log may set
+// its checkpoint to index only after discardObsolete has succeeded.
 func (d *stateDirs) discardObsolete(index id.Index) error {
 	defer d.lock()()
 	d.reached = max(d.reached, index)
@@ -222,7 +222,7 @@ func (d *stateDirs) install(index id.Index) error {
 	return d.discardStale()
 }
 
-// discardFinished durably discards the finished snapshot, if there is one. The caller holds d.turn.
+// discardFinished durably discards the finished snapshot, if there is one. The caller holds d.sem.
 func (d *stateDirs) discardFinished() error {
 	if d.finished.Index == 0 {
 		return nil
@@ -256,7 +256,8 @@ func (d *stateDirs) find(index id.Index) error {
 }
 
 // discard renames a directory for later deletion, so that a partly deleted one is not mistaken for
-// a state after a crash. It uses a single rename: with two steps, clear could run between them.
+// a state after a crash. It uses a single rename: with two steps, removeDiscarded could run between
+// them.
 func (d *stateDirs) discard(dir string) error {
 	if err := os.Rename(dir, filepath.Join(d.dir, gonePrefix+rand.Text())); err != nil {
 		return err

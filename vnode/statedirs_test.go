@@ -8,9 +8,8 @@ import (
 	"testing"
 )
 
-// TestDiscardWhileOthersAreRemoved: what is discarded loses its name whatever Run
-// removes at that moment. A finished copy that kept it would be taken for the state
-// once the log's checkpoint has passed it.
+// discard must rename a directory even while Run deletes other discarded ones. A finished snapshot
+// that kept its name would be mistaken for the current state once the checkpoint has passed it.
 func TestDiscardWhileOthersAreRemoved(t *testing.T) {
 	d, _, err := openStateDirs(t.TempDir(), 0)
 	must(t, err)
@@ -35,7 +34,7 @@ func TestDiscardWhileOthersAreRemoved(t *testing.T) {
 		must(t, os.Mkdir(d.state(7), 0o700))
 		must(t, d.discard(d.state(7)))
 		if _, err := os.Stat(d.state(7)); !errors.Is(err, fs.ErrNotExist) {
-			t.Fatalf("it is still there: %v", err)
+			t.Fatalf("the discarded directory still exists: %v", err)
 		}
 	}
 }

@@ -127,7 +127,7 @@ type TableRows struct {
 	// Shape identifies the schema that Rows and the tags were laid out for. If the table has
 	// another schema, the statement fails with ErrSchemaChanged.
 	Shape SchemaHash
-	// Stamp and Origin are the version of the rows. Restore sets them to a version that it
+	// HLCTime and Origin are the version of the rows. Restore sets them to a version that it
 	// has reserved. Zero means the version of the statement.
 	Stamp  hlc.Timestamp
 	Origin id.Cluster

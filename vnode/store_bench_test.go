@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// wideEntry is an entry that gives each of some tables the same block.
+// wideEntry returns an entry that writes the same block to each of the tables.
 func wideEntry(index id.Index, tables []*Table, block []byte) []consensus.Entry {
 	body := binary.AppendUvarint(make([]byte, 0, len(tables)*(len(block)+12)), uint64(len(tables)))
 	for _, t := range tables {
@@ -21,7 +21,7 @@ func wideEntry(index id.Index, tables []*Table, block []byte) []consensus.Entry 
 	return []consensus.Entry{{Index: index, Term: 1, Data: appendStatement(data, opInsert, StatementID{}, body)}}
 }
 
-// BenchmarkWide is one row of each of 1,000 tables an entry, with flushes and merges.
+// BenchmarkWide applies entries with one row for each of 1,000 tables, with flushes and compactions.
 func BenchmarkWide(b *testing.B) {
 	v, _ := benchVnode(b, 1000)
 	tables, rows, e := v.Tables(), sensorRows(2000, testNow.UnixMilli(), 0), new(encoder)
@@ -39,8 +39,8 @@ func BenchmarkWide(b *testing.B) {
 	b.ReportMetric(float64(stored)/all, "B/row")
 }
 
-// BenchmarkMerges is how many bytes go to files for each byte that is stored, at 5 MB/s. A day is
-// 432 GB: it has all its flushes and merges, but heads and files are 128 times smaller.
+// BenchmarkMerges measures write amplification at an ingest rate of 5 MB/s. A day is 432 GB. That
+// case runs all flushes and compactions of a day, but heads and files are 128 times smaller.
 func BenchmarkMerges(b *testing.B) {
 	for _, c := range []struct {
 		name           string

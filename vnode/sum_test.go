@@ -9,9 +9,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// AVG of eight times in nanoseconds was negative: their sum is no BIGINT. However
-// values are taken together, one by one, by their sum modulo 2^64 or merged, the
-// mean is that of numbers without an end.
+// AVG of eight nanosecond timestamps used to be negative, because their sum overflows a BIGINT. The
+// mean must match arbitrary-precision arithmetic, whether values are added one by one, by their sum
+// modulo 2^64, or by merging aggregates.
 func TestMeanOfLargeIntegers(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, kind := range []sql.Type{sql.TypeBigInt, sql.TypeUBigInt, sql.TypeInt} {

@@ -38,7 +38,7 @@ type translation struct {
 }
 
 const (
-	// maxBlockValues is twice the number of values that splits allows in a block.
+	// maxBlockValues is twice the number of values that blockBoundaries allows in a block.
 	maxBlockValues = roughBlockBytes
 	// maxTranslatedBytes bounds the size of a delivery after its blocks are encoded again.
 	maxTranslatedBytes = 32 * MaxStatementBytes
@@ -59,7 +59,7 @@ type destination struct {
 type conversion struct {
 	theirs, own *Schema
 	reader      *reader // nil until it is needed, and after freeReaders
-	partial     bool    // own has dropped a column that theirs still has; set with reader
+	partial     bool    // local has dropped a column that remote still has; set with reader
 }
 
 func (in *deliveryState) translate(ctx context.Context) (*translation, error) {

@@ -15,15 +15,15 @@ import (
 type modelTrashed struct {
 	name    string
 	dropped int64
-	rows    map[int64]modelRow // nil: a super table
+	rows    map[int64]modelRow // nil for a super table
 	details *modelDetails
-	// Of a child:
+	// For a child table:
 	stable string
 	with   *modelTrashed // its super table, while that is in the trash
-	hidden bool          // it was dropped with that one
+	hidden bool          // it was dropped together with its super table
 }
 
-// stepTrash is step with statements about the trash instead of those that alter columns.
+// stepTrash is like step, but generates statements about the trash instead of ALTERs.
 func (g *generator) stepTrash() {
 	switch n := g.rng.IntN(100); {
 	case n < 6:
@@ -83,7 +83,7 @@ func (g *generator) trashOne() {
 	g.trash = append(g.trash, t)
 }
 
-// takeOne purges or undrops something.
+// purgeOrUndrop purges or undrops a random table or super table in the trash.
 func (g *generator) takeOne(purge bool) {
 	if len(g.trash) == 0 {
 		return
@@ -115,7 +115,7 @@ func (m *model) undrop(t *modelTrashed) error {
 		for _, child := range slices.Clone(m.trash) {
 			if hidden := child.hidden; child.with == t {
 				if child.with, child.hidden = nil, false; hidden {
-					_ = m.undrop(child) // or it stays
+					_ = m.undrop(child) // on an error the child stays in the trash
 				}
 			}
 		}
@@ -152,8 +152,8 @@ func (g *generator) checkTrash(v *Vnode) {
 	}
 }
 
-// droppedAndMadeAnew is a super table in the trash with the children a, b and c. A gateway
-// has made it anew with a, and the name of c has gone to a plain table.
+// droppedAndRecreated returns a leader whose trash has a super table with the children a, b and c.
+// The super table was recreated with a child a, and a plain table now has the name c.
 func droppedAndMadeAnew(t *testing.T) (*Vnode, *testLog) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	create := CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
@@ -171,8 +171,8 @@ func droppedAndMadeAnew(t *testing.T) (*Vnode, *testLog) {
 	return v, l
 }
 
-// TestUndropInterrupted kills a replica that has flushed after each entry of a log with undrops. The replay comes
-// to the same tables and rows.
+// TestUndropInterrupted flushes and crashes a replica after each entry of a log with UNDROPs. The
+// replay must produce the same tables and rows.
 func TestUndropInterrupted(t *testing.T) {
 	t.Parallel()
 	v, l := droppedAndMadeAnew(t)

@@ -152,7 +152,7 @@ func (s *Schema) sources(theirs *Schema) []int {
 // leader plans the merge to decide whether to propose an entry. Apply plans it again, because the
 // state may have changed.
 //
-// Invariant: the lastDrop of a name never covers the visible table of that name.
+// Invariant: the tableTombstone of a name never covers the visible table of that name.
 
 // mergeStep is one step of a merge. The steps are taken in this order.
 type mergeStep uint8

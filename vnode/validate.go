@@ -271,7 +271,7 @@ func (x *validator) shippedBlock(r *reader, b *shippedBlock) error {
 }
 
 // checkBlock checks a block from another process, which is decoded into the columns of s.
-// latest is the largest timestamp that it may have.
+// maxTimestamp is the largest timestamp that it may have.
 func checkBlock(c *cursor, s *Schema, latest int64) error {
 	if err := checkRows(c, latest); err != nil {
 		return err

@@ -68,7 +68,7 @@ func restoreSeed(t testing.TB) []byte {
 	return payload.Bytes()
 }
 
-// restoreFrame does with a frame what node/query does.
+// restoreFrame restores a backup frame in the same way as node/query.
 func restoreFrame(s *site, payload []byte, overwrite bool) error {
 	tables, err := backup.Frame{Kind: backup.KindTables, Payload: payload}.Tables()
 	if err != nil {
@@ -108,7 +108,8 @@ func (s *site) takeFrom(source uint8, input []byte) (err error) {
 	return err
 }
 
-// Whatever the validator accepts is applied, flushed, merged and read again, within bounded memory.
+// FuzzValidator checks that any input that the validator accepts can be applied, flushed, compacted
+// and read again, within bounded memory.
 func FuzzValidator(f *testing.F) {
 	add := func(source uint8, input []byte) {
 		must(f, fuzzTarget(f).takeFrom(source, input)) // a seed that is refused would test nothing

@@ -49,7 +49,7 @@ func repeated(c sql.Column, v sql.Value, n int, first, step int64) *sql.Rows {
 	return rows
 }
 
-// widestColumns returns the columns of a table with as many as there can be.
+// widestColumns returns the columns of a table with MaxColumns columns.
 func widestColumns() []sql.Column {
 	columns := tableColumns()
 	for len(columns) < MaxColumns {
@@ -58,7 +58,8 @@ func widestColumns() []sql.Column {
 	return columns
 }
 
-// blockOf encodes rows that have the first of so many columns, however large that gets.
+// blockOf encodes rows as the first columns of a schema with the given number of columns. It
+// ignores the size limits of a block.
 func blockOf(rows *sql.Rows, columns int) []byte {
 	return new(encoder).appendPlaced(nil, &placed{rows: rows}, columns, 0, rows.Len(), 1, nil)
 }
@@ -77,7 +78,7 @@ func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) De
 	return Delivery{Parcel: p.append(nil)}
 }
 
-// craftedShipment returns a request of a split with blocks for table t.
+// craftedSplitRequest returns a split request with blocks for table t.
 func craftedShipment(v *Vnode, blocks ...[]byte) []byte {
 	request := fencingToken{round: 1}.append([]byte{byte(opAdoptRows)})
 	for _, block := range blocks {
@@ -272,7 +273,7 @@ func TestOverlappingBlocksFillTheHead(t *testing.T) {
 	}
 }
 
-// compressibleTables fills tables with rows that decode to more than one statement may.
+// compressibleTables fills tables with rows whose decoded size exceeds the limit of one statement.
 func compressibleTables(s *site) {
 	wide, longest := widestColumns(), sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 65517}
 	s.run(CreateTable{Name: "wide", Columns: wide}, CreateTable{Name: "texts", Columns: tableColumns(longText)},

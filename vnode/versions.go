@@ -40,7 +40,7 @@ func versionOf(b *store.Block) version { return version{b.Stamp, b.Origin} }
 
 // rowVersions holds the versions of a batch of rows. A row has the version of its newest write.
 type rowVersions struct {
-	all     version // the version of every row, if stamps is empty
+	all     version // the version of every row, if hlcTimes is empty
 	stamps  []int64 // hlc.Timestamp
 	origins []int64 // id.Cluster
 	// cells[j] holds the version of each value of column j. It is empty or missing if every
@@ -314,8 +314,8 @@ func (p *placed) appendUnless(dst []byte, columns int, is func(*sql.Values) bool
 	return dst
 }
 
-// stamps returns versions that mark the absent values of rows [from, to). It returns nil if
-// p.unnamed is nil.
+// absentVersions returns versions that mark the absent values of rows [from, to). It returns nil if
+// p.omitted is nil.
 func (p *placed) stamps(from, to int) *rowVersions {
 	if p.unnamed == nil {
 		return nil
@@ -370,8 +370,8 @@ func (p *placed) sortByTime() {
 	p.rows = sorted
 }
 
-// Joining rows that name different columns pads them with NULLs. joined allows freeNulls of them,
-// plus nullsPerValue for each value that is present.
+// Joining rows that name different columns pads them with NULLs. concatRows allows freeNulls of
+// them, plus nullsPerValue for each value that is present.
 const (
 	freeNulls     = 1 << 16
 	nullsPerValue = 16

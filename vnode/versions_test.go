@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// eraseNow erases rows of a table up to a version, as an entry would.
+// deleteUpTo adds a range tombstone with the given version to a table, as a log entry would.
 func eraseNow(t *testing.T, v *Vnode, table string, span Range, upTo version) {
 	write(t, v, noChange)
 	s := v.current.Load()
@@ -27,7 +27,7 @@ func eraseNow(t *testing.T, v *Vnode, table string, span Range, upTo version) {
 	a.commit(entryWeight)
 }
 
-// only is rows with one of their columns.
+// onlyColumn returns rows with only the given column.
 func only(column int, rows *sql.Rows) *sql.Rows {
 	return &sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[column : column+1]}
 }
@@ -45,14 +45,14 @@ func TestNullIsNotAbsent(t *testing.T) {
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
 }
 
-// versionedChange is a write of some columns or an erasure, with its version.
+// versionedChange is a write of some columns or a range tombstone, with its version.
 type versionedChange struct {
 	v    version
-	rows *sql.Rows // nil: it erases
+	rows *sql.Rows // nil for a range tombstone
 	span Range
 }
 
-// randomChanges is changes of a few rows in the order of their versions, and what they leave.
+// randomChanges returns changes of a few rows in version order, and the expected final rows.
 func randomChanges(rng *rand.Rand) (list []versionedChange, want []string) {
 	const times = 12
 	rows := map[int][2]string{}
@@ -84,8 +84,8 @@ func randomChanges(rng *rand.Rand) (list []versionedChange, want []string) {
 	return list, want
 }
 
-// Parts of rows and erasures leave the same in whatever order they come, however often, and
-// whatever was merged in between.
+// Partial writes and range tombstones give the same result regardless of their order, of
+// repetitions, and of compactions in between.
 func TestAnyOrderOfArrival(t *testing.T) {
 	t.Parallel()
 	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
@@ -110,7 +110,8 @@ func TestAnyOrderOfArrival(t *testing.T) {
 	}
 }
 
-// A row that has grown by parts beyond what a block holds can still be read and copied.
+// A row that partial writes have made larger than a block can still be read and dumped for a
+// snapshot.
 func TestRowLongerThanABlock(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	blobs := []sql.Column{blobColumn("a"), blobColumn("b"), blobColumn("c")}
@@ -135,7 +136,7 @@ func TestRowLongerThanABlock(t *testing.T) {
 	}))
 }
 
-// Single rows take short cuts. Late ones, repeated ones and a NULL are among them.
+// Single rows use fast paths. The input includes late rows, an overwritten row and a NULL.
 func TestSingleRows(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
@@ -160,7 +161,7 @@ func TestSingleRows(t *testing.T) {
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
 }
 
-// A wide table that is written column by column is not decoded once for each column at a time.
+// Reading a wide table that was written column by column does not hold all its blocks at once.
 func TestManyPartsInLittleMemory(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	columns, want := make([]sql.Column, 200), make([]string, 100)

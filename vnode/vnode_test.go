@@ -23,14 +23,13 @@ const (
 // testNow is the wall clock of tests.
 var testNow = time.Date(2026, 11, 21, 10, 0, 0, 0, time.UTC)
 
-// testLog is a group of one member: it keeps the entries and applies each at
-// once.
+// testLog is the log of a group with one member. It stores each entry and applies it immediately.
 type testLog struct {
 	mu      sync.Mutex
 	v       *Vnode
 	entries []consensus.Entry
 	fail    func(n int) error // called before entry n (from 1) is appended
-	after   func(n int) error // called when it is applied
+	after   func(n int) error // called after entry n is applied
 }
 
 func (l *testLog) Propose(_ context.Context, group id.Group, data []byte) (any, error) {
@@ -62,7 +61,7 @@ func testConfig(dir string) Config {
 	return Config{Dir: dir, Group: testGroup, Cluster: testCluster}
 }
 
-// openTest opens a replica that does nothing by itself.
+// openTest opens a replica without starting its background work.
 func openTest(t testing.TB, cfg Config, rep Replicator) *Vnode {
 	t.Helper()
 	v, err := Open(cfg, 0, rep, func() time.Time { return testNow }, slog.New(slog.DiscardHandler))
@@ -77,7 +76,7 @@ func openTest(t testing.TB, cfg Config, rep Replicator) *Vnode {
 	return v
 }
 
-// leader opens a replica that leads a group of one and takes statements.
+// leader opens a replica that leads a group of one member and accepts statements.
 func leader(t testing.TB, cfg Config) (*Vnode, *testLog) {
 	t.Helper()
 	l := &testLog{}
@@ -87,7 +86,7 @@ func leader(t testing.TB, cfg Config) (*Vnode, *testLog) {
 	return v, l
 }
 
-// lead lets v lead, with a batcher but without work in the background.
+// lead makes v the leader. It starts the batcher, but no other background work.
 func lead(t testing.TB, v *Vnode) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -112,7 +111,7 @@ func tableColumns(columns ...sql.Column) []sql.Column {
 	return append([]sql.Column{timeColumn}, columns...)
 }
 
-// numbers makes rows (ts, v DOUBLE, n INT) from triples.
+// numbers returns rows (ts, v DOUBLE, n INT) built from triples. ts is relative to testNow.
 func numbers(triples ...float64) *sql.Rows {
 	r := sql.NewRows(sensorColumns, len(triples)/3)
 	for i := 0; i < len(triples); i += 3 {
@@ -123,7 +122,7 @@ func numbers(triples ...float64) *sql.Rows {
 	return r
 }
 
-// scanText is what a scan gives, one line a row, times relative to testNow.
+// scanText returns the result of a scan, one line per row, with timestamps relative to testNow.
 func scanText(t testing.TB, v *Vnode, req ScanRequest) []string {
 	t.Helper()
 	var lines []string
@@ -227,7 +226,7 @@ func TestStatementErrors(t *testing.T) {
 		{"unknown column", Insert{Tables: []TableRows{{Table: "d1", Rows: long}}}, ErrNoColumn},
 		{"no columns", CreateTable{Name: "x", Columns: tableColumns()}, ErrBadStatement},
 		{"column twice", addColumn("d1", false, sensorColumns[0]), ErrColumnExists},
-		{"drop what is not there", Trash{Stable: true, Name: "st"}, ErrNoStable},
+		{"drop of a missing super table", Trash{Stable: true, Name: "st"}, ErrNoStable},
 	} {
 		if _, err := v.Write(t.Context(), Statement{Op: c.op}); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, err, c.want)
@@ -238,8 +237,7 @@ func TestStatementErrors(t *testing.T) {
 	}
 }
 
-// TestInsertSeveralTables: tables that one statement creates are different
-// ones, and rows for the same table are put together.
+// The tables that one statement creates are distinct, and rows for the same table are combined.
 func TestInsertSeveralTables(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
@@ -258,8 +256,8 @@ func TestInsertSeveralTables(t *testing.T) {
 	wantLines(t, scanText(t, v, ScanRequest{Table: "st"}), "a 1 4 4", "a 2 2 2", "b 1 3 3")
 }
 
-// TestForeignRows: rows of another cluster keep their stamps, and what is
-// written here later wins even if the other clock is ahead.
+// Rows from another cluster keep their HLC timestamps. A later local write wins even if the other
+// cluster's clock is ahead.
 func TestForeignRows(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
@@ -273,8 +271,7 @@ func TestForeignRows(t *testing.T) {
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 2 0")
 }
 
-// TestRowsPutBackTwice: rows that bring their version may come again, cut into other
-// blocks, and take nothing away.
+// Rows that carry their own version may be written again in different blocks. No row is lost.
 func TestRowsPutBackTwice(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
@@ -286,7 +283,7 @@ func TestRowsPutBackTwice(t *testing.T) {
 	}
 }
 
-// TestStatementIDs: a statement that is proposed twice takes effect once (R46).
+// A statement that is proposed twice takes effect once (R46).
 func TestStatementIDs(t *testing.T) {
 	dir := t.TempDir()
 	v, _ := leader(t, testConfig(dir))
@@ -308,8 +305,8 @@ func TestStatementIDs(t *testing.T) {
 	}
 }
 
-// TestStatementIDsSurvive: a new leader knows the ids of the log's last 30
-// seconds, and no older ones.
+// After a restart, the leader deduplicates the statement ids of the log's last 30 seconds, and no
+// older ones.
 func TestStatementIDsSurvive(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v, l := leader(t, cfg)
@@ -335,7 +332,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 	}
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 2 0")
 	const more = 32
-	for seq := range uint64(more) { // a leap of the clock alone makes nothing old
+	for seq := range uint64(more) { // a single clock jump would not expire any id
 		now = now.Add(DedupFor / (more - 2))
 		if _, err := v.Write(t.Context(), insert(10+seq, 7)); err != nil {
 			t.Fatal(err)
@@ -356,8 +353,8 @@ func TestStatementIDsSurvive(t *testing.T) {
 	}
 }
 
-// TestWaitingStatements: what was not proposed is dropped with its caller and
-// refused with its leader; what was proposed has an unknown outcome.
+// A queued statement is dropped if its caller cancels, and is refused if the leader changes. A
+// canceled statement that was already proposed has an unknown outcome.
 func TestWaitingStatements(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
@@ -379,7 +376,7 @@ func TestWaitingStatements(t *testing.T) {
 	cause := errors.New("client gone")
 	cancel(cause)
 	if err := <-errs; !errors.Is(err, consensus.ErrUnknownOutcome) || !errors.Is(err, cause) {
-		t.Errorf("a statement under way: got %v", err)
+		t.Errorf("a statement in flight: got %v", err)
 	}
 	go func() { _, err := v.Write(t.Context(), insert(3)); errs <- err }()
 	for waits := false; !waits; {
@@ -402,7 +399,7 @@ func TestWaitingStatements(t *testing.T) {
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 1 0", "d 5 5 0")
 }
 
-// TestBatching: statements that wait go into one entry.
+// Queued statements are proposed together in one entry.
 func TestBatching(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
@@ -444,8 +441,7 @@ func TestBatching(t *testing.T) {
 	}
 }
 
-// TestKeep: what is older than KEEP at the moment of the log does not exist,
-// and goes away.
+// Rows that are older than KEEP by the log's time are invisible, and compaction removes them.
 func TestKeep(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = time.Hour
@@ -467,7 +463,7 @@ func TestKeep(t *testing.T) {
 	mergeAll(t, v)
 	after, err := v.Digest(t.Context())
 	if err != nil || before != after {
-		t.Errorf("got %+v, %v after rows went away, want %+v", after, err, before)
+		t.Errorf("got %+v, %v after compaction, want %+v", after, err, before)
 	}
 	if n := countBlocks(t, v); n != 1 {
 		t.Errorf("got %d blocks, want 1", n)
@@ -485,7 +481,7 @@ func countKeys(t testing.TB, v *Vnode, prefix byte) int {
 	return n
 }
 
-// TestDroppedTablesGo: the blocks of dropped tables are removed.
+// The blocks and records of dropped tables are removed.
 func TestDroppedTablesGo(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v, l := leader(t, cfg)
@@ -497,7 +493,7 @@ func TestDroppedTablesGo(t *testing.T) {
 	mergeAll(t, v)
 	write(t, v, Trash{Name: "a"})
 	write(t, v, Trash{Stable: true, Name: "st"})
-	if err := v.Close(); err != nil { // the rest is found again
+	if err := v.Close(); err != nil { // the remaining garbage must be found after a restart
 		t.Fatal(err)
 	}
 	v = openTest(t, cfg, l)

@@ -163,7 +163,7 @@ func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
 }
 
 // findParent fills in the super table, the schema and the tag values of a child table that is
-// to be created. shape is that of the super table for which the tags were parsed.
+// to be created. schemaHash identifies the schema for which the tags were parsed.
 func (v *Vnode) findParent(child *target, using *Using, shape SchemaHash) (err error) {
 	stable := v.Stable(using.Stable)
 	if stable == nil {

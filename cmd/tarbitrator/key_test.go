@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// What is printed puts the key beside the configuration of a data host, wherever it
-// lies here.
+// The printed instructions install the key in the configuration directory of a data host,
+// regardless of its path on the arbitrator's machine.
 func TestKeyIsForDataHosts(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "ours.key")
 	var out strings.Builder

@@ -14,7 +14,7 @@ import (
 
 const packaging = "../../../packaging/tarbitrator/"
 
-// What the packages say of the program is what its flags say.
+// The packaged manual page, completion script and defaults file must match the flags.
 func TestManual(t *testing.T) {
 	golden.Check(t, packaging+"tarbitrator.8", manual.Page(app(),
 		manual.Section{Title: "Files", Terms: [][2]string{
@@ -29,7 +29,7 @@ func TestManual(t *testing.T) {
 	golden.Check(t, packaging+"default", []byte(environment()))
 }
 
-// environment is a file with the variables of all flags, none of them set.
+// environment returns a defaults file with the variable of every flag, commented out.
 func environment() string {
 	var b strings.Builder
 	b.WriteString("# Flags of the tarbitratord service. After a change, run: systemctl restart tarbitratord\n")

@@ -20,22 +20,22 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv("LISTEN_FDS") != "" { // started by a test, which needs no programs here
+	if os.Getenv("LISTEN_FDS") != "" { // a child process of a test does not need the built programs
 		os.Exit(m.Run())
 	}
 	os.Exit(programs.Main(m, "../.."))
 }
 
-// tool runs a command of the program and returns its exit code and output.
+// runCommand runs tarbitrator with args and returns its exit code and output.
 func tool(t *testing.T, args ...string) (int, string) {
 	t.Helper()
 	return programs.Run(t, "", "tarbitrator", args...)
 }
 
-// port is that of an arbitrator, for -p.
+// port returns the port of an arbitrator, for -p.
 func port(p *programs.Process) string { return strings.TrimPrefix(p.Peer, "127.0.0.1:") }
 
-// witness asks the arbitrator at an address for its identity, as a host does.
+// lookupUUID requests the identity of the arbitrator at an address, as a host does.
 func witness(t *testing.T, at string) id.UUID {
 	t.Helper()
 	guest := peer.NewNet(peer.Config{Key: peer.Key{8: 7}}, peer.Identity{}, slog.New(slog.DiscardHandler))
@@ -58,14 +58,13 @@ func witness(t *testing.T, at string) id.UUID {
 	return id.UUID{}
 }
 
-// vote asks for a vote of replica 3 of group 7, enrolling it first, and reports
-// whether it was given.
+// requestVote enrols replica 3 of group 7, requests its vote, and reports whether it was granted.
 func vote(t *testing.T, at string, from uint64, term uint64) bool {
 	t.Helper()
 	w := witness(t, at)
 	answers, up := make(chan peer.Message, 10), make(chan struct{}, 10)
 	host := peer.NewNet(peer.Config{
-		Key: peer.Key{8: byte(from)}, Addr: "a:6030", Lineage: peer.Lineage{Start: peer.Start{Boot: 1, Nonce: from}}, // one start, whoever asks
+		Key: peer.Key{8: byte(from)}, Addr: "a:6030", Lineage: peer.Lineage{Start: peer.Start{Boot: 1, Nonce: from}}, // every call for a host presents the same start
 		OnFrame: func(_ peer.Remote, _ peer.Class, msgs []peer.Message) {
 			for _, m := range msgs {
 				answers <- m
@@ -117,7 +116,7 @@ func vote(t *testing.T, at string, from uint64, term uint64) bool {
 	return m.Kind == peer.KindRaft && !m.Raft.GetReject()
 }
 
-// A vote outlives kill -9; a stop is clean.
+// A vote survives kill -9, and a regular shutdown is clean.
 func TestVoteOutlivesKill(t *testing.T) {
 	p := programs.NewArbitrator(t)
 	p.Option("--data-dir", filepath.Join(p.Dir, "deep", "votes"))
@@ -144,7 +143,8 @@ func TestVoteOutlivesKill(t *testing.T) {
 	}
 }
 
-// Everything that can't be had is named, with what to do about it.
+// TestExitCodesAndMessages checks that an unavailable resource or invalid argument is reported
+// with its remedy and the right exit code.
 func TestRefusals(t *testing.T) {
 	p := programs.NewArbitrator(t).Start()
 	witness(t, p.Peer)
@@ -168,7 +168,7 @@ func TestRefusals(t *testing.T) {
 		{"unknown command", []string{"frobnicate"}, 2, "frobnicate"},
 		{"port out of range", []string{"-p", "65535"}, 2, "65534"},
 		{"no port", []string{"-p", "0"}, 2, "want 1 to 65534"},
-		{"status of nobody", []string{"status", "-p", other}, 3, "cannot reach the arbitrator"},
+		{"status without an arbitrator", []string{"status", "-p", other}, 3, "cannot reach the arbitrator"},
 		{"status argument", []string{"status", "x"}, 2, "takes no argument"},
 		{"version", []string{"-V"}, 0, "tarbitrator "},
 		{"help", []string{"--help"}, 0, "--data-dir"},

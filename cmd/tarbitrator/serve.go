@@ -46,7 +46,8 @@ func serve(ctx context.Context, flags config, log *slog.Logger) error {
 	}
 }
 
-// serveDirectory runs an arbitrator until life ends or the data directory gets a new identity.
+// serveDirectory runs an arbitrator until processCtx ends or the data directory gets a new
+// identity.
 func serveDirectory(life context.Context, flags config, log *slog.Logger) error {
 	l, err := listen(flags.listen)
 	if err != nil {
@@ -158,9 +159,9 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Lo
 // times as long.
 const notifyInterval = 3 * time.Second
 
-// watch sends readiness and watchdog notifications to systemd, if systemd started this process.
-// It notifies the watchdog only while the server's event loop responds. It sends the stopping
-// notification once life has ended.
+// notifySystemd sends readiness and watchdog notifications, if systemd started this process. It
+// notifies the watchdog only while the server's event loop responds. It sends the stopping
+// notification once processCtx has ended.
 func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logger) {
 	notify := func(state string) {
 		if _, err := daemon.SdNotify(false, state); err != nil {

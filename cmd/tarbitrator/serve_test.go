@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// A directory that begins anew listens a second time, long after the start: the socket that
-// systemd has handed over must still be open then.
+// After a stale data directory is reinitialized, the arbitrator listens again, possibly long after
+// its start. The socket passed by systemd must still be open then.
 func TestSocketOfSystemdIsKept(t *testing.T) {
-	if os.Getenv("LISTEN_FDS") != "" { // in the process that is started below
+	if os.Getenv("LISTEN_FDS") != "" { // this is the child process started below
 		for range 5 {
 			l, err := listen("no address")
 			if err != nil {
@@ -20,7 +20,7 @@ func TestSocketOfSystemdIsKept(t *testing.T) {
 			}
 			l.Close()
 			runtime.GC()
-			time.Sleep(time.Millisecond) // finalizers run
+			time.Sleep(time.Millisecond) // let finalizers run
 		}
 		return
 	}

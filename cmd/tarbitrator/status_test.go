@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
-// What is wrong comes first, and with what to do.
+// Clusters with problems are listed first, and each alarm has a remedy.
 func TestStatusScreen(t *testing.T) {
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	heard := now.Add(-2 * time.Second)
@@ -62,11 +62,11 @@ HOST_OFFLINE dnode 2 of cluster 6
 	}
 }
 
-// Who leads, how safe the data is, and whom to ask for more.
+// The status of a cluster shows its replication state and the best host to query for details.
 func TestStatusOfData(t *testing.T) {
 	for _, c := range []struct {
 		data arbitrator.DataStatus
-		away bool // the host that leads nothing
+		away bool // applies to the host that leads no group
 		want string
 	}{
 		{arbitrator.DataStatus{Groups: 3, Sync: 3}, false, "  data     sync\n"},

@@ -18,15 +18,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// host is a member of a cluster that this test has made up.
+// fakeHost is a member of a simulated cluster.
 type host struct {
 	*peer.Net
-	at      id.UUID // the arbitrator
+	at      id.UUID
 	answers chan peer.Message
 	up      chan struct{}
 }
 
-// join connects a host of a made-up cluster with the arbitrator at an address.
+// connectHost connects a host of a simulated cluster to the arbitrator at an address.
 func join(t *testing.T, at string, w id.UUID, c id.Cluster) *host {
 	t.Helper()
 	h := &host{at: w, answers: make(chan peer.Message, 4096), up: make(chan struct{}, 10)}
@@ -63,8 +63,8 @@ func join(t *testing.T, at string, w id.UUID, c id.Cluster) *host {
 	return h
 }
 
-// ask sends one message for each group from first on, and returns how many were
-// refused.
+// sendForGroups sends one message for each of n groups, starting at first, and returns the number
+// that were rejected.
 func (h *host) ask(t *testing.T, kind peer.Kind, first, n int) (refused int) {
 	t.Helper()
 	const frame = 1000
@@ -88,7 +88,7 @@ func (h *host) ask(t *testing.T, kind peer.Kind, first, n int) (refused int) {
 	return refused
 }
 
-// resident returns the memory of a process in MiB.
+// residentMiB returns the resident memory of a process.
 func resident(t *testing.T, p *programs.Process) uint64 {
 	t.Helper()
 	bytes, _, err := rig.Memory(p.Cmd.Process.Pid)
@@ -107,11 +107,11 @@ func counts(t *testing.T, p *programs.Process) any {
 	return st.Counts
 }
 
-// memoryBound is what an arbitrator may take, whoever asks for how much.
-const memoryBound = 128 // MiB
+// maxResidentMiB is the memory that an arbitrator may use under any load.
+const memoryBound = 128
 
-// Strangers leave as much as they can, and clusters that live go on. A start finds no
-// more either.
+// Untrusted clusters create as many records as they can. Existing and new clusters must still get
+// their share, and memory must stay bounded, also after a restart.
 func TestStrangersFillNothing(t *testing.T) {
 	p := programs.NewArbitrator(t).Start()
 	w := witness(t, p.Peer)
@@ -125,35 +125,35 @@ func TestStrangersFillNothing(t *testing.T) {
 		stranger.ask(t, peer.KindEnroll, 30001, 30000)
 	}
 	if n := honest.ask(t, peer.KindEnroll, 11, 8); n > 0 {
-		t.Errorf("strangers took %d places of a cluster's own share", n)
+		t.Errorf("%d records within an existing cluster's share were rejected", n)
 	}
 	if n := join(t, p.Peer, w, 2).ask(t, peer.KindEnroll, 1, 18); n > 0 {
-		t.Errorf("strangers took %d places of a new cluster's share", n)
+		t.Errorf("%d records within a new cluster's share were rejected", n)
 	}
 	if mib := resident(t, p); mib > memoryBound {
-		t.Errorf("the arbitrator takes %d MiB", mib)
+		t.Errorf("the arbitrator uses %d MiB", mib)
 	} else {
 		t.Logf("%d MiB, %+v", mib, counts(t, p))
 	}
 	if _, out := tool(t, "status", "-p", port(p)); !strings.Contains(out, "ARBITRATOR_FULL") {
-		t.Errorf("status does not say that strangers have filled it:\n%s", out)
+		t.Errorf("status does not report ARBITRATOR_FULL:\n%s", out)
 	}
 	p.End(syscall.SIGKILL)
 	p.Start()
 	witness(t, p.Peer)
 	if mib := resident(t, p); mib > memoryBound {
-		t.Errorf("after a start the arbitrator takes %d MiB", mib)
+		t.Errorf("after a restart the arbitrator uses %d MiB", mib)
 	} else {
 		t.Logf("started again: %d MiB, %+v", mib, counts(t, p))
 	}
 }
 
-// Strangers ask as much as they can, all at once: what waits has a bound, too.
+// Memory must stay bounded when many untrusted clusters send requests as fast as they can.
 func TestFloodIsBounded(t *testing.T) {
 	p := programs.NewArbitrator(t).Start()
 	w := witness(t, p.Peer)
 	over := make(chan struct{})
-	t.Cleanup(func() { close(over) }) // the last of all
+	t.Cleanup(func() { close(over) }) // runs after the cleanups of the hosts
 	var all []*host
 	for c := range id.Cluster(100) {
 		h := join(t, p.Peer, w, 1000+c)
@@ -182,7 +182,7 @@ func TestFloodIsBounded(t *testing.T) {
 		most = max(most, resident(t, p))
 	}
 	if most > memoryBound {
-		t.Errorf("the arbitrator took %d MiB", most)
+		t.Errorf("the arbitrator used %d MiB", most)
 	} else {
 		t.Logf("%d MiB at most", most)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/tty"
 )
 
-// The same line is typed on both hosts. Each finds out who it is, and what stood in its file
-// stays.
+// The same command runs on both hosts. It detects which host this machine is, and preserves the
+// other lines of the configuration file.
 func TestInit(t *testing.T) {
 	machine, err := os.Hostname()
 	if err != nil {
@@ -24,7 +24,7 @@ func TestInit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "203.0.113.1", machine, "--set", "dataDir=/srv/rows"}); code != exitUsage {
-		t.Errorf("a flag behind the hosts: exit code %d, want %d", code, exitUsage)
+		t.Errorf("flag after the hosts: exit code %d, want %d", code, exitUsage)
 	}
 	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "--set", "dataDir=/srv/rows", "203.0.113.1", machine}); code != 0 {
 		t.Fatalf("exit code %d", code)
@@ -70,7 +70,7 @@ func TestInitSetsReplicaOnlyForAPairWithoutOne(t *testing.T) {
 	}
 }
 
-// On a terminal it asks for what the command line does not say.
+// On a terminal, init prompts for the hosts if the command line names none.
 func TestInitAsks(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tnode.cfg")
 	user, program := tty.Open(t)
@@ -92,13 +92,13 @@ func TestInitRefuses(t *testing.T) {
 	dir := t.TempDir()
 	for _, args := range [][]string{
 		{"203.0.113.1", "203.0.113.2"},                // neither is this machine
-		{"203.0.113.1", "203.0.113.2", "203.0.113.3"}, // no pair
-		{"--set", "httpPort=many", "127.0.0.1"},       // no port
-		{"--set", "nonsense=1", "127.0.0.1"},          // no key
-		{},                                            // nobody to ask
+		{"203.0.113.1", "203.0.113.2", "203.0.113.3"}, // more than two hosts
+		{"--set", "httpPort=many", "127.0.0.1"},       // invalid port
+		{"--set", "nonsense=1", "127.0.0.1"},          // unknown key
+		{},                                            // no hosts, and no terminal to prompt on
 	} {
 		if code := run(t.Context(), append([]string{"tnode", "init", "-c", filepath.Join(dir, "tnode.cfg")}, args...)); code == 0 {
-			t.Errorf("%q was taken", args)
+			t.Errorf("%q was accepted", args)
 		}
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
@@ -109,7 +109,7 @@ func TestInitRefuses(t *testing.T) {
 func TestInitKeepsKeysFromOtherUsers(t *testing.T) {
 	key := strings.Repeat("ab", 32)
 	for _, c := range []struct {
-		name, file, args string // file is world-readable; empty: there is none
+		name, file, args string // file is the world-readable contents; empty means no file
 		wantPublic       bool
 	}{
 		{"no key", "", "", true},

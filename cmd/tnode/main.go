@@ -192,8 +192,8 @@ func start(c *cli.Context) error {
 	}, log)
 }
 
-// threads returns the GOMAXPROCS value to use. now is the runtime's choice and said is the
-// environment variable, which takes precedence if set.
+// chooseMaxProcs returns the GOMAXPROCS value to use. now is the runtime's choice and envValue is
+// the environment variable, which takes precedence if set.
 //
 // The minimum is two. With one thread, a long computation such as a snapshot blocks all other
 // goroutines until Go preempts it, for 10 ms or more at a time. With two threads, the kernel shares

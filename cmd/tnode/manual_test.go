@@ -9,7 +9,7 @@ import (
 
 const packaging = "../../../packaging/tnode/"
 
-// What the packages say of the program is what its flags say.
+// The packaged manual page and completion script must match the flags.
 func TestManual(t *testing.T) {
 	golden.Check(t, packaging+"tnode.8", manual.Page(app(),
 		manual.Section{Title: "Files", Terms: [][2]string{

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Only the phrase is consent. An operator who presses Ctrl-C is not kept waiting for a line.
+// Only the exact phrase confirms. Ctrl-C declines without waiting for a line of input.
 func TestConfirm(t *testing.T) {
 	for _, c := range []struct {
 		typed string

@@ -172,7 +172,7 @@ func sourceAccess(c *cli.Context) (a replica.Access, err error) {
 		if c.IsSet("host") || c.IsSet("port") || c.IsSet("config") {
 			return a, usage(c, errors.New("-f specifies the source and cannot be combined with -h, -P or -c"), false)
 		}
-		if err := c.Set("host", "localhost"); err != nil { // prevents connection from using the local Unix socket
+		if err := c.Set("host", "localhost"); err != nil { // prevents connectionConfig from using the local Unix socket
 			return a, err
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// TestMain lets the test's own binary be tnode.
+// TestMain runs the test binary as tnode if RUN_AS_TNODE is set.
 func TestMain(m *testing.M) {
 	if os.Getenv("RUN_AS_TNODE") != "" {
 		main()
@@ -17,8 +17,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A host that can't stop as it should, here because it waits for a file, ends at
-// the second signal.
+// A second signal kills a host that cannot shut down, here because it is blocked opening a FIFO.
 func TestSecondSignalEnds(t *testing.T) {
 	fifo := filepath.Join(t.TempDir(), "tnode.cfg")
 	if err := syscall.Mkfifo(fifo, 0o600); err != nil {
@@ -31,7 +30,7 @@ func TestSecondSignalEnds(t *testing.T) {
 	}
 	ended := make(chan struct{})
 	go func() {
-		_ = host.Wait() // how it ends is looked at below
+		_ = host.Wait() // the exit status is checked below
 		close(ended)
 	}()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -44,15 +43,15 @@ func TestSecondSignalEnds(t *testing.T) {
 			}
 			return
 		case <-tick.C:
-			_ = host.Process.Signal(syscall.SIGTERM) // it may just have ended
+			_ = host.Process.Signal(syscall.SIGTERM) // the process may have just exited
 		}
 	}
-	t.Error("it stays whatever it is told")
+	t.Error("the process ignored repeated SIGTERM")
 	_ = host.Process.Kill()
 	<-ended
 }
 
-// TestThreads: a host never runs on one thread, unless it was told to.
+// TestChooseMaxProcs checks that a host uses at least two threads, unless GOMAXPROCS is set.
 func TestThreads(t *testing.T) {
 	for _, test := range []struct {
 		now  int

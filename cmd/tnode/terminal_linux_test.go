@@ -16,8 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/tty"
 )
 
-// A password is not shown while it is typed. Ctrl-C at the question ends the
-// program, and leaves a terminal that shows again what is typed.
+// A password is not echoed. Ctrl-C at the prompt ends the program and restores echo.
 func TestAskPassword(t *testing.T) {
 	for _, c := range []struct {
 		name, typed, said string
@@ -50,10 +49,10 @@ func TestAskPassword(t *testing.T) {
 				}
 				return state.Lflag&unix.ECHO != 0
 			}
-			// It is asked a moment before the terminal is told.
+			// The prompt is printed shortly before echo is disabled.
 			for end := time.Now().Add(20 * time.Second); echoes(); time.Sleep(time.Millisecond) {
 				if time.Now().After(end) {
-					t.Fatal("the terminal shows what is typed")
+					t.Fatal("echo was not disabled")
 				}
 			}
 			if _, err := user.WriteString(c.typed); err != nil {
@@ -63,23 +62,23 @@ func TestAskPassword(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_ = tool.Wait() // the code is looked at
+			_ = tool.Wait() // the exit code is checked below
 			if code := tool.ProcessState.ExitCode(); code != c.code || !strings.Contains(string(rest), c.said) {
 				t.Errorf("exit code %d and %q, want %d and %q in it", code, rest, c.code, c.said)
 			}
 			if !echoes() {
-				t.Error("the terminal shows nothing that is typed any more")
+				t.Error("echo was not restored")
 			}
 		})
 	}
 }
 
-// The prompt works on a terminal that answers nothing, as some serial consoles.
-// Nothing is lost that is typed before the prompt is there, or pasted.
+// The prompt works on a terminal that does not respond to queries, like some serial consoles.
+// Neither type-ahead nor pasted text is lost.
 func TestPrompt(t *testing.T) {
 	asked := make(chan string, 3)
 	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		statement, _ := io.ReadAll(r.Body) // what is missing shows below
+		statement, _ := io.ReadAll(r.Body) // a short read fails the comparison below
 		asked <- string(statement)
 		io.WriteString(w, `{"code":0,"column_meta":[["v","VARCHAR",8]],"data":[["1"]],"rows":1}`)
 	}))
@@ -97,7 +96,7 @@ func TestPrompt(t *testing.T) {
 				t.Errorf("asked %q, want %q", got, want)
 			}
 		case <-time.After(20 * time.Second):
-			t.Errorf("%q does not come", want)
+			t.Errorf("%q was not received", want)
 		}
 	}
 	_, port, _ := strings.Cut(strings.TrimPrefix(host.URL, "http://"), ":")
@@ -109,14 +108,14 @@ func TestPrompt(t *testing.T) {
 	if err := tool.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go io.Copy(io.Discard, user) // ends with the terminal
+	go io.Copy(io.Discard, user) // returns when the terminal is closed
 	statement("SELECT SERVER_VERSION()")
 	statement("SELECT 7")
 	long := "INSERT INTO t VALUES\r" + strings.Repeat("(1700000000000, 'aaaaaaaaaaaaaaaaaaaaaaaaaaaaaa')\r", 50)
 	typed(long + ";\r")
 	statement(strings.TrimSpace(strings.ReplaceAll(long, "\r", "\n")))
-	// Every letter arrives, in whatever pieces the line brings it; one that is not
-	// UTF-8 is refused, and not stored as something else.
+	// Characters arrive intact even if they are typed one byte at a time. Invalid UTF-8 is rejected
+	// rather than altered.
 	for _, text := range []string{
 		"INSERT INTO t VALUES (1, 'Müller, Ägäis, ÿ, \u0080')", "SELECT 'decomposed: Mu\u0308ller'", "SELECT '漢字 👩‍👩‍👧 עברית'",
 	} {
@@ -126,7 +125,7 @@ func TestPrompt(t *testing.T) {
 		typed(";\r")
 		statement(text)
 	}
-	typed("SELECT 'M\xfcller';\r\x1b[A\x1b[A\r") // and the one before from history
+	typed("SELECT 'M\xfcller';\r\x1b[A\x1b[A\r") // then recall the previous statement from history
 	statement("SELECT '漢字 👩‍👩‍👧 עברית'")
 	// Destructive statements run only after a yes.
 	typed("DROP DATABASE d;\r\rSELECT 1; DELETE FROM t;\rno\rDELETE FROM t WHERE ts < 5;\r")
@@ -138,6 +137,6 @@ func TestPrompt(t *testing.T) {
 	late := time.AfterFunc(20*time.Second, func() { tool.Process.Kill() })
 	defer late.Stop()
 	if err := tool.Wait(); err != nil {
-		t.Errorf("the prompt does not end: %v", err)
+		t.Errorf("the shell did not exit cleanly: %v", err)
 	}
 }

@@ -127,7 +127,7 @@ func statusCommand() *cli.Command {
 	}
 }
 
-// withCheckCode gives err the monitoring exit code status.Unknown if asked is true.
+// withCheckCode gives err the monitoring exit code status.Unknown if checkMode is true.
 func withCheckCode(asked bool, err error) error {
 	if asked {
 		return &exitError{int(status.Unknown), err}
@@ -193,8 +193,8 @@ func connection(c *cli.Context) (client.Config, error) {
 	return config, err
 }
 
-// passwordOf returns the password from the file given by --NAME-file, or prompts for it if --NAME
-// is set. With neither flag, it returns otherwise.
+// readPassword returns the password from the file given by --NAME-file, or prompts for it if --NAME
+// is set. With neither flag, it returns fallback.
 func passwordOf(c *cli.Context, name, prompt, otherwise string) (string, error) {
 	switch {
 	case c.IsSet(name + "-file"):

@@ -14,7 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// Scripts tell by the code whether nobody was there; then nothing was done.
+// The exit code lets scripts distinguish an unreachable cluster from a statement that failed or
+// whose outcome is unknown.
 func TestExitCodes(t *testing.T) {
 	dial := &net.OpError{Op: "dial", Err: errors.New("connection refused")}
 	read := &net.OpError{Op: "read", Err: errors.New("connection reset")}
@@ -23,7 +24,7 @@ func TestExitCodes(t *testing.T) {
 		want int
 	}{
 		{fmt.Errorf("no host responded in time: %w", dial), exitUnreachable},
-		{fmt.Errorf("no host responded in time: %w", context.DeadlineExceeded), exitUnreachable}, // it is frozen
+		{fmt.Errorf("no host responded in time: %w", context.DeadlineExceeded), exitUnreachable}, // the host is frozen
 		{fmt.Errorf("%w: %w", client.ErrUnknownOutcome, read), exitFailed},
 		{fmt.Errorf("%w: %w", client.ErrUnknownOutcome, context.DeadlineExceeded), exitFailed},
 		{&client.Error{Code: client.CodeOutOfService}, exitFailed},
@@ -40,8 +41,8 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// Whoever comes from TDengine types the password on the command line. That is refused
-// with what to do instead, and not repeated.
+// TDengine users pass the password on the command line. That is rejected with a remedy, and the
+// error does not include the password.
 func TestPasswordOnTheCommandLine(t *testing.T) {
 	for line, want := range map[string]string{
 		"-p SECRET":             "--password-file",
@@ -58,7 +59,7 @@ func TestPasswordOnTheCommandLine(t *testing.T) {
 		app := &cli.App{Writer: io.Discard, Commands: []*cli.Command{command}}
 		err := app.Run(append([]string{"tnode", "sql"}, strings.Fields(line)...))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {
-			t.Errorf("%s: got %v, want a word about %s", line, err, want)
+			t.Errorf("%s: got %v, want an error that mentions %s and omits the password", line, err, want)
 		}
 	}
 }

@@ -84,9 +84,9 @@ type FeedState uint8
 // The feed states, in order of increasing involvement of the arbitrator.
 const (
 	FeedNone            FeedState = iota // no arbitrator, or another host leads
-	ArbitratorIdle                       // idle: no uncommitted positions are sent
-	ArbitratorReleasing                  // releasing: nothing new is sent while data replicas catch up
-	ArbitratorEngaged                    // engaged: all positions are sent
+	ArbitratorIdle                       // no uncommitted positions are sent
+	ArbitratorReleasing                  // nothing new is sent while data replicas catch up
+	ArbitratorEngaged                    // all positions are sent
 )
 
 var feedStates = [...]string{"", "shut", "closing", "open"}

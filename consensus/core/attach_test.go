@@ -10,9 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// A state machine may hold more than its log knows to be committed, as that is written
-// lazily. It was committed all the same: it is applied again without a word of anybody
-// else. Until that is done nobody gets a copy of the state, which may have holes.
+// The WAL's commit index is written lazily, so a state machine may be ahead of it. Those entries
+// are committed, and are replayed without contacting another replica. No snapshot is served until
+// the replay is complete, because the state may have holes.
 func TestWhatTheStateHoldsWasCommitted(t *testing.T) {
 	l := &lagging{leader: id.UUID{'l'}, log: waltest.NewMemoryLog()}
 	l.m = NewMachine(DefaultConfig(), id.UUID{'f'}, l.log)
@@ -22,7 +22,7 @@ func TestWhatTheStateHoldsWasCommitted(t *testing.T) {
 		Group: 1, Start: &wal.Position{Index: 1, Term: 1}, Checkpoint: 1, Hard: &wal.HardState{Term: 2, Commit: 2},
 		Meta: founders.encode(),
 	}
-	for i := id.Index(2); i <= 6; i++ { // no two of them are handed out at once
+	for i := id.Index(2); i <= 6; i++ { // each entry is large enough to need its own batch
 		op.Entries = append(op.Entries, wal.Entry{Index: i, Term: 2, Type: uint8(raftpb.EntryNormal), Data: make([]byte, 5<<20)})
 	}
 	l.log.Do([]wal.Op{op})
@@ -31,21 +31,21 @@ func TestWhatTheStateHoldsWasCommitted(t *testing.T) {
 	effects := l.step(Attach{Group: 1, Applied: holds})
 	g := l.m.groups[1]
 	if at := g.commit(); at != holds {
-		t.Errorf("committed are entries up to %d, the state holds %d", at, holds)
+		t.Errorf("commit index is %d, want the state machine's index %d", at, holds)
 	}
-	l.step(Checkpointed{Group: 1, Index: holds}) // of a state that was closed in order
+	l.step(Checkpointed{Group: 1, Index: holds}) // as after a clean shutdown
 	if at := l.log.Groups()[0].Checkpoint; at != holds {
-		t.Errorf("the log names checkpoint %d after one at %d", at, holds)
+		t.Errorf("the WAL has checkpoint %d, want %d", at, holds)
 	}
 	var at id.Index
 	for applies := only[Apply](effects); len(applies) > 0; applies = only[Apply](effects) {
 		at = applies[len(applies)-1].Index
 		if image, ok := g.image(); ok != (at >= holds) {
-			t.Errorf("with everything up to %d handed out there is an image: %t, %d", at, ok, image.Index)
+			t.Errorf("after replay up to %d: snapshot available: %t, at index %d", at, ok, image.Index)
 		}
 		effects = l.step(Applied{Group: 1, Index: at})
 	}
 	if at != holds {
-		t.Errorf("applied again up to %d, want %d", at, holds)
+		t.Errorf("replayed up to %d, want %d", at, holds)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// BenchmarkPair counts what both machines of a healthy pair cost per proposal,
-// without disk, wire or state machine: 1,024 proposals of 16 bytes in flight.
+// BenchmarkPair measures the cost per proposal for both machines of a healthy pair, without disk,
+// network or state machine. It keeps 1,024 proposals of 16 bytes in flight.
 func BenchmarkPair(b *testing.B) {
 	s := &cluster{hosts: map[string]*host{}, away: map[string]bool{}, hung: map[string]bool{}, said: map[string]int{}}
 	s.arb = newArbitrator()
@@ -26,7 +26,7 @@ func BenchmarkPair(b *testing.B) {
 	for n := 0; n < b.N; n += flight {
 		leader.inbox = append(leader.inbox, Propose{Group: 2, Tickets: tickets, Data: data})
 		s.settle()
-		for _, a := range s.hosts { // what a checkpoint lets go
+		for _, a := range s.hosts { // checkpoint, so that the log is compacted
 			a.applied = nil
 			g := a.m.groups[2]
 			g.retention.allowed = g.applied

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// newPair returns a pair of which a leads group 2.
+// newPair returns two hosts that replicate group 2, with a as the leader.
 func newPair(t *testing.T) (cl *cluster, a, b *host) {
 	t.Helper()
 	cryptotest.SetGlobalRandom(t, 1)
@@ -20,7 +20,7 @@ func newPair(t *testing.T) (cl *cluster, a, b *host) {
 	return cl, a, b
 }
 
-// write proposes so many entries, one after the other.
+// write proposes count entries of size bytes, one at a time.
 func (cl *cluster) write(a *host, count, size int) {
 	for range count {
 		a.inbox = append(a.inbox, Propose{Group: 2, Tickets: []uint64{0}, Data: [][]byte{make([]byte, size)}})
@@ -28,9 +28,8 @@ func (cl *cluster) write(a *host, count, size int) {
 	}
 }
 
-// A replica that lacks much is sent a little at a time: all that is on its way to
-// it or to its disk keeps everything else waiting that two hosts have to say and
-// to sync.
+// A lagging replica is sent a limited number of bytes at a time. Data that is queued on the network
+// or for its disk delays all other messages and syncs between the two hosts.
 func TestLittleIsOnItsWay(t *testing.T) {
 	cl, a, b := newPair(t)
 	held := b.log.Bytes(2)
@@ -38,17 +37,16 @@ func TestLittleIsOnItsWay(t *testing.T) {
 	const size, count = 256 << 10, 128
 	cl.write(a, count, size)
 	if got := b.log.Bytes(2) - held; got < 2<<20 || got > 5<<20 {
-		t.Errorf("%d bytes of %d are on their way to a host that acknowledges none", got, count*size)
+		t.Errorf("%d of %d bytes were sent to a host that acknowledges none", got, count*size)
 	}
 	cl.hung["b"] = false
 	cl.run(time.Second)
 	if got := b.log.Bytes(2) - held; got != count*size {
-		t.Errorf("%d bytes of %d have come after all", got, count*size)
+		t.Errorf("%d of %d bytes arrived after the disk recovered", got, count*size)
 	}
 }
 
-// What a replica lacks is sent to it once, also while the wire for entries is
-// slower than that for heartbeats.
+// Each entry is sent once, even if the Bulk connection is slower than the Beats connection.
 func TestNothingIsSentTwice(t *testing.T) {
 	cl, a, b := newPair(t)
 	cl.jam, cl.sent = true, 0

@@ -11,9 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// While a change of members is under way, nothing is committed without a majority of
-// the old members and one of the new. So the feed opens as soon as either lacks one,
-// and the arbitrators of both are told.
+// During a joint change, a commit needs a majority of both the old and the new voters. The data
+// quorum counts as lost as soon as either half lacks one, and the arbitrators of both halves get
+// a feeder.
 func TestBothHalvesOfAChangeAreAsked(t *testing.T) {
 	const self, leaves, joins, oldWitness, newWitness = 1, 2, 3, 8, 9
 	members := []Member{
@@ -22,12 +22,12 @@ func TestBothHalvesOfAChangeAreAsked(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		silent id.Replica
-		held   id.Index // by the majorities; zero: one is missing
+		held   id.Index // index stored by both majorities; zero if one is missing
 	}{
-		"all answer":              {held: 20},
-		"who leaves is silent":    {silent: leaves},
-		"the newcomer is silent":  {silent: joins},
-		"an arbitrator is silent": {silent: oldWitness, held: 20},
+		"all answer":               {held: 20},
+		"outgoing voter is silent": {silent: leaves},
+		"incoming voter is silent": {silent: joins},
+		"an arbitrator is silent":  {silent: oldWitness, held: 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := NewMachine(DefaultConfig(), id.UUID{'a'}, waltest.NewMemoryLog())
@@ -52,7 +52,7 @@ func TestBothHalvesOfAChangeAreAsked(t *testing.T) {
 			}
 			m.syncFeeders(g)
 			if len(g.feeders) != 2 {
-				t.Errorf("%d arbitrators are told, want both", len(g.feeders))
+				t.Errorf("got %d feeders, want one for each of two arbitrators", len(g.feeders))
 			}
 		})
 	}

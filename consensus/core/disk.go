@@ -24,7 +24,7 @@ type disk struct {
 // pendingWrite is a Write that is not yet durable, with the Raft messages to deliver once it is.
 type pendingWrite struct {
 	seq       uint64
-	since     time.Duration // when it was emitted, adjusted for process pauses (slept)
+	since     time.Duration // when it was emitted, adjusted by discountPause
 	groups    []*group      // whose entries or votes are in it
 	responses []response
 }

@@ -38,11 +38,11 @@ func (d *rttSamples) min() time.Duration {
 	return slices.Min(d.last[:])
 }
 
-// maxWitnessRTT is the longest round-trip time at which an arbitrator is still useful: one second, plus
-// half a second of margin. Timeouts are not extended for longer round trips.
+// maxWitnessRTT is the longest round-trip time at which an arbitrator is still useful: one second,
+// plus half a second of margin. Timeouts are not extended for longer round trips.
 const maxWitnessRTT = 1500 * time.Millisecond
 
-// witnessRTT returns the round-trip time of g's slowest arbitrator, capped at farthest.
+// witnessRTT returns the round-trip time of g's slowest arbitrator, capped at maxWitnessRTT.
 func (m *Machine) witnessRTT(g *group) time.Duration {
 	way := time.Duration(0)
 	for _, mem := range g.conf.members {

@@ -14,11 +14,11 @@
 //
 // The leader therefore withholds appends from the arbitrator while the data replicas form a
 // quorum by themselves. Raft cannot distinguish this from a slow network, so Raft's safety
-// argument holds unchanged. For each group, the arbitrator is in one of three states:
+// argument holds unchanged. For each group, the arbitrator is in one of three states ([FeedState]):
 //
-//	idle (ArbitratorIdle)          It receives votes, and the commit index every 5 s (a pulse).
-//	engaged (ArbitratorEngaged)       It receives all log positions and counts towards commits.
-//	releasing (ArbitratorReleasing)  It receives no new positions while the data replicas catch up.
+//	idle       It receives votes, and the commit index every 5 s (a pulse).
+//	engaged    It receives all log positions and counts towards commits.
+//	releasing  It receives no new positions while the data replicas catch up.
 //
 // The leader engages the arbitrator when the data quorum stops responding or committing (R16). It
 // returns to idle only when the data quorum has every entry that was sent to the arbitrator (R17).
@@ -31,6 +31,6 @@
 // # Snapshots
 //
 // Raft's snapshot message carries only a position and serves as an offer (R3). The follower fetches
-// the snapshot itself (a copy, in identifiers) separately, and then installs it. See inbound.go for
-// the receiver and outbound.go for the sender.
+// the snapshot itself separately, and then installs it. See snapshot_receive.go for the receiver
+// and snapshot_send.go for the sender.
 package core

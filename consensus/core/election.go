@@ -14,13 +14,13 @@ import (
 )
 
 // The Raft library starts an election after an election timeout, measured by tickRaft, and on a
-// leader transfer (handover.go). A replica campaigns earlier when waiting is known to be useless:
+// leader transfer (transfer.go). A replica campaigns earlier when waiting is known to be useless:
 //
 //	it is the only voter                                 campaignAlone
-//	its group is formed on the mnode leader's host       campaignBesideMnode (R44)
-//	it has installed a snapshot and there is no leader   campaignAfterCopy (R3)
-//	its leader's process has exited                      gone (R32)
-//	its leader's disk hangs                              peerHangs (R43)
+//	its group is formed on the mnode leader's host       campaignIfMnodeLeader (R44)
+//	it has installed a snapshot and there is no leader   campaignAfterSnapshot (R3)
+//	its leader's process has exited                      peerExited (R32)
+//	its leader's disk hangs                              handleHung (R43)
 //	two candidates have split the vote                   breakTie (R32)
 //
 // Invariants: only a formed voter that has not failed campaigns (canLead), and never while it
@@ -70,10 +70,10 @@ func (g *group) campaignAfterCopy() {
 	}
 }
 
-// peerExited handles a host whose process is known to have exited, without waiting for a timeout. In each
-// group that it led, the remaining data voter with the lowest replica id campaigns immediately. The
-// others forget their leader, so that they can vote (R32). A host's campaigns share frames and one
-// sync, so they need no limit.
+// peerExited handles a host whose process is known to have exited, without waiting for a timeout.
+// In each group that it led, the remaining data voter with the lowest replica id campaigns
+// immediately. The others forget their leader, so that they can vote (R32). A host's campaigns
+// share frames and one sync, so they need no limit.
 func (m *Machine) peerExited(u id.UUID, cause Cause) {
 	l := m.peer(u)
 	l.refused, l.goodbye = true, l.goodbye || cause == CauseStopped
@@ -176,9 +176,9 @@ func (g *group) ignores(from id.Replica, now time.Duration) bool {
 	return try.from == from && now < try.until && g.node.BasicStatus().RaftState == raft.StatePreCandidate
 }
 
-// electionExtension returns the extension of g's election timeout and quorum check for a distant arbitrator.
-// The extended timeout covers detecting a silent replica and then querying the arbitrator, even at
-// twice its usual round-trip time.
+// electionExtension returns the extension of g's election timeout and quorum check for a distant
+// arbitrator. The extended timeout covers detecting a silent replica and then querying the
+// arbitrator, even at twice its usual round-trip time.
 func (m *Machine) electionExtension(g *group) time.Duration {
 	if way := m.witnessRTT(g); way > 0 {
 		return max(0, m.conf.SilentAfter+2*m.conf.Tick+2*way-m.conf.election())

@@ -157,7 +157,7 @@ type (
 		Index   id.Index
 	}
 
-	// Fetched ends a Fetch. If Err is nil, the snapshot described by Image is complete,
+	// Fetched ends a Fetch. If Err is nil, the snapshot described by Meta is complete,
 	// verified and durable next to the current state.
 	Fetched struct {
 		Group   id.Group
@@ -241,7 +241,7 @@ type (
 	}
 
 	// Capture opens a snapshot of the state machine of Group for directory For. It is ordered
-	// with the Apply effects: when the shell reaches it, the applied state matches Image. The
+	// with the Apply effects: when the shell reaches it, the applied state matches Meta. The
 	// shell sends Release once For has stopped reading.
 	Capture struct {
 		Group  id.Group
@@ -274,7 +274,7 @@ type (
 		Attempt uint64
 		From    id.UUID
 		// A snapshot is useless if its index is not above Above (it has nothing new) or is
-		// below Begins (the leader's log does not continue from it).
+		// below LogStart (the leader's log does not continue from it).
 		Above, Begins id.Index
 	}
 

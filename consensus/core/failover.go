@@ -44,7 +44,7 @@ type Failover struct {
 type Deposition struct {
 	Ended []Leadership
 	Cause Cause
-	// Stood is how long this host's process had been paused, or its disk had hung, when it
+	// StalledFor is how long this host's process had been paused, or its disk had hung, when it
 	// lost leadership. It is zero for other causes.
 	Stood time.Duration
 }
@@ -280,8 +280,8 @@ func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
 
 // ---- both ----
 
-// reportLeaderChanges runs every tick. It detects process pauses from gaps between ticks and emits the
-// FailedOver and Deposed effects that are due.
+// reportLeaderChanges runs every tick. It detects process pauses from gaps between ticks and emits
+// the FailedOver and Deposed effects that are due.
 func (m *Machine) reportLeaderChanges() {
 	all := &m.changes
 	if gap := m.now - all.tickedAt; gap > 2*m.conf.Tick && all.tickedAt > 0 {

@@ -19,13 +19,13 @@ import (
 //
 //	                          elected
 //	                             │
-//	     quorum has all          ▼       healthy for H
-//	     that was sent       releasing   and caught up
-//	idle ◀──────────────── (ArbitratorReleasing) ◀────────────────── engaged
-//	(ArbitratorIdle) ──────────▶               ──────────────────▶ (ArbitratorEngaged)
-//	  │    membership change             quorum lost, stalled,  ▲
-//	  │                                  or after 150 ms        │
-//	  └─────────────────────────────────────────────────────────┘
+//	     quorum has all          │       healthy for H
+//	     that was sent           ▼       and caught up
+//	idle ◀────────────────── releasing ◀─────────────────── engaged
+//	  │  ──────────────────▶           ───────────────────▶    ▲
+//	  │  membership change              quorum lost, stalled,  │
+//	  │                                 or after 150 ms        │
+//	  └────────────────────────────────────────────────────────┘
 //	                   quorum lost, or stalled
 //
 // A new leader starts in releasing, not idle. It has no record of the positions that earlier

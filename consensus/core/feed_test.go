@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestFeed runs the scripts under testdata/feed: what a leader sees of its data
-// replicas, and what it tells the arbitrator.
+// TestFeed runs the scripts under testdata/feed. They give the leader's view of its data replicas
+// and check the resulting state of the arbitrator.
 func TestFeed(t *testing.T) {
 	conf := DefaultConfig()
 	datadriven.Walk(t, "testdata/feed", func(t *testing.T, path string) {
@@ -29,7 +29,7 @@ func TestFeed(t *testing.T) {
 			s.keepsUp = d.HasArg("keeps-up") || s.caughtUp
 			s.drained, s.stalled = d.HasArg("drained"), d.HasArg("stalled")
 			was, at := f.state, s.now
-			for f.step(conf, s) == was && s.now < until { // it looks at every tick
+			for f.step(conf, s) == was && s.now < until { // the machine steps the feed on every tick
 				s.now += conf.Tick
 			}
 			moved := s.now - at
@@ -45,9 +45,9 @@ func TestFeed(t *testing.T) {
 	})
 }
 
-// FuzzFeed checks the promises that the rest leans on, whatever a leader sees:
-// the feed is never shut while the data quorum is lost or stalled, and it shuts
-// only when the data quorum holds everything the arbitrator was told.
+// FuzzFeed checks the feed's invariants for any sequence of views. The arbitrator is never idle
+// while the data quorum is lost or stalled, and becomes idle only when the data quorum has every
+// entry that was sent to the arbitrator.
 func FuzzFeed(f *testing.F) {
 	f.Add([]byte{7, 7, 0, 7, 15, 1, 3, 7})
 	f.Fuzz(func(t *testing.T, script []byte) {
@@ -61,17 +61,17 @@ func FuzzFeed(f *testing.F) {
 				t.Fatalf("step %d: shut, answering %v, stalled %v", i, s.answering, s.stalled)
 			}
 			if now == ArbitratorIdle && was != ArbitratorIdle && !s.drained {
-				t.Fatalf("step %d: shuts before it is drained", i)
+				t.Fatalf("step %d: became idle before it was drained", i)
 			}
 			if was == ArbitratorEngaged && now == ArbitratorIdle {
-				t.Fatalf("step %d: shuts without closing first", i)
+				t.Fatalf("step %d: went from engaged to idle without releasing", i)
 			}
 		}
 	})
 }
 
-// FuzzFeedState: a word that this version writes is read back; any other, perhaps of a
-// newer version, is none.
+// FuzzFeedState checks that a known name survives a round trip. Any other name, such as one from a
+// newer version, decodes as FeedNone.
 func FuzzFeedState(f *testing.F) {
 	for _, word := range append(feedStates[:], "ajar") {
 		f.Add(word)
@@ -90,8 +90,8 @@ func FuzzFeedState(f *testing.F) {
 	})
 }
 
-// A leader that was frozen finds the answer of the arbitrator there when it goes on. That says
-// nothing about how long answers take: a feed that is lost next is repeated as soon as ever.
+// A leader that resumes after a pause finds the arbitrator's response already waiting. The pause
+// must not count as response time, or the next lost feed would be resent late.
 func TestSleepIsNoTimeOfAnAnswer(t *testing.T) {
 	f := &feeder{seq: 1, inflight: true}
 	f.sentAt[1] = time.Second

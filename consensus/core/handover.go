@@ -53,8 +53,8 @@ func (m *Machine) collocate(g *group) {
 	m.transfer(g, to, CauseMoved)
 }
 
-// transferTarget returns the data voter of the incoming configuration that can take over soonest, or zero if
-// none is available.
+// transferTarget returns the data voter of the incoming configuration that can take over soonest,
+// or zero if none is available.
 func (m *Machine) transferTarget(g *group) id.Replica {
 	var best id.Replica
 	for _, r := range g.conf.voters[0] {

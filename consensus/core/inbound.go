@@ -17,20 +17,20 @@ import (
 //
 //	       the leader's log      it is complete,      this term's leader      the record
 //	       begins too late       durable, checked     offered, all applied    is durable
-//	none ─────────────────▶ fetching ──────────▶ fetched ──────────▶ named ──────────▶ installing
+//	none ─────────────────▶ fetching ──────────▶ fetched ────────▶ recorded ─────────▶ installing
 //	 ▲                          │ failed, or        │ not needed, or                       │
 //	 │                          │ log was compacted │ log was compacted                    │
 //	 └──────────────────────────┴───────────────────┴──────────────────────────────────────┘
 //
-// A process that exits before the named state restarts in none. The next Fetch reuses the data on
-// disk, and completes immediately if the snapshot is whole.
+// A process that exits before the recorded state restarts in none. The next Fetch reuses the data
+// on disk, and completes immediately if the snapshot is whole.
 //
 // A leader that cannot send entries offers a snapshot once a second, until the follower replicates
 // from the log again. The offer is a small message without data and may be lost or duplicated. A
 // replica that needs no snapshot responds with its log position, which recovers from a lost
 // acknowledgement.
 //
-// In the named state, one Write restarts the log after the snapshot. It sets the log start, hard
+// In the recorded state, one Write restarts the log after the snapshot. It sets the log start, hard
 // state, members and checkpoint together. A crash before it is durable leaves the old state and
 // log; a later crash leaves the snapshot and the new log. The snapshot is acknowledged only after
 // that Write is durable (R3, R4). Vote and term are preserved.
@@ -67,8 +67,8 @@ const (
 	retryFetchMost = 30 * time.Second // shorter than the time that the sender keeps a snapshot open
 )
 
-// A SnapshotMeta identifies a snapshot: a log position and the configuration in force there. Images
-// originate in Capture effects. A state machine must store a received Image unchanged.
+// A SnapshotMeta identifies a snapshot: a log position and the configuration in force there. It
+// originates in a Capture effect. A state machine must store a received SnapshotMeta unchanged.
 type SnapshotMeta struct {
 	Index id.Index // of the last entry that was handed to the state machine
 	Term  id.Term  // of that entry
@@ -76,7 +76,7 @@ type SnapshotMeta struct {
 	Record []byte
 }
 
-// Check validates an Image received from another host.
+// Check validates a SnapshotMeta received from another host.
 func (i SnapshotMeta) Check() error {
 	if _, err := decodeConf(i.Record); err != nil {
 		return err
@@ -195,9 +195,9 @@ func (m *Machine) stepSnapshot(g *group, msg *raftpb.Message, at wal.Position, c
 	m.drain(g)
 }
 
-// fetch starts fetching a snapshot from a host whose log starts after begins, unless MaxFetches are
-// running. The mnode is exempt from the limit: its state is small, and the cluster could otherwise
-// wait hours for its metadata behind the vgroups.
+// fetch starts fetching a snapshot from a host whose log starts after logStart, unless MaxFetches
+// are running. The mnode is exempt from the limit: its state is small, and the cluster could
+// otherwise wait hours for its metadata behind the vgroups.
 func (m *Machine) fetch(g *group, from id.UUID, begins id.Index) {
 	if g.inbound.state != inboundNone || m.full || m.stopping || m.now < g.inbound.retryAt {
 		return
@@ -306,8 +306,8 @@ func (m *Machine) install(g *group) {
 	m.out.applies = append(m.out.applies, Install{Group: g.id, Index: in.image.Index})
 }
 
-// installingSnapshot reports whether a snapshot is being installed. The replica cannot serve during that
-// time, so it does not request votes.
+// installingSnapshot reports whether a snapshot is being installed. The replica cannot serve during
+// that time, so it does not request votes.
 func (g *group) installingSnapshot() bool { return g.inbound.state >= inboundNamed }
 
 // installed finishes the installation once the state machine has reached the snapshot's index.

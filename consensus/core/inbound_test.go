@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// lagging is a host with replicas of groups 1 to n that are led by another.
+// lagging is a host with replicas of groups 1 to n, all led by another host.
 type lagging struct {
 	m      *Machine
 	leader id.UUID
@@ -38,7 +38,7 @@ func (l *lagging) members() []Member {
 	return []Member{{Replica: 1, UUID: l.leader}, {Replica: 2, UUID: id.UUID{'f'}}}
 }
 
-// step writes at once what is to be written, and returns the rest.
+// step runs the machine, completes its Writes immediately, and returns the other effects.
 func (l *lagging) step(events ...Event) (rest []Effect) {
 	for len(events) > 0 {
 		effects := l.m.Step(l.now, events)
@@ -55,7 +55,7 @@ func (l *lagging) step(events ...Event) (rest []Effect) {
 	return rest
 }
 
-// offer is what the leader says when its log begins after entry 100.
+// offer returns a snapshot offer from a leader whose log starts after entry 100.
 func (l *lagging) offer(g id.Group) Event {
 	r := &raftpb.Message{
 		Type: raftpb.MsgSnap.Enum(), From: proto.Uint64(1), To: proto.Uint64(2), Term: proto.Uint64(5),
@@ -65,7 +65,7 @@ func (l *lagging) offer(g id.Group) Event {
 	return Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
 }
 
-// beat makes the leader known.
+// heartbeat returns a heartbeat, which tells the replica its leader.
 func (l *lagging) beat(g id.Group) Event {
 	r := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: proto.Uint64(1), To: proto.Uint64(2), Term: proto.Uint64(5)}
 	return Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
@@ -86,8 +86,8 @@ func only[E Effect](effects []Effect) (list []E) {
 	return list
 }
 
-// A host receives a bounded number of copies at once, and waits longer after
-// each failure. That of the metadata waits for no other.
+// A host receives a limited number of snapshots at once, and backs off after a failure. The mnode's
+// snapshot is exempt from the limit.
 func TestFetchesAreBounded(t *testing.T) {
 	l := newLagging(t, 4)
 	fetching := func() (groups []id.Group) {
@@ -104,36 +104,36 @@ func TestFetchesAreBounded(t *testing.T) {
 		return groups
 	}
 	if got := fetching(); len(got) != MaxFetches {
-		t.Fatalf("copies of groups %v begin, want %d", got, MaxFetches)
+		t.Fatalf("started fetches for groups %v, want %d", got, MaxFetches)
 	}
 	if got := only[Fetch](l.step(l.beat(id.Mnode), l.offer(id.Mnode))); len(got) != 1 {
-		t.Fatalf("%d copies of the metadata begin, want one", len(got))
+		t.Fatalf("started %d fetches for the mnode, want one", len(got))
 	}
 	if got := fetching(); got != nil {
-		t.Fatalf("copies of groups %v begin twice", got)
+		t.Fatalf("started extra fetches for groups %v", got)
 	}
 	l.step(Fetched{Group: 2, Attempt: 99, Err: errors.New("another one")})
 	if got := fetching(); got != nil {
-		t.Fatalf("the end of an earlier attempt lets copies of %v begin", got)
+		t.Fatalf("the result of another attempt started fetches for %v", got)
 	}
 	l.step(Fetched{Group: 2, Attempt: 1, Err: errors.New("disk full")})
 	if got := fetching(); len(got) != 1 || got[0] != 4 {
-		t.Fatalf("copies of %v begin, want group 4: group 2 has just failed", got)
+		t.Fatalf("started fetches for %v, want group 4: group 2 has just failed", got)
 	}
 	l.step(Fetched{Group: 4, Attempt: 4, Err: errors.New("disk full")})
 	l.now += retryFetch
 	if got := fetching(); len(got) != 1 || got[0] != 2 {
-		t.Fatalf("copies of %v begin, want group 2", got)
+		t.Fatalf("started fetches for %v, want group 2", got)
 	}
 	l.step(Fetched{Group: 2, Attempt: 5, Err: errors.New("disk full")}, DiskSpace{Full: true})
 	l.now += retryFetchMost
 	if got := fetching(); got != nil {
-		t.Fatalf("copies of %v begin on a full disk", got)
+		t.Fatalf("started fetches for %v on a full disk", got)
 	}
 }
 
-// Only a copy with a place for this replica is taken: it names this directory,
-// with data, and binds everybody.
+// A snapshot is accepted only if its configuration has this directory as a data member and binds
+// every member to a directory.
 func TestForeignCopyIsRefused(t *testing.T) {
 	own := newLagging(t, 0).members()
 	for name, list := range map[string][]Member{
@@ -145,7 +145,7 @@ func TestForeignCopyIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := newLagging(t, 1)
 			if fs := only[Fetch](l.step(l.beat(1), l.offer(1))); len(fs) != 1 {
-				t.Fatalf("%d copies begin", len(fs))
+				t.Fatalf("started %d fetches, want one", len(fs))
 			}
 			l.step(Fetched{Group: 1, Attempt: 1, Image: l.image(list)})
 			if got := only[Install](l.step(l.offer(1))); got != nil {
@@ -156,14 +156,14 @@ func TestForeignCopyIsRefused(t *testing.T) {
 			}
 			l.now += retryFetch
 			if fs := only[Fetch](l.step(l.offer(1))); len(fs) != 1 || fs[0].Above != 110 {
-				t.Errorf("got %+v, want a copy above the one that was refused", fs)
+				t.Errorf("got %+v, want a fetch above the rejected snapshot", fs)
 			}
 		})
 	}
 }
 
-// One Write names the copy; before it is durable nothing is acknowledged and
-// nothing installed, and no vote is lost.
+// A single Write records the snapshot and preserves the hard state. Nothing is acknowledged or
+// installed before that Write is durable.
 func TestCopyIsNamedAtOnce(t *testing.T) {
 	l := newLagging(t, 1)
 	l.step(l.beat(1), l.offer(1))
@@ -199,7 +199,7 @@ func TestCopyIsNamedAtOnce(t *testing.T) {
 		}
 	}
 	if acks != 1 {
-		t.Errorf("%d acknowledgements of the copy, want one", acks)
+		t.Errorf("%d acknowledgements of the snapshot, want one", acks)
 	}
 	l.step(Applied{Group: 1, Index: 110})
 	if g := l.m.groups[1]; g.applied != 110 || g.conf.index != 7 || g.inbound.state != inboundNone || g.log.durable != 110 {
@@ -207,8 +207,8 @@ func TestCopyIsNamedAtOnce(t *testing.T) {
 	}
 }
 
-// A copy that arrives in a later term than its offer waits for an offer of that
-// term: the present leader decides whether it is needed.
+// A snapshot that arrives in a later term than its offer waits for an offer from that term. The
+// current leader decides whether it is still needed.
 func TestCopyOfAnOlderTermWaits(t *testing.T) {
 	l := newLagging(t, 1)
 	l.step(l.beat(1), l.offer(1))
@@ -222,12 +222,12 @@ func TestCopyOfAnOlderTermWaits(t *testing.T) {
 		t.Fatalf("got %+v before the new leader has offered one", got)
 	}
 	if got := only[Install](l.step(inTerm6(l.offer(1)))); len(got) != 1 || got[0].Index != 110 {
-		t.Fatalf("got %+v, want the copy that is here", got)
+		t.Fatalf("got %+v, want an Install of the fetched snapshot", got)
 	}
 }
 
-// A copy that the leader's log no longer follows is given up at once, whether it is
-// under way or waits here: with it another one would be needed.
+// A snapshot from which the leader's log no longer continues is aborted at once, whether it is
+// being fetched or is complete. Installing it would only require another one.
 func TestCopyBehindACutLogIsGivenUp(t *testing.T) {
 	from := func(begins uint64, e Event) Event {
 		r, _ := e.(Received)
@@ -238,10 +238,10 @@ func TestCopyBehindACutLogIsGivenUp(t *testing.T) {
 	l.step(l.beat(1), l.offer(1))
 	l.step(Opened{Group: 1, Attempt: 1, Index: 110})
 	if got := only[AbortFetch](l.step(from(110, l.offer(1)))); got != nil {
-		t.Errorf("got %+v for a copy that the log follows", got)
+		t.Errorf("got %+v for a snapshot from which the log continues", got)
 	}
 	if got := only[AbortFetch](l.step(from(111, l.offer(1)))); len(got) != 1 {
-		t.Fatal("a copy goes on that the log does not follow")
+		t.Fatal("an outdated snapshot was not aborted")
 	}
 	l.step(Fetched{Group: 1, Attempt: 1, Err: ErrCompacted})
 
@@ -258,11 +258,11 @@ func TestCopyBehindACutLogIsGivenUp(t *testing.T) {
 	}
 	l.now += retryFetch
 	if got := only[Fetch](l.step(offer)); len(got) != 1 || got[0].Begins != 111 {
-		t.Errorf("got %+v, want another copy", got)
+		t.Errorf("got %+v, want another fetch", got)
 	}
 }
 
-// While the state machine takes the copy over, the log goes on above it.
+// The replica keeps appending entries while the state machine installs a snapshot.
 func TestEntriesFollowWhileACopyIsInstalled(t *testing.T) {
 	l := newLagging(t, 1)
 	l.step(l.beat(1), l.offer(1))
@@ -283,7 +283,7 @@ func TestEntriesFollowWhileACopyIsInstalled(t *testing.T) {
 		t.Fatalf("the group has stopped: %v", g.fault)
 	}
 	if got := only[Apply](after); len(got) != 1 || got[0].Index != 111 {
-		t.Errorf("got %+v, want entry 111 behind the copy in the queue", got)
+		t.Errorf("got %+v, want entry 111 queued after the Install", got)
 	}
 	if g.applied != 1 {
 		t.Errorf("entry %d counts as applied", g.applied)
@@ -298,15 +298,15 @@ func TestNoImageOfTheMiddleOfAReplay(t *testing.T) {
 	l := newLagging(t, 1)
 	g := l.m.groups[1]
 	if _, ok := g.image(); !ok {
-		t.Error("no image of a replica that is well")
+		t.Error("a healthy replica offers no snapshot")
 	}
 	g.conf.index = 5
 	if image, ok := g.image(); ok {
-		t.Errorf("an image of entry %d with the members of entry 5", image.Index)
+		t.Errorf("got a snapshot at entry %d with the configuration of entry 5", image.Index)
 	}
 }
 
-// A host gives a bounded number of copies at once.
+// A host serves a limited number of snapshots at once.
 func TestCopiesGivenAreBounded(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	s := newCluster(t)
@@ -320,12 +320,12 @@ func TestCopiesGivenAreBounded(t *testing.T) {
 		a.m.pins = append(a.m.pins, pin{group: &group{}, by: id.UUID{byte(i)}})
 	}
 	if got := only[Capture](ask()); got != nil {
-		t.Errorf("another copy is given: %+v", got)
+		t.Errorf("a snapshot beyond the limit was served: %+v", got)
 	}
 	a.m.pins = a.m.pins[1:]
-	for range 2 { // the same host's second question takes the place of the first
+	for range 2 { // a host's second request replaces its first
 		if got := only[Capture](ask()); len(got) != 1 {
-			t.Errorf("no copy is given with room for one")
+			t.Errorf("no snapshot was served below the limit")
 		}
 	}
 }
@@ -343,7 +343,7 @@ func TestPinsGiveWayToAFullDisk(t *testing.T) {
 	}
 }
 
-// A replica that is being copied to takes nothing over.
+// A replica that is receiving a snapshot is not a target for a leader transfer.
 func TestNoHeirInTheMiddleOfACopy(t *testing.T) {
 	m := NewMachine(DefaultConfig(), id.UUID{'a'}, waltest.NewMemoryLog())
 	g := &group{
@@ -356,10 +356,10 @@ func TestNoHeirInTheMiddleOfACopy(t *testing.T) {
 	g.conf = newConfiguration(1, Member{Replica: 1, UUID: id.UUID{'a'}}, Member{Replica: 2, UUID: id.UUID{'b'}})
 	g.conf.set(confOf(1, 2))
 	if got := m.transferTarget(g); got != 2 {
-		t.Errorf("heir %d, want 2", got)
+		t.Errorf("transfer target %d, want 2", got)
 	}
 	g.progress[2] = tracker.Progress{State: tracker.StateSnapshot}
 	if got := m.transferTarget(g); got != 0 {
-		t.Errorf("heir %d, want none", got)
+		t.Errorf("transfer target %d, want none", got)
 	}
 }

@@ -34,8 +34,8 @@ func TestGroupRecordSurvivesTheRoundTrip(t *testing.T) {
 	}
 }
 
-// TestRecordGolden compares the wire form of a configuration with the one that other
-// versions of this program were built with.
+// TestRecordGolden checks that the encoding of a configuration stays compatible with other
+// versions.
 func TestRecordGolden(t *testing.T) {
 	c := newConfiguration(3, Member{Replica: 1, UUID: id.UUID{1}}, Member{Replica: 2, UUID: id.UUID{2}, Witness: true})
 	c.set(confOf(1, 2))
@@ -44,8 +44,8 @@ func TestRecordGolden(t *testing.T) {
 
 func confOf(voters ...uint64) *raftpb.ConfState { return &raftpb.ConfState{Voters: voters} }
 
-// FuzzChange: a change of members in the log is refused, or binds directories that are
-// written as bytes which bind the same.
+// FuzzChange checks that a membership change entry is either rejected, or has directory bindings
+// that survive a round trip.
 func FuzzChange(f *testing.F) {
 	for _, list := range [][]Member{nil, {{Replica: 3, UUID: id.UUID{3}}, {Replica: 4, UUID: id.UUID{4}, Witness: true}}} {
 		b, err := proto.Marshal(&raftpb.ConfChangeV2{Context: encodeMembers(nil, list)})
@@ -65,8 +65,8 @@ func FuzzChange(f *testing.F) {
 	})
 }
 
-// FuzzGroupRecord: whatever decodes, encodes to something that decodes to the
-// same; nothing else panics or allocates by a length that is not there.
+// FuzzGroupRecord checks that a decoded record survives a round trip, and that no input causes a
+// panic or an allocation based on an invalid length.
 func FuzzGroupRecord(f *testing.F) {
 	f.Add(exampleRecord().encode())
 	f.Add([]byte{1, 0, 1, 1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})

@@ -50,8 +50,8 @@ func (m *Machine) askCopy(e RequestSnapshot) {
 	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Image: image})
 }
 
-// checkSnapshotRequest returns the snapshot that e.For may read. The leader need not have committed an entry in
-// its term, because it may be unable to until the requesting replica has caught up.
+// checkSnapshotRequest returns the snapshot that e.For may read. The leader need not have committed
+// an entry in its term, because it may be unable to until the requesting replica has caught up.
 func (m *Machine) checkSnapshotRequest(g *group, e RequestSnapshot) (SnapshotMeta, error) {
 	switch {
 	case g.fault != nil:

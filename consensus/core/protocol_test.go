@@ -60,7 +60,7 @@ var kindScenarios = map[peer.Kind]scenario{
 		cl.settle()
 		return a.m.refusedLately(a.m.groups[2], 2)
 	},
-	// The host's end of these three is node/recovery, which is above this package.
+	// The host's side of these three kinds is in node/recovery, which this package cannot import.
 	peer.KindPosition: func(cl *cluster, a, _ *host) bool {
 		return arbitratorAnswers(cl, a, peer.Message{Kind: peer.KindPosition, Group: 2, To: 3}, peer.KindPosition)
 	},
@@ -71,7 +71,7 @@ var kindScenarios = map[peer.Kind]scenario{
 var refusalScenarios = map[peer.Refusal][]scenario{
 	peer.UnknownGroup: {wipedArbitratorRefuses(peer.UnknownGroup)},
 	peer.WrongWitness: {
-		func(cl *cluster, a, _ *host) bool { // it knows the group under another replica id
+		func(cl *cluster, a, _ *host) bool { // the arbitrator has the group under another replica id
 			cl.arb = newArbitrator()
 			return askArbitrator(cl, a, 2, 9, false) == nil && feedIsRefused(cl, a, peer.WrongWitness)
 		},
@@ -85,7 +85,7 @@ var refusalScenarios = map[peer.Refusal][]scenario{
 		cl.arb.Step(cl.now, []arbitrator.Event{arbitrator.Synced{Seq: write.Seq}})
 		return feedIsRefused(cl, a, peer.Tainted)
 	}},
-	peer.TooLong: {func(cl *cluster, a, _ *host) bool { // no host sends such a feed, so it is stretched on the way
+	peer.TooLong: {func(cl *cluster, a, _ *host) bool { // no host sends such a feed, so the test lengthens it in transit
 		wire := cl.wire
 		cl.wire = func(msgs []peer.Message) []peer.Message {
 			msgs = wire(msgs)
@@ -206,7 +206,7 @@ func greetsArbitrator(cl *cluster, a, _ *host) bool {
 
 var errUnanswered = errors.New("no answer")
 
-// askArbitrator has a enrol or retire a record, and returns the result.
+// askArbitrator makes host a enrol or retire a record, and returns the result.
 func askArbitrator(cl *cluster, a *host, g id.Group, r id.Replica, retire bool) error {
 	cl.next++
 	cl.answers[cl.next] = errUnanswered
@@ -218,7 +218,7 @@ func askArbitrator(cl *cluster, a *host, g id.Group, r id.Replica, retire bool) 
 func enrols(cl *cluster, a, _ *host) bool  { return askArbitrator(cl, a, 7, 3, false) == nil }
 func retires(cl *cluster, a, _ *host) bool { return askArbitrator(cl, a, 2, 3, true) == nil }
 
-// feedIsRefused makes a feed the arbitrator, and reports whether its status shows why.
+// feedIsRefused makes host a send a feed, and reports whether its status shows the refusal why.
 func feedIsRefused(cl *cluster, a *host, why peer.Refusal) bool {
 	commitsAlone(cl, a, nil)
 	return a.m.Status()[0].Refusal == why

@@ -83,9 +83,9 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 // maxUnknown limits the non-member senders that a replica tracks.
 const maxUnknown = 16
 
-// noteUnknownSender records the directory of a sender that is not in the configuration. This replica may lag far
-// behind, and its leader may have joined later. Responses go to u until the configuration includes
-// r.
+// noteUnknownSender records the directory of a sender that is not in the configuration. This
+// replica may lag far behind, and its leader may have joined later. Responses go to u until the
+// configuration includes r.
 func (g *group) noteUnknownSender(r id.Replica, u id.UUID) {
 	if _, met := g.conf.unknown[r]; !met && len(g.conf.unknown) >= maxUnknown {
 		clear(g.conf.unknown)

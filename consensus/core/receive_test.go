@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Only the directory that a replica's id is bound to speaks for it (R31): an entry is not
-// committed because somebody else says that the other replica has it.
+// Messages from a replica are accepted only from the directory that its id is bound to (R31). An
+// acknowledgement from any other directory commits nothing.
 func TestOnlyItsDirectorySpeaksForAReplica(t *testing.T) {
 	s, a, b := newPair(t)
 	s.hung["b"] = true // it acknowledges nothing itself
@@ -27,15 +27,14 @@ func TestOnlyItsDirectorySpeaksForAReplica(t *testing.T) {
 		return g.commit()
 	}
 	if got := acknowledge(id.UUID{'x'}); got != was {
-		t.Errorf("committed up to %d on the word of a stranger, want %d", got, was)
+		t.Errorf("commit index is %d after an acknowledgement from the wrong directory, want %d", got, was)
 	}
 	if got := acknowledge(b.uuid); got != was+1 {
-		t.Errorf("committed up to %d on the word of the other replica, want %d", got, was+1)
+		t.Errorf("commit index is %d after an acknowledgement from the other replica, want %d", got, was+1)
 	}
 }
 
-// An enrolment that was asked for before the arbitrator was connected goes out
-// as soon as it is, and no more once it is answered.
+// A pending enrolment is resent as soon as the arbitrator connects, but not after it was answered.
 func TestEnrolmentGoesOnWithTheConnection(t *testing.T) {
 	a := newCluster(t).host("a")
 	asked := func(at time.Duration, e Event) int {
@@ -58,7 +57,7 @@ func TestEnrolmentGoesOnWithTheConnection(t *testing.T) {
 		t.Errorf("asked %d times when it was connected, want once", n)
 	}
 	if n := asked(20*time.Millisecond, Link{Peer: a.uuid, State: peer.LinkUp}); n != 0 {
-		t.Errorf("asked %d times when somebody else was connected", n)
+		t.Errorf("asked %d times when another peer connected", n)
 	}
 	answer := peer.Message{Kind: peer.KindEnrolled, Group: 2, From: 3}
 	asked(30*time.Millisecond, Received{From: arbUUID, Messages: []peer.Message{answer}})
@@ -67,24 +66,24 @@ func TestEnrolmentGoesOnWithTheConnection(t *testing.T) {
 	}
 }
 
-// A leader with a far arbitrator beats by itself between the library's ticks. If it hears of
-// a newer term in the same step, it must not speak as the leader of that one (I1).
+// A leader with a distant arbitrator sends its own heartbeats between the library's ticks. If it
+// sees a newer term in the same Step, it must not send a heartbeat in that term (I1).
 func TestDeposedLeaderDoesNotBeat(t *testing.T) {
 	s, a, b := newPair(t)
 	s.far = 800 * time.Millisecond
 	s.run(time.Minute)
 	g := a.m.groups[2]
 	if !g.leading() || a.m.electionExtension(g) == 0 {
-		t.Fatal("a is to lead, and to know that its arbitrator is far")
+		t.Fatal("want a to be the leader, with an extended election timeout")
 	}
-	g.election.partOfTick = 0 // the next tick is not the library's
+	g.election.partOfTick = 0 // the next tick is not passed to the library
 	newer := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(g.term + 1))}
 	heard := Received{From: b.uuid, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 2, From: 2, To: 1, Raft: newer}}}
 	for _, e := range a.m.Step(s.now+s.conf.Tick, []Event{heard, Tick{}}) {
 		send, _ := e.(Send)
 		for _, msg := range send.Messages {
 			if msg.Raft.GetType() == raftpb.MsgHeartbeat {
-				t.Errorf("a beats in term %d, which b leads", msg.Raft.GetTerm())
+				t.Errorf("a sent a heartbeat in term %d, which b leads", msg.Raft.GetTerm())
 			}
 		}
 	}

@@ -59,7 +59,7 @@ func decodeRecord(b []byte) (record, error) {
 	return r, err
 }
 
-// encode appends the configuration to b, in the format used by record and Image.
+// encode appends the configuration to b, in the format used by record and SnapshotMeta.
 func (c *configuration) encode(b []byte) []byte {
 	state, err := proto.MarshalOptions{Deterministic: true}.Marshal(c.state)
 	if err != nil {

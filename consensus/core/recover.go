@@ -120,10 +120,10 @@ func (r RecoveryState) Missing(record wal.Position) (least, most id.Index) {
 	return record.Index - min(record.Index-1, r.Last.Index), record.Index - r.Commit
 }
 
-// ForceSingleMember returns the WAL operation that makes this replica the only member of its group, under the
-// new replica id as. The replica keeps its whole log and no longer receives messages for the old
-// id. The change is also appended as log entries, so that members that join later replay it. Each
-// element of data is appended after it as a normal entry.
+// ForceSingleMember returns the WAL operation that makes this replica the only member of its group,
+// under the new replica id as. The replica keeps its whole log and no longer receives messages for
+// the old id. The change is also appended as log entries, so that members that join later replay
+// it. Each element of data is appended after it as a normal entry.
 //
 // The caller must use an id that was never assigned, and must make the operation durable before
 // the host sends any message.

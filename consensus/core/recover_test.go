@@ -13,21 +13,21 @@ import (
 )
 
 func TestMissing(t *testing.T) {
-	// The log ends at 100 in term 5, and 90 are known to be committed.
+	// The log ends at entry 100 in term 5, and entries up to 90 are known to be committed.
 	log := RecoveryState{Commit: 90, Last: wal.Position{Index: 100, Term: 5}}
 	for name, c := range map[string]struct {
 		index       id.Index
 		term        id.Term
 		least, most id.Index
 	}{
-		"told nothing yet":                {0, 0, 0, 0},
-		"as far as the log":               {100, 5, 0, 0},
-		"not as far":                      {95, 5, 0, 0},
-		"of an earlier term":              {120, 4, 0, 0},
-		"further in the same term":        {130, 5, 30, 30},
-		"further in a later term":         {130, 6, 30, 40},
-		"not further, but in a later one": {98, 6, 1, 8},
-		"within what is committed":        {90, 6, 0, 0},
+		"empty record":                 {0, 0, 0, 0},
+		"equal to the log":             {100, 5, 0, 0},
+		"behind the log":               {95, 5, 0, 0},
+		"earlier term":                 {120, 4, 0, 0},
+		"ahead in the same term":       {130, 5, 30, 30},
+		"ahead in a later term":        {130, 6, 30, 40},
+		"lower index in a later term":  {98, 6, 1, 8},
+		"within the committed entries": {90, 6, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			least, most := log.Missing(wal.Position{Index: c.index, Term: c.term})
@@ -38,8 +38,8 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// A log may end in the middle of a change of members that nobody has applied yet.
-// Whoever replays it from the founders comes to the one member all the same.
+// A log may end with membership changes that were never applied. After ForceSingleMember, a replay
+// from the initial record must still end with exactly one member.
 func TestOnlyEndsEveryChange(t *testing.T) {
 	change := func(cc *raftpb.ConfChangeV2) []byte {
 		b, err := proto.Marshal(cc)
@@ -83,7 +83,7 @@ func TestOnlyEndsEveryChange(t *testing.T) {
 			}
 			others := slices.Concat(replayed.VotersOutgoing, replayed.Learners, replayed.LearnersNext)
 			if !slices.Equal(replayed.Voters, []uint64{1000}) || len(others) > 0 {
-				t.Errorf("who replays the log ends with %v", replayed)
+				t.Errorf("replay ends with configuration %v", replayed)
 			}
 			again, err := ReadRemains(log)
 			if err != nil {

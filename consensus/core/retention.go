@@ -85,9 +85,9 @@ func (g *group) awaits(r id.Replica) {
 	}
 }
 
-// catchUpLimit returns the highest compaction index that lets members catch up after a snapshot. spare
-// is the limit for an absent replica. More than that may be written during a snapshot transfer, and
-// without these entries the member would need one snapshot after another.
+// catchUpLimit returns the highest compaction index that lets members catch up after a snapshot.
+// compactable is the limit for an absent replica. More than that may be written during a snapshot
+// transfer, and without these entries the member would need one snapshot after another.
 //
 // A new leader has no record of snapshots served by its predecessor. At first it therefore retains
 // all entries that such a snapshot may need.
@@ -115,7 +115,7 @@ func (m *Machine) catchUpLimit(g *group, spare id.Index) id.Index {
 	return to
 }
 
-// retentionPin is a retention pin for readers outside the group. Every replica maintains its own,
+// retentionPin keeps log entries for readers outside the group. Every replica maintains its own,
 // regardless of leadership.
 //
 // Invariant (P6): an entry above after is dropped only if retaining it would exceed the budget, if

@@ -8,29 +8,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// HealthReports holds the results of one round of health checks, started together, for each data host that
-// responded.
+// HealthReports holds the results of one round of health checks, started together, for each data
+// host that responded.
 type HealthReports map[id.UUID]HealthReport
 
-// SafeRounds is the number of consecutive Rolls that must find no obstacle. A fault that ends
-// during the first round may leave a replica lagging after its leader has already responded.
+// SafeRounds is the number of consecutive rounds of health checks that must find no obstacle. A
+// fault that ends during the first round may leave a replica lagging after its leader has already
+// responded.
 const SafeRounds = 2
 
 // An Obstacle is a reason why a group cannot tolerate the loss of a machine.
 type Obstacle uint8
 
-// The obstacles. The zero value is pessimistic. Who and Whom are fields of Verdict.
+// The obstacles. The zero value is pessimistic. Host and Peer are fields of Verdict.
 const (
 	ObstacleNoLeader Obstacle = iota
 	ObstacleChanging          // its voters or its leader are being changed
 	ObstacleOnlyCopy          // it has no other voter
 	ObstacleMinority          // its other voters are no majority
-	ObstacleSilent            // Who did not respond
-	ObstacleUnfit             // Who is unhealthy; see HealthReport.Unfit
-	ObstacleStopped           // the replica on Who is not running
-	ObstacleBehind            // Who has to catch up
-	ObstacleCut               // Who got no response from Whom
-	ObstacleSlow              // as leader, Who would step down before Whom responds
+	ObstacleSilent            // Host did not respond
+	ObstacleUnfit             // Host is unhealthy; see HealthReport.Unfit
+	ObstacleStopped           // the replica on Host is not running
+	ObstacleBehind            // Host has to catch up
+	ObstacleCut               // Host got no response from Peer
+	ObstacleSlow              // as leader, Host would step down before Peer responds
 	ObstacleNone
 )
 
@@ -171,10 +172,10 @@ func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
 	return wait
 }
 
-// A health check (HealthCheck) determines which voters a host can rely on now (R48). Regular traffic
-// is not enough for this, because a follower may not contact the arbitrator for many seconds.
+// A health check determines which voters a host can rely on now (R48). Regular traffic is not
+// enough for this, because a follower may not contact the arbitrator for many seconds.
 //
-//	HealthCheck ── own disk has synced ──▶ a ping to each voter of each group ── pongs ──▶ HealthChecked
+//	HealthCheck ── own disk has synced ──▶ ping each voter of each group ── pongs ──▶ HealthChecked
 //
 // The arbitrator responds only for a record that can vote, and only after syncing its own disk. A
 // response therefore exercises the same path as a vote.
@@ -214,7 +215,7 @@ type GroupHealth struct {
 	Answers  map[id.Replica]time.Duration
 	Changing bool `json:",omitempty"` // its voters or its leader are being changed
 	Behind   bool `json:",omitempty"` // it could not serve at once if it led
-	// Patience is the extension of the election timeout for a distant arbitrator (R47).
+	// ElectionExtension is added to the election timeout for a distant arbitrator (R47).
 	Patience time.Duration `json:",omitempty"`
 	// Resend is the time until an unanswered feed is resent (R12).
 	Resend time.Duration `json:",omitempty"`

@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 )
 
-// A leader shows that the arbitrator votes no more for its group, and a host
-// that its disk hangs, for as long as it is so.
+// A leader's status shows when the arbitrator refuses to vote in its group, and DiskHung shows when
+// its disk hangs.
 func TestStatusShowsWhatIsWrong(t *testing.T) {
 	s := newCluster(t)
 	s.form(2, []string{"a", "b"})
@@ -20,14 +20,14 @@ func TestStatusShowsWhatIsWrong(t *testing.T) {
 		}
 	}
 	if leader == nil {
-		t.Fatal("nobody leads after 5 s")
+		t.Fatal("no leader after 5 s")
 	}
 	if r := leader.m.Status()[0].Refusal; r != 0 {
 		t.Errorf("a healthy arbitrator is shown to refuse: %v", r)
 	}
-	s.arb = newArbitrator() // its directory was emptied: it knows no replica
+	s.arb = newArbitrator() // as if its directory had been wiped
 	leader.inbox = append(leader.inbox, Propose{Group: 2, Tickets: []uint64{1}, Data: [][]byte{[]byte("x")}})
-	s.run(10 * time.Second) // the next pulse says what is committed
+	s.run(10 * time.Second) // the next pulse carries the new commit index
 	if r := leader.m.Status()[0].Refusal; r != peer.WrongWitness && r != peer.UnknownGroup {
 		t.Errorf("a wiped arbitrator is shown as %v", r)
 	}
@@ -36,13 +36,13 @@ func TestStatusShowsWhatIsWrong(t *testing.T) {
 		t.Errorf("a healthy disk hangs for %v", d)
 	}
 	s.hung[leader.name] = true
-	s.run(3 * time.Second) // a probe, and the time after which it hangs
+	s.run(3 * time.Second) // the probe interval plus HungAfter
 	if d := leader.m.DiskHung(); d < DefaultConfig().HungAfter {
 		t.Errorf("a hung disk hangs for %v, want at least %v", d, DefaultConfig().HungAfter)
 	}
 }
 
-// An arbitrator that owes an answer is shown to, for as long as it does.
+// The status shows how long a response from the arbitrator is overdue, until it responds.
 func TestStatusShowsAMuteArbitrator(t *testing.T) {
 	s := newCluster(t)
 	s.form(2, []string{"a", "b"})
@@ -63,20 +63,20 @@ func TestStatusShowsAMuteArbitrator(t *testing.T) {
 		s.run(2 * DefaultConfig().PulseEvery)
 	}
 	if write(); unanswered() != 0 {
-		t.Errorf("a healthy arbitrator has owed an answer for %v", unanswered())
+		t.Errorf("a healthy arbitrator is overdue by %v", unanswered())
 	}
 	s.away["arbitrator"] = true
 	write()
 	first := unanswered()
 	if first < DefaultConfig().PulseEvery {
-		t.Errorf("it has owed an answer for %v only", first)
+		t.Errorf("an offline arbitrator is overdue by only %v", first)
 	}
 	s.run(time.Minute)
 	if got := unanswered(); got != first+time.Minute {
-		t.Errorf("a minute later it has owed it for %v, want %v", got, first+time.Minute)
+		t.Errorf("a minute later it is overdue by %v, want %v", got, first+time.Minute)
 	}
 	delete(s.away, "arbitrator")
 	if write(); unanswered() != 0 {
-		t.Errorf("it answers again, and is said to have owed an answer for %v", unanswered())
+		t.Errorf("it responds again, but is still overdue by %v", unanswered())
 	}
 }

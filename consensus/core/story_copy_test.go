@@ -18,13 +18,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// list is the state machine of the stories: it appends. What it held at a
-// checkpoint and at the end of a copy outlives the machine.
+// list is the state machine of the scripts: it appends each entry. Its checkpoints and finished
+// snapshots survive a restart.
 type list struct {
 	applied []string
 	at      id.Index
 	saved   map[id.Index][]string // checkpoints
-	copied  map[id.Index][]string // finished copies
+	copied  map[id.Index][]string // finished snapshots
 }
 
 func (l *list) save(to *map[id.Index][]string, at id.Index, state []string) {
@@ -34,38 +34,38 @@ func (l *list) save(to *map[id.Index][]string, at id.Index, state []string) {
 	(*to)[at] = slices.Clone(state)
 }
 
-// reopen is what a state machine does when it is opened with the log's checkpoint.
+// reopen restores the state at the WAL's checkpoint, as a state machine does at startup.
 func (l *list) reopen(checkpoint id.Index) {
 	state, ok := l.copied[checkpoint]
 	if !ok {
-		state = l.saved[checkpoint] // none: from the beginning
+		state = l.saved[checkpoint] // nil if there is none, so replay starts at the beginning
 	}
 	l.applied, l.at = slices.Clone(state), checkpoint
 	maps.DeleteFunc(l.copied, func(at id.Index, _ []string) bool { return at != checkpoint })
 }
 
-// copies carries states from host to host.
+// copies simulates snapshot transfers between hosts and the faults that affect them.
 type copies struct {
-	held    bool             // they arrive when they are told to
-	lostFor map[string]int   // so many offers to this host are lost
-	unheard map[string]int   // so many frames with acknowledgements of this host are lost
-	slow    map[string]bool  // this host's state machine finishes nothing
-	late    []func()         // what they have yet to finish
+	held    bool             // snapshots arrive only on the deliver command
+	lostFor map[string]int   // number of further offers to drop, by receiving host
+	unheard map[string]int   // number of further frames with acknowledgements to drop, by sender
+	slow    map[string]bool  // hosts whose state machines confirm nothing
+	late    []func()         // the confirmations that slow hosts have withheld
 	asked   map[uint64]asker // by ticket
-	on      []func()         // on their way
-	victim  string           // whose process ends before it acts on its step number after
+	on      []func()         // snapshots in transit
+	victim  string           // the host to crash; after counts its remaining steps
 	after   int
 }
 
-// asker waits for an answer of a host.
+// pendingFetch is a Fetch that waits for the source's response.
 type asker struct {
 	a    *host
-	m    *Machine // of a; another one: it has died since
+	m    *Machine // a's machine at the time; differs from a.m after a restart
 	from *host
 	f    Fetch
 }
 
-// end ends the Fetch.
+// end delivers the result of the Fetch, unless the receiver has restarted.
 func (q *asker) end(e Fetched) {
 	if q.a.m == q.m {
 		e.Group, e.Attempt = q.f.Group, q.f.Attempt
@@ -73,7 +73,7 @@ func (q *asker) end(e Fetched) {
 	}
 }
 
-// died breaks off the copies from a host.
+// abortFetchesFrom fails all fetches from a host.
 func (cl *cluster) died(from *host) {
 	for _, ticket := range slices.Sorted(maps.Keys(cl.asked)) {
 		if q := cl.asked[ticket]; q.from == from {
@@ -97,7 +97,7 @@ func (cl *cluster) copying(a *host, e Effect) {
 		from.inbox = append(from.inbox, RequestSnapshot{Group: e.Group, For: a.uuid, Above: e.Above, Ticket: cl.next})
 	case Capture:
 		q, known := cl.asked[e.Ticket]
-		if !known { // of the command
+		if !known { // requested by the ask command
 			fmt.Fprintf(&cl.log, "%s gives a copy of %d\n", a.name, e.Image.Index)
 			return
 		}
@@ -122,7 +122,7 @@ func (cl *cluster) copying(a *host, e Effect) {
 	}
 }
 
-// notCopied takes the refusal of a copy.
+// handleSnapshotRefusal fails the Fetch that e refers to, and reports whether there was one.
 func (cl *cluster) notCopied(e Refused) bool {
 	q, ok := cl.asked[e.Ticket]
 	if ok {
@@ -133,7 +133,7 @@ func (cl *cluster) notCopied(e Refused) bool {
 	return ok
 }
 
-// finish tells a machine that something is applied, unless the host is slow.
+// finish delivers an Applied event, or defers it if the host is slow.
 func (cl *cluster) finish(a *host, e Applied) {
 	if cl.slow[a.name] {
 		cl.late = append(cl.late, func() { a.inbox = append(a.inbox, e) })
@@ -142,7 +142,7 @@ func (cl *cluster) finish(a *host, e Applied) {
 	a.inbox = append(a.inbox, e)
 }
 
-// losesAck reports whether a frame with acknowledgements gets lost.
+// losesAck reports whether to drop a frame with acknowledgements.
 func (cl *cluster) losesAck(from string, e Send) bool {
 	acks := slices.ContainsFunc(e.Messages, func(m peer.Message) bool {
 		return m.Raft != nil && m.Raft.GetType() == raftpb.MsgAppResp
@@ -154,7 +154,7 @@ func (cl *cluster) losesAck(from string, e Send) bool {
 	return true
 }
 
-// losesOffer reports whether a frame with an offer of a copy gets lost.
+// losesOffer reports whether to drop a frame with a snapshot offer.
 func (cl *cluster) losesOffer(to string, e Send) bool {
 	offers := slices.ContainsFunc(e.Messages, func(m peer.Message) bool {
 		return m.Raft != nil && m.Raft.GetType() == raftpb.MsgSnap
@@ -174,8 +174,8 @@ func (cl *cluster) deliver() {
 	}
 }
 
-// dies reports whether the machine of a ends instead of acting on its step, and
-// starts it again.
+// crashIfDue restarts a if it is due to crash at this step, and reports whether it did. The caller
+// then discards the step's effects.
 func (cl *cluster) dies(a *host) bool {
 	if cl.victim != a.name {
 		return false
@@ -188,7 +188,7 @@ func (cl *cluster) dies(a *host) bool {
 	return true
 }
 
-// checkpoint makes what a host has applied outlive it.
+// checkpoint makes the applied state of a host durable.
 func (cl *cluster) checkpoint(a *host) {
 	a.save(&a.saved, a.at, a.applied)
 	a.inbox = append(a.inbox, Checkpointed{Group: 2, Index: a.at})
@@ -213,24 +213,24 @@ func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
 		return n
 	}
 	switch d.Cmd {
-	case "keep": // so many entries for a replica that lacks them
+	case "keep": // keep n: retain n entries for a lagging replica
 		cl.conf.KeepForReplicaBytes = uint64(100 * number(0))
 	case "fill":
 		cl.fill(cl.host(name()), number(1))
 	case "checkpoint":
 		cl.checkpoint(cl.host(name()))
-	case "hold": // copies are on their way until they are delivered
+	case "hold": // snapshots stay in transit until deliver
 		cl.held = true
 	case "deliver":
 		cl.deliver()
 		cl.settle()
-	case "lose": // offers to a host
+	case "lose": // lose a n: drop the next n offers to a
 		cl.lostFor[name()] = number(1)
-	case "release": // the second host has not read from the first for long
+	case "release": // release a b i: b's snapshot of a at index i has timed out
 		a := cl.host(name())
 		a.inbox = append(a.inbox, Release{Group: 2, For: cl.host(d.CmdArgs[1].Key).uuid, Index: id.Index(number(2))})
 		cl.settle()
-	case "lose-acks": // of a host
+	case "lose-acks": // lose-acks a n: drop the next n acknowledgements from a
 		cl.unheard[name()] = number(1)
 	case "slow":
 		cl.slow[name()] = true
@@ -241,12 +241,12 @@ func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
 		}
 		cl.late = nil
 		cl.settle()
-	case "ask": // the first for a copy, as the second, above an entry
+	case "ask": // ask a b i: b requests a snapshot above index i from a
 		cl.next++
 		a := cl.host(name())
 		a.inbox = append(a.inbox, RequestSnapshot{Group: 2, For: id.UUID{d.CmdArgs[1].Key[0]}, Above: id.Index(number(2)), Ticket: cl.next})
 		cl.settle()
-	case "replace": // a leader; the replica of one host by replica 9 on another
+	case "replace": // replace a b c: leader a replaces b with replica 9 on c
 		a, n := cl.host(name()), cl.host(d.CmdArgs[2].Key)
 		gone := cl.host(d.CmdArgs[1].Key)
 		fresh := Member{Replica: 9, UUID: n.uuid}
@@ -269,7 +269,7 @@ func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
 	}
 }
 
-// same checks that all hosts that are there hold the same.
+// wantSameState checks that all online hosts have applied the same values.
 func (cl *cluster) same(t *testing.T) {
 	t.Helper()
 	var first *host
@@ -285,9 +285,8 @@ func (cl *cluster) same(t *testing.T) {
 	}
 }
 
-// TestCopyCutAtEveryStep ends the receiver's process, or the sender's, after
-// each step of a copy. Nobody may be left with half a state, and all is well at
-// the end.
+// TestSnapshotCrashAtEveryStep crashes the receiver or the sender after each step of a snapshot
+// transfer. No host may be left with a partial state, and both must converge.
 func TestCopyCutAtEveryStep(t *testing.T) {
 	for _, victim := range []string{"a", "b"} {
 		for steps, done := 0, false; !done; steps++ {
@@ -303,13 +302,13 @@ func TestCopyCutAtEveryStep(t *testing.T) {
 				cl.checkpoint(cl.host("a"))
 				cl.run(2 * time.Second)
 				if start := cl.host("a").log.Group(2).Start.Index; start < 30 {
-					t.Fatalf("a's log begins after %d: b needs no copy", start)
+					t.Fatalf("a's log starts after %d, so b needs no snapshot", start)
 				}
 				delete(cl.away, "b")
 				cl.host("b").inbox = nil
 				cl.after, cl.victim = steps, victim
 				cl.run(2 * time.Second)
-				done = cl.victim != "" // all was over before
+				done = cl.victim != "" // the transfer ended before the crash was due
 				cl.victim = ""
 				cl.run(4 * time.Second)
 				cl.fill(cl.host("a"), 1)

@@ -19,19 +19,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// cluster runs machines of data hosts and one arbitrator over a perfect network
-// and instant disks, so that a script can tell what happens when one of them is
-// taken away. Timing under faults is the simulation's business (test/sim).
+// cluster runs the machines of data hosts and one arbitrator with a perfect network and instant
+// disks, so that a script can show the effect of a single failure. Timing under faults is tested
+// by the simulation (test/sim).
 type cluster struct {
 	t     *testing.T
 	now   time.Duration
 	hosts map[string]*host
 	arb   *arbitrator.Machine
-	away  map[string]bool // takes part in nothing
-	hung  map[string]bool // its disk finishes no write
-	deaf  map[string]bool // its cable is out
-	far   time.Duration   // how long the arbitrator's answers take
-	jam   bool            // a host receives one frame of Bulk in a tick, and all of Beats at once
+	away  map[string]bool // hosts that are not stepped and receive nothing
+	hung  map[string]bool // hosts whose disks complete no write
+	deaf  map[string]bool // hosts that run but are disconnected from the network
+	far   time.Duration   // latency of the arbitrator's responses
+	jam   bool            // a host receives one Bulk frame per tick; Beats are not delayed
 	sent  int             // bytes of entries that hosts have sent to each other
 	said  map[string]int  // messages to the arbitrator, by kind
 	log   strings.Builder
@@ -50,14 +50,14 @@ type host struct {
 	m       *Machine
 	log     *waltest.MemoryLog
 	inbox   []Event
-	pending []Event // Written, while the disk hangs
-	coming  []Event // over Bulk, while that is jammed
-	late    []late  // answers of a far arbitrator
+	pending []Event // Written events withheld while the disk hangs
+	coming  []Event // frames queued while slowBulk is set
+	late    []late  // responses from a distant arbitrator
 	list
-	history []string // of changes of leader, as it saw them
+	history []string // the leader changes that this host reported
 }
 
-// late is something that arrives at a certain time.
+// delayedEvent is an event that is delivered at a given time.
 type late struct {
 	at time.Duration
 	Event
@@ -90,8 +90,7 @@ func (cl *cluster) host(name string) *host {
 
 func (cl *cluster) names() []string { return slices.Sorted(maps.Keys(cl.hosts)) }
 
-// form makes a group of the named hosts and, with an even number of them, the
-// arbitrator.
+// form creates a group on the named hosts. If their number is even, it adds the arbitrator.
 func (cl *cluster) form(g id.Group, names []string) {
 	var spec GroupSpec
 	spec.Group, spec.Formed = g, true
@@ -111,7 +110,7 @@ func (cl *cluster) form(g id.Group, names []string) {
 	cl.settle()
 }
 
-// run lets time pass.
+// run advances the clock by d, one tick at a time.
 func (cl *cluster) run(d time.Duration) {
 	for end := cl.now + d; cl.now < end; {
 		cl.now += DefaultConfig().Tick
@@ -130,7 +129,7 @@ func (cl *cluster) run(d time.Duration) {
 	}
 }
 
-// settle steps machines until nothing is under way.
+// settle steps the machines until no online host has pending events.
 func (cl *cluster) settle() {
 	for busy := true; busy; {
 		busy = false
@@ -284,8 +283,8 @@ func (cl *cluster) change(a *host, c Change) {
 	cl.run(200 * time.Millisecond)
 }
 
-// newcomer makes a host, which learns everything from the log, the other data
-// voter beside one that was alone.
+// addVoter adds host a and the arbitrator as voters to a group with a single voter. Host a catches
+// up from the log.
 func (cl *cluster) newcomer(a, master *host, group id.Group) {
 	spec := GroupSpec{Group: group, Replica: 2001, Formed: true}
 	for i, u := range []id.UUID{{'a'}, {'b'}, arbUUID} {
@@ -298,7 +297,7 @@ func (cl *cluster) newcomer(a, master *host, group id.Group) {
 	cl.run(time.Second)
 }
 
-// recover does to a host's log what tnode recover does (R35).
+// recover rewrites a host's log as tnode recover does (R35).
 func (cl *cluster) recover(a *host, group id.Group) {
 	all, err := ReadRemains(a.log)
 	if err != nil {
@@ -350,7 +349,7 @@ func (cl *cluster) status(g id.Group) {
 // TestStories runs the scripts under testdata/story.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/story", func(t *testing.T, path string) {
-		cryptotest.SetGlobalRandom(t, 1) // the library's election timeouts: a is first
+		cryptotest.SetGlobalRandom(t, 1) // seed the election timeouts so that a campaigns first
 		cl := newCluster(t)
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			cl.command(t, d)
@@ -380,7 +379,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 			d.Fatalf(t, "%v", err)
 		}
 		cl.run(dur)
-	case "far": // the arbitrator, from now on
+	case "far": // set the arbitrator's latency
 		dur, err := time.ParseDuration(name())
 		if err != nil {
 			d.Fatalf(t, "%v", err)
@@ -396,7 +395,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		a := cl.host(name())
 		a.inbox = append(a.inbox, Read{Group: group, Ticket: cl.next})
 		cl.settle()
-	case "kill": // the others' redial is refused
+	case "kill": // the other hosts get LinkRefused
 		cl.away[name()] = true
 		for _, n := range cl.names() {
 			cl.hosts[n].inbox = append(cl.hosts[n].inbox, Link{Peer: cl.host(name()).uuid, State: peer.LinkRefused})
@@ -412,26 +411,26 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		a := cl.host(name())
 		a.inbox = append(a.inbox, DiskSpace{Full: true})
 		cl.settle()
-	case "goodbye": // and it is gone
+	case "goodbye": // the host sends a goodbye and goes offline
 		a := cl.host(name())
 		a.inbox = append(a.inbox, Leaving{})
 		cl.settle()
 		cl.away[name()] = true
-	case "campaign": // all of these at one moment
+	case "campaign": // the named hosts campaign simultaneously
 		for _, n := range d.CmdArgs {
 			a := cl.host(n.Key)
 			if err := a.m.groups[group].node.Campaign(); err != nil {
 				t.Fatal(err)
 			}
 			a.m.touch(a.m.groups[group])
-			a.inbox = append(a.inbox, Link{}) // something to step for
+			a.inbox = append(a.inbox, Link{}) // a no-op event, to trigger a Step
 		}
 		cl.settle()
 	case "transfer":
 		a := cl.host(name())
 		a.inbox = append(a.inbox, Transfer{Group: group, To: 2})
 		cl.settle()
-	case "history": // what was seen since the last time
+	case "history": // print the leader changes since the last history command
 		for _, n := range cl.names() {
 			for _, line := range cl.hosts[n].history {
 				fmt.Fprintln(&cl.log, line)
@@ -440,7 +439,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		}
 	case "heal":
 		delete(cl.away, name())
-		if a := cl.hosts[name()]; a != nil { // the arbitrator is none
+		if a := cl.hosts[name()]; a != nil { // nil for the arbitrator
 			a.inbox = nil
 		}
 	case "restart":
@@ -449,7 +448,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 			cl.hosts[n].inbox = append(cl.hosts[n].inbox, Link{Peer: cl.host(name()).uuid, State: peer.LinkUp})
 		}
 		cl.settle()
-	case "join": // a host with the initial record of others asks to be let in
+	case "join": // join b a: leader a adds b, first as a learner and then as a voter
 		a, w := cl.host(name()), id.Replica(9)
 		first := cl.host(d.CmdArgs[1].Key)
 		spec := GroupSpec{Group: group, Replica: 2, Formed: true, Members: []Member{{Replica: 1, UUID: first.uuid}}}
@@ -458,9 +457,9 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		cl.status(group)
 		cl.toArb(first, []peer.Message{{Kind: peer.KindEnroll, Group: group, To: w, Enroll: &peer.Enroll{Witness: arbUUID}}})
 		cl.change(first, Change{AddVoter: []Member{{Replica: 2, UUID: a.uuid}, {Replica: w, UUID: arbUUID, Witness: true}}})
-	case "newcomer": // newcomer c b: c starts from the initial record and is let in by b
+	case "newcomer": // newcomer c b: c starts from the initial record, and b adds it
 		cl.newcomer(cl.host(name()), cl.host(d.CmdArgs[1].Key), group)
-	case "recover": // of the stopped host: it goes on alone, and the arbitrator's record is retired
+	case "recover": // make a stopped host the only member, and retire the arbitrator's record
 		cl.recover(cl.host(name()), group)
 	case "hand-over":
 		a := cl.host(name())
@@ -478,12 +477,12 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		delete(cl.hung, name())
 	case "status":
 		cl.status(group)
-	case "distance": // of the arbitrator, as the hosts see it, and how long it has owed them an answer
+	case "distance": // print each host's round-trip time to the arbitrator and how overdue it is
 		for _, n := range cl.names() {
 			m := cl.hosts[n].m
 			fmt.Fprintf(&cl.log, "%s: %v, too far: %t, late: %v\n", n, m.peer(arbUUID).distance.min(), m.WitnessTooFar(), m.Status()[0].Unanswered)
 		}
-	case "said": // how much the arbitrator was told since the last time
+	case "said": // print the number of feeds since the last said command
 		keys := slices.Collect(maps.Keys(cl.said))
 		sort.Strings(keys)
 		fmt.Fprintf(&cl.log, "feeds=%d\n", cl.said["feeds"])

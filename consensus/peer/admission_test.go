@@ -15,11 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// memory is what a member remembers of others, and what it was told.
+// peerRecords holds a member's records of its peers, and the rejections that it has received.
 type memory struct {
 	mu      sync.Mutex
 	seen    map[id.UUID]LastSeen
-	refused []string // why others refused this member
+	refused []string // the reasons why peers rejected this member
 }
 
 func (m *memory) config(lineage Lineage) func(*Config) {
@@ -62,8 +62,8 @@ func (m *memory) told() []string {
 	return m.refused
 }
 
-// A directory comes back as an old copy of itself: it stays outside and is told
-// so, whoever dials; the true one is let in again.
+// A stale directory is rejected and receives the reason, whichever side dials. The current
+// directory is admitted again afterwards.
 func TestOldCopyStaysOutside(t *testing.T) {
 	for _, dials := range []string{"the copy", "the other"} {
 		t.Run(dials+" dials", func(t *testing.T) {
@@ -102,12 +102,12 @@ func oldCopyStaysOutside(t *testing.T, copyDials bool) {
 	a.SetPeers([]Peer{{UUID: uuidOf(3), Addrs: []string{late.addr}}})
 	time.Sleep(time.Second)
 	if got := ofA.of(uuidOf(3)).Highest; got != 7 {
-		t.Errorf("of host 3, which connected after it had told 7, host 1 remembers %d", got)
+		t.Errorf("host 3 announced 7 before it connected, but host 1 recorded %d", got)
 	}
 	late.stop()
 	copied, m := join(first.Next(22, 19))
 	if got := m.told(); len(got) != 1 || !strings.HasPrefix(got[0], "1: stale data directory: start 1 had written up to 20") {
-		t.Errorf("the copy was told %q", got)
+		t.Errorf("the stale directory got rejections %q", got)
 	}
 	for _, x := range []*member{a, copied} {
 		for _, l := range x.Links() {
@@ -119,13 +119,13 @@ func oldCopyStaysOutside(t *testing.T, copyDials bool) {
 	copied.stop()
 	b, m = join(first.Next(23, 20))
 	if got := ofA.of(uuidOf(2)); got.Boot != 2 || got.Nonce != 23 || len(m.told()) > 0 || !b.Send(uuidOf(1), Beats, beat(7)) {
-		t.Errorf("the true one: remembered as %+v, told %q", got, m.told())
+		t.Errorf("the current directory: recorded as %+v, rejections %q", got, m.told())
 	}
 	b.stop()
 	a.stop()
 }
 
-// Both sides are old copies: both learn it at once.
+// If both directories are stale, each side learns it from the same handshake.
 func TestTwoOldCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -139,14 +139,13 @@ func TestTwoOldCopies(t *testing.T) {
 		time.Sleep(time.Second)
 		for _, m := range []*memory{&ofA, &ofB} {
 			if got := m.told(); len(got) != 1 || !strings.Contains(got[0], "start 2 was already seen, but this is start 1") {
-				t.Errorf("told %q", got)
+				t.Errorf("got rejections %q", got)
 			}
 		}
 	})
 }
 
-// A process that learns that its directory is an old copy is let in nowhere from
-// then on, and leaves no trace.
+// After MarkStale, the process loses its connections and is rejected when it reconnects.
 func TestMarkOldCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -162,12 +161,12 @@ func TestMarkOldCopy(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantTold(t, a, "2 down")
 		if got := ofB.told(); len(got) != 1 || !strings.Contains(got[0], "already marked as stale") {
-			t.Errorf("told %q", got)
+			t.Errorf("got rejections %q", got)
 		}
 	})
 }
 
-// A reason that is too long is cut, not refused.
+// A rejection text that is too long is truncated, not treated as an error.
 func TestLongVerdict(t *testing.T) {
 	d, a := shaken(t)
 	long := errors.New(strings.Repeat("x", 2*maxWhy))
@@ -177,13 +176,14 @@ func TestLongVerdict(t *testing.T) {
 	}
 }
 
-// The bytes of a lineage are those of the golden file.
+// The encoding of a lineage matches the golden file.
 func TestLineageGolden(t *testing.T) {
 	o := Lineage{Start{300, 0x0102030405060708, 70000}, true, []Start{{298, 1, 5}, {299, 2, 69999}}}
 	golden.Promise(t, "lineage.golden", []byte(hex.EncodeToString(AppendLineage(nil, &o))+"\n"))
 }
 
-// An arbitrator that introduces itself has proved nothing: its word stops nobody.
+// During an introduction the peer has not proved the cluster's secret, so its rejection must not
+// trigger OnRejectedAsStale.
 func TestRefusalWithoutProof(t *testing.T) {
 	told := 0
 	n := NewNet(Config{Key: keyOf(1), OnRejectedAsStale: func(Remote, string) { told++ }}, Identity{}, quiet())
@@ -193,6 +193,6 @@ func TestRefusalWithoutProof(t *testing.T) {
 	n.refused(&staleError{them: errors.New("old")})
 	n.refused(errSecret)
 	if told != 1 {
-		t.Errorf("told %d times, want once", told)
+		t.Errorf("OnRejectedAsStale was called %d times, want once", told)
 	}
 }

@@ -50,8 +50,8 @@ type Config struct {
 	// OnRejectedAsStale is called when a peer rejects this data directory as stale. It is called on
 	// every connection attempt, possibly concurrently, and must not block.
 	OnRejectedAsStale func(by Remote, why string)
-	// OnSequence receives the WAL sequence number that a peer announced with AnnounceSequence. It is
-	// called in the same way as OnFrame.
+	// OnSequence receives the WAL sequence number that a peer announced with AnnounceSequence. It
+	// is called in the same way as OnFrame.
 	OnSequence func(from Remote, sequence uint64)
 	// OnFrame receives the messages of one frame. It is called by each connection's reader, so
 	// blocking in it stalls only that connection.

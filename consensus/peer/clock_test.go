@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// An answer is refused, or is one number and no more.
+// FuzzClock checks that a response is either rejected or is exactly one number.
 func FuzzClock(f *testing.F) {
 	answer, _ := AnswerClock(f.Context(), Remote{}, nil)
 	f.Add(answer)

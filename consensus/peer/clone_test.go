@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// A data directory is copied, and the copy started elsewhere: it stays outside and is
-// told where the true one runs, which notices nothing. Once that one has ended the copy
-// is what a restart is. One that is cut off does not keep the next start outside.
+// A clone of a running data directory is rejected with the address of the original, which is not
+// affected. If the original has exited or is unreachable, the clone is admitted like a restart.
 func TestCloneStaysOutside(t *testing.T) {
 	for _, first := range []string{"lives", "has ended", "is cut off"} {
 		t.Run(first, func(t *testing.T) {
@@ -38,7 +37,7 @@ func cloneStaysOutside(t *testing.T, first string) {
 		n.mu.Lock()
 		n.listeners[way] = n.listeners[a.addr]
 		n.mu.Unlock()
-		n.setCut(a.addr, true) // also the connection that b has made
+		n.setCut(a.addr, true) // also cuts b's existing connections
 	}
 	next := ofClone.config(lineage.Next(22, 10))
 	clone := n.join(t, 2, self, func(c *Config) {
@@ -49,18 +48,18 @@ func cloneStaysOutside(t *testing.T, first string) {
 	time.Sleep(3 * time.Second)
 	if first != "lives" {
 		if got := ofA.of(uuidOf(2)).Nonce; got != 22 || len(ofClone.told()) > 0 {
-			t.Errorf("the next start is remembered as %d, and was told %q", got, ofClone.told())
+			t.Errorf("the next start is recorded as %d, with rejections %q", got, ofClone.told())
 		}
 		return
 	}
 	if got := ofClone.told(); len(got) != 1 || !strings.HasPrefix(got[0], "1: "+RunsElsewhere+b.addr) {
-		t.Errorf("the copy was told %q", got)
+		t.Errorf("the clone got rejections %q", got)
 	}
 	wantTold(t, a)
 	if got := ofA.of(uuidOf(2)); got.Nonce != 21 || len(ofB.told()) > 0 || !b.Send(uuidOf(1), Beats, beat(7)) {
-		t.Errorf("the true one is remembered as %+v and was told %q", got, ofB.told())
+		t.Errorf("the original is recorded as %+v, with rejections %q", got, ofB.told())
 	}
 	if !slices.ContainsFunc(a.lines, func(l string) bool { return strings.Contains(l, "stop tnode on the machine with the copy") }) {
-		t.Errorf("host 1 does not say where the copy is: %q", a.lines)
+		t.Errorf("host 1 did not log the clone: %q", a.lines)
 	}
 }

@@ -34,7 +34,7 @@ func sampleEntries(first, term uint64, n, size int) []*raftpb.Entry {
 	return out
 }
 
-// samples is one of every message, with names for the golden file.
+// samples returns one message of every kind, with names for the golden file.
 func samples() (names []string, msgs []Message) {
 	add := func(name string, m Message) {
 		m.Group, m.From, m.To = 7, 1, 300
@@ -92,7 +92,7 @@ func samples() (names []string, msgs []Message) {
 	return names, msgs
 }
 
-// same compares messages as their readers see them: a nil field is a zero one.
+// same checks that two messages are equal, treating a nil Raft field as zero.
 func same(t *testing.T, got, want Message) {
 	t.Helper()
 	if (got.Raft == nil) != (want.Raft == nil) || got.Raft != nil && !equalRaft(got.Raft, want.Raft) {
@@ -104,7 +104,7 @@ func same(t *testing.T, got, want Message) {
 	}
 }
 
-// equalRaft fills in what a nil number means, and compares.
+// equalRaft compares two Raft messages after replacing nil fields with zero values.
 func equalRaft(a, b *raftpb.Message) bool {
 	full := func(m *raftpb.Message) *raftpb.Message {
 		m = proto.Clone(m).(*raftpb.Message)
@@ -130,7 +130,7 @@ func TestEveryMessageComesBack(t *testing.T) {
 	}
 }
 
-// The format does not change by accident: testdata/messages.golden.
+// The encoding of every message matches testdata/messages.golden.
 func TestWireFormat(t *testing.T) {
 	names, msgs := samples()
 	var b strings.Builder
@@ -141,22 +141,22 @@ func TestWireFormat(t *testing.T) {
 	golden.Promise(t, "messages.golden", []byte(b.String()))
 }
 
-// Every way to cut a frame short is refused.
+// Every truncation of a frame is rejected, and so is a trailing byte.
 func TestTruncatedMessages(t *testing.T) {
 	_, msgs := samples()
 	whole := AppendMessages(nil, msgs)
 	for n := range whole {
 		if _, err := DecodeMessages(whole[:n]); err == nil {
-			t.Fatalf("the first %d of %d bytes were taken", n, len(whole))
+			t.Fatalf("the first %d of %d bytes were accepted", n, len(whole))
 		}
 	}
 	if _, err := DecodeMessages(append(whole, 0)); err == nil {
-		t.Error("a byte after the last message was taken")
+		t.Error("a byte after the last message was accepted")
 	}
 }
 
-// A feed that breaks its invariants is refused by the decoder; one that is merely too
-// long passes, to be refused by name.
+// The decoder rejects a feed that violates its invariants. It accepts one that is only too long, so
+// that the arbitrator can respond with TooLong.
 func TestFeedIsChecked(t *testing.T) {
 	feed := Feed{Seq: 1, Term: 6, Base: 10, BaseTerm: 5, Runs: []Run{{11, 5}}, Last: 11 + MaxFeedEntries, Commit: 10}
 	m := []Message{{Kind: KindFeed, Group: 7, From: 1, To: 3, Feed: &feed}}
@@ -165,12 +165,12 @@ func TestFeedIsChecked(t *testing.T) {
 	}
 	feed.Last, feed.Runs = 12, []Run{{12, 5}}
 	if _, err := DecodeMessages(AppendMessages(nil, m)); err == nil {
-		t.Error("a feed with a gap was taken")
+		t.Error("a feed with a gap was accepted")
 	}
 }
 
-// FuzzDecodeMessages: bytes are either refused, or mean what they mean when
-// written again; no more than the bound of their connection is read.
+// FuzzDecodeMessages checks that input is either rejected or survives a round trip, and that a
+// Beats frame never yields more than maxBeats messages.
 func FuzzDecodeMessages(f *testing.F) {
 	_, msgs := samples()
 	for i := range msgs {
@@ -235,8 +235,8 @@ func BenchmarkCodec(b *testing.B) {
 	}
 }
 
-// A frame on Beats takes little memory, whatever a stranger puts into it, and what an
-// honest sender cuts passes.
+// The limits on a Beats frame bound the memory that an untrusted peer can use. Frames from a
+// correct sender stay within them.
 func TestBeatsAreSmall(t *testing.T) {
 	pings := make([]Message, 10*maxBeats)
 	for i := range pings {
@@ -249,7 +249,7 @@ func TestBeatsAreSmall(t *testing.T) {
 		}
 	}
 	if _, err := decodeFrame(AppendMessages(nil, pings[:maxBeats+1]), Beats); err == nil {
-		t.Errorf("%d messages were taken", maxBeats+1)
+		t.Errorf("%d messages were accepted", maxBeats+1)
 	}
 	entries := []Message{{Kind: KindRaft, Group: 7, From: 1, To: 3, Raft: &raftpb.Message{
 		Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: new(uint64(3)), Term: new(uint64(2)), Index: new(uint64(1)), LogTerm: new(uint64(1)),
@@ -259,12 +259,12 @@ func TestBeatsAreSmall(t *testing.T) {
 		t.Errorf("entries on Bulk: %v", err)
 	}
 	if _, err := decodeFrame(AppendMessages(nil, entries), Beats); err == nil {
-		t.Error("entries were taken on Beats")
+		t.Error("entries were accepted on Beats")
 	}
 }
 
-// A message of an unknown kind ends the connection. So a kind that programs of level 0 do not
-// know gets a level (internal/level), and is said to those whose Remote.Level has it.
+// A message of an unknown kind closes the connection. A new kind therefore needs a feature level
+// (internal/level), and may be sent only to peers whose Remote.Level includes it.
 func TestKindsOfLevelZero(t *testing.T) {
 	for kind := int(KindSurvivor) + 1; kind < 256; kind++ {
 		frame := append([]byte{1, byte(kind)}, make([]byte, 64)...)

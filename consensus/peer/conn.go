@@ -348,9 +348,9 @@ func (c *conn) write() error {
 	}
 }
 
-// writeWithDeadline writes up to writeSliceBytes with a deadline, so that a peer that stops reading is dropped
-// like one that stops writing. The deadline does not cover a whole frame, which may take much
-// longer on a slow link.
+// writeWithDeadline writes up to writeSliceBytes with a deadline, so that a peer that stops reading
+// is dropped like one that stops writing. The deadline does not cover a whole frame, which may take
+// much longer on a slow link.
 func (c *conn) writeWithDeadline(piece []byte) error {
 	// Setting a deadline has a cost, so it is done once per keep-alive interval.
 	if now := time.Now(); c.deadline.Sub(now) < (silentRounds-1)*c.round {

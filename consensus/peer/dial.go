@@ -178,7 +178,7 @@ func ipOf(a net.Addr) netip.Addr {
 	return at.Addr().Unmap()
 }
 
-// decide returns the acceptor's ruling on a hello.
+// decide returns the acceptor's decision on a hello.
 func (n *Net) decide(h *hello, self Identity) ruling {
 	refuse := func(v verdict) ruling { return ruling{verdict: v} }
 	switch uuid := h.uuid(); {
@@ -212,7 +212,7 @@ func (n *Net) decide(h *hello, self Identity) ruling {
 	return ruling{verdict: verdictMember, secret: secret, number: number}
 }
 
-// decideCluster returns an arbitrator's ruling on a host's hello.
+// decideCluster returns an arbitrator's decision on a host's hello.
 func (n *Net) decideCluster(h *hello) ruling {
 	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
 	if !ok && h.votes.Newest != (VotesKey{}) {
@@ -228,7 +228,7 @@ func (n *Net) decideCluster(h *hello) ruling {
 	return ruling{verdict: verdictMember, number: h.number, votes: key}
 }
 
-// admit adds the admission key to the ruling for a non-member if both sides have one. An
+// admit adds the admission key to the decision for a non-member if both sides have one. An
 // arbitrator that has a key rejects a peer without one.
 func (n *Net) admit(h *hello, r ruling) ruling {
 	switch {
@@ -263,8 +263,8 @@ func (n *Net) full(h *hello) bool {
 	return hosts >= maxHosts || hosts >= sureHosts && n.mu.accepted >= n.cfg.MaxConns
 }
 
-// unknownCluster reports whether this is an arbitrator that does not know cluster c. Any client can make
-// up such a cluster.
+// unknownCluster reports whether this is an arbitrator that does not know cluster c. Any client can
+// make up such a cluster.
 func (n *Net) unknownCluster(c id.Cluster) bool {
 	if n.cfg.Keys == nil || c == 0 {
 		return false
@@ -325,8 +325,8 @@ func (n *Net) serve(c *conn) {
 	n.unregister(c, err)
 }
 
-// serveUnauthenticated serves the calls of an unauthenticated peer for at most guestLife. It creates no
-// link.
+// serveUnauthenticated serves the calls of an unauthenticated peer for at most unauthLifetime. It
+// creates no link.
 func (n *Net) serveUnauthenticated(c *conn) {
 	slot, evicted := n.guests.Admit(c)
 	defer slot.Release()
@@ -349,10 +349,10 @@ func (n *Net) serveUnauthenticated(c *conn) {
 	n.mu.Unlock()
 }
 
-// secretAdmitsLocked reports whether the secret with the given version admits directory u. The previous
-// secret admits only current peers, because a dropped host also knows it and must not learn the
-// newest one. A host that has the newest secret also knows every peer that may have missed it,
-// because both are stored in one record.
+// secretAdmitsLocked reports whether the secret with the given version admits directory u. The
+// previous secret admits only current peers, because a dropped host also knows it and must not
+// learn the newest one. A host that has the newest secret also knows every peer that may have
+// missed it, because both are stored in one record.
 func (n *Net) secretAdmitsLocked(self *Identity, number uint32, u id.UUID) bool {
 	_, valid := self.secret(number)
 	return valid && (number == self.Number || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))

@@ -17,14 +17,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// fakeNet is a network in memory, for bubbles of synctest. A cut address
-// answers nothing, a closed one refuses.
+// fakeNet is an in-memory network for synctest bubbles. A dial to a cut address hangs, and a dial
+// to a closed one is refused.
 type fakeNet struct {
 	mu        sync.Mutex
 	listeners map[string]*fakeListener
 	cut       map[string]bool
 	slow      int            // bytes per second that each direction of a connection carries; zero: no limit
-	dying     map[string]int // so many more connections are taken by nobody and hung up, every other after 60 ms
+	dying     map[string]int // further dials that connect and are then closed, every other one after 60 ms
 	pipes     []*fakePipe
 }
 
@@ -108,25 +108,24 @@ func (n *fakeNet) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 }
 
-// setCut cuts the way to an address: its connections swallow what is written.
+// setCut cuts or restores an address. While it is cut, its connections discard all writes.
 func (n *fakeNet) setCut(addr string, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[addr] = cut
 }
 
-// packetBytes is how much arrives at once.
+// packetBytes is the most that one Read returns.
 const packetBytes = 4 << 10
 
-// setSlow makes all connections carry so many bytes per second in each direction.
+// setSlow limits the bandwidth of every connection in each direction.
 func (n *fakeNet) setSlow(bytesPerSecond int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.slow = bytesPerSecond
 }
 
-// fakePipe is one end of a connection; while its address is cut it loses what
-// is written.
+// fakePipe is one end of a connection. It discards writes while its address is cut.
 type fakePipe struct {
 	net.Conn
 	net  *fakeNet
@@ -149,7 +148,7 @@ func (p *fakePipe) Read(b []byte) (int, error) {
 	slow := p.net.slow
 	p.net.mu.Unlock()
 	if slow > 0 {
-		time.Sleep(time.Duration(n) * time.Second / time.Duration(slow)) // whoever writes waits, too
+		time.Sleep(time.Duration(n) * time.Second / time.Duration(slow)) // this also blocks the writer
 	}
 	return n, err
 }
@@ -160,7 +159,7 @@ var testSecret = Secret{1, 2, 3}
 
 const testCluster = id.Cluster(77)
 
-// keyOf is the key of directory n, whose name begins with n.
+// keyOf returns the key of directory n, whose UUID starts with the byte n.
 func keyOf(n byte) Key { return keysOf()[n] }
 
 var keysOf = sync.OnceValue(func() (all [256]Key) {
@@ -177,7 +176,7 @@ var keysOf = sync.OnceValue(func() (all [256]Key) {
 
 func uuidOf(n byte) id.UUID { return keyOf(n).UUID() }
 
-// member is one Net of a test and what it was told.
+// member is a Net under test, with the messages, events and log lines that it has produced.
 type member struct {
 	*Net
 	addr string
@@ -189,7 +188,7 @@ type member struct {
 	lines  []string // logged
 }
 
-// Write takes one line of the log.
+// Write records one log line.
 func (m *member) Write(b []byte) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -265,7 +264,7 @@ func (m *member) received() []Message {
 	return out
 }
 
-// linked returns hosts 1 and 2, which know each other.
+// linked returns hosts 1 and 2, each configured with the other as its peer.
 func linked(t *testing.T, n *fakeNet) (a, b *member) {
 	t.Helper()
 	self := Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
@@ -277,7 +276,7 @@ func linked(t *testing.T, n *fakeNet) (a, b *member) {
 	return a, b
 }
 
-// callErr runs a call whose error is wanted.
+// callErr makes a call that is expected to fail, and returns its error.
 func callErr(m *member, to byte, method string) error {
 	_, err := m.Call(context.Background(), uuidOf(to), method, nil)
 	if err == nil {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 )
 
-// stranger is a guest that keeps to the wire format and to nothing else.
+// rawClient is an unauthenticated peer that follows the wire format but ignores all limits.
 type stranger struct {
 	net.Conn
 	session
@@ -27,7 +27,8 @@ func (n *fakeNet) stranger(t *testing.T, addr string) *stranger {
 	return &stranger{Conn: nc, session: s}
 }
 
-// ask sends the first pieces of a call whose body will have so many bytes.
+// sendCall starts a call with a body of want bytes, and sends chunks until at least sent bytes are
+// written.
 func (s *stranger) ask(method string, want, sent int) error {
 	s.calls++
 	o := outgoing{kind: frameRequest, id: s.calls, method: method, body: make([]byte, want)}
@@ -40,9 +41,8 @@ func (s *stranger) ask(method string, want, sent int) error {
 	return nil
 }
 
-// A guest has proved nothing, so what it can make this side hold is small: of
-// answers that it does not read, of bodies that it does not complete, and of
-// frames that it announces.
+// An unauthenticated peer can make this side hold only a little memory, whether through unread
+// responses, incomplete bodies or oversized frames.
 func TestGuestHoldsLittle(t *testing.T) {
 	frame := func(s *stranger) error {
 		if s.calls++; s.calls > 1 {
@@ -55,9 +55,9 @@ func TestGuestHoldsLittle(t *testing.T) {
 		return err
 	}
 	for name, again := range map[string]func(*stranger) error{
-		"answers that it does not read":  func(s *stranger) error { return s.ask("no such call", 0, 0) },
-		"bodies that it does not finish": func(s *stranger) error { return s.ask("hello", maxGuestBody, maxGuestBody/2) },
-		"long frames":                    frame,
+		"unread responses":  func(s *stranger) error { return s.ask("no such call", 0, 0) },
+		"incomplete bodies": func(s *stranger) error { return s.ask("hello", maxGuestBody, maxGuestBody/2) },
+		"long frames":       frame,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestGuestHoldsLittle(t *testing.T) {
 					}
 				}
 				if times == 1000 {
-					t.Errorf("%d times, and the connection still stands", times)
+					t.Errorf("the connection is still open after %d attempts", times)
 				}
 			})
 		})

@@ -60,7 +60,7 @@ type pair struct {
 }
 
 // deriveKeys derives the keys and proofs from the key agreements in pairs, which are in the
-// dialler's order, from secret, which may be zero, and from the transcript in said.
+// dialler's order, from secret, which may be zero, and from the transcript in messages.
 func deriveKeys(pairs []pair, secret Secret, said ...[]byte) (k keys, err error) {
 	shared := make([]byte, 0, 4*32)
 	for _, p := range pairs {
@@ -123,7 +123,7 @@ var (
 	errNoAdmission    = fmt.Errorf("%w (enrolKey, joinKey): give it the same key file, with --enrol-key if it is a tarbitrator", ErrOtherKey)
 )
 
-// caller holds the dialler's credentials.
+// credentials holds the keys and secrets that the dialler can prove.
 type caller struct {
 	directory    *ecdh.PrivateKey
 	self         Identity
@@ -218,7 +218,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s sessio
 	return s, a.dial(rw, &s, append([]byte(nil), k.diallerProof...))
 }
 
-// ruling is the acceptor's decision on a hello: the verdict and the credentials to be proved.
+// decision is the acceptor's response to a hello: the verdict and the credentials to be proved.
 type ruling struct {
 	verdict verdict
 	secret  Secret   // zero means none

@@ -13,20 +13,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// helloOf completes what directory n says.
+// helloOf returns h with the public key of directory n.
 func helloOf(n byte, h hello) hello {
 	h.directory = [32]byte(keyOf(n).private().PublicKey().Bytes())
 	return h
 }
 
-// callerOf dials from directory n.
+// callerOf returns the credentials of directory n.
 func callerOf(n byte, self Identity) caller { return caller{directory: keyOf(n).private(), self: self} }
 
-// host1 is who dials in these tests.
+// host1 is the dialler's identity in these tests.
 var host1 = Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
 
-// shake lets two sides shake hands over a pipe: directory 1 as c, which says own, and
-// directory 2, which answers with r.
+// runHandshake runs a handshake over a pipe. Directory 1 dials with credentials c and sends own.
+// Directory 2 accepts with decision r.
 func shake(t *testing.T, own hello, c caller, r ruling) (d, a session, dialErr, acceptErr error) {
 	t.Helper()
 	x, y := net.Pipe()
@@ -44,7 +44,7 @@ func shake(t *testing.T, own hello, c caller, r ruling) (d, a session, dialErr, 
 	return d, a, dialErr, acceptErr
 }
 
-// shaken returns both sides of a connection between members.
+// memberSessions returns both sides of a connection between members.
 func shaken(t *testing.T) (d, a session) {
 	t.Helper()
 	d, a, err1, err2 := shake(t, hello{meant: uuidOf(2)}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret})
@@ -54,7 +54,7 @@ func shaken(t *testing.T) (d, a session) {
 	return d, a
 }
 
-// offered lets everybody in and offers a first start.
+// acceptAll returns an admission that presents a first start and accepts every lineage.
 func offered(nonce uint64) admission {
 	return admission{own: Lineage{Start: Start{Boot: 1, Nonce: nonce}}}
 }
@@ -69,16 +69,16 @@ func TestHandshake(t *testing.T) {
 	}
 }
 
-// errRefused stands for a verdict.
+// errRefused stands for any *refusedError.
 var errRefused = errors.New("refused")
 
-// Each side proves what the other must know before it is believed.
+// A handshake succeeds only if each side proves the credentials that the other requires.
 func TestHandshakeProves(t *testing.T) {
 	keys := host1.VotesKeys()
 	changed := host1
 	changed.Number, changed.Secret, changed.Former = 1, Secret{7}, testSecret
 	impostor := callerOf(1, host1)
-	impostor.directory = keyOf(3).private() // it says that it is directory 1
+	impostor.directory = keyOf(3).private() // its hello still claims to be directory 1
 	keyed := callerOf(1, host1)
 	keyed.admissionKey = Secret{5}
 	guest := callerOf(1, Identity{})
@@ -88,14 +88,14 @@ func TestHandshakeProves(t *testing.T) {
 		own    hello
 		caller caller
 		ruling ruling
-		want   error // of the dialler
+		want   error // the dialler's error
 	}{
-		"another secret":           {hello{}, callerOf(1, host1), ruling{verdict: verdictMember, secret: Secret{9}}, errSecret},
-		"another directory's name": {hello{}, impostor, ruling{verdict: verdictMember, secret: testSecret}, errSecret},
-		"another directory meant":  {hello{meant: uuidOf(3)}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret}, errRefused},
-		"the former secret":        {hello{number: 1}, callerOf(1, changed), ruling{verdict: verdictMember, secret: testSecret, number: 0}, nil},
-		"the newer secret":         {hello{number: 1}, callerOf(1, changed), ruling{verdict: verdictMember, secret: Secret{7}, number: 1}, nil},
-		"a secret of long ago":     {hello{number: 1}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret, number: 3}, errRefused},
+		"another secret":         {hello{}, callerOf(1, host1), ruling{verdict: verdictMember, secret: Secret{9}}, errSecret},
+		"impersonated directory": {hello{}, impostor, ruling{verdict: verdictMember, secret: testSecret}, errSecret},
+		"unexpected directory":   {hello{meant: uuidOf(3)}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret}, errRefused},
+		"the former secret":      {hello{number: 1}, callerOf(1, changed), ruling{verdict: verdictMember, secret: testSecret, number: 0}, nil},
+		"the newer secret":       {hello{number: 1}, callerOf(1, changed), ruling{verdict: verdictMember, secret: Secret{7}, number: 1}, nil},
+		"unknown secret version": {hello{number: 1}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret, number: 3}, errRefused},
 
 		"an arbitrator":                      {hello{votes: keys}, callerOf(1, host1), ruling{verdict: verdictMember, votes: keys.Newest}, nil},
 		"an arbitrator, other secret":        {hello{votes: keys}, callerOf(1, Identity{Secret: Secret{9}}), ruling{verdict: verdictMember, votes: keys.Newest}, errSecret},
@@ -108,12 +108,12 @@ func TestHandshakeProves(t *testing.T) {
 		"an arbitrator that knows us, keyed": {hello{votes: keys}, keyed, ruling{verdict: verdictMember, votes: keys.Newest}, nil},
 		"a host that asks to be introduced":  {hello{}, callerOf(1, host1), ruling{verdict: verdictIntroduce}, errRefused},
 
-		"a member as a guest":             {hello{}, callerOf(1, host1), ruling{verdict: verdictUnauthenticated}, errRefused},
-		"a guest":                         {hello{}, guest, ruling{verdict: verdictUnauthenticated}, nil},
-		"a guest with a key":              {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, nil},
-		"a guest with another key":        {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{6}, keyed: true}, errOtherAdmission},
-		"a guest at a host without a key": {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated}, errNoAdmission},
-		"a guest that is to have a key":   {hello{}, guest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, errSecret},
+		"member treated as unauthenticated": {hello{}, callerOf(1, host1), ruling{verdict: verdictUnauthenticated}, errRefused},
+		"unauthenticated":                   {hello{}, guest, ruling{verdict: verdictUnauthenticated}, nil},
+		"unauthenticated, same key":         {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, nil},
+		"unauthenticated, different key":    {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{6}, keyed: true}, errOtherAdmission},
+		"unauthenticated, host has no key":  {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated}, errNoAdmission},
+		"unauthenticated, key required":     {hello{}, guest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, errSecret},
 	} {
 		d, a, err, acceptErr := shake(t, c.own, c.caller, c.ruling)
 		if errors.As(err, new(*refusedError)) {
@@ -125,14 +125,14 @@ func TestHandshakeProves(t *testing.T) {
 		case c.want != nil && !errors.Is(err, c.want):
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		case c.want != nil && acceptErr == nil:
-			t.Errorf("%s: the acceptor believes %+v", name, a.remote)
+			t.Errorf("%s: the acceptor admitted %+v", name, a.remote)
 		case c.want == nil && (a.remote.UUID != uuidOf(1) || d.remote.UUID != uuidOf(2) || a.remote.Keyed != c.ruling.keyed || d.remote.Keyed != c.ruling.keyed):
 			t.Errorf("%s: the sides see %+v, %+v", name, d.remote, a.remote)
 		}
 	}
 }
 
-// A frame opens once, in its place, unchanged.
+// Frames are encrypted, and can be decrypted only in order and unmodified.
 func TestFramesAreSealed(t *testing.T) {
 	d, a := shaken(t)
 	frame := func(text string) []byte {
@@ -141,7 +141,7 @@ func TestFramesAreSealed(t *testing.T) {
 	}
 	first, second := frame("first"), frame("second")
 	read := func(b []byte) (string, error) {
-		s := *a.open // each case starts at the same place
+		s := *a.open // each case starts with the same nonce
 		_, payload, err := s.readFrame(bufio.NewReader(bytes.NewReader(b)), 100)
 		return string(payload), err
 	}
@@ -152,7 +152,7 @@ func TestFramesAreSealed(t *testing.T) {
 		t.Error("a frame can be read on the wire")
 	}
 	if _, err := read(second); err == nil {
-		t.Error("a frame opened out of turn")
+		t.Error("a frame was accepted out of order")
 	}
 	for i := range first {
 		broken := bytes.Clone(first)
@@ -166,7 +166,7 @@ func TestFramesAreSealed(t *testing.T) {
 	}
 }
 
-// FuzzAccept: whatever a stranger says, it proves nothing.
+// FuzzAccept checks that arbitrary input never completes a handshake.
 func FuzzAccept(f *testing.F) {
 	known := helloOf(1, hello{class: Beats, cluster: testCluster})
 	f.Add(known.append(nil))
@@ -184,7 +184,7 @@ func FuzzAccept(f *testing.F) {
 	})
 }
 
-// FuzzReadFrame: bytes that were not sealed for this connection do not open.
+// FuzzReadFrame checks that bytes that were not encrypted for this connection are rejected.
 func FuzzReadFrame(f *testing.F) {
 	f.Add([]byte{2, 0, 0, 0, 1, 0, 0, 0, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -198,8 +198,7 @@ func FuzzReadFrame(f *testing.F) {
 	})
 }
 
-// FuzzCallFrame: no piece of a call makes a connection panic or hold more than
-// its bound.
+// FuzzCallFrame checks that no call chunk makes a connection panic or exceed its memory limit.
 func FuzzCallFrame(f *testing.F) {
 	f.Add(byte(frameRequest), []byte{1, chunkFirst | chunkLast, 4, 'e', 'c', 'h', 'o', 2, 'h', 'i'}, []byte{})
 	f.Add(byte(frameReply), []byte{1, chunkFirst, 0, 4, 'h', 'i'}, []byte{1, chunkLast, 'h', 'o'})
@@ -221,8 +220,8 @@ func FuzzCallFrame(f *testing.F) {
 	})
 }
 
-// FuzzAlive: a question whether this process lives, or an answer that nobody waits for,
-// is refused or changes nothing.
+// FuzzAlive checks that a malformed liveness frame is rejected, and that neither a probe nor an
+// unsolicited reply registers a pending probe.
 func FuzzAlive(f *testing.F) {
 	f.Add(true, []byte{1})
 	f.Add(false, []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
@@ -237,15 +236,15 @@ func FuzzAlive(f *testing.F) {
 			kind = frameLives
 		}
 		if err := c.aliveFrame(kind, payload); err == nil && (len(payload) == 0 || len(payload) > binary.MaxVarintLen64) {
-			t.Errorf("%x is taken for a number", payload)
+			t.Errorf("%x was accepted as a number", payload)
 		}
 		if len(c.mu.questions) > 0 {
-			t.Errorf("%x asks a question here", payload)
+			t.Errorf("%x registered a pending probe", payload)
 		}
 	})
 }
 
-// FuzzSequence: what is no number, or more than one, is not heard.
+// FuzzSequence checks that OnSequence is called if and only if the payload is exactly one number.
 func FuzzSequence(f *testing.F) {
 	f.Add([]byte{1})
 	f.Add([]byte{0x80, 0x80, 1, 0})
@@ -259,12 +258,12 @@ func FuzzSequence(f *testing.F) {
 		heard = 0
 		_, size := binary.Uvarint(payload)
 		if err := c.sequence(payload); (err == nil) != (heard == 1) || (err == nil) != (size > 0 && size == len(payload)) {
-			t.Errorf("%x is heard %d times: %v", payload, heard, err)
+			t.Errorf("%x caused %d calls of OnSequence: %v", payload, heard, err)
 		}
 	})
 }
 
-// FuzzKey: text is refused, or it is what the key is written as.
+// FuzzKey checks that text is either rejected or survives a round trip.
 func FuzzKey(f *testing.F) {
 	b, _ := keyOf(1).MarshalText()
 	f.Add(b)

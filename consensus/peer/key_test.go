@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// A cluster's secret is changed while everybody serves: no connection is lost, the
-// arbitrator follows, and who was dropped is outside at once.
+// A cluster's secret is rotated while it runs. The members keep their links, the arbitrator learns
+// the new keys, and a dropped host is disconnected at once.
 func TestChangeOfSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -31,7 +31,7 @@ func TestChangeOfSecret(t *testing.T) {
 		for i, m := range all {
 			peers := []Peer{{UUID: uuidOf(9), Addrs: []string{w.addr}, Arbitrator: true}}
 			for j, other := range all {
-				if i != j && (other != dropped) { // the others have dropped it, and it does not know
+				if i != j && (other != dropped) { // only the dropped host still lists all peers
 					peers = append(peers, Peer{UUID: uuidOf(byte(j + 1)), Addrs: []string{other.addr}})
 				}
 			}
@@ -45,11 +45,11 @@ func TestChangeOfSecret(t *testing.T) {
 			t.Helper()
 			for _, m := range []*member{a, b} {
 				m.SetIdentity(as(m.uuid[0], to))
-				time.Sleep(2*redialMost + redialMost/2) // between two connections
+				time.Sleep(2*redialMost + redialMost/2) // longer than the minimum interval between reconnects
 				m.Send(uuidOf(9), Beats, beat(1))
 				synctest.Wait()
 				if heard != to.VotesKeys() {
-					t.Errorf("the arbitrator has heard of secret %d from host %d, want %d", heard.Number, m.uuid[0], to.Number)
+					t.Errorf("the arbitrator got secret %d from host %d, want %d", heard.Number, m.uuid[0], to.Number)
 				}
 				if heard.Follows(ring[testCluster]) {
 					ring[testCluster] = heard
@@ -61,7 +61,7 @@ func TestChangeOfSecret(t *testing.T) {
 		wantTold(t, a, "3 down")
 		wantTold(t, b, "3 down")
 		if got := fmt.Sprint(dropped.told()); !strings.Contains(got, "1 down") || !strings.Contains(got, "2 down") {
-			t.Errorf("the dropped host was told %v", got)
+			t.Errorf("the dropped host got events %v", got)
 		}
 		next.Former = Secret{}
 		change(next)

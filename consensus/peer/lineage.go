@@ -56,7 +56,7 @@ func (l *Lineage) Check() error {
 }
 
 // Next returns the lineage for the start after l, with at most MaxHistory earlier starts. It
-// preserves OldCopy. The zero Lineage stands for a directory that was never started.
+// preserves Stale. The zero Lineage stands for a directory that was never started.
 func (l *Lineage) Next(nonce, sequence uint64) Lineage {
 	next := Lineage{Start: Start{Boot: l.Boot + 1, Nonce: nonce, Sequence: sequence}, OldCopy: l.OldCopy}
 	if l.Boot == 0 {
@@ -96,7 +96,7 @@ func (e *StaleDirError) Error() string {
 	return fmt.Sprintf("stale data directory: start %d was already seen from a different process", e.Seen.Boot)
 }
 
-// Verify checks the lineage of a directory against s. It returns the updated record, or an
+// Verify checks the lineage of a directory against s. It returns the updated record, or a
 // *StaleDirError (R42).
 //
 // Comparing (Boot, Sequence) as an ordered pair is not enough: a copy of start 5 starts as 6,
@@ -132,7 +132,7 @@ func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 	return LastSeen{Start: l.Start, Highest: max(s.Highest, l.Sequence)}, nil
 }
 
-// contradicts returns an *StaleDirError if x is inconsistent with s.
+// contradicts returns a *StaleDirError if x is inconsistent with s.
 func (s LastSeen) contradicts(x Start) error {
 	if x.Boot == s.Boot && x.Nonce != s.Nonce || x.Boot > s.Boot && x.Sequence < s.Highest {
 		return &StaleDirError{Seen: s, Offered: x}

@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// life is a directory that is started, writes, and may be copied.
+// fakeDir simulates a data directory that is started, written to and copied.
 type life struct {
 	lineage  Lineage
 	sequence uint64
-	nonce    *uint64 // shared by all copies: no nonce is drawn twice
+	nonce    *uint64 // shared by all copies, so that nonces are unique
 }
 
 func newLife() *life { return &life{nonce: new(uint64)} }
@@ -29,7 +29,7 @@ func (l *life) copy() *life {
 	return &c
 }
 
-// peerOf is a directory that remembers another.
+// observer is a peer that keeps a LastSeen record of a directory.
 type peerOf struct {
 	t    *testing.T
 	seen LastSeen
@@ -42,7 +42,7 @@ func (p *peerOf) meets(o Lineage) {
 	}
 	seen, err := p.seen.Verify(o)
 	if err != nil {
-		p.t.Fatalf("an honest start was refused: %v", err)
+		p.t.Fatalf("a valid start was rejected: %v", err)
 	}
 	p.seen = seen
 }
@@ -57,25 +57,25 @@ func (p *peerOf) refuses(o Lineage, why string) {
 		p.t.Fatalf("start %d at %d: %v, want %q", o.Boot, o.Sequence, err, why)
 	}
 	if old.Seen != p.seen || seen != p.seen {
-		p.t.Errorf("what was seen is %+v, the error says %+v, afterwards it is %+v", p.seen, old.Seen, seen)
+		p.t.Errorf("the record was %+v, the error has %+v, and Verify returned %+v", p.seen, old.Seen, seen)
 	}
 }
 
-// The stories of R42: who is an old copy, and who only looks like one.
+// TestVerify checks which histories are stale under R42, and which only look stale.
 func TestVerify(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		tell func(l *life, p *peerOf)
 	}{
-		{"an honest life", func(l *life, p *peerOf) {
+		{"regular restarts", func(l *life, p *peerOf) {
 			for range 100 {
 				p.meets(l.start())
 				l.write(10)
 				p.hears(l)
-				p.meets(l.lineage) // connects again
+				p.meets(l.lineage) // a reconnect
 			}
 		}},
-		{"starts that nobody saw", func(l *life, p *peerOf) {
+		{"unobserved starts", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			l.write(10)
 			p.hears(l)
@@ -96,7 +96,7 @@ func TestVerify(t *testing.T) {
 			p.meets(l.start())
 			p.refuses(old.start(), "seen from a different process")
 		}},
-		{"a copy of a running start calls itself the next one", func(l *life, p *peerOf) {
+		{"a copy of a running directory claims the next start", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			l.write(10)
 			old := l.copy()
@@ -104,7 +104,7 @@ func TestVerify(t *testing.T) {
 			p.hears(l)
 			p.refuses(old.start(), "found only 10")
 		}},
-		{"it stays one, however much it writes on its own", func(l *life, p *peerOf) {
+		{"a copy stays stale however much it writes", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			l.write(10)
 			old := l.copy()
@@ -112,12 +112,12 @@ func TestVerify(t *testing.T) {
 			p.hears(l)
 			old.start()
 			old.write(1000)
-			p.refuses(old.lineage, "found only 10") // the sequence at start counts
+			p.refuses(old.lineage, "found only 10") // the sequence number at startup is compared
 			p.refuses(old.start(), "found only 10")
 			old.write(1000)
-			p.refuses(old.start(), "found only 10") // and that of the first start after the one seen
+			p.refuses(old.start(), "found only 10") // the first start after the last one seen is compared
 		}},
-		{"a copy that has been started before it is met", func(l *life, p *peerOf) {
+		{"a copy that restarts before it connects", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			old := l.copy()
 			p.meets(l.start())
@@ -133,7 +133,7 @@ func TestVerify(t *testing.T) {
 			p.refuses(old.lineage, "this is start 1")
 			p.refuses(old.start(), "this is start 2")
 		}},
-		{"the true directory comes back after its copy was refused", func(l *life, p *peerOf) {
+		{"the original returns after its copy was rejected", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			old := l.copy()
 			l.write(10)
@@ -141,7 +141,7 @@ func TestVerify(t *testing.T) {
 			p.refuses(old.start(), "found only 0")
 			p.meets(l.start())
 		}},
-		{"a directory that is known to be a copy", func(l *life, p *peerOf) {
+		{"a directory marked as stale", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			l.lineage.OldCopy = true
 			p.refuses(l.lineage, "already marked as stale")
@@ -149,16 +149,16 @@ func TestVerify(t *testing.T) {
 			p.seen = LastSeen{}
 			p.refuses(l.lineage, "already marked as stale")
 		}},
-		// The bounds: what passes, and why nobody can tell.
-		{"a copy that is newer than all that was heard passes", func(l *life, p *peerOf) {
+		// The limits of detection: some of these copies cannot be told from the original.
+		{"a copy newer than the last announcement is accepted", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			l.write(10)
 			p.hears(l)
 			old := l.copy()
-			l.write(10) // not heard
+			l.write(10) // not announced
 			p.meets(old.start())
 		}},
-		{"more starts than the history holds, honest", func(l *life, p *peerOf) {
+		{"more starts than the history holds, original", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			l.write(10)
 			p.hears(l)
@@ -167,7 +167,7 @@ func TestVerify(t *testing.T) {
 			}
 			p.meets(l.start())
 		}},
-		{"more starts than the history holds, of a copy", func(l *life, p *peerOf) {
+		{"more starts than the history holds, copy", func(l *life, p *peerOf) {
 			p.meets(l.start())
 			old := l.copy()
 			l.write(10)
@@ -175,13 +175,13 @@ func TestVerify(t *testing.T) {
 			for range MaxHistory + 10 {
 				old.start()
 			}
-			p.refuses(old.start(), "found only 0") // the oldest that it tells of is proof enough
+			p.refuses(old.start(), "found only 0") // the oldest start in History proves it
 			old.write(10)
 			for range MaxHistory {
 				old.start()
 			}
 			p.refuses(old.lineage, "found only 0")
-			p.meets(old.start()) // nothing that is left contradicts
+			p.meets(old.start()) // no start in History contradicts the record any more
 		}},
 		{"nothing was seen", func(l *life, p *peerOf) {
 			l.start()
@@ -193,7 +193,7 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// What is heard of another start than the newest changes nothing.
+// A sequence number from any start but the last one seen is ignored.
 func TestHeardOfAnotherStart(t *testing.T) {
 	l, p := newLife(), peerOf{t: t}
 	p.meets(l.start())
@@ -202,11 +202,11 @@ func TestHeardOfAnotherStart(t *testing.T) {
 	p.meets(l.start())
 	for _, x := range []Start{first, {Boot: l.lineage.Boot, Nonce: 99}, {}} {
 		if p.seen.Heard(x, 1000) || p.seen.Highest != 10 {
-			t.Errorf("%+v changed what is known of %+v", x, p.seen)
+			t.Errorf("%+v changed the record to %+v", x, p.seen)
 		}
 	}
 	if !p.seen.Heard(l.lineage.Start, 11) || p.seen.Heard(l.lineage.Start, 11) || p.seen.Highest != 11 {
-		t.Errorf("heard 11, remembers %+v", p.seen)
+		t.Errorf("observed 11, recorded %+v", p.seen)
 	}
 }
 
@@ -216,12 +216,12 @@ func TestLineageCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, bad := range map[string]Lineage{
-		"no start":                    {},
-		"a gap":                       {Start{4, 33, 20}, false, []Start{{1, 11, 0}, {2, 22, 20}}},
-		"a gap inside":                {Start{4, 33, 20}, false, []Start{{1, 11, 0}, {3, 22, 20}}},
-		"a sequence that goes back":   {Start{3, 33, 19}, false, []Start{{1, 11, 0}, {2, 22, 20}}},
-		"a start before the first":    {Start{1, 33, 20}, false, []Start{{0, 11, 0}}},
-		"more than a lineage may say": {Start: Start{Boot: 100}, History: make([]Start, MaxHistory+1)},
+		"no start":                  {},
+		"a gap":                     {Start{4, 33, 20}, false, []Start{{1, 11, 0}, {2, 22, 20}}},
+		"a gap inside":              {Start{4, 33, 20}, false, []Start{{1, 11, 0}, {3, 22, 20}}},
+		"a sequence that goes back": {Start{3, 33, 19}, false, []Start{{1, 11, 0}, {2, 22, 20}}},
+		"a start before the first":  {Start{1, 33, 20}, false, []Start{{0, 11, 0}}},
+		"history too long":          {Start: Start{Boot: 100}, History: make([]Start, MaxHistory+1)},
 	} {
 		if bad.Check() == nil {
 			t.Errorf("%s: %+v passes", name, bad)
@@ -229,8 +229,7 @@ func TestLineageCheck(t *testing.T) {
 	}
 }
 
-// FuzzDecodeLineage: what is decoded passes Check and comes back when it is
-// encoded again.
+// FuzzDecodeLineage checks that a decoded lineage passes Check and survives a round trip.
 func FuzzDecodeLineage(f *testing.F) {
 	l := newLife()
 	f.Add([]byte{})
@@ -256,8 +255,8 @@ func FuzzDecodeLineage(f *testing.F) {
 	})
 }
 
-// FuzzVerify: a life of honest starts is never refused, and a copy of it is
-// refused once its first start lies behind what was heard.
+// FuzzVerify checks that the original directory is never rejected, and that a copy is rejected if
+// the original has since restarted or announced a higher sequence number.
 func FuzzVerify(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 0, 3, 1, 2, 0, 4, 5, 0})
 	f.Fuzz(func(t *testing.T, acts []byte) {

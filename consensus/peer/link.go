@@ -229,8 +229,8 @@ func (d *dialler) yield(v view) {
 	}
 }
 
-// resetBackoff resets the backoff after a hint that the directory is reachable. The side with the larger
-// UUID still yields to the other.
+// resetBackoff makes the next attempt due after a hint that the directory is reachable. The side
+// with the larger UUID still yields to the other.
 func (d *dialler) resetBackoff(v view) {
 	d.backoff, d.next = 0, 0
 	if now := time.Now(); d.due.After(now) {

@@ -56,8 +56,8 @@ type Net struct {
 	methods map[string]method // fixed before Run
 	queued  atomic.Int64      // estimated bytes queued on all connections
 	kick    loop.Bell         // signals that a link needs its goroutine
-	// unproved limits the connections in the handshake, and guests those of unauthenticated peers.
-	// Connections from the busiest address, and silent ones, are evicted first.
+	// handshaking limits the connections in the handshake, and unauth those of unauthenticated
+	// peers. Connections from the busiest address, and silent ones, are evicted first.
 	unproved, guests *connlimit.Limiter
 	wg               sync.WaitGroup // all goroutines started by Run
 
@@ -315,7 +315,7 @@ func (n *Net) admission() admission {
 	return admission{n.mu.lineage, n.verifyLineage}
 }
 
-// AnnounceSequence announces the durable WAL sequence number to every connected directory, and to each
+// AnnounceSequence sends the durable WAL sequence number to every connected directory, and to each
 // one that connects later (R42).
 func (n *Net) AnnounceSequence(sequence uint64) {
 	n.mu.Lock()
@@ -420,7 +420,7 @@ const (
 type staleError struct {
 	by   Remote // the peer
 	us   bool   // the peer rejected this side
-	why  string // the peer's reason; empty unless us is set
+	why  string // the peer's reason; empty unless rejectedByPeer is set
 	them error  // why this side rejected the peer, or nil
 }
 
@@ -464,7 +464,7 @@ func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
 	return seal.end(b, start)
 }
 
-// dial runs the dialler's side. said holds unsent handshake bytes, which are written first.
+// dial runs the dialler's side. unsent holds earlier handshake bytes, which are written first.
 func (a admission) dial(rw io.ReadWriter, s *session, said []byte) error {
 	refusal, err := a.verifyNext(rw, s)
 	if err != nil {

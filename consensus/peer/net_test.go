@@ -17,7 +17,7 @@ import (
 func wantTold(t *testing.T, m *member, want ...string) {
 	t.Helper()
 	if got := m.told(); !slices.Equal(got, want) {
-		t.Errorf("host %d was told %q, want %q", m.uuid[0], got, want)
+		t.Errorf("host %d got events %q, want %q", m.uuid[0], got, want)
 	}
 }
 
@@ -25,8 +25,7 @@ func beat(g id.Group) []Message {
 	return []Message{{Kind: KindHung, Group: g, From: 1, To: 2, Term: 3}}
 }
 
-// Two hosts find each other, talk, and say goodbye.
-// The text of a refusal to a guest comes from a machine that has proved nothing.
+// Error text from an unauthenticated peer is untrusted, so it is sanitized and truncated.
 func TestErrorForAGuestIsPrintableAndBounded(t *testing.T) {
 	c := &conn{}
 	answer := make(chan outcome, 1)
@@ -37,6 +36,7 @@ func TestErrorForAGuestIsPrintableAndBounded(t *testing.T) {
 	}
 }
 
+// Two hosts connect and exchange messages, and one detects that the other has stopped.
 func TestTwoHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := linked(t, newFakeNet())
@@ -57,18 +57,17 @@ func TestTwoHosts(t *testing.T) {
 		if links := a.Links(); len(links) != 1 || links[0].State != LinkUp || links[0].Remote.Host != 2 || links[0].Classes != [3]bool{true, true, true} {
 			t.Errorf("links of host 1: %+v", links)
 		}
-		time.Sleep(time.Minute) // keep-alives keep it
+		time.Sleep(time.Minute) // keep-alives hold the link open
 		wantTold(t, a)
 		b.stop()
 		wantTold(t, a, "2 refused")
 	})
 }
 
-// The kernel takes the sockets of a dead process away one after the other: for a
-// moment its end point still takes connections, and hangs them up sooner or
-// later.
+// The kernel closes the sockets of a dead process one at a time. For a moment, its endpoint still
+// accepts connections and then closes them.
 func TestDyingProcess(t *testing.T) {
-	for _, dies := range []string{"1", "2"} { // they differ in who dials first
+	for _, dies := range []string{"1", "2"} { // the two hosts differ in which one dials first
 		t.Run(dies, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newFakeNet()
@@ -89,7 +88,7 @@ func TestDyingProcess(t *testing.T) {
 	}
 }
 
-// A host that starts again is down and up, at once when it dials itself.
+// A host that stops is reported as refused, and as up again soon after it restarts.
 func TestRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -106,8 +105,8 @@ func TestRestart(t *testing.T) {
 	})
 }
 
-// A host has lost its power, and starts again somewhere else: what was connected to the
-// start before ends as soon as the new one is there, not when its silence is noticed.
+// A host loses power and restarts at another address. The connections to the previous process are
+// closed as soon as the new one connects, without waiting for a timeout.
 func TestNextStartEndsTheOneBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -130,13 +129,13 @@ func TestNextStartEndsTheOneBefore(t *testing.T) {
 		case <-time.After(time.Second):
 		}
 		if !errors.Is(err, ErrBroken) {
-			t.Errorf("a call to the start before: %v, want %v", err, ErrBroken)
+			t.Errorf("call to the previous process: %v, want %v", err, ErrBroken)
 		}
 		wantTold(t, a, "2 down", "2 up")
 	})
 }
 
-// The wire is cut: neither side hears anything, and both notice.
+// Both sides detect a network partition, and reconnect when it heals.
 func TestCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -157,7 +156,7 @@ func TestCut(t *testing.T) {
 	})
 }
 
-// One direction of dialling is enough: the smaller UUID can't, the larger does.
+// One working direction is enough: if the smaller UUID cannot dial, the larger one does.
 func TestOneWayToDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -171,7 +170,7 @@ func TestOneWayToDial(t *testing.T) {
 	})
 }
 
-// The process at the address must be the one that was meant, and know the secret.
+// The process at an address must be the expected directory and must prove the cluster's secret.
 func TestStrangers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -195,10 +194,10 @@ func TestStrangers(t *testing.T) {
 				t.Errorf("link to %v: %q, want %q", l.Remote.UUID.Short(), l.Err, want[l.Remote.UUID])
 			}
 			if l.Remote.UUID == uuidOf(6) && l.Answered != uuidOf(5) {
-				t.Errorf("at the address of 6 answered %v, want 5", l.Answered.Short())
+				t.Errorf("the address of 6 was answered by %v, want 5", l.Answered.Short())
 			}
 		}
-		// The guest joins.
+		// The unauthenticated host joins the cluster.
 		guest.SetIdentity(Identity{Cluster: testCluster, Host: 4, Secret: testSecret})
 		time.Sleep(2 * time.Second)
 		wantTold(t, a, "4 up")
@@ -208,7 +207,7 @@ func TestStrangers(t *testing.T) {
 	})
 }
 
-// A host that becomes a member dials the peers that it knew as a guest.
+// A host that joins a cluster dials the peers that were set before it had an identity.
 func TestPeersBeforeIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -223,7 +222,7 @@ func TestPeersBeforeIdentity(t *testing.T) {
 	})
 }
 
-// keyring is an arbitrator's memory of clusters.
+// keyring is an in-memory Keyring.
 type keyring map[id.Cluster]VotesKeys
 
 func (k keyring) VotesKeys(c id.Cluster) (VotesKeys, bool) {
@@ -231,8 +230,8 @@ func (k keyring) VotesKeys(c id.Cluster) (VotesKeys, bool) {
 	return keys, ok
 }
 
-// An arbitrator takes a cluster for what its first host has shown, and believes nobody
-// else afterwards. It is never told the secret.
+// An arbitrator trusts the keys that a cluster's first host presents, and afterwards rejects hosts
+// with other keys. It never receives the secret.
 func TestIntroduction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -265,7 +264,7 @@ func TestIntroduction(t *testing.T) {
 		wantTold(t, b, "9 up")
 		wantTold(t, thief)
 		if l := thief.Links(); !strings.Contains(l[0].Err, verdictOtherSecret.String()) {
-			t.Errorf("the thief was told %q", l[0].Err)
+			t.Errorf("the host with the wrong secret got error %q", l[0].Err)
 		}
 		b.Send(uuidOf(9), Beats, ping)
 		synctest.Wait()
@@ -315,7 +314,7 @@ func TestCalls(t *testing.T) {
 		}
 		a.told()
 		b.told()
-		// The caller gives up: the handler's context ends.
+		// Cancelling the call cancels the handler's context.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := a.Call(ctx, uuidOf(2), "wait", nil); !errors.Is(err, context.DeadlineExceeded) {
@@ -339,12 +338,12 @@ func TestBrokenCall(t *testing.T) {
 			t.Errorf("call on a broken connection: %v", err)
 		}
 		if got := b.told(); !slices.Contains(got, "handler: "+ErrBroken.Error()) {
-			t.Errorf("host 2 was told %q", got)
+			t.Errorf("host 2 got events %q", got)
 		}
 	})
 }
 
-// Too many calls at once are refused, not queued without end.
+// Calls beyond the concurrency limit are refused rather than queued.
 func TestBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := linked(t, newFakeNet())
@@ -365,7 +364,7 @@ func TestBusy(t *testing.T) {
 	})
 }
 
-// A guest may make the calls that are open to guests, and nothing else.
+// An unauthenticated peer may call only the methods registered with HandleAll.
 func TestGuest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -375,9 +374,9 @@ func TestGuest(t *testing.T) {
 		if err != nil || string(got) != "2 true world" {
 			t.Errorf("hello: %q, %v", got, err)
 		}
-		// Also to somebody who has no cluster, from somebody who has.
+		// A member can also call a process that has no cluster.
 		if got, err := a.CallAddr(t.Context(), g.addr, Secret{}, "hello", nil); err != nil || string(got) != "1 true " {
-			t.Errorf("hello to a guest: %q, %v", got, err)
+			t.Errorf("hello to a host without a cluster: %q, %v", got, err)
 		}
 		if _, err := g.CallAddr(t.Context(), a.addr, Secret{}, "echo", nil); !errors.Is(err, ErrNoMethod) {
 			t.Errorf("echo: %v", err)
@@ -389,12 +388,12 @@ func TestGuest(t *testing.T) {
 			t.Errorf("its own address: %v, want ErrSelf", err)
 		}
 		if _, err := g.CallAddr(t.Context(), a.addr, Secret{}, "hello", make([]byte, maxGuestBody+1)); err == nil {
-			t.Error("a large request of a guest was taken")
+			t.Error("an oversized unauthenticated request was accepted")
 		}
 	})
 }
 
-// The queue of a connection is bounded; what does not fit is dropped, newest first.
+// A connection's queue is bounded. When it is full, new messages are dropped.
 func TestFullQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -414,7 +413,7 @@ func TestFullQueue(t *testing.T) {
 			sent++
 			synctest.Wait()
 			if sent > 1000 {
-				t.Fatal("the queue has no end")
+				t.Fatal("the queue is unbounded")
 			}
 		}
 		if got := sent * estimate(batch); got < queueBeats/2 || got > 2*queueBeats {
@@ -424,7 +423,7 @@ func TestFullQueue(t *testing.T) {
 	})
 }
 
-// Two that are held by a slow third: beats pass while bulk is stuck.
+// Beats messages are delivered while the receiver is blocked on Bulk.
 func TestBeatsBeforeBulk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -460,14 +459,14 @@ func TestStatesHaveNames(t *testing.T) {
 	}
 }
 
-// A hint makes the dialler try at once, whatever its back-off, and is worth
-// nothing about a directory that is no peer.
+// A hint makes the dialler retry at once, regardless of its backoff. A hint for a directory that is
+// not a peer has no effect.
 func TestHint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		a, b := linked(t, n)
 		time.Sleep(time.Second)
-		for range 5 { // by chance the next attempt is due once in a hundred times
+		for range 5 { // repeat, because one time in a hundred a retry is due anyway
 			b.stop()
 			time.Sleep(time.Minute)
 			a.told()
@@ -480,8 +479,8 @@ func TestHint(t *testing.T) {
 	})
 }
 
-// A peer that is at none of its addresses, for a reason of its own at each, is
-// logged once for each and not at every attempt.
+// If each of a peer's addresses fails for a different reason, each failure is logged once rather
+// than on every attempt.
 func TestComplaintsAreNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()

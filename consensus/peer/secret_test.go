@@ -13,7 +13,7 @@ func TestSecretIsNotPrinted(t *testing.T) {
 	}
 }
 
-// FuzzSecret: text is refused, or it is what the secret is written as.
+// FuzzSecret checks that text is either rejected or survives a round trip.
 func FuzzSecret(f *testing.F) {
 	b, _ := Secret{1, 2}.MarshalText()
 	f.Add(b)

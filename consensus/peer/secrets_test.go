@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// While the secret is changed, the one before opens to peers only. A host that was
-// dropped has it, and would be told the new one, or could say which it is to be.
+// During a rotation, the previous secret admits only current peers. A dropped host also has that
+// secret, and could otherwise learn or choose the new one.
 func TestFormerSecretOpensToPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -30,10 +30,10 @@ func TestFormerSecretOpensToPeers(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		wantTold(t, b)
 		if told := dropped.told(); !slices.Contains(told, "1 down") || slices.Contains(told, "1 up") {
-			t.Errorf("who is no peer was told %q", told)
+			t.Errorf("the dropped host got events %q", told)
 		}
 		if l := dropped.Links(); !strings.Contains(l[0].Err, verdictOldSecret.String()) {
-			t.Errorf("who is no peer was refused with %q", l[0].Err)
+			t.Errorf("the dropped host was rejected with %q", l[0].Err)
 		}
 		b.stop()
 		time.Sleep(time.Second)

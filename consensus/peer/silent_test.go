@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// far is a connection to another continent.
+// delayedConn is a connection with added latency.
 type far struct {
 	net.Conn
-	way time.Duration // there, or back
+	way time.Duration // in each direction
 }
 
 func (f far) Read(b []byte) (int, error) {
@@ -25,8 +25,8 @@ func (f far) Write(b []byte) (int, error) {
 	return f.Conn.Write(b)
 }
 
-// TestSilentConnections: 1,000 connections a second that say nothing keep out neither a host
-// that is 40 ms away nor one that is to be let in.
+// A flood of 1,000 silent connections per second blocks neither a member with a round-trip time of
+// 40 ms nor an unauthenticated caller.
 func TestSilentConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -60,7 +60,7 @@ func TestSilentConnections(t *testing.T) {
 			defer n.stranger(t, a.addr).Close()
 		}
 		if _, err := b.CallAddr(t.Context(), a.addr, Secret{}, "hello", []byte("x")); err != nil {
-			t.Errorf("a guest among many: %v", err)
+			t.Errorf("unauthenticated call during the flood: %v", err)
 		}
 	})
 }

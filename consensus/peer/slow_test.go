@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// entries returns messages with one entry of so many bytes each.
+// entries returns count messages, each with one entry of size bytes.
 func entries(count, size int) []Message {
 	msgs := make([]Message, count)
 	for i := range msgs {
@@ -20,15 +20,14 @@ func entries(count, size int) []Message {
 	return msgs
 }
 
-// On a slow wire what is sent at once takes longer than anybody may be silent. It
-// arrives all the same.
+// On a slow link, a large send takes longer than the keep-alive timeout. It must still arrive.
 func TestSlowWire(t *testing.T) {
 	const mbit = 1e6 / 8 // bytes per second
 	for name, c := range map[string]struct {
 		wire        int
 		count, size int
 	}{
-		"much to catch up":  {100 * mbit, 120, 512 << 10},
+		"large backlog":     {100 * mbit, 120, 512 << 10},
 		"one large message": {10 * mbit, 1, 8 << 20},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -49,8 +48,8 @@ func TestSlowWire(t *testing.T) {
 	}
 }
 
-// A peer that stops reading in the middle of a large message is given up as soon as one
-// that has read nothing of it.
+// A peer that stops reading in the middle of a large message is dropped after the usual timeout. A
+// peer that keeps reading is not dropped.
 func TestStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -63,19 +62,19 @@ func TestStopsReading(t *testing.T) {
 		a.Send(uuidOf(2), Bulk, entries(1, 8<<20))
 		time.Sleep(6 * time.Second)
 		if err := bulk.err(); err != nil {
-			t.Errorf("given up while the other side reads: %v", err)
+			t.Errorf("the connection was closed while the peer was reading: %v", err)
 		}
 		n.setSlow(1)
 		time.Sleep(silentRounds*keepAlive + 100*time.Millisecond)
 		if bulk.err() == nil {
-			t.Error("not given up")
+			t.Error("the connection was not closed")
 		}
 		n.setSlow(0)
 	})
 }
 
-// Of much that is sent at once only what is written next is made ready: the rest
-// would cost its size in memory once more.
+// A large send is encoded one batch at a time. Encoding all of it at once would double its memory
+// use.
 func TestLittleIsMadeReady(t *testing.T) {
 	seal, err := newSealer(make([]byte, 16))
 	if err != nil {
@@ -94,7 +93,7 @@ func TestLittleIsMadeReady(t *testing.T) {
 			break
 		}
 		if total += len(buf); len(buf) > 2*batchBytes {
-			t.Errorf("%d bytes are made ready at once", len(buf))
+			t.Errorf("%d bytes were encoded at once", len(buf))
 		}
 	}
 	if total < count*size {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What is sent on a dead connection ends it within seconds, also on one to an
-// arbitrator, whose keep-alives are far between.
+// TCP_USER_TIMEOUT is set so that unacknowledged data closes a connection within seconds, even a
+// connection to an arbitrator, whose keep-alive interval is long.
 func TestUnconfirmedDataEndsTheConnection(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Whoever invents clusters can't take all the connections of an arbitrator: the
-// clusters that it knows find room.
+// A client that makes up clusters cannot use all of an arbitrator's connections. Known clusters can
+// still connect.
 func TestInventedClustersLeaveRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const room = 16
@@ -32,7 +32,7 @@ func TestInventedClustersLeaveRoom(t *testing.T) {
 			}
 		}
 		if let != room/strangersPart {
-			t.Errorf("%d invented clusters of %d connections were let in, want %d", let, room, room/strangersPart)
+			t.Errorf("%d unknown clusters were admitted with a limit of %d connections, want %d", let, room, room/strangersPart)
 		}
 		a := n.join(t, 2, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
 		a.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{w.addr}, Arbitrator: true}})
@@ -41,7 +41,7 @@ func TestInventedClustersLeaveRoom(t *testing.T) {
 	})
 }
 
-// A cluster that is known, as anybody's can be, can't take the connections of another.
+// Any client can become a known cluster, so a known cluster must not be able to lock out another.
 func TestKnownClustersKeepTheirRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const room = 8
@@ -66,7 +66,7 @@ func TestKnownClustersKeepTheirRoom(t *testing.T) {
 			}
 		}
 		if let != room {
-			t.Errorf("%d connections of one cluster were let in, want %d", let, room)
+			t.Errorf("%d connections of one cluster were admitted, want %d", let, room)
 		}
 		a := n.join(t, 2, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
 		a.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{w.addr}, Arbitrator: true}})

@@ -53,8 +53,8 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// On a real network: messages in order, large calls, and a process that has
-// ended is told from a wire that is cut.
+// Over real TCP, messages arrive in order, large calls succeed, and an exited process is reported
+// as LinkRefused rather than LinkDown.
 func TestOverTCP(t *testing.T) {
 	var mu sync.Mutex
 	var states []LinkState
@@ -81,7 +81,7 @@ func TestOverTCP(t *testing.T) {
 	})
 	const many = 20000
 	for g := range id.Group(many) {
-		eventually(t, "room in the queue", func() bool { return a.Send(uuidOf(2), Bulk, beat(g)) })
+		eventually(t, "space in the queue", func() bool { return a.Send(uuidOf(2), Bulk, beat(g)) })
 	}
 	eventually(t, "all messages", func() bool {
 		mu.Lock()
@@ -109,7 +109,7 @@ func TestOverTCP(t *testing.T) {
 	})
 }
 
-// counter counts log lines.
+// counter records log lines.
 type counter struct {
 	mu    sync.Mutex
 	lines []string
@@ -122,8 +122,8 @@ func (c *counter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Strangers are refused, with one line in the log for all of them, and
-// do not keep an honest host out.
+// Connections that send garbage or nothing are closed or evicted, are logged at a limited rate, and
+// do not block a legitimate caller.
 func TestGarbage(t *testing.T) {
 	var logged counter
 	start := time.Now()
@@ -144,7 +144,7 @@ func TestGarbage(t *testing.T) {
 		}
 		c.Close()
 	}
-	var silent []net.Conn // they say nothing at all
+	var silent []net.Conn // these send nothing
 	for range 3 * maxUnproved {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -154,13 +154,13 @@ func TestGarbage(t *testing.T) {
 	}
 	guest := NewNet(Config{Key: keyOf(2)}, Identity{}, quiet())
 	if got, err := guest.CallAddr(t.Context(), addr, Secret{}, "echo", []byte("x")); err != nil || string(got) != "x" {
-		t.Errorf("an honest guest among silent ones: %q, %v", got, err)
+		t.Errorf("legitimate call among silent connections: %q, %v", got, err)
 	}
 	n.mu.Lock()
 	unproved := len(n.mu.unproved)
 	n.mu.Unlock()
 	if unproved > maxUnproved {
-		t.Errorf("%d connections that have proved nothing", unproved)
+		t.Errorf("%d connections are in the handshake", unproved)
 	}
 	for _, c := range silent {
 		c.Close()
@@ -168,14 +168,14 @@ func TestGarbage(t *testing.T) {
 	logged.mu.Lock()
 	defer logged.mu.Unlock()
 	if n := len(logged.lines); n == 0 || n > 1+int(time.Since(start)/noiseEvery) {
-		t.Errorf("%d lines about strangers:\n%s", len(logged.lines), strings.Join(logged.lines, ""))
+		t.Errorf("%d log lines about failed connections:\n%s", len(logged.lines), strings.Join(logged.lines, ""))
 	}
 }
 
-// The address of something else is a typical first mistake.
+// Dialling the address of some other server is a common mistake, and must give a clear error.
 func TestDialToSomethingElse(t *testing.T) {
 	for name, c := range map[string]struct {
-		say  string // then it waits for more
+		say  string // sent by the server, which then keeps the connection open
 		want string
 	}{
 		"another protocol": {"HTTP/1.1 400 Bad Request\r\n\r\n", "neither a tnode nor a tarbitrator"},

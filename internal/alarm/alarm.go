@@ -88,7 +88,7 @@ func (l Level) String() string {
 type kind struct {
 	code  Code
 	level Level
-	// after is how long a finding must persist to raise an alarm. It filters out conditions that
+	// delay is how long a finding must persist to raise an alarm. It filters out conditions that
 	// an election or a restart resolves.
 	after time.Duration
 }
@@ -165,7 +165,7 @@ func (f Finding) DiskFails() bool {
 // A Board tracks when each finding was first seen, and raises an alarm once it has persisted for
 // long enough.
 //
-//	not seen ──▶ seen ──── after ────▶ raised
+//	not seen ──▶ seen ──── delay ────▶ raised
 //	    ▲          │                     │
 //	    └──────────┴──── not found ──────┘
 //
@@ -178,7 +178,7 @@ type Board struct {
 	seen map[name]*seen
 }
 
-// name is the key that identifies an alarm.
+// alarmKey identifies an alarm.
 type name struct {
 	code   Code
 	object string

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// An alarm tells its story once: raised after it has lasted, cleared when it is
-// gone, silent in between.
+// A Board reports each alarm twice: when it has persisted long enough to be raised, and when it
+// clears.
 func TestBoard(t *testing.T) {
 	away := Finding{Code: ArbitratorUnreachable, Object: "arbitrator"}
 	full := Finding{Code: DiskFull, Object: "dnode 1"}
@@ -30,8 +30,8 @@ func TestBoard(t *testing.T) {
 		{13, []Finding{away, full}, "raised DISK_FULL since 13", 2},
 		{14, []Finding{full}, "cleared ARBITRATOR_UNREACHABLE since 1", 1},
 		{15, []Finding{away, full}, "", 1},
-		{16, nil, "cleared DISK_FULL since 13", 0}, // the other one had not lasted
-		{26, []Finding{away}, "", 0},               // and starts anew
+		{16, nil, "cleared DISK_FULL since 13", 0}, // the other finding was never raised
+		{26, []Finding{away}, "", 0},               // and its delay starts again
 	} {
 		var said []string
 		for _, c := range b.Step(start.Add(time.Duration(look.second)*time.Second), look.found) {
@@ -50,7 +50,7 @@ func TestBoard(t *testing.T) {
 	}
 }
 
-// The most urgent comes first, then what explains others, then the oldest.
+// Alarms are sorted by level, then causes before their effects, then oldest first.
 func TestOrder(t *testing.T) {
 	var b Board
 	now := time.Unix(1000, 0)
@@ -72,7 +72,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// The manual has a paragraph on every alarm, and on no other.
+// The manual has a section for every alarm, and for no undefined one.
 func TestEveryAlarmIsInTheManual(t *testing.T) {
 	b, err := os.ReadFile("../../docs/operate/alerts.md")
 	if err != nil {
@@ -91,7 +91,7 @@ func TestEveryAlarmIsInTheManual(t *testing.T) {
 	}
 	for code := range documented {
 		if code.rank() < 0 {
-			t.Errorf("docs/operate/alerts.md explains %s, which is no alarm", code)
+			t.Errorf("docs/operate/alerts.md describes %s, which is not a defined alarm", code)
 		}
 	}
 }

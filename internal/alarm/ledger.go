@@ -7,11 +7,11 @@ import (
 
 // A Ledger records which alarms have been notified, and selects the next notification.
 //
-//	not notified ── raised ──▶ notified ── cleared for calm() ──▶ not notified
+//	not notified ── raised ──▶ notified ── cleared for clearDelay() ──▶ not notified
 //
 // A failed notification is retried with its own backoff, so it does not delay the others. An alarm
-// that clears before it is notified is dropped. An alarm that returns within calm() counts as the
-// same alarm.
+// that clears before it is notified is dropped. An alarm that returns within clearDelay() counts
+// as the same alarm.
 //
 // A Ledger reads no clock and sends nothing. The zero value is ready to use. It is not safe for
 // concurrent use.
@@ -73,7 +73,7 @@ func sameText(a, b Change) bool {
 	return a.Raised == b.Raised && a.Code == b.Code && a.What == b.What && a.Next == b.Next
 }
 
-// see updates the lines from the active alarms.
+// update brings the entries in line with the active alarms.
 func (l *Ledger) see(now time.Time, raised []Alarm) {
 	if l.lines == nil {
 		l.lines = map[name]*line{}

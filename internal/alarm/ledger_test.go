@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// teller tells what a Ledger says, as a program would.
+// fakeNotifier drives a Ledger and records the notifications instead of sending them.
 type teller struct {
 	Ledger
 	now   time.Time
@@ -15,7 +15,7 @@ type teller struct {
 	said  []string
 }
 
-// look tells everything that is due after some seconds more, and returns it.
+// advance moves the clock by seconds, sends all notifications that are due, and returns them.
 func (t *teller) look(seconds int, raised ...Alarm) string {
 	t.now = t.now.Add(time.Duration(seconds) * time.Second)
 	t.said = nil
@@ -35,7 +35,7 @@ func (t *teller) look(seconds int, raised ...Alarm) string {
 			t.Done(next)
 		}
 	}
-	return "it does not end"
+	return "Next keeps returning changes"
 }
 
 func raisedAlarm(code Code, object, what string) Alarm {
@@ -45,18 +45,18 @@ func raisedAlarm(code Code, object, what string) Alarm {
 func want(t *testing.T, got, want string) {
 	t.Helper()
 	if got != want {
-		t.Errorf("told %q, want %q", got, want)
+		t.Errorf("notified %q, want %q", got, want)
 	}
 }
 
-// Each alarm is told once when it is raised, and once when it has gone for good.
+// Each alarm is notified once when it is raised, and once when it has stayed cleared.
 func TestLedger(t *testing.T) {
 	off, full := raisedAlarm(HostOffline, "dnode 2", "x"), raisedAlarm(DiskFull, "dnode 1", "y")
 	p := teller{now: time.Unix(1000, 0)}
 	want(t, p.look(0, off), "true HOST_OFFLINE dnode 2")
 	want(t, p.look(1, full, off), "true DISK_FULL dnode 1")
 	want(t, p.look(1, full), "")
-	want(t, p.look(19, full, off), "") // it was back in time
+	want(t, p.look(19, full, off), "") // raised again within clearDelay
 	want(t, p.look(1, full), "")
 	want(t, p.look(19, full), "")
 	want(t, p.look(1, full), "false HOST_OFFLINE dnode 2")
@@ -64,21 +64,21 @@ func TestLedger(t *testing.T) {
 	want(t, p.look(1, full, off), "true HOST_OFFLINE dnode 2")
 }
 
-// A hundred databases without a second copy are one message.
+// Alarms with the same code and text, such as ASYNC for many databases, share one notification.
 func TestSameWordsAreToldTogether(t *testing.T) {
 	p := teller{now: time.Unix(1000, 0)}
 	want(t, p.look(0, raisedAlarm(Async, "database a", "x"), raisedAlarm(Async, "database b", "x"), raisedAlarm(Async, "database c", "y")),
 		"true ASYNC database a, database b; true ASYNC database c")
 }
 
-// What fails is tried again, less and less often, and holds up no other.
+// A failed notification is retried with a growing backoff, and does not delay the others.
 func TestFailedTelling(t *testing.T) {
 	off, full := raisedAlarm(HostOffline, "dnode 2", "x"), raisedAlarm(DiskFull, "dnode 1", "y")
 	p := teller{now: time.Unix(1000, 0), fails: true}
 	want(t, p.look(0, off), "true HOST_OFFLINE dnode 2")
 	want(t, p.look(9, off), "")
 	if !p.RetryPending() {
-		t.Error("it owes nothing")
+		t.Error("no retry is pending after a failure")
 	}
 	want(t, p.look(0, full, off), "true DISK_FULL dnode 1")
 	want(t, p.look(1, full, off), "true HOST_OFFLINE dnode 2")
@@ -93,14 +93,14 @@ func TestFailedTelling(t *testing.T) {
 	if tries < 12 || tries > 20 {
 		t.Errorf("%d tries in an hour, want one in five minutes and a few at first", tries)
 	}
-	want(t, p.look(1), "") // gone before anybody was told
+	want(t, p.look(1), "") // cleared before any notification succeeded
 	if p.RetryPending() {
-		t.Error("it owes a telling of what has gone")
+		t.Error("a retry is pending for an alarm that has cleared")
 	}
 }
 
-// People could not be told that an alarm was over, and now it is back: they know of it, and
-// are owed nothing.
+// If an alarm is raised again after the notification that it cleared has failed, no retry remains:
+// the last successful notification is correct again.
 func TestBackBeforeItsEndWasTold(t *testing.T) {
 	off := raisedAlarm(HostOffline, "dnode 2", "x")
 	p := teller{now: time.Unix(1000, 0)}
@@ -111,11 +111,11 @@ func TestBackBeforeItsEndWasTold(t *testing.T) {
 	p.fails = false
 	want(t, p.look(1, off), "")
 	if p.RetryPending() {
-		t.Error("it owes a telling of what people know: ALERT_FAILS would stay for as long")
+		t.Error("a retry is still pending, so ALERT_FAILS would last as long as the alarm")
 	}
 }
 
-// The next master knows what was told, and says no word of it again.
+// The next master adopts the notified alarms and does not notify them again.
 func TestNextMaster(t *testing.T) {
 	off, full := raisedAlarm(HostOffline, "dnode 2", "x"), raisedAlarm(DiskFull, "dnode 1", "y")
 	a, b := teller{now: time.Unix(1000, 0)}, teller{now: time.Unix(1000, 0)}

@@ -14,7 +14,7 @@ var testMagic = Magic{'t', 'e', 's', 't', 'f', 'i', 'l', '1'}
 func TestWriteThenRead(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if _, err := Read(path, testMagic); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("reading nothing: got %v, want fs.ErrNotExist", err)
+		t.Fatalf("missing file: got %v, want fs.ErrNotExist", err)
 	}
 	for _, want := range []string{"one", "", "a longer third"} {
 		if err := Write(path, testMagic, []byte(want)); err != nil {
@@ -58,7 +58,7 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 	}
 }
 
-// What Decode accepts, Encode writes back byte for byte.
+// FuzzDecode checks that Encode reproduces any input that Decode accepts, byte for byte.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(Encode(testMagic, nil))
@@ -69,7 +69,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		if first, rest, err := Cut(testMagic, append(bytes.Clone(b), 7)); err != nil || !bytes.Equal(first, content) || len(rest) != 1 {
-			t.Fatalf("cut %x and %x off %x and a byte: %v", first, rest, b, err)
+			t.Fatalf("Cut returned %x and rest %x for %x plus one byte: %v", first, rest, b, err)
 		}
 		if !bytes.Equal(Encode(testMagic, content), b) {
 			t.Fatalf("decoded %x does not encode to %x", content, b)

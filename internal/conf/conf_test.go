@@ -15,7 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// TestFiles runs the stories in testdata: a file, and what Parse says of it.
+// TestFiles parses each configuration file in testdata/files.txt and checks the resulting settings,
+// warnings and errors.
 func TestFiles(t *testing.T) {
 	datadriven.RunTest(t, "testdata/files.txt", func(t *testing.T, d *datadriven.TestData) string {
 		c, warnings, err := Parse("taos.cfg", strings.NewReader(d.Input))
@@ -26,7 +27,7 @@ func TestFiles(t *testing.T) {
 		if err != nil {
 			return b.String() + "error: " + err.Error()
 		}
-		// Only what differs from the defaults is shown.
+		// Print only the settings that differ from the defaults.
 		defaults := map[string]bool{}
 		for line := range strings.Lines(Default().String()) {
 			defaults[line] = true
@@ -129,8 +130,8 @@ func TestVariables(t *testing.T) {
 	}
 }
 
-// TestGossipKey: either spelling is the same key, what is none is refused, and
-// none of it is ever shown.
+// TestGossipKey checks that the base64 and hexadecimal forms decode to the same key, that invalid
+// keys are rejected, and that no output includes the value.
 func TestGossipKey(t *testing.T) {
 	const spelt = "AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0e/+8="
 	want := [keyBytes]byte{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 255, 239}
@@ -182,8 +183,8 @@ func TestParseBoundsTheFile(t *testing.T) {
 	}
 }
 
-// FuzzParse: what Parse accepts is a configuration that passes Check, and its
-// printed form is accepted again and means the same.
+// FuzzParse checks that a configuration accepted by Parse passes Check, and that its printed form
+// parses to the same configuration.
 func FuzzParse(f *testing.F) {
 	f.Add("firstEp a:6030\n# x\nhttpCodeServerError 1\ndataDir \"/a b\"\n")
 	f.Add(Default().String())
@@ -204,7 +205,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// manual is the table of keys in Markdown, for the operator's manual.
+// manual returns the table of keys in Markdown, for the operator's manual.
 func manual() string {
 	var b strings.Builder
 	b.WriteString("| key | default | range | meaning |\n| --- | --- | --- | --- |\n")

@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// The file that packages install says what the table of keys says. With every key
-// uncommented it is the default configuration.
+// The packaged configuration file must match the table of keys. With every key uncommented, it must
+// parse to the default configuration.
 func TestFile(t *testing.T) {
 	golden.Check(t, "../../../packaging/tnode/tnode.cfg", []byte(File()))
 	var set strings.Builder
@@ -35,7 +35,7 @@ func TestEdit(t *testing.T) {
 			t.Errorf("%s: got\n%s\nwant\n%s", c.name, got, c.want)
 		}
 	}
-	// What is set in the installed file is what is read.
+	// Settings edited into the packaged file take effect when it is parsed.
 	want := Default()
 	want.FirstEp, want.FQDN = "a.example.com:6030", "b"
 	got, _, err := Parse("edited", strings.NewReader(Edit(File(), Setting{"firstEp", "a.example.com"}, Setting{"fqdn", "b"})))

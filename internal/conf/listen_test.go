@@ -20,7 +20,7 @@ func TestListenError(t *testing.T) {
 	} {
 		err := ListenError(&net.OpError{Op: "listen", Err: c.err}, "httpPort", "bind")
 		if !errors.Is(err, c.err) || !strings.HasSuffix(err.Error(), c.want) {
-			t.Errorf("%v: %v, want that it ends %q", c.err, err, c.want)
+			t.Errorf("%v: got %v, want the suffix %q", c.err, err, c.want)
 		}
 	}
 }

@@ -19,18 +19,19 @@ func (c conn) RemoteAddr() net.Addr {
 	return at
 }
 
-// Each case admits connections, by address; "w" after it makes one busy, a digit is the
-// rank that it waits with. Then one more comes, for which another is evicted.
+// Each case fills a Limiter with connections, named by their addresses. The suffix "w" marks a
+// connection as busy, and a digit is the rank that it waits with. The case then admits one more
+// connection and checks which one is evicted.
 func TestEviction(t *testing.T) {
 	for _, c := range []struct{ name, there, comes, evicted string }{
-		{"the address that has most", "a b b", "c", "b0"},
-		{"also for itself", "a b b", "b", "b0"},
-		{"no busy one", "a bw bw", "c", "a0"},
+		{"address with the most connections", "a b b", "c", "b0"},
+		{"same address as the new connection", "a b b", "b", "b0"},
+		{"busy connections are kept", "a bw bw", "c", "a0"},
 		{"the lowest rank", "b2 b1 b2", "c", "b1"},
-		{"the lowest rank of equals", "a1 b", "c", "b0"},
-		{"the one that waits for longest", "a b c", "d", "a0"},
-		{"nobody", "aw bw bw", "c", ""},
-		{"a network of IPv6 is one address", "a v6/1 v6/2", "c", "v6/10"},
+		{"lowest rank among equal addresses", "a1 b", "c", "b0"},
+		{"longest wait", "a b c", "d", "a0"},
+		{"all busy", "aw bw bw", "c", ""},
+		{"an IPv6 network is one address", "a v6/1 v6/2", "c", "v6/10"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			there := strings.Fields(c.there)
@@ -49,7 +50,7 @@ func TestEviction(t *testing.T) {
 				names[nc] = addr + string(rune('0'+rank))
 				slot, evicted := limiter.Admit(nc)
 				if slot == nil || evicted != nil {
-					t.Fatalf("%s: no room", s)
+					t.Fatalf("%s: limit reached too early", s)
 				}
 				if strings.HasSuffix(s, "w") {
 					slot.Busy()
@@ -98,7 +99,7 @@ func TestInvariants(t *testing.T) {
 				delete(there, evicted)
 			}
 			if slot == nil && busy < limit {
-				t.Fatal("no room although a connection waits")
+				t.Fatal("connection rejected although another one is waiting")
 			}
 			if slot != nil {
 				there[nc] = slot
@@ -111,7 +112,7 @@ func TestInvariants(t *testing.T) {
 			some.Wait(r.IntN(Ranks))
 		case act == 5:
 			if was := some.waiting == nil; some.Pause(0) != was {
-				t.Fatal("Pause of one that waits")
+				t.Fatal("Pause did not report whether the connection was busy")
 			}
 		default:
 			some.Busy()
@@ -126,11 +127,11 @@ func TestInvariants(t *testing.T) {
 		for i, src := range l.eviction {
 			waiting += src.waitingSum
 			if src.at != i || i > 0 && l.eviction.Less(i, (i-1)/2) {
-				t.Fatal("the order is lost")
+				t.Fatal("eviction heap is out of order")
 			}
 		}
 		if l.Len() != len(there) || waiting != len(there)-busy || len(there) > limit {
-			t.Fatalf("%d of %d connections wait by the counts, want %d of %d", waiting, l.Len(), len(there)-busy, len(there))
+			t.Fatalf("limiter counts %d of %d connections as waiting, want %d of %d", waiting, l.Len(), len(there)-busy, len(there))
 		}
 	}
 }

@@ -15,12 +15,12 @@ func TestGuard(t *testing.T) {
 		excess time.Duration
 	}{
 		{"the first reading is trusted", 0, nil, 0},
-		{"a jump alone", year, nil, year},
+		{"an unconfirmed jump", year, nil, year},
 		{"a second clock disagrees", year, []time.Duration{0}, year},
 		{"the clock is corrected", 0, nil, 0},
 		{"the clock is behind", -year, nil, 0},
 		{"its correction is no jump", 0, nil, 0},
-		{"the largest free jump", MaxJump, nil, 0},
+		{"the largest jump without confirmation", MaxJump, nil, 0},
 		{"one more second", 2*MaxJump + time.Second, nil, MaxJump + time.Second},
 		{"a second clock agrees", year, []time.Duration{0, year + time.Minute}, 0},
 		{"the confirmation lasts", year, nil, 0},

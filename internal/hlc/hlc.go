@@ -76,7 +76,7 @@ const (
 	distrustJumpFor = time.Minute
 )
 
-// A Reading bounds the Setting of a remote clock, as measured by one round trip.
+// A Reading bounds the Offset of a remote clock, as measured by one round trip.
 type Reading struct{ Least, Most Offset }
 
 // nearest returns the value in r that is closest to own, so that a slow response is not mistaken
@@ -94,7 +94,7 @@ func Confirmed(own Offset, others []Reading) bool {
 	return agree > 0 && 2*agree >= len(others)
 }
 
-// A Median tracks the median Setting of a cluster's clocks. A single other clock does not override
+// A Median tracks the median Offset of a cluster's clocks. A single other clock does not override
 // the local one, unless it shows that the local one has jumped. The zero value has no samples.
 type Median struct {
 	known    bool
@@ -129,7 +129,7 @@ func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median
 	return Median{known: true, setting: votes[(len(votes)-1)/2]}
 }
 
-// Correction returns the duration to add to the local clock, whose current setting is own. It is
+// Correction returns the duration to add to the local clock, whose current offset is own. It is
 // zero while that clock agrees with the median. It also cancels a clock jump since the last Step.
 func (m Median) Correction(own Offset) time.Duration {
 	if !m.known || (m.setting-own).Abs() <= tolerance {
@@ -151,20 +151,20 @@ const (
 // distort them for a year. A host cannot distinguish a wrong clock from a long power
 // outage, and treats both alike until a second clock is available.
 //
-// The zero Guard trusts the first setting that it sees.
+// The zero Guard trusts the first offset that it sees.
 type Guard struct {
 	known   bool
 	trusted Offset
 }
 
-// Trusting returns a Guard that trusts the given setting.
+// Trusting returns a Guard that trusts the given offset.
 func Trusting(s Offset) Guard { return Guard{known: true, trusted: s} }
 
-// Trusted returns the trusted setting. It is valid after the first Step.
+// Trusted returns the trusted offset. It is valid after the first Step.
 func (g Guard) Trusted() Offset { return g.trusted }
 
-// Step returns the Guard after it has seen the current setting and the readings
-// of other clocks. An unconfirmed setting in the past does not lower the trusted
+// Step returns the Guard after it has seen the current offset and the readings
+// of other clocks. An unconfirmed offset in the past does not lower the trusted
 // one, so the later correction of that clock is no jump.
 func (g Guard) Step(now Offset, others []Reading) Guard {
 	confirms := func(r Reading) bool { return (r.nearest(now) - now).Abs() <= confirmWithin }
@@ -174,7 +174,7 @@ func (g Guard) Step(now Offset, others []Reading) Guard {
 	return g
 }
 
-// Excess returns the size of the unconfirmed jump in a setting, which the caller
+// Excess returns the size of the unconfirmed jump in an offset, which the caller
 // subtracts from the time. It is zero for jumps of at most MaxJump.
 func (g Guard) Excess(now Offset) time.Duration {
 	if g.known && now > g.trusted && now-g.trusted > MaxJump { // a sum could overflow

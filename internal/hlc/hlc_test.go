@@ -20,7 +20,7 @@ func TestNext(t *testing.T) {
 		{"log written under a faster clock", 100, 500, 900, 901},
 		{"floor equals wall", 100, 500, 500, 501},
 		{"wall before 1970", 0, -7, 0, 1},
-		{"first stamp is never zero", 0, 0, 0, 1},
+		{"first timestamp is never zero", 0, 0, 0, 1},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -38,7 +38,7 @@ func TestNext(t *testing.T) {
 func TestNextAtTheEndOfTime(t *testing.T) {
 	defer func() {
 		if recover() == nil {
-			t.Error("a stamp after the largest: want a panic, not a stamp that goes back")
+			t.Error("Next after the largest timestamp did not panic")
 		}
 	}()
 	new(Clock).Next(0, math.MaxUint64)
@@ -78,24 +78,24 @@ func TestAhead(t *testing.T) {
 	}
 	for _, tt := range tests {
 		if got := tt.s.Ahead(tt.wall); got != tt.want {
-			t.Errorf("Stamp(%d).Ahead(%d): got %v, want %v", tt.s, tt.wall, got, tt.want)
+			t.Errorf("Timestamp(%d).Ahead(%d): got %v, want %v", tt.s, tt.wall, got, tt.want)
 		}
 	}
 }
 
-// FuzzNext: whatever the wall clock shows, stamps rise and stay above the floor.
+// FuzzNext checks that timestamps increase and exceed the floor for any wall clock reading.
 func FuzzNext(f *testing.F) {
 	f.Add(int64(5), uint64(9), int64(3), uint64(2))
 	f.Add(int64(-1), uint64(0), int64(math.MinInt64), uint64(0))
 	f.Fuzz(func(t *testing.T, wall1 int64, floor1 uint64, wall2 int64, floor2 uint64) {
 		if max(floor1, floor2) > math.MaxUint64-2 {
-			return // the end of time
+			return // Next would overflow
 		}
 		var c Clock
 		a := c.Next(wall1, Timestamp(floor1))
 		b := c.Next(wall2, Timestamp(floor2))
 		if a <= Timestamp(floor1) || b <= Timestamp(floor2) || b <= a {
-			t.Errorf("stamps %d, %d over floors %d, %d", a, b, floor1, floor2)
+			t.Errorf("got timestamps %d, %d for floors %d, %d", a, b, floor1, floor2)
 		}
 	})
 }

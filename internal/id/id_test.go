@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzUUID: text is refused, or it is what the identity that it names is written as.
+// FuzzUUID checks that any text that parses as a UUID is that UUID's String, ignoring case.
 func FuzzUUID(f *testing.F) {
 	f.Add(UUID{1, 0xfe}.String())
 	f.Add("0A000000000000000000000000000000")

@@ -7,14 +7,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// A Set runs one goroutine for each key of type Duty. The zero value is an empty set. A Set is not
-// safe for concurrent use. Its owner must finally call Follow with no duties to stop all jobs.
+// A Set runs one goroutine for each key. The zero value is an empty set. A Set is not safe for
+// concurrent use. Its owner must finally call Reconcile with an empty map to stop all jobs.
 type Set[Duty comparable] struct {
 	stops map[Duty]func() // stop functions of the started jobs
 }
 
-// Follow stops the jobs that are not in duties, waits for them, and then starts the new ones. A job
-// that returns by itself is not restarted.
+// Reconcile stops the jobs that are not in wanted, waits for them, and then starts the new ones. A
+// job that returns by itself is not restarted.
 func (j *Set[Duty]) Follow(ctx context.Context, duties map[Duty]func(context.Context)) {
 	if j.stops == nil {
 		j.stops = map[Duty]func(){}

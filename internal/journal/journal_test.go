@@ -33,7 +33,7 @@ func TestHandler(t *testing.T) {
 	})
 }
 
-// A journal that takes nothing holds nobody up, and says afterwards that records are missing.
+// A stalled journal does not block logging, and a warning reports the dropped records afterwards.
 func TestHandlerFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang, messages := make(chan struct{}), map[string]int{}
@@ -45,11 +45,11 @@ func TestHandlerFull(t *testing.T) {
 		for range 2 * maxQueued {
 			slog.New(h).Info("again")
 		}
-		h.Close() // gives up after a second
+		h.Close() // times out after a second
 		close(hang)
 		synctest.Wait()
 		if n := messages["again"]; n < maxQueued || n > maxQueued+1 || len(messages) != 2 {
-			t.Errorf("got %v, want %d records and one that tells of those missing", messages, maxQueued)
+			t.Errorf("got %v, want %d records and one warning about dropped records", messages, maxQueued)
 		}
 	})
 }

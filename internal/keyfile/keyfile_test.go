@@ -19,7 +19,7 @@ func TestMakeAndRead(t *testing.T) {
 		t.Fatalf("read %v, %v", key, err)
 	}
 	if err := Make(path); err == nil || !strings.Contains(err.Error(), "already exists and was not changed") {
-		t.Errorf("made twice: %v", err)
+		t.Errorf("second creation: got %v, want an error that the file exists", err)
 	}
 	if again, err := Read(path); err != nil || again != key {
 		t.Errorf("the second attempt has changed the file: %v", err)
@@ -31,13 +31,13 @@ func TestRefusals(t *testing.T) {
 	for name, c := range map[string]struct {
 		text string
 		mode os.FileMode
-		says string // empty: it is read
+		says string // empty if Read must succeed
 	}{
-		"hexadecimal":   {hex + "\n", 0o600, ""},
-		"open to all":   {hex, 0o644, "chmod 600"},
-		"open to group": {hex, 0o640, "chmod 600"},
-		"too short":     {hex[2:], 0o600, "32 bytes"},
-		"empty":         {"", 0o600, "32 bytes"},
+		"hexadecimal":       {hex + "\n", 0o600, ""},
+		"readable by all":   {hex, 0o644, "chmod 600"},
+		"readable by group": {hex, 0o640, "chmod 600"},
+		"too short":         {hex[2:], 0o600, "32 bytes"},
+		"empty":             {"", 0o600, "32 bytes"},
 	} {
 		path := filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(path, []byte(c.text), c.mode); err != nil {
@@ -49,16 +49,16 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	if _, err := Read(filepath.Join(t.TempDir(), "none")); err == nil {
-		t.Error("a file that is not there was read")
+		t.Error("Read of a missing file succeeded")
 	}
 }
 
-// FuzzRead: what a file holds is the key that it says in hexadecimal digits or base64, or
-// is refused without being shown.
+// FuzzRead checks that Read either returns the key that the file encodes in hexadecimal or base64,
+// or fails without revealing the content.
 func FuzzRead(f *testing.F) {
 	f.Add([]byte("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=\n"))
 	f.Add([]byte("0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f20"))
-	f.Add([]byte("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyB")) // bits that belong to no byte
+	f.Add([]byte("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyB")) // non-zero padding bits
 	f.Add([]byte("hunter2 hunter2 hunter2"))
 	path := filepath.Join(f.TempDir(), "key")
 	f.Fuzz(func(t *testing.T, content []byte) {
@@ -68,7 +68,7 @@ func FuzzRead(f *testing.F) {
 		key, err := Read(path)
 		if err != nil {
 			if secret := strings.TrimSpace(string(content)); len(secret) > 8 && strings.Contains(err.Error(), secret) {
-				t.Errorf("it is shown: %v", err)
+				t.Errorf("error reveals the content: %v", err)
 			}
 			return
 		}

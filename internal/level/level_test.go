@@ -17,7 +17,7 @@ type whole struct {
 	Late  []byte `level:"3"`
 }
 
-// Only what is in use asks something of its reader.
+// Only non-zero fields raise the level that is needed to read a value.
 func TestOf(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -38,6 +38,6 @@ func TestOf(t *testing.T) {
 
 func TestHas(t *testing.T) {
 	if !Newest.Has(First) || None.Has(First) || !None.Has(None) || Newest > Max {
-		t.Error("a level has itself and all before it, and no other")
+		t.Error("a level must include itself and all earlier levels, and no others")
 	}
 }

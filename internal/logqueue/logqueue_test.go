@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// sink is a destination that can hang, and be full.
+// fakeOutput is a destination that can block or be full.
 type sink struct {
 	mu    sync.Mutex
 	text  bytes.Buffer
-	hangs chan struct{} // closed once it works again; nil: it works
+	hangs chan struct{} // writes wait until it is closed; nil if writes do not block
 	full  bool
-	takes int // how many bytes of a write find room while it is full
+	takes int // bytes of each write that succeed while full is set
 }
 
 func (s *sink) Write(b []byte) (int, error) {
@@ -39,7 +39,7 @@ func (s *sink) Write(b []byte) (int, error) {
 	return s.text.Write(b)
 }
 
-// set changes how it is.
+// set calls change with the lock held.
 func (s *sink) set(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +56,7 @@ func (s *sink) String() string {
 	return s.text.String()
 }
 
-// withoutTime is a text without the times that slog has put into it.
+// withoutTime removes the timestamps that slog adds to the lines of text.
 func withoutTime(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -72,11 +72,10 @@ func missing(lines int, more string) string {
 	return fmt.Sprintf("level=WARN msg=\"log messages dropped: they could not be written\" lines=%d%s\n", lines, more)
 }
 
-// Whoever logs is never held up by a destination that hangs. What finds no room
-// is counted; what was queued before comes first, then the number, then what
-// follows.
+// A blocked destination never blocks Write. Lines that do not fit in the queue are counted. The
+// output has the queued lines first, then that count, then any later lines.
 func TestDestinationHangs(t *testing.T) {
-	long := strings.Repeat("x", maxBytes/8-100) + "\n" // the last small line would find room
+	long := strings.Repeat("x", maxBytes/8-100) + "\n" // leaves enough space for the last small line
 	for _, c := range []struct {
 		name string
 		line func(i int) string
@@ -92,7 +91,7 @@ func TestDestinationHangs(t *testing.T) {
 				s.hang()
 				fmt.Fprint(w, "first\n")
 				want := "first\n"
-				synctest.Wait() // it hangs in the destination
+				synctest.Wait() // the Writer is now blocked in the destination
 				for i := range c.fit {
 					fmt.Fprint(w, c.line(i))
 					want += c.line(i)
@@ -116,7 +115,7 @@ func TestDestinationHangs(t *testing.T) {
 
 var tooLong = strings.Repeat("x", maxBytes) + "\n"
 
-// A line that could never be queued is lost like any other.
+// A line that is larger than the queue is dropped and counted like any other.
 func TestLineThatIsTooLong(t *testing.T) {
 	s := &sink{}
 	w := Start(s)
@@ -127,8 +126,8 @@ func TestLineThatIsTooLong(t *testing.T) {
 	}
 }
 
-// What a full disk does not take is counted, and the reason is said. A line that
-// was cut does not run into the next one.
+// Lines that a full disk rejects are counted, and the warning includes the error. A partly written
+// line is terminated before the next one.
 func TestDestinationFull(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -136,9 +135,9 @@ func TestDestinationFull(t *testing.T) {
 		left  string
 		lost  int
 	}{
-		{"nothing is taken", 0, "", 3},
-		{"a part of a line is taken", 2, "on\n", 3},
-		{"a whole line is taken", 4, "one\n", 2},
+		{"nothing is written", 0, "", 3},
+		{"part of a line is written", 2, "on\n", 3},
+		{"a whole line is written", 4, "one\n", 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -152,7 +151,7 @@ func TestDestinationFull(t *testing.T) {
 				s.set(func() { s.full = false })
 				fmt.Fprint(w, "four\n")
 				synctest.Wait()
-				fmt.Fprint(w, tooLong) // another reason
+				fmt.Fprint(w, tooLong) // dropped for another reason
 				Close(w)
 				want := c.left + missing(c.lost, ` err="no space left"`) + "four\n" + missing(1, "")
 				if got := withoutTime(s.String()); got != want {
@@ -163,7 +162,7 @@ func TestDestinationFull(t *testing.T) {
 	}
 }
 
-// What is missing is said at the end, if nothing follows.
+// Close reports dropped lines if no later line has done so.
 func TestLostAtTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &sink{full: true}
@@ -199,18 +198,18 @@ func TestClose(t *testing.T) {
 		}
 		Close(a)
 		if got := well.String(); got != "last\n" {
-			t.Errorf("a destination that is well has %q", got)
+			t.Errorf("the healthy destination got %q", got)
 		}
 		stuck.work()
 		hangs.work()
 		Close(b, c)
 		if stuck.String() != "last\n" || hangs.String() != "last\n" {
-			t.Error("a destination that works again has not got what was queued")
+			t.Error("an unblocked destination did not receive its queued lines")
 		}
 	})
 }
 
-// Say is written whole when it returns.
+// The message is completely written when WriteFinal returns.
 func TestSay(t *testing.T) {
 	s := &sink{}
 	WriteFinal(s, "tnode: no")
@@ -219,7 +218,7 @@ func TestSay(t *testing.T) {
 	}
 }
 
-// Lines of many loggers arrive whole, each once, those of one in their order.
+// Lines from concurrent loggers arrive intact, exactly once, and in order for each logger.
 func TestManyWriters(t *testing.T) {
 	s := &sink{}
 	w := Start(s)

@@ -21,14 +21,14 @@ func Go(ctx context.Context, run func(context.Context)) (stop func()) {
 	}
 }
 
-// A Bell wakes one loop, which receives from it. Multiple calls of Ring coalesce into one wake-up,
+// A Waker wakes one loop, which receives from it. Multiple calls of Wake coalesce into one wake-up,
 // so the loop must then check for all pending work.
 type Bell chan struct{}
 
-// NewBell returns a Bell with no pending wake-up.
+// NewWaker returns a Waker with no pending wake-up.
 func NewBell() Bell { return make(Bell, 1) }
 
-// Ring wakes the loop, either now or at its next receive. It never blocks.
+// Wake wakes the loop, either now or at its next receive. It never blocks.
 func (b Bell) Ring() {
 	select {
 	case b <- struct{}{}:

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A bell that was rung before anybody listened is heard, and once only.
+// Wake-ups that precede the receive are delivered, and coalesce into one.
 func TestBell(t *testing.T) {
 	b := NewBell()
 	b.Ring()
@@ -18,7 +18,7 @@ func TestBell(t *testing.T) {
 	<-b
 	select {
 	case <-b:
-		t.Error("heard twice")
+		t.Error("received two wake-ups, want one")
 	default:
 	}
 	b.Ring()
@@ -41,7 +41,7 @@ func TestPause(t *testing.T) {
 			t.Errorf("%v after %v", err, time.Since(begun))
 		}
 		if err := Pause(ctx, 0); !errors.Is(err, enough) {
-			t.Errorf("nothing to wait for, and the context has ended: %v", err)
+			t.Errorf("zero pause with a cancelled context: got %v, want its cause", err)
 		}
 	})
 }

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 )
 
-// TestNameServerComesLater: a host that starts before its name server waits for
-// its own address, says so once, and gossips from the moment that it has one.
+// A host that starts before its name server waits for its own name to resolve, logs that once, and
+// logs again when it has an address.
 func TestNameServerComesLater(t *testing.T) {
 	ports, err := Listen(":0")
 	if err != nil {
@@ -34,14 +34,14 @@ func TestNameServerComesLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at := g.awaitAddress(t.Context())
 		if at.Addr() != want || at.Port() != ports.Addr().Port() {
-			t.Errorf("got %v, want %v with the port of the gossip", at, want)
+			t.Errorf("got %v, want %v with the gossip port", at, want)
 		}
 	})
 	if got := strings.Count(log.String(), "name does not resolve"); got != 1 {
-		t.Errorf("said %d times that it waits, want once:\n%s", got, log)
+		t.Errorf("logged the delay %d times, want once:\n%s", got, log)
 	}
 	if !strings.Contains(log.String(), "gossip starting") {
-		t.Errorf("it does not say that it begins:\n%s", log)
+		t.Errorf("the start of gossip was not logged:\n%s", log)
 	}
 
 	asked = -1_000_000
@@ -49,7 +49,7 @@ func TestNameServerComesLater(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), lookupWithin*10)
 		defer cancel()
 		if at := g.awaitAddress(ctx); at.IsValid() {
-			t.Errorf("stopped while it waits: %v, want no address", at)
+			t.Errorf("cancelled while waiting: got %v, want no address", at)
 		}
 	})
 }

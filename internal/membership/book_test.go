@@ -18,32 +18,32 @@ func TestBook(t *testing.T) {
 		news Host
 		is   bool
 	}{
-		{"itself is no news", at(1, 1, Alive, "a:1"), false},
-		{"gone before anyone listened", at(2, 1, Silent, "b:1"), false},
+		{"the local host is ignored", at(1, 1, Alive, "a:1"), false},
+		{"silent before it was ever seen", at(2, 1, Silent, "b:1"), false},
 		{"found", at(2, 1, Alive, "b:1"), true},
 		{"found again", at(2, 1, Alive, "b:1"), false},
 		{"silent", at(2, 1, Silent, "b:1"), true},
 		{"alive again", at(2, 1, Alive, "b:1"), true},
 		{"a later start elsewhere", at(2, 3, Alive, "b:2"), true},
 		{"the end of an earlier start", at(2, 1, Silent, "b:1"), false},
-		{"the end of a start that was never heard", at(2, 4, Left, "b:3"), false},
+		{"the end of a start that was never seen", at(2, 4, Left, "b:3"), false},
 		{"left", at(2, 3, Left, "b:2"), true},
 	} {
 		before := b.hosts[step.news.UUID]
 		if got := b.note(step.news); got != step.is {
-			t.Errorf("%s: news %v, want %v", step.what, got, step.is)
+			t.Errorf("%s: changed is %v, want %v", step.what, got, step.is)
 		}
 		if want := step.news; step.is && b.hosts[want.UUID] != want {
-			t.Errorf("%s: the book says %+v", step.what, b.hosts[want.UUID])
+			t.Errorf("%s: the table has %+v", step.what, b.hosts[want.UUID])
 		} else if !step.is && b.hosts[want.UUID] != before {
-			t.Errorf("%s: the book has changed to %+v", step.what, b.hosts[want.UUID])
+			t.Errorf("%s: the table changed to %+v", step.what, b.hosts[want.UUID])
 		}
 	}
 	for n := range 2 * maxHosts {
 		b.note(at(byte(n), 1, Alive, "x:1"))
 	}
 	if len(b.hosts) > maxHosts {
-		t.Errorf("%d hosts in the book, at most %d", len(b.hosts), maxHosts)
+		t.Errorf("%d hosts in the table, want at most %d", len(b.hosts), maxHosts)
 	}
 }
 
@@ -54,10 +54,10 @@ func TestSeeker(t *testing.T) {
 	expect := func(what string, want ...string) {
 		t.Helper()
 		if got := look(); !slices.Equal(got, want) {
-			t.Errorf("%s: looks at %q, want %q", what, got, want)
+			t.Errorf("%s: got addresses %q, want %q", what, got, want)
 		}
 	}
-	expect("nobody is sought")
+	expect("no hosts are expected")
 	list := []ExpectedHost{{UUID: uuid(2), Addrs: []string{"b:1", "f:1"}}, {UUID: uuid(3), Addrs: []string{"c:1", "f:1"}}}
 	s.seek(now, list)
 	expect("at once, each address once", "b:1", "f:1", "c:1")
@@ -68,7 +68,7 @@ func TestSeeker(t *testing.T) {
 		waits = append(waits, wait)
 		now = now.Add(wait)
 		if len(look()) == 0 {
-			t.Fatalf("does not look again after %v", wait)
+			t.Fatalf("no retry after %v", wait)
 		}
 	}
 	if waits[0] != seekFirst || waits[7] != seekMost || !slices.IsSorted(waits) {
@@ -76,20 +76,19 @@ func TestSeeker(t *testing.T) {
 	}
 	alive[uuid(2)] = true
 	s.seek(now, []ExpectedHost{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
-	expect("what is sought has changed: only who is missing, at once", "c:1")
+	expect("expected hosts changed: only the missing one, at once", "c:1")
 	s.seek(now, []ExpectedHost{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
-	expect("told the same again: no reason to hurry")
+	expect("same hosts again: the backoff is not reset")
 	alive[uuid(3)] = true
-	expect("all are there")
+	expect("all hosts are alive")
 	if got := s.again(now); got != idle {
-		t.Errorf("looks again after %v although all are there, want %v", got, idle)
+		t.Errorf("next check after %v although all hosts are alive, want %v", got, idle)
 	}
 	alive[uuid(2)] = false
 	expect("one is lost: at once", "b:1", "f:1")
 }
 
-// TestBlocked: silence of gossip about a host that is connected is told once,
-// and its end once.
+// A connected host that is missing from gossip is reported once, and so is its recovery.
 func TestBlocked(t *testing.T) {
 	s, now := newSeeker(), time.Unix(1, 0)
 	heard := false
@@ -111,19 +110,19 @@ func TestBlocked(t *testing.T) {
 	}
 	now = now.Add(time.Hour)
 	if got := news(); len(got) > 0 {
-		t.Errorf("told again: %v", got)
+		t.Errorf("blockage reported twice: %v", got)
 	}
 	heard = true
 	if got := news(); len(got) != 1 || !got[0].over {
-		t.Errorf("heard again: %v, want the end", got)
+		t.Errorf("host is alive again: got %v, want one recovery", got)
 	}
 	if got := news(); len(got) > 0 {
-		t.Errorf("told the end again: %v", got)
+		t.Errorf("recovery reported twice: %v", got)
 	}
 }
 
-// FuzzTags: whatever tags come, what is let in belongs to the cluster and can be
-// dialled; and what a host says of itself is let in.
+// FuzzTags checks that any host that parseTags accepts has a valid identity, can be dialled, and
+// survives a round trip through encodeTags.
 func FuzzTags(f *testing.F) {
 	c := Config{Cluster: 7, UUID: uuid(2), Dnode: 2, EndPoint: "b:6030", Start: 3}
 	own := encodeTags(c)
@@ -137,7 +136,7 @@ func FuzzTags(f *testing.F) {
 		again := encodeTags(Config{Cluster: 7, UUID: h.UUID, Dnode: h.Dnode, EndPoint: h.EndPoint, Start: h.Start})
 		same, err := parseTags(again, 7)
 		if err != nil || same != h || h.UUID.IsZero() || h.Dnode == 0 || len(AddrsFor(h.EndPoint, 1, 0)) != 1 {
-			t.Errorf("let in %+v, which reads back as %+v, %v", h, same, err)
+			t.Errorf("accepted %+v, which reads back as %+v, %v", h, same, err)
 		}
 	})
 }

@@ -110,8 +110,8 @@ type Gossip struct {
 	lookup func(ctx context.Context, network, name string) ([]netip.Addr, error) // resolves host names
 
 	hosts  atomic.Pointer[map[id.UUID]Host] // copy-on-write
-	sought atomic.Pointer[[]ExpectedHost]   // the argument of the last Seek
-	wake   loop.Bell                        // Seek was called
+	sought atomic.Pointer[[]ExpectedHost]   // the argument of the last SetExpected
+	wake   loop.Bell                        // SetExpected was called
 
 	// ---- owned by Run ----
 	book   hostTable
@@ -273,7 +273,7 @@ func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *s
 	return c
 }
 
-// follow records events in the book and seeks missing hosts until ctx ends. A join may
+// eventLoop records events in the host table and looks for missing hosts until ctx ends. A join may
 // still be in progress when it returns; the caller waits for joins.
 func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Event, joins *sync.WaitGroup) {
 	joined := make(chan struct{}, 1)
@@ -307,7 +307,7 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 	}
 }
 
-// note records a member event in the book and publishes any change.
+// handleEvent records a member event in the host table and publishes any change.
 func (g *Gossip) note(e serf.Event) {
 	m, ok := e.(serf.MemberEvent)
 	if !ok {
@@ -334,7 +334,7 @@ func (g *Gossip) note(e serf.Event) {
 func (g *Gossip) read(m *serf.Member, event serf.EventType) (Host, bool) {
 	host, err := parseTags(m.Tags, g.cfg.Cluster)
 	if err != nil {
-		return Host{}, false // merge has already rejected it with an error
+		return Host{}, false // mergeDelegate has already rejected it with an error
 	}
 	host.Since = time.Now()
 	switch event {
@@ -429,9 +429,9 @@ func firstOutward() (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// AddrsFor returns the possible gossip addresses of the host at endPoint. If its gossip port heard
-// is known, only that is used. Otherwise the candidates are the endpoint's port plus one, and own,
-// this host's gossip port.
+// AddrsFor returns the possible gossip addresses of the host at endPoint. If knownPort is not zero,
+// only that port is used. Otherwise the candidates are the endpoint's port plus one, and own, this
+// host's gossip port.
 func AddrsFor(endPoint string, heard, own uint16) []string {
 	host, port, err := net.SplitHostPort(endPoint)
 	if err != nil {

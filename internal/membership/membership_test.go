@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// cluster is hosts on loopback, each with ports of its own.
+// cluster starts hosts on the loopback interface, each with its own ports.
 type cluster struct {
 	t   *testing.T
 	key Key
@@ -24,11 +24,11 @@ type cluster struct {
 // testHost is one start of one host.
 type testHost struct {
 	*Gossip
-	at      string // its gossip
+	at      string // the gossip address
 	ports   *Ports
 	changed chan struct{}
 	log     *syncBuffer
-	stop    func() // as SIGTERM does
+	stop    func() // shuts down cleanly, as on SIGTERM
 }
 
 type syncBuffer struct {
@@ -88,7 +88,7 @@ func (cl *cluster) start(n byte, start uint64, edit ...func(*Config)) *testHost 
 	return r
 }
 
-// sees waits until a host sees another one so.
+// awaitHost waits until r's state of host n satisfies cond.
 func (r *testHost) sees(t *testing.T, n byte, what string, so func(Host) bool) {
 	t.Helper()
 	patience := time.After(20 * time.Second)
@@ -112,35 +112,35 @@ func (r *testHost) seek(n byte, at ...string) {
 	r.Seek([]ExpectedHost{{UUID: uuid(n), Dnode: id.Host(n), Addrs: at}})
 }
 
-// TestLifeOfAHost: it is found, dies, comes back elsewhere under a new start,
-// and leaves.
+// A host is discovered, dies, restarts at another address, and leaves.
 func TestLifeOfAHost(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)
-	a.seek(2, "127.0.0.1:1", "no.such.host.invalid:1", b.at) // the wrong ones are passed over
+	a.seek(2, "127.0.0.1:1", "no.such.host.invalid:1", b.at) // invalid addresses are skipped
 	a.sees(t, 2, "alive", in(Alive, 1))
 	b.sees(t, 1, "alive", in(Alive, 1))
 
-	b.ports.Close() // as a dead process would; nobody says goodbye
+	b.ports.Close() // like a crash: no leave message is sent
 	a.sees(t, 2, "silent", in(Silent, 1))
 
 	again := cl.start(2, 2, func(c *Config) { c.EndPoint = "127.0.0.9:6030" })
 	again.seek(1, a.at)
 	a.sees(t, 2, "alive at its new address", func(h Host) bool { return in(Alive, 2)(h) && h.EndPoint == "127.0.0.9:6030" })
 	again.stop()
-	a.sees(t, 2, "gone in order", in(Left, 2))
-	// A busy machine may miss a probe and correct itself: that is a change, too.
+	a.sees(t, 2, "left", in(Left, 2))
+	// A busy machine may miss a probe and then recover, which logs extra changes. Only consecutive
+	// duplicates are errors.
 	var last string
 	for line := range strings.Lines(a.log.String()) {
 		_, says, _ := strings.Cut(line, "msg=")
 		if says == last {
-			t.Errorf("said twice:\n%s", a.log)
+			t.Errorf("a state was logged twice:\n%s", a.log)
 		}
 		last = says
 	}
 }
 
-// TestThirdTellsSecond: hosts that know only one other find all.
+// Hosts that are given the address of only one other host discover all hosts.
 func TestThirdTellsSecond(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a, b, c := cl.start(1, 1), cl.start(2, 1), cl.start(3, 1)
@@ -150,8 +150,8 @@ func TestThirdTellsSecond(t *testing.T) {
 	c.sees(t, 2, "alive", in(Alive, 1))
 }
 
-// TestStrangers: another cluster and another key are not heard, whoever asks
-// whom, and do not disturb.
+// Hosts of another cluster or with another key are ignored, whichever side initiates the join, and
+// do not disturb gossip.
 func TestStrangers(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a := cl.start(1, 1)
@@ -166,18 +166,18 @@ func TestStrangers(t *testing.T) {
 		b.seek(1, a.at)
 		a.sees(t, 2, "alive", in(Alive, 1))
 		if h := a.Host(uuid(9)); h.State != Unknown {
-			t.Errorf("%s: heard as %+v", name, h)
+			t.Errorf("%s: the foreign host is seen as %+v", name, h)
 		}
 		if h := x.Host(uuid(1)); h.State != Unknown {
-			t.Errorf("%s: hears %+v", name, h)
+			t.Errorf("%s: the foreign host sees %+v", name, h)
 		}
 		b.stop()
 		a.sees(t, 2, "gone", in(Left, 1))
 	}
 }
 
-// TestGarbage: what strangers write to the port, or do not, holds nobody up and
-// is bounded.
+// Garbage and idle connections on the gossip port do not block gossip, and use a bounded number of
+// goroutines.
 func TestGarbage(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a := cl.start(1, 1)
@@ -217,7 +217,7 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// TestEndsWithItsGoroutines: what was started has stopped soon after Run.
+// All goroutines exit soon after Run returns.
 func TestEndsWithItsGoroutines(t *testing.T) {
 	before := runtime.NumGoroutine()
 	cl := &cluster{t, Key{1}}
@@ -258,10 +258,10 @@ func TestKeys(t *testing.T) {
 		t.Error("the derived key does not depend on the secret alone")
 	}
 	if derived.Fingerprint() == (Key{1}).Fingerprint() || derived.Fingerprint() != DeriveKey([32]byte{1}).Fingerprint() {
-		t.Error("the print does not tell keys apart")
+		t.Error("fingerprints must be equal for equal keys only")
 	}
 	if strings.Contains(derived.String(), derived.Fingerprint()) {
-		t.Error("a key prints itself")
+		t.Error("Key.String reveals the fingerprint")
 	}
 }
 
@@ -292,8 +292,8 @@ func TestAddrsFor(t *testing.T) {
 	}
 }
 
-// The key is changed while hosts gossip: nobody is lost, and who has only the old one is
-// not heard any more.
+// Changing the key while hosts gossip loses no host. A host that has only the old key is then
+// ignored.
 func TestUseKeys(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)

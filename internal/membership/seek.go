@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// maxHosts limits the size of a book. Only hosts with the gossip key are recorded, and a cluster
-// has about four.
+// maxHosts limits the size of a hostTable. Only hosts with the gossip key are recorded, and a
+// cluster has about four.
 const maxHosts = 64
 
 // hostTable holds the last known state of the other hosts. It performs no I/O; its owner passes in the
@@ -30,7 +30,7 @@ type hostTable struct {
 
 func newBook(self id.UUID) hostTable { return hostTable{self: self, hosts: map[id.UUID]Host{}} }
 
-// note records an update about a host, and reports whether the book changed.
+// update records the state of a host, and reports whether the table changed.
 func (b *hostTable) note(h Host) bool {
 	was, known := b.hosts[h.UUID]
 	switch {
@@ -76,7 +76,7 @@ type silence struct {
 	said  bool
 }
 
-// blockage reports that gossip with a connected host is blocked, or has recovered if over is set.
+// blockage reports that gossip with a connected host is blocked, or that it has recovered.
 type blockage struct {
 	host ExpectedHost
 	over bool

@@ -37,7 +37,7 @@ func Missing(dir string) string {
 	return missing(dir, string(table), string(now))
 }
 
-// missing implements Missing. table has the format of fstab(5), and now that of
+// missing implements Missing. fstab has the format of fstab(5), and mountinfo that of
 // proc_pid_mountinfo(5).
 func missing(dir, table, now string) (at string) {
 	mounted := map[string]bool{}

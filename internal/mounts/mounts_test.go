@@ -33,7 +33,7 @@ UUID=5 none         swap sw       0 0
 	}
 }
 
-// FuzzMissing: whatever the tables say, what is missing is the directory or one above it.
+// FuzzMissing checks that a missing mount point is always the directory or one of its ancestors.
 func FuzzMissing(f *testing.F) {
 	f.Add("/my disk/tnode", "UUID=4 /my\\040disk/ ext4 defaults 0 2\n", "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
 	f.Add("/srv/data", "UUID=4 /srv\\0", "\\777 \\ \\0 \\04 \\040")

@@ -12,8 +12,8 @@ import (
 
 const dirKey = "BECOME_THE_OWNER_OF"
 
-// TestMain lets the test's own binary be the process that changes: there is no
-// way back.
+// TestMain lets the test binary run as a child process that calls Become, because the change of
+// user cannot be undone.
 func TestMain(m *testing.M) {
 	dir, child := os.LookupEnv(dirKey)
 	if !child {
@@ -29,9 +29,9 @@ func TestMain(m *testing.M) {
 
 func TestBecome(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("only root can become somebody else")
+		t.Skip("only root can switch to another user")
 	}
-	const nobodys = 54321 // no account has it
+	const nobodys = 54321 // belongs to no account
 	for _, c := range []struct {
 		name     string
 		uid, gid int
@@ -42,7 +42,7 @@ func TestBecome(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
-			if err := os.Chmod(filepath.Dir(dir), 0o755); err != nil { //nolint:gosec // the other user must get there
+			if err := os.Chmod(filepath.Dir(dir), 0o755); err != nil { //nolint:gosec // the other user must be able to reach dir
 				t.Fatal(err)
 			}
 			if err := os.Chown(dir, c.uid, c.gid); err != nil {
@@ -64,6 +64,6 @@ func TestBecome(t *testing.T) {
 		})
 	}
 	if name, err := Become(filepath.Join(t.TempDir(), "none")); name != "" || err != nil {
-		t.Errorf("a directory that is not there: got %q, %v", name, err)
+		t.Errorf("missing directory: got %q, %v", name, err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Whatever is asked, a host dials only what its own configuration names.
+// FuzzAnswer checks that a host dials only addresses in its own configuration, for any request.
 func FuzzAnswer(f *testing.F) {
 	f.Add(`{"end_point":"127.0.0.2:6030","gossip_port":6031}`)
 	f.Add(`{"end_point":"127.0.0.2:6030","gossip_port":22}`)
@@ -23,7 +23,7 @@ func FuzzAnswer(f *testing.F) {
 	h := Host{Config: c.Resolve("127.0.0.1"), Cluster: func() id.Cluster { return 1 }, Now: time.Now}
 	f.Fuzz(func(t *testing.T, request string) {
 		ctx, cancel := context.WithCancel(t.Context())
-		cancel() // no packet leaves
+		cancel() // so that no packet is sent
 		body, err := h.Answer(ctx, peer.Remote{}, []byte(request))
 		if err != nil {
 			return

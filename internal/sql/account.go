@@ -180,7 +180,7 @@ func (s Scope) String() string {
 }
 
 // Right is a kind of permission that a statement can require. The zero value is the strictest, so
-// a Need that sets no right is restricted to super users.
+// a Permission that sets no right is restricted to super users.
 type Right uint8
 
 // The rights.
@@ -295,7 +295,7 @@ func (s *DropTable) Permissions() []Permission {
 	return needs
 }
 
-// databasePermission returns a Need for right r on the entire database of t.
+// databasePermission returns a Permission for right r on the entire database of t.
 func (t TableName) databasePermission(r Right) Permission {
 	return Permission{Right: r, On: TableName{Database: t.Database}}
 }

@@ -149,7 +149,7 @@ func (s *Delete) Permissions() []Permission {
 }
 
 // Change is a statement that modifies one existing table or super table: AlterTable, SetTags or
-// Delete. Its Changes method returns the name of that table.
+// Delete. Its Target method returns the name of that table.
 type Change interface {
 	Statement
 	Target() TableName

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// sensorTable is what most of the tables of our users look like.
+// sensorTable is the schema of a typical table.
 var sensorTable = []Column{
 	{Name: "ts", Type: TypeTimestamp, Length: 8},
 	{Name: "v", Type: TypeDouble, Length: 8},
 	{Name: "n", Type: TypeInt, Length: 4},
 }
 
-// sensorInsert is an INSERT of so many rows, each as extra says, 25 bytes a row
-// without it.
+// sensorInsert returns an INSERT with the given number of rows. It appends extra to the values of
+// each row. Without extra, a row takes about 25 bytes.
 func sensorInsert(rows int, extra string) string {
 	var b strings.Builder
 	b.WriteString("INSERT INTO plant.sensor_1 VALUES ")

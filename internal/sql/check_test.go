@@ -17,7 +17,7 @@ func TestNamesHaveNoControlCharacters(t *testing.T) {
 			}
 		}
 		if CheckTableName(name) == nil || CheckColumnName(name) == nil {
-			t.Errorf("a pipe or a restore can use the name %q", name)
+			t.Errorf("name %q passes the checks that pipes and restore use", name)
 		}
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// inSource is what the group of a pattern matches in the code of this package.
+// findInSource returns the first submatch of each match of pattern in this package's non-test code.
 func inSource(t *testing.T, pattern string) (found []string) {
 	t.Helper()
-	names, _ := filepath.Glob("*.go") // the pattern is good
+	names, _ := filepath.Glob("*.go") // the pattern is valid
 	for _, name := range slices.DeleteFunc(names, func(n string) bool { return strings.HasSuffix(n, "_test.go") }) {
 		code, err := os.ReadFile(name)
 		if err != nil {
@@ -52,12 +52,12 @@ func TestGrammarHasEveryStatement(t *testing.T) {
 	}
 	for _, s := range shows {
 		if s.lists == "" && !kinds[s.kind] {
-			t.Errorf("SHOW %v has no text in shows and is not among what comes later", s.words)
+			t.Errorf("SHOW %v has no description in shows and no example in Topic.Unsupported", s.words)
 		}
 	}
 }
 
-// Keywords, options and types: what the parser looks for, the manual names.
+// The manual mentions every keyword, option and type that the parser accepts.
 func TestGrammarHasEveryWord(t *testing.T) {
 	words := inSource(t, `\bp\.(?:accept|expect|is|limit|privilege)\(("[^)]+")\)`)
 	for name := range optionsByName {
@@ -73,7 +73,7 @@ func TestGrammarHasEveryWord(t *testing.T) {
 	named := word.FindAllString(manual(), -1)
 	for _, w := range word.FindAllString(strings.ToUpper(strings.Join(words, " ")), -1) {
 		if !slices.Contains(named, w) {
-			t.Errorf("the parser knows %s, and Grammar does not", w)
+			t.Errorf("the parser accepts %s, but Grammar does not mention it", w)
 		}
 	}
 	for _, row := range typeTable() {
@@ -85,7 +85,7 @@ func TestGrammarHasEveryWord(t *testing.T) {
 
 func TestManualIsTheGrammar(t *testing.T) { golden.Check(t, "../../../docs/sql.md", []byte(manual())) }
 
-// manual is docs/sql.md.
+// manual returns the expected content of docs/sql.md.
 func manual() string {
 	var b strings.Builder
 	b.WriteString("# SQL\n\n<!-- From internal/sql/grammar.go, by: go test ./internal/sql -run Manual -golden -->\n\n" +

@@ -11,7 +11,7 @@ import (
 //	for insert.Next() {
 //		target := insert.Target()
 //		// find the columns of target.Table, or of target.Using.Table
-//		rows, first, err := insert.Read(columns, moment, precision, batches)
+//		rows, first, err := insert.Read(columns, timeCtx, precision, batches)
 //	}
 //	err := insert.Err()
 //
@@ -231,7 +231,7 @@ func (r *reader) value(c *slot, i int) int {
 	return p.pos
 }
 
-// isNull reports whether s begins with NULL, in any case, directly followed by stop.
+// isNull reports whether s begins with NULL, in any case, directly followed by delim.
 func isNull(s string, stop byte) bool {
 	return len(s) > 4 && s[4] == stop && s[0]|0x20 == 'n' && strings.EqualFold(s[:4], "null")
 }
@@ -360,8 +360,8 @@ func (s *Insert) newHead() {
 	s.head.toValues = p.src[rest:p.pos]
 }
 
-// sameHead is an allocation-free fast path of newHead for a clause that matches s.head. If the
-// clause differs or is invalid, it restores the parser's state and returns false.
+// reuseHeader is an allocation-free fast path of parseHeader for a clause that matches s.header. If
+// the clause differs or is invalid, it restores the parser's state and returns false.
 func (s *Insert) sameHead() bool {
 	p := &s.p
 	before := *p
@@ -404,7 +404,7 @@ func (s *Insert) sameUsing() bool {
 	return true
 }
 
-// plainConstant parses a simple number or string into l if stop follows it directly, and consumes
+// plainConstant parses a simple number or string into l if delim follows it directly, and consumes
 // both. It reports whether it did so.
 func (p *parser) plainConstant(l *Literal, stop string) bool {
 	s, i := p.src, p.pos

@@ -35,8 +35,8 @@ var testMoment = TimeContext{
 	Zone: time.FixedZone("", 2*3600),
 }
 
-// readAll reads an INSERT whose tables all have the columns of everyType. It
-// returns the rows of each table, and the targets.
+// readAll parses an INSERT whose tables all have the columns of everyType. It returns the targets
+// and the rows of each table.
 func readAll(statement string) (targets []string, batches []*Rows, err error) {
 	s, err := Parse(statement)
 	if err != nil {
@@ -54,7 +54,7 @@ func readAll(statement string) (targets []string, batches []*Rows, err error) {
 	return targets, batches, insert.Err()
 }
 
-// cell is row i, column c of everyType as text.
+// cell returns the value in row i and column c of everyType as text.
 func cell(r *Rows, i, c int) string {
 	if c == 0 {
 		return strconv.FormatInt(r.Timestamps[i], 10)
@@ -91,7 +91,7 @@ func TestInsertTextGivesItsValuesBack(t *testing.T) {
 
 func TestInsertValues(t *testing.T) {
 	tests := []struct {
-		column, sql, want string // want: the value, or 0x and an error
+		column, sql, want string // want is the value, or an error code in hexadecimal
 	}{
 		{"ts", "1714550400000", "1714550400000"},
 		{"ts", "-5", "-5"},
@@ -155,7 +155,7 @@ func TestInsertValues(t *testing.T) {
 		{"i64", "9223372036854775807", "9223372036854775807"},
 		{"i64", "-9223372036854775808", "-9223372036854775808"},
 		{"i64", "9223372036854775808", "0x0216"},
-		{"i64", "-9223372036854775809", "0x0216"}, // was taken for the smallest BIGINT
+		{"i64", "-9223372036854775809", "0x0216"}, // must not round to the smallest BIGINT
 		{"i64", "-9.3e18", "0x0216"},
 		{"i64", "1e18", "1000000000000000000"},
 		{"i64", "1e19", "0x0216"},
@@ -222,7 +222,7 @@ func TestInsertValues(t *testing.T) {
 			if e := (*Error)(nil); errors.As(err, &e) {
 				got = fmt.Sprintf("0x%04X", uint16(e.Code))
 				if e.Code != CodeSyntax && !strings.Contains(e.Text, "row 1, column "+tt.column) {
-					t.Errorf("error does not say where: %s", e.Text)
+					t.Errorf("error does not name the row and column: %s", e.Text)
 				}
 			} else {
 				got = cell(batches[0], 0, at)
@@ -237,7 +237,7 @@ func TestInsertValues(t *testing.T) {
 func TestInsertForms(t *testing.T) {
 	const all = "1, true, 2, 3, 4, 5, 6, 7, 8, 'a', 'b', 'c', 9"
 	tests := []struct {
-		name, sql, want string // want: table rows ..., or the error
+		name, sql, want string // want lists each table with its row count, or is the error
 	}{
 		{"one row", "INSERT INTO t VALUES (" + all + ")", "t 1"},
 		{"semicolon, case, database", "insert into D.T values(" + all + ");", "d.t 1"},
@@ -301,8 +301,8 @@ func printTarget(t *Target) string {
 	return out
 }
 
-// TestInsertCostsWhatItNames: rows have the columns that the statement names, in its
-// order, however many the table has.
+// Rows have only the columns that the statement names, in the statement's order, however wide the
+// table is.
 func TestInsertCostsWhatItNames(t *testing.T) {
 	wide := []Column{{Name: "ts", Type: TypeTimestamp}}
 	for i := range MaxColumns - 1 {
@@ -343,7 +343,7 @@ func TestInsertCostsWhatItNames(t *testing.T) {
 	}
 }
 
-// TestInsertReusesRows: a Rows that held another table holds nothing of it.
+// A reused Rows keeps no data from the previous table.
 func TestInsertReusesRows(t *testing.T) {
 	var batches Batches
 	for range 2 {
@@ -429,8 +429,7 @@ func TestTagValues(t *testing.T) {
 	}
 }
 
-// TestFastNumbersAgreeWithStrconv: what the fast ways accept is what strconv
-// says.
+// fastInt and fastFloat return the same values as strconv for all input that they accept.
 func TestFastNumbersAgreeWithStrconv(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 300_000 {
@@ -447,7 +446,7 @@ func TestFastNumbersAgreeWithStrconv(t *testing.T) {
 	}
 }
 
-// printRows is an INSERT of the rows of a table with the columns of everyType.
+// printRows formats r as an INSERT into a table with the columns of everyType.
 func printRows(r *Rows) string {
 	var b strings.Builder
 	b.WriteString("INSERT INTO t VALUES ")
@@ -467,9 +466,8 @@ func boolInt(b bool) int {
 	return 0
 }
 
-// FuzzInsert: no text makes Read panic; the rows of every accepted INSERT have
-// as many values in each column, and printed as an INSERT they are read again as
-// the same rows.
+// FuzzInsert checks that Read never panics, that all columns of an accepted INSERT have the same
+// length, and that its rows survive being printed as an INSERT and parsed again.
 func FuzzInsert(f *testing.F) {
 	f.Add("INSERT INTO t VALUES (1, true, 2, 3, 4, 5, 6, 7.5, 8e3, 'a', \"b\", '\\x63', now - 1d)")
 	f.Add("INSERT INTO a.t USING st (x) TAGS (1) (s, ts) VALUES ('it''s', '2024-05-01 08:00:00') (NULL, NOW() + 1s), ('\\n', 0x1F) u (ts, f64) VALUES (1, -.5)")

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// tablesInsert has a row of sensorTable for each of n tables.
+// tablesInsert returns an INSERT with one row of sensorTable for each of n tables.
 func tablesInsert(n int, clauses string) string {
 	b := []byte("INSERT INTO")
 	for i := range n {
@@ -15,7 +15,8 @@ func tablesInsert(n int, clauses string) string {
 	return string(b)
 }
 
-// describeInsert is all that is read of an INSERT. With apart, no table knows of those before it.
+// describeInsert parses an INSERT and returns its targets, values and error as text. If noReuse is
+// set, each table is parsed without any state from the previous one.
 func describeInsert(tables string, apart bool) string {
 	s, err := Parse("INSERT INTO " + tables)
 	if err != nil {
@@ -38,7 +39,8 @@ func describeInsert(tables string, apart bool) string {
 	return fmt.Sprint(out.String(), insert.Err())
 }
 
-// FuzzTablesAreIndependent: what a table of an INSERT means does not depend on the one before.
+// FuzzTablesAreIndependent checks that the meaning of a table's clause in an INSERT does not depend
+// on the previous clause.
 func FuzzTablesAreIndependent(f *testing.F) {
 	tables := []string{
 		"a (ts) VALUES (1)", "d.B1 (ts) VALUES (2)(3)", "d.`B 1` (ts) VALUES(2)", "e.b (ts) VALUES (2)", "d.select (ts) VALUES (2)",

@@ -114,7 +114,7 @@ func (l *lexer) next() token {
 	return l.symbol(start)
 }
 
-// rest consumes the remaining input, from start on, as one broken token.
+// rest consumes the remaining input, from start on, as one illegal token.
 func (l *lexer) rest(start int) token {
 	l.pos = len(l.src)
 	return token{kind: illegal, text: l.src[start:], pos: start}

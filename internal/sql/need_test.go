@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Every table that a statement names anywhere is in what it needs, or the
-// database that it is in: also one that a later form of a statement names.
+// The permissions of a statement cover every table that it names, or that table's database. The
+// test finds the tables by reflection, so it also covers fields that are added later.
 func TestNeedsNameEveryTable(t *testing.T) {
 	files, err := filepath.Glob("testdata/statements/*.txt")
 	if err != nil || len(files) == 0 {
@@ -32,13 +32,13 @@ func TestNeedsNameEveryTable(t *testing.T) {
 			parsed++
 			for _, name := range tablesIn(reflect.ValueOf(s), nil) {
 				if !needed(s.Permissions(), name) {
-					t.Errorf("%s names %s, and needs only %+v", line, name, s.Permissions())
+					t.Errorf("%s names %s, but requires only %+v", line, name, s.Permissions())
 				}
 			}
 		}
 	}
 	if parsed < 100 {
-		t.Errorf("only %d statements were looked at", parsed)
+		t.Errorf("only %d statements were checked", parsed)
 	}
 }
 
@@ -77,7 +77,8 @@ func tablesIn(v reflect.Value, found []TableName) []TableName {
 	return found
 }
 
-// What SHOW lists has its right in the table of its kinds.
+// Each kind of SHOW up to ShowCreateStable has an entry in shows with a right other than
+// RightSuper.
 func TestEveryShowHasItsRight(t *testing.T) {
 	for kind := ShowDatabases; kind <= ShowCreateStable; kind++ {
 		s := &Show{Kind: kind}

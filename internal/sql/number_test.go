@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// FuzzNumber: the short ways to read a number find what strconv finds, or nothing.
+// FuzzNumber checks that fastInt and fastFloat either agree with strconv or consume nothing.
 func FuzzNumber(f *testing.F) {
 	for _, s := range []string{"0", "-0", "-0.0", "1.", ".5", "123456789012345678", "-1234567890.12345", "1234567890123456789", "12e3", "0.000000000000001"} {
 		f.Add(s)
@@ -26,15 +26,15 @@ func FuzzNumber(f *testing.F) {
 	})
 }
 
-// FuzzDuration: a duration is refused, or is as long as package time says where it knows
-// the unit, and is written as text that means the same.
+// FuzzDuration checks that an accepted duration survives a round trip through String, and has the
+// same length as in package time if that package supports its unit.
 func FuzzDuration(f *testing.F) {
 	for _, s := range []string{"10s", "0.5s", "1.5h", "1n", "2y", "0w", "9223372036854775807b", "0.000000001s", "0.1b"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		if s == "" || !isUnit(s[len(s)-1]) {
-			return // the lexer takes it for no duration
+			return // the lexer would not produce a duration token
 		}
 		d, ok := parseDuration(s)
 		if !ok {
@@ -51,7 +51,7 @@ func FuzzDuration(f *testing.F) {
 	})
 }
 
-// FuzzEndPoint: an end point is refused, or is written as text that names the same.
+// FuzzEndPoint checks that an accepted endpoint survives a round trip through String.
 func FuzzEndPoint(f *testing.F) {
 	for _, s := range []string{"host", "Host.example:6030", "[::1]:6030", "::1", "10.0.0.1:0", "a:", "[a", " b:1 "} {
 		f.Add(s)

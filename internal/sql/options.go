@@ -68,7 +68,7 @@ type option struct {
 	names       string // space-separated: the canonical name, then aliases
 	form        valueForm
 	min, max    int64
-	defaultInt  int64 // the default
+	defaultInt  int64 // the default of a numeric option
 	choices     string
 	defaultText string // the default of a formText option
 	fixed       bool   // cannot be changed after CREATE DATABASE

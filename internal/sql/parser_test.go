@@ -12,13 +12,13 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestStatements runs the stories in testdata: each line of input is a
-// statement; what it means, in one spelling, or its error is expected.
+// TestStatements runs the scripts in testdata. Each input line is a statement, and the expected
+// output is its canonical form or its error.
 func TestStatements(t *testing.T) {
 	datadriven.Walk(t, "testdata/statements", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			lines := strings.Split(d.Input, "\n")
-			if d.Cmd == "one" { // statement on several lines
+			if d.Cmd == "one" { // one statement on several lines
 				lines = []string{d.Input}
 			}
 			var b strings.Builder
@@ -36,7 +36,7 @@ func TestStatements(t *testing.T) {
 	})
 }
 
-// describe is an error with its code.
+// describe formats an error with its code.
 func describe(err error) string {
 	var e *Error
 	if !errors.As(err, &e) {
@@ -45,7 +45,7 @@ func describe(err error) string {
 	return fmt.Sprintf("0x%04X %s", uint16(e.Code), e.Text)
 }
 
-// checkReparses: the printed form of a statement parses to an equal one.
+// checkReparses checks that the printed form of s parses to an equal statement.
 func checkReparses(t *testing.T, s Statement) {
 	t.Helper()
 	again, err := Parse(s.String())
@@ -58,8 +58,8 @@ func checkReparses(t *testing.T, s Statement) {
 	}
 }
 
-// comparable is s without what printing changes: the text of items, passwords,
-// and the settings' order in memory.
+// normalize clears the parts of s that printing does not preserve: the source text of select
+// items, passwords, and the parser state of an Insert.
 func comparable(s Statement) Statement {
 	switch s := s.(type) {
 	case *Select:
@@ -100,7 +100,7 @@ func TestItemNames(t *testing.T) {
 	}
 }
 
-// Names travel between hosts, where their length has a limit.
+// Column names are sent between hosts, so their length is limited.
 func TestLongItemName(t *testing.T) {
 	s, err := Parse("select '" + strings.Repeat("東", 1000) + "'")
 	if err != nil {
@@ -146,7 +146,7 @@ func TestLimits(t *testing.T) {
 	}
 	tests := []struct {
 		name, sql string
-		code      Code // zero: accepted
+		code      Code // zero if the statement is valid
 	}{
 		{"1 MiB", "SELECT '" + strings.Repeat("x", MaxStatement-9) + "'", 0},
 		{"more than 1 MiB", "SELECT '" + strings.Repeat("x", MaxStatement-8) + "'", CodeTooLong},
@@ -246,8 +246,8 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// FuzzParse: no text makes the parser panic; every error has a code; every
-// accepted statement has a printed form that parses to an equal statement.
+// FuzzParse checks that the parser never panics, that every error has a code, and that the printed
+// form of every accepted statement parses to an equal statement.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{
 		"CREATE DATABASE d REPLICA 2 REPLICATE 0",
@@ -276,8 +276,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// FuzzNesting: a statement that repeats itself inside of itself is read, and
-// printed, in memory that grows as its length does, or refused.
+// FuzzNesting checks that parsing and printing a deeply nested statement take memory that is linear
+// in its length, whether or not it is accepted.
 func FuzzNesting(f *testing.F) {
 	for _, s := range [][3]string{
 		{"(", "1", " BETWEEN 0 AND 1)"}, {"1 IN (", "1", ", 2)"}, {"NOT ", "a", ""}, {"- ", "a", ""}, {"abs(", "a", ")"},

@@ -59,7 +59,7 @@ func (x *Between) String() string { return string(x.print(nil)) }
 func (i *In) String() string      { return string(i.print(nil)) }
 func (i *IsNull) String() string  { return string(i.print(nil)) }
 
-// appendOperand appends the operand e to b, in parentheses if its precedence is lower than least.
+// appendOperand appends the operand e to b, in parentheses if its precedence is below minLevel.
 func appendOperand(b []byte, e Expr, least int) []byte {
 	if level(e) >= least {
 		return e.print(b)
@@ -422,7 +422,7 @@ func (f Fill) String() string {
 	return strings.ToUpper(fills[f])
 }
 
-// when returns s if is is true, and the empty string otherwise.
+// when returns s if cond is true, and the empty string otherwise.
 func when(is bool, s string) string {
 	if is {
 		return s

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TimeContext is the time context of a statement: the value of NOW, and the zone for times that have no
-// UTC offset. All parts of a statement share one Moment.
+// TimeContext holds the value of NOW, and the zone for times that have no UTC offset. All parts of
+// a statement share one TimeContext.
 type TimeContext struct {
 	Now  time.Time
 	Zone *time.Location // never nil
@@ -103,8 +103,8 @@ type fields struct {
 	bad bool
 }
 
-// number consumes between least and most digits, followed by the byte after unless after is zero.
-// It sets f.bad if the input does not match.
+// number consumes between minDigits and maxDigits digits, followed by the byte after unless after
+// is zero. It sets f.bad if the input does not match.
 func (f *fields) number(least, most int, after byte) int {
 	v, n := 0, 0
 	for n < most && n < len(f.s) && isDigit(f.s[n]) {

@@ -148,8 +148,8 @@ func TestPrecisionIsExact(t *testing.T) {
 	}
 }
 
-// FuzzParseTime: what is accepted is the same instant as time.Parse says, where
-// that knows the form at all, and is stored as that instant or refused.
+// FuzzParseTime checks that an accepted time equals the result of time.Parse for the layouts that
+// both support, and that ParseTime returns that instant or an error.
 func FuzzParseTime(f *testing.F) {
 	f.Add("2024-05-01T08:00:00.123456789+08:00")
 	f.Add("2024-05-01 08:00:00")
@@ -169,7 +169,7 @@ func FuzzParseTime(f *testing.F) {
 			return
 		}
 		if ts, err := ParseTime(s, time.UTC, Microsecond); err == nil && (!ok || !Microsecond.Time(ts).Equal(got.Truncate(time.Microsecond))) {
-			t.Errorf("%q: stored as %v, and is %v", s, Microsecond.Time(ts), got)
+			t.Errorf("%q: stored as %v, want %v", s, Microsecond.Time(ts), got)
 		}
 		if ok {
 			if year := got.Year(); year < -1 || year > 10000 {

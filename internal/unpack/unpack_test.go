@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// sample has one value of each kind.
+// sample returns an encoding with one value of each kind.
 func sample() []byte {
 	b := []byte{7, 3}
 	b = binary.LittleEndian.AppendUint32(b, 1<<31)
@@ -24,12 +24,12 @@ func readSample(r *Reader) (ok bool) {
 	return ok && xy == [2]byte{'x', 'y'}
 }
 
-// Whatever is missing, the error says that something is.
+// Input that is truncated at any offset causes an error.
 func TestEveryCut(t *testing.T) {
 	all := sample()
 	r := From(all)
 	if !readSample(&r) || r.End() != nil {
-		t.Fatalf("the whole of it: %v", r.Err())
+		t.Fatalf("complete input: %v", r.Err())
 	}
 	for n := range len(all) {
 		r := From(all[:n])
@@ -39,11 +39,11 @@ func TestEveryCut(t *testing.T) {
 	}
 	r = From(append(all, 0))
 	if !readSample(&r) || r.End() == nil {
-		t.Error("one byte too many")
+		t.Error("a trailing byte was accepted")
 	}
 }
 
-// The first error stays, and nothing is read after it.
+// The first error is kept, and all later reads return zero values.
 func TestFirstErrorStays(t *testing.T) {
 	first := errors.New("first")
 	r := From([]byte{1, 2, 3})
@@ -57,19 +57,20 @@ func TestFirstErrorStays(t *testing.T) {
 
 func TestRefused(t *testing.T) {
 	for name, read := range map[string]func(*Reader){
-		"flag that nobody knows":     func(r *Reader) { r.Flags(2) },
-		"more things than the limit": func(r *Reader) { r.Count(3, 1) },
-		"more things than there are": func(r *Reader) { r.Count(9, 2) },
-		"a length beyond all bounds": func(r *Reader) { r.Bytes(1 << 63) },
+		"unknown flag":                func(r *Reader) { r.Flags(2) },
+		"count above the limit":       func(r *Reader) { r.Count(3, 1) },
+		"count larger than the input": func(r *Reader) { r.Count(9, 2) },
+		"huge length":                 func(r *Reader) { r.Bytes(1 << 63) },
 	} {
 		r := From([]byte{4, 0, 0, 0, 0})
 		if read(&r); r.Err() == nil {
-			t.Errorf("%s passes", name)
+			t.Errorf("%s: got no error", name)
 		}
 	}
 }
 
-// FuzzReader: nothing is returned that is not in the input, in its order.
+// FuzzReader checks that Bytes returns the input at the current offset, and that Count never
+// returns more items than the remaining input can hold.
 func FuzzReader(f *testing.F) {
 	f.Add(sample(), []byte{0, 1, 2, 3, 4, 4, 5, 6})
 	f.Fuzz(func(t *testing.T, b, calls []byte) {
@@ -93,7 +94,7 @@ func FuzzReader(f *testing.F) {
 				}
 			case 6:
 				if n := r.Count(uint64(c), 2); 2*n > len(r.Rest()) {
-					t.Fatalf("%d things in %d bytes", n, len(r.Rest()))
+					t.Fatalf("%d items in %d bytes", n, len(r.Rest()))
 				}
 			}
 			if at += before - len(r.Rest()); r.Err() != nil {

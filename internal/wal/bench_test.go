@@ -14,8 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// BenchmarkFloor is what the disk can do: write 128 bytes and sync, in a file
-// that is full of zeros, with nothing around it.
+// BenchmarkFloor measures the disk alone: it writes 128 bytes to a zero-filled file and syncs.
 func BenchmarkFloor(b *testing.B) {
 	f, err := os.Create(filepath.Join(b.TempDir(), "floor"))
 	if err != nil {
@@ -46,8 +45,8 @@ func BenchmarkFloor(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "syncs/s")
 }
 
-// BenchmarkAppend is the whole way: one loop, as a host has it, keeps n entries
-// on their way to the disk, each of another group and in an Append of its own.
+// BenchmarkAppend measures the whole write path. As on a host, one loop keeps n entries in flight,
+// each of a different group and in a separate Append.
 func BenchmarkAppend(b *testing.B) {
 	for _, size := range []int{100, 20_000} {
 		for _, n := range []int{1, 64, 1024} {
@@ -100,7 +99,7 @@ func benchmarkAppend(b *testing.B, size, inFlight int) {
 	}
 }
 
-// pipeline bounds how many appends are on their way and takes their times.
+// pipeline limits the number of appends in flight and measures their latency.
 type pipeline struct {
 	mu      sync.Mutex
 	cond    *sync.Cond

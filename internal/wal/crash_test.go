@@ -17,10 +17,9 @@ var (
 	seeds     = flag.Uint64("wal.seeds", 300, "how many seeds")
 )
 
-// TestCrash lets the process die, or the power fail, at any operation of the
-// disk, many times over, also while the log is being opened; syncs fail and the
-// disk fills up in between. What was synced must be there, and the rest must be
-// a prefix of what was appended.
+// TestCrash repeatedly kills the process or cuts the power at a random disk operation, including
+// during Open. In between, syncs fail and the disk fills up. Synced ops must survive, and the rest
+// must be a prefix of the appended ops.
 func TestCrash(t *testing.T) {
 	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
 		c := newCrashRun(t, seed)
@@ -41,9 +40,9 @@ type crashRun struct {
 	opt    wal.Options
 	log    *wal.Log
 	model  model
-	states []uint64 // digests after each op since the last one that was open
-	synced int      // states[synced] is durable, and all before
-	seq    uint64   // the highest that Sequence has shown
+	states []uint64 // digests at the last Open and after each later op
+	synced int      // states up to this index are durable
+	seq    uint64   // highest value returned by Sequence
 }
 
 func newCrashRun(t *testing.T, seed uint64) *crashRun {
@@ -55,7 +54,7 @@ func newCrashRun(t *testing.T, seed uint64) *crashRun {
 	return c
 }
 
-// open opens the log, perhaps dying in it a few times, and compares it.
+// open opens the log, possibly crashing a few times during Open, and compares it with the model.
 func (c *crashRun) open() {
 	c.t.Helper()
 	for {
@@ -109,7 +108,7 @@ func (c *crashRun) die() {
 	c.open()
 }
 
-// live appends, flushes, syncs and maintains until the process dies.
+// runUntilCrash appends, flushes, syncs and maintains for 300 steps or until the process crashes.
 func (c *crashRun) live() {
 	c.t.Helper()
 	groups := 1 + c.r.IntN(8)
@@ -161,7 +160,7 @@ func (c *crashRun) live() {
 		}
 		if err != nil {
 			if !errors.Is(err, waltest.ErrDead) {
-				c.t.Fatalf("disk alive, but: %v", err)
+				c.t.Fatalf("unexpected error without a crash: %v", err)
 			}
 			return
 		}

@@ -5,27 +5,26 @@ import (
 	"encoding/binary"
 )
 
-// Segments tells tests how many segments hold entries that are needed, with the
-// active one, and how many are ready to be written to.
+// Segments returns the number of segments in the log, including the active one, and the number of
+// spares.
 func (l *Log) Segments() (live, spares int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.mu.older) + 1, len(l.mu.pool.spares)
 }
 
-// ActiveName is the file that is written to, and End where the next record
-// goes.
+// ActiveName returns the file name of the active segment.
 func (l *Log) ActiveName() string { return segmentName(l.activeNumber()) }
 
+// End returns the offset of the next record in the active segment.
 func (l *Log) End() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.active.end
 }
 
-// Reseal gives every record of a segment the right checksum for its bytes, as
-// far as their lengths make sense, so that a fuzzer gets past the sums. It does
-// the same for the header.
+// Reseal recomputes the checksums of a segment's header and records, so that fuzzed input passes
+// them. It stops at the first invalid record header.
 func Reseal(b []byte) {
 	if len(b) < headerBytes {
 		return

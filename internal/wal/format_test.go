@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// goldenLog makes a log with a record of every kind: entries in an older segment,
-// entries that were carried, and a change with all parts.
+// goldenLog creates a log with a record of every kind: entries in an older segment, entries that
+// were copied forward, and a change with all parts.
 func goldenLog(t testing.TB) *waltest.Disk {
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 4 << 10, ID: 0x1122334455667788}
@@ -22,7 +22,7 @@ func goldenLog(t testing.TB) *waltest.Disk {
 	if err := l.Append([]wal.Op{{Group: 7, Entries: append(run(1, 1, 2, 3), run(2, 1, 3, 4)...)}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Flush(); err != nil { // and no sync: these are carried
+	if err := l.Flush(); err != nil { // not synced, so Open copies these entries forward
 		t.Fatal(err)
 	}
 	disk.Kill()
@@ -37,8 +37,7 @@ func goldenLog(t testing.TB) *waltest.Disk {
 	return disk
 }
 
-// TestGolden compares what the log writes with what version 1 has always
-// written, and reads that.
+// TestGolden compares the written segments with the golden files of version 1, and reads those.
 func TestGolden(t *testing.T) {
 	disk := goldenLog(t)
 	files, err := disk.List()
@@ -69,9 +68,8 @@ func load(t testing.TB, disk *waltest.Disk, name string, content []byte) {
 	}
 }
 
-// FuzzOpen changes the newest of the golden segments at will, with right
-// checksums or wrong ones. Open refuses, or everything that the log then shows
-// can be read, also after it was opened once more.
+// FuzzOpen replaces the newest golden segment with arbitrary bytes, with or without valid
+// checksums. Either Open fails, or the log is readable and unchanged by a second Open.
 func FuzzOpen(f *testing.F) {
 	disk := goldenLog(f)
 	files, err := disk.List()
@@ -98,12 +96,12 @@ func FuzzOpen(f *testing.F) {
 			t.Fatal(err)
 		}
 		if readSome(t, open(t, d, opt)).digest() != sum {
-			t.Error("the log shows something else when it is opened again")
+			t.Error("the log differs after reopening")
 		}
 	})
 }
 
-// readSome is read for logs whose terms and lengths may be anything.
+// readSome is like read, but accepts arbitrary terms and reads at most about 1 MiB per group.
 func readSome(t testing.TB, l *wal.Log) model {
 	m := make(model)
 	for _, s := range l.Groups() {

@@ -96,7 +96,7 @@ func OptionsFor(dir string) Options {
 	return o
 }
 
-// FreeBytes implements Roomy.
+// FreeBytes implements SpaceReporter.
 func (d dirFS) FreeBytes() (uint64, error) {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(string(d), &fs); err != nil {

@@ -72,7 +72,7 @@ type Log struct {
 	start uint64 // last batch found by Open
 
 	newSpare *segment // segment being zero-filled; owned by Maintain
-	filled   int64    // bytes written to making
+	filled   int64    // bytes written to newSpare
 
 	mu struct {
 		sync.Mutex
@@ -344,7 +344,7 @@ func (g *group) term(index id.Index) id.Term {
 	return e.term
 }
 
-// location is the location of a record.
+// location identifies a record by its segment, offset and size.
 type location struct {
 	seg        *segment
 	off, bytes int64

@@ -41,7 +41,7 @@ func flushSync(t testing.TB, l *wal.Log) {
 	}
 }
 
-// maintain lets the log do everything that there is to do.
+// maintain calls Maintain until it has no work left.
 func maintain(t testing.TB, l *wal.Log) {
 	t.Helper()
 	for range 1000 {
@@ -53,10 +53,10 @@ func maintain(t testing.TB, l *wal.Log) {
 			return
 		}
 	}
-	t.Fatal("maintain finds no end")
+	t.Fatal("Maintain still has work after 1000 calls")
 }
 
-// run makes n entries from first on, each of size bytes.
+// run returns n consecutive entries starting at first, each of size bytes.
 func run(first id.Index, n int, term id.Term, size int) []wal.Entry {
 	var list []wal.Entry
 	for i := range id.Index(n) {
@@ -76,7 +76,7 @@ func state(t testing.TB, l *wal.Log, g id.Group) wal.GroupState {
 	return wal.GroupState{}
 }
 
-// TestOps checks what each op does, before and after the log is opened again.
+// TestOps checks the effect of each kind of op, before and after the log is reopened.
 func TestOps(t *testing.T) {
 	hard := wal.HardState{Term: 7, Vote: 2, Commit: 5}
 	tests := []struct {
@@ -94,7 +94,7 @@ func TestOps(t *testing.T) {
 		{"compact all", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10)}, {Group: 1, Compact: 5}}, wal.Position{Index: 5, Term: 1}, wal.Position{Index: 5, Term: 1}, nil},
 		{"compact below the start", []wal.Op{{Group: 1, Start: &wal.Position{Index: 9, Term: 2}, Compact: 4}}, wal.Position{Index: 9, Term: 2}, wal.Position{Index: 9, Term: 2}, nil},
 		{"start", []wal.Op{{Group: 1, Entries: run(1, 5, 1, 10)}, {Group: 1, Start: &wal.Position{Index: 100, Term: 4}, Entries: run(101, 2, 4, 10)}}, wal.Position{Index: 100, Term: 4}, wal.Position{Index: 102, Term: 4}, nil},
-		{"start anew below", []wal.Op{{Group: 1, Start: &wal.Position{Index: 100, Term: 4}}, {Group: 1, Start: &wal.Position{Index: 2, Term: 1}}}, wal.Position{Index: 2, Term: 1}, wal.Position{Index: 2, Term: 1}, nil},
+		{"restart at a lower index", []wal.Op{{Group: 1, Start: &wal.Position{Index: 100, Term: 4}}, {Group: 1, Start: &wal.Position{Index: 2, Term: 1}}}, wal.Position{Index: 2, Term: 1}, wal.Position{Index: 2, Term: 1}, nil},
 		{"hard, checkpoint, meta", []wal.Op{{Group: 1, Hard: &hard, Checkpoint: 4, Meta: []byte("m"), Entries: run(1, 5, 7, 1)}}, wal.Position{}, wal.Position{Index: 5, Term: 7},
 			func(s wal.GroupState) bool { return s.Hard == hard && s.Checkpoint == 4 && string(s.Meta) == "m" }},
 		{"drop and begin again", []wal.Op{{Group: 1, Hard: &hard, Entries: run(1, 5, 1, 10)}, {Group: 1, Drop: true, Checkpoint: 3}}, wal.Position{}, wal.Position{},
@@ -181,14 +181,14 @@ func TestEntriesBounds(t *testing.T) {
 	}
 }
 
-// TestBrokenPromise checks that an op that would make a hole never gets in.
+// TestInvalidOpPanics checks that an invalid op panics and leaves the log unchanged.
 func TestBrokenPromise(t *testing.T) {
 	for name, op := range map[string]wal.Op{
 		"no group":                {Checkpoint: 1},
 		"gap before entries":      {Group: 1, Entries: run(7, 1, 1, 1)},
 		"gap within entries":      {Group: 1, Entries: []wal.Entry{{Index: 6, Term: 1}, {Index: 8, Term: 1}}},
 		"entries below the start": {Group: 1, Entries: run(2, 1, 1, 1)},
-		"compact behind the end":  {Group: 1, Compact: 6},
+		"compact beyond the end":  {Group: 1, Compact: 6},
 		"large meta":              {Group: 1, Meta: make([]byte, wal.MaxMeta+1)},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -200,7 +200,7 @@ func TestBrokenPromise(t *testing.T) {
 					t.Error("no panic")
 				}
 				if read(t, l).digest() != before {
-					t.Error("it has changed the log")
+					t.Error("the invalid op changed the log")
 				}
 			}()
 			l.Append([]wal.Op{op})
@@ -208,8 +208,8 @@ func TestBrokenPromise(t *testing.T) {
 	}
 }
 
-// TestPoison checks that after a failed sync nothing is ever promised again,
-// and that the next process makes what it reads durable on other sectors.
+// TestPoison checks that every call fails after a failed sync, and that the next Open makes the
+// data that it reads durable by copying it to other sectors.
 func TestPoison(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 8 << 10}

@@ -12,13 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// model is what a log should hold: the simplest thing that could work.
+// model is a simple in-memory reference for the content of a log.
 type model map[id.Group]*modelGroup
 
 type modelGroup struct {
 	state   wal.GroupState
 	entries []wal.Entry
-	sum     uint64 // digest, zero: not known
+	sum     uint64 // cached digest; zero if not computed
 }
 
 func (m model) apply(op wal.Op) {
@@ -59,7 +59,7 @@ func (m model) apply(op wal.Op) {
 	}
 }
 
-// digest is equal for equal contents.
+// digest returns a hash of the content.
 func (m model) digest() uint64 {
 	var sum uint64
 	for _, g := range m {
@@ -83,7 +83,7 @@ func (g *modelGroup) digest() uint64 {
 	return g.sum
 }
 
-// read turns what the log says into a model.
+// read returns the content of the log as a model.
 func read(t testing.TB, l *wal.Log) model {
 	t.Helper()
 	m := make(model)
@@ -114,8 +114,8 @@ func entries(t testing.TB, l *wal.Log, g id.Group, lo, hi id.Index) []wal.Entry 
 	return list
 }
 
-// randomOp makes an op that fits m and becomes one record, so that a crash
-// leaves all of it or nothing.
+// randomOp returns a random op that is valid for m. It fits in one record, so it is atomic in a
+// crash.
 func randomOp(r *rand.Rand, m model, groups int) wal.Op {
 	op := wal.Op{Group: id.Group(1 + r.IntN(groups))}
 	state := wal.GroupState{}

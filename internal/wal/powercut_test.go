@@ -24,7 +24,7 @@ import (
 
 var cycles = flag.Int("cycles", 6, "how often the power is cut")
 
-// TestMain turns the test binary into the process whose power is cut.
+// TestMain runs the test binary as the victim, the process whose power is cut, if victimDir is set.
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(victimDir); dir != "" {
 		fmt.Fprintln(os.Stderr, runVictim(dir))
@@ -43,12 +43,12 @@ var powercutOptions = wal.Options{SegmentBytes: 256 << 10, CacheBytes: 64 << 10}
 
 const (
 	powercutGroups = 5
-	powercutOps    = 20_000 // more than the victim lives to write
+	powercutOps    = 20_000 // more than the victim can write before the power cut
 )
 
-// TestPowerCut cuts the power of a real file system under a real process that
-// writes as fast as it can, in all three ways. What the process has reported as
-// durable must be there afterwards, and of the rest a prefix.
+// TestPowerCut cuts the power of a real file system, in each of the three ways, while a process
+// writes at full speed. The ops that it reported as durable must survive, and the rest must be a
+// prefix of the appended ops.
 func TestPowerCut(t *testing.T) {
 	volume := powercut.NewVolume(t, 64)
 	start := model{}
@@ -72,8 +72,8 @@ func TestPowerCut(t *testing.T) {
 	t.Logf("%d power cuts, %d ops reported durable, all there", *cycles, total)
 }
 
-// findState returns how many of the victim's ops, at least from, lead from
-// start to a state with that digest, or -1.
+// findState replays the victim's ops on start. It returns the first number of ops, at least from,
+// that gives a state with the digest, or -1.
 func findState(start model, seed, from, digest uint64) int {
 	r := rand.New(rand.NewPCG(seed, 2))
 	m := start
@@ -95,8 +95,8 @@ func openDir(t testing.TB, dir string) *wal.Log {
 	return open(t, fs, powercutOptions)
 }
 
-// cutVictim lets a victim write for some time, cuts its power and returns how
-// many ops it has reported.
+// cutVictim starts a victim, cuts its power after a random number of ops, and returns how many ops
+// it reported as durable.
 func cutVictim(t *testing.T, volume *powercut.Volume, seed uint64, how powercut.How) uint64 {
 	t.Helper()
 	victim := exec.Command(os.Args[0])
@@ -139,7 +139,7 @@ func cutVictim(t *testing.T, volume *powercut.Volume, seed uint64, how powercut.
 	return reported.Load()
 }
 
-// runVictim writes until its power is gone, and reports on standard output.
+// runVictim writes until the power is cut. It reports the number of durable ops on standard output.
 func runVictim(dir string) error {
 	seed, err := strconv.ParseUint(os.Getenv(victimSeed), 10, 64)
 	if err != nil {
@@ -183,7 +183,7 @@ func runVictim(dir string) error {
 	return errors.Join(errors.New("the power was not cut in time"), <-stopped)
 }
 
-// victimModel is read without a test.
+// victimModel is like read, but needs no testing.TB.
 func victimModel(l *wal.Log) model {
 	m := make(model)
 	for _, s := range l.Groups() {

@@ -277,7 +277,7 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 }
 
 // replay applies the records after the summary of the newest segment and returns the number of the
-// next batch. It sets r.sure.
+// next batch. It sets r.durableEnd.
 func (r *recovery) replay() (uint64, error) {
 	s := r.newest
 	sc := r.scan(s, s.size)

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// TestTornTail changes every byte of the last batch, which was never synced:
-// the log must open with a part of that batch, and with all before it.
+// TestTornTail corrupts each byte of the last batch, which was never synced. The log must open
+// with all earlier batches and a prefix of that one.
 func TestTornTail(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 8 << 10}
@@ -44,8 +44,8 @@ func TestTornTail(t *testing.T) {
 	}
 }
 
-// TestDamage changes every third byte of every file of a log that was closed.
-// Either nothing is lost, or Open says in which file, and where.
+// TestDamage corrupts every third byte of every file of a closed log, one at a time. Either no
+// data is lost, or Open reports the file and the offset.
 func TestDamage(t *testing.T) {
 	sample.SkipBulk(t)
 	disk := waltest.NewDisk(1)
@@ -91,8 +91,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// TestDamageBehindLastSync changes a batch that was synced, with one behind it
-// that was not: the second proves that the first was durable.
+// TestDamageInLastSyncedBatch corrupts a synced batch that is followed by an unsynced one. The
+// second batch proves that the first was durable, so Open must report damage.
 func TestDamageBehindLastSync(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 8 << 10}
@@ -116,7 +116,7 @@ func TestDamageBehindLastSync(t *testing.T) {
 	}
 }
 
-// TestMissingSegment takes a needed file away.
+// TestMissingSegment checks that Open names a needed segment that was removed.
 func TestMissingSegment(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 4 << 10}
@@ -137,7 +137,7 @@ func TestMissingSegment(t *testing.T) {
 	}
 }
 
-// TestForeignSegment puts a segment of another log into the directory.
+// TestForeignSegment checks that Open rejects a segment of another log.
 func TestForeignSegment(t *testing.T) {
 	disk, other := waltest.NewDisk(1), waltest.NewDisk(2)
 	l := open(t, disk, wal.Options{SegmentBytes: 4 << 10})
@@ -155,6 +155,6 @@ func TestForeignSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := wal.Open(disk, wal.Options{SegmentBytes: 4 << 10}); err == nil || !strings.Contains(err.Error(), "different WALs") {
-		t.Errorf("got %v, want a word about different logs", err)
+		t.Errorf("got %v, want an error about different WALs", err)
 	}
 }

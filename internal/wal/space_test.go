@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// TestIdleGroups lets one group write a hundred segments while a thousand
+// TestIdleGroups checks that the log stays small when one group writes 100 segments while 1,000
 // others keep a few entries each.
 func TestIdleGroups(t *testing.T) {
 	const segmentBytes = 2 << 20
@@ -24,7 +24,7 @@ func TestIdleGroups(t *testing.T) {
 			op.Compact = at - 500
 		}
 		ops := []wal.Op{op}
-		for i := range id.Group(3) { // each of the others has a turn now and then
+		for i := range id.Group(3) { // the idle groups take turns to append an entry
 			g := 2 + (3*id.Group(at/100)+i)%idle
 			next[g]++
 			ops = append(ops, wal.Op{Group: g, Hard: &wal.HardState{Term: 1, Vote: 1}, Entries: run(next[g], 1, 1, 10)})
@@ -51,8 +51,8 @@ func TestIdleGroups(t *testing.T) {
 	}
 }
 
-// TestShrink checks that a log gives back what a lagging replica has made it
-// keep, without much being written.
+// TestShrink checks that the segments retained for a lagging replica are freed after compaction,
+// even if little more is written.
 func TestShrink(t *testing.T) {
 	const segmentBytes = 64 << 10
 	disk := waltest.NewDisk(1)
@@ -79,8 +79,8 @@ func TestShrink(t *testing.T) {
 	entries(t, l, 2, 1, 4)
 }
 
-// TestFullDisk fills the disk. Entries are refused before anything has changed,
-// everything else goes on for ever, and compaction makes room again.
+// TestFullDisk checks that on a full disk entries are rejected without changing the log, all other
+// ops keep working, and compaction frees space.
 func TestFullDisk(t *testing.T) {
 	const segmentBytes = 16 << 10
 	disk := waltest.NewDisk(1)
@@ -106,13 +106,13 @@ func TestFullDisk(t *testing.T) {
 		next += 10
 	}
 	if !warned {
-		t.Error("the last append that was taken came without Full")
+		t.Error("Full was false after the last accepted append")
 	}
 	if _, spares := l.Segments(); spares != 2 {
 		t.Errorf("%d segments in reserve, want 2", spares)
 	}
 	used := disk.Used()
-	for i := range 3000 { // some hundred bytes each: many segments
+	for i := range 3000 { // a few hundred bytes each, many segments in total
 		put(t, l, wal.Op{Group: 1, Hard: &wal.HardState{Term: id.Term(10 + i)}, Checkpoint: id.Index(i)},
 			wal.Op{Group: 2, Meta: make([]byte, 100), Checkpoint: 1})
 		maintain(t, l)
@@ -143,7 +143,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// roomyDisk tells how much room it has, and has more.
+// freeSpaceDisk reports a settable amount of free space, but does not enforce it.
 type roomyDisk struct {
 	*waltest.Disk
 	room uint64
@@ -151,8 +151,8 @@ type roomyDisk struct {
 
 func (d *roomyDisk) FreeBytes() (uint64, error) { return d.room, nil }
 
-// TestNoSegmentIsBegunWithoutRoom: the log does not fill a disk to the last byte
-// to learn that it is full.
+// TestNoPreallocationWithoutSpace checks that the log detects a full disk from the reported free
+// space, without filling the disk.
 func TestNoSegmentIsBegunWithoutRoom(t *testing.T) {
 	disk := &roomyDisk{Disk: waltest.NewDisk(1)}
 	l, err := wal.Open(disk, wal.Options{SegmentBytes: 64 << 10})
@@ -163,22 +163,22 @@ func TestNoSegmentIsBegunWithoutRoom(t *testing.T) {
 	used := disk.Used()
 	maintain(t, l)
 	if now := disk.Used(); now != used || !l.Full() {
-		t.Errorf("without room: %d bytes were written, full: %v, want none and true", now-used, l.Full())
+		t.Errorf("without free space: %d bytes were written, full: %v, want none and true", now-used, l.Full())
 	}
 	disk.room = 1 << 30
 	maintain(t, l)
 	if now := disk.Used(); now == used || l.Full() {
-		t.Errorf("with room: %d bytes were written, full: %v, want some and false", now-used, l.Full())
+		t.Errorf("with free space: %d bytes were written, full: %v, want some and false", now-used, l.Full())
 	}
 }
 
-// TestFullAtWrite lets the disk be full when the log itself grows or syncs: that
-// is not a failed disk, and what was appended is written once there is space.
+// TestFullAtWrite checks that running out of space while the active segment grows does not poison
+// the log. The appended data is written once there is space.
 func TestFullAtWrite(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 4 << 10}
 	l := open(t, disk, opt)
-	disk.SetCapacity(disk.Used()) // no room to grow, and no spare was made
+	disk.SetCapacity(disk.Used()) // the segment cannot grow, and there is no spare
 	large := run(1, 1, 1, 20<<10)
 	if err := l.Append([]wal.Op{{Group: 1, Entries: large}}); err != nil {
 		t.Fatal(err)
@@ -195,8 +195,8 @@ func TestFullAtWrite(t *testing.T) {
 	entries(t, open(t, disk, opt), 1, 1, 2)
 }
 
-// TestNoRoomToOpen checks what an operator reads on a disk that is full from
-// the start.
+// TestCreateOnFullDisk checks that creating a log on a full disk returns ErrFull and leaves no
+// data behind.
 func TestNoRoomToOpen(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	disk.SetCapacity(10 << 10)
@@ -208,8 +208,8 @@ func TestNoRoomToOpen(t *testing.T) {
 	}
 }
 
-// TestOpenOnFullDisk lets the process die again and again on a full disk, each
-// time right after it has opened the log: the reserve must not be used up.
+// TestOpenOnFullDisk repeatedly kills the process on a full disk, soon after Open. That must not
+// exhaust the reserve.
 func TestOpenOnFullDisk(t *testing.T) {
 	const segmentBytes = 16 << 10
 	disk := waltest.NewDisk(1)
@@ -226,7 +226,8 @@ func TestOpenOnFullDisk(t *testing.T) {
 	entries(t, l, 1, 1, 201)
 }
 
-// An older version has filled the disk, and its spares are too long to be used.
+// TestShorterSegmentsOnFullDisk opens a log on a disk that an older version has filled, and whose
+// spares are too large to be reused.
 func TestShorterSegmentsOnFullDisk(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	l := open(t, disk, wal.Options{SegmentBytes: 64 << 10})
@@ -237,7 +238,8 @@ func TestShorterSegmentsOnFullDisk(t *testing.T) {
 	entries(t, open(t, disk, wal.Options{SegmentBytes: 16 << 10}), 1, 1, 201)
 }
 
-// What Pinned says is what the disk holds: for a fifth of the traffic all segments, for a hundredth none.
+// TestPinnedCountsSegments compares Pinned with the disk usage. A group with a fifth of the traffic
+// pins all segments. One with a hundredth pins none, because its entries are copied forward.
 func TestPinnedCountsSegments(t *testing.T) {
 	const segmentBytes, last = 64 << 10, 1000
 	for _, size := range []int{500, 20} {
@@ -252,7 +254,7 @@ func TestPinnedCountsSegments(t *testing.T) {
 		}
 		for at := range id.Index(last) {
 			if before, after := l.Pinned(2, at), l.Pinned(2, at+1); after > before || (after == 0) != (at+1 == last) {
-				t.Fatalf("%d bytes behind entry %d, and %d behind the next", before, at, after)
+				t.Fatalf("%d bytes are pinned after entry %d, and %d after the next", before, at, after)
 			}
 		}
 	}

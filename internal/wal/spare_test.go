@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// TestSpare checks that what may go leaves as many bytes as asked for, and not
-// many more: after entries were replaced, carried, compacted and read again.
+// TestCompactableIndex checks that compacting up to CompactableIndex keeps about the requested
+// number of bytes, also after entries were replaced, compacted, copied forward and recovered.
 func TestSpare(t *testing.T) {
 	const entryBytes, near = 500, 32 << 10
 	disk := waltest.NewDisk(1)
@@ -22,14 +22,14 @@ func TestSpare(t *testing.T) {
 			spare := l.CompactableIndex(1, uint64(keep))
 			left := (int(last) - int(max(spare, start))) * entryBytes
 			if spare != 0 && (spare <= start || spare > last) {
-				t.Fatalf("%s: entries up to %d of %d to %d are spare", when, spare, start+1, last)
+				t.Fatalf("%s: CompactableIndex = %d, outside the entries %d to %d", when, spare, start+1, last)
 			}
 			if left < keep-keep/5 || left > keep+near {
 				t.Errorf("%s: %d bytes are left, want %d", when, left, keep)
 			}
 		}
 		if got := l.CompactableIndex(1, uint64(2*last*entryBytes)); got != 0 {
-			t.Errorf("%s: %d is spare though nothing may go", when, got)
+			t.Errorf("%s: CompactableIndex = %d, want 0 to keep all entries", when, got)
 		}
 	}
 	for at := id.Index(1); at <= 2000; at += 10 {
@@ -41,7 +41,7 @@ func TestSpare(t *testing.T) {
 	check("replaced", 0, 1510)
 	put(t, l, wal.Op{Group: 1, Compact: 333})
 	check("compact", 333, 1510)
-	for at := id.Index(2001); at <= 4000; at += 10 { // carries what is left in nearly empty segments
+	for at := id.Index(2001); at <= 4000; at += 10 { // copies entries forward from nearly empty segments
 		put(t, l, wal.Op{Group: 2, Entries: run(at, 10, 1, 400), Compact: at - 5})
 		maintain(t, l)
 	}
@@ -57,8 +57,8 @@ func TestSpare(t *testing.T) {
 	for at := id.Index(9001); at <= 9100; at += 10 {
 		put(t, l, wal.Op{Group: 1, Entries: run(at, 10, 3, entryBytes)})
 	}
-	check("begun anew", 9000, 9100)
+	check("restarted", 9000, 9100)
 	if l.CompactableIndex(1, math.MaxUint64) != 0 || l.CompactableIndex(7, 0) != 0 {
-		t.Error("something is spare where all is to stay, or in a group that is not there")
+		t.Error("CompactableIndex is not 0 when keeping all entries, or for an unknown group")
 	}
 }

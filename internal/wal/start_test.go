@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// What was durable is found by the next start, however the last one ended, and
-// nothing that this start writes counts as found.
+// TestStartSequenceCoversDurableBatches checks that StartSequence covers every batch that was
+// durable before a close, kill or power cut, and excludes the batches that Open writes.
 func TestStartIsNeverBelowWhatWasDurable(t *testing.T) {
 	for seed := range uint64(20) {
 		d := waltest.NewDisk(seed)
@@ -16,7 +16,7 @@ func TestStartIsNeverBelowWhatWasDurable(t *testing.T) {
 		for start := range 12 {
 			l := open(t, d, wal.Options{SegmentBytes: 8 << 10})
 			if l.StartSequence() < told || start == 0 && l.StartSequence() != 0 || l.Sequence() <= l.StartSequence() {
-				t.Fatalf("seed %d, start %d: found %d after %d was durable, and stands at %d", seed, start, l.StartSequence(), told, l.Sequence())
+				t.Fatalf("seed %d, start %d: StartSequence = %d after %d was durable, Sequence = %d", seed, start, l.StartSequence(), told, l.Sequence())
 			}
 			for i := range 10 {
 				put(t, l, wal.Op{Group: 1, Meta: make([]byte, 100*i)})
@@ -47,21 +47,21 @@ func TestStartIsNeverBelowWhatWasDurable(t *testing.T) {
 	}
 }
 
-// Batches that hold nothing move Sequence only.
+// TestChangedIgnoresEmptyBatches checks that empty batches advance Sequence but not Changed.
 func TestChangedStandsStillInAnIdleLog(t *testing.T) {
 	l := open(t, waltest.NewDisk(1), wal.Options{})
 	put(t, l, wal.Op{Group: 1, Meta: []byte("x")})
 	changed := l.Changed()
 	if changed != l.Sequence() {
-		t.Errorf("changed by %d, durable up to %d", changed, l.Sequence())
+		t.Errorf("Changed = %d, Sequence = %d", changed, l.Sequence())
 	}
 	put(t, l)
 	put(t, l)
 	if l.Changed() != changed || l.Sequence() != changed+2 {
-		t.Errorf("two empty batches after %d: changed by %d, durable up to %d", changed, l.Changed(), l.Sequence())
+		t.Errorf("two empty batches after %d: Changed = %d, Sequence = %d", changed, l.Changed(), l.Sequence())
 	}
 	put(t, l, wal.Op{Group: 1, Meta: []byte("y")})
 	if l.Changed() != changed+3 || l.Sequence() != changed+3 {
-		t.Errorf("a third one holds something: changed by %d, durable up to %d", l.Changed(), l.Sequence())
+		t.Errorf("after a non-empty third batch: Changed = %d, Sequence = %d", l.Changed(), l.Sequence())
 	}
 }

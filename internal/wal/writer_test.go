@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// durable counts what a Writer has reported.
+// durable tracks the last seq that a Writer has reported as durable.
 type durable struct {
 	mu   sync.Mutex
 	cond *sync.Cond
@@ -56,8 +56,8 @@ func startWriter(l *wal.Log, cfg wal.WriterConfig) (w *wal.Writer, stop func() e
 	}
 }
 
-// TestWriter appends from one goroutine while others read, on a real
-// directory and on one in memory, and opens the log again.
+// TestWriter appends from one goroutine while others read, and then reopens the log. It runs on a
+// real directory and in memory.
 func TestWriter(t *testing.T) {
 	dir, err := wal.DirFS(t.TempDir())
 	if err != nil {
@@ -100,7 +100,7 @@ func TestWriter(t *testing.T) {
 				t.Fatal(err)
 			}
 			if read(t, l).digest() != want {
-				t.Error("the log holds something else after it was opened again")
+				t.Error("the log differs after reopening")
 			}
 			if err := l.Close(); err != nil {
 				t.Fatal(err)
@@ -109,7 +109,7 @@ func TestWriter(t *testing.T) {
 	}
 }
 
-// readBehind reads the entries of a group as soon as they are there.
+// readBehind reads and checks the entries of a group as soon as they are appended.
 func readBehind(t *testing.T, l *wal.Log, g id.Group, n id.Index) {
 	for at := id.Index(1); at <= n; {
 		list, err := l.Entries(g, at, at+1, 1)
@@ -124,8 +124,8 @@ func readBehind(t *testing.T, l *wal.Log, g id.Group, n id.Index) {
 	}
 }
 
-// TestWriterFull fills the disk under a Writer in fake time. It is told once
-// that the disk is full and once that it no longer is, and nothing is lost.
+// TestWriterFull fills the disk under a Writer, in fake time. The Full callback must be called once
+// with true and once with false, and no append may be lost.
 func TestWriterFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const segmentBytes = 8 << 10
@@ -134,7 +134,7 @@ func TestWriterFull(t *testing.T) {
 		var full []bool
 		d := newDurable()
 		w, stop := startWriter(l, wal.WriterConfig{Done: d.done, Full: func(f bool) { full = append(full, f) }})
-		synctest.Wait() // segments are made
+		synctest.Wait() // until the spares are created
 		disk.SetCapacity(disk.Used() + 100)
 		seq := uint64(0)
 		put := func(op wal.Op) {
@@ -143,16 +143,16 @@ func TestWriterFull(t *testing.T) {
 			synctest.Wait()
 		}
 		next := id.Index(1)
-		for d.seq == seq { // until an append waits for room
+		for d.seq == seq { // until an append waits for disk space
 			put(wal.Op{Group: 1, Entries: run(next, 10, 1, 100)})
 			next += 10
 			if seq > 100 {
 				t.Fatal("the disk is never full")
 			}
 		}
-		put(wal.Op{Group: 2, Checkpoint: 5}) // waits behind it
+		put(wal.Op{Group: 2, Checkpoint: 5}) // queued behind that append
 		if !slices.Equal(full, []bool{true}) {
-			t.Errorf("told %v, want [true]", full)
+			t.Errorf("Full was called with %v, want [true]", full)
 		}
 		disk.SetCapacity(0)
 		time.Sleep(3 * time.Second)
@@ -161,7 +161,7 @@ func TestWriterFull(t *testing.T) {
 			t.Errorf("with space again, %d appends of %d are durable", d.seq, seq)
 		}
 		if !slices.Equal(full, []bool{true, false}) {
-			t.Errorf("told %v, want [true false]", full)
+			t.Errorf("Full was called with %v, want [true false]", full)
 		}
 		if err := stop(); err != nil {
 			t.Fatal(err)
@@ -172,8 +172,8 @@ func TestWriterFull(t *testing.T) {
 	})
 }
 
-// TestWriterPoison checks that Run ends with the error after a failed sync, in
-// either of its goroutines, and that nothing is reported durable.
+// TestWriterPoison checks that Run returns the error of a failed sync in either of its goroutines,
+// and that nothing is reported as durable.
 func TestWriterPoison(t *testing.T) {
 	for _, during := range []string{"batch", "maintenance"} {
 		t.Run(during, func(t *testing.T) {
@@ -182,7 +182,7 @@ func TestWriterPoison(t *testing.T) {
 				l := open(t, disk, wal.Options{SegmentBytes: 8 << 10})
 				d := newDurable()
 				if during == "maintenance" {
-					disk.FailSyncs(1) // of the first spare
+					disk.FailSyncs(1) // the sync of the first spare
 				}
 				w, stop := startWriter(l, wal.WriterConfig{Done: d.done})
 				synctest.Wait()
@@ -202,7 +202,7 @@ func TestWriterPoison(t *testing.T) {
 	}
 }
 
-// TestWriterProbe checks that an append without ops is answered.
+// TestWriterProbe checks that an append without ops writes a batch and is reported as durable.
 func TestWriterProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := open(t, waltest.NewDisk(1), wal.Options{SegmentBytes: 8 << 10})

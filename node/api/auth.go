@@ -94,7 +94,7 @@ type Authenticator struct {
 	macs     sync.Pool     // *fingerprinter values that use key
 	secret   func() []byte // cluster secret; makes tokens valid on every host
 
-	known, unknown sync.Mutex // held while a password of such a client is hashed
+	known, unknown sync.Mutex // held while a password of a known or an unknown client is hashed
 
 	// Lock order: mu, then throttle.mu.
 	mu struct {
@@ -247,7 +247,7 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 }
 
 // lookup returns the cached result for a credential, or the comparison to wait for.
-// If mine is true, the caller must run that comparison and call finish.
+// If isOwner is true, the caller must run that comparison and call finish.
 func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -14,8 +14,7 @@ import (
 	"time"
 )
 
-// book is a list of users whose hashes are their passwords, that counts how
-// often a password was compared.
+// fakeUsers implements Users with trivial hashes, and counts the password comparisons.
 type book struct {
 	mu       sync.Mutex
 	users    map[string]string
@@ -78,8 +77,8 @@ func TestAuthenticate(t *testing.T) {
 		{"scheme in lower case", "b" + basic("root:taosdata")[1:], nil},
 		{"token", "Taosd " + token, nil},
 		{"token cut short", "Taosd " + token[:len(token)-2], ErrAuthFailed},
-		{"token that is none", "Taosd ***", ErrAuthTaosd},
-		{"token of an old script", "Taosd /KfeAzX/f9na8qdtNZmtONryp201ma04bEl8LcvLUd7a8qdtNZmtONryp201ma04", nil},
+		{"malformed token", "Taosd ***", ErrAuthTaosd},
+		{"TDengine token", "Taosd /KfeAzX/f9na8qdtNZmtONryp201ma04bEl8LcvLUd7a8qdtNZmtONryp201ma04", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			user, err := a.authenticate(context.Background(), c.header)
@@ -109,17 +108,17 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 			t.Errorf("64 clients at once cost %d comparisons, want at most %d", n, verifiers)
 		}
 		before := b.compared.Load()
-		for range 10 { // it never waits for a comparison again
+		for range 10 { // each use extends the cache entry
 			time.Sleep(verifiedFor - time.Second)
 			check("taosdata")
 		}
 		if n := b.compared.Load() - before; n != 0 {
-			t.Errorf("%d comparisons for a client that works, want 0", n)
+			t.Errorf("%d comparisons for an active client, want 0", n)
 		}
 		time.Sleep(verifiedFor)
 		check("taosdata")
 		if n := b.compared.Load() - before; n != 1 {
-			t.Errorf("%d comparisons after a minute's silence, want 1", n)
+			t.Errorf("%d comparisons after a minute without use, want 1", n)
 		}
 
 		b.set("root", "new")
@@ -129,7 +128,7 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 	})
 }
 
-// stuck is a list of users whose comparisons take for ever, but for root's.
+// stuckUsers blocks forever in every password comparison except root's.
 type stuck struct{ *book }
 
 func (s stuck) VerifyPassword(user, password string) bool {
@@ -139,8 +138,8 @@ func (s stuck) VerifyPassword(user, password string) bool {
 	return s.book.VerifyPassword(user, password)
 }
 
-// However many bring wrong passwords: a client that was let in before is let in again at
-// once, and their number is bounded.
+// The queue of unknown clients is bounded, and a known client logs in immediately even when the
+// queue is full.
 func TestKnownClientBesideWrongPasswords(t *testing.T) {
 	b := newBook()
 	a := NewAuthenticator(stuck{b}, secret, quiet)
@@ -149,7 +148,7 @@ func TestKnownClientBesideWrongPasswords(t *testing.T) {
 	}
 	a.mu.Lock()
 	for id := range a.mu.verified {
-		a.mu.verified[id] = time.Time{} // its minute is over
+		a.mu.verified[id] = time.Time{} // expire the entry
 	}
 	a.mu.Unlock()
 	refused := make(chan error, 1)
@@ -165,12 +164,12 @@ func TestKnownClientBesideWrongPasswords(t *testing.T) {
 	}
 	<-refused
 	if err := a.Check(t.Context(), "root", "taosdata"); err != nil {
-		t.Errorf("a known client beside unknown ones: %v", err)
+		t.Errorf("known client while the queue is full: %v", err)
 	}
 }
 
-// A program that has the wrong password tries it for ever: that costs one
-// comparison, and it is right as soon as the password is.
+// A client that keeps retrying a wrong password costs one comparison. The cached refusal ends
+// as soon as the account's password is changed to that password.
 func TestWrongPasswordIsComparedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBook()
@@ -204,7 +203,7 @@ func TestTokenEndsWithItsDayAndWithItsPassword(t *testing.T) {
 		}
 		time.Sleep(tokenLife)
 		if _, err := a.authenticate(t.Context(), "Taosd "+token); !errors.Is(err, ErrAuthFailed) {
-			t.Errorf("token of yesterday: %v, want %v", err, ErrAuthFailed)
+			t.Errorf("expired token: got %v, want %v", err, ErrAuthFailed)
 		}
 		token, _ = a.Token(t.Context(), "root")
 		b.set("root", "new")
@@ -220,7 +219,7 @@ func logged(users Users) (*Authenticator, *strings.Builder) {
 	return NewAuthenticator(users, secret, slog.New(slog.NewTextHandler(log, nil))), log
 }
 
-// paused is a list of users whose comparisons wait until resume is closed.
+// pausedUsers blocks password comparisons until resume is closed.
 type paused struct {
 	*book
 	resume chan struct{}

@@ -68,7 +68,7 @@ func TestAccountLeavesBodyMemoryToOthers(t *testing.T) {
 	}
 }
 
-// Clients that announce long bodies and send nothing hold a first buffer each, and no more.
+// Clients that announce long bodies and send nothing hold only one initial buffer each.
 func TestSilentBodiesHoldLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := open(t, nil)
@@ -86,7 +86,7 @@ func TestSilentBodiesHoldLittle(t *testing.T) {
 		}
 		synctest.Wait()
 		if held := s.portBodies.held["joe"]; held != clients*firstBuffer {
-			t.Errorf("they hold %d bytes, want %d", held, clients*firstBuffer)
+			t.Errorf("the clients hold %d bytes, want %d", held, clients*firstBuffer)
 		}
 	})
 }

@@ -36,7 +36,7 @@ type certificate struct {
 }
 
 const (
-	certPollInterval = 5 * time.Second // polling interval for the files
+	certPollInterval = 5 * time.Second // how often the files are checked for changes
 	expiresIn        = 30 * 24 * time.Hour
 )
 
@@ -115,7 +115,7 @@ func (c *Certificates) run(ctx context.Context) {
 	}
 }
 
-// reload reloads the files if they have changed since the last successful load.
+// reload reads the files again if they have changed since the last successful load.
 func (c *Certificates) reload() {
 	if c.files.state() == c.current.Load().state {
 		c.broken.Store(nil)

@@ -27,7 +27,7 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// certify writes a certificate for localhost that signs itself, and its key.
+// writeCertificate writes a self-signed certificate for localhost and its key.
 func certify(t *testing.T, dir string, serial int64, valid time.Duration) (cert, key string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -60,7 +60,7 @@ func write(t *testing.T, file string, b []byte) {
 	}
 }
 
-// serveTLS runs a server that answers who asks.
+// serveTLS runs a server with the certificates c that serves /-/ping, and returns its address.
 func serveTLS(t *testing.T, c *Certificates) (addr string) {
 	t.Helper()
 	s := open(t, func(config *Config) { config.Certificates = c })
@@ -81,7 +81,7 @@ func serveTLS(t *testing.T, c *Certificates) (addr string) {
 	return l.Addr().String()
 }
 
-// serial asks a server for its certificate.
+// serial returns the serial number of a server's certificate.
 func serial(t *testing.T, addr string, config *tls.Config) int64 {
 	t.Helper()
 	c, err := tls.Dial("tcp", addr, config)
@@ -92,8 +92,7 @@ func serial(t *testing.T, addr string, config *tls.Config) int64 {
 	return c.ConnectionState().PeerCertificates[0].SerialNumber.Int64()
 }
 
-// A certificate that is renewed is in force without a restart; files that can't be used
-// change nothing but the alarms.
+// A renewed certificate takes effect without a restart. Invalid files only raise an alarm.
 func TestCertificatesAreReadAgain(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := certify(t, dir, 1, 90*24*time.Hour)
@@ -116,20 +115,20 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 	write(t, key, []byte("half a key"))
 	c.reload()
 	if got := serial(t, addr, anyone); got != 1 || codes() != string(alarm.CertificateBroken) {
-		t.Errorf("certificate %d, alarms %q; want 1 and that the files are broken", got, codes())
+		t.Errorf("certificate %d, alarms %q; want 1 and the alarm for invalid files", got, codes())
 	}
 	certify(t, dir, 2, 10*24*time.Hour)
 	c.reload()
 	if got := serial(t, addr, anyone); got != 2 || codes() != string(alarm.CertificateExpires) {
-		t.Errorf("certificate %d, alarms %q; want 2 and that it ends soon", got, codes())
+		t.Errorf("certificate %d, alarms %q; want 2 and the expiry alarm", got, codes())
 	}
 	if _, err := OpenCertificates(cert, filepath.Join(dir, "none"), "", quiet); err == nil {
-		t.Error("a host starts without its key")
+		t.Error("OpenCertificates succeeded without the key file")
 	}
 }
 
-// A client that does not encrypt, one that trusts nobody and one that has no certificate where one is
-// needed learn that, at once.
+// A client gets a TLS error that names the cause if only one side uses TLS, if it does not trust
+// the server's CA, or if it lacks a required client certificate.
 func TestWhoIsTrusted(t *testing.T) {
 	dir, clients := t.TempDir(), t.TempDir()
 	cert, key := certify(t, dir, 1, time.Hour)
@@ -165,13 +164,13 @@ func TestWhoIsTrusted(t *testing.T) {
 		client *tls.Config
 		want   string
 	}{
-		{"the authority is known", open, config(cert, "", ""), ""},
-		{"it is not", open, config("", "", ""), "unknown authority"},
-		{"nothing is encrypted", open, nil, "accepts only TLS connections"},
-		{"no certificate of the client", closed, config(cert, "", ""), "certificate required"},
-		{"a client's certificate", closed, config(cert, clientCert, clientKey), ""},
-		{"one of another authority", closed, config(cert, cert, key), "remote error"},
-		{"the host does not encrypt", nil, config(cert, "", ""), "HTTP response to HTTPS client"},
+		{"trusted CA", open, config(cert, "", ""), ""},
+		{"untrusted CA", open, config("", "", ""), "unknown authority"},
+		{"client without TLS", open, nil, "accepts only TLS connections"},
+		{"missing client certificate", closed, config(cert, "", ""), "certificate required"},
+		{"valid client certificate", closed, config(cert, clientCert, clientKey), ""},
+		{"client certificate from another CA", closed, config(cert, cert, key), "remote error"},
+		{"server without TLS", nil, config(cert, "", ""), "HTTP response to HTTPS client"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := ping(serveTLS(t, c.server), c.client)

@@ -11,8 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// Whatever made an INSERT fail midway: the text names the tables whose rows are
-// stored, once.
+// Whatever the cause of a partial INSERT, the error text lists the stored tables exactly once.
 func TestPartialInsertSaysWhatIsStored(t *testing.T) {
 	for _, reason := range []error{
 		fmt.Errorf("%w: the host died", consensus.ErrUnknownOutcome),

@@ -22,18 +22,18 @@ import (
 // The states of a waiting connection, in eviction order. A connection whose request is
 // being served is busy.
 //
-//	 accepted         a request         waits for its client       answered
-//	──────────▶ fresh ─────────▶  busy   ◀──────────────────▶ slow ─────────▶ idle
-//	                                ▲                                          │
-//	                                └──────────────────────────────────────────┘
+//	 accepted           a request       waits for its client           answered
+//	──────────▶ connNew ─────────▶ busy ◀──────────────────▶ connSlow ─────────▶ connIdle
+//	                                ▲                                               │
+//	                                └───────────────────────────────────────────────┘
 const (
 	fresh = iota // waiting for its first request
 	idle         // waiting for the next request
 	slow         // waiting for the client to send or read
 )
 
-// writeTimeout is the write timeout for each writeChunkBytes of a response. There is no timeout for
-// the whole response, so a client that keeps reading receives all of it.
+// writeTimeout applies to each writeChunkBytes of a response. There is no timeout for the whole
+// response, so a client that keeps reading receives all of it.
 const (
 	writeTimeout    = 30 * time.Second
 	writeChunkBytes = 64 << 10
@@ -85,8 +85,8 @@ func (c *clientConn) Write(b []byte) (written int, err error) {
 	return written, err
 }
 
-// renew extends the write deadline. It does nothing if the deadline was extended within the
-// last second, because setting a deadline costs as much as writing a small response.
+// extendWriteDeadline moves the deadline to writeTimeout after now. It does nothing if it did so
+// within the last second, because setting a deadline costs as much as writing a small response.
 func (c *clientConn) renew(now time.Time) error {
 	const nearly = writeTimeout - time.Second
 	limit := c.limit.Load()
@@ -133,7 +133,7 @@ func clientConnOf(c net.Conn) *clientConn {
 	return conn
 }
 
-// markWaiting marks the request's connection as slow, and thus evictable, until over is called.
+// markWaiting marks the request's connection as slow, and thus evictable, until done is called.
 // It is used while a request waits for its client or for the host to become ready.
 func markWaiting(ctx context.Context) (over func()) {
 	c, _ := ctx.Value(connKey{}).(*clientConn)

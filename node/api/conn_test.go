@@ -17,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// serving runs a server with few connections and returns where.
+// startServer runs a server with a connection limit, and returns it and its address.
 func serving(t *testing.T, most int, slow http.HandlerFunc) (s *Server, addr string) {
 	t.Helper()
 	s = open(t, func(c *Config) { c.MaxConnections = most })
@@ -26,7 +26,7 @@ func serving(t *testing.T, most int, slow http.HandlerFunc) (s *Server, addr str
 	return s, run(t, s)
 }
 
-// run runs a server until the test ends and returns where.
+// run runs a server until the test ends, and returns its address.
 func run(t *testing.T, s *Server) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -45,7 +45,7 @@ func run(t *testing.T, s *Server) (addr string) {
 	return l.Addr().String()
 }
 
-// dialled connects and says something that is less than a request.
+// dialAndSend connects to addr and writes data, which need not be a complete request.
 func dialled(t *testing.T, addr, say string) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
@@ -56,11 +56,11 @@ func dialled(t *testing.T, addr, say string) net.Conn {
 	if err := c.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	io.WriteString(c, say) // it may be closed already
+	io.WriteString(c, say) // the server may have closed the connection already
 	return c
 }
 
-// get asks over a connection that is there already.
+// get sends a GET request on an existing connection and returns the response body.
 func get(c net.Conn, path string) (string, error) {
 	if _, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: x\r\n\r\n", path); err != nil {
 		return "", err
@@ -74,9 +74,8 @@ func get(c net.Conn, path string) (string, error) {
 	return string(b), err
 }
 
-// However many connect and say nothing, or half a request: there are never more
-// connections than allowed, who asks something is answered, and so is who has
-// been at work since before.
+// Many clients connect and send nothing or an incomplete request. The connection limit must hold,
+// a new request must be served, and a request that was already running must finish.
 func TestIdleConnectionsAreEvicted(t *testing.T) {
 	begun, finish := make(chan struct{}), make(chan struct{})
 	s, addr := serving(t, 8, func(w http.ResponseWriter, _ *http.Request) {
@@ -91,7 +90,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 			dialled(t, addr, say)
 		}
 		if got, err := get(dialled(t, addr, ""), "/hello"); got != "hello" {
-			t.Errorf("flood %d: an honest client got %q, %v", i, got, err)
+			t.Errorf("flood %d: a valid request got %q, %v", i, got, err)
 		}
 		if n := s.Connections(); n > 8 {
 			t.Errorf("flood %d: %d connections", i, n)
@@ -100,12 +99,12 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 	close(finish)
 	resp, err := http.ReadResponse(bufio.NewReader(worker), nil)
 	if err != nil {
-		t.Fatalf("a request in hand was cut off: %v", err)
+		t.Fatalf("a running request was cut off: %v", err)
 	}
 	defer resp.Body.Close()
 }
 
-// from dials from another address of this machine.
+// dialFrom connects to addr from the local address ip.
 func from(t *testing.T, ip, addr string) net.Conn {
 	t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}
@@ -120,8 +119,8 @@ func from(t *testing.T, ip, addr string) net.Conn {
 	return c
 }
 
-// A client that asks for much and reads nothing of it holds no place that somebody needs: at
-// whatever path, and with no password.
+// A client that requests a large response and never reads it must not lock others out, even on
+// a path that needs no password.
 func TestUnreadAnswersKeepNobodyOut(t *testing.T) {
 	const most = 4
 	var begun atomic.Int64
@@ -142,20 +141,20 @@ func TestUnreadAnswersKeepNobodyOut(t *testing.T) {
 	}
 	for _, ip := range []string{"127.0.0.1", "127.0.0.3"} {
 		if got, err := get(from(t, ip, addr), "/hello"); got != "hello" {
-			t.Errorf("who comes from %s got %q, %v", ip, got, err)
+			t.Errorf("new client from %s got %q, %v", ip, got, err)
 		}
 	}
-	// The places were taken from the address that had most, not from this one.
+	// Connections were evicted from the address that had the most, not from this one.
 	if got, err := get(honest, "/hello"); got != "hello" {
-		t.Errorf("who was there before got %q, %v", got, err)
+		t.Errorf("established client got %q, %v", got, err)
 	}
 	if n := s.Connections(); n > most {
 		t.Errorf("%d connections, want at most %d", n, most)
 	}
 }
 
-// An answer ends when its client reads nothing of it for patience; a client that reads on gets
-// all of it, however long that takes.
+// A write fails if the client reads nothing for writeTimeout. A client that keeps reading gets
+// the whole response, however long that takes.
 func TestPatience(t *testing.T) {
 	for name, reads := range map[string]bool{"reads slowly": true, "reads nothing": false} {
 		t.Run(name, func(t *testing.T) {
@@ -188,7 +187,7 @@ func TestPatience(t *testing.T) {
 	}
 }
 
-// When every connection has a request in hand, the next one is refused.
+// A new connection is rejected when all connections are serving requests.
 func TestFullOfWork(t *testing.T) {
 	begun, finish := make(chan struct{}), make(chan struct{})
 	_, addr := serving(t, 2, func(http.ResponseWriter, *http.Request) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// FuzzAuthorization: a client without a password is not let in, whatever it writes.
+// FuzzAuthorization checks that no header authenticates a client without the password.
 func FuzzAuthorization(f *testing.F) {
 	f.Add(basic("root:taosdata"))
 	f.Add("Basic")
@@ -20,12 +20,12 @@ func FuzzAuthorization(f *testing.F) {
 		users.set("root", rand.Text())
 		k := NewAuthenticator(users, func() []byte { return []byte(rand.Text()) }, quiet)
 		if user, err := k.authenticate(t.Context(), header); err == nil {
-			t.Errorf("%q lets %s in", header, user.User)
+			t.Errorf("%q authenticated as %s", header, user.User)
 		}
 	})
 }
 
-// FuzzBody: a body is refused, or not longer than the limit, and its memory is given back.
+// FuzzBody checks that a body is rejected or within the limit, and that its memory is released.
 func FuzzBody(f *testing.F) {
 	f.Add("select 1", "")
 	f.Add("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff\x2b\x4e\xcd\x49\x4d\x2e\x51\x30\x04\x00\x5a\x1f\x3d\x8e\x08\x00\x00\x00", "gzip")
@@ -49,12 +49,12 @@ func FuzzBody(f *testing.F) {
 			t.Errorf("refused with %v", err)
 		}
 		if held := config.MaxQueuedBytes - s.portBodies.free; held != 0 {
-			t.Errorf("%d bytes are held for ever", held)
+			t.Errorf("%d bytes were not released", held)
 		}
 	})
 }
 
-// FuzzNumber: a number is refused, or small enough for what it is.
+// FuzzNumber checks that parseUint rejects numbers that exceed the bit size.
 func FuzzNumber(f *testing.F) {
 	f.Add("7")
 	f.Add("-1")

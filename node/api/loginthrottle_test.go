@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// wire is a connection from one address to another.
+// fakeConn is a connection that provides only its two addresses.
 type wire struct {
 	net.Conn
 	from, to string
@@ -22,13 +22,13 @@ func (w wire) LocalAddr() net.Addr  { return address(w.to) }
 
 func address(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 6041} }
 
-// by is the context of a request that comes from an address.
+// contextFrom returns the context of a request from the given address.
 func by(t *testing.T, from string) context.Context {
 	return context.WithValue(t.Context(), connKey{}, newClientConn(wire{from: from, to: "10.0.0.1"}, nil))
 }
 
-// A stranger who guesses waits longer and longer. Root is let in from elsewhere, and
-// from the same address, too, where it was before.
+// An address that guesses passwords must wait longer after each guess. Root can still log in from
+// another address, and from the same address if it has logged in there before.
 func TestGuessing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBook()
@@ -48,14 +48,14 @@ func TestGuessing(t *testing.T) {
 			}
 		}
 		if got := b.compared.Load() - looked; got != freeFailuresPerAccount {
-			t.Errorf("%d of 1000 guesses at one moment were looked at, want %d", got, freeFailuresPerAccount)
+			t.Errorf("%d of 1000 immediate guesses were compared, want %d", got, freeFailuresPerAccount)
 		}
 		for range 60 * 60 {
 			time.Sleep(time.Second)
 			_ = guess() // refused, as above
 		}
 		if got := b.compared.Load() - looked; got > 80 {
-			t.Errorf("%d guesses were looked at in an hour, want about one a minute", got)
+			t.Errorf("%d guesses were compared in an hour, want about one a minute", got)
 		}
 		for _, from := range []string{"10.0.0.7", "10.0.0.8"} {
 			if err := a.Check(by(t, from), "root", "my own"); err != nil {
@@ -72,12 +72,13 @@ func TestGuessing(t *testing.T) {
 			_ = guess() // refused, as above
 		}
 		if got := b.compared.Load() - looked; got != freeFailuresPerAccount {
-			t.Errorf("after a while %d guesses are free again, want %d", got, freeFailuresPerAccount)
+			t.Errorf("%d guesses were compared after the count was reset, want %d", got, freeFailuresPerAccount)
 		}
 	})
 }
 
-// One password for many accounts is guessing, too; a site with many devices is not.
+// An address that tries one wrong password on many accounts is throttled. A site whose many
+// devices log in correctly is not.
 func TestGuessingNames(t *testing.T) {
 	b := newBook()
 	a := NewAuthenticator(b, secret, quiet)
@@ -99,7 +100,7 @@ func TestGuessingNames(t *testing.T) {
 	}
 }
 
-// The password that everybody knows opens a host from that host only.
+// The default password is accepted only from the host's own machine.
 func TestFirstPassword(t *testing.T) {
 	b := newBook()
 	a := NewAuthenticator(b, secret, quiet)
@@ -115,11 +116,11 @@ func TestFirstPassword(t *testing.T) {
 		}
 	}
 	if _, err := a.authenticate(by(t, "10.0.0.2"), basic("root:wrong")); errors.Is(err, ErrDefaultPassword) {
-		t.Error("a wrong password is told that there is a first one")
+		t.Error("the error for a wrong password reveals that the default password is set")
 	}
 	b.set("root", "my own")
 	if _, err := a.authenticate(by(t, "10.0.0.2"), basic("root:my own")); err != nil {
-		t.Errorf("root with a password of its own: %v", err)
+		t.Errorf("root with a changed password: %v", err)
 	}
 }
 

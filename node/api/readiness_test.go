@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// serveWith runs a server that is ready when the test says so.
+// serveWith runs a server with the readiness check ready, and returns the URL of handler.
 func serveWith(t *testing.T, edit func(*Config), ready func(context.Context) error, handler http.HandlerFunc) (url string) {
 	t.Helper()
 	s := open(t, edit)
@@ -19,7 +19,8 @@ func serveWith(t *testing.T, edit func(*Config), ready func(context.Context) err
 	return "http://" + run(t, s) + "/sql"
 }
 
-// waiting is a readiness that tells who waits and who has gone away.
+// readinessCheck returns a check that succeeds once ready is closed. It sends on waits when a
+// request starts to wait, and on cancelled when that request is cancelled.
 func waiting(waits, gone chan<- struct{}, ready <-chan struct{}) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {
@@ -27,7 +28,7 @@ func waiting(waits, gone chan<- struct{}, ready <-chan struct{}) func(context.Co
 			return nil
 		default:
 		}
-		if ctx.Err() != nil { // only a look at how things are now
+		if ctx.Err() != nil { // a non-blocking check
 			return errors.New("not ready")
 		}
 		waits <- struct{}{}
@@ -41,8 +42,8 @@ func waiting(waits, gone chan<- struct{}, ready <-chan struct{}) func(context.Co
 	}
 }
 
-// A statement whose client has given up while the host was starting must not run
-// once it has started: others may have been told meanwhile that it did not.
+// A statement whose client disconnects while the host is starting must not run later, because
+// the client may already have reported it as not executed.
 func TestClientLeavesBeforeReady(t *testing.T) {
 	waits, gone := make(chan struct{}, 1), make(chan struct{}, 1)
 	url := serveWith(t, nil, waiting(waits, gone, nil), func(http.ResponseWriter, *http.Request) {
@@ -62,17 +63,16 @@ func TestClientLeavesBeforeReady(t *testing.T) {
 		resp.Body.Close()
 	}
 	if !errors.Is(err, context.Canceled) {
-		t.Fatalf("got %v, want that the client gave up", err)
+		t.Fatalf("got %v, want context.Canceled", err)
 	}
 	select {
 	case <-gone:
 	case <-time.After(10 * time.Second):
-		t.Fatal("the host still waits with a statement whose client has gone")
+		t.Fatal("the request still waits after its client has disconnected")
 	}
 }
 
-// A body that was read while the host was not ready is the one that the handler gets, and
-// what it holds of the memory for bodies is given back.
+// The handler receives a body that was read while the host was not ready.
 func TestBodyReadBeforeReady(t *testing.T) {
 	waits, ready := make(chan struct{}, 1), make(chan struct{})
 	url := serveWith(t, func(c *Config) { c.MaxBodyBytes = 20 }, waiting(waits, nil, ready), func(w http.ResponseWriter, r *http.Request) {
@@ -87,7 +87,7 @@ func TestBodyReadBeforeReady(t *testing.T) {
 		status     int
 	}{
 		{"CREATE DATABASE d", "CREATE DATABASE d", http.StatusOK}, // waits
-		{"SHOW DATABASES", "SHOW DATABASES", http.StatusOK},       // finds it ready
+		{"SHOW DATABASES", "SHOW DATABASES", http.StatusOK},       // the host is already ready
 	} {
 		resp, err := http.Post(url, "text/plain", strings.NewReader(c.send))
 		if err != nil {
@@ -101,7 +101,7 @@ func TestBodyReadBeforeReady(t *testing.T) {
 	}
 }
 
-// A body that is too long is refused with the reason while the host is not ready, too.
+// An oversized body is rejected with the right error even while the host is not ready.
 func TestLongBodyBeforeReady(t *testing.T) {
 	waits := make(chan struct{}, 1)
 	url := serveWith(t, func(c *Config) { c.MaxBodyBytes = 10 }, waiting(waits, make(chan struct{}, 1), nil), func(http.ResponseWriter, *http.Request) {

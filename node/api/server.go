@@ -216,7 +216,7 @@ type coded interface {
 	SQLCode() uint16
 }
 
-// cancelledContext is a cancelled context, used to check readiness without blocking.
+// cancelledContext is used to check readiness without blocking.
 var cancelledContext = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

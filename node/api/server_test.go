@@ -29,8 +29,8 @@ func open(t *testing.T, edit func(*Config)) *Server {
 	return s
 }
 
-// A body that is too long is read all the same, up to a bound: the client reads
-// its answer only once it has written everything.
+// An oversized body is drained up to a limit, because a client may read the response only after
+// it has written the whole request.
 func TestLongBodyIsDrained(t *testing.T) {
 	s := open(t, func(c *Config) { c.MaxBodyBytes = 10 })
 	for name, c := range map[string]struct {
@@ -38,11 +38,11 @@ func TestLongBodyIsDrained(t *testing.T) {
 		length     int64
 		expect     string
 	}{
-		"a little too long":       {send: 1 << 20, length: 1 << 20},
-		"of unknown length":       {send: 1 << 20, length: -1},
-		"more than is reasonable": {send: maxDrained + 5, left: 5, length: maxDrained + 5},
-		"after 100 Continue":      {send: 1 << 20, length: -1, expect: "100-continue"},
-		"not sent yet":            {send: 100, left: 100, length: 100, expect: "100-continue"},
+		"a little too long":      {send: 1 << 20, length: 1 << 20},
+		"of unknown length":      {send: 1 << 20, length: -1},
+		"beyond the drain limit": {send: maxDrained + 5, left: 5, length: maxDrained + 5},
+		"after 100 Continue":     {send: 1 << 20, length: -1, expect: "100-continue"},
+		"not sent yet":           {send: 100, left: 100, length: 100, expect: "100-continue"},
 	} {
 		body := bytes.NewReader(make([]byte, c.send))
 		r := httptest.NewRequest(http.MethodPost, "/", io.NopCloser(body))
@@ -54,8 +54,7 @@ func TestLongBodyIsDrained(t *testing.T) {
 	}
 }
 
-// TestRunFinishesWhatItBegan: a request that is under way when the host stops
-// still gets its answer.
+// TestGracefulShutdown checks that a request in progress gets its response when the host stops.
 func TestRunFinishesWhatItBegan(t *testing.T) {
 	s := open(t, nil)
 	begun, stopped := make(chan struct{}), make(chan struct{})
@@ -63,7 +62,7 @@ func TestRunFinishesWhatItBegan(t *testing.T) {
 		close(begun)
 		<-stopped
 		if r.Context().Err() != nil {
-			t.Error("the request was cancelled with its host")
+			t.Error("the request was cancelled by the shutdown")
 		}
 		io.WriteString(w, "done")
 	}))
@@ -119,8 +118,8 @@ func TestMetricsText(t *testing.T) {
 	}
 }
 
-// What a host answers while it is not ready can be read by programs, whatever is in it,
-// and the code of its error counts.
+// The response of a host that is not ready is valid JSON for any error text, and has the error's
+// SQL code if there is one.
 func TestNotReady(t *testing.T) {
 	for _, c := range []struct {
 		err  error

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// Whoever may open the socket in the data directory is root, without a password. It
-// is there after a process that was killed, and however long the directory's name is.
+// A client on the socket in the data directory is root without a password. Listening works over
+// a stale socket from a killed process, and with a directory path too long for sockaddr_un.
 func TestOwnSocket(t *testing.T) {
 	for _, c := range []struct{ name, below string }{{"short", "d"}, {"long", strings.Repeat("long/", 40)}} {
 		t.Run(c.name, func(t *testing.T) {
@@ -26,7 +26,7 @@ func TestOwnSocket(t *testing.T) {
 			}
 			left.Close()
 			if conn, err := DialSocket(t.Context(), dir); err == nil {
-				t.Error("a socket that was left takes a connection")
+				t.Error("a stale socket accepted a connection")
 				conn.Close()
 			}
 			serveSocket(t, dir)
@@ -49,7 +49,8 @@ func TestOwnSocket(t *testing.T) {
 	}
 }
 
-// serveSocket answers who has asked.
+// serveSocket runs a server that responds with the authenticated user. It also checks that the
+// TCP port still requires credentials.
 func serveSocket(t *testing.T, dir string) {
 	t.Helper()
 	own, err := ListenSocket(dir)

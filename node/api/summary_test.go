@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzSummaryRequest: no token changes what is asked for.
+// FuzzSummaryRequest checks that a page token cannot change the database or the time range.
 func FuzzSummaryRequest(f *testing.F) {
 	f.Add("eyJHcm91cCI6MywiQ3Vyc29yIjp7fX0")
 	f.Fuzz(func(t *testing.T, token string) {

@@ -13,14 +13,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// finds reports whether a host has a finding whose text or advice holds some words.
+// hasFinding reports whether h has a finding with the given code whose text or advice contains words.
 func finds(h *testHost, code alarm.Code, words string) bool {
 	return slices.ContainsFunc(h.Overview().Findings(), func(f alarm.Finding) bool {
 		return f.Code == code && strings.Contains(f.What+"\n"+f.Next, words)
 	})
 }
 
-// trio is a cluster of three hosts, its metadata on all of them.
+// startTrio starts a cluster of three hosts, each with a replica of the metadata.
 func trio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c *testHost) {
 	tc = newTestCluster(t)
 	a, b, c = tc.addHost(addrA, 1), tc.addHost(addrB, 2), tc.addHost(addrC, 3)
@@ -32,7 +32,7 @@ func trio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c *test
 				t.Fatal(err)
 			}
 		}
-		tc.until("it is in", func() bool { return h.Readiness().State == Serving })
+		tc.until("the host serves", func() bool { return h.Readiness().State == Serving })
 	}
 	tc.until("metadata on all three", func() bool {
 		return len(dnodes(a, id.Mnode)) == 3 && settled(a) && !a.View().NeedsArbitrator()
@@ -54,8 +54,8 @@ func TestSilenceIsNoticed(t *testing.T) {
 	})
 }
 
-// Neither the clock of offlineThreshold nor the alarm of the removal (A27) ends with a master.
-// The host is told why it is out (A28).
+// The offlineThreshold timer and the removal alarm (A27) both survive a leader change. The removed
+// host learns why it was removed (A28).
 func TestRemovalOutlivesMasters(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const threshold = 30 * time.Second
@@ -70,7 +70,7 @@ func TestRemovalOutlivesMasters(t *testing.T) {
 		alarmed := func(h *testHost) bool { return finds(h, alarm.HostRemoved, "DROP DNODE 3") }
 		c.kill()
 		left := time.Now()
-		tc.until("its absence is noted", func() bool { d, _ := a.View().Dnode(3); return !d.OfflineSince.IsZero() })
+		tc.until("the host is recorded as offline", func() bool { d, _ := a.View().Dnode(3); return !d.OfflineSince.IsZero() })
 		restart()
 		tc.until("both raise the alarm", func() bool { return alarmed(a) && alarmed(b) })
 		if took := time.Since(left); (took - threshold).Abs() > 8*time.Second {
@@ -78,18 +78,19 @@ func TestRemovalOutlivesMasters(t *testing.T) {
 		}
 		restart()
 		if !alarmed(a) || !alarmed(b) {
-			t.Error("the alarm has ended with the master")
+			t.Error("the alarm did not survive the leader change")
 		}
 		if err := b.DropDnode(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
 		tc.until("the alarm ends", func() bool { return !alarmed(a) && !alarmed(b) })
 		c.start()
-		tc.until("it is told why", func() bool { return strings.Contains(c.Readiness().What, "longer than offlineThreshold") })
+		tc.until("the removed host reports the reason", func() bool { return strings.Contains(c.Readiness().What, "longer than offlineThreshold") })
 	})
 }
 
-// A database that was created in a host's absence, and needs it, blocks its removal too.
+// A database that was created while a host was offline, and needs a replica there, also blocks the
+// host's removal.
 func TestRemovalBlockedByAMissingReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b, c := trio(t, 20*time.Second)
@@ -100,7 +101,7 @@ func TestRemovalBlockedByAMissingReplica(t *testing.T) {
 		if err := a.CreateDatabase(t.Context(), "demo", o, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("both say so", func() bool {
+		tc.until("both report REMOVAL_BLOCKED", func() bool {
 			return finds(a, alarm.RemovalBlocked, "too few") && finds(b, alarm.RemovalBlocked, "too few")
 		})
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// healthy is a pair with an arbitrator as its first host sees it, when all is
-// well. Each call makes a new one, so that a test may break it.
+// healthy returns the first host's Overview of a healthy pair with an arbitrator. Each call returns
+// a new value, which the test may modify.
 func healthy() *Overview {
 	members := []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
 	roles := func() []MemberRow {
@@ -47,7 +47,7 @@ func (o *Overview) groups(change func(*GroupRow)) {
 	}
 }
 
-// otherDies is what the first host sees once the second one has died.
+// otherDies updates o to show that the second host has died.
 func (o *Overview) otherDies() {
 	o.Dnodes[1].Status, o.Dnodes[1].Reason = DnodeOffline, "status msg timeout"
 	o.groups(func(g *GroupRow) {
@@ -55,7 +55,7 @@ func (o *Overview) otherDies() {
 	})
 }
 
-// noMaster is what happens when this host alone is left.
+// noMaster updates o to show that no group has a leader.
 func (o *Overview) noMaster() {
 	o.groups(func(g *GroupRow) {
 		g.Members[0].Role, g.Mode, g.Feed, g.Onlines = consensus.RoleUnsynced, consensus.ModeUnknown, consensus.FeedNone, 0
@@ -67,10 +67,10 @@ func TestFindings(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		story func(*Overview)
-		want  string // code and object of each, in order
-		next  string // part of what to do about the first one
+		want  string // the code and object of each finding, in order
+		next  string // a substring of the first finding's remedy
 	}{
-		{"all is well", func(*Overview) {}, "", ""},
+		{"healthy", func(*Overview) {}, "", ""},
 		{"the other host dies", (*Overview).otherDies,
 			"HOST_OFFLINE dnode 2, ASYNC metadata, ASYNC database plant", "start tnode there"},
 		{"it comes back and catches up", func(o *Overview) {
@@ -84,11 +84,11 @@ func TestFindings(t *testing.T) {
 			"ARBITRATOR_REFUSES arbitrator", "set enrolKey to its path"},
 		{"the arbitrator has another key", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Refuses = DnodeOffline, peer.ErrOtherKey },
 			"ARBITRATOR_REFUSES arbitrator", "the same key file"},
-		{"somebody has enrolled this cluster's number", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Refuses = DnodeOffline, peer.ErrOtherSecret },
+		{"another party has enrolled this cluster ID", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Refuses = DnodeOffline, peer.ErrOtherSecret },
 			"ARBITRATOR_REFUSES arbitrator", "aside and start it with --enrol-key"},
 		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].Arbitrated = false },
 			"ARBITRATOR_UNREACHABLE dnode 2", "network path from it"},
-		{"the arbitrator has no room", func(o *Overview) { o.Tasks = []mnode.Task{{Group: 3, NoRoom: true}} },
+		{"the arbitrator is full", func(o *Overview) { o.Tasks = []mnode.Task{{Group: 3, NoRoom: true}} },
 			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER ARBITRATOR"},
 		{"the arbitrator's disk hangs", func(o *Overview) { o.Groups[0].Unanswered = muteAfter },
 			"ARBITRATOR_UNREACHABLE arbitrator", "tarbitrator status"},
@@ -101,7 +101,7 @@ func TestFindings(t *testing.T) {
 		}, "", ""},
 		{"both others die", func(o *Overview) { o.otherDies(); o.Arbitrator.Status = DnodeOffline; o.noMaster() },
 			"HOST_OFFLINE dnode 2, ARBITRATOR_UNREACHABLE arbitrator, CUT_OFF dnode 1", ""},
-		{"the host with the newest data is away", func(o *Overview) { o.otherDies(); o.noMaster() },
+		{"the host with the newest data is offline", func(o *Overview) { o.otherDies(); o.noMaster() },
 			"HOST_OFFLINE dnode 2, NO_MASTER cluster", ""},
 		{"one database has no master", func(o *Overview) {
 			o.Groups[0].Members[0].Role, o.Groups[0].Mode = consensus.RoleUnsynced, consensus.ModeUnknown
@@ -129,16 +129,16 @@ func TestFindings(t *testing.T) {
 			o.Arbitrator.Refuses, o.Arbitrator.Status = peer.ErrOtherSecret, DnodeOffline
 			o.noMaster()
 		}, "HOST_OFFLINE dnode 2, ARBITRATOR_REFUSES arbitrator, NO_MASTER cluster", ""},
-		{"the arbitrator has forgotten", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted },
+		{"the arbitrator has lost state", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted },
 			"TAINTED arbitrator", "keep both data hosts up"},
-		{"the arbitrator is an old copy", func(o *Overview) { o.Arbitrator.Copy, o.Arbitrator.Status = true, DnodeOffline },
+		{"the arbitrator is stale", func(o *Overview) { o.Arbitrator.Copy, o.Arbitrator.Status = true, DnodeOffline },
 			"STALE_DIRECTORY arbitrator", "it resets"},
-		{"the other host is an old copy", func(o *Overview) { o.Dnodes[1].Copy, o.Dnodes[1].Status = true, DnodeOffline },
+		{"the other host is stale", func(o *Overview) { o.Dnodes[1].Copy, o.Dnodes[1].Status = true, DnodeOffline },
 			"STALE_DIRECTORY dnode 2", "restore its current data directory"},
 		{"the other host has lost its directory", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, mnode.NewDirectory
 		}, "HOST_OFFLINE dnode 2", "run RESTORE DNODE 2"},
-		{"the other host is away for too long", func(o *Overview) {
+		{"the other host is offline for too long", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].RemovalBlocked = DnodeOffline, "no other host can take its replicas"
 		}, "REMOVAL_BLOCKED dnode 2", "RESTORE DNODE 2"},
 		{"the other host's settings differ", func(o *Overview) {
@@ -151,7 +151,7 @@ func TestFindings(t *testing.T) {
 			"FAULTY vgroup 2 on dnode 2", "check the log"},
 		{"a replica cannot apply an entry", func(o *Overview) { o.Groups[0].Members[1].Fault, o.Groups[0].Members[1].FailedEntry = "apply", 41 },
 			"FAULTY vgroup 2 on dnode 2", "the cause is a log entry, not the disk"},
-		{"everybody knows the password", func(o *Overview) { o.View.Users[0].Default = true },
+		{"default password", func(o *Overview) { o.View.Users[0].Default = true },
 			"DEFAULT_PASSWORD user root", "ALTER USER root PASS"},
 		{"the other host's disk is full", func(o *Overview) {
 			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskFull, Object: "dnode 2", What: "full", Next: "free space"}}
@@ -165,7 +165,7 @@ func TestFindings(t *testing.T) {
 			for _, f := range found {
 				got = append(got, fmt.Sprintf("%s %s", f.Code, f.Object))
 				if f.What == "" || f.Next == "" {
-					t.Errorf("%s says %q, next %q", f.Code, f.What, f.Next)
+					t.Errorf("%s has text %q, remedy %q", f.Code, f.What, f.Next)
 				}
 			}
 			if g := strings.Join(got, ", "); g != c.want {
@@ -178,7 +178,7 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-// What a group without a master waits for is named, and nothing else.
+// The remedy for a group without a leader names only the machine that the group is waiting for.
 func TestWhoIsWaitedFor(t *testing.T) {
 	o := healthy()
 	o.otherDies()
@@ -194,14 +194,14 @@ func TestLosses(t *testing.T) {
 		name  string
 		story func(*Overview)
 		mode  consensus.Mode
-		want  string // who is there, and what the loss of it stops
+		want  string // each online machine, and what its loss would stop
 	}{
-		{"all is well", func(*Overview) {}, consensus.ModeSync, "dnode 1: [], dnode 2: [], arbitrator: []"},
-		{"the other host is away", (*Overview).otherDies, consensus.ModeAsync,
+		{"healthy", func(*Overview) {}, consensus.ModeSync, "dnode 1: [], dnode 2: [], arbitrator: []"},
+		{"the other host is offline", (*Overview).otherDies, consensus.ModeAsync,
 			"dnode 1: [metadata database plant], arbitrator: [metadata database plant]"},
-		{"the arbitrator is away", func(o *Overview) { o.Arbitrator.Status = DnodeOffline }, consensus.ModeSync,
+		{"the arbitrator is offline", func(o *Overview) { o.Arbitrator.Status = DnodeOffline }, consensus.ModeSync,
 			"dnode 1: [metadata database plant], dnode 2: [metadata database plant]"},
-		{"the arbitrator gives no answers", func(o *Overview) { o.Groups[0].Unanswered = muteAfter }, consensus.ModeSync,
+		{"the arbitrator does not respond", func(o *Overview) { o.Groups[0].Unanswered = muteAfter }, consensus.ModeSync,
 			"dnode 1: [metadata database plant], dnode 2: [metadata database plant]"},
 		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].Arbitrated = false }, consensus.ModeSync,
 			"dnode 1: [metadata database plant], dnode 2: [], arbitrator: []"},
@@ -210,10 +210,10 @@ func TestLosses(t *testing.T) {
 		}, consensus.ModeSyncRecover, "dnode 1: [metadata database plant], dnode 2: [], arbitrator: []"},
 		{"the arbitrator refuses a group", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted }, consensus.ModeSync,
 			"dnode 1: [database plant], dnode 2: [database plant], arbitrator: []"},
-		{"a database has one copy", func(o *Overview) {
+		{"a database has one replica", func(o *Overview) {
 			o.Groups[0].Members, o.View.Groups[1].Members = o.Groups[0].Members[:1], o.View.Groups[1].Members[:1]
 		}, consensus.ModeSync, "dnode 1: [database plant], dnode 2: [], arbitrator: []"},
-		{"a third replica is being made", func(o *Overview) {
+		{"a third replica is being added", func(o *Overview) {
 			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, Status: DnodeReady})
 			o.Groups[0].Members = append(o.Groups[0].Members, MemberRow{Dnode: 3, Role: consensus.RoleUnsynced})
 			o.View.Groups[1].Members = append(o.View.Groups[1].Members, mnode.Member{Replica: 4, Dnode: 3, Joining: true})
@@ -248,8 +248,8 @@ func TestLosses(t *testing.T) {
 	}
 }
 
-// What one host finds wrong with itself the other shows, and clocks that agree
-// are seen to agree, however old the report is that tells of one.
+// A host shows the findings that the other host reports about itself. Equal clocks show no skew,
+// regardless of the age of the report.
 func TestWhatReportsTell(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -270,18 +270,18 @@ func TestWhatReportsTell(t *testing.T) {
 			return o.Dnodes[1].Status == DnodeReady && o.Mode() == consensus.ModeSync
 		})
 		if shown() {
-			t.Error("a shows what b has not found")
+			t.Error("a shows a finding that b has not reported")
 		}
 		isFull.Store(true)
 		tc.until("a shows that b's disk is full", shown)
 		isFull.Store(false)
-		tc.until("a shows it no more", func() bool { return !shown() })
+		tc.until("a no longer shows the finding", func() bool { return !shown() })
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
 			for _, h := range []*testHost{a, b} {
 				for _, d := range h.Overview().Dnodes {
 					if max(d.Ahead, -d.Ahead) > 20*time.Millisecond {
-						t.Errorf("dnode %d's clock is said to be %v ahead, and is the same one", d.ID, d.Ahead)
+						t.Errorf("dnode %d's clock is shown as %v ahead, but the clocks are equal", d.ID, d.Ahead)
 					}
 				}
 			}

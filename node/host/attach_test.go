@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// shardAt is a shard whose state reaches an entry.
+// shardAt is a state machine with a fixed applied index.
 type shardAt struct {
 	consensus.StateMachine
 	applied id.Index
@@ -18,7 +18,7 @@ type shardAt struct {
 
 func (s shardAt) Applied() id.Index { return s.applied }
 
-// A replica that does not open because this host stops is not at fault.
+// A replica that fails to open because the host is shutting down is not marked as faulty.
 func TestStoppingIsNoFault(t *testing.T) {
 	var log strings.Builder
 	h := &Host{log: slog.New(slog.NewTextHandler(&log, nil))}
@@ -26,25 +26,25 @@ func TestStoppingIsNoFault(t *testing.T) {
 	stored := func(g id.Group) replica { return atStart(replicaRecord{Group: g, Replica: 1, Phase: phaseMade}, true) }
 	h.fail(ctx, stored(2), "open: no such file")
 	if r := h.replicas.get(2); r.fault == "" {
-		t.Error("a fault is not kept")
+		t.Error("the fault was not recorded")
 	}
 	stop()
 	h.fail(ctx, stored(3), "open: context canceled")
 	if r := h.replicas.get(3); r.fault != "" {
-		t.Errorf("got the fault %q of a host that stops, want none", r.fault)
+		t.Errorf("got fault %q during shutdown, want none", r.fault)
 	}
 	if text := log.String(); !strings.Contains(text, "group=2") || strings.Contains(text, "group=3") {
-		t.Errorf("said: got %q, want a line on group 2 alone", text)
+		t.Errorf("logged %q, want a line about group 2 only", text)
 	}
 }
 
-// A replica whose directory is gone must not go on as if it held everything.
+// A replica whose directory is lost must not start as if it had all its data.
 func TestLostStateIsFound(t *testing.T) {
 	for _, c := range []struct {
 		applied, checkpointed id.Index
 		ok                    bool
 	}{
-		{0, 1, true}, // as it was created
+		{0, 1, true}, // newly created
 		{9, 9, true}, {20, 9, true},
 		{0, 9, false}, {8, 9, false},
 	} {

@@ -170,8 +170,8 @@ func (h *Host) secondIsMember(ctx context.Context) bool {
 // heardAfter is longer than a message from a dead host can be in flight to the arbitrator.
 const heardAfter = 2 * time.Second
 
-// livesElsewhere reports whether the arbitrator heard from the endpoint's registered host well
-// after this host began to ask. If so, that host is another running machine. asking is the time
+// isOtherMachine reports whether the arbitrator heard from the endpoint's registered host well
+// after this host began to ask. If so, that host is another running machine. elapsed is the time
 // since the first request.
 func (a *lookupAnswer) livesElsewhere(asking time.Duration) bool {
 	return a.Lives > 0 && a.Lives+heardAfter < asking

@@ -13,9 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// A first host whose directory is gone never bootstraps a second cluster: it waits
-// until somebody has typed RESTORE DNODE, wherever it learned of the first one. Whom to
-// join it has from its operator, never from the arbitrator.
+// A first host that has lost its directory never bootstraps a second cluster. It waits for RESTORE
+// DNODE, whether it learned of the existing cluster from secondEp or from the arbitrator. It joins
+// only a host that the operator has configured, never one that the arbitrator names.
 func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 	for _, told := range []string{"by secondEp", "by the arbitrator"} {
 		bubble(t, func(t *testing.T) {
@@ -26,7 +26,7 @@ func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 				second("")
 			}
 			a.wipe(5)
-			tc.until("it says what to type", func() bool {
+			tc.until("the host shows the statement to run", func() bool {
 				return errors.Is(a.Readiness().Err(), &mnode.Error{Code: mnode.CodeNoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
 					strings.Contains(a.Readiness().Err().Error(), "RESTORE DNODE 1 PROOF '"+mnode.Proof(a.Self())+"' on b:6030")
 			})
@@ -40,7 +40,7 @@ func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 			if told == "by the arbitrator" {
 				time.Sleep(5 * time.Second)
 				if got := a.Dnode(); got != 0 {
-					t.Fatalf("it is dnode %d by the word of the arbitrator alone", got)
+					t.Fatalf("joined as dnode %d based only on the arbitrator's response", got)
 				}
 				a.kill()
 				second(addrB)
@@ -48,7 +48,7 @@ func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 			}
 			took := tc.until("it is dnode 1 again", func() bool { return a.Dnode() == 1 })
 			if took > time.Second {
-				t.Errorf("%s: let in %v after RESTORE DNODE, want within 1s", told, took)
+				t.Errorf("%s: admitted %v after RESTORE DNODE, want within 1s", told, took)
 			}
 			tc.until("its replica votes again", func() bool { return votes(b, id.Mnode) == 3 && votes(a, id.Mnode) == 3 && settled(b) })
 			if got := a.View().Cluster.ID; got != cluster {
@@ -58,16 +58,16 @@ func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 	}
 }
 
-// Two sites share an arbitrator, and have the same private addresses. The second one is
-// not held up while the first one lives, and is told what to do while it does not: it
-// might be the same host, with its directory lost.
+// Two sites share an arbitrator and have the same private addresses. The second site bootstraps if
+// the first is running. Otherwise it waits and shows instructions, because it might be the same
+// host with a lost directory.
 func TestOtherSiteWithTheSameAddresses(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
 		tc.arb.site = lookupAnswer{Known: true, Cluster: 77, Dnode: 1, Others: []string{addrB}}
 		a := tc.addHost(addrA, 1)
 		a.start()
-		tc.until("it says what to do", func() bool {
+		tc.until("the host shows instructions", func() bool {
 			return a.Readiness().Err() != nil && strings.Contains(a.Readiness().Err().Error(), "another site with the same addresses, or a permanently abandoned cluster: tnode start --new-cluster")
 		})
 		time.Sleep(time.Minute)
@@ -81,8 +81,8 @@ func TestOtherSiteWithTheSameAddresses(t *testing.T) {
 	})
 }
 
-// With the arbitrator alone a wiped first host waits for the others, unless
-// somebody gives the old cluster up.
+// If only the arbitrator is reachable, a wiped first host waits for the other hosts, unless an
+// operator abandons the old cluster with --new-cluster.
 func TestNewClusterInSpiteOfTheArbitrator(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -99,8 +99,8 @@ func TestNewClusterInSpiteOfTheArbitrator(t *testing.T) {
 	})
 }
 
-// firstEp and fqdn that spell the same host differently are a typical first
-// mistake: the host would wait for itself.
+// A common setup mistake is to name the same host differently in firstEp and fqdn. The host must
+// fail instead of waiting for itself.
 func TestFirstHostUnderAnotherName(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
@@ -122,7 +122,7 @@ func TestSilentArbitratorDelaysTheBootstrap(t *testing.T) {
 		a.start()
 		time.Sleep(30 * time.Second)
 		if a.Dnode() != 0 {
-			t.Fatal("bootstrapped without the arbitrator's word")
+			t.Fatal("bootstrapped without a response from the arbitrator")
 		}
 		tc.mu.Lock()
 		tc.arb.up = true
@@ -131,8 +131,7 @@ func TestSilentArbitratorDelaysTheBootstrap(t *testing.T) {
 	})
 }
 
-// A disk that fails for a moment, just when the first replica of a cluster is made, does
-// not keep the cluster from its bootstrap for ever.
+// A transient disk failure while the first replica is created does not prevent the bootstrap.
 func TestBootstrapIsTriedAgain(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)

@@ -14,13 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// go test ./node/host -run TestNothingHangsHalfMade -from N -seeds M
+// To replay a seed: go test ./node/host -run TestChaos -from N -seeds M
 var (
 	firstSeed = flag.Int("from", 0, "first seed of the chaos")
 	seeds     = flag.Int("seeds", 6, "how many seeds")
 )
 
-// chaos is one seeded story of faults and statements.
+// chaos is one seeded run of faults and statements.
 type chaos struct {
 	*testCluster
 	rng   *rand.Rand
@@ -28,8 +28,8 @@ type chaos struct {
 	gone  map[string]bool // databases that must not
 }
 
-// Whatever dies while databases come and go: what was acknowledged stands,
-// what was dropped is gone everywhere, and nothing hangs half made.
+// TestChaos injects faults while databases are created and dropped. Afterwards every acknowledged
+// database exists, every dropped one is gone from all hosts, and none is partly created.
 func TestNothingHangsHalfMade(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
@@ -53,7 +53,7 @@ func TestNothingHangsHalfMade(t *testing.T) {
 
 func (c *chaos) pause(most time.Duration) { time.Sleep(time.Duration(c.rng.Int64N(int64(most)))) }
 
-// fault breaks or mends one thing and waits a little.
+// fault injects or repairs one fault, and then pauses briefly.
 func (c *chaos) fault(a, b *testHost) {
 	victim := a
 	if c.rng.IntN(2) == 0 {
@@ -96,7 +96,7 @@ func (c *chaos) heal(a, b *testHost) {
 	}
 }
 
-// statements creates and drops databases at whoever is up, one at a time.
+// statements creates and drops databases on random running hosts, one at a time.
 func (c *chaos) statements(seed uint64, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(seed, 8))
 	for n := 0; ; n++ {
@@ -130,14 +130,14 @@ func (c *chaos) statements(seed uint64, stop <-chan struct{}) {
 	}
 }
 
-// check waits until the cluster is at rest and compares it with what was said.
+// check waits until the cluster has converged, and compares it with the acknowledged statements.
 func (c *chaos) check(a, b *testHost) {
 	defer func() {
 		if c.t.Failed() {
 			c.t.Logf("a: %+v\n%+v\nb: %+v\n%+v", a.Overview(), a.record.replicas(), b.Overview(), b.record.replicas())
 		}
 	}()
-	c.until("rest", func() bool { return c.atRest(a) && c.atRest(b) && a.View().Index == b.View().Index })
+	c.until("the cluster converges", func() bool { return c.atRest(a) && c.atRest(b) && a.View().Index == b.View().Index })
 	for name := range c.alive {
 		if _, ok := a.View().Database(name); !ok {
 			c.t.Errorf("%s was acknowledged and is gone", name)
@@ -150,8 +150,8 @@ func (c *chaos) check(a, b *testHost) {
 	}
 }
 
-// atRest reports whether a host's replicas are what the record says, all of
-// them led and caught up.
+// converged reports whether h's replicas match the metadata, and all of them have a leader and have
+// caught up.
 func (c *chaos) atRest(h *testHost) bool {
 	v, o := h.View(), h.Overview()
 	if len(v.Groups) != len(o.Groups)+1 || len(h.record.replicas()) != len(v.Groups) || o.Alive != 1 {

@@ -30,9 +30,8 @@ const (
 	dialTime                   = 10 * time.Millisecond // until a host is connected to the arbitrator
 )
 
-// testCluster is a few hosts and an arbitrator in one bubble of fake time: the real
-// consensus, log, mnode and host, over a network that can be cut and a memory
-// disk.
+// testCluster runs a few hosts and an arbitrator in one synctest bubble. It uses the real consensus,
+// WAL, mnode and host code, with a network that can be partitioned and an in-memory disk.
 type testCluster struct {
 	t   *testing.T
 	mu  sync.Mutex
@@ -41,18 +40,17 @@ type testCluster struct {
 	cut map[[2]string]bool
 }
 
-// testArbitrator is the arbitrator with its network side.
+// testArbitrator is an arbitrator state machine with a simulated network endpoint.
 type testArbitrator struct {
 	uuid    id.UUID
 	up      bool
 	machine *arbitrator.Machine
 	start   time.Time
 	known   map[string]peer.Identity // end points of hosts that have connected
-	site    lookupAnswer             // Known: of another site with the same addresses, which is all it tells
+	site    lookupAnswer             // if Known, the response to every lookup: another site with the same addresses
 }
 
-// testHost is a machine for a host: its directory, its disk, its network, and the
-// Host that runs there now.
+// testHost is a simulated machine: a directory, a disk, a network, and the Host that runs there.
 type testHost struct {
 	cluster *testCluster
 	addr    string
@@ -65,12 +63,12 @@ type testHost struct {
 	openShard func(Spec) (Shard, error) // for the next start
 
 	mu       sync.Mutex
-	unheard  string // the method of a call whose answer will not reach it, once
+	unheard  string // the method whose next response is dropped
 	up       bool
 	uuid     id.UUID
 	identity peer.Identity
 	peers    []peer.Peer
-	dialled  time.Time // since when the arbitrator is among them
+	dialled  time.Time // when the arbitrator was added to peers
 	handlers map[string]registered
 	*Host
 	groups *consensus.Host
@@ -87,7 +85,7 @@ type registered struct {
 func newTestCluster(t *testing.T) *testCluster {
 	tc := &testCluster{t: t, all: map[string]*testHost{}, cut: map[[2]string]bool{}}
 	tc.buildArbitrator(id.UUID{0xee})
-	t.TempDir() // so that the directories are removed after the end, not before
+	t.TempDir() // registers the directory cleanup first, so that it runs after the hosts stop
 	t.Cleanup(tc.end)
 	return tc
 }
@@ -99,7 +97,7 @@ func (tc *testCluster) buildArbitrator(u id.UUID) {
 	}
 }
 
-// addHost makes a place for a host.
+// addHost adds a machine to the cluster without starting it.
 func (tc *testCluster) addHost(addr string, seed uint64) *testHost {
 	h := &testHost{cluster: tc, addr: addr, dir: tc.t.TempDir(), disk: waltest.NewDisk(seed), first: addrA, openShard: openToy}
 	tc.mu.Lock()
@@ -108,7 +106,7 @@ func (tc *testCluster) addHost(addr string, seed uint64) *testHost {
 	return h
 }
 
-// start starts a host with what an earlier one left behind.
+// start starts a host from the machine's existing directory and disk.
 func (h *testHost) start() {
 	t := h.cluster.t
 	t.Helper()
@@ -169,7 +167,7 @@ func (h *testHost) start() {
 	}()
 }
 
-// kill ends a host at once; the others learn that its port refuses them.
+// kill stops a host abruptly. The other hosts see their connections refused.
 func (h *testHost) kill() {
 	h.mu.Lock()
 	h.up = false
@@ -207,7 +205,7 @@ func (h *testHost) current() (*Host, *consensus.Host) {
 	return h.Host, h.groups
 }
 
-// tell tells a host's groups about the way to another.
+// notifyLink reports the state of the connection to u to h's groups.
 func (h *testHost) tell(u id.UUID, state peer.LinkState) {
 	_, groups := h.current()
 	groups.Linked(u, state)
@@ -224,7 +222,7 @@ func (h *testHost) holds(u id.UUID) bool {
 	return h.uuid == u
 }
 
-// end stops everybody, so that the bubble can end.
+// stopAll stops all hosts, so that the bubble can end.
 func (tc *testCluster) end() {
 	for _, h := range tc.all {
 		if h.alive() {
@@ -233,7 +231,7 @@ func (tc *testCluster) end() {
 	}
 }
 
-// reach finds the host that answers at addr, unless the way is cut.
+// reach returns the running host at addr, or nil if there is none or the link is cut.
 func (tc *testCluster) reach(from, addr string) *testHost {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
@@ -263,7 +261,7 @@ func (h *testHost) connections() []peer.Peer {
 	return peers
 }
 
-// member finds the host of a directory that h is connected to.
+// member returns the host with directory u if h is connected to it, or nil.
 func (h *testHost) member(u id.UUID) *testHost {
 	var addr string
 	for _, p := range h.connections() {
@@ -286,7 +284,7 @@ func (h *testHost) member(u id.UUID) *testHost {
 	return other
 }
 
-// ---- the network as a host sees it ----
+// ---- the Net implementation ----
 
 func (h *testHost) SetIdentity(self peer.Identity) {
 	h.mu.Lock()
@@ -332,8 +330,8 @@ func (h *testHost) Links() []peer.Link {
 	return out
 }
 
-// reachesArbitrator reports whether the arbitrator answers this host, with a given
-// directory or, for a guest, with any.
+// reachesArbitrator reports whether this host can reach the arbitrator with directory u. A zero u
+// stands for an unauthenticated call, which accepts any directory.
 func (h *testHost) reachesArbitrator(u id.UUID) bool {
 	h.mu.Lock()
 	since := h.dialled
@@ -390,8 +388,7 @@ func (tc *testCluster) lookup(req []byte) ([]byte, error) {
 	return json.Marshal(a)
 }
 
-// call runs a handler of another host. The connection breaks when one of the
-// two dies.
+// call runs a handler of another host. The connection breaks if either host dies.
 func (h *testHost) call(ctx context.Context, other *testHost, method string, req []byte, from peer.Remote) ([]byte, error) {
 	h.mu.Lock()
 	mine := h.ended
@@ -459,7 +456,7 @@ func (h *testHost) Send(to id.UUID, class peer.Class, msgs []peer.Message) bool 
 	return true
 }
 
-// ask hands a frame to the arbitrator.
+// sendToArbitrator delivers a frame to the arbitrator.
 func (h *testHost) ask(msgs []peer.Message) bool {
 	tc := h.cluster
 	h.mu.Lock()
@@ -497,9 +494,9 @@ func (tc *testCluster) answer(e arbitrator.Send) {
 	}
 }
 
-// toy is a shard that remembers what it applied.
+// fakeShard is a Shard that records the entries that it applies.
 type toy struct {
-	consensus.Snapshotter // never called: no log is so long that it is compacted
+	consensus.Snapshotter // never called: the logs are too short to be compacted
 
 	mu      sync.Mutex
 	path    string
@@ -549,20 +546,20 @@ func (s *toy) list() []string {
 	return append([]string(nil), s.applied...)
 }
 
-// until waits for a condition, in fake time.
+// waitFor waits in fake time until ok returns true, and returns how long that took.
 func (tc *testCluster) until(what string, ok func() bool) time.Duration {
 	tc.t.Helper()
 	start := time.Now()
 	for !ok() {
 		if time.Since(start) > 2*time.Minute {
-			tc.t.Fatalf("after 2 minutes still not: %s", what)
+			tc.t.Fatalf("timed out after 2 minutes waiting for: %s", what)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
 	return time.Since(start)
 }
 
-// pair is a cluster of two hosts with an arbitrator, its metadata on both.
+// startPair starts a cluster of two hosts and an arbitrator, with the metadata on both hosts.
 func pair(t *testing.T) (tc *testCluster, a, b *testHost) {
 	tc = newTestCluster(t)
 	a, b = tc.addHost(addrA, 1), tc.addHost(addrB, 2)
@@ -572,14 +569,14 @@ func pair(t *testing.T) (tc *testCluster, a, b *testHost) {
 		t.Fatal(err)
 	}
 	b.start()
-	// Also in the record: until the joint change is over, b can't do without a.
+	// Wait for the metadata too: b depends on a until the joint configuration has ended.
 	tc.until("mnode on both", func() bool {
 		return votes(a, id.Mnode) == 3 && votes(b, id.Mnode) == 3 && settled(a) && settled(b)
 	})
 	return tc, a, b
 }
 
-// votes counts the voters of a group in the configuration that a host applied.
+// countVoters returns the number of voters in the configuration of g that h has applied.
 func votes(h *testHost, g id.Group) int {
 	s, _ := h.groups.Status(g)
 	n := 0
@@ -591,7 +588,7 @@ func votes(h *testHost, g id.Group) int {
 	return n
 }
 
-// createDemo makes the database demo, with two replicas of each vgroup.
+// createDemo creates the database demo, with two replicas of each vgroup.
 func createDemo(t *testing.T, h *testHost, vgroups int) mnode.Database {
 	t.Helper()
 	if err := h.CreateDatabase(t.Context(), "demo", twoReplicas(vgroups), ""); err != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// TestDatabaseIsFinishedByTheNextMaster: the mnode master hands over while it
-// makes a database, and lives on. Whoever waits for the database is answered as
-// soon as the next master has made it: the old one hears of nothing any more.
+// The mnode leader transfers leadership while it creates a database, and keeps running. The caller
+// must get its response as soon as the next leader has finished, although the old leader receives
+// no more reports.
 func TestDatabaseIsFinishedByTheNextMaster(t *testing.T) {
 	for n := range 8 {
 		bubble(t, func(t *testing.T) {
@@ -23,7 +23,7 @@ func TestDatabaseIsFinishedByTheNextMaster(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := <-done; err != nil || time.Since(began) > 10*time.Second {
-				t.Errorf("handed over after %d steps: %v after %v", n, err, time.Since(began))
+				t.Errorf("transferred after %d steps: %v after %v", n, err, time.Since(began))
 			}
 		})
 	}

@@ -35,7 +35,7 @@ func (k hostStatus) arbitrated(arb mnode.Arbitrator) bool {
 	return k.online && !arb.UUID.IsZero() && k.report.Arbitrator == arb.UUID
 }
 
-// evidence is the evidence from which assess derives another host's status.
+// evidence holds the inputs from which assess derives another host's status.
 type evidence struct {
 	reported bool          // the mnode leader has a report from it
 	ago      time.Duration // age of that report

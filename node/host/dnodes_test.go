@@ -7,8 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// What another host is to this one follows from its connection, its last report, and what
-// the mnode master says.
+// Another host's status follows from its connection, its last report and the mnode leader's remark.
 func TestOtherHostIsAssessed(t *testing.T) {
 	const interval = time.Second
 	misfit := mnode.Unready{Reason: "another timezone", Cause: mnode.SettingsDiffer}
@@ -25,12 +24,12 @@ func TestOtherHostIsAssessed(t *testing.T) {
 		{"it reports late, and is not connected", evidence{reported: true, ago: 2 * interval}, false, says("status msg timeout")},
 		{"it reports, and only the master is connected with it", evidence{reported: true, ago: interval}, true, mnode.Unready{}},
 		{"it has never reported", evidence{linked: true}, false, says("status not received")},
-		{"... and there is no master to report to", evidence{linked: true, noMaster: true}, true, mnode.Unready{}},
-		{"it does not fit the cluster", evidence{linked: true, reported: true, unfit: misfit}, true, misfit},
+		{"never reported, and there is no leader", evidence{linked: true, noMaster: true}, true, mnode.Unready{}},
+		{"it is incompatible with the cluster", evidence{linked: true, reported: true, unfit: misfit}, true, misfit},
 		{"it was emptied", evidence{reported: true, ago: time.Minute, remark: emptied}, false, emptied},
 		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, says("stopped")},
-		{"... and the master knows why", evidence{reported: true, gone: "stopped", remark: emptied}, false, emptied},
-		{"its directory is refused", evidence{reported: true, copy: true}, false, says("stale data directory, see SHOW ALARMS")},
+		{"it has stopped, and the leader has a remark", evidence{reported: true, gone: "stopped", remark: emptied}, false, emptied},
+		{"its directory is stale", evidence{reported: true, copy: true}, false, says("stale data directory, see SHOW ALARMS")},
 	} {
 		if there, why := c.sight.assess(interval); there != c.there || why != c.why {
 			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, there, why, c.there, c.why)

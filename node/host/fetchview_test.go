@@ -54,7 +54,7 @@ func withoutMnode(t *testing.T) (tc *testCluster, a, b, c *testHost) {
 		h.start()
 		tc.until("the host serves", func() bool { return h.Readiness().State == Serving && h.told.Load() != nil })
 	}
-	time.Sleep(10 * time.Second) // fake time: the master has nothing left to push
+	time.Sleep(10 * time.Second) // in fake time; the leader finishes pushing Views
 	return tc, a, b, c
 }
 
@@ -107,7 +107,7 @@ func TestMemberFetchesLostView(t *testing.T) {
 	}
 }
 
-// No host dials a dropped one, so it has to find out by itself.
+// No host dials a dropped host, so it must discover its removal itself.
 func TestDroppedHostWithoutViewIsTold(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, _, c := withoutMnode(t)

@@ -439,8 +439,8 @@ type Hints interface {
 // HintsChanged notifies the host that its Hints have changed.
 func (h *Host) HintsChanged() { h.wakeReconcile.Ring() }
 
-// vanished returns why u appears to have gone after the time heard, or "" if no hint suggests
-// that. Contact after a hint refutes the hint.
+// goneReason returns why u appears to have gone after lastContact, or "" if no hint suggests that.
+// Contact after a hint refutes the hint.
 func (h *Host) vanished(u id.UUID, heard time.Time) string {
 	if h.cfg.Hints == nil {
 		return ""

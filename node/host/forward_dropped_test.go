@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// A statement that a host passes on while it is being dropped ends with a code that sends
-// clients to the next host, and never hides that an earlier try may have run.
+// A statement that a host forwards while it is being dropped fails with a code that sends clients
+// to another host. If an earlier attempt may have run, the error reports an unknown outcome instead.
 func TestForwardOfDroppedHost(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -20,7 +20,7 @@ func TestForwardOfDroppedHost(t *testing.T) {
 		if _, err := a.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("it is in", func() bool { return c.Dnode() == 3 })
+		tc.until("the host has joined", func() bool { return c.Dnode() == 3 })
 		tried, ended := make(chan struct{}, 1), make(chan error, 1)
 		for _, h := range []*testHost{a, b, c} {
 			h.Host.Handle("doubt", func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
@@ -39,13 +39,13 @@ func TestForwardOfDroppedHost(t *testing.T) {
 		if err := a.DropDnode(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("it is refused", func() bool { return len(ended) > 0 })
+		tc.until("the statement is rejected", func() bool { return len(ended) > 0 })
 		if err := <-ended; !outcome.MayBeDone(err) {
-			t.Errorf("after a try that may have run: got %v, want an unknown outcome", err)
+			t.Errorf("after an attempt that may have run: got %v, want an unknown outcome", err)
 		}
 		_, err := c.Forward(t.Context(), id.Mnode, methodView, make([]byte, 8))
 		if err == nil || outcome.Coded(err).Code != mnode.CodeNoDnode {
-			t.Errorf("at the first try: got %#v, want code %#x", err, mnode.CodeNoDnode)
+			t.Errorf("on the first attempt: got %#v, want code %#x", err, mnode.CodeNoDnode)
 		}
 	})
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// A master that is busy has done nothing, this time. If an earlier try may have
-// run, the answer can't be that nothing was done.
+// A busy error means only that this attempt had no effect. If an earlier attempt may have run, the
+// search must continue instead of reporting that nothing was done.
 func TestBusyAfterAnUnknownOutcome(t *testing.T) {
 	for _, refusal := range []error{consensus.ErrBusy, consensus.ErrDiskFull} {
 		_, err := outcome.Decode(1, outcome.Encode(nil, refusal))
 		s := leaderSearch{}
 		if s.retry(err) {
-			t.Errorf("%v: tried again although nothing was done", err)
+			t.Errorf("%v: retried although no attempt had any effect", err)
 		}
 		if !s.retry(consensus.ErrUnknownOutcome) || !s.retry(err) || !s.mayHaveRun {
 			t.Errorf("%v ends the search for an unknown outcome", err)
@@ -24,8 +24,8 @@ func TestBusyAfterAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// A statement about the metadata whose answer is lost comes again under its id, so that
-// the master knows it and does not say that there is nothing left to drop.
+// If the response to a metadata statement is lost, the retry carries the same ID. The leader
+// detects the duplicate instead of reporting that the database does not exist.
 func TestRepeatedStatementIsDoneOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		_, a, b := pair(t)
@@ -38,7 +38,7 @@ func TestRepeatedStatementIsDoneOnce(t *testing.T) {
 		asked.unheard = callPrefix + methodExec
 		asked.mu.Unlock()
 		if err := asked.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
-			t.Errorf("got %v, want that the database is dropped", err)
+			t.Errorf("drop database: got %v, want nil", err)
 		}
 		if asked.mu.Lock(); asked.unheard != "" {
 			t.Error("no answer was lost")

@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// nobody is a network without connections, that notes what others may call.
+// fakeNet is a network without connections that records the registered handlers.
 type nobody struct {
 	Net
 	calls map[string]peer.OpenHandler
@@ -34,7 +34,7 @@ func (n nobody) Handle(method string, run peer.Handler) {
 
 func (n nobody) HandleAll(method string, run peer.OpenHandler) { n.calls[method] = run }
 
-// alone is a host that has no replica and no connection.
+// isolatedHost returns a host that has no replicas and no connections.
 func alone(v *mnode.View) (*Host, nobody) {
 	h, net := hostWith(Config{EndPoint: "a:1"}, v), nobody{calls: map[string]peer.OpenHandler{}}
 	h.net, h.log, h.wakeReconcile = net, slog.New(slog.DiscardHandler), loop.NewBell()
@@ -44,8 +44,8 @@ func alone(v *mnode.View) (*Host, nobody) {
 	return h, net
 }
 
-// FuzzCalls: whatever a member or a guest sends, a host without replicas refuses it, but
-// for a newer view, a member's request for its view, and the question who somebody is.
+// FuzzCalls checks that a host without replicas rejects every call from members and unauthenticated
+// peers, except for a pushed newer View, a member's request for its cached View, and a lookup.
 func FuzzCalls(f *testing.F) {
 	add := func(v any) {
 		b, err := json.Marshal(v)
@@ -70,10 +70,10 @@ func FuzzCalls(f *testing.F) {
 		_, net := alone(&mnode.View{Dnodes: members})
 		for method, run := range net.calls {
 			if method == callPush {
-				continue // the last one: it may say that nobody is a member
+				continue // called last, because the pushed View may remove all members
 			}
 			if method == callPrefix+methodRollCall {
-				continue // it reads no body, and waits for groups that do not run here
+				continue // it ignores the body, and would wait for groups that are not running
 			}
 			req, forwarded := body, strings.HasPrefix(method, callPrefix)
 			if forwarded {
@@ -91,7 +91,7 @@ func FuzzCalls(f *testing.F) {
 	})
 }
 
-// FuzzHear: whatever an mnode master answers to a report, this host can show the cluster.
+// FuzzHear checks that a host can build its Overview after any response to a status report.
 func FuzzHear(f *testing.F) {
 	v := &mnode.View{
 		Index: 3, NextDnode: 3, NextGroup: 2,

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// knock asks a member to let in the host that is at endPoint, as the host h. keyed says
-// that it has proved the joinKey.
+// requestJoin sends a join request for endPoint from h to the member at. keyed is whether h has
+// proved that it has the joinKey.
 func (h *testHost) knock(t *testing.T, at *testHost, endPoint string, keyed bool) (a joinAnswer, err error) {
 	t.Helper()
 	body, err := json.Marshal(joinRequest{endPoint, level.Newest})
@@ -27,8 +27,7 @@ func (h *testHost) knock(t *testing.T, at *testHost, endPoint string, keyed bool
 	return a, err
 }
 
-// The end point of a member is no secret: it must not open the door to that of the
-// cluster.
+// A member's endpoint is public, so claiming it must not give a caller the cluster secret.
 func TestSecretIsNotForUnknownHosts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -36,14 +35,13 @@ func TestSecretIsNotForUnknownHosts(t *testing.T) {
 		stranger.uuid = id.UUID{9}
 		for _, member := range []*testHost{a, b} {
 			if answer, err := stranger.knock(t, a, member.addr, true); err == nil || !strings.Contains(err.Error(), "set fqdn here") {
-				t.Errorf("a stranger that calls itself %s was let in: %v, dnode %d", member.addr, err, answer.Dnode)
+				t.Errorf("an unknown host that claims to be %s was admitted: %v, dnode %d", member.addr, err, answer.Dnode)
 			}
 		}
 	})
 }
 
-// A host that was let in and did not hear the answer, because it or the other
-// one died, knocks again and is let in again.
+// An admitted host may miss the response if either side crashes. A repeated request must succeed.
 func TestKnocksAgain(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, _ := pair(t)
@@ -66,14 +64,14 @@ func TestKnocksAgain(t *testing.T) {
 	})
 }
 
-// Only the directory whose proof was typed is let in, whoever knocks first.
+// Only the directory whose proof the operator entered is admitted, even if another asks first.
 func TestProofOpensToOneDirectory(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, _ := pair(t)
 		stranger, c := tc.addHost(addrC, 9), tc.addHost(addrC, 10)
 		stranger.uuid, c.uuid = id.UUID{9}, id.UUID{10}
 		if _, err := c.knock(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "CREATE DNODE '"+addrC+"' PROOF '"+mnode.Proof(c.uuid)+"'") {
-			t.Errorf("who knocks before anything was typed is told %v", err)
+			t.Errorf("join before CREATE DNODE: got %v", err)
 		}
 		n, err := a.CreateDnode(t.Context(), addrC, mnode.Proof(c.uuid))
 		if err != nil {
@@ -81,17 +79,17 @@ func TestProofOpensToOneDirectory(t *testing.T) {
 		}
 		for _, keyed := range []bool{false, true} {
 			if answer, err := stranger.knock(t, a, addrC, keyed); err == nil {
-				t.Errorf("a stranger became dnode %d", answer.Dnode)
+				t.Errorf("an unknown host became dnode %d", answer.Dnode)
 			}
 		}
 		if answer, err := c.knock(t, a, addrC, false); err != nil || answer.Dnode != n {
-			t.Errorf("the host that was meant: dnode %d, %v", answer.Dnode, err)
+			t.Errorf("the host with the proof: dnode %d, %v", answer.Dnode, err)
 		}
 	})
 }
 
-// A dropped host still knows the secret. It may change nothing, and is not told the next
-// one.
+// A dropped host still has the cluster secret. It must not be able to change anything, or to learn
+// the next secret.
 func TestDroppedHostMayAskNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, _ := pair(t)
@@ -100,7 +98,7 @@ func TestDroppedHostMayAskNothing(t *testing.T) {
 		if _, err := a.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("it is in", func() bool { return c.Dnode() == 3 })
+		tc.until("the host has joined", func() bool { return c.Dnode() == 3 })
 		ask := func(method string) error {
 			reply, err := c.call(t.Context(), a, callPrefix+method, make([]byte, 12), peer.Remote{Cluster: 1})
 			if err == nil {
@@ -108,11 +106,11 @@ func TestDroppedHostMayAskNothing(t *testing.T) {
 			}
 			return err
 		}
-		tc.until("it is heard", func() bool { return ask(methodView) == nil })
+		tc.until("its calls are accepted", func() bool { return ask(methodView) == nil })
 		if err := a.DropDnode(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("it is out", func() bool { d, _ := a.View().Dnode(3); return d.Dropped })
+		tc.until("the host is dropped", func() bool { d, _ := a.View().Dnode(3); return d.Dropped })
 		for _, method := range []string{methodView, methodExec} {
 			if err := ask(method); err == nil || !strings.Contains(err.Error(), "was dropped") {
 				t.Errorf("%s of a dropped host: %v", method, err)
@@ -125,7 +123,7 @@ func TestDroppedHostMayAskNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := c.call(t.Context(), a, callPush, forged, peer.Remote{Cluster: 1}); err == nil || a.View().Index == v.Index {
-			t.Errorf("a dropped host says what the metadata are: %v", err)
+			t.Errorf("a View pushed by a dropped host was accepted: %v", err)
 		}
 	})
 }

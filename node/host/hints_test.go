@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// heard is what gossip tells in these tests.
+// fakeHints implements Hints with fixed values.
 type heard struct {
 	endPoint string
 	since    time.Time
@@ -27,7 +27,7 @@ func hostWith(cfg Config, v *mnode.View) *Host {
 	return h
 }
 
-// TestAddrs: where another member is dialled, whoever of the two has moved.
+// TestAddrs checks the addresses at which another member is dialled after either host has moved.
 func TestAddrs(t *testing.T) {
 	v := &mnode.View{Dnodes: []mnode.Dnode{
 		{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}, {ID: 3, EndPoint: "c:1", UUID: id.UUID{3}},
@@ -36,13 +36,13 @@ func TestAddrs(t *testing.T) {
 		name, own, first, second, heard string
 		want                            []string
 	}{
-		{"nobody has moved", "a:1", "a:1", "b:1", "", []string{"b:1"}},
-		{"heard where it was", "a:1", "a:1", "b:1", "b:1", []string{"b:1"}},
-		{"heard elsewhere", "a:1", "a:1", "b:1", "b:2", []string{"b:2", "b:1"}},
+		{"no host has moved", "a:1", "a:1", "b:1", "", []string{"b:1"}},
+		{"hint has the old address", "a:1", "a:1", "b:1", "b:1", []string{"b:1"}},
+		{"hint has a new address", "a:1", "a:1", "b:1", "b:2", []string{"b:2", "b:1"}},
 		{"both have moved", "a:2", "a:2", "b:2", "", []string{"b:1", "b:2"}},
 		{"firstEp is another member", "a:1", "c:1", "", "", []string{"b:1"}},
 		{"the two have swapped", "b:1", "a:1", "b:1", "", []string{"a:1"}},
-		{"heard where a third was", "a:1", "a:1", "", "c:1", []string{"c:1", "b:1"}},
+		{"hint has a third host's old address", "a:1", "a:1", "", "c:1", []string{"c:1", "b:1"}},
 	} {
 		h := hostWith(Config{EndPoint: c.own, FirstEP: c.first, SecondEP: c.second, Hints: heard{endPoint: c.heard}}, v)
 		if got := h.Addrs(v.Dnodes[1]); !slices.Equal(got, c.want) {
@@ -52,14 +52,14 @@ func TestAddrs(t *testing.T) {
 	h := hostWith(Config{EndPoint: "a:2", FirstEP: "a:1"}, v)
 	h.others.Store(&[]string{"b:2", "c:1"})
 	if got, want := h.Addrs(v.Dnodes[1]), []string{"b:1", "a:1", "b:2"}; !slices.Equal(got, want) {
-		t.Errorf("told by the arbitrator: %q, want %q", got, want)
+		t.Errorf("with endpoints from the arbitrator: %q, want %q", got, want)
 	}
 	if got := hostWith(Config{EndPoint: "a:1", FirstEP: "a:1"}, v).Addrs(v.Dnodes[1]); !slices.Equal(got, []string{"b:1"}) {
 		t.Errorf("without hints: %q", got)
 	}
 }
 
-// TestVanished: a hint counts until the host is heard again.
+// A hint applies until the next contact with the host.
 func TestVanished(t *testing.T) {
 	now := time.Unix(100, 0)
 	for _, c := range []struct {
@@ -71,7 +71,7 @@ func TestVanished(t *testing.T) {
 		{"no hints at all", nil, now, ""},
 		{"nothing is known", heard{}, now, ""},
 		{"gone after its last report", heard{since: now, why: "it does not answer"}, now.Add(-time.Second), "it does not answer"},
-		{"heard after the hint", heard{since: now, why: "it does not answer"}, now.Add(time.Second), ""},
+		{"contact after the hint", heard{since: now, why: "it does not answer"}, now.Add(time.Second), ""},
 	} {
 		if got := hostWith(Config{Hints: c.hints}, &mnode.View{}).vanished(id.UUID{2}, c.heard); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
@@ -79,7 +79,7 @@ func TestVanished(t *testing.T) {
 	}
 }
 
-// wanted is a network that only notes whom it is to keep connections to.
+// peerRecorder is a network that only records the peers that it is given.
 type wanted struct {
 	Net
 	peers []peer.Peer
@@ -87,15 +87,15 @@ type wanted struct {
 
 func (w *wanted) SetPeers(peers []peer.Peer) { w.peers = peers }
 
-// TestSurvivorKeepsToTheArbitrator: a host alone needs no vote, and dials nobody for
-// one. One that went on alone must be seen, so that no other one does.
+// A single host needs no vote and does not dial the arbitrator. The survivor of a recovery does, so
+// that the arbitrator permits no second recovery.
 func TestSurvivorKeepsToTheArbitrator(t *testing.T) {
 	v := &mnode.View{Arbitrator: mnode.Arbitrator{EndPoint: "w:1", UUID: id.UUID{9}}, Dnodes: []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}}}
 	w := &wanted{}
 	h := hostWith(Config{}, v)
 	h.net = w
 	if h.applyPeers(v); len(w.peers) > 0 {
-		t.Errorf("a host alone dials %+v", w.peers)
+		t.Errorf("a single host dials %+v", w.peers)
 	}
 	h.record.now.Store(&contents{Identity: h.record.Identity(), Recovery: &Recovery{Done: true}})
 	if h.applyPeers(v); len(w.peers) != 1 || w.peers[0].UUID != v.Arbitrator.UUID {

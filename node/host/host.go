@@ -40,9 +40,9 @@ type Config struct {
 	Version          string      // for display only
 	Cores            int         // for display only
 	// Stale returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
-	// Lineages.Stale. If Copy is nil, no directory counts as stale.
+	// Lineages.Stale. If the field is nil, no directory counts as stale.
 	Stale func(u id.UUID) error
-	// FillReport sets the fields of a report that describe the machine: its disk, Room,
+	// FillReport sets the fields of a report that describe the machine: its disk, DiskPressure,
 	// Quota, Scrub and Findings. It must not block. If it is nil, they stay zero.
 	FillReport func(r *mnode.Report)
 	// Balance holds this host's load balancing settings.

@@ -21,24 +21,24 @@ func TestHostsFoundAndJoinACluster(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
 		a, b := tc.addHost(addrA, 1), tc.addHost(addrB, 2)
-		b.start() // nobody is there to let it in yet
+		b.start() // no host is running to admit it yet
 		a.start()
 		tc.until("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
-		time.Sleep(5*time.Second + 300*time.Millisecond) // the master has just ticked
+		time.Sleep(5*time.Second + 300*time.Millisecond) // just after a tick of the leader
 		if got := b.Dnode(); got != 0 {
 			t.Fatalf("b is dnode %d before CREATE DNODE", got)
 		}
 		if n, err := a.CreateDnode(t.Context(), addrB, ""); err != nil || n != 2 {
 			t.Fatalf("create dnode: got %d, %v, want 2", n, err)
 		}
-		if took := tc.until("b is in", func() bool { return b.Dnode() == 2 }); took > time.Second {
-			t.Errorf("b was let in after %v, want at most 1s", took)
+		if took := tc.until("b has joined", func() bool { return b.Dnode() == 2 }); took > time.Second {
+			t.Errorf("b was admitted after %v, want at most 1s", took)
 		}
-		took := tc.until("both vote for the metadata, and the arbitrator", func() bool { return votes(b, id.Mnode) == 3 })
+		took := tc.until("both hosts and the arbitrator vote in the mnode", func() bool { return votes(b, id.Mnode) == 3 })
 		if took > 600*time.Millisecond {
-			t.Errorf("the metadata was on both and the arbitrator %v after b was in, want well under 1s", took)
+			t.Errorf("the mnode had three voters %v after b joined, want well under 1s", took)
 		}
-		tc.until("record says so", func() bool {
+		tc.until("the View shows three voters", func() bool {
 			g, _ := b.View().Group(id.Mnode)
 			return len(g.Members) == 3 && !g.Members[1].Joining && !g.Members[2].Joining
 		})
@@ -46,7 +46,7 @@ func TestHostsFoundAndJoinACluster(t *testing.T) {
 		if len(o.Mnodes) != 2 || o.Arbitrator == nil {
 			t.Errorf("b shows mnodes %+v, arbitrator %+v", o.Mnodes, o.Arbitrator)
 		}
-		tc.until("b shows everybody as ready", func() bool {
+		tc.until("b shows all machines as ready", func() bool {
 			o := b.Overview()
 			return o.Dnodes[0].Status == DnodeReady && o.Dnodes[1].Status == DnodeReady && o.Arbitrator.Status == DnodeReady &&
 				o.Mnodes[0].Role == consensus.RoleMaster && o.Mnodes[1].Role == consensus.RoleSlave && o.Alive == 1
@@ -74,7 +74,7 @@ func TestDatabaseLivesAndDies(t *testing.T) {
 		}
 		write(t, b, db.Groups[0], "one")
 		write(t, a, db.Groups[0], "two")
-		tc.until("both have it", func() bool {
+		tc.until("both have the rows", func() bool {
 			return strings.Join(rows(a, db.Groups[0]), " ") == "one two" && strings.Join(rows(b, db.Groups[0]), " ") == "one two"
 		})
 		if err := b.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
@@ -91,7 +91,7 @@ func TestDatabaseLivesAndDies(t *testing.T) {
 	})
 }
 
-// A script types CREATE DNODE and CREATE DATABASE in one breath.
+// A script runs CREATE DATABASE immediately after CREATE DNODE.
 func TestDatabaseWaitsForANewDnode(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
@@ -101,14 +101,14 @@ func TestDatabaseWaitsForANewDnode(t *testing.T) {
 		outOfDnodes := &mnode.Error{Code: mnode.CodeOutOfDnodes}
 		start := time.Now()
 		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, outOfDnodes) || time.Since(start) > time.Second {
-			t.Fatalf("with nobody to wait for: got %v after %v", err, time.Since(start))
+			t.Fatalf("with no pending dnode: got %v after %v", err, time.Since(start))
 		}
 		if _, err := a.CreateDnode(t.Context(), addrB, ""); err != nil {
 			t.Fatal(err)
 		}
 		err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), "")
 		if !errors.Is(err, outOfDnodes) || !strings.Contains(err.Error(), "dnode 2 (b:6030)") {
-			t.Fatalf("while b is not there: got %v, want that dnode 2 has not reported", err)
+			t.Fatalf("before b starts: got %v, want an error that names dnode 2", err)
 		}
 		b.start()
 		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); err != nil {
@@ -117,8 +117,8 @@ func TestDatabaseWaitsForANewDnode(t *testing.T) {
 	})
 }
 
-// A database does not wait for who is away: it begins on who answers, says that it is
-// less safe, and gets the rest by itself.
+// CREATE DATABASE does not wait for an offline machine. The database starts on the reachable ones,
+// reports reduced safety, and adds the missing members automatically.
 func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
 	for _, away := range []string{"the other host", "the arbitrator"} {
 		t.Run(away, func(t *testing.T) {
@@ -141,7 +141,7 @@ func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
 				db, _ := a.View().Database("demo")
 				write(t, a, db.Groups[0], "one")
 				if away == "the other host" {
-					tc.until("it says that a replica is missing", func() bool {
+					tc.until("a replica is shown as missing", func() bool {
 						o := a.Overview()
 						return len(o.Groups) > 0 && o.Groups[len(o.Groups)-1].Missing == 1 && o.Mode() == consensus.ModeAsync
 					})
@@ -159,8 +159,8 @@ func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
 	}
 }
 
-// A host that still has the groups of a database that was dropped, and perhaps made anew, is
-// told at once that they are gone.
+// A request to a group of a dropped database fails promptly. A host may still refer to such a group
+// after the database was dropped and perhaps recreated.
 func TestForwardToADroppedGroup(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		_, a, b := pair(t)
@@ -178,7 +178,7 @@ func TestForwardToADroppedGroup(t *testing.T) {
 	})
 }
 
-// registerToy offers a write to a toy shard on every host, as node/query does.
+// registerWriteHandler registers a method on h that writes to a fakeShard, as node/query does.
 func registerToy(h *testHost) {
 	h.Host.Handle("toy.write", func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		answer, err := h.groups.Propose(ctx, g, body)
@@ -224,11 +224,11 @@ func TestServiceGoesOnWhenTheMasterDies(t *testing.T) {
 			return o.Dnodes[0].Status == DnodeOffline && o.Master == 2 && o.Mnodes[0].Role == consensus.RoleOffline && o.Alive == 2
 		})
 		a.start()
-		tc.until("a has what it missed", func() bool {
+		tc.until("a has caught up", func() bool {
 			_, ok := a.View().DnodeAt(addrC)
 			return ok && strings.Join(rows(a, db.Groups[0]), " ") == "before after"
 		})
-		tc.until("all is well", func() bool {
+		tc.until("the cluster is healthy", func() bool {
 			o := a.Overview()
 			return o.Dnodes[0].Status == DnodeReady && o.Dnodes[1].Status == DnodeReady && len(o.Groups) == 1 && o.Groups[0].Onlines == 2
 		})
@@ -246,9 +246,9 @@ func TestWithoutAMasterThereIsStillAnAnswer(t *testing.T) {
 		defer cancel()
 		var none *outcome.NoMasterError
 		if _, err := b.CreateDnode(ctx, addrC, ""); !errors.As(err, &none) || !none.CutOff {
-			t.Errorf("got %v, want that b is cut off", err)
+			t.Errorf("got %v, want a NoMasterError with CutOff", err)
 		}
-		tc.until("b says what it knows", func() bool {
+		tc.until("b shows the outage", func() bool {
 			o := b.Overview()
 			return o.Alive == 0 && o.Master == 0 && o.Dnodes[0].Status == DnodeOffline && o.Dnodes[1].Status == DnodeReady
 		})
@@ -268,7 +268,7 @@ func TestDatabaseIsFinishedByAnotherMaster(t *testing.T) {
 			if err := <-done; err != nil {
 				t.Errorf("killed after %d steps: %v", n, err)
 			}
-			tc.until("everybody has it", func() bool {
+			tc.until("all groups are on both hosts", func() bool {
 				o := a.Overview()
 				ok := len(o.Groups) == 3
 				for _, g := range o.Groups {
@@ -280,8 +280,7 @@ func TestDatabaseIsFinishedByAnotherMaster(t *testing.T) {
 	}
 }
 
-// A replica whose log is lost is not made again: it would vote as if it knew
-// nothing (R40).
+// A replica whose WAL is lost is not recreated, because it would vote without its history (R40).
 func TestLostReplicaIsNotMadeAgain(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -289,7 +288,7 @@ func TestLostReplicaIsNotMadeAgain(t *testing.T) {
 		b.kill()
 		b.disk = waltest.NewDisk(99)
 		b.start()
-		tc.until("b says so", func() bool {
+		tc.until("b reports the lost replica", func() bool {
 			for _, g := range a.Overview().Groups {
 				if len(g.Members) == 2 && strings.Contains(g.Members[0].Fault+g.Members[1].Fault, "missing from the WAL") {
 					return true
@@ -299,7 +298,7 @@ func TestLostReplicaIsNotMadeAgain(t *testing.T) {
 		})
 		time.Sleep(10 * time.Second)
 		if stored, err := b.groups.Stored(); err != nil || len(stored) != 0 {
-			t.Errorf("b has made %+v, %v", stored, err)
+			t.Errorf("b has recreated %+v, %v", stored, err)
 		}
 	})
 }
@@ -337,7 +336,7 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 			d := a.Overview().Dnodes[1]
 			return d.Status == DnodeOffline && d.Reason == "cfg parameters inconsistent: arbitrator 'elsewhere:6042' (master: 'w:6042')"
 		})
-		// Its replicas serve and vote all the same, as both hosts say.
+		// Its replicas still serve and vote, and both hosts show that.
 		safe := func(h *testHost) bool {
 			o := h.Overview()
 			return o.Mode() == consensus.ModeSync && o.Metadata.Onlines == 2 && len(o.Losses()) > 1 &&
@@ -352,16 +351,16 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 			}
 		}
 		b.kill()
-		tc.until("its settings do not hide its death", func() bool { return finds(a, alarm.HostOffline, addrB) })
+		tc.until("the host is shown as offline despite its settings", func() bool { return finds(a, alarm.HostOffline, addrB) })
 	})
 }
 
-// Whatever decodeRecord accepts names somebody.
+// FuzzDecodeRecord checks that every accepted record has a UUID.
 func FuzzDecodeRecord(f *testing.F) {
 	f.Add([]byte(`{"Identity":{"UUID":"0a000000000000000000000000000000"},"Starts":{"Boot":1,"Nonce":7,"Sequence":0}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := decodeRecord(b); err == nil && c.Identity.UUID.IsZero() {
-			t.Fatal("a record of nobody")
+			t.Fatal("accepted a record without a UUID")
 		}
 	})
 }
@@ -373,7 +372,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "in use") {
-		t.Errorf("second process: got %v, want that it is in use", err)
+		t.Errorf("second process: got %v, want an in-use error", err)
 	}
 	was := r.Identity()
 	if err := r.Begin(7); err != nil {
@@ -387,7 +386,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := again.Begin(6); err == nil || !strings.Contains(err.Error(), "part of the data directory is stale") {
-		t.Errorf("a log that is older than the record: %v", err)
+		t.Errorf("WAL older than the record: %v", err)
 	}
 	if err := again.Begin(8); err != nil {
 		t.Fatal(err)
@@ -410,8 +409,8 @@ func TestOneProcessPerDirectory(t *testing.T) {
 	}
 }
 
-// A cut between the hosts leaves one of them with everything; the other refuses
-// in time, and a statement that it could not place is not run later.
+// After a partition, one host keeps serving. The other rejects statements in time, and a statement
+// that it could not forward is not run later.
 func TestCutBetweenHosts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -427,9 +426,9 @@ func TestCutBetweenHosts(t *testing.T) {
 		defer cancel()
 		var none *outcome.NoMasterError
 		if _, err := b.Forward(ctx, db.Groups[0], "toy.write", []byte("refused")); !errors.As(err, &none) || !none.CutOff {
-			t.Errorf("got %v, want that b is cut off", err)
+			t.Errorf("got %v, want a NoMasterError with CutOff", err)
 		} else if errors.Is(err, consensus.ErrUnknownOutcome) {
-			t.Errorf("got %v, want that nothing was done", err)
+			t.Errorf("got %v, want an error with a known outcome", err)
 		}
 		tc.until("b shows a as offline", func() bool {
 			o := b.Overview()
@@ -438,7 +437,7 @@ func TestCutBetweenHosts(t *testing.T) {
 		tc.mu.Lock()
 		clear(tc.cut)
 		tc.mu.Unlock()
-		tc.until("b has what was kept", func() bool { return strings.Join(rows(b, db.Groups[0]), " ") == "kept" })
+		tc.until("b has the acknowledged write", func() bool { return strings.Join(rows(b, db.Groups[0]), " ") == "kept" })
 		time.Sleep(5 * time.Second)
 		if got := rows(a, db.Groups[0]); len(got) != 1 {
 			t.Errorf("a has %v: a refused statement was run later", got)
@@ -446,7 +445,7 @@ func TestCutBetweenHosts(t *testing.T) {
 	})
 }
 
-// A host at another address is the same member: its directory says so.
+// A host that moves to another address stays the same member, because its directory identifies it.
 func TestMemberMoves(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -464,7 +463,7 @@ func TestMemberMoves(t *testing.T) {
 	})
 }
 
-// A dropped dnode is out, and can't come back with what it has (A28).
+// A dropped dnode cannot rejoin with its old directory (A28).
 func TestDroppedDnodeStaysOut(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -491,8 +490,8 @@ func TestDroppedDnodeStaysOut(t *testing.T) {
 	})
 }
 
-// With three hosts the metadata is on all of them and the arbitrator is out of
-// it; a host forwards what it has no replica of.
+// With three hosts, each has a replica of the metadata and the arbitrator has no vote in it. A host
+// forwards requests for groups of which it has no replica.
 func TestThreeHosts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -532,8 +531,8 @@ func TestThreeHosts(t *testing.T) {
 	})
 }
 
-// A forwarded call ends as soon as another host is seen to lead (R46), not when
-// the frozen one answers.
+// A forwarded call is redirected as soon as another host is known to lead (R46). It does not wait
+// for the frozen leader.
 func TestForwardLeavesAFormerLeader(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -547,7 +546,7 @@ func TestForwardLeavesAFormerLeader(t *testing.T) {
 		frozen := make(chan struct{})
 		defer close(frozen)
 		leader.Host.Handle("toy.write", func(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
-			select { // takes the request and says nothing more
+			select { // accept the request and never respond
 			case <-frozen:
 			case <-ctx.Done():
 			}

@@ -134,8 +134,8 @@ func (h *Host) callUnauthenticated(ctx context.Context, addr string, admission p
 	return nil
 }
 
-// join sends join requests to helpers until one of them admits this host. It logs once the
-// statement that an operator must run.
+// join sends join requests to seeds until one of them admits this host. It logs once the statement
+// that an operator must run.
 func (h *Host) join(ctx context.Context, helpers []string) error {
 	said, log := map[string]string{}, loglimit.New(h.log)
 	for {
@@ -169,8 +169,8 @@ func (h *Host) admission() string {
 	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, mnode.ProofClause(h.cfg.EndPoint, h.Self()))
 }
 
-// logNotAdmitted logs why this host has not been admitted and updates its readiness. said holds the
-// last error from each address, to suppress repeats.
+// logNotAdmitted logs why this host has not been admitted and updates its readiness. logged holds
+// the last error from each address, to suppress repeats.
 func (h *Host) logNotAdmitted(log *slog.Logger, said map[string]string, addr string, err error) {
 	text := err.Error()
 	if said[addr] == text {

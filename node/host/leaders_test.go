@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// A host without a replica asks the leader first, and does not wait for one that has frozen.
+// A host without a replica tries the cached leader first, and does not wait for a frozen one.
 func TestForwardWithoutAReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -19,7 +19,7 @@ func TestForwardWithoutAReplica(t *testing.T) {
 		if _, err := a.CreateDnode(t.Context(), c.addr, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the third host is in", func() bool {
+		tc.until("the third host has joined", func() bool {
 			g, _ := c.View().Group(id.Mnode)
 			return len(g.Data()) == 3
 		})

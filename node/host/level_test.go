@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// A program does not start in a directory whose level it lacks.
+// A binary refuses to open a directory with a feature level that it does not support.
 func TestRecordRefusesOlderPrograms(t *testing.T) {
 	dir := t.TempDir()
 	raise := func(l level.Level) {
@@ -52,7 +52,7 @@ func TestRecordRefusesOlderPrograms(t *testing.T) {
 	}
 }
 
-// arbitratorAt is a network on which an arbitrator with a program of some level answers.
+// arbitratorAt is a network with one connected arbitrator at the given feature level.
 type arbitratorAt struct {
 	nobody
 	uuid  id.UUID
@@ -63,7 +63,7 @@ func (a arbitratorAt) Links() []peer.Link {
 	return []peer.Link{{Remote: peer.Remote{UUID: a.uuid, Level: a.level}, State: peer.LinkUp}}
 }
 
-// Nothing waits for an arbitrator that was not upgraded, so its row says so.
+// An outdated arbitrator blocks nothing, so its status row must point out the missing upgrade.
 func TestOlderArbitratorIsShown(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
 	hosts := map[id.Host]hostStatus{1: {online: true, report: mnode.Report{Arbitrator: arb.UUID}}}

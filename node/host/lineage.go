@@ -31,7 +31,7 @@ const (
 // Lineages records the last seen start and WAL sequence number of each peer's directory,
 // including the arbitrator's, in order to detect a stale directory when it connects (R30, R42).
 //
-// Verify, Heard and Copy are safe for concurrent use and do no disk I/O.
+// Verify, ObserveSequence and Stale are safe for concurrent use and do no disk I/O.
 type Lineages struct {
 	path string
 	log  *slog.Logger
@@ -150,8 +150,8 @@ func (s *Lineages) Stale(u id.UUID) error {
 // LinkLost makes Run save at once, because the disconnected peer may return with a stale directory.
 func (s *Lineages) LinkLost() { s.wake.Ring() }
 
-// Run periodically announces this host's WAL sequence number by calling tell, and saves those of
-// the peers. When ctx ends, it does both once more and returns.
+// Run periodically announces this host's WAL sequence number by calling announce, and saves those
+// of the peers. When ctx ends, it does both once more and returns.
 func (s *Lineages) Run(ctx context.Context, sequence func() uint64, tell func(sequence uint64)) error {
 	tick := time.NewTicker(lineagesEvery)
 	defer tick.Stop()

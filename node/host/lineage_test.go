@@ -18,8 +18,8 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// What was seen is kept over a restart: by the rhythm, on a lost link and at the
-// end. What was heard since is not.
+// Lineages are saved periodically, when a link is lost, and at shutdown. A restart loses only the
+// sequence numbers that were observed since the last save.
 func TestLineagesAreKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, other := t.TempDir(), id.UUID{2}
@@ -42,11 +42,11 @@ func TestLineagesAreKept(t *testing.T) {
 			synctest.Wait()
 			again := OpenLineages(dir, quiet)
 			if err := again.Verify(1, other, first.Next(22, want)); err != nil {
-				t.Errorf("%s: the true directory: %v", when, err)
+				t.Errorf("%s: the current directory is rejected: %v", when, err)
 			}
 			again = OpenLineages(dir, quiet)
 			if err := again.Verify(1, other, first.Next(22, want-1)); err == nil || again.Stale(other) == nil {
-				t.Errorf("%s: a copy at %d passes", when, want-1)
+				t.Errorf("%s: a stale directory at %d is accepted", when, want-1)
 			}
 		}
 		time.Sleep(lineagesEvery)
@@ -64,12 +64,12 @@ func TestLineagesAreKept(t *testing.T) {
 		<-ended
 		remembers("after the end", 10)
 		if len(told) != 1 || told[0] != 3 {
-			t.Errorf("told %v, want the last number only", told)
+			t.Errorf("announced %v, want only the last number", told)
 		}
 	})
 }
 
-// A directory is refused as long as it offers an old copy.
+// A peer is rejected only for as long as it presents a stale directory.
 func TestCopyIsForgotten(t *testing.T) {
 	s, other := OpenLineages(t.TempDir(), quiet), id.UUID{2}
 	first := peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 21, Sequence: 5}}
@@ -83,7 +83,7 @@ func TestCopyIsForgotten(t *testing.T) {
 	}
 }
 
-// A damaged file is reported and stops nobody.
+// A damaged file is logged, and does not cause peers to be rejected.
 func TestDamagedLineages(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, lineagesName), []byte("TARSEEN1 and nothing that fits"), 0o600); err != nil {
@@ -99,7 +99,7 @@ func TestDamagedLineages(t *testing.T) {
 	}
 }
 
-// FuzzDecodeLineages: what is decoded remembers somebody.
+// FuzzDecodeLineages checks that every decoded entry accepts its own start.
 func FuzzDecodeLineages(f *testing.F) {
 	f.Add([]byte(`[{"UUID":"0a000000000000000000000000000000","Boot":1,"Nonce":2,"Sequence":3,"Highest":4}]`))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -115,7 +115,7 @@ func FuzzDecodeLineages(f *testing.F) {
 	})
 }
 
-// A disk that takes nothing for hours is two lines in the log, not one every 5 s.
+// A long disk failure causes two log lines, not one every 5 s.
 func TestLineagesThatCanNotBeKeptAreSaidOnce(t *testing.T) {
 	var out bytes.Buffer
 	s := OpenLineages(t.TempDir(), slog.New(slog.NewTextHandler(&out, nil)))
@@ -134,6 +134,6 @@ func TestLineagesThatCanNotBeKeptAreSaidOnce(t *testing.T) {
 		s.save()
 	}
 	if n := strings.Count(out.String(), "\n"); n != 2 {
-		t.Errorf("%d lines once it is kept again, want 2:\n%s", n, &out)
+		t.Errorf("%d lines after saving succeeds again, want 2:\n%s", n, &out)
 	}
 }

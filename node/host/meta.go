@@ -167,7 +167,7 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 }
 
 // CreateDnode admits the host at endPoint whose directory matches proof. If no proof is required
-// (see proved), the host need not be running yet.
+// (see checkProof), the host need not be running yet.
 func (h *Host) CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error) {
 	if err := h.checkProof(endPoint, proof); err != nil {
 		return 0, err

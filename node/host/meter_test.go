@@ -15,13 +15,13 @@ func TestMeter(t *testing.T) {
 		upToDate    bool
 		least, most uint64
 	}{
-		{"a replay is no load", 10, 1 << 30, false, 0, 0},
-		{"nor is its end", 1, 1 << 30, true, 0, 0},
-		{"the first second tells the rate", 1, 1000, true, 1000, 1000},
-		{"which stays", 3600, 1000, true, 1000, 1000},
-		{"ten times as much for ten seconds is no heat", 10, 10_000, true, 1050, 1150},
-		{"for half an hour it is", 1800, 10_000, true, 8500, 9000},
-		{"and fades", 3600, 0, true, 100, 200},
+		{"replay is not counted", 10, 1 << 30, false, 0, 0},
+		{"the end of replay is not counted", 1, 1 << 30, true, 0, 0},
+		{"the first second sets the rate", 1, 1000, true, 1000, 1000},
+		{"a constant rate is stable", 3600, 1000, true, 1000, 1000},
+		{"a tenfold burst of ten seconds has little effect", 10, 10_000, true, 1050, 1150},
+		{"a tenfold rate for half an hour dominates", 1800, 10_000, true, 8500, 9000},
+		{"the rate decays", 3600, 0, true, 100, 200},
 	} {
 		for range step.seconds {
 			r = reading{at: r.at.Add(time.Second), applied: r.applied + step.perSecond, upToDate: step.upToDate}

@@ -8,36 +8,36 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// says reports whether a host that is in no cluster says a text.
+// readinessContains reports whether h is not serving and its readiness error contains text.
 func (h *testHost) says(text string) bool {
 	err := h.Readiness().Err()
 	return err != nil && strings.Contains(err.Error(), text)
 }
 
-// A third machine has the configuration of the first, its name included. It says so,
-// and never asks for that one's place: not even while the first is down.
+// A third machine has a copy of the first one's configuration, including its name. It reports the
+// problem and never asks to replace the first host, even while that host is down.
 func TestCopiedConfiguration(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
 		c := tc.addHost(addrC, 9)
 		c.edit = func(cfg *Config) { cfg.EndPoint = addrA }
 		c.start()
-		tc.until("it says what is wrong", func() bool { return c.says("dnode 1 of cluster") && c.says("set fqdn here") })
+		tc.until("the host reports the name conflict", func() bool { return c.says("dnode 1 of cluster") && c.says("set fqdn here") })
 		if err := b.RestoreDnode(t.Context(), 1, ""); err == nil || !strings.Contains(err.Error(), "nothing to restore") {
-			t.Errorf("restore of a host that is well: got %v", err)
+			t.Errorf("restore of a healthy host: got %v", err)
 		}
 		a.kill()
 		time.Sleep(10 * time.Second)
 		if !c.says("set fqdn here") || b.Overview().Dnodes[0].Cause == mnode.NewDirectory {
-			t.Errorf("while the first host is down: it says %v, the other host %q", c.Readiness().Err(), b.Overview().Dnodes[0].Reason)
+			t.Errorf("while the first host is down: the third reports %v, the second %q", c.Readiness().Err(), b.Overview().Dnodes[0].Reason)
 		}
 		a.start()
 		tc.until("the first host is back", func() bool { return settled(a) && votes(b, 1) == 3 })
 	})
 }
 
-// The same, and its network does not lead to the first machine: a member tells who
-// has the name.
+// This is like TestCopiedConfiguration, but the third machine cannot reach the first. Another
+// member reports which dnode has the name.
 func TestNameOfAMember(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, _, b := pair(t)
@@ -47,16 +47,16 @@ func TestNameOfAMember(t *testing.T) {
 		tc.cut[[2]string{addrA, addrC}], tc.cut[[2]string{addrC, addrA}] = true, true
 		tc.mu.Unlock()
 		c.start()
-		tc.until("it says what is wrong", func() bool { return c.says("dnode 1 runs at a:6030") && c.says("set fqdn here") })
+		tc.until("the host reports the name conflict", func() bool { return c.says("dnode 1 runs at a:6030") && c.says("set fqdn here") })
 		time.Sleep(5 * time.Second)
 		if d := b.Overview().Dnodes[0]; d.Status != DnodeReady {
-			t.Errorf("the true host is shown as %s, %s", d.Status, d.Reason)
+			t.Errorf("the real host is shown as %s, %s", d.Status, d.Reason)
 		}
 	})
 }
 
-// Both hosts have themselves as firstEp: neither bootstraps a cluster. If they could not
-// tell then, each says later that there are two.
+// If both hosts have themselves as firstEp, neither bootstraps a cluster. If they cannot reach each
+// other at that time, each later reports that there are two clusters.
 func TestTwoFirstHosts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
@@ -70,13 +70,13 @@ func TestTwoFirstHosts(t *testing.T) {
 			tc.cut[[2]string{addrA, addrB}], tc.cut[[2]string{addrB, addrA}] = cut, cut
 		}
 		a.start()
-		tc.until("the one waits for the arbitrator", func() bool { return a.says("is waiting for the arbitrator") })
+		tc.until("a waits for the arbitrator", func() bool { return a.says("is waiting for the arbitrator") })
 		b.start()
-		tc.until("the other has met it", func() bool { return b.says("same firstEp") })
+		tc.until("b reports the conflict", func() bool { return b.says("same firstEp") })
 		tc.mu.Lock()
 		tc.arb.up = true
 		tc.mu.Unlock()
-		tc.until("both say so", func() bool { return a.says("same firstEp") && b.says("same firstEp") })
+		tc.until("both report the conflict", func() bool { return a.says("same firstEp") && b.says("same firstEp") })
 		time.Sleep(10 * time.Second)
 		if a.Dnode()+b.Dnode() != 0 {
 			t.Error("a cluster was bootstrapped")
@@ -89,10 +89,10 @@ func TestTwoFirstHosts(t *testing.T) {
 		tc.until("each has bootstrapped one", func() bool { return a.Dnode() == 1 && b.Dnode() == 1 })
 		apart(false)
 		met := func(h *testHost) bool { return len(h.Overview().UnknownHosts) > 0 }
-		if took := tc.until("both know", func() bool { return met(a) && met(b) }); took > unknownHostsEvery+time.Second {
+		if took := tc.until("both detect the other cluster", func() bool { return met(a) && met(b) }); took > unknownHostsEvery+time.Second {
 			t.Errorf("it took %v", took)
 		}
 		b.kill()
-		tc.until("it is over", func() bool { return !met(a) })
+		tc.until("a no longer reports the other cluster", func() bool { return !met(a) })
 	})
 }

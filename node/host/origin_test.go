@@ -10,7 +10,7 @@ import (
 )
 
 func TestOriginIsKnownBeforeTheViewHasIt(t *testing.T) {
-	lost := &mnode.View{Index: 90, Level: level.Newest} // as the lost master has pushed it
+	lost := &mnode.View{Index: 90, Level: level.Newest} // the last View that the lost leader pushed
 	recovered := &mnode.View{Index: 80, Level: level.Newest, History: lost.NextHistory()}
 	for name, learn := range map[string]func(*Host) bool{
 		"the survivor": func(h *Host) bool {

@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// TestArbitratorThatNobodyNeeds: while every group is odd nobody is connected to
-// the arbitrator. Its row says that, and not only that it is offline.
+// While every group has an odd number of replicas, no host connects to the arbitrator. Its row
+// gives that reason instead of only showing it as offline.
 func TestArbitratorThatNobodyNeeds(t *testing.T) {
 	v := &mnode.View{
 		Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
@@ -29,7 +29,7 @@ func TestArbitratorThatNobodyNeeds(t *testing.T) {
 	}
 }
 
-// TestCopyOnItsWay: whoever sends a copy knows how far it is, and whoever gets it.
+// The progress of a snapshot transfer is shown only for the replica that receives it.
 func TestCopyOnItsWay(t *testing.T) {
 	members := []consensus.MemberStatus{
 		{Member: consensus.Member{Replica: 1}},
@@ -40,12 +40,12 @@ func TestCopyOnItsWay(t *testing.T) {
 	}
 	for _, r := range []id.Replica{1, 2} {
 		if got := copyOf(r, members); got != (SnapshotProgress{}) {
-			t.Errorf("replica %d gets none, got %+v", r, got)
+			t.Errorf("replica %d receives no snapshot, got %+v", r, got)
 		}
 	}
 }
 
-// The age of a task does not depend on the clock of the host that tells it.
+// The age of a task does not depend on the clock of the host that reports it.
 func TestAgeOfATask(t *testing.T) {
 	h := hostWith(Config{Interval: time.Second}, &mnode.View{})
 	asked := time.Now()
@@ -56,7 +56,7 @@ func TestAgeOfATask(t *testing.T) {
 	}
 }
 
-// A replica that is being made for a move is no outage; one that a group lacks is.
+// A replica that is being added for a move does not degrade the cluster. A missing replica does.
 func TestAliveDuringAMove(t *testing.T) {
 	g := GroupRow{Members: []MemberRow{{Role: consensus.RoleMaster}, {Role: consensus.RoleSlave}, {Role: consensus.RoleUnsynced}}, Onlines: 2, Joining: 1}
 	for missing, want := range []int{1, 2} {

@@ -17,12 +17,12 @@ import (
 //
 //	outside ◀─── retries ───▶ unadmitted
 //	   └──────── admitted ────────┘
-//	                 ▼
-//	             starting ── replicas run ──▶ bootstrapping ── has metadata ──▶ serving
-//	                                                                            │     ▲
-//	                                                  mnode rejects its reports │     │ accepts them
-//	                                                                            ▼     │
-//	old copy ◀── from any state, for the life of the process                    dropped
+//	                ▼
+//	            starting ── replicas run ──▶ bootstrapping ── has metadata ──▶ serving
+//	                                                                            │   ▲
+//	                                                  mnode rejects its reports │   │ accepts them
+//	                                                                            ▼   │
+//	stale ◀── from any state, for the life of the process                      dropped
 //
 // It is an immutable value. Writers replace it with readiness.step, and readers never block.
 type Readiness struct {
@@ -114,7 +114,7 @@ func (r Readiness) reported(refusal string) Readiness {
 	return r
 }
 
-// outdated returns the final state OldCopy. The first reason is kept.
+// stale returns the final state Stale. The first reason is kept.
 func (r Readiness) outdated(what, next string) Readiness {
 	if r.State == OldCopy {
 		return r
@@ -149,7 +149,7 @@ func (x *readiness) step(news func(Readiness) Readiness) {
 func (h *Host) Readiness() Readiness { return h.readiness.get() }
 
 // AwaitReady returns nil once this host may serve clients, and otherwise Readiness.Err. It waits
-// only in transient states, until ctx ends or patience has passed.
+// only in transient states, until ctx ends or timeout has passed.
 func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 	if r := h.Readiness(); !r.transient() {
 		return r.Err()

@@ -14,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// TestReadinessStories runs the scripts in testdata/readiness: what happens to a host, then
-// whether it serves and what its clients are told.
+// TestReadinessScripts runs the scripts in testdata/readiness. Each command is an event, and its
+// output is the resulting state and the error for clients.
 func TestReadinessStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/readiness", func(t *testing.T, path string) {
 		var r Readiness
@@ -52,7 +52,7 @@ func TestReadinessStories(t *testing.T) {
 	})
 }
 
-// A client waits for what passes by itself, and for nothing else.
+// A client waits only in transient states.
 func TestAwaitReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &Host{}

@@ -180,7 +180,7 @@ func (h *Host) bootstrapView() *mnode.View {
 }
 
 // create creates the listed replicas from the initial membership of their groups, and reports
-// whether all succeeded. Status reports omit them until note has recorded them.
+// whether all succeeded. Status reports omit them until markCreated has recorded them.
 func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done bool) {
 	records := make([]replicaRecord, len(list))
 	for i, r := range list {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// moveTo makes all later changes of a record go elsewhere.
+// moveTo redirects all later writes of the Record to path, and returns the previous path.
 func (r *Record) moveTo(path string) (was string) {
 	r.writing.Lock()
 	defer r.writing.Unlock()
@@ -15,8 +15,8 @@ func (r *Record) moveTo(path string) (was string) {
 	return was
 }
 
-// A disk that is full for a moment, just when a new replica is to be noted, does
-// not cost the replica: its store is open by then, and nobody can open it twice.
+// A new replica survives a disk that is briefly full when the Record marks it as created. Its store
+// is already open at that point, and must not be opened twice.
 func TestReplicaThatCouldNotBeNoted(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		_, a, b := pair(t)
@@ -41,8 +41,8 @@ func TestReplicaThatCouldNotBeNoted(t *testing.T) {
 	})
 }
 
-// A host dies before it has noted a new replica, and can't open it at its next start.
-// No report tells of such a replica, so the host has to make it again by itself.
+// A host crashes before it marks a new replica as created, and fails to open it at the next start.
+// Status reports omit such a replica, so the host must recreate it on its own.
 func TestUnnotedReplicaThatCannotBeOpened(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -52,7 +52,7 @@ func TestUnnotedReplicaThatCannotBeOpened(t *testing.T) {
 		}
 		created := make(chan error, 1)
 		go func() { created <- a.CreateDatabase(t.Context(), "demo", twoReplicas(1), "") }()
-		tc.until("b has made it", func() bool { return b.replicas.get(2).state == stateMade })
+		tc.until("b has opened the replica", func() bool { return b.replicas.get(2).state == stateMade })
 		b.kill()
 		var opened atomic.Int64
 		b.openShard = func(s Spec) (Shard, error) {

@@ -425,8 +425,8 @@ func (r *Record) BeginRecovery(plan Recovery) error {
 	})
 }
 
-// EndRecovery records that the WAL has been rewritten, and renumbers the replicas. over sets
-// Recovery.Over.
+// EndRecovery records that the WAL has been rewritten, and renumbers the replicas. Its argument
+// sets Recovery.Overrides.
 func (r *Record) EndRecovery(over bool) error {
 	return r.change(func(c *contents) {
 		done := *c.Recovery
@@ -459,8 +459,9 @@ func (r *Record) CheckRecovered() error {
 	return nil
 }
 
-// IgnoresRejection reports whether this host ignores a rejection by u. It does if u is an arbitrator that
-// the operator has overridden, or a directory abandoned by a recovery with Over set.
+// IgnoresRejection reports whether this host ignores a rejection by u. It does if u is an
+// arbitrator that the operator has overridden, or a directory abandoned by a recovery with
+// Overrides set.
 func (r *Record) IgnoresRejection(u id.UUID) bool {
 	if !u.IsZero() && u == r.get().Unheeded {
 		return true

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A disk that hangs while the record is replaced holds up nobody who asks who this host is:
-// the watchdog would take that for a host that hangs itself.
+// Readers of the Record do not block while a write hangs on the disk. Otherwise the watchdog would
+// treat the host itself as hung.
 func TestRecordIsReadWhileItIsWritten(t *testing.T) {
 	r, err := OpenRecord(t.TempDir())
 	if err != nil {
@@ -22,7 +22,7 @@ func TestRecordIsReadWhileItIsWritten(t *testing.T) {
 		select {
 		case <-read:
 		case <-time.After(10 * time.Second):
-			t.Error("who reads waits for the disk")
+			t.Error("a read blocked during a write")
 		}
 	})
 	if err != nil {

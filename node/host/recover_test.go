@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// A directory whose recovery was interrupted does not start; one whose recovery
-// is done knows its replicas by their new ids, and whom it gave up, for ever.
+// A directory with an interrupted recovery does not start. After a completed recovery, the Record
+// permanently has the new replica IDs and the abandoned directories.
 func TestRecoveryIsAllOrNothing(t *testing.T) {
 	dir, lost := t.TempDir(), id.UUID{1}
 	again := func(r *Record) *Record {
@@ -36,7 +36,7 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	}
 	r = again(r)
 	if err := r.CheckRecovered(); err == nil || r.CheckAbandoned(lost) != nil {
-		t.Errorf("half way: may start (%v), refuses others (%v)", err, r.CheckAbandoned(lost))
+		t.Errorf("interrupted recovery: CheckRecovered = %v, CheckAbandoned = %v", err, r.CheckAbandoned(lost))
 	}
 	if err := r.EndRecovery(false); err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 		t.Errorf("replica of group 5, which was never formed, is %d, want 2", x.Replica)
 	}
 	if err := r.CheckAbandoned(lost); err == nil || !strings.Contains(err.Error(), "given up by tnode recover on b:6030") {
-		t.Errorf("a directory that was given up: %v", err)
+		t.Errorf("abandoned directory: %v", err)
 	}
 	if err := r.CheckAbandoned(id.UUID{2}); err != nil {
 		t.Errorf("another directory: %v", err)
@@ -66,10 +66,10 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r.CheckAbandoned(lost) == nil || r.CheckAbandoned(id.UUID{3}) == nil {
-		t.Error("a second recovery forgets whom the first one gave up")
+		t.Error("a second recovery lost an abandoned directory")
 	}
 	if r.IgnoresRejection(lost) {
-		t.Error("the word of a host that was given up does not count, and nobody overruled it")
+		t.Error("a rejection by an abandoned host is ignored without an override")
 	}
 	if err := r.EndRecovery(true); err != nil {
 		t.Fatal(err)
@@ -78,16 +78,16 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := r.MayRecover(); err != nil {
-		t.Errorf("a host that was given up may never go on, whoever is lost: %v", err)
+		t.Errorf("an abandoned host cannot be recovered: %v", err)
 	}
 	if err := r.EndRecovery(true); err != nil || r.OldCopy() != "" {
-		t.Errorf("after its recovery it is still refused: %q, %v", r.OldCopy(), err)
+		t.Errorf("still marked as stale after recovery: %q, %v", r.OldCopy(), err)
 	}
 	if err := r.MarkOldCopy("found by the arbitrator: it ends at 7", id.UUID{}); err != nil || r.MayRecover() == nil {
-		t.Errorf("an old copy may go on: %v", err)
+		t.Errorf("a stale directory can be recovered: %v", err)
 	}
 	if !r.IgnoresRejection(lost) || r.IgnoresRejection(id.UUID{2}) {
-		t.Error("a survivor over another one heeds it, or heeds nobody")
+		t.Error("after an overriding recovery, want only the abandoned host's rejections ignored")
 	}
 }
 

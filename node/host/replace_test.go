@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// wipe restarts a host with nothing: another directory on another disk.
+// wipe restarts a host with an empty directory on a new disk.
 func (h *testHost) wipe(seed uint64) {
 	if h.alive() {
 		h.kill()
@@ -21,14 +21,14 @@ func (h *testHost) wipe(seed uint64) {
 	h.start()
 }
 
-// settled reports whether nobody joins or leaves a group, as a host knows it.
+// settled reports whether, in h's View, all groups are formed and no member is joining or leaving.
 func settled(h *testHost) bool {
 	return !slices.ContainsFunc(h.View().Groups, func(g mnode.Group) bool {
 		return g.State != mnode.Formed || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining || m.Leaving })
 	})
 }
 
-// dnodes lists the data members of a group, as a host knows it.
+// dnodes returns the data members of g in h's View, sorted.
 func dnodes(h *testHost, g id.Group) []id.Host {
 	var list []id.Host
 	rec, _ := h.View().Group(g)
@@ -39,7 +39,7 @@ func dnodes(h *testHost, g id.Group) []id.Host {
 	return list
 }
 
-// An emptied host gets its number back, and every replica under a new id.
+// A wiped host gets its dnode ID back, and every replica gets a new ID.
 func TestRestoredHost(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -48,11 +48,11 @@ func TestRestoredHost(t *testing.T) {
 		write(t, a, g, "one")
 		refused := &mnode.Error{Code: mnode.CodeConflict}
 		if err := a.RestoreDnode(t.Context(), 2, ""); !errors.Is(err, refused) {
-			t.Errorf("restore of a host that is there: got %v, want 0x%04X", err, refused.Code)
+			t.Errorf("restore of a running host: got %v, want 0x%04X", err, refused.Code)
 		}
 		was := b.Self()
 		b.wipe(77)
-		tc.until("a says what to type", func() bool {
+		tc.until("a detects the new directory", func() bool {
 			d := a.Overview().Dnodes[1]
 			return d.Status == DnodeOffline && d.Cause == mnode.NewDirectory
 		})
@@ -63,10 +63,10 @@ func TestRestoredHost(t *testing.T) {
 		if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("every replica is there again", func() bool {
+		tc.until("every replica is restored", func() bool {
 			return b.Dnode() == 2 && b.Self() != was && settled(a) && votes(a, g) == 3 && votes(b, id.Mnode) == 3
 		})
-		tc.until("with everything", func() bool { return strings.Join(rows(b, g), " ") == "one two" })
+		tc.until("b has all rows", func() bool { return strings.Join(rows(b, g), " ") == "one two" })
 		rec, _ := a.View().Group(g)
 		if m, _ := rec.On(b.Self()); m.Replica != 4 {
 			t.Errorf("its replica has id %d, want 4, never used before", m.Replica)
@@ -77,8 +77,8 @@ func TestRestoredHost(t *testing.T) {
 	})
 }
 
-// The only copy of something is not given up by the way: its database has to be dropped
-// before.
+// RESTORE DNODE does not silently discard the only replica of a vgroup. Its database must be
+// dropped first.
 func TestRestoreOfTheOnlyCopy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -90,7 +90,7 @@ func TestRestoreOfTheOnlyCopy(t *testing.T) {
 		b.wipe(78)
 		tc.until("a knows that b is empty", func() bool { return a.Overview().Dnodes[1].Cause == mnode.NewDirectory })
 		if err := a.RestoreDnode(t.Context(), 2, ""); err == nil || !strings.Contains(err.Error(), "only copy of a part of database single") {
-			t.Errorf("got %v, want a word on what would be lost", err)
+			t.Errorf("got %v, want an error that names the data at risk", err)
 		}
 		if err := a.Exec(t.Context(), mnode.DropDatabase{Name: "single"}); err != nil {
 			t.Fatal(err)
@@ -102,8 +102,7 @@ func TestRestoreOfTheOnlyCopy(t *testing.T) {
 	})
 }
 
-// The restored host, the survivor and the arbitrator may die at any time: what
-// is unfinished is taken up again.
+// A restore resumes after a crash of the restored host, the survivor or the arbitrator at any time.
 func TestRestoreGoesOnAfterDeaths(t *testing.T) {
 	for n := range 10 {
 		bubble(t, func(t *testing.T) {
@@ -132,14 +131,14 @@ func TestRestoreGoesOnAfterDeaths(t *testing.T) {
 				tc.arb.up = true
 				tc.mu.Unlock()
 			}
-			tc.until("every replica is there again", func() bool {
+			tc.until("every replica is restored", func() bool {
 				return b.Dnode() == 2 && settled(a) && votes(a, db.Groups[1]) == 3 && strings.Join(rows(b, db.Groups[0]), " ") == "one"
 			})
 		})
 	}
 }
 
-// An old directory that turns up after all has no place any more.
+// A replaced directory that reappears is no longer a member.
 func TestReplacedDirectoryStaysOut(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -163,7 +162,8 @@ func TestReplacedDirectoryStaysOut(t *testing.T) {
 	})
 }
 
-// Two to three and back, one to two and back, whoever leads; nothing is lost.
+// The number of replicas changes among one, two and three, regardless of which host leads. No write
+// is lost.
 func TestAlterReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -183,7 +183,7 @@ func TestAlterReplica(t *testing.T) {
 			if err := c.Exec(t.Context(), mnode.AlterReplica{Name: "demo", Replica: n}); err != nil {
 				t.Fatal(err)
 			}
-			tc.until("every group has as many", func() bool {
+			tc.until("every group has the requested replicas", func() bool {
 				ok := settled(a) && settled(b) && settled(c)
 				for _, g := range db.Groups {
 					rec, _ := a.View().Group(g)
@@ -219,7 +219,7 @@ func TestAlterReplica(t *testing.T) {
 	})
 }
 
-// A dnode that is dropped gives everything away first.
+// The replicas of a dropped dnode are moved to other hosts first.
 func TestDropMovesReplicas(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -251,7 +251,7 @@ func TestDropMovesReplicas(t *testing.T) {
 		if err := a.DropDnode(t.Context(), gone); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("it is out", func() bool { d, _ := a.View().Dnode(gone); return d.Dropped && settled(a) })
+		tc.until("the dnode is dropped", func() bool { d, _ := a.View().Dnode(gone); return d.Dropped && settled(a) })
 		for _, g := range a.View().Vgroups("") {
 			if slices.Contains(dnodes(a, g.ID), gone) {
 				t.Errorf("group %d is still on dnode %d", g.ID, gone)
@@ -261,12 +261,12 @@ func TestDropMovesReplicas(t *testing.T) {
 	})
 }
 
-// ALTER CLUSTER ARBITRATOR is refused unless one answers; ” removes it.
+// ALTER CLUSTER ARBITRATOR fails unless an arbitrator responds. An empty endpoint removes it.
 func TestArbitratorIsSet(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
 		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: "nobody:6042"}); err == nil || !strings.Contains(err.Error(), "no arbitrator responds at nobody:6042") {
-			t.Errorf("got %v, want that nobody answers there", err)
+			t.Errorf("got %v, want an error that no arbitrator responds", err)
 		}
 		if got := a.View().Arbitrator.EndPoint; got != addrW {
 			t.Fatalf("arbitrator is %q, want %q", got, addrW)
@@ -282,8 +282,8 @@ func TestArbitratorIsSet(t *testing.T) {
 	})
 }
 
-// With exactly two hosts a long absence removes nobody, and says so; with three
-// it does (A27).
+// With exactly two hosts, a long outage removes no host, and the status explains why. With three,
+// the offline host is removed (A27).
 func TestLongAbsence(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -292,15 +292,15 @@ func TestLongAbsence(t *testing.T) {
 			h.edit = func(c *Config) { c.OfflineThreshold = 20 * time.Second }
 			h.start()
 		}
-		tc.until("well", func() bool { return a.Overview().Alive == 1 })
+		tc.until("the cluster is healthy", func() bool { return a.Overview().Alive == 1 })
 		b.kill()
-		tc.until("it is said", func() bool { return a.Overview().Dnodes[1].RemovalBlocked != "" })
+		tc.until("the removal is shown as blocked", func() bool { return a.Overview().Dnodes[1].RemovalBlocked != "" })
 		time.Sleep(time.Minute)
 		if d, _ := a.View().Dnode(2); d.Dropped || d.Dropping || !strings.HasPrefix(a.Overview().Dnodes[1].Reason, "REMOVAL_BLOCKED") {
 			t.Errorf("dnode 2 is %+v, %+v", d, a.Overview().Dnodes[1])
 		}
 		b.start()
-		tc.until("forgotten", func() bool { d, _ := a.View().Dnode(2); return d.OfflineSince.IsZero() })
+		tc.until("the offline time is cleared", func() bool { d, _ := a.View().Dnode(2); return d.OfflineSince.IsZero() })
 
 		c := tc.addHost(addrC, 3)
 		c.edit = a.edit
@@ -323,7 +323,7 @@ func TestLongAbsence(t *testing.T) {
 		c.start()
 		time.Sleep(10 * time.Second)
 		if o := a.Overview(); len(o.Dnodes) != 2 {
-			t.Errorf("it came back by itself: %+v", o.Dnodes)
+			t.Errorf("the removed host rejoined: %+v", o.Dnodes)
 		}
 	})
 }

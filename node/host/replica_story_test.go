@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// TestReplicaStories runs the scripts in testdata/replica: what the cluster's record says
-// of group 2 and what happens to this host's replica, then its state and what is due.
+// TestReplicaScripts runs the scripts in testdata/replica. Each command changes the metadata of
+// group 2 or applies an event to the local replica. The output is its state and next action.
 func TestReplicaStories(t *testing.T) {
 	self := id.UUID{1}
 	events := map[string]replicaEvent{}
@@ -23,13 +23,13 @@ func TestReplicaStories(t *testing.T) {
 		r, v := absent(2), &mnode.View{Index: 1}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			switch d.Cmd {
-			case "record": // record <state> [replica=N] [joining]: this host's, if it has one
+			case "record": // record <state> [replica=N] [joining]: N is this host's replica, if any
 				v = &mnode.View{Index: v.Index + 1, Groups: []mnode.Group{groupOf(t, d, self)}}
-			case "no-record": // the group was there, and has been removed
+			case "no-record": // the group existed and has been removed
 				v = &mnode.View{Index: v.Index + 1, NextGroup: 3}
 			case "failed": // failed <reason>
 				r = r.failed(strings.TrimSpace(d.Input))
-			case "restart": // restart [log]: the log holds the replica
+			case "restart": // restart [log]: log means that the WAL has the replica
 				if r.state != stateAbsent {
 					r = atStart(r.replicaRecord, d.HasArg("log"))
 				}
@@ -52,7 +52,7 @@ func TestReplicaStories(t *testing.T) {
 	})
 }
 
-// groupOf is group 2 as a script has it recorded.
+// groupOf returns group 2 as described by a record command.
 func groupOf(t *testing.T, d *datadriven.TestData, self id.UUID) mnode.Group {
 	g := mnode.Group{ID: 2, Epoch: 1, NextReplica: 9}
 	for s := mnode.Creating; s <= mnode.Dropping; s++ {

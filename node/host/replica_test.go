@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// What is next for a replica follows from its state and the cluster's record alone.
+// A replica's next action depends only on its state and the metadata.
 func TestReplicaNext(t *testing.T) {
 	const replicaID = 4
 	self := id.UUID{1}
@@ -21,12 +21,12 @@ func TestReplicaNext(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		groups []mnode.Group
-		// what is next for a replica that is
+		// The expected action for a replica in each state.
 		absent, creating, made, running, faulty action
 	}{
 		{"the group is unknown", nil, doNothing, doNothing, doNote, doNothing, doNothing},
 		{"it is new", group(creating, here), doCreate, doCreate, doNote, doNothing, doNothing},
-		{"... and a member has no host yet", group(creating, here, unknown), doNothing, doNothing, doNote, doNothing, doNothing},
+		{"it is new, and a member has no host yet", group(creating, here, unknown), doNothing, doNothing, doNote, doNothing, doNothing},
 		{"it is formed", group(formed, here), doWait, doWait, doNote, doForm, doNothing},
 		{"this replica joins it", group(formed, joining), doCreate, doCreate, doNote, doForm, doNothing},
 		{"this replica leaves it", group(formed, leaving), doNothing, doNothing, doNote, doForm, doNothing},
@@ -36,11 +36,11 @@ func TestReplicaNext(t *testing.T) {
 	} {
 		for state, want := range map[replicaState]action{
 			stateAbsent: c.absent, stateCreating: c.creating, stateMade: c.made, stateRunning: c.running, stateFaulty: c.faulty,
-			stateRemoving: doRemove, // whatever the record says
+			stateRemoving: doRemove, // regardless of the metadata
 		} {
 			r := replica{replicaRecord: replicaRecord{Group: 2, Replica: replicaID, Epoch: 8}, state: state}
 			if state == stateRunning || state == stateFaulty {
-				r.Phase = phaseMade // testdata/replica/unnoted has the faulty one that is not
+				r.Phase = phaseMade // testdata/replica/unnoted covers a faulty replica in phaseCreating
 			}
 			if got := r.next(&mnode.View{Index: 9, Groups: c.groups}, self); got != want {
 				t.Errorf("%s: next for a replica that is %v: got %v, want %v", c.name, state, got, want)

@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// A database that is to have two replicas and has one is not in sync, however
-// well that one is.
+// A database that is configured for two replicas and has one is not in sync, even if that replica
+// is healthy.
 func TestSafetyIsOverWantedReplicas(t *testing.T) {
 	view := &mnode.View{Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}}}}
 	one := mnode.Member{Replica: 1, Dnode: 1}
@@ -22,11 +22,11 @@ func TestSafetyIsOverWantedReplicas(t *testing.T) {
 		want  consensus.Mode
 	}{
 		{"both", []mnode.Member{{Replica: 2, Dnode: 2}}, consensus.ModeSync, consensus.ModeSync},
-		{"both, one away", []mnode.Member{{Replica: 2, Dnode: 2}}, consensus.ModeAsync, consensus.ModeAsync},
+		{"both, one offline", []mnode.Member{{Replica: 2, Dnode: 2}}, consensus.ModeAsync, consensus.ModeAsync},
 		{"one alone", nil, consensus.ModeSync, consensus.ModeAsync},
-		{"the other is being made", []mnode.Member{{Replica: 2, Dnode: 2, Joining: true}}, consensus.ModeSync, consensus.ModeSyncRecover},
+		{"the other is being added", []mnode.Member{{Replica: 2, Dnode: 2, Joining: true}}, consensus.ModeSync, consensus.ModeSyncRecover},
 		{"the other leaves", []mnode.Member{{Replica: 2, Dnode: 2, Leaving: true}}, consensus.ModeSync, consensus.ModeAsync},
-		{"the arbitrator is none", []mnode.Member{{Replica: 3, Witness: true}}, consensus.ModeSync, consensus.ModeAsync},
+		{"the arbitrator does not count", []mnode.Member{{Replica: 3, Witness: true}}, consensus.ModeSync, consensus.ModeAsync},
 		{"no master", nil, consensus.ModeUnknown, consensus.ModeUnknown},
 	} {
 		g := mnode.Group{ID: 2, Database: "d", Members: append([]mnode.Member{one}, c.other...)}
@@ -38,8 +38,8 @@ func TestSafetyIsOverWantedReplicas(t *testing.T) {
 	}
 }
 
-// TestRefusals: a host whose disk is full leads a database. Everybody is there and
-// everything has a master, and yet the cluster is not fully alive.
+// If the leader of a database has a full disk, the cluster is not fully alive, although all hosts
+// are online and every group has a leader.
 func TestRefusals(t *testing.T) {
 	full := []alarm.Finding{{Code: alarm.DiskFull}}
 	for _, c := range []struct {
@@ -48,9 +48,9 @@ func TestRefusals(t *testing.T) {
 		alive         int
 		want          map[id.Host][]string
 	}{
-		{"all well", nil, nil, 1, map[id.Host][]string{}},
-		{"the master's", full, nil, 2, map[id.Host][]string{1: {"metadata", "database d"}}},
-		{"the other's", nil, full, 1, map[id.Host][]string{}},
+		{"healthy", nil, nil, 1, map[id.Host][]string{}},
+		{"the leader's disk is full", full, nil, 2, map[id.Host][]string{1: {"metadata", "database d"}}},
+		{"the follower's disk is full", nil, full, 1, map[id.Host][]string{}},
 		{"nearly", []alarm.Finding{{Code: alarm.DiskNearlyFull}}, nil, 1, map[id.Host][]string{}},
 	} {
 		members := []MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2, Role: consensus.RoleSlave}}
@@ -68,7 +68,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// A host that refuses only rows stops them where it is in sync, and stops nothing else.
+// A host that rejects only rows blocks writes to the vgroups where it is in sync, and to no others.
 func TestRefusalsOfRows(t *testing.T) {
 	as := func(r consensus.Role) []MemberRow { return []MemberRow{{Dnode: 1, Role: r}} }
 	o := Overview{

@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// A host whose disk does not take the new secret tries until it does: nothing else may
-// happen in the cluster that would make it look again.
+// A host that fails to save the new secret retries until it succeeds, because there may be no later
+// View change to trigger another attempt.
 func TestSecretIsNotedInTheEnd(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
@@ -30,11 +30,11 @@ func TestSecretIsNotedInTheEnd(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if n := a.record.Identity().Number; n != 0 {
-			t.Fatalf("the record has secret %d, and nowhere to write it", n)
+			t.Fatalf("the record has secret %d although it cannot be written", n)
 		}
 		if err := os.RemoveAll(file); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the new secret is noted", func() bool { return a.record.Identity().Number == 1 })
+		tc.until("the new secret is saved", func() bool { return a.record.Identity().Number == 1 })
 	})
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// A guest calls every method that is open to it, in the name of a member that is up, of
-// one that is down, and of neither. The only effect is one notice with source addresses.
+// An unauthenticated peer calls every method that is open to it, claiming to be a running member, a
+// stopped member and a non-member. The only effect is one notice with source addresses.
 func TestGuestsCauseOnlyANotice(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := pair(t)
@@ -34,7 +34,7 @@ func TestGuestsCauseOnlyANotice(t *testing.T) {
 					}
 					body, err := json.Marshal(requests[method])
 					if err != nil || requests[method] == nil {
-						t.Fatalf("no request for %s, which is open to guests (%v)", method, err)
+						t.Fatalf("no request for %s, which is open to unauthenticated peers (%v)", method, err)
 					}
 					_, _ = guest.call(t.Context(), a, method, body, peer.Remote{Source: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})})
 				}

@@ -12,12 +12,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// question is all that judge goes by. The first host leads, the second follows.
+// safetyInput holds all inputs of checkSafety. The first host leads and the second follows.
 type question struct {
 	*mnode.View
 	stale        bool
 	lead, follow core.GroupHealth
-	unfit        string // of the second
+	unfit        string // HealthReport.Unfit of the second host
 }
 
 func wellPair() *question {
@@ -50,14 +50,14 @@ func TestJudge(t *testing.T) {
 		{"the arbitrator", "arbitrator", func(*question) {}, "yes 100ms"},
 		{"far arbitrator", "1", func(q *question) { q.follow.Answers[3], q.follow.Patience = time.Second, 2*time.Second }, "yes 7.1s"},
 		{"not known to be far", "1", func(q *question) { q.follow.Answers[3] = time.Second }, "too slowly for electionTimeout"},
-		{"a feed was lost", "2", func(q *question) { q.lead.Resend = time.Second }, "yes 1.1s"},
+		{"an update to the arbitrator was lost", "2", func(q *question) { q.lead.Resend = time.Second }, "yes 1.1s"},
 		{"a third host forwards", "1", func(q *question) { q.Dnodes = append(q.Dnodes, mnode.Dnode{ID: 3}) }, "yes 1.35s"},
 		{"stale view", "2", func(q *question) { q.stale = true }, "cannot reach the mnode master"},
 		{"another is drained", "2", func(q *question) { q.Drain.Since = time.Now() }, "tnode undrain arbitrator"},
 		{"itself is drained", "2", func(q *question) { q.Drain.Dnode = 2 }, "yes"},
-		{"feed open, master", "1", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
-		{"feed open, arbitrator", "arbitrator", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
-		{"feed open, slave", "2", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "yes"},
+		{"arbitrator engaged, master", "1", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"arbitrator engaged, arbitrator", "arbitrator", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"arbitrator engaged, slave", "2", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "yes"},
 		{"much to apply", "1", func(q *question) { q.follow.Behind = true }, "not in sync on dnode 2"},
 		{"survivor is unfit", "1", func(q *question) { q.unfit = "has a full disk" }, "dnode 2 has a full disk"},
 		{"itself is unfit", "2", func(q *question) { q.unfit = "has a full disk" }, "yes"},

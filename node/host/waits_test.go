@@ -16,9 +16,9 @@ func TestWaits(t *testing.T) {
 		linked links
 		want   string
 	}{
-		{"everybody is there", links{a: linkedTo, w: linkedTo}, ""},
-		{"the other host is away", links{w: linkedTo}, "dnode 1 (h1:6030)"},
-		{"the arbitrator is away", links{a: linkedTo}, "the arbitrator (h9:6042)"},
+		{"all connected", links{a: linkedTo, w: linkedTo}, ""},
+		{"the other host is offline", links{w: linkedTo}, "dnode 1 (h1:6030)"},
+		{"the arbitrator is offline", links{a: linkedTo}, "the arbitrator (h9:6042)"},
 		{"the arbitrator was emptied", links{w: anotherThere}, "dnode 1 (h1:6030) or the original data directory of the arbitrator (h9:6042)"},
 		{"cut off", nil, "dnode 1 (h1:6030) or the arbitrator (h9:6042)"},
 	} {

@@ -45,7 +45,7 @@ type Budget struct {
 	ended  time.Time           // when a query was last aborted
 	turn   *Share              // the share that may use the second half; nil if unclaimed
 	// FIFO queues of waiting requests, from running and from new statements.
-	growing, beginning list.List // of *wish
+	growing, beginning list.List // of *request
 }
 
 // A Share is the memory reserved by one statement.
@@ -69,8 +69,8 @@ type request struct {
 	granted chan struct{} // closed when the request is granted
 }
 
-// stall is how long a request waits before a query is aborted. The wait is patientRounds times as
-// long while clients are reading results, since those queries will release memory.
+// stallTimeout is how long a request waits before a query is aborted. The wait is slowClientRounds
+// times as long while clients are reading results, since those queries will release memory.
 const (
 	stall         = 2 * time.Second
 	patientRounds = 4
@@ -82,7 +82,7 @@ func New(total int64) *Budget {
 }
 
 // Begin reserves the first want bytes for a statement of the given account, blocking like Grow.
-// If end is not nil, the Budget may call it to abort the statement when others are starved.
+// If abort is not nil, the Budget may call it to abort the statement when others are starved.
 func (b *Budget) Begin(ctx context.Context, account string, want int64, end context.CancelCauseFunc) (*Share, error) {
 	s := &Share{budget: b, account: account, end: end}
 	if err := s.Grow(ctx, want); err != nil {
@@ -94,7 +94,7 @@ func (b *Budget) Begin(ctx context.Context, account string, want int64, end cont
 // FirstShare is the number of bytes that a query reserves when it begins.
 const FirstShare = 256 << 10
 
-// step is the minimum number of bytes by which an Account grows, so that it rarely calls Grow.
+// minGrowBytes is the minimum by which a Reservation grows, so that it rarely calls Grow.
 const step = 1 << 20
 
 // Grow reserves want more bytes, blocking until they are available or ctx ends. It returns an
@@ -164,7 +164,7 @@ func (b *Budget) wait(ctx context.Context, w *request, line *list.List, place *l
 
 // abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
 // aborted recently and may still release memory, if the holder of the turn is not blocked, or if
-// patient is set and a client is reading a result. It returns an error if the victim is asks.
+// patient is set and a client is reading a result. It returns an error if the victim is caller.
 func (b *Budget) abortStalled(asks *Share, patient bool) error {
 	b.mu.Lock()
 	most, read := b.largestStalledLocked()
@@ -319,14 +319,14 @@ func (b *Budget) busy() error {
 	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
 }
 
-// A Reservation tracks the part of a Share that one goroutine of a query has reserved. It is not safe
-// for concurrent use, and is unrelated to the user accounts that Begin takes.
+// A Reservation tracks the part of a Share that one goroutine of a query has reserved. It is not
+// safe for concurrent use.
 type Reservation struct {
 	Share *Share // nil disables accounting
 	held  int64
 }
 
-// Need grows the account to at least total bytes.
+// Need grows the reservation to at least total bytes.
 func (a *Reservation) Need(ctx context.Context, total int64) error {
 	if a.Share == nil || total <= a.held {
 		return nil
@@ -352,17 +352,17 @@ func (a *Reservation) More(ctx context.Context) func(bytes int64) error {
 	}
 }
 
-// Held returns the bytes that the account has taken.
+// Held returns the number of reserved bytes.
 func (a *Reservation) Held() int64 { return a.held }
 
 // Keep transfers up to the given bytes to the Share, which holds them until it is released, and
-// releases the rest. The account is empty afterwards.
+// releases the rest. The reservation is empty afterwards.
 func (a *Reservation) Keep(bytes int64) {
 	a.held -= min(a.held, bytes)
 	a.Release()
 }
 
-// Release returns all of the account's memory to the Budget.
+// Release returns all reserved memory to the Budget.
 func (a *Reservation) Release() {
 	if a.Share != nil && a.held > 0 {
 		a.Share.shrink(a.held)

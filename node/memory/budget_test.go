@@ -20,7 +20,7 @@ func isNoMemory(err error) bool {
 	return errors.As(err, &refusal) && refusal.Code == codeNoMemory && strings.Contains(err.Error(), "statementMemory")
 }
 
-// A statement that finds no memory waits in line; one that has begun comes first.
+// Statements queue for memory in order, but a running statement has priority over new ones.
 func TestMemoryInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
@@ -63,13 +63,13 @@ func TestMemoryInTurn(t *testing.T) {
 			t.Errorf("memory went to %s", got)
 		}
 		if b.free != b.total || len(b.shares)+len(b.held) > 0 {
-			t.Errorf("%d of %d bytes came back", b.free, b.total)
+			t.Errorf("%d of %d bytes are free", b.free, b.total)
 		}
 	})
 }
 
-// Queries that wait for each other, and one whose client never reads, don't stop the
-// rest: the one that holds most is ended, and told why.
+// Queries that wait for each other, and one whose client stops reading, do not block other
+// statements. The query that holds the most is aborted with an error that gives the reason.
 func TestLargestQueryMakesRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
@@ -86,8 +86,8 @@ func TestLargestQueryMakesRoom(t *testing.T) {
 			return s, ctx
 		}
 		idle, life := begin(45)
-		idle.Progress() // once
-		go func() {     // it gives up when it is told to
+		idle.Progress() // the client reads only once
+		go func() {     // releases its memory when it is aborted
 			<-life.Done()
 			idle.Release()
 		}()
@@ -113,18 +113,18 @@ func TestLargestQueryMakesRoom(t *testing.T) {
 		}
 		running.Wait()
 		if !isNoMemory(context.Cause(life)) || ended.Load() != 1 || grown.Load() != 2 {
-			t.Errorf("%d queries were ended, the largest with %v; %d others went on, want 2", ended.Load(), context.Cause(life), grown.Load())
+			t.Errorf("%d queries were aborted, the largest with %v; %d others continued, want 2", ended.Load(), context.Cause(life), grown.Load())
 		}
 		if took := time.Since(began); took > 3*stall {
 			t.Errorf("it took %s", took)
 		}
 		if _, err := b.Begin(t.Context(), "app", 101, nil); !isNoMemory(err) {
-			t.Errorf("more than there is: %v", err)
+			t.Errorf("request above the total: %v", err)
 		}
 	})
 }
 
-// Two that hold all there is and both want more: one of them gets on.
+// If two queries hold all memory and both need more, one of them completes.
 func TestNoDeadlockOverMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
@@ -147,12 +147,12 @@ func TestNoDeadlockOverMemory(t *testing.T) {
 		}
 		running.Wait()
 		if done.Load() != 1 {
-			t.Errorf("%d of 2 got on, want one", done.Load())
+			t.Errorf("%d of 2 queries completed, want 1", done.Load())
 		}
 	})
 }
 
-// Ten that need 45 of 100 MiB each, and grow at the same pace: all get on, in turn.
+// Ten queries that each need 45 of 100 MiB, and grow at the same rate, all complete in turn.
 func TestLargeQueriesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100 << 20)
@@ -173,11 +173,11 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 						return
 					}
 				}
-				time.Sleep(2 * stall) // it sorts
+				time.Sleep(2 * stall) // simulates a sort
 				s.Progress()
 			})
 		}
-		for range 100 { // meanwhile whoever needs little has it at once
+		for range 100 { // meanwhile, small requests are granted at once
 			began := time.Now()
 			s, err := b.Begin(t.Context(), "app", FirstShare, nil)
 			if err != nil || time.Since(began) > 0 {
@@ -188,12 +188,12 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 		}
 		running.Wait()
 		if b.free != b.total || b.turn != nil {
-			t.Errorf("%d of %d bytes came back", b.free, b.total)
+			t.Errorf("%d of %d bytes are free", b.free, b.total)
 		}
 	})
 }
 
-// INSERTs are not ended: one that finds no memory waits as long as it may.
+// An INSERT is never aborted. If no memory is free, it waits until its deadline.
 func TestInsertsAreNotEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
@@ -204,16 +204,16 @@ func TestInsertsAreNotEnded(t *testing.T) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, outcome.ErrWaited)
 		defer cancel()
 		if _, err := b.Begin(ctx, "app", 1, nil); err == nil || !strings.Contains(err.Error(), "try again") {
-			t.Errorf("got %v, want that it may try again", err)
+			t.Errorf("got %v, want a retryable error", err)
 		}
 		s.Release()
 		if b.beginning.Len() > 0 || b.free != b.total {
-			t.Error("who has given up still waits")
+			t.Error("a request that timed out is still queued")
 		}
 	})
 }
 
-// Shares that cannot be ended, such as those of restores, leave the headroom free too.
+// Shares that cannot be aborted, such as those of restores, leave the headroom free too.
 func TestAccountLeavesHeadroom(t *testing.T) {
 	const total = 512 << 20
 	b := New(total)

@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// endings are all errors of the table, those with fields as examples.
+// allErrors returns every error in the table, with sample values for the typed errors.
 func endings() []error {
 	all := []error{
 		&consensus.NotLeaderError{Group: 3, Leader: id.UUID{1}},
@@ -35,8 +35,8 @@ func endings() []error {
 	return all
 }
 
-// Whoever takes one of these for "nothing was done" does a statement twice; whoever takes
-// another one for them keeps a client waiting for what is known.
+// Exactly these errors have an unknown outcome. Omitting one could run a statement twice, and adding
+// one would keep a client waiting for an outcome that is already known.
 func TestWhatMayBeDone(t *testing.T) {
 	open := []error{consensus.ErrUnknownOutcome, peer.ErrBroken, context.Canceled, context.DeadlineExceeded}
 	for _, err := range endings() {
@@ -48,11 +48,11 @@ func TestWhatMayBeDone(t *testing.T) {
 		}
 	}
 	if MayBeDone(nil) {
-		t.Error("what is done may be done")
+		t.Error("MayBeDone(nil) = true, want false")
 	}
 }
 
-// An error means the same on the host that asked, or less: that nobody knows.
+// An error keeps its Outcome on the calling host, or degrades to Unknown.
 func TestMeaningsArrive(t *testing.T) {
 	for _, err := range endings() {
 		_, got := Decode(3, Encode(nil, fmt.Errorf("insert: %w", err)))
@@ -62,12 +62,12 @@ func TestMeaningsArrive(t *testing.T) {
 	}
 }
 
-// The Go client repeats a statement for exactly the codes that say that it may help.
+// The Go client retries a statement for exactly the codes whose Outcome allows a retry.
 func TestClientsKnowTheMeaning(t *testing.T) {
 	for _, r := range table {
 		e := client.Error{Code: int(r.code)}
 		if repeats := ofCode(r.code) != Refused; e.Temporary() != repeats {
-			t.Errorf("0x%04X is %s, and the client repeats it: %v", r.code, ofCode(r.code), e.Temporary())
+			t.Errorf("0x%04X is %s, but the client's Temporary() = %v", r.code, ofCode(r.code), e.Temporary())
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestCodesOfABadDisk(t *testing.T) {
 	}
 }
 
-// Hosts of an older version send and read the same numbers.
+// The reply numbers must not change, because hosts with older versions use them.
 func TestRepliesKeepTheirNumbers(t *testing.T) {
 	leader := id.UUID{1}
 	for _, c := range []struct {
@@ -91,7 +91,7 @@ func TestRepliesKeepTheirNumbers(t *testing.T) {
 		{&consensus.NotLeaderError{Group: 3, Leader: leader}, &consensus.NotLeaderError{Group: 3, Leader: leader}, 1},
 		{consensus.ErrLost, consensus.ErrLost, 2},
 		{consensus.ErrUnknownOutcome, consensus.ErrUnknownOutcome, 3},
-		{context.Canceled, consensus.ErrUnknownOutcome, 3}, // the host stops
+		{context.Canceled, consensus.ErrUnknownOutcome, 3}, // the host is shutting down
 		{consensus.ErrBusy, consensus.ErrBusy, 4},
 		{consensus.ErrStopped, ErrNotRun, 5},
 		{&mnode.Error{Code: 0x0388, Text: "no such database"}, &CodedError{Code: 0x0388}, 6},
@@ -111,7 +111,7 @@ func TestRepliesKeepTheirNumbers(t *testing.T) {
 	}
 }
 
-// No reply, however damaged, is taken for done unless it says so.
+// FuzzDecode checks that a reply decodes as success if and only if it starts with replyDone.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(Encode([]byte("x"), nil))

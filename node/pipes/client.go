@@ -196,9 +196,10 @@ func callAny[T any](ctx context.Context, c *Client, path string, request func(to
 	return result, &replication.Failure{Cause: replication.Unavailable, Text: strings.Join(slices.Compact(reasons), "; ")}
 }
 
-// discoverHosts returns the sink's hosts as discovered from w. It ignores hosts with weaker encryption than
-// configured, and loopback addresses of another machine. If no configured port matches a port of the
-// sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe does not bypass it.
+// discoverHosts returns the sink's hosts as advertised in w. It ignores hosts with weaker
+// encryption than configured, and loopback addresses of another machine. If no configured port
+// matches a port of the sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe
+// does not bypass it.
 func discoverHosts(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
 	next, direct, local := mnode.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
 	var ports []string

@@ -28,10 +28,10 @@ func TestWhichHostsAreLearned(t *testing.T) {
 		{name: "a pair", given: "http://10.0.0.1:6041", named: both, want: both},
 		{name: "a single host", given: "http://10.0.0.1:6041", named: urls{1: b1}},
 		{name: "a proxy", given: "http://proxy:8080", named: both},
-		{name: "its loopback", given: b1, named: urls{1: "http://localhost:6041", 2: "http://127.0.0.1:7041"}},
+		{name: "remote loopback addresses", given: b1, named: urls{1: "http://localhost:6041", 2: "http://127.0.0.1:7041"}},
 		{name: "no https", given: "https://b1:6041", named: urls{1: "https://b1:6041", 2: b2}, want: urls{1: "https://b1:6041"}},
-		{"one is not heard of", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{1: b1, 2: ""}, both},
-		{"the given one was dropped", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{2: b2}, urls{2: b2}},
+		{"one URL is unknown", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{1: b1, 2: ""}, both},
+		{"the configured host was dropped", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{2: b2}, urls{2: b2}},
 		{"another cluster", b1, mnode.KnownSink{Cluster: 9, URLs: both}, urls{1: b1, 2: ""}, urls{1: b1}},
 	} {
 		p := given(c.given)
@@ -42,7 +42,8 @@ func TestWhichHostsAreLearned(t *testing.T) {
 	}
 }
 
-// Whatever a sink names, a pipe with https keeps to that, and learns nothing from hearing it again.
+// FuzzLearned checks that an https pipe discovers only https hosts, and that discovery is
+// idempotent.
 func FuzzLearned(f *testing.F) {
 	f.Add("http://b2:6041")
 	f.Add("HTTPS://u:p@b2:6041/x")
@@ -55,7 +56,8 @@ func FuzzLearned(f *testing.F) {
 	})
 }
 
-// A dead host hides no refusal of a living one, which is told whom it is taken for.
+// An unreachable host must not hide the refusal of a reachable one. A request to a discovered host
+// names the expected cluster.
 func TestGreetingTriesEveryHost(t *testing.T) {
 	echo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -69,12 +71,12 @@ func TestGreetingTriesEveryHost(t *testing.T) {
 	c.known = func() mnode.KnownSink { return mnode.KnownSink{Cluster: 8, URLs: urls{2: echo.URL}} }
 	for range 3 {
 		if _, err := c.Greet(t.Context(), replication.Hello{}); err == nil || !strings.Contains(err.Error(), `"To":8`) {
-			t.Errorf("got %v, want the refusal of the learned host", err)
+			t.Errorf("got %v, want the refusal of the discovered host", err)
 		}
 	}
 }
 
-// A redirect would take the password to an address that no operator has named.
+// Following a redirect would send the password to an address that no operator has configured.
 func TestRedirectIsNotFollowed(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect was followed") }))
 	defer other.Close()

@@ -22,8 +22,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// pollInterval is the polling interval. It bounds the delay until a stream starts after a leader change
-// or a change of its pipe.
+// pollInterval bounds the delay until a stream starts after a leader change or a change of its
+// pipe.
 const pollInterval = 100 * time.Millisecond
 
 // Host is the interface to the host on which Streams runs.
@@ -35,7 +35,7 @@ type Host interface {
 	LeadsMetadata() bool
 	// ObserveClock reports the time that a sink's clock shows now.
 	ObserveClock(time.Time)
-	// Committed and Pace implement the fields of the same name in replication.Config.
+	// Committed and Throttle implement the fields of the same name in replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
 	Throttle(ctx context.Context, bytes int) error
 	// Runway returns the remaining retention budget of a stream that needs g's entries above after.
@@ -58,7 +58,7 @@ type Streams struct {
 	log      *slog.Logger
 	began    time.Time
 
-	senders  sync.Map // duty to *replication.Sender, for running streams
+	senders  sync.Map // jobKey to *replication.Sender, for running streams
 	learning sync.Map // numbers of the pipes with a LearnSink command in progress
 	outlook  atomic.Pointer[CachedStatus]
 	mu       struct {
@@ -74,8 +74,8 @@ type pipeStats struct {
 	users string // why copying users failed; empty if it succeeded or runs on another host
 }
 
-// jobKey identifies a background job, normally a stream. Without a pipe, the job updates the vgroup's
-// set of pipes. Without a vgroup, it replicates users. The zero duty runs watch.
+// jobKey identifies a background job, normally a stream. Without a pipe, the job updates the
+// vgroup's set of pipes. Without a vgroup, it replicates users. The zero key runs watch.
 type jobKey struct {
 	Key
 	v      *vnode.Vnode
@@ -124,7 +124,7 @@ func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] 
 	}
 }
 
-// addJobs adds the jobs for a vgroup that this host leads to duties.
+// addJobs adds the jobs for a vgroup that this host leads to wanted.
 func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, duties map[jobKey]func(context.Context)) {
 	pipes := view.PipesOf(db.Name)
 	if waitsForSchemaChange(view, db.Name) {
@@ -154,14 +154,14 @@ func numbers(pipes []mnode.Pipe) (list []uint64) {
 	return list
 }
 
-// waitsForSchemaChange reports whether the start of a database's first pipe, or the removal of its last, is waiting
-// for a schema change to finish.
+// waitsForSchemaChange reports whether the start of a database's first pipe, or the removal of its
+// last, is waiting for a schema change to finish.
 func waitsForSchemaChange(view *mnode.View, database string) bool {
 	return view.Piped(database) != (len(view.PipesOf(database)) > 0)
 }
 
-// pipesUpToDate reports whether v is up to date with pipes: its piped flag is correct, and it retains its log
-// for no other pipe.
+// pipesUpToDate reports whether the piped flag of v matches pipes, and v retains its log for no
+// other pipe.
 func pipesUpToDate(v *vnode.Vnode, pipes []mnode.Pipe) bool {
 	on, holders := v.Piped()
 	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers(pipes), n) })

@@ -21,8 +21,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// MethodReport is the RPC method that returns a host's pipe status. The request is a question and the
-// response a report, both in JSON.
+// MethodReport is the RPC method that returns a host's pipe status. The request is a reportRequest
+// and the response a report, both in JSON.
 const MethodReport = "pipe.report"
 
 const (
@@ -157,7 +157,8 @@ func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (
 // maxReason limits the length of an error text from another cluster, in characters.
 const maxReason = 2000
 
-// sanitize truncates text from another cluster to most characters and makes it safe to print on one line.
+// sanitize truncates text from another cluster to limit characters and makes it safe to print on
+// one line.
 func sanitize(text string, most int) string {
 	return strings.Join(strings.FieldsFunc(printable.Replace(fmt.Sprintf("%.*s", most, text), '\n'), unicode.IsControl), " ")
 }

@@ -101,7 +101,8 @@ func (s clusterStatus) progress(p mnode.Pipe) (all progress) {
 	return all
 }
 
-// severity ranks states and statuses by severity. A pipe is paused only if all its streams are.
+// severity ranks states and statuses; higher is worse. A pipe is paused only if all its streams
+// are.
 var severity = map[string]int{client.PipeRunning: 1, client.PipeRepairing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
 
 func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
@@ -285,7 +286,7 @@ type incomingCheckpoint struct {
 	At       time.Time
 }
 
-// greeting is the last Hello of a stream at one host.
+// handshake is the last Hello of a stream at one host.
 type greeting struct {
 	Stream     vnode.StreamID
 	Pipe, From string

@@ -31,7 +31,7 @@ func (x *stream) fails(cause replication.Cause, text string, refusals int) {
 	x.Latest, x.Failure, x.Refusals = 950, replication.Failure{Cause: cause, Text: text}, refusals
 }
 
-// Database d is in sync. Each case is something that happens to e.
+// Database d is always in sync. Each case changes the pipe or the stream of database e.
 func TestWhatOperatorsAreTold(t *testing.T) {
 	var b strings.Builder
 	for _, c := range []struct {
@@ -103,14 +103,14 @@ func TestReportsAreUnited(t *testing.T) {
 	s := surveyOf(twoDatabases(), twoReports())
 	all := s.replication(noon)
 	if p := all.Pipes[0]; p.Diff != 3 || p.Metrics.Tasks != 4 || p.Metrics.MeanMs != 500 {
-		t.Errorf("got %+v, want the diff of the later master and the tasks of both", p)
+		t.Errorf("got %+v, want the diff of the newer leader and the tasks of both hosts", p)
 	}
 	if x := all.Sources; len(x) != 1 || x[0].Current != 9 || x[0].From != "b2:6030" || !x[0].Connected || s.sources(noon.Add(time.Minute))[0].Connected {
 		t.Errorf("got %+v, want the newest of both, connected for less than a minute", x)
 	}
 }
 
-// Whatever a host reports, each stream of the View has one row.
+// FuzzReport checks that each stream of the View has one row, whatever a host reports.
 func FuzzReport(f *testing.F) {
 	for _, r := range twoReports() {
 		b, _ := json.Marshal(r)

@@ -15,25 +15,26 @@ import (
 )
 
 const (
-	// watchEvery is the refresh interval of the Outlook. A host with no incoming or outgoing pipes
-	// refreshes it only every idleRounds intervals.
+	// watchInterval is the refresh interval of the CachedStatus. A host with no incoming or
+	// outgoing pipes refreshes it only every idleRounds intervals.
 	watchEvery = time.Second
 	idleRounds = 10
 	// maxClockSkew is the tolerated clock skew between two clusters, the same as between two hosts.
 	maxClockSkew = 5 * time.Second
 )
 
-// A CachedStatus is a cached, immutable replication status for callers that must not block.
+// A CachedStatus is an immutable snapshot of the replication status, for callers that must not
+// block.
 type CachedStatus struct {
 	client.Replication                   // of the whole cluster
 	Totals             map[string]Totals // of this host, by pipe
 	Findings           []alarm.Finding   // about the streams of this host
 }
 
-// Outlook returns the cached status, which is about a second old.
+// CachedStatus returns the most recent status, which is about a second old.
 func (s *Streams) Outlook() *CachedStatus { return s.outlook.Load() }
 
-// watch refreshes the Outlook until ctx is done.
+// watch refreshes the CachedStatus until ctx is done.
 func (s *Streams) watch(ctx context.Context) {
 	for round := 0; loop.Pause(ctx, watchEvery) == nil; round++ {
 		view, was := s.host.View(), s.Outlook()

@@ -127,7 +127,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 	return unsupported(parsed.String())
 }
 
-// hashed runs a statement that may hash a password. An account runs one at a time.
+// withHashingGate runs a statement that may hash a password. An account runs one at a time.
 func (e *Engine) hashed(ctx context.Context, s Session, run func() error) error {
 	leave, err := enter(ctx, e.hashing, s, 1, "account changes")
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// An end point is written as hosts call themselves, or they would never be let in.
+// An endpoint must be formatted as hosts record their own, or the host would never be admitted.
 func TestEndPoints(t *testing.T) {
 	for written, want := range map[string]string{
 		"a": "a:6030", "A.example.com:7000": "a.example.com:7000", "10.0.0.1": "10.0.0.1:6030",

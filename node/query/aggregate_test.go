@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// A replica asks for the partitions of its tables from several goroutines: a
-// map without a lock took the whole host down.
+// A replica looks up the partitions of its tables from several goroutines. An unguarded map
+// once crashed the host.
 func TestPartitionsAtOnce(t *testing.T) {
 	const tables, workers = 1000, 8
 	p := newPartitions([]operand{{eval: func(c *cursor) sql.Value { return text(c.table.Name) }}}, unlimited, nil)

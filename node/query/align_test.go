@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// survivor is a host that leads all groups. Its definitions can miss one of them.
+// alignHost is a host that leads all groups. It can omit one of them from schema changes.
 type survivor struct {
 	*laggard
 	piped  bool
@@ -173,7 +173,7 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 			t.Fatalf("interrupted after %d calls: %v", calls, err)
 		}
 	}
-	s.calls = len(s.groups) // a repetition only reads the states
+	s.calls = len(s.groups) // a repeated alignment only reads the states
 	if err := s.align(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -183,7 +183,7 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 		s.all(t, c.after)
 	}
 	want, kept = s.stables(ahead)
-	for _, body := range s.sent { // late copies
+	for _, body := range s.sent { // delayed duplicates
 		for g := range s.groups {
 			if _, err := s.engine.alignHere(t.Context(), id.UUID{}, g, body); err != nil {
 				t.Fatal(err)

@@ -46,7 +46,7 @@ func (e *Engine) change(ctx context.Context, s Session, table sql.TableName, r *
 	return &Result{}, e.defineWithin(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: mnode.SQL(r.parsed.String())}, bytes)
 }
 
-// changePart is the vgroup side of change. v must be the leader.
+// changePart is the vgroup side of runChange. v must be the leader.
 func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *request) (*part, error) {
 	err := v.Read(ctx)
 	if first, repeated := v.Outcome(r.id); repeated && (err == nil || superseded(err)) {

@@ -13,7 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// withPumps is a leader with a plain table, and a super table that has t and w in two groups.
+// newSampleLeader returns a leader with the plain table tank and the super table st, whose
+// children t and w are in different groups.
 func withPumps(t *testing.T) *laggard {
 	l := newLaggard(t, nil)
 	l.all(t, "CREATE TABLE tank (ts TIMESTAMP, v INT, note VARCHAR(4)); CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT); "+
@@ -22,7 +23,8 @@ func withPumps(t *testing.T) *laggard {
 	return l
 }
 
-// script runs lines of "statement => answer": rows, how many were affected, or the code of an error.
+// script runs lines of the form "statement => result". The result is the rows, the number of
+// affected rows, or an error code.
 func (l *laggard) script(t *testing.T, script string) {
 	t.Helper()
 	for line := range strings.Lines(strings.TrimSpace(script)) {
@@ -168,7 +170,7 @@ func TestAlter(t *testing.T) {
 		SELECT rpm, line, site FROM u => 8 3 9`)
 }
 
-// repeater is a host that loses the first answer to whatever it forwards.
+// retryingHost sends every forwarded request twice, as if the first response was lost.
 type repeater struct {
 	bystander
 	between func()
@@ -188,7 +190,8 @@ func TestRepeatedChangeRunsOnce(t *testing.T) {
 	leader.script(t, "SELECT v FROM tank => 9")
 }
 
-// A gateway's statement names more tables than it is read again, and its host knows the old shape of all.
+// An INSERT names more than maxAttempts tables, and its coordinator has a stale schema for all
+// of them.
 func TestManyTablesAfterAnAlter(t *testing.T) {
 	leader := withPumps(t)
 	behind, b := newLaggard(t, leader), &bystander{laggard: newLaggard(t, leader)}
@@ -228,7 +231,8 @@ func TestSelectWaitsForAnAlter(t *testing.T) {
 	}
 }
 
-// Statements that name what stays feel nothing of tags that come and go before it.
+// Statements that use only unchanged columns and tags succeed while other columns and tags
+// are concurrently added and dropped.
 func TestStatementsBesideAlters(t *testing.T) {
 	l := withPumps(t)
 	for round := range 20 {

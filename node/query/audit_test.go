@@ -87,7 +87,7 @@ func TestAudit(t *testing.T) {
 		}
 		time.Sleep(auditWindow)
 		if audit("CREATE DATABASE IF NOT EXISTS ship", nil) == "" || audit("DROP DATABASE plant", errDenied) == "" {
-			t.Error("a minute later they are not logged again")
+			t.Error("the statements were not logged again in the next window")
 		}
 	})
 }
@@ -127,7 +127,7 @@ func TestRefusalNamesMissingRight(t *testing.T) {
 	}
 }
 
-// audited returns a leader of the database d with the account joe, and its log.
+// newAuditedEngine returns a leader of the database d with the account joe, and its audit log.
 func audited(t *testing.T) (*Engine, *bytes.Buffer) {
 	l, log := newLaggard(t, nil), &bytes.Buffer{}
 	l.view.Users = []mnode.User{{Name: "joe", Enabled: true, Grants: []mnode.Grant{{Database: "d", Read: true, Write: true, Replicate: true}}}, {Name: "root", Super: true}}

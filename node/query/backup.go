@@ -135,7 +135,7 @@ func CheckOptions(o mnode.Options) error {
 // Backup writes vgroup g to the writer, omitting the days in known. The backup includes all
 // writes that were acknowledged before the call.
 //
-// If the replica must close, Backup calls cut, which must interrupt a blocked write, so that
+// If the replica must close, Backup calls interrupt, which must end a blocked write, so that
 // a slow reader cannot delay the close.
 func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup.Known, to io.Writer, cut func()) error {
 	db, err := e.databaseOf(g)

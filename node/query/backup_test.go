@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// Somebody who takes a backup and stops reading holds up no replica that has to close, as
+// A backup client that stops reading must not block a replica from closing, for example
 // for a DROP DATABASE.
 func TestBackupHoldsUpNoReplica(t *testing.T) {
 	s, e := sides(t, 64<<20, 1)
@@ -34,16 +34,16 @@ func TestBackupHoldsUpNoReplica(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("the replica waits for who does not read")
-		_ = from.Close() // or the end of this test would, too
+		t.Error("Close is blocked by a client that does not read")
+		_ = from.Close() // otherwise the test's cleanup would block too
 		<-closed
 	}
 	if err := <-ended; err == nil {
-		t.Error("a part that nobody has read is whole")
+		t.Error("Backup succeeded although its output was not read")
 	}
 }
 
-// A reader gives up on a silent host: it hears of an export while that looks for its days.
+// A reader times out on a silent host, so an export must send data while it scans for its days.
 func TestSlowExportIsHeard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := sides(t, 64<<20, 1)
@@ -59,13 +59,13 @@ func TestSlowExportIsHeard(t *testing.T) {
 			return err
 		})
 		if err != nil || sent.Len() == 0 {
-			t.Errorf("%d bytes were sent meanwhile: %v", sent.Len(), err)
+			t.Errorf("%d bytes were sent during the scan: %v", sent.Len(), err)
 		}
 	})
 }
 
-// The first piece is asked for twice, as its answer was slow: the export that nobody
-// reads ends, and does not take the other one with it.
+// The first chunk is requested twice because its response was slow. The abandoned export times
+// out without closing its replacement.
 func TestForgottenRelayEndsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, e := sides(t, 64<<20, 0)
@@ -80,11 +80,11 @@ func TestForgottenRelayEndsAlone(t *testing.T) {
 		}
 		time.Sleep(relayIdle * 3 / 4)
 		if _, err := forgotten.chunk(0); err == nil {
-			t.Error("an export that nobody reads goes on")
+			t.Error("the abandoned export is still open")
 		}
 		_, err = e.relayHere(t.Context(), id.UUID{}, s.group, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))
 		if open, _ := e.relays.Load(uint64(7)); err != nil || open != read {
-			t.Errorf("the other one has ended: %v", err)
+			t.Errorf("the replacement export was closed: %v", err)
 		}
 	})
 }

@@ -20,7 +20,7 @@ type collection struct {
 	names      int64            // size of seen in bytes
 }
 
-// newCollection returns a collection for pages with the columns of shape.
+// newCollection returns a collection for pages with the columns of layout.
 func newCollection(q *sql.Select, shape *part, from *memory.Share) (*collection, error) {
 	c := &collection{query: q, memory: memory.Reservation{Share: from}}
 	if partitioned(q) {

@@ -302,7 +302,7 @@ const stepsAtOnce = 1 << 15
 
 // like reports whether s matches a LIKE pattern: % matches any text, _ matches one character,
 // and a backslash escapes the next character. It backtracks only to the last %, so it takes
-// O(len(s) * len(pattern)) time at worst. It returns false early if gone returns true.
+// O(len(s) * len(pattern)) time at worst. It returns false early if cancelled returns true.
 func like(s, pattern string, gone func() bool) bool {
 	at, from := 0, 0             // positions in s and pattern
 	retryAt, retryFrom := -1, -1 // backtracking positions, after the last %

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A FLOAT of 2.4 is stored as 2.4000000953674316, and was not found by = 2.4.
+// A FLOAT of 2.4 is stored as 2.4000000953674316, but must match the condition = 2.4.
 func TestFloatComparesAsItIsWritten(t *testing.T) {
 	written := func(f float32) float64 {
 		d, _ := strconv.ParseFloat(strconv.FormatFloat(float64(f), 'g', -1, 32), 64)

@@ -35,7 +35,7 @@ type operand struct {
 	// fixed is true if the value is constant. Time literals and quoted numbers are then
 	// converted only once.
 	fixed  bool
-	member bool // the value is a member of a JSON tag; see beside
+	member bool // the value is a member of a JSON tag; see coerce
 }
 
 // scope resolves the names and functions in an expression.
@@ -336,7 +336,7 @@ func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 	}}, nil
 }
 
-// coerce coerces a member of a JSON tag to the kind of other: text, number or boolean. Values
+// coerce converts a member of a JSON tag to the kind of other: text, number or boolean. Values
 // of a different kind become NULL. Any other operand is returned unchanged.
 func (o operand) coerce(other sql.Type) operand {
 	if !o.member || other == sql.TypeJSON {

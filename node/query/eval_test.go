@@ -68,7 +68,7 @@ func TestExpressions(t *testing.T) {
 		"1 / 0":                               "NULL",
 		"NULL + 1":                            "NULL",
 		"1 < 2":                               "true",
-		"9007199254740993 = 9007199254740992": "false", // a float would not see it
+		"9007199254740993 = 9007199254740992": "false", // these are equal as float64
 		"18446744073709551615 > -1":           "true",
 		"'10' = 10":                           "true",
 		"'b' > 'a'":                           "true",
@@ -132,16 +132,16 @@ func TestLike(t *testing.T) {
 			t.Errorf("%q LIKE %q: got %v", c.s, c.pattern, got)
 		}
 	}
-	// A pattern of many % takes no longer than the two lengths allow.
-	// Nor does it go on when nobody waits.
+	// A match stops at the first cancellation check that returns true. A pattern with many %
+	// takes O(len(s) * len(pattern)) time at worst.
 	if asked := 0; like(strings.Repeat("a", 60_000), "%"+strings.Repeat("_a", 20_000)+"b", func() bool { asked++; return true }) || asked != 1 {
-		t.Errorf("asked %d times whether anybody waits", asked)
+		t.Errorf("got %d cancellation checks, want 1 and no match", asked)
 	}
 	never := func() bool { return false }
 	like(strings.Repeat("a", 10_000), strings.Repeat("%a", 1000)+"b", never)
 }
 
-// A row that nobody waits for any more is not looked at.
+// The filter stops evaluating rows in the middle of a batch once the query is cancelled.
 func TestFilterEndsInsideABatch(t *testing.T) {
 	const rows = 4096
 	looked, stop := 0, 1000
@@ -155,7 +155,7 @@ func TestFilterEndsInsideABatch(t *testing.T) {
 	}
 	w.keep(nil, nil, keep)
 	if looked > stop+rowsAtOnce || keep[rows-1] {
-		t.Errorf("%d rows are looked at after %d, the last is kept: %v", looked, stop, keep[rows-1])
+		t.Errorf("evaluated %d rows with cancellation after %d; last row kept: %v", looked, stop, keep[rows-1])
 	}
 }
 

@@ -24,7 +24,7 @@ const (
 	packing = 3
 	// throttleBytes is the work between two calls of the rate limiter, about a millisecond's worth.
 	throttleBytes = 32 << 10
-	// keepaliveInterval is the keepalive interval while an export has no data to send yet.
+	// keepaliveInterval is the time between flushes while an export has no data to send yet.
 	keepaliveInterval = time.Second
 )
 
@@ -38,7 +38,7 @@ type exporter struct {
 	cut   func(why error) // interrupts a blocked write
 
 	w       *backup.Writer
-	unpaced int // bytes since the last call of pace
+	unpaced int // bytes since the last call of throttle
 }
 
 // write is the callback for Vnode.Export.

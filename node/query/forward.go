@@ -54,7 +54,7 @@ const requestVersion = 2
 
 // encode returns the wire format of r:
 //
-//	version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 slice flags:1 [place]
+//	version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 slice flags:1 [position]
 func (r *request) encode() []byte {
 	b := make([]byte, 0, 64+len(r.text)+len(r.database))
 	b = append(b, requestVersion)
@@ -203,8 +203,8 @@ func (e *Engine) part(ctx context.Context, r *request) (*part, error) {
 	return p, keep(ctx, &taken, p)
 }
 
-// keep transfers the memory of p from taken to the statement's share, so that it stays
-// reserved after taken is released.
+// retainPart transfers the memory of p from reservation to the statement's share, so that it
+// stays reserved after reservation is released.
 func keep(ctx context.Context, taken *memory.Reservation, p *part) error {
 	bytes := int64(p.bytes())
 	if err := taken.Need(ctx, bytes); err != nil {

@@ -18,14 +18,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// lostGroup is a group whose only reachable replica is this host's: it was
-// deposed, and there is no other master.
+// leaderlessGroup is a group whose only reachable replica is on this host. That replica loses
+// its leadership, and there is no other leader.
 type lostGroup struct {
 	Cluster
 	v     *vnode.Vnode
 	n     id.Index
-	keeps id.Index // how many entries
-	ends  error    // what comes of the others; nil: nobody knows
+	keeps id.Index // number of entries that are applied
+	ends  error    // error for later entries; nil means an unknown outcome
 }
 
 func (l *lostGroup) Vnode(id.Group) (*vnode.Vnode, bool) { return l.v, true }
@@ -34,7 +34,7 @@ func (l *lostGroup) Forward(_ context.Context, g id.Group, _ string, _ []byte) (
 	return nil, &outcome.NoMasterError{Group: g, Err: &consensus.NotLeaderError{Group: g}}
 }
 
-// Propose applies the first entries and loses sight of all others.
+// Propose applies the first applyLimit entries and fails for all later ones.
 func (l *lostGroup) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
 	if l.n++; l.n > l.keeps {
 		return nil, cmp.Or(l.ends, consensus.ErrUnknownOutcome)
@@ -48,7 +48,7 @@ func (l *lostGroup) Propose(_ context.Context, _ id.Group, data []byte) (any, er
 
 func (l *lostGroup) Read(context.Context, id.Group) error { return nil }
 
-// open makes the replica of the group, which has a table t.
+// open creates the group's replica with a table t.
 func (l *lostGroup) open(t *testing.T) {
 	t.Helper()
 	var err error
@@ -71,8 +71,8 @@ func (l *lostGroup) open(t *testing.T) {
 	}
 }
 
-// What may be in the log of the host that was asked may be stored, also when no
-// other host has ever heard of it.
+// A write that may be in the coordinator's own log has an unknown outcome, even if forwarding
+// it reaches no other host.
 func TestUnknownOutcomeOfThisHost(t *testing.T) {
 	l := &lostGroup{keeps: 1}
 	l.open(t)
@@ -82,12 +82,12 @@ func TestUnknownOutcomeOfThisHost(t *testing.T) {
 	rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: 1})
 	_, err := e.write(t.Context(), &batch{group: 2, tables: []vnode.TableRows{{Table: "t", Rows: rows}}})
 	if !errors.Is(err, consensus.ErrUnknownOutcome) {
-		t.Errorf("the client is told %v, want that the outcome is unknown", err)
+		t.Errorf("got %v, want an unknown outcome", err)
 	}
 }
 
-// The answer of a DROP TABLE is lost and the statement comes again: it has
-// dropped the table. Another statement has not.
+// A DROP TABLE that is retried under the same id reports the table as found. A statement with
+// another id does not.
 func TestDropComesAgain(t *testing.T) {
 	l := &lostGroup{keeps: 9}
 	l.open(t)
@@ -102,8 +102,8 @@ func TestDropComesAgain(t *testing.T) {
 	}
 }
 
-// A group has dropped the first of two tables, and can't take the other now: nobody is told
-// that nothing was done.
+// A group drops the first of two tables and is then busy. The error must not claim that
+// nothing was executed.
 func TestHalfOfADrop(t *testing.T) {
 	l := &lostGroup{keeps: 3, ends: consensus.ErrBusy}
 	l.open(t)
@@ -112,7 +112,7 @@ func TestHalfOfADrop(t *testing.T) {
 		t.Fatal(err)
 	}
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}, {Table: sql.TableName{Name: "u"}}}}
-	for _, want := range []bool{true, false} { // the second time there is only u, and it stays
+	for _, want := range []bool{true, false} { // the second statement names only u, which is not dropped
 		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &request{group: 2, id: vnode.StatementID{Boot: 2, Seq: 1}}}
 		if !want {
 			drop.Tables = drop.Tables[1:]
@@ -123,7 +123,7 @@ func TestHalfOfADrop(t *testing.T) {
 	}
 }
 
-// What one of two groups has done is not undone because the other could not take it.
+// A write that succeeds in one of two groups has an unknown outcome if the other is unavailable.
 func TestDoneInPart(t *testing.T) {
 	nobody := &outcome.NoMasterError{Group: 3, Err: &consensus.NotLeaderError{Group: 3}}
 	change, query := &request{id: vnode.StatementID{Boot: 1, Seq: 1}}, &request{}
@@ -134,10 +134,10 @@ func TestDoneInPart(t *testing.T) {
 		other   error
 		unknown bool
 	}{
-		{"a change, in part", change, []*part{{}, nil}, nobody, true},
-		{"a change, in part, as the other group is busy", change, []*part{{}, nil}, consensus.ErrBusy, true},
-		{"a change that the other group refuses", change, []*part{{}, nil}, vnode.ErrTableExists, false},
-		{"a change, not at all", change, []*part{nil, nil}, nobody, false},
+		{"partial write, other group has no leader", change, []*part{{}, nil}, nobody, true},
+		{"partial write, other group is busy", change, []*part{{}, nil}, consensus.ErrBusy, true},
+		{"partial write, other group rejects it", change, []*part{{}, nil}, vnode.ErrTableExists, false},
+		{"write that failed in both groups", change, []*part{nil, nil}, nobody, false},
 		{"a query", query, []*part{{}, nil}, nobody, false},
 	} {
 		if got := outcome.MayBeDone(partly(c.r, c.answers, c.other)); got != c.unknown {
@@ -146,8 +146,8 @@ func TestDoneInPart(t *testing.T) {
 	}
 }
 
-// A forwarded query that is given up as it waits for memory itself ends with the reason,
-// as one does that is given up for the sake of others.
+// A forwarded query that is aborted while it waits for memory returns the out-of-memory error,
+// like one that is aborted to free memory for other queries.
 func TestForwardedQueryIsGivenUp(t *testing.T) {
 	const total = 8 << 20
 	s, e := sides(t, total, 20_000)
@@ -159,6 +159,6 @@ func TestForwardedQueryIsGivenUp(t *testing.T) {
 	r := request{database: "d", moment: sql.TimeContext{Zone: time.UTC}, text: "SELECT ts, v, s FROM st"}
 	answer, err := e.Handlers()[MethodPart](t.Context(), id.UUID{}, s.group, r.encode())
 	if !isNoMemory(err) {
-		t.Errorf("got an answer of %d bytes, %v, want no memory", len(answer), err)
+		t.Errorf("got a response of %d bytes, %v, want an out-of-memory error", len(answer), err)
 	}
 }

@@ -229,7 +229,7 @@ func (s *groupScope) aggregate(name string, own, sum sql.Column, pick func(*grou
 }
 
 // mergeGroups merges the parts of all vgroups and sorts the groups by partition and window.
-// If alone is true and there are no rows, it returns one empty group.
+// If keepEmpty is true and there are no rows, it returns one empty group.
 func mergeGroups(parts []*part, keys int, alone bool) []*group {
 	byKey := map[string]*group{}
 	var all []*group

@@ -20,7 +20,7 @@ func TestIn(t *testing.T) {
 		"NULL IN (1, NULL)":                      "NULL",
 		"'b' IN ('a', 'b')":                      "true",
 		"'B' IN ('a', 'b')":                      "false",
-		"2 IN ('1', '2')":                        "true", // text beside a number is read as one
+		"2 IN ('1', '2')":                        "true", // text that is compared with a number is converted
 		"2 IN (2.0, 7)":                          "true",
 		"2.5 IN (2, 3)":                          "false",
 		"2.0 IN (2, 3)":                          "true",
@@ -32,7 +32,7 @@ func TestIn(t *testing.T) {
 		"'12' IN (10, NULL)":                     "NULL",
 		"'x' NOT IN ('y')":                       "true",
 		"1 IN (NULL IS NULL)":                    "true",
-		"9007199254740993 IN (9007199254740992)": "false", // a float would not see it
+		"9007199254740993 IN (9007199254740992)": "false", // these are equal as float64
 		"18446744073709551615 IN (-1)":           "false",
 		"18446744073709551615 IN (18446744073709551615)": "true",
 	} {
@@ -42,7 +42,7 @@ func TestIn(t *testing.T) {
 	}
 }
 
-// A list as long as a statement can hold must not cost a host its stack.
+// A list of the maximum statement length must not overflow the stack.
 func TestInLongList(t *testing.T) {
 	sample.SkipBulk(t)
 	const items = 500_000

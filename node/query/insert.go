@@ -128,7 +128,7 @@ func (e *Engine) write(ctx context.Context, b *batch) (int64, error) {
 }
 
 // writeAll stores all batches. If every failure is due to a stale schema or route, it marks
-// the tables of the failed batches as refused, so that learn refreshes their schemas.
+// the tables of the failed batches as leaderRejected, so that refreshSchemas fetches their schemas.
 func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 	if len(work.batches) == 1 {
 		b := &work.batches[0]

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// Tables share their memory on the way. Each gets its own rows and tags all the same, and
-// keeps the columns that a statement does not name.
+// The tables of one INSERT share buffers. Each must still get its own rows and tags, and keep
+// the values of the columns that the statement does not name.
 func TestTablesOfOneInsertStayApart(t *testing.T) {
 	for _, forwarded := range []bool{false, true} {
 		leader := newLaggard(t, nil)
@@ -22,7 +22,7 @@ func TestTablesOfOneInsertStayApart(t *testing.T) {
 		}
 		leader.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(9)) TAGS (k INT)")
 		now := time.Now().UnixMilli()
-		for _, step := range []struct{ table, want string }{ // # is the number of the table, @ a time
+		for _, step := range []struct{ table, want string }{ // # is the number of the table, and @ is a timestamp
 			{"t# USING m TAGS (#) VALUES (@, #, 'a#')", "# # a#"},
 			{"t# (ts, s) VALUES (@, 'b#')", "# # b#"},
 			{"t# (v, ts) VALUES (NULL, @)", "# 0 b#"},
@@ -34,7 +34,7 @@ func TestTablesOfOneInsertStayApart(t *testing.T) {
 			of := func(text string, n int) string {
 				return strings.NewReplacer("#", fmt.Sprint(n+1), "@", fmt.Sprint(now+int64(n))).Replace(text)
 			}
-			const tables = 70 // more than a word of NULLs
+			const tables = 70 // more than one word of the NULL bitmap
 			insert := []string{"INSERT INTO"}
 			for n := range tables {
 				insert = append(insert, of(step.table, n))
@@ -58,7 +58,7 @@ type caughtUp struct{ *laggard }
 
 func (caughtUp) UpToDate(id.Group) bool { return true }
 
-// The right on the first table of a statement says nothing about the others.
+// A right on the first table of a statement does not apply to the others.
 func TestEachTableNeedsItsRight(t *testing.T) {
 	l := newLaggard(t, nil)
 	l.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(2))
@@ -74,7 +74,7 @@ func TestEachTableNeedsItsRight(t *testing.T) {
 	}
 }
 
-// From the text to the entry, a table allocates nothing. Only some lists grow.
+// An INSERT allocates nothing per table between parsing and the log entry. Only some slices grow.
 func TestTablesOfAnInsertAllocateNothing(t *testing.T) {
 	const tables = 2000
 	leader := newLaggard(t, nil)
@@ -90,7 +90,7 @@ func TestTablesOfAnInsertAllocateNothing(t *testing.T) {
 		}
 		for _, asked := range []*laggard{leader, follower} {
 			got := testing.AllocsPerRun(5, func() {
-				asked.engine.seq.Store(1 << 20) // a repetition is not applied: the store is left out
+				asked.engine.seq.Store(1 << 20) // a duplicate id is not applied, which excludes the store
 				asked.all(t, string(insert))
 			})
 			if got > tables/4 {

@@ -64,14 +64,14 @@ type batch struct {
 type tableRef struct {
 	target sql.Target
 	shape  tableSchema // schema used to parse the values
-	asked  bool        // shape was fetched from the leader during this statement
+	asked  bool        // schema was fetched from the leader during this statement
 	group  id.Group
-	shared bool // shape was fetched for another table with the same stale schema
+	shared bool // schema was fetched for another table with the same stale schema
 	doubt  staleReason
 	stored bool
 }
 
-// staleReason is the reason why the schema of a mention may be stale.
+// staleReason explains why the schema of a tableRef may be out of date.
 type staleReason uint8
 
 const (
@@ -186,8 +186,8 @@ func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion,
 	return nil
 }
 
-// renew replaces the schema of a mention. After an ALTER, a statement may name thousands of
-// tables with the same stale schema, so renew first tries one already fetched for another table.
+// replaceSchema updates the schema of p. After an ALTER, a statement may name thousands of
+// tables with the same stale schema, so it first tries one already fetched for another table.
 func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *tableRef, why staleReason) error {
 	was := schemaVersion{p.group, p.shape.id}
 	if now, ok := work.newer[was]; ok && !p.shared && !p.asked && why != rowMismatch {
@@ -206,7 +206,7 @@ func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *table
 	return nil
 }
 
-// refetchSchema evicts the cached schema of a mention and fetches it from the vgroup leader.
+// refetchSchema evicts the cached schema of p and fetches it from the vgroup leader.
 func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, why staleReason) (tableSchema, error) {
 	if why == rowMismatch {
 		var cancel context.CancelFunc
@@ -237,7 +237,7 @@ func outdated(err error) bool {
 // encodeInsert encodes a batch for the leader of its vgroup:
 //
 //	insert = version:1 boot:8 seq:8 tables:uvarint table*
-//	table  = name shape:uvarint stable tags rows:uvarint column*   (the timestamp first)
+//	table  = name schema:uvarint stable tags rows:uvarint column*   (the timestamp first)
 //	tags   = a column of one row for each tag
 func encodeInsert(who vnode.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 128*(1+len(b.tables))), requestVersion)

@@ -8,8 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// counted is a scope with one column, c, which counts how often it is looked up
-// and evaluated.
+// countingScope is a scope with one column, c. It counts the lookups and evaluations of c.
 type counted struct{ looked, evaluated int }
 
 func (s *counted) ref(r *sql.Ref) (operand, error) {
@@ -25,8 +24,8 @@ func (s *counted) ref(r *sql.Ref) (operand, error) {
 
 func (s *counted) call(*sql.Call) (operand, bool, error) { return operand{}, false, nil }
 
-// costs compiles an expression, evaluates it once and returns how often its
-// columns were looked up and evaluated, and how often they stand in it.
+// countEvaluations compiles e and evaluates it once. It returns the counts of lookups and
+// evaluations, and the number of column references in e.
 func costs(e sql.Expr) (s counted, written int, err error) {
 	k := &compiler{scope: &s, moment: sql.TimeContext{Now: time.UnixMilli(0), Zone: time.UTC}}
 	o, err := k.compile(e)
@@ -42,8 +41,8 @@ func costs(e sql.Expr) (s counted, written int, err error) {
 	return s, written, err
 }
 
-// One SELECT of 476 bytes stopped both hosts: X of X BETWEEN was evaluated twice
-// on each of 26 levels.
+// A SELECT of 476 bytes once stalled both hosts, because the X of X BETWEEN was evaluated twice
+// at each of 26 nesting levels.
 func TestDeepExpressionsCostWhatTheyAreLong(t *testing.T) {
 	for _, form := range []string{
 		"(X BETWEEN 0 AND 1)", "(X NOT BETWEEN 0 AND 1)", "(1 BETWEEN X AND 1)", "(1 BETWEEN 1 AND X)",
@@ -67,8 +66,8 @@ func TestDeepExpressionsCostWhatTheyAreLong(t *testing.T) {
 	}
 }
 
-// A sum of a time and thousands of durations was read again from its beginning
-// for each of them.
+// A timestamp plus thousands of durations once took quadratic time, because the whole prefix
+// was evaluated again for each duration.
 func TestLongSumOfTimes(t *testing.T) {
 	got, err := evaluate(t, "now()"+strings.Repeat(" + 1s", 9000)+" - 9000s")
 	if err != nil || got != "1000000" {
@@ -76,9 +75,8 @@ func TestLongSumOfTimes(t *testing.T) {
 	}
 }
 
-// FuzzExpression: each name of an expression is looked up at most once where it
-// stands and evaluated at most once a row, so an expression costs what it is
-// long.
+// FuzzExpression checks that each column reference is looked up at most once and evaluated at
+// most once per row, so that the cost of an expression is linear in its length.
 func FuzzExpression(f *testing.F) {
 	for _, s := range []string{
 		"((c BETWEEN 0 AND 1) BETWEEN c AND 1) IN (c, 1, NULL)", "c = '1' AND NOT (c > 2 OR c IS NULL)", "- - c % 2 + 0.5 * c",

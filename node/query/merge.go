@@ -249,7 +249,8 @@ func (p *part) splitRequest() *part {
 	return &part{super: p.super, precision: p.precision, cut: &cut}
 }
 
-// halves splits s at the time cut, or by table hash for noCut. ok is false if s cannot be split.
+// split halves s at the time splitAt, or by table hash for noSplitTime. ok is false if s
+// cannot be split.
 func (s slice) halves(cut int64) (a, b slice, ok bool) {
 	a, b = s, s
 	if cut != noCut {

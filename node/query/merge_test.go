@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// aggregatePart is the part of a group for queries that are partitioned by a
-// text and aggregate the BIGINT column n.
+// aggregatePart returns a vgroup's part for a query that is partitioned by a text column and
+// aggregates the BIGINT column n.
 func aggregatePart(rows ...[]sql.Value) *part {
 	n := column("n", sql.TypeBigInt)
 	t := newTable(varchar("site", 8), column("start", sql.TypeTimestamp), column("end", sql.TypeTimestamp), column("rows", sql.TypeBigInt),
@@ -128,7 +128,7 @@ func TestColumnBesideAggregates(t *testing.T) {
 	for statement, want := range map[string]sql.Code{
 		"SELECT v, COUNT(*) FROM st GROUP BY site":         sql.CodeNotGrouped,
 		"SELECT v, MAX(n), MIN(n) FROM st GROUP BY site":   sql.CodeNotGrouped,
-		"SELECT v, MAX(n) FROM st GROUP BY site":           sql.CodeNotSupported, // TDengine answers it
+		"SELECT v, MAX(n) FROM st GROUP BY site":           sql.CodeNotSupported, // TDengine supports this
 		"SELECT _wstart, MAX(n) FROM st GROUP BY site":     sql.CodeNoWindow,
 		"SELECT foo(site), MAX(n) FROM st GROUP BY site":   sql.CodeNoFunction,
 		"SELECT floor(site), MAX(n) FROM st GROUP BY site": sql.CodeNotSupported,

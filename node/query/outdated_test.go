@@ -19,24 +19,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// laggard is a host whose replicas are behind those of the host that leads all
-// groups, which it reaches.
+// testHost is a host with replicas of groups 2 and 3. It either leads both groups, or forwards
+// to a leader and applies its entries only in catchUp.
 type laggard struct {
 	Cluster
 	view   *mnode.View
-	leader *laggard // nil: this one leads
+	leader *laggard // nil if this host is the leader
 	engine *Engine
 	groups map[id.Group]*replica
-	led    bool // it led a moment ago and does not know better
+	led    bool // the host was deposed, but still acts as the leader
 
 	defined uint64
 }
 
-// replica is one of a laggard's, with the log of its group if it leads.
+// testReplica is a replica of a testHost. On the leader it also holds the group's log.
 type replica struct {
 	v       *vnode.Vnode
 	entries []consensus.Entry
-	seen    int // entries of the leader that it has applied
+	seen    int // number of the leader's entries that it has applied
 }
 
 func (l *laggard) View() *mnode.View                            { return l.view }
@@ -64,7 +64,7 @@ func (l *laggard) Define(ctx context.Context, d mnode.Define) error {
 	return nil
 }
 
-// carryOut has a group carry a definition out, as the mnode's master does.
+// applyOrder applies a schema change in one group, as the mnode leader does.
 func carryOut(ctx context.Context, leader *Engine, g id.Group, number uint64, d mnode.Define) error {
 	body, err := json.Marshal(mnode.Order{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete, Grace: d.Grace})
 	if err != nil {
@@ -74,7 +74,8 @@ func carryOut(ctx context.Context, leader *Engine, g id.Group, number uint64, d 
 	return err
 }
 
-// Propose puts an entry into the log. Of that of a former leader nobody tells it.
+// Propose appends an entry to the leader's log. A deposed leader gets an unknown outcome,
+// although its entry is applied.
 func (l *laggard) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
 	if l.leader != nil {
 		_, err := l.leader.Propose(ctx, g, data)
@@ -90,7 +91,7 @@ func (l *laggard) Propose(ctx context.Context, g id.Group, data []byte) (any, er
 	return results[0], nil
 }
 
-// catchUp gives the replicas all that the leader has.
+// catchUp applies all of the leader's entries to this host's replicas.
 func (l *laggard) catchUp(t *testing.T) {
 	t.Helper()
 	for g, r := range l.groups {
@@ -137,8 +138,8 @@ func (l *laggard) run(statement string) (*Result, error) {
 	return l.engine.Run(context.Background(), Session{User: "root", Database: "d"}, []byte(statement))
 }
 
-// A host that lags takes an INSERT for a table that has other columns by now. What
-// is stored, and what is refused, goes by the columns that the table has.
+// A lagging host receives an INSERT for a table whose columns have changed. The current schema
+// determines which rows are stored and which are rejected.
 func TestInsertThroughALaggingHost(t *testing.T) {
 	for _, c := range []struct {
 		name, before, after, insert, query, want string
@@ -162,31 +163,31 @@ func TestInsertThroughALaggingHost(t *testing.T) {
 			insert: "INSERT INTO t VALUES (NOW, 99, 1)", query: "SELECT b, a FROM t", want: "99 1",
 		},
 		{
-			name:   "a table that is gone",
+			name:   "dropped table",
 			before: "CREATE TABLE t (ts TIMESTAMP, a INT)",
 			after:  "DROP TABLE t",
 			insert: "INSERT INTO t VALUES (NOW, 99)", want: "Table does not exist: t",
 		},
 		{
-			name:   "a super table made anew",
+			name:   "recreated super table",
 			before: "CREATE TABLE st (ts TIMESTAMP, a INT, b INT) TAGS (x INT, y INT)",
 			after:  "DROP TABLE st; CREATE TABLE st (ts TIMESTAMP, b INT, a INT) TAGS (y INT, x INT)",
 			insert: "INSERT INTO c USING st TAGS (5, 6) VALUES (NOW, 99, 1)", query: "SELECT b, a, y, x FROM st", want: "99 1 5 6",
 		},
 		{
-			name:   "a child of a super table made anew",
+			name:   "child of a recreated super table",
 			before: "CREATE TABLE st (ts TIMESTAMP, a INT, b INT) TAGS (x INT); CREATE TABLE c USING st TAGS (1)",
 			after:  "DROP TABLE st; CREATE TABLE st (ts TIMESTAMP, b INT, a INT) TAGS (x INT); CREATE TABLE c USING st TAGS (1)",
 			insert: "INSERT INTO c VALUES (NOW, 99, 1)", query: "SELECT b, a FROM st", want: "99 1",
 		},
 		{
-			name:   "several tables, one of them made anew",
+			name:   "several tables, one recreated",
 			before: "CREATE TABLE t (ts TIMESTAMP, a INT, b INT); CREATE TABLE u (ts TIMESTAMP, a INT, b INT)",
 			after:  "DROP TABLE t; CREATE TABLE t (ts TIMESTAMP, b INT, a INT)",
 			insert: "INSERT INTO u VALUES (NOW, 5, 6) t VALUES (NOW, 99, 1)", query: "SELECT b, a FROM t", want: "99 1",
 		},
-		{ // t and v are in one group, w is in another
-			name:   "several groups, one table made anew",
+		{ // t and w are in different groups
+			name:   "several groups, one table recreated",
 			before: "CREATE TABLE t (ts TIMESTAMP, a INT, b INT); CREATE TABLE w (ts TIMESTAMP, a INT, b INT)",
 			after:  "DROP TABLE t; CREATE TABLE t (ts TIMESTAMP, b INT, a INT)",
 			insert: "INSERT INTO w VALUES (NOW, 5, 6) t VALUES (NOW, 99, 1)", query: "SELECT b, a FROM t", want: "99 1",
@@ -236,7 +237,7 @@ func (l *laggard) all(t *testing.T, statements string) {
 	}
 }
 
-// lines is a result as text, a line for each row.
+// lines formats a result with one line for each row.
 func lines(r *Result) string {
 	var rows []string
 	for row := range r.Rows {
@@ -254,8 +255,8 @@ func lines(r *Result) string {
 	return strings.Join(rows, "\n")
 }
 
-// Of a statement over two groups one is stored and the other refused: only that one
-// is written again, and all rows are counted once.
+// One group stores its batch of an INSERT, and the other rejects its batch. Only the rejected
+// batch is retried, and every row is counted once.
 func TestOnlyWhatWasRefusedIsWrittenAgain(t *testing.T) {
 	leader := newLaggard(t, nil)
 	behind := newLaggard(t, leader)
@@ -273,18 +274,18 @@ func TestOnlyWhatWasRefusedIsWrittenAgain(t *testing.T) {
 		t.Errorf("got %+v, %v, want 2 rows", r, err)
 	}
 	if n := len(log.entries) - before; n != 1 {
-		t.Errorf("the rows of w are %d times in the log of their group", n)
+		t.Errorf("the rows of w were logged %d times, want 1", n)
 	}
 	leader.all(t, "DROP TABLE t")
 	_, err = behind.run("INSERT INTO w VALUES (NOW, 5, 6) t VALUES (NOW, 99, 1)")
 	var part *PartialError
 	if !errors.As(err, &part) || part.Rows != 1 || len(part.Tables) != 1 || part.Tables[0] != "w" {
-		t.Errorf("without t: got %v, want that the row of w is stored", err)
+		t.Errorf("without t: got %v, want a partial error with the row of w stored", err)
 	}
 }
 
-// A super table was made anew, and one group has not heard of it yet: its columns are
-// not taken for those of the others.
+// A super table has been recreated in only one group. A query must not merge the columns of
+// the old and the new table.
 func TestSelectWhileOneGroupIsBehind(t *testing.T) {
 	l := newLaggard(t, nil)
 	l.all(t, "CREATE TABLE st (ts TIMESTAMP, a INT, b INT) TAGS (x INT); INSERT INTO t USING st TAGS (1) VALUES (NOW, 1, 99) w USING st TAGS (1) VALUES (NOW, 1, 99)")
@@ -301,7 +302,7 @@ func TestSelectWhileOneGroupIsBehind(t *testing.T) {
 		}
 		_, err := l.run("SELECT * FROM st")
 		if behind := groups[0] == both[0]; behind != errors.Is(err, errAltered) {
-			t.Errorf("with group %d made anew: got %v", groups[0], err)
+			t.Errorf("after recreating the table in group %d: got %v", groups[0], err)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// alone is the log of a group with one replica.
+// singleReplicaLog applies every proposal immediately, like a group with one replica.
 type alone struct {
 	mu sync.Mutex
 	v  *vnode.Vnode
@@ -40,7 +40,7 @@ func (a *alone) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 
 func (a *alone) Read(context.Context, id.Group) error { return nil }
 
-// side is one of two hosts, each of which leads a group.
+// pairHost is one of two hosts, each of which leads a group.
 type side struct {
 	Cluster
 	view     *mnode.View
@@ -49,7 +49,7 @@ type side struct {
 	other    *Engine
 	forwards atomic.Int64
 	defined  atomic.Uint64
-	taken    atomic.Bool // it leads the other's group, too
+	taken    atomic.Bool // this host also leads the other host's group
 }
 
 func (s *side) View() *mnode.View                            { return s.view }
@@ -76,13 +76,13 @@ func (s *side) Forward(ctx context.Context, g id.Group, method string, body []by
 	s.forwards.Add(1)
 	answer, err := s.other.Handlers()[method](ctx, id.UUID{}, g, body)
 	if len(answer) > maxAnswer {
-		return nil, fmt.Errorf("an answer of %d bytes", len(answer))
+		return nil, fmt.Errorf("response of %d bytes is too large", len(answer))
 	}
 	return answer, err
 }
 
-// sides are two hosts with a super table st (v, s) of which each has a child; both have
-// so many rows, a millisecond apart.
+// newHostPair creates two hosts with a super table st (v, s), and returns the first and its engine.
+// Each host has one child table with the given number of rows, a millisecond apart.
 func sides(t *testing.T, memory int64, rows int) (*side, *Engine) {
 	t.Helper()
 	view := &mnode.View{Databases: []mnode.Database{{Name: "d", Groups: []id.Group{2, 3}, Ready: true}},
@@ -135,7 +135,7 @@ func sides(t *testing.T, memory int64, rows int) (*side, *Engine) {
 
 var start = time.Now().Add(-time.Hour).UnixMilli()
 
-// answerOf is all rows of a statement as lines, and how many pages they came in.
+// queryAll returns all rows of a statement as lines, and the number of pages.
 func answerOf(t *testing.T, e *Engine, statement string) (lines []string, pages int, err error) {
 	t.Helper()
 	r, err := e.Run(t.Context(), Session{User: "root", Database: "d", Zone: time.UTC}, []byte(statement))
@@ -170,16 +170,16 @@ func run(t *testing.T, e *Engine, statement string) []string {
 
 const longRows = 250_000
 
-// TestLongResults: what is longer than a page, or than one answer of another host,
-// comes whole, in order, and within its limits. Under fake time no statement runs into
-// its deadline, however slow the processor is.
+// TestLongResults checks that results larger than a page, or than one response between hosts,
+// are complete, ordered and limited correctly. With fake time, no statement reaches its deadline
+// on a slow processor.
 func TestLongResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, e := sides(t, 0, longRows)
 		longAsStored(t, s, e)
 		longOverAChangeOfMaster(t, s, e)
 		if testing.Short() {
-			return // the race detector has seen pages pass between hosts
+			return // the checks above are enough for the race detector
 		}
 		longOfOneTable(t, e)
 		longWithLimits(t, e)
@@ -196,7 +196,7 @@ func longAsStored(t *testing.T, s *side, e *Engine) {
 	}
 	slices.Sort(lines)
 	if n := len(slices.Compact(lines)); n != 2*longRows {
-		t.Errorf("%d rows came twice", 2*longRows-n)
+		t.Errorf("got %d duplicate rows", 2*longRows-n)
 	}
 }
 
@@ -225,7 +225,7 @@ func longOfOneTable(t *testing.T, e *Engine) {
 		t.Errorf("got %d rows, sorted: %v", len(up), slices.IsSorted(up))
 	}
 	if slices.Reverse(down); !slices.Equal(up, down) {
-		t.Errorf("backwards other rows come: %d", len(down))
+		t.Errorf("descending order returned different rows (%d in total)", len(down))
 	}
 }
 
@@ -254,7 +254,7 @@ func longSorted(t *testing.T, e *Engine) {
 }
 
 func longAggregated(t *testing.T, e *Engine) {
-	// Some 160 bytes for each window: more than one answer holds.
+	// At about 160 bytes per window, the result does not fit into one response.
 	got := run(t, e, "SELECT COUNT(*), MAX(v), MIN(s) FROM st INTERVAL(1a)")
 	if want := fmt.Sprintf("2 %d 'text 4'", (longRows-1)*7919%longRows); len(got) != longRows || got[0] != "2 0 'text 0'" || got[longRows-1] != want {
 		t.Errorf("got %d windows, the last %s", len(got), got[len(got)-1])
@@ -266,8 +266,8 @@ func isNoMemory(err error) bool {
 	return errors.As(err, &refusal) && refusal.SQLCode() == 0x070B
 }
 
-// TestResultsAndMemory: rows that are only passed on need little, however many they
-// are; those that have to be there at once are bounded by the budget of the host.
+// TestResultsAndMemory checks that a streamed result needs little memory regardless of its size,
+// and that a materialized result is bounded by the host's budget.
 func TestResultsAndMemory(t *testing.T) {
 	const rows, total = 350_000, 40 << 20
 	_, e := sides(t, total, rows)
@@ -276,13 +276,13 @@ func TestResultsAndMemory(t *testing.T) {
 	}
 	for _, statement := range []string{"SELECT ts, v, s FROM st ORDER BY v", "SELECT COUNT(*), MAX(v) FROM st INTERVAL(1a)", "SELECT DISTINCT ts, v FROM st"} {
 		if _, _, err := answerOf(t, e, statement); !isNoMemory(err) {
-			t.Errorf("%s: got %v, want no memory", statement, err)
+			t.Errorf("%s: got %v, want an out-of-memory error", statement, err)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // it does not wait
+	cancel() // Begin must not wait
 	if _, err := e.memory.Begin(ctx, "another", total, nil); err != nil {
-		t.Errorf("some memory did not come back: %v", err)
+		t.Errorf("some memory was not released: %v", err)
 	}
 }
 

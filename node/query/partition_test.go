@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// partitionRows is what one group answers to a query of PARTITION BY k ORDER BY n:
-// n, k, and n again as the key to sort by.
+// partitionRows returns a vgroup's part for a query with PARTITION BY k ORDER BY n. Its columns
+// are n, k, and n again as the sort key.
 func partitionRows(rows ...[2]int64) *part {
 	t := newTable(column("n", sql.TypeBigInt), column("k", sql.TypeBigInt), column("n", sql.TypeBigInt))
 	for _, r := range rows {
@@ -18,7 +18,8 @@ func partitionRows(rows ...[2]int64) *part {
 	return &part{columns: t.columns, rows: t.rows, super: true}
 }
 
-// together puts pages of rows together; what one of them drops is never missed.
+// collectPages prunes each page as a vgroup would, and merges the pages. Pruning must not change
+// the result.
 func together(t *testing.T, q *sql.Select, pages ...*part) *part {
 	t.Helper()
 	c, err := newCollection(q, pages[0].shape(), nil)

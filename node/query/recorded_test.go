@@ -8,20 +8,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// During an upgrade hosts of two versions forward statements, rows and answers to each other.
+// During an upgrade, hosts of two versions exchange statements, rows and responses, so messages
+// in the golden files must remain readable.
 func TestRecordedCalls(t *testing.T) {
 	if r, err := decodeRequest(golden.Promise(t, "request.golden", sampleRequest().encode())); err != nil || r.text != "SELECT 1" {
-		t.Errorf("a statement is read as %+v, %v", r, err)
+		t.Errorf("request decoded as %+v, %v", r, err)
 	}
 	if p, err := decodePart(golden.Promise(t, "part.golden", samplePart().encode())); err != nil || p.rows != 2 || p.affected != 7 {
-		t.Errorf("an answer is read as %+v, %v", p, err)
+		t.Errorf("part decoded as %+v, %v", p, err)
 	}
 	who := vnode.StatementID{Boot: 1, Seq: 2}
 	if got, b, err := decodeInsert(golden.Promise(t, "insert.golden", encodeInsert(who, sampleInsert()))); err != nil || got != who || len(b.tables) != 2 {
-		t.Errorf("rows are read as %+v, %v", b, err)
+		t.Errorf("insert decoded as %+v, %v", b, err)
 	}
 	sent := RestoreRequest{Database: "d", Overwrite: true, Frame: backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil)}
 	if r, _, err := decodeRestored(golden.Promise(t, "restored.golden", sent.encode())); err != nil || !r.Overwrite {
-		t.Errorf("restored rows are read as %+v, %v", r, err)
+		t.Errorf("restore request decoded as %+v, %v", r, err)
 	}
 }

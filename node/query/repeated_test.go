@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// unheard is a host that does not hear what became of its first try, here or on the
-// leader. Before the second one other clients have their turn.
+// lostResponseHost loses the outcome of its first attempt, whether local or forwarded. It calls
+// beforeRetry, which stands for other clients, and then retries.
 type unheard struct {
 	*laggard
 	meanwhile func()
@@ -27,8 +27,8 @@ func (u *unheard) Forward(ctx context.Context, g id.Group, method string, body [
 	return u.laggard.Forward(ctx, g, method, body)
 }
 
-// TestRepeatedTryIsDoneOnce: all tries of a statement bear one id, so that the leader
-// knows a repetition. Otherwise it would undo what others have done since.
+// TestRepeatedTryIsDoneOnce checks that all attempts of a statement have the same id, so that the
+// leader detects a duplicate. Otherwise a retry would undo later changes by other clients.
 func TestRepeatedTryIsDoneOnce(t *testing.T) {
 	for _, c := range []struct {
 		name, statement, meanwhile, query, want string
@@ -52,7 +52,7 @@ func TestRepeatedTryIsDoneOnce(t *testing.T) {
 			query:     "SELECT v FROM t", want: "3",
 		},
 	} {
-		for _, led := range []bool{false, true} { // the host that is asked: it tries itself first
+		for _, led := range []bool{false, true} { // a stale leader first tries its own replica
 			t.Run(fmt.Sprintf("%s, led=%v", c.name, led), func(t *testing.T) {
 				leader := newLaggard(t, nil)
 				leader.all(t, "CREATE TABLE t (ts TIMESTAMP, v INT)")
@@ -67,14 +67,14 @@ func TestRepeatedTryIsDoneOnce(t *testing.T) {
 				asked := &unheard{laggard: behind, meanwhile: func() { leader.all(t, c.meanwhile); others++ }}
 				behind.engine = New(Config{Boot: 4, Zone: time.UTC}, asked, slog.New(slog.DiscardHandler))
 				if _, err := behind.run(c.statement); err != nil || others != 1 {
-					t.Fatalf("%s: got %v, others had %d turns, want 1", c.statement, err, others)
+					t.Fatalf("%s: got %v after %d retries, want 1", c.statement, err, others)
 				}
 				r, err := leader.run(c.query)
 				if err != nil {
 					t.Fatalf("%s: %v", c.query, err)
 				}
 				if got := lines(r); got != c.want {
-					t.Errorf("%s: got %q, want %q: what came between is undone", c.query, got, c.want)
+					t.Errorf("%s: got %q, want %q: the retry undid a later change", c.query, got, c.want)
 				}
 			})
 		}

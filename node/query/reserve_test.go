@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// leaveUnread starts a statement count times, and reads no answer. It returns the number of
-// answers that are ready once all statements have ended or wait. They are closed with the test.
+// leaveUnread starts a statement count times and reads no result. It returns the number of
+// results that are ready once all statements have finished or blocked. Test cleanup closes them.
 func leaveUnread(t *testing.T, e *Engine, user, statement string, count int) int {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,7 +66,7 @@ func TestLongDatabaseOfSessionIsRefused(t *testing.T) {
 }
 
 func TestEveryLargeResultHoldsMemory(t *testing.T) {
-	const total, leastBytes = 16 << 20, 250_000 // each answer below has at least leastBytes
+	const total, leastBytes = 16 << 20, 250_000 // each result below has at least minBytes
 	var columns strings.Builder
 	for i := range 4000 {
 		fmt.Fprintf(&columns, ", c%060d BIGINT", i)
@@ -81,7 +81,7 @@ func TestEveryLargeResultHoldsMemory(t *testing.T) {
 				run(t, e, statement)
 			}
 			if n := leaveUnread(t, e, "root", statement, 80); n == 0 || n > total/leastBytes {
-				t.Errorf("%.30s: %d unread answers, want 1 to %d", statement, n, total/leastBytes)
+				t.Errorf("%.30s: %d unread results, want 1 to %d", statement, n, total/leastBytes)
 			}
 			began := time.Now()
 			if run(t, e, "SHOW USERS"); time.Since(began) > 0 {
@@ -91,7 +91,7 @@ func TestEveryLargeResultHoldsMemory(t *testing.T) {
 	}
 }
 
-// stalledCluster is a host whose forwarded requests get no answer.
+// stalledCluster is a host whose forwarded requests get no response.
 type stalledCluster struct{ *side }
 
 func (c stalledCluster) Forward(ctx context.Context, _ id.Group, _ string, _ []byte) ([]byte, error) {

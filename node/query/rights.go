@@ -17,15 +17,14 @@ import (
 const CodeDenied = 0x2644
 
 // Before a host denies a request, it refreshes its metadata in case the right was just granted
-// through another host. refreshTimeout is the timeout of the refresh, and minRefreshInterval is the minimum
-// interval between refreshes.
+// through another host. These constants bound the duration and the rate of such refreshes.
 const (
 	refreshTimeout     = 2 * time.Second
 	minRefreshInterval = 100 * time.Millisecond
 )
 
 // Allow returns nil if the session's user has all needed rights. Otherwise it logs the denial
-// and returns an error that quotes the request, given by the parameter what.
+// and returns an error that quotes description.
 //
 // Allow is the only authorization point. Every statement passes it before execution, an INSERT
 // once per table (but see allowsAllTables), and so does every handler that returns data without
@@ -137,7 +136,7 @@ func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Permis
 	return false, nil
 }
 
-// granted reports whether u has right r on a table whose super table is named by of.
+// granted reports whether u has right r on a table whose super table is stable.
 func granted(u *mnode.User, r sql.Right, database, table, of string) bool {
 	switch r {
 	case sql.RightRead:

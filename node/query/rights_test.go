@@ -12,8 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// recordCluster is a cluster of which only the record matters: what this host has of it, and
-// what its master has.
+// metadataCluster provides only metadata: view is this host's, and newest is the mnode leader's.
 type recordCluster struct {
 	Cluster
 	view, newest *mnode.View
@@ -43,9 +42,8 @@ func code(err error) sql.Code {
 	return 0
 }
 
-// A right that was granted on another host a moment ago counts here; without a master
-// this host goes by what it knows, and whoever is refused again and again makes it ask
-// no more than ten times a second.
+// A right that was just granted through another host takes effect here. Without an mnode leader,
+// the host uses its local metadata. Repeated denials cause at most ten refreshes per second.
 func TestAllowAsksBeforeItRefuses(t *testing.T) {
 	read := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: "plant", Name: "pumps"}}
 	granted := withGrants(mnode.Grant{Database: "plant", Read: true})
@@ -54,7 +52,7 @@ func TestAllowAsksBeforeItRefuses(t *testing.T) {
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))
 	joe, what := Session{User: "joe"}, &sql.Show{Kind: sql.ShowTables}
 	if err := e.Allow(t.Context(), joe, what, read); err != nil || c.asked != 1 {
-		t.Errorf("granted elsewhere: got %v after %d questions, want it allowed after one", err, c.asked)
+		t.Errorf("granted elsewhere: got %v after %d refreshes, want nil after 1", err, c.asked)
 	}
 	c.view, c.newest, c.asked = withGrants(), nil, 0
 	e = New(Config{}, c, slog.New(slog.DiscardHandler))
@@ -64,7 +62,7 @@ func TestAllowAsksBeforeItRefuses(t *testing.T) {
 		}
 	}
 	if c.asked > 10 {
-		t.Errorf("100 refusals asked the master %d times", c.asked)
+		t.Errorf("100 denials caused %d refreshes", c.asked)
 	}
 }
 
@@ -77,10 +75,10 @@ func TestAllow(t *testing.T) {
 		want                 sql.Code
 	}{
 		{"the database of the session", "joe", "plant", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, 0},
-		{"another one", "joe", "ship", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, CodeDenied},
-		{"none at all", "joe", "", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, sql.CodeNoDatabase},
-		{"a need that says nothing", "joe", "plant", sql.Permission{}, CodeDenied},
-		{"a right that there is not", "joe", "plant", sql.Permission{Right: 99}, CodeDenied},
+		{"another database", "joe", "ship", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, CodeDenied},
+		{"no database", "joe", "", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, sql.CodeNoDatabase},
+		{"zero permission", "joe", "plant", sql.Permission{}, CodeDenied},
+		{"unknown right", "joe", "plant", sql.Permission{Right: 99}, CodeDenied},
 		{"nobody", "ann", "plant", sql.Permission{Right: sql.RightNone}, CodeDenied},
 		{"root", "root", "", sql.Permission{}, 0},
 	} {
@@ -90,7 +88,7 @@ func TestAllow(t *testing.T) {
 	}
 }
 
-// away is a host that has a replica with a table t, and reaches no master.
+// isolatedHost has a replica with a table t, and cannot reach a leader.
 type away struct {
 	*lostGroup
 	view     *mnode.View
@@ -101,23 +99,23 @@ func (a *away) View() *mnode.View                            { return a.view }
 func (a *away) Refresh(context.Context) (*mnode.View, error) { return a.view, nil }
 func (a *away) UpToDate(id.Group) bool                       { return a.upToDate }
 
-// What a table is made of decides on a right. A replica that was away may know another
-// table of that name.
+// A right can depend on a table's super table. A lagging replica may have an older table of the
+// same name, so the lookup must not use it.
 func TestOldReplicaGivesNoRight(t *testing.T) {
 	l := &lostGroup{keeps: 9}
 	l.open(t)
 	a := &away{lostGroup: l, view: &mnode.View{Databases: []mnode.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
 	e := New(Config{}, a, slog.New(slog.DiscardHandler))
 	if _, exists, err := e.lookupSuperTable(t.Context(), "plant", "t"); exists || err == nil {
-		t.Errorf("a replica that lacks something is believed: %v, %v", exists, err)
+		t.Errorf("lagging replica: got %v, %v, want an error", exists, err)
 	}
 	a.upToDate = true
 	if _, exists, err := e.lookupSuperTable(t.Context(), "plant", "t"); !exists || err != nil {
-		t.Errorf("one that lacks nothing is asked in vain: %v, %v", exists, err)
+		t.Errorf("up-to-date replica: got %v, %v, want the table", exists, err)
 	}
 }
 
-// What each table of an INSERT costs before it is read.
+// BenchmarkAllow measures the permission check that precedes parsing a table of an INSERT.
 func BenchmarkAllow(b *testing.B) {
 	c := &recordCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true, Write: true})}
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))

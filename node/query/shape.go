@@ -35,8 +35,8 @@ func (e *Engine) columnsOf(ctx context.Context, db *mnode.Database, r *route, ta
 	return e.askColumns(ctx, *db, r.group, target)
 }
 
-// askColumns asks the leader of group g for the columns of a table or, with USING, for
-// those of the super table. It refuses a table that belongs elsewhere, so that the
+// fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING,
+// that of the super table. It refuses a table that belongs to another super table, so that the
 // statement fails before any group has stored rows.
 func (e *Engine) askColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
 	own, ownErr := e.fetchSchema(ctx, db, g, target.Table.Name)
@@ -47,7 +47,7 @@ func (e *Engine) askColumns(ctx context.Context, db mnode.Database, g id.Group, 
 	if err != nil || ownErr != nil || own.id == super.id {
 		return super, err
 	}
-	// A child has the shape of its super table, unless an ALTER ran between the two requests.
+	// A child has the schema of its super table, unless an ALTER ran between the two requests.
 	if again, err := e.fetchSchema(ctx, db, g, target.Table.Name); err == nil && again.id == own.id {
 		return tableSchema{}, vnode.OtherStableError(target.Table.Name, target.Using.Table.Name)
 	}

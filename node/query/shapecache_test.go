@@ -13,10 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// bystander is a host without any replica.
+// replicalessHost has no local replicas and forwards every request.
 type bystander struct {
 	*laggard
-	questions int // calls other than rows
+	questions int // forwarded requests other than inserts
 }
 
 func (*bystander) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
@@ -53,7 +53,7 @@ func TestShapesAreAskedForOnce(t *testing.T) {
 		b.questions = 0
 		_, err := step.on.engine.Run(t.Context(), Session{User: "root"}, []byte(step.statement))
 		if (err == nil) != (step.refusal == nil) || err != nil && !outdated(err) || step.asks != (b.questions > 0) {
-			t.Errorf("%s: %d questions and %v; want any: %v, and %v", step.statement, b.questions, err, step.asks, step.refusal)
+			t.Errorf("%s: got %d schema requests and %v; want requests: %v, error %v", step.statement, b.questions, err, step.asks, step.refusal)
 		}
 	}
 }
@@ -69,12 +69,12 @@ func TestShapeCacheIsBounded(t *testing.T) {
 	}
 }
 
-// A follower that is asked for a later piece of a backup sends the caller on to the master.
+// A follower redirects a request for a later backup chunk to the leader.
 func TestRelayAtAFollower(t *testing.T) {
 	follower := newLaggard(t, newLaggard(t, nil))
 	second := backup.Known(nil).Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
 	if _, err := follower.engine.relayHere(t.Context(), id.UUID{}, 2, second); outcome.Of(err) != outcome.Elsewhere {
-		t.Errorf("got %v, want to be sent elsewhere", err)
+		t.Errorf("got %v, want a redirect", err)
 	}
 }
 

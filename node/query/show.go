@@ -209,7 +209,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	if q.Table.Name != "" {
 		return showTablePart(v, q)
 	}
-	const rowBytes = 128 // two names of usual length, in slices that grow; keep corrects this
+	const rowBytes = 128 // two names of usual length, in slices that grow; retainPart corrects this
 	tables, _ := v.Counts()
 	taken := memory.Reservation{Share: share}
 	defer taken.Release()

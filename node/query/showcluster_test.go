@@ -6,11 +6,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// TestCopied: what SHOW VGROUPS says of copies, for an operator who waits.
+// TestSnapshotProgress checks how SHOW VGROUPS formats snapshot transfers.
 func TestCopied(t *testing.T) {
 	g := host.GroupRow{Members: []host.MemberRow{{Dnode: 1}, {Dnode: 2}}}
 	if got := copied(g); got != "" {
-		t.Errorf("no copy: %q", got)
+		t.Errorf("no snapshot transfer: got %q", got)
 	}
 	g.Members[1].Copy = host.SnapshotProgress{Done: 450_000_000, Bytes: 1_000_000_000}
 	if got, want := copied(g), "dnode 2: 45 % of 1000 MB"; got != want {

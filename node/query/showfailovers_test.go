@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// changed is a cluster that knows of one change of master.
+// failoverCluster is a cluster that has recorded one leader change.
 type changed struct {
 	Cluster
 	mnode.Failover
@@ -16,7 +16,7 @@ type changed struct {
 
 func (c changed) Failovers() []mnode.Failover { return []mnode.Failover{c.Failover} }
 
-// TestFailoverColumns: every time stands in the column that is named for it.
+// TestFailoverColumns checks that SHOW FAILOVERS puts each time in the right column.
 func TestFailoverColumns(t *testing.T) {
 	at := time.UnixMilli(1_700_000_009_000)
 	killed := mnode.Failover{
@@ -38,10 +38,10 @@ func TestFailoverColumns(t *testing.T) {
 			"last_contact": "1700000008300", "detection_ms": "600", "vote_ms": "70", "first_write_ms": "800", "mode": "'async'",
 			"info": "'the process of dnode 1 exited unexpectedly'",
 		}},
-		{"a hung disk counts from its last word", hung, map[string]string{
+		{"hung disk, measured from the start of the stall", hung, map[string]string{
 			"last_contact": "1700000007800", "detection_ms": "1100", "vote_ms": "70", "first_write_ms": "1300",
 		}},
-		{"nobody led before, nobody has written", start, map[string]string{
+		{"no previous leader and no write", start, map[string]string{
 			"from_dnode": "NULL", "last_contact": "NULL", "detection_ms": "600", "vote_ms": "70", "first_write_ms": "NULL", "mode": "NULL",
 		}},
 	} {

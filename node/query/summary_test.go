@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// FuzzSummary: wherever a client says that a page begins, it has no more rows than its vgroup.
+// FuzzSummary checks that a page has no more rows than its vgroup, for any start position.
 func FuzzSummary(f *testing.F) {
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {

@@ -13,11 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// staleHost has no replicas, and hears of new vgroups only when it asks.
+// staleHost has no replicas, and gets new metadata only from Refresh.
 type staleHost struct {
 	*laggard
 	known *mnode.View
-	// lose is called after each forwarded call; true: its answer is lost, and it is repeated.
+	// dropResponse is called after each forwarded call. If it returns true, the response is
+	// discarded and the call is retried.
 	lose func(method string) bool
 }
 
@@ -38,7 +39,8 @@ func (h *staleHost) Forward(ctx context.Context, g id.Group, method string, body
 	}
 }
 
-// beforeSwitch is a database in group 2, and a gateway. supersede has group 3 take over.
+// beforeSwitch creates a database in group 2 and a coordinator with stale metadata. supersede
+// moves the database to group 3.
 func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersede func()) {
 	l := newLaggard(t, nil)
 	after := *l.view
@@ -90,7 +92,8 @@ func TestStaleHostFindsTheNewVgroups(t *testing.T) {
 	}
 }
 
-// R46: the answer is lost, the vgroups change, another client writes, the statement comes again.
+// A response is lost, the vgroups change, and another client writes. The retried statement must
+// not be executed again (R46).
 func TestRepetitionAcrossTheSwitch(t *testing.T) {
 	at := "'" + time.Now().Format(time.RFC3339) + "'"
 	for _, c := range []struct{ method, statement, other, query, want string }{
@@ -114,7 +117,7 @@ func TestRepetitionAcrossTheSwitch(t *testing.T) {
 	}
 }
 
-// The seal comes between two tables of one statement, whose answer is then lost.
+// The vgroup is sealed between two tables of one statement, and the response is then lost.
 func TestHalfAStatementIsHandedOver(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
 	half := vnode.CreateChild{Name: "u", Using: vnode.Using{Stable: "st", Tags: make([]sql.Value, 1)}}

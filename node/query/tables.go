@@ -271,7 +271,7 @@ const childrenAtOnce = 1024
 // after a failure are created only if another client takes a name concurrently.
 func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error {
 	var pending []vnode.Statement
-	named := map[string]string{} // the super table of each earlier mention
+	named := map[string]string{} // the super table of each table named so far
 	for place := range tables {
 		t := &tables[place]
 		if !d.mine(t.Table) {
@@ -315,8 +315,8 @@ func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
 	}, nil
 }
 
-// taken reports whether creating t will fail because its name is in use. again is true if the
-// statement has already named it.
+// nameInUse reports whether creating t will fail because its name is taken. duplicate is true if
+// the statement has already named it.
 func (d *ddl) taken(t *sql.ChildTable, place int, again bool) bool {
 	if _, done := d.v.Outcome(d.id(place)); done { // created by an earlier attempt
 		return false
@@ -346,7 +346,7 @@ func superseded(err error) bool {
 	return err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrSuperseded).Code
 }
 
-// rerouted reports whether an operation that was routed with the View by and failed with err
+// shouldReroute reports whether an operation that was routed with view and failed with err
 // should be retried. That is so if its vgroup is superseded or dropped and a newer View exists.
 func (e *Engine) rerouted(ctx context.Context, by *mnode.View, err error) bool {
 	if !superseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayBeDone(err)) {
@@ -358,7 +358,7 @@ func (e *Engine) rerouted(ctx context.Context, by *mnode.View, err error) bool {
 	return e.cluster.View().Index > by.Index && ctx.Err() == nil
 }
 
-// routed calls run, which must be safe to retry, until rerouted returns false.
+// retryOnReroute calls run, which must be safe to retry, until shouldReroute returns false.
 func (e *Engine) routed(ctx context.Context, run func() error) error {
 	for {
 		by := e.cluster.View()

@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// A statement about tables of two databases uses no id that the next statement draws: that
-// would be taken for a repetition, acknowledged, and not stored.
+// A statement on tables of two databases must not use an id that the next statement gets. That
+// statement would be treated as a duplicate: acknowledged, but not stored.
 func TestStatementOverTwoDatabasesKeepsToItsIDs(t *testing.T) {
 	l := newLaggard(t, nil)
 	l.view.Databases = []mnode.Database{

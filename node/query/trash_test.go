@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// trashGateway is a host without replicas. It loses the first answer to every call, as in a
+// trashGateway is a host without replicas. It loses the first response to every call, as in a
 // failover, and records the commands for the mnode.
 type trashGateway struct {
 	*laggard
@@ -47,13 +47,14 @@ func (g *trashGateway) Forward(ctx context.Context, to id.Group, method string, 
 	return outcome.Decode(to, outcome.Encode(handle(ctx, id.UUID{}, to, body)))
 }
 
-// withTrash returns a gateway to the tables of withPumps, and a host that runs statements through it.
+// withTrash returns a gateway to the tables of newSampleLeader, and a host that runs statements
+// through it.
 func withTrash(t *testing.T) (*trashGateway, *laggard) {
 	g := &trashGateway{laggard: withPumps(t)}
 	return g, &laggard{engine: New(Config{Boot: 9, Zone: time.UTC, DropGrace: time.Hour}, g, slog.New(slog.DiscardHandler))}
 }
 
-// A table that was dropped while its grants stayed would leave them to the next table of that name.
+// Grants that outlived a dropped table would apply to the next table of that name.
 func TestDropEndsGrantsFirst(t *testing.T) {
 	g, l := withTrash(t)
 	g.view.Users = append(g.view.Users, mnode.User{Name: "sue", Grants: []mnode.Grant{{Database: "d", Table: "tank", Read: true}}})
@@ -162,8 +163,8 @@ func TestUndropAsAtCatalogLimit(t *testing.T) {
 		UNDROP TABLE tank AS back => 0x03B1`)
 }
 
-// The log's time passes over an unconfirmed jump when the jump is confirmed, so the grace
-// period of a shorter KEEP must include it.
+// The log's time advances by a clock jump once the jump is confirmed, so the grace period of a
+// shortened KEEP must include an unconfirmed jump.
 func TestKeepGraceIncludesClockJump(t *testing.T) {
 	const grace, jump = 20 * time.Minute, 31 * time.Minute
 	e := &Engine{config: Config{DropGrace: grace, GraceClock: func() (time.Duration, time.Time) { return jump, time.Now() }}}

@@ -15,9 +15,9 @@ import (
 // partVersion is the version of the wire format of a part. Parts are only exchanged between
 // hosts of one cluster and never stored; the version exists for upgrades.
 //
-//	part     = version:1 flags:1 affected:uvarint shape:uvarint precision:1 [place] [cut:8] keys:uvarint rows:uvarint columns:uvarint column*
-//	place    = name time:8 given:uvarint    (flag 2)
-//	cut      = time at which to split       (flag 4)
+//	part     = version:1 flags:1 affected:uvarint schema:uvarint precision:1 [position] [splitAt:8] keys:uvarint rows:uvarint columns:uvarint column*
+//	position = name time:8 returned:uvarint (flag 2)
+//	splitAt  = time at which to split       (flag 4)
 //	column   = name type:1 length:uvarint scale:uvarint nulls values
 //	name     = length:uvarint bytes
 //	nulls    = words:uvarint word:8*
@@ -27,8 +27,8 @@ const partVersion = 3
 // The flags of a part.
 const (
 	flagSuper = 1
-	flagMore  = 2 // more pages follow; place is present
-	flagCut   = 4 // the result was too large for one message; cut is present
+	flagMore  = 2 // more pages follow; position is present
+	flagCut   = 4 // the result was too large for one message; splitAt is present
 )
 
 // maxPartColumns bounds the columns of a part: each of a table's 4,096 columns may be a group

@@ -46,8 +46,8 @@ func sampleRequest() *request {
 		after: &scanPosition{table: "t", time: -1, given: 9}, slice: slice{span: vnode.Range{From: 1, To: 2}, depth: 3, number: 5}}
 }
 
-// FuzzPart: what is taken for the answer of another host is written again to
-// the same bytes, and every value of it can be read.
+// FuzzPart checks that every value of a decoded part can be read, and that the part's encoding
+// is stable across a round trip.
 func FuzzPart(f *testing.F) {
 	f.Add(samplePart().encode())
 	f.Add((&part{}).encode())
@@ -63,12 +63,12 @@ func FuzzPart(f *testing.F) {
 		}
 		again, err := decodePart(p.encode())
 		if err != nil || !bytes.Equal(again.encode(), p.encode()) {
-			t.Fatalf("written again it reads as %+v, %v", again, err)
+			t.Fatalf("re-encoded part decodes as %+v, %v", again, err)
 		}
 	})
 }
 
-// FuzzInsert: as FuzzPart, for forwarded rows.
+// FuzzInsert checks that a decoded INSERT can be encoded and decoded again.
 func FuzzInsert(f *testing.F) {
 	f.Add(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -78,12 +78,13 @@ func FuzzInsert(f *testing.F) {
 		}
 		again := encodeInsert(who, b)
 		if _, _, err := decodeInsert(again); err != nil {
-			t.Fatalf("written again it does not read: %v", err)
+			t.Fatalf("re-encoded insert does not decode: %v", err)
 		}
 	})
 }
 
-// FuzzOrder: what the mnode orders is refused, or makes or drops one super table.
+// FuzzOrder checks that an order from the mnode is rejected or yields an operation. A create must
+// have a name, columns and tags, and a drop must have a name.
 func FuzzOrder(f *testing.F) {
 	for _, text := range []string{"CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (place INT)", "DROP STABLE m", "DROP TABLE a, b", "SELECT 1"} {
 		body, err := json.Marshal(mnode.Order{Number: 3, Floor: 2, Text: mnode.SQL(text)})
@@ -109,7 +110,8 @@ func FuzzOrder(f *testing.F) {
 	})
 }
 
-// FuzzRelay: only two numbers and whole digests ask for a piece.
+// FuzzRelay checks that a chunk request is accepted only if it has two numbers followed by whole
+// digests.
 func FuzzRelay(f *testing.F) {
 	f.Add(binary.LittleEndian.AppendUint64(make([]byte, 8), 3))
 	f.Add([]byte{1})
@@ -120,7 +122,7 @@ func FuzzRelay(f *testing.F) {
 	})
 }
 
-// FuzzRequest: as FuzzPart, for forwarded statements.
+// FuzzRequest checks that a decoded request can be encoded and decoded again.
 func FuzzRequest(f *testing.F) {
 	f.Add(sampleRequest().encode())
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -129,7 +131,7 @@ func FuzzRequest(f *testing.F) {
 			return
 		}
 		if _, err := decodeRequest(r.encode()); err != nil {
-			t.Fatalf("written again it does not read: %v", err)
+			t.Fatalf("re-encoded request does not decode: %v", err)
 		}
 	})
 }
@@ -151,8 +153,8 @@ func TestForwardedInsertKeepsEverything(t *testing.T) {
 	}
 }
 
-// TestDecodersDoNotBelieveLengths: a short message that promises much is
-// refused before memory is taken for it.
+// TestDecodePartChecksLengths checks that a short message with a huge count is rejected before
+// memory is allocated for it.
 func TestDecodersDoNotBelieveLengths(t *testing.T) {
 	huge := newTable(column("x", sql.TypeBigInt))
 	huge.rows = math.MaxInt32 // the column has no values
@@ -173,8 +175,8 @@ func TestPartWithAggregatesOfTheWidestTable(t *testing.T) {
 	}
 }
 
-// FuzzAnswers: whatever another host's part holds, putting it together with our
-// own gives columns of as many values as there are rows, or an error.
+// FuzzAnswers checks that merging any part from another host with a local one either fails or
+// yields columns with one value for each row.
 func FuzzAnswers(f *testing.F) {
 	statements := []string{
 		"SELECT n FROM st", "SELECT DISTINCT n FROM st ORDER BY k DESC LIMIT 1", "SELECT n FROM st PARTITION BY k SLIMIT 1 LIMIT 1 OFFSET 1",
@@ -229,7 +231,7 @@ func FuzzAnswers(f *testing.F) {
 	})
 }
 
-// FuzzRestored: tables of a backup are refused, or arrive with the options that were sent.
+// FuzzRestored checks that a restore request is rejected or decodes with the options that were sent.
 func FuzzRestored(f *testing.F) {
 	f.Add([]byte("frame"), false)
 	f.Add(backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil), true)
@@ -243,8 +245,8 @@ func FuzzRestored(f *testing.F) {
 	})
 }
 
-// TestOptionsOfABackup: CREATE DATABASE takes the options that a backup has, and they mean
-// the same.
+// TestOptionsOfABackup checks that CREATE DATABASE parses the options in a backup to their
+// original values.
 func TestOptionsOfABackup(t *testing.T) {
 	const all = "CREATE DATABASE d REPLICA 2 VGROUPS 3 KEEP 90d,90d,90d DURATION 600m PRECISION 'ns' STRICT 'off' COMMENT 'it''s \\ 3' CACHEMODEL 'both' WAL_RETENTION_PERIOD -1"
 	parse := func(text string) mnode.Options {

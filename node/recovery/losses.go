@@ -22,8 +22,8 @@ type Loss struct {
 	// Absent means that this host has no replica of the group, and Unfinished that its replica was
 	// still being added.
 	Absent, Unfinished bool
-	// Counted means that the arbitrator has reported its log position. Least and Most are then the
-	// minimum and maximum number of lost entries.
+	// Counted means that the arbitrator has reported its log position. MinLost and MaxLost then bound
+	// the number of lost entries.
 	Counted     bool
 	Least, Most id.Index
 	Why         string // why the loss could not be counted
@@ -59,9 +59,9 @@ type witness struct {
 	replica id.Replica
 }
 
-// ask sends a message of the given kind to every arbitrator replica and returns the responses.
-// The answers function selects them, so that responses to earlier requests are ignored. On timeout,
-// ask returns the responses so far and ErrNoArbitrator.
+// queryWitnesses sends a message of the given kind to every arbitrator replica and returns the
+// responses. The accept function selects them, so that responses to earlier requests are ignored.
+// On timeout, it returns the responses so far and ErrNoArbitrator.
 func (r *StoppedHost) ask(ctx context.Context, kind peer.Kind, answers func(peer.Message) bool) (map[witness]peer.Message, error) {
 	got := map[witness]peer.Message{}
 	want := 0

@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// Whoever gives up the other hosts is told of the vgroups that only they have.
+// The losses include the vgroups that exist only on the abandoned hosts.
 func TestLossesOnOtherHosts(t *testing.T) {
 	self, v := id.UUID{1}, &mnode.View{}
 	for i, m := range []mnode.Member{{UUID: self}, {UUID: self, Joining: true}, {UUID: id.UUID{2}}} {

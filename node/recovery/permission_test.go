@@ -14,15 +14,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// keyring knows one cluster under every number.
+// keyring returns the same keys for every cluster ID.
 type keyring peer.VotesKeys
 
 func (k keyring) VotesKeys(id.Cluster) (peer.VotesKeys, bool) { return peer.VotesKeys(k), true }
 
-// asker is who asks in these tests.
+// testIdentity is the identity of the host that is being recovered.
 var asker = peer.Identity{Cluster: 7, Host: 1, Secret: peer.Secret{42}}
 
-// run runs a Net until the test ends, and returns where.
+// runNet runs n until the test ends, and returns its address.
 func run(t *testing.T, n *peer.Net) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -36,8 +36,8 @@ func run(t *testing.T, n *peer.Net) (addr string) {
 	return l.Addr().String()
 }
 
-// newArbitrator starts an arbitrator that has one answer to whoever asks for permission.
-// Nil: its program is older than the question, so it hangs up.
+// newArbitrator starts an arbitrator that sends reply to every permission request. If reply is nil,
+// it closes the connection, like a version that predates the request.
 func newArbitrator(t *testing.T, k peer.Key, says *peer.Survivor) arbitrator {
 	t.Helper()
 	var n *peer.Net
@@ -55,7 +55,7 @@ func newArbitrator(t *testing.T, k peer.Key, says *peer.Survivor) arbitrator {
 	return arbitrator{uuid: k.UUID(), addr: run(t, n)}
 }
 
-// newAsker is a stopped host that knows some arbitrators.
+// newTestRecovery returns a stopped host that is connected to the given arbitrators.
 func newAsker(t *testing.T, list ...arbitrator) *StoppedHost {
 	t.Helper()
 	record, err := host.OpenRecord(t.TempDir())
@@ -76,26 +76,25 @@ func newAsker(t *testing.T, list ...arbitrator) *StoppedHost {
 	return r
 }
 
-// Every arbitrator must give permission. What an operator says counts for those only
-// that do not answer at all.
+// Every arbitrator must give permission. ArbitratorLost applies only to those that do not respond.
 func TestLeaveOfEveryArbitrator(t *testing.T) {
 	yes, w1, w2 := &peer.Survivor{Permission: peer.Permitted}, peer.Key{8: 1}, peer.Key{8: 2}
 	gone := arbitrator{uuid: w1.UUID(), addr: "127.0.0.1:1"}
 	for name, c := range map[string]struct {
 		list []arbitrator
 		lost bool
-		is   error  // that the answer is
-		says string // ... and its words; both empty: there is permission
+		is   error  // the expected error
+		says string // part of its text; if both are empty, permission is expected
 	}{
-		"both agree":                       {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
-		"the second one refuses":           {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
-		"one is lost, one refuses":         {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherLives, Dnode: 2})}, true, nil, "dnode 2 is connected"},
-		"one is lost, one agrees":          {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
-		"one does not answer":              {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
-		"a group has other members":        {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
-		"one is older than the question":   {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "upgrade it"},
-		"one is newer than this program":   {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: 99})}, true, nil, "99"},
-		"there is none: nobody is to vote": {},
+		"both agree":                     {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
+		"the second one refuses":         {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
+		"one is lost, one refuses":       {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherLives, Dnode: 2})}, true, nil, "dnode 2 is connected"},
+		"one is lost, one agrees":        {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
+		"one does not answer":            {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
+		"a group has other members":      {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
+		"one predates the request":       {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "upgrade it"},
+		"one is newer than this program": {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: 99})}, true, nil, "99"},
+		"no arbitrator":                  {},
 	} {
 		r := newAsker(t, c.list...)
 		t.Run(name, func(t *testing.T) {
@@ -113,8 +112,8 @@ func TestLeaveOfEveryArbitrator(t *testing.T) {
 	}
 }
 
-// A host that was told that others went on without it asks nobody: also without an
-// arbitrator it may not go on before somebody vouches for their loss.
+// A host that is marked as abandoned cannot be recovered until an operator declares the other hosts
+// lost, even if there is no arbitrator to ask.
 func TestNoLeaveForWhoWasGivenUp(t *testing.T) {
 	r := newAsker(t)
 	if err := r.record.MarkOldCopy("found by dnode 2 (b:6030): "+peer.GivenUp+" on b:6030", id.UUID{}); err != nil {

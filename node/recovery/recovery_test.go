@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// stoppedHost is the directory of a host with the metadata and one shard.
+// stoppedHost is the directory of a host with the metadata and one vgroup.
 type stoppedHost struct {
 	t   *testing.T
 	dir string
@@ -33,7 +33,7 @@ func newStoppedHost(t *testing.T) *stoppedHost {
 	return s
 }
 
-// open is one run of the tool, up to where it knows what there is.
+// open simulates one run of the tool: it reads the directory, calls use, and closes it.
 func (s *stoppedHost) open(use func(*StoppedHost)) {
 	s.t.Helper()
 	r := &StoppedHost{config: conf.Config{}}
@@ -77,8 +77,8 @@ func (s *stoppedHost) write(r *StoppedHost, ops []wal.Op) {
 	}
 }
 
-// A run that died is ended by the next one, wherever it died: a crash leaves of
-// one write to the log all, nothing, or the first part.
+// The next run completes a recovery that crashed at any point. A crash may leave all, none or a
+// prefix of one WAL write.
 func TestRecoveryGoesOnWhereItDied(t *testing.T) {
 	for name, groupsDone := range map[string]int{"before the log": 0, "in the log": 1, "after the log": 2} {
 		t.Run(name, func(t *testing.T) {
@@ -101,7 +101,7 @@ func TestRecoveryGoesOnWhereItDied(t *testing.T) {
 			})
 			s.open(func(r *StoppedHost) {
 				if err := r.record.CheckRecovered(); err == nil {
-					t.Error("the host may start half way")
+					t.Error("the host can start after an interrupted recovery")
 				}
 				if err := r.Rewrite(time.Now()); err != nil {
 					t.Fatal(err)
@@ -112,9 +112,9 @@ func TestRecoveryGoesOnWhereItDied(t *testing.T) {
 					t.Error(err)
 				}
 				for i, g := range r.groups {
-					last := id.Index(15) // 9, the first change of members, x, y, the second one
+					last := id.Index(15) // 9 entries, then the first membership change, x, y, and the second change
 					if g.Group == id.Mnode {
-						last = 16 // once, not once for each run
+						last = 16 // the Recover command is appended once, not once per run
 					}
 					if len(g.Members) != 1 || g.Replica != plan.Replicas[i].To || g.Last.Index != last || g.Commit != last || !g.Formed {
 						t.Errorf("group %d: %+v, want replica %d alone with %d entries", g.Group, g, plan.Replicas[i].To, last)
@@ -125,7 +125,7 @@ func TestRecoveryGoesOnWhereItDied(t *testing.T) {
 	}
 }
 
-// Log and record get the same new origin.
+// The WAL and the Record get the same new origin.
 func TestRecoveryBeginsAHistory(t *testing.T) {
 	newStoppedHost(t).open(func(r *StoppedHost) {
 		if err := r.Rewrite(time.Now()); err != nil {

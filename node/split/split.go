@@ -52,7 +52,7 @@ type job struct {
 	unseal uint64 // the round whose seal to remove
 }
 
-// New returns a Splitter. pace is a rate limiter: it blocks until the given bytes may be read.
+// New returns a Splitter. throttle is a rate limiter: it blocks until the given bytes may be read.
 func New(cluster Cluster, pace func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
 	return &Splitter{cluster: cluster, throttle: pace, log: log}
 }
@@ -83,8 +83,8 @@ func (s *Splitter) Run(ctx context.Context) error {
 	return nil
 }
 
-// look adds this host's jobs for db to duties. After the switch, it marks the replaced vgroups as
-// superseded.
+// addJobs adds this host's jobs for db to wanted. After the switch, it marks the replaced vgroups
+// as superseded.
 func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[job]func(context.Context)) {
 	fills := db.Split.Filling()
 	for _, n := range db.Split.Groups {
@@ -205,9 +205,9 @@ func (s *shipping) passes(ctx context.Context) error {
 }
 
 // unthrottledFor returns how long the next pass runs without a rate limit. before and last are the
-// durations of the previous two passes, and rush is the value used for the last one. If passes stop
-// getting shorter, clients are writing as fast as the rate limit allows copying, and the split would
-// never finish.
+// durations of the previous two passes, and unthrottled is the value used for the last one. If
+// passes stop getting shorter, clients are writing as fast as the rate limit allows copying, and
+// the split would never finish.
 func unthrottledFor(before, last, rush time.Duration) time.Duration {
 	if rush == 0 && (before == 0 || last < before*3/4) {
 		return 0

@@ -17,12 +17,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// testHost alone has vgroup 2, and its successors 3 and 4.
+// testHost has the only replicas of vgroup 2 and of its successors 3 and 4.
 type testHost struct {
 	replicas map[id.Group]*vnode.Vnode
 	view     atomic.Pointer[mnode.View]
 	shipped  atomic.Pointer[mnode.Shipped]
-	cut      atomic.Bool // shipments hang
+	cut      atomic.Bool // makes Forward block
 	paced    atomic.Int64
 }
 
@@ -77,7 +77,7 @@ func newTestHost(t *testing.T) *testHost {
 	return h
 }
 
-// table makes one with more rows than are read between two pauses.
+// createTable creates a table with enough rows to make a copy pass call the rate limiter.
 func (h *testHost) table(t *testing.T, name string) {
 	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "n", Type: sql.TypeInt}}
 	rows, now := sql.NewRows(columns[1:], 0), time.Now().UnixMilli()
@@ -91,7 +91,7 @@ func (h *testHost) table(t *testing.T, name string) {
 	}
 }
 
-// A seal is lifted though its pass hangs, and the next round brings what was written since.
+// A seal is removed even if its pass hangs, and the next round copies the data written since.
 func TestHostFollowsTheView(t *testing.T) {
 	h := newTestHost(t)
 	reads := func(want error) func() bool {
@@ -102,7 +102,7 @@ func TestHostFollowsTheView(t *testing.T) {
 		h.step(round, phase)
 		for until := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
 			if time.Now().After(until) {
-				t.Fatalf("round %d, %s, is not followed: %+v", round, phase, h.shipped.Load())
+				t.Fatalf("timed out in round %d, %s: %+v", round, phase, h.shipped.Load())
 			}
 		}
 	}
@@ -118,7 +118,7 @@ func TestHostFollowsTheView(t *testing.T) {
 	step(5, mnode.Switched, reads(vnode.ErrSuperseded))
 	for n := range 3 {
 		if name := fmt.Sprint("t", n); h.replicas[3+id.Group(mnode.Shard(name, 2))].Table(name) == nil {
-			t.Errorf("%s is not where its hash says", name)
+			t.Errorf("%s is not in the vgroup that its hash selects", name)
 		}
 	}
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// action is something that an operator does. It begins when all members are ready, with
-// a fresh growth.layout; it remembers no vgroup, for those may change.
+// action is something that an operator does. It starts when all members are ready, with a fresh
+// growScenario.layout. It keeps no vgroup between calls, because the vgroups may change.
 type action struct {
 	name        string
 	do          func(*growth, context.Context) error
-	movesWithin time.Duration // the fault that follows waits so long for a replica to move
+	movesWithin time.Duration // how long the next fault waits for a replica to start moving
 }
 
-// errNotNow skips an action for which the cluster is not in the state.
-var errNotNow = errors.New("not now")
+// errNotReady skips an action that does not apply in the cluster's current state.
+var errNotNow = errors.New("not ready")
 
-// actions is a round. It has more adds than drops, so that most of the time there are
-// four hosts.
+// actions lists the actions of one round. It has more adds than drops, so that there are four
+// hosts most of the time.
 var actions = []action{
 	{added, (*growth).add, 5 * time.Second},
 	{added, (*growth).add, 5 * time.Second},
@@ -31,16 +31,15 @@ var actions = []action{
 	{"kill transaction", (*growth).killTransaction, 0},
 	{added, (*growth).add, 5 * time.Second},
 	{"drop dead", (*growth).dropDead, 4 * time.Second},
-	{"shift heat", (*growth).shiftHeat, 15 * time.Second}, // what has just moved stays for 12 s
+	{"shift heat", (*growth).shiftHeat, 15 * time.Second}, // a replica that has just moved stays for 12 s
 	{"more vgroups", (*growth).split, 0},
 }
 
-// quickActions is how many of them the first round takes, which is all that "make check"
-// has time for.
+// quickActions is the number of actions in the first round. "make check" has time for no more.
 const quickActions = 7
 
-// typeIn repeats a statement at one member after the other, until it succeeds or is
-// refused with one of these codes, which is errNotNow.
+// execWithRetry sends a statement to each member in turn until it succeeds or is refused with one
+// of the given codes. In that case the error wraps errNotReady and the refusal.
 func (g *growth) typeIn(ctx context.Context, statement string, codes ...int) error {
 	var answer error
 	turn := g.random.IntN(len(g.members))
@@ -63,7 +62,7 @@ func (g *growth) typeIn(ctx context.Context, statement string, codes ...int) err
 	return nil
 }
 
-// add lets a machine in with an empty directory, once its former dnode is gone.
+// add adds a machine with an empty data directory, once its former dnode has been removed.
 func (g *growth) add(ctx context.Context) error {
 	spare := without(fourHosts, g.members...)
 	if len(spare) == 0 {
@@ -86,12 +85,12 @@ func (g *growth) add(ctx context.Context) error {
 	err = g.typeIn(ctx, fmt.Sprintf("CREATE DNODE '%s'", g.PeerEndPoint(name)), mnode.CodeDnodeExists)
 	g.members, g.running = append(g.members, name), append(without(g.running, name), name)
 	if refusedWith(err, mnode.CodeDnodeExists) {
-		return nil // an earlier try has done it
+		return nil // an earlier attempt succeeded
 	}
 	return err
 }
 
-// drop drops a host, and leaves it running. The mnode master would refuse.
+// drop drops a host and leaves it running. It never picks the mnode master, which would refuse.
 func (g *growth) drop(ctx context.Context) error {
 	if len(g.members) <= 2 {
 		return errNotNow
@@ -100,27 +99,27 @@ func (g *growth) drop(ctx context.Context) error {
 }
 
 func (g *growth) dropHost(ctx context.Context, name string) error {
-	say("%s is to leave", name)
+	say("dropping %s", name)
 	err := g.typeIn(ctx, "DROP DNODE "+g.layout.dnodes[name].id, mnode.CodeNoDnode, mnode.CodeMnodeMaster)
-	if err != nil && !refusedWith(err, mnode.CodeNoDnode) { // else an earlier try has done it
+	if err != nil && !refusedWith(err, mnode.CodeNoDnode) { // CodeNoDnode: an earlier attempt succeeded
 		return err
 	}
 	g.members = without(g.members, name)
 	return nil
 }
 
-// missedWithin is how long the others may take to notice a death and to elect.
+// failoverTimeout is how long the other hosts may take to detect a dead host and elect leaders.
 const missedWithin = 8 * time.Second
 
-// dropDead kills a host for good and drops it. So soon after another fault it may be the
-// only one with the newest rows of a group, which then rightly has no master: such a host
-// is started again.
+// dropDead kills a host permanently and drops it. Shortly after another fault, that host may be
+// the only one with the newest rows of a group, which then correctly has no master. Such a host
+// is restarted instead.
 func (g *growth) dropDead(ctx context.Context) error {
 	if len(g.members) <= 2 {
 		return errNotNow
 	}
 	name := draw(g.random, g.members)
-	say("%s dies", name)
+	say("killing %s", name)
 	if err := errors.Join(g.alive(), g.Kill(name)); err != nil {
 		return err
 	}
@@ -134,7 +133,7 @@ func (g *growth) dropDead(ctx context.Context) error {
 	if needed == nil {
 		return g.dropHost(ctx, name)
 	}
-	say("%s is needed and starts again: %v", name, needed)
+	say("restarting %s, which is still needed: %v", name, needed)
 	g.running = append(g.running, name)
 	if err := g.Start(name); err != nil {
 		return err
@@ -142,8 +141,8 @@ func (g *growth) dropDead(ctx context.Context) error {
 	return errNotNow
 }
 
-// shiftHeat makes two other tables hot, once the cluster has come to rest under the heat
-// that it has: what moves then moves for this reason.
+// shiftHotTables makes two other tables hot. It first waits for the cluster to settle under the
+// current load, so that any later move is caused by the shift.
 func (g *growth) shiftHeat(ctx context.Context) error {
 	if len(g.members) <= 2 {
 		return errNotNow
@@ -156,7 +155,7 @@ func (g *growth) shiftHeat(ctx context.Context) error {
 	return nil
 }
 
-// redistribute sends one replica of a vgroup to another host, or both.
+// redistribute moves one or both replicas of a vgroup to other hosts.
 func (g *growth) redistribute(ctx context.Context) error {
 	still := g.layout.where(func(x group) bool { return !x.moving() })
 	if len(g.members) <= 2 || len(still) == 0 {
@@ -169,7 +168,7 @@ func (g *growth) redistribute(ctx context.Context) error {
 	return g.typeIn(ctx, statement, mnode.CodeConflict, mnode.CodeNoVgroup)
 }
 
-// killTransaction calls a move off, or a round of balancing. If there is none, it begins one.
+// killTransaction cancels a move or a balancing round. If none is running, it starts a move first.
 func (g *growth) killTransaction(ctx context.Context) error {
 	var tasks []row
 	find := func(l layout) error {
@@ -191,8 +190,8 @@ func (g *growth) killTransaction(ctx context.Context) error {
 	return g.typeIn(ctx, "KILL TRANSACTION "+draw(g.random, tasks)["id"], mnode.CodeNoTransaction)
 }
 
-// split doubles the vgroups of a database whose rows are checked, once for each of them. The
-// fault that follows meets the shipping, or the switch.
+// split doubles the vgroups of a database whose rows are checked, at most once per database. The
+// next fault hits either the data transfer or the switch to the new vgroups.
 func (g *growth) split(ctx context.Context) error {
 	name := draw(g.random, []string{"d", registerDatabase})
 	if len(g.layout.where(func(x group) bool { return x.database == name })) != firstVgroups {

@@ -11,11 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// healWithin is how long a healed cluster may take until it writes, and until
-// both hosts hold the same.
+// recoveryTimeout is how long a healed cluster may take to accept writes, and to bring its
+// replicas into agreement.
 const healWithin = 30 * time.Second
 
-// writesAgain waits until every writer has been acknowledged again.
+// awaitWrites waits until every writer has received a new acknowledgement.
 func (cl *cluster) writesAgain(ctx context.Context) error {
 	before := make([]int64, len(cl.load.writers))
 	for i, x := range cl.load.writers {
@@ -24,7 +24,7 @@ func (cl *cluster) writesAgain(ctx context.Context) error {
 	var stuck string
 	err := await(ctx, healWithin, func() error {
 		for i, x := range cl.load.writers {
-			if x.acked.Load() <= before[i]+1 { // one may have been on its way
+			if x.acked.Load() <= before[i]+1 { // one may have been in flight
 				stuck = x.table
 				return errors.New("no acknowledgement")
 			}
@@ -32,12 +32,12 @@ func (cl *cluster) writesAgain(ctx context.Context) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("healed, but %s takes no rows: %w", stuck, err)
+		return fmt.Errorf("healed, but %s accepts no rows: %w", stuck, err)
 	}
 	return nil
 }
 
-// await repeats until f succeeds, or says why it did not.
+// await retries f until it succeeds. After the timeout it returns the last error.
 func await(ctx context.Context, within time.Duration, f func() error) error {
 	end := time.Now().Add(within)
 	for {
@@ -62,13 +62,13 @@ type replica struct {
 	Fault    string `json:"fault"`
 }
 
-// intact wants two replicas of each vgroup that hold exactly what was acknowledged, and
-// the same.
+// checkReplicas checks that the two replicas of each vgroup are equal and hold exactly the
+// acknowledged rows.
 func (cl *cluster) intact(a, b map[uint32]replica) error {
 	return errors.Join(same(a, b), cl.complete(a), cl.complete(b))
 }
 
-// same compares two hosts' replicas.
+// compareReplicas compares the replicas of two hosts.
 func same(a, b map[uint32]replica) error {
 	if len(a) != len(b) {
 		return fmt.Errorf("host A holds %d replicas, B %d", len(a), len(b))
@@ -87,7 +87,7 @@ func same(a, b map[uint32]replica) error {
 	return nil
 }
 
-// complete compares one host's own rows with what was acknowledged.
+// checkRowCount compares the number of rows in one set of replicas with the number acknowledged.
 func (cl *cluster) complete(list map[uint32]replica) error {
 	var rows int64
 	for g, x := range list {
@@ -97,11 +97,11 @@ func (cl *cluster) complete(list map[uint32]replica) error {
 		switch x.Database {
 		case "d":
 			rows += x.Rows
-		case registerDatabase: // its history tells more than a count
-		case flowDatabase: // its rows expire: see room
+		case registerDatabase: // checked through its history instead
+		case flowDatabase: // its rows expire; see spaceScenario
 		default:
 			if cl.load.comesLate(x.Database) {
-				fmt.Printf("database %s was made after its drop, for a client that had left: dropped once more\n", x.Database)
+				fmt.Printf("database %s was created after its drop by an abandoned request; dropping it again\n", x.Database)
 				cl.load.drop(x.Database)
 			}
 			return fmt.Errorf("vgroup %d of database %q is still there", g, x.Database)
@@ -113,7 +113,7 @@ func (cl *cluster) complete(list map[uint32]replica) error {
 	return nil
 }
 
-// replicas asks a host for its own replicas.
+// replicas returns a host's local replicas, by vgroup.
 func (cl *cluster) replicas(ctx context.Context, name string) (map[uint32]replica, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// cluster is a cluster of processes with those who use it.
+// cluster is a cluster of processes and its clients.
 type cluster struct {
 	*rig.Rig
 	workDir   string
@@ -24,35 +24,34 @@ type cluster struct {
 	registers *registers
 	faults    int
 	kinds     map[string]int
-	checked   int // operations in the history when it was checked last
+	checked   int // length of the history at the last check
 }
 
-// scenario is what is done to a cluster, and what has to hold afterwards.
+// scenario defines the faults of a run and the conditions that must hold afterwards.
 type scenario interface {
-	// disturb does the faults of round n, heals them, and says what it did.
+	// injectFaults injects and heals the faults of round n, and returns a description of them.
 	disturb(ctx context.Context, n int) (string, error)
 	// check waits until the hosts hold exactly what was acknowledged.
 	check(ctx context.Context) error
-	// serving is the data hosts that have to answer.
+	// serving returns the data hosts that must respond.
 	serving() []string
-	// vacuous says what the run has done too little of.
+	// vacuous returns an error if the run has exercised too little to be meaningful.
 	vacuous() error
 	summary()
 }
 
-// setup is what a scenario begins with.
+// setup is the initial configuration of a scenario.
 type setup struct {
 	hosts      []string
 	vgroups    int // of each database
 	pace       pace
 	config     []string
 	diskMB     int      // zero: more than a run fills
-	statements []string // that make what it needs beside the tables of all scenarios
+	statements []string // create what the scenario needs besides the common tables
 	begin      func(*cluster) scenario
 }
 
-// shortLog makes a host that was away for a moment need a copy of the data
-// rather than the log.
+// shortWALRetention makes a host that was briefly offline need a snapshot instead of the WAL.
 const shortLog = "walKeepForReplica 64KiB"
 
 func run(ctx context.Context) (err error) {
@@ -128,7 +127,7 @@ func (cl *cluster) endPoints(names []string) (list []string) {
 	return list
 }
 
-// run hurts, heals and checks, round after round.
+// run injects faults, heals them and checks the cluster, round after round.
 func (cl *cluster) run(ctx context.Context, s scenario) error {
 	defer s.summary()
 	defer cl.load.printErrors()
@@ -148,9 +147,8 @@ func (cl *cluster) run(ctx context.Context, s scenario) error {
 	return err
 }
 
-// goesOn says whether another round follows n rounds in so long a time. A run of
-// a given length takes up to thrice as long on a machine that is too busy to
-// prove enough in it.
+// shouldContinue reports whether to run another round after n rounds and the given time. A timed
+// run is extended to up to three times its length while it is still vacuous, as on a busy machine.
 func goesOn(s scenario, n int, took time.Duration) bool {
 	if *length == 0 {
 		return n < *rounds
@@ -182,7 +180,7 @@ func (cl *cluster) round(ctx context.Context, s scenario, n int) error {
 
 func draw[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
 
-// nextFault takes every kind in turn, whatever the seed.
+// nextFault returns a random fault of the next kind. The kinds rotate regardless of the seed.
 func (cl *cluster) nextFault(faults []fault) (fault, error) {
 	kinds := chosen(faults, *only)
 	if len(kinds) == 0 {
@@ -191,7 +189,7 @@ func (cl *cluster) nextFault(faults []fault) (fault, error) {
 	return draw(cl.random, kinds[cl.faults%len(kinds)]), nil
 }
 
-// hurt does one fault, waits a while, heals it, and waits a while.
+// injectAndHeal injects one fault, pauses, heals it, and pauses again.
 func (cl *cluster) hurt(ctx context.Context, f fault) error {
 	heal, err := f.do(cl)
 	if err != nil {
@@ -207,19 +205,19 @@ func (cl *cluster) hurt(ctx context.Context, f fault) error {
 	return nil
 }
 
-// pause waits for some time up to most, often a short one.
+// pause sleeps for a random time up to limit, biased towards short times.
 func (cl *cluster) pause(ctx context.Context, most time.Duration) {
 	x := cl.random.Float64()
 	rest(ctx, time.Duration(x*x*float64(most)))
 }
 
-// The checker gets about so many operations at once, and may think about them so long.
+// The approximate number of operations in one call of the checker, and the time limit of a call.
 const (
 	decideAtOnce = 1000
 	decideWithin = 5 * time.Minute
 )
 
-// checkHistory checks everything that clients have learnt so far.
+// checkHistory checks that all operations recorded so far are linearizable.
 func (cl *cluster) checkHistory() error {
 	history := cl.registers.history()
 	cl.checked = len(history)
@@ -232,7 +230,7 @@ func (cl *cluster) checkHistory() error {
 	return err
 }
 
-// summary prints what was done.
+// summary prints the statistics of the run.
 func (cl *cluster) summary() {
 	c := cl.registers.counts()
 	fmt.Printf("%d operations completed on %d registers by %d clients, %d writes and %d reads of unknown outcome, %d refused; %d faults of %d kinds; %d rows\n",

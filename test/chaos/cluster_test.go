@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-// TestVacuous: a run that has done too little of one thing is no proof.
+// TestVacuous checks that a run is vacuous if it misses any one of the minimums.
 func TestVacuous(t *testing.T) {
 	for _, c := range []struct {
 		name                              string

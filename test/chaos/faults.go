@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// fault hurts the cluster and returns what heals it.
+// fault is a named fault. Its do function injects it and returns a function that heals it.
 type fault struct {
 	kind, name string
 	do         func(cl *cluster) (heal func() error, err error)
@@ -17,7 +17,7 @@ type fault struct {
 
 func (f fault) String() string { return strings.TrimSpace(f.kind + " " + f.name) }
 
-// chosen is the faults whose kind and name contain a text, by kind.
+// matchingFaults returns the faults whose kind and name contain substring, grouped by kind.
 func chosen(faults []fault, part string) [][]fault {
 	var kinds [][]fault
 	for _, f := range faults {
@@ -33,7 +33,7 @@ func chosen(faults []fault, part string) [][]fault {
 	return kinds
 }
 
-// pairFaults is every fault of a pair, those of a kind together.
+// pairFaults returns all faults of a pair. Faults of the same kind are adjacent.
 func pairFaults() []fault {
 	const a, b, w = rig.A, rig.B, rig.Arbitrator
 	return []fault{
@@ -63,7 +63,7 @@ func pairFaults() []fault {
 		{"cut one way", "w>a", cutting([2]string{w, a})},
 		{"cut one way", "b>w", cutting([2]string{b, w})},
 		{"cut one way", "w>b", cutting([2]string{w, b})},
-		// Its clients still reach it.
+		// Clients can still reach an isolated host.
 		{"isolate", "a", isolating(a, b)},
 		{"isolate", "b", isolating(b, a)},
 		{"power cut", "a", powerCut(a)},
@@ -76,8 +76,8 @@ func pairFaults() []fault {
 	}
 }
 
-// faultsOf is every fault of one data host, those of a kind together. Some take a
-// second one; others are all that run beside the first.
+// hostFaults returns all faults of the data host x. Faults of the same kind are adjacent. Some also
+// involve the host second. others lists all running data hosts except x.
 func faultsOf(x, second string, others []string) []fault {
 	const w = rig.Arbitrator
 	return []fault{
@@ -114,8 +114,8 @@ func killing(names ...string) func(*cluster) (func() error, error) {
 	}
 }
 
-// killingInTurn kills one data host and, as soon as it runs again, the other:
-// the second dies while the first one is catching up.
+// killingInTurn kills one data host, restarts it, and immediately kills the other, which therefore
+// dies while the first is catching up.
 func killingInTurn(cl *cluster) (func() error, error) {
 	if err := errors.Join(cl.Kill(rig.A), cl.Start(rig.A), cl.Kill(rig.B)); err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func killingInTurn(cl *cluster) (func() error, error) {
 	return func() error { return cl.Start(rig.B) }, nil
 }
 
-// stopping asks processes to stop, one after the other.
+// stopping stops processes gracefully, one after another.
 func stopping(names ...string) func(*cluster) (func() error, error) {
 	return func(cl *cluster) (func() error, error) {
 		var errs []error
@@ -149,12 +149,11 @@ func freezing(name string) func(*cluster) (func() error, error) {
 	}
 }
 
-// wakesApart is how long a machine that slept runs before its cable works.
+// reconnectDelay is how long a resumed machine runs before it can reach its peers again.
 const wakesApart = 500 * time.Millisecond
 
-// sleeping makes a data host stand still as a virtual machine does that is moved:
-// its programs go on before its cable works again. Its clients reach it, and it
-// can't have heard yet who leads by now.
+// sleeping suspends a data host like a virtual machine during a migration: its process resumes
+// before the links to its peers do. Clients can reach it before it can learn of a new leader.
 func sleeping(name string, others ...string) func(*cluster) (func() error, error) {
 	return func(cl *cluster) (func() error, error) {
 		plug, err := isolating(name, others...)(cl)
@@ -178,8 +177,8 @@ func hanging(name string) func(*cluster) (func() error, error) {
 	}
 }
 
-// nearlyFull is what a full disk has left: less than a host wants for the
-// writes that it does although it takes none.
+// nearlyFull is the free space on a full disk. It is less than a host reserves for the internal
+// writes that continue while it rejects rows.
 const nearlyFull = 48 << 20
 
 func filling(name string) func(*cluster) (func() error, error) {
@@ -188,7 +187,7 @@ func filling(name string) func(*cluster) (func() error, error) {
 	}
 }
 
-// cutting drops what goes from one machine to another.
+// cutting drops the packets from the first machine of each link to the second.
 func cutting(links ...[2]string) func(*cluster) (func() error, error) {
 	return func(cl *cluster) (func() error, error) {
 		var errs []error
@@ -208,8 +207,7 @@ func isolating(name string, others ...string) func(*cluster) (func() error, erro
 	return cutting(links...)
 }
 
-// powerCut takes the power of data hosts away: of their disks is left what was
-// synced, and with luck more.
+// powerCut cuts the power of data hosts. Their disks keep what was synced, and possibly more.
 func powerCut(names ...string) func(*cluster) (func() error, error) {
 	return func(cl *cluster) (func() error, error) {
 		how := powercut.All[cl.random.IntN(len(powercut.All))]

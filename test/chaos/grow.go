@@ -15,21 +15,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// growth is the scenario of a cluster that has between two and four data hosts. An
-// operator acts, and as soon as a replica moves, a fault hits somebody whom the move
-// needs. The next action does not wait for the end of the last.
+// growScenario runs a cluster of two to four data hosts. An operator acts, and as soon as a replica
+// moves, a fault hits a host that takes part in the move. The next action does not wait for the
+// previous one to finish.
 type growth struct {
 	*cluster
 	heat    *heat
 	members []string // hosts that were added and not dropped
-	running []string // those, and dropped ones that were left on: clients still ask them
-	layout  layout   // as seen last
+	running []string // members, and dropped hosts that still run and get client requests
+	layout  layout   // last observed
 	tally   *tally
 }
 
 var fourHosts = []string{rig.A, rig.B, rig.C, rig.D}
 
-// firstVgroups is how many each database begins with.
+// initialVgroups is the number of vgroups that each database starts with.
 const firstVgroups = 3
 
 func growSetup(workDir string) (setup, error) {
@@ -40,7 +40,7 @@ func growSetup(workDir string) (setup, error) {
 	return setup{
 		hosts: fourHosts, vgroups: firstVgroups, begin: newGrowth,
 		config: []string{"balanceInterval 1", "joinKey " + key},
-		// Light enough to run for hours beside other work.
+		// The load is light enough to run for hours alongside other work.
 		pace: pace{row: 500 * time.Millisecond, register: 500 * time.Millisecond, database: 10 * time.Second},
 	}, err
 }
@@ -58,13 +58,13 @@ func without(names []string, these ...string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(n string) bool { return slices.Contains(these, n) })
 }
 
-// say prints a line with the time, by which it is found in the logs of the hosts.
+// logf prints a line with the current time, so that it can be matched with the hosts' logs.
 func say(format string, args ...any) {
 	fmt.Printf("  %s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
-// disturb takes every action once, in any order; the first round takes the quick ones, in
-// the order of the table.
+// injectFaults runs every action once, in random order. The first round runs only the quick ones,
+// in the order of the table.
 func (g *growth) disturb(ctx context.Context, n int) (string, error) {
 	if err := g.heat.renew(ctx, g.Rig, g.members[0]); err != nil {
 		return "", err
@@ -82,14 +82,14 @@ func (g *growth) disturb(ctx context.Context, n int) (string, error) {
 	}
 	for _, a := range list {
 		if err := g.step(ctx, a); err != nil {
-			return a.name, fmt.Errorf("%s: %w\nseen last: %+v", a.name, err, g.layout)
+			return a.name, fmt.Errorf("%s: %w\nlast layout: %+v", a.name, err, g.layout)
 		}
 	}
 	used, err := g.DiskUsed(g.members[0])
 	return fmt.Sprintf("hosts %v, %d MB on the oldest", g.members, used/1e6), err
 }
 
-// step is one action and one fault.
+// step runs one action and one fault.
 func (g *growth) step(ctx context.Context, a action) error {
 	if err := g.until(ctx, healWithin, func(l layout) error { return l.ready(g.members) }); err != nil {
 		return errors.Join(g.alive(), err)
@@ -115,7 +115,7 @@ func (g *growth) step(ctx context.Context, a action) error {
 	return g.hurt(ctx, f)
 }
 
-// aim waits for a replica to move, and picks a host and says what part it has in that.
+// pickVictim waits for a replica to move, and returns a host and its role in the move.
 func (g *growth) aim(ctx context.Context, within time.Duration) (victim, part string) {
 	var moving []group
 	err := g.until(ctx, within, func(l layout) error {
@@ -128,7 +128,7 @@ func (g *growth) aim(ctx context.Context, within time.Duration) (victim, part st
 		m := draw(g.random, moving)
 		last := len(m.hosts) - 1
 		part = draw(g.random, []string{atMaster, atSource, atTarget})
-		// One of the old replicas sends the copy, and one of them leaves.
+		// One of the old replicas sends the snapshot, and one of them is removed.
 		victim = map[string]string{atMaster: g.layout.master, atSource: draw(g.random, m.hosts[:last]), atTarget: m.hosts[last]}[part]
 	}
 	if !slices.Contains(g.running, victim) {
@@ -137,21 +137,21 @@ func (g *growth) aim(ctx context.Context, within time.Duration) (victim, part st
 	return victim, part
 }
 
-// alive notices a process that has ended by itself, which the next kill would hide.
+// checkAlive detects a process that exited unexpectedly, which the next kill would hide.
 func (g *growth) alive() error {
 	for _, name := range append([]string{rig.Arbitrator}, g.running...) {
 		if !g.Running(name) {
-			return fmt.Errorf("%s has ended by itself: see %s", name, g.Log(name))
+			return fmt.Errorf("%s exited unexpectedly: see %s", name, g.Log(name))
 		}
 	}
 	return nil
 }
 
-// lookEvery keeps the operator from being most of the load.
+// pollInterval keeps the operator's queries from dominating the load.
 const lookEvery = 100 * time.Millisecond
 
-// until looks at the cluster until so has no objection. Only the mnode master is
-// believed: the others may tell the past.
+// awaitLayout polls the layout until cond returns nil. It trusts only the mnode master, because
+// other hosts may return stale metadata.
 func (g *growth) until(ctx context.Context, within time.Duration, so func(layout) error) error {
 	host, turn := g.layout.master, 0
 	return await(ctx, within, func() error {
@@ -173,11 +173,11 @@ func (g *growth) until(ctx context.Context, within time.Duration, so func(layout
 	})
 }
 
-// restWithin is how long a healed cluster may go on moving replicas, one at a time.
+// rebalanceTimeout is how long a healed cluster may keep moving replicas, one at a time.
 const restWithin = 2 * time.Minute
 
-// check waits until nothing is under way, and every vgroup is on two members and on no
-// other, with exactly what was acknowledged.
+// check waits until no task is running and every vgroup is on exactly two members, with exactly
+// the acknowledged rows.
 func (g *growth) check(ctx context.Context) error {
 	err := g.until(ctx, restWithin, func(l layout) (err error) {
 		if err := l.atRest(g.members); err != nil {
@@ -196,7 +196,7 @@ func (g *growth) check(ctx context.Context) error {
 		return g.intact(a, b)
 	})
 	if err != nil {
-		err = fmt.Errorf("%w\nseen last: %+v", err, g.layout)
+		err = fmt.Errorf("%w\nlast layout: %+v", err, g.layout)
 	}
 	return errors.Join(g.alive(), err, g.readLogs())
 }

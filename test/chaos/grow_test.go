@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// placed is four ready hosts and vgroup 2 on some, of which the first leads.
+// layoutWithHosts returns four ready hosts, with vgroup 2 on the given ones. The first one leads.
 func placed(hosts string) layout {
 	l := layout{mnodes: 3, dnodes: map[string]dnode{}}
 	for _, name := range fourHosts {
@@ -22,15 +22,15 @@ func TestAtRest(t *testing.T) {
 		t.Error(err)
 	}
 	for name, spoil := range map[string]func(*layout){
-		"a task":               func(l *layout) { l.tasks = []row{{}} },
-		"a host is away":       func(l *layout) { l.dnodes["c"] = dnode{status: "offline"} },
-		"a dropped host stays": func(l *layout) { l.dnodes["e"] = dnode{status: "dropping"} },
-		"the mnode is short":   func(l *layout) { l.mnodes-- },
-		"a vgroup is short":    func(l *layout) { *l = placed("a") },
+		"a task":                    func(l *layout) { l.tasks = []row{{}} },
+		"a host is offline":         func(l *layout) { l.dnodes["c"] = dnode{status: "offline"} },
+		"a dropped host remains":    func(l *layout) { l.dnodes["e"] = dnode{status: "dropping"} },
+		"the mnode lacks a replica": func(l *layout) { l.mnodes-- },
+		"a vgroup lacks a replica":  func(l *layout) { *l = placed("a") },
 	} {
 		l := placed("ab")
 		if spoil(&l); l.atRest(fourHosts) == nil {
-			t.Errorf("%s: counts as at rest", name)
+			t.Errorf("%s: layout counts as settled", name)
 		}
 	}
 }
@@ -42,14 +42,14 @@ func TestReplicasAreWhereTheyAreShown(t *testing.T) {
 			held[string(name)] = map[uint32]replica{2: {}}
 		}
 		if _, _, err := placed("ac").sides(held); (err == nil) != want {
-			t.Errorf("shown on a and c, held by %q: got %v, want right: %v", holders, err, want)
+			t.Errorf("shown on a and c, held by %q: got %v, want success: %v", holders, err, want)
 		}
 	}
 }
 
 func TestTally(t *testing.T) {
 	seen := newTally()
-	// One move is called off, a leader changes, one replica moves, then both.
+	// One move is cancelled, a leader changes, one replica moves, and then both.
 	for hosts := range strings.FieldsSeq("ab abc ab ba bac bc ad") {
 		seen.see(placed(hosts))
 	}

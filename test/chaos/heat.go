@@ -10,22 +10,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// heat writes far more to two tables than all other clients write together. They lie
-// beside the registers, so that what moves because it is hot has a history.
+// hotWriter writes far more to two tables than all other clients together. The tables are in the
+// registers' database, so that the vgroups that move because of their load have a checked history.
 type heat struct {
 	load  *load
-	first atomic.Int64 // this table is hot, and the next
+	first atomic.Int64 // this table and the next are hot
 }
 
 const (
 	heatTables = 8
 	heatEvery  = 100 * time.Millisecond
-	heatBytes  = 24000 // of a row: up to 240 kB a second, where the balancer hardly cares below 64 KiB
+	heatBytes  = 24000 // up to 240 kB/s; the balancer mostly ignores less than 64 KiB/s
 )
 
 func heatTable(i int64) string { return fmt.Sprintf("%s.h%d", registerDatabase, i%heatTables) }
 
-// renew makes the tables anew, so that no disk fills up however long a run is.
+// recreateTables drops and creates the tables, so that no disk fills up however long a run takes.
 func (*heat) renew(ctx context.Context, r *rig.Rig, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, healWithin)
 	defer cancel()
@@ -40,7 +40,7 @@ func (*heat) renew(ctx context.Context, r *rig.Rig, host string) error {
 	return nil
 }
 
-// run writes until ctx ends. Only the digests tell what became of these rows.
+// run writes until ctx is done. These rows are checked only through the replicas' digests.
 func (h *heat) run(ctx context.Context) {
 	noise, host := make([]byte, heatBytes/2), 0
 	for i := int64(0); ctx.Err() == nil; i++ {

@@ -10,30 +10,29 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// operation is one read or write of a register by a client, from the moment it
-// was sent to the moment its outcome was known. A write whose outcome nobody
-// knows may take effect at any later time, or never; it ends at openEnd.
+// operation is one read or write of a register by a client, from the time it was sent to the time
+// its outcome was known. A write with an unknown outcome may take effect at any later time, or
+// never; it ends at openEnd.
 type operation struct {
 	client, key int
 	write       bool
-	value       int64 // what was written, once in the whole history, or read; 0: no row
+	value       int64 // value read, or written (unique in the history); 0 means no row
 	sent, known int64 // nanoseconds since the run began
 }
 
-// openEnd is when an operation ends that has not.
+// openEnd is the end time of an operation whose outcome is unknown.
 const openEnd = math.MaxInt64
 
 func (o operation) open() bool { return o.known == openEnd }
 
-// settle makes a history that a checker can decide quickly of one with writes
-// that stay open to the end, without changing whether it is linearizable:
+// closeOpenWrites simplifies a history with open writes so that the checker can decide it quickly.
+// It does not change whether the history is linearizable:
 //
-//   - an open write whose value nobody has read is left out: it can always stand
-//     behind everything else;
-//   - an open write whose value somebody has read ends when the first such read
-//     did: it must stand before it.
+//   - An open write whose value was never read is removed, because it can always be ordered last.
+//   - An open write whose value was read ends when the first such read did, because it must be
+//     ordered before that read.
 //
-// Both rest on every value being written once.
+// Both rules rely on every value being written only once.
 func settle(history []operation) []operation {
 	type place struct {
 		key   int
@@ -56,8 +55,7 @@ func settle(history []operation) []operation {
 			if !read {
 				continue
 			}
-			// A read that ended before the write began read it from nowhere: the
-			// checker says so.
+			// If the read ended before the write began, the checker reports a violation.
 			o.known = max(end, o.sent)
 		}
 		settled = append(settled, o)
@@ -65,7 +63,7 @@ func settle(history []operation) []operation {
 	return settled
 }
 
-// register is what one key must behave like: a read sees the last write.
+// register is the model of one key: a read returns the last value written.
 var register = porcupine.Model{
 	Init: func() any { return int64(0) },
 	Step: func(state, input, _ any) (bool, any) {
@@ -84,7 +82,7 @@ var register = porcupine.Model{
 	},
 }
 
-// notLinearizable says which register no order of the operations explains.
+// notLinearizable reports a register whose operations have no valid order.
 type notLinearizable struct {
 	key  int
 	info porcupine.LinearizationInfo
@@ -94,10 +92,10 @@ func (e *notLinearizable) Error() string {
 	return fmt.Sprintf("register %d: %s", e.key, historyWrong)
 }
 
-// pieces cuts the settled history of one register into pieces of more than least
-// operations, which are all linearizable if and only if the whole is. A piece ends with an
-// operation that overlaps no other: in every order the register has that value then, and
-// the next piece begins by writing it.
+// splitHistory splits the history of one register, which must have no open writes, into chunks.
+// All but the last have more than minLen operations. The history is linearizable if and only if
+// every chunk is. A chunk ends with an operation that overlaps no other, so the register has that
+// operation's value in every valid order, and the next chunk starts by writing that value.
 func pieces(history []operation, least int) [][]operation {
 	slices.SortFunc(history, func(a, b operation) int { return cmp.Compare(a.sent, b.sent) })
 	var all [][]operation
@@ -115,9 +113,8 @@ func pieces(history []operation, least int) [][]operation {
 	return append(all, piece)
 }
 
-// linearizable decides whether every register behaved like one that a single
-// host serves. It takes about atOnce operations at a time: the checker's memory grows
-// with the square of their number.
+// linearizable returns an error unless the history of every register is linearizable. It checks
+// about chunkSize operations at a time, because the checker's memory is quadratic in their number.
 func linearizable(history []operation, atOnce int, within time.Duration) error {
 	byKey := map[int][]operation{}
 	for _, o := range settle(history) {

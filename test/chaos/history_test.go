@@ -24,15 +24,15 @@ func TestLinearizable(t *testing.T) {
 		{"nothing", nil, true},
 		{"an empty register", []operation{read(0, 1, 2)}, true},
 		{"one after the other", []operation{write(1, 1, 2), read(1, 3, 4), write(2, 5, 6), read(2, 7, 8)}, true},
-		{"a read beside a write sees either", []operation{write(1, 1, 2), write(2, 3, 6), read(1, 4, 5), read(2, 4, 5)}, true},
+		{"a read concurrent with a write sees either value", []operation{write(1, 1, 2), write(2, 3, 6), read(1, 4, 5), read(2, 4, 5)}, true},
 		{"a stale read", []operation{write(1, 1, 2), write(2, 3, 4), read(1, 5, 6)}, false},
 		{"back in time", []operation{write(1, 1, 2), write(2, 3, 9), read(2, 4, 5), read(1, 6, 7)}, false},
 		{"a lost write", []operation{write(1, 1, 2), read(0, 3, 4)}, false},
-		{"a value that nobody wrote", []operation{read(7, 1, 2)}, false},
+		{"a value that was never written", []operation{read(7, 1, 2)}, false},
 		{"an unknown write takes effect late", []operation{write(1, 1, openEnd), write(2, 2, 3), read(2, 4, 5), read(1, 6, 7)}, true},
-		{"and stays", []operation{write(1, 1, openEnd), write(2, 2, 3), read(1, 4, 5), read(2, 6, 7)}, false},
-		{"or not at all", []operation{write(1, 1, openEnd), write(2, 2, 3), read(2, 4, 5)}, true},
-		{"but not before it was sent", []operation{read(1, 1, 2), write(1, 3, openEnd)}, false},
+		{"a late write cannot be undone", []operation{write(1, 1, openEnd), write(2, 2, 3), read(1, 4, 5), read(2, 6, 7)}, false},
+		{"an unknown write never takes effect", []operation{write(1, 1, openEnd), write(2, 2, 3), read(2, 4, 5)}, true},
+		{"an unknown write takes effect before it was sent", []operation{read(1, 1, 2), write(1, 3, openEnd)}, false},
 		{"a repeated old value over a newer one", []operation{write(1, 1, openEnd), write(2, 5, 6), read(1, 7, 8), read(2, 9, 10)}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -45,8 +45,8 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// TestSettledHistoriesDecideTheSame compares the settled form, cut wherever it can be, with
-// the one in which every unknown write stays open to the end.
+// TestSimplifiedHistoryHasSameVerdict compares the verdict on a history that is closed and split
+// wherever possible with the verdict on the original, in which unknown writes stay open.
 func TestSettledHistoriesDecideTheSame(t *testing.T) {
 	verdicts := map[bool]int{}
 	for seed := range uint64(3000) {
@@ -63,15 +63,15 @@ func TestSettledHistoriesDecideTheSame(t *testing.T) {
 		verdicts[want]++
 	}
 	if verdicts[true] < 300 || verdicts[false] < 300 {
-		t.Errorf("the histories say little: %v", verdicts)
+		t.Errorf("too few histories with one of the verdicts: %v", verdicts)
 	}
 }
 
-// randomHistory runs a few operations on a real register whose writes sometimes
-// take effect late or never, and reads sometimes see the past.
+// randomHistory runs a few operations on a register whose writes sometimes take effect late or
+// never, and whose reads are sometimes stale.
 func randomHistory(r *rand.Rand) []operation {
 	var history []operation
-	var late []int64 // values that may still come
+	var late []int64 // values that may still take effect
 	var past []int64
 	now, state := int64(0), int64(0)
 	for n := range 4 + r.IntN(10) {

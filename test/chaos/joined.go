@@ -13,18 +13,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// joined is the run of two pairs with pipes both ways. They have three databases:
+// twoPairRun is a run of two pairs with pipes in both directions. They have three databases:
 //
-//	d  rows whose fate is known: each side's counted tables, and the shared ones of a journal
-//	x  anything goes, on both sides under the same names: only the summaries judge it
-//	e  written in the east alone, with pipes of its own: whatever the west stores there is an echo
+//	d  rows with known outcomes: each side's counted tables, and the shared tables of a journal
+//	x  random statements on the same names on both sides; checked only by comparing checksums
+//	e  written only in the east, with its own pipes; any row shipped back from the west is an echo
 type joined struct {
 	sides    [2]*side
 	random   *rand.Rand
-	journals []*journal // of the last rounds, the newest last
+	journals []*journal // of the last rounds, oldest first
 	proved   proof
 
-	transcript *os.File // what users have sent, for whoever has to explain a failure
+	transcript *os.File // the statements that users sent, for debugging a failure
 }
 
 // side is one of the two pairs.
@@ -35,19 +35,20 @@ type side struct {
 	pipe, echoPipe string
 }
 
-// proof counts what a run has done.
+// twoPairStats counts what a run has exercised.
 type proof struct {
 	rounds, between, stays int
-	cuts                   int   // of a log, as streams have found them
-	mended                 int64 // rows that repairs have brought
-	rows, contested        int   // of journals
+	cuts                   int   // WAL truncations that streams detected
+	mended                 int64 // rows delivered by resyncs
+	rows, contested        int   // rows in journals, and those changed on both sides
 	defined                int64 // acknowledged statements other than INSERT
-	filtered               bool  // the west was seen to keep rows of the east from going back
+	filtered               bool  // the west was seen to filter out rows that came from the east
 }
 
 var joinedDatabases = []string{"d", "x", "e"}
 
-// budgetKB of log is held for the other side: more than a round writes, but for its ballast.
+// walRetentionKB is the amount of WAL retained for the other side. It is more than a round writes,
+// not counting the ballast.
 const budgetKB = 2048
 
 func runJoined(ctx context.Context, workDir string) (err error) {
@@ -78,12 +79,12 @@ func runJoined(ctx context.Context, workDir string) (err error) {
 		}
 	}
 	if p := j.proved; p.contested == 0 || p.defined == 0 || p.mended == 0 || !p.filtered {
-		return errors.New("vacuous: wanted rows that both sides wrote, changes of tables, an echo held back, and rows mended after a log was cut")
+		return errors.New("vacuous: want rows written by both sides, table changes, a filtered echo, and rows resynced after a WAL truncation")
 	}
 	return nil
 }
 
-// both does something at the two sides at once.
+// both runs do for the two sides concurrently.
 func (j *joined) both(do func(i int, s *side) error) error {
 	var errs [2]error
 	var all sync.WaitGroup
@@ -116,7 +117,7 @@ func (j *joined) join(ctx context.Context) error {
 	return j.settle(ctx)
 }
 
-// prepare starts side i. The two differ in their numbers of vgroups.
+// prepare starts side i. The two sides have different numbers of vgroups.
 func (s *side) prepare(ctx context.Context, i int) error {
 	ctx, cancel := context.WithTimeout(ctx, settleWithin)
 	defer cancel()
@@ -138,7 +139,7 @@ func (s *side) prepare(ctx context.Context, i int) error {
 	return s.must(ctx, statements...)
 }
 
-// must runs statements while the side is well.
+// exec runs statements that must succeed. The side must be healthy.
 func (s *side) must(ctx context.Context, statements ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, settleWithin)
 	defer cancel()
@@ -150,7 +151,7 @@ func (s *side) must(ctx context.Context, statements ...string) error {
 	return nil
 }
 
-// ask repeats a query until it is answered.
+// queryWithRetry retries a query until it succeeds or recoveryTimeout passes.
 func (s *side) ask(ctx context.Context, statement string) (rows []row, err error) {
 	err = await(ctx, healWithin, func() error {
 		rows, err = query(ctx, s.load.patient(), s.EndPoint(rig.A), statement)
@@ -162,10 +163,11 @@ func (s *side) ask(ctx context.Context, statement string) (rows []row, err error
 	return rows, nil
 }
 
-// journalsKept is for how many rounds the shared rows stay, and are checked again.
+// journalsKept is the number of rounds for which shared rows are kept and rechecked.
 const journalsKept = 3
 
-// nextJournal makes the super table of round n on both sides at once, and drops the oldest on one.
+// nextJournal creates the super table of round n on both sides concurrently. Once there are
+// journalsKept journals, it first drops the oldest on one side.
 func (j *joined) nextJournal(ctx context.Context, n int) (*journal, error) {
 	if len(j.journals) == journalsKept {
 		if err := j.sides[n%2].must(ctx, "DROP STABLE IF EXISTS d."+j.journals[0].stable); err != nil {
@@ -211,7 +213,7 @@ func (j *joined) round(ctx context.Context, n int) error {
 	return errors.Join(err, ctx.Err())
 }
 
-// footprint is the most that one data host takes.
+// footprint describes the highest memory and disk usage of any data host.
 func (j *joined) footprint() string {
 	var memory uint64
 	var disk int64
@@ -233,6 +235,6 @@ func (j *joined) summary() {
 	for _, s := range j.sides {
 		fmt.Printf("%s: %d faults of %d kinds, %d counted rows\n", s.name, s.faults, len(s.kinds), s.load.acknowledged())
 	}
-	fmt.Printf("%d rounds, %d cuts between the sides, %d stays beyond the budget, %d logs cut, %d rows mended; %d shared rows, %d of them changed on both sides; %d times DDL or DELETE\n",
+	fmt.Printf("%d rounds, %d partitions between the sides, %d outages beyond WAL retention, %d WAL truncations, %d rows resynced; %d shared rows, %d of them changed on both sides; %d DDL or DELETE statements\n",
 		p.rounds, p.between, p.stays, p.cuts, p.mended, p.rows, p.contested, p.defined)
 }

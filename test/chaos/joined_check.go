@@ -17,15 +17,16 @@ import (
 )
 
 const (
-	// settleWithin has room for a stream that a full disk has stopped, which tries once a minute, and for its repair.
+	// idleTimeout allows for a stream that was stopped by a full disk, which retries once a minute,
+	// and for its resync.
 	settleWithin = 3 * time.Minute
-	// stillFor is many times what an entry needs to go to the other side and back.
+	// quietPeriod is many times the round trip of an entry between the sides.
 	stillFor = 500 * time.Millisecond
 )
 
-// check judges the two sides, once they are healed and nobody writes.
+// check verifies both sides after the faults are healed and the writers have stopped.
 func (j *joined) check(ctx context.Context) error {
-	// A statement that its client has given up may still run.
+	// A statement that its client has abandoned may still be running.
 	err := await(ctx, maxWait+healWithin, func() error {
 		if err := j.settle(ctx); err != nil {
 			return err
@@ -45,7 +46,8 @@ func (j *joined) check(ctx context.Context) error {
 	}))
 }
 
-// settle waits until all streams are in sync and the logs stand still: nothing goes round.
+// awaitIdle waits until all streams are in sync and the logs have stopped growing, which shows that
+// no entry is looping between the sides.
 func (j *joined) settle(ctx context.Context) error {
 	var before [2]string
 	return await(ctx, settleWithin, func() error {
@@ -59,7 +61,7 @@ func (j *joined) settle(ctx context.Context) error {
 				}
 			}
 			if now == "" || now != before[i] {
-				err = errors.Join(err, fmt.Errorf("the logs do not stand still: at%s, then at%s", before[i], now))
+				err = errors.Join(err, fmt.Errorf("the logs are still growing: at%s, then at%s", before[i], now))
 			}
 			before[i] = now
 			return err
@@ -83,7 +85,7 @@ func (j *joined) equal(ctx context.Context) error {
 			return err
 		}
 		if sums[0] != sums[1] {
-			return fmt.Errorf("the summaries of %s differ: %+v in the east, %+v in the west", db, sums[0], sums[1])
+			return fmt.Errorf("the checksums of %s differ: %+v in the east, %+v in the west", db, sums[0], sums[1])
 		}
 	}
 	return nil
@@ -113,7 +115,7 @@ func (s *side) dump(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(s.workDir, "x.txt"), text, 0o600)
 }
 
-// hasCounted wants exactly the rows that these writers were acknowledged since the run began.
+// checkCountedRows checks that the writers' tables hold exactly the rows acknowledged in this run.
 func (s *side) hasCounted(ctx context.Context, writers []*writer) error {
 	for _, w := range writers {
 		rows, err := s.ask(ctx, "SELECT COUNT(*) AS n, SUM(v) AS total FROM "+w.table)
@@ -127,7 +129,7 @@ func (s *side) hasCounted(ctx context.Context, writers []*writer) error {
 	return nil
 }
 
-// hasShared reads every shared row.
+// checkSharedRows reads every shared row and verifies it against its journal.
 func (s *side) hasShared(ctx context.Context, journals []*journal) error {
 	for _, j := range journals {
 		rows, err := s.ask(ctx, "SELECT tbname, ts, v FROM d."+j.stable)
@@ -140,7 +142,7 @@ func (s *side) hasShared(ctx context.Context, journals []*journal) error {
 			value, errValue := strconv.ParseInt(r["v"], 10, 64)
 			at := cell{r["tbname"], ts.UnixMilli() - firstRow}
 			if errTime != nil || errValue != nil || found[at] != 0 {
-				return fmt.Errorf("a row is incomplete, or there twice: %v", r)
+				return fmt.Errorf("incomplete or duplicate row: %v", r)
 			}
 			found[at] = value
 		}
@@ -151,11 +153,11 @@ func (s *side) hasShared(ctx context.Context, journals []*journal) error {
 	return nil
 }
 
-// listen looks for an echo while the faults go on: a host forgets its counts when it is killed.
+// watchForEcho polls for an echo during the faults, because a killed host loses its counters.
 func (j *joined) listen(ctx context.Context) {
 	west := j.sides[1]
 	for host := 0; ctx.Err() == nil; host++ {
-		rows, _ := query(ctx, west.load.client, west.load.endPoint(host), "SHOW REPLICATION METRICS") // it may be down
+		rows, _ := query(ctx, west.load.client, west.load.endPoint(host), "SHOW REPLICATION METRICS") // the host may be down
 		if err := j.hear(rows); err != nil {
 			west.load.report(err)
 			return
@@ -169,7 +171,7 @@ func (j *joined) noEcho(ctx context.Context) error {
 	return errors.Join(err, j.hear(rows))
 }
 
-// hear judges the metrics of the west.
+// checkEchoMetrics returns an error if the west's replication metrics show an echo.
 func (j *joined) hear(metrics []row) error {
 	for _, r := range metrics {
 		if r["pipe"] != j.sides[1].echoPipe {

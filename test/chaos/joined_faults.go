@@ -9,10 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// stayEvery so many rounds begin with a stay. In the others no repair covers up for what shipping loses.
+// One in roundsPerOutage rounds starts with a long outage. In the other rounds, no resync can hide
+// rows that normal shipping loses.
 const stayEvery = 3
 
-// disturb does the faults of round n, and heals them.
+// injectFaults injects and heals the faults of round n.
 func (j *joined) disturb(ctx context.Context, n int) error {
 	var err error
 	if n == 0 {
@@ -26,7 +27,7 @@ func (j *joined) disturb(ctx context.Context, n int) error {
 	return err
 }
 
-// rift is which hosts of each side are not heard at the other.
+// partition lists, for each side, the hosts whose packets do not reach the other side.
 type rift [2][]string
 
 var (
@@ -38,12 +39,13 @@ func (j *joined) part(r rift) error {
 	return j.both(func(i int, s *side) error { return s.CutRoutes(r[i]...) })
 }
 
-// hurt does a fault to one side or to each, and at times cuts between them, too. They end in any order.
+// injectAndHeal injects a fault on one or both sides, sometimes with a partition between them. It
+// heals them in random order.
 func (j *joined) hurt(ctx context.Context) error {
 	var heals []func() error
 	if j.random.IntN(3) == 0 {
 		r := draw(j.random, rifts)
-		say("between: %v of the east and %v of the west are not heard", r[0], r[1])
+		say("partition: %v of the east and %v of the west cannot reach the other side", r[0], r[1])
 		if err := j.part(r); err != nil {
 			return err
 		}
@@ -67,7 +69,7 @@ func (j *joined) hurt(ctx context.Context) error {
 	return nil
 }
 
-// strike does a fault of any kind.
+// injectFault injects a fault of a random kind.
 func (s *side) strike() (heal func() error, err error) {
 	kinds := chosen(pairFaults(), *only)
 	if len(kinds) == 0 {
@@ -83,11 +85,11 @@ func (s *side) strike() (heal func() error, err error) {
 	return f.do(s.cluster)
 }
 
-// alive finds a program that has ended by itself, before a fault starts it again.
+// checkAlive detects a process that exited unexpectedly, before healing a fault restarts it.
 func (s *side) alive() error {
 	for _, name := range rig.Everybody {
 		if !s.Running(name) {
-			return fmt.Errorf("%s has ended by itself: see %s", name, s.Log(name))
+			return fmt.Errorf("%s exited unexpectedly: see %s", name, s.Log(name))
 		}
 	}
 	return nil

@@ -13,13 +13,15 @@ import (
 )
 
 const (
-	// ballastStatements are twice the budget.
+	// ballastStatements is the number of statements that write twice the WAL retention size.
 	ballastStatements = 2 * budgetKB << 10 / (rig.BulkRows * rig.BulkRowBytes)
-	// cutAfter the ballast the log is usually cut: that takes a flush, and the checkpoint after it.
+	// truncationDelay is how long after the ballast the WAL is usually truncated. That takes a flush
+	// and the following checkpoint.
 	cutAfter = 9 * time.Second
 )
 
-// stay keeps a side cut off, or switched off, while the other writes more than its log holds for it.
+// longOutage keeps one side partitioned, and killed if dead is set, while the other side writes
+// more than its WAL retains.
 func (j *joined) stay(ctx context.Context, dead bool, length time.Duration) error {
 	i := j.random.IntN(2)
 	source, away := j.sides[i], j.sides[1-i]
@@ -30,9 +32,9 @@ func (j *joined) stay(ctx context.Context, dead bool, length time.Duration) erro
 	if dead {
 		victims = rig.Everybody
 	}
-	say("%s: stays away beyond the budget, killed: %v", away.name, victims)
+	say("%s: outage beyond WAL retention, killed: %v", away.name, victims)
 	revive, err := killing(victims...)(away.cluster)
-	for n := int64(0); n < ballastStatements && err == nil; n++ { // the same rows each time: they take no more room
+	for n := int64(0); n < ballastStatements && err == nil; n++ { // the same rows each time, so disk usage does not grow
 		err = source.must(ctx, rig.BulkInsert("d.ballast_"+source.name+" USING d.ballast TAGS (0)", firstRow+n*rig.BulkRows))
 	}
 	if err != nil {
@@ -43,8 +45,9 @@ func (j *joined) stay(ctx context.Context, dead bool, length time.Duration) erro
 	return errors.Join(revive(), j.part(rift{}))
 }
 
-// firstStay goes on until a log was cut and rows were mended. No client sees when a busy host gets to
-// cutting, so a stay that was too short is followed by a longer one.
+// firstOutage repeats the outage until a WAL was truncated and rows were resynced. Clients cannot
+// see when a busy host truncates its WAL, so an outage that was too short is followed by a longer
+// one.
 func (j *joined) firstStay(ctx context.Context) error {
 	for length := cutAfter; length <= 4*cutAfter; length *= 2 {
 		if err := j.stay(ctx, false, length); err != nil {
@@ -60,13 +63,13 @@ func (j *joined) firstStay(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.New("no stream has found its log cut and mended the rows")
+	return errors.New("no stream detected a WAL truncation and resynced rows")
 }
 
 var mendedRows = regexp.MustCompile(`stream resync finished.* resynced_rows=(\d+)`)
 
-// countRepairs reads in the hosts' logs how often a stream of database d has found its log cut, and
-// how many rows its repairs have brought.
+// countResyncs reads the hosts' logs. It counts how often a stream of database d found its WAL
+// truncated, and how many rows the resyncs delivered.
 func (j *joined) countRepairs() error {
 	j.proved.cuts, j.proved.mended = 0, 0
 	for _, s := range j.sides {
@@ -88,7 +91,7 @@ func (p *proof) note(line string) {
 		return
 	}
 	if m := mendedRows.FindStringSubmatch(line); m != nil {
-		rows, _ := strconv.ParseInt(m[1], 10, 64) // digits
+		rows, _ := strconv.ParseInt(m[1], 10, 64) // the pattern matches only digits
 		p.mended += rows
 	} else if logWasCut.MatchString(line) {
 		p.cuts++

@@ -14,7 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// user is a client of one side that works on tables which the other side changes, too. It repeats nothing.
+// user is a client of one side that works on tables that the other side also changes. It never
+// retries a statement.
 type user struct {
 	side    int
 	load    *load
@@ -22,10 +23,10 @@ type user struct {
 	random  *rand.Rand
 	host    int
 
-	transcript io.Writer // of all users
+	transcript io.Writer // shared by all users
 }
 
-// habit is what a user does again and again.
+// activity is an operation that a user repeats, with a pause in between.
 type habit struct {
 	do    func(*user, context.Context)
 	pause time.Duration
@@ -57,7 +58,8 @@ func (u *user) send(ctx context.Context, statement string) error {
 
 const codeNoTable = 0x2603
 
-// change sends a statement and notes it, unless the answer promises that it has no effect.
+// change sends a statement and records it in the journal, unless the error guarantees that it had
+// no effect.
 func (u *user) change(ctx context.Context, c change, statement string) {
 	c.side, c.sent, c.acked = u.side, time.Since(u.journal.began), openEnd
 	switch err := u.send(ctx, statement); {
@@ -69,12 +71,13 @@ func (u *user) change(ctx context.Context, c change, statement string) {
 	u.journal.add(c)
 }
 
-// Of the shared tables only the first are ever dropped, as a DROP excuses the loss of all rows before it,
-// and of those that the other side writes afterwards.
+// Only the first droppedTables of the shared tables are ever dropped, because a DROP excuses the
+// loss of all earlier rows and of those that the other side writes afterwards.
 const sharedTables, droppedTables = 6, 2
 
-// stretch is a few rows of one of the first tables. They move on with the clock, about as fast as they
-// are written: some are written once and some often, and what a fault has lost is not covered up later.
+// rowRange returns a few consecutive rows in one of the first tables. The range advances with the
+// clock about as fast as rows are written. Some rows are thus written once and some often, and
+// later writes do not hide rows that a fault has lost.
 func (u *user) stretch(tables int) change {
 	from := int64(time.Since(u.journal.began)/(40*time.Millisecond)) + u.random.Int64N(200)
 	return change{table: fmt.Sprintf("%s_%d", u.journal.stable, u.random.IntN(tables)), from: from, to: from + 1 + u.random.Int64N(9)}
@@ -90,7 +93,7 @@ func (u *user) insert(ctx context.Context) {
 	u.change(ctx, c, string(statement))
 }
 
-// alter removes shared rows, or changes their tables in ways that must leave them alone.
+// alter removes shared rows, or alters their tables in ways that must not affect the rows.
 func (u *user) alter(ctx context.Context) {
 	switch c, n := u.stretch(sharedTables), u.random.IntN(10); {
 	case n == 0:
@@ -99,7 +102,7 @@ func (u *user) alter(ctx context.Context) {
 	case n < 6:
 		u.change(ctx, c, fmt.Sprintf("DELETE FROM d.%s WHERE ts >= %d AND ts < %d", c.table, firstRow+c.from, firstRow+c.to))
 	default:
-		// Each side has a column of its own: to contest one would start a repair.
+		// Each side has its own column, because a conflict over one would start a resync.
 		_ = u.send(ctx, draw(u.random, []string{
 			fmt.Sprintf("ALTER STABLE d.%s ADD COLUMN side%d INT", u.journal.stable, u.side),
 			fmt.Sprintf("ALTER STABLE d.%s DROP COLUMN side%d", u.journal.stable, u.side),
@@ -108,8 +111,9 @@ func (u *user) alter(ctx context.Context) {
 	}
 }
 
-// What is done to database x. $i is 0 or 1, the same within a statement; $k is 0 to 2, $n any number, $t a
-// timestamp. A name always has one type, so there is no conflict that would need an operator.
+// Statement templates for database x. $i is 0 or 1, and constant within a statement. $k is 0 to 2,
+// $n is any number, and $t is a timestamp. Each name always has the same type, so no conflict
+// needs an operator.
 var (
 	building = []string{
 		"CREATE STABLE x.s$i (ts TIMESTAMP, v INT, c0 INT, w VARCHAR(8)) TAGS (n INT)",
@@ -127,12 +131,13 @@ var (
 		"DELETE FROM x.s$i WHERE ts >= $t AND ts < $t", "DELETE FROM x.p$i WHERE ts >= $t AND ts < $t",
 		"DROP TABLE x.s${i}_$k", "DROP TABLE x.p0", "DROP STABLE x.s0",
 		"UNDROP TABLE x.s${i}_$k", "UNDROP TABLE x.p0", "UNDROP STABLE x.s0",
-		// Only the schema owner drops and renames. Both sides act as the owner until the next greeting.
+		// Only the schema owner drops and renames. Both sides act as the owner until the next handshake.
 		"ALTER DATABASE x SCHEMA OWNER LOCAL", "ALTER DATABASE d SCHEMA OWNER LOCAL",
 	}
 )
 
-// meddle sends any statement about database x. Many are refused, and must then do nothing at the other side.
+// sendRandomStatement sends a random statement on database x. Many are refused, and must then have
+// no effect on the other side.
 func (u *user) meddle(ctx context.Context) {
 	i, pattern := u.random.IntN(2), draw(u.random, draw(u.random, [][]string{building, building, changing}))
 	_ = u.send(ctx, os.Expand(pattern, func(name string) string {

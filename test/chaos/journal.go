@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// journal is what clients of both sides have done to the tables of one super table, in one round.
+// journal records the changes that clients of both sides made to one super table in one round.
 type journal struct {
 	stable  string
 	began   time.Time
-	values  atomic.Int64 // the last that was written: no two INSERTs have the same
-	defined atomic.Int64 // acknowledged statements other than INSERT, also about other tables
+	values  atomic.Int64 // last value written; each INSERT has its own
+	defined atomic.Int64 // acknowledged statements other than INSERT, on any table
 	mu      struct {
 		sync.Mutex
 		changes []change
@@ -25,29 +25,29 @@ type journal struct {
 type change struct {
 	side        int
 	table       string
-	from, to    int64         // rows from to to-1
-	value       int64         // zero: they are removed
-	sent, acked time.Duration // openEnd: it may have effect at any time, or never
+	from, to    int64         // the rows in [from, to)
+	value       int64         // zero if the rows are removed
+	sent, acked time.Duration // acked is openEnd if it may take effect at any time, or never
 }
 
 func (c change) isDrop() bool { return c.to == math.MaxInt64 }
 
-// mayMiss reports whether the other side had dropped the table before c. If c's side had not yet
-// heard of that DROP, then c changed the generation of the table that is now in the trash.
+// mayMiss reports whether the other side may have dropped the table before c. If c's side had not
+// yet received that DROP, then c changed the generation of the table that is now in the trash.
 func (c change) mayMiss(history []change) bool {
 	return slices.ContainsFunc(history, func(drop change) bool {
 		return drop.isDrop() && drop.side != c.side && drop.sent-clocksApart <= c.acked
 	})
 }
 
-// cell names a row.
+// cell identifies a row.
 type cell struct {
 	table string
 	row   int64
 }
 
-// clocksApart is how far the stamps of two logs may disagree about what came first. All hosts read this
-// machine's clock, but each corrects it by what it hears of the others.
+// maxClockSkew is how far the HLC timestamps of two logs may disagree about the order of events.
+// All hosts read this machine's clock, but each adjusts it using the clocks of its peers.
 const clocksApart = 100 * time.Millisecond
 
 func (j *journal) add(c change) {
@@ -56,7 +56,7 @@ func (j *journal) add(c change) {
 	j.mu.changes = append(j.mu.changes, c)
 }
 
-// histories is the changes of each row that was ever written.
+// histories returns the changes of each row that was ever written.
 func (j *journal) histories() map[cell][]change {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -81,12 +81,12 @@ func (j *journal) histories() map[cell][]change {
 	return all
 }
 
-// explains wants each row to be as a change has left it after which no other was surely made.
+// verify checks that each row has a value left by a change that may have been the last one.
 func (j *journal) explains(found map[cell]int64) error {
 	histories := j.histories()
 	for at, value := range found {
 		if histories[at] == nil {
-			return fmt.Errorf("row %d of %s is %d, and nobody wrote it", at.row, at.table, value)
+			return fmt.Errorf("row %d of %s is %d, but was never written", at.row, at.table, value)
 		}
 	}
 	for at, history := range histories {
@@ -98,9 +98,9 @@ func (j *journal) explains(found map[cell]int64) error {
 	return nil
 }
 
-// outcomes is the values that a row may have in the end.
+// outcomes returns the possible final values of a row.
 func outcomes(history []change) (values []int64) {
-	last := time.Duration(-1) // when the last change was sent that must have had an effect
+	last := time.Duration(-1) // send time of the last change that must have taken effect
 	for _, c := range history {
 		if c.acked != openEnd && !c.mayMiss(history) {
 			last = max(last, c.sent)
@@ -117,7 +117,7 @@ func outcomes(history []change) (values []int64) {
 	return values
 }
 
-// counts is how many rows were written, and how many of them both sides have changed.
+// counts returns the number of rows written, and the number that both sides changed.
 func (j *journal) counts() (rows, contested int) {
 	histories := j.histories()
 	for _, history := range histories {

@@ -14,14 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// layout is what an operator sees of a cluster at one moment. Hosts have the names of
-// their machines.
+// layout is an operator's view of a cluster at one moment. Hosts are identified by machine name.
 type layout struct {
 	master string // of the mnode
-	mnodes int    // replicas of it that are in sync
+	mnodes int    // mnode replicas that are in sync
 	dnodes map[string]dnode
 	groups []group
-	tasks  []row // of SHOW TRANSACTIONS
+	tasks  []row // from SHOW TRANSACTIONS
 }
 
 type dnode struct{ id, status string }
@@ -29,22 +28,23 @@ type dnode struct{ id, status string }
 type group struct {
 	id       uint32
 	database string
-	hosts    []string // the one that came last is last
-	master   string   // empty: none
+	hosts    []string // the most recently added is last
+	master   string   // empty if there is none
 	whole    bool     // two replicas, in sync
 }
 
 func (g group) moving() bool { return len(g.hosts) > 2 }
 
-// lasting tells the vgroups whose rows are checked from those that come and go.
+// isPermanent reports whether g belongs to a database whose rows are checked, as opposed to one
+// that is repeatedly created and dropped.
 func (g group) lasting() bool { return g.database == "d" || g.database == registerDatabase }
 
-// where returns the lasting vgroups of which something is so.
+// where returns the permanent vgroups that satisfy cond.
 func (l layout) where(so func(group) bool) []group {
 	return slices.DeleteFunc(slices.Clone(l.groups), func(g group) bool { return !g.lasting() || !so(g) })
 }
 
-// ready wants these hosts to be members that report.
+// checkReady returns an error unless all of hosts have the status "ready".
 func (l layout) ready(hosts []string) error {
 	for _, name := range hosts {
 		if l.dnodes[name].status != "ready" {
@@ -54,25 +54,26 @@ func (l layout) ready(hosts []string) error {
 	return nil
 }
 
-// atRest wants exactly these hosts, every group whole, and nothing under way.
+// checkSettled returns an error unless the dnodes are exactly hosts, every group is healthy, and no
+// task is running.
 func (l layout) atRest(hosts []string) error {
 	const mostMnodes = 3
 	broken := l.where(func(g group) bool { return !g.whole })
 	switch {
 	case len(l.tasks) > 0:
-		return fmt.Errorf("still under way: %v", l.tasks)
+		return fmt.Errorf("tasks still running: %v", l.tasks)
 	case len(l.dnodes) != len(hosts):
 		return fmt.Errorf("the dnodes are %v, want %v", l.dnodes, hosts)
 	case l.mnodes != min(len(hosts), mostMnodes):
 		return fmt.Errorf("%d of %d hosts have the metadata", l.mnodes, len(hosts))
 	case len(broken) > 0:
-		return fmt.Errorf("not whole: %+v", broken)
+		return fmt.Errorf("unhealthy vgroups: %+v", broken)
 	}
 	return l.ready(hosts)
 }
 
-// sides sorts what each host holds into the first and the second replicas of the vgroups.
-// No replica may be missing, and none left behind.
+// splitReplicas sorts the replicas on all hosts into the first and the second replica of each
+// vgroup. It returns an error if a replica is missing or was left behind on a former host.
 func (l layout) sides(held map[string]map[uint32]replica) (a, b map[uint32]replica, err error) {
 	a, b = map[uint32]replica{}, map[uint32]replica{}
 	places := map[uint32][]string{}
@@ -97,7 +98,7 @@ func (l layout) sides(held map[string]map[uint32]replica) (a, b map[uint32]repli
 	return a, b, nil
 }
 
-// layoutAt asks one host.
+// layoutAt returns the layout as reported by one host.
 func (cl *cluster) layoutAt(ctx context.Context, host string) (l layout, err error) {
 	show := func(what string) (rows []row) {
 		if err == nil {
@@ -105,7 +106,7 @@ func (cl *cluster) layoutAt(ctx context.Context, host string) (l layout, err err
 		}
 		return rows
 	}
-	names := map[string]string{} // by the id of the dnode
+	names := map[string]string{} // by dnode ID
 	l.dnodes = map[string]dnode{}
 	for _, r := range show("DNODES") {
 		for _, name := range fourHosts {
@@ -129,7 +130,7 @@ func (cl *cluster) layoutAt(ctx context.Context, host string) (l layout, err err
 	return l, err
 }
 
-// groupOf reads a row of SHOW VGROUPS.
+// groupOf parses a row of SHOW VGROUPS.
 func groupOf(r row, names map[string]string) group {
 	id, _ := strconv.ParseUint(r["vgId"], 10, 32) // the column is an INT
 	g := group{id: uint32(id), database: r["db_name"]}
@@ -144,7 +145,7 @@ func groupOf(r row, names map[string]string) group {
 	return g
 }
 
-// row is the cells of a row that are not NULL, by the names of their columns.
+// row maps column names to the cells of a row that are not NULL.
 type row map[string]string
 
 // query runs a statement once. A refusal is a *client.Error.

@@ -18,8 +18,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// load is the clients. Each writer has one INSERT in flight and repeats it, at
-// either host, until it is acknowledged: so the number of its rows is known.
+// load runs the clients. Each writer has one INSERT in flight and retries it on any host until it
+// is acknowledged, so the number of its rows is known.
 type load struct {
 	hosts   []string // end points
 	pace    pace
@@ -28,19 +28,19 @@ type load struct {
 	mu      struct {
 		sync.Mutex
 		wrong   []error
-		strange map[string]int       // answers that are neither success nor a known way to wait
-		left    map[string]time.Time // when define last went away from a host that was to create this database
+		strange map[string]int       // error responses, by normalized text
+		left    map[string]time.Time // when runDDL last abandoned a request to create this database
 	}
 }
 
-// pace is how long clients rest.
+// clientDelays holds the pauses of clients between operations.
 type pace struct {
 	row      time.Duration // after a row was written, or the rows were counted
 	register time.Duration // at most, after an operation on a register
 	database time.Duration // after a database was created and dropped
 }
 
-// rest waits for so long, or until ctx ends.
+// sleep waits for d, or until ctx is done.
 func rest(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -51,7 +51,7 @@ func rest(ctx context.Context, d time.Duration) {
 type writer struct {
 	table  string
 	acked  atomic.Int64 // rows 0 to acked-1 are stored
-	last   atomic.Int64 // when it was acknowledged last, Unix nanoseconds
+	last   atomic.Int64 // time of the last acknowledgement, in Unix nanoseconds
 	waited atomic.Int64 // longest wait for an acknowledgement
 }
 
@@ -60,7 +60,7 @@ func table(i int) string { return fmt.Sprintf("d.t%d", i) }
 // firstRow is the timestamp of row 0, in ms.
 const firstRow = 1_700_000_000_000
 
-// tryFor is how long a client waits before it asks the other host.
+// attemptTimeout is how long a client waits before it tries another host.
 const tryFor = 2 * time.Second
 
 func newLoad(hosts []string, n int, p pace) *load {
@@ -78,8 +78,8 @@ func newLoad(hosts []string, n int, p pace) *load {
 	return l
 }
 
-// run runs all clients until ctx ends. A statement that is under way then is
-// repeated until it is acknowledged.
+// run runs all clients until ctx is done. A writer's INSERT that is in flight at that time is
+// retried until it is acknowledged, for at most lateWriteTimeout.
 func (l *load) run(ctx context.Context, ddl bool) {
 	var all sync.WaitGroup
 	for i, w := range l.writers {
@@ -97,12 +97,11 @@ func (l *load) endPoint(i int) string { return l.hosts[i%len(l.hosts)] }
 
 const ok = `{"code":0,`
 
-// lateWrites is how long a statement is repeated after its writer was told to
-// stop.
+// lateWriteTimeout is how long a statement is retried after its writer was asked to stop.
 const lateWrites = 30 * time.Second
 
-// padding makes the log grow fast: a host that was away must often be given a
-// copy of the data, as the log that it lacks is gone.
+// padding makes the WAL grow fast, so that a host that was offline often needs a snapshot because
+// the entries that it lacks are gone.
 var padding = strings.Repeat("x", 400)
 
 func (l *load) write(ctx context.Context, w *writer, host int) {
@@ -125,7 +124,7 @@ func (l *load) write(ctx context.Context, w *writer, host int) {
 					return
 				}
 			}
-			time.Sleep(20 * time.Millisecond) // a refused connection is refused at once
+			time.Sleep(20 * time.Millisecond) // a refused connection fails immediately
 		}
 		now := time.Now().UnixNano()
 		w.waited.Store(max(w.waited.Load(), now-w.last.Load()))
@@ -137,8 +136,7 @@ func (l *load) write(ctx context.Context, w *writer, host int) {
 
 var counted = regexp.MustCompile(`"data":\[\[(\d+)\]\]`)
 
-// read counts rows through either host: none that was acknowledged before may
-// be missing.
+// read counts rows through each host in turn. No previously acknowledged row may be missing.
 func (l *load) read(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
 		rest(ctx, l.pace.row)
@@ -153,7 +151,7 @@ func (l *load) read(ctx context.Context) {
 		atMost := w.acked.Load() + 1
 		m := counted.FindStringSubmatch(body)
 		if m == nil {
-			l.report(fmt.Errorf("strange count: %s", body))
+			l.report(fmt.Errorf("malformed count: %s", body))
 			continue
 		}
 		if n, _ := strconv.ParseInt(m[1], 10, 64); n < atLeast || n > atMost {
@@ -162,7 +160,7 @@ func (l *load) read(ctx context.Context) {
 	}
 }
 
-// define creates databases, writes a row, reads it and drops them again.
+// runDDL repeatedly creates a database, writes a row, reads it, and drops the database.
 func (l *load) define(ctx context.Context) {
 	patient, host := l.patient(), 0
 	must := func(statement, fine string) string {
@@ -201,7 +199,7 @@ func (l *load) define(ctx context.Context) {
 
 const createDatabase = "CREATE DATABASE IF NOT EXISTS "
 
-// patient is a client that waits for as long as a host lets a statement wait.
+// patientClient returns a client whose timeout exceeds the time that a host lets a statement wait.
 func (l *load) patient() *http.Client {
 	return &http.Client{Timeout: maxWait + 5*time.Second, Transport: l.client.Transport}
 }
@@ -220,9 +218,9 @@ func (l *load) drop(db string) {
 // maxWait is how long a host lets a statement wait for a master (maxRetryWaitTime).
 const maxWait = 20 * time.Second
 
-// comesLate reports, once, whether a database may be made although it was dropped: who
-// asked for it has left, and the host that was asked could not know that, as it was
-// unplugged. Then it is to be dropped once more.
+// mayBeCreatedLate reports whether db may legitimately have been created after it was dropped. That
+// happens if the client abandoned a CREATE on an unplugged host, which could not detect the
+// disconnect. The caller must then drop db again. It returns true once per abandoned request.
 func (l *load) comesLate(db string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -239,7 +237,7 @@ func (l *load) report(err error) {
 
 var digits = regexp.MustCompile(`PROOF '[^']*'|\b[0-9a-f]{8}\b|\d+`)
 
-// note counts the kinds of errors that clients met.
+// countError counts an error response by its kind.
 func (l *load) note(body string) {
 	if body == "" {
 		return
@@ -251,7 +249,7 @@ func (l *load) note(body string) {
 	}
 }
 
-// printErrors shows what clients were told meanwhile.
+// printErrors prints the error responses that clients received, most frequent first.
 func (l *load) printErrors() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

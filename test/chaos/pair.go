@@ -9,12 +9,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// pair is the scenario of two data hosts that stay, under all the load they take.
+// pair is the scenario with a fixed pair of data hosts under full load.
 type pair struct{ *cluster }
 
 var pairSetup = setup{
 	hosts: pair{}.serving(), vgroups: 2,
-	pace:  pace{register: 60 * time.Millisecond}, // a checker has to get through all operations
+	pace:  pace{register: 60 * time.Millisecond}, // keeps the history small enough to check
 	begin: func(cl *cluster) scenario { return pair{cl} },
 }
 
@@ -35,7 +35,7 @@ func (p pair) disturb(ctx context.Context, _ int) (string, error) {
 	return strings.Join(names, ", "), nil
 }
 
-// check waits until both hosts hold exactly what was acknowledged, and the same.
+// check waits until both hosts are equal and hold exactly the acknowledged rows.
 func (p pair) check(ctx context.Context) error {
 	return await(ctx, healWithin, func() error {
 		a, err := p.replicas(ctx, rig.A)
@@ -50,7 +50,7 @@ func (p pair) check(ctx context.Context) error {
 	})
 }
 
-// A run that has done less has proved little.
+// A run that stays below any of these minimums is vacuous.
 const (
 	leastCompleted = 5000
 	leastUnknown   = 100

@@ -10,20 +10,20 @@ import (
 	"strings"
 )
 
-// What the checks say of a stale read.
+// The messages with which the checks report a stale read.
 const (
 	historyWrong = "no order of its operations explains what was read"
 	countWrong   = "fewer or more rows than were acknowledged"
 )
 
-// plant builds the programs with the bug of a patch, and runs this program
-// against them: it must end because a client was told the past, which either the
-// history shows or the count of rows. The checks know nothing of the bug.
+// plant builds the programs with the bug in patch and runs this command against them. The run must
+// fail with a stale read, detected by either the history or the row count. The checks have no
+// knowledge of the bug.
 func plant(patch string) (code int) {
 	err := func() error {
 		workDir, err := os.MkdirTemp("", "planted-")
 		if err != nil {
-			return fmt.Errorf("make a copy: %w", err)
+			return fmt.Errorf("copy the tree: %w", err)
 		}
 		defer os.RemoveAll(workDir)
 		if err := buildPlanted(patch, workDir); err != nil {
@@ -63,13 +63,13 @@ func buildPlanted(patch, workDir string) error {
 	}
 	tree := filepath.Join(workDir, "tree")
 	if err := os.MkdirAll(tree, 0o700); err != nil {
-		return fmt.Errorf("make a copy: %w", err)
+		return fmt.Errorf("copy the tree: %w", err)
 	}
 	sources, err := filepath.Glob("[^.]*")
 	if err != nil {
-		return fmt.Errorf("make a copy: %w", err)
+		return fmt.Errorf("copy the tree: %w", err)
 	}
-	sources = slices.DeleteFunc(sources, func(name string) bool { // the programs need none of these, which are large
+	sources = slices.DeleteFunc(sources, func(name string) bool { // these are large, and the build does not need them
 		return slices.Contains([]string{"bin", "packaging", "test", "tools"}, name)
 	})
 	for _, args := range [][]string{

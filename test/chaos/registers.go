@@ -18,34 +18,33 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// registers are clients that read and write a few shared rows through both
-// hosts and note everything they learn. A register is the row at one fixed
-// timestamp of a table. Every try is one operation: what is repeated is
-// repeated by the cluster itself, under one number (R46).
+// registers is a set of clients that read and write a few shared rows through all hosts and record
+// every operation. A register is the row at one fixed timestamp of a table. Each attempt is one
+// operation. Only the cluster itself retries it, under the same statement ID (R46).
 type registers struct {
 	hosts   []string // end points
 	keys    int
 	http    *http.Client
 	began   time.Time
-	value   atomic.Int64 // the last one written: each is written once
-	random  *rand.Rand   // where clients get theirs from
+	value   atomic.Int64 // last value written; each is written once
+	random  *rand.Rand   // seeds the clients' generators
 	clients []*registerClient
-	load    *load // told what clients are told
+	load    *load // collects error responses and violations
 }
 
-// registerClient has one operation under way.
+// registerClient is a client with one operation in flight.
 type registerClient struct {
 	all     *registers
 	number  int
 	random  *rand.Rand
-	host    int // which of the hosts it asks
+	host    int // index of the host that it uses
 	history []operation
 	counts
 }
 
-// counts is how operations ended.
+// counts counts operations by outcome.
 type counts struct {
-	completed     int // with an answer that says what happened
+	completed     int // succeeded
 	refused       int // certainly without effect
 	unknownWrites int
 	unknownReads  int
@@ -73,7 +72,7 @@ func newRegisters(hosts []string, keys, clients int, random *rand.Rand, load *lo
 	return r
 }
 
-// prepare makes the tables of the registers.
+// prepare creates the database and the tables of the registers.
 func (r *registers) prepare(ctx context.Context, on *rig.Rig, vgroups int) error {
 	if err := on.SQL(ctx, rig.A, fmt.Sprintf(createReplicated, registerDatabase, vgroups)); err != nil {
 		return err
@@ -95,9 +94,8 @@ func (r *registers) run(ctx context.Context) {
 	all.Wait()
 }
 
-// patience is how long a client waits for an answer. The impatient leave while
-// their statement is under way; the patient see what the cluster's own
-// repetitions come to.
+// clientTimeouts lists the timeouts that clients choose from. Short ones abandon a statement in
+// flight. Long ones observe the result of the cluster's own retries.
 var patience = []time.Duration{100 * time.Millisecond, 300 * time.Millisecond, time.Second, 8 * time.Second}
 
 func (c *registerClient) run(ctx context.Context) {
@@ -105,13 +103,13 @@ func (c *registerClient) run(ctx context.Context) {
 		before := c.completed
 		c.operate(c.all.hosts[c.host%len(c.all.hosts)], c.random.IntN(c.all.keys), c.random.IntN(2) == 0, patience[c.random.IntN(len(patience))])
 		if c.completed == before || c.random.IntN(8) == 0 {
-			c.host++ // to the other one: for an answer, or just so
+			c.host++ // switch hosts after a failure, and sometimes at random
 		}
 		rest(ctx, time.Duration(c.random.Int64N(int64(c.all.load.pace.register))))
 	}
 }
 
-// readAll reads every register at each of these hosts, after everything else.
+// readAll reads every register on each of hosts. It is called at the end of a run.
 func (r *registers) readAll(hosts []string, patience time.Duration) error {
 	c := r.clients[0]
 	for _, host := range hosts {
@@ -142,7 +140,7 @@ func (c *registerClient) operate(host string, key int, write bool, patience time
 	if err == nil {
 		value, end = judge(answer)
 		if end == uncoded {
-			c.all.load.report(fmt.Errorf("%s at %s is answered with a code that no client can act on: %s", statement, host, answer))
+			c.all.load.report(fmt.Errorf("%s at %s returned an unexpected error code: %s", statement, host, answer))
 		} else if end != done {
 			c.all.load.note(answer)
 		}
@@ -168,18 +166,18 @@ func (c *registerClient) operate(host string, key int, write bool, patience time
 	c.history = append(c.history, o)
 }
 
-// ending is how an operation ended.
+// outcome is the result of an operation.
 type ending int
 
 const (
 	unanswered ending = iota // it may have had an effect
-	uncoded                  // an answer, and no wiser
+	uncoded                  // an error code that does not tell whether it had an effect
 	nothingDone
 	done
 )
 
-// judge reads an answer. The codes that promise that nothing was stored are
-// taken at their word: a value that shows up all the same was written by nobody.
+// parseResponse returns the value and the outcome in a response. It trusts the codes that guarantee
+// that nothing was stored, so a value that appears anyway counts as never written.
 func judge(answer string) (value int64, end ending) {
 	var a struct {
 		Code       int
@@ -194,7 +192,7 @@ func judge(answer string) (value int64, end ending) {
 	case client.CodeOutOfService, client.CodeNoConnection, client.CodeNotReady, client.CodeRestoring,
 		client.CodeNotLeader, client.CodeWriteStall, client.CodeBufferFull:
 		return 0, nothingDone
-	case client.CodeNoDnode: // of a host that is not in yet, or was dropped
+	case client.CodeNoDnode: // from a host that has not joined yet, or was dropped
 		if *grow {
 			return 0, nothingDone
 		}
@@ -219,8 +217,7 @@ func dialFailed(err error) bool {
 	return errors.As(err, &dial) && dial.Op == "dial"
 }
 
-// history is everything that all clients have learnt, in the order of sending.
-// Nobody may run meanwhile.
+// history returns the operations of all clients, ordered by send time. No client may be running.
 func (r *registers) history() []operation {
 	var all []operation
 	for _, c := range r.clients {

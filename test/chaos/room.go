@@ -12,30 +12,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// room is the scenario of a pair with small disks, through which rows flow that are kept for a
-// minute. What the disks hold must not grow, and no row may go before its time or stay long
-// after it.
+// spaceScenario runs a pair with small disks under a flow of rows that are kept for a minute. Disk
+// usage must not grow, and no row may expire early or remain long after its KEEP.
 type room struct {
 	pair
 	written []int64 // the first timestamp of each acknowledged statement, ascending
-	used    []int64 // bytes of the fuller disk after each round, once rows expire
+	used    []int64 // bytes used on the fuller disk after each round, once rows expire
 }
 
 const (
 	flowDatabase = "flow"
 	flowTables   = 4
 	flowKeep     = time.Minute
-	flowEvery    = 400 * time.Millisecond // a statement: 1 MB/s, seven disks in an hour
-	// flowLate is how long a row may outlive KEEP in a cluster that is well: its time moves
-	// every five seconds.
+	flowEvery    = 400 * time.Millisecond // between statements: 1 MB/s, or seven disks an hour
+	// maxExpiryDelay is how long a row may outlive KEEP in a healthy cluster. The expiry boundary
+	// advances every five seconds.
 	flowLate = 10 * time.Second
 
 	roomDiskMB = 512
-	// roomMost is what a disk may hold after a round: 60 MB of rows that are kept, 20 that
-	// are about to go, and ten segments of the log.
+	// maxDiskUsage is the most that a disk may hold after a round: 60 MB of live rows, 20 MB that
+	// are about to be deleted, and ten WAL segments.
 	roomMost = 160 << 20
-	// roomDrift is how much more it may hold, on average, in the last third of a run than in
-	// the first. The other clients' rows stay, and take some of it.
+	// maxDiskGrowth is how much the average usage in the last third of a run may exceed that in the
+	// first. The other clients' rows do not expire and account for some of it.
 	roomDrift = 24 << 20
 )
 
@@ -60,8 +59,8 @@ func (r *room) disturb(ctx context.Context, n int) (string, error) {
 	return did, errors.Join(err, stuck)
 }
 
-// flow writes until ctx ends, each statement until it is acknowledged. Timestamps follow the
-// clock at even steps, so it makes up for faults and for the checks between rounds.
+// flow writes until ctx is done, and retries each statement until it is acknowledged. Timestamps
+// follow the clock in even steps, so it catches up after faults and the checks between rounds.
 func (r *room) flow(ctx context.Context) error {
 	for host := 0; ctx.Err() == nil; {
 		first := time.Now().UnixMilli()
@@ -72,7 +71,7 @@ func (r *room) flow(ctx context.Context) error {
 		statement := rig.BulkInsert(fmt.Sprintf("flow.t%d USING flow.s TAGS (0)", len(r.written)%flowTables), first)
 		err := await(context.WithoutCancel(ctx), flowKeep+lateWrites, func() error {
 			body, err := rig.Ask(context.WithoutCancel(ctx), r.load.client, r.load.endPoint(host), statement)
-			if strings.HasPrefix(body, ok) || time.Since(time.UnixMilli(first+rig.BulkRows)) > flowKeep { // nobody misses it now
+			if strings.HasPrefix(body, ok) || time.Since(time.UnixMilli(first+rig.BulkRows)) > flowKeep { // stored, or expired by now
 				return nil
 			}
 			r.load.note(body)
@@ -88,7 +87,7 @@ func (r *room) flow(ctx context.Context) error {
 }
 
 func (r *room) check(ctx context.Context) error {
-	if err := r.pair.check(ctx); err != nil { // equal digests: what follows holds for both hosts
+	if err := r.pair.check(ctx); err != nil { // equal digests, so the checks below hold for both hosts
 		return err
 	}
 	if err := r.noneLost(ctx); err != nil {
@@ -113,8 +112,8 @@ func (r *room) check(ctx context.Context) error {
 	return errors.Join(err, steady(r.used))
 }
 
-// noneLost counts the rows that are still to be kept when the answer has come. Only a question
-// without an answer is repeated: waiting would let a lost row expire.
+// checkNoneLost counts the rows that will still be within KEEP when the response arrives. It retries
+// only a failed query, not a wrong count, because waiting would let a lost row expire.
 func (r *room) noneLost(ctx context.Context) error {
 	var got, want string
 	err := await(ctx, healWithin, func() (err error) {
@@ -141,7 +140,7 @@ func (r *room) count(ctx context.Context, compared string, ts int64) (string, er
 	return rows[0]["n"], err
 }
 
-// steady wants measurements that do not grow, once there are enough to tell.
+// checkNoGrowth returns an error if disk usage grows. It needs at least 15 measurements to do so.
 func steady(used []int64) error {
 	third := len(used) / 3
 	if third < 5 {
@@ -159,7 +158,8 @@ func steady(used []int64) error {
 
 func (r *room) bytes() int { return len(r.written) * rig.BulkRows * rig.BulkRowBytes }
 
-// vacuous wants more rows than a disk may hold, and four disks of them in an hour.
+// vacuous requires more data than maxDiskUsage, at least four disks of data per hour, and minFaults
+// faults.
 func (r *room) vacuous() error {
 	if want := max(roomMost, int(4*length.Hours()*roomDiskMB)<<20); r.bytes() < want || r.faults < leastFaults {
 		return fmt.Errorf("vacuous: wanted at least %d MiB of rows and %d faults", want>>20, leastFaults)

@@ -10,20 +10,20 @@ import (
 	"time"
 )
 
-// tally counts what an operator did and what was seen to follow. What happens and is
-// undone between two looks is missed.
+// tally counts the operator's actions and their observed effects. It misses a change that is undone
+// between two polls.
 type tally struct {
 	counts map[string]int
-	places map[uint32][]string // of each vgroup, when it was not moving last
+	places map[uint32][]string // hosts of each vgroup when it last had two replicas
 }
 
-// What is counted, beside the other actions.
+// Keys of tally.counts, in addition to the names of the other actions.
 const (
 	added        = "add"
 	dropped      = "drop"
 	replicaMoved = "replica move"
 	balanced     = "replica move begun by the balancer"
-	cooled       = "replica move begun by the balancer for heat"
+	cooled       = "replica move begun by the balancer for write load"
 	leaderMoved  = "leader move"
 	atMaster     = "fault at the mnode master during a move"
 	atSource     = "fault at a source of a move"
@@ -35,7 +35,7 @@ func newTally() *tally {
 	return &tally{counts: map[string]int{}, places: map[uint32][]string{}}
 }
 
-// see counts the replicas that have arrived since the last look.
+// observe counts the replicas that have moved since the previous call.
 func (t *tally) see(l layout) {
 	for _, g := range l.where(func(g group) bool { return len(g.hosts) == 2 }) {
 		t.counts[replicaMoved] += len(without(t.places[g.id], g.hosts...))
@@ -48,21 +48,21 @@ var (
 	handedOver   = regexp.MustCompile(`msg="master changed" groups=(\d+) .*cause="asked for"`)
 )
 
-// read counts what only the logs tell, of all hosts and from their beginning: from outside
-// a leader move looks like a failover.
+// countLogEvents counts the events that only the logs show: to a client, a leader move looks like a
+// failover. logs must hold the complete logs of all hosts.
 func (t *tally) read(logs string) {
 	t.counts[balanced], t.counts[leaderMoved] = strings.Count(logs, `msg="vgroup move started"`), 0
 	t.counts[cooled] = len(movedForHeat.FindAllString(logs, -1))
 	for _, m := range handedOver.FindAllStringSubmatch(logs, -1) {
-		groups, _ := strconv.Atoi(m[1]) // digits
+		groups, _ := strconv.Atoi(m[1]) // the pattern matches only digits
 		t.counts[leaderMoved] += groups
 	}
 }
 
-// longRun is the length from which on a run has to see everything.
+// longRun is the minimum length of a run that must observe every kind of event.
 const longRun = 30 * time.Minute
 
-// vacuous says what a run of this length should have seen and has not.
+// vacuous returns an error that names an event that a run of this length should have observed.
 func (t *tally) vacuous(length time.Duration, c counts) error {
 	wanted := []string{added, dropped, replicaMoved}
 	if length >= longRun {

@@ -1,6 +1,6 @@
-// Package doctor makes the mistakes of a set-up on machines in network namespaces, and reads
-// what tnode doctor and tarbitrator doctor say of each.
+// Package doctor misconfigures machines in network namespaces and checks what tnode doctor and
+// tarbitrator doctor report.
 //
-// It needs root, and runs only when asked: go test ./test/doctor -rig. Faults that need no
-// second machine and no root are tested in internal/cli/doctor.
+// It needs root and runs only on request: go test ./test/doctor -rig. Faults that need neither a
+// second machine nor root are tested in internal/cli/doctor.
 package doctor

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// farAddress is a machine's own ports, seen over a long line.
+// farAddress reaches a machine's own ports through a high-latency link.
 const farAddress = "10.79.0.2"
 
 func TestFarHost(t *testing.T) {
@@ -27,14 +27,14 @@ func TestFarHost(t *testing.T) {
 
 func TestFarArbitrator(t *testing.T) {
 	s := newSite(t)
-	s.start(a) // it only has to take connections
+	s.start(a) // it only has to accept connections
 	s.longLine(a, 1100*time.Millisecond)
 	s.set(a, "arbitrator", farAddress+":6030")
 	s.finds(a, "critical", "elections wait only 1s")
 }
 
-// longLine gives a machine a TUN device that returns each packet late, with its addresses
-// swapped, which leaves the checksums right. Not every kernel has netem.
+// addSlowLink gives a machine a TUN device that echoes each packet after a delay, with its addresses
+// swapped, which keeps the checksums valid. It avoids netem, which not every kernel has.
 func (s site) longLine(name string, roundTrip time.Duration) {
 	device := fmt.Sprint("far", roundTrip.Milliseconds())
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)

@@ -9,12 +9,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// firewall makes a machine drop or reject what comes to a port.
+// firewall makes a machine drop or reject incoming TCP packets for a port.
 func (s site) firewall(name string, port int, verdict string) {
 	s.sh(name, fmt.Sprintf("nft 'flush ruleset; table ip f { chain c { type filter hook input priority 0; tcp dport %d %s; }; }'", port, verdict))
 }
 
-// The second host, before its first start, looks at both directions by itself.
+// TestFirewalls checks that doctor probes both directions from a host that has never started.
 func TestFirewalls(t *testing.T) {
 	s := newSite(t)
 	s.start(w, a)
@@ -43,7 +43,8 @@ func TestArbitrator(t *testing.T) {
 	}
 }
 
-// The arbitrator knows its hosts, so it sees from its side what is wrong with them.
+// TestArbitratorChecksHosts checks that the arbitrator's doctor reports problems of the hosts that
+// have connected to it.
 func TestArbitratorLooksAtHosts(t *testing.T) {
 	s := newSite(t)
 	s.up()
@@ -80,7 +81,8 @@ func TestKeysDiffer(t *testing.T) {
 	s.finds(a, "critical", "is accessible to other users")
 }
 
-// Somebody starts the second host before tnode init, and it bootstraps a cluster.
+// TestSeparateClusters starts the second host before tnode init, so that it bootstraps its own
+// cluster.
 func TestClusterOfItsOwn(t *testing.T) {
 	s := newSite(t)
 	s.start(w, a)
@@ -89,7 +91,7 @@ func TestClusterOfItsOwn(t *testing.T) {
 	s.set(b, "secondEp", s.PeerEndPoint(a))
 	s.finds(b, "critical", "both have themselves as firstEp")
 
-	s.set(b, "secondEp", s.PeerEndPoint(w)) // it knows nothing of a
+	s.set(b, "secondEp", s.PeerEndPoint(w)) // b has no reference to a
 	s.start(b)
 	s.finds(a, "critical", "bootstrapped separate clusters")
 	s.must(s.Kill(b))
@@ -121,7 +123,8 @@ func TestDisks(t *testing.T) {
 	}
 }
 
-// Of a host that runs it is its own limit that counts, not that of the operator's shell.
+// TestFileLimit checks that doctor uses the limit of a running host, not that of the operator's
+// shell.
 func TestFileLimit(t *testing.T) {
 	s := newSite(t)
 	s.finds(a, "critical", "but tnode needs", "prlimit", "--nofile=512")

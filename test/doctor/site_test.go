@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
 const a, b, w = rig.A, rig.B, rig.Arbitrator
 
-// site is three machines that are configured well, and run nothing yet.
+// site is three correctly configured machines on which nothing runs yet.
 type site struct {
 	*rig.Rig
 	t *testing.T
@@ -45,14 +45,14 @@ func (s site) must(err error) {
 func (s site) start(names ...string) {
 	for _, name := range names {
 		s.must(s.Start(name))
-		programs.Await(s.t, name+" has its ports", func() bool {
+		programs.Await(s.t, name+" is listening", func() bool {
 			_, err := s.Get(name, "http://127.0.0.1:"+map[string]string{a: "6041", b: "6041", w: "6043"}[name]+"/metrics")
 			return err == nil
 		})
 	}
 }
 
-// up makes a cluster of the machines.
+// up starts the machines and forms a cluster.
 func (s site) up() {
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
@@ -81,11 +81,11 @@ func newKey(t *testing.T) (path string) {
 	return path
 }
 
-// finding is one as --json prints it.
+// finding is an element of the output of doctor --json.
 type finding struct{ Check, Level, What, Next string }
 
-// examine runs the doctor of a machine, inside the command wrapper if there is one. The exit
-// code has to be that of the worst finding.
+// runDoctor runs doctor on a machine, under the wrapper command if there is one. It checks that the
+// exit code matches the worst finding.
 func (s site) examine(name string, wrapper ...string) (list []finding, printed string) {
 	s.t.Helper()
 	words := []string{filepath.Join(rig.Bin(), "tnode"), "doctor", "--json", "-c", s.ConfigFile(name)}
@@ -107,7 +107,8 @@ func (s site) examine(name string, wrapper ...string) (list []finding, printed s
 	return list, string(out)
 }
 
-// finds waits until the doctor of a machine says something, and how to mend it.
+// awaitFinding waits until doctor reports a finding with the given level and text. Unless the level
+// is "ok", the finding must include a remedy.
 func (s site) finds(name, level, what string, wrapper ...string) {
 	s.t.Helper()
 	programs.AwaitSeen(s.t, name+": "+level+": "+what, func() (bool, string) {

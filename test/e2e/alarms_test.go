@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// raised returns the codes of the alarms that a host shows, with their objects.
+// activeAlarms returns the code and object of each alarm that a host shows.
 func raised(t *testing.T, c *client.Client) string {
 	t.Helper()
 	rows := query(t, c, "SHOW ALARMS")
@@ -25,22 +25,23 @@ func raised(t *testing.T, c *client.Client) string {
 	return strings.Join(list, ", ")
 }
 
-// TestAlarms: the same words in SQL, metrics and log, raised once, cleared once.
+// TestAlarms checks that an alarm appears in SQL, in the metrics and in the log, and that it is
+// raised once and cleared once.
 func TestAlarms(t *testing.T) {
 	t.Parallel()
 	_, a, b, _ := pair(t)
 	c := dial(t, a)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	const always = "DEFAULT_PASSWORD user root"
-	await(t, "only the password is alarming", func() bool { return raised(t, c) == always })
+	await(t, "only DEFAULT_PASSWORD is raised", func() bool { return raised(t, c) == always })
 	b.End(syscall.SIGKILL)
-	await(t, "the other host is missed", func() bool {
+	await(t, "the other host is reported offline", func() bool {
 		got := raised(t, c)
 		return strings.Contains(got, "HOST_OFFLINE dnode 2") && strings.Contains(got, "ASYNC database d") && strings.Contains(got, "ASYNC metadata")
 	})
 	next := column(t, query(t, c, "SHOW ALARMS"), "next_step")
 	if want := fmt.Sprintf("bring back dnode 2 (%s)", b.Peer); !strings.Contains(strings.Join(next, "\n"), want) {
-		t.Errorf("nothing says %q:\n%s", want, strings.Join(next, "\n"))
+		t.Errorf("no next_step contains %q:\n%s", want, strings.Join(next, "\n"))
 	}
 	resp, err := http.Get("http://" + a.HTTP + "/metrics")
 	if err != nil {
@@ -52,7 +53,7 @@ func TestAlarms(t *testing.T) {
 		t.Errorf("the metrics lack %s", want)
 	}
 	b.Start()
-	await(t, "all is well again", func() bool { return raised(t, c) == always })
+	await(t, "the alarms are cleared", func() bool { return raised(t, c) == always })
 	log, err := os.ReadFile(a.Log)
 	if err != nil {
 		t.Fatal(err)
@@ -64,8 +65,8 @@ func TestAlarms(t *testing.T) {
 	}
 }
 
-// TestAlertCommand: a program is run for each alarm, by one host, and the next master
-// does not repeat the last one's words.
+// TestAlertCommand checks that one host runs alertCommand for each alarm, and that a new master
+// does not repeat the alerts of the previous one.
 func TestAlertCommand(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -78,11 +79,11 @@ func TestAlertCommand(t *testing.T) {
 		return strings.Contains(string(b), line)
 	}
 	_, a, _, c := pair(t, "alertCommand "+command)
-	await(t, "the master tells of the password", func() bool { return says("dnode 1 raised DEFAULT_PASSWORD user root") })
-	quiet(t, c) // the other host has heard of it
+	await(t, "the master sends the password alert", func() bool { return says("dnode 1 raised DEFAULT_PASSWORD user root") })
+	quiet(t, c) // lets the other host learn that the alert was sent
 	a.End(syscall.SIGKILL)
-	await(t, "the next master tells of its loss", func() bool { return says("dnode 2 raised HOST_OFFLINE dnode 1") })
+	await(t, "the new master reports the old one offline", func() bool { return says("dnode 2 raised HOST_OFFLINE dnode 1") })
 	if says("dnode 2 raised DEFAULT_PASSWORD") {
-		t.Error("the next master tells of the password again")
+		t.Error("the new master repeated the password alert")
 	}
 }

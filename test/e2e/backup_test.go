@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// must runs a tool that must succeed.
+// mustRunTnode runs tnode, expects it to succeed and returns its output.
 func must(t *testing.T, args ...string) string {
 	t.Helper()
 	code, out := tool(t, args...)
@@ -23,7 +23,8 @@ func must(t *testing.T, args ...string) string {
 	return out
 }
 
-// contents is all rows of these tables.
+// dumpRows returns the rows of every table in database, and those of the super table pumps with
+// their tags.
 func contents(t *testing.T, c *client.Client, database string) map[string][][]any {
 	t.Helper()
 	all := map[string][][]any{}
@@ -46,8 +47,8 @@ func equal(t *testing.T, what string, got, want map[string][][]any) {
 	}
 }
 
-// TestBackup: what was there when a backup was taken, under load and from the host that
-// leads nothing, is there again after a DROP.
+// TestBackup checks that a backup restores the data it was taken from. It covers a backup under
+// load through a host that leads no group, and a restore after DROP DATABASE.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
@@ -81,7 +82,7 @@ func TestBackup(t *testing.T) {
 	}
 
 	if code, out := tool(t, "restore", "-h", a.HTTP, still); code == 0 || !strings.Contains(out, "--merge") {
-		t.Errorf("restored over what exists: exit code %d: %s", code, out)
+		t.Errorf("restore over an existing database: exit code %d: %s", code, out)
 	}
 	query(t, c, "DROP DATABASE d")
 	must(t, "restore", "-h", b.HTTP, still)
@@ -90,7 +91,7 @@ func TestBackup(t *testing.T) {
 		t.Errorf("the database has other options: %s", text)
 	}
 
-	// What was written since stays with --merge, and goes with --overwrite.
+	// --merge keeps what was written after the backup, and --overwrite replaces it.
 	query(t, c, "INSERT INTO d.p0 VALUES (1700000000000, 3, 'newer')")
 	query(t, c, "DROP TABLE d.p1, d.p2")
 	must(t, "restore", "-h", b.HTTP, "--merge", "--table", "p1", still)
@@ -100,7 +101,7 @@ func TestBackup(t *testing.T) {
 	must(t, "restore", "-h", b.HTTP, "--merge", still)
 	merged := contents(t, c, "d")
 	if got := merged["p0"][0]; fmt.Sprint(got[1:]) != "[3 newer]" {
-		t.Errorf("a newer row did not stay: %v", got)
+		t.Errorf("--merge did not keep the newer row: %v", got)
 	}
 	if !reflect.DeepEqual(merged["p1"], want["p1"]) {
 		t.Errorf("a dropped table has %v, want %v", merged["p1"], want["p1"])
@@ -109,7 +110,7 @@ func TestBackup(t *testing.T) {
 	equal(t, "with --overwrite", contents(t, c, "d"), want)
 }
 
-// TestBackupGoesOn: an interrupted backup is not taken for a whole one, and goes on.
+// TestBackupResumes checks that an interrupted backup is reported as truncated and can be resumed.
 func TestBackupGoesOn(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
@@ -129,7 +130,7 @@ func TestBackupGoesOn(t *testing.T) {
 	}
 	for _, ask := range [][]string{{"backup", "verify", dir}, {"restore", "-h", h.HTTP, "--as", "half", dir}} {
 		if code, out := tool(t, ask...); code != 1 || !strings.Contains(out, "backup is truncated") {
-			t.Errorf("%v of a half one: exit code %d: %s", ask, code, out)
+			t.Errorf("%v of a truncated backup: exit code %d: %s", ask, code, out)
 		}
 	}
 	if rows := query(t, c, "SELECT * FROM half.p1").Data; len(rows) != 1 {
@@ -139,16 +140,17 @@ func TestBackupGoesOn(t *testing.T) {
 	query(t, c, "INSERT INTO d.p1 VALUES (1700200000000, 3, 'meanwhile')")
 	want := contents(t, c, "d")
 	if out := must(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 rows unchanged") {
-		t.Errorf("it began anew: %s", out)
+		t.Errorf("the backup restarted instead of resuming: %s", out)
 	}
 	must(t, "restore", "-h", h.HTTP, "--as", "e", dir)
-	equal(t, "from a backup that went on", contents(t, c, "e"), want)
+	equal(t, "from a resumed backup", contents(t, c, "e"), want)
 	if code, out := tool(t, "backup", "-h", h.HTTP, dir); code != 1 || !strings.Contains(out, "already") {
-		t.Errorf("a whole backup was written over: exit code %d: %s", code, out)
+		t.Errorf("a complete backup was overwritten: exit code %d: %s", code, out)
 	}
 }
 
-// TestBackupOfBothHosts: one host gives a backup of what only the other one has.
+// TestBackupOfBothHosts checks that a backup through one host includes the vgroups that only the
+// other host stores.
 func TestBackupOfBothHosts(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
@@ -169,23 +171,23 @@ func TestBackupOfBothHosts(t *testing.T) {
 	}
 }
 
-// TestRestoreOutlivesItsHost: the host that a restore speaks to, and that leads, dies, and
-// the restore goes on with the other one.
+// TestRestoreFailsOver kills the leading host while a restore is connected to it. The restore must
+// continue through the other host.
 func TestRestoreOutlivesItsHost(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
 	outlives(t, c, dial(t, b), a.HTTP+","+b.HTTP, func() { a.End(syscall.SIGKILL) })
 }
 
-// TestRestoreWaitsForItsHost: a cluster of one host is started again under a restore.
+// TestRestoreWaitsForItsHost restarts a single-host cluster during a restore.
 func TestRestoreWaitsForItsHost(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
 	outlives(t, c, c, h.HTTP, func() { h.End(syscall.SIGKILL); h.Start() })
 }
 
-// outlives has fault happen while rows are put back through these hosts, and looks for
-// them with the client after.
+// checkRestoreSurvives calls fault during a restore through hosts, a comma-separated list. It then
+// verifies the restored rows with the client after.
 func outlives(t *testing.T, c, after *client.Client, hosts string, fault func()) {
 	t.Helper()
 	query(t, c, fmt.Sprintf("CREATE DATABASE d REPLICA %d VGROUPS 2", 1+strings.Count(hosts, ",")))
@@ -204,14 +206,14 @@ func outlives(t *testing.T, c, after *client.Client, hosts string, fault func())
 	dir := filepath.Join(t.TempDir(), "b")
 	must(t, "backup", "-h", hosts, dir)
 	if strings.Contains(hosts, ",") {
-		whole(t, c) // or the other host may not lead
+		whole(t, c) // otherwise the other host may be unable to become leader
 	}
 	ended := make(chan string, 1)
 	go func() {
 		code, out := tool(t, "restore", "-h", hosts, "--as", "e", dir)
 		ended <- fmt.Sprint(code, " ", out)
 	}()
-	await(t, "the first rows are back", func() bool {
+	await(t, "the first rows are restored", func() bool {
 		rows, err := c.Query(t.Context(), "SELECT n FROM e.t LIMIT 1")
 		return err == nil && len(rows.Data) > 0
 	})

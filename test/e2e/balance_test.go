@@ -24,7 +24,7 @@ func (cl *cluster) tableInVgroup(i, n uint64, columns string) string {
 	}
 }
 
-// spread counts the replicas of a database on each dnode, and the masters among them.
+// distribution counts the replicas of a database on each dnode, and the masters among them.
 func (cl *cluster) spread(database string) (replicas, masters map[string]int) {
 	rows := query(cl.t, cl.c, "SHOW "+database+".VGROUPS")
 	replicas, masters = map[string]int{}, map[string]int{}
@@ -41,7 +41,8 @@ func (cl *cluster) spread(database string) (replicas, masters map[string]int) {
 	return replicas, masters
 }
 
-// awaitSpread waits until nothing is under way and the database is as wanted.
+// awaitDistribution waits until no transaction is running and the distribution of the database
+// satisfies cond.
 func (cl *cluster) awaitSpread(what, database string, so func(replicas, masters map[string]int) bool) {
 	cl.t.Helper()
 	programs.AwaitSeen(cl.t, what, func() (bool, string) {
@@ -51,16 +52,17 @@ func (cl *cluster) awaitSpread(what, database string, so func(replicas, masters 
 	})
 }
 
-// planSays waits for words in a column of the plan.
+// awaitPlan waits until the named column of SHOW BALANCE PLAN contains words.
 func (cl *cluster) planSays(name, words string) {
 	cl.t.Helper()
-	programs.AwaitSeen(cl.t, "the plan says "+words, func() (bool, string) {
+	programs.AwaitSeen(cl.t, "the plan contains "+words, func() (bool, string) {
 		plan := query(cl.t, cl.c, "SHOW BALANCE PLAN")
 		return strings.Contains(fmt.Sprint(column(cl.t, plan, name)), words), fmt.Sprint(plan.Data)
 	})
 }
 
-// unmoved looks for longer than balancing waits with balanceInterval 1.
+// checkNoMoves checks that no replica of database d moves. It watches for longer than the balancer
+// waits with balanceInterval 1.
 func (cl *cluster) unmoved() {
 	cl.t.Helper()
 	was, _ := cl.spread("d")
@@ -71,8 +73,9 @@ func (cl *cluster) unmoved() {
 	}
 }
 
-// A21: new hosts get replicas and leaders unasked, under load. A24: the plan says so before.
-// A25: not with balance 0. A22: a host that is dropped gives them back.
+// TestPairGrowsToFourHosts checks that new hosts automatically get replicas and leaders under load
+// (A21), that the plan shows the moves beforehand (A24), and that nothing moves with balance 0
+// (A25). The replicas of a dropped host move to the remaining ones (A22).
 func TestPairBecomesFourHosts(t *testing.T) {
 	takesLong(t)
 	cl := gather(t, 2, "balanceInterval 1", "balance 0")
@@ -85,7 +88,7 @@ func TestPairBecomesFourHosts(t *testing.T) {
 	for range 2 {
 		query(t, cl.c, "CREATE DNODE '"+cl.add().Peer+"'")
 	}
-	await(t, "all hosts are in", cl.ready)
+	await(t, "all hosts have joined", cl.ready)
 	cl.planSays("reason", "dnode 4 is empty")
 	cl.planSays("status", "balance is 0 in the configuration")
 	cl.unmoved()
@@ -103,7 +106,8 @@ func TestPairBecomesFourHosts(t *testing.T) {
 	}
 }
 
-// A23: a host that has far more data than the others loses some. A25: not with balance 0.
+// TestOneOfThreeHostsIsHot checks that replicas move off a host that has far more data than the
+// others (A23), but not with balance 0 (A25).
 func TestOneOfThreeHostsIsHot(t *testing.T) {
 	takesLong(t)
 	cl := gather(t, 3, "balanceInterval 1")
@@ -128,11 +132,11 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 	cl.unmoved()
 	cl.planSays("reason", "dnode 1 ")
 	if bytes, _ := query(t, cl.c, "SHOW BALANCE PLAN").Int(0, 5); bytes < 20e6 || bytes > 130e6 {
-		t.Errorf("the plan takes a vgroup of 62 MB for %d bytes", bytes)
+		t.Errorf("the plan estimates a vgroup of 62 MB at %d bytes", bytes)
 	}
 
 	query(t, cl.c, "ALTER CLUSTER BALANCE DEFAULT")
-	cl.awaitSpread("the large vgroups are apart", "d", func(_, _ map[string]int) bool {
+	cl.awaitSpread("the large vgroups are on different hosts", "d", func(_, _ map[string]int) bool {
 		on := column(t, query(t, cl.c, "SHOW d.VGROUPS"), "v1_dnode")
 		return on[0] != on[3]
 	})
@@ -143,32 +147,33 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 	}
 }
 
-// What an operator types, with balance 0.
+// TestThreeHostsManualBalance checks the statements for manual balancing, with balance 0.
 func TestThreeHostsByHand(t *testing.T) {
 	takesLong(t)
 	cl := gather(t, 3, "balance 0")
 	cl.c = patient(t, cl.hosts...)
-	query(t, cl.c, "CREATE DATABASE d REPLICA 2 VGROUPS 2") // on 1 and 2, and on 3 and 1
+	query(t, cl.c, "CREATE DATABASE d REPLICA 2 VGROUPS 2") // on dnodes 1 and 2, and on dnodes 3 and 1
 	query(t, cl.c, "CREATE DATABASE single REPLICA 1 VGROUPS 1")
 	writes := load.Start(t, cl.c, cl.tableInVgroup(0, 2, "n BIGINT"), cl.tableInVgroup(1, 2, "n BIGINT"))
 	query(t, cl.c, "BALANCE VGROUP LEADER DATABASE d")
 	cl.awaitSpread("two hosts lead", "d", func(_, m map[string]int) bool { return len(m) == 2 })
 
-	// A single replica moves by way of two, so this waits for the arbitrator.
+	// A vgroup with one replica temporarily has two while it moves, so this move waits for the
+	// arbitrator.
 	cl.arb.Stop()
 	query(t, cl.c, "REDISTRIBUTE VGROUP 4 DNODE 3")
-	await(t, "the new replica is being made", func() bool { r, _ := cl.spread("single"); return len(r) == 2 })
+	await(t, "the new replica is being created", func() bool { r, _ := cl.spread("single"); return len(r) == 2 })
 	cl.planSays("status", "in progress")
 	number := column(t, query(t, cl.c, "SHOW TRANSACTIONS"), "id")[0]
 	query(t, cl.c, "KILL TRANSACTION "+number)
 	refusedWith(t, cl.c, "KILL TRANSACTION "+number, 0x03D1, "has finished")
 	cl.arb.Start()
-	cl.awaitSpread("it is taken back", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["2"] == 1 })
+	cl.awaitSpread("the move is rolled back", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["2"] == 1 })
 	query(t, cl.c, "REDISTRIBUTE VGROUP 4 DNODE 3")
-	cl.awaitSpread("it has moved", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["3"] == 1 })
+	cl.awaitSpread("the replica has moved", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["3"] == 1 })
 
 	if causes := column(t, query(t, cl.c, "SHOW FAILOVERS"), "cause"); slices.Contains(causes, "moved back") {
-		t.Errorf("R44 is for two data hosts, and a master has followed the mnode: %v", causes)
+		t.Errorf("a master followed the mnode, but R44 applies only to two data hosts: %v", causes)
 	}
 
 	refusedWith(t, cl.c, "ALTER DNODE 1 LABELS 'rak=7'", 0x0118, "want 'rack=7,dc=b'")

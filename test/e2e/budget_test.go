@@ -14,9 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// TestStatementsShareMemory: neither 200 INSERTs that name one column of 4,001 nor
-// twenty large results at once end a host that has little memory. What can be passed
-// on comes whole; what can't be held is refused.
+// TestStatementsShareMemory checks that a host with little memory survives 200 concurrent INSERTs
+// that name one column of 4,001, and twenty concurrent large results. Results that can be streamed
+// must be complete. Sorted results that do not fit in memory may be rejected.
 func TestStatementsShareMemory(t *testing.T) {
 	const limit = 400 << 20
 	t.Setenv("GOMEMLIMIT", fmt.Sprint(limit))
@@ -102,11 +102,11 @@ func TestStatementsShareMemory(t *testing.T) {
 	<-seen
 	t.Logf("peak of its own memory: %d MiB, %d of 10 sorted results refused", peak.Load()>>20, refused.Load())
 	if peak.Load() > limit*5/4 {
-		t.Errorf("the host took %d MiB, and may take %d", peak.Load()>>20, limit>>20)
+		t.Errorf("the host used %d MiB, limit %d", peak.Load()>>20, limit>>20)
 	}
 }
 
-// atOnce does so many things at once, all of which must succeed.
+// runConcurrently calls do in count goroutines and expects every call to succeed.
 func atOnce(t *testing.T, count int, do func(i int) error) {
 	t.Helper()
 	var all sync.WaitGroup
@@ -120,7 +120,7 @@ func atOnce(t *testing.T, count int, do func(i int) error) {
 	all.Wait()
 }
 
-// length is how many rows a statement gives.
+// countResultRows returns the number of rows in the result of a statement.
 func length(t *testing.T, c *client.Client, statement string) (count int, err error) {
 	t.Helper()
 	s, err := c.Stream(t.Context(), statement)

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestDeleteAndAlter follows docs/operate/change-tables.md: with a host down, through a split,
-// and back from a backup.
+// TestDeleteAndAlter follows docs/operate/change-tables.md with a host down, across a split, and
+// after a restore from a backup.
 func TestDeleteAndAlter(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
@@ -28,7 +28,7 @@ func TestDeleteAndAlter(t *testing.T) {
 	c = patient(t, b)
 	wantCount(t, c, "d.pumps", 24)
 	if n, _ := query(t, c, "DELETE FROM d.pumps WHERE ts > 1700000000000 AND site < 6").Int(0, 0); n != 12 {
-		t.Errorf("%d rows are said to be deleted, want 12", n)
+		t.Errorf("DELETE reported %d rows, want 12", n)
 	}
 	for _, s := range []string{
 		"ALTER STABLE d.pumps ADD COLUMN rpm INT", "ALTER STABLE d.pumps RENAME COLUMN n m", "ALTER STABLE d.pumps ADD TAG hall INT",
@@ -38,7 +38,7 @@ func TestDeleteAndAlter(t *testing.T) {
 	}
 	refusedWith(t, c, "ALTER STABLE d.pumps ADD TAG rpm INT", 0x263C, "")
 	if b.Says(`user=root from=127.0.0.1 statement="DELETE FROM d.pumps`) != 1 {
-		t.Error("the log does not say who has deleted")
+		t.Error("the log does not record the user that ran the DELETE")
 	}
 	serving(t, a.Start())
 	whole(t, c)
@@ -62,7 +62,8 @@ func TestDeleteAndAlter(t *testing.T) {
 	wantCount(t, c, "d.pumps", 24)
 }
 
-// TestBackupAcrossAnAlter: a backup whose vgroups differ in a super table can be restored.
+// TestBackupAcrossAnAlter checks that a backup can be restored even if its vgroups have different
+// schemas for a super table.
 func TestBackupAcrossAnAlter(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)

@@ -62,7 +62,7 @@ func TestBootWithClockAhead(t *testing.T) {
 }
 
 // A single host that finds its clock far ahead raises an alarm with both times.
-// The operator's confirmation ends the alarm and survives a restart.
+// The operator's confirmation clears the alarm and survives a restart.
 func TestTrustClock(t *testing.T) {
 	t.Parallel()
 	const jump = 400 * 24 * time.Hour
@@ -100,7 +100,7 @@ func TestTrustClock(t *testing.T) {
 		t.Error("timestamps follow an unconfirmed jump")
 	}
 	query(t, c, "ALTER CLUSTER TRUST CLOCK")
-	await(t, "the alarm ends", func() bool { return !raised() })
+	await(t, "the alarm is cleared", func() bool { return !raised() })
 	bootWithClock(t, a, jump)
 	if c = dial(t, a); !createdAhead("t2") {
 		t.Error("timestamps do not follow the confirmed clock after a restart")
@@ -124,7 +124,7 @@ func TestSinkWithClockAhead(t *testing.T) {
 	awaitRowCount(t, dial(t, b), "d.t", 2)
 }
 
-// What is dropped while the clock is behind is kept for the whole grace period.
+// A table or database that is dropped while the clock is behind is kept for the whole grace period.
 func TestDropWithClockBehind(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "", "").Start()

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// clone copies the data directory of a host to another machine, which has its own
-// name.
+// cloneHost copies the data directory of a host to another machine, which has its own address.
 func clone(t *testing.T, p *process, address string) *process {
 	t.Helper()
 	other := newHost(t, p.Peer, "")
@@ -33,9 +32,9 @@ func clone(t *testing.T, p *process, address string) *process {
 	return other
 }
 
-// TestClone: a host's data directory is copied to another machine and started there.
-// The copy is refused, by name, and says what to do; the true host serves on, and
-// nobody says anything else of it.
+// TestClone copies the data directory of a host to another machine and starts it there. The clone
+// must be rejected with a message that names the original and the remedy. The original must keep
+// serving and be shown as ready.
 func TestClone(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pairWithTable(t)
@@ -43,17 +42,17 @@ func TestClone(t *testing.T) {
 	whole(t, c)
 	for _, x := range []struct {
 		original *process
-		name     string // of the machine with the copy
-	}{{a, "127.0.0.9"}, {a, "127.0.0.1"}, {b, "127.0.0.9"}} { // the second was copied as a whole
+		name     string // fqdn of the clone's machine
+	}{{a, "127.0.0.9"}, {a, "127.0.0.1"}, {b, "127.0.0.9"}} { // in the second case fqdn was copied too
 		original, copied := x.original, clone(t, x.original, "127.0.0.9")
 		copied.Configure("fqdn " + x.name)
 		copied.Start()
-		await(t, "the copy says what it is", func() bool {
+		await(t, "the clone reports that it is a clone", func() bool {
 			_, out := statusOf(t, copied)
 			return strings.Contains(out, original.Peer) && strings.Contains(out, "stop tnode here")
 		})
 		if _, out := statusOf(t, copied); strings.Contains(out, "empty") {
-			t.Errorf("the copy tells to empty something: %s", out)
+			t.Errorf("the clone advises emptying a directory: %s", out)
 		}
 		put(t, c, 5, 10)
 		for _, h := range []*process{a, b} {
@@ -61,12 +60,12 @@ func TestClone(t *testing.T) {
 				t.Errorf("%s does not show all as ready", h.Peer)
 			}
 			if h.Says("this is a stale data directory") > 0 || h.Says("stopped serving") > 0 {
-				t.Errorf("%s was taken for a copy", h.Peer)
+				t.Errorf("%s was mistaken for a clone", h.Peer)
 			}
 		}
 		copied.End(syscall.SIGTERM)
 		copied.Start()
-		await(t, "the copy says it at its next start, too", func() bool {
+		await(t, "the clone reports it again after a restart", func() bool {
 			_, out := statusOf(t, copied)
 			return strings.Contains(out, original.Peer)
 		})

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	os.Exit(programs.Main(m, "../.."))
 }
 
-// What these tests say all the time is short.
+// These are short names for the most used parts of package programs.
 type process = programs.Process
 
 var (
@@ -30,7 +30,7 @@ var (
 	column, only           = programs.Column, programs.Only
 )
 
-// single starts one host that is its own cluster.
+// startSingle starts a cluster of one host.
 func single(t *testing.T, more ...string) (*process, *client.Client) {
 	t.Helper()
 	h := newHost(t, "", "", more...).Start()
@@ -38,19 +38,20 @@ func single(t *testing.T, more ...string) (*process, *client.Client) {
 	return h, dial(t, h)
 }
 
-// pair starts an arbitrator and two hosts and waits until all three vote. more are lines of
-// the configuration of both hosts.
+// startPair starts an arbitrator and two hosts and waits until all three vote. The lines in
+// extraConfig are added to the configuration of both hosts.
 func pair(t *testing.T, more ...string) (arb, a, b *process, c *client.Client) {
 	t.Helper()
 	arb = newArbitrator(t).Start()
 	a = newHost(t, "", arb.Peer, more...).Start()
 	b = newHost(t, a.Peer, arb.Peer, more...).Start()
 	c = joined(t, a, b)
-	await(t, "the arbitrator knows both", func() bool { return b.Says("host=0 ") > 0 }) // b is connected to it
+	await(t, "the second host is connected to the arbitrator", func() bool { return b.Says("host=0 ") > 0 })
 	return arb, a, b, c
 }
 
-// pairWithTable is a pair with a table d.t on both hosts, in sync.
+// startPairWithTable starts a pair, creates the table d.t on both hosts and waits until they are in
+// sync.
 func pairWithTable(t *testing.T, more ...string) (arb, a, b *process, c *client.Client) {
 	t.Helper()
 	arb, a, b, c = pair(t, more...)
@@ -60,35 +61,35 @@ func pairWithTable(t *testing.T, more ...string) (arb, a, b *process, c *client.
 	return arb, a, b, c
 }
 
-// tool runs tnode to its end.
+// runTnode runs tnode until it exits, and returns its exit code and output.
 func tool(t *testing.T, args ...string) (code int, out string) {
 	t.Helper()
 	return programs.Run(t, "", "tnode", args...)
 }
 
-// serving waits until a data host answers statements.
+// awaitServing waits until a data host answers statements.
 func serving(t *testing.T, p *process) {
 	t.Helper()
 	c := dial(t, p)
 	await(t, "the host serves", func() bool { return c.Ping(context.Background(), p.HTTP) == nil })
 }
 
-// whole waits until both hosts are in sync and the arbitrator is told nothing.
+// awaitInSync waits until both hosts are in sync and the arbitrator is idle.
 func whole(t *testing.T, c *client.Client) {
 	t.Helper()
-	await(t, "both hosts in sync and the feed shut", func() bool {
+	await(t, "both hosts are in sync and the arbitrator is idle", func() bool {
 		return only(t, c, "SHOW VGROUPS", "mode", "sync") && only(t, c, "SHOW VGROUPS", "feed", "shut") &&
 			only(t, c, "SHOW VGROUPS", "onlines", "2") && only(t, c, "SHOW DNODES", "status", "ready")
 	})
 }
 
-// quiet waits until no change of the cluster is under way. A host that does not
-// lead hears of one with the next answer to its reports, so it must have said so
-// for longer than that.
+// awaitIdle waits until no cluster change is in progress. A host that is not the master learns of a
+// change from the response to its next report, so SHOW TRANSACTIONS must stay empty for longer than
+// that takes.
 func quiet(t *testing.T, c *client.Client) {
 	t.Helper()
 	busy := time.Now()
-	await(t, "no change is under way", func() bool {
+	await(t, "no change is in progress", func() bool {
 		rows, err := c.Query(context.Background(), "SHOW TRANSACTIONS")
 		if err != nil || len(rows.Data) > 0 {
 			busy = time.Now()
@@ -97,7 +98,7 @@ func quiet(t *testing.T, c *client.Client) {
 	})
 }
 
-// reason is what SHOW DNODES says of a dnode.
+// dnodeStatus returns the status and the offline reason of a dnode from SHOW DNODES.
 func reason(t *testing.T, c *client.Client, dnode string) (status, why string) {
 	t.Helper()
 	rows, err := c.Query(context.Background(), "SHOW DNODES")
@@ -110,7 +111,7 @@ func reason(t *testing.T, c *client.Client, dnode string) (status, why string) {
 	return "", ""
 }
 
-// refusedWith reports whether a statement is refused with a code and words.
+// checkRejected checks that a statement fails with code and a message that contains words.
 func refusedWith(t *testing.T, c *client.Client, statement string, code int, words string) {
 	t.Helper()
 	_, err := c.Query(context.Background(), statement)
@@ -120,7 +121,7 @@ func refusedWith(t *testing.T, c *client.Client, statement string, code int, wor
 	}
 }
 
-// put writes the rows from..to-1, one by one.
+// insertRows inserts the rows from..to-1 into d.t, one statement per row.
 func put(t *testing.T, c *client.Client, from, to int) {
 	t.Helper()
 	for n := from; n < to; n++ {
@@ -128,18 +129,19 @@ func put(t *testing.T, c *client.Client, from, to int) {
 	}
 }
 
-// rowsOf counts the rows that put has written.
+// countRows returns the number of rows in d.t.
 func rowsOf(t *testing.T, c *client.Client) int64 {
 	t.Helper()
 	n, _ := query(t, c, "SELECT COUNT(*) FROM d.t").Int(0, 0)
 	return n
 }
 
-// sameDigests compares the hosts' own replicas once both have applied the same.
+// checkSameDigests waits until both hosts have applied the same entries. It then compares the
+// digests of their replicas and checks the total number of rows.
 func sameDigests(t *testing.T, c *client.Client, a, b *process, rows uint64) {
 	t.Helper()
 	var own [2][]client.Vnode
-	await(t, "both hosts have applied the same", func() bool {
+	await(t, "both hosts have applied the same entries", func() bool {
 		for i, h := range []*process{a, b} {
 			var err error
 			if own[i], err = c.Vnodes(context.Background(), h.HTTP); err != nil {
@@ -160,7 +162,7 @@ func sameDigests(t *testing.T, c *client.Client, a, b *process, rows uint64) {
 	}
 }
 
-// frozen runs act while the process stands still.
+// whileFrozen runs act while the process is stopped by SIGSTOP.
 func frozen(t *testing.T, p *process, act func()) {
 	t.Helper()
 	for _, s := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
@@ -173,7 +175,7 @@ func frozen(t *testing.T, p *process, act func()) {
 	}
 }
 
-// wipe takes a stopped process's data directory away.
+// wipe deletes the data directory of a stopped process.
 func wipe(t *testing.T, p *process) {
 	t.Helper()
 	if err := os.RemoveAll(filepath.Join(p.Dir, "data")); err != nil {

@@ -16,12 +16,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
-// keep copies the data directory of a process that does not write and returns
-// what puts the copy in its place; what was there is returned as another such.
+// saveDataDir copies the data directory of a process that is not writing. The returned function
+// replaces the directory with the copy, and in turn returns a function that undoes this.
 func keep(t *testing.T, p *process) func() (undo func()) {
 	t.Helper()
 	data, kept := filepath.Join(p.Dir, "data"), filepath.Join(t.TempDir(), "kept")
-	if out, err := exec.Command("cp", "-a", data, kept).CombinedOutput(); err != nil { // as people do it: a socket is copied, too
+	if out, err := exec.Command("cp", "-a", data, kept).CombinedOutput(); err != nil { // Like an operator's copy, this includes the socket.
 		t.Fatalf("%v: %s", err, out)
 	}
 	swap := func(from string) string {
@@ -41,10 +41,11 @@ func keep(t *testing.T, p *process) func() (undo func()) {
 	}
 }
 
-// saysOldCopy waits until a host answers everything with what it is.
+// awaitStaleError waits until a host rejects statements because its data directory is stale. The
+// error must attribute the finding to by, unless by is empty.
 func saysOldCopy(t *testing.T, h *process, by string) {
 	t.Helper()
-	await(t, "the copy says what it is", func() bool {
+	await(t, "the host reports a stale data directory", func() bool {
 		_, body, err := ask(h, http.MethodPost, "/rest/sql", "root", "taosdata", "SHOW DNODES")
 		if err != nil {
 			return false
@@ -59,9 +60,8 @@ func saysOldCopy(t *testing.T, h *process, by string) {
 	})
 }
 
-// TestOldCopyOfHost: the directory of a host is put back from a copy made
-// between two starts. The other host lets it in neither this time nor the next;
-// the true directory is welcome.
+// TestStaleHostDirectory reverts the data directory of a host to a copy made between two starts.
+// The other host must reject it at this start and the next, and must accept the current directory.
 func TestOldCopyOfHost(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pairWithTable(t)
@@ -85,7 +85,7 @@ func TestOldCopyOfHost(t *testing.T) {
 	})
 	put(t, onA, 10, 20)
 	if code := b.End(syscall.SIGTERM); code != 0 {
-		t.Errorf("the copy ended with exit code %d, want 0", code)
+		t.Errorf("the stale host exited with code %d, want 0", code)
 	}
 	b.Start()
 	saysOldCopy(t, b, "")
@@ -100,11 +100,11 @@ func TestOldCopyOfHost(t *testing.T) {
 	sameDigests(t, c, a, b, 20)
 }
 
-// TestOldCopyMetByArbitrator: the copy was made of a running host, as a volume
-// snapshot is, so it calls its next start by a number that nobody has seen. The
-// other host is down; only the arbitrator can know, from what it was told at the
-// goodbye. The positions in its own log would keep this copy from leading, too,
-// but not from following with votes forgotten.
+// TestArbitratorDetectsStaleHost copies the directory of a running host, as a volume snapshot does,
+// so the copy's next start has a number that no peer has seen. The other host is down. Only the
+// arbitrator can detect the stale directory, from what the host reported at shutdown. The
+// arbitrator's log positions would also keep the stale host from leading, but not from following
+// after it has lost its votes.
 func TestOldCopyMetByArbitrator(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pairWithTable(t)
@@ -132,9 +132,9 @@ func TestOldCopyMetByArbitrator(t *testing.T) {
 	sameDigests(t, c, a, b, 10)
 }
 
-// TestOldCopyOfArbitrator: an arbitrator that was put back may have forgotten
-// votes. The hosts refuse it, it ends its votes and becomes another one, and the
-// cluster enrols that.
+// TestStaleArbitratorDirectory reverts the arbitrator's data directory, so it may have lost votes.
+// The hosts must reject it. It then stops voting and takes a new identity, which the cluster
+// enrols.
 func TestOldCopyOfArbitrator(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pairWithTable(t)
@@ -145,7 +145,7 @@ func TestOldCopyOfArbitrator(t *testing.T) {
 	var putBack func() func()
 	frozen(t, arb, func() { putBack = keep(t, arb) })
 	whole(t, c)
-	await(t, "the arbitrator knows who leads, and that the data is in sync", func() bool {
+	await(t, "the arbitrator knows the leaders and that the data is in sync", func() bool {
 		st, err := arb.ArbitratorStatus()
 		if err != nil || len(st.Clusters) != 1 || len(st.Clusters[0].Hosts) != 2 {
 			return false
@@ -153,7 +153,7 @@ func TestOldCopyOfArbitrator(t *testing.T) {
 		k := st.Clusters[0]
 		return k.Data.Sync == k.Replicas && k.Hosts[0].Leads+k.Hosts[1].Leads == k.Replicas
 	})
-	// Elections raise the generation, whatever else the cluster does.
+	// Elections increase the generation regardless of other cluster activity.
 	for i, h := range []*process{a, b} {
 		h.End(syscall.SIGTERM)
 		put(t, c, 5*i, 5*i+5)
@@ -163,35 +163,35 @@ func TestOldCopyOfArbitrator(t *testing.T) {
 	arb.End(syscall.SIGTERM)
 	putBack()
 	arb.Start()
-	await(t, "its status answers", func() bool {
+	await(t, "the arbitrator serves its status", func() bool {
 		_, err := truth(t, arb)
 		return err == nil
 	})
-	put(t, c, 10, 20) // service goes on
+	put(t, c, 10, 20) // the cluster stays available
 	await(t, "the cluster has enrolled another arbitrator", func() bool {
 		st, err := truth(t, arb)
 		return err == nil && st.Identity != was.Identity && len(st.Clusters) == 1 && st.Clusters[0].Replicas >= 3 && st.Clusters[0].Tainted == 0
 	})
 	if arb.Says("data directory is stale: voting disabled") == 0 {
-		t.Error("its log does not say why it is another one")
+		t.Error("the arbitrator did not log why it changed its identity")
 	}
 	whole(t, c)
 	quiet(t, c)
 	b.End(syscall.SIGKILL)
-	put(t, dial(t, a), 20, 25) // with the new one
+	put(t, dial(t, a), 20, 25) // needs the new arbitrator
 	b.Start()
 	whole(t, c)
 	sameDigests(t, c, a, b, 25)
 }
 
-// truth is the status of an arbitrator of which nothing can be wrong but that it is
-// an old copy: all hosts are up.
+// healthyArbitratorStatus returns the status of an arbitrator while all hosts are up. It fails the
+// test on any finding other than a stale data directory.
 func truth(t *testing.T, arb *process) (arbitrator.Status, error) {
 	t.Helper()
 	st, err := arb.ArbitratorStatus()
 	for _, f := range st.Findings() {
 		if err == nil && f.Code != alarm.OldCopy {
-			t.Fatalf("all hosts are up, and the arbitrator says %+v", f)
+			t.Fatalf("all hosts are up, but the arbitrator reports %+v", f)
 		}
 	}
 	return st, err

@@ -15,7 +15,7 @@ import (
 
 const cubes = 4000
 
-// writeCubes makes a database of one vgroup, and returns its number.
+// writeCubes creates a database with one vgroup, inserts cubeRows rows and returns the vgroup's ID.
 func writeCubes(t *testing.T, c *client.Client, database string, replicas int) string {
 	query(t, c, fmt.Sprintf("CREATE DATABASE %s REPLICA %d VGROUPS 1", database, replicas))
 	query(t, c, "CREATE TABLE "+database+".t (ts TIMESTAMP, n BIGINT)")
@@ -39,7 +39,7 @@ func wantCubes(t *testing.T, c *client.Client, database string) {
 	}
 }
 
-// flipByte changes the newest file of a kind that a host has of a vgroup.
+// flipByte corrupts the newest file that matches the pattern kind in a host's replica of a vgroup.
 func flipByte(t *testing.T, p *process, vgroup, kind string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(p.Dir, "data", "vnode", "vnode"+vgroup, "*", kind))
@@ -62,21 +62,22 @@ func flipByte(t *testing.T, p *process, vgroup, kind string) {
 
 func awaitRepaired(t *testing.T, p *process, c *client.Client, files int) {
 	t.Helper()
-	await(t, fmt.Sprint(files, " files are repaired, and the alarm is over"), func() bool {
+	await(t, fmt.Sprint(files, " files are repaired and the alarm is cleared"), func() bool {
 		_, metrics, _ := ask(p, http.MethodGet, "/metrics", "", "", "")
 		return strings.Contains(metrics, fmt.Sprintf("tnode_repaired_files_total %d\n", files)) && !strings.Contains(raised(t, c), "DISK_DAMAGED")
 	})
 }
 
-// TestDiskChangesWhatWasStored: bytes change on the master, where a statement and a backup meet them,
-// and on the other host, where the scrub does. Nobody sees an error or has anything to do. Only a replica
-// that can't read its records at the start is stopped, and the database gets another one there.
+// TestDiskCorruption corrupts files on the master, where a query and a backup find the damage, and
+// on the other host, where the scrub finds it. Clients see no error and the repair is automatic.
+// Only a replica that cannot read its records at startup is stopped; the test then replaces it with
+// a new replica on the same host.
 func TestDiskChangesWhatWasStored(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
 	vgroup := writeCubes(t, c, "d", 2)
 	b.Configure("scrubInterval 200ms")
-	for _, p := range []*process{a, b} { // a stop flushes, and leaves a the master
+	for _, p := range []*process{a, b} { // stopping flushes, and this order leaves host a the master
 		whole(t, c)
 		p.End(syscall.SIGTERM)
 		p.Start()
@@ -92,7 +93,7 @@ func TestDiskChangesWhatWasStored(t *testing.T) {
 	awaitRepaired(t, a, onA, 2)
 
 	flipByte(t, b, vgroup, "*.rows")
-	await(t, "the status tells of scrub and repair", func() bool {
+	await(t, "the status shows the scrub and the repair", func() bool {
 		_, out := tool(t, "status", "-h", a.HTTP)
 		return strings.Contains(out, " ago, damaged files repaired: 1")
 	})
@@ -113,10 +114,11 @@ func TestDiskChangesWhatWasStored(t *testing.T) {
 	quiet(t, onA)
 	whole(t, c)
 	sameDigests(t, c, a, b, cubes+1)
-	await(t, "no alarm stays", func() bool { return raised(t, onA) == "DEFAULT_PASSWORD user root" })
+	await(t, "the alarms are cleared", func() bool { return raised(t, onA) == "DEFAULT_PASSWORD user root" })
 }
 
-// TestDamageWithoutAnotherCopy: the error names table and time, the rest is served, and the advice works.
+// TestCorruptionWithoutRedundancy corrupts the only replica. The error must name the table and the
+// time range, other rows must stay readable, and the alarm's advice must work.
 func TestDamageWithoutAnotherCopy(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
@@ -134,7 +136,7 @@ func TestDamageWithoutAnotherCopy(t *testing.T) {
 		t.Errorf("got %d other rows, want %d", len(rows.Data), cubes*3/4)
 	}
 	var advice string
-	await(t, "the alarm says what to type", func() bool {
+	await(t, "the alarm suggests a DELETE", func() bool {
 		advice = regexp.MustCompile(`DELETE FROM .*Z'`).FindString(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "next_step"), "\n"))
 		return advice != ""
 	})

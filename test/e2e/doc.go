@@ -1,3 +1,3 @@
-// Package e2e runs the real programs as processes on loopback addresses and
-// looks at what a client sees. It needs no root.
+// Package e2e runs the real programs as processes on loopback addresses and checks the behavior
+// that clients see. It does not need root.
 package e2e

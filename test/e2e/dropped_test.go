@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// TestDroppedHostServesNobody: a host that was dropped and still runs, or is
-// started again, knows nothing new of users and tables. It takes no statement,
-// and says what to do.
+// TestDroppedHostRejectsStatements checks that a dropped host rejects statements and gives the
+// remedy, also after a restart. Its metadata about users and tables is no longer updated.
 func TestDroppedHostServesNobody(t *testing.T) {
 	t.Parallel()
 	arb := newArbitrator(t).Start()
@@ -25,7 +24,7 @@ func TestDroppedHostServesNobody(t *testing.T) {
 		_, err := onB.Query(t.Context(), "SELECT * FROM d.t")
 		return err != nil && strings.Contains(err.Error(), "was dropped: to add it as a new dnode, stop it, move the contents of its dataDir aside, start it and run CREATE DNODE '"+b.Peer+"'")
 	}
-	await(t, "the dropped host refuses, and says what to do", refuses)
+	await(t, "the dropped host rejects statements and gives the remedy", refuses)
 	code, out := statusOf(t, b)
 	if code != 1 {
 		t.Errorf("its status has exit code %d, want 1", code)
@@ -33,5 +32,5 @@ func TestDroppedHostServesNobody(t *testing.T) {
 	has(t, strings.Join(strings.Fields(out), " "), "was dropped", "move the contents of its dataDir aside")
 	b.End(syscall.SIGKILL)
 	b.Start()
-	await(t, "it refuses after a restart", refuses)
+	await(t, "it rejects statements after a restart", refuses)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// stranger enrols a cluster at an arbitrator, as anybody can who reaches an open one: a
-// number and an end point of its choice. It is disconnected on return.
+// enrolStranger enrols a cluster with an arbitrary ID and end point, as any peer can at an
+// arbitrator without an enrolment key. It disconnects before it returns.
 func stranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 	t.Helper()
 	witness := id.UUID{}
@@ -52,8 +52,8 @@ func stranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 	<-ended
 }
 
-// TestEnrolmentKey: with a key the arbitrator serves those who have it. A host without
-// says what to do, and one that has enrolled needs it no more.
+// TestEnrolmentKey checks that an arbitrator with an enrolment key serves only hosts that have the
+// key, and that a host without the key logs the remedy.
 func TestEnrolmentKey(t *testing.T) {
 	t.Parallel()
 	key := filepath.Join(t.TempDir(), "enrol.key")
@@ -64,7 +64,7 @@ func TestEnrolmentKey(t *testing.T) {
 	arb.Args = append(arb.Args, "--enrol-key", key)
 	arb.Start()
 	a := newHost(t, "", arb.Peer).Start()
-	await(t, "the host says what is missing", func() bool { return a.Says("set enrolKey to its path") > 0 })
+	await(t, "the host logs that the key is missing", func() bool { return a.Says("set enrolKey to its path") > 0 })
 	a.End(syscall.SIGTERM)
 	a.Configure("enrolKey " + key)
 	a.Start()
@@ -79,8 +79,8 @@ func TestEnrolmentKey(t *testing.T) {
 	}
 }
 
-// TestClusterNumberTaken: somebody has enrolled this cluster's number. Nobody says that
-// the arbitrator helps, and what is said helps.
+// TestClusterNumberTaken lets a stranger enrol this cluster's ID first. The cluster must show the
+// arbitrator as offline, and must recover once the arbitrator's directory is wiped.
 func TestClusterNumberTaken(t *testing.T) {
 	t.Parallel()
 	arb := newArbitrator(t).Start()
@@ -94,7 +94,7 @@ func TestClusterNumberTaken(t *testing.T) {
 	stranger(t, arb, id.Cluster(number), "10.0.0.1:6030")
 	b := newHost(t, a.Peer, arb.Peer).Start()
 	query(t, c, "CREATE DNODE '"+b.Peer+"'")
-	await(t, "the alarm", func() bool { return strings.Contains(raised(t, c), "ARBITRATOR_REFUSES arbitrator") })
+	await(t, "ARBITRATOR_REFUSES is raised", func() bool { return strings.Contains(raised(t, c), "ARBITRATOR_REFUSES arbitrator") })
 	rows := query(t, c, "SHOW DNODES")
 	if status, why := column(t, rows, "status"), column(t, rows, "offline reason"); status[len(status)-1] != "offline" || !strings.Contains(why[len(why)-1], "different secret") {
 		t.Errorf("the arbitrator is %q, %q", status, why)
@@ -108,15 +108,15 @@ func TestClusterNumberTaken(t *testing.T) {
 	await(t, "all vote", joined)
 }
 
-// TestFalseEndPoint: somebody has left a cluster at the arbitrator that has this host's
-// end point. The host joins nobody, says what it heard, and the operator decides.
+// TestFalseEndPoint lets a stranger enrol a cluster with this host's end point. The host must not
+// join that cluster. It logs the claim and leaves the decision to the operator.
 func TestFalseEndPoint(t *testing.T) {
 	t.Parallel()
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer)
 	stranger(t, arb, 66, a.Peer)
 	a.Start()
-	await(t, "the host says what it heard", func() bool { return a.Says("is dnode 1 of cluster 66") > 0 && a.Says("--new-cluster") > 0 })
+	await(t, "the host logs the claim", func() bool { return a.Says("is dnode 1 of cluster 66") > 0 && a.Says("--new-cluster") > 0 })
 	a.End(syscall.SIGTERM)
 	a.Args = append(a.Args, "--new-cluster")
 	a.Start()

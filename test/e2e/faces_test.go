@@ -17,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// ask sends a request with a password, as a REST client does, and returns the answer as it came.
+// httpRequest sends a request with basic authentication and returns the raw response.
 func ask(h *process, method, path, user, password, body string) (status int, answer string, err error) {
 	req, err := http.NewRequest(method, "http://"+h.HTTP+path, strings.NewReader(body))
 	if err != nil {
@@ -33,7 +33,7 @@ func ask(h *process, method, path, user, password, body string) (status int, ans
 	return resp.StatusCode, string(b), err
 }
 
-// post sends one statement of root.
+// post sends one statement as root.
 func post(t *testing.T, h *process, path, statement string) (status int, body string) {
 	t.Helper()
 	status, body, err := ask(h, http.MethodPost, path, "root", "taosdata", statement)
@@ -43,7 +43,7 @@ func post(t *testing.T, h *process, path, statement string) (status int, body st
 	return status, body
 }
 
-// TestREST speaks to one host as existing clients do.
+// TestREST sends the requests of existing REST clients to one host.
 func TestREST(t *testing.T) {
 	t.Parallel()
 	h, _ := single(t)
@@ -95,8 +95,7 @@ func TestREST(t *testing.T) {
 	}
 }
 
-// TestSuperTables: rows, tags and aggregates over child tables of several
-// groups.
+// TestSuperTables checks rows, tags and aggregates over child tables in several vgroups.
 func TestSuperTables(t *testing.T) {
 	t.Parallel()
 	_, c := single(t)
@@ -132,7 +131,7 @@ func TestSuperTables(t *testing.T) {
 			}
 		}
 		if len(got) == len(want.cells) && strings.Contains(want.statement, "FIRST(v)") {
-			got[2] = "" // two tables share the first timestamp: either may be it
+			got[2] = "" // two tables share the first timestamp, so either value is valid
 		}
 		if !slices.Equal(got, want.cells) {
 			t.Errorf("%s: got %q, want %q", want.statement, got, want.cells)
@@ -149,7 +148,8 @@ func TestSuperTables(t *testing.T) {
 	}
 }
 
-// TestHostAlone: what a host shows of itself, to whom, and how it comes back.
+// TestSingleHost checks that a single host recovers from kill -9, and checks its endpoints for
+// replicas, metrics and login.
 func TestHostAlone(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
@@ -222,12 +222,12 @@ func TestCommandLine(t *testing.T) {
 		{"a statement", []string{"sql", "-h", host, "-P", port, "-s", "show databases; select 1"}, 0, "1 rows"},
 		{"a password file", []string{"sql", "-h", host, "-P", port, "--password-file", password, "-s", "select 1"}, 0, "1 rows"},
 		{"a password in the command", []string{"sql", "-p", "taosdata", "-s", "select 1"}, 2, "--password-file"},
-		{"a password behind its flag", []string{"sql", "-ptaosdata"}, 2, "--password-file"},
+		{"a password attached to its flag", []string{"sql", "-ptaosdata"}, 2, "--password-file"},
 		{"a refused statement", []string{"sql", "-h", host, "-P", port, "-s", "selec"}, 1, "0x2600"},
 		{"no host there", []string{"sql", "-h", host, "-P", closed, "-s", "select 1"}, 3, "is tnode running there?"},
 		{"status", []string{"status", "-h", host, "-P", port}, 0, "fully available"},
-		{"status of nobody", []string{"status", "-h", host, "-P", closed}, 3, "refused"},
-		{"configuration in force", append([]string{"start", "-C"}, h.Args[1:]...), 0, "numOfMnodes"},
+		{"status of an unreachable host", []string{"status", "-h", host, "-P", closed}, 3, "refused"},
+		{"effective configuration", append([]string{"start", "-C"}, h.Args[1:]...), 0, "numOfMnodes"},
 		{"a misspelt key", []string{"start", "-c", bad}, 2, "electionTimeout"},
 		{"an unknown time zone", []string{"start", "-C", "-c", mars}, 2, "timezone Mars/Olympus is not known"},
 		{"no configuration", []string{"start", "-c", filepath.Join(t.TempDir(), "none")}, 2, "no such file or directory: run tnode init to create it"},

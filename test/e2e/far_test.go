@@ -11,14 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// satellite stands between the hosts and a process that is far away: whatever is said
-// over it takes its time, each way.
+// delayProxy is a TCP proxy that simulates a distant process by adding latency in both directions.
 type satellite struct {
 	behind string
-	way    atomic.Int64 // in ns, one way
+	way    atomic.Int64 // one-way latency in nanoseconds
 }
 
-// newSatellite listens at an address for a process behind it.
+// newDelayProxy listens on the address at and forwards connections to target.
 func newSatellite(t *testing.T, at, behind string) *satellite {
 	t.Helper()
 	l, err := net.Listen("tcp", at)
@@ -40,7 +39,7 @@ func newSatellite(t *testing.T, at, behind string) *satellite {
 }
 
 func (s *satellite) connect(outer net.Conn) {
-	time.Sleep(2 * time.Duration(s.way.Load())) // TCP's own handshake
+	time.Sleep(2 * time.Duration(s.way.Load())) // simulates the TCP handshake
 	inner, err := net.Dial("tcp", s.behind)
 	if err != nil {
 		outer.Close()
@@ -50,13 +49,13 @@ func (s *satellite) connect(outer net.Conn) {
 	s.carry(inner, outer)
 }
 
-// carry passes bytes one way, and the end of the connection.
+// forward copies bytes in one direction with a delay, and propagates the close.
 func (s *satellite) carry(from, to net.Conn) {
 	type piece struct {
 		due   time.Time
 		bytes []byte
 	}
-	under := make(chan piece, 1024) // way; closed at the end of the connection
+	under := make(chan piece, 1024) // closed when the connection ends
 	go func() {
 		defer to.Close()
 		for p := range under {
@@ -77,8 +76,9 @@ func (s *satellite) carry(from, to net.Conn) {
 	}
 }
 
-// TestFarArbitrator: the arbitrator is a second away, there and back. The cluster begins
-// with it, and each of the three may die; one that is farther is not counted on.
+// TestFarArbitrator uses an arbitrator with a round-trip time of one second. The cluster must
+// bootstrap and survive the loss of any one of the three processes. With a longer round trip, the
+// cluster must not rely on the arbitrator.
 func TestFarArbitrator(t *testing.T) {
 	takesLong(t)
 	arb, at := newArbitrator(t).Start(), programs.Local(programs.FreePort(t))
@@ -102,7 +102,7 @@ func TestFarArbitrator(t *testing.T) {
 		put(t, c, n+1, n+5)
 		n += 5
 	}
-	lives("all there")
+	lives("all up")
 	for _, victim := range []*process{a, b, arb} {
 		victim.End(syscall.SIGKILL)
 		lives("without " + victim.Peer)
@@ -110,29 +110,29 @@ func TestFarArbitrator(t *testing.T) {
 		whole(t, c)
 	}
 	for _, victim := range []*process{a, b} { // one of them leads
-		frozen(t, victim, func() { lives(victim.Peer + " stands still") })
+		frozen(t, victim, func() { lives(victim.Peer + " frozen") })
 		whole(t, c)
 	}
 	sameDigests(t, c, a, b, uint64(n))
 
 	far.way.Store(int64(time.Second))
-	await(t, "it is too far", func() bool {
+	await(t, "the arbitrator is reported as too far", func() bool {
 		return strings.Contains(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "code"), " "), "ARBITRATOR_FAR") && !counted()
 	})
 	far.way.Store(int64(100 * time.Millisecond))
-	await(t, "it is near again", counted)
+	await(t, "any one may fail again", counted)
 }
 
-// anyMayFail reports whether the status says that service can do without any one of the
-// three.
+// anyMayFail reports whether the status shows that the cluster tolerates the loss of any one of the
+// three processes.
 func anyMayFail(t *testing.T, h *process) bool {
 	t.Helper()
 	_, out := statusOf(t, h)
 	return strings.Contains(out, "any one of dnode 1, dnode 2, arbitrator")
 }
 
-// TestElectionTimeouts: however long operators let an election take, whoever is well is
-// not shown as anything else, and when the other host dies service goes on at once.
+// TestElectionTimeouts checks that, even with a long electionTimeout, healthy members are shown as
+// healthy and writes continue promptly after the other host dies.
 func TestElectionTimeouts(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []string{"1500ms", "1m"} {
@@ -143,7 +143,7 @@ func TestElectionTimeouts(t *testing.T) {
 			for n := range 10 {
 				put(t, c, n, n+1)
 				if !anyMayFail(t, a) || !anyMayFail(t, b) || !only(t, c, "SHOW VGROUPS", "mode", "sync") {
-					t.Error("all are well, and it does not say so")
+					t.Error("all members are healthy, but the status disagrees")
 				}
 			}
 			b.End(syscall.SIGKILL)

@@ -18,21 +18,21 @@ import (
 )
 
 var (
-	seed   = flag.Uint64("seed", 0, "strike the same boxes after the same times in the tests under fire; 0: new ones, and the seed is printed")
-	rounds = flag.Int("rounds", 1, "how often each box is killed and frozen in the tests under fire")
+	seed   = flag.Uint64("seed", 0, "seed for the targets and timing of faults in the UnderFire tests; 0 picks and prints a new one")
+	rounds = flag.Int("rounds", 1, "how often each target is killed and frozen in the UnderFire tests")
 )
 
-// fire is a cluster that is changed while its boxes are struck, and written to
-// all the time.
+// faultCluster is a cluster that is reconfigured under continuous writes while its processes are
+// killed and frozen.
 type fire struct {
 	*cluster
 	rng    *rand.Rand
-	dnodes map[*process]string // ids of hosts
+	dnodes map[*process]string // dnode ID of each host
 	load   *load.Load
-	told   map[string]bool // what SHOW TRANSACTIONS has said so far: act and what it waits for
+	told   map[string]bool // operations seen in SHOW TRANSACTIONS, each with what it waited for
 }
 
-// onFire starts so many hosts, and writes rows.
+// newFaultCluster starts a cluster with the given number of hosts and starts the write load.
 func onFire(t *testing.T, hosts int) *fire {
 	t.Helper()
 	n := *seed
@@ -45,11 +45,12 @@ func onFire(t *testing.T, hosts int) *fire {
 		f.dnodes[h] = fmt.Sprint(i + 1)
 	}
 	query(t, f.c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	f.load = loaded(t, dial(t, f.hosts[:2]...)) // those that stay
+	f.load = loaded(t, dial(t, f.hosts[:2]...)) // these hosts are never dropped
 	return f
 }
 
-// loaded writes to tables t0 to t3 of database d, which lie in both of its groups.
+// startLoad creates the tables t0 to t3, which span both vgroups of database d, and starts writing
+// to them.
 func loaded(t *testing.T, c *client.Client) *load.Load {
 	t.Helper()
 	tables := []string{"d.t0", "d.t1", "d.t2", "d.t3"}
@@ -59,8 +60,8 @@ func loaded(t *testing.T, c *client.Client) *load.Load {
 	return load.Start(t, c, tables...)
 }
 
-// insist repeats a statement whose outcome is unknown. What it was to do may have
-// been done; then it is refused, which is as good.
+// execWithRetry retries a statement while its outcome is unknown or its error is temporary. An
+// earlier attempt may have succeeded, so an error that contains "exist" counts as success.
 func (f *fire) insist(statement string) {
 	f.t.Helper()
 	await(f.t, statement, func() bool {
@@ -79,7 +80,7 @@ func (f *fire) fatal(statement string, err error) bool {
 	return false
 }
 
-// strike is a fault: a box, killed or frozen.
+// processFault kills or freezes one process.
 type strike struct {
 	box    string // "master", "host", "arbitrator"
 	freeze bool
@@ -89,7 +90,7 @@ func (s strike) String() string {
 	return map[bool]string{false: "kill", true: "freeze"}[s.freeze] + " the " + s.box
 }
 
-// strikes is every fault, in an order of chance.
+// shuffledFaults returns all possible faults in random order.
 func (f *fire) strikes() []strike {
 	var list []strike
 	for _, box := range []string{"master", "host", "arbitrator"} {
@@ -99,8 +100,8 @@ func (f *fire) strikes() []strike {
 	return list
 }
 
-// under carries a change out while a fault befalls a box, and waits until the
-// cluster is done with it by itself; done says what it must look like then.
+// changeWithFault starts a change, injects a fault and waits until the cluster completes the change
+// without intervention. done reports whether the expected state is reached.
 func (f *fire) under(s strike, change func(), what string, done func() bool) {
 	f.t.Helper()
 	before, length := f.upTo(1500*time.Millisecond), 100*time.Millisecond+f.upTo(2*time.Second)
@@ -122,14 +123,14 @@ func (f *fire) under(s strike, change func(), what string, done func() bool) {
 
 func (f *fire) upTo(d time.Duration) time.Duration { return time.Duration(f.rng.Int64N(int64(d))) }
 
-// watch lets time pass, and notes what SHOW TRANSACTIONS says meanwhile.
+// watch polls SHOW TRANSACTIONS for the duration d and records the operations that it lists.
 func (f *fire) watch(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		f.busy()
 	}
 }
 
-// busy reports whether a change is under way, as far as anybody answers.
+// busy reports whether a change is in progress. It also returns true if the query fails.
 func (f *fire) busy() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -143,8 +144,8 @@ func (f *fire) busy() bool {
 	return len(rows.Data) > 0
 }
 
-// victim is the box that a word means now. The master is that of some group of
-// the database, another host any but that one.
+// victim resolves target to a process. "master" is the master of a random vgroup of the database,
+// and "host" is any other data host.
 func (f *fire) victim(word string) *process {
 	if word == "arbitrator" {
 		return f.arb
@@ -170,7 +171,7 @@ func (f *fire) victim(word string) *process {
 	return others[f.rng.IntN(len(others))]
 }
 
-// members lists the dnodes that SHOW VGROUPS has in a role, or in any.
+// members returns the dnodes that have role in a row of SHOW VGROUPS. An empty role matches all.
 func members(rows *client.Rows, row int, role string) (dnodes []string) {
 	for v := 1; ; v++ {
 		dnode, status := rows.Index(fmt.Sprintf("v%d_dnode", v)), rows.Index(fmt.Sprintf("v%d_status", v))
@@ -183,18 +184,18 @@ func members(rows *client.Rows, row int, role string) (dnodes []string) {
 	}
 }
 
-// settled waits until every host is ready, no change is under way, and as many
-// hosts as there should be hold the metadata.
+// awaitSettled waits until every host is ready, no change is in progress, and the expected number
+// of hosts store the metadata.
 func (f *fire) settled(what string) {
 	f.t.Helper()
-	await(f.t, what+": no change is under way, everybody is ready", func() bool {
+	await(f.t, what+": no change is in progress and all hosts are ready", func() bool {
 		return !f.busy() && f.ready()
 	})
 }
 
-// replicas reports whether SHOW VGROUPS has both groups of the database on so
-// many hosts, led and in sync, the hosts themselves say the same, and the
-// arbitrator votes where the number is even, in the group of the metadata too.
+// hasReplicas reports whether both vgroups of the database have n replicas, have a master and are
+// in sync. SHOW VGROUPS and the hosts must agree on the placement. The arbitrator must vote in
+// exactly the groups with an even number of replicas, including the metadata group.
 func (f *fire) replicas(n int) bool {
 	votes := 2 * (1 - n%2)
 	if len(f.hosts) == 2 {
@@ -207,7 +208,7 @@ func (f *fire) replicas(n int) bool {
 	if err != nil || len(rows.Data) != 2 {
 		return false
 	}
-	held := map[string][]string{} // by group, who says that it holds a replica
+	held := map[string][]string{} // by group, the dnodes that report a replica
 	for _, h := range f.hosts {
 		own, err := f.c.Vnodes(context.Background(), h.HTTP)
 		if err != nil {
@@ -234,7 +235,7 @@ func sorted(list []string) []string {
 	return list
 }
 
-// intact compares what is there with what was acknowledged, and the replicas of each group
+// checkIntact compares the stored rows with the acknowledged ones, and the replicas of each group
 // with each other.
 func (f *fire) intact() {
 	f.t.Helper()
@@ -244,9 +245,9 @@ func (f *fire) intact() {
 	}
 }
 
-// TestReplicasUnderFire: a database goes from two replicas to three and back,
-// again and again, while each box in turn is killed and frozen at any moment of
-// the change. The change ends by itself, and no row is lost.
+// TestReplicaChangesUnderFire repeatedly changes a database from two replicas to three and back,
+// while each kind of process is killed and frozen at a random point of the change. Every change
+// must complete without intervention and lose no row.
 func TestReplicasUnderFire(t *testing.T) {
 	takesLong(t)
 	f := onFire(t, 3)
@@ -261,17 +262,16 @@ func TestReplicasUnderFire(t *testing.T) {
 	f.saw("add replica: dnode ")
 }
 
-// TestMembersUnderFire: hosts come and go while each box in turn is killed and
-// frozen. The metadata goes from two hosts to three, from one host to another,
-// and back to two, with the arbitrator while their number is even; the
-// database moves away from hosts that go.
+// TestMembersUnderFire adds and drops hosts while each kind of process is killed and frozen. The
+// metadata grows from two hosts to three, moves from one host to another and shrinks to two again.
+// The arbitrator votes while that number is even. The database moves off the dropped hosts.
 func TestMembersUnderFire(t *testing.T) {
 	takesLong(t)
 	f := onFire(t, 2)
 	for range *rounds {
 		list := f.strikes()
 		for i, join := range []bool{true, true, false, true, false, false} {
-			act, what := f.leave, "a host goes"
+			act, what := f.leave, "a host leaves"
 			if join {
 				act, what = f.join, "a host joins"
 			}
@@ -281,7 +281,7 @@ func TestMembersUnderFire(t *testing.T) {
 	f.saw("drop dnode: ") // a replica of the metadata is often added between two polls
 }
 
-// join lets another host in.
+// join adds another host to the cluster.
 func (f *fire) join() {
 	f.t.Helper()
 	h := f.add()
@@ -290,8 +290,8 @@ func (f *fire) join() {
 	f.insist("CREATE DNODE '" + h.Peer + "'")
 }
 
-// leave drops a host that is not the mnode master; the first two stay, as the
-// rows are written through them.
+// leave drops a random host. The first two hosts are never dropped, because the load writes through
+// them.
 func (f *fire) leave() {
 	f.t.Helper()
 	at := 2 + f.rng.IntN(len(f.hosts)-2)
@@ -299,17 +299,17 @@ func (f *fire) leave() {
 	await(f.t, "a host is dropped", func() bool {
 		_, err := f.c.Query(context.Background(), "DROP DNODE "+f.dnodes[gone])
 		if err != nil && strings.Contains(err.Error(), "Cannot drop mnode which is leader") {
-			gone.End(syscall.SIGTERM) // hands that over
+			gone.End(syscall.SIGTERM) // transfers the mnode leadership
 			gone.Start()
 		}
-		return err == nil || strings.Contains(err.Error(), "not exist") // it was, and the answer was lost
+		return err == nil || strings.Contains(err.Error(), "not exist") // "not exist" means that an earlier attempt succeeded but its response was lost.
 	})
 	f.hosts = slices.Delete(f.hosts, at, at+1)
 	f.c = dial(f.t, f.hosts...)
 }
 
-// saw checks that SHOW TRANSACTIONS told of these acts, by how its lines begin.
-// Others are over too soon for anybody to see them each time.
+// checkSawActions checks that SHOW TRANSACTIONS listed an operation with each of the given
+// prefixes. Other operations finish too quickly to be observed reliably.
 func (f *fire) saw(acts ...string) {
 	f.t.Helper()
 	for _, act := range acts {
@@ -318,7 +318,7 @@ func (f *fire) saw(acts ...string) {
 			said = said || strings.HasPrefix(strings.Replace(line, ": waiting for ", ": ", 1), act)
 		}
 		if !said {
-			f.t.Errorf("SHOW TRANSACTIONS never told %q; it told %q", act, slices.Sorted(maps.Keys(f.told)))
+			f.t.Errorf("SHOW TRANSACTIONS never listed %q; it listed %q", act, slices.Sorted(maps.Keys(f.told)))
 		}
 	}
 }

@@ -9,17 +9,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// cluster is an arbitrator and any number of data hosts, as many of them as
-// there may be with the metadata.
+// cluster is an arbitrator and any number of data hosts, up to three of which store the metadata.
 type cluster struct {
 	t     *testing.T
 	arb   *process
 	hosts []*process
-	c     *client.Client // of all hosts
-	more  []string       // lines of the configuration of each host
+	c     *client.Client // connects to all hosts
+	more  []string       // added to the configuration of each host
 }
 
-// gather starts a cluster without any database, and waits until it is whole.
+// startCluster starts a cluster without databases and waits until it is ready.
 func gather(t *testing.T, hosts int, more ...string) *cluster {
 	t.Helper()
 	cl := &cluster{t: t, arb: newArbitrator(t).Start(), more: more}
@@ -31,11 +30,11 @@ func gather(t *testing.T, hosts int, more ...string) *cluster {
 	for _, h := range cl.hosts[1:] {
 		query(t, cl.c, "CREATE DNODE '"+h.Peer+"'")
 	}
-	await(t, "all hosts are in", cl.ready)
+	await(t, "all hosts have joined", cl.ready)
 	return cl
 }
 
-// add starts another data host, which nobody has let in yet.
+// addHost starts another data host. It does not run CREATE DNODE.
 func (cl *cluster) add() *process {
 	cl.t.Helper()
 	first := ""
@@ -48,8 +47,8 @@ func (cl *cluster) add() *process {
 	return h
 }
 
-// ready reports whether all hosts are, and as many as should hold the metadata
-// do. The arbitrator may be asked by nobody.
+// ready reports whether no host is offline and the expected number of hosts store the metadata. The
+// arbitrator may be ready or not in use.
 func (cl *cluster) ready() bool {
 	mnodes, err := cl.c.Query(context.Background(), "SHOW MNODES")
 	if err != nil || len(mnodes.Data) != min(3, len(cl.hosts)) || !only(cl.t, cl.c, "SHOW MNODES", "role", "master", "slave") {
@@ -64,5 +63,5 @@ func (cl *cluster) ready() bool {
 	return !slices.Contains(status[:last], "offline") && (status[last] == "ready" || strings.HasPrefix(why[last], "not in use"))
 }
 
-// shortPauses lets the vgroups of a dropped dnode follow each other at once.
+// fastMoveConfig shortens the pause between the moves of a dropped dnode's vgroups.
 var shortPauses = []string{"balanceInterval 1", "balance 0"}

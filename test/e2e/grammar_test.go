@@ -11,8 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// TestManualIsTrue: a host runs what help and docs/sql.md show, and refuses what they say comes
-// later. Statements about other machines are left to the tests that have some.
+// TestDocumentedStatements checks that a host runs the examples in help and docs/sql.md, and
+// rejects the statements that they list as unsupported. Statements that need other machines are
+// left to other tests.
 func TestManualIsTrue(t *testing.T) {
 	t.Parallel()
 	h, _ := single(t)
@@ -34,13 +35,13 @@ func TestManualIsTrue(t *testing.T) {
 		}
 		for _, s := range topic.Unsupported {
 			if _, err := c.Query(t.Context(), s); err == nil || !strings.Contains(err.Error(), "not supported in this version") {
-				t.Errorf("%s is said to come later, and the answer is: %v", s, err)
+				t.Errorf("%s is documented as unsupported, but got: %v", s, err)
 			}
 		}
 	}
 }
 
-// tableStatements try each row of the tables of SHOW and of the types.
+// tableStatements returns a statement for each row of the tables in the topics SHOW and Types.
 func tableStatements(topic sql.Topic) (list []string) {
 	switch topic.Name {
 	case "SHOW":

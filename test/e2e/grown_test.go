@@ -11,14 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// grown is a cluster of more than two data hosts, with one database for each
-// number of replicas that they can have, and a table in each.
+// largeCluster is a cluster of more than two data hosts. It has one database for each possible
+// replica count, with one table in each.
 type grown struct {
 	*cluster
-	rows int // that each table was acknowledged to have
+	rows int // rounds of writes acknowledged so far
 }
 
-// grow starts one and waits until it is in sync.
+// newLargeCluster starts a largeCluster and waits until it is in sync.
 func grow(t *testing.T, hosts int) *grown {
 	t.Helper()
 	g := &grown{cluster: gather(t, hosts)}
@@ -31,7 +31,8 @@ func grow(t *testing.T, hosts int) *grown {
 	return g
 }
 
-// patient is a client that gives a host on a busy machine its time to answer.
+// dialLongTimeout returns a client that lets a single attempt use the whole timeout, because hosts
+// on a busy machine respond slowly.
 func patient(t *testing.T, hosts ...*process) *client.Client {
 	t.Helper()
 	config := client.DefaultConfig()
@@ -39,8 +40,7 @@ func patient(t *testing.T, hosts ...*process) *client.Client {
 	return programs.DialWith(t, config, hosts...)
 }
 
-// write puts a row into every table whose database has at least so many
-// replicas.
+// write inserts a row into every table whose database has at least the given number of replicas.
 func (g *grown) write(replicas int) {
 	g.t.Helper()
 	for r := replicas; r <= len(g.hosts); r++ {
@@ -49,7 +49,7 @@ func (g *grown) write(replicas int) {
 	g.rows++
 }
 
-// whole waits until every replica of every group has everything.
+// awaitInSync waits until all replicas of all groups are in sync.
 func (g *grown) whole() {
 	g.t.Helper()
 	await(g.t, "every host ready and every group in sync", func() bool {
@@ -58,8 +58,8 @@ func (g *grown) whole() {
 	})
 }
 
-// intact compares what is there with what was acknowledged, and the replicas of
-// each group with each other.
+// checkIntact compares the stored rows with the acknowledged ones, and the replicas of each group
+// with each other. missing is the number of rounds that skipped the single-replica table.
 func (g *grown) intact(missing int) {
 	g.t.Helper()
 	for r := 1; r <= len(g.hosts); r++ {
@@ -76,12 +76,12 @@ func (g *grown) intact(missing int) {
 	}
 }
 
-// sameReplicas waits until the replicas of each group have applied the same, and
-// compares their digests. It returns how many groups there are.
+// checkSameReplicas waits until the replicas of each group have applied the same entries, and
+// compares their digests. It returns the number of groups.
 func sameReplicas(t *testing.T, c *client.Client, hosts []*process) (groups int) {
 	t.Helper()
 	var byGroup map[uint32][]client.Vnode
-	await(t, "the replicas of each group have applied the same", func() bool {
+	await(t, "the replicas of each group have applied the same entries", func() bool {
 		byGroup = map[uint32][]client.Vnode{}
 		for _, h := range hosts {
 			list, err := c.Vnodes(context.Background(), h.HTTP)
@@ -109,8 +109,8 @@ func sameReplicas(t *testing.T, c *client.Client, hosts []*process) (groups int)
 	return len(byGroup)
 }
 
-// survivesEach kills every box in turn. What has a second replica goes on at
-// once, and nothing that was acknowledged is missing when the box is back.
+// checkSurvivesEachKill kills each process in turn. Databases with at least two replicas must keep
+// accepting writes, and no acknowledged row may be missing after the process restarts.
 func (g *grown) survivesEach() {
 	g.t.Helper()
 	missing := 0

@@ -12,9 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// firewall stands in front of a process: connections to it pass, until the
-// firewall forgets them. Then both ends hold a connection that carries nothing,
-// and neither is told.
+// firewall is a TCP proxy in front of a process. After a call of blackhole, its existing
+// connections carry no data, and neither end is notified.
 type firewall struct {
 	listener net.Listener
 	behind   string
@@ -23,14 +22,14 @@ type firewall struct {
 	open []*passage
 }
 
-// passage is one connection through a firewall.
+// firewallConn is one connection through a firewall.
 type passage struct {
 	ends      [2]net.Conn
 	mu        sync.Mutex
 	forgotten bool
 }
 
-// newFirewall listens at an address for a process behind it.
+// newFirewall listens on the address at and forwards connections to target.
 func newFirewall(t *testing.T, at, behind string) *firewall {
 	t.Helper()
 	l, err := net.Listen("tcp", at)
@@ -59,7 +58,7 @@ func (f *firewall) run() {
 		}
 		inner, err := net.Dial("tcp", f.behind)
 		if err != nil {
-			outer.(*net.TCPConn).SetLinger(0) // a refusal, as far as one can be passed on
+			outer.(*net.TCPConn).SetLinger(0) // a reset is the closest to "connection refused"
 			outer.Close()
 			continue
 		}
@@ -72,7 +71,7 @@ func (f *firewall) run() {
 	}
 }
 
-// carry passes bytes one way, and the end of the connection.
+// forward copies bytes in one direction and propagates the close.
 func (p *passage) carry(from, to net.Conn) {
 	buf := make([]byte, 64<<10)
 	for {
@@ -84,7 +83,7 @@ func (p *passage) carry(from, to net.Conn) {
 		case forgotten && err == nil:
 			continue
 		case forgotten:
-			return // the other end is not told
+			return // the other end is not notified
 		case err != nil:
 			if !errors.Is(err, io.EOF) {
 				to.(*net.TCPConn).SetLinger(0)
@@ -100,7 +99,7 @@ func (p *passage) carry(from, to net.Conn) {
 	}
 }
 
-// forget makes all connections that pass dead ones. New ones pass.
+// blackhole silently drops all traffic on the existing connections. New connections still work.
 func (f *firewall) forget() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,7 +110,7 @@ func (f *firewall) forget() {
 	}
 }
 
-// behindFirewall puts a data host that has not run yet behind one.
+// behindFirewall puts a data host that has not been started yet behind a firewall.
 func behindFirewall(t *testing.T, h *process, address string) *firewall {
 	t.Helper()
 	h.Configure("bind " + address)
@@ -119,10 +118,9 @@ func behindFirewall(t *testing.T, h *process, address string) *firewall {
 	return newFirewall(t, h.Peer, strings.Replace(h.Peer, "127.0.0.1", address, 1))
 }
 
-// TestHalfOpenConnections: connections die without a word on either end, as when
-// a firewall between the hosts starts anew; and a host dies while nobody can be
-// told, and starts again. Everybody notices by silence, connects anew, and
-// nothing that was acknowledged is lost.
+// TestHalfOpenConnections breaks connections without notifying either end, as a firewall restart
+// does. It then also kills a host, whose peers get no reset, and restarts it. All processes must
+// detect the silence and reconnect, and no acknowledged row may be lost.
 func TestHalfOpenConnections(t *testing.T) {
 	takesLong(t)
 	arb := newArbitrator(t)
@@ -152,7 +150,7 @@ func TestHalfOpenConnections(t *testing.T) {
 	whole(t, c)
 
 	forget()
-	a.End(syscall.SIGKILL) // most of the time the master
+	a.End(syscall.SIGKILL) // usually the master
 	put(t, c, 10, 20)
 	a.Start()
 	whole(t, c)

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// Drops and rows arrive though the log was cut at a budget that was altered, and grants end with their tables.
+// TestPipeShipsDropsAfterWALTruncation checks that drops and rows reach the sink although the WAL
+// was truncated at a lowered WAL_RETENTION_SIZE, and that grants are removed with their tables.
 func TestDropsBeyondTheBudgetOfAPipe(t *testing.T) {
 	t.Parallel()
 	a, source := single(t)
@@ -34,10 +35,10 @@ func TestDropsBeyondTheBudgetOfAPipe(t *testing.T) {
 	run("STOP PIPE p", "DROP TABLE d.gone, d.anew", "CREATE TABLE d.anew"+columns, "DROP STABLE d.s", "ALTER DATABASE d WAL_RETENTION_SIZE 1")
 	await(t, "the pipe has stopped", func() bool { return only(t, source, "SHOW PIPES", "status", "PAUSED") })
 	put(t, source, 1, 50)
-	await(t, "the log is cut at its budget", func() bool { return a.Says("retained for pipes was truncated") > 0 })
+	await(t, "the WAL is truncated at its retention limit", func() bool { return a.Says("retained for pipes was truncated") > 0 })
 	run("START PIPE p")
 	arrive(50, 51)
-	await(t, "grants have ended with their tables", func() bool {
+	await(t, "the grants on dropped tables are removed", func() bool {
 		return strings.Join(column(t, query(t, sink, "SHOW USER PRIVILEGES"), "table_name"), "") == "t"
 	})
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// threeDays is a host with one vgroup, whose table pN has a row on the Nth of January 2026.
+// startWithThreeDays starts a host with one vgroup. For N from 1 to 3, the table pN has a row on
+// January N, 2026.
 func threeDays(t *testing.T) (*process, *client.Client) {
 	t.Helper()
 	h, c := single(t)
@@ -30,10 +31,10 @@ func dayFile(dir string, n int) string {
 	return filepath.Join(dir, fmt.Sprint("vgroup-2.2026-01-0", n))
 }
 
-// sharedDays are the days that are one file in two backups.
+// sharedDays returns the days whose files are hard-linked between two backups.
 func sharedDays(a, b string) (days []int) {
 	for n := 1; n <= 9; n++ {
-		one, _ := os.Stat(dayFile(a, n)) // nil is the same as no other
+		one, _ := os.Stat(dayFile(a, n)) // os.SameFile returns false for nil
 		other, _ := os.Stat(dayFile(b, n))
 		if os.SameFile(one, other) {
 			days = append(days, n)
@@ -42,8 +43,8 @@ func sharedDays(a, b string) (days []int) {
 	return days
 }
 
-// TestIncrementalBackup: a backup shares with its base the days that have not changed, leaves
-// the base as it was, and restores what the cluster had when all before it are gone.
+// TestIncrementalBackup checks that a backup shares unchanged days with its base and does not
+// modify the base. It must be restorable after all earlier backups are deleted.
 func TestIncrementalBackup(t *testing.T) {
 	t.Parallel()
 	h, c := threeDays(t)
@@ -59,14 +60,14 @@ func TestIncrementalBackup(t *testing.T) {
 		dirs, wants = append(dirs, dir), append(wants, contents(t, c, "d"))
 	}
 	query(t, c, "INSERT INTO d.p1 VALUES ('2026-01-01T12:00:00Z', 2, 'again') ('2026-01-04T00:00:00Z', 3, 'new')")
-	next("a row again, and a new day", 2, 3)
+	next("an overwritten row and a new day", 2, 3)
 	query(t, c, "DROP TABLE d.p2, d.p3")
 	query(t, c, "INSERT INTO d.p2 USING d.pumps TAGS ('b', 2) VALUES ('2026-01-02T13:00:00Z', 4, 'anew')")
-	next("tables dropped and made anew", 1, 4)
+	next("tables dropped and recreated", 1, 4)
 	query(t, c, "UNDROP TABLE d.p3")
-	next("a table brought back", 1, 2, 4)
+	next("an undropped table", 1, 2, 4)
 	must(t, "restore", "-h", h.HTTP, "--merge", dirs[0])
-	next("restored rows", 1, 3, 4) // p1 has a newer row, p3 that very one
+	next("restored rows", 1, 3, 4) // p1 has a newer row, and p3 has the identical row
 	for i, dir := range dirs {
 		as := fmt.Sprint("e", i)
 		must(t, "restore", "-h", h.HTTP, "--as", as, dir)
@@ -77,15 +78,15 @@ func TestIncrementalBackup(t *testing.T) {
 	}
 }
 
-// TestBackupSeries: --keep hands no damage down, and removes only its own old backups, after a
-// new one is whole.
+// TestBackupSeries checks that a backup with --keep does not inherit corruption. It must delete
+// only old backups of its own series, and only after the new one is complete.
 func TestBackupSeries(t *testing.T) {
 	t.Parallel()
 	h, _ := threeDays(t)
 	dir := t.TempDir()
 	nightly := []string{"backup", "-h", h.HTTP, "--keep", "2", dir}
 	series := func() []string {
-		names, _ := filepath.Glob(filepath.Join(dir, "*Z")) // the pattern is good
+		names, _ := filepath.Glob(filepath.Join(dir, "*Z")) // the pattern is valid
 		return names
 	}
 	byHand := filepath.Join(dir, "2020-01-01")
@@ -94,12 +95,12 @@ func TestBackupSeries(t *testing.T) {
 	damage(t, dayFile(series()[0], 2))
 	fails(t, "2026-01-02", "backup", "verify", dir)
 	if out := must(t, nightly...); !strings.Contains(out, "verify the older") {
-		t.Errorf("nobody is told of the damage: %s", out)
+		t.Errorf("the corruption was not reported: %s", out)
 	}
 	fails(t, "typo", "backup", "-h", h.HTTP, "--keep", "1", "-d", "typo", dir)
 	two := series()
 	if len(two) != 2 || !slices.Equal(sharedDays(two[0], two[1]), []int{1, 3}) {
-		t.Fatalf("got %v, want two backups that share the sound days", two)
+		t.Fatalf("got %v, want two backups that share the intact days", two)
 	}
 	must(t, nightly...)
 	if now := series(); len(now) != 2 || now[0] != two[1] {
@@ -119,8 +120,8 @@ func TestBackupSeries(t *testing.T) {
 	fails(t, "another tnode backup", nightly...)
 }
 
-// TestBackupAsStream: what goes to standard output is restored from standard input, by another
-// cluster.
+// TestBackupAsStream writes a backup to standard output and restores it from standard input on
+// another cluster.
 func TestBackupAsStream(t *testing.T) {
 	t.Parallel()
 	h, c := threeDays(t)
@@ -131,7 +132,7 @@ func TestBackupAsStream(t *testing.T) {
 	other, there := single(t)
 	code, out := programs.Run(t, string(stream[:len(stream)-1]), "tnode", "restore", "-h", other.HTTP, "-")
 	if code != 1 || !strings.Contains(out, "backup is truncated") || !strings.Contains(out, "stopped after 3 rows") {
-		t.Errorf("a stream that is cut off: exit code %d: %s", code, out)
+		t.Errorf("truncated stream: exit code %d: %s", code, out)
 	}
 	if code, out := programs.Run(t, string(stream), "tnode", "restore", "-h", other.HTTP, "--merge", "-"); code != 0 {
 		t.Fatalf("exit code %d: %s", code, out)

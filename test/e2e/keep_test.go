@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestKeep: rows expire although nobody writes, and an altered KEEP holds in new vgroups and
-// in what a backup brings back. A longer KEEP brings back the rows that a shorter one has hidden.
+// TestKeep checks that rows expire without further writes, and that an altered KEEP applies to new
+// vgroups and to a restored backup. A longer KEEP reveals the rows that a shorter one has hidden.
 func TestKeep(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
@@ -39,7 +39,7 @@ func TestKeep(t *testing.T) {
 		t.Errorf("got KEEP %v, want %v", got, want)
 	}
 	if d, e := rows("d"), rows("e"); d != 2 || e != 2 {
-		t.Errorf("got %d rows, and %d of the backup, want 2", d, e)
+		t.Errorf("got %d rows, and %d restored rows, want 2", d, e)
 	}
 	query(t, c, "ALTER DATABASE d KEEP 36500")
 	query(t, c, "INSERT INTO d.t VALUES (NOW - 7000d, 4)")

@@ -12,9 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// TestCopyAfterALongAbsence: a host that was away for longer than the log is
-// kept gets a copy of the data, is killed in the middle of it, and is as good as
-// the other afterwards: the other may go.
+// TestSnapshotAfterLongAbsence keeps a host offline for longer than the WAL is retained, and kills
+// it again during the snapshot transfer. It must catch up and then serve without the other host.
 func TestCopyAfterALongAbsence(t *testing.T) {
 	takesLong(t)
 	_, a, b, c := forgetful(t)
@@ -23,11 +22,11 @@ func TestCopyAfterALongAbsence(t *testing.T) {
 	b.End(syscall.SIGKILL)
 	load.outrun(t)
 	b.Start()
-	await(t, "the copy begins", func() bool { return b.Says("snapshot download started") > 0 })
+	await(t, "the snapshot download starts", func() bool { return b.Says("snapshot download started") > 0 })
 	b.End(syscall.SIGKILL)
 	load.write(t)
 	b.Start()
-	await(t, "the copy is installed", func() bool { return b.Says("snapshot installed") > 0 })
+	await(t, "the snapshot is installed", func() bool { return b.Says("snapshot installed") > 0 })
 	load.write(t)
 	whole(t, c)
 	sameDigests(t, c, a, b, uint64(load.written))
@@ -40,9 +39,9 @@ func TestCopyAfterALongAbsence(t *testing.T) {
 	}
 }
 
-// TestBothReturnAfterALongAbsence: a host needs a copy of the data, and the other one
-// has died right after a write that it acknowledged with the arbitrator's word. The
-// arbitrator is gone, so nothing is committed before the copy is there.
+// TestBothReturnAfterALongAbsence restarts a host that needs a snapshot, and a host that died right
+// after it committed a write with the arbitrator's acknowledgement. The arbitrator stays down, so
+// nothing can be committed until the snapshot is installed.
 func TestBothReturnAfterALongAbsence(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := forgetful(t)
@@ -67,16 +66,16 @@ func TestBothReturnAfterALongAbsence(t *testing.T) {
 	sameDigests(t, c, a, b, uint64(load.written))
 }
 
-// TestAbsenceSinceTheFirstMoments: a host is stopped in order before its log has
-// noted what its data holds, and needs a copy when it returns. It is as good as the
-// other afterwards, as the cluster says.
+// TestAbsenceBeforeFirstCheckpoint stops a host cleanly before its WAL has recorded a checkpoint.
+// The host needs a snapshot when it returns. Once the cluster reports that it is in sync, it must
+// be able to serve without the other host.
 func TestAbsenceSinceTheFirstMoments(t *testing.T) {
 	takesLong(t)
 	_, a, b, c := forgetful(t)
 	load := newNoisy(t, c)
 	b.End(syscall.SIGTERM)
 	load.outrun(t)
-	a.End(syscall.SIGTERM) // and forgets what the other one had
+	a.End(syscall.SIGTERM) // the restart discards its record of the other host's progress
 	a.Start()
 	b.Start()
 	whole(t, c)
@@ -88,19 +87,19 @@ func TestAbsenceSinceTheFirstMoments(t *testing.T) {
 	}
 }
 
-// forgetful is a pair that keeps hardly any log for a host that is away.
+// startPairWithShortWAL starts a pair that retains very little WAL for an offline host.
 func forgetful(t *testing.T) (arb, a, b *process, c *client.Client) {
 	t.Helper()
 	return pair(t, "walKeepForReplica 64KiB")
 }
 
-// noisy writes rows to d.t that take room in the log, and counts them.
+// randomWriter writes rows that take up WAL space to d.t, and counts them.
 type noisy struct {
 	client  *client.Client
 	written int
 }
 
-// newNoisy makes the table.
+// newRandomWriter creates the table d.t and returns a writer for it.
 func newNoisy(t *testing.T, c *client.Client) *noisy {
 	t.Helper()
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
@@ -118,8 +117,8 @@ func (l *noisy) write(t *testing.T) {
 	query(t, l.client, "INSERT INTO d.t VALUES"+rows.String())
 }
 
-// outrun writes until the log has gone that a host which is away would need: two
-// checkpoints later nothing is left of what is above walKeepForReplica.
+// writeUntilCompacted writes until the WAL entries that an offline host needs are gone. Entries
+// beyond walKeepForReplica are removed within two checkpoints.
 func (l *noisy) outrun(t *testing.T) {
 	t.Helper()
 	for end := time.Now().Add(12 * time.Second); time.Now().Before(end); {
@@ -127,7 +126,7 @@ func (l *noisy) outrun(t *testing.T) {
 	}
 }
 
-// noise is text that nothing makes shorter.
+// randomText returns n random letters, which compress poorly.
 func noise(n int) string {
 	b := make([]byte, n)
 	for i := range b {

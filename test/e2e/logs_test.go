@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// stuckPipe returns both ends of a pipe that holds as much as it can.
+// fullPipe returns both ends of a pipe whose buffer is full.
 func stuckPipe(t *testing.T) (reader, writer *os.File) {
 	t.Helper()
 	var fds [2]int
@@ -41,10 +41,9 @@ func stuckPipe(t *testing.T) (reader, writer *os.File) {
 	return reader, writer
 }
 
-// TestNobodyReadsStandardError: what the programs print goes into a full pipe
-// that nobody empties, as when journald or a container's runtime stands still.
-// They serve, replace a master that dies, and stop when they are told to; what
-// they say is in logDir all the same.
+// TestBlockedStderr sends the output of the programs to a full pipe that is never read, as when
+// journald or a container runtime hangs. They must still serve, fail over, stop on request and
+// write their logs to logDir.
 func TestNobodyReadsStandardError(t *testing.T) {
 	t.Parallel()
 	_, writer := stuckPipe(t)
@@ -65,7 +64,7 @@ func TestNobodyReadsStandardError(t *testing.T) {
 	}
 }
 
-// TestReaderOfStandardErrorIsDead: a broken pipe ends neither program.
+// TestBrokenStderrPipe checks that a broken pipe terminates neither program.
 func TestReaderOfStandardErrorIsDead(t *testing.T) {
 	t.Parallel()
 	reader, writer := stuckPipe(t)
@@ -77,8 +76,8 @@ func TestReaderOfStandardErrorIsDead(t *testing.T) {
 	arb.Stop()
 }
 
-// TestStartWithoutLogDir: a host whose logDir does not answer starts, says so,
-// and serves. Here the log is a named pipe, whose opening waits for a reader.
+// TestStartWithoutLogDir checks that a host with an unresponsive logDir starts, reports the problem
+// and serves. The log file is a named pipe, so opening it blocks until there is a reader.
 func TestStartWithoutLogDir(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, "", "")
@@ -88,13 +87,13 @@ func TestStartWithoutLogDir(t *testing.T) {
 	}
 	serving(t, h.Start())
 	if out, err := os.ReadFile(h.Log); err != nil || !strings.Contains(string(out), "logDir disk is unresponsive") {
-		t.Errorf("standard error does not say that logDir is missing: %v\n%s", err, out)
+		t.Errorf("standard error does not report the unresponsive logDir: %v\n%s", err, out)
 	}
 	h.Stop()
 }
 
-// TestExitWithoutStandardError: a program that can't start ends with its exit
-// code, although nobody takes the reason.
+// TestExitWithBlockedStderr checks that a program that cannot start exits with code 1 even if it
+// cannot write the error message.
 func TestExitWithoutStandardError(t *testing.T) {
 	t.Parallel()
 	_, writer := stuckPipe(t)

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestMemberLosesItsView: a host without a replica of the mnode restarts without its
-// cached view, as it does if it is killed just after joining.
+// TestRestartWithoutCachedView restarts a host that has no mnode replica without its cached view.
+// This happens if the host is killed just after joining.
 func TestMemberLosesItsView(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "", "")

@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// TestMaintenance follows docs/operate/maintenance.md, with a second operator on the other
-// host. A yes is waited for, as a busy machine may be out of sync; a no must come at once.
+// TestMaintenance follows docs/operate/maintenance.md, with a second operator on the other host. It
+// waits for a "yes", because a busy machine may be out of sync, but expects a "no" immediately.
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pairWithTable(t, "balance 0")
@@ -37,7 +37,7 @@ func TestMaintenance(t *testing.T) {
 	put(t, c, 0, 10)
 	want(a, "safe nobody", 2, "specify one of 1 (")
 	soon(b, "safe 1", "yes: dnode 1")
-	frozen(t, arb, func() { want(b, "safe 1", 1, "no: do not switch off dnode 1") }) // nobody has missed it yet
+	frozen(t, arb, func() { want(b, "safe 1", 1, "no: do not switch off dnode 1") }) // The cluster has not yet detected that the arbitrator is frozen.
 
 	want(a, "drain 1", 0, "yes: dnode 1", "writes wait up to", "tnode undrain 1")
 	want(b, "safe 2", 1, "dnode 1 has been drained since")
@@ -59,7 +59,7 @@ func TestMaintenance(t *testing.T) {
 	a.Start()
 	want(b, "drain 2", 0, "yes: dnode 2")
 
-	a.End(syscall.SIGKILL) // the wrong one: the drained host takes over
+	a.End(syscall.SIGKILL) // the wrong host is switched off, so the drained one takes over
 	put(t, c, 20, 30)
 	if n := rowsOf(t, c); n != 30 {
 		t.Errorf("got %d rows, want 30", n)

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// move gives a data host another address, with the ports that it has.
+// changeAddress gives a data host another IP address and keeps its ports.
 func move(t *testing.T, p *process, address string) {
 	t.Helper()
 	p.Configure("fqdn "+address, "bind "+address)
@@ -19,7 +19,7 @@ func move(t *testing.T, p *process, address string) {
 	p.HTTP = strings.Replace(p.HTTP, "127.0.0.1", address, 1)
 }
 
-// offline is why SHOW DNODES has a dnode as offline; empty: it has not.
+// offlineReason returns the offline reason of a dnode, or "" if the dnode is not offline.
 func offline(t *testing.T, c *client.Client, dnode string) string {
 	t.Helper()
 	if status, why := reason(t, c, dnode); status == "offline" {
@@ -28,19 +28,18 @@ func offline(t *testing.T, c *client.Client, dnode string) string {
 	return ""
 }
 
-// shownAt waits until SHOW DNODES has the members at these end points: the metadata's
-// master notes a new one when it looks next, within statusInterval.
+// awaitEndPoints waits until SHOW DNODES lists the given end points. The mnode master records a new
+// end point within statusInterval.
 func shownAt(t *testing.T, c *client.Client, endPoints ...string) {
 	t.Helper()
-	await(t, fmt.Sprintf("SHOW DNODES has them at %v", endPoints), func() bool {
+	await(t, fmt.Sprintf("SHOW DNODES lists the end points %v", endPoints), func() bool {
 		rows, err := c.Query(context.Background(), "SHOW DNODES")
 		return err == nil && slices.Equal(column(t, rows, "end_point"), endPoints)
 	})
 }
 
-// TestBothHostsMove: both hosts are renumbered while they are stopped. What each
-// has written down of the other is wrong; the new firstEp and secondEp are all
-// that they can go by.
+// TestBothHostsMove changes the addresses of both hosts while they are stopped. The stored peer
+// addresses are then wrong, so the hosts must find each other through the new firstEp and secondEp.
 func TestBothHostsMove(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pairWithTable(t)
@@ -60,7 +59,7 @@ func TestBothHostsMove(t *testing.T) {
 	put(t, moved, 10, 20)
 	sameDigests(t, moved, a, b, 20)
 
-	// What they have learnt is written down: now either may start alone.
+	// The new addresses are persisted, so firstEp and secondEp are no longer needed.
 	a.End(syscall.SIGKILL)
 	b.End(syscall.SIGKILL)
 	for _, h := range []*process{a, b} {
@@ -73,9 +72,8 @@ func TestBothHostsMove(t *testing.T) {
 	}
 }
 
-// TestBothHostsMoveUnannounced: the same, and nobody has told either of them
-// where the other is now: firstEp and secondEp are the old ones. Only the
-// arbitrator is where it was, and has seen both.
+// TestBothHostsMoveUnannounced is like TestBothHostsMove, but leaves firstEp and secondEp
+// unchanged. The hosts must find each other through the arbitrator, which has not moved.
 func TestBothHostsMoveUnannounced(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pairWithTable(t)
@@ -94,8 +92,8 @@ func TestBothHostsMoveUnannounced(t *testing.T) {
 	shownAt(t, moved, a.Peer, b.Peer, arb.Peer)
 }
 
-// TestOfflineByHint: that a host has died or stands still shows before its
-// reports are missed, with words of its own; and it is ready again when it is (A26).
+// TestGossipDetectsOfflineHost checks that a dead or frozen host is shown as offline before its
+// reports time out, with a distinct reason for each case, and as ready once it recovers (A26).
 func TestOfflineByHint(t *testing.T) {
 	_, a, b, c := pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
@@ -104,21 +102,21 @@ func TestOfflineByHint(t *testing.T) {
 		return a.Says("msg=gossip host=2 state=alive") == 1 && b.Says("msg=gossip host=1 state=alive") == 1
 	})
 	b.End(syscall.SIGKILL)
-	await(t, "the other host says that the process has ended", func() bool {
+	await(t, "the other host reports that the process has exited", func() bool {
 		return offline(t, onA, "2") == "its process has exited"
 	})
 	b.Start()
 	whole(t, c)
 	frozen(t, b, func() {
-		await(t, "the other host says that it does not answer", func() bool {
+		await(t, "the other host reports that it is unreachable", func() bool {
 			return offline(t, onA, "2") == "it is unreachable"
 		})
 	})
 	whole(t, c)
 }
 
-// TestGossipOfTwoKeys: hosts with different keys say so, once, and are a cluster
-// all the same; with the same key they hear each other.
+// TestGossipKeyMismatch checks that hosts with different gossip keys log the mismatch once and
+// still form a cluster. Gossip must work again once the keys are equal.
 func TestGossipOfTwoKeys(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
@@ -132,9 +130,9 @@ func TestGossipOfTwoKeys(t *testing.T) {
 	}
 	const words = "gossip: key mismatch"
 	restart(b, "gossipKey "+key)
-	await(t, "both hosts say that the keys differ", func() bool { return a.Says(words) == 1 && b.Says(words) == 1 })
+	await(t, "both hosts log the key mismatch", func() bool { return a.Says(words) == 1 && b.Says(words) == 1 })
 	restart(a, "gossipKey "+key)
-	await(t, "they hear each other", func() bool {
+	await(t, "gossip works again", func() bool {
 		return a.Says("msg=gossip host=2 state=alive") >= 1 && b.Says("msg=gossip host=1 state=alive") >= 1
 	})
 	for _, h := range []*process{a, b} {

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// awaitCell waits until some row of an answer has all the words in a column.
+// awaitCell waits until the named column of some result row contains all of words.
 func awaitCell(t *testing.T, c *client.Client, statement, name string, words ...string) {
 	t.Helper()
 	programs.AwaitSeen(t, statement+" says "+strings.Join(words, " and "), func() (bool, string) {
@@ -27,8 +27,8 @@ func awaitCell(t *testing.T, c *client.Client, statement, name string, words ...
 	})
 }
 
-// TestOfflineReasons: three mistakes in adding a host are named, each with its remedy. One
-// is another arbitrator in its configuration (A38).
+// TestOfflineReasons checks that three mistakes in adding a host are reported, each with its
+// remedy. One of them is a different arbitrator in the host's configuration (A38).
 func TestOfflineReasons(t *testing.T) {
 	t.Parallel()
 	const typo = "no..where" // malformed, so no name server is asked
@@ -58,11 +58,11 @@ func TestOfflineReasons(t *testing.T) {
 	wipe(t, founder)
 	founder.Configure("firstEp "+a.Peer, "arbitrator "+arb.Peer)
 	founder.Start()
-	await(t, "the advice has let it in", func() bool { return member(t, c, "3") })
+	await(t, "the host joins after following the advice", func() bool { return member(t, c, "3") })
 }
 
-// TestArbitratorOnlyWhenEven: hosts are connected with the arbitrator only while a group has an
-// even number of replicas (A39). SHOW DNODES has a row for it, which follows its state (A40).
+// TestArbitratorOnlyWhenEven checks that hosts connect to the arbitrator only while a group has an
+// even number of replicas (A39), and that its row in SHOW DNODES reflects its state (A40).
 func TestArbitratorOnlyWhenEven(t *testing.T) {
 	t.Parallel()
 	cl := gather(t, 3)
@@ -100,8 +100,9 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 	await(t, "it is ready again", func() bool { return member(t, cl.c, "0") })
 }
 
-// TestTwoOfThreeReturn: after all three hosts were down, two are enough, for the metadata
-// too (A30). The third has missed rows: it gets them by itself, and never answers without them (A29).
+// TestTwoOfThreeReturn checks that after all three hosts were down, two are enough to serve data
+// and metadata (A30). The third host must catch up automatically, and must never answer without the
+// rows that it missed (A29).
 func TestTwoOfThreeReturn(t *testing.T) {
 	t.Parallel()
 	cl := gather(t, 3)

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestOwnHostNeedsNoPassword: whoever may open the data directory speaks to the host on
-// this machine as root without a password, also after it was killed. Anybody else, and
-// whoever asks for another host, needs one.
+// TestLocalSocketNeedsNoPassword checks that a user with access to the data directory can connect
+// to the local host as root without a password, also after the host was killed and restarted.
+// Naming a user, host or port requires a password.
 func TestOwnHostNeedsNoPassword(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
@@ -33,7 +33,7 @@ func TestOwnHostNeedsNoPassword(t *testing.T) {
 		"both are named": {"-c", h.Conf, "-h", "127.0.0.1"},
 	} {
 		if code, out := tool(t, append([]string{"sql", "-s", "SELECT 1"}, args...)...); code == 0 {
-			t.Errorf("%s: let in without a password: %s", what, out)
+			t.Errorf("%s: accepted without a password: %s", what, out)
 		}
 	}
 }

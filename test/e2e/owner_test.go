@@ -11,18 +11,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 )
 
-// TestRootAtOthersDirectory: root starts a host, an arbitrator or a tool by hand in
-// a directory of the service's user. Everything there stays that user's, or the
-// service could not start any more.
+// TestRootPreservesFileOwner runs a host, an arbitrator and a tool as root in directories of the
+// service user. All files must still belong to that user, or the service could no longer start.
 func TestRootAtOthersDirectory(t *testing.T) {
 	t.Parallel()
 	if os.Getuid() != 0 {
-		t.Skip("this is about root")
+		t.Skip("requires root")
 	}
-	const service = 54321 // no account has it
+	const service = 54321 // no account has this UID
 	give := func(p *process) {
 		t.Helper()
-		if err := os.Chmod(filepath.Dir(p.Dir), 0o755); err != nil { //nolint:gosec // the service must get there
+		if err := os.Chmod(filepath.Dir(p.Dir), 0o755); err != nil { //nolint:gosec // the service user must be able to traverse it
 			t.Fatal(err)
 		}
 		for _, name := range []string{"data", "log"} {
@@ -57,11 +56,11 @@ func TestRootAtOthersDirectory(t *testing.T) {
 			}
 		}
 		if files < 4 {
-			t.Errorf("after %s there are %d files: nothing was looked at", after, files)
+			t.Errorf("after %s there are only %d files, too few to check", after, files)
 		}
 	}
 
-	key := filepath.Join(t.TempDir(), "key") // root's alone, as for a service that gets it from systemd
+	key := filepath.Join(t.TempDir(), "key") // readable only by root, like a systemd credential
 	if err := keyfile.Make(key); err != nil {
 		t.Fatal(err)
 	}

@@ -10,9 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// TestPairSurvivesEachOfThree kills each of the three processes in turn. After
-// each death statements go on, and at the end both hosts hold the same, and all
-// of what was acknowledged.
+// TestPairSurvivesEachOfThree kills each of the three processes in turn. Statements must keep
+// succeeding, and at the end both hosts must have identical data with all acknowledged rows.
 func TestPairSurvivesEachOfThree(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pair(t)
@@ -49,8 +48,8 @@ func TestPairSurvivesEachOfThree(t *testing.T) {
 	sameDigests(t, c, a, b, uint64(3*written))
 }
 
-// TestAnyHostTakesAnyStatement: what one host was told the other shows, and a
-// statement for the one that does not lead is carried to the one that does.
+// TestAnyHostTakesAnyStatement checks that a change made through one host is visible on the other,
+// and that a follower forwards statements to the leader.
 func TestAnyHostTakesAnyStatement(t *testing.T) {
 	t.Parallel()
 	_, a, b, _ := pair(t)
@@ -72,7 +71,8 @@ func TestAnyHostTakesAnyStatement(t *testing.T) {
 	})
 }
 
-// TestStopHandsOver: a host that is told to stop gives its groups away first.
+// TestStopTransfersLeadership checks that a host transfers the leadership of its groups before it
+// exits on SIGTERM.
 func TestStopHandsOver(t *testing.T) {
 	_, a, b, _ := pairWithTable(t)
 	if code := a.End(syscall.SIGTERM); code != 0 {
@@ -85,30 +85,30 @@ func TestStopHandsOver(t *testing.T) {
 	query(t, onB, "INSERT INTO d.t VALUES (NOW, 1)")
 }
 
-// TestNoQuorum: a host that is alone, without the arbitrator, takes nothing and
-// still says what it knows.
+// TestNoQuorum checks that a host without its peer and the arbitrator rejects writes but still
+// answers SHOW statements.
 func TestNoQuorum(t *testing.T) {
 	t.Parallel()
 	arb, a, b, _ := pairWithTable(t)
 	arb.End(syscall.SIGKILL)
 	b.End(syscall.SIGKILL)
 	onA := dial(t, a)
-	await(t, "the host knows that it leads nothing", func() bool {
+	await(t, "the host reports that the cluster is unavailable", func() bool {
 		return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0")
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), 1_000_000_000)
 	defer cancel()
 	if _, err := onA.Exec(ctx, "INSERT INTO d.t VALUES (1700000000000, 1)"); err == nil {
-		t.Fatal("a host without a quorum took a row")
+		t.Fatal("a host without a quorum accepted a row")
 	}
 	if got := column(t, query(t, onA, "SHOW DNODES"), "id"); !slices.Equal(got, []string{"1", "2", "0"}) {
 		t.Errorf("SHOW DNODES lists %v", got)
 	}
-	// The statement whose client has gone is never run later.
+	// A statement whose client has disconnected must not be run later.
 	arb.Start()
 	b.Start()
 	whole(t, dial(t, a, b))
 	if n, _ := query(t, onA, "SELECT COUNT(*) FROM d.t").Int(0, 0); n != 0 {
-		t.Errorf("the row of a client that had gone was stored")
+		t.Errorf("the row of a disconnected client was stored")
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestRowsInParts: a row comes column by column, by turns through the master and the other
-// host. Either host has all of it when the other one dies.
+// TestPartialRowUpdates writes a row a few columns at a time, alternating between the master and
+// the other host. Either host must have the complete row when the other one dies.
 func TestRowsInParts(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)

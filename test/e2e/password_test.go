@@ -9,16 +9,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// letsIn reports whether a host takes a password of root.
+// acceptsRootPassword reports whether a host accepts password for root.
 func letsIn(t *testing.T, h *process, password string) bool {
 	t.Helper()
 	_, err := as(t, h, "root", password).Query(context.Background(), "SELECT 1")
 	return err == nil
 }
 
-// TestLostPassword: nobody knows the password of root any more. Whoever may read the
-// data directory of a host that runs gives the cluster a new one; without a master
-// the tool says whom the cluster waits for. It runs alone: its statements have three seconds.
+// TestLostPassword checks that a user who can read the data directory of a running host can reset
+// the password of root. Without a master, the tool must name the host that the cluster is waiting
+// for. The test is not parallel, because its statements time out after three seconds.
 func TestLostPassword(t *testing.T) {
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()
@@ -26,20 +26,20 @@ func TestLostPassword(t *testing.T) {
 	c := joined(t, a, b)
 	query(t, c, "ALTER USER root PASS 'forgotten'")
 	if letsIn(t, a, "taosdata") {
-		t.Fatal("the first password is still good")
+		t.Fatal("the default password is still accepted")
 	}
 
 	if code, out := programs.Run(t, "a better one\n", "tnode", "password", "-c", b.Conf); code != 0 {
 		t.Fatalf("code %d, %s", code, out)
 	}
 	for _, h := range []*process{a, b} {
-		await(t, "the new password is good everywhere", func() bool { return letsIn(t, h, "a better one") })
+		await(t, "every host accepts the new password", func() bool { return letsIn(t, h, "a better one") })
 		if letsIn(t, h, "forgotten") {
-			t.Errorf("%s takes the old password", h.HTTP)
+			t.Errorf("%s accepts the old password", h.HTTP)
 		}
 	}
 	if b.Says("ALTER USER root PASS") == 0 || b.Says("a better one") > 0 {
-		t.Error("the log is to say that a password was set, and not which")
+		t.Error("the log must record the password change, but not the password")
 	}
 	for _, wrong := range []struct{ input, user, want string }{
 		{"7 bytes\n", "root", "password of 7 bytes"},

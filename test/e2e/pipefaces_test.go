@@ -16,7 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// TestFacesOfPipes joins a single host and a pair. Of the pair it asks the host that leads nothing.
+// TestPipeStatusAndMetrics connects a single host and a pair with pipes, and checks SHOW
+// statements, status and metrics. In the pair it queries the host that leads no group.
 func TestFacesOfPipes(t *testing.T) {
 	t.Parallel()
 	const secret = "known to the pipe alone"
@@ -49,7 +50,7 @@ func TestFacesOfPipes(t *testing.T) {
 
 	query(t, atPair, "INSERT INTO d.t VALUES (NOW + 1m, 1)")
 	await(t, "the row is counted", func() bool { return only(t, atPair, "SHOW REPLICATION METRICS LAST 1h", "stored_rows", "1") })
-	programs.AwaitSeen(t, "status and metrics have it", func() (bool, string) {
+	programs.AwaitSeen(t, "status and metrics show the pipe", func() (bool, string) {
 		seen := pipeFaces(t, one)
 		shown.WriteString(seen)
 		return strings.Contains(seen, `tnode_pipe_rows_total{pipe="ab",outcome="stored"} 1`) && strings.Contains(seen, `"RUNNING"`), seen
@@ -64,7 +65,7 @@ func TestFacesOfPipes(t *testing.T) {
 	query(t, atOne, "INSERT INTO d.t VALUES (NOW + 2m, 4712)")
 	shows(atPair, "SELECT n FROM d.t", "4712")
 	if one.Says(secret)+a.Says(secret)+b.Says(secret) > 0 || strings.Contains(shown.String(), secret) {
-		t.Error("a log or an answer has the password")
+		t.Error("a log or a result contains the password")
 	}
 }
 
@@ -86,7 +87,7 @@ func noFileContains(t *testing.T, dir, text string) {
 	}
 }
 
-// pipeFaces is what tnode status --json and /metrics of a host say.
+// statusAndMetrics returns the output of tnode status --json and of /metrics for a host.
 func pipeFaces(t *testing.T, p *process) string {
 	t.Helper()
 	response, err := http.Get("http://" + p.HTTP + "/metrics")

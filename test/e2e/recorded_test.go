@@ -14,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// A recording is an archive of what one version has left when all three machines were killed:
-// their data directories, a backup, and the rows as that version showed them.
+// A recording is an archive of the state that one version left after all three processes were
+// killed: their data directories, a backup, and the rows as that version returned them.
 
 var recording = flag.String("record", "", "record the directories of a cluster of this version, in testdata/NAME.tar.gz")
 
@@ -26,13 +26,13 @@ func system(t *testing.T, name string, args ...string) {
 	}
 }
 
-// TestRecordedClusters: this version starts on the directories of every recorded one, and
-// restores its backup.
+// TestRecordedClusters checks that this version starts on the data directories of every recording
+// and can restore its backup.
 func TestRecordedClusters(t *testing.T) {
 	t.Parallel()
-	archives, _ := filepath.Glob("testdata/*.tar.gz") // the pattern is good
+	archives, _ := filepath.Glob("testdata/*.tar.gz") // the pattern is valid
 	if len(archives) == 0 {
-		t.Fatal("the recordings are gone")
+		t.Fatal("no recordings in testdata")
 	}
 	for _, archive := range archives {
 		t.Run(filepath.Base(archive), func(t *testing.T) { readRecording(t, archive) })
@@ -95,8 +95,8 @@ func readRecording(t *testing.T, archive string) {
 	query(t, c, "INSERT INTO d.p0 VALUES (NOW, 1, 'today')")
 }
 
-// pairApart is a pair on an address that no other test has: whenever its hosts are started
-// again, they dial where they last saw each other.
+// startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
+// started from a recording dial the recorded peer addresses.
 func pairApart(t *testing.T) (arb, a, b *process, c *client.Client) {
 	const address = "127.16.6.1"
 	move := strings.NewReplacer("127.0.0.1", address).Replace
@@ -112,14 +112,14 @@ func pairApart(t *testing.T) (arb, a, b *process, c *client.Client) {
 	return arb, a, b, joined(t, a, b)
 }
 
-// TestRecordCluster makes a recording, and replaces none.
+// TestRecordCluster creates a recording. It never overwrites an existing one.
 func TestRecordCluster(t *testing.T) {
 	archive := filepath.Join("testdata", *recording+".tar.gz")
 	if *recording == "" {
 		t.Skip("-record NAME makes a recording")
 	}
 	if _, err := os.Stat(archive); err == nil {
-		t.Fatalf("%s is a promise, and stays as it is", archive)
+		t.Fatalf("%s exists; recordings guarantee compatibility and must not change", archive)
 	}
 	arb, a, b, c := pairApart(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 36500")
@@ -138,7 +138,7 @@ func TestRecordCluster(t *testing.T) {
 		}
 	}
 	insert(0)
-	for _, p := range []*process{b, a} { // so far the rows are in the store's files, the next ones in the log
+	for _, p := range []*process{b, a} { // The restarts flush the rows so far to the store's files. Later rows stay in the WAL.
 		whole(t, c)
 		p.Stop()
 		serving(t, p.Start())
@@ -155,7 +155,7 @@ func TestRecordCluster(t *testing.T) {
 	for _, p := range machines {
 		p.End(syscall.SIGKILL)
 	}
-	for name, p := range machines { // logs are mostly zeros
+	for name, p := range machines { // WAL files are mostly zeros
 		system(t, "cp", "-a", "--sparse=always", filepath.Join(p.Dir, "data"), filepath.Join(dir, name))
 	}
 	system(t, "tar", "--sparse", "--numeric-owner", "-czf", archive, "-C", dir, ".")

@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// refuses reports whether a host takes no row within a short while.
+// rejectsWrites reports whether an INSERT on a host fails or takes more than three seconds.
 func refuses(t *testing.T, h *process) bool {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -27,7 +27,7 @@ func refuses(t *testing.T, h *process) bool {
 	return err != nil
 }
 
-// rowsByOrigin is how many rows each origin has written, the fewest first.
+// rowsByOrigin returns the number of rows that each origin has written, in ascending order.
 func rowsByOrigin(t *testing.T, h *process) []int {
 	t.Helper()
 	out, err := exec.Command(programs.Path("tnode"), "backup", "-h", h.HTTP, "-").Output()
@@ -55,10 +55,10 @@ func rowsByOrigin(t *testing.T, h *process) []int {
 	}
 }
 
-// TestTwoOfThreeLost: one host goes on with the arbitrator while the other is
-// away, and is then lost for good. The other one does not serve by itself; an
-// operator is told how much is lost, and lets it go on alone (R35). The lost one
-// was not lost: it gets no vote and is refused, in words. It comes back empty.
+// TestTwoOfThreeLost lets one host continue with the arbitrator while the other is offline, and
+// then loses the first host. The survivor must not serve on its own. tnode recover reports how much
+// is lost and lets it continue alone (R35). When the lost host reappears, it gets no vote and is
+// rejected with an explanation. It then rejoins with an empty directory.
 func TestTwoOfThreeLost(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := pair(t)
@@ -66,13 +66,15 @@ func TestTwoOfThreeLost(t *testing.T) {
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	whole(t, c)
 	put(t, c, 0, 10)
-	quiet(t, c) // within a second of its first write a vgroup notes the time, in an entry that is not to be counted
+	// Within a second of its first write, a vgroup records the time in an entry. That entry must
+	// not be among the lost ones that are counted below.
+	quiet(t, c)
 	b.End(syscall.SIGKILL)
 	put(t, dial(t, a), 10, 17)
 	a.End(syscall.SIGKILL)
 	b.Start()
 	if !refuses(t, b) {
-		t.Fatal("a host that lacks acknowledged rows takes more")
+		t.Fatal("a host that lacks acknowledged rows accepts writes")
 	}
 
 	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "in use by another process") {
@@ -80,7 +82,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 	}
 	b.End(syscall.SIGKILL)
 	if code, out := tool(t, "recover", "-c", b.Conf); code != 1 || !strings.Contains(out, "not confirmed") || !strings.Contains(out, "7 entries") {
-		t.Fatalf("without consent: code %d, %s", code, out)
+		t.Fatalf("without confirmation: code %d, %s", code, out)
 	}
 	arb.End(syscall.SIGKILL)
 	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 3 || !strings.Contains(out, "--arbitrator-is-lost") {
@@ -95,7 +97,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 
 	b.Start()
 	cb := dial(t, b)
-	await(t, "the survivor takes rows", func() bool {
+	await(t, "the survivor accepts writes", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := cb.Query(ctx, "INSERT INTO d.t VALUES (1700000001000, 1)")
@@ -105,18 +107,18 @@ func TestTwoOfThreeLost(t *testing.T) {
 		t.Errorf("the survivor has %d rows, want the 10 that it had and a new one", n)
 	}
 
-	a.Start() // it was only cut off
-	await(t, "the other one is refused in words", func() bool {
+	a.Start() // the host was only partitioned, not lost
+	await(t, "the other host is rejected with an explanation", func() bool {
 		return !refuses(t, b) && refuses(t, a) && a.Says("given up by tnode recover on "+b.Peer) > 0
 	})
 	a.End(syscall.SIGKILL)
 	wipe(t, a)
-	a.Configure("secondEp " + b.Peer) // whom to join only its operator says
+	a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
 	query(t, cb, "RESTORE DNODE 1")
 	a.Start()
 	whole(t, cb)
 	put(t, dial(t, a), 20, 25)
-	b.End(syscall.SIGKILL) // so the arbitrator votes again
+	b.End(syscall.SIGKILL) // the failover proves that the arbitrator votes again
 	await(t, "the restored host takes over", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -130,7 +132,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 		t.Errorf("rows by origin: %v, want 8 of both hosts since the recovery, and 10 before", got)
 	}
 
-	a.End(syscall.SIGKILL) // both are down again: either may go on, not the one of before, and not both
+	a.End(syscall.SIGKILL) // Both hosts are down again. Either may recover, not just the earlier survivor, but not both.
 	if code, out := tool(t, "recover", "-c", a.Conf, "--yes-i-accept-the-loss"); code != 0 {
 		t.Fatalf("the restored host outlives the survivor: code %d, %s", code, out)
 	}
@@ -139,7 +141,8 @@ func TestTwoOfThreeLost(t *testing.T) {
 	}
 }
 
-// TestRecoverRefuses: who may not be given up, and what can't go on.
+// TestRecoverRefuses checks that tnode recover fails if the other host is reachable, if the host
+// was never in a cluster, or if there is no configuration.
 func TestRecoverRefuses(t *testing.T) {
 	takesLong(t)
 	_, a, b, _ := pair(t)
@@ -149,15 +152,15 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 	fresh := newHost(t, a.Peer, "")
 	if code, out := tool(t, "recover", "-c", fresh.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "never been in a cluster") {
-		t.Errorf("on a host that is nobody: code %d, %s", code, out)
+		t.Errorf("on a host that never joined a cluster: code %d, %s", code, out)
 	}
 	if code, _ := tool(t, "recover", "-c", filepath.Join(t.TempDir(), "none")); code != 2 {
 		t.Errorf("without a configuration: code %d, want 2", code)
 	}
 }
 
-// TestDefinitionsAfterRecover: the alignment of super tables that follows a recovery ends
-// by itself, and the statements that waited for it reach every vgroup.
+// TestDefinitionsAfterRecover checks that the alignment of super tables after a recovery completes
+// automatically, and that the statements that waited for it reach every vgroup.
 func TestDefinitionsAfterRecover(t *testing.T) {
 	t.Parallel()
 	_, lost, h, c := pair(t)

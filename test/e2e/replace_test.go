@@ -15,10 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// long also runs what takes more than a few seconds: "make replace" does.
-var long = flag.Bool("long", false, "run the long forms of the tests of replacing")
+// long enables the tests that take more than a few seconds. "make replace" sets it.
+var long = flag.Bool("long", false, "run the long tests")
 
-// takesLong skips a test that "make test" has no time for.
+// takesLong skips the test unless -long is set, and otherwise marks it as parallel.
 func takesLong(t *testing.T) {
 	t.Helper()
 	if !*long {
@@ -27,9 +27,9 @@ func takesLong(t *testing.T) {
 	t.Parallel()
 }
 
-// TestRestoreDnode: the directory of a host is gone, of the first one and, in
-// the long form, before that of the second. Each comes back empty, says what to type, and is a full member
-// again, alone able to serve what was acknowledged before and meanwhile.
+// TestRestoreDnode wipes the data directory of the first host and, with -long, that of the second
+// host before it. Each host restarts empty, logs the RESTORE DNODE statement and becomes a full
+// member again. It must then serve alone all rows acknowledged before and during its absence.
 func TestRestoreDnode(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pairWithTable(t)
@@ -47,12 +47,12 @@ func TestRestoreDnode(t *testing.T) {
 		x.host.End(syscall.SIGKILL)
 		wipe(t, x.host)
 		if x.host == a {
-			a.Configure("secondEp " + b.Peer) // whom the first host is to join only its operator says
+			a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
 		}
 		x.host.Start()
 		onOther := dial(t, x.other)
-		await(t, "the host says what to type", func() bool { return x.host.Says("RESTORE DNODE "+x.dnode+" on "+x.other.Peer) > 0 })
-		await(t, "SHOW DNODES says it", func() bool {
+		await(t, "the host logs the RESTORE DNODE statement", func() bool { return x.host.Says("RESTORE DNODE "+x.dnode+" on "+x.other.Peer) > 0 })
+		await(t, "SHOW DNODES reports the new directory", func() bool {
 			status, why := reason(t, onOther, x.dnode)
 			return status == "offline" && strings.HasPrefix(why, "new directory: ")
 		})
@@ -79,8 +79,8 @@ func TestRestoreDnode(t *testing.T) {
 	}
 }
 
-// TestArbitratorReplaced: another arbitrator takes over by a statement, an
-// emptied one by itself, and one by the configuration of both hosts.
+// TestArbitratorReplaced replaces the arbitrator in three ways: with ALTER CLUSTER ARBITRATOR,
+// automatically after its directory is wiped, and by changing the configuration of both hosts.
 func TestArbitratorReplaced(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := pairWithTable(t)
@@ -105,7 +105,7 @@ func TestArbitratorReplaced(t *testing.T) {
 	quiet(t, c)
 	await(t, "the first one keeps nothing", votes(arb, 0))
 	arb.End(syscall.SIGTERM)
-	serves := func(rows int) { // with the other host down, then up again
+	serves := func(rows int) { // writes with the other host down, then restarts it
 		t.Helper()
 		b.End(syscall.SIGKILL)
 		put(t, dial(t, a), rows, rows+5)
@@ -117,7 +117,7 @@ func TestArbitratorReplaced(t *testing.T) {
 	second.End(syscall.SIGKILL)
 	wipe(t, second)
 	second.Start()
-	await(t, "the emptied one is enrolled anew", votes(second, 3))
+	await(t, "the wiped arbitrator is enrolled again", votes(second, 3))
 	quiet(t, c)
 	serves(10)
 
@@ -134,9 +134,8 @@ func TestArbitratorReplaced(t *testing.T) {
 	sameDigests(t, c, a, b, 20)
 }
 
-// TestReplicaCount: a third host takes part, and a database goes from two
-// replicas to three and back, to one, and to two again; a host is dropped, with
-// its replicas moved away.
+// TestReplicaCount adds a third host and changes a database from two replicas to three, two, one
+// and two again. It then drops a host, whose replicas must move away.
 func TestReplicaCount(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := pairWithTable(t, shortPauses...)
@@ -174,8 +173,8 @@ func TestReplicaCount(t *testing.T) {
 	}
 }
 
-// TestRestoreAnOldCopy: the directory of a host was put back from an old copy.
-// It is refused until the host comes back empty and is restored (R42).
+// TestRestoreDnodeWithStaleDirectory reverts the data directory of a host to an old copy. The host
+// is rejected until it restarts empty and is restored (R42).
 func TestRestoreAnOldCopy(t *testing.T) {
 	takesLong(t)
 	_, a, b, c := pairWithTable(t)
@@ -190,7 +189,7 @@ func TestRestoreAnOldCopy(t *testing.T) {
 	saysOldCopy(t, b, "")
 	onA := dial(t, a)
 	put(t, onA, 10, 20)
-	query(t, onA, "RESTORE DNODE 2") // typed first, as the words say
+	query(t, onA, "RESTORE DNODE 2") // run first, as the error message advises
 	b.End(syscall.SIGTERM)
 	wipe(t, b)
 	b.Start()
@@ -199,8 +198,8 @@ func TestRestoreAnOldCopy(t *testing.T) {
 	sameDigests(t, c, a, b, 20)
 }
 
-// TestRestoreWithDeaths: whichever box is killed while a host is being restored,
-// the restoring ends, and nothing is lost.
+// TestRestoreWithCrashes kills each process in turn while a host is being restored. The restore
+// must complete and lose nothing.
 func TestRestoreWithDeaths(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := pair(t)
@@ -216,7 +215,7 @@ func TestRestoreWithDeaths(t *testing.T) {
 		b.Start()
 		onA := dial(t, a)
 		query(t, onA, "RESTORE DNODE 2")
-		await(t, "the host is let in", func() bool { return strings.Contains(transactions(t, onA), "replica") || member(t, onA, "2") })
+		await(t, "the host is admitted", func() bool { return strings.Contains(transactions(t, onA), "replica") || member(t, onA, "2") })
 		victim.End(syscall.SIGKILL)
 		victim.Start()
 		whole(t, c)
@@ -225,7 +224,7 @@ func TestRestoreWithDeaths(t *testing.T) {
 	}
 }
 
-// transactions is SHOW TRANSACTIONS as one text.
+// transactions returns the operations in SHOW TRANSACTIONS as one string.
 func transactions(t *testing.T, c *client.Client) string {
 	t.Helper()
 	rows, err := c.Query(context.Background(), "SHOW TRANSACTIONS")
@@ -241,9 +240,8 @@ func member(t *testing.T, c *client.Client, dnode string) bool {
 	return status == "ready"
 }
 
-// TestOfflineThreshold: a host that stays away is removed when its replicas have
-// another place (A27), and is not when they have none. A removed one does not
-// come back by itself (A28).
+// TestOfflineThreshold checks that a host that stays offline is removed only if its replicas can
+// move elsewhere (A27), and that a removed host does not rejoin automatically (A28).
 func TestOfflineThreshold(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := pairWithTable(t, "offlineThreshold 5s")
@@ -274,12 +272,12 @@ func TestOfflineThreshold(t *testing.T) {
 		awaitCell(t, dial(t, h), "SHOW ALARMS", "code", "HOST_REMOVED")
 	}
 	third.Start()
-	await(t, "it is told why it was dropped", func() bool { return third.Says("offline for longer than offlineThreshold") > 0 })
+	await(t, "it logs why it was dropped", func() bool { return third.Says("offline for longer than offlineThreshold") > 0 })
 	if member(t, c, "3") {
-		t.Error("a removed host came back by itself")
+		t.Error("a removed host rejoined automatically")
 	}
 	await(t, "it raises an alarm about itself", func() bool { return third.Says("code=HOST_REMOVED") > 0 })
-	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too soon
+	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too early: the directory has not been wiped
 	awaitCell(t, c, "SHOW DNODES", "offline reason", "the data directory of a dropped dnode")
 	awaitCell(t, c, "SHOW ALARMS", "next_step", "move the contents of its dataDir aside and start it")
 	if third.Says("code=NO_MASTER") > 0 {
@@ -288,14 +286,13 @@ func TestOfflineThreshold(t *testing.T) {
 	third.End(syscall.SIGKILL)
 	wipe(t, third)
 	third.Start()
-	await(t, "it is in again, and the alarm ends", func() bool {
+	await(t, "it has rejoined and the alarm is cleared", func() bool {
 		return member(t, c, "4") && !strings.Contains(raised(t, c), "HOST_REMOVED")
 	})
 }
 
-// TestArbitratorWipedWithAHostDown: the arbitrator lost its directory while a
-// host is down. The other one can't commit alone, says so, and goes on as soon
-// as the host is back (R41).
+// TestArbitratorWipedWithAHostDown wipes the arbitrator's directory while a host is down. The other
+// host cannot commit alone and raises alarms. It resumes as soon as the host is back (R41).
 func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := pairWithTable(t)
@@ -308,8 +305,8 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	arb.Start()
-	await(t, "nothing is led", func() bool { return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
-	await(t, "alarms say that the arbitrator was emptied, and who is waited for", func() bool {
+	await(t, "no group has a leader", func() bool { return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
+	await(t, "alarms report the wiped arbitrator and name the missing host", func() bool {
 		rows, err := onA.Query(context.Background(), "SHOW ALARMS")
 		if err != nil {
 			return false
@@ -320,7 +317,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 			!slices.Contains(codes, "CUT_OFF") && !slices.Contains(codes, "ARBITRATOR_UNREACHABLE")
 	})
 
-	// Its true directory is found: that is enough.
+	// Restoring the arbitrator's original directory is enough to resume.
 	arb.End(syscall.SIGKILL)
 	wipe(t, arb)
 	if err := os.Rename(away, data); err != nil {
@@ -332,18 +329,18 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	arb.End(syscall.SIGKILL)
 	wipe(t, arb)
 	arb.Start()
-	await(t, "nothing is led again", func() bool { return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
+	await(t, "again no group has a leader", func() bool { return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
 	b.Start()
 	whole(t, c)
 	quiet(t, c)
 	put(t, c, 10, 15)
 	sameDigests(t, c, a, b, 15)
 	b.End(syscall.SIGKILL)
-	put(t, onA, 15, 20) // with the new directory of the arbitrator
+	put(t, onA, 15, 20) // needs the arbitrator's new directory
 }
 
-// TestRestoreFromACopy: the log begins after what the new replicas need, so that
-// the restored host gets copies first.
+// TestRestoreFromSnapshot restores a host after the WAL has been compacted, so that its new
+// replicas need snapshots.
 func TestRestoreFromACopy(t *testing.T) {
 	takesLong(t)
 	_, a, b, c := forgetful(t)
@@ -357,7 +354,7 @@ func TestRestoreFromACopy(t *testing.T) {
 	load.outrun(t)
 	b.Start()
 	query(t, onA, "RESTORE DNODE 2")
-	await(t, "the copy is installed", func() bool { return b.Says("snapshot installed") > 0 })
+	await(t, "the snapshot is installed", func() bool { return b.Says("snapshot installed") > 0 })
 	load.write(t)
 	whole(t, c)
 	quiet(t, c)

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// fails runs a tool that must end with exit code 1 and these words.
+// checkTnodeFails runs tnode and expects exit code 1 and output that contains words.
 func fails(t *testing.T, words string, args ...string) {
 	t.Helper()
 	if code, out := tool(t, args...); code != 1 || !strings.Contains(out, words) {
@@ -17,7 +17,7 @@ func fails(t *testing.T, words string, args ...string) {
 	}
 }
 
-// damage changes a byte of a file, under all names that it has.
+// corruptFile flips a bit of a file in place, so that all its hard links are affected.
 func damage(t *testing.T, name string) {
 	t.Helper()
 	b, err := os.ReadFile(name)
@@ -30,8 +30,8 @@ func damage(t *testing.T, name string) {
 	}
 }
 
-// TestRestoreDoesWhatItSays: a restore writes where it was told to, or nowhere, and what it
-// reports is so.
+// TestRestoreTargetsAndReports checks that a restore writes only to the requested database, changes
+// nothing if it is rejected, and reports accurate counts.
 func TestRestoreDoesWhatItSays(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
@@ -64,7 +64,7 @@ func TestRestoreDoesWhatItSays(t *testing.T) {
 		query(t, c, "CREATE DATABASE brief VGROUPS 1 KEEP 10")
 		out := must(t, restore("-d", "a", "--as", "brief", "--merge")...)
 		if !strings.Contains(out, "Restored: 1 row of 1 table.") || !strings.Contains(out, "2 rows are older than KEEP") {
-			t.Errorf("one of three rows came back: %s", out)
+			t.Errorf("want one of three rows reported as restored: %s", out)
 		}
 	})
 	t.Run("a refusal changes nothing", func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestRestoreDoesWhatItSays(t *testing.T) {
 		fails(t, "select one with --database", restore("--as", "either")...)
 		fails(t, "no database typo", restore("-d", "a", "-d", "typo")...)
 		if exists("a") || exists("either") {
-			t.Error("a database was made")
+			t.Error("a database was created")
 		}
 	})
 	t.Run("another database is damaged", func(t *testing.T) {
@@ -154,7 +154,8 @@ func TestRestoreTimeRange(t *testing.T) {
 	}
 }
 
-// TestRestoreUsers checks who gets password hashes, and that only missing users are restored.
+// TestRestoreUsers checks which backups contain password hashes, and that only missing users are
+// restored.
 func TestRestoreUsers(t *testing.T) {
 	t.Parallel()
 	h, c := threeDays(t)
@@ -190,7 +191,8 @@ func TestRestoreUsers(t *testing.T) {
 	fails(t, "denied", as("reader", "second-Secret-1", "sql", "-s", "SELECT * FROM d.p1")...)
 }
 
-// A restore that stops must not advise --merge in place of --overwrite, which would keep the live values.
+// A failed restore must not advise --merge in place of --overwrite, because --merge would keep the
+// live values.
 func TestAdviceAfterFailedOverwrite(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "", "").Start()

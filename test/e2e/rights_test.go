@@ -21,8 +21,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// request is a row of the table of the clients' port: what is asked, and whether each
-// kind of account gets it.
+// accessRule is a row of the access table for the client port. It holds a statement or HTTP
+// request, and whether each kind of account is allowed to send it.
 type request struct {
 	ask string
 	may []bool
@@ -30,7 +30,7 @@ type request struct {
 
 var requestRow = regexp.MustCompile("(?m)^\\| `([^`]+)`[^|]*((?:\\| (?:yes|no) )+)\\|$")
 
-// requests reads the table in docs/operate/security.md.
+// readAccessRules reads the table in docs/operate/security.md.
 func requests(t *testing.T) []request {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/operate/security.md")
@@ -48,8 +48,8 @@ func requests(t *testing.T) []request {
 	return list
 }
 
-// TestWhoMayDoWhat holds every row of the manual's table: each kind of account asks
-// everything, root last, as it gets it.
+// TestAccessControlTable verifies every row of the table in the manual. Each kind of account sends
+// every request. Root goes last, because its requests all take effect.
 func TestWhoMayDoWhat(t *testing.T) {
 	t.Parallel()
 	h, root := single(t)
@@ -71,7 +71,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 		method, path, body := asRequest(d.ask)
 		status, answer, err := ask(h, method, path, "", "", body)
 		if err != nil || status != http.StatusUnauthorized && !strings.Contains(answer, "cannot authenticate the pipe's account") {
-			t.Errorf("a stranger, %s: got %d %s, %v; want a refusal of the login", d.ask, status, answer, err)
+			t.Errorf("unauthenticated, %s: got %d %s, %v; want an authentication error", d.ask, status, answer, err)
 		}
 	}
 	for i, user := range []string{"nobody", "reader", "writer", "root"} {
@@ -97,18 +97,18 @@ func TestWhoMayDoWhat(t *testing.T) {
 		}
 		resp.Body.Close()
 		if challenged := resp.Header.Get("WWW-Authenticate") != ""; resp.StatusCode != want || challenged != (want == 401) {
-			t.Errorf("nobody at %s gets status %d, asked for a password: %v; want %d", path, resp.StatusCode, challenged, want)
+			t.Errorf("unauthenticated request to %s: got status %d, asked for a password: %v; want %d", path, resp.StatusCode, challenged, want)
 		}
 	}
 	if status, _, err := ask(h, http.MethodGet, "/rest/login/root/wrong", "", "", ""); err != nil || status != http.StatusUnauthorized {
 		t.Errorf("a login with a wrong password gets status %d, %v", status, err)
 	}
 	if h.Says(`from=127.0.0.1 statement="DROP DATABASE plant"`) == 0 || h.Says("something else") > 0 {
-		t.Error("the log is to say who has dropped the database, and no password")
+		t.Error("the log must record the user that dropped the database, and no password")
 	}
 }
 
-// denies reports whether a host refuses what an account asks for want of a right.
+// isDenied reports whether a host rejects an account's request for lack of a privilege.
 func denies(t *testing.T, h *process, user, password, statement string) bool {
 	t.Helper()
 	method, path, body := asRequest(statement)
@@ -117,12 +117,12 @@ func denies(t *testing.T, h *process, user, password, statement string) bool {
 		t.Fatal(err)
 	}
 	if strings.Contains(answer, "Authentication failure") {
-		t.Fatalf("%s is not let in: %s", user, answer)
+		t.Fatalf("%s cannot log in: %s", user, answer)
 	}
 	return status == http.StatusForbidden || strings.Contains(answer, "Permission denied: user "+user)
 }
 
-// bodies are those that a path needs before it checks rights.
+// requestBodies holds the bodies for paths that parse the body before they check privileges.
 var bodies = map[string]string{
 	"/api/v1/backup/done":  "plant",
 	"/api/v1/restore-user": `{"name":"restored"}`,
@@ -131,7 +131,7 @@ var bodies = map[string]string{
 	"/pipe/v1/users":       `{}`,
 }
 
-// asRequest converts the first cell of a row.
+// asRequest converts the first cell of a table row to an HTTP request.
 func asRequest(cell string) (method, path, body string) {
 	method, path, _ = strings.Cut(cell, " ")
 	if !strings.HasPrefix(path, "/") {
@@ -143,7 +143,7 @@ func asRequest(cell string) (method, path, body string) {
 	return method, path, body
 }
 
-// checkComplete fails if the host has a path, or the language a statement, that has no row.
+// checkComplete fails if an HTTP path or a type of SQL statement has no row in the table.
 func checkComplete(t *testing.T, h *process, table []request) {
 	t.Helper()
 	_, answer, err := ask(h, http.MethodGet, "/no-such-path", "", "", "")
@@ -151,7 +151,8 @@ func checkComplete(t *testing.T, h *process, table []request) {
 	if err != nil || !listed {
 		t.Fatalf("no list of paths in %q: %v", answer, err)
 	}
-	// These need no account, or stand for all statements. TestWhoMayDoWhat tries them apart from the table.
+	// These paths need no account, or stand for all statements. TestAccessControlTable checks them
+	// separately from the table.
 	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/rest/login/": true, "/rest/sql": true}
 	routes := strings.Fields(paths)
 	for _, d := range table {
@@ -198,7 +199,7 @@ func statementTypes(t *testing.T) (names []string) {
 	return names
 }
 
-// as is a client of one host with another account.
+// dialAs returns a client of one host that logs in as user.
 func as(t *testing.T, h *process, user, password string) *client.Client {
 	t.Helper()
 	config := client.DefaultConfig()
@@ -206,8 +207,8 @@ func as(t *testing.T, h *process, user, password string) *client.Client {
 	return programs.DialWith(t, config, h)
 }
 
-// TestRightsOnSuperTables: an account that may read a super table may read all that are made of it,
-// wherever their groups are, and sees nothing else of the database.
+// TestGrantsOnSuperTables checks that a grant on a super table covers all its child tables, in any
+// vgroup, and that the account sees nothing else in the database.
 func TestRightsOnSuperTables(t *testing.T) {
 	t.Parallel()
 	_, a, b, root := pair(t)
@@ -244,8 +245,8 @@ func TestRightsOnSuperTables(t *testing.T) {
 	}
 }
 
-// TestRightsHoldEverywhere: what is granted on one host counts on the other, also
-// after both have started again; what is revoked or dropped is over.
+// TestGrantsApplyOnAllHosts checks that a grant applies on both hosts, also after both restart.
+// Access must end when the grant is revoked, the table is dropped or the account is disabled.
 func TestRightsHoldEverywhere(t *testing.T) {
 	t.Parallel()
 	_, a, b, root := pairWithTable(t)
@@ -281,7 +282,8 @@ func TestRightsHoldEverywhere(t *testing.T) {
 	everywhere(false, "an account that is locked")
 }
 
-// A stolen token must not outlive the remedies against it.
+// A stolen token must not be able to change the password, and must stay invalid after the account
+// is disabled and enabled again.
 func TestTokenCannotKeepAccount(t *testing.T) {
 	t.Parallel()
 	h, root := single(t)

@@ -7,18 +7,18 @@ import (
 	"testing"
 )
 
-// TestChangeOfSecret: the cluster's secret is changed while everybody serves. The
-// arbitrator knows the new one before the old one ends: a host that dies afterwards is
-// no outage, and comes back.
+// TestSecretRotation rotates the cluster secret while the cluster serves. The arbitrator must learn
+// the new secret before the old one expires, so that a host can die afterwards without an outage
+// and then rejoin.
 func TestChangeOfSecret(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pairWithTable(t)
 	query(t, c, "ALTER CLUSTER SECRET")
 	query(t, c, "INSERT INTO d.t VALUES (1700000001000, 1)")
 	for _, h := range []*process{a, b} {
-		await(t, "the old secret ends", func() bool { return h.Says("number=1 former_valid=false") > 0 })
+		await(t, "the old secret expires", func() bool { return h.Says("number=1 former_valid=false") > 0 })
 	}
-	await(t, "nothing is left to do", func() bool { return len(query(t, c, "SHOW TRANSACTIONS").Data) == 0 })
+	await(t, "no transaction is left", func() bool { return len(query(t, c, "SHOW TRANSACTIONS").Data) == 0 })
 	a.End(syscall.SIGKILL)
 	query(t, c, "INSERT INTO d.t VALUES (1700000002000, 2)")
 	a.Start()
@@ -29,17 +29,17 @@ func TestChangeOfSecret(t *testing.T) {
 		t.Errorf("rows %v, want 3", got)
 	}
 	query(t, c, "ALTER CLUSTER SECRET")
-	await(t, "SHOW TRANSACTIONS says whom it waits for", func() bool {
+	await(t, "SHOW TRANSACTIONS lists the pending rotation", func() bool {
 		rows := query(t, c, "SHOW TRANSACTIONS")
 		return len(rows.Data) == 1
 	})
 	refusedWith(t, c, "ALTER CLUSTER SECRET", 0x03D3, "a secret change is already in progress")
 	b.Start()
-	await(t, "the old secret ends", func() bool { return b.Says("number=2 former_valid=false") > 0 })
+	await(t, "the old secret expires", func() bool { return b.Says("number=2 former_valid=false") > 0 })
 }
 
-// TestSecretOfIdleArbitrator: an arbitrator that nobody needs while the secret is changed
-// knows the new one all the same. It is needed again later.
+// TestSecretOfIdleArbitrator rotates the secret while the arbitrator is not in use. The arbitrator
+// must still accept the new secret when it is needed again.
 func TestSecretOfIdleArbitrator(t *testing.T) {
 	t.Parallel()
 	cl := gather(t, 3)
@@ -51,14 +51,14 @@ func TestSecretOfIdleArbitrator(t *testing.T) {
 	quiet(t, cl.c)
 	query(t, cl.c, "ALTER CLUSTER SECRET")
 	for _, h := range cl.hosts {
-		await(t, "the old secret ends", func() bool { return h.Says("number=1 former_valid=false") > 0 })
+		await(t, "the old secret expires", func() bool { return h.Says("number=1 former_valid=false") > 0 })
 	}
 	query(t, cl.c, "CREATE DATABASE d REPLICA 2")
 	await(t, "the arbitrator votes again", asked)
 }
 
-// TestAllReplacedInAbsence: a host comes back to a cluster in which every host that it
-// knew has another directory by now.
+// TestAllReplacedInAbsence restarts a host after every other host has been restored with a new data
+// directory.
 func TestAllReplacedInAbsence(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := pairWithTable(t)
@@ -71,11 +71,11 @@ func TestAllReplacedInAbsence(t *testing.T) {
 		h.End(syscall.SIGKILL)
 		wipe(t, h)
 		if h == a {
-			a.Configure("secondEp " + b.Peer) // whom the first host is to join only its operator says
+			a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
 		}
 		h.Start()
 		query(t, c, "RESTORE DNODE "+dnode)
-		await(t, "it is back and has everything", func() bool {
+		await(t, "the host is restored and in sync", func() bool {
 			return member(t, c, dnode) && only(t, c, "SHOW VGROUPS", "mode", "sync") && only(t, c, "SHOW VGROUPS", "onlines", "2")
 		})
 		quiet(t, c)
@@ -83,23 +83,23 @@ func TestAllReplacedInAbsence(t *testing.T) {
 	away.Start()
 	await(t, "the third host is back", func() bool { return member(t, c, "3") })
 	query(t, c, "ALTER CLUSTER SECRET")
-	await(t, "the old secret ends", func() bool { return away.Says("number=1 former_valid=false") > 0 })
+	await(t, "the old secret expires", func() bool { return away.Says("number=1 former_valid=false") > 0 })
 }
 
-// TestSecretUnderFire: the secret is changed again and again while each box in turn is
-// killed and frozen at any moment of the change. All reconnect without help.
+// TestSecretUnderFire repeatedly rotates the secret while each kind of process is killed and frozen
+// at a random point of the rotation. All processes must reconnect without intervention.
 func TestSecretUnderFire(t *testing.T) {
 	takesLong(t)
 	f := onFire(t, 2)
 	alter := func() {
 		await(t, "the secret is changed", func() bool {
 			_, err := f.c.Query(context.Background(), "ALTER CLUSTER SECRET")
-			return err == nil || strings.Contains(err.Error(), "a secret change is already in progress") // the answer was lost
+			return err == nil || strings.Contains(err.Error(), "a secret change is already in progress") // A rotation is in progress if the response to an earlier attempt was lost.
 		})
 	}
 	for range *rounds {
 		for _, s := range f.strikes() {
-			f.under(s, alter, "another secret", func() bool { return f.replicas(2) })
+			f.under(s, alter, "secret rotation", func() bool { return f.replicas(2) })
 		}
 	}
 	f.saw("change secret: ")

@@ -36,7 +36,8 @@ func appendGarbage(t *testing.T, p *process, vgroup string) (index id.Index) {
 	return index
 }
 
-// The alarm gives the command that gets both replicas past an entry.
+// TestSkipEntry checks that the alarm gives the command that makes both replicas skip an entry that
+// cannot be applied.
 func TestSkipEntry(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)

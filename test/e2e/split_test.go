@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// splitWriters write to eight tables each, make new ones, and read their writes, until stop.
-// That returns the rows that were acknowledged.
+// splitWriters starts three writers. Each inserts into eight tables at a time, keeps creating new
+// ones and reads its own writes. stop stops them and returns the number of acknowledged rows.
 func splitWriters(t *testing.T, c *client.Client) (stop func() int64) {
 	var all sync.WaitGroup
 	var stopped atomic.Bool
@@ -39,7 +39,7 @@ func splitWriters(t *testing.T, c *client.Client) (stop func() int64) {
 				}
 				rows.Add(8)
 				longest = max(longest, time.Since(began))
-				time.Sleep(5 * time.Millisecond) // other tests need the processor, too
+				time.Sleep(5 * time.Millisecond) // leave CPU time for other tests
 			}
 			t.Logf("writer %d waited %s at most", w, longest)
 		})
@@ -53,7 +53,7 @@ func splitWriters(t *testing.T, c *client.Client) (stop func() int64) {
 	return stop
 }
 
-// TestSplit: a database gets more vgroups under writers, and its master is killed at the seal.
+// TestSplit splits a database under write load and kills its master when a vgroup is sealed.
 func TestSplit(t *testing.T) {
 	t.Parallel()
 	_, a, b, _ := pairWithTable(t)
@@ -74,7 +74,7 @@ func TestSplit(t *testing.T) {
 		}
 	}
 	a.End(syscall.SIGKILL)
-	pumpRound(t, c, 2) // the database serves without it
+	pumpRound(t, c, 2) // the database stays available without that host
 	serving(t, a.Start())
 	await(t, "four vgroups serve", func() bool { return slices.Contains(column(t, query(t, c, "SHOW CLUSTER DATABASES"), "vgroups"), "4") })
 	pumpRound(t, dial(t, a), 3)

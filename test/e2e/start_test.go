@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// portOf is the address of a port in a data host's configuration.
+// portOf returns the loopback address of the port that key sets in a data host's configuration.
 func portOf(t *testing.T, p *process, key string) string {
 	t.Helper()
 	b, err := os.ReadFile(p.Conf)
@@ -30,7 +30,7 @@ func portOf(t *testing.T, p *process, key string) string {
 	return ""
 }
 
-// occupy listens at an address until the caller has had enough.
+// occupy listens on an address until end is called.
 func occupy(t *testing.T, network, at string) (end func()) {
 	t.Helper()
 	if network == "udp" {
@@ -47,8 +47,8 @@ func occupy(t *testing.T, network, at string) (end func()) {
 	return func() { l.Close() }
 }
 
-// TestPortInUse: whatever port is taken, and by whomever, the start ends at once
-// and names the port and the key that sets it; nothing was begun.
+// TestPortInUse checks that a program exits immediately if any of its ports is in use. The error
+// must name the port and the key that sets it, and no WAL may have been created.
 func TestPortInUse(t *testing.T) {
 	h := newHost(t, "", "")
 	for _, c := range []struct{ key, network string }{{"serverPort", "tcp"}, {"gossipPort", "tcp"}, {"gossipPort", "udp"}, {"httpPort", "tcp"}} {
@@ -58,21 +58,21 @@ func TestPortInUse(t *testing.T) {
 		end()
 	}
 	if _, err := os.Stat(filepath.Join(h.Dir, "data", "wal")); err == nil {
-		t.Error("a host that did not start has begun a log")
+		t.Error("a host that failed to start created a WAL")
 	}
 	arb := newArbitrator(t)
 	end := occupy(t, "tcp", arb.Peer)
 	arb.Refuses("the arbitrator's port", arb.Peer, "address already in use", "--port")
 	end()
 	end = occupy(t, "tcp", arb.HTTP)
-	arb.Args = append(arb.Args, "--http", arb.HTTP) // without it, it does without
+	arb.Args = append(arb.Args, "--http", arb.HTTP) // a busy HTTP port is fatal only if --http is set
 	arb.Refuses("the arbitrator's --http", arb.HTTP, "address already in use", "--http")
 	end()
 	serving(t, h.Start())
 }
 
-// TestSecondProcess: a second process with a data directory that is in use ends
-// and says so, although its ports are free; the first one does not notice.
+// TestSecondProcess checks that a second process on the same data directory exits with an error,
+// although its ports are free, and that the first process is unaffected.
 func TestSecondProcess(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)
@@ -91,8 +91,8 @@ func TestSecondProcess(t *testing.T) {
 	}
 }
 
-// TestWrongDataDirectory: a directory that can't be this process's ends the
-// start with words, and is left as it was.
+// TestWrongDataDirectory checks that a program exits with a clear error if its data directory is
+// invalid or belongs to the other program, and that the directories remain usable.
 func TestWrongDataDirectory(t *testing.T) {
 	t.Parallel()
 	h, _ := single(t)
@@ -143,9 +143,8 @@ func TestWrongDataDirectory(t *testing.T) {
 	await(t, "the arbitrator serves with its own directory", func() bool { _, err := arb.ArbitratorStatus(); return err == nil })
 }
 
-// TestDirectoryOfAnotherHost: the directories of the two hosts are swapped.
-// Identity is the directory, so each becomes the other at its address, and the
-// cluster goes on with everything.
+// TestDirectoryOfAnotherHost swaps the data directories of the two hosts. The directory determines
+// the identity, so each dnode moves to the other address and the cluster keeps all its data.
 func TestDirectoryOfAnotherHost(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pairWithTable(t)
@@ -163,28 +162,28 @@ func TestDirectoryOfAnotherHost(t *testing.T) {
 	shownAt(t, c, b.Peer, a.Peer, arb.Peer) // each at the other's address
 }
 
-// TestArbitratorAddressOfNone: the address leads to nobody, or to somebody who
-// is no arbitrator. A first host waits and says so once, with the reason.
+// TestWrongArbitratorAddress configures an arbitrator address that is unreachable or belongs to
+// another service. The first host must wait, and log the reason once.
 func TestArbitratorAddressOfNone(t *testing.T) {
 	t.Parallel()
 	web := &http.Server{Addr: programs.Local(programs.FreePort(t)), Handler: http.NotFoundHandler()}
 	go web.ListenAndServe()
 	defer web.Close()
-	mute, err := net.Listen("tcp", "127.0.0.1:0") // takes connections into its backlog
+	mute, err := net.Listen("tcp", "127.0.0.1:0") // connections stay in its backlog
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer mute.Close()
 	alone, _ := single(t)
 	for _, c := range []struct{ what, at, words string }{
-		{"nobody", programs.Local(programs.FreePort(t)), "connection refused"},
+		{"a closed port", programs.Local(programs.FreePort(t)), "connection refused"},
 		{"a web server", web.Addr, "neither a tnode nor a tarbitrator"},
 		{"a silent port", mute.Addr().String(), "connected but got no response"},
 		{"another data host", alone.Peer, "is a data host, not a tarbitrator"},
-		{"a name that is none", "no.such.host.invalid:6042", "no.such.host.invalid"},
+		{"an unresolvable name", "no.such.host.invalid:6042", "no.such.host.invalid"},
 	} {
 		h := newHost(t, "", c.at).Start()
-		await(t, c.what+": the first host says that it waits, and why", func() bool {
+		await(t, c.what+": the first host logs why it is waiting", func() bool {
 			return h.Says("waiting for the arbitrator before bootstrapping") == 1 && h.Says("--new-cluster") == 1 && h.Says(c.words) > 0
 		})
 		code, out := statusOf(t, h)
@@ -201,8 +200,8 @@ func TestArbitratorAddressOfNone(t *testing.T) {
 	}
 }
 
-// TestGarbageOnEveryPort: whatever strangers write to the four ports, or do not,
-// the pair serves on, says it seldom, and ends in order.
+// TestGarbageOnEveryPort sends garbage to all four ports and leaves connections idle. The pair must
+// keep serving, log few warnings and shut down cleanly.
 func TestGarbageOnEveryPort(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pairWithTable(t)
@@ -219,10 +218,10 @@ func TestGarbageOnEveryPort(t *testing.T) {
 		for _, at := range ports {
 			nc, err := net.Dial("tcp", at)
 			if err != nil {
-				t.Fatalf("%s takes no connections any more: %v", at, err)
+				t.Fatalf("%s no longer accepts connections: %v", at, err)
 			}
 			open = append(open, nc)
-			if round%3 != 0 { // the others say nothing
+			if round%3 != 0 { // the other connections stay idle
 				_, _ = nc.Write(junk[:1+round*40]) // it may be closed already
 			}
 		}

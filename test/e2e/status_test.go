@@ -17,18 +17,18 @@ func statusOf(t *testing.T, h *process, more ...string) (code int, out string) {
 	return tool(t, append([]string{"status", "-h", host, "-P", port}, more...)...)
 }
 
-// has fails unless a screen has all of these words.
+// checkContains checks that output contains all of words.
 func has(t *testing.T, screen string, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if !strings.Contains(screen, w) {
-			t.Errorf("the screen lacks %q:\n%s", w, screen)
+			t.Errorf("the output lacks %q:\n%s", w, screen)
 		}
 	}
 }
 
-// TestStatus: one screen says who is there, how safe the data is and what may
-// fail next, through the loss of two of three.
+// TestStatus checks that tnode status shows the members, the safety of the data and the failures
+// that can be tolerated, while two of the three processes are killed.
 func TestStatus(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := pair(t)
@@ -45,30 +45,31 @@ func TestStatus(t *testing.T) {
 			return true
 		})
 	}
-	shows("all is well", "fully available", "data      sync", "any one of dnode 1, dnode 2, arbitrator", "1 of 1", "DEFAULT_PASSWORD")
+	shows("the cluster is healthy", "fully available", "data      sync", "any one of dnode 1, dnode 2, arbitrator", "1 of 1", "DEFAULT_PASSWORD")
 	if code, out := statusOf(t, a, "--check"); code != 1 || !strings.HasPrefix(out, "WARNING: service full, data sync, alarms: 1\nDEFAULT_PASSWORD") {
 		t.Errorf("--check: exit code %d\n%s", code, out)
 	}
 	b.End(syscall.SIGKILL)
-	shows("the other host is away", "degraded", "async", "may fail  nothing", "HOST_OFFLINE dnode 2", "ASYNC database plant")
+	shows("the other host is offline", "degraded", "async", "may fail  nothing", "HOST_OFFLINE dnode 2", "ASYNC database plant")
 	code, out := statusOf(t, a, "--json")
 	var s client.Status
 	if err := json.Unmarshal([]byte(out), &s); err != nil || code != 0 || s.Dnode != 1 || s.Service != "degraded" || s.Mode != "async" {
 		t.Errorf("--json: exit code %d, %v:\n%s", code, err, out)
 	}
 	arb.End(syscall.SIGKILL)
-	shows("nobody else is left", "not available", "CUT_OFF dnode 1")
+	shows("the host is isolated", "not available", "CUT_OFF dnode 1")
 	if code, out := statusOf(t, a); code != 0 {
-		t.Errorf("a screen without a master: exit code %d\n%s", code, out)
+		t.Errorf("status without a master: exit code %d\n%s", code, out)
 	}
 	b.Start()
 	shows("two of three are back", "fully available", "data      sync", "may fail  nothing", "recent master changes")
 }
 
-// TestStatusOfAHostThatServesNothing: it says why, at once.
+// TestStatusOfUnjoinedHost checks that tnode status explains why a host that has not joined a
+// cluster is not serving, and that it times out on a frozen host.
 func TestStatusOfAHostThatServesNothing(t *testing.T) {
 	t.Parallel()
-	h := newHost(t, programs.Local(programs.FreePort(t)), "").Start() // its first host is not there
+	h := newHost(t, programs.Local(programs.FreePort(t)), "").Start() // its firstEp is unreachable
 	var code int
 	var out string
 	await(t, "the host answers", func() bool { code, out = statusOf(t, h); return code != 3 })

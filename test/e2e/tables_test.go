@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// TestInsertThroughAReturningHost: while a host is away a table is made anew with its
-// columns in another order. The first rows that the host takes go into the right ones.
+// TestInsertThroughAReturningHost recreates a table with another column order while a host is
+// offline. The first INSERT through that host must use the new order.
 func TestInsertThroughAReturningHost(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
@@ -26,7 +26,7 @@ func TestInsertThroughAReturningHost(t *testing.T) {
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, b INT, a INT)")
 	b.Start()
 	through := dial(t, b)
-	await(t, "the host that was away takes rows", func() bool {
+	await(t, "the restarted host accepts writes", func() bool {
 		_, err := through.Query(context.Background(), "INSERT INTO d.t VALUES (NOW, 99, 1)")
 		return err == nil
 	})
@@ -38,10 +38,9 @@ func TestInsertThroughAReturningHost(t *testing.T) {
 	}
 }
 
-// TestSuperTableWithAHostAway: a super table of a database whose vgroups lie on two
-// hosts is created, altered and dropped while one of them is away. What is said is true, the
-// master of the metadata dies in between, and once both are back it is done everywhere
-// without a second try.
+// TestSuperTableWithHostOffline creates, alters and drops super tables while one of the two hosts
+// with vgroups is offline. The errors must say that the change continues in the background. The
+// mnode master is then killed. Once both hosts are back, the changes must complete without a retry.
 func TestSuperTableWithAHostAway(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pair(t)
@@ -59,14 +58,14 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 	} {
 		_, err := c.Query(context.Background(), statement)
 		if err == nil || !strings.Contains(err.Error(), "continues in the background") {
-			t.Errorf("%s with a vgroup away: got %v, want that it goes on by itself", statement, err)
+			t.Errorf("%s with a vgroup offline: got %v, want it to continue in the background", statement, err)
 		}
 	}
 	if tables := column(t, query(t, c, "SHOW TRANSACTIONS"), "stable"); !slices.Contains(tables, "st") || !slices.Contains(tables, "old") {
 		t.Errorf("SHOW TRANSACTIONS lists %v", tables)
 	}
 	if a.Says(`statement="ALTER STABLE`) != 1 {
-		t.Error("the log lacks a change that is accepted")
+		t.Error("the accepted ALTER STABLE is not in the log")
 	}
 	a.End(syscall.SIGKILL)
 	b.Start()
@@ -88,8 +87,8 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 	query(t, c, "CREATE STABLE d.old (ts TIMESTAMP, m INT) TAGS (y INT)")
 }
 
-// TestCreateDatabaseWithAHostAway: databases are created at once, on who is there, say
-// how safe they are, and get the rest by themselves.
+// TestCreateDatabaseWithHostOffline checks that databases are created immediately on the available
+// hosts, report their reduced redundancy and get their missing replicas automatically.
 func TestCreateDatabaseWithAHostAway(t *testing.T) {
 	t.Parallel()
 	_, a, b, _ := pair(t)
@@ -105,9 +104,9 @@ func TestCreateDatabaseWithAHostAway(t *testing.T) {
 	}
 	query(t, c, "CREATE TABLE two.t (ts TIMESTAMP, n INT)")
 	query(t, c, "INSERT INTO two.t VALUES (NOW, 1)")
-	await(t, "it says that rows are on one host only", func() bool { return only(t, c, "SHOW two.VGROUPS", "mode", "async") })
+	await(t, "the vgroups are shown as async", func() bool { return only(t, c, "SHOW two.VGROUPS", "mode", "async") })
 	b.Start()
-	await(t, "the replicas are made", func() bool {
+	await(t, "the missing replicas are created", func() bool {
 		return only(t, c, "SHOW two.VGROUPS", "onlines", "2") && only(t, c, "SHOW two.VGROUPS", "mode", "sync")
 	})
 	a.End(syscall.SIGKILL)

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestManualEncrypts types what docs/operate/tls.md says, for a host that is called
-// localhost, and speaks to it.
+// TestTLSGuide runs the commands in docs/operate/tls.md for the host name localhost, and connects
+// to that host.
 func TestManualEncrypts(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/operate/tls.md")
@@ -35,13 +35,13 @@ func TestManualEncrypts(t *testing.T) {
 		return tool(t, append([]string{"sql", "-h", "localhost", "-P", port, "-s", "SHOW DATABASES"}, args...)...)
 	}
 	if code, out := ask("--ca", in("ca.crt")); code != 0 {
-		t.Errorf("with the authority: code %d, %s", code, out)
+		t.Errorf("with the CA certificate: code %d, %s", code, out)
 	}
 	if code, out := ask(); code != 3 || !strings.Contains(out, "--ca") {
-		t.Errorf("without encryption: code %d, want 3 and what to add: %s", code, out)
+		t.Errorf("without encryption: code %d, want 3 and a hint about --ca: %s", code, out)
 	}
 	if code, out := ask("--tls"); code != 3 || !strings.Contains(out, "unknown authority") {
-		t.Errorf("with the system's authorities: code %d, want 3: %s", code, out)
+		t.Errorf("with the system CA certificates: code %d, want 3: %s", code, out)
 	}
 	if code, out := tool(t, "status", "-c", h.Conf); code != 0 {
 		t.Errorf("on the host itself: code %d, %s", code, out)

@@ -9,16 +9,16 @@ import (
 	"testing"
 )
 
-// database is one with a single group, to know whose death costs it what.
+// testDatabase has a single vgroup, so the effect of each host failure on it is predictable.
 type database struct {
 	name   string
-	dnodes []string // that hold it
-	rows   int      // that were acknowledged
-	unsure bool     // more may be stored: a refusal said so
+	dnodes []string // dnodes that store a replica
+	rows   int      // number of acknowledged rows
+	unsure bool     // a failed INSERT had an unknown outcome, so more rows may be stored
 }
 
-// hasMajority reports whether a majority of the group's voters is left when these
-// dnodes are dead. The arbitrator, which lives, votes where the number is even.
+// hasMajority reports whether a majority of the group's voters remains when the given dnodes are
+// dead. The arbitrator stays up, and votes if the number of replicas is even.
 func (db *database) hasMajority(dead []string) bool {
 	left, voters := 0, len(db.dnodes)
 	for _, d := range db.dnodes {
@@ -32,8 +32,8 @@ func (db *database) hasMajority(dead []string) bool {
 	return left > voters/2
 }
 
-// databases is a cluster with several databases for each number of replicas, so that
-// any two deaths leave some of them with a majority and some without.
+// multiDBCluster is a cluster with several databases for each replica count, so that any two host
+// failures leave some databases with a majority and some without.
 type databases struct {
 	*cluster
 	all      []*database
@@ -42,7 +42,7 @@ type databases struct {
 
 func newDatabases(t *testing.T, hosts int) *databases {
 	t.Helper()
-	cl := &databases{cluster: gather(t, hosts, "maxRetryWaitTime 1s")} // those that can't serve say so soon
+	cl := &databases{cluster: gather(t, hosts, "maxRetryWaitTime 1s")} // Databases without a majority fail quickly.
 	cl.metadata.dnodes = column(t, query(t, cl.c, "SHOW MNODES"), "id")
 	for replicas := 1; replicas <= hosts; replicas++ {
 		for i := range hosts {
@@ -56,9 +56,9 @@ func newDatabases(t *testing.T, hosts int) *databases {
 	return cl
 }
 
-// lose kills hosts one after the other. After each death every database
-// with a majority takes rows, and every other one refuses them; the hosts that are left
-// show which is which.
+// killAndRestart kills hosts one after the other, and finally restarts them. After each kill, every
+// database with a majority must accept writes, every other database must reject them, and the
+// remaining hosts must show this in SHOW VGROUPS.
 func (cl *databases) lose(victims ...int) {
 	cl.t.Helper()
 	var dead []string
@@ -105,14 +105,14 @@ func (cl *databases) write(db *database) {
 	}
 }
 
-// refuses waits until a host refuses a row of a database for want of a master. Before
-// it knows that, the outcome of a row may be unknown.
+// awaitRejected waits until a host rejects an INSERT into db for lack of a master. Until the host
+// detects that, the outcome of an INSERT may be unknown.
 func (cl *databases) refuses(db *database, h *process) {
 	cl.t.Helper()
 	await(cl.t, fmt.Sprintf("%s on %v refuses at %s", db.name, db.dnodes, h.Peer), func() bool {
 		_, said := post(cl.t, h, "/rest/sql", "INSERT INTO "+db.name+".t VALUES (1600000000000, -1)")
 		if strings.HasPrefix(said, `{"code":0,`) {
-			cl.t.Fatalf("%s on dnodes %v took a row at %s without a majority", db.name, db.dnodes, h.Peer)
+			cl.t.Fatalf("%s on dnodes %v accepted a row at %s without a majority", db.name, db.dnodes, h.Peer)
 		}
 		sure := strings.HasPrefix(said, `{"code":32,`) || strings.HasPrefix(said, `{"code":11,`)
 		db.unsure = db.unsure || !sure
@@ -120,10 +120,9 @@ func (cl *databases) refuses(db *database, h *process) {
 	})
 }
 
-// shows waits until SHOW VGROUPS at a host has a master for every database
-// with a majority and for no other, and has the dead replicas offline. Without a master
-// of the metadata a host knows the replicas of others from old reports only, and
-// gives their age.
+// awaitMastersShown waits until SHOW VGROUPS on a host shows a master for exactly the databases
+// with a majority, and shows the dead replicas as offline. Without an mnode master, a host knows
+// remote replicas only from old reports, and shows the age of those reports.
 func (cl *databases) shows(h *process, dnode string, dead []string) {
 	cl.t.Helper()
 	c := dial(cl.t, h)
@@ -153,8 +152,8 @@ func (cl *databases) shows(h *process, dnode string, dead []string) {
 	})
 }
 
-// intact waits until all is well, and compares what is there with what was
-// acknowledged, and the replicas of each group with each other.
+// checkIntact waits until the cluster is healthy. It then compares the stored rows with the
+// acknowledged ones, and the replicas of each group with each other.
 func (cl *databases) intact() {
 	cl.t.Helper()
 	await(cl.t, "every host ready and every group in sync", func() bool {
@@ -171,8 +170,8 @@ func (cl *databases) intact() {
 	sameReplicas(cl.t, cl.c, cl.hosts)
 }
 
-// TestTwoOfThreeHostsDie: two of three data hosts die one after the other. What
-// has a majority without them goes on, though the metadata has none.
+// TestTwoOfThreeHostsDie kills two of three data hosts, one after the other. Vgroups that still
+// have a majority must keep serving, although the metadata has lost its own.
 func TestTwoOfThreeHostsDie(t *testing.T) {
 	takesLong(t)
 	cl := newDatabases(t, 3)
@@ -180,7 +179,8 @@ func TestTwoOfThreeHostsDie(t *testing.T) {
 	cl.lose(2, 0)
 }
 
-// TestTwoOfFourHostsDie: the same of four, of which three hold the metadata.
+// TestTwoOfFourHostsDie is like TestTwoOfThreeHostsDie with four hosts, three of which store the
+// metadata.
 func TestTwoOfFourHostsDie(t *testing.T) {
 	takesLong(t)
 	cl := newDatabases(t, 4)

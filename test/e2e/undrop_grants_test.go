@@ -55,7 +55,7 @@ func TestUndropRestoresGrants(t *testing.T) {
 	wantGrants(t, c, "e.p1 e.pumps e.t")
 }
 
-// TestUndropAs copies a child table whose name a gateway has taken again.
+// TestUndropAs restores a child table under another name, because a gateway has reused its name.
 func TestUndropAs(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pairWithTable(t)

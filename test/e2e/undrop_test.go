@@ -14,7 +14,7 @@ import (
 
 const createPumps = "CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)"
 
-// pumpRound writes one row to each of eight pumps, as a gateway does.
+// writePumpRound writes one row to each of eight child tables of d.pumps, as a gateway does.
 func pumpRound(t *testing.T, c *client.Client, round int) {
 	t.Helper()
 	statement := "INSERT INTO"
@@ -31,7 +31,7 @@ func wantCount(t *testing.T, c *client.Client, table string, want int64) {
 	}
 }
 
-// TestUndrop: wrong drops are taken back while a gateway writes on, and hosts die.
+// TestUndrop undoes accidental drops while a gateway keeps writing and hosts are killed.
 func TestUndrop(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := pairWithTable(t)
@@ -39,17 +39,17 @@ func TestUndrop(t *testing.T) {
 	query(t, c, createPumps)
 	pumpRound(t, c, 1)
 
-	onB := dial(t, b) // it forwards
+	onB := dial(t, b) // host b forwards to the master
 	query(t, onB, "DROP TABLE d.t, d.p1")
-	pumpRound(t, c, 2) // makes p1 anew
+	pumpRound(t, c, 2) // recreates p1
 	query(t, onB, "DROP STABLE d.pumps")
 	refusedWith(t, c, "SELECT * FROM d.t", 0x2603, "")
 	refusedWith(t, onB, "UNDROP TABLE d.p1", 0x0362, "UNDROP the super table first")
 	if got := column(t, query(t, onB, "SHOW d.DROPPED TABLES"), "name"); !slices.Equal(got, []string{"p1", "pumps", "t"}) {
-		t.Errorf("dropped are %q", got)
+		t.Errorf("got dropped tables %q", got)
 	}
 	if b.Says(`user=root from=127.0.0.1 statement="DROP STABLE d.pumps"`) != 1 {
-		t.Error("the log does not say who has dropped what")
+		t.Error("the log does not record the DROP and its user")
 	}
 	query(t, c, createPumps)
 	pumpRound(t, c, 3)
@@ -100,13 +100,14 @@ func TestDropGraceEnds(t *testing.T) {
 	await(t, "the tables are purged", func() bool { return h.Says("dropGrace expired") == 2 })
 	refusedWith(t, c, "UNDROP TABLE d.pumps", 0x2603, "")
 	query(t, c, "DROP DATABASE d")
-	await(t, "the database leaves the disk", func() bool {
+	await(t, "the database is deleted from disk", func() bool {
 		left, err := os.ReadDir(filepath.Join(h.Dir, "data", "vnode"))
 		return err == nil && len(left) == 0
 	})
 }
 
-// TestDropInTwoDatabases: a name without a database means that of the session, and no other.
+// TestDropInTwoDatabases checks that an unqualified name in DROP TABLE refers to the session's
+// database, even if another name in the statement is qualified.
 func TestDropInTwoDatabases(t *testing.T) {
 	t.Parallel()
 	h, c := single(t)

@@ -27,14 +27,14 @@ import (
 type attack struct {
 	name        string
 	connections int
-	user        string // empty: a stranger
+	user        string // empty for an unauthenticated client
 	path        string
 	headers     string
 	body        string
 	silent      bool // the client sends all but the last byte, and waits
 }
 
-// fill repeats a piece between head and tail until the statement has almost 1 MiB.
+// fill repeats part between head and tail until the statement is almost 1 MiB long.
 func fill(head, piece, tail string) string {
 	return head + strings.Repeat(piece, (1<<20-len(head)-len(tail))/len(piece)) + tail
 }
@@ -131,7 +131,7 @@ func TestWorstInputs(t *testing.T) {
 		query(t, root, "INSERT INTO d.narrow VALUES (NOW, 1)")
 		stop()
 		peak, err := rig.PeakMemory(h.Cmd.Process.Pid)
-		if t.Logf("%s: peak so far %d MiB", a.name, peak>>20); err != nil || peak > limit*7/8 { // the collector aims at 2/3
+		if t.Logf("%s: peak so far %d MiB", a.name, peak>>20); err != nil || peak > limit*7/8 { // the garbage collector targets 2/3 of the limit
 			t.Fatalf("%s: the host has used %d of %d MiB (%v)", a.name, peak>>20, limit>>20, err)
 		}
 	}

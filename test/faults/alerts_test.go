@@ -18,11 +18,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// TestFaultsFireTheirAlerts has a real Prometheus watch a cluster by the rules of
-// packaging: each fault fires its alert and no other, and its end ends that.
+// TestFaultsFireTheirAlerts monitors a cluster with a real Prometheus and the rules in packaging.
+// Each fault must fire exactly its own alerts, which must resolve when the fault ends.
 func TestFaultsFireTheirAlerts(t *testing.T) {
 	if _, err := exec.LookPath("prometheus"); err != nil {
-		t.Skip("prometheus is not here: apt-get install prometheus")
+		t.Skip("prometheus is not installed: apt-get install prometheus")
 	}
 	cl := newCluster(t, rig.Options{Disks: true, Flags: []string{"--http", ":6043"}})
 	p := startPrometheus(cl)
@@ -45,7 +45,7 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 		began := time.Now()
 		fault.begin()
 		p.awaitFiring(fault.alerts...)
-		if i == 0 { // the panel of alarms has something to show
+		if i == 0 { // the alarms panel has data now
 			p.draws(false)
 		}
 		if got := p.fired(time.Since(began)); !slices.Equal(got, fault.alerts) {
@@ -57,12 +57,13 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	}
 	slices.Sort(all)
 	if ever := p.fired(time.Hour); !slices.Equal(ever, slices.Compact(all)) {
-		t.Errorf("alerts in all the time: %v, want %v", ever, slices.Compact(all))
+		t.Errorf("alerts over the whole test: %v, want %v", ever, slices.Compact(all))
 	}
 	p.watchesAPipe()
 }
 
-// watchesAPipe makes one whose first copy meets a conflict.
+// checkPipeAlert creates a pipe whose initial sync hits a schema conflict, and checks the pipe
+// panels and the alert.
 func (p *prometheus) watchesAPipe() {
 	sink, err := rig.New(p.t.TempDir(), rig.Options{Bin: rig.Bin()})
 	p.must(err)
@@ -79,7 +80,7 @@ func (p *prometheus) watchesAPipe() {
 	p.awaitFiring("PipeIsStopped")
 }
 
-// prometheus watches the machines of a rig, from outside.
+// prometheus is a Prometheus server that scrapes the machines of a rig from outside.
 type prometheus struct {
 	*cluster
 	address string
@@ -91,7 +92,7 @@ func startPrometheus(cl *cluster) *prometheus {
 	cl.must(err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	cl.must(err)
-	l.Close() // few others listen in this network
+	l.Close() // the port is unlikely to be taken in this network namespace
 	p := &prometheus{cl, l.Addr().String()}
 	dir := cl.t.TempDir()
 	config := filepath.Join(dir, "prometheus.yml")
@@ -113,7 +114,7 @@ scrape_configs:
 		_ = cmd.Wait()
 		if cl.t.Failed() {
 			b, _ := os.ReadFile(log.Name())
-			cl.t.Logf("messages of prometheus:\n%s", b)
+			cl.t.Logf("log of prometheus:\n%s", b)
 		}
 	})
 	cl.await("prometheus reaches all three", func() bool { return len(p.names("up == 1")) == 3 })
@@ -135,12 +136,13 @@ func (p *prometheus) awaitFiring(want ...string) {
 	})
 }
 
-// fired are the alerts that have fired lately, if only for a moment.
+// fired returns the alerts that fired within the given time, however briefly.
 func (p *prometheus) fired(within time.Duration) []string {
 	return p.names(fmt.Sprintf(`count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[%dms]))`, within.Milliseconds()))
 }
 
-// draws waits until every panel of the dashboard shows something: those of pipes, or the others.
+// awaitPanelData waits until dashboard panels have data: the pipe panels if pipes is set, and all
+// others otherwise.
 func (p *prometheus) draws(pipes bool) {
 	p.t.Helper()
 	b, err := os.ReadFile("../../packaging/grafana/dashboard.json")
@@ -166,8 +168,8 @@ func (p *prometheus) draws(pipes bool) {
 	}
 }
 
-// names asks Prometheus, and returns the alert or else all labels of each series; nil: it
-// does not answer.
+// names runs a query and returns the alert name of each series, or its labels if it has none. It
+// returns nil if Prometheus does not respond.
 func (p *prometheus) names(query string) []string {
 	resp, err := http.Get("http://" + p.address + "/api/v1/query?query=" + url.QueryEscape(query))
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-var rounds = flag.Int("rounds", 1, "how often TestCauses lets every fault happen")
+var rounds = flag.Int("rounds", 1, "how many times TestCauses injects each fault")
 
-// fault is something that costs a host its leadership, what ends it, and what
-// SHOW FAILOVERS has to call it in the end.
+// fault is a failure that costs a host its leadership, together with the way to heal it and the
+// cause that SHOW FAILOVERS must eventually report.
 type fault struct {
 	name, cause string
 	hurt, heal  func(cl *cluster, master, other string) error
@@ -26,7 +26,7 @@ type fault struct {
 var faults = []fault{
 	{"process killed", "killed", killed, started},
 	{"arbitrator down and back, then process killed", "killed", killedAfterArbitrator, started},
-	{"machine without power, and back", "killed", // one that goes dark refuses nothing
+	{"machine without power, and back", "killed", // a machine without power does not refuse connections
 		func(cl *cluster, m, _ string) error { return errors.Join(cl.Cut(m), cl.Kill(m)) },
 		func(cl *cluster, m, _ string) error { return errors.Join(cl.Plug(m), cl.Start(m)) }},
 	{"process frozen", "frozen", one((*rig.Rig).Freeze), one((*rig.Rig).Thaw)},
@@ -38,7 +38,7 @@ var faults = []fault{
 		func(cl *cluster, _, _ string) error { return cl.Heal() }},
 	{"disk hangs", "disk hung", one((*rig.Rig).HangDisk), one((*rig.Rig).UnhangDisk)},
 	{"disk full", "disk full", func(cl *cluster, m, _ string) error { return cl.FillDisk(m, 32<<20) }, one((*rig.Rig).EmptyDisk)},
-	{"disk reports errors", "killed", // the process ends by itself
+	{"disk reports errors", "killed", // the process exits by itself
 		func(cl *cluster, m, _ string) error { return cl.BreakDisk(m, powercut.Default) }, diskMended},
 	{"told to stop", "stopped", one(func(r *rig.Rig, m string) error {
 		_, err := r.Terminate(m)
@@ -47,7 +47,7 @@ var faults = []fault{
 	{"everything restarted", "start", allRestarted, func(*cluster, string, string) error { return nil }},
 }
 
-// one is what happens to the master alone.
+// onMaster returns a function that applies act to the master only.
 func one(act func(r *rig.Rig, name string) error) func(*cluster, string, string) error {
 	return func(cl *cluster, master, _ string) error { return act(cl.Rig, master) }
 }
@@ -67,10 +67,9 @@ func allRestarted(cl *cluster, m, o string) error {
 	return errors.Join(cl.Kill(m), cl.Kill(o), cl.Kill(rig.Arbitrator), cl.Start(rig.Arbitrator), cl.Start(o), cl.Start(m))
 }
 
-// TestCauses hurts the master in every way that there is, and wants SHOW FAILOVERS
-// to name the right cause of 95 changes of master in a hundred. Other tests beside it
-// would be causes, too: it runs alone. It is no test of outages; those are measured by
-// test/bench/faults.
+// TestCauses injects every kind of fault at the master and requires SHOW FAILOVERS to name the right
+// cause for 95% of the failovers. It does not run in parallel, because other tests would cause
+// failovers too. It does not measure outages; test/bench/faults does.
 func TestCauses(t *testing.T) {
 	cl := startCluster(t, rig.Options{Disks: true})
 	var table strings.Builder
@@ -96,15 +95,15 @@ func TestCauses(t *testing.T) {
 	}
 }
 
-// verdict is one line of SHOW FAILOVERS.
+// failover is one row of SHOW FAILOVERS.
 type verdict struct{ cause, detection, vote, write string }
 
-// causeOf lets one fault happen and end, and tells what is known of it then.
+// causeOf injects and heals one fault, and returns the failover that the cluster reports for it.
 func (cl *cluster) causeOf(f fault) verdict {
 	cl.t.Helper()
 	cl.whole()
 	master, other := cl.roles()
-	c := cl.on(other, master) // the master may be cut off, and not know the news
+	c := cl.on(other, master) // the master may be cut off and have stale information
 	known := func() *client.Rows { return cl.query(c, "SHOW FAILOVERS") }
 	before := len(known().Data)
 	cl.must(f.hurt(cl, master, other))
@@ -121,12 +120,12 @@ func (cl *cluster) causeOf(f fault) verdict {
 	return got
 }
 
-// newest is what is said of the change since there were so many. When both hosts
-// start, each may lead some groups first, until one leads them all.
+// newestFailover returns the failover that was added since the list had before rows. When both
+// hosts start, each may lead some groups until one leads them all, which adds several rows.
 func newest(rows *client.Rows, before int) verdict {
 	causes := cells(rows, "cause")
 	if len(causes) <= before {
-		return verdict{cause: "silent"} // this host has just started, and does not know the list yet
+		return verdict{cause: "silent"} // this host has just started and does not have the list yet
 	}
 	causes = causes[:len(causes)-before]
 	at := slices.Index(causes, "start")

@@ -17,8 +17,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
-// cluster is a pair with its arbitrator, four tables in two groups, and the number
-// of rows that each table was acknowledged to have.
+// cluster is a pair with its arbitrator and four tables in two vgroups. It tracks the number of
+// acknowledged rows in each table.
 type cluster struct {
 	*rig.Rig
 	t       *testing.T
@@ -30,17 +30,17 @@ const tables = 4
 
 func table(i int) string { return fmt.Sprintf("d.t%d", i) }
 
-// impatient hosts answer soon that they have no master.
+// shortRetryWait makes hosts report quickly that they have no master.
 const impatient = "maxRetryWaitTime 2s"
 
-// newCluster starts one in a test that runs beside others.
+// newCluster marks the test as parallel and starts a cluster.
 func newCluster(t *testing.T, o rig.Options) *cluster {
 	t.Helper()
 	t.Parallel()
 	return startCluster(t, o)
 }
 
-// startCluster starts one, and waits until it is whole.
+// startCluster starts a cluster and waits until it is healthy.
 func startCluster(t *testing.T, o rig.Options) *cluster {
 	t.Helper()
 	o.Bin = rig.Bin()
@@ -54,7 +54,7 @@ func startCluster(t *testing.T, o rig.Options) *cluster {
 		if t.Failed() {
 			for _, name := range rig.Everybody {
 				log, _ := os.ReadFile(r.Log(name))
-				t.Logf("messages of %s:\n%s", name, log)
+				t.Logf("log of %s:\n%s", name, log)
 			}
 		}
 		for _, c := range cl.clients {
@@ -75,7 +75,7 @@ func startCluster(t *testing.T, o rig.Options) *cluster {
 	return cl
 }
 
-// must ends the test on an error of the rig.
+// must fails the test if any of errs is not nil.
 func (cl *cluster) must(errs ...error) {
 	cl.t.Helper()
 	if err := errors.Join(errs...); err != nil {
@@ -83,10 +83,10 @@ func (cl *cluster) must(errs ...error) {
 	}
 }
 
-// patience is how long anything may take: machines of tests are busy.
+// waitTimeout limits every wait. It is generous because test machines are busy.
 const patience = 40 * time.Second
 
-// await polls until so is true.
+// await polls until cond returns true.
 func (cl *cluster) await(what string, so func() bool) {
 	cl.t.Helper()
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
@@ -97,7 +97,7 @@ func (cl *cluster) await(what string, so func() bool) {
 	cl.t.Fatalf("%s: not within %v", what, patience)
 }
 
-// on is a client of these hosts, which tries the first one first.
+// clientFor returns a client of the named hosts that tries them in order.
 func (cl *cluster) on(names ...string) *client.Client {
 	key := strings.Join(names, " ")
 	if cl.clients[key] == nil {
@@ -108,10 +108,10 @@ func (cl *cluster) on(names ...string) *client.Client {
 	return cl.clients[key]
 }
 
-// both hosts, in either order.
+// both returns a client of both hosts.
 func (cl *cluster) both() *client.Client { return cl.on(rig.A, rig.B) }
 
-// query runs a statement that must succeed, sooner or later.
+// query runs a statement that must succeed, possibly after the client's retries.
 func (cl *cluster) query(c *client.Client, statement string) *client.Rows {
 	cl.t.Helper()
 	rows, err := c.Query(cl.t.Context(), statement)
@@ -121,7 +121,7 @@ func (cl *cluster) query(c *client.Client, statement string) *client.Rows {
 	return rows
 }
 
-// write puts some rows into every table, through these hosts.
+// write inserts five rows into every table through the named hosts.
 func (cl *cluster) write(names ...string) {
 	cl.t.Helper()
 	for range 5 {
@@ -132,7 +132,7 @@ func (cl *cluster) write(names ...string) {
 	}
 }
 
-// writeMany puts so many rows into every table with one statement each.
+// writeMany inserts the given number of rows into every table, with one statement per table.
 func (cl *cluster) writeMany(name string, rows int) {
 	cl.t.Helper()
 	var values strings.Builder
@@ -145,7 +145,8 @@ func (cl *cluster) writeMany(name string, rows int) {
 	cl.rows += rows
 }
 
-// answer is what one host says to one statement, without a second try.
+// rawResponse sends a statement to one host without retries. It returns the response body or the
+// text of the error.
 func (cl *cluster) answer(name, statement string) string {
 	cl.t.Helper()
 	ctx, cancel := context.WithTimeout(cl.t.Context(), patience)
@@ -157,26 +158,25 @@ func (cl *cluster) answer(name, statement string) string {
 	return body
 }
 
-// refuses waits until a host takes neither rows nor reads and its answers say
-// why. They promise that nothing is stored, and intact holds them to it. The row
-// comes last: of one that is sent before the host knows whom it reaches, the
-// outcome may be unknown.
+// awaitRefusesAll waits until a host refuses both reads and writes with the given reasons. Such a
+// refusal guarantees that nothing is stored, which checkIntact verifies. The write comes last,
+// because its outcome may be unknown if it is sent before the host has detected the failure.
 func (cl *cluster) refuses(name string, why ...string) {
 	cl.t.Helper()
 	cl.says(name, "SELECT COUNT(*) FROM d.t0", why...)
 	cl.says(name, "INSERT INTO d.t0 VALUES (1600000000000, -1)", why...)
 }
 
-// says waits until a host refuses a statement in these words.
+// awaitRefusal waits until a host refuses a statement with a response that contains all reasons.
 func (cl *cluster) says(name, statement string, why ...string) {
 	cl.t.Helper()
 	var said string
 	defer func() {
 		if cl.t.Failed() {
-			cl.t.Logf("host %s says to %s: %s; wanted %q", name, statement, said, why)
+			cl.t.Logf("host %s: %s: got %s, want %q", name, statement, said, why)
 		}
 	}()
-	cl.await("host "+name+" says why it refuses", func() bool {
+	cl.await("host "+name+" refuses with the expected reason", func() bool {
 		said = cl.answer(name, statement)
 		for _, w := range why {
 			if !strings.Contains(said, w) {
@@ -187,8 +187,7 @@ func (cl *cluster) says(name, statement string, why ...string) {
 	})
 }
 
-// column is one column of what hosts answer to a statement, as text; nil if
-// they don't answer.
+// column returns one column of the result of a statement as text, or nil if the query fails.
 func (cl *cluster) column(c *client.Client, statement, name string) []string {
 	ctx, cancel := context.WithTimeout(cl.t.Context(), 5*time.Second)
 	defer cancel()
@@ -199,7 +198,7 @@ func (cl *cluster) column(c *client.Client, statement, name string) []string {
 	return cells(rows, name)
 }
 
-// cells are those of one column, as text.
+// cells returns the cells of one column as text.
 func cells(rows *client.Rows, name string) (list []string) {
 	for i := range rows.Data {
 		list = append(list, rows.Text(i, rows.Index(name)))
@@ -213,17 +212,17 @@ func (cl *cluster) all(c *client.Client, statement, column, value string) bool {
 	return len(cells) > 0 && !slices.ContainsFunc(cells, func(cell string) bool { return cell != value })
 }
 
-// whole waits until both hosts are in sync and the arbitrator is told nothing.
+// awaitHealthy waits until both hosts are in sync and the arbitrator is idle.
 func (cl *cluster) whole() {
 	cl.t.Helper()
 	c := cl.both()
-	cl.await("everything in sync, the feed shut", func() bool {
+	cl.await("all vgroups in sync, the arbitrator idle", func() bool {
 		return cl.all(c, "SHOW VGROUPS", "mode", "sync") && cl.all(c, "SHOW VGROUPS", "feed", "shut") &&
 			cl.all(c, "SHOW VGROUPS", "onlines", "2") && cl.all(c, "SHOW DNODES", "status", "ready") && len(cl.column(c, "SHOW MNODES", "role")) == 2
 	})
 }
 
-// leader is the host that leads every group, as one host sees it.
+// leader returns the host that leads every group, according to the host seenBy.
 func (cl *cluster) leader(seenBy string) (name string, ok bool) {
 	c := cl.on(seenBy)
 	mnodes := cl.column(c, "SHOW MNODES", "role")
@@ -248,7 +247,7 @@ func (cl *cluster) leader(seenBy string) (name string, ok bool) {
 	return name, name != "" && slices.Index(mnodes, "master") == map[string]int{rig.A: 0, rig.B: 1}[name]
 }
 
-// roles waits until one host leads everything, and tells which is which.
+// roles waits until one host leads every group, and returns that host and the other one.
 func (cl *cluster) roles() (master, other string) {
 	cl.t.Helper()
 	cl.await("one host leads everything", func() bool {
@@ -262,7 +261,7 @@ func (cl *cluster) roles() (master, other string) {
 	return rig.B, rig.A
 }
 
-// replicas is what a host says of its own replicas, by group.
+// replicas returns a host's local replicas by group, or nil if the request fails.
 func (cl *cluster) replicas(name string) map[uint32]client.Vnode {
 	ctx, cancel := context.WithTimeout(cl.t.Context(), 5*time.Second)
 	defer cancel()
@@ -277,11 +276,10 @@ func (cl *cluster) replicas(name string) map[uint32]client.Vnode {
 	return out
 }
 
-// terms is the sum of the terms of a host's groups: it grows with every
-// election.
+// terms returns the sum of the terms of a host's groups, which grows with every election.
 func (cl *cluster) terms(name string) (sum uint64) {
 	cl.t.Helper()
-	cl.await("host "+name+" tells its terms", func() bool {
+	cl.await("host "+name+" reports its terms", func() bool {
 		sum = 0
 		for _, v := range cl.replicas(name) {
 			sum += v.Term
@@ -291,8 +289,8 @@ func (cl *cluster) terms(name string) (sum uint64) {
 	return sum
 }
 
-// intact waits until everything is whole again, and checks that both hosts hold
-// what was acknowledged, and the same.
+// checkIntact waits until the cluster is healthy, and checks that both hosts are equal and hold
+// the acknowledged rows.
 func (cl *cluster) intact() {
 	cl.t.Helper()
 	cl.whole()
@@ -302,7 +300,7 @@ func (cl *cluster) intact() {
 		}
 	}
 	var a, b map[uint32]client.Vnode
-	cl.await("both hosts have applied the same", func() bool {
+	cl.await("both hosts have the same applied index", func() bool {
 		a, b = cl.replicas(rig.A), cl.replicas(rig.B)
 		if len(a) == 0 || len(a) != len(b) {
 			return false

@@ -14,12 +14,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// nearlyFull is less than a host wants for its log and its stores.
+// nearlyFull is less free space than a host needs for its WAL and its stores.
 const nearlyFull = 48 << 20
 
-// TestDiskFull: leadership leaves a host whose disk is full, and the pair goes
-// on. Without another host it refuses rows with the reason, and answers reads.
-// Room heals it.
+// TestDiskFull checks that leadership moves away from a host whose disk is full, and that the pair
+// keeps serving. Without the other host, it refuses rows with the reason and still serves reads.
+// It recovers when space is freed.
 func TestDiskFull(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	cl.write(rig.A)
@@ -47,32 +47,32 @@ func TestDiskFull(t *testing.T) {
 	cl.intact()
 }
 
-// TestStatusOfFullDisks: both disks are full, so nobody takes rows, though everybody
-// is there and everything has a master. The status says so, and whose disk it is.
+// TestStatusOfFullDisks fills both disks, so that no rows are accepted although all hosts are up
+// and every group has a master. The status must report that, and name the machine.
 func TestStatusOfFullDisks(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	cl.must(cl.FillDisk(rig.A, nearlyFull), cl.FillDisk(rig.B, nearlyFull))
-	next := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(0), 1_700_000_000_000+cl.rows, cl.rows) // as write will, below
+	next := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(0), 1_700_000_000_000+cl.rows, cl.rows) // the row that write inserts next
 	cl.says(rig.A, next, "the disk of the master is full")
 	status := func() *client.Status {
 		s, err := cl.on(rig.A).Status(t.Context(), cl.EndPoint(rig.A))
 		cl.must(err)
 		return s
 	}
-	cl.await("the status names the database that takes no rows, and why", func() bool {
+	cl.await("the status names the database that refuses rows, and the reason", func() bool {
 		s := status()
 		return s.Service == "degraded" && slices.ContainsFunc(s.Machines, func(m client.Machine) bool {
 			return slices.Contains(m.Refuses, "database d") && strings.Contains(m.Reason, "disk full")
 		})
 	})
 	cl.must(cl.EmptyDisk(rig.A), cl.EmptyDisk(rig.B))
-	cl.await("all is well again", func() bool { return status().Service == "full" })
+	cl.await("service is restored", func() bool { return status().Service == "full" })
 	cl.write(rig.A, rig.B)
 	cl.intact()
 }
 
-// TestDiskFullAtOnce: there is no room left at all, from one moment to the next.
-// The host may stop; the other one serves, and nothing is lost.
+// TestDiskFullAtOnce takes all free space of a disk at once. The host may exit, but the other one
+// serves and nothing is lost.
 func TestDiskFullAtOnce(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	cl.write(rig.A)
@@ -90,10 +90,9 @@ func TestDiskFullAtOnce(t *testing.T) {
 	cl.intact()
 }
 
-// TestArbitratorDiskFull: an arbitrator keeps tens of bytes for a replica and
-// writes them over its own old ones. A disk that others have filled takes
-// nothing away from it, neither while it runs nor at a restart; it is healthy, and
-// says that the disk is full. It does not begin on a disk that has no room for it.
+// TestArbitratorDiskFull checks that a disk filled by other programs does not affect an arbitrator,
+// either while it runs or at a restart: it stores tens of bytes per replica and overwrites them in
+// place. It stays healthy and reports the full disk. A new arbitrator does not start on a full disk.
 func TestArbitratorDiskFull(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	master, other := cl.roles()
@@ -103,9 +102,9 @@ func TestArbitratorDiskFull(t *testing.T) {
 	hold()
 	cl.write(other)
 	if !cl.all(cl.on(master), "SHOW VGROUPS", "mode", "sync") || cl.terms(master) != before {
-		t.Error("the pair has noticed")
+		t.Error("the pair lost sync or held an election")
 	}
-	cl.await("its status says that the disk is full", func() bool {
+	cl.await("the arbitrator's status reports a full disk", func() bool {
 		page, err := cl.Get(rig.Arbitrator, "http://127.0.0.1:6043/status")
 		return err == nil && strings.Contains(page, `"disk": "full"`)
 	})
@@ -128,15 +127,15 @@ func TestArbitratorDiskFull(t *testing.T) {
 	code, err := cl.Ended(rig.Arbitrator, patience)
 	cl.must(err)
 	if code != 1 || !cl.Logged(rig.Arbitrator, "no space left") {
-		t.Errorf("an arbitrator without room for its log ended with exit code %d, want 1 and the reason", code)
+		t.Errorf("an arbitrator without space for its WAL exited with code %d, want 1 and the reason", code)
 	}
 	cl.write(master, other)
 	cl.must(cl.EmptyDisk(rig.Arbitrator))
 	cl.start(rig.Arbitrator)
-	cl.intact() // it is enrolled anew, or the feed would not shut
+	cl.intact() // the arbitrator becomes idle only after it is enrolled again
 }
 
-// TestDiskHangs: the disk of each machine in turn answers nothing for a while.
+// TestDiskHangs hangs the disk of each machine in turn for a while.
 func TestDiskHangs(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	for _, name := range rig.Everybody {
@@ -153,41 +152,40 @@ func TestDiskHangs(t *testing.T) {
 	}
 }
 
-// TestLogsOnHungDisk: the directory of logs lies on the disk that hangs. The
-// master can't write down that it does, and goes on all the same: it asks the
-// other host to take over, follows it, and answers those who ask. What it could
-// not write down it writes when the disk works again.
+// TestLogsOnHungDisk puts the log directory on the disk that hangs. The master cannot log the hang
+// but must keep working: it asks the other host to take over, follows it, and answers requests.
+// It writes the pending log records when the disk recovers.
 func TestLogsOnHungDisk(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true, LogsOnDisk: true})
 	master, other := cl.roles()
 	cl.must(cl.HangDisk(master))
 	cl.write(other, master)
-	cl.await("the host with the hung disk says that the other one leads", func() bool {
+	cl.await("the host with the hung disk reports the other as leader", func() bool {
 		leader, ok := cl.leader(master)
 		return ok && leader == other
 	})
-	cl.await("the change of master is explained", func() bool {
+	cl.await("SHOW FAILOVERS reports the cause", func() bool {
 		return slices.Contains(cl.column(cl.on(other), "SHOW FAILOVERS", "cause"), "disk hung")
 	})
 	cl.must(cl.UnhangDisk(master))
 	cl.intact()
 	for _, line := range []string{"disk not responding", "disk responding again"} {
-		cl.await("the log of the host says: "+line, func() bool {
+		cl.await("the host's log contains: "+line, func() bool {
 			log, err := os.ReadFile(filepath.Join(cl.LogDir(master), "tnode.log"))
 			return err == nil && strings.Contains(string(log), line)
 		})
 	}
 }
 
-// TestFailedSync: a disk reports errors. The process stops and says why, the
-// others serve, and it comes back with a disk that works.
+// TestFailedSync makes each disk in turn return errors. The process must exit and log the reason,
+// the others keep serving, and it recovers with a working disk.
 func TestFailedSync(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	for _, name := range rig.Everybody {
 		cl.must(cl.BreakDisk(name, powercut.Default))
 		cl.write(rig.A, rig.B)
 		if name == rig.Arbitrator {
-			cl.kill(rig.B) // only now must it sync
+			cl.kill(rig.B) // only now does the arbitrator have to sync
 			cl.writeUntilRefused(rig.A)
 		}
 		code, err := cl.Ended(name, patience)
@@ -205,9 +203,8 @@ func TestFailedSync(t *testing.T) {
 	}
 }
 
-// writeUntilRefused writes rows until one is refused, in these words. Unless
-// they promise that it is not stored it may be: whoever writes next writes it
-// again.
+// writeUntilRefused writes rows until one is refused, and checks that the response contains all
+// reasons. The row may be stored unless the error guarantees otherwise. The next write repeats it.
 func (cl *cluster) writeUntilRefused(name string, why ...string) {
 	cl.t.Helper()
 	said := ""
@@ -228,7 +225,8 @@ func (cl *cluster) writeUntilRefused(name string, why ...string) {
 	}
 }
 
-// TestTrashMakesRoom: a dropped database goes before its time, and before rows are refused.
+// TestTrashPurgedOnLowSpace checks that low disk space purges a dropped database early, before any
+// rows are refused.
 func TestTrashMakesRoom(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	cl.write(rig.A)
@@ -236,9 +234,9 @@ func TestTrashMakesRoom(t *testing.T) {
 	cl.must(cl.SQL(t.Context(), master, "CREATE DATABASE old REPLICA 2 VGROUPS 1"), cl.SQL(t.Context(), master, "DROP DATABASE old"))
 	kept := func() bool { return !strings.Contains(cl.answer(master, "SHOW DROPPED DATABASES"), `"rows":0`) }
 	cl.await("the database is kept", kept)
-	cl.must(cl.FillDisk(other, 460<<20)) // 340 MiB beside those of root: the trash goes below 430, rows below 260
+	cl.must(cl.FillDisk(other, 460<<20)) // 340 MiB without root's reserve; purging starts below 430, refusing below 260
 	cl.await("the database is purged", func() bool { return !kept() })
-	cl.await("the log says why", func() bool { return cl.Logged(other, "low disk space") })
+	cl.await("the log gives the reason", func() bool { return cl.Logged(other, "low disk space") })
 	cl.write(master, other)
 	cl.must(cl.EmptyDisk(other))
 	cl.intact()

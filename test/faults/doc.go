@@ -1,6 +1,6 @@
-// Package faults has a test for the faults that two servers and a small third
-// box meet: real programs, each in a network namespace of its own, some on a
-// disk of its own. docs/operate/faults.md is the table of them.
+// Package faults tests the faults that two servers and an arbitrator can encounter. It runs the real
+// programs, each in its own network namespace and some on their own disks. docs/operate/faults.md
+// lists the faults.
 //
-// It needs root, and runs only when asked: go test ./test/faults -rig.
+// It needs root and runs only on request: go test ./test/faults -rig.
 package faults

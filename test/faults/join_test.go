@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// Scripts give all hosts one joinKey: then CREATE DNODE needs no proof, which it does
-// everywhere else but on one machine.
+// TestHostsWithAJoinKey gives all hosts the same joinKey, as scripts do. CREATE DNODE then needs no
+// proof. Otherwise it needs one unless the hosts are on the same machine.
 func TestHostsWithAJoinKey(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "join.key")
 	if err := keyfile.Make(key); err != nil {

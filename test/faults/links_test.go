@@ -16,11 +16,11 @@ func (cl *cluster) cut(pairs ...[2]string) {
 	}
 }
 
-// hold lets a fault last: longer than two elections and two reports.
+// holdFault keeps a fault in place for longer than two elections and two status reports.
 func hold() { time.Sleep(3 * time.Second) }
 
-// TestLinkBetweenHostsCut: both hosts reach the arbitrator, and not each other.
-// One of them leads everything, and there is at most one change of master.
+// TestLinkBetweenHostsCut cuts the link between the hosts while both reach the arbitrator. One of
+// them must lead every group, after at most one failover.
 func TestLinkBetweenHostsCut(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	master, other := cl.roles()
@@ -35,7 +35,7 @@ func TestLinkBetweenHostsCut(t *testing.T) {
 		now, ok = cl.leader(other)
 	}
 	if !ok {
-		t.Errorf("nobody leads everything")
+		t.Errorf("no host leads every group")
 	}
 	groups := uint64(len(cl.replicas(now)))
 	if after := cl.terms(now); after > before+groups {
@@ -47,8 +47,8 @@ func TestLinkBetweenHostsCut(t *testing.T) {
 	cl.intact()
 }
 
-// TestHostCutOff: a host reaches nobody but its clients. It takes nothing and
-// answers no linearizable read; the other one serves.
+// TestHostCutOff isolates a host from everything but its clients. It must refuse writes and
+// linearizable reads while the other host serves.
 func TestHostCutOff(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	master, other := cl.roles()
@@ -61,7 +61,7 @@ func TestHostCutOff(t *testing.T) {
 	cl.intact()
 }
 
-// TestLinksCutOneWay: on each link in turn one direction fails.
+// TestLinksCutOneWay cuts each direction of each link in turn.
 func TestLinksCutOneWay(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	for _, l := range [][2]string{
@@ -79,8 +79,8 @@ func TestLinksCutOneWay(t *testing.T) {
 	}
 }
 
-// TestArbitratorCut: the arbitrator is cut off from one host, and from both. The
-// pair does not notice.
+// TestArbitratorCut cuts the arbitrator off from each host and then from both. The pair must stay
+// in sync and hold no election.
 func TestArbitratorCut(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	master, other := cl.roles()
@@ -104,8 +104,8 @@ func TestArbitratorCut(t *testing.T) {
 	cl.intact()
 }
 
-// TestFlappingLink: the link between the hosts comes and goes. Everything that
-// is written meanwhile is there, and at the end nothing flaps any more.
+// TestFlappingLink repeatedly cuts and heals the link between the hosts. All rows written meanwhile
+// must be kept, and elections must stop once the link is stable.
 func TestFlappingLink(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	for round := range 10 {
@@ -126,9 +126,9 @@ func TestFlappingLink(t *testing.T) {
 	}
 }
 
-// TestGossipPortBlocked: a firewall that nobody has told of the gossip port. Both
-// hosts say so, no election is held and no host is taken for away; that one stands
-// still is known all the same, as its reports are missed.
+// TestGossipPortBlocked blocks the gossip port, as a misconfigured firewall would. Both hosts must
+// log that, hold no election, and not consider each other offline. A frozen host must still be
+// detected through its missing status reports.
 func TestGossipPortBlocked(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	heard := func(state string, times int) {
@@ -142,11 +142,11 @@ func TestGossipPortBlocked(t *testing.T) {
 	before := cl.terms(master)
 	cl.must(cl.BlockPort(6031))
 	heard("silent", 1)
-	cl.await("reports count for more than gossip", func() bool { return cl.all(cl.both(), "SHOW DNODES", "status", "ready") })
-	cl.await("both hosts say what is blocked", func() bool {
+	cl.await("status reports override gossip", func() bool { return cl.all(cl.both(), "SHOW DNODES", "status", "ready") })
+	cl.await("both hosts log that gossip is blocked", func() bool {
 		cl.write(master, other)
 		if dnodes := cl.query(cl.both(), "SHOW DNODES"); slices.ContainsFunc(cells(dnodes, "status"), func(s string) bool { return s != "ready" }) {
-			t.Fatalf("a host that gossip does not hear counts as away: %v", dnodes.Data)
+			t.Fatalf("a host that gossip cannot reach counts as offline: %v", dnodes.Data)
 		}
 		const words = "gossip cannot reach a connected host"
 		return cl.count(rig.A, words) == 1 && cl.count(rig.B, words) == 1
@@ -157,7 +157,7 @@ func TestGossipPortBlocked(t *testing.T) {
 
 	cl.must(cl.Freeze(other))
 	cl.write(master)
-	cl.await("SHOW DNODES misses the reports of the other host", func() bool {
+	cl.await("SHOW DNODES shows that the other host's reports timed out", func() bool {
 		return slices.Contains(cl.column(cl.on(master), "SHOW DNODES", "offline reason"), "status msg timeout")
 	})
 	cl.must(cl.Thaw(other))
@@ -167,7 +167,7 @@ func TestGossipPortBlocked(t *testing.T) {
 	cl.start(master)
 	cl.intact()
 	cl.must(cl.Heal())
-	cl.await("the hosts hear each other again", func() bool {
+	cl.await("gossip works again", func() bool {
 		return cl.count(other, "msg=gossip") > 2 && cl.count(master, "state=alive") > 1
 	})
 	cl.write(master, other)

@@ -10,25 +10,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// smallDisks are full after some seconds of rows.
+// smallDisks configures disks that fill up after a few seconds of writes.
 var smallDisks = rig.Options{Disks: true, DiskMB: 192, Memory: true}
 
-// freedWithin is how soon rows are taken again after room was made. The trash takes five
-// seconds of it.
+// reclaimTimeout is how soon rows must be accepted again after a statement frees space. Purging the
+// trash takes five seconds of it.
 const freedWithin = 15 * time.Second
 
-// logVaries is by how much the room of the log does: three of its segments.
+// walSizeSlack is how much the size of the WAL varies: three segments.
 const logVaries = 12 << 20
 
-// bulk is a table of rows that do not compress, in a database of its own.
+// bulk is a table of incompressible rows in its own database.
 type bulk struct {
 	*cluster
 	name  string
-	first int64 // timestamp
-	count int   // of the rows that were acknowledged
+	first int64 // timestamp of the first row
+	count int   // acknowledged rows
 }
 
-// bulk makes one whose rows are a month old.
+// bulk creates a database with a bulk table whose timestamps are a month old.
 func (cl *cluster) bulk(database string) *bulk {
 	cl.t.Helper()
 	b := &bulk{cluster: cl, name: database + ".t", first: time.Now().AddDate(0, 0, -30).UnixMilli()}
@@ -37,11 +37,11 @@ func (cl *cluster) bulk(database string) *bulk {
 	return b
 }
 
-// add writes some rows through a host, and reports false if they are refused for room.
+// add writes some rows through a host. It returns false if they are refused for lack of space.
 func (b *bulk) add(host string) (taken bool) {
 	b.t.Helper()
 	unsure := false
-	b.await("rows are taken, or refused for room", func() bool {
+	b.await("rows are accepted, or refused for lack of space", func() bool {
 		said := b.answer(host, rig.BulkInsert(b.name, b.first+int64(b.count)))
 		taken = strings.HasPrefix(said, `{"code":0,`)
 		unsure = unsure || strings.Contains(said, "outcome unknown")
@@ -53,7 +53,7 @@ func (b *bulk) add(host string) (taken bool) {
 	return taken
 }
 
-// fill writes until rows have been refused for longer than the log takes to go.
+// fill writes until rows have been refused for longer than it takes to truncate the WAL.
 func (b *bulk) fill(host string) {
 	b.t.Helper()
 	for taken := time.Now(); time.Since(taken) < 4*time.Second; {
@@ -62,7 +62,7 @@ func (b *bulk) fill(host string) {
 			taken, pause = time.Now(), 20*time.Millisecond
 		}
 		if b.bytes() > smallDisks.DiskMB<<20 {
-			b.t.Fatalf("%s has taken more than the disk holds", b.name)
+			b.t.Fatalf("%s has accepted more than the disk holds", b.name)
 		}
 		time.Sleep(pause)
 	}
@@ -84,8 +84,8 @@ func (b *bulk) has(host string, want int) {
 	}
 }
 
-// frees runs a statement that has to give so many bytes back on these hosts, soon, so that
-// rows are taken again.
+// checkFreesSpace runs a statement that must free the given number of bytes on each of hosts. Rows
+// must be accepted again within reclaimTimeout.
 func (cl *cluster) frees(statement string, bytes int, hosts ...string) {
 	cl.t.Helper()
 	before := map[string]int64{}
@@ -94,21 +94,21 @@ func (cl *cluster) frees(statement string, bytes int, hosts ...string) {
 	}
 	cl.query(cl.on(hosts...), statement)
 	began := time.Now()
-	cl.await(statement+" frees room", func() bool {
+	cl.await(statement+" frees space", func() bool {
 		return !slices.ContainsFunc(hosts, func(name string) bool { return before[name]-cl.used(name) < int64(bytes)-logVaries })
 	})
 	cl.takesRows(hosts[0])
 	took := time.Since(began).Round(100 * time.Millisecond)
-	if cl.t.Logf("%s: rows are taken after %v", statement, took); took > freedWithin {
+	if cl.t.Logf("%s: rows are accepted after %v", statement, took); took > freedWithin {
 		cl.t.Errorf("want at most %v", freedWithin)
 	}
 }
 
-// takesRows waits until a host does, and writes some.
+// awaitAcceptsRows waits until a host accepts rows, and writes some.
 func (cl *cluster) takesRows(host string) {
 	cl.t.Helper()
-	next := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(0), 1_700_000_000_000+cl.rows, cl.rows) // as write will
-	cl.await("rows are taken again", func() bool { return strings.HasPrefix(cl.answer(host, next), `{"code":0,`) })
+	next := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(0), 1_700_000_000_000+cl.rows, cl.rows) // the row that write inserts next
+	cl.await("rows are accepted again", func() bool { return strings.HasPrefix(cl.answer(host, next), `{"code":0,`) })
 	cl.write(host)
 }
 
@@ -119,14 +119,14 @@ func (cl *cluster) used(name string) int64 {
 	return used
 }
 
-// refusesRows waits until a host says that a disk is full, and what to type. The row is one
-// that write has written.
+// awaitDiskFull waits until a host refuses a row with an error that names the full disk and the
+// statements that free space. The row is one that write has already inserted.
 func (cl *cluster) refusesRows(host, disk string) {
 	cl.t.Helper()
 	cl.says(host, "INSERT INTO d.t0 VALUES (1700000000000, 0)", `"code":2327,`, "the disk of "+disk, "KEEP", "DELETE FROM", "DROP TABLE")
 }
 
-// TestFullOfRows: rows fill both disks, again and again, and each way out is taken once.
+// TestFullOfRows repeatedly fills both disks with rows, and uses each way to free space once.
 func TestFullOfRows(t *testing.T) {
 	cl := newCluster(t, smallDisks)
 	cl.write(rig.A)
@@ -162,8 +162,8 @@ func TestFullOfRows(t *testing.T) {
 	cl.intact()
 }
 
-// TestOneHostFullOfRows: the host that follows has the smaller disk. It is not left behind, so
-// what makes room reaches it. While it is stopped the other one takes rows.
+// TestOneHostFullOfRows gives the follower less disk space. It must stay in sync, so that statements
+// that free space reach it. While it is stopped, the other host accepts rows.
 func TestOneHostFullOfRows(t *testing.T) {
 	cl := newCluster(t, smallDisks)
 	cl.write(rig.A)
@@ -181,12 +181,13 @@ func TestOneHostFullOfRows(t *testing.T) {
 	cl.intact()
 }
 
-// TestFullOfRowsAlone: the log that is kept for a host that is away goes before rows are
-// refused. With it they would be on the disk twice, and get less than half of what is free.
-// The copy that the host then needs finds no room, which must not keep room from being made.
+// TestFullOfRowsAlone checks that the WAL retained for an offline host is deleted before rows are
+// refused. Otherwise the rows would be on disk twice and get less than half of the free space. The
+// returning host has no space for the snapshot that it then needs, which must not prevent space
+// from being freed.
 func TestFullOfRowsAlone(t *testing.T) {
 	options := smallDisks
-	options.Config = []string{"dropGrace 1s"} // the master's disk has room again when KEEP is shortened
+	options.Config = []string{"dropGrace 1s"} // the master has space again by the time KEEP is shortened
 	cl := newCluster(t, options)
 	cl.write(rig.A)
 	b := cl.bulk("b")
@@ -205,7 +206,7 @@ func TestFullOfRowsAlone(t *testing.T) {
 
 	cl.must(cl.FillDisk(other, 100<<20))
 	cl.start(other)
-	cl.await("the alarm says why it stays behind", func() bool { return strings.Contains(cl.answer(master, "SHOW ALARMS"), "no space for a snapshot") })
+	cl.await("an alarm explains why the host stays behind", func() bool { return strings.Contains(cl.answer(master, "SHOW ALARMS"), "no space for a snapshot") })
 	cl.frees("ALTER DATABASE b KEEP 7", b.bytes()*2/3, master)
 	cl.intact()
 }

@@ -25,7 +25,7 @@ func (cl *cluster) start(names ...string) {
 	}
 }
 
-// terminate asks processes to stop, one after the other.
+// terminate stops processes gracefully, one after another, and checks their exit codes.
 func (cl *cluster) terminate(names ...string) {
 	cl.t.Helper()
 	for _, name := range names {
@@ -37,8 +37,8 @@ func (cl *cluster) terminate(names ...string) {
 	}
 }
 
-// waitsFor checks that a host without a master names whom it waits for, in its
-// answers and in SHOW VGROUPS.
+// checkWaitsFor checks that a host without a master names the dnode that it waits for, in its errors
+// and in SHOW VGROUPS.
 func (cl *cluster) waitsFor(name, who string) {
 	cl.t.Helper()
 	cl.refuses(name, "no master", who)
@@ -48,8 +48,8 @@ func (cl *cluster) waitsFor(name, who string) {
 	})
 }
 
-// TestStaleHostRefuses: B was away while A wrote on with the arbitrator, then A
-// died. B says whom it waits for; A comes back and nothing is missing (A29).
+// TestStaleHostRefuses lets A write with the arbitrator while B is down, and then kills A. B must
+// report that it waits for A. When A returns, nothing is missing (A29).
 func TestStaleHostRefuses(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	cl.write(rig.A)
@@ -63,9 +63,9 @@ func TestStaleHostRefuses(t *testing.T) {
 	cl.intact()
 }
 
-// TestStaleHostRefusesAfterArbitratorWasWiped: the same, but the arbitrator has
-// forgotten everything meanwhile. An empty one votes for nobody: where a log
-// is lost, the others must all be back (A30).
+// TestStaleHostRefusesAfterArbitratorWasWiped is like TestStaleHostRefuses, but also wipes the
+// arbitrator. An empty arbitrator grants no votes: if one member loses its log, all others must
+// return (A30).
 func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	cl.write(rig.A)
@@ -77,11 +77,11 @@ func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 	cl.waitsFor(rig.B, "dnode 1")
 	cl.start(rig.A)
 	cl.write(rig.A)
-	cl.intact() // the arbitrator is enrolled anew, or the feed would not shut
+	cl.intact() // the arbitrator becomes idle only after it is enrolled again
 }
 
-// TestAllStoppedAtOnceInSync: everything loses its power at one instant. Any two
-// that come back serve (A30).
+// TestAllStoppedAtOnceInSync kills all three processes while the pair is in sync. Any two that
+// restart must serve (A30).
 func TestAllStoppedAtOnceInSync(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	for _, away := range rig.Everybody {
@@ -103,8 +103,8 @@ func TestAllStoppedAtOnceInSync(t *testing.T) {
 	}
 }
 
-// TestAllStoppedAsync: when everything stops, one host lacks the newest rows.
-// With the arbitrator it does not serve; service is back with the other.
+// TestAllStoppedAsync stops everything while one host lacks the newest rows. That host and the
+// arbitrator must not serve. Service resumes when the other host returns.
 func TestAllStoppedAsync(t *testing.T) {
 	for name, stop := range map[string]func(cl *cluster, names ...string){
 		"killed":     (*cluster).kill,
@@ -123,7 +123,7 @@ func TestAllStoppedAsync(t *testing.T) {
 			cl.intact()
 
 			cl.terminate(rig.A, rig.B, rig.Arbitrator)
-			cl.start(rig.Arbitrator, rig.B) // the one with the newest log is enough
+			cl.start(rig.Arbitrator, rig.B) // the host with the newest log is enough
 			cl.write(rig.B)
 			cl.start(rig.A)
 			cl.intact()
@@ -131,8 +131,8 @@ func TestAllStoppedAsync(t *testing.T) {
 	}
 }
 
-// TestArbitratorDownThenMaster: the second failure stops service; the
-// arbitrator's return ends that.
+// TestArbitratorDownThenMaster checks that the second failure stops service, and that service
+// resumes when the arbitrator returns.
 func TestArbitratorDownThenMaster(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	master, other := cl.roles()
@@ -146,19 +146,19 @@ func TestArbitratorDownThenMaster(t *testing.T) {
 	cl.intact()
 }
 
-// TestLongAbsence: a host was away for longer than the log is kept for it. It is
-// given a copy of the data while writing goes on, dies as soon as it has one,
-// and comes back with everything.
+// TestLongAbsence keeps a host offline for longer than the WAL is retained for it. The host receives
+// a snapshot while writes continue, and must end up with all rows. In the first round it is also
+// killed as soon as the snapshot is installed.
 func TestLongAbsence(t *testing.T) {
 	cl := newCluster(t, rig.Options{Config: []string{"walKeepForReplica 64KiB"}})
 	for round := range 2 {
-		cl.await("B is given a copy", func() bool {
+		cl.await("B receives a snapshot", func() bool {
 			before := cl.count(rig.B, copyInstalled)
 			cl.kill(rig.B)
 			for range 40 {
 				cl.writeMany(rig.A, 1000)
 			}
-			hold() // the log is compacted below a checkpoint of the state, now and then
+			hold() // the WAL is truncated up to a checkpoint only periodically
 			hold()
 			cl.start(rig.B)
 			for range 100 {
@@ -178,18 +178,18 @@ func TestLongAbsence(t *testing.T) {
 	}
 }
 
-// copyInstalled is what a log says once a copy of a group has become its state.
+// snapshotInstalled is the message that a host logs after it installs a snapshot of a group.
 const copyInstalled = "snapshot installed"
 
-// count is how often a machine's processes have printed a text.
+// countInLog returns the number of times that text occurs in a machine's log.
 func (cl *cluster) count(name, text string) int {
 	log, err := os.ReadFile(cl.Log(name))
 	cl.must(err)
 	return strings.Count(string(log), text)
 }
 
-// TestFrozen: each process in turn stands still, and goes on as if nothing had
-// happened. A client that waited for it meanwhile is not told the past.
+// TestFrozen freezes and resumes each process in turn. A query that was sent to a frozen host must
+// not return a stale result.
 func TestFrozen(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	for _, name := range rig.Everybody {
@@ -206,14 +206,14 @@ func TestFrozen(t *testing.T) {
 		hold()
 		cl.must(cl.Thaw(name))
 		if said, want := <-late, fmt.Sprintf("[[%d]]", cl.rows); strings.HasPrefix(said, `{"code":0,`) && !strings.Contains(said, want) {
-			t.Errorf("%s was asked while it stood still and answers %s, want %s", name, said, want)
+			t.Errorf("%s was queried while frozen and returned %s, want %s", name, said, want)
 		}
 		cl.intact()
 	}
 }
 
-// TestPowerCycledFiveTimes: A is dead, and B loses its power again and again,
-// once in every way. It serves each time, alone with the arbitrator.
+// TestPowerCycledFiveTimes kills A and cuts the power of B five times, using every power cut mode.
+// B must serve each time, with only the arbitrator.
 func TestPowerCycledFiveTimes(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	cl.write(rig.B)
@@ -228,12 +228,11 @@ func TestPowerCycledFiveTimes(t *testing.T) {
 	cl.intact()
 }
 
-// startFirst is what the log of a host says that must start first.
+// startFirst is the message that a host logs if it must be started first.
 const startFirst = "start this host first"
 
-// TestTermInEveryOrder stops everything in each order, writing as long as two
-// are left. A host that is the last to hold some rows says so when it stops, and
-// no other does.
+// TestTermInEveryOrder stops the three processes in every order, and writes while two are left. A
+// host must log startFirst when it stops if and only if it is the only one that holds some rows.
 func TestTermInEveryOrder(t *testing.T) {
 	for _, order := range [][]string{
 		{rig.A, rig.B, rig.Arbitrator}, {rig.B, rig.A, rig.Arbitrator},
@@ -253,7 +252,7 @@ func TestTermInEveryOrder(t *testing.T) {
 			alone := order[0] != rig.Arbitrator // left has written without the other host
 			for _, host := range []string{rig.A, rig.B} {
 				if got, want := cl.Logged(host, startFirst), alone && host == left; got != want {
-					t.Errorf("the log of %s says %q: %v, want %v", host, startFirst, got, want)
+					t.Errorf("the log of %s contains %q: %v, want %v", host, startFirst, got, want)
 				}
 			}
 			cl.start(order...)

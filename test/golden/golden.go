@@ -1,6 +1,5 @@
-// Package golden compares what a program writes with files that somebody has looked
-// at: formats that stay as they are, screens that change on purpose only. It serves
-// tests.
+// Package golden compares test output with reviewed files. It is used for formats, which must not
+// change, and for user-visible output, which must change only on purpose.
 package golden
 
 import (
@@ -13,10 +12,10 @@ import (
 	"unicode/utf8"
 )
 
-var rewrite = flag.Bool("golden", false, "write the golden files again, to be looked at with git diff")
+var rewrite = flag.Bool("golden", false, "rewrite the golden files; review the result with git diff")
 
-// Check compares got with the file of that name in testdata, and returns what the
-// file has. A difference fails the test, which goes on. Formats use Promise.
+// Check compares got with the named file in testdata, and returns the file's content. A difference
+// fails the test but does not stop it. Use CheckFormat for on-disk and wire formats.
 func Check(t testing.TB, name string, got []byte) (want []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -32,7 +31,7 @@ func Check(t testing.TB, name string, got []byte) (want []byte) {
 	if bytes.Equal(got, want) {
 		return want
 	}
-	t.Errorf("%s differs (go test -golden writes it again): %s", path, difference(got, want))
+	t.Errorf("%s differs (go test -golden rewrites it): %s", path, difference(got, want))
 	return want
 }
 

@@ -10,8 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// Promise is Check for bytes that other versions read. -golden writes a file that is not there
-// and adds lines to a listing, but never changes what was recorded.
+// CheckFormat is like Check, for bytes that other versions of the program read. The -golden flag
+// creates a missing file and adds lines to a text listing, but never changes recorded content.
 func Promise(t testing.TB, name string, got []byte) (want []byte) {
 	t.Helper()
 	want, err := os.ReadFile(filepath.Join("testdata", name))
@@ -21,12 +21,13 @@ func Promise(t testing.TB, name string, got []byte) (want []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Errorf("%s is a promise, and -golden does not change it: keep a test that reads it, and record the new version of the format under another name (docs/format/README.md): %s",
+	t.Errorf("%s records a stable format, and -golden does not change it: keep a test that reads it, and record the new version of the format under another name (docs/format/README.md): %s",
 		name, difference(got, want))
 	return want
 }
 
-// keeps reports whether got is what was recorded, or a listing with all its lines in their order.
+// preserves reports whether got equals recorded, or is a text listing that contains all lines of
+// recorded in order.
 func keeps(got, recorded []byte) bool {
 	if !utf8.Valid(recorded) || bytes.IndexByte(recorded, 0) >= 0 || !bytes.HasSuffix(recorded, []byte("\n")) {
 		return bytes.Equal(got, recorded)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// watched notes that a test would have failed.
+// failureRecorder records a call of Errorf instead of failing the test.
 type watched struct {
 	testing.TB
 	failed bool
@@ -24,9 +24,9 @@ func TestTheFlagReplacesNoPromise(t *testing.T) {
 		{"the same", "\x01\x02", "\x01\x02", "\x01\x02"},
 		{"other bytes", "\x01\x02", "\x01\x03", "\x01\x02"},
 		{"more bytes", "\x00\n", "\x00\n\x01\n", "\x00\n"},
-		{"a line more", "a\nc\n", "a\nb\nc\n", "a\nb\nc\n"},
+		{"an added line", "a\nc\n", "a\nb\nc\n", "a\nb\nc\n"},
 		{"a longer line", "a\nc\n", "ab\nc\n", "a\nc\n"},
-		{"a line less", "a\nc\n", "a\n", "a\nc\n"},
+		{"a removed line", "a\nc\n", "a\n", "a\nc\n"},
 	} {
 		Promise(t, c.name, []byte(c.recorded))
 		w := &watched{TB: t}

@@ -12,21 +12,20 @@ import (
 	"testing"
 )
 
-// costly finds the texts that could cost somebody data who obeys them for the wrong
-// reason.
+// riskyAdvice matches advice that can lose data if an operator follows it in the wrong situation.
 var costly = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURGE DATABASE|--new-cluster|start --trust-directory|--[a-z-]+-is-lost|\baside\b|empty (it|its|the|one|directory)\b|lost for good|permanently lost|give up that range|[Ss]top (it|tnode|that|this|the other)\b|replace (its|the) disk|kill this|free space`)
 
-// excerpt is the first column of a row in the manual's table of such texts.
+// excerpt matches the first column of a row in the manual's table of such advice.
 var excerpt = regexp.MustCompile("^\\| `([^`]+)`")
 
-// Each such text of the product is in docs/operate/advice.md, with what is checked before
-// it is shown, and the other way round.
+// docs/operate/advice.md lists every risky message of the product, with the checks that precede it,
+// and lists no message that the product lacks.
 func TestAdviceIsExplained(t *testing.T) {
 	manual, err := os.ReadFile("../../docs/operate/advice.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	explained := map[string]bool{} // whether a text has it
+	explained := map[string]bool{} // whether a string literal contains the excerpt
 	for line := range strings.Lines(string(manual)) {
 		if m := excerpt.FindStringSubmatch(line); m != nil {
 			explained[m[1]] = false
@@ -48,14 +47,14 @@ func TestAdviceIsExplained(t *testing.T) {
 	}
 	for words, said := range explained {
 		if !said {
-			t.Errorf("docs/operate/advice.md explains %q, which nothing says", words)
+			t.Errorf("docs/operate/advice.md explains %q, which no message contains", words)
 		}
 	}
 }
 
 type literal struct{ words, at string }
 
-// texts returns the string literals of the product.
+// stringLiterals returns the string literals in the product's code.
 func texts(t *testing.T) (all []literal) {
 	t.Helper()
 	list := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard", "*.go")
@@ -71,7 +70,7 @@ func texts(t *testing.T) (all []literal) {
 		}
 		f, err := parser.ParseFile(files, "../../"+name, nil, parser.SkipObjectResolution)
 		if os.IsNotExist(err) {
-			continue // it was removed and that is not committed yet
+			continue // the file was removed, but the removal is not committed yet
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -11,9 +11,8 @@ import (
 
 const module = "github.com/tarbitrator/tarbitrator/"
 
-// floors lists the packages from the ground up. A package imports packages on
-// lower floors only, never its neighbours. A name that ends in /... stands for
-// everything below it; packages of one such family may import each other.
+// layers lists the packages from the bottom up. A package may import only packages in lower layers.
+// A name that ends in /... stands for a whole subtree, whose packages may import each other.
 var floors = [][]string{
 	{"internal/id", "internal/printable", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "balance", "client"},
 	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/loglimit", "internal/jobs", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
@@ -32,12 +31,11 @@ var floors = [][]string{
 	{"cmd/tnode", "cmd/tarbitrator"},
 }
 
-// ground lists the arrows that stay inside floor 0: identifiers and printable
-// text are used by all of it.
+// basePackages lists the packages that all other packages in layer 0 may import.
 var ground = []string{"internal/id", "internal/printable"}
 
-// never holds promises that outlive any reshuffle of the floors: the package on
-// the left depends on none of those on the right, not even through others.
+// forbiddenDeps holds rules that apply however the layers are arranged: a package must not depend
+// on any of those listed for it, even indirectly.
 var never = map[string][]string{
 	"cmd/tarbitrator": {
 		module + "node", module + "mnode", module + "vnode", module + "internal/sql",
@@ -53,7 +51,7 @@ var never = map[string][]string{
 	"balance":        {module + "internal/wal", "vnode/store", module + "internal/sql", module + "internal/conf"},
 }
 
-// only names the packages that may import an engine directly.
+// allowedImporters lists, for some third-party libraries, the only packages that may import them.
 var only = map[string][]string{
 	"github.com/dgraph-io/badger/": {"vnode/store"},
 	"github.com/hashicorp/serf":    {"internal/membership"},
@@ -94,8 +92,7 @@ func list(t *testing.T) []pkg {
 	return pkgs
 }
 
-// place is where a package stands: its floor and, if its name was given by
-// /..., the family it belongs to.
+// layerPosition is the layer of a package and, if it is listed by a /... pattern, its subtree.
 type place struct {
 	floor  int
 	family string
@@ -115,8 +112,7 @@ func stand(name string) (place, bool) {
 	return place{}, false
 }
 
-// outside reports packages that the floors do not bind: tests and programs of
-// tests look at everything.
+// isTestPackage reports whether a package is under test/. The layers do not apply to those.
 func outside(name string) bool { return name == "test" || strings.HasPrefix(name, "test/") }
 
 func TestArrows(t *testing.T) {
@@ -126,7 +122,7 @@ func TestArrows(t *testing.T) {
 		}
 		mine, ok := stand(p.ImportPath)
 		if !ok {
-			t.Errorf("%s stands on no floor: add it to floors", p.ImportPath)
+			t.Errorf("%s is in no layer: add it to layers", p.ImportPath)
 			continue
 		}
 		for _, imp := range p.Imports {
@@ -166,8 +162,8 @@ func TestForbiddenLinks(t *testing.T) {
 	}
 }
 
-// isChild reports the one package below a forbidden one that is shared by
-// design: the transport, which consensus and the arbitrator both speak through.
+// isSharedTransport reports whether dep is the one package below a forbidden one that is shared by
+// design: the transport, which both consensus and the arbitrator use.
 func isChild(bad, dep string) bool {
 	return bad == module+"consensus" && dep == module+"consensus/peer"
 }

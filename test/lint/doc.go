@@ -1,4 +1,3 @@
-// Package lint holds the checks on the tree itself: which package may import
-// which, and that every package says what it is for. It has no code of its own
-// beside its tests.
+// Package lint checks the source tree itself, such as which packages may import each other and that
+// every package has a doc comment. It contains only tests.
 package lint

@@ -10,14 +10,14 @@ import (
 	"testing"
 )
 
-// judged lists the packages whose errors a statement of a client, or a call between hosts,
-// can end with; tables say what each of them means.
+// classifiedPackages lists the packages whose errors can end a client's statement or a call between
+// hosts. errorTables lists the files that classify those errors.
 var (
 	judged = []string{"consensus", "consensus/peer", "vnode", "mnode", "node/outcome", "node/host", "node/query", "node/api"}
 	tables = []string{"node/outcome/table.go", "node/api/codes.go"}
 )
 
-// notJudged are the errors with which nothing of the kind ends, and why.
+// unclassifiedErrors maps each error that needs no row in those tables to the reason.
 var notJudged = map[string]string{
 	"peer.ErrSelf":         ofConnecting,
 	"peer.ErrNeedsKey":     ofConnecting,
@@ -26,10 +26,10 @@ var notJudged = map[string]string{
 	"api.ErrFirstPassword": "it is an ErrAuthFailed",
 }
 
-const ofConnecting = "it keeps two sides from connecting, before any call"
+const ofConnecting = "it prevents a connection, before any call is made"
 
-// TestEveryErrorHasItsMeaning: each error that callers can tell apart stands in one table,
-// once. One that is in none would be taken for a refusal, whatever was done.
+// Every exported error appears exactly once in the tables. An unlisted error would be reported as a
+// refusal, even if the operation had taken effect.
 func TestEveryErrorHasItsMeaning(t *testing.T) {
 	rows := map[string]int{}
 	for _, name := range tables {
@@ -49,7 +49,7 @@ func TestEveryErrorHasItsMeaning(t *testing.T) {
 			full := path.Base(pkg) + "." + name
 			switch excused := notJudged[full] != ""; {
 			case excused && rows[full] > 0:
-				t.Errorf("%s is excused, and in a table", full)
+				t.Errorf("%s is exempt, but appears in a table", full)
 			case !excused && rows[full] != 1:
 				t.Errorf("%s: %s is in %d rows of %s, want 1", c.files.Position(v.Pos()), full, rows[full], strings.Join(tables, " and "))
 			}
@@ -60,7 +60,7 @@ func TestEveryErrorHasItsMeaning(t *testing.T) {
 	}
 }
 
-// errorsIn returns the errors that the rows of a file's tables begin with: err: consensus.ErrLost.
+// errorsIn returns the errors in the rows of a file's tables, such as err: consensus.ErrLost.
 func errorsIn(t *testing.T, file string) (names []string) {
 	t.Helper()
 	f, err := parser.ParseFile(token.NewFileSet(), "../../"+file, nil, parser.SkipObjectResolution)

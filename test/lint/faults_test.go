@@ -11,8 +11,7 @@ import (
 
 const faultsTable = "../../docs/operate/faults.md"
 
-// TestEveryFaultHasItsTest: every row of the table of faults names tests that
-// exist, and every test of test/faults has a row.
+// Every row of the fault table names tests that exist, and every test in test/faults has a row.
 func TestEveryFaultHasItsTest(t *testing.T) {
 	page, err := os.ReadFile(faultsTable)
 	if err != nil {
@@ -47,8 +46,8 @@ func TestEveryFaultHasItsTest(t *testing.T) {
 	}
 }
 
-// guarded reports whether the test that a row names exists: "test DIR NAME" or
-// "scenario NAME".
+// checkTestExists returns an error unless the test that a row names exists. A reference has the
+// form "test DIR NAME" or "scenario NAME".
 func guarded(guard string) error {
 	switch words := strings.Fields(guard); {
 	case len(words) == 3 && words[0] == "test":

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// A decoder makes values out of bytes or text that come from elsewhere. It is one by what
-// it calls, or by its name and what it is given.
+// A decoder is a function that parses external bytes or text. It is recognized by the functions
+// that it calls, or by its name and parameter types.
 var (
 	decodes = regexp.MustCompile(`^(binary\.(Little|Big)Endian\.Uint\d+|binary\.(Uvarint|Varint|ReadUvarint|Read|Decode)` +
 		`|(json|proto|xml|gob)\.(Unmarshal|NewDecoder)|(hex|base64\.\w+)\.(Decode\w*|NewDecoder)` +
@@ -22,12 +22,12 @@ var (
 	decoderFrom = regexp.MustCompile(`^(\[\]byte|string|io\.Reader|\*http\.Request)$`)
 )
 
-// notFuzzed are decoders without a fuzz test, and why that is right.
+// notFuzzed maps each decoder that needs no fuzz test to the reason.
 var notFuzzed = map[string]string{
 	"arbitrator.Server.Run":                 random,
 	"node/host.randomUint64":                random,
-	"consensus/core.Machine.readsConfirmed": "a number that it gave to Raft itself",
-	"internal/level.OfField":                "tags of fields in the program itself",
+	"consensus/core.Machine.readsConfirmed": "a number that it passed to Raft itself",
+	"internal/level.OfField":                "struct tags in the program itself",
 	"mnode.Mnode.copies":                    "names of its own files",
 	"internal/cli/backups.sequence":         "names of its own directories, matched by a pattern first",
 	"internal/cli/demo.story.missing":       "rows that the demo wrote itself",
@@ -47,22 +47,21 @@ var notFuzzed = map[string]string{
 	"node/host.Host.BalancePlan":            plainJSON,
 	"client.Client.SummaryBetween":          plainJSON,
 	"internal/cli/replica.askHTTPPort":      plainJSON,
-	"internal/cli/replica.Tool.open":        "one number of an answer that was asked for",
+	"internal/cli/replica.Tool.open":        "one number in a response to its own request",
 	"node/host.Host.guestCall":              plainJSON,
 	"node/query.Engine.alignHere":           plainJSON,
 	"node/query.Engine.alignStables":        plainJSON,
-	"node/host.Host.exec":                   plainJSON + ", and FuzzDecodeView has the view in it",
-	"node/host.Host.report":                 plainJSON + ", and FuzzHear has what follows",
+	"node/host.Host.exec":                   plainJSON + ", and FuzzDecodeView covers the view in it",
+	"node/host.Host.report":                 plainJSON + ", and FuzzHear covers the rest",
 }
 
 const (
 	random     = "random bytes"
-	fromSystem = "numbers of the operating system"
-	plainJSON  = "encoding/json puts an answer that was asked for into plain fields"
+	fromSystem = "numbers from the operating system"
+	plainJSON  = "encoding/json decodes a response to its own request into plain fields"
 )
 
-// TestEveryDecoderIsFuzzed: each decoder is called by a fuzz test of its own package,
-// directly or through others.
+// Every decoder is called, directly or indirectly, by a fuzz test in its own package.
 func TestEveryDecoderIsFuzzed(t *testing.T) {
 	found, excused := 0, map[string]bool{}
 	for _, p := range list(t) {
@@ -80,7 +79,7 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 			if notFuzzed[name] != "" {
 				excused[name] = true
 			} else if !fuzzed[o] {
-				t.Errorf("%s: no fuzz test of its package calls %s, which reads what comes from elsewhere", c.files.Position(f.Pos()), name)
+				t.Errorf("%s: no fuzz test in its package calls %s, which decodes external input", c.files.Position(f.Pos()), name)
 			}
 		}
 	}
@@ -89,7 +88,7 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 	}
 	for name := range notFuzzed {
 		if !excused[name] {
-			t.Errorf("%s is excused, and is no decoder any more", name)
+			t.Errorf("%s is listed in notFuzzed, but is no longer a decoder", name)
 		}
 	}
 }
@@ -108,7 +107,7 @@ func isDecoder(f *ast.FuncDecl) (yes bool) {
 	return yes
 }
 
-// receiver is the type that f is a method of; an empty name if it is none.
+// receiver returns the receiver type of f, or an empty identifier if f is not a method.
 func receiver(f *ast.FuncDecl) ast.Expr {
 	if f.Recv == nil {
 		return ast.NewIdent("")
@@ -120,13 +119,13 @@ func receiver(f *ast.FuncDecl) ast.Expr {
 	return typ
 }
 
-// code is a package with its tests, understood as far as that goes without any other: which
-// of its functions names which.
+// parsedPackage is a package with its tests, type-checked without its imports. That is enough to
+// find the references between its functions.
 type code struct {
 	files *token.FileSet
 	funcs map[types.Object]*ast.FuncDecl
 	uses  map[*ast.Ident]types.Object
-	own   *types.Package // what tests outside it import
+	own   *types.Package // the package that its external tests import
 }
 
 // Import implements types.Importer.
@@ -159,7 +158,7 @@ func readCode(t *testing.T, pkg string) *code {
 	}
 	for _, files := range [][]*ast.File{inside, beside} {
 		info := &types.Info{Defs: map[*ast.Ident]types.Object{}, Uses: c.uses}
-		config := types.Config{Importer: c, Error: func(error) {}} // what others declare stays unknown
+		config := types.Config{Importer: c, Error: func(error) {}} // imported names stay unresolved
 		own, _ := config.Check(module+pkg, c.files, files, info)
 		if c.own == nil {
 			c.own = own
@@ -179,7 +178,7 @@ func (c *code) inTest(f *ast.FuncDecl) bool {
 	return strings.HasSuffix(c.files.Position(f.Pos()).Filename, "_test.go")
 }
 
-// reached holds the functions that the package's fuzz tests call.
+// reachableFromFuzz returns the functions that the package's fuzz tests reference, transitively.
 func (c *code) reached() map[types.Object]bool {
 	reached := map[types.Object]bool{}
 	var follow func(o types.Object)

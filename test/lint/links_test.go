@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// link is a link of a page to a file of this tree.
+// link matches a Markdown link and captures its target.
 var link = regexp.MustCompile(`\]\(([^)#]+)(#[^)]*)?\)`)
 
-// TestLinks follows every link of every page to its file.
+// TestLinks checks that every relative link in a Markdown file points to an existing file.
 func TestLinks(t *testing.T) {
 	for _, path := range pages(t) {
 		b, err := os.ReadFile(path)
@@ -24,7 +24,7 @@ func TestLinks(t *testing.T) {
 				continue
 			}
 			if _, err := os.Stat(filepath.Join(filepath.Dir(path), to)); err != nil {
-				t.Errorf("%s links to %s, which is not there", path, to)
+				t.Errorf("%s links to %s, which does not exist", path, to)
 			}
 		}
 	}

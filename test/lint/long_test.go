@@ -12,7 +12,7 @@ var (
 	longPattern = regexp.MustCompile(`\./test/e2e -run "([^"]+)" -long`)
 )
 
-// TestEveryLongTestRuns: what "make test" skips as too long "make replace" runs.
+// "make replace" runs every test that "make test" skips as too long.
 func TestEveryLongTestRuns(t *testing.T) {
 	makefile, err := os.ReadFile("../../Makefile")
 	if err != nil {
@@ -39,7 +39,7 @@ func TestEveryLongTestRuns(t *testing.T) {
 		for _, m := range longTest.FindAllSubmatch(b, -1) {
 			long++
 			if !runs.Match(m[1]) {
-				t.Errorf("%s in %s is long, and %q of make replace does not match it: nobody runs it", m[1], filepath.Base(f), runs)
+				t.Errorf("%s in %s is long, but the pattern %q of make replace does not match it, so it never runs", m[1], filepath.Base(f), runs)
 			}
 		}
 	}

@@ -10,12 +10,11 @@ import (
 	"testing"
 )
 
-// named is a path of this tree in the text of a page, or a pattern of some. A dot
-// that ends a sentence is no part of it.
+// treePath matches a path or glob pattern of this tree in a document. It excludes a full stop that
+// ends the sentence.
 var named = regexp.MustCompile(`(?:^|[^\w./-])((?:arbitrator|client|cmd|consensus|docs|internal|mnode|node|test|tools|vnode)(?:/[\w*-]+)+(?:\.(?:golden|go|md|txt|patch|mod|proto))?)`)
 
-// TestNamedPaths: a package or a file that a page names exists. Pages outlive
-// the files that they speak of.
+// Every package or file that a document names exists.
 func TestNamedPaths(t *testing.T) {
 	names := 0
 	for _, page := range pages(t) {
@@ -27,7 +26,7 @@ func TestNamedPaths(t *testing.T) {
 			names++
 			found, err := filepath.Glob(filepath.Join("../..", m[1]))
 			if err != nil || len(found) == 0 {
-				t.Errorf("%s names %s, which is not there", page, m[1])
+				t.Errorf("%s names %s, which does not exist", page, m[1])
 			}
 		}
 	}
@@ -36,8 +35,7 @@ func TestNamedPaths(t *testing.T) {
 	}
 }
 
-// TestArchitectureNamesEveryPackage: a reader of the floors has seen every package
-// that is a part of the product.
+// ARCHITECTURE.md names every package of the product.
 func TestArchitectureNamesEveryPackage(t *testing.T) {
 	b, err := os.ReadFile("../../ARCHITECTURE.md")
 	if err != nil {
@@ -47,7 +45,7 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 	for _, p := range list(t) {
 		name := strings.TrimPrefix(p.ImportPath, module)
 		if strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "internal/cli/") || name == "internal/wal/waltest" {
-			continue // they serve tests, or are named as a family
+			continue // test helpers, and packages that are named as a subtree
 		}
 		short := strings.TrimPrefix(name, "internal/")
 		if !slices.Contains(words, name) && !slices.Contains(words, short) {
@@ -56,7 +54,7 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 	}
 }
 
-// TestArchitectureFitsTwoPages: what outgrows them belongs in docs or in a package's comment.
+// ARCHITECTURE.md stays within two pages. Further detail belongs in docs or in a package comment.
 func TestArchitectureFitsTwoPages(t *testing.T) {
 	const linesPerPage = 60
 	b, err := os.ReadFile("../../ARCHITECTURE.md")
@@ -68,7 +66,7 @@ func TestArchitectureFitsTwoPages(t *testing.T) {
 	}
 }
 
-// pages lists every page of the tree.
+// markdownFiles returns the paths of all Markdown files in the tree.
 func pages(t *testing.T) []string {
 	t.Helper()
 	var list []string

@@ -10,15 +10,15 @@ import (
 	"testing"
 )
 
-// pure lists the packages that decide and do nothing else: the same input gives the same
-// answer, on every host and in the simulation.
+// pure lists the packages that have no side effects. They produce the same output for the same
+// input, on every host and in the simulation.
 var pure = []string{"consensus/core", "balance"}
 
-// impure is what a pure package imports nothing of.
+// impureImports lists the packages, with their subpackages, that a pure package must not import.
 var impure = []string{"context", "sync", "sync/atomic", "log/slog", "os", "net"}
 
-// clocks are the functions of package time that read the clock, or wait for it. Values
-// of time are fine.
+// clockFuncs lists the functions of package time that read or wait for the clock. Pure packages may
+// use time values.
 var clocks = []string{"Now", "Since", "Until", "After", "AfterFunc", "Sleep", "Tick", "NewTimer", "NewTicker"}
 
 func TestPurePackages(t *testing.T) {
@@ -28,7 +28,7 @@ func TestPurePackages(t *testing.T) {
 		}
 		for _, imp := range p.Imports {
 			if slices.ContainsFunc(impure, func(bad string) bool { return imp == bad || strings.HasPrefix(imp, bad+"/") }) {
-				t.Errorf("%s must not import %s: it only decides", p.ImportPath, imp)
+				t.Errorf("%s must not import %s: it is a pure package", p.ImportPath, imp)
 			}
 		}
 	}
@@ -54,16 +54,16 @@ func readsNoClock(t *testing.T, path string) {
 	}
 	for _, imp := range f.Imports {
 		if imp.Path.Value == `"time"` && imp.Name != nil {
-			t.Errorf("%s: a pure package calls time by its name, so that its clocks are found", fset.Position(imp.Pos()))
+			t.Errorf("%s: a pure package must not rename the import of time, or its clock calls cannot be found", fset.Position(imp.Pos()))
 		}
 	}
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.GoStmt:
-			t.Errorf("%s: a pure package starts no goroutine", fset.Position(n.Pos()))
+			t.Errorf("%s: a pure package must not start a goroutine", fset.Position(n.Pos()))
 		case *ast.SelectorExpr:
 			if x, ok := n.X.(*ast.Ident); ok && x.Name == "time" && slices.Contains(clocks, n.Sel.Name) {
-				t.Errorf("%s: a pure package reads no clock: time.%s", fset.Position(n.Pos()), n.Sel.Name)
+				t.Errorf("%s: a pure package must not use the clock: time.%s", fset.Position(n.Pos()), n.Sel.Name)
 			}
 		}
 		return true

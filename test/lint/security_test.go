@@ -15,8 +15,8 @@ var (
 	constants = regexp.MustCompile(`(?m)^\s*(?:const )?(\w+)\s*= "(/[^"]*)"`)
 )
 
-// TestEveryPathIsInTheManual: each path that a data host serves to clients stands in the
-// manual's page on access control, so that nobody adds one without a thought.
+// Every HTTP path that a data host serves appears in the manual's page on access control, so that
+// adding a path requires a decision about its access.
 func TestEveryPathIsInTheManual(t *testing.T) {
 	page, err := os.ReadFile(securityPage)
 	if err != nil {
@@ -46,12 +46,12 @@ func TestEveryPathIsInTheManual(t *testing.T) {
 		for _, m := range handled.FindAllStringSubmatch(string(code), -1) {
 			path := strings.TrimSuffix(m[1]+paths[m[2]], "/")
 			if path == "" {
-				t.Errorf("%s: %s: which path is that? name it beside", file, m[0])
+				t.Errorf("%s: %s: cannot determine the path: use a literal, or a constant in the same file", file, m[0])
 				continue
 			}
 			found++
 			if !strings.Contains(string(page), path) {
-				t.Errorf("%s serves %s, and docs/operate/security.md does not say to whom", file, path)
+				t.Errorf("%s serves %s, but docs/operate/security.md does not document its access", file, path)
 			}
 		}
 	}
@@ -60,7 +60,7 @@ func TestEveryPathIsInTheManual(t *testing.T) {
 	}
 }
 
-// TestEveryPortHasItsTest: so does each row of its table of ports, with tests that exist.
+// Every row of the port table on that page names tests that exist.
 func TestEveryPortHasItsTest(t *testing.T) {
 	page, err := os.ReadFile(securityPage)
 	if err != nil {

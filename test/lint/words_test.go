@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// retired maps words that this tree once used to those of the glossary, or of the field.
+// retired maps words that this tree no longer uses to their standard replacements.
 var retired = map[string]string{
 	"grave": "tombstone", "bury": "tombstone", "buried": "tombstone", "stillborn": "tombstone",
 	"birth": "bootstrap", "founds": "bootstraps", "tidy": "compact", "carrier": "transport",
 	"he": "it", "him": "it", "his": "its", "himself": "itself",
 }
 
-// word is one word of a sentence, or of a name in camel case.
+// word matches one word of a sentence or of a camel-case name.
 var word = regexp.MustCompile(`[A-Za-z][a-z]+`)
 
 func TestRetiredWords(t *testing.T) {
@@ -32,10 +32,10 @@ func TestRetiredWords(t *testing.T) {
 // searchesText matches a search in the text of an error or of a reason.
 var searchesText = regexp.MustCompile(`strings\.(Contains|Has|Cut|Index)\w*\([\w.]*\b(?i:error\(\)|reason|why|what|fault),`)
 
-// verdicts is the one exception: two phrases are part of the wire format of level 0.
+// wirePhrasesFile is the one exception: two phrases are part of the wire format of level 0.
 const verdicts = "consensus/peer/copycause.go"
 
-// TestReasonsAreNotParsed: programs go by values, so a text for people is free to change.
+// Code must branch on values, not on message text, so that messages are free to change.
 func TestReasonsAreNotParsed(t *testing.T) {
 	excused := 0
 	eachLine(t, func(file string, number int, line string) {
@@ -44,7 +44,7 @@ func TestReasonsAreNotParsed(t *testing.T) {
 		case file == verdicts:
 			excused++
 		default:
-			t.Errorf("%s:%d: searches a text for people; give the cause a value", file, number)
+			t.Errorf("%s:%d: searches a message text; use a sentinel or typed value for the cause", file, number)
 		}
 	})
 	if excused != 2 {
@@ -52,7 +52,7 @@ func TestReasonsAreNotParsed(t *testing.T) {
 	}
 }
 
-// eachLine visits every line of all pages and all Go files but this one.
+// eachLine calls visit for every line of all Markdown and Go files except this one.
 func eachLine(t *testing.T, visit func(file string, number int, line string)) {
 	t.Helper()
 	tree := os.DirFS("../..")

@@ -1,5 +1,5 @@
-// Package load writes rows to a cluster while a test does something to it, and knows afterwards
-// which rows have to be there.
+// Package load writes rows to a cluster in the background of a test, and verifies that all
+// acknowledged rows are stored.
 package load
 
 import (
@@ -13,31 +13,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// Load writes to tables until it is ended, and keeps what was acknowledged.
+// A Load writes to tables until it is stopped, and records the acknowledged rows.
 type Load struct {
 	t       *testing.T
 	clients *client.Client
 	stop    context.CancelFunc
 	writers sync.WaitGroup
-	turn    sync.RWMutex // a writer reads it during a statement: whoever locks it sees none under way
+	turn    sync.RWMutex // writers hold the read lock during a statement; the write lock pauses them
 
 	mu struct {
 		sync.Mutex
-		rows    map[string]map[int64]bool // acknowledged, by table
-		longest time.Duration             // that a statement took since the last look
+		rows    map[string]map[int64]bool // acknowledged rows, by table
+		longest time.Duration             // maximum latency since the last call of MaxLatency
 	}
 }
 
-// A writer waits a moment between two rows: it is to meet every instant of what the test does,
-// not to keep a machine busy that builds and tests.
+// Each writer sends one row per writeInterval. That is often enough to overlap every phase of a
+// test, without saturating the test machine.
 const (
 	writers   = 4
 	betweenIt = 5 * time.Millisecond
 	firstRow  = 1_700_000_000_000
 )
 
-// Start writes to one, two or four tables with the columns ts TIMESTAMP and n BIGINT, which
-// counts the rows of a table from 0. A statement that fails is an error of the test.
+// Start starts writing to one, two or four tables. They must have the columns ts TIMESTAMP and
+// n BIGINT, where n numbers the rows of a table from 0. A failed statement fails the test.
 func Start(t *testing.T, clients *client.Client, tables ...string) *Load {
 	ctx, stop := context.WithCancel(context.Background())
 	l := &Load{t: t, clients: clients, stop: stop}
@@ -58,7 +58,7 @@ func Start(t *testing.T, clients *client.Client, tables ...string) *Load {
 	return l
 }
 
-// write reports whether a row was taken.
+// write inserts one row and reports whether it was acknowledged.
 func (l *Load) write(table string, n int64) bool {
 	l.turn.RLock()
 	defer l.turn.RUnlock()
@@ -73,13 +73,13 @@ func (l *Load) write(table string, n int64) bool {
 	return true
 }
 
-// End waits for the statements under way and writes no more.
+// Stop stops the writers and waits for the statements in progress.
 func (l *Load) End() {
 	l.stop()
 	l.writers.Wait()
 }
 
-// Longest is how long a statement took at most since the last call.
+// MaxLatency returns the longest duration of a statement since the previous call.
 func (l *Load) Longest() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,7 +88,7 @@ func (l *Load) Longest() time.Duration {
 	return was
 }
 
-// Rows is how many each table has at least.
+// MinRows returns the smallest number of acknowledged rows in any table.
 func (l *Load) Rows() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -99,15 +99,15 @@ func (l *Load) Rows() int {
 	return least
 }
 
-// Check ends the load and looks for what was acknowledged.
+// Check stops the load and verifies the acknowledged rows.
 func (l *Load) Check() {
 	l.t.Helper()
 	l.End()
 	l.Hold(func() {})
 }
 
-// Hold looks for what was acknowledged, no more and no less, while the writers wait, and runs
-// another check.
+// CheckPaused pauses the writers, verifies that the tables hold exactly the acknowledged rows, and
+// calls check before the writers resume.
 func (l *Load) Hold(check func()) {
 	l.t.Helper()
 	l.turn.Lock()
@@ -130,9 +130,9 @@ func (l *Load) Hold(check func()) {
 			}
 		}
 		if len(rows.Data) > len(acknowledged) {
-			l.t.Errorf("%s has rows that were not acknowledged, or some twice", table)
+			l.t.Errorf("%s has unacknowledged or duplicate rows", table)
 		}
 	}
-	l.t.Logf("%d rows were acknowledged, %d are there", sum, found)
+	l.t.Logf("%d rows were acknowledged, %d are stored", sum, found)
 	check()
 }

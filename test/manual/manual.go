@@ -1,7 +1,8 @@
-// Package manual writes the manual page and the shell completion of a program out of the
-// tables that its --help is printed from.
+// Package manual generates the man page and the shell completion of a program from the same tables
+// as its --help.
 //
-// Packages hold what it writes; a test of each program says when that is out of date.
+// The output is shipped in the installation packages. A test in each program fails if it is out of
+// date.
 package manual
 
 import (
@@ -11,13 +12,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Section is a part of a page that --help does not have, such as the files of a daemon.
+// A Section is a part of a man page that --help lacks, such as the files of a daemon.
 type Section struct {
 	Title string
-	Terms [][2]string // a term and what it means
+	Terms [][2]string // pairs of a term and its description
 }
 
-// Page is the manual page of a program, in section 8, as man reads it.
+// Page returns the man page of a program, for section 8, in roff format.
 func Page(app *cli.App, more ...Section) []byte {
 	p := &page{}
 	p.line(".TH %s 8", strings.ToUpper(app.Name))
@@ -86,7 +87,7 @@ func (p *page) flags(flags []cli.Flag) {
 	}
 }
 
-// placeholder finds the name of a value, which stands in backquotes in a flag's usage.
+// placeholder returns the backquoted value name in a flag's usage, and the usage without the quotes.
 func placeholder(usage string) (name, rest string) {
 	before, after, quoted := strings.Cut(usage, "`")
 	name, after, closed := strings.Cut(after, "`")
@@ -111,7 +112,7 @@ func arguments(c *cli.Command) string {
 	return strings.TrimSpace(text)
 }
 
-// escape makes text stand on a page as it is: no line is a request, no minus a hyphen.
+// escape quotes s for roff, so that no line is read as a request and no minus becomes a hyphen.
 func escape(s string) string {
 	s = strings.NewReplacer(`\`, `\e`, `-`, `\-`).Replace(s)
 	lines := strings.Split(s, "\n")
@@ -123,15 +124,15 @@ func escape(s string) string {
 	return strings.Join(lines, "\n")
 }
 
-// Completion is what bash needs to complete the commands and flags of a program; files
-// are completed where a flag wants a value.
+// Completion returns a bash script that completes the commands and flags of a program. It falls
+// back to file names, for example for the value of a flag.
 func Completion(app *cli.App) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# bash completion for %s\n_%s() {\n", app.Name, app.Name)
 	b.WriteString("\tlocal words cur=${COMP_WORDS[COMP_CWORD]}\n\tcase \" ${COMP_WORDS[*]:1:COMP_CWORD-1} \" in\n")
 	offer := func(after string, words []string) {
 		anywhere := "*"
-		if len(app.Flags) == 0 { // so the command comes first, and "replica start" is not "start"
+		if len(app.Flags) == 0 { // the command must come first, so "replica start" does not match "start"
 			anywhere = ""
 		}
 		fmt.Fprintf(&b, "\t%s\" %s \"*) words=%q ;;\n", anywhere, after, strings.Join(words, " "))

@@ -61,8 +61,8 @@ func (c *cluster) connect(host *programs.Process) {
 	})
 }
 
-// longestHold is how long a leader keeps the arbitrator's feed open for a replica that has failed
-// many times in a row (rule R18 of docs/quorum.md).
+// maxFeedHold is how long a leader keeps the arbitrator engaged for a replica that has failed many
+// times in a row (rule R18 of docs/quorum.md).
 const longestHold = 30 * time.Second
 
 // awaitHealthy waits until every host reports that any one process may fail.

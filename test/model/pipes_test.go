@@ -15,7 +15,7 @@ import (
 // pipes is the state of a run with two clusters.
 type pipes struct {
 	remote   *cluster   // the sink of run.cluster; nil without pipes
-	sources  []*cluster // the clusters that the pipe p leaves
+	sources  []*cluster // the clusters that are a source of the pipe p
 	owner    *cluster   // the schema owner; nil unless pipes lead both ways
 	stopped  bool       // STOP PIPE is in effect at all sources
 	readOnly bool       // of the one-way sink
@@ -63,7 +63,7 @@ func (r *run) connected() bool {
 	return r.remote != nil && !r.stopped && r.remote.down == nil && !r.sinkIsBehind()
 }
 
-// startOutage stops the pipes or kills the remote host. Later steps go on without it.
+// startOutage stops the pipes or kills the remote host. Later steps continue without it.
 func (r *run) startOutage() {
 	switch kill := r.IntN(3) == 0; {
 	case !r.connected():
@@ -107,7 +107,7 @@ func (r *run) settle() {
 	want, previous := r.db.lines(), ""
 	r.remote.await("d", want)
 	r.await("d", want)
-	// A delivery can give the pipe back something to ship, so two rounds must agree.
+	// A delivery can give the reverse pipe something to ship, so two polls must agree.
 	programs.AwaitSeen(r.t, "the pipes have nothing left to ship", func() (bool, string) {
 		idle, seen := true, ""
 		for _, c := range r.sources {
@@ -147,7 +147,7 @@ func (r *run) writeToSink() {
 		return
 	}
 	r.settle()
-	// A repair does not send the rows that KEEP hides, so the mistake spares them.
+	// A resync does not send the rows that KEEP hides, so the mistake spares them.
 	from, to := r.timeRange()
 	mistakes := []string{fmt.Sprintf("DELETE FROM d.%s WHERE ts >= %d AND ts <= %d", name, max(from, r.db.oldest), max(to, r.db.oldest))}
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(t.rows)), func(ts int64) bool { return ts < r.db.oldest }) {

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// board is what the tests know of Grafana's format.
+// grafanaDashboard is the part of Grafana's dashboard format that the tests check.
 type board struct {
 	UID, Title    string
 	SchemaVersion int
@@ -34,24 +34,24 @@ func readDashboard(t *testing.T) board {
 	return b
 }
 
-// Every panel has a place, a word of explanation and expressions that Prometheus reads.
+// Every panel has its own grid area, a description, and expressions that Prometheus can parse.
 func TestDashboard(t *testing.T) {
 	b := readDashboard(t)
 	if b.UID == "" || b.Title == "" || b.SchemaVersion == 0 || len(b.Panels) == 0 {
-		t.Errorf("it is no dashboard: %+v", b)
+		t.Errorf("incomplete dashboard: %+v", b)
 	}
 	seen, taken := map[int]bool{}, map[[2]int]string{}
 	var rules strings.Builder
 	rules.WriteString("groups: [{name: dashboard, rules: [")
 	for _, p := range b.Panels {
 		if seen[p.ID] || p.Title == "" || p.Description == "" || len(p.Targets) == 0 {
-			t.Errorf("panel %d %q: its id is taken, or it lacks something", p.ID, p.Title)
+			t.Errorf("panel %d %q: duplicate id, or missing title, description or targets", p.ID, p.Title)
 		}
 		seen[p.ID] = true
 		for x := p.GridPos.X; x < p.GridPos.X+p.GridPos.W; x++ {
 			for y := p.GridPos.Y; y < p.GridPos.Y+p.GridPos.H; y++ {
 				if other := taken[[2]int{x, y}]; other != "" || x >= 24 {
-					t.Fatalf("%q lies over %q, or beyond the edge", p.Title, other)
+					t.Fatalf("%q overlaps %q, or extends beyond the grid", p.Title, other)
 				}
 				taken[[2]int{x, y}] = p.Title
 			}
@@ -66,13 +66,13 @@ func TestDashboard(t *testing.T) {
 
 var (
 	metric  = regexp.MustCompile(`\b(?:tnode|tarbitrator)_[a-z_]+`)
-	grown   = regexp.MustCompile(`_(?:bucket|sum|count)$`) // of a histogram
+	grown   = regexp.MustCompile(`_(?:bucket|sum|count)$`) // series of a histogram
 	typed   = regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`)
 	comment = regexp.MustCompile(`(?m)^\s*#.*$`)
 )
 
-// What rules, dashboard and manual ask for, the programs have in /metrics, and Prometheus
-// can read it.
+// Every metric that the rules, the dashboard or the manual use appears in the /metrics output of a
+// program, and Prometheus can parse that output.
 func TestMetricsExist(t *testing.T) {
 	text := metrics(t)
 	kinds := map[string]string{}
@@ -91,21 +91,21 @@ func TestMetricsExist(t *testing.T) {
 	}
 	for _, name := range names {
 		if kinds[name] == "" && kinds[grown.ReplaceAllString(name, "")] != "histogram" {
-			t.Errorf("neither program has %s", name)
+			t.Errorf("neither program exports %s", name)
 		}
 	}
 	lint(t, text)
 }
 
-// lint has promtool read the text. That some counters do not end in _total is as it was.
+// lint checks text with promtool. It tolerates counters whose names do not end in _total.
 func lint(t *testing.T, text string) {
 	t.Helper()
 	if _, err := exec.LookPath("promtool"); err != nil {
-		t.Skip("promtool is not here: apt-get install prometheus")
+		t.Skip("promtool is not installed: apt-get install prometheus")
 	}
 	cmd := exec.Command("promtool", "check", "metrics")
 	cmd.Stdin = strings.NewReader(text)
-	out, _ := cmd.CombinedOutput() // its code says what its lines do
+	out, _ := cmd.CombinedOutput() // the output is checked instead of the exit code
 	for line := range strings.Lines(string(out)) {
 		if !strings.HasSuffix(line, "counter metrics should have \"_total\" suffix\n") {
 			t.Errorf("promtool check metrics: %s", line)
@@ -113,15 +113,15 @@ func lint(t *testing.T, text string) {
 	}
 }
 
-// metrics runs one data host and an arbitrator, and returns what they show.
+// metrics runs one data host and an arbitrator, and returns their metrics.
 func metrics(t *testing.T) string {
 	t.Helper()
 	host, arb := programs.NewHost(t, "", "").Start(), programs.NewArbitrator(t).Start()
-	// The last family is there once the host has an opinion on its future.
+	// The last metric family appears once the host has assessed the effect of the next failure.
 	return fetch(t, host, `tnode_next_failure_stops_service{machine="dnode 1"} 1`) + fetch(t, arb, "tarbitrator_clusters 0")
 }
 
-// fetch waits until a program's metrics have a line, and returns them.
+// fetch waits until a program's metrics contain line, and returns them.
 func fetch(t *testing.T, p *programs.Process, line string) (text string) {
 	t.Helper()
 	programs.AwaitSeen(t, "the metrics have "+line, func() (bool, string) {

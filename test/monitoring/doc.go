@@ -1,6 +1,6 @@
-// Package monitoring has tests of what watches a cluster from outside: the alert rules
-// for Prometheus and the dashboard for Grafana in packaging. promtool, which Debian has
-// in its package prometheus, is the judge of expressions; without it they are skipped.
+// Package monitoring tests the Prometheus alert rules and the Grafana dashboard in packaging.
+// Expressions are checked with promtool, from Debian's prometheus package. Those checks are skipped
+// if it is not installed.
 //
-// It is no test of the alarms. What a real fault fires, test/faults has.
+// The alarms themselves are tested in test/faults, with real faults.
 package monitoring

@@ -21,11 +21,11 @@ const (
 
 func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
 
-// promtool runs it on a file with this content, and wants success.
+// promtool runs promtool on a file with the given content, and expects it to succeed.
 func promtool(t *testing.T, content string, args ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("promtool"); err != nil {
-		t.Skip("promtool is not here: apt-get install prometheus")
+		t.Skip("promtool is not installed: apt-get install prometheus")
 	}
 	file := filepath.Join(t.TempDir(), "file.yaml")
 	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
@@ -45,7 +45,7 @@ func read(t *testing.T, path string) string {
 	return string(b)
 }
 
-// row is a line of the manual's table: a rule, and the alarms that fire it.
+// row matches a line of the manual's table, and captures a rule and the alarms that fire it.
 var row = regexp.MustCompile(`(?m)^\| ([A-Z][a-z]\w+) \| .* \| ([A-Z_, ]*)\|$`)
 
 // The manual's table has every rule and every alarm, each once.
@@ -56,7 +56,7 @@ func TestEveryRuleIsInTheManual(t *testing.T) {
 		inTable = append(inTable, m[1])
 		alarms = append(alarms, fields(m[2])...)
 		if heading := "\n#### " + m[1] + "\n"; fields(m[2]) == nil && !strings.Contains(page, heading) {
-			t.Errorf("nothing says what to do about %s", m[1])
+			t.Errorf("the manual has no section on %s", m[1])
 		}
 	}
 	for _, m := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(read(t, rules), -1) {
@@ -66,7 +66,7 @@ func TestEveryRuleIsInTheManual(t *testing.T) {
 		codes = append(codes, m[1])
 	}
 	if !slices.Equal(inTable, inFile) || len(inFile) == 0 {
-		t.Errorf("rules of the manual: %v\nof the file: %v", inTable, inFile)
+		t.Errorf("rules in the manual: %v\nin the file: %v", inTable, inFile)
 	}
 	slices.Sort(alarms)
 	slices.Sort(codes)
@@ -79,7 +79,7 @@ func fields(codes string) []string {
 	return strings.FieldsFunc(codes, func(r rune) bool { return r == ' ' || r == ',' })
 }
 
-// Each alarm fires the rule that the manual names and no other, once for both hosts.
+// Each alarm fires only the rule that the manual names, and only once if both hosts report it.
 func TestEachAlarmFiresItsRule(t *testing.T) {
 	absolute, err := filepath.Abs(rules)
 	if err != nil {
@@ -104,7 +104,7 @@ func TestEachAlarmFiresItsRule(t *testing.T) {
 	promtool(t, b.String(), "test", "rules")
 }
 
-// The rules that no alarm fires.
+// TestOtherRules tests the rules that do not depend on an alarm.
 func TestOtherRules(t *testing.T) {
 	absolute, err := filepath.Abs(rules)
 	if err != nil {
@@ -113,7 +113,7 @@ func TestOtherRules(t *testing.T) {
 	promtool(t, strings.ReplaceAll(read(t, "testdata/rules.yaml"), "RULES", absolute), "test", "rules")
 }
 
-// The lines of the manual are a configuration of Prometheus.
+// The example in the manual is a valid Prometheus configuration.
 func TestScrapeConfiguration(t *testing.T) {
 	_, text, _ := strings.Cut(read(t, manual), "```yaml\n")
 	text, _, _ = strings.Cut(text, "```")

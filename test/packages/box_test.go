@@ -15,31 +15,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// boxes are the three machines of a cluster, each with a systemd of its own that runs in a
-// container. What is written there is gone with the test.
+// machines is the three machines of a cluster. Each is a container that runs its own systemd. Their
+// files are deleted when the test ends.
 type boxes struct {
-	*rig.Rig // its cables, and the names of its machines
+	*rig.Rig // provides the network and the machine names
 	t        *testing.T
 	dir      string
-	leader   map[string]int // process 1 of each box that is up
-	version  string         // commands are typed among its packages: now or next
-	printed  string         // by all that was typed from the manual
+	leader   map[string]int // PID of process 1 of each running machine
+	version  string         // package directory in which commands run: now or next
+	printed  string         // output of all commands run from the manual
 }
 
-// boot starts three machines with nothing on them but the packages.
+// boot starts three bare machines that hold only the package files.
 func boot(t *testing.T) *boxes {
 	b := lay(t)
 	for _, name := range rig.Everybody {
 		b.layOut(name)
-		if !b.up(name) { // nothing of ours is on it yet
+		if !b.up(name) { // none of our packages is installed yet
 			said, _ := os.ReadFile(b.console(name))
-			t.Fatalf("systemd-nspawn boots no container on this machine: %s", said)
+			t.Fatalf("systemd-nspawn cannot boot a container on this machine: %s", said)
 		}
 	}
 	return b
 }
 
-// lay lays the cables of three machines that have no disks yet.
+// newMachines sets up the network of three machines that have no disks yet.
 func lay(t *testing.T) *boxes {
 	t.Parallel()
 	dir := t.TempDir()
@@ -51,11 +51,12 @@ func lay(t *testing.T) *boxes {
 	return &boxes{Rig: cables, t: t, dir: dir, leader: map[string]int{}, version: "now"}
 }
 
-// outside is the start of a command line that acts on the mounts of who has started this
-// process. The rig's own don't have what systemd needs.
+// inParentMounts is a command prefix that enters the mount namespace of the parent process. The
+// rig's own namespace lacks mounts that systemd needs.
 var outside = []string{"nsenter", fmt.Sprintf("--mount=/proc/%d/ns/mnt", os.Getppid())}
 
-// built is what "make test-packages" has made: a small Debian with systemd, and packages.
+// artifact returns the path of something that "make test-packages" has built: a small Debian with
+// systemd, or packages.
 func (b *boxes) built(name string) string {
 	b.t.Helper()
 	path, err := filepath.Abs(filepath.Join("../../bin", name))
@@ -67,8 +68,8 @@ func (b *boxes) built(name string) string {
 
 func (b *boxes) root(name string) string { return filepath.Join(b.dir, name, "root") }
 
-// layOut makes a machine's disk: the base, and what is written above it. Packages of this
-// version are in /root/now, those of a later one in /root/next.
+// createDisk creates a machine's disk as a writable overlay on the base image. The packages of this
+// version are in /root/now, and those of a later one in /root/next.
 func (b *boxes) layOut(name string) {
 	b.t.Helper()
 	upper, disk, root := filepath.Join(b.dir, name, "upper"), filepath.Join(b.dir, name, "disk"), b.root(name)
@@ -93,7 +94,7 @@ func (b *boxes) layOut(name string) {
 		}
 		b.do(append(append([]string{"cp", "-t"}, filepath.Join(upper, "root", from)), packages...)...)
 	}
-	// In memory: on one disk, dpkg on one machine would stall the syncs of all others.
+	// Use tmpfs: on a shared disk, dpkg on one machine would stall the syncs of the others.
 	b.do(append(outside, "sh", "-ec", `mount -t tmpfs -o size=4G disk "$1"; cp -a "$2" "$1/upper"; mkdir "$1/work"
 		mount -t overlay overlay -o "lowerdir=$3,upperdir=$1/upper,workdir=$1/work" "$4"`, "sh", disk, upper, b.built("debian"), root)...)
 	b.t.Cleanup(func() {
@@ -106,18 +107,17 @@ func (b *boxes) layOut(name string) {
 	})
 }
 
-// start switches a machine on that ran before.
+// start powers on a machine that has run before.
 func (b *boxes) start(name string) {
 	b.t.Helper()
 	if !b.up(name) {
-		b.t.Fatalf("%s does not come back", name)
+		b.t.Fatalf("%s did not boot again", name)
 	}
 }
 
 func (b *boxes) console(name string) string { return filepath.Join(b.dir, name, "console") }
 
-// up switches a machine on, and reports whether its systemd has started within a minute what it
-// is to start.
+// powerOn boots a machine and reports whether its systemd finished starting within a minute.
 func (b *boxes) up(name string) bool {
 	b.t.Helper()
 	console, err := os.OpenFile(b.console(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
@@ -133,7 +133,7 @@ func (b *boxes) up(name string) bool {
 	if err := cmd.Start(); err != nil {
 		b.t.Fatal(err)
 	}
-	go func() { _ = cmd.Wait() }() // ends with its machine
+	go func() { _ = cmd.Wait() }() // returns when the machine stops
 	for late := time.Now().Add(time.Minute); time.Now().Before(late); time.Sleep(50 * time.Millisecond) {
 		if b.runs(name, cmd.Process.Pid) {
 			return true
@@ -142,8 +142,8 @@ func (b *boxes) up(name string) bool {
 	return false
 }
 
-// runs finds process 1 of a machine, the child of the one that has made the container, and
-// asks it whether all is started.
+// isBooted finds process 1 of a machine, which is the child of the systemd-nspawn process parent,
+// and reports whether it has finished starting.
 func (b *boxes) runs(name string, parent int) bool {
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", parent))
 	if err != nil {
@@ -154,11 +154,11 @@ func (b *boxes) runs(name string, parent int) bool {
 		return false
 	}
 	b.leader[name] = pid
-	out, _ := b.try(name, "systemctl is-system-running") // its exit code says the same
+	out, _ := b.try(name, "systemctl is-system-running") // the exit code adds nothing to the output
 	return strings.HasPrefix(out, "running") || strings.HasPrefix(out, "degraded")
 }
 
-// crash takes a machine's power away.
+// crash simulates a power loss by killing a machine's process 1.
 func (b *boxes) crash(name string) {
 	if pid := b.leader[name]; pid != 0 {
 		if p, err := os.FindProcess(pid); err == nil {
@@ -174,7 +174,7 @@ func alive(pid int) bool {
 	return err == nil
 }
 
-// try runs a line of shell on a machine, as root.
+// try runs a shell command on a machine as root.
 func (b *boxes) try(name, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
 	defer cancel()
@@ -186,7 +186,7 @@ func (b *boxes) try(name, line string) (string, error) {
 	return out.String(), err
 }
 
-// sh is try for what has to succeed.
+// sh is like try, but fails the test on an error.
 func (b *boxes) sh(name, line string) string {
 	b.t.Helper()
 	out, err := b.try(name, line)
@@ -196,7 +196,7 @@ func (b *boxes) sh(name, line string) string {
 	return out
 }
 
-// do runs a command on this machine.
+// runLocal runs a command outside the containers.
 func (b *boxes) do(words ...string) {
 	b.t.Helper()
 	if out, err := exec.Command(words[0], words[1:]...).CombinedOutput(); err != nil {
@@ -204,7 +204,7 @@ func (b *boxes) do(words ...string) {
 	}
 }
 
-// wait waits for something that comes by itself.
+// wait polls for up to a minute until cond returns true.
 func (b *boxes) wait(what string, come func() bool) {
 	b.t.Helper()
 	for late := time.Now().Add(time.Minute); !come(); time.Sleep(50 * time.Millisecond) {

@@ -1,6 +1,6 @@
-// Package packages installs the packages on three machines with systemd, as
-// docs/operate/install.md says, and does to them what happens to machines in their life.
+// Package packages installs the packages on three machines with systemd by following
+// docs/operate/install.md, and then tests crashes, reboots, upgrades and removal.
 //
-// The machines are containers, each in a network namespace. It needs root and what "make
-// test-packages" makes, and runs only when asked: go test ./test/packages -rig.
+// The machines are containers, each in a network namespace. The tests need root and the output of
+// "make test-packages", and run only on request: go test ./test/packages -rig.
 package packages

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// here runs a line of shell on this machine, in the root of the source.
+// shLocal runs a shell command on this machine, in the root of the source tree.
 func here(t *testing.T, line string) string {
 	t.Helper()
 	cmd := exec.Command("sh", "-ec", line)
@@ -24,7 +24,8 @@ func TestTwoBuildsHaveTheSameBytes(t *testing.T) {
 	here(t, "diff -r bin/packages/now bin/packages/again")
 }
 
-// What they may find stands in packaging/lintian-overrides and packaging/rpmlint.toml.
+// TestLinters runs lintian and rpmlint. The accepted findings are listed in
+// packaging/lintian-overrides and packaging/rpmlint.toml.
 func TestLinters(t *testing.T) {
 	t.Parallel()
 	here(t, "lintian --fail-on error,warning --allow-root bin/packages/now/*.deb")
@@ -53,7 +54,8 @@ func TestArbitratorIsSmallAndNeedsNothing(t *testing.T) {
 	}
 }
 
-// "make install" puts the files of the packages in place, and keeps a configuration that is there.
+// TestMakeInstall checks that "make install" installs the same files as the packages, and keeps an
+// existing configuration.
 func TestMakeInstall(t *testing.T) {
 	packaged, installed := t.TempDir(), t.TempDir()
 	here(t, "for p in bin/packages/now/*.deb; do dpkg-deb -x $p "+packaged+"; done")

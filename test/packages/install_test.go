@@ -13,13 +13,13 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
-// What an installation may take.
+// Limits for an installation.
 const (
 	maxCommands = 5               // on each machine
 	firstWrite  = 3 * time.Minute // from bare machines to a row on both hosts
 )
 
-// installed boots three machines and follows the page. The database plant has one row then,
+// installed boots three machines and follows install.md. Afterwards the database plant has one row,
 // in the table p1.
 func installed(t *testing.T) (*boxes, *client.Client) {
 	t.Helper()
@@ -44,16 +44,16 @@ func installed(t *testing.T) (*boxes, *client.Client) {
 	return b, clients
 }
 
-// rows counts those on a host's own disk.
+// rows returns the number of rows in a host's local replicas.
 func (b *boxes) rows(c *client.Client, name string) (sum uint64) {
-	replicas, _ := c.Vnodes(b.t.Context(), b.EndPoint(name)) // none while it does not answer
+	replicas, _ := c.Vnodes(b.t.Context(), b.EndPoint(name)) // empty while the host does not respond
 	for _, r := range replicas {
 		sum += r.Rows
 	}
 	return sum
 }
 
-// TestManual follows the pages for a cluster that is well, one after the other.
+// TestManual follows the manual's pages for a healthy cluster, one after another.
 func TestManual(t *testing.T) {
 	b, clients := installed(t)
 	b.checkServices()
@@ -70,14 +70,14 @@ func TestManual(t *testing.T) {
 	b.checkAlertCommand(clients)
 }
 
-// checkServices looks at the units as systemd sees them.
+// checkServices checks the units with systemd's tools.
 func (b *boxes) checkServices() {
 	for name, status := range map[string]string{rig.A: "is serving: master of", rig.Arbitrator: "votes for 1 cluster;"} {
 		unit := program(name) + "d"
 		if out := b.sh(name, "systemd-analyze verify --man=no /usr/lib/systemd/system/"+unit+".*"); strings.Contains(out, unit) {
-			b.t.Errorf("systemd-analyze verify: %s", out) // an unknown key leaves its exit code 0
+			b.t.Errorf("systemd-analyze verify: %s", out) // the exit code is 0 even for an unknown key
 		}
-		b.sh(name, "systemd-analyze security --threshold=15 "+unit) // an exposure of 1.5, of 10
+		b.sh(name, "systemd-analyze security --threshold=15 "+unit) // an exposure score of 1.5 out of 10
 		b.says(name, "systemctl show -p StatusText "+unit, status)
 	}
 	b.says(rig.B, "journalctl -u tnoded PRIORITY=6 DNODE=2", "member of a cluster")
@@ -89,7 +89,7 @@ func (b *boxes) followArbitrator(clients *client.Client) {
 	const w = rig.Arbitrator
 	whole := func() { b.whole(clients) }
 	b.followChecked("arbitrator.md",
-		func() { // the key is root's, and the service has it all the same
+		func() { // only root can read the key file, but the service still gets the key
 			b.says(w, "stat -c '%U %a' /etc/tarbitrator/enrol.key", "root 600")
 			b.says(w, "tarbitrator status", "key required")
 			b.whole(clients)
@@ -108,16 +108,16 @@ func (b *boxes) followArbitrator(clients *client.Client) {
 		func() { must(b.t, clients, "INSERT INTO plant.p1 VALUES (NOW, 22.5)") },
 		whole,
 	)
-	// The tools find a service that is not where it is by default.
+	// The tools must find a service that listens on a non-default address.
 	b.sh(w, "echo TARBITRATOR_HTTP=127.0.0.1:7043 >>/etc/default/tarbitrator; systemctl restart tarbitratord; tarbitrator status")
 	b.whole(clients)
 }
 
-// mistake is what the page of backups supposes before a block.
+// mistake matches the DROP statement that backup.md assumes before a block.
 var mistake = regexp.MustCompile("After `(DROP [^`]+)`[^`]*$")
 
 func (b *boxes) followBackup(clients *client.Client) {
-	// There is no fourth machine: what is sent to it stays here.
+	// There is no fourth machine, so replace ssh with a script that runs the command locally.
 	b.sh(rig.A, `printf '#!/bin/sh\nexec sh -c "$2"\n' >/usr/bin/ssh; chmod +x /usr/bin/ssh`)
 	mistakes := 0
 	for _, k := range b.page("backup.md") {
@@ -136,7 +136,7 @@ func (b *boxes) followBackup(clients *client.Client) {
 	b.whole(clients)
 }
 
-// checkAlertCommand has the service, shut in as it is, run a program of the operator's.
+// checkAlertCommand checks that the service can run the operator's alertCommand despite its sandbox.
 func (b *boxes) checkAlertCommand(clients *client.Client) {
 	for _, name := range []string{rig.A, rig.B} {
 		b.sh(name, `printf '#!/bin/sh\necho "$ALERT_CODE" >>/var/lib/tnode/told\n' >/etc/tnode/tell; chmod +x /etc/tnode/tell
@@ -144,7 +144,7 @@ func (b *boxes) checkAlertCommand(clients *client.Client) {
 		b.whole(clients)
 	}
 	b.sh(rig.Arbitrator, "systemctl stop tarbitratord.socket tarbitratord")
-	b.wait("the operator to be told of the arbitrator", func() bool {
+	b.wait("an alert about the arbitrator", func() bool {
 		told, _ := b.try(b.master(clients), "cat /var/lib/tnode/told")
 		return strings.Contains(told, "ARBITRATOR_UNREACHABLE")
 	})

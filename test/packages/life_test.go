@@ -13,14 +13,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-var seed = flag.Uint64("seed", rand.Uint64(), "of the order in which machines boot after a power cut")
+var seed = flag.Uint64("seed", rand.Uint64(), "seed for the order in which machines boot after a power cut")
 
-// TestLife does to a cluster what happens to machines in a year, while somebody writes. The
-// services come back by themselves every time, and no acknowledged row is lost.
+// TestLife kills, freezes and reboots each kind of machine under a write load. The services must
+// recover by themselves every time, and no acknowledged row may be lost.
 func TestLife(t *testing.T) {
 	b, clients := installed(t)
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
-	const master = "" // whoever that is by then
+	const master = "" // stands for the master at the time of the step
 	l := load.Start(t, clients, "plant.t")
 	for _, step := range []struct {
 		what, name string
@@ -41,7 +41,7 @@ func TestLife(t *testing.T) {
 		step.do(step.name)
 		b.wait("another process on "+step.name, func() bool { p := b.process(step.name); return p != before && p != "0" })
 		b.whole(clients)
-		t.Logf("%s: whole again after %v, clients waited %v at most", step.what, time.Since(began).Round(time.Millisecond), l.Longest().Round(time.Millisecond))
+		t.Logf("%s: healthy again after %v, clients waited %v at most", step.what, time.Since(began).Round(time.Millisecond), l.Longest().Round(time.Millisecond))
 	}
 	l.Check()
 
@@ -51,7 +51,7 @@ func TestLife(t *testing.T) {
 	}
 	order := slices.Clone(rig.Everybody)
 	rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-	t.Logf("they come back in the order %v; again: packaging/test -run TestLife -seed %d", order, *seed)
+	t.Logf("boot order %v; replay: packaging/test -run TestLife -seed %d", order, *seed)
 	for _, name := range order {
 		b.start(name)
 	}
@@ -59,7 +59,7 @@ func TestLife(t *testing.T) {
 	l.Check()
 }
 
-// master is the data host that leads everything.
+// master waits until one data host leads every group, and returns it.
 func (b *boxes) master(c *client.Client) (name string) {
 	b.t.Helper()
 	b.wait("one host to lead everything", func() bool {
@@ -74,7 +74,7 @@ func (b *boxes) master(c *client.Client) (name string) {
 	return name
 }
 
-// program is what a machine runs. Its service has one letter more.
+// program returns the name of the program on a machine. The service name is that plus "d".
 func program(name string) string {
 	if name == rig.Arbitrator {
 		return "tarbitrator"
@@ -82,7 +82,8 @@ func program(name string) string {
 	return "tnode"
 }
 
-// process is the service on a machine: it has another name after each start.
+// process returns a string that identifies the service's current process on a machine and changes
+// with every start. It returns "0" if the service is not running.
 func (b *boxes) process(name string) string {
 	out, err := b.try(name, "cat /proc/sys/kernel/random/boot_id; systemctl show --value -p InvocationID,MainPID "+program(name)+"d")
 	if err != nil || strings.Contains(out, "\n0\n") {
@@ -97,7 +98,7 @@ func (b *boxes) signal(signal string) func(name string) {
 	}
 }
 
-// restart takes the power of a machine away and gives it back.
+// restart power-cycles a machine.
 func (b *boxes) restart(name string) {
 	b.crash(name)
 	b.start(name)
@@ -122,11 +123,11 @@ func (b *boxes) clients() *client.Client {
 	return c
 }
 
-// whole waits until each host says that all is well and that any machine may fail.
+// awaitHealthy waits until each host reports full service and that any one machine may fail.
 func (b *boxes) whole(c *client.Client) {
 	b.t.Helper()
 	for _, name := range []string{rig.A, rig.B} {
-		b.wait("all to be well", func() bool {
+		b.wait("a healthy cluster", func() bool {
 			s, err := c.Status(b.t.Context(), b.EndPoint(name))
 			if err != nil || s.Service != "full" || s.Mode != "sync" || len(s.Machines) != 3 {
 				return false

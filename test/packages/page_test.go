@@ -8,11 +8,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// block is a block of shell on a page of the manual.
+// block is a shell code block on a page of the manual.
 type block struct {
-	heading string // that it stands under
-	intro   string // the text between it and the block before
-	machine string // named last, as in "On `b`"; at first a
+	heading string // the closest heading above it
+	intro   string // the text between the previous block and this one
+	machine string // the last one named, as in "On `b`"; initially a
 	lines   []string
 }
 
@@ -22,7 +22,7 @@ var (
 	onMachine  = regexp.MustCompile("On `([abw])`")
 )
 
-// page reads all blocks of shell of a page in docs/operate.
+// page returns all shell blocks of a page in docs/operate.
 func (b *boxes) page(name string) (blocks []block) {
 	b.t.Helper()
 	text, err := os.ReadFile("../../docs/operate/" + name)
@@ -41,18 +41,18 @@ func (b *boxes) page(name string) (blocks []block) {
 		blocks = append(blocks, k)
 	}
 	if len(blocks) == 0 {
-		b.t.Fatalf("%s has no block of shell", name)
+		b.t.Fatalf("%s has no shell block", name)
 	}
 	return blocks
 }
 
-// examples are what no page can know: a reader takes them from what a program has printed.
+// examples matches the placeholder values that a reader copies from a program's earlier output.
 var examples = []*regexp.Regexp{
 	regexp.MustCompile(`PROOF '[0-9a-f-]+'`),
 	regexp.MustCompile(`umask 077; echo '[^']+'`), // a key
 }
 
-// follow types blocks word for word, but for examples, and answers the question for a password.
+// follow runs blocks verbatim, except that it substitutes examples and answers the password prompt.
 func (b *boxes) follow(blocks ...block) {
 	b.t.Helper()
 	for _, k := range blocks {
@@ -65,7 +65,7 @@ func (b *boxes) follow(blocks ...block) {
 			}
 			out, err := b.try(k.machine, line)
 			b.t.Logf("%s# %s\n%s", k.machine, line, out)
-			if err != nil && line != "tnode status" { // which fails while a host starts, or is in no cluster
+			if err != nil && line != "tnode status" { // it fails while a host is starting or is not in a cluster
 				b.t.Fatalf("%s# %s: %v", k.machine, line, err)
 			}
 			b.printed += out
@@ -78,7 +78,7 @@ func (b *boxes) followChecked(name string, checks ...func()) {
 	b.t.Helper()
 	blocks := b.page(name)
 	if len(blocks) != len(checks) {
-		b.t.Fatalf("%s has %d blocks of shell, and the test knows %d", name, len(blocks), len(checks))
+		b.t.Fatalf("%s has %d shell blocks, but the test has %d checks", name, len(blocks), len(checks))
 	}
 	for i, k := range blocks {
 		b.follow(k)
@@ -86,7 +86,7 @@ func (b *boxes) followChecked(name string, checks ...func()) {
 	}
 }
 
-// says waits until a command prints a text, whatever its exit code.
+// awaitOutput waits until a command prints text, regardless of its exit code.
 func (b *boxes) says(name, line, text string) {
 	b.t.Helper()
 	var out string

@@ -14,8 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// TestUpgrade replaces the packages of one machine after the other while somebody writes. A
-// configuration that was changed stays, though the new package has another.
+// TestUpgrade replaces the packages on one machine after another under a write load. A modified
+// configuration file must be kept although the new package ships a different one.
 func TestUpgrade(t *testing.T) {
 	b, clients := installed(t)
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
@@ -26,7 +26,7 @@ func TestUpgrade(t *testing.T) {
 	l := load.Start(t, clients, "plant.t")
 	page := b.page("upgrade.md")
 	if len(page) != 4 {
-		t.Fatalf("the page has %d blocks of shell, want one for each machine and the way back", len(page))
+		t.Fatalf("the page has %d shell blocks, want one for each machine and one for the downgrade", len(page))
 	}
 	arbitrator, second, first, back := page[0], page[1], page[2], page[3]
 	b.replacePackage(clients, l, arbitrator, "next")
@@ -40,12 +40,12 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// stall is longer than any hand-over, even on a busy machine. It is for waits that no election
-// explains: those that one does are counted.
+// maxStall is longer than any leader transfer, even on a busy machine. It catches waits that are not
+// caused by an election. Elections are counted separately.
 const stall = 5 * time.Second
 
-// replacePackage follows a block among the packages of a version. The master hands each group
-// over once; any other machine causes no election.
+// replacePackage runs a block in the package directory of a version. The master must transfer each
+// group once. Any other machine must cause no election.
 func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, version string) {
 	b.t.Helper()
 	process, terms, want := b.process(k.machine), b.terms(), 0
@@ -64,14 +64,14 @@ func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, ve
 			b.t.Errorf("%s: %d elections in %s, want %d: %v", k.machine, got, group, want, must(b.t, clients, "SHOW FAILOVERS").Data)
 		}
 	}
-	if want == 1 { // a hand-over, and no election after a silence
+	if want == 1 { // it must be a leader transfer, not an election after a timeout
 		b.wait("a change of master with the cause stopped", func() bool {
 			s, err := clients.Status(b.t.Context(), b.EndPoint(k.machine))
 			return err == nil && len(s.Failovers) > 0 && s.Failovers[0].Cause == "stopped"
 		})
 	}
 	longest := l.Longest()
-	b.t.Logf("%s has the package of %s: %d hand-overs, clients waited %v at most", k.machine, version, want, longest.Round(time.Millisecond))
+	b.t.Logf("%s has the package of %s: %d leader transfers, clients waited %v at most", k.machine, version, want, longest.Round(time.Millisecond))
 	if longest > stall {
 		b.t.Errorf("clients waited %v for %s", longest, k.machine)
 	}
@@ -79,14 +79,14 @@ func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, ve
 
 var termSample = regexp.MustCompile(`(?m)^tnode_group_term(\S+) (\d+)$`)
 
-// terms are those of the metadata and of both vgroups. Each election adds one.
+// terms returns the terms of the mnode and of both vgroups. Each election adds one.
 func (b *boxes) terms() map[string]int {
 	b.t.Helper()
 	terms := map[string]int{}
 	for _, name := range []string{rig.A, rig.B} {
 		page, err := b.Get(name, "http://"+b.EndPoint(name)+"/metrics")
 		for _, m := range termSample.FindAllStringSubmatch(page, -1) {
-			term, _ := strconv.Atoi(m[2]) // digits
+			term, _ := strconv.Atoi(m[2]) // the pattern matches only digits
 			terms[m[1]] = max(terms[m[1]], term)
 		}
 		if err != nil || len(terms) != 3 {
@@ -96,11 +96,11 @@ func (b *boxes) terms() map[string]int {
 	return terms
 }
 
-// TestUninstall: who removes a package keeps the data, and the host goes on when it is there
-// again. Who purges it means it.
+// TestUninstall checks that removing a package keeps the data, so that the host resumes after a
+// reinstall, and that purging deletes the data in the default directory.
 func TestUninstall(t *testing.T) {
 	b, clients := installed(t)
-	// Rows often have a disk of their own: a has it elsewhere, b at the usual place.
+	// Data often has its own disk: a uses another path, and b a mount at the default path.
 	b.sh(rig.A, "systemctl stop tnoded; mv /var/lib/tnode /srv/rows; echo 'dataDir /srv/rows' >>/etc/tnode/tnode.cfg; systemctl start tnoded")
 	b.whole(clients)
 	b.sh(rig.B, "mount --bind /var/lib/tnode /var/lib/tnode")
@@ -129,8 +129,8 @@ func TestUninstall(t *testing.T) {
 	b.sh(rig.A, "dpkg --purge tnode; test -e /srv/rows/host")
 }
 
-// TestRPM installs, upgrades, downgrades and removes the same with rpm. It finds no systemd that
-// runs, and has to leave that alone.
+// TestRPM installs, upgrades, downgrades and removes the packages with rpm. No systemd is running,
+// which the package scripts must tolerate.
 func TestRPM(t *testing.T) {
 	b := lay(t)
 	b.layOut("a")

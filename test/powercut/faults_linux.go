@@ -23,7 +23,7 @@ func (v *Volume) Sync() {
 
 const fillerName = "filler"
 
-// Fill takes the last free block of the volume, until Free.
+// Fill allocates all free space of the volume until Free is called.
 func (v *Volume) Fill() {
 	v.t.Helper()
 	if err := fill(v.dir); err != nil {
@@ -50,22 +50,23 @@ func fill(dir string) error {
 	return nil
 }
 
-// Free gives back what Fill has taken.
+// Free releases the space that Fill allocated.
 func (v *Volume) Free() {
 	v.t.Helper()
 	if err := os.Remove(filepath.Join(v.dir, fillerName)); err != nil {
 		v.t.Fatal(err)
 	}
-	v.Sync() // blocks are free once the journal says so
+	v.Sync() // blocks are free only after the journal commits
 }
 
-// Spoil changes a byte of some content on the disk, behind the back of the page cache.
+// Corrupt finds content in the disk image and inverts its first byte, bypassing the volume's page
+// cache.
 func (v *Volume) Spoil(content []byte) {
 	v.t.Helper()
 	image, err := os.ReadFile(v.image)
 	at := bytes.Index(image, content)
 	if err != nil || at < 0 {
-		v.t.Fatalf("the disk does not have that content: %v", err)
+		v.t.Fatalf("content not found on the disk: %v", err)
 	}
 	f, err := os.OpenFile(v.image, os.O_WRONLY, 0)
 	if err != nil {

@@ -16,13 +16,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Strike is what happens to a volume in the middle of some work.
+// Strike is a fault that AtStep injects into a volume.
 type Strike struct {
-	Fill bool // it becomes full; otherwise its power is cut
+	Fill bool // fill the volume instead of cutting its power
 	How  How
 }
 
-// order is what a tracer is told, as JSON in its environment.
+// traceRequest is passed to the tracer as JSON in an environment variable.
 type order struct {
 	Strike
 	Dir          string
@@ -31,18 +31,18 @@ type order struct {
 
 const orderName = "POWERCUT_ORDER"
 
-// AtStep runs work, and strikes just before the n-th system call, from 0, by which this goroutine
-// creates, writes, syncs, renames or removes a file. It returns the name of that step. If there are
-// fewer it strikes afterwards, and the name is empty.
+// AtStep runs work and injects strike just before the n-th system call (counting from 0) with which
+// this goroutine creates, writes, syncs, renames or removes a file. It returns the name of that
+// step. If there are fewer steps, it injects the fault after work and returns "".
 //
-// Another process watches the calls (ptrace(2)), so the code under test has no hooks, and a step
-// that is added to it is tested. That process is the same test, which must begin with Trace.
+// Another process traces the calls with ptrace(2), so the code under test needs no hooks and any
+// new step is tested automatically. That process runs the same test, which must first call Trace.
 func (v *Volume) AtStep(n int, strike Strike, work func()) (name string) {
 	v.t.Helper()
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	test, _, _ := strings.Cut(v.t.Name(), "/")
-	o, _ := json.Marshal(order{strike, v.dir, unix.Gettid(), n}) // plain fields
+	o, _ := json.Marshal(order{strike, v.dir, unix.Gettid(), n}) // cannot fail for these field types
 	tracer := exec.Command(os.Args[0], "-test.run=^"+test+"$")
 	tracer.Env, tracer.Stderr = append(os.Environ(), orderName+"="+string(o)), os.Stderr
 	out, err := tracer.StdoutPipe()
@@ -50,9 +50,9 @@ func (v *Volume) AtStep(n int, strike Strike, work func()) (name string) {
 		v.t.Fatal(err)
 	}
 	said := bufio.NewScanner(out)
-	if said.Scan() { // it watches
+	if said.Scan() { // the tracer is attached
 		work()
-		unix.Getppid() // tells it that the work is over
+		unix.Getppid() // signals the end of work to the tracer
 		said.Scan()
 	}
 	if err := tracer.Wait(); err != nil {
@@ -61,13 +61,14 @@ func (v *Volume) AtStep(n int, strike Strike, work func()) (name string) {
 	return said.Text()
 }
 
-// Trace does nothing, unless AtStep has started this process. Then it does not return.
+// Trace does nothing unless AtStep started this process. In that case it acts as the tracer and does
+// not return.
 func Trace() {
 	var o order
 	if json.Unmarshal([]byte(os.Getenv(orderName)), &o) != nil {
 		return
 	}
-	runtime.LockOSThread() // a tracer is a thread
+	runtime.LockOSThread() // ptrace requests must come from one thread
 	name, err := o.reach()
 	if err == nil && o.Fill {
 		err = fill(o.Dir)
@@ -79,10 +80,10 @@ func Trace() {
 		os.Exit(1)
 	}
 	fmt.Println(name)
-	unix.Exit(0) // which lets the thread go on; os.Exit would wait a second for the race detector
+	unix.Exit(0) // resumes the traced thread; os.Exit would wait a second for the race detector
 }
 
-// call is the start of the kernel's ptrace_syscall_info.
+// syscallInfo is a prefix of the kernel's ptrace_syscall_info.
 type call struct {
 	phase  uint8
 	_      [23]byte
@@ -90,9 +91,9 @@ type call struct {
 	args   [6]uint64
 }
 
-// reach leaves the thread standing before its step.
+// runToStep runs the traced thread and leaves it stopped just before the requested step.
 func (o *order) reach() (name string, err error) {
-	const atCall = unix.SIGTRAP | 0x80 // by PTRACE_O_TRACESYSGOOD
+	const atCall = unix.SIGTRAP | 0x80 // set by PTRACE_O_TRACESYSGOOD
 	if _, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_SEIZE, uintptr(o.Thread), 0, unix.PTRACE_O_TRACESYSGOOD, 0, 0); errno != 0 {
 		return "", fmt.Errorf("ptrace: %w", errno)
 	}
@@ -105,7 +106,7 @@ func (o *order) reach() (name string, err error) {
 		signal := status.StopSignal()
 		watching()
 		switch signal {
-		case unix.SIGTRAP: // the interrupt
+		case unix.SIGTRAP: // caused by PtraceInterrupt
 			signal = 0
 		case atCall:
 			var c call
@@ -117,14 +118,14 @@ func (o *order) reach() (name string, err error) {
 				return name, nil
 			}
 			signal = 0
-		default: // it is passed on
+		default: // forward the signal
 		}
 		err = unix.PtraceSyscall(o.Thread, int(signal))
 	}
 	return "", err
 }
 
-// isDue counts a call, and reports whether it is time to strike.
+// isDue counts a system call and reports whether to inject the fault now.
 func (o *order) isDue(c call) (name string, due bool) {
 	switch n := c.number; {
 	case c.phase != unix.PTRACE_SYSCALL_INFO_ENTRY:

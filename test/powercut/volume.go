@@ -1,8 +1,8 @@
-// Package powercut is a real file system, ext4 on a loop device, whose power
-// can be cut under a running process.
+// Package powercut provides a real file system, ext4 on a loop device, whose power can be cut
+// under a running process.
 //
-// It needs root, and checks nothing itself: the packages whose files must
-// survive a cut do so in their own tests.
+// It needs root. It checks nothing itself: packages whose files must survive a power cut use it in
+// their own tests.
 package powercut
 
 import (
@@ -15,17 +15,17 @@ import (
 	"unsafe"
 )
 
-// How says what of the file system reaches the disk before the power is gone.
+// Mode selects what reaches the disk before the power is cut.
 type How uint32
 
-// The ways to cut, by the names of the kernel's flags.
+// The modes are named after the kernel's flags.
 const (
-	Default    How = 0 // everything: what a clean stop of the kernel leaves
+	Default    How = 0 // everything, as after a clean shutdown
 	LogFlush   How = 1 // the journal: lengths and names may be newer than data, which then reads as zeros
-	NoLogFlush How = 2 // nothing but what was synced
+	NoLogFlush How = 2 // only what was synced
 )
 
-// All lists every way to cut.
+// All lists every Mode.
 var All = []How{Default, LogFlush, NoLogFlush}
 
 func (h How) String() string { return [...]string{"default", "log flush", "no log flush"}[h] }
@@ -38,9 +38,8 @@ type Volume struct {
 	mounted    bool
 }
 
-// NewVolume makes a file system of megabytes MB, which goes away with the test.
-// Where it can't, because it is not root or because there is no loop device, it
-// skips the test.
+// NewVolume creates a file system of the given size, which is removed when the test ends. It skips
+// the test if the process is not root or there are no loop devices.
 func NewVolume(t testing.TB, megabytes int) *Volume {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -76,8 +75,8 @@ func (v *Volume) Cut(how How) {
 	}
 }
 
-// Cut cuts the power of the file system that dir lies on: for a process that
-// must do so itself, at an exact moment.
+// Cut cuts the power of the file system that contains dir. It is for a process that must cut the
+// power itself at an exact moment.
 func Cut(dir string, how How) error {
 	const ext4Shutdown = 0x8004587d // EXT4_IOC_SHUTDOWN
 	f, err := os.Open(dir)
@@ -92,7 +91,7 @@ func Cut(dir string, how How) error {
 	return nil
 }
 
-// Restore gives the power back. Nobody may have a file open.
+// Restore restores power by remounting the volume. No file on it may be open.
 func (v *Volume) Restore() {
 	v.t.Helper()
 	v.run("umount", v.dir)
@@ -101,10 +100,9 @@ func (v *Volume) Restore() {
 	v.mount()
 }
 
-// replace goes on with a copy of the disk if the file system lives on: a process
-// that was given a mount namespace of its own meanwhile (a container, say) has it
-// mounted there, and mounting the image once more would give that one back, cut as
-// it is.
+// replaceImage switches to a copy of the disk image if the old file system is still mounted. That
+// happens when a process, such as a container, has created a mount namespace in the meantime.
+// Mounting the same image again would return that file system, which is still shut down.
 func (v *Volume) replace() {
 	v.t.Helper()
 	out, err := exec.Command("losetup", "--associated", v.image).CombinedOutput()

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestRestoreBesideANamespace: the power comes back though another process has the
-// file system mounted in a namespace of its own.
+// TestRestoreWhileMountedInOtherNamespace checks that Restore works while another process has the
+// file system mounted in its own namespace.
 func TestRestoreBesideANamespace(t *testing.T) {
 	v := NewVolume(t, 16)
 	if err := os.WriteFile(filepath.Join(v.Dir(), "before"), nil, 0o600); err != nil {
@@ -19,7 +19,7 @@ func TestRestoreBesideANamespace(t *testing.T) {
 		other := exec.Command("sleep", "60")
 		other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
 		if err := other.Start(); err != nil {
-			t.Fatalf("begin a mount namespace: %v", err)
+			t.Fatalf("create a mount namespace: %v", err)
 		}
 		t.Cleanup(func() {
 			_ = other.Process.Kill()
@@ -28,10 +28,10 @@ func TestRestoreBesideANamespace(t *testing.T) {
 		v.Cut(Default)
 		v.Restore()
 		if err := os.WriteFile(filepath.Join(v.Dir(), "after"), nil, 0o600); err != nil {
-			t.Fatalf("the power is not back: %v", err)
+			t.Fatalf("write after Restore: %v", err)
 		}
 	}
 	if _, err := os.Stat(filepath.Join(v.Dir(), "before")); err != nil {
-		t.Errorf("what was written before is gone: %v", err)
+		t.Errorf("file written before the cut is missing: %v", err)
 	}
 }

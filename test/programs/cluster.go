@@ -18,11 +18,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// Local is a port of this machine as an address.
+// LocalAddr returns the loopback address with the given port.
 func Local(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
-// NewHost lays out a data host. first is the end point of the first one, empty for this one
-// to be it; more are lines of its configuration.
+// NewHost configures a data host but does not start it. first is the endpoint of the cluster's
+// first host, or empty if this host is the first. more holds additional configuration lines.
 func NewHost(t *testing.T, first, arbitrator string, more ...string) *Process {
 	t.Helper()
 	port, http := FreePort(t), FreePort(t)
@@ -45,8 +45,8 @@ func NewHost(t *testing.T, first, arbitrator string, more ...string) *Process {
 	return p
 }
 
-// Configure changes lines of a data host's configuration: "key value" replaces the line of
-// that key, or is added. The next start reads it.
+// Configure edits a data host's configuration for its next start. Each "key value" line replaces
+// the line with that key, or is added.
 func (p *Process) Configure(lines ...string) {
 	p.t.Helper()
 	b, err := os.ReadFile(p.Conf)
@@ -64,7 +64,7 @@ func (p *Process) Configure(lines ...string) {
 	}
 }
 
-// NewArbitrator lays out an arbitrator.
+// NewArbitrator configures an arbitrator but does not start it.
 func NewArbitrator(t *testing.T) *Process {
 	t.Helper()
 	port := FreePort(t)
@@ -73,10 +73,10 @@ func NewArbitrator(t *testing.T) *Process {
 	return p
 }
 
-// Option changes the value of one of an arbitrator's flags.
+// SetFlag changes the value of one of an arbitrator's flags.
 func (p *Process) Option(flag, value string) { p.Args[slices.Index(p.Args, flag)+1] = value }
 
-// ArbitratorStatus asks an arbitrator what it serves.
+// ArbitratorStatus fetches an arbitrator's /status page.
 func (p *Process) ArbitratorStatus() (arbitrator.Status, error) {
 	var st arbitrator.Status
 	resp, err := http.Get("http://" + p.HTTP + "/status")
@@ -87,13 +87,13 @@ func (p *Process) ArbitratorStatus() (arbitrator.Status, error) {
 	return st, json.NewDecoder(resp.Body).Decode(&st)
 }
 
-// Dial makes a client of these hosts, in this order.
+// Dial returns a client for the given hosts, in order.
 func Dial(t *testing.T, hosts ...*Process) *client.Client {
 	t.Helper()
 	return DialWith(t, client.DefaultConfig(), hosts...)
 }
 
-// DialWith makes one with other settings than the usual ones.
+// DialWith is like Dial, but uses config instead of the default configuration.
 func DialWith(t *testing.T, config client.Config, hosts ...*Process) *client.Client {
 	t.Helper()
 	config.EndPoints = nil
@@ -118,7 +118,7 @@ func Query(t *testing.T, c *client.Client, statement string) *client.Rows {
 	return rows
 }
 
-// Column is one column of an answer, as text.
+// Column returns the named column of a result, as text.
 func Column(t *testing.T, rows *client.Rows, name string) []string {
 	t.Helper()
 	at := rows.Index(name)
@@ -132,7 +132,8 @@ func Column(t *testing.T, rows *client.Rows, name string) []string {
 	return cells
 }
 
-// Only reports whether a column of an answer has these values only, and a row at least.
+// ColumnHasOnly reports whether statement returns at least one row, and the named column contains
+// only the given values.
 func Only(t *testing.T, c *client.Client, statement, name string, values ...string) bool {
 	t.Helper()
 	rows, err := c.Query(context.Background(), statement)
@@ -142,8 +143,8 @@ func Only(t *testing.T, c *client.Client, statement, name string, values ...stri
 	return !slices.ContainsFunc(Column(t, rows, name), func(cell string) bool { return !slices.Contains(values, cell) })
 }
 
-// Join makes a cluster of two hosts that have started, and waits until they and their
-// arbitrator vote.
+// Join forms a cluster from two running hosts. It waits until both serve clients and have a replica
+// of the mnode, and all dnodes are ready.
 func Join(t *testing.T, a, b *Process) *client.Client {
 	t.Helper()
 	c := Dial(t, a, b)

@@ -8,17 +8,17 @@ import (
 	"testing"
 )
 
-// ports counts through those that FreePort gives out, from a place of this process's
-// own: other tests run beside it.
+// ports is the counter for FreePort. Its start depends on the process ID, because other tests run
+// concurrently.
 var ports = func() *atomic.Uint32 {
 	var n atomic.Uint32
 	n.Store(uint32(os.Getpid()) * 97)
 	return &n
 }()
 
-// FreePort gives out each port once, for a program that is to listen on it and perhaps
-// on the next one. It keeps below those that the kernel gives to connections: there any
-// could take it before the program that it is meant for.
+// FreePort returns an unused port whose successor is also unused. Successive calls return different
+// ports. They are below the kernel's ephemeral range, where an outgoing connection could take a
+// port before the program binds it.
 func FreePort(t *testing.T) int {
 	t.Helper()
 	for range 1000 {

@@ -14,19 +14,19 @@ import (
 	"time"
 )
 
-// Process is one program of a test, on a machine of its own as far as it can tell. It is
-// killed when the test ends, and what it printed is shown if the test failed.
+// A Process is one program in a test, with its own directory and ports. It is killed when the test
+// ends, and its output is logged if the test failed.
 type Process struct {
 	t    *testing.T
-	Name string    // of the program
-	From string    // directory of the program; another one has another version
-	Args []string  // of the next start
-	Dir  string    // everything that it writes is in here, its data in Dir/data
-	Log  string    // file with what it prints
-	Conf string    // file with the configuration, of a data host
-	Peer string    // where other hosts reach it
-	HTTP string    // where clients reach it
-	Cmd  *exec.Cmd // nil: it does not run
+	Name string    // the name of the program
+	From string    // the directory of the binary; change it to run another version
+	Args []string  // the arguments for the next start
+	Dir  string    // holds all its files; the data directory is Dir/data
+	Log  string    // the file that receives its output
+	Conf string    // the configuration file of a data host
+	Peer string    // the address for other hosts
+	HTTP string    // the address for clients
+	Cmd  *exec.Cmd // nil if it is not running
 }
 
 func newProcess(t *testing.T, name string, port, http int) *Process {
@@ -43,7 +43,7 @@ func newProcess(t *testing.T, name string, port, http int) *Process {
 	return p
 }
 
-// Start runs a program that does not run.
+// Start starts the program, which must not be running.
 func (p *Process) Start() *Process {
 	p.t.Helper()
 	out, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -54,7 +54,7 @@ func (p *Process) Start() *Process {
 	return p.StartWith(out)
 }
 
-// StartWith starts one that prints to out.
+// StartWith is like Start, but sends the program's output to out.
 func (p *Process) StartWith(out *os.File) *Process {
 	p.t.Helper()
 	cmd := exec.Command(filepath.Join(p.From, p.Name), p.Args...)
@@ -66,20 +66,20 @@ func (p *Process) StartWith(out *os.File) *Process {
 	return p
 }
 
-// End sends a signal and returns the exit code once the process has ended, -1 if the
-// signal ended it.
+// StopWith sends a signal and waits for the process to exit. It returns the exit code, or -1 if the
+// signal killed the process.
 func (p *Process) End(s syscall.Signal) int {
 	p.t.Helper()
 	if err := p.Cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		p.t.Fatal(err)
 	}
-	_ = p.Cmd.Wait() // the exit code says it
+	_ = p.Cmd.Wait() // the exit code reports any failure
 	code := p.Cmd.ProcessState.ExitCode()
 	p.Cmd = nil
 	return code
 }
 
-// Stop ends a process as an operator does, which must succeed.
+// Stop sends SIGTERM and expects exit code 0.
 func (p *Process) Stop() {
 	p.t.Helper()
 	if code := p.End(syscall.SIGTERM); code != 0 {
@@ -87,7 +87,7 @@ func (p *Process) Stop() {
 	}
 }
 
-// Run runs a program to its end, with an input.
+// Run runs a program with the given standard input, and returns its exit code and output.
 func Run(t *testing.T, input, name string, args ...string) (code int, out string) {
 	t.Helper()
 	cmd := exec.Command(Path(name), args...)
@@ -100,7 +100,8 @@ func Run(t *testing.T, input, name string, args ...string) (code int, out string
 	return cmd.ProcessState.ExitCode(), string(b)
 }
 
-// Refuses runs a program that must end by itself with exit code 1 and these words.
+// ExpectStartFailure runs the program and expects it to exit by itself with code 1, with all of
+// words in its output.
 func (p *Process) Refuses(what string, words ...string) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -109,7 +110,7 @@ func (p *Process) Refuses(what string, words ...string) {
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil:
-		p.t.Errorf("%s: runs on, want exit code 1:\n%s", what, out)
+		p.t.Errorf("%s: still running, want exit code 1:\n%s", what, out)
 		return
 	case !errors.As(err, &exit) || exit.ExitCode() != 1:
 		p.t.Errorf("%s: %v, want exit code 1:\n%s", what, err, out)
@@ -121,7 +122,7 @@ func (p *Process) Refuses(what string, words ...string) {
 	}
 }
 
-// Says counts how often a text is in what a process has printed.
+// CountLog returns the number of occurrences of text in the output of the process.
 func (p *Process) Says(text string) int {
 	p.t.Helper()
 	b, err := os.ReadFile(p.Log)
@@ -131,16 +132,16 @@ func (p *Process) Says(text string) int {
 	return strings.Count(string(b), text)
 }
 
-// patience is generous: machines of tests are busy.
+// waitTimeout is generous, because test machines are often busy.
 const patience = 30 * time.Second
 
-// Await polls until so is true.
+// Await polls until cond returns true, and fails the test after waitTimeout.
 func Await(t *testing.T, what string, so func() bool) {
 	t.Helper()
 	AwaitSeen(t, what, func() (bool, string) { return so(), "" })
 }
 
-// AwaitSeen polls until so is true. If it never is, the test ends with what was seen last.
+// AwaitSeen is like Await, but its failure message includes the last text that cond returned.
 func AwaitSeen(t *testing.T, what string, so func() (is bool, seen string)) {
 	t.Helper()
 	AwaitAfter(t, 0, what, so)

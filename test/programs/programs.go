@@ -1,6 +1,6 @@
-// Package programs makes clusters of processes for tests: it builds the programs of this
-// module and runs them on this machine, without root. Whole machines, with networks and disks
-// that fail, are in test/rig.
+// Package programs runs clusters of real processes for tests. It builds the programs of this module
+// and runs them on the local machine, without root. To inject network and disk faults, use
+// test/rig.
 package programs
 
 import (
@@ -18,7 +18,7 @@ import (
 // ---- set by Main, before any test ----
 var (
 	built   string   // directory of the programs
-	sources []string // files and directories that they are made of
+	sources []string // the files and directories that they are built from
 )
 
 // Main builds everything below cmd and runs the tests. It returns the exit code.
@@ -49,19 +49,18 @@ func Main(m *testing.M, root string) int {
 	return m.Run()
 }
 
-// Path is where a program is.
+// Path returns the path of a built program.
 func Path(name string) string {
 	watch()
 	return filepath.Join(built, name)
 }
 
-// watch makes a change of the programs a change of the test. The go command keeps the
-// results of tests: it knows which files and directories a test opens, but not what a
-// program is made of that the test runs.
+// trackSources makes cached test results depend on the programs' sources. The go command tracks the
+// files and directories that a test opens, but not the sources of a program that the test runs.
 var watch = sync.OnceFunc(func() {
 	for _, source := range sources {
 		err := filepath.WalkDir(source, func(path string, _ fs.DirEntry, err error) error {
-			_, _ = os.Stat(path) // noticed, as the reading of a directory is
+			_, _ = os.Stat(path) // the go command records this, as it does the reading of a directory
 			return err
 		})
 		if err != nil {

@@ -10,14 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lastProcessor is the one that the machine which is apart has for itself.
+// lastProcessor returns the CPU that is reserved for the machine in Options.Isolated.
 func lastProcessor() int { return runtime.NumCPU() - 1 }
 
-// leaveLastProcessor makes this process, and those that it starts from now on,
-// keep to the other processors.
+// avoidLastProcessor restricts this process and its future children to the other CPUs.
 func leaveLastProcessor() error {
 	if lastProcessor() == 0 {
-		return nil // it must be shared
+		return nil // there is only one CPU
 	}
 	var others unix.CPUSet
 	for i := range lastProcessor() {
@@ -25,29 +24,29 @@ func leaveLastProcessor() error {
 	}
 	threads, err := os.ReadDir("/proc/self/task")
 	if err != nil {
-		return fmt.Errorf("leave the last processor: %w", err)
+		return fmt.Errorf("set CPU affinity: %w", err)
 	}
-	for _, t := range threads { // a new one is where the one is that made it
+	for _, t := range threads { // a new thread inherits the affinity of its creator
 		id, err := strconv.Atoi(t.Name())
 		if err == nil {
 			err = unix.SchedSetaffinity(id, &others)
 		}
 		if err != nil {
-			return fmt.Errorf("leave the last processor: %w", err)
+			return fmt.Errorf("set CPU affinity: %w", err)
 		}
 	}
 	return nil
 }
 
-// KeepAwake keeps all processors from halting, as idle=poll does, until stop is called. A virtual one
-// that has halted may take milliseconds to be given its turn again, which drowns a p99. What runs
-// instead gives way to everything else (SCHED_IDLE).
+// KeepAwake keeps all CPUs from halting, as idle=poll does, until stop is called. A halted virtual
+// CPU may take milliseconds to be scheduled again, which would dominate a p99 latency. The busy
+// loops yield to all other work (SCHED_IDLE).
 func KeepAwake() (stop func(), _ error) {
 	var loops []*exec.Cmd
 	stop = func() {
 		for _, c := range loops {
-			_ = c.Process.Kill() // it may be gone
-			_ = c.Wait()         // says that it was killed
+			_ = c.Process.Kill() // it may have exited
+			_ = c.Wait()         // reports only that it was killed
 		}
 	}
 	for n := range lastProcessor() + 1 {

@@ -13,22 +13,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// EndPoint is where a data host serves HTTP.
+// EndPoint returns the HTTP address of a data host.
 func (r *Rig) EndPoint(name string) string { return net.JoinHostPort(r.net.address(name), "6041") }
 
-// PeerEndPoint is where a data host is reached by other hosts: its name in the
-// cluster.
+// PeerEndPoint returns the address at which other hosts reach a data host. It is also the host's
+// name in the cluster.
 func (r *Rig) PeerEndPoint(name string) string { return net.JoinHostPort(r.net.address(name), "6030") }
 
-// MetricsEndPoint is where the arbitrator serves HTTP to other machines, if its flags
-// have --http :6043.
+// MetricsEndPoint returns the arbitrator's HTTP address. Other machines can reach it if the
+// arbitrator's flags include --http :6043.
 func (r *Rig) MetricsEndPoint() string { return net.JoinHostPort(r.net.address(Arbitrator), "6043") }
 
-// Password is that of root once a rig is up: the first one is good on a data host
-// itself only, and whoever tests a rig stands outside.
+// Password is root's password once a rig is up. The default password works only on the data host
+// itself, and tests connect from another namespace.
 const Password = "outside the machines"
 
-// setPassword gives root its own password, from inside the first host.
+// setPassword sets root's password, connecting from the namespace of the first host.
 func (r *Rig) setPassword(ctx context.Context) error {
 	inside := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -43,13 +43,13 @@ func (r *Rig) setPassword(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("give root a password: %w: %s", errors.Join(ctx.Err(), err), body)
+			return fmt.Errorf("set root's password: %w: %s", errors.Join(ctx.Err(), err), body)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }
 
-// Client makes a client of these hosts, in this order.
+// Client returns a client for the named hosts, in order.
 func (r *Rig) Client(names ...string) (*client.Client, error) {
 	config := client.DefaultConfig()
 	config.EndPoints, config.Password = nil, Password
@@ -82,7 +82,7 @@ func post(ctx context.Context, endPoint, statement string) error {
 	return err
 }
 
-// Ask posts one statement and returns the whole answer.
+// PostSQL posts one statement and returns the response body.
 func Ask(ctx context.Context, c *http.Client, endPoint, statement string) (string, error) {
 	return ask(ctx, c, endPoint, statement, Password)
 }
@@ -102,7 +102,7 @@ func ask(ctx context.Context, c *http.Client, endPoint, statement, password stri
 	return string(body), err
 }
 
-// Get fetches a page that a machine serves to itself only.
+// Get fetches a URL from inside a machine's namespace, so it can reach loopback addresses.
 func (r *Rig) Get(name, url string) (string, error) {
 	transport := &http.Transport{
 		DisableKeepAlives: true,

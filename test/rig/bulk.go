@@ -5,15 +5,15 @@ import (
 	"math/rand/v2"
 )
 
-// Rows that fill a disk.
+// The shape of the large rows that are used to fill a disk.
 const (
 	BulkColumns  = " (ts TIMESTAMP, noise VARCHAR(4000))"
-	BulkRows     = 100  // of one statement
-	BulkRowBytes = 4000 // random letters, which a block holds as they are
+	BulkRows     = 100  // rows per statement
+	BulkRowBytes = 4000 // random letters, which a block stores uncompressed
 )
 
-// BulkInsert is a statement with such rows, one for each timestamp from first on. It is the
-// same each time.
+// BulkInsert returns an INSERT of BulkRows such rows, with consecutive timestamps that start at
+// first. The result is deterministic.
 func BulkInsert(table string, first int64) string {
 	const letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 	random := rand.NewPCG(uint64(first), 0)

@@ -10,11 +10,10 @@ import (
 // clockTick is the unit of the times in /proc: USER_HZ, 100 on every Linux.
 const clockTick = 10 * time.Millisecond
 
-// CPUTime is what a machine's process has used of the processors so far, its
-// own time and the kernel's on its behalf.
+// CPUTime returns the user and system CPU time that a machine's process has used.
 func (r *Rig) CPUTime(name string) (time.Duration, error) { return cpuTime(r.Pid(name)) }
 
-// OwnCPUTime is the same of this process.
+// OwnCPUTime is like CPUTime, for the calling process.
 func OwnCPUTime() (time.Duration, error) { return cpuTime(os.Getpid()) }
 
 func cpuTime(pid int) (time.Duration, error) {
@@ -23,8 +22,8 @@ func cpuTime(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read processor time: %w", err)
 	}
-	// The name, the second field, may hold spaces but ends the last bracket.
-	// Of what follows, the 12th and the 13th are utime and stime.
+	// The second field, the command name, may contain spaces but ends at the last parenthesis. The
+	// 12th and 13th fields after it are utime and stime.
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	var user, system int64
 	if len(fields) < 13 {
@@ -36,13 +35,14 @@ func cpuTime(pid int) (time.Duration, error) {
 	return time.Duration(user+system) * clockTick, nil
 }
 
-// Stolen is for how long the host of this virtual machine has kept its processors from running so far.
+// StealTime returns the total time for which the hypervisor has kept this virtual machine's CPUs
+// from running.
 func Stolen() (time.Duration, error) {
 	stat, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, fmt.Errorf("read stolen time: %w", err)
 	}
-	var other, stolen int64 // the eighth number: proc_stat(5)
+	var other, stolen int64 // the eighth number; see proc_stat(5)
 	if _, err := fmt.Sscanf(string(stat), "cpu %d %d %d %d %d %d %d %d", &other, &other, &other, &other, &other, &other, &other, &stolen); err != nil {
 		return 0, fmt.Errorf("read stolen time in /proc/stat: %w", err)
 	}

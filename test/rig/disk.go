@@ -13,23 +13,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/powercut"
 )
 
-// disk is a file system of one machine's own, in a file of the rig's directory or
-// in memory.
+// disk is the private file system of one machine. It is backed by a file in the rig's directory or
+// by memory.
 type disk struct {
 	image, dir string
-	memory     string // where the memory is mounted that has the image; empty: nowhere
-	direct     bool   // past this machine's page cache
+	memory     string // mount point of the tmpfs that holds the image; empty if there is none
+	direct     bool   // bypass the page cache for the image
 	hung       bool
 }
 
-// Sizes of disks, unless Options says another. What a host keeps free for its log
-// and stores is far less.
+// Default disk sizes. A host reserves far less than this for its WAL and stores.
 const (
 	hostDiskMB       = 2048
 	arbitratorDiskMB = 64
 )
 
-// makeDisk makes and mounts the disk of a machine at its directory.
+// makeDisk creates a machine's disk and mounts it at the machine's directory.
 func (r *Rig) makeDisk(name string) error {
 	d := &disk{image: r.data(name) + ".img", dir: r.data(name)}
 	mb := hostDiskMB
@@ -44,8 +43,7 @@ func (r *Rig) makeDisk(name string) error {
 	var err error
 	switch {
 	case name == Arbitrator && r.apart != "":
-		// A file system in a file needs threads of the kernel, which those of the
-		// hosts would keep waiting.
+		// A loop device needs kernel threads, which would be delayed by those of the hosts' disks.
 		r.disks[name] = d
 		return memory(d.dir)
 	case name == r.apart || r.memory:
@@ -80,11 +78,11 @@ func (d *disk) mount() error {
 	}
 	out, err := exec.Command("losetup", "--find", "--show", "--direct-io=on", d.image).Output()
 	if err != nil {
-		return fmt.Errorf("make a disk of %s: %w", d.image, err)
+		return fmt.Errorf("set up a loop device for %s: %w", d.image, err)
 	}
 	device := strings.TrimSpace(string(out))
 	err = run("mount " + device + " " + d.dir)
-	return errors.Join(err, run("losetup -d "+device)) // once it is not mounted any more
+	return errors.Join(err, run("losetup -d "+device)) // detaches once it is unmounted
 }
 
 func (d *disk) remove() error {
@@ -95,19 +93,19 @@ func (d *disk) remove() error {
 	return err
 }
 
-// HangDisk makes every write and sync of a machine wait; UnhangDisk ends it.
+// HangDisk blocks every write and sync on a machine's disk until UnhangDisk is called.
 func (r *Rig) HangDisk(name string) error {
 	r.disks[name].hung = true
 	return run("fsfreeze --freeze " + r.disks[name].dir)
 }
 
-// UnhangDisk lets a machine's disk work again.
+// UnhangDisk undoes HangDisk.
 func (r *Rig) UnhangDisk(name string) error {
 	r.disks[name].hung = false
 	return run("fsfreeze --unfreeze " + r.disks[name].dir)
 }
 
-// DiskUsed is how many bytes of a machine's disk are taken.
+// DiskUsed returns the number of bytes in use on a machine's disk.
 func (r *Rig) DiskUsed(name string) (int64, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(r.disks[name].dir, &fs); err != nil {
@@ -116,11 +114,10 @@ func (r *Rig) DiskUsed(name string) (int64, error) {
 	return int64(fs.Blocks-fs.Bfree) * fs.Bsize, nil
 }
 
-// filler is what takes the room of a full disk.
+// fillerName is the name of the file that FillDisk creates.
 const filler = "filler"
 
-// FillDisk leaves so many bytes free on a machine's disk; EmptyDisk gives the
-// room back.
+// FillDisk fills a machine's disk until only leave bytes are free. UnfillDisk frees the space.
 func (r *Rig) FillDisk(name string, leave int64) error {
 	d := r.disks[name]
 	f, err := os.OpenFile(filepath.Join(d.dir, filler), os.O_CREATE|os.O_WRONLY, 0o600)
@@ -132,8 +129,8 @@ func (r *Rig) FillDisk(name string, leave int64) error {
 	if err := unix.Statfs(d.dir, &fs); err != nil {
 		return fmt.Errorf("fill the disk of %s: %w", name, err)
 	}
-	// The last blocks are hard to get: the file system needs some for the
-	// filler itself, and root may use those that are reserved.
+	// Allocating the last blocks takes several attempts: the file system needs some for the file's
+	// metadata, and root may use the reserved ones.
 	at, step := int64(0), int64(fs.Bfree)*fs.Bsize-leave
 	for step >= fs.Bsize {
 		switch err := unix.Fallocate(int(f.Fd()), 0, at, step); {
@@ -150,22 +147,21 @@ func (r *Rig) FillDisk(name string, leave int64) error {
 	return nil
 }
 
-// EmptyDisk removes what FillDisk has made.
+// UnfillDisk removes the file that FillDisk created.
 func (r *Rig) EmptyDisk(name string) error {
 	if err := os.Remove(filepath.Join(r.disks[name].dir, filler)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("empty the disk of %s: %w", name, err)
+		return fmt.Errorf("free the disk of %s: %w", name, err)
 	}
 	return nil
 }
 
-// BreakDisk makes everything that a process asks of its disk fail, from now
-// until MendDisk. What was written and not synced may be lost; how says in what
-// way. With the process killed, too, it is a power cut.
+// BreakDisk makes all I/O on a machine's disk fail until RemountDisk is called. Unsynced writes may
+// be lost, as selected by how. Together with killing the process, it simulates a power failure.
 func (r *Rig) BreakDisk(name string, how powercut.How) error {
 	return powercut.Cut(r.disks[name].dir, how)
 }
 
-// MendDisk mounts a broken disk again. The machine's process must have ended.
+// RemountDisk mounts a broken disk again. The machine's process must have exited.
 func (r *Rig) MendDisk(name string) error {
 	d := r.disks[name]
 	err := run("umount " + d.dir)
@@ -173,12 +169,12 @@ func (r *Rig) MendDisk(name string) error {
 		err = d.mount()
 	}
 	if err != nil {
-		return fmt.Errorf("mend the disk of %s: %w", name, err)
+		return fmt.Errorf("remount the disk of %s: %w", name, err)
 	}
 	return nil
 }
 
-// Wipe empties a machine's directory. Its process must have ended.
+// Wipe removes a machine's data directory. Its process must have exited.
 func (r *Rig) Wipe(name string) error {
 	if err := os.RemoveAll(filepath.Join(r.data(name), dataName)); err != nil {
 		return fmt.Errorf("wipe %s: %w", name, err)

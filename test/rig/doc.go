@@ -1,8 +1,7 @@
-// Package rig runs whole clusters as processes on this machine: an arbitrator
-// and two or four data hosts, each in a network namespace and, if wanted, on a disk
-// of its own, so that each of them can be killed, frozen, cut off in one direction
-// or both, and have its disk hang, fill up and break.
+// Package rig runs whole clusters as processes on the local machine: an arbitrator and two or four
+// data hosts. Each has its own network namespace and, optionally, its own disk. Each can be killed,
+// frozen, or partitioned in one or both directions, and its disk can hang, fill up or fail.
 //
-// It needs root. It names everything it makes after its own prefix and touches
-// nothing else. Any number of rigs run side by side.
+// A rig needs root. It names all its resources with its own prefix and touches nothing else, so
+// several rigs can run concurrently.
 package rig

@@ -14,23 +14,22 @@ import (
 	"time"
 )
 
-// insideKey marks a process that runs where it can reach the hosts of its rigs;
-// binKey tells it where Tests has built the programs.
+// Environment variables. insideKey marks a process whose network namespace can reach the hosts of
+// its rigs. binKey holds the directory in which Tests has built the programs.
 const (
 	insideKey = "RIG_PREFIX"
 	binKey    = "RIG_BIN"
 )
 
-// Inside reports whether this process runs where it can make rigs, and what
-// their names begin with.
+// Inside reports whether this process was started by Enter and can therefore create rigs. It also
+// returns the prefix of their names.
 func Inside() (prefix string, ok bool) {
 	prefix = os.Getenv(insideKey)
 	return prefix, prefix != ""
 }
 
-// Main is the main function of a program that needs rigs: it runs the program
-// again in a network of its own, and there calls run. It ends the process with
-// code 1 when run fails.
+// Main implements the main function of a program that needs rigs. It re-executes the program in a
+// new network namespace, and calls run there. It exits with code 1 if run fails.
 func Main(run func(ctx context.Context) error) {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -48,9 +47,9 @@ func Main(run func(ctx context.Context) error) {
 	}
 }
 
-// Tests is what a TestMain hands its tests to: they run in a network of their
-// own, against programs built from this tree (Bin). Without -rig, or without
-// root, it says so and runs none.
+// Tests implements a TestMain for tests that need rigs. It builds the programs from this tree (see
+// Bin) and runs the tests in a new network namespace. Without -rig or without root, it prints a
+// message and runs no tests.
 func Tests(m interface{ Run() int }) int {
 	wanted := flag.Bool("rig", false, "run the tests of whole clusters in network namespaces, as root")
 	flag.Parse()
@@ -61,7 +60,7 @@ func Tests(m interface{ Run() int }) int {
 		fmt.Println("skipped: these tests run whole clusters in network namespaces; they need root and -rig")
 		return 0
 	case os.Geteuid() != 0:
-		fmt.Println("skipped: network namespaces and disks of their own need root")
+		fmt.Println("skipped: network namespaces and private disks need root")
 		return 0
 	}
 	code, err := enterBuilt()
@@ -91,11 +90,11 @@ func enterBuilt() (int, error) {
 
 const module = "github.com/tarbitrator/tarbitrator"
 
-// Bin is the directory with the programs that Tests has built.
+// Bin returns the directory of the programs that Tests has built.
 func Bin() string { return os.Getenv(binKey) }
 
-// Enter runs this program again with the same arguments, in a network namespace
-// and with mounts of its own. It returns that program's exit code.
+// Enter re-executes this program with the same arguments in new network and mount namespaces, and
+// returns its exit code.
 func Enter(ctx context.Context) (int, error) {
 	if err := checkTools(); err != nil {
 		return 1, err
@@ -126,7 +125,7 @@ func Enter(ctx context.Context) (int, error) {
 	return 1, err
 }
 
-// checkTools asks for all that a rig may need, so that nothing ends in its middle.
+// checkTools checks that ip, nft and mkfs.ext4 are installed, so that a test does not fail halfway.
 func checkTools() error {
 	var missing []string
 	for _, t := range []struct{ program, debian string }{
@@ -142,7 +141,7 @@ func checkTools() error {
 	return fmt.Errorf("networks and disks for the test need more programs: apt-get install %s", strings.Join(missing, " "))
 }
 
-// run runs one command, its words divided by spaces.
+// run runs one command, whose arguments are separated by spaces.
 func run(line string) error {
 	words := strings.Fields(line)
 	out, err := exec.Command(words[0], words[1:]...).CombinedOutput()

@@ -16,23 +16,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// network is the cables of one rig: every machine in a namespace, all plugged
-// into a bridge in one more, to which the client's namespace has a cable, too.
-// Nothing of it reaches the network of the machine that the rig runs on.
+// network is the virtual network of one rig. Each machine has a namespace with a veth pair to a
+// bridge in a separate namespace. The client's namespace is also connected to that bridge. No
+// traffic reaches the network of the real machine.
 type network struct {
-	prefix string // of all its namespaces
-	number int    // the third number of its addresses
+	prefix string // the prefix of its namespace names
+	number int    // the third octet of its addresses
 	cut    map[string]bool
 	links  map[link]bool
-	ports  map[int]bool // that nothing is let through to
+	ports  map[int]bool // blocked destination ports
 
-	unrouted []string // machines that other rigs do not hear
+	unrouted []string // machines whose packets to other rigs are dropped
 }
 
-// link is one direction of what two machines can say to each other.
+// link is one direction of the traffic between two machines.
 type link struct{ from, to string }
 
-// hostNumbers are the last numbers of addresses.
+// hostNumbers holds the last octet of each machine's address.
 var hostNumbers = map[string]int{A: 1, B: 2, Arbitrator: 3, clientName: 4, C: 5, D: 6}
 
 func namespace(prefix, name string) string { return prefix + "-" + name }
@@ -56,7 +56,7 @@ func newNetwork(parent string, number int, machines []string) (*network, error) 
 	}
 	for _, name := range append(slices.Clone(machines), clientName) {
 		ns, inner := n.namespace(name), "eth0"
-		if name == clientName { // one namespace, a cable to each rig
+		if name == clientName { // one namespace, with an interface for each rig
 			ns, inner = namespace(parent, clientName), fmt.Sprintf("rig%d", number)
 		} else {
 			lines = append(lines, "ip netns add "+ns, "ip -n "+ns+" link set lo up")
@@ -74,46 +74,45 @@ func newNetwork(parent string, number int, machines []string) (*network, error) 
 	return n, nil
 }
 
-// Namespace is the network namespace of a machine,
-// for who runs something else than the programs in it.
+// Namespace returns the name of a machine's network namespace, for running other programs in it.
 func (r *Rig) Namespace(name string) string { return r.net.namespace(name) }
 
-// Address is the address of a machine.
+// Address returns the IP address of a machine.
 func (r *Rig) Address(name string) string { return r.net.address(name) }
 
 func (n *network) remove() { removeNamespaces(n.prefix + "-") }
 
-// removeNamespaces removes those whose names begin so.
+// removeNamespaces removes the network namespaces whose names begin with prefix.
 func removeNamespaces(prefix string) {
 	names, err := filepath.Glob("/run/netns/" + prefix + "*")
 	if err != nil {
 		return
 	}
 	for _, path := range names {
-		_ = run("ip netns del " + filepath.Base(path)) // what can't be removed now is gone with the last process in it
+		_ = run("ip netns del " + filepath.Base(path)) // a namespace that is still in use disappears with its last process
 	}
 }
 
-// in is the command line that runs words in the namespace of a machine. The
-// process keeps its id: nsenter becomes the program.
+// commandIn returns the command line that runs argv in the namespace of a machine. nsenter execs
+// the program, so the process ID does not change.
 func (n *network) in(name string, words ...string) []string {
 	return append([]string{"nsenter", "--net=/run/netns/" + n.namespace(name)}, words...)
 }
 
-// Cut pulls a machine's cable; Plug puts it back.
+// Cut disconnects a machine from the network until Plug is called.
 func (r *Rig) Cut(name string) error {
 	r.net.cut[name] = true
 	return run(fmt.Sprintf("ip -n %s link set v%s down", r.net.namespace(bridgeName), name))
 }
 
-// Plug puts a machine's cable back.
+// Plug reconnects a machine after Cut.
 func (r *Rig) Plug(name string) error {
 	delete(r.net.cut, name)
 	return run(fmt.Sprintf("ip -n %s link set v%s up", r.net.namespace(bridgeName), name))
 }
 
-// Slow makes a machine's cable carry so many Mbit/s in each direction. What does
-// not fit waits for up to 50 ms, and is dropped then.
+// LimitBandwidth limits a machine's link to mbits Mbit/s in each direction. Excess packets are
+// queued for up to 50 ms, and dropped beyond that.
 func (r *Rig) Slow(name string, mbits int) error {
 	const shape = "tc -n %s qdisc replace dev %s root tbf rate %dmbit burst 64kb latency 50ms"
 	return runAll(
@@ -121,29 +120,27 @@ func (r *Rig) Slow(name string, mbits int) error {
 		fmt.Sprintf(shape, r.net.namespace(name), "eth0", mbits))
 }
 
-// CutLink drops everything that goes from one machine to another, in this
-// direction only. Connections stay open: what was sent before arrives, nothing
-// says that the rest does not.
+// CutLink silently drops all packets from one machine to another, in that direction only.
+// Connections stay open, and packets that were sent earlier still arrive.
 func (r *Rig) CutLink(from, to string) error {
 	r.net.links[link{from, to}] = true
 	return r.net.filter()
 }
 
-// MendLink lets one direction of a link work again.
+// RestoreLink undoes CutLink for one direction.
 func (r *Rig) MendLink(from, to string) error {
 	delete(r.net.links, link{from, to})
 	return r.net.filter()
 }
 
-// BlockPort drops everything that one machine sends to a port of another, over
-// TCP and UDP, also on connections that are open, until Heal: a firewall that
-// nobody has told of that port. Nothing says that it is dropped.
+// BlockPort silently drops all TCP and UDP packets to a port on any machine until Heal is called,
+// like a misconfigured firewall. It also affects open connections.
 func (r *Rig) BlockPort(port int) error {
 	r.net.ports[port] = true
 	return r.net.filter()
 }
 
-// filter puts all cut links and blocked ports into force at once.
+// filter atomically installs the nftables rules for all cut links, cut routes and blocked ports.
 func (n *network) filter() error {
 	var rules strings.Builder
 	// The table is declared first, so that there is one to delete.
@@ -167,7 +164,7 @@ func (n *network) filter() error {
 	return nil
 }
 
-// Heal puts every cable back, mends every link and opens every port.
+// Heal reconnects all machines, restores all links and unblocks all ports.
 func (r *Rig) Heal() error {
 	var errs []error
 	for _, name := range sorted(r.net.cut) {
@@ -190,8 +187,7 @@ func sorted(set map[string]bool) []string {
 	return names
 }
 
-// WireBytes counts the bytes that have crossed a machine's cable, both ways,
-// with all headers.
+// WireBytes returns the number of bytes that a machine has sent and received, including headers.
 func (r *Rig) WireBytes(name string) (uint64, error) {
 	out, err := exec.Command("ip", "-n", r.net.namespace(bridgeName), "-s", "-j", "link", "show", "v"+name).Output()
 	if err != nil {
@@ -230,8 +226,8 @@ func (n *network) dialIn(ctx context.Context, name, address string) (net.Conn, e
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if back := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); back != nil {
-		// The thread stays locked and ends with its goroutine: nobody else may
-		// dial from there.
+		// The thread stays locked and exits with its goroutine, so that no other goroutine dials from
+		// the wrong namespace.
 		return nil, errors.Join(err, fmt.Errorf("leave the namespace of %s: %w", name, back))
 	}
 	runtime.UnlockOSThread()

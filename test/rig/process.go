@@ -34,21 +34,21 @@ func (r *Rig) Start(name string) error {
 	if err != nil {
 		return fmt.Errorf("open log: %w", err)
 	}
-	defer log.Close() // the child has its own
+	defer log.Close() // the child has its own descriptor
 	p := &process{cmd: exec.Command(words[0], words[1:]...), done: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	if err := p.cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", name, err)
 	}
 	go func() {
-		_ = p.cmd.Wait() // how it ended is read from ProcessState
+		_ = p.cmd.Wait() // the exit status is read from ProcessState
 		close(p.done)
 	}()
 	r.procs[name] = p
 	return nil
 }
 
-// Command is any other program in the network of a machine.
+// Command returns a command that runs an arbitrary program in a machine's network namespace.
 func (r *Rig) Command(name string, words ...string) *exec.Cmd {
 	words = r.net.in(name, words...)
 	return exec.Command(words[0], words[1:]...)
@@ -68,22 +68,21 @@ func (r *Rig) Running(name string) bool {
 	}
 }
 
-// Pid is the process of a machine.
+// Pid returns the process ID of a machine's program.
 func (r *Rig) Pid(name string) int { return r.procs[name].cmd.Process.Pid }
 
-// Kill ends a process at once and waits until it is gone.
+// Kill sends SIGKILL to a process and waits for it to exit.
 func (r *Rig) Kill(name string) error {
 	_, err := r.end(name, syscall.SIGKILL, time.Minute)
 	return err
 }
 
-// Terminate asks a process to stop, waits until it has, and returns its exit
-// code.
+// Terminate sends SIGTERM to a process, waits for it to exit, and returns its exit code.
 func (r *Rig) Terminate(name string) (code int, err error) {
 	return r.end(name, syscall.SIGTERM, 30*time.Second)
 }
 
-// Ended waits for a process that ends by itself and returns its exit code.
+// WaitExit waits for a process to exit by itself, and returns its exit code.
 func (r *Rig) Ended(name string, within time.Duration) (code int, err error) {
 	return r.end(name, 0, within)
 }
@@ -105,25 +104,25 @@ func (r *Rig) end(name string, with syscall.Signal, within time.Duration) (code 
 		delete(r.procs, name)
 		return p.cmd.ProcessState.ExitCode(), nil
 	case <-late.C:
-		return 0, fmt.Errorf("%s has not ended within %v", name, within)
+		return 0, fmt.Errorf("%s did not exit within %v", name, within)
 	}
 }
 
-// Freeze stops a process without ending it; Thaw lets it go on.
+// Freeze suspends a process with SIGSTOP until Thaw is called.
 func (r *Rig) Freeze(name string) error { return r.signal(name, syscall.SIGSTOP) }
 
-// Thaw lets a frozen process go on.
+// Thaw resumes a frozen process.
 func (r *Rig) Thaw(name string) error { return r.signal(name, syscall.SIGCONT) }
 
 func (r *Rig) signal(name string, s syscall.Signal) error {
 	p := r.procs[name]
 	if p == nil {
-		return fmt.Errorf("%s does not run", name)
+		return fmt.Errorf("%s is not running", name)
 	}
 	return p.cmd.Process.Signal(s)
 }
 
-// Log is the file with everything that a machine's processes printed.
+// Log returns the path of the file that holds all output of a machine's processes.
 func (r *Rig) Log(name string) string { return filepath.Join(r.dir, name+".log") }
 
 // Logged reports whether a machine's processes have printed a text.
@@ -132,14 +131,14 @@ func (r *Rig) Logged(name, text string) bool {
 	return err == nil && strings.Contains(string(log), text)
 }
 
-// ResidentBytes is the memory that a process holds now.
+// ResidentBytes returns the current resident set size of a machine's process.
 func (r *Rig) ResidentBytes(name string) (uint64, error) {
 	resident, _, err := Memory(r.Pid(name))
 	return resident, err
 }
 
-// Memory is what a process holds in memory, and how much of that is its own: the
-// rest are pages of files, which the kernel takes back when it needs them.
+// Memory returns the resident set size of a process and its anonymous part, in bytes. The rest
+// consists of file pages, which the kernel can reclaim.
 func Memory(pid int) (resident, own uint64, err error) {
 	if resident, err = statusOf(pid, "VmRSS: %d kB"); err != nil {
 		return 0, 0, err
@@ -154,12 +153,12 @@ func PeakMemory(pid int) (uint64, error) {
 	return kiB << 10, err
 }
 
-// statusOf is one line of what the kernel says of a process.
+// procStatusValue returns the number in the line of /proc/PID/status that matches the format line.
 func statusOf(pid int, line string) (uint64, error) {
 	path := fmt.Sprintf("/proc/%d/status", pid)
 	content, err := os.ReadFile(path)
 	if err != nil {
-		return 0, err // it names the file
+		return 0, err // the error includes the path
 	}
 	for l := range strings.Lines(string(content)) {
 		var n uint64
@@ -170,9 +169,9 @@ func statusOf(pid int, line string) (uint64, error) {
 	return 0, fmt.Errorf("no %q in %s", line, path)
 }
 
-// DiskWritten is how many bytes the disk under a directory has been given to
-// write so far, by everybody on this machine. (What the kernel counts for a
-// process is of no use: it takes a page written for the whole folio around it.)
+// DiskWritten returns the number of bytes that all processes have written to the block device of
+// dir. The kernel's per-process counter is unsuitable, because it counts a whole folio for each
+// written page.
 func DiskWritten(dir string) (uint64, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
@@ -181,9 +180,9 @@ func DiskWritten(dir string) (uint64, error) {
 	path := fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(st.Dev), unix.Minor(st.Dev))
 	content, err := os.ReadFile(path)
 	if err != nil {
-		return 0, err // it names the file
+		return 0, err // the error includes the path
 	}
-	const at, sector = 6, 512 // docs of the kernel: block/stat
+	const at, sector = 6, 512 // see block/stat in the kernel documentation
 	fields := strings.Fields(string(content))
 	if len(fields) <= at {
 		return 0, fmt.Errorf("%s has %d fields", path, len(fields))

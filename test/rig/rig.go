@@ -21,11 +21,10 @@ const (
 	bridgeName       = "br"
 )
 
-// Everybody is all machines of the cluster that Up makes.
+// AllMachines lists the machines of the cluster that Up creates.
 var Everybody = []string{A, B, Arbitrator}
 
-// Rig is one cluster. Its methods are called by one goroutine; EndPoint, Client
-// and Log by any.
+// A Rig is one cluster. Only EndPoint, Client and Log are safe for concurrent use.
 type Rig struct {
 	dir, bin   string
 	logsOnDisk bool
@@ -39,27 +38,30 @@ type Rig struct {
 	disks      map[string]*disk
 }
 
-// Options says what a rig needs beside processes in namespaces.
+// Options configures a Rig.
 type Options struct {
-	Bin        string   // directory of tnode and tarbitrator
-	Spares     bool     // there are two more data hosts, C and D, which Up does not start
-	Disks      bool     // every machine gets a file system of its own, which can hang, fill up and break
-	DiskMB     int      // ... of so many MB on a data host, written once and past the page cache, for measurements; zero: small and quick to make
-	Memory     bool     // ... in memory: it never stalls
-	Apart      string   // with DiskMB: this machine has the last processor for itself, and its disk and the arbitrator's are memory, so that the others feel little of them but what comes over the network
-	LogsOnDisk bool     // logDir lies on that file system too, beside the data
-	Config     []string // more lines for the configuration of all data hosts
-	Flags      []string // more flags of the arbitrator
+	Bin    string // directory of tnode and tarbitrator
+	Spares bool   // add two more data hosts, C and D, which Up does not start
+	Disks  bool   // give each machine its own file system, which can hang, fill up and fail
+	// DiskMB is the size of a data host's disk, for benchmarks. The disk is fully written in
+	// advance and bypasses the page cache. Zero selects a small disk that is quick to create.
+	DiskMB int
+	Memory bool // keep the disks in memory, so that they never stall
+	// Isolated, together with DiskMB, names a machine that gets the last CPU for itself. Its disk
+	// and the arbitrator's are in memory, so they affect the others mainly through the network.
+	Apart      string
+	LogsOnDisk bool     // put logDir on the machine's own file system, next to the data
+	Config     []string // additional configuration lines for all data hosts
+	Flags      []string // additional flags for the arbitrator
 }
 
-// made counts the rigs of this process: each has addresses of its own.
+// rigCount is the number of rigs that this process has created. Each has its own subnet.
 var made atomic.Int32
 
-// maxRigs is how many rigs a process may make: as many as there are third
-// numbers of addresses.
+// maxRigs limits the rigs per process, because each needs its own third address octet.
 const maxRigs = 254
 
-// New lays a rig out in dir. The program must be inside (Enter).
+// New creates a rig in dir. The process must have been started by Enter.
 func New(dir string, o Options) (*Rig, error) {
 	prefix, ok := Inside()
 	if !ok {
@@ -94,7 +96,7 @@ func New(dir string, o Options) (*Rig, error) {
 	return r, nil
 }
 
-// layOut makes one machine's directory, disk and configuration.
+// setUpMachine creates one machine's directory, disk and configuration.
 func (r *Rig) layOut(name string, ownDisk bool) error {
 	if err := os.MkdirAll(r.data(name), 0o700); err != nil {
 		return fmt.Errorf("make directory: %w", err)
@@ -105,7 +107,7 @@ func (r *Rig) layOut(name string, ownDisk bool) error {
 		}
 	}
 	if name == Arbitrator {
-		return nil // its flags say everything
+		return nil // it is configured by flags only
 	}
 	return r.Configure(name, A, B)
 }
@@ -133,7 +135,7 @@ const dataName = "data"
 
 func (r *Rig) data(name string) string { return filepath.Join(r.dir, name) }
 
-// LogDir is a data host's logDir.
+// LogDir returns a data host's logDir.
 func (r *Rig) LogDir(name string) string {
 	if r.logsOnDisk {
 		return filepath.Join(r.data(name), "log")
@@ -141,11 +143,11 @@ func (r *Rig) LogDir(name string) string {
 	return filepath.Join(r.dir, "log-"+name)
 }
 
-// ConfigFile is the configuration of a data host.
+// ConfigFile returns the path of a data host's configuration file.
 func (r *Rig) ConfigFile(name string) string { return filepath.Join(r.dir, name+".cfg") }
 
-// Up starts everything, makes a cluster of it, and waits until its metadata is on
-// both hosts.
+// Up starts the arbitrator and hosts A and B, forms a cluster, and waits until both hosts have a
+// replica of the metadata.
 func (r *Rig) Up(ctx context.Context) error {
 	for _, n := range []string{Arbitrator, A, B} {
 		if err := r.Start(n); err != nil {
@@ -172,7 +174,7 @@ func (r *Rig) Up(ctx context.Context) error {
 	return nil
 }
 
-// UpAlone makes a cluster of host A alone.
+// UpAlone starts the arbitrator and a cluster whose only data host is A.
 func (r *Rig) UpAlone(ctx context.Context) error {
 	if err := errors.Join(r.Configure(A, A, ""), r.Start(Arbitrator), r.Start(A)); err != nil {
 		return err
@@ -180,8 +182,8 @@ func (r *Rig) UpAlone(ctx context.Context) error {
 	return r.setPassword(ctx)
 }
 
-// admission is the statement that lets the second host in: as its log says it, or, with a
-// joinKey, without a proof.
+// admissionStatement returns the statement that admits the second host. It is taken from that
+// host's log, unless a joinKey makes the proof unnecessary.
 func (r *Rig) admission(ctx context.Context) (string, error) {
 	if slices.ContainsFunc(r.config, func(line string) bool { return strings.HasPrefix(line, "joinKey ") }) {
 		return fmt.Sprintf("CREATE DNODE '%s'", r.PeerEndPoint(B)), nil
@@ -196,14 +198,14 @@ func (r *Rig) admission(ctx context.Context) (string, error) {
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			return "", fmt.Errorf("wait until the second host says what to type: %w", errors.Join(ctx.Err(), err))
+			return "", fmt.Errorf("wait until the second host logs its CREATE DNODE statement: %w", errors.Join(ctx.Err(), err))
 		}
 	}
 }
 
-// grown reports whether the change that lets the second host into the metadata is
-// over. Until its leader has left the joint configuration nothing is decided
-// without the first host.
+// secondHostIsVoter reports whether the membership change that adds the second host to the mnode
+// is complete. Until the leader has left the joint configuration, nothing can be committed without
+// the first host.
 func (r *Rig) grown() bool {
 	log, err := os.ReadFile(r.Log(A))
 	if err != nil {
@@ -218,7 +220,7 @@ func (r *Rig) grown() bool {
 	return strings.Contains(last, `voters="[1 2 3]" outgoing=[]`)
 }
 
-// Close ends all processes and takes disks and network down.
+// Close kills all processes and removes the disks and the network.
 func (r *Rig) Close() error {
 	var errs []error
 	for n, d := range r.disks {
@@ -227,12 +229,12 @@ func (r *Rig) Close() error {
 		}
 	}
 	for n, p := range r.procs {
-		_ = p.cmd.Process.Signal(syscall.SIGCONT) // a frozen one dies all the same
+		_ = p.cmd.Process.Signal(syscall.SIGCONT) // on failure, SIGKILL still ends a frozen process
 		errs = append(errs, r.Kill(n))
 	}
 	for n, d := range r.disks {
 		if err := d.remove(); err != nil {
-			errs = append(errs, fmt.Errorf("take down the disk of %s: %w", n, err))
+			errs = append(errs, fmt.Errorf("remove the disk of %s: %w", n, err))
 		}
 	}
 	r.net.remove()

@@ -5,10 +5,10 @@ import (
 	"os"
 )
 
-// Connect lets the data hosts A and B of two rigs reach each other, as two sites do. Their router is the
-// client's namespace, which has a cable to each.
+// Connect lets the data hosts A and B of two rigs reach each other, like two sites. The client's
+// namespace, which is connected to both rigs, acts as the router.
 func Connect(one, other *Rig) error {
-	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o600); err != nil { // of this namespace alone
+	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o600); err != nil { // affects only this namespace
 		return fmt.Errorf("route between two rigs: %w", err)
 	}
 	var lines []string
@@ -20,8 +20,8 @@ func Connect(one, other *Rig) error {
 	return runAll(lines...)
 }
 
-// CutRoutes drops all that these machines send to other rigs, and lets the rest pass again. Clients and
-// their own cluster still hear them. Heal leaves it as it is.
+// CutRoutes drops all packets from the named machines to other rigs, and restores the routes of all
+// other machines. Traffic with clients and within the cluster is unaffected. Heal does not undo it.
 func (r *Rig) CutRoutes(names ...string) error {
 	r.net.unrouted = names
 	return r.net.filter()

@@ -1,6 +1,6 @@
-// Package sample shortens the loops of tests under -short, which "make race" passes: the race
-// detector makes a case ten times slower, and learns little from the hundredth of a kind.
-// It takes nothing from "make test", which runs every case.
+// Package sample shortens test loops under -short, which "make race" passes. The race detector makes
+// each case ten times slower, and gains little from many similar cases. "make test" still runs
+// every case.
 package sample
 
 import (
@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// oneIn is how many cases there are for each that -short runs.
+// oneIn is the sampling ratio: -short runs one in this many cases.
 const oneIn = 10
 
-// Of returns the n cases from first on. Under -short it returns a tenth of them, rounded up,
-// from a random one on, and logs which.
+// Of returns n consecutive case numbers that start at first. Under -short it returns a random
+// consecutive tenth of them, rounded up, and logs the range.
 func Of(t testing.TB, first, n uint64) []uint64 {
 	t.Helper()
 	if testing.Short() && n > 0 {
@@ -27,7 +27,7 @@ func Of(t testing.TB, first, n uint64) []uint64 {
 	return cases
 }
 
-// SkipBulk skips, under -short, a test that is about sizes and calls from one goroutine only.
+// SkipBulk skips the test under -short. It is for tests that use much data but only one goroutine.
 func SkipBulk(t testing.TB) {
 	t.Helper()
 	if testing.Short() {

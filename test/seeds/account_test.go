@@ -25,7 +25,7 @@ func TestDedicatedAccount(t *testing.T) {
 	first := account(t, "createdb=0", "importusers=0")
 	b.show(t, "SHOW GRANTS").want(t, 1, "user_name="+first).want(t, 1, "privilege=replicate", "db_name=plant")
 
-	step(t, "more databases and users need more rights, but no new password", func(t *testing.T) {
+	step(t, "more databases and users need more privileges, but no new password", func(t *testing.T) {
 		a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann", "GRANT WRITE ON *.* TO ann")
 		a.replica(t, 0, "start -i p --users ship")
 		converge(t, a, b, "ship", 10)
@@ -43,13 +43,14 @@ func TestDedicatedAccount(t *testing.T) {
 		a.write(t, "ship", 10, 20)
 		converge(t, a, b, "ship", 20)
 	})
-	step(t, "the account ends with the pipe", func(t *testing.T) {
+	step(t, "the account is dropped with the pipe", func(t *testing.T) {
 		a.replica(t, 0, "remove p --force --both")
 		b.show(t, "SHOW USERS").want(t, 0, "name=pipe_.*")
 	})
 }
 
-// The sink takes a grant only once it has the database, so the first offer of users may be too early.
+// The sink accepts a grant only once it has the database, so the first transfer of users may be too
+// early.
 func TestStartWaitsForGrants(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)

@@ -6,7 +6,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// What a pipe or a restore changes is in the audit log, with the account and the address.
+// Changes made by a pipe or a restore appear in the audit log, with the account and the address.
 func TestPipeAndRestoreAreAudited(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)

@@ -26,14 +26,14 @@ func TestCheck(t *testing.T) {
 		found = a.replica(t, 1, "check -t "+b.Peer)
 		found.want(t, 1, "subject=setting.*").want(t, 1, "verdict=differs", `what=.*Asia/Tokyo \(\+0900\) at `+b.Peer)
 	})
-	step(t, "B19 databases, options, tables, users and rights", func(t *testing.T) {
+	step(t, "B19 databases, options, tables, users and privileges", func(t *testing.T) {
 		found.want(t, 1, "subject=database ship", "verdict=differs", "what=missing at "+b.Peer)
 		found.want(t, 1, "subject=database plant", "verdict=note", "what=VGROUPS 1.*VGROUPS 2.*")
 		found.want(t, 1, "subject=database plant", "verdict=differs", "statement=.* KEEP 100d", "at="+b.Peer)
 		found.want(t, 1, "subject=table plant.notes", `what=.*y NCHAR\(8\).*the order differs.*`)
 		found.want(t, 2, "subject=user ann")
 	})
-	step(t, "fix creates, and prints the rest", func(t *testing.T) {
+	step(t, "fix creates missing objects and prints the other statements", func(t *testing.T) {
 		left := a.replica(t, 1, "check --fix -t "+b.Peer)
 		left.want(t, 0, "subject=database ship")
 		for _, f := range left.want(t, 2, "subject=user ann") {
@@ -41,17 +41,17 @@ func TestCheck(t *testing.T) {
 		}
 		tnode(t, 1, "replica check -c "+a.Conf+" -t "+b.Peer, "the same accounts and privileges", "run manually at "+b.Peer+": ALTER DATABASE plant KEEP 100d;")
 	})
-	step(t, "C8 what can't be changed is refused in words", func(t *testing.T) {
+	step(t, "C8 an immutable option is rejected with an explanation", func(t *testing.T) {
 		found.want(t, 1, "subject=database fine", "verdict=differs", "what=PRECISION.*")
 		a.replica(t, 1, "start -i p -t "+b.Peer, "PRECISION 'ns' at the source and 'ms' at the sink", "ALTER DATABASE fine REPLICATE 0")
 		finish(t, command(t, programs.Path("tnode"), "sql", "-h", b.HTTP, "-s", "ALTER DATABASE fine PRECISION 'ns'"), 1, "precision is fixed")
 		a.run(t, "ALTER DATABASE fine REPLICATE 0")
 		settle(t, a)
 	})
-	step(t, "rows count within the shorter KEEP", func(t *testing.T) {
+	step(t, "only rows within the shorter KEEP are compared", func(t *testing.T) {
 		a.replica(t, 0, "check").want(t, 1, "subject=rows of plant", "verdict=equal", "what=100 rows in 10 tables")
 	})
-	step(t, "one value of the sink's own is found, and fix leaves it", func(t *testing.T) {
+	step(t, "a value written at the sink is found, and fix leaves it", func(t *testing.T) {
 		b.run(t, fmt.Sprintf("INSERT INTO plant.m0 VALUES (%d, 7)", yesterday))
 		left := a.replica(t, 1, "check p plant --fix").want(t, 2, "verdict=differs", "statement=")
 		left.want(t, 1, "what=100 rows.*no reverse pipe from.*")

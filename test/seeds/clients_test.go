@@ -17,13 +17,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// application knows two joined clusters by one connection string.
+// application is a client program that reaches two replicated clusters with one connection string.
 type application struct {
 	a, b *site
-	rows int // that it has written
+	rows int // number of rows written
 }
 
-// TestClients has programs go on while the clusters fail in turn.
+// TestClients checks that client programs keep working while the clusters fail in turn.
 func TestClients(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
@@ -44,7 +44,7 @@ func (app *application) url(keys string) string {
 	return fmt.Sprintf("jdbc:TAOS-RS://%s/plant?user=root&password=taosdata&slaveClusterHost=%s&slaveClusterPort=%s&%s", app.a.HTTP, host, port, keys)
 }
 
-// connect also counts the attempts to connect to each host.
+// connect returns a client, and counters of its connection attempts to each host.
 func (app *application) connect(t *testing.T, keys string) (*client.Client, map[string]*atomic.Int64) {
 	t.Helper()
 	config, err := client.ParseURL(app.url("enableAutoReconnect=true&" + keys))
@@ -64,13 +64,13 @@ func (app *application) connect(t *testing.T, keys string) (*client.Client, map[
 	return c, dials
 }
 
-// insert is a statement with the next row. It names no database.
+// insert returns an INSERT statement for the next row. The statement names no database.
 func (app *application) insert() string {
 	app.rows++
 	return fmt.Sprintf("INSERT INTO m USING meters TAGS (0) VALUES (%d, 1)", yesterday+int64(app.rows))
 }
 
-// plainHTTP is what curl does.
+// plainHTTP sends a request as curl would, without the Go client.
 func plainHTTP(t *testing.T, method, url, authorization, body string) (code int, desc string) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), method, "http://"+url, strings.NewReader(body))
@@ -95,7 +95,7 @@ func plainHTTP(t *testing.T, method, url, authorization, body string) (code int,
 
 func (app *application) whileBothRun(t *testing.T) {
 	a, b := app.a, app.b
-	step(t, "B9 B17 B20 plain HTTP at either side, and only a token belongs to one", func(t *testing.T) {
+	step(t, "B9 B17 B20 plain HTTP works on either cluster, but a token only on its own", func(t *testing.T) {
 		for _, s := range []*site{a, b} {
 			if code, desc := plainHTTP(t, http.MethodPost, "root:taosdata@"+s.HTTP+"/rest/sql/plant", "", app.insert()); code != 0 {
 				t.Fatal(desc)
@@ -105,21 +105,21 @@ func (app *application) whileBothRun(t *testing.T) {
 		_, token := plainHTTP(t, http.MethodGet, a.HTTP+"/rest/login/root/taosdata", "", "")
 		for s, good := range map[*site]bool{a: true, b: false} {
 			if code, desc := plainHTTP(t, http.MethodPost, s.HTTP+"/rest/sql", "Taosd "+token, "SHOW DATABASES"); (code == 0) != good {
-				t.Errorf("got %d %q, want the token to be taken: %v", code, desc, good)
+				t.Errorf("got %d %q, want token accepted: %v", code, desc, good)
 			}
 		}
 	})
-	step(t, "B12 a second cluster needs the switch, which is off", func(t *testing.T) {
+	step(t, "B12 a second cluster needs enableAutoReconnect, which is off by default", func(t *testing.T) {
 		if _, err := client.ParseURL(app.url("")); err == nil {
 			t.Error("got a client that would never ask the second cluster, want an error")
 		}
 		tnode(t, 2, "sql -h "+a.HTTP+" --reconnect enableAutoReconnect=false&slaveClusterHost="+b.HTTP, "enableAutoReconnect=true")
 	})
-	step(t, "B15 batchfetch is taken", func(t *testing.T) {
+	step(t, "B15 batchfetch is accepted", func(t *testing.T) {
 		c, _ := app.connect(t, "batchfetch=true")
 		listingOf(programs.Query(t, c, "SELECT v FROM meters")).want(t, app.rows, "v=1")
 	})
-	step(t, "B16 a subscription is refused in clear words", func(t *testing.T) {
+	step(t, "B16 a subscription is rejected with a clear error", func(t *testing.T) {
 		app.shell(t, 1, "CREATE TOPIC news AS SELECT * FROM meters", "TOPIC", "not supported")
 	})
 }
@@ -132,20 +132,20 @@ func (app *application) shell(t *testing.T, code int, statements string, words .
 func (app *application) whileOneFails(t *testing.T) {
 	a, b := app.a, app.b
 	c, _ := app.connect(t, "")
-	step(t, "B3 B10 B11 the second end point is all that it has to know", func(t *testing.T) {
+	step(t, "B3 B10 B11 failover needs only the second end point", func(t *testing.T) {
 		programs.Query(t, c, app.insert())
 		a.kill()
 		programs.Query(t, c, app.insert())
 	})
-	step(t, "B18 the database goes along, also that of USE", func(t *testing.T) {
+	step(t, "B18 the current database survives failover, also after USE", func(t *testing.T) {
 		listingOf(programs.Query(t, c, "SELECT DATABASE() AS db")).want(t, 1, "db=plant")
 		app.shell(t, 0, "USE plant; "+app.insert(), "1 rows affected")
 	})
-	step(t, "what is about the first cluster is not done to the second", func(t *testing.T) {
+	step(t, "DROP DATABASE does not fail over to the second cluster", func(t *testing.T) {
 		finish(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "--reconnect", "reconnectRetryCount=0&slaveClusterHost="+b.HTTP,
 			"-d", "plant", "-s", app.insert()+"; DROP DATABASE plant"), 3, "1 rows affected")
 	})
-	step(t, "C4 it reads and writes at either, and both have each row once", func(t *testing.T) {
+	step(t, "C4 the client reads and writes on either cluster, and both have each row once", func(t *testing.T) {
 		a.boot(t)
 		converge(t, a, b, "plant", app.rows)
 		b.kill()
@@ -156,7 +156,7 @@ func (app *application) whileOneFails(t *testing.T) {
 
 func (app *application) whileBothAreDown(t *testing.T) {
 	app.a.kill()
-	step(t, "B13 B14 so many tries of each host, so far apart", func(t *testing.T) {
+	step(t, "B13 B14 retry count and interval for each host", func(t *testing.T) {
 		for keys, want := range map[string]struct {
 			tries int64
 			least time.Duration

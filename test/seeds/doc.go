@@ -1,4 +1,5 @@
-// Package seeds tries what three guides of other products promise of two clusters, row by row, with the
-// real programs and only through what operators and clients see (docs/decisions/0022-seeds.md). A test or
-// subtest begins with the names of its rows. It measures no speed, and needs no root.
+// Package seeds checks the requirements for two-cluster replication that were taken from the guides
+// of three other products (docs/decisions/0022-seeds.md). It runs the real programs and uses only
+// the interfaces of operators and clients. The name of a test or subtest begins with the IDs of the
+// requirement rows that it covers. The tests do not measure speed and do not need root.
 package seeds

@@ -12,11 +12,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// guide types the commands of pages of docs/operate, a block at a time. The first line of a block says on which host.
+// guide runs the commands on pages of docs/operate, one code block at a time. The first line of a
+// block names the host to run it on.
 type guide struct {
 	a, b   *site
 	dir    string
-	blocks map[string][]string // that are left, by the heading above them
+	blocks map[string][]string // blocks not yet run, by section heading
 }
 
 func newGuide(t *testing.T, pages ...string) *guide {
@@ -41,7 +42,7 @@ func newGuide(t *testing.T, pages ...string) *guide {
 	return g
 }
 
-// follow types the next block under a heading, and returns it.
+// follow runs the next block under a heading, expects words in its output and returns the block.
 func (g *guide) follow(t *testing.T, heading string, words ...string) string {
 	t.Helper()
 	if len(g.blocks[heading]) == 0 {
@@ -85,7 +86,7 @@ func TestGuides(t *testing.T) {
 		g.follow(t, "Come back after too long", "Running")
 		converge(t, a, b, "plant", 200)
 	})
-	step(t, "one side is installed anew", func(t *testing.T) {
+	step(t, "one side is reinstalled", func(t *testing.T) {
 		b.kill()
 		if err := errors.Join(os.RemoveAll(filepath.Join(b.Dir, "data")), os.RemoveAll(filepath.Join(b.Dir, "log"))); err != nil {
 			t.Fatal(err)
@@ -100,12 +101,12 @@ func TestGuides(t *testing.T) {
 		g.follow(t, "Drop or rename a column", a.Peer)
 		g.follow(t, "Drop or rename a column", "local")
 	})
-	step(t, "an account, and parting", func(t *testing.T) {
+	step(t, "a dedicated account, and removing the pipes", func(t *testing.T) {
 		g.follow(t, "An account of its own")
-		a.awaitRows(t, "SHOW GRANTS", "user_name=mirror") // else check would find them different
+		a.awaitRows(t, "SHOW GRANTS", "user_name=mirror") // otherwise check would report a difference
 		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
 		g.follow(t, "An account of its own", "Running")
-		a.create(t, "later", "") // which that account creates at the sink
+		a.create(t, "later", "") // the pipe's account creates it at the sink
 		b.awaitRows(t, "SHOW DATABASES", "name=later")
 		a.write(t, "later", 0, 1)
 		converge(t, a, b, "later", 1)
@@ -117,7 +118,7 @@ func TestGuides(t *testing.T) {
 	})
 	for heading, left := range g.blocks {
 		if len(left) > 0 {
-			t.Errorf("not tried, under %q: %q", heading, left)
+			t.Errorf("blocks under %q were not run: %q", heading, left)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// TestMirror joins two clusters by SQL alone.
+// TestMirror sets up two-way replication between two clusters using only SQL.
 func TestMirror(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
@@ -30,7 +30,7 @@ func TestMirror(t *testing.T) {
 			return " with sink ('sink'='iotdb-thrift-sink', 'sink.ip'='localhost', 'sink.port'='" + strings.Split(s.HTTP, ":")[1] + "')"
 		}
 		shell(a, "create pipe AB with source ('source.forwarding-pipe-requests'='false')"+sink(b))
-		shell(b, "create pipe BA"+sink(a)) // the flag is forgotten
+		shell(b, "create pipe BA"+sink(a)) // omits source.forwarding-pipe-requests
 		settle(t, a, b)
 		for _, s := range []*site{a, b} {
 			shell(s, "show cluster; show dnodes; show pipes", "ready", "RUNNING")
@@ -41,7 +41,7 @@ func TestMirror(t *testing.T) {
 	outages(t, a, b)
 }
 
-// TestOverruledRows has both sides write one row while they are apart.
+// TestConflictRows writes the same row on both clusters while one pipe is stopped.
 func TestOverruledRows(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "not-yet", "conflicts.sql")
@@ -50,13 +50,13 @@ func TestOverruledRows(t *testing.T) {
 	a.run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
 	b.run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")
 	a.run(t, "CREATE TABLE plant.t (ts TIMESTAMP, v INT, note VARCHAR(9))")
-	for n := range 3 { // a repair counts otherwise: these rounds see to it that none is left to come
+	for n := range 3 { // A resync counts rows differently. These rounds ensure that no resync is still pending.
 		a.write(t, "plant", 20*n, 20*n+10)
 		b.awaitCount(t, "plant", 20*n+10)
 		b.write(t, "plant", 20*n+10, 20*n+20)
 		converge(t, a, b, "plant", 20*n+20)
 		if settle(t, a, b); n == 0 {
-			a.run(t, "STOP PIPE ab", "START PIPE ab") // it greets, and hears that the first copy of ba has asked for one
+			a.run(t, "STOP PIPE ab", "START PIPE ab") // In the new handshake, ab learns that the initial sync of ba has requested a resync.
 		}
 	}
 	a.run(t, "STOP PIPE ab")
@@ -87,7 +87,7 @@ func mirroring(t *testing.T, a, b *site) {
 		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=1", "stored_rows=1")
 		b.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=0", "filtered_rows=1")
 	})
-	step(t, "D19 D20 D21 tasks, and who ships how far", func(t *testing.T) {
+	step(t, "D19 D20 D21 tasks and stream positions", func(t *testing.T) {
 		task := a.show(t, "SHOW REPLICATION TASKS").want(t, 1, "kind=ship", "rows=1", "state=FINISHED", "end_time=.+", "details=")
 		group := "vgroup_id=" + task.cell("vgroup_id")
 		a.show(t, showStreams).want(t, 1, group, "sink=http://localhost:.*", "current="+positive)
@@ -98,7 +98,7 @@ func mirroring(t *testing.T, a, b *site) {
 		a.awaitRows(t, "SHOW REPLICATION METRICS LAST 1s", "tasks=0")
 		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=1")
 	})
-	step(t, "C9 the dashboard shows what hosts tell", func(t *testing.T) {
+	step(t, "C9 hosts export the metrics that the dashboard uses", func(t *testing.T) {
 		resp, err := http.Get("http://" + a.HTTP + "/metrics")
 		if err != nil {
 			t.Fatal(err)
@@ -110,12 +110,12 @@ func mirroring(t *testing.T, a, b *site) {
 			t.Errorf("the dashboard has %q; got %v\n%s", shown, err, told)
 		}
 	})
-	step(t, "C1 both take writes", func(t *testing.T) {
+	step(t, "C1 both accept writes", func(t *testing.T) {
 		a.write(t, "plant", 0, 600)
 		b.write(t, "plant", 400, 1000)
 		converge(t, a, b, "plant", 1000)
 	})
-	step(t, "D2 D3 definitions and rows travel, in order", func(t *testing.T) {
+	step(t, "D2 D3 schema changes and rows are replicated in order", func(t *testing.T) {
 		a.run(t, "ALTER STABLE plant.meters ADD COLUMN w INT", "ALTER TABLE plant.m0 SET TAG k = 70", "DELETE FROM plant.m0", "DROP TABLE plant.m1")
 		for n := range 20 {
 			a.run(t, fmt.Sprintf("INSERT INTO plant.m0 (ts, w) VALUES (%d, %d)", yesterday, n))
@@ -142,14 +142,14 @@ func outages(t *testing.T, a, b *site) {
 		}
 		b.kill()
 	})
-	step(t, "C3 D8 what waits survives a crash of the source", func(t *testing.T) {
+	step(t, "C3 D8 the backlog survives a crash of the source", func(t *testing.T) {
 		a.write(t, "plant", 1020, 2000)
 		a.kill()
 		b.boot(t)
 		b.write(t, "plant", 2000, 3000)
 		a.boot(t)
 		converge(t, a, b, "plant", 3000)
-		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=0") // it came from the log
+		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=0") // the rows came from the WAL
 	})
 	step(t, "C15 stop the pipes, then the hosts", func(t *testing.T) {
 		a.run(t, "stop pipe AB")

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// move restarts the site with another HTTP port.
+// changeHTTPPort restarts the site with another HTTP port.
 func (s *site) move(t *testing.T) {
 	t.Helper()
 	s.Stop()
@@ -21,7 +21,7 @@ func (s *site) move(t *testing.T) {
 	*s = *siteOf(t, s.Start()).ready(t)
 }
 
-// Another machine may take over the old address, so it must get no password.
+// Another machine may take over the old address, so the pipe must not send its password there.
 func TestStartForgetsOldAddress(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)

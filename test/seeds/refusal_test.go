@@ -4,7 +4,8 @@ import (
 	"testing"
 )
 
-// TestRefusals has one database refused for a right and one for a conflict, at the same time: 30 refusals take 15 s.
+// TestRefusals makes the sink reject one database for a missing privilege and another for a schema
+// conflict. Both happen at the same time, because 30 refusals take 15 s.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
@@ -21,7 +22,7 @@ func TestRefusals(t *testing.T) {
 	a.write(t, "plant", 0, 100)
 	a.run(t, "CREATE TABLE plant.notes (ts TIMESTAMP, v INT)", "INSERT INTO plant.notes VALUES (NOW, 1)")
 
-	step(t, "D10 the account needs the right", func(t *testing.T) {
+	step(t, "D10 the account needs the privilege", func(t *testing.T) {
 		a.awaitRows(t, "SHOW REPLICATION TASKS", "db_name=ship", "state=FAILED", "details=.*GRANT REPLICATE ON ship.*")
 	})
 	step(t, "D12 stopped after 30 refusals", func(t *testing.T) {
@@ -32,12 +33,12 @@ func TestRefusals(t *testing.T) {
 		a.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED")
 		a.replica(t, 0, "status").want(t, 2, "status=stopped", "note=refused 30/30.*START PIPE p.*")
 	})
-	step(t, "D27 mended and started, the failed task runs again", func(t *testing.T) {
+	step(t, "D27 after a fix and a restart, the failed task runs again", func(t *testing.T) {
 		b.run(t, "GRANT REPLICATE ON ship.* TO mirror")
 		a.replica(t, 0, "restart p ship")
 		converge(t, a, b, "ship", 100)
 	})
-	step(t, "D28 a skipped task is listed, and the rest flows", func(t *testing.T) {
+	step(t, "D28 a skipped task is listed, and replication continues", func(t *testing.T) {
 		a.replica(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Pipe p is kept")
 		task := a.replica(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
 		a.replica(t, 1, "skip p 99-1")
@@ -48,11 +49,11 @@ func TestRefusals(t *testing.T) {
 		skip := a.show(t, "SHOW REPLICATION SKIPS").want(t, 1, "task="+task, "state=SKIPPED", "user=root")
 		a.show(t, skip.cell("export")).want(t, 100)
 	})
-	step(t, "the advice of check brings the skipped rows", func(t *testing.T) {
+	step(t, "the advice of check recovers the skipped rows", func(t *testing.T) {
 		advice := a.replica(t, 1, "check --fix", "SKIPPED").want(t, 1, "subject=table plant.meters", "at=.*"+b.HTTP)
-		a.show(t, showStreams).want(t, 2, "status=RUNNING") // a repair would have run into the conflict
+		a.show(t, showStreams).want(t, 2, "status=RUNNING") // a resync would have hit the conflict
 		b.run(t, advice.cell("statement"))
-		a.run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // no pipe leads back
+		a.run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // there is no reverse pipe
 		settle(t, a)
 		a.replica(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "what=101 rows.*")
 		a.replica(t, 0, "remove p --force")

@@ -32,24 +32,24 @@ func TestRepairs(t *testing.T) {
 			return len(l.where("runway_seconds="+positive)) == 1
 		})
 	})
-	step(t, "B8 an alarm before the budget ends, and the log brings all", func(t *testing.T) {
-		more(t, 50_000) // of eight bytes
+	step(t, "B8 an alarm precedes the retention limit, and the sink catches up from the WAL", func(t *testing.T) {
+		more(t, 50_000) // each value takes eight bytes
 		a.awaitRows(t, "SHOW ALARMS", "code=RUNWAY_LOW", "what=at most 25 %.*")
 		b.boot(t)
 		a.replica(t, 0, "restart")
 		converge(t, a, b, "plant", rows)
-		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=1000") // the first copy
+		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=1000") // from the initial sync
 	})
-	step(t, "B7 B34 beyond the budget the gap is found and filled", func(t *testing.T) {
+	step(t, "B7 B34 beyond the retention limit the gap is found and filled", func(t *testing.T) {
 		settle(t, a)
 		b.kill()
 		more(t, 100_000)
-		programs.Await(t, "the log is cut", func() bool { return a.Says(cut) > 0 })
+		programs.Await(t, "the WAL is truncated", func() bool { return a.Says(cut) > 0 })
 		b.boot(t)
 		converge(t, a, b, "plant", rows)
 		a.awaitRows(t, showStreams, "status=RUNNING", "resynced_rows=100000")
 	})
-	step(t, "the sink's directory is put back", func(t *testing.T) {
+	step(t, "the sink's directory is reverted to an old copy", func(t *testing.T) {
 		b.kill()
 		if err := errors.Join(os.RemoveAll(data), os.Rename(snapshot, data)); err != nil {
 			t.Fatal(err)
@@ -71,13 +71,13 @@ func TestRepairs(t *testing.T) {
 		a.replica(t, 0, "start --both -t "+b.Peer)
 		converge(t, a, b, "plant", rows)
 	})
-	step(t, "DROP DATABASE does not travel", func(t *testing.T) {
+	step(t, "DROP DATABASE is not replicated", func(t *testing.T) {
 		a.run(t, "DROP DATABASE plant", "CREATE DATABASE later VGROUPS 1")
 		settle(t, a)
 		a.replica(t, 1, "check").want(t, 1, "subject=database plant", "what=dropped at "+a.Peer+" only.*")
 		b.awaitCount(t, "plant", rows)
 	})
-	step(t, "a database that is gone is filled from the other side", func(t *testing.T) {
+	step(t, "a purged database is refilled from the other side", func(t *testing.T) {
 		a.run(t, "PURGE DATABASE plant")
 		a.await(t, "SHOW DROPPED DATABASES", "none", func(l listing) bool { return len(l) == 0 })
 		a.run(t, a.replica(t, 1, "check --fix p plant").want(t, 1, "statement=CREATE DATABASE.*").cell("statement"))
@@ -86,7 +86,8 @@ func TestRepairs(t *testing.T) {
 	})
 }
 
-// TestLargerCluster joins one host with three, and then takes those away one by one.
+// TestLargerCluster replicates between a single host and a cluster of three, and then kills those
+// three one by one.
 func TestLargerCluster(t *testing.T) {
 	t.Parallel()
 	first := programs.NewHost(t, "", "")
@@ -117,12 +118,12 @@ func TestLargerCluster(t *testing.T) {
 		a.write(t, "plant", 300, 400)
 		converge(t, far, a, "plant", 400)
 	})
-	step(t, "rows that tnode recover has lost come back", func(t *testing.T) {
+	step(t, "rows lost by tnode recover are replicated back", func(t *testing.T) {
 		a.kill()
 		b.kill()
 		tnode(t, 0, "recover --yes-i-accept-the-loss -c "+c.Conf)
 		c.boot(t)
-		c.write(t, "plant", 400, 500) // in entries whose numbers the other side has seen
+		c.write(t, "plant", 400, 500) // reuses log indexes that the other cluster has already seen
 		converge(t, far, c, "plant", 500)
 		far.awaitRows(t, "SHOW REPLICATION METRICS", "resynced_rows=[2-4][0-9][0-9]")
 	})

@@ -165,7 +165,7 @@ func TestRestoreMarkAllowsFailback(t *testing.T) {
 	a.run(t, "DROP DATABASE d")
 	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
 	b.run(t, "CREATE DATABASE d")
-	b.replica(t, 0, "start --both -i p -t "+a.Peer) // the empty side greets first
+	b.replica(t, 0, "start --both -i p -t "+a.Peer) // the empty side starts the handshake
 	converge(t, a, b, "d", 80)
 
 	b.run(t, "DROP PIPE p")

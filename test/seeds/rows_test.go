@@ -13,16 +13,17 @@ var (
 	rowName = regexp.MustCompile(`[BCD][1-9][0-9]?`)
 	// testName matches the name of a test or of a subtest.
 	testName = regexp.MustCompile(`(?m)^func Test\w+|(step\(t, |\.Run\()"[^"]+"`)
-	// firstCell matches the rows that a line of a table is about.
+	// firstCell matches the first cell of a table line, which holds the IDs of requirement rows.
 	firstCell = regexp.MustCompile(`(?m)^\|[^|]+`)
 )
 
-// TestEveryRow has a test that is named after it, or is among those of which decision 0022 says why there is none.
+// TestEveryRow checks that every requirement row appears in the name of a test, or that decision
+// 0022 explains why it has no test.
 func TestEveryRow(t *testing.T) {
 	excuses, _, found := strings.Cut(textOf(t, "../../docs/decisions/0022-seeds.md"), "These are tested")
 	files, err := filepath.Glob("*_test.go")
 	if err != nil || !found {
-		t.Fatalf("the decision has its two tables: %v; files: %v", found, err)
+		t.Fatalf("decision 0022 has both tables: %v; listing test files: %v", found, err)
 	}
 	names := firstCell.FindAllString(excuses, -1)
 	for _, file := range files {
@@ -32,7 +33,7 @@ func TestEveryRow(t *testing.T) {
 	for guide, rows := range map[string]int{"B": 34, "C": 16, "D": 29} {
 		for n := range rows {
 			if row := fmt.Sprint(guide, n+1); !slices.Contains(covered, row) {
-				t.Errorf("row %s has no test, and no reason for that", row)
+				t.Errorf("row %s has no test and no documented exemption", row)
 			}
 		}
 	}

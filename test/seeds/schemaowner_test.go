@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// refuses runs a statement that must fail with an error that contains all of words.
+// checkRejected runs a statement that must fail with an error that contains all of words.
 func (s *site) refuses(t *testing.T, statement string, words ...string) {
 	t.Helper()
 	_, err := s.client.Query(t.Context(), statement)

@@ -22,7 +22,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
 
-// step is a subtest that the next ones build on: clusters are too dear to have new ones for each row.
+// step runs a subtest that later subtests depend on, and stops the test if it fails. Starting new
+// clusters for each requirement row would be too slow.
 func step(t *testing.T, name string, run func(*testing.T)) {
 	t.Helper()
 	if !t.Run(name, run) {
@@ -30,7 +31,7 @@ func step(t *testing.T, name string, run func(*testing.T)) {
 	}
 }
 
-// site is a cluster, with the host at which commands are typed.
+// site is a cluster, represented by the host on which commands are run.
 type site struct {
 	*programs.Process
 	client *client.Client
@@ -38,7 +39,7 @@ type site struct {
 
 func siteOf(t *testing.T, p *programs.Process) *site { return &site{p, programs.Dial(t, p)} }
 
-// twoSites are clusters of one host each.
+// twoSites starts two clusters of one host each.
 func twoSites(t *testing.T) (a, b *site) {
 	a, b = siteOf(t, programs.NewHost(t, "", "").Start()), siteOf(t, programs.NewHost(t, "", "").Start())
 	return a.ready(t), b.ready(t)
@@ -54,7 +55,7 @@ func (s *site) kill() { s.End(syscall.SIGKILL) }
 
 func (s *site) boot(t *testing.T) {
 	t.Helper()
-	s.client.Close() // its connections were to the last process
+	s.client.Close() // its connections were to the previous process
 	s.Start()
 	s.ready(t)
 }
@@ -66,7 +67,7 @@ func (s *site) run(t *testing.T, statements ...string) {
 	}
 }
 
-// create makes a database with the super table meters.
+// create creates a database with the super table meters.
 func (s *site) create(t *testing.T, db, options string) {
 	t.Helper()
 	s.run(t, "CREATE DATABASE "+db+" "+options, "CREATE STABLE "+db+".meters (ts TIMESTAMP, v BIGINT) TAGS (k INT)")
@@ -74,10 +75,10 @@ func (s *site) create(t *testing.T, db, options string) {
 
 var yesterday = time.Now().Add(-24 * time.Hour).UnixMilli()
 
-// write inserts the rows from one number up to another, over eight tables. Their values do not compress.
+// write inserts the rows from..to-1, spread over eight tables. Their values do not compress.
 func (s *site) write(t *testing.T, db string, from, to int) {
 	t.Helper()
-	const most = 20_000 // fit a statement
+	const most = 20_000 // rows that fit in one statement
 	for ; to-from > most; from += most {
 		s.write(t, db, from, from+most)
 	}
@@ -91,10 +92,10 @@ func (s *site) write(t *testing.T, db string, from, to int) {
 	s.run(t, string(insert))
 }
 
-// listing is an answer, or what the tool prints with --json.
+// listing is a query result, or the --json output of tnode replica.
 type listing []map[string]any
 
-// where is the rows that meet all conditions, each column=pattern.
+// where returns the rows that meet all conditions. Each condition has the form column=pattern.
 func (l listing) where(conditions ...string) listing {
 	l = slices.Clone(l)
 	for _, c := range conditions {
@@ -108,7 +109,7 @@ func (l listing) where(conditions ...string) listing {
 	return l
 }
 
-// want is where for so many rows.
+// want is like where, but fails the test unless exactly the given number of rows match.
 func (l listing) want(t *testing.T, rows int, conditions ...string) listing {
 	t.Helper()
 	found := l.where(conditions...)
@@ -147,7 +148,7 @@ func (s *site) await(t *testing.T, statement, what string, so func(listing) bool
 				return true, ""
 			}
 		}
-		time.Sleep(50 * time.Millisecond) // asking is most of what these tests cost
+		time.Sleep(50 * time.Millisecond) // polling dominates the cost of these tests
 		return false, fmt.Sprint(l, err)
 	})
 	return l
@@ -166,7 +167,8 @@ func (s *site) awaitCount(t *testing.T, db string, rows int) {
 
 const showStreams = "SHOW REPLICATION STREAMS"
 
-// settle waits until the streams of some sites are in sync, twice: a definition comes back once.
+// settle waits until the streams of the given sites are in sync. It makes two passes, because a
+// schema change is echoed back once.
 func settle(t *testing.T, sites ...*site) {
 	t.Helper()
 	for _, s := range slices.Concat(sites, sites) {
@@ -174,19 +176,20 @@ func settle(t *testing.T, sites ...*site) {
 	}
 }
 
-// converge waits until two sites have so many rows, and equal summaries.
+// converge waits until both sites have the given number of rows and equal checksums.
 func converge(t *testing.T, a, b *site, db string, rows int) {
 	t.Helper()
 	a.awaitCount(t, db, rows)
 	b.awaitCount(t, db, rows)
-	programs.AwaitSeen(t, "equal summaries of "+db, func() (bool, string) {
+	programs.AwaitSeen(t, "equal checksums of "+db, func() (bool, string) {
 		x, failed := a.client.Summary(t.Context(), db, math.MinInt64)
 		y, err := b.client.Summary(t.Context(), db, math.MinInt64)
 		return failed == nil && err == nil && x == y && x.Rows == uint64(rows), fmt.Sprint(x, failed, y, err)
 	})
 }
 
-// finish runs a command that must end with an exit code, and say some words. It returns its standard output.
+// checkCommand runs cmd and expects the given exit code and all of words in its output. It returns
+// the standard output.
 func finish(t *testing.T, cmd *exec.Cmd, code int, words ...string) string {
 	t.Helper()
 	var out, log bytes.Buffer
@@ -198,13 +201,13 @@ func finish(t *testing.T, cmd *exec.Cmd, code int, words ...string) string {
 	}
 	for _, w := range words {
 		if !strings.Contains(all, w) {
-			t.Fatalf("it does not say %q", w)
+			t.Fatalf("the output lacks %q", w)
 		}
 	}
 	return out.String()
 }
 
-// longestCommand keeps one that waits for ever from taking the logs of its test with it.
+// commandTimeout stops a hung command before the test binary times out and loses the test's logs.
 const longestCommand = 2 * time.Minute
 
 func command(t *testing.T, program string, args ...string) *exec.Cmd {

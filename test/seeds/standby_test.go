@@ -59,7 +59,7 @@ func TestReadOnlyStandby(t *testing.T) {
 	})
 }
 
-// forget runs do, and then reverts the site's data directory to its state before.
+// revertAfter runs do, and then reverts the site's data directory to its earlier state.
 func (s *site) forget(t *testing.T, do func()) {
 	t.Helper()
 	data, snapshot := filepath.Join(s.Dir, "data"), filepath.Join(s.Dir, "snapshot")
@@ -120,7 +120,7 @@ func TestFixRefillsStandby(t *testing.T) {
 		a.replica(t, 1, "check")
 		refill(t)
 	})
-	step(t, "a row that only the standby has is given up", func(t *testing.T) {
+	step(t, "a row that only the standby has is discarded", func(t *testing.T) {
 		b.run(t, ownRow)
 		advice(t, "d.m0", ".*DROP the table there and run --fix again")
 		b.run(t, "DROP TABLE d.m0")

@@ -2,7 +2,8 @@ package seeds
 
 import "testing"
 
-// Who parts two clusters by a script, and clears one of them in the next line, must not clear the other.
+// A script may stop replication and clear one cluster in its next statement. That must not clear
+// the other cluster.
 func TestNothingLeavesOnceAPipeIsStopped(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
@@ -17,7 +18,7 @@ func TestNothingLeavesOnceAPipeIsStopped(t *testing.T) {
 	rows := 8
 	for db, stop := range stops {
 		a.run(t, stop, "DELETE FROM "+db+".meters")
-		for range 3 { // time for as many batches
+		for range 3 { // allows time for three batches
 			a.write(t, "running", rows, rows+1)
 			rows++
 			b.awaitCount(t, "running", rows)

@@ -21,7 +21,7 @@ func TestReplicaCommands(t *testing.T) {
 }
 
 func starting(t *testing.T, a, b *site) (id string) {
-	step(t, "D26 says what to configure", func(t *testing.T) {
+	step(t, "D26 the error says what to configure", func(t *testing.T) {
 		a.replica(t, 1, "status", "replication is not enabled", "tnode replica start")
 		finish(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "-s", "START PIPE p"), 1, "Replication is not enabled", "CREATE PIPE")
 	})
@@ -35,7 +35,7 @@ func starting(t *testing.T, a, b *site) (id string) {
 		a.replica(t, 1, "start -t "+b.Peer+" --sink-password-file "+fileWith(t, a.Dir, "wrong", "wrong"), "rejected the login of root", "--sink-password")
 		a.show(t, "SHOW PIPES").want(t, 0)
 	})
-	step(t, "B21 B26 start prints a word, and makes the first copy", func(t *testing.T) {
+	step(t, "B21 B26 start prints an ID and runs the initial sync", func(t *testing.T) {
 		id = a.replica(t, 0, "start -t "+b.Peer+" plant", "copied 100 rows").want(t, 1, "replica=[a-z]{4,8}", "result=created").cell("replica")
 		b.show(t, "SELECT COUNT(*) AS n FROM plant.meters").want(t, 1, "n=100")
 		b.show(t, "SHOW DATABASES").want(t, 1)
@@ -83,11 +83,11 @@ func steering(t *testing.T, a, b *site, id string) {
 			}
 		}
 	})
-	step(t, "B28 D23 stop keeps the place, and warns", func(t *testing.T) {
+	step(t, "B28 D23 stop keeps the position, and warns", func(t *testing.T) {
 		a.replica(t, 0, "stop "+id+" ship", "WAL_RETENTION_SIZE")
 		a.replica(t, 0, "status").want(t, 1, "status=paused").want(t, 1, "database=ship")
 		rows := 100
-		programs.Await(t, "rows stay behind", func() bool { // a host takes a moment to heed it
+		programs.Await(t, "new rows are no longer shipped", func() bool { // The host takes a moment to stop the stream.
 			a.write(t, "ship", rows, rows+1)
 			a.write(t, "plant", rows, rows+1)
 			rows++
@@ -97,10 +97,10 @@ func steering(t *testing.T, a, b *site, id string) {
 		a.write(t, "ship", rows, 1000)
 		a.replica(t, 0, "diff "+id+" ship", "is paused").want(t, 1).want(t, 1, "diff="+positive)
 	})
-	step(t, "B29 D25 restart goes on from there", func(t *testing.T) {
+	step(t, "B29 D25 restart resumes from that position", func(t *testing.T) {
 		a.replica(t, 0, "restart "+id+" ship")
 		converge(t, a, b, "ship", 1000)
-		a.show(t, showStreams).want(t, 1, "db_name=ship", "state=ENABLED", "resynced_rows=100") // by the first copy, and none since
+		a.show(t, showStreams).want(t, 1, "db_name=ship", "state=ENABLED", "resynced_rows=100") // All of these rows are from the initial sync.
 	})
 	step(t, "B27 B30 while the sink is down, and after", func(t *testing.T) {
 		settle(t, a)
@@ -121,7 +121,7 @@ func steering(t *testing.T, a, b *site, id string) {
 }
 
 func ending(t *testing.T, a, b *site, id string) {
-	step(t, "D5 the number of sinks has a limit, and B32 one command is for all", func(t *testing.T) {
+	step(t, "D5 the number of sinks has a limit, and B32 one command applies to all pipes", func(t *testing.T) {
 		const create = "CREATE PIPE p%d WITH SOURCE ('source.databases'='none') WITH SINK ('sink.node-urls'='127.0.0.1:1')"
 		for n := 2; n <= 16; n++ {
 			a.run(t, fmt.Sprintf(create, n))

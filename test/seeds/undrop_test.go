@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// forTableAndStable runs a test for a child table and for its super table, each on two new
-// clusters with a pipe p from a to b. The table d.m0 has 100 rows, one for each of the last days.
+// forTableAndStable runs a test for a child table and for its super table, each on two new clusters
+// with a pipe p from a to b. The table d.m0 has 100 rows, one for each of the last 100 days.
 func forTableAndStable(t *testing.T, flags string, run func(t *testing.T, a, b *site, target string)) {
 	for _, target := range []string{"TABLE d.m0", "STABLE d.meters"} {
 		t.Run(target+" "+flags, func(t *testing.T) {
@@ -106,7 +106,8 @@ func TestReplicatedUndropRestoresGrants(t *testing.T) {
 	})
 }
 
-// Whether a DELETE is shipped depends on the statements before it, not on how soon it follows them.
+// Whether a DELETE is shipped depends on the statements before it, not on how soon it follows
+// them.
 func TestRemovalRightAfterPipeStatement(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
@@ -124,7 +125,7 @@ func TestRemovalRightAfterPipeStatement(t *testing.T) {
 	}
 }
 
-// A vgroup that has no master during CREATE PIPE may get a removal before it hears of the pipe.
+// A vgroup that has no master during CREATE PIPE may apply a removal before it learns of the pipe.
 func TestRemovalAtVgroupThatMissedCreatePipe(t *testing.T) {
 	t.Parallel()
 	first := programs.NewHost(t, "", "")
@@ -172,7 +173,7 @@ func TestDeleteRightAfterUndropDatabase(t *testing.T) {
 	for i := range 4 {
 		a.run(t, "DROP PIPE p", "DROP DATABASE d", create)
 		var deletion sync.WaitGroup
-		deletion.Go(func() { // it is refused until the database is back
+		deletion.Go(func() { // the DELETE fails until the database is undropped
 			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 				if _, err := a.client.Query(t.Context(), fmt.Sprint("DELETE FROM d.m", i)); err == nil {
 					return

@@ -8,16 +8,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// chaos is every fault at any moment: 8 to 12 s of it on all members, then
-// everything heals and must serve; then one member dies for good, which must be
-// survived at once, and the others go through more of it; then they heal, with
-// the dead one still dead: healing everybody hides the holes that matter.
+// chaos injects random faults. A run has 6 to 12 s of faults on all members, after which the
+// cluster is healed and must serve. Then one member dies permanently, which the cluster must
+// survive at once, and the others suffer more faults. Finally they are healed while that member
+// stays dead, because healing every member would hide the bugs that matter.
 type chaos struct {
 	cluster *cluster
-	spared  mortal // dead for good: no fault starts it
+	spared  mortal // permanently dead: no fault restarts it
 	on      bool
-	end     time.Duration // of the storm
-	turn    func() bool   // membership: begins a change, or reports that it can't
+	end     time.Duration // when fault injection ends
+	turn    func() bool   // starts a membership change and reports whether it could
 	changes int
 }
 
@@ -53,7 +53,7 @@ func chaosOf(data int, membership bool) func(*cluster) {
 	}
 }
 
-// calm heals everybody but the one who is dead for good, and expects service.
+// healAndCheck heals every member except the permanently dead one and expects service.
 func (c *chaos) calm() {
 	if c.spared != nil {
 		c.cluster.heal(c.spared)
@@ -65,12 +65,12 @@ func (c *chaos) calm() {
 	c.cluster.wantShut(6 * sec)
 }
 
-// afterDeath kills one member for good and goes on with the others.
+// continueWithDeadMember kills one member permanently and injects more faults into the others.
 func (c *chaos) afterDeath(data int) {
 	cl := c.cluster
 	all := cl.everyone()
 	c.spared = all[cl.pick(len(all))]
-	cl.tracef("%s dies for good", c.spared.addr().name)
+	cl.tracef("%s dies permanently", c.spared.addr().name)
 	if cl.chance(0.5) {
 		c.spared.kill()
 	} else {
@@ -85,7 +85,7 @@ func (c *chaos) afterDeath(data int) {
 	cl.wantShut(8 * sec)
 }
 
-// storm does something bad every 50 to 700 ms for d.
+// injectFaults injects a random fault every 50 to 700 ms for d.
 func (c *chaos) storm(d time.Duration) {
 	cl := c.cluster
 	c.on, c.end = true, cl.now+d
@@ -96,7 +96,7 @@ func (c *chaos) storm(d time.Duration) {
 	}
 }
 
-// victim is somebody who is not dead for good.
+// victim returns a random member that is not permanently dead.
 func (c *chaos) victim() mortal {
 	all := c.cluster.everyone()
 	for {
@@ -117,7 +117,7 @@ func (c *chaos) host() *host {
 	}
 }
 
-// later ends a fault, unless everything healed meanwhile.
+// later schedules the end of a fault. It is skipped if fault injection has ended by then.
 func (c *chaos) later(d time.Duration, do func()) {
 	c.cluster.after(d, func() {
 		if c.on {
@@ -169,7 +169,7 @@ func (c *chaos) strike() {
 		c.falseAlarm()
 	case n < 83:
 		h := c.host()
-		if h.up && !h.paused && cl.now+300*ms < c.end { // gone before the storm is over
+		if h.up && !h.paused && cl.now+300*ms < c.end { // the shutdown ends before fault injection does
 			h.leave()
 			c.later(cl.between(300*ms, 2*sec), h.start)
 		}
@@ -190,7 +190,7 @@ func (c *chaos) strike() {
 	}
 }
 
-// cutSomething cuts one pair or one member, both ways or one.
+// cutRandomLinks isolates one member, or cuts one link in one or both directions.
 func (c *chaos) cutSomething() {
 	cl := c.cluster
 	a, d := c.victim().addr(), cl.between(20*ms, 2500*ms)
@@ -243,7 +243,7 @@ func (c *chaos) falseAlarm() {
 	}
 }
 
-// alarm has a host believe that another's process is gone while it lives.
+// reportRefused tells h that its connection to other was refused, even if other is alive.
 func (cl *cluster) alarm(h, other *host) {
 	if p := cl.net.path(&h.box, &other.box); p.conn != 0 {
 		p.conn = 0
@@ -252,7 +252,7 @@ func (cl *cluster) alarm(h, other *host) {
 	}
 }
 
-// blackout takes the power from all data hosts at once.
+// blackout powers off all data hosts at once.
 func (c *chaos) blackout() {
 	cl := c.cluster
 	for _, h := range cl.hosts {
@@ -263,8 +263,8 @@ func (c *chaos) blackout() {
 	}
 }
 
-// changeSomebody begins a change of membership: a data host or the arbitrator
-// is replaced by a new one, dead or alive.
+// replaceRandomMember starts to replace a data host or the arbitrator, dead or alive, with a new
+// one. It reports whether a change was started.
 func (c *chaos) changeSomebody() bool {
 	cl, g := c.cluster, c.cluster.groups[0]
 	if len(cl.net.boxes) > 9 || g.current().joint() {
@@ -290,12 +290,12 @@ func (c *chaos) changeSomebody() bool {
 	return true
 }
 
-// swap ends the arbitrator that was replaced.
+// retireWitness permanently stops an arbitrator that was replaced.
 func (c *chaos) swap(old *witness) {
 	old.kill()
 	old.removed = true
 	c.changes--
-	for i, a := range c.cluster.arbs { // the one in office is first
+	for i, a := range c.cluster.arbs { // move the active arbitrator to the front
 		if !a.removed {
 			c.cluster.arbs[0], c.cluster.arbs[i] = c.cluster.arbs[i], c.cluster.arbs[0]
 			break
@@ -303,7 +303,7 @@ func (c *chaos) swap(old *witness) {
 	}
 }
 
-// creation is R40 with everything late, twice, and hosts that die in between.
+// creation tests R40 with delayed and duplicated orders, and hosts that die in between.
 func creation(cl *cluster) {
 	cl.newHost("A")
 	cl.newHost("B")
@@ -321,11 +321,11 @@ func creation(cl *cluster) {
 	cl.wantShut(6 * sec)
 }
 
-// bear makes a vgroup the way the mnode's leader does: what it knows about the
-// group is creating, then formed; orders are repeated until they are confirmed.
+// createVgroup creates a vgroup as the mnode leader does: the group is first creating, then
+// formed, and orders are repeated until they are confirmed.
 func (cl *cluster) bear(gid id.Group) {
 	g := cl.newGroup(gid)
-	g.dropped = true // no client knows it yet
+	g.dropped = true // hidden from clients until it is formed
 	var voters []id.Replica
 	for _, b := range []*box{&cl.hosts[0].box, &cl.hosts[1].box, &cl.arb().box} {
 		r := g.seat(b)

@@ -8,14 +8,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// load is what clients do: every interval a write, and now and then a read, at
-// every host that thinks it leads, so that a deposed leader is asked too.
+// load describes the client workload: a write at every interval, and occasionally a read. Both go
+// to every host that considers itself the leader, so a deposed leader gets requests too.
 type load struct {
 	every   time.Duration
-	batch   int     // writes at once
-	reads   float64 // chance of a read beside a write
-	astray  float64 // chance that a read goes to any host at all
-	bytes   int     // of a write, at least those of a statement
+	batch   int     // writes per proposal
+	reads   float64 // probability that a read accompanies a write
+	astray  float64 // probability that a host gets a read whether or not it leads
+	bytes   int     // size of a write; raised to commandBytes if smaller
 	on      bool
 	value   uint64
 	ticket  uint64
@@ -23,26 +23,26 @@ type load struct {
 	issued  int
 }
 
-// request is one thing that a client waits for.
+// request is an outstanding request to a host.
 type request struct {
 	host   *host
 	group  *group
 	ticket uint64
 	read   bool
-	floor  id.Index // a read: the highest entry acknowledged before it was asked
-	term   id.Term  // a write: where it was accepted
+	floor  id.Index // for a read: the highest entry acknowledged before it was issued
+	term   id.Term  // for a write: the term in which it was accepted
 	index  id.Index
-	onDone func(err error)         // of the manager's requests
-	onRoll func(core.HealthReport) // of a roll call
+	onDone func(err error)         // set for internal requests, such as membership changes
+	onRoll func(core.HealthReport) // set for a health check
 
-	fetch    *fetch                       // of a host that wants a copy
-	register uint8                        // of a client's read
-	answer   func(ok bool, result uint64) // of a client's operation: once, or never
+	fetch    *fetch                       // set for a snapshot request
+	register uint8                        // the register that a client reads
+	answer   func(ok bool, result uint64) // completes a client operation; called at most once
 }
 
 func itoa(n uint64) string { return strconv.FormatUint(n, 10) }
 
-// startLoad lets clients work from now on.
+// startLoad starts the client workload unless it is running.
 func (cl *cluster) startLoad() {
 	if cl.load.on {
 		return
@@ -66,7 +66,7 @@ func (cl *cluster) loadLater() {
 	})
 }
 
-// work is one round of the clients of a group.
+// issueRequests issues one round of client requests to a group.
 func (cl *cluster) work(g *group) {
 	for _, h := range cl.hosts {
 		r := h.replicas[g.id]
@@ -106,7 +106,7 @@ func (cl *cluster) readFrom(h *host, g *group) {
 	h.post(core.Read{Group: g.id, Ticket: q.ticket})
 }
 
-// answered hands the one answer of a ticket to whoever waits for it.
+// resolveTicket passes the request of a ticket to then. A second answer fails the run.
 func (h *host) answered(ticket uint64, then func(*request)) {
 	q := h.tickets[ticket]
 	if q == nil {
@@ -132,14 +132,14 @@ func (q *request) done() {
 	}
 }
 
-// lost is what becomes of an entry in the place of which another stands.
+// lost fails a request whose entry was overwritten or whose outcome is unknown.
 func (q *request) lost() {
 	if q.answer != nil {
 		q.answer(false, 0)
 	}
 }
 
-// accepted notes where the leader put a write.
+// accepted records the index and term that the leader assigned to a write.
 func (h *host) accepted(e core.Accepted) {
 	h.answered(e.Ticket, func(q *request) {
 		if q.onDone != nil {
@@ -155,8 +155,8 @@ func (h *host) accepted(e core.Accepted) {
 	})
 }
 
-// outcome is what a client learns when its entry, or another in its place, is
-// applied on the host that it asked.
+// recordOutcome is called when the host that accepted q applies x, which is either the entry of q
+// or another entry at the same index.
 func (g *group) outcome(r *replica, q *request, x core.Entry, before id.Index) {
 	if x.Term != q.term {
 		q.lost()
@@ -170,8 +170,7 @@ func (g *group) outcome(r *replica, q *request, x core.Entry, before id.Index) {
 	g.ackedAt = now
 }
 
-// readReady checks I8: a read sees at least what was acknowledged before it was
-// asked.
+// readReady checks I8: a read sees every entry that was acknowledged before it was issued.
 func (h *host) readReady(q *request, e core.ReadReady) {
 	q.group.reads++
 	if e.Index < q.floor {

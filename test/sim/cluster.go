@@ -12,11 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// clusterID is the one cluster of every run.
+// clusterID is the cluster ID in every run.
 const clusterID id.Cluster = 7
 
-// cluster is one run: some boxes, the network between them, the clients, and the
-// checker that looks at all of it. Everything in it happens in one goroutine.
+// cluster is the state of one run: the boxes, the network between them, the clients and the
+// checker. It is used by a single goroutine.
 type cluster struct {
 	timeline
 	seed uint64
@@ -29,23 +29,22 @@ type cluster struct {
 	groups []*group
 	load   load
 	wire   bool            // frames are encoded and decoded
-	skewed bool            // clocks on walls differ, and step
-	gaps   []time.Duration // that a script looked at
-	away   time.Duration   // how much longer the arbitrator's answers take than those of the others
+	skewed bool            // wall clocks differ and jump
+	gaps   []time.Duration // the gaps that wantGap has checked
+	away   time.Duration   // extra round-trip time to the arbitrator
 
-	holdLeap   id.Index // see heldAfter; zero: no log is held
-	holdBudget uint64   // bytes; zero: no bound
+	holdLeap   id.Index // see pinnedAfter; zero disables retention pins
+	holdBudget uint64   // zero means unlimited
 
-	copiesOffered, copiesBegun, copiesInstalled int           // of states, from host to host
-	pieceTakes                                  time.Duration // of a copy, at most
+	copiesOffered, copiesBegun, copiesInstalled int           // transfers between hosts
+	pieceTakes                                  time.Duration // longest delay per snapshot chunk
 
-	hash        uint64    // of everything that happened, in order
-	trace       io.Writer // nil: off
-	directories uint64    // made so far
+	hash        uint64    // hash of all events, in order
+	trace       io.Writer // nil disables tracing
+	directories uint64    // number of directories created
 }
 
-// violation is the panic that ends a run in which something that must never
-// happen did.
+// violation is the panic value that ends a run when an invariant or rule is broken.
 type violation struct {
 	rule string // "I1", "R10", ...
 	text string
@@ -61,15 +60,15 @@ func newCluster(seed uint64, trace io.Writer) *cluster {
 	cl.wire = seed%8 == 3
 	cl.skewed = cl.chance(0.5)
 	if cl.chance(0.4) {
-		cl.conf.KeepForReplicaBytes = 64 << cl.pick(7) // so that copies are frequent
-		// Without that time one copy may follow the other.
+		cl.conf.KeepForReplicaBytes = 64 << cl.pick(7) // makes snapshots frequent
+		// With a ReturnWithin of zero, one snapshot may directly follow another.
 		cl.conf.ReturnWithin = time.Duration(seed%2) * 500 * time.Millisecond
 	}
 	return cl
 }
 
-// seedLibraries makes the Raft library's election time-outs depend on seed: it
-// draws them from crypto/rand.Reader. It returns what undoes it.
+// seedLibraries makes the Raft library's election timeouts depend on seed by replacing
+// crypto/rand.Reader, from which it draws them. It returns a function that restores the reader.
 func seedLibraries(seed uint64) (undo func()) {
 	was := rand.Reader
 	var key [32]byte
@@ -80,7 +79,7 @@ func seedLibraries(seed uint64) (undo func()) {
 	return func() { rand.Reader = was }
 }
 
-// ---- chance ----
+// ---- randomness ----
 
 func (cl *cluster) chance(p float64) bool { return cl.rng.Float64() < p }
 
@@ -90,7 +89,7 @@ func (cl *cluster) between(lo, hi time.Duration) time.Duration {
 
 func (cl *cluster) pick(n int) int { return cl.rng.IntN(n) }
 
-// directory makes the identity of a new data directory.
+// newDirectoryID returns the identity of a new data directory.
 func (cl *cluster) directory(name string) id.UUID {
 	cl.directories++
 	var u id.UUID
@@ -100,7 +99,7 @@ func (cl *cluster) directory(name string) id.UUID {
 
 // ---- time ----
 
-// run lets d pass; nothing, if d is not positive.
+// run advances virtual time by d. Time stands still if d is not positive.
 func (cl *cluster) run(d time.Duration) {
 	end := cl.now + max(d, 0)
 	for {
@@ -114,8 +113,8 @@ func (cl *cluster) run(d time.Duration) {
 	}
 }
 
-// until lets time pass until ok holds, at most d, and reports whether it does.
-// It looks every 5 ms.
+// until advances time until ok returns true, for at most d, and reports whether it did. It polls
+// every 5 ms.
 func (cl *cluster) until(d time.Duration, ok func() bool) bool {
 	for end := cl.now + d; cl.now < end; cl.run(5 * time.Millisecond) {
 		if ok() {
@@ -125,7 +124,7 @@ func (cl *cluster) until(d time.Duration, ok func() bool) bool {
 	return ok()
 }
 
-// closely is until, looking every 10 us.
+// untilPrecise is like until, but polls every 10 us.
 func (cl *cluster) closely(d time.Duration, ok func() bool) bool {
 	for end := cl.now + d; cl.now < end; cl.run(10 * time.Microsecond) {
 		if ok() {
@@ -135,9 +134,9 @@ func (cl *cluster) closely(d time.Duration, ok func() bool) bool {
 	return ok()
 }
 
-// ---- what happened ----
+// ---- tracing and failures ----
 
-// fold adds to the hash of the run, which is equal for equal seeds.
+// addToHash mixes xs and the current time into the run's hash, which is equal for equal seeds.
 func (cl *cluster) fold(xs ...uint64) {
 	h := cl.hash
 	for _, x := range xs {
@@ -153,36 +152,36 @@ func (cl *cluster) tracef(format string, args ...any) {
 	}
 }
 
-// fail ends the run: rule was broken.
+// fail ends the run with a violation of rule.
 func (cl *cluster) fail(rule, format string, args ...any) {
 	v := violation{rule, fmt.Sprintf(format, args...)}
 	cl.tracef("VIOLATION %s: %s", v.rule, v.text)
 	panic(v)
 }
 
-// box is what a host and an arbitrator have in common: an address, a process
-// that lives, freezes and dies, and a directory.
+// box is the part that a host and an arbitrator have in common: an address, a data directory,
+// and a process that can run, freeze and die.
 type box struct {
 	cluster *cluster
 	name    string
-	at      int     // its place in the network
-	number  id.Host // zero: an arbitrator
+	at      int     // position in network.boxes
+	number  id.Host // zero for an arbitrator
 	uuid    id.UUID
-	former  []id.UUID // of directories that were wiped: a call for one reaches this box
+	former  []id.UUID // wiped directories; frames for them still reach this box
 	witness bool
 	up      bool
 	paused  bool
-	life    uint64 // counts starts and deaths: what an earlier life has set going is void
+	life    uint64 // incremented at each start and death, which cancels older timers
 	dialing map[int]bool
 	linked  func(to *box, state peer.LinkState)
 
-	// The admission of a handshake (R42).
+	// Handshake admission (R42).
 	lineage   func() peer.Lineage
 	verifies  func(other *box, l peer.Lineage) error
 	refusedBy func(other *box, why error)
 	heardOf   func(from peer.Remote, sequence uint64)
-	told      uint64 // how far others were told that the log has come
-	copied    bool   // the directory is a copy, or has one that runs
+	told      uint64 // the last log sequence announced to peers
+	copied    bool   // the directory was restored from a backup, or a clone of it is running
 }
 
 func (cl *cluster) box(name string, isWitness bool) box {
@@ -193,19 +192,19 @@ func (cl *cluster) box(name string, isWitness bool) box {
 	return b
 }
 
-// later has do called d from now unless the process has died meanwhile.
+// later calls do after d, unless the process has died by then.
 func (b *box) later(d time.Duration, do func()) {
 	b.cluster.put(d, moment{do: do, of: b, life: b.life})
 }
 
-// dialAll connects a box that has just come up.
+// dialAll connects a box that has just started to all others.
 func (b *box) dialAll() {
 	for _, o := range b.cluster.net.boxes {
 		b.cluster.net.dialSoon(b, o)
 	}
 }
 
-// remote is what the other side of a connection knows of b.
+// remote returns b as the other side of a connection sees it.
 func (b *box) remote() peer.Remote {
 	return peer.Remote{Cluster: clusterID, UUID: b.uuid, Host: b.number, Addr: b.name, Start: b.lineage().Start}
 }

@@ -12,24 +12,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// keepSeenEvery is how often a host tells how far its log has come and writes
-// down what it was told, as node/host does.
+// lastSeenInterval is how often a host announces its log sequence and saves the sequences that
+// it has received, as node/host does.
 const keepSeenEvery = 5 * time.Second
 
-// directory is what a data directory holds beside the log (R42): its starts, and
-// what it has seen of other directories. Both are files that are whole or not
-// there, so a death leaves the old or the new one.
+// directory is the content of a data directory apart from the log (R42): its lineage, and the
+// last seen state of other directories. Both files are replaced atomically, so a crash leaves
+// either the old or the new version.
 type directory struct {
 	starts  peer.Lineage
 	kept    map[id.UUID]peer.LastSeen
-	oldCopy bool // it was found to be one
+	oldCopy bool // a peer has refused the directory as stale
 }
 
 func (d *directory) clone() directory {
 	return directory{d.starts, maps.Clone(d.kept), d.oldCopy}
 }
 
-// begin counts this start before anything is said to anybody.
+// recordStart adds this start to the lineage. It runs before any message is sent.
 func (h *host) begin() {
 	found := h.store.log.StartSequence()
 	if found < h.dir.starts.Sequence {
@@ -40,8 +40,8 @@ func (h *host) begin() {
 	h.later(keepSeenEvery, h.tellSequence)
 }
 
-// tellSequence tells everybody how far the log has come, and keeps what others
-// told.
+// announcePeriodically announces the log sequence to all peers and saves the sequences received
+// from them, once per lastSeenInterval.
 func (h *host) tellSequence() {
 	h.later(keepSeenEvery, h.tellSequence)
 	if h.paused {
@@ -60,14 +60,13 @@ func (h *host) tellNow() {
 	}
 }
 
-// keepSeen writes down what was seen, a little later. A death before that
-// leaves the old file.
+// saveLastSeen saves h.seen after a short delay. A crash before that leaves the old file.
 func (h *host) keepSeen() {
 	h.later(h.cluster.between(100*time.Microsecond, 3*time.Millisecond), func() { h.dir.kept = maps.Clone(h.seen) })
 }
 
-// verify is the end of a handshake: it says whether other continues what was
-// seen of it.
+// verify completes a handshake. It returns an error unless the lineage of other continues the one
+// last seen.
 func (h *host) verify(other *box, l peer.Lineage) error {
 	was := h.seen[other.uuid]
 	now, err := was.Verify(l)
@@ -80,7 +79,7 @@ func (h *host) verify(other *box, l peer.Lineage) error {
 	return err
 }
 
-// heardAnswers notes the arbitrator's generation, which its answers carry (R30).
+// recordGeneration records the arbitrator's generation, which its answers carry (R30).
 func (h *host) heardAnswers(from *box, messages []peer.Message) {
 	if !from.witness || h.paused {
 		return
@@ -94,7 +93,7 @@ func (h *host) heardAnswers(from *box, messages []peer.Message) {
 	h.heardSequence(from.remote(), generation)
 }
 
-// heardSequence notes how far another directory's log has come.
+// recordSequence records the log sequence of another directory.
 func (h *host) heardSequence(from peer.Remote, sequence uint64) {
 	x := h.seen[from.UUID]
 	if x.Heard(from.Start, sequence) {
@@ -102,24 +101,24 @@ func (h *host) heardSequence(from peer.Remote, sequence uint64) {
 	}
 }
 
-// refused is what a host does when somebody takes its directory for an old copy:
-// it stops for good (R42).
+// refused stops the host permanently after a peer has refused its directory as stale (R42).
 func (h *host) refused(by *box, why error) {
 	if !h.copied {
-		h.cluster.fail("R42", "%s refuses %s, which is no copy: %v", by.name, h.name, why)
+		h.cluster.fail("R42", "%s refuses %s, which was neither restored nor cloned: %v", by.name, h.name, why)
 	}
 	h.cluster.tracef("%s is refused by %s: %v", h.name, by.name, why)
 	h.dir.oldCopy = true
 	h.end(true, func() { h.cluster.net.closed(&h.box) })
 }
 
-// ---- arbitrators: the real store, which keeps what they know ----
+// ---- arbitrators, which keep this state in the real store ----
 
-// generationEvery is how often hosts are told how far an arbitrator's store has
-// come, as arbitrator does.
+// generationInterval is how often an arbitrator announces its store's generation to the hosts, as
+// package arbitrator does.
 const generationEvery = 15 * time.Second
 
-// meet notes who has sent a frame, and takes a cluster in that enrols a replica.
+// recordSender records the sender of a frame. It adopts an unknown cluster if the frame enrolls a
+// replica.
 func (a *witness) meet(e arbitrator.Received) {
 	from := a.cluster.net.locate(&a.box, e.From)
 	if _, known := a.store.VotesKeys(clusterID); !known {
@@ -131,7 +130,7 @@ func (a *witness) meet(e arbitrator.Received) {
 		}
 		op, ok := a.store.Adopt(clusterID, peer.VotesKeys{})
 		if !ok {
-			a.cluster.fail("face", "%s has no room for its first cluster", a.name)
+			a.cluster.fail("face", "%s has no capacity for its first cluster", a.name)
 		}
 		a.append([]wal.Op{op})
 	}
@@ -147,11 +146,11 @@ func (a *witness) verify(other *box, l peer.Lineage) error {
 
 func (a *witness) heardSequence(from peer.Remote, sequence uint64) { a.store.Heard(from, sequence) }
 
-// refused is what an arbitrator does when a host takes its directory for an old
-// copy: its machine taints what it remembers (R30).
+// refused handles a host's refusal of the arbitrator's directory as stale: the machine taints its
+// records (R30).
 func (a *witness) refused(by *box, why error) {
 	if !a.copied {
-		a.cluster.fail("R30", "%s refuses %s, which is no copy: %v", by.name, a.name, why)
+		a.cluster.fail("R30", "%s refuses %s, which was neither restored nor cloned: %v", by.name, a.name, why)
 	}
 	a.cluster.tracef("%s is refused by %s: %v", a.name, by.name, why)
 	a.post(arbitrator.RolledBack{Cluster: clusterID})
@@ -174,7 +173,7 @@ func (a *witness) tellGeneration() {
 	}
 }
 
-// ---- copies ----
+// ---- backups and clones ----
 
 // backup is a copy of a host's whole directory.
 type backup struct {
@@ -189,14 +188,14 @@ type checkpointed struct {
 	state state
 }
 
-// copyOfDisk copies a disk as processes see it now.
+// cloneDisk copies a disk as processes currently see it.
 func copyOfDisk(d *waltest.Disk, cl *cluster) *waltest.Disk {
 	c := d.Clone(cl.rng.Uint64())
-	c.Kill() // whoever wrote the original does not hold the copy
+	c.Kill() // the process that wrote the original does not have the clone open
 	return c
 }
 
-// backup copies the directory as it is at this moment, running or not.
+// backup copies the directory in its current state, even if the host is running.
 func (h *host) backup() *backup {
 	b := &backup{copyOfDisk(h.store.disk, h.cluster), h.dir.clone(), map[id.Group]checkpointed{}, h.cluster.now}
 	for g, r := range h.replicas {
@@ -205,10 +204,10 @@ func (h *host) backup() *backup {
 	return b
 }
 
-// restore puts a copy in place of a dead host's directory. State machines
-// restart from the checkpoints in its log.
+// restore replaces the directory of a dead host with a backup. State machines restart from the
+// checkpoints in its log.
 func (h *host) restore(b *backup) {
-	h.cluster.tracef("%s gets a copy of its directory, %v old", h.name, h.cluster.now-b.taken)
+	h.cluster.tracef("%s is restored from a backup that is %v old", h.name, h.cluster.now-b.taken)
 	h.mayFail, h.copied = true, true
 	h.dir = b.dir.clone()
 	h.store.replace(copyOfDisk(b.disk, h.cluster))
@@ -222,7 +221,7 @@ func (h *host) restore(b *backup) {
 	}
 }
 
-// twin starts a copy of h beside it, at another address.
+// startClone starts a second host from a backup of h, at another address.
 func (h *host) twin(b *backup) *host {
 	t := h.cluster.vacant(h.name + "'")
 	t.uuid, t.number = h.uuid, h.number
@@ -234,7 +233,7 @@ func (h *host) twin(b *backup) *host {
 	return t
 }
 
-// witnessBackup is a copy of an arbitrator's directory, with what must be in it.
+// witnessBackup is a copy of an arbitrator's directory, with its expected contents.
 type witnessBackup struct {
 	disk     *waltest.Disk
 	durable  records
@@ -242,14 +241,14 @@ type witnessBackup struct {
 	taken    time.Duration
 }
 
-// backup copies the directory as it is at this moment, running or not.
+// backup copies the directory in its current state, even if the arbitrator is running.
 func (a *witness) backup() *witnessBackup {
 	return &witnessBackup{copyOfDisk(a.disk, a.cluster), maps.Clone(a.durable), slices.Clone(a.unsynced), a.cluster.now}
 }
 
-// restore puts a copy in place of a dead arbitrator's directory.
+// restore replaces the directory of a dead arbitrator with a backup.
 func (a *witness) restore(b *witnessBackup) {
-	a.cluster.tracef("%s gets a copy of its directory, %v old", a.name, a.cluster.now-b.taken)
+	a.cluster.tracef("%s is restored from a backup that is %v old", a.name, a.cluster.now-b.taken)
 	a.copied = true
 	a.before[a.uuid] = a.durable
 	a.disk, a.durable, a.unsynced = copyOfDisk(b.disk, a.cluster), maps.Clone(b.durable), slices.Clone(b.unsynced)

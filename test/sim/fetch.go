@@ -10,15 +10,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Copies between hosts (R3): a host asks another for the state of a group, reads
-// it piece by piece, and has it on its disk before it tells its machine.
+// This file simulates snapshot transfers (R3). A host requests the state of a group from another,
+// reads it chunk by chunk, and makes it durable before it notifies its machine.
 
 const (
-	pieceWait = 500 * time.Millisecond // for one piece
-	openFor   = 2 * time.Second        // a capture, after it was read last
+	pieceWait = 500 * time.Millisecond // longest wait for one chunk
+	openFor   = 2 * time.Second        // how long a capture stays open after its last read
 )
 
-// captured is what a host has opened for another to read.
+// snapshotSource is a snapshot that a host has opened for another host to read.
 type captured struct {
 	replica *replica
 	life    uint64
@@ -29,19 +29,19 @@ type captured struct {
 	closed  bool
 }
 
-// finished is a copy that is whole and durable.
+// storedSnapshot is a received snapshot that is complete and durable.
 type finished struct {
 	image core.SnapshotMeta
 	state state
 }
 
-// fetch is a copy on its way.
+// fetch is a snapshot transfer in progress.
 type fetch struct {
 	to     *replica
 	life   uint64
 	order  core.Fetch
 	from   *host
-	pieces int // still to come
+	pieces int
 	heard  time.Duration
 	source *captured
 	ended  bool
@@ -49,20 +49,20 @@ type fetch struct {
 
 var (
 	errBroken    = errors.New("connection lost")
-	errOvertaken = errors.New("the log has brought this replica further meanwhile")
+	errOvertaken = errors.New("the log has advanced past the snapshot")
 )
 
-// fetch begins to copy.
+// fetch starts a snapshot transfer.
 func (h *host) fetch(e core.Fetch) {
 	f := &fetch{to: h.replicas[e.Group], life: h.life, order: e, pieces: 1 + h.cluster.pick(12), heard: h.cluster.now}
 	if b := h.cluster.net.locate(&h.box, e.From); b != nil {
 		f.from = h.cluster.hostAt(b)
 	}
 	if f.from == nil || f.to == nil {
-		h.cluster.fail("face", "%s: fetch of group %d from a directory that never was: %s", h.name, e.Group, e.From)
+		h.cluster.fail("face", "%s: fetch of group %d from unknown directory %s", h.name, e.Group, e.From)
 	}
 	if was := f.to.fetching; was != nil && was.life == h.life && !was.ended {
-		h.cluster.fail("R3", "%s: two copies of group %d are wanted at once", h.name, e.Group)
+		h.cluster.fail("R3", "%s: two concurrent snapshot fetches for group %d", h.name, e.Group)
 	}
 	f.to.fetching = f
 	for _, c := range f.to.copies {
@@ -76,13 +76,13 @@ func (h *host) fetch(e core.Fetch) {
 	f.call(func() { f.from.askCopy(f) })
 }
 
-// call carries a request to the host that is copied.
+// call sends a request to the source host.
 func (f *fetch) call(do func()) {
 	h := f.to.host
 	h.cluster.net.send(&h.box, &f.from.box, peer.Bulk, do)
 }
 
-// reply carries an answer back.
+// reply sends a response from the source host.
 func (f *fetch) reply(do func()) {
 	h := f.to.host
 	h.cluster.net.send(&f.from.box, &h.box, peer.Bulk, func() {
@@ -93,7 +93,7 @@ func (f *fetch) reply(do func()) {
 	})
 }
 
-// watch ends a copy of which nothing is heard any more.
+// watch fails the transfer if no response arrives for chunkTimeout.
 func (f *fetch) watch() {
 	h := f.to.host
 	h.later(20*time.Millisecond, func() {
@@ -107,7 +107,7 @@ func (f *fetch) watch() {
 	})
 }
 
-// end tells the machine, once.
+// end reports the result to the machine. Later calls do nothing.
 func (f *fetch) end(image core.SnapshotMeta, err error) {
 	if f.ended {
 		return
@@ -116,7 +116,7 @@ func (f *fetch) end(image core.SnapshotMeta, err error) {
 	f.to.host.post(core.Fetched{Group: f.order.Group, Attempt: f.order.Attempt, Image: image, Err: err})
 }
 
-// askCopy hands the request to the machine of the host that is copied.
+// requestSnapshot passes the request to the machine of the source host.
 func (h *host) askCopy(f *fetch) {
 	r := h.replicas[f.order.Group]
 	if h.paused || r == nil {
@@ -132,17 +132,17 @@ func (h *host) askCopy(f *fetch) {
 	h.post(core.RequestSnapshot{Group: f.order.Group, For: f.to.host.uuid, Above: f.order.Above, Ticket: q.ticket})
 }
 
-// capture opens the state for whoever asked, in the order of the apply worker.
+// capture opens a snapshot for the requesting host. It runs in order on the apply worker.
 func (r *replica) capture(e core.Capture) {
 	r.host.answered(e.Ticket, func(q *request) {
 		if r.applied < e.Image.Index {
-			r.host.cluster.fail("face", "%s: a copy of group %d at entry %d is captured at %d", r.host.name, r.group.id, e.Image.Index, r.applied)
+			r.host.cluster.fail("face", "%s: snapshot of group %d for entry %d is captured at %d", r.host.name, r.group.id, e.Image.Index, r.applied)
 		}
 		if !r.settled() {
-			r.host.cluster.fail("R3", "%s: a copy of group %d is wanted at %d, before what the state held at its start, %d, has been replayed", r.host.name, r.group.id, r.replayed, r.holds)
+			r.host.cluster.fail("R3", "%s: snapshot of group %d is requested at %d, before replay has reached %d, the last entry in the state at startup", r.host.name, r.group.id, r.replayed, r.holds)
 		}
 		if r.state.newest > e.Image.Index {
-			r.host.cluster.fail("R3", "%s: a copy of group %d is called by entry %d, and holds %d", r.host.name, r.group.id, e.Image.Index, r.state.newest)
+			r.host.cluster.fail("R3", "%s: snapshot of group %d is labelled with entry %d but contains entry %d", r.host.name, r.group.id, e.Image.Index, r.state.newest)
 		}
 		c := &captured{replica: r, life: r.host.life, by: e.For, image: e.Image, state: r.state.clone(), readAt: r.host.cluster.now}
 		c.closeLater()
@@ -160,7 +160,7 @@ func (r *replica) capture(e core.Capture) {
 	})
 }
 
-// closeLater lets the log behind a capture go once nobody reads it.
+// closeLater closes the capture once it is idle, which releases the log after it.
 func (c *captured) closeLater() {
 	h := c.replica.host
 	h.later(openFor/4, func() {
@@ -173,7 +173,7 @@ func (c *captured) closeLater() {
 	})
 }
 
-// next asks for the next piece, or ends.
+// next requests the next chunk, or finishes the transfer.
 func (f *fetch) next() {
 	h := f.to.host
 	if f.pieces == 0 {
@@ -202,7 +202,7 @@ func (f *fetch) next() {
 	})
 }
 
-// finish makes the copy durable beside the state, then tells the machine.
+// finish makes the snapshot durable next to the current state, then notifies the machine.
 func (f *fetch) finish() {
 	h := f.to.host
 	h.later(h.store.slow+h.cluster.between(100*time.Microsecond, 5*time.Millisecond), func() {
@@ -224,8 +224,8 @@ func (f *fetch) finish() {
 	})
 }
 
-// receive begins a copy, unless the log has brought this replica further. One that
-// is finished was of no use: the log never names it.
+// receive prepares for a snapshot at index i, and returns false if that is already obsolete. It
+// discards any stored snapshot: that one went unused, and the log will never refer to it.
 func (r *replica) receive(i id.Index) bool {
 	if i <= r.overtaken {
 		return false
@@ -234,17 +234,17 @@ func (r *replica) receive(i id.Index) bool {
 	return true
 }
 
-// overtake removes the copies that a checkpoint at entry i has passed.
+// discardSnapshots removes the snapshots that a checkpoint at entry i makes obsolete.
 func (r *replica) overtake(i id.Index) {
 	r.overtaken = max(r.overtaken, i)
 	maps.DeleteFunc(r.copies, func(at id.Index, _ finished) bool { return at <= i })
 }
 
-// install makes a finished copy the state.
+// install replaces the state with a stored snapshot.
 func (r *replica) install(e core.Install) {
 	copied, ok := r.copies[e.Index]
 	if !ok {
-		r.host.cluster.fail("R3", "%s installs a copy of group %d at entry %d that it does not have", r.host.name, r.group.id, e.Index)
+		r.host.cluster.fail("R3", "%s installs a snapshot of group %d at entry %d that it does not have", r.host.name, r.group.id, e.Index)
 	}
 	r.applied = e.Index
 	r.durable, r.durableState, r.recent = e.Index, copied.state.clone(), nil
@@ -253,15 +253,15 @@ func (r *replica) install(e core.Install) {
 	r.overtake(e.Index)
 	r.host.cluster.copiesInstalled++
 	for i, q := range r.pending {
-		if i <= e.Index { // what became of it is not known here
+		if i <= e.Index { // this replica cannot know the outcome
 			delete(r.pending, i)
 			q.lost()
 		}
 	}
 }
 
-// choose is what a state machine does when it is opened: the log's checkpoint
-// says whether a copy is the state.
+// selectState runs when a state machine is opened. The log's checkpoint determines whether a
+// stored snapshot replaces the state.
 func (r *replica) choose(checkpoint id.Index) {
 	if copied, ok := r.copies[checkpoint]; ok {
 		r.durable, r.durableState, r.recent = checkpoint, copied.state.clone(), nil

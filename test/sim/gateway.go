@@ -8,29 +8,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// client asks one host, its gateway, for one thing after the other. The gateway
-// carries it to whom it takes for the leader, and repeats what has an unknown
-// outcome under the same number (R46), until the client gives up.
+// client sends operations, one at a time, to one host, its gateway. The gateway forwards each to
+// the presumed leader. If the outcome is unknown, it retries with the same statement ID (R46)
+// until the client times out.
 type client struct {
 	cluster *cluster
 	group   *group
 	gateway *host
 	op      *operation
-	life    uint64 // of the gateway, when op was asked
-	try     uint64 // counts tries: an answer to an earlier one is not heard
+	life    uint64 // of the gateway when op was issued
+	try     uint64 // answers to earlier attempts are ignored
 	target  *host
-	conn    uint64 // that the try was sent on
+	conn    uint64 // the connection on which the attempt was sent
 	term    id.Term
-	since   time.Duration // of the try
+	since   time.Duration // when the attempt started
 }
 
 const (
 	clientPatience = 20 * time.Second // maxRetryWaitTime
-	tryPatience    = time.Second      // of one try, the frame of which may be lost
+	tryPatience    = time.Second      // per attempt, because its frame may be lost
 )
 
-// startClients lets n clients work on the registers of each group, while there is
-// load.
+// startClients starts n clients per group. They use its registers while the load is on.
 func (cl *cluster) startClients(n int) {
 	for _, g := range cl.groups {
 		for range n {
@@ -40,8 +39,7 @@ func (cl *cluster) startClients(n int) {
 	}
 }
 
-// work is one look of the client every few milliseconds: it asks, watches over a
-// try, or gives up.
+// poll runs every few milliseconds. It starts, retries or abandons an operation.
 func (c *client) work() {
 	cl := c.cluster
 	cl.after(cl.between(2*time.Millisecond, 12*time.Millisecond), c.work)
@@ -58,7 +56,7 @@ func (c *client) work() {
 	}
 }
 
-// ask begins an operation.
+// startOperation starts a random read or write.
 func (c *client) ask() {
 	cl := c.cluster
 	c.life = c.gateway.life
@@ -73,8 +71,8 @@ func (c *client) ask() {
 	c.send()
 }
 
-// broken reports whether a try must be abandoned: its connection is gone,
-// another leader or term is seen, or it has taken too long.
+// attemptFailed reports whether the current attempt must be abandoned because it has no target,
+// its connection is lost, the term has changed, or it has timed out.
 func (c *client) broken() bool {
 	if c.target == nil || c.cluster.now-c.since > tryPatience {
 		return true
@@ -85,7 +83,7 @@ func (c *client) broken() bool {
 	return c.target != c.gateway && c.cluster.net.path(&c.gateway.box, &c.target.box).conn != c.conn
 }
 
-// send tries once: with the leader that the gateway sees, else with anybody.
+// send makes one attempt. The target is the leader known to the gateway, or else a random host.
 func (c *client) send() {
 	cl, h := c.cluster, c.gateway
 	c.try++
@@ -116,21 +114,21 @@ func (c *client) send() {
 	})
 }
 
-// answered takes the answer to a try.
+// handleAnswer handles the answer to an attempt.
 func (c *client) answered(op *operation, try uint64, ok bool, value uint64) {
 	if c.op != op || c.try != try || c.gateway.life != c.life || c.gateway.paused {
 		return
 	}
 	if !ok {
-		c.target = nil // again, at the next look
+		c.target = nil // retry at the next poll
 		return
 	}
 	op.done, op.finish, op.result = true, c.cluster.now, value
 	c.op = nil
 }
 
-// serve carries an operation out on the host that leads, or refuses. A frozen
-// process does so when it goes on: it may be asked twice then.
+// serve executes an operation if h is the leader, and refuses it otherwise. A frozen process
+// serves it after resuming, and may have received it twice by then.
 func (h *host) serve(g *group, op *operation, answer func(ok bool, value uint64)) {
 	if h.paused {
 		h.later(10*time.Millisecond, func() { h.serve(g, op, answer) })
@@ -151,13 +149,13 @@ func (h *host) serve(g *group, op *operation, answer func(ok bool, value uint64)
 	h.post(core.Propose{Group: g.id, Tickets: []uint64{q.ticket}, Data: [][]byte{r.stamped(op.who, op.register, op.value)}})
 }
 
-// reading is a read that waits until its index is applied.
+// pendingRead is a read that waits until its index is applied.
 type reading struct {
 	index id.Index
 	q     *request
 }
 
-// serveReads answers what waited for the entries that are applied now.
+// serveReads answers the pending reads whose index has been applied.
 func (r *replica) serveReads() {
 	kept := r.readings[:0]
 	for _, x := range r.readings {

@@ -12,58 +12,58 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// group is what the checker knows about one group: the one log that all applied,
-// who led when, and what clients were told.
+// group is the checker's record of one group: the log that all replicas applied, the leader of
+// each term, and the results that clients received.
 type group struct {
 	cluster *cluster
 	id      id.Group
 
-	seats map[id.Replica]seat // who a replica id was given to, for ever
-	next  id.Replica          // the next id to give (R38)
+	seats map[id.Replica]seat // the directory of each replica ID; never changes
+	next  id.Replica          // the next ID to assign (R38)
 
 	log     []committed // log[i] is entry i+2: entry 1 is the initial record
 	configs []*config
 
 	leaders  map[id.Term]id.Replica
-	lives    map[id.Term]uint64 // of the host that led: one that forgets that it did may lead again, with another log
-	newest   id.Term            // of leaders
+	lives    map[id.Term]uint64 // of each term's leader, which could forget the term and lead it again with another log
+	newest   id.Term            // highest term in leaders
 	votes    map[ballot]id.Replica
 	acked    id.Index // highest acknowledged entry
 	ackedAt  time.Duration
 	acks     int
 	reads    int
-	changes  int           // of leader, seen by terms that served
-	served_  id.Term       // newest term that served
+	changes  int           // counted as the terms in which a leader served
+	served_  id.Term       // newest term in which a leader served
 	gapSince time.Duration // gaps are measured from here
 	gap      time.Duration // longest time without an acknowledgement
 	dropped  bool
 
-	initial       []core.Member   // the initial record
-	enrolling     int             // enrolments without an answer
-	askAgain      time.Duration   // no change of membership is asked for before
-	planned       int             // changes of voters that a task has planned and not finished
-	changedBefore int             // changes at the last fault
-	openings      map[id.Term]int // of the feed, after it was shut
-	history       []*operation    // of clients
+	initial       []core.Member   // members of the initial record
+	enrolling     int             // unanswered enrollments
+	askAgain      time.Duration   // no membership change is requested before this time
+	planned       int             // voter changes that a task has planned but not finished
+	changedBefore int             // leaderChanges at the last markFault
+	openings      map[id.Term]int // how often the idle arbitrator was engaged in each term
+	history       []*operation    // client operations
 	stamp         hlc.Timestamp   // of the newest entry
 }
 
-// seat binds a replica id to a directory (R29, R38).
+// assignment binds a replica ID to a directory (R29, R38).
 type seat struct {
 	box     *box
 	uuid    id.UUID
 	witness bool
 }
 
-// committed is an applied entry, with the term of the replica that was first
-// seen to apply it: a leader of a later term must hold it (checker note (b)).
+// committed is an applied entry, with the term of the first replica that applied it. Every leader
+// of a later term must have the entry (checker note (b)).
 type committed struct {
 	entry
 	by      id.Term
-	outcome *outcome // of its statement; nil: not carried out yet
+	outcome *outcome // result of its statement; nil until it is executed
 }
 
-// ballot is one vote that may be given once.
+// ballot identifies a vote, which may be cast only once.
 type ballot struct {
 	voter id.Replica
 	term  id.Term
@@ -87,7 +87,7 @@ func (cl *cluster) group(g id.Group) *group {
 	return nil
 }
 
-// seat gives the next replica id to a directory.
+// assignReplicaID assigns the next replica ID to the directory of b.
 func (g *group) seat(b *box) id.Replica {
 	r := g.next
 	g.next++
@@ -95,7 +95,7 @@ func (g *group) seat(b *box) id.Replica {
 	return r
 }
 
-// found notes the initial configuration.
+// setInitialVoters records the initial configuration.
 func (g *group) found(voters ...id.Replica) {
 	slices.Sort(voters)
 	g.configs = []*config{{at: 1, in: voters}}
@@ -105,15 +105,15 @@ func (g *group) end() id.Index { return id.Index(len(g.log)) + 1 }
 
 func (g *group) at(i id.Index) *committed { return &g.log[i-2] }
 
-// host returns the data host of a replica, nil for a witness or a directory
-// that is gone.
+// host returns the data host of a replica, or nil for a witness or a directory that no longer
+// exists.
 func (g *group) host(r id.Replica) *host {
 	s, ok := g.seats[r]
 	if !ok || s.witness {
 		return nil
 	}
 	var found *host
-	for _, h := range g.cluster.hosts { // the one that lives, of a directory and its copy
+	for _, h := range g.cluster.hosts { // of a directory and its clone, prefer the running one
 		if h.uuid == s.uuid && (found == nil || !found.up) {
 			found = h
 		}
@@ -121,7 +121,7 @@ func (g *group) host(r id.Replica) *host {
 	return found
 }
 
-// arb returns the arbitrator of a replica, nil if its directory is gone.
+// arb returns the arbitrator of a replica, or nil if its directory no longer exists.
 func (g *group) arb(r id.Replica) *witness {
 	s, ok := g.seats[r]
 	if !ok || !s.witness {
@@ -147,7 +147,7 @@ func (g *group) config(i id.Index) *config {
 
 func (g *group) current() *config { return g.configs[len(g.configs)-1] }
 
-// ---- I2: no divergence of what is applied ----
+// ---- I2: replicas apply the same entries ----
 
 // checkApply compares what r is about to apply with what others applied.
 func (g *group) checkApply(r *replica, e core.Apply) {
@@ -188,29 +188,29 @@ func (g *group) checkApply(r *replica, e core.Apply) {
 	cl.fold(5, uint64(r.host.at), uint64(g.id), uint64(e.Index))
 }
 
-// checkStamp: later in the log is later in stamps, whatever clocks show.
+// checkTimestamp checks that HLC timestamps increase along the log, regardless of wall clocks.
 func (g *group) checkStamp(e core.Entry) {
 	st := commandOf(e.Data)
 	if st.stamp <= g.stamp {
-		g.cluster.fail("stamps", "group %d: entry %d is stamped %v, one before it %v", g.id, e.Index, st.stamp, g.stamp)
+		g.cluster.fail("stamps", "group %d: entry %d has timestamp %v, an earlier entry has %v", g.id, e.Index, st.stamp, g.stamp)
 	}
 	g.stamp = st.stamp
 }
 
-// checkOutcome: what came of a statement, and whether it was a repetition, is the same
-// on every replica, whatever it has forgotten (R46).
+// checkOutcome checks that all replicas agree on the result of a statement and on whether it was
+// a duplicate, regardless of which IDs each has evicted (R46).
 func (g *group) checkOutcome(r *replica, i id.Index, o outcome) {
 	c := g.at(i)
 	if c.outcome == nil {
 		c.outcome = &o
 	}
 	if *c.outcome != o {
-		g.cluster.fail("R46", "%s: group %d entry %d is a repetition of %d that replaced %d, elsewhere of %d that replaced %d",
+		g.cluster.fail("R46", "%s: group %d entry %d has the result of entry %d (replaced %d); on another replica, of entry %d (replaced %d)",
 			r.host.name, g.id, i, o.at.Index(), o.was, c.outcome.at.Index(), c.outcome.was)
 	}
 }
 
-// learn compares entry i with the ledger, or enters it.
+// recordEntry compares entry i with the checker's log, or appends it if it is new.
 func (g *group) learn(r *replica, i id.Index, x *entry, by id.Term) {
 	cl := g.cluster
 	if i > g.end()+1 {
@@ -235,8 +235,8 @@ func (g *group) learn(r *replica, i id.Index, x *entry, by id.Term) {
 	g.configs = append(g.configs, c)
 }
 
-// checkChange checks who made a change: a leader never removes itself (R21), and
-// a joint change is ended by one who stays (R22).
+// checkChange checks the proposer of a membership change: a leader never removes itself (R21),
+// and only a remaining voter ends a joint change (R22).
 func (g *group) checkChange(i id.Index, x *entry, next *config) {
 	leader, was := g.leaders[x.term], g.current()
 	switch {
@@ -250,7 +250,7 @@ func (g *group) checkChange(i id.Index, x *entry, next *config) {
 
 // ---- I1, I3: leaders ----
 
-// leads notes that r acts as leader of term.
+// recordLeader records that r acts as the leader of term, and checks I1 and I3.
 func (g *group) leads(h *host, r id.Replica, term id.Term) {
 	was, known := g.leaders[term]
 	if known {
@@ -258,7 +258,7 @@ func (g *group) leads(h *host, r id.Replica, term id.Term) {
 			g.cluster.fail("I1", "group %d has two leaders in term %d: replicas %d and %d", g.id, term, was, r)
 		}
 		if g.lives[term] != h.life {
-			g.cluster.fail("I1", "group %d: replica %d leads in term %d once more after its host has started anew", g.id, r, term)
+			g.cluster.fail("I1", "group %d: replica %d leads term %d again after its host restarted", g.id, r, term)
 		}
 		return
 	}
@@ -274,7 +274,7 @@ func (g *group) leads(h *host, r id.Replica, term id.Term) {
 	}
 }
 
-// served notes that a leader says it may serve.
+// recordServing records that a leader has reported that it is ready to serve.
 func (g *group) served(h *host, r *replica, term id.Term) {
 	g.leads(h, r.id, term)
 	if term > g.served_ {
@@ -283,8 +283,8 @@ func (g *group) served(h *host, r *replica, term id.Term) {
 	}
 }
 
-// leader returns the host whose state machine was told that it leads; of
-// several, the one of the newest term.
+// leader returns the running host whose state machine was notified that it leads, or nil. If there
+// are several, it prefers the newest term.
 func (g *group) leader() *host {
 	if h := g.host(g.leaders[g.served_]); h != nil && h.up {
 		if r := h.replicas[g.id]; r != nil && r.leads {
@@ -299,10 +299,10 @@ func (g *group) leader() *host {
 	return nil
 }
 
-// ---- I4, I5: what is acknowledged is safe ----
+// ---- I4, I5: acknowledged entries are durable ----
 
-// checkAck looks at an entry at the moment in which a client is told that it is
-// there for ever. before is what the leader had applied when it was committed.
+// checkAck checks that x is durable on a quorum at the moment it is acknowledged to a client.
+// before is the leader's applied index when x was committed.
 func (g *group) checkAck(r *replica, x core.Entry, before id.Index) {
 	cl := g.cluster
 	holds := func(m id.Replica) bool { return g.holdsDurably(m, x.Index, x.Term) }
@@ -319,12 +319,12 @@ func (g *group) checkAck(r *replica, x core.Entry, before id.Index) {
 		cl.fail("I4", "%s acknowledges entry %d of group %d, durable on no majority of %v/%v", r.host.name, x.Index, g.id, c.in, c.out)
 	}
 	if g.feed(r.host) == core.ArbitratorIdle && !inData {
-		cl.fail("I5", "%s acknowledges entry %d of group %d with the feed shut, not durable on a data quorum", r.host.name, x.Index, g.id)
+		cl.fail("I5", "%s acknowledges entry %d of group %d with the arbitrator idle, but it is not durable on a data quorum", r.host.name, x.Index, g.id)
 	}
 }
 
-// dataQuorum reports whether those for whom has holds are a majority of every
-// half even without its witness.
+// dataQuorum reports whether the data replicas that satisfy has, without any witness, are a
+// majority of each half of c.
 func (g *group) dataQuorum(c *config, has func(id.Replica) bool) bool {
 	return c.quorum(func(r id.Replica) bool { return !g.seats[r].witness && has(r) })
 }
@@ -338,15 +338,15 @@ func (g *group) holdsDurably(m id.Replica, i id.Index, term id.Term) bool {
 		if a.uuid == s.uuid && a.durable.holds(g.id, m, i, term) {
 			return true
 		}
-		return a.before[s.uuid].holds(g.id, m, i, term) // wiped or replaced since: what it held then counts
+		return a.before[s.uuid].holds(g.id, m, i, term) // a wiped or replaced directory counts with its last contents
 	}
-	return slices.ContainsFunc(g.cluster.hosts, func(h *host) bool { // more than one: a directory and its copy
+	return slices.ContainsFunc(g.cluster.hosts, func(h *host) bool { // a directory and its clone may both match
 		log := h.store.durable[g.id]
 		return h.uuid == s.uuid && log != nil && log.has(i, term)
 	})
 }
 
-// lastTerm is the highest term in which somebody led.
+// lastTerm returns the highest term that had a leader.
 func (g *group) lastTerm() (last id.Term) {
 	for t := range g.leaders {
 		last = max(last, t)
@@ -354,7 +354,7 @@ func (g *group) lastTerm() (last id.Term) {
 	return last
 }
 
-// durableLast returns where the log of a data replica ends on its disk.
+// durableLast returns the last durable log position of a data replica.
 func (g *group) durableLast(m id.Replica) (wal.Position, bool) {
 	if h := g.host(m); h != nil {
 		if s := h.store.durable[g.id]; s != nil {
@@ -364,19 +364,19 @@ func (g *group) durableLast(m id.Replica) (wal.Position, bool) {
 	return wal.Position{}, false
 }
 
-// behind reports whether a is an older end of a log than b, as votes compare.
+// behind reports whether log position a is older than b, by Raft's voting rule.
 func behind(a, b wal.Position) bool {
 	return a.Term < b.Term || a.Term == b.Term && a.Index < b.Index
 }
 
-// ---- I6, I7: the witness is not ahead of those who must win its vote ----
+// ---- I6, I7: the witness is not ahead of the replicas that must win its vote ----
 
-// checkWitness looks at what the witness m now remembers durably.
+// checkWitness checks I6 for last, the new durable position of witness m.
 func (g *group) checkWitness(m id.Replica, term id.Term, last wal.Position) {
 	c := g.current()
 	if h := g.host(g.leaders[term]); h != nil && h.replicas[g.id] != nil {
 		r := h.replicas[g.id]
-		c = g.config(max(r.handed, r.reached)) // it may have died since
+		c = g.config(max(r.handed, r.reached)) // the leader may have restarted since
 	}
 	if !slices.Contains(c.voters(), m) {
 		return
@@ -390,7 +390,7 @@ func (g *group) checkWitness(m id.Replica, term id.Term, last wal.Position) {
 		g.id, m, last.Index, last.Term, c.in)
 }
 
-// checkBehind is I6 from the other side: h may have truncated its log.
+// checkWitnessNotAhead checks I6 after h has synced its log, which it may have truncated.
 func (g *group) checkBehind(h *host) {
 	s := h.store.durable[g.id]
 	if s == nil || len(g.current().in) != 3 || g.current().joint() {
@@ -407,10 +407,10 @@ func (g *group) checkBehind(h *host) {
 	}
 }
 
-// checkShut is I7: while h leads with the feed shut, each of two responsive data
-// voters could win the witness's vote. Of four, a slow one may lag behind what
-// the other three and so the witness know; then two at least must be able, so
-// that whichever one dies, another can win.
+// checkIdle checks I7: while h leads with the arbitrator idle, each of two responsive data voters
+// could win the witness's vote. With four data voters, a slow one may lag behind the other three
+// and therefore behind the witness. Then at least two must be able to win, so that one remains
+// whichever dies.
 func (g *group) checkShut(h *host, r *replica) {
 	c := g.config(r.handed)
 	for _, m := range c.in {
@@ -434,13 +434,14 @@ func (g *group) checkShut(h *host, r *replica) {
 			}
 		}
 		if len(less) > 0 && able < 2 {
-			g.cluster.fail("I7", "group %d: %s leads with the feed shut, the witness holds entry %d of term %d, %d data voters hold as much, the responsive %v hold less",
+			g.cluster.fail("I7", "group %d: %s leads with the arbitrator idle; the witness has entry %d of term %d, %d data voters have it too, and the responsive %v are behind",
 				g.id, h.name, last.Index, last.Term, able, less)
 		}
 	}
 }
 
-// hold is the longest that the newest leader's feed may wait before it closes.
+// releaseDelay returns the longest time that the newest leader may wait before it starts to
+// release the arbitrator.
 func (g *group) hold() time.Duration {
 	d := g.cluster.conf.HealthyFor
 	for n := g.openings[g.newest]; n > 1 && d < 30*time.Second; n-- {

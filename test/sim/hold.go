@@ -5,8 +5,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// heldAfter is behind which entry a state holds the log once it has applied another; zero: it does not. It
-// stands for a pipe that is made, ships in two leaps, and is removed, again and again.
+// pinnedAfter returns the index after which a state machine at applied pins the log, or zero if it
+// has no pin. It models a pipe that is repeatedly created, ships in two steps, and is removed.
 func (cl *cluster) heldAfter(applied id.Index) id.Index {
 	if cl.holdLeap == 0 || applied/cl.holdLeap%3 == 2 {
 		return 0
@@ -14,15 +14,15 @@ func (cl *cluster) heldAfter(applied id.Index) id.Index {
 	return max(applied-applied%cl.holdLeap, 1)
 }
 
-// holds is what the checker knows of the holds of one life of a host.
+// pinState is the checker's record of the retention pins during one incarnation of a host.
 type holds struct {
-	applied map[id.Group]id.Index // as the machine has been told
-	excused map[id.Group]id.Index // so far the log was beyond its budget, or the disk short of room
+	applied map[id.Group]id.Index // as reported to the machine
+	excused map[id.Group]id.Index // up to here the log exceeded its budget, or disk space was low
 	tight   bool
 	full    bool
 }
 
-// retain tells the machine what the state holds at an entry.
+// retain sends the machine the retention pin that the state has at applied.
 func (r *replica) retain(applied id.Index) {
 	if cl := r.host.cluster; cl.holdLeap != 0 {
 		r.host.post(core.RetainAtMost{Group: r.group.id, Bytes: cl.holdBudget})
@@ -30,7 +30,8 @@ func (r *replica) retain(applied id.Index) {
 	}
 }
 
-// excuseCuts notes how far the step with these events may cut what is held. A cut is written later.
+// allowForcedCompaction records how far the step that handles events may compact the log in spite
+// of a pin. The compaction itself is written later.
 func (h *host) excuseCuts(events []core.Event) {
 	cl, x := h.cluster, &h.holds
 	if cl.holdLeap == 0 {
@@ -57,17 +58,17 @@ func (h *host) excuseCuts(events []core.Event) {
 	}
 }
 
-// checkCuts is P6 of docs/pipes.md.
+// checkCompaction checks P6 of docs/pipes.md.
 func (h *host) checkCuts(w core.Write) {
 	for _, op := range w.Ops {
 		after := h.cluster.heldAfter(h.holds.applied[op.Group])
 		if after != 0 && op.Compact > max(after, h.holds.excused[op.Group]) {
-			h.cluster.fail("P6", "%s cuts the log of group %d up to %d, and it is held behind %d", h.name, op.Group, op.Compact, after)
+			h.cluster.fail("P6", "%s compacts the log of group %d up to %d, but it is pinned after %d", h.name, op.Group, op.Compact, after)
 		}
 	}
 }
 
-// heldLogChaos has the log held through any fault, with or without a budget and tight disks.
+// pinnedLogChaos pins the log during random faults, with or without a budget and low disk space.
 func heldLogChaos(cl *cluster) {
 	cl.holdLeap, cl.holdBudget = 100<<cl.pick(5), uint64(cl.pick(3))<<(10+cl.pick(6))
 	if cl.chance(0.3) {

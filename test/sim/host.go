@@ -9,34 +9,33 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// host is one data host: the shell around a core.Machine. It turns effects
-// into disk, wire and calls, slowly and in the order the real shell does, and
-// holds no rule.
+// host is a data host: the shell around a core.Machine. It turns effects into disk writes,
+// messages and calls, with delays and in the same order as the real shell. It implements no rule.
 type host struct {
 	box
 	store    storage
 	machine  *core.Machine // nil while the process is dead
 	inbox    []core.Event
-	handled  []core.Event // an earlier inbox, to be used again
-	stepping bool         // a step is set
-	stepNow  func()       // step
+	handled  []core.Event // an earlier inbox, kept for reuse
+	stepping bool         // a step is scheduled
+	stepNow  func()       // h.step, bound once
 	replicas map[id.Group]*replica
 	tickets  map[uint64]*request
-	cpu      time.Duration // longest wait for the processor
-	lookAt   time.Duration // when the checker looks at it again
-	mayFail  bool          // its disk was tampered with: groups may be faulty
+	cpu      time.Duration // longest scheduling delay before a step
+	lookAt   time.Duration // see checkAfterStep
+	mayFail  bool          // its disk was tampered with, so groups may halt
 	removed  bool          // wiped or retired: never started again
 
 	holds holds
 	dir   directory
-	seen  map[id.UUID]peer.LastSeen // what this life knows of others, kept now and then
+	seen  map[id.UUID]peer.LastSeen // in-memory state of peers; see saveLastSeen
 
-	skew     time.Duration // of the clock on its wall
-	sequence uint64        // of the statements that it carries for clients
+	skew     time.Duration // offset of its wall clock
+	sequence uint64        // numbers the statements that it forwards for clients
 
-	tickOwed bool          // ticks passed while it was frozen: one of them comes (pitfall 6)
-	pausedAt time.Duration // when it froze last
-	frozen   time.Duration // for how long in all, without the present
+	tickOwed bool          // it missed ticks while frozen; one is delivered on resume (pitfall 6)
+	pausedAt time.Duration // when it last froze
+	frozen   time.Duration // total time frozen, excluding the current pause
 }
 
 // newHost adds a data host with an empty directory.
@@ -46,7 +45,7 @@ func (cl *cluster) newHost(name string) *host {
 	return h
 }
 
-// vacant adds a data host that was not started yet.
+// newStoppedHost adds a data host without starting it.
 func (cl *cluster) vacant(name string) *host {
 	h := &host{box: cl.box(name, false), replicas: map[id.Group]*replica{}, cpu: 15 * time.Microsecond}
 	h.stepNow = h.step
@@ -68,7 +67,7 @@ func (cl *cluster) vacant(name string) *host {
 	return h
 }
 
-// start starts the process over whatever the disk holds.
+// start starts the process from the current contents of the disk.
 func (h *host) start() {
 	if h.up || h.removed || h.dir.oldCopy {
 		return
@@ -88,14 +87,14 @@ func (h *host) start() {
 	for _, s := range h.store.log.Groups() {
 		r := h.replicas[s.Group]
 		if r == nil {
-			h.cluster.fail("disk", "%s: group %d appeared from nowhere", h.name, s.Group)
+			h.cluster.fail("disk", "%s: the log contains group %d, which was never created here", h.name, s.Group)
 		}
 		r.restart(s.Checkpoint)
 		h.later(h.cluster.between(time.Millisecond, 20*time.Millisecond), func() {
 			h.post(core.Attach{Group: s.Group, Applied: r.holds, Retained: h.cluster.heldAfter(r.holds)})
 		})
 	}
-	for _, g := range h.cluster.groups { // created, and not on disk: the create was lost
+	for _, g := range h.cluster.groups { // forget replicas whose creation did not reach the disk
 		if _, there := h.replicas[g.id]; there && !h.store.holds(g.id) {
 			delete(h.replicas, g.id)
 		}
@@ -113,8 +112,7 @@ func (h *host) tick() {
 	h.post(core.Tick{})
 }
 
-// post hands an event to the machine, with whatever else comes within the next
-// microseconds.
+// post queues an event for the machine. Events within a few microseconds share one step.
 func (h *host) post(e core.Event) {
 	if !h.up {
 		return
@@ -147,8 +145,8 @@ func (h *host) step() {
 	h.cluster.looked(h)
 }
 
-// foresee notes whose feed changes in this step: what such a leader sends in it
-// may come from before the change.
+// markFeedChanges marks the replicas whose feed state changes in this step. Messages that they
+// send in the same step may predate the change.
 func (h *host) foresee(effects []core.Effect) {
 	for _, e := range effects {
 		if e, ok := e.(core.FeedChange); ok && h.replicas[e.Group] != nil {
@@ -158,7 +156,7 @@ func (h *host) foresee(effects []core.Effect) {
 	}
 }
 
-// stepMachine steps, and makes a panic of the machine a finding.
+// stepMachine steps the machine and turns a panic into a violation.
 func (h *host) stepMachine(events []core.Event) []core.Effect {
 	defer func() {
 		if p := recover(); p != nil {
@@ -168,7 +166,7 @@ func (h *host) stepMachine(events []core.Event) []core.Effect {
 	return h.machine.Step(h.cluster.now, events)
 }
 
-// act carries out one effect.
+// performEffect performs one effect of the machine.
 func (h *host) act(e core.Effect) {
 	switch e := e.(type) {
 	case core.Write:
@@ -244,11 +242,11 @@ func (h *host) leaderChanged(e core.LeaderChange) {
 	}
 }
 
-// send puts a frame on the wire, after the checker has read it.
+// send checks the messages of a frame and sends it.
 func (h *host) send(e core.Send) {
 	to := h.cluster.net.locate(&h.box, e.To)
 	if to == nil {
-		h.cluster.fail("wire", "%s sends to a directory that never was: %s", h.name, e.To)
+		h.cluster.fail("wire", "%s sends to unknown directory %s", h.name, e.To)
 	}
 	for i := range e.Messages {
 		h.said(to, &e.Messages[i])
@@ -257,9 +255,9 @@ func (h *host) send(e core.Send) {
 	h.cluster.carry(&h.box, to, e.To, e.Class, e.Messages)
 }
 
-// carry brings messages to the directory meant, which was at to. In one run of
-// eight the frame is the bytes that go over a real wire, decoded at each arrival;
-// else the messages themselves, which nobody may change.
+// sendFrame sends messages for the directory target to the box to. In one run of eight they are
+// encoded as on a real connection and decoded at each arrival. Otherwise the slice itself is
+// passed and must not be modified.
 func (cl *cluster) carry(from, to *box, meant id.UUID, class peer.Class, messages []peer.Message) {
 	if !cl.wire {
 		cl.net.send(from, to, class, func() { cl.deliver(from, to, meant, messages) })
@@ -275,7 +273,7 @@ func (cl *cluster) carry(from, to *box, meant id.UUID, class peer.Class, message
 	})
 }
 
-// deliver brings a frame to whoever has the address now.
+// deliver passes a frame to the process that now has the address.
 func (cl *cluster) deliver(from, to *box, meant id.UUID, messages []peer.Message) {
 	cl.fold(3, uint64(from.at), uint64(to.at), uint64(len(messages)))
 	if a := cl.arbAt(to); a != nil {
@@ -294,7 +292,7 @@ func (cl *cluster) deliver(from, to *box, meant id.UUID, messages []peer.Message
 	}
 }
 
-// frozenFrames bounds what the kernel keeps for a frozen process.
+// maxPausedFrames models the limit of the kernel's buffers for a frozen process.
 const frozenFrames = 4096
 
 func (cl *cluster) hostAt(b *box) *host {
@@ -317,16 +315,15 @@ func (cl *cluster) arbAt(b *box) *witness {
 
 // ---- faults ----
 
-// kill ends the process: what it had not yet handed to the kernel is lost, what
-// it had is not. Its peers see their connections reset and a redial refused.
+// kill ends the process. Only data that had not reached the kernel is lost. Its peers see their
+// connections reset and a redial refused.
 func (h *host) kill() { h.die(true) }
 
-// powerOff ends the machine: of what was not synced any part may be lost, and
-// nobody is told.
+// powerOff cuts the power. Any part of the unsynced data may be lost, and peers are not notified.
 func (h *host) powerOff() { h.die(false) }
 
-// fuse has the process or the machine die in the middle of the n-th operation on
-// its disk from now.
+// dieAfter makes the process or the machine die during the n-th disk operation from now. Zero
+// cancels that.
 func (h *host) fuse(n int) { h.store.disk.DieAfter(n) }
 
 func (h *host) die(process bool) {
@@ -337,7 +334,7 @@ func (h *host) die(process bool) {
 	h.end(process, func() { h.cluster.net.gone(&h.box, process) })
 }
 
-// end ends this life; its peers notice as gone says.
+// end ends this incarnation and calls gone to notify the peers.
 func (h *host) end(process bool, gone func()) {
 	h.cluster.fold(4, uint64(h.at))
 	h.up = false
@@ -350,7 +347,7 @@ func (h *host) end(process bool, gone func()) {
 	gone()
 }
 
-// pause freezes the process; resume lets it go on, with all that came meanwhile.
+// pause freezes the process. Events queue up until resume is called.
 func (h *host) pause() {
 	h.cluster.tracef("%s freezes", h.name)
 	if !h.paused {
@@ -362,7 +359,7 @@ func (h *host) resume() {
 	if !h.paused {
 		return
 	}
-	h.cluster.tracef("%s goes on", h.name)
+	h.cluster.tracef("%s resumes", h.name)
 	h.paused = false
 	h.frozen += h.cluster.now - h.pausedAt
 	if h.tickOwed && h.up {
@@ -375,8 +372,8 @@ func (h *host) resume() {
 	}
 }
 
-// leave stops the process as SIGTERM does: it hands over, waits a little, says
-// goodbye, closes its state machines and goes. Its log hears nothing of that.
+// shutDown stops the process as SIGTERM does: it transfers leadership, waits briefly, notifies its
+// peers, checkpoints its state machines and exits. The log does not record those checkpoints.
 func (h *host) leave() {
 	h.post(core.Stopping{})
 	h.later(200*time.Millisecond, func() {

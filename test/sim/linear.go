@@ -7,35 +7,34 @@ import (
 	"time"
 )
 
-// operation is what a client did with a register: it read it, or put a value
-// into it that nobody else ever does. A write of unknown outcome may have happened.
+// operation is a client's read or write of a register. Every written value is unique. A write with
+// an unknown outcome may have taken effect.
 type operation struct {
 	register      uint8
 	read          bool
 	who           statementID
-	value         uint64 // written
+	value         uint64 // the value written
 	start, finish time.Duration
-	done          bool   // answered
+	done          bool   // the client received an answer
 	result        uint64 // the value read, or replaced
 }
 
-// zone is what is known about when a register held one value: everything that
-// saw it, and the write itself.
+// zone bounds the time during which a register held one value. It is derived from the write and
+// from every operation that observed the value.
 type zone struct {
 	value    uint64
-	written  time.Duration // the write was asked then
-	first    time.Duration // the earliest end of anything that touched it
-	last     time.Duration // the latest start of anything that touched it
+	written  time.Duration // when the write was issued
+	first    time.Duration // the earliest end of those operations
+	last     time.Duration // the latest start of those operations
 	replaced bool
 }
 
 const forEver = time.Duration(math.MaxInt64)
 
-// checkRegisters checks that what clients saw of each register can be put in one
-// order that respects time. With values that are written once this is easy: each
-// value has a zone of time in which it must have been there, and zones must not
-// meet (Gibbons and Korach, Testing Shared Memories, 1997). Besides, a value is
-// replaced once.
+// checkRegisters checks that the history of each register is linearizable. With unique values this
+// is easy: each value has a zone of time in which the register must have held it, and zones must
+// not overlap (Gibbons and Korach, Testing Shared Memories, 1997). It also checks that a value is
+// replaced at most once.
 func (g *group) checkRegisters() {
 	for register := range uint8(registersOfGroup) {
 		zones := map[uint64]*zone{0: {}}
@@ -55,7 +54,7 @@ func (g *group) checkRegisters() {
 			}
 			z := zones[op.result]
 			if z == nil {
-				g.cluster.fail("register", "group %d, register %d: somebody saw %d, which nobody wrote there", g.id, register, op.result)
+				g.cluster.fail("register", "group %d, register %d: a client saw %d, which was never written to it", g.id, register, op.result)
 			}
 			if op.finish < z.written {
 				g.cluster.fail("register", "group %d, register %d: %d was seen at %v, before it was written at %v", g.id, register, op.result, op.finish, z.written)
@@ -72,12 +71,14 @@ func (g *group) checkRegisters() {
 	}
 }
 
-// checkZones reports two values that must have been there at the same time.
+// checkZones fails the run if the register must have held two values at the same time.
 func (g *group) checkZones(register uint8, zones map[uint64]*zone) {
-	var held, brief []*zone // surely there from first to last; there at some moment from last to first
+	// The value of a forward zone was present from first to last. That of a backward zone was
+	// present at some moment between last and first.
+	var held, brief []*zone
 	for _, z := range zones {
 		switch {
-		case z.first == forEver: // nobody saw it, and it may never have been
+		case z.first == forEver: // never observed, so the write may not have taken effect
 		case z.first < z.last:
 			held = append(held, z)
 		default:

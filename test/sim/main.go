@@ -1,14 +1,14 @@
-// Command sim runs the cluster's quorum rules through seeded simulations: one
-// thread, virtual time, the real machines of consensus and arbitrator, the real
-// log over a disk that knows process death and power loss.
+// Command sim tests the cluster's quorum rules in seeded simulations. It runs the real state
+// machines of consensus and arbitrator in one thread and in virtual time, with the real WAL on a
+// simulated disk that models process death and power loss.
 //
-// It knows no rule itself: it acts as a shell and checks what must hold. Equal
-// seeds give equal runs, so a seed is a bug report.
+// The simulator implements no rule itself: it performs effects and checks invariants. Equal seeds
+// give equal runs, so a seed is enough to reproduce a bug.
 //
 //	go run ./test/sim -from 1 -seeds 2000        a range of seeds
 //	go run ./test/sim -for 200s                  a time budget, from a random seed
-//	go run ./test/sim -seed 4711 -trace          one seed, told step by step
-//	go run ./test/sim -scenario leader-killed    one story over a range of seeds
+//	go run ./test/sim -seed 4711 -trace          one seed, with a trace
+//	go run ./test/sim -scenario leader-killed    one scenario over a range of seeds
 //	go run ./test/sim -rules                     the table of rules and their tests
 package main
 
@@ -26,7 +26,7 @@ func main() {
 	flag.DurationVar(&o.budget, "for", 0, "run from a random seed for this much CPU time in each process, after every seed that ever failed")
 	flag.StringVar(&o.only, "scenario", "", "run only this `name`, see -list")
 	flag.Uint64Var(&o.seed, "seed", 0, "run only this seed")
-	flag.BoolVar(&o.trace, "trace", false, "tell the one seed step by step")
+	flag.BoolVar(&o.trace, "trace", false, "print a trace of the run selected by -seed")
 	flag.IntVar(&o.procs, "procs", 0, "processes; default: one for each processor")
 	flag.StringVar(&o.record, "record", "docs/benchmarks/sim.md", "append range, commit and time of a range that passed to this `file`; empty: don't")
 	flag.StringVar(&o.saved, "saved", "test/sim/seeds.txt", "`file` of every seed that ever failed")
@@ -35,7 +35,7 @@ func main() {
 	rules := flag.Bool("rules", false, "print the table of rules and the tests that guard them")
 	flag.Parse()
 	if flag.NArg() > 0 {
-		fmt.Fprintln(os.Stderr, "sim: no arguments, only flags; see -help")
+		fmt.Fprintln(os.Stderr, "sim: unexpected arguments; see -help")
 		os.Exit(2)
 	}
 	switch {

@@ -9,19 +9,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// config is who votes in a group: the incoming half and, while a change is under
-// way, the outgoing one. The checker makes it from the log, not from what a
-// machine says.
+// config lists the members of a group: the incoming voters, the outgoing voters during a joint
+// change, and the learners. The checker derives it from the log, not from a machine's reports.
 type config struct {
-	at       id.Index // of the entry that made it
+	at       id.Index // index of the entry that created it
 	in, out  []id.Replica
 	learners []id.Replica
 }
 
 func (c *config) joint() bool { return len(c.out) > 0 }
 
-// change returns the configuration after the membership entry data at index i,
-// by the rules of Raft's joint consensus.
+// change returns the configuration after the membership entry e at index i, by the rules of
+// Raft's joint consensus.
 func (c *config) change(i id.Index, e *entry) (*config, error) {
 	var v2 raftpb.ConfChangeV2
 	if raftpb.EntryType(e.kind) == raftpb.EntryConfChange {
@@ -69,7 +68,7 @@ func without(list []id.Replica, r id.Replica) []id.Replica {
 	return slices.DeleteFunc(list, func(x id.Replica) bool { return x == r })
 }
 
-// quorum reports whether those for whom has holds are a majority of every half.
+// quorum reports whether the voters that satisfy has are a majority of each half.
 func (c *config) quorum(has func(id.Replica) bool) bool {
 	for _, half := range [][]id.Replica{c.in, c.out} {
 		n := 0
@@ -85,7 +84,7 @@ func (c *config) quorum(has func(id.Replica) bool) bool {
 	return true
 }
 
-// voters lists everyone with a vote.
+// voters returns the voters of both halves.
 func (c *config) voters() []id.Replica {
 	all := slices.Clone(c.in)
 	for _, r := range c.out {

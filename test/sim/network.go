@@ -8,22 +8,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// network carries frames between boxes as a cheap switch would: 0.1 to 0.4 ms
-// with spikes to 5 ms, which reorder, and 0.5 % twice. What a script or the
-// chaos adds is loss, and cuts in one direction.
+// network delivers frames between boxes like a cheap switch: with a delay of 0.1 to 0.4 ms, spikes
+// of up to 5 ms that reorder frames, and 0.5% duplicates. Scenarios and chaos add loss and one-way
+// cuts.
 //
-// It also keeps what TCP tells a process about its peers. A killed process
-// resets its connections, and a redial is refused; a machine without power, or
-// behind a cut, leaves its peers' connections half open until a time-out. A
-// frame belongs to the connection it was sent on and dies with it. On a
-// connection that outlives a cut, some of what was sent meanwhile comes late.
+// It also models what TCP reveals about a peer. A killed process resets its connections, and a
+// redial is refused. A machine that is powered off or cut off leaves its peers' connections half
+// open until a timeout. A frame is lost when the connection on which it was sent closes. If a
+// connection survives a cut, some of the frames sent during the cut arrive late.
 type network struct {
 	cluster *cluster
 	boxes   []*box
-	loss    float64       // of every frame
+	loss    float64       // probability that a frame is lost
 	slow    time.Duration // added to every frame's delay
-	paths   [][]*path     // by the places of sender and receiver
-	epochs  uint64        // connections made so far
+	paths   [][]*path     // indexed by box.index of sender and receiver
+	epochs  uint64        // number of connections made
 }
 
 // path is one direction between two boxes.
@@ -31,9 +30,9 @@ type path struct {
 	cut  bool
 	far  time.Duration // added to every frame's delay
 	held []func()
-	last func() // brings the newest frame once more
-	conn uint64 // what the sender thinks: its connection's number, or 0
-	cuts uint64 // cuts so far, to know an old time-out
+	last func() // delivers the newest frame again
+	conn uint64 // the connection's number as the sender sees it, or 0
+	cuts uint64 // number of cuts; identifies the timeout of an earlier cut
 }
 
 const (
@@ -67,8 +66,8 @@ func (n *network) delay() time.Duration {
 	return n.slow + n.cluster.between(100*time.Microsecond, 400*time.Microsecond)
 }
 
-// send carries a frame. The frame is the receiver's from now on, unless it
-// arrives twice: no receiver may change it.
+// send schedules the delivery of a frame. The frame may arrive twice, so the receiver must not
+// modify it.
 func (n *network) send(from, to *box, class peer.Class, deliver func()) {
 	p := n.path(from, to)
 	conn := p.conn
@@ -96,14 +95,14 @@ func (n *network) send(from, to *box, class peer.Class, deliver func()) {
 	}
 }
 
-// move puts a box so far away from all others that an answer takes so much longer.
+// setExtraRTT adds roundTrip to the round-trip time between b and every other box.
 func (n *network) move(b *box, roundTrip time.Duration) {
 	for _, o := range n.boxes {
 		n.path(b, o).far, n.path(o, b).far = roundTrip/2, roundTrip/2
 	}
 }
 
-// cut stops everything from one box to another, in this direction only.
+// cut blocks all frames from one box to another, in this direction only.
 func (n *network) cut(from, to *box) {
 	p := n.path(from, to)
 	if p.cut {
@@ -123,7 +122,7 @@ func (n *network) cut(from, to *box) {
 
 func (n *network) cutBoth(a, b *box) { n.cut(a, b); n.cut(b, a) }
 
-// heal undoes cut. What a living connection held comes late.
+// heal undoes cut. Held frames arrive late if their connection is still open.
 func (n *network) heal(from, to *box) {
 	p := n.path(from, to)
 	if !p.cut {
@@ -149,7 +148,7 @@ func (n *network) healAll() {
 	}
 }
 
-// drop ends what from thinks is a connection to to.
+// drop closes the connection on the side of from.
 func (n *network) drop(from, to *box) {
 	if p := n.path(from, to); p.conn != 0 {
 		p.conn = 0
@@ -158,7 +157,8 @@ func (n *network) drop(from, to *box) {
 	}
 }
 
-// gone tells the peers of b that its process (reset) or its machine is gone.
+// notifyDeath lets the peers of b notice its death: by a connection reset if reset is true and the
+// link is intact, and otherwise by a timeout.
 func (n *network) gone(b *box, reset bool) {
 	for _, o := range n.boxes {
 		if o == b {
@@ -239,8 +239,8 @@ func (n *network) dial(a, b *box) {
 	n.tell(b, a, b.told)
 }
 
-// shake is the end of a handshake: both verify the lineage of the other, and say so
-// (R42).
+// handshake has a and b verify each other's lineage, notifies a refused side, and reports whether
+// both were accepted (R42).
 func (n *network) shake(a, b *box) bool {
 	x, y := a.lineage(), b.lineage()
 	ofB, ofA := a.verifies(b, y), b.verifies(a, x)
@@ -253,8 +253,8 @@ func (n *network) shake(a, b *box) bool {
 	return ofA == nil && ofB == nil
 }
 
-// replace ends the connection of a to another process that runs over the
-// directory of b: there is one to each.
+// dropDuplicates closes the connections from a to other processes with the directory ID of b. A
+// box keeps one connection per directory.
 func (n *network) replace(a, b *box) {
 	for _, o := range n.boxes {
 		if o != b && o.uuid == b.uuid && n.path(a, o).conn != 0 {
@@ -264,7 +264,7 @@ func (n *network) replace(a, b *box) {
 	}
 }
 
-// tell brings to one box how far the log of another has come.
+// sendSequence announces the log sequence of one box to another.
 func (n *network) tell(from, to *box, sequence uint64) {
 	if sequence == 0 || from == to {
 		return
@@ -277,8 +277,8 @@ func (n *network) tell(from, to *box, sequence uint64) {
 	})
 }
 
-// locate returns where from reaches a directory: where it is connected to, else where
-// it was last.
+// locate returns the box at which from reaches directory u: the connected one if there is one,
+// otherwise the last one that has or had the directory.
 func (n *network) locate(from *box, u id.UUID) *box {
 	var last *box
 	for _, b := range n.boxes {
@@ -292,7 +292,7 @@ func (n *network) locate(from *box, u id.UUID) *box {
 	return last
 }
 
-// closed tells the peers of b that it has closed its connections.
+// notifyClose notifies the peers of b that it has closed its connections.
 func (n *network) closed(b *box) {
 	for _, o := range n.boxes {
 		if o == b {

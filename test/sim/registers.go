@@ -10,16 +10,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 )
 
-// The state machine of every group: a few registers, and the product's dedup
-// window of what was carried out lately (R46). A statement puts a new value into a register
-// and answers with the one before; whether it takes effect once shows in the
-// answers.
+// This file implements the state machine of every group: a few registers and the product's dedup
+// window of recently executed statements (R46). A statement writes a new value to a register and
+// returns the previous one, so the results reveal whether it took effect exactly once.
 
-// statementID names a statement of a gateway; zero: it has no id.
+// statementID identifies a statement of a gateway. The zero value means no ID.
 type statementID struct{ boot, seq uint64 }
 
-// command is the content of a log entry, as a vnode's is: the leader's stamp,
-// from which entry on ids count, who asks, and what is to be done.
+// command is the content of a log entry. Like a vnode's, it has the leader's HLC timestamp, the
+// first index of the dedup window, the statement ID and the operation.
 type command struct {
 	stamp     hlc.Timestamp
 	dedupFrom id.Index
@@ -46,11 +45,11 @@ func commandOf(b []byte) command {
 }
 
 const (
-	registersOfGroup = 2                // that clients work on
-	unseenRegister   = registersOfGroup // one more, for scripts: no client looks at it
+	registersOfGroup = 2                // used by clients
+	unseenRegister   = registersOfGroup // an extra register for scenarios; no client reads it
 )
 
-// outcome is the first result of a statement: the value that it replaced.
+// outcome is the result of a statement's first execution: the value that it replaced.
 type outcome struct {
 	at  dedup.Position
 	was uint64
@@ -58,19 +57,21 @@ type outcome struct {
 
 func (o outcome) Place() dedup.Position { return o.at }
 
-// firstOutcome is one record of the dedup window, as the store keeps it.
+// dedupRecord is a stored record of the dedup window.
 type firstOutcome struct {
 	who     statementID
 	stamp   hlc.Timestamp
 	outcome outcome
 }
 
-// state is what a state machine holds. It survives a death as far as it was
-// checkpointed; what came later may be there or not, entry by entry.
+// state is the content of a state machine. Everything up to the last checkpoint survives a crash.
+// Each later entry may or may not survive, independently of the others.
 type state struct {
-	newest    id.Index      // the last entry with data, or that of the copy it began as; earlier ones may be missing
-	stamp     hlc.Timestamp // the newest
-	dedupFrom id.Index      // ids in older entries count no more
+	// the last entry with data, or the index of the installed snapshot; earlier entries may be
+	// missing
+	newest    id.Index
+	stamp     hlc.Timestamp // the newest applied
+	dedupFrom id.Index      // statement IDs in older entries are ignored
 	registers [registersOfGroup + 1]register
 	known     []firstOutcome
 }
@@ -84,9 +85,8 @@ func (s *state) clone() state {
 	return c
 }
 
-// register is the values of one register by the entries that wrote them, from
-// the one at the checkpoint on: a replay may find later ones in the store, and
-// must not see them.
+// register lists the versions of one register by log index, starting with the one at the
+// checkpoint. A replay may find later versions in the store and must not see them.
 type register []written
 
 type written struct {
@@ -94,7 +94,7 @@ type written struct {
 	value uint64
 }
 
-// before is what the register held when entry i came.
+// before returns the value of the register just before entry i.
 func (v register) before(i id.Index) uint64 {
 	for n := len(v) - 1; n >= 0; n-- {
 		if v[n].index < i {
@@ -106,19 +106,19 @@ func (v register) before(i id.Index) uint64 {
 
 func (v *register) write(x written) {
 	if len(*v) == 0 {
-		*v = append(*v, written{}) // what it held at a checkpoint before the first write
+		*v = append(*v, written{}) // the value at a checkpoint before the first write
 	}
 	at := len(*v)
 	for at > 0 && (*v)[at-1].index >= x.index {
 		at--
 	}
-	if at < len(*v) && ((*v)[at].index == x.index || at == 0) { // it is there, or later ones are for good
+	if at < len(*v) && ((*v)[at].index == x.index || at == 0) { // already present, or superseded by a checkpointed version
 		return
 	}
 	*v = slices.Insert(*v, at, x)
 }
 
-// from is what must be kept for those who ask what it held after entry i.
+// from returns the versions that are needed to read the register after entry i.
 func (v register) from(i id.Index) register {
 	for n := len(v) - 1; n > 0; n-- {
 		if v[n].index <= i {
@@ -128,18 +128,18 @@ func (v register) from(i id.Index) register {
 	return v
 }
 
-// last is what the register holds.
+// last returns the current value.
 func (v register) last() uint64 { return v.before(1 << 62) }
 
-// effect is what one entry did to the state.
+// effect is the change that one entry made to the state.
 type effect struct {
 	index id.Index
 	command
 	record *firstOutcome
 }
 
-// run carries out one entry and returns its result. What it does is the same
-// whatever later effects the state already holds, and on every replica.
+// run executes one entry and returns its result. It behaves the same on every replica, even if the
+// state already contains the effects of later entries.
 func (r *replica) run(x core.Entry) outcome {
 	st := commandOf(x.Data)
 	place := dedup.Position(x.Index) << dedup.PlaceBits
@@ -158,9 +158,9 @@ func (r *replica) run(x core.Entry) outcome {
 			e.record = &firstOutcome{st.who, st.stamp, out}
 		}
 	} else {
-		e.who = statementID{} // it has no effect
+		e.who = statementID{} // a duplicate has no effect
 	}
-	if x.Index > r.durable { // what it replaced is not kept for longer
+	if x.Index > r.durable { // the values that earlier entries replaced are not kept
 		r.group.checkOutcome(r, x.Index, out)
 	}
 	r.do(&e)
@@ -169,7 +169,7 @@ func (r *replica) run(x core.Entry) outcome {
 	return out
 }
 
-// do brings one effect into the state.
+// applyEffect applies one effect to the state.
 func (r *replica) do(e *effect) {
 	s := &r.state
 	s.newest, s.stamp, s.dedupFrom = max(s.newest, e.index), max(s.stamp, e.stamp), max(s.dedupFrom, e.dedupFrom)
@@ -182,14 +182,14 @@ func (r *replica) do(e *effect) {
 	}
 }
 
-// settled reports whether the state is what the log makes of it: nothing is missing
-// before the newest entry, and nothing is being carried out a second time.
+// replayComplete reports whether the state matches a prefix of the log: no entry before the newest
+// is missing, and no replay is in progress.
 func (r *replica) settled() bool {
 	return r.replayed >= r.holds || r.whole && r.replayed == 0
 }
 
-// checkpoint makes the state durable. It reaches the last entry with data, or in a
-// replay the last one that was carried out again.
+// checkpoint makes the state durable up to the last entry with data or, during a replay, up to the
+// last replayed entry.
 func (r *replica) checkpoint() {
 	for _, gone := range r.dedup.Evict(r.forgettable, 1<<20) {
 		r.state.known = slices.DeleteFunc(r.state.known, func(k firstOutcome) bool { return k.outcome.at.Index() == gone })
@@ -205,8 +205,8 @@ func (r *replica) checkpoint() {
 	r.overtake(r.durable)
 }
 
-// reopen is what a restart finds: the checkpoint, and what else had reached the
-// disk by itself.
+// reopen loads the state as a restart finds it: the checkpoint, and any later effects that
+// happened to reach the disk.
 func (r *replica) reopen() {
 	r.load()
 	all := r.host.cluster.chance(0.5)
@@ -219,13 +219,13 @@ func (r *replica) reopen() {
 	r.opened()
 }
 
-// opened notes what a state holds before anything is applied to it.
+// opened records the extent of the state before any entry is applied to it.
 func (r *replica) opened() {
 	r.holds, r.replayed, r.forgettable = r.state.newest, 0, 0
 	r.whole = r.durable == r.holds
 }
 
-// load makes the durable state the one in memory.
+// load replaces the in-memory state with the durable state.
 func (r *replica) load() {
 	r.state = r.durableState.clone()
 	r.dedup = dedup.New[statementID, outcome]()
@@ -235,7 +235,7 @@ func (r *replica) load() {
 	}
 }
 
-// stamped makes the statement of an entry on the host that leads.
+// encodeCommand returns the data of a new entry, with the leader's HLC timestamp.
 func (r *replica) stamped(who statementID, register uint8, value uint64) []byte {
 	h := r.host
 	st := command{who: who, register: register, value: value}
@@ -244,8 +244,7 @@ func (r *replica) stamped(who statementID, register uint8, value uint64) []byte 
 	return st.append(make([]byte, 0, max(h.cluster.load.bytes, commandBytes)))[:max(h.cluster.load.bytes, commandBytes)]
 }
 
-// wall is what the clock on the wall of this host shows, in nanoseconds. Nothing
-// may depend on it but the stamps.
+// wallClock returns the host's wall clock in nanoseconds. Only HLC timestamps may depend on it.
 func (h *host) wall() int64 {
 	return 1_800_000_000_000_000_000 + int64(h.cluster.now+h.skew)
 }

@@ -9,42 +9,42 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 )
 
-// replica is the state machine of one group on one host, with its apply worker.
-// Like a store it may keep more over a death than its last checkpoint, never
-// less; what it is given again must be the same.
+// replica is the state machine of one group on one host, with its apply worker. Like the real
+// store, it keeps at least its last checkpoint across a crash, and possibly more. Replayed entries
+// must be identical to the original ones.
 type replica struct {
 	group   *group
 	host    *host
 	id      id.Replica
 	applied id.Index      // everything up to here is in the state
-	durable id.Index      // of the last checkpoint
-	leads   bool          // it was told so
+	durable id.Index      // index of the last checkpoint
+	leads   bool          // as last reported by the machine
 	queue   []core.Effect // Apply, Capture and Install, in order
 	busy    bool
-	handed  id.Index // Index of the last Apply that came
-	first   bool     // no Apply came yet in this life
-	done    id.Index // of the last Apply or Install that is finished; zero: none in this life
+	handed  id.Index // index of the last queued Apply or Install
+	first   bool     // nothing was dispatched in this incarnation
+	done    id.Index // the last finished Apply or Install; zero if none in this incarnation
 	saved   id.Index // nothing up to here needs another checkpoint
-	reached id.Index // the highest handed of earlier lives
+	reached id.Index // the highest dispatched of earlier incarnations
 	pending map[id.Index]*request
 	answers map[id.Replica]answer
-	shutIn  id.Term // the term in which its feed is shut since an earlier step
+	shutIn  id.Term // the term in which the arbitrator has been idle since an earlier step
 
-	wasShutIn id.Term // shutIn before this step
+	wasShutIn id.Term // idleTerm before this step
 
 	state        state
-	holds        id.Index // the last entry that was in it when it was opened
-	whole        bool     // none before that was missing
-	replayed     id.Index // the last entry with data that was carried out since; zero: none
+	holds        id.Index // the last entry in the state when it was opened
+	whole        bool     // no entry before openedAt was missing
+	replayed     id.Index // the last entry with data executed since it was opened, or zero
 	dedup        *dedup.Window[statementID, outcome]
-	forgettable  id.Index // from which entry on numbers counted at the last checkpoint of this life
+	forgettable  id.Index // state.dedupFrom at the last checkpoint of this incarnation
 	clock        hlc.Clock
 	durableState state
 	recent       []effect              // since the checkpoint
-	copies       map[id.Index]finished // of other replicas, durable; one at most
-	overtaken    id.Index              // no copy up to here is of use
-	fetching     *fetch                // the last one
-	read         map[id.UUID]*captured // by other hosts
+	copies       map[id.Index]finished // received and durable; at most one
+	overtaken    id.Index              // snapshots up to this index are obsolete
+	fetching     *fetch                // the most recent transfer
+	read         map[id.UUID]*captured // by the host that reads them
 	readings     []reading
 }
 
@@ -57,7 +57,7 @@ func (h *host) newReplica(g *group, r id.Replica) *replica {
 	return x
 }
 
-// restart is what the state machine does after a death.
+// restart reopens the state machine after a crash.
 func (r *replica) restart(checkpoint id.Index) {
 	r.choose(checkpoint)
 	if log := r.host.store.written[r.group.id]; log != nil && r.durable > log.last().Index {
@@ -86,7 +86,7 @@ func (g *group) checkpointLater(r *replica) {
 	})
 }
 
-// take queues what the apply worker is to do.
+// enqueue queues an effect for the apply worker.
 func (r *replica) take(e core.Effect) {
 	switch e := e.(type) {
 	case core.Apply:
@@ -106,7 +106,7 @@ func (r *replica) work() {
 	h := r.host
 	took := h.cluster.between(10*time.Microsecond, 150*time.Microsecond)
 	if _, install := r.queue[0].(core.Install); install && h.cluster.chance(0.5) {
-		took += h.cluster.between(0, time.Second) // a store is closed, another one opened
+		took += h.cluster.between(0, time.Second) // the time to close one store and open another
 	}
 	h.later(took, func() {
 		if h.paused {
@@ -132,14 +132,14 @@ func (r *replica) work() {
 	})
 }
 
-// finished tells the machine.
+// reportApplied reports to the machine that entries up to i are applied.
 func (r *replica) finished(i id.Index) {
 	r.done = i
 	r.retain(max(i, r.holds))
 	r.host.post(core.Applied{Group: r.group.id, Index: i})
 }
 
-// apply carries committed entries out, and answers whoever waits for them.
+// apply executes committed entries and answers the requests that wait for them.
 func (r *replica) apply(e core.Apply) {
 	before := r.applied
 	r.applied = max(r.applied, e.Index)

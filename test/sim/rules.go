@@ -14,7 +14,7 @@ import (
 // rulesFile states the rules and names the test of each.
 const rulesFile = "docs/quorum.md"
 
-// allRules lists the rules that must be there: R1 to R48, R10b and R11b.
+// allRules lists the required rules: R1 to R48, R10b and R11b.
 func allRules() []string {
 	var list []string
 	for n := uint64(1); n <= 48; n++ {
@@ -26,8 +26,8 @@ func allRules() []string {
 	return list
 }
 
-// printRules prints the table of rules and their tests. It is an error if a rule
-// has no words or no test, or if a test that is named does not exist.
+// printRules prints the table of rules and their tests. It returns an error if a rule is not
+// stated, has no test, or names a test that does not exist.
 func printRules(out io.Writer, file string) error {
 	root := filepath.Dir(filepath.Dir(file))
 	words, guards, err := readRules(file)
@@ -66,8 +66,7 @@ var (
 	row       = regexp.MustCompile(`^\| (R\d+b?) \| (.*) \|$`)
 )
 
-// readRules finds which rules the file states, and the test that it names for
-// each.
+// readRules returns the rules that the file states and the tests that it names for each.
 func readRules(file string) (words map[string]bool, guards map[string]string, err error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -90,7 +89,7 @@ func readRules(file string) (words map[string]bool, guards map[string]string, er
 	return words, guards, nil
 }
 
-// checkGuard reports whether the test that a rule names exists.
+// checkGuard returns an error unless the test that a rule names exists.
 func checkGuard(root, guard string) error {
 	kind, rest, _ := strings.Cut(guard, " ")
 	name, planted := strings.CutPrefix(guard, "planted/")
@@ -108,7 +107,7 @@ func checkGuard(root, guard string) error {
 		dir, test, _ := strings.Cut(rest, " ")
 		return checkTest(filepath.Join(root, dir), test)
 	}
-	return fmt.Errorf("%q is no test", guard)
+	return fmt.Errorf("%q does not name a test", guard)
 }
 
 func checkTest(dir, test string) error {

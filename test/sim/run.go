@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// allScenarios is everything that a seed may be: chaos and stories.
+// allScenarios returns the chaos scenarios and the scripted ones.
 func allScenarios() []scenario { return append(storms(), scenarios()...) }
 
 func storms() []scenario {
@@ -27,8 +27,8 @@ func storms() []scenario {
 	}
 }
 
-// plan says what a seed runs: of ten seeds five are chaos on a pair, one with
-// changes of membership, one on four hosts, and three are stories in turn.
+// plan returns the scenario for a seed. Of ten seeds, five run chaos on a pair, one chaos with
+// membership changes, one chaos on four hosts, and three the scripted scenarios in turn.
 func plan(seed uint64) scenario {
 	s := storms()
 	switch n := seed % 10; n {
@@ -50,10 +50,10 @@ func find(name string) (scenario, error) {
 			return s, nil
 		}
 	}
-	return scenario{}, fmt.Errorf("no scenario is called %q, see -list", name)
+	return scenario{}, fmt.Errorf("unknown scenario %q; see -list", name)
 }
 
-// result is what became of one seed.
+// result is the outcome of one seed.
 type result struct {
 	seed   uint64
 	name   string
@@ -61,9 +61,9 @@ type result struct {
 	bad    *violation
 	acks   int
 	reads  int
-	copied int           // states, from host to host
-	gap    time.Duration // longest that a bound was put on
-	took   time.Duration // virtual
+	copied int           // number installed
+	gap    time.Duration // the longest gap that wantGap checked
+	took   time.Duration // virtual time
 }
 
 // runSeed runs one seed of a scenario.
@@ -106,7 +106,7 @@ func pick(o options, seed uint64) (scenario, error) {
 	return plan(seed), nil
 }
 
-// runOne runs and, if asked, tells one seed.
+// runOne runs one seed, with a trace if requested.
 func runOne(o options) (err error) {
 	s, err := pick(o, o.seed)
 	if err != nil {
@@ -128,17 +128,17 @@ func runOne(o options) (err error) {
 	return nil
 }
 
-// heapBytes is what a process may use before it collects garbage. A seed leaves
-// tens of megabytes behind, and a few of those alive while it runs: collecting
-// whenever the heap has doubled, as is usual, marks them over and over.
+// heapBytes is the memory limit at which garbage is collected. A seed allocates tens of megabytes,
+// of which a few are live. The default policy, to collect whenever the heap has doubled, would
+// mark those again and again.
 const heapBytes = 128 << 20
 
-// cpuTime is what this process has used. A budget counts that, so a busy machine runs as many
-// seeds as an idle one.
+// cpuTime returns the CPU time that this process has used. The budget is in CPU time, so that a
+// busy machine runs as many seeds as an idle one.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		panic(err) // it fails for wrong arguments only
+		panic(err) // Getrusage fails only for invalid arguments
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
@@ -171,7 +171,7 @@ func runRange(o options) error {
 		}
 	}
 	took := time.Since(start)
-	fmt.Printf("seeds %d to %d: %d failed; %d acknowledged, %d read, %d states copied, longest bounded gap %v; %.1f s, %.1f seeds/s\n",
+	fmt.Printf("seeds %d to %d: %d failed; %d acknowledged, %d read, %d snapshots installed, longest bounded gap %v; %.1f s, %.1f seeds/s\n",
 		o.from, o.from+n-1, failed, acks, reads, copied, gap.Round(ms), took.Seconds(), float64(n)/took.Seconds())
 	if failed > 0 {
 		return fmt.Errorf("%d of %d seeds failed", failed, n)
@@ -179,8 +179,8 @@ func runRange(o options) error {
 	return nil
 }
 
-// runProcesses splits the range over processes, after the saved seeds and the
-// table of rules.
+// runProcesses checks the table of rules, runs the saved seeds, and then divides the range among
+// child processes.
 func runProcesses(o options) error {
 	if err := printRules(os.Stdout, rulesFile); err != nil {
 		return err
@@ -228,7 +228,7 @@ func runProcesses(o options) error {
 	return err
 }
 
-// runSaved runs every seed that ever failed: lines of scenario and seed.
+// runSaved runs every seed that ever failed. Each line of the file has a scenario and a seed.
 func runSaved(name string) error {
 	f, err := os.Open(name)
 	if os.IsNotExist(err) {

@@ -8,24 +8,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// scenario is one story told on purpose, for any seed. Bounds are those of the
-// prototype's results (QUORUM section 3) with the intervals of the product: a
-// silent replica opens the feed after 250 ms, a stalled one after 500 ms.
+// scenario is a named test that must pass for any seed. The bounds come from the prototype's
+// results (QUORUM section 3), adjusted to the product's intervals: the leader engages the
+// arbitrator after 250 ms for a silent replica and after 500 ms for a stalled one.
 type scenario struct {
 	name string
 	run  func(*cluster)
 }
 
-// The bounds of more than one scenario.
+// Limits on the time without an acknowledgement, shared by several scenarios.
 const (
-	noise       = 100 * ms  // nothing happened: an interval of the load, a spike of the disk
-	refusedGap  = 300 * ms  // the dead leader's peer knows at once
-	silentGap   = 400 * ms  // D_open and the way to the witness
-	stallGap    = 650 * ms  // D_stall and the way to the witness
-	electionGap = 1100 * ms // the election time-out
+	noise       = 100 * ms  // no outage: one load interval and a disk latency spike
+	refusedGap  = 300 * ms  // the peer of a killed process notices at once
+	silentGap   = 400 * ms  // D_open plus the round trip to the witness
+	stallGap    = 650 * ms  // D_stall plus the round trip to the witness
+	electionGap = 1100 * ms // the election timeout
 )
 
-// pair is a cell of two data hosts, an arbitrator and one group.
+// pair wraps run in a setup of two data hosts, an arbitrator and one group.
 func pair(run func(*cluster)) func(*cluster) {
 	return func(cl *cluster) {
 		cl.cell(2, 1)
@@ -33,7 +33,7 @@ func pair(run func(*cluster)) func(*cluster) {
 	}
 }
 
-// scenarios lists every story, by the part of the rules that it is about.
+// scenarios returns all scripted scenarios, grouped by topic.
 func scenarios() []scenario {
 	return slices.Concat(deaths(), cuts(), disks(), stale(), copies(), repeats(), fetches(), members(), recoveries(), four(), timings(), far(), maintenance())
 }
@@ -99,7 +99,7 @@ func deaths() []scenario {
 			cl.wantGap(noise)
 			cl.wantChanges(0)
 		})},
-		{"leader-dies-without-witness", pair(func(cl *cluster) { // the last two of three: one of them comes back
+		{"leader-dies-without-witness", pair(func(cl *cluster) { // two of three members die, then the witness returns
 			l, a := cl.lead(), cl.arb()
 			cl.stop(a)
 			cl.run(cl.between(0, 3*sec))
@@ -171,7 +171,7 @@ func deaths() []scenario {
 	}
 }
 
-// transfer asks for a planned change of leader (R33).
+// transfer requests a planned leader transfer (R33).
 func (cl *cluster) transfer() {
 	f := cl.follow()
 	cl.lead().post(core.Transfer{Group: 1, To: f.replicas[1].id})
@@ -256,20 +256,20 @@ func cuts() []scenario {
 			cl.wantChanges(0)
 		})},
 		{"late-frame", pair(lateFrame)},
-		{"quiet", func(cl *cluster) { // R19, R34: what a healthy cell costs its witness
+		{"quiet", func(cl *cluster) { // R19, R34: a healthy cluster sends its witness few messages
 			cl.cell(2, 4)
 			cl.run(6 * sec)
 			before := cl.arb().received
 			cl.run(20 * sec)
-			if n := cl.arb().received - before; n > (4+2)*5 { // and each host may ping
+			if n := cl.arb().received - before; n > (4+2)*5 { // 4 groups, and each of the 2 hosts may ping
 				cl.fail("R19", "4 groups in sync sent their witness %d messages in 20 s", n)
 			}
 		}},
 	}
 }
 
-// lateFrame has what the leader said in an old term arrive once more when it
-// leads in a new one and knows nothing yet of what the follower holds.
+// lateFrame redelivers a frame of an old term when the same host leads a new term and does not
+// yet know the follower's log position.
 func lateFrame(cl *cluster) {
 	l, f, a := cl.lead(), cl.follow(), cl.arb()
 	for _, o := range cl.net.boxes {
@@ -286,8 +286,8 @@ func lateFrame(cl *cluster) {
 	late()
 	cl.wantService(2 * sec)
 	cl.wantShut(8 * sec)
-	if cl.copiesOffered > offered { // it holds everything
-		cl.fail("R13", "an answer to an old term makes the leader offer a copy")
+	if cl.copiesOffered > offered { // the follower has all entries
+		cl.fail("R13", "an answer from an old term made the leader offer a snapshot")
 	}
 }
 
@@ -318,13 +318,13 @@ func disks() []scenario {
 			cl.wantGap(stallGap)
 			cl.wantService(sec)
 		})},
-		{"candidate-forgets", pair(func(cl *cluster) { // that it was elected: the others' votes sufficed, its own was on its way to the disk
+		{"candidate-forgets", pair(func(cl *cluster) { // it wins with the others' votes before its own is durable
 			l, f, g := cl.lead(), cl.follow(), cl.groups[0]
 			was := g.newest
 			l.powerOff()
 			f.hang(time.Hour)
 			cl.run(cl.between(0, 300*ms))
-			l.start() // and votes
+			l.start() // it votes for f
 			cl.closely(2*sec, func() bool { return g.newest > was })
 			cl.run(cl.between(0, 20*ms))
 			f.powerOff()
@@ -347,7 +347,7 @@ func disks() []scenario {
 			f.store.disk.SetCapacity(0)
 			cl.wantShut(10 * sec)
 		})},
-		{"leader-disk-full", pair(func(cl *cluster) { // it hands over
+		{"leader-disk-full", pair(func(cl *cluster) { // it transfers leadership
 			l := cl.lead()
 			cl.load.bytes = 512
 			l.store.disk.SetCapacity(l.store.disk.Used())
@@ -371,7 +371,7 @@ func disks() []scenario {
 			f := cl.follow()
 			f.powerOff()
 			cl.run(sec)
-			f.store.slow = 4 * ms // W acknowledges each write before it does
+			f.store.slow = 4 * ms // the witness acknowledges each write before f does
 			f.start()
 			cl.wantShut(6 * sec)
 		})},
@@ -428,7 +428,7 @@ func disks() []scenario {
 
 func stale() []scenario {
 	return []scenario{
-		{"stale-follower-alone", pair(func(cl *cluster) { // (c): refused, for ever
+		{"stale-follower-alone", pair(func(cl *cluster) { // (c): the follower never wins a vote
 			l, f := cl.lead(), cl.follow()
 			f.powerOff()
 			cl.run(2 * sec)
@@ -465,7 +465,7 @@ func stale() []scenario {
 			f.start()
 			cl.wantShut(8 * sec)
 		})},
-		{"alone-with-kills", pair(func(cl *cluster) { // process death: the kernel holds what the disk does not
+		{"alone-with-kills", pair(func(cl *cluster) { // after a kill, the kernel still has unsynced data
 			l, f := cl.lead(), cl.follow()
 			f.powerOff()
 			cl.run(cl.between(100*ms, sec))
@@ -480,7 +480,7 @@ func stale() []scenario {
 				cl.wantService(2500 * ms)
 			}
 		})},
-		{"witness-votes-once", pair(func(cl *cluster) { // its memory survives every death
+		{"witness-votes-once", pair(func(cl *cluster) { // its vote survives every crash
 			for range 6 {
 				cl.hosts[cl.pick(2)].powerOff()
 				cl.run(cl.between(300*ms, 1200*ms))
@@ -535,7 +535,7 @@ func stale() []scenario {
 			cl.run(3 * sec)
 			cl.wantGap(electionGap)
 		})},
-		{"feed-lost", pair(func(cl *cluster) { // hole 2: nothing waits for one message for ever
+		{"feed-lost", pair(func(cl *cluster) { // hole 2: no single lost message blocks progress
 			l, f, a := cl.lead(), cl.follow(), cl.arb()
 			cl.net.cutBoth(&l.box, &a.box)
 			f.powerOff()
@@ -551,14 +551,14 @@ func stale() []scenario {
 	}
 }
 
-// rewipe kills the arbitrator and starts it with an empty directory.
+// wipeAndRestartWitness kills the arbitrator and starts it with an empty directory.
 func (cl *cluster) rewipe() {
 	cl.arb().kill()
 	cl.arb().wipe()
 	cl.arb().start()
 }
 
-// witnessSeat is the replica id of the group's witness.
+// witnessID returns the replica ID of the group's witness.
 func (g *group) witnessSeat() id.Replica {
 	for _, r := range g.current().in {
 		if g.seats[r].witness {

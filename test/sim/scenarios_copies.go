@@ -6,12 +6,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// told is how old a copy must be for others to know that the directory has gone
-// further: the rhythm in which they are told, and a little for the way.
+// announceDelay is the age at which peers can recognize a backup as stale: the announcement
+// interval plus a margin for delivery.
 const told = keepSeenEvery + 300*ms
 
-// copies are the stories of directories that were put back from a copy, or were
-// started twice (R30, R42).
+// staleDirScenarios covers directories that were restored from a backup or started twice (R30,
+// R42).
 func copies() []scenario {
 	return []scenario{
 		{"old-copy", pair(oldCopy)},
@@ -26,15 +26,14 @@ func copies() []scenario {
 	}
 }
 
-// wantRefused is R42: somebody recognises the directory of h as an old copy, and
-// it stops.
+// wantRefused checks R42: within d, a peer refuses the directory of h as stale and h stops.
 func (cl *cluster) wantRefused(h *host, d time.Duration) {
 	if !cl.until(d, func() bool { return h.dir.oldCopy }) {
-		cl.fail("R42", "an old copy of %s is not refused within %v", h.name, d)
+		cl.fail("R42", "the stale directory of %s is not refused within %v", h.name, d)
 	}
 }
 
-// wantTainted is R30: the arbitrator knows that its directory is an old copy.
+// wantTainted checks R30: within d, the arbitrator learns that its directory is stale.
 func (cl *cluster) wantTainted(a *witness, d time.Duration) {
 	ok := cl.until(d, func() bool {
 		for _, r := range a.durable {
@@ -45,11 +44,11 @@ func (cl *cluster) wantTainted(a *witness, d time.Duration) {
 		return len(a.durable) > 0
 	})
 	if !ok {
-		cl.fail("R30", "an old copy of %s is not refused within %v", a.name, d)
+		cl.fail("R30", "the stale directory of %s is not refused within %v", a.name, d)
 	}
 }
 
-// stop ends a process one way or another.
+// crash kills m or powers it off, at random.
 func (cl *cluster) stop(m mortal) {
 	if cl.chance(0.5) {
 		m.kill()
@@ -58,15 +57,15 @@ func (cl *cluster) stop(m mortal) {
 	}
 }
 
-// oldCopy leaves only the arbitrator to know, which may have been started again
-// meanwhile.
+// staleDir restores a follower while only the arbitrator can detect that. The arbitrator may have
+// restarted since the backup.
 func oldCopy(cl *cluster) {
 	l, f := cl.lead(), cl.follow()
 	b := f.backup()
 	if cl.chance(0.5) {
 		cl.run(cl.between(told, 12*sec))
 	} else {
-		cl.run(cl.between(told+keepSeenEvery, 16*sec)) // told, and written down
+		cl.run(cl.between(told+keepSeenEvery, 16*sec)) // announced and saved
 		cl.stop(cl.arb())
 		cl.run(cl.between(10*ms, 400*ms))
 		cl.arb().start()
@@ -83,15 +82,15 @@ func oldCopy(cl *cluster) {
 	cl.wantService(3 * sec)
 }
 
-// oldCopyBesideLeader is the usual case: the other host serves on, and the copy
-// is replaced by a new member.
+// staleDirBesideLeader is the usual case: the other host keeps serving, and a new member replaces
+// the stale one.
 func oldCopyBesideLeader(cl *cluster) {
 	g, f := cl.groups[0], cl.follow()
 	b, old := f.backup(), f.replicas[1].id
 	cl.run(cl.between(told, 12*sec))
 	cl.fault()
 	cl.stop(f)
-	cl.run(cl.between(400*ms, sec)) // nobody takes it for responsive any more
+	cl.run(cl.between(400*ms, sec)) // until it no longer counts as responsive
 	f.restore(b)
 	f.start()
 	cl.wantRefused(f, 2*sec)
@@ -100,12 +99,12 @@ func oldCopyBesideLeader(cl *cluster) {
 	cl.restoreAsNew(g, old)
 }
 
-// restoreAsNew is what the operator does about a refused directory.
+// replaceStaleHost replaces a refused directory with a new host, as an operator would.
 func (cl *cluster) restoreAsNew(g *group, old id.Replica) {
 	t := g.replaceData(old, cl.newHost("C"))
 	if !cl.until(10*sec, t.done) {
 		cl.dump()
-		cl.fail("I9", "the old copy is not replaced within 10 s")
+		cl.fail("I9", "the stale host is not replaced within 10 s")
 	}
 	cl.wantShut(8 * sec)
 	cl.fault()
@@ -114,16 +113,16 @@ func (cl *cluster) restoreAsNew(g *group, old id.Replica) {
 	cl.wantGap(electionGap)
 }
 
-// youngCopyBesideLeader is the other side of the bound: what nobody was told yet
-// may pass. The leader knows what it was acknowledged, so nothing is lost, and
-// the replica stops by itself or takes part again once there is a new leader.
+// recentBackupBesideLeader restores a backup younger than announceDelay, which may go undetected.
+// The leader knows which entries the replica acknowledged, so nothing is lost. The replica either
+// stops by itself or rejoins under a new leader.
 func youngCopyBesideLeader(cl *cluster) {
 	g, f := cl.groups[0], cl.follow()
 	b, old := f.backup(), f.replicas[1].id
 	cl.run(cl.between(20*ms, told))
 	cl.fault()
 	cl.stop(f)
-	cl.run(cl.between(400*ms, sec)) // nobody takes it for responsive any more
+	cl.run(cl.between(400*ms, sec)) // until it no longer counts as responsive
 	f.restore(b)
 	f.start()
 	cl.run(3 * sec)
@@ -131,9 +130,9 @@ func youngCopyBesideLeader(cl *cluster) {
 	cl.restoreAsNew(g, old)
 }
 
-// oldCopyOfThree has no arbitrator that would know the positions of the log. A
-// and B go on while C lags; then B comes back as it was, without A. Only what C
-// has heard of B's log keeps them from forgetting what A and B acknowledged.
+// staleDirOfThree has no arbitrator that would know the log positions. A and B make progress while
+// C lags. Then B is restored from a backup and starts without A. Only C's record of B's log
+// sequence keeps B and C from losing the entries that A and B acknowledged.
 func oldCopyOfThree(cl *cluster) {
 	cl.cell(3, 1)
 	a := cl.lead()
@@ -152,7 +151,7 @@ func oldCopyOfThree(cl *cluster) {
 	cl.run(cl.between(100*ms, 400*ms))
 	copied := b.backup()
 	if cl.chance(0.5) {
-		cl.run(cl.between(told, 8*sec)) // it starts once more, so the copy is of an earlier start
+		cl.run(cl.between(told, 8*sec)) // B restarts, so the backup is from an earlier start
 		cl.stop(b)
 		cl.run(cl.between(10*ms, 100*ms))
 		b.start()
@@ -169,7 +168,7 @@ func oldCopyOfThree(cl *cluster) {
 	}
 	cl.load.on = false
 	cl.run(told + cl.between(0, 4*sec))
-	if cl.chance(0.5) { // what C was told is on its disk
+	if cl.chance(0.5) { // C saves B's sequence and restarts
 		cl.run(keepSeenEvery)
 		cl.stop(c)
 		cl.run(cl.between(10*ms, 100*ms))
@@ -190,7 +189,7 @@ func oldCopyOfThree(cl *cluster) {
 	cl.wantService(3 * sec)
 }
 
-// copyStartedToo starts a copy of a running host beside it.
+// cloneOfRunningHost starts a clone of a host that is still running.
 func copyStartedToo(cl *cluster) {
 	h := cl.hosts[cl.pick(2)]
 	b := h.backup()
@@ -200,14 +199,14 @@ func copyStartedToo(cl *cluster) {
 	cl.wantRefused(t, 2*sec)
 	cl.run(4 * sec)
 	if h.dir.oldCopy {
-		cl.fail("R42", "%s is refused because a copy of it was started", h.name)
+		cl.fail("R42", "%s is refused because a clone of it was started", h.name)
 	}
 	cl.wantGap(noise)
 	cl.wantChanges(0)
 }
 
-// copiedWhileStopped starts a directory and its faithful copy: none is older, so
-// the second to come is refused, or each by somebody.
+// cloneOfStoppedHost starts a directory and an exact clone. Neither is older, so either the second
+// to connect is refused, or each is refused by a different peer.
 func copiedWhileStopped(cl *cluster) {
 	h := cl.hosts[cl.pick(2)]
 	cl.stop(h)
@@ -224,14 +223,14 @@ func copiedWhileStopped(cl *cluster) {
 	cl.wantService(3 * sec)
 }
 
-// witnessOldCopyInSync is noticed by the leader, which hears the generation with
-// every answer. Service goes on, and the arbitrator is emptied and enrolled anew.
+// staleWitnessInSync checks that the leader detects a stale arbitrator from the generation in its
+// answers. Service continues, and the arbitrator is wiped and enrolled again.
 func witnessOldCopyInSync(cl *cluster) {
 	g, a := cl.groups[0], cl.arb()
 	b, was := a.backup(), a.written
 	cl.run(cl.between(told, 12*sec))
 	if a.written == was {
-		return // nothing was written: the copy is as good as the original
+		return // nothing was written, so the backup is not stale
 	}
 	cl.fault()
 	cl.stop(a)
@@ -252,8 +251,8 @@ func witnessOldCopyInSync(cl *cluster) {
 	cl.wantGap(electionGap)
 }
 
-// witnessOldCopyAsync: the arbitrator alone holds the majority's other half. The
-// leader, which heard it say so, must not be given away.
+// staleWitnessAsync restores the arbitrator while it is the only other member of the leader's
+// majority. The leader has seen its acknowledgements, so it must detect the rollback.
 func witnessOldCopyAsync(cl *cluster) {
 	f, a := cl.follow(), cl.arb()
 	cl.stop(f)
@@ -271,8 +270,8 @@ func witnessOldCopyAsync(cl *cluster) {
 	cl.wantService(3 * sec)
 }
 
-// witnessOldCopyWithoutLeader: the leader that heard the newest generation is
-// gone, the follower was told of one that is new enough.
+// staleWitnessWithoutLeader restores the arbitrator after the leader, which saw its newest
+// generation, has died. The generation announced to the follower is recent enough.
 func witnessOldCopyWithoutLeader(cl *cluster) {
 	l, a := cl.lead(), cl.arb()
 	b := a.backup()

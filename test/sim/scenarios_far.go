@@ -2,14 +2,14 @@ package main
 
 import "time"
 
-// far are stories with an arbitrator up to a second away, while the data hosts are near
-// each other (R47). Whatever needs its word takes as much longer; nothing else does.
+// distantWitnessScenarios puts the arbitrator at a round-trip time of up to a second, while the
+// data hosts are close to each other (R47). Only steps that need its answer may take longer.
 func far() []scenario {
 	away := func(run func(cl *cluster, way time.Duration)) func(*cluster) {
 		return func(cl *cluster) {
 			cl.away = cl.between(50*ms, sec)
 			cl.cell(2, 1)
-			cl.run(20 * sec) // until both hosts know
+			cl.run(20 * sec) // until both hosts have measured the round trip
 			run(cl, cl.away)
 		}
 	}
@@ -47,7 +47,7 @@ func far() []scenario {
 		})},
 		{"far-witness-follower-power", away(func(cl *cluster, way time.Duration) {
 			f := cl.follow()
-			cl.load.on = cl.chance(0.5) // an idle leader stays, too
+			cl.load.on = cl.chance(0.5) // an idle leader must also stay the leader
 			cl.fault()
 			f.powerOff()
 			cl.run(10 * sec)
@@ -77,7 +77,7 @@ func far() []scenario {
 			cl.wantGap(stallGap + 4*way)
 			cl.wantService(sec)
 		})},
-		{"far-witness-moves", func(cl *cluster) { // while it is needed
+		{"far-witness-moves", func(cl *cluster) { // the latency rises while the arbitrator is engaged
 			cl.cell(2, 1)
 			cl.follow().powerOff()
 			cl.run(sec)

@@ -2,7 +2,7 @@ package main
 
 import "github.com/tarbitrator/tarbitrator/consensus/core"
 
-// fetches are stories of replicas that the log can't help any more (R3).
+// snapshotScenarios covers replicas that are too far behind to catch up from the log (R3).
 func fetches() []scenario {
 	return []scenario{
 		{"long-absence", short(longAbsence)},
@@ -15,7 +15,7 @@ func fetches() []scenario {
 		{"both-return-without-witness", short(bothReturnWithoutWitness)},
 		{"long-absence-of-who-left", short(longAbsenceOfWhoLeft)},
 		{"replace-with-copy", short(func(cl *cluster) {
-			cl.run(4 * sec) // the log begins later now
+			cl.run(4 * sec) // until the start of the log is compacted
 			f := cl.follow()
 			cl.stop(f)
 			cl.run(300 * ms)
@@ -25,7 +25,7 @@ func fetches() []scenario {
 	}
 }
 
-// short is a pair that keeps hardly any log for those who are away.
+// withShortLog is like pair, but retains almost no log for an offline replica.
 func short(run func(*cluster)) func(*cluster) {
 	return func(cl *cluster) {
 		cl.conf.KeepForReplicaBytes = 256
@@ -38,14 +38,14 @@ func short(run func(*cluster)) func(*cluster) {
 	}
 }
 
-// wantCopies makes sure that the story is the one it claims to be.
+// wantSnapshots checks that the scenario has really installed at least n snapshots.
 func (cl *cluster) wantCopies(n int) {
 	if cl.copiesInstalled < n {
-		cl.fail("R3", "%d states were copied, want %d", cl.copiesInstalled, n)
+		cl.fail("R3", "%d snapshots were installed, want at least %d", cl.copiesInstalled, n)
 	}
 }
 
-// longAbsence ends with a copy, and then the one that was away leads alone.
+// longAbsence has a follower catch up from a snapshot and then lead without the other host.
 func longAbsence(cl *cluster) {
 	l, f := cl.lead(), cl.follow()
 	cl.stop(f)
@@ -63,8 +63,8 @@ func longAbsence(cl *cluster) {
 	cl.wantShut(8 * sec)
 }
 
-// absenceWithTightDisk is a long absence for which all of the log would be kept, if there
-// were room.
+// absenceWithTightDisk is a long absence during which the whole log would be retained if disk
+// space were not low.
 func absenceWithTightDisk(cl *cluster) {
 	cl.conf.KeepForReplicaBytes = 1 << 30
 	cl.cell(2, 1)
@@ -80,7 +80,7 @@ func absenceWithTightDisk(cl *cluster) {
 	cl.wantService(3 * sec)
 }
 
-// tightDisksChaos has leaders and followers drop their logs at any moment of any fault.
+// tightDisksChaos makes leaders and followers compact their logs at random moments during faults.
 func tightDisksChaos(cl *cluster) {
 	cl.cell(2, 1)
 	cl.startClients(2)
@@ -101,8 +101,8 @@ func tightDisksChaos(cl *cluster) {
 	c.afterDeath(2)
 }
 
-// bothReturnWithoutWitness needs a copy of a host that died right after a write and
-// can't commit anything before that copy is there.
+// bothReturnWithoutWitness needs a snapshot from a host that died right after a write and cannot
+// commit anything until the follower has that snapshot.
 func bothReturnWithoutWitness(cl *cluster) {
 	l, f, a := cl.lead(), cl.follow(), cl.arb()
 	cl.stop(f)
@@ -122,9 +122,9 @@ func bothReturnWithoutWitness(cl *cluster) {
 	cl.wantShut(8 * sec)
 }
 
-// longAbsenceOfWhoLeft is that of a host that was stopped in order: its state, with a
-// checkpoint of all it holds, is ahead of what its log knows to be committed. Nor can the
-// other one tell it, which has started anew since.
+// longAbsenceAfterShutdown is a long absence after a clean shutdown. The host's state is fully
+// checkpointed and ahead of the commit index in its log. The other host has restarted since, so it
+// cannot supply that commit index either.
 func longAbsenceOfWhoLeft(cl *cluster) {
 	l, f := cl.lead(), cl.follow()
 	f.leave()
@@ -133,7 +133,7 @@ func longAbsenceOfWhoLeft(cl *cluster) {
 	cl.run(cl.between(0, sec))
 	l.start()
 	cl.wantService(2 * sec)
-	cl.pieceTakes = 300 * ms // so that there is a checkpoint before the copy
+	cl.pieceTakes = 300 * ms // so that a checkpoint precedes the snapshot
 	f.start()
 	cl.wantShut(12 * sec)
 	cl.wantCopies(1)
@@ -145,8 +145,8 @@ func longAbsenceOfWhoLeft(cl *cluster) {
 	cl.wantShut(8 * sec)
 }
 
-// slowCopy takes far longer to arrive than the log is kept for those who are
-// away: it waits for whoever reads, or each copy would be too old when it is here.
+// slowSnapshot makes a transfer take much longer than the log is retained for an offline replica.
+// The log must be pinned for the reader, or every snapshot would be too old on arrival.
 func slowCopy(cl *cluster) {
 	cl.startClients(1)
 	f := cl.follow()
@@ -158,12 +158,12 @@ func slowCopy(cl *cluster) {
 	cl.wantShut(16 * sec)
 	cl.wantGap(noise)
 	cl.wantCopies(1)
-	if cl.copiesInstalled > 2 { // one may have been on its way when the first entries were missed
-		cl.fail("R3", "%d states were copied to a host that was away once", cl.copiesInstalled)
+	if cl.copiesInstalled > 2 { // one may have been in transit when the first entries were missed
+		cl.fail("R3", "%d snapshots were installed on a host that was offline once", cl.copiesInstalled)
 	}
 }
 
-// copyUnderFire has everything happen while a copy is on its way.
+// snapshotWithFaults injects faults while a snapshot is in transit.
 func copyUnderFire(cl *cluster) {
 	f := cl.follow()
 	cl.stop(f)
@@ -194,7 +194,7 @@ func copyUnderFire(cl *cluster) {
 	}
 	cl.wantService(3 * sec)
 	cl.wantShut(12 * sec)
-	cl.run(500 * ms) // what a cut has held back arrives, the word of a leader too
+	cl.run(500 * ms) // let the frames that a cut delayed arrive, including the leader's
 	l := cl.lead()
 	cl.fault()
 	cl.stop(l)
@@ -202,7 +202,7 @@ func copyUnderFire(cl *cluster) {
 	cl.wantGap(electionGap)
 }
 
-// copiesBothWays makes each host the one that was away, in turn.
+// snapshotsBothWays takes each host offline in turn.
 func copiesBothWays(cl *cluster) {
 	for range 3 {
 		l, f := cl.lead(), cl.follow()

@@ -46,7 +46,7 @@ func members() []scenario {
 			cl.load.astray, cl.load.every = 1, 2*ms
 			for range 6 {
 				cl.run(cl.between(100*ms, 600*ms))
-				cl.hosts[0].store.slow = cl.between(0, 50*ms) // room to read before the first entry is applied
+				cl.hosts[0].store.slow = cl.between(0, 50*ms) // leaves time to read before the first entry is applied
 				cl.hosts[0].die(cl.chance(0.5))
 				cl.run(cl.between(10*ms, 100*ms))
 				cl.hosts[0].start()
@@ -74,7 +74,8 @@ func members() []scenario {
 	}
 }
 
-// spread is the other half of R44: with a third data host a group stays where it was handed.
+// spread tests the other half of R44: with a third data host, leadership stays where it was
+// transferred.
 func spread(cl *cluster) {
 	cl.cell(2, 3)
 	cl.load.every = 100 * ms
@@ -85,13 +86,13 @@ func spread(cl *cluster) {
 	g.leader().post(core.Transfer{Group: g.id, To: f.replicas[g.id].id})
 	cl.run(20 * sec)
 	if g.leader() != f {
-		cl.fail("R44", "group %d was handed to %v, and 20 s later is led by %v", g.id, f, g.leader())
+		cl.fail("R44", "group %d was transferred to %v, but 20 s later is led by %v", g.id, f, g.leader())
 	}
 }
 
-// lostReplica is R40: a host has lost a replica after it was formed, and an order
-// to create it comes late. Nobody will say again that it is formed, so it may not
-// make a quorum with an arbitrator that was told nothing yet.
+// lostReplica tests R40: a host loses a replica of a formed group, and then a late order recreates
+// it. No Form event follows, so the replica must not form a quorum with an arbitrator that has
+// received no feed yet.
 func lostReplica(cl *cluster) {
 	cl.cell(2, 2)
 	g, f := cl.groups[1], cl.follow()
@@ -106,14 +107,14 @@ func lostReplica(cl *cluster) {
 	f.create(g, g.seatOf(f), false)
 	cl.run(3 * sec)
 	if g.acks > acks {
-		cl.fail("R40", "group 2 goes on with a replica that was made again")
+		cl.fail("R40", "group 2 acknowledges writes with a recreated replica")
 	}
 }
 
-// ledByWhoLeaves is R10b: in the middle of a replacement the leader dies and the
-// replica that is to leave is elected. What it tells the witness must be on
-// somebody who stays, or the others could never win its vote. Nor may it end the
-// change (R22): it hands over.
+// ledByOutgoingReplica tests R10b: during a replacement the leader dies and the outgoing replica
+// is elected. Every entry that it reports to the witness must be on a remaining replica, or those
+// could never win the witness's vote. It must not end the change either (R22), but transfer
+// leadership.
 func ledByWhoLeaves(cl *cluster) {
 	g, l, f := cl.groups[0], cl.lead(), cl.follow()
 	c := cl.newHost("C")
@@ -122,29 +123,29 @@ func ledByWhoLeaves(cl *cluster) {
 	t := cl.begin("replace", append(g.admit(c, r), g.exchange([]id.Replica{r}, f.replicas[1].id), g.everyoneKnows)...)
 	cl.until(5*sec, func() bool { return t.at == 3 }) // caught up
 	if !cl.closely(5*sec, func() bool { return g.current().joint() }) {
-		return // it was over between two looks
+		return // the joint change ended between two polls
 	}
-	cl.net.cut(&l.box, &f.box) // before it tells anybody that the change is to be left
+	cl.net.cut(&l.box, &f.box) // before the leader replicates the end of the joint change
 	cl.net.cut(&l.box, &c.box)
-	cl.net.cutBoth(&c.box, &cl.arb().box) // it votes, and can't win
+	cl.net.cutBoth(&c.box, &cl.arb().box) // c can vote but cannot win
 	cl.run(2 * ms)
 	l.powerOff()
 	cl.closely(3*sec, func() bool { _, voted := g.votes[ballot{r, g.newest + 1}]; return voted })
 	if cl.chance(0.5) {
-		cl.net.cut(&f.box, &c.box) // its vote arrives, what it would hear next does not
+		cl.net.cut(&f.box, &c.box) // the vote of c arrives, but c receives nothing more
 	}
 	cl.run(400 * ms)
 	f.powerOff()
 	cl.heal(f)
-	cl.wantService(3 * sec) // without the one who leaves
+	cl.wantService(3 * sec) // without the outgoing replica
 	f.start()
 	if !cl.until(10*sec, t.done) {
 		cl.fail("I9", "the replacement is not done within 10 s")
 	}
 }
 
-// slowNewcomer makes a learner a voter right after a pulse has told the witness
-// more than its slow disk holds.
+// slowLearner promotes a learner right after a periodic feed has put the witness ahead of the
+// learner's slow disk.
 func slowNewcomer(cl *cluster) {
 	g, f := cl.groups[0], cl.follow()
 	c := cl.newHost("C")
@@ -159,19 +160,19 @@ func slowNewcomer(cl *cluster) {
 	cl.until(6*sec, func() bool { return a.last(1, g.witnessSeat()) != was })
 	t = cl.begin("exchange", g.exchange([]id.Replica{r}, f.replicas[1].id))
 	if !cl.until(5*sec, t.done) {
-		cl.fail("I9", "the new host is no voter within 5 s")
+		cl.fail("I9", "the new host is not a voter within 5 s")
 	}
 	cl.heal()
 	cl.wantShut(8 * sec)
 }
 
-// machineLeads reports whether h leads a group in Raft, ready or not.
+// machineLeads reports whether h is the Raft leader of a group, even if it cannot serve yet.
 func (h *host) machineLeads(gid id.Group) bool {
 	s, _ := h.view(gid)
 	return s.Feed != core.FeedNone
 }
 
-// seatOf is the replica id of a host.
+// replicaIDOf returns the replica ID of a host, or zero.
 func (g *group) seatOf(h *host) id.Replica {
 	for r, s := range g.seats {
 		if s.uuid == h.uuid {
@@ -181,8 +182,8 @@ func (g *group) seatOf(h *host) id.Replica {
 	return 0
 }
 
-// replaceAndKill replaces a dead data host, with a leader that dies in the
-// middle, and then kills the leader.
+// replaceAndKill replaces a dead data host and then powers off the leader. In half of the runs the
+// leader also crashes during the replacement.
 func (cl *cluster) replaceAndKill(dead *host) {
 	g := cl.groups[0]
 	old := dead.replicas[1].id
@@ -208,7 +209,7 @@ func (cl *cluster) replaceAndKill(dead *host) {
 	cl.wantGap(electionGap)
 }
 
-// growth is R39: the mnode's group grows from one host to two and a witness.
+// growth tests R39: the mnode's group grows from one host to two hosts and a witness.
 func growth(cl *cluster) {
 	cl.cell(1, 1)
 	g, a := cl.groups[0], cl.hosts[0]
@@ -241,8 +242,8 @@ func growth(cl *cluster) {
 	cl.wantGap(electionGap)
 }
 
-// four is an even group of four. When its leader dies several may campaign, and
-// a split vote costs another election timeout: the terms that have passed tell.
+// fourHostScenarios uses four data hosts. When the leader dies, several may campaign, and each
+// split vote costs another election timeout. The number of elapsed terms shows how many occurred.
 func four() []scenario {
 	kill := func(name string, gap time.Duration, changes, followers int, leader bool) scenario {
 		return scenario{name, func(cl *cluster) {

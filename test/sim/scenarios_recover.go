@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// recoveries are the stories of R35: two of three are lost, the last one goes on
-// alone by force, and the lost were not lost; or both try.
+// recoveryScenarios covers R35. Two of three members are presumed lost, the survivor is forced to
+// continue alone, and the others return after all. Or both data hosts attempt the recovery.
 func recoveries() []scenario {
 	return []scenario{
 		{"given-up", pair(func(cl *cluster) { givenUp(cl, false) })},
@@ -22,13 +22,13 @@ func recoveries() []scenario {
 	}
 }
 
-// givenUp loses the leader while the other host lags, or serves already. It then
-// goes on alone, while the given-up host and the arbitrator come and go with what
-// they had: there is one master, and nothing that it acknowledges is lost, also
-// when a new host has come and it is lost itself. With witnessLost the
-// arbitrator's directory is gone; otherwise it retires its replica first.
+// forceRecovery loses the leader while the other host lags or has already taken over. That host is
+// forced to continue alone, while the abandoned host and the arbitrator keep returning with their
+// old state. There must be one leader, and nothing that it acknowledges may be lost, even after a
+// new host has joined and the survivor has died. With witnessLost the arbitrator's directory is
+// wiped; otherwise the arbitrator first retires its replica.
 //
-// A real survivor does not even let the given-up directory in; this one does.
+// A real survivor does not even admit the abandoned directory; this one does.
 func givenUp(cl *cluster, witnessLost bool) {
 	g, l, f, a := cl.groups[0], cl.lead(), cl.follow(), cl.arb()
 	if cl.chance(0.7) {
@@ -75,11 +75,11 @@ func givenUp(cl *cluster, witnessLost bool) {
 	cl.run(3 * sec)
 	cl.wantGap(electionGap)
 	if g.acks > acks || l.replicas[g.id].leads {
-		cl.fail("R35", "%s, which was given up, still leads", l.name)
+		cl.fail("R35", "the abandoned host %s still leads", l.name)
 	}
 }
 
-// comeAndGo kills, freezes and cuts some boxes for a while.
+// disrupt crashes, freezes and partitions the given boxes at random for d.
 func (cl *cluster) comeAndGo(d time.Duration, boxes ...mortal) {
 	for end := cl.now + d; cl.now < end; cl.run(cl.between(50*ms, 500*ms)) {
 		m, o := boxes[cl.pick(len(boxes))], boxes[cl.pick(len(boxes))]
@@ -99,16 +99,16 @@ func (cl *cluster) comeAndGo(d time.Duration, boxes ...mortal) {
 	}
 }
 
-// bothRecover runs tnode recover on both hosts, which can't reach each other, in
-// any order and at once, interrupted, and beside an arbitrator that dies: one of
-// them gets permission, however often they ask, and the other never does.
+// bothRecover runs tnode recover on both hosts, which cannot reach each other. The runs come in
+// any order, overlap and are interrupted, and the arbitrator crashes. However often they ask,
+// exactly one host must get permission.
 func bothRecover(cl *cluster) {
 	g, l, f, a := cl.groups[0], cl.lead(), cl.follow(), cl.arb()
 	cl.net.cutBoth(&l.box, &f.box)
 	cl.run(cl.between(0, 2*sec))
 	cl.stop(l)
 	if t := cl.recover(l, a, g); !cl.until(10*sec, func() bool { return t.ended }) || t.answer != peer.OtherLives {
-		cl.fail("R35", "%s gets answer %d while %s lives", l.name, t.answer, f.name)
+		cl.fail("R35", "%s gets answer %d while %s is running", l.name, t.answer, f.name)
 	}
 	cl.stop(f)
 	record := a.last(g.id, g.witnessSeat())
@@ -120,7 +120,7 @@ func bothRecover(cl *cluster) {
 			return
 		}
 		if permitted != nil && permitted != t.host {
-			cl.fail("R35", "%s and %s go on alone", permitted.name, t.host.name)
+			cl.fail("R35", "both %s and %s are permitted to continue alone", permitted.name, t.host.name)
 		}
 		permitted = t.host
 	}
@@ -142,7 +142,7 @@ func bothRecover(cl *cluster) {
 		}
 		cl.after(cl.between(0, sec), a.start)
 	}
-	cl.run(8 * sec) // nothing is under way any more
+	cl.run(8 * sec) // until all scheduled faults have ended
 	a.start()
 	for range 2 {
 		for _, h := range hosts {
@@ -154,7 +154,7 @@ func bothRecover(cl *cluster) {
 		}
 	}
 	if permitted == nil {
-		cl.fail("R35", "nobody may go on")
+		cl.fail("R35", "neither host is permitted to continue alone")
 	}
 	lost := hosts[1-slices.Index(hosts, permitted)]
 	permitted.goOnAlone(g, &record)
@@ -164,12 +164,12 @@ func bothRecover(cl *cluster) {
 	cl.heal()
 	cl.wantService(3 * sec)
 	if lost.replicas[g.id].leads {
-		cl.fail("R35", "%s, which was given up, leads", lost.name)
+		cl.fail("R35", "the abandoned host %s leads", lost.name)
 	}
 }
 
-// permit has the arbitrator let a stopped host go on alone. Those that died without
-// a word are connected for a while.
+// permit obtains the arbitrator's permission for a stopped host to continue alone. It retries,
+// because a host that lost power still appears connected for a while.
 func (cl *cluster) permit(h *host, a *witness, g *group) {
 	t := &tool{ended: true}
 	if !cl.until(20*sec, func() bool {
@@ -178,17 +178,16 @@ func (cl *cluster) permit(h *host, a *witness, g *group) {
 		}
 		return t.answer == peer.Permitted
 	}) {
-		cl.fail("R35", "%s does not let %s go on alone within 20 s", a.name, h.name)
+		cl.fail("R35", "%s does not permit %s to continue alone within 20 s", a.name, h.name)
 	}
 }
 
-// goOnAlone makes a stopped host the only member of a group with what its log
-// holds, under a new id, and returns the group as the checker is to see it from
-// now on: what others had beyond that is given up. The arbitrator's record, if
-// there is one, tells how much that is.
+// forceSingleMember makes a stopped host the only member of a group, under a new replica ID. It
+// returns the checker's new record of the group, without the entries that the host's log lacks.
+// The arbitrator's record, if not nil, bounds that loss.
 func (h *host) goOnAlone(g *group, record *wal.Position) *group {
 	cl := h.cluster
-	as := g.next + 1000 // as far above what is known to be given out as mnode goes
+	as := g.next + 1000 // the same margin above the known IDs as in mnode
 	var left core.RecoveryState
 	var op wal.Op
 	h.store.must("recover", h.store.surgery(func(log realLog) error {
@@ -207,12 +206,12 @@ func (h *host) goOnAlone(g *group, record *wal.Position) *group {
 	n := g.fork(h, as, op.Hard.Term)
 	r := h.replicas[g.id]
 	r.group, r.id = n, as
-	cl.tracef("%s goes on alone as replica %d, from entry %d", h.name, as, op.Hard.Commit)
+	cl.tracef("%s continues alone as replica %d, from entry %d", h.name, as, op.Hard.Commit)
 	return n
 }
 
-// checkLoss compares what was acknowledged and is lost with what an operator is
-// told before, from how far the arbitrator's record goes.
+// checkLoss checks that no more acknowledged entries are lost than were announced to the operator
+// on the basis of the arbitrator's record.
 func (g *group) checkLoss(h *host, left core.RecoveryState, record wal.Position) {
 	log, lost := h.store.durable[g.id], id.Index(0)
 	for i := id.Index(2); i <= g.acked; i++ {
@@ -225,8 +224,8 @@ func (g *group) checkLoss(h *host, left core.RecoveryState, record wal.Position)
 	}
 }
 
-// fork returns the group as it goes on from what h's log holds: no leader and no
-// vote of before counts any more, and no member but this one.
+// fork returns the group as it continues from the log of h. Earlier leaders and votes no longer
+// count, and h is the only member.
 func (g *group) fork(h *host, as id.Replica, term id.Term) *group {
 	s := h.store.durable[g.id]
 	n := &group{

@@ -2,11 +2,11 @@ package main
 
 import "github.com/tarbitrator/tarbitrator/vnode/dedup"
 
-// repeats are stories of clients who repeat what they know no outcome of (R46),
-// on hosts whose clocks say different things.
+// retryScenarios covers clients that retry statements with an unknown outcome (R46), on hosts with
+// skewed clocks.
 func repeats() []scenario {
 	return []scenario{
-		{"repeats", pair(func(cl *cluster) { // leaders go in the middle of what they are asked
+		{"repeats", pair(func(cl *cluster) { // leaders fail with requests in flight
 			cl.startClients(4)
 			for range 8 {
 				cl.run(cl.between(100*ms, 800*ms))
@@ -26,7 +26,7 @@ func repeats() []scenario {
 				cl.wantService(2500 * ms)
 			}
 		})},
-		{"repeats-late", pair(func(cl *cluster) { // each comes when its number is just known, or just not
+		{"repeats-late", pair(func(cl *cluster) { // each retry arrives just before or after its ID expires
 			cl.load.every = 200 * ms
 			number := func(n int) statementID { return statementID{1, uint64(n)} }
 			ask := func(n int) {
@@ -43,7 +43,7 @@ func repeats() []scenario {
 				cl.run(step)
 			}
 		})},
-		{"clocks-apart", pair(func(cl *cluster) { // no fault but clocks
+		{"clocks-apart", pair(func(cl *cluster) { // clock jumps are the only fault
 			cl.startClients(4)
 			cl.fault()
 			for range 10 {

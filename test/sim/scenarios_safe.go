@@ -6,8 +6,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 )
 
-// maintenance is an operator who asks in the middle of faults whether a machine may be
-// switched off, and pulls its plug whenever the answer is yes (R48).
+// maintenanceScenarios models an operator who asks during faults whether a machine is safe to
+// switch off, and powers it off whenever the answer is yes (R48).
 func maintenance() []scenario {
 	return []scenario{
 		{"safe-pair", operator(2, false)},
@@ -36,31 +36,31 @@ func operator(data int, membership bool) func(*cluster) {
 		cl.cell(data, groups)
 		cl.load.every = 20 * ms
 		if cl.away > 0 {
-			cl.run(20 * sec) // until both hosts know
+			cl.run(20 * sec) // until both hosts have measured the round trip
 		}
 		changes := &chaos{cluster: cl}
-		if m := changes.victim(); !cl.switchOffIfSafe(m) { // else "no" would always pass
-			cl.fail("R48", "all is well, and %s may not be switched off", m.addr().name)
+		if m := changes.victim(); !cl.switchOffIfSafe(m) { // otherwise a constant "no" would pass
+			cl.fail("R48", "the cluster is healthy, but %s is not safe to switch off", m.addr().name)
 		}
 		for range questions {
 			cl.heal()
 			cl.run(cl.between(0, 3*sec))
 			c := &chaos{cluster: cl}
-			c.storm(cl.between(ms, sec)) // the faults that it leaves behind stay
+			c.storm(cl.between(ms, sec)) // unfinished faults stay in effect
 			if membership && changes.changes == 0 && changes.changeSomebody() {
 				cl.run(cl.between(0, 300*ms))
 			}
 			asked := c.victim()
 			switch cl.pick(3) {
 			case 0:
-				c.cutSomething() // nobody has noticed yet
+				c.cutSomething() // not yet detected by any member
 			case 1:
 				cl.lag(c.host())
 				if l := cl.groups[0].leader(); l != nil {
 					asked = l
 				}
 			}
-			// These would be new faults after the answer, which promises nothing about those.
+			// Cancel the faults that would occur after the answer, which does not cover them.
 			cl.net.loss = 0
 			for _, m := range cl.everyone() {
 				m.fuse(0)
@@ -70,7 +70,7 @@ func operator(data int, membership bool) func(*cluster) {
 	}
 }
 
-// lag leaves a host that answers again, and whose log is behind that of the arbitrator.
+// lag makes h a responsive host whose log is behind the arbitrator's.
 func (cl *cluster) lag(h *host) {
 	h.pause()
 	cl.run(cl.conf.SilentAfter + noise)
@@ -78,8 +78,8 @@ func (cl *cluster) lag(h *host) {
 	h.resume()
 }
 
-// switchOffIfSafe asks as tnode safe does, and holds a yes to its word. That nothing
-// acknowledged is lost is checked as ever, when the others go on (I2, I3, I8).
+// switchOffIfSafe asks as tnode safe does. If the answer is yes, it powers m off, checks the
+// promised stall and returns true. The usual checks (I2, I3, I8) detect lost writes.
 func (cl *cluster) switchOffIfSafe(m mortal) bool {
 	var stall time.Duration
 	for range core.SafeRounds {
@@ -94,7 +94,7 @@ func (cl *cluster) switchOffIfSafe(m mortal) bool {
 		}
 	}
 	if stall == 0 {
-		return false // it has no vote, so nothing was said about those that have
+		return false // m is not a voter, so the answer promises nothing about the voters
 	}
 	cl.fault()
 	m.powerOff()
@@ -103,7 +103,7 @@ func (cl *cluster) switchOffIfSafe(m mortal) bool {
 	return true
 }
 
-// callRolls has every data host that runs call the roll.
+// checkHealth runs a health check on every running data host.
 func (cl *cluster) callRolls() core.HealthReports {
 	rolls, asked := core.HealthReports{}, 0
 	for _, h := range cl.hosts {

@@ -6,14 +6,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 )
 
-// timings are stories at both ends of what operators may set: whoever is well never
-// looks gone, and who is gone is missed for as long as they said.
+// timeoutScenarios uses the shortest and longest timeouts that operators can set. A healthy host
+// must never appear offline, and an outage must be bounded by the configured timeout.
 func timings() []scenario {
 	timed := func(election, silence time.Duration) func(*cluster) {
 		return func(cl *cluster) {
 			cl.conf = cl.conf.Timed(election, silence)
 			cl.cell(2, 1)
-			cl.load.every = max(cl.load.every, election/600) // so long a run
+			cl.load.every = max(cl.load.every, election/600) // limits the writes of a long run
 			noise := noise + 2*cl.load.every
 			l, f := cl.lead(), cl.follow()
 			cl.fault()
@@ -22,7 +22,7 @@ func timings() []scenario {
 
 			cl.fault()
 			f.powerOff()
-			if cl.chance(0.5) { // it can't take over
+			if cl.chance(0.5) { // transfer to a host that cannot take over
 				l.post(core.Transfer{Group: 1, To: f.replicas[1].id})
 			}
 			cl.run(silence + 2*sec)
@@ -48,13 +48,13 @@ func timings() []scenario {
 	}
 }
 
-// wantSeen is that for d no leader takes a data host that is well for gone (R15).
+// wantNoneOffline checks for d that the leader reports no healthy data host as offline (R15).
 func (cl *cluster) wantSeen(d time.Duration) {
 	for end := cl.now + d; cl.now < end; cl.run(7 * ms) {
 		for _, s := range cl.lead().machine.Status() {
 			for _, m := range s.Members {
 				if !m.Witness && m.Role == core.RoleOffline {
-					cl.fail("R15", "group %d: the leader takes replica %d for gone, and it is well", s.Group, m.Replica)
+					cl.fail("R15", "group %d: the leader reports the healthy replica %d as offline", s.Group, m.Replica)
 				}
 			}
 		}

@@ -8,21 +8,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file is the language in which scenarios are told: who is there, what
-// befalls them, and what must be true then.
+// This file has the building blocks of scenarios: setup, faults and assertions.
 
 const (
 	ms  = time.Millisecond
 	sec = time.Second
 )
 
-// lightLoad is one write in 10 ms, the load at which the bounds were measured.
+// lightLoad returns one write per 10 ms, the load at which the bounds were measured.
 func lightLoad() load {
 	return load{every: 10 * ms, batch: 1, reads: 0.5, astray: 0.05, bytes: 32}
 }
 
-// cell starts data hosts and, for an even number of them, an arbitrator, with
-// groups 1 to groups on all of them, and waits until all serve in sync.
+// setUp starts data hosts and, if their number is even, an arbitrator. It creates groups 1 to
+// groups on all of them and waits until they serve and are in sync.
 func (cl *cluster) cell(data, groups int) {
 	for i := range data {
 		cl.newHost(string(rune('A' + i)))
@@ -44,13 +43,13 @@ func (cl *cluster) cell(data, groups int) {
 	}
 }
 
-// election is the least silence of a leader after which another is elected. At most
-// it is twice as long.
+// electionTimeout returns the minimum time that a leader must be silent before an election starts.
+// The maximum is twice as long.
 func (cl *cluster) election() time.Duration {
 	return cl.conf.Tick * time.Duration(cl.conf.ElectionTick)
 }
 
-// found makes a group as R40 has it: created everywhere, enrolled, then formed.
+// bootstrapGroup creates a group by R40: it is created on all hosts, enrolled, and then formed.
 func (cl *cluster) found(gid id.Group, hosts []*host, arbs []*witness) *group {
 	g := cl.newGroup(gid)
 	var members []core.Member
@@ -105,7 +104,7 @@ func (h *host) create(g *group, r id.Replica, formed bool) {
 	h.post(core.Create{Spec: core.GroupSpec{Group: g.id, Replica: r, Members: g.initial, Formed: formed}})
 }
 
-// enroll has h ask the arbitrator of replica r to keep its record, or to drop it.
+// enroll has h ask the arbitrator of replica r to create its record, or to retire it.
 func (g *group) enroll(h *host, r id.Replica, retire bool) {
 	q := g.cluster.newRequest(h, g)
 	g.enrolling++
@@ -118,10 +117,9 @@ func (g *group) enroll(h *host, r id.Replica, retire bool) {
 	h.post(core.EnrollWitness{Group: g.id, To: r, Witness: g.seats[r].uuid, Retire: retire, Ticket: q.ticket})
 }
 
-// ---- who ----
+// ---- members ----
 
-// lead is the host that leads group 1, waiting for one if need be; follow is
-// another data host.
+// leader returns the host that leads group 1, waiting up to 3 s for one.
 func (cl *cluster) lead() *host {
 	var h *host
 	if !cl.until(3*sec, func() bool { h = cl.groups[0].leader(); return h != nil }) {
@@ -130,6 +128,7 @@ func (cl *cluster) lead() *host {
 	return h
 }
 
+// follower returns a running data host other than the leader of group 1.
 func (cl *cluster) follow() *host {
 	l := cl.lead()
 	for _, h := range cl.hosts {
@@ -143,7 +142,7 @@ func (cl *cluster) follow() *host {
 
 func (cl *cluster) arb() *witness { return cl.arbs[0] }
 
-// mortal is what hosts and arbitrators have in common for a script.
+// faultTarget is a host or an arbitrator into which a scenario can inject faults.
 type mortal interface {
 	kill()
 	powerOff()
@@ -171,7 +170,7 @@ func (cl *cluster) everyone() []mortal {
 	return all
 }
 
-// isolate cuts a box from everyone, healing undoes it.
+// isolate cuts all links of a box. heal restores them.
 func (cl *cluster) isolate(b *box) {
 	for _, o := range cl.net.boxes {
 		if o != b {
@@ -180,21 +179,21 @@ func (cl *cluster) isolate(b *box) {
 	}
 }
 
-// ---- what must be true ----
+// ---- assertions ----
 
-// fault marks the moment from which gaps and changes of leader are counted.
+// markFault sets the time from which gaps and leader changes are counted.
 func (cl *cluster) fault() {
 	for _, g := range cl.groups {
 		g.gapSince, g.gap, g.changedBefore = cl.now, 0, g.changes
 	}
 }
 
-// longestGap is the longest time without an acknowledgement since fault.
+// longestGap returns the longest time without an acknowledgement since markFault.
 func (g *group) longestGap() time.Duration {
 	return max(g.gap, g.cluster.now-max(g.ackedAt, g.gapSince))
 }
 
-// wantGap bounds the longest time without an acknowledgement since fault.
+// wantGap bounds the longest time without an acknowledgement since markFault.
 func (cl *cluster) wantGap(limit time.Duration) {
 	for _, g := range cl.groups {
 		gap := g.longestGap()
@@ -205,7 +204,7 @@ func (cl *cluster) wantGap(limit time.Duration) {
 	}
 }
 
-// wantChanges bounds the changes of leader since fault.
+// wantLeaderChanges bounds the number of leader changes since markFault.
 func (cl *cluster) wantChanges(limit int) {
 	for _, g := range cl.groups {
 		if n := g.changes - g.changedBefore; n > limit {
@@ -214,9 +213,9 @@ func (cl *cluster) wantChanges(limit int) {
 	}
 }
 
-// wantService is I9: every group acknowledges a write within d, and what a far
-// arbitrator adds to it: three pings until a host that has just started knows how far
-// away it is, and an election that it decides.
+// wantService checks I9: every group acknowledges a write within d. A distant arbitrator extends
+// d by three pings, which a restarted host needs to measure the round trip, and by one election
+// that the arbitrator decides.
 func (cl *cluster) wantService(d time.Duration) {
 	since := cl.now
 	if cl.away > 0 {
@@ -233,9 +232,9 @@ func (cl *cluster) wantService(d time.Duration) {
 	}
 }
 
-// wantShut is I9: every leader's feed is shut within d, and the H of R18 that
-// its openings in this term have earned it. Then any host can go on alone, once
-// it has installed what it copied.
+// wantArbitratorIdle checks I9: the arbitrator of every group is idle within d, plus the backoff H
+// of R18 for repeated engagements in this term. It also waits until received snapshots are
+// installed, so that any data host can then continue without the other.
 func (cl *cluster) wantShut(d time.Duration) {
 	since := cl.now
 	for _, g := range cl.groups {
@@ -244,18 +243,18 @@ func (cl *cluster) wantShut(d time.Duration) {
 	for _, g := range cl.groups {
 		if !cl.until(d-(cl.now-since), g.shut) {
 			cl.dump()
-			cl.fail("I9", "group %d: the feed is not shut within %v", g.id, d)
+			cl.fail("I9", "group %d: the arbitrator is not idle within %v", g.id, d)
 		}
 	}
 	cl.wantApplied(4 * sec)
-	// One may have opened again while that was awaited, for a host that was busy.
+	// A busy host may have caused the arbitrator to be engaged again during that wait.
 	if !cl.until(d, func() bool { return !slices.ContainsFunc(cl.groups, func(g *group) bool { return !g.shut() }) }) {
 		cl.dump()
-		cl.fail("I9", "the feeds are not all shut within %v", d)
+		cl.fail("I9", "the arbitrator is not idle in all groups within %v", d)
 	}
 }
 
-// shut reports whether the group's feed is, if it has one.
+// arbitratorIdle reports whether the group's arbitrator is idle or the group has none.
 func (g *group) shut() bool {
 	if g.dropped || !g.hasWitness() {
 		return true
@@ -264,8 +263,8 @@ func (g *group) shut() bool {
 	return h != nil && g.feed(h) == core.ArbitratorIdle
 }
 
-// wantApplied is that every data voter that is up applies what was acknowledged
-// by now within d: a copy may be acknowledged before it is installed.
+// wantApplied checks that, within d, every running data voter applies all entries acknowledged so
+// far. A snapshot may be acknowledged before it is installed.
 func (cl *cluster) wantApplied(d time.Duration) {
 	since := cl.now
 	for _, g := range cl.groups {
@@ -285,18 +284,18 @@ func (g *group) hasWitness() bool {
 	return slices.ContainsFunc(g.current().in, func(r id.Replica) bool { return g.seats[r].witness })
 }
 
-// wantSilence is that no group acknowledges anything within d.
+// wantNoAcks checks that no group acknowledges a write for d.
 func (cl *cluster) wantSilence(d time.Duration) {
 	since := cl.now
 	cl.run(d)
 	for _, g := range cl.groups {
 		if g.ackedAt > since {
-			cl.fail("silence", "group %d acknowledged an entry without those who know what it holds", g.id)
+			cl.fail("silence", "group %d acknowledged an entry without an up-to-date quorum", g.id)
 		}
 	}
 }
 
-// dump writes everybody's view to the trace.
+// dump writes the status of every member to the trace.
 func (cl *cluster) dump() {
 	if cl.trace == nil {
 		return
@@ -317,7 +316,7 @@ func (cl *cluster) dump() {
 	}
 }
 
-// heal ends every fault: links, freezes, slow and hung disks; the dead start.
+// heal ends all link, freeze and disk latency faults, and starts every member not listed in dead.
 func (cl *cluster) heal(dead ...mortal) {
 	cl.net.healAll()
 	for _, h := range cl.hosts {

@@ -7,13 +7,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// entry is what the checker keeps of a log entry.
+// entry is the checker's summary of a log entry.
 type entry struct {
 	term id.Term
 	kind uint8
-	sum  uint64 // of its data
+	sum  uint64 // hash of the data
 	size int
-	data []byte // of membership changes only
+	data []byte // kept only for membership changes
 }
 
 func entryOf(e *wal.Entry) entry {
@@ -24,7 +24,7 @@ func entryOf(e *wal.Entry) entry {
 	return x
 }
 
-// sum is a hash of data.
+// sum returns the FNV-1a hash of data.
 func sum(data []byte) uint64 {
 	h := uint64(14695981039346656037)
 	for _, b := range data {
@@ -33,8 +33,8 @@ func sum(data []byte) uint64 {
 	return h
 }
 
-// shadow is what one group's log must hold, kept beside the real log from the
-// operations that went into it.
+// shadow is the expected content of one group's log. It is built from the operations appended to
+// the real log.
 type shadow struct {
 	hard       wal.HardState
 	start      wal.Position
@@ -58,8 +58,8 @@ func (s *shadow) at(i id.Index) (*entry, bool) {
 	return &s.entries[i-s.start.Index-1], true
 }
 
-// has reports whether the log holds entry i of that term, or is known to have
-// held it: what lies before the start of a log was committed.
+// has reports whether the log contains entry i with that term. Entries up to the start of the log
+// count as present, because they were committed.
 func (s *shadow) has(i id.Index, term id.Term) bool {
 	if i <= s.start.Index {
 		return true
@@ -68,18 +68,18 @@ func (s *shadow) has(i id.Index, term id.Term) bool {
 	return ok && e.term == term
 }
 
-// shadows is a whole log: every group's shadow.
+// shadows is the expected content of a whole log, by group.
 type shadows map[id.Group]*shadow
 
-// step is the smallest part of an operation that a crash may leave: recovery
-// gives back the operations up to one of them.
+// step is the smallest part of an operation that can survive a crash. Recovery returns a prefix of
+// the steps.
 type step struct {
 	group id.Group
 	kind  stepKind
 	start wal.Position
 	hard  wal.HardState
 	meta  uint64
-	index id.Index // of the entry, the checkpoint, or up to which the log is compacted
+	index id.Index // of the entry, the checkpoint or the compaction
 	entry entry
 }
 
@@ -95,7 +95,7 @@ const (
 	stepCompact
 )
 
-// appendSteps takes an operation apart.
+// appendSteps splits op into steps and appends them to list.
 func appendSteps(list []step, op *wal.Op) []step {
 	if op.Drop {
 		list = append(list, step{group: op.Group, kind: stepDrop})
@@ -122,7 +122,7 @@ func appendSteps(list []step, op *wal.Op) []step {
 	return list
 }
 
-// after returns what s, nil if there is none, is after the step.
+// after applies the step to s and returns the result. Nil stands for a group that does not exist.
 func (st *step) after(s *shadow) *shadow {
 	if st.kind == stepDrop {
 		return nil
@@ -158,7 +158,7 @@ func (s *shadow) compact(to id.Index) {
 	s.entries = append([]entry(nil), s.entries[n:]...)
 }
 
-// apply carries steps out.
+// apply applies the steps in order.
 func (all shadows) apply(list []step) {
 	for i := range list {
 		st := &list[i]
@@ -172,7 +172,7 @@ func (all shadows) apply(list []step) {
 	}
 }
 
-// read returns what a recovered log holds.
+// read returns the content of a recovered log.
 func read(log realLog) (shadows, error) {
 	all := shadows{}
 	for _, g := range log.Groups() {
@@ -183,7 +183,7 @@ func read(log realLog) (shadows, error) {
 				return nil, fmt.Errorf("read group %d from entry %d: %w", g.Group, next, err)
 			}
 			if len(es) == 0 {
-				return nil, fmt.Errorf("read group %d from entry %d: nothing there", g.Group, next)
+				return nil, fmt.Errorf("read group %d from entry %d: no entries returned", g.Group, next)
 			}
 			for i := range es {
 				if es[i].Index != next {
@@ -201,8 +201,8 @@ func read(log realLog) (shadows, error) {
 	return all, nil
 }
 
-// same reports whether two shadows are equal, but for where the log starts: a
-// compaction may be carried out late.
+// same reports whether two shadows are equal apart from the start of the log, because a compaction
+// may be delayed.
 func (s *shadow) same(o *shadow) bool {
 	if s == nil || o == nil {
 		return s == o
@@ -220,8 +220,8 @@ func (s *shadow) same(o *shadow) bool {
 	return true
 }
 
-// checkRecovered compares what recovery found with what must be there: all that
-// was durable, and of the rest a prefix. Groups are looked at one by one.
+// checkRecovered checks that recovery found everything that was durable, followed by a prefix of
+// the unsynced steps. Each group is checked separately.
 func checkRecovered(durable shadows, unsynced []step, got shadows) error {
 	touched := map[id.Group]bool{}
 	for g := range durable {

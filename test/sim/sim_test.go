@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestEverythingOnce runs each scenario with one seed.
+// TestAllScenarios runs each scenario with one seed.
 func TestEverythingOnce(t *testing.T) {
 	for _, s := range allScenarios() {
 		if r := runSeed(s, 7, nil); r.bad != nil {
@@ -19,8 +19,8 @@ func TestEverythingOnce(t *testing.T) {
 	}
 }
 
-// TestEqualSeedsRunAlike is what makes a seed a bug report: two runs of a seed do
-// the same things at the same times, told or not.
+// TestRunsAreDeterministic checks that two runs of a seed have the same events at the same times,
+// with or without tracing. Reproducing a bug from its seed depends on that.
 func TestEqualSeedsRunAlike(t *testing.T) {
 	for _, s := range storms() {
 		for seed := uint64(1); seed <= 3; seed++ {
@@ -30,23 +30,23 @@ func TestEqualSeedsRunAlike(t *testing.T) {
 				t.Errorf("%s, seed %d: trace %016x then %016x, %d then %d acknowledged", s.name, seed, a.hash, b.hash, a.acks, b.acks)
 			}
 			if told.Len() == 0 {
-				t.Errorf("%s, seed %d: nothing was told", s.name, seed)
+				t.Errorf("%s, seed %d: the trace is empty", s.name, seed)
 			}
 		}
 		if a, b := runSeed(s, 1, nil), runSeed(s, 2, nil); a.hash == b.hash {
-			t.Errorf("%s: seeds 1 and 2 run alike", s.name)
+			t.Errorf("%s: seeds 1 and 2 have the same hash", s.name)
 		}
 	}
 }
 
-// TestEveryRuleHasATest is what make sim prints first.
+// TestEveryRuleHasATest checks the table of rules that make sim prints first.
 func TestEveryRuleHasATest(t *testing.T) {
 	if err := printRules(io.Discard, filepath.Join("../..", rulesFile)); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestEveryPlantedBugIsARule keeps patches from being forgotten.
+// TestEveryPlantedBugHasARule checks that the docs list every patch under a rule.
 func TestEveryPlantedBugIsARule(t *testing.T) {
 	files, err := filepath.Glob("planted/*.patch")
 	if err != nil || len(files) == 0 {
@@ -72,7 +72,7 @@ func TestEveryPlantedBugIsARule(t *testing.T) {
 	}
 }
 
-// TestTimeNeverGoesBack: not even if somebody has no time left to run.
+// TestTimeNeverGoesBack checks that running for a negative duration leaves the time unchanged.
 func TestTimeNeverGoesBack(t *testing.T) {
 	cl := newCluster(1, nil)
 	cl.run(time.Second)
@@ -82,7 +82,7 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	}
 }
 
-// TestTimeline: what is set earlier for the same moment happens earlier.
+// TestTimeline checks that timers fire by time, and in scheduling order if their times are equal.
 func TestTimeline(t *testing.T) {
 	var tl timeline
 	var got []int

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// realLog is what the simulation uses of wal.Log: the real code, over a disk
-// that knows process death and power loss.
+// realLog is the part of wal.Log that the simulation uses. The real code runs on a simulated disk
+// that models process death and power loss.
 type realLog interface {
 	core.LogReader
 	Append([]wal.Op) error
@@ -26,8 +26,8 @@ type realLog interface {
 	Close() error
 }
 
-// storage is a host's disk with its log, and the shadow that says what must be
-// on it. It syncs one batch at a time, as wal.Writer does.
+// storage is a host's disk and log, with shadows of their expected content. It syncs one batch at
+// a time, as wal.Writer does.
 type storage struct {
 	h    *host
 	disk *waltest.Disk
@@ -36,21 +36,21 @@ type storage struct {
 	written  shadows // all that was appended
 	durable  shadows // all that was synced
 	unsynced []step  // the difference, oldest first
-	flushed  int     // so many of them were handed to the kernel
+	flushed  int     // how many of unsynced have reached the kernel
 
 	appended uint64 // Seq of the last Write that was appended
 	syncing  bool
-	sequence uint64 // of the log when it was last looked at
+	sequence uint64 // the log's sequence at the last sync or open
 
 	slow      time.Duration // added to every sync
-	hungUntil time.Duration // no sync ends before
-	waiting   []core.Write  // found no room in the log, in order
-	full      bool          // last thing told to the machine
-	stuck     bool          // the last batch met a full disk
+	hungUntil time.Duration // no sync finishes before this time
+	waiting   []core.Write  // writes not yet appended because the log was full, in order
+	full      bool          // as last reported to the machine
+	stuck     bool          // the last flush failed because the disk was full
 }
 
-// logOptions make a small log, so that a run sees segments end and come again
-// and entries come from the disk.
+// logOptions configures a small log, so that a run fills and recycles segments and reads entries
+// from disk.
 var logOptions = wal.Options{SegmentBytes: 64 << 10, CacheBytes: 64 << 10, ID: 1}
 
 func (s *storage) init(h *host) {
@@ -59,8 +59,8 @@ func (s *storage) init(h *host) {
 	s.durable = shadows{}
 }
 
-// open recovers the log and checks what it found. Whatever it reports counts as
-// durable from here on: that is the promise of wal.Open.
+// open recovers the log and checks its content. From then on that content counts as durable, as
+// wal.Open promises.
 func (s *storage) open() bool {
 	cl := s.h.cluster
 	log, err := wal.Open(s.disk, logOptions)
@@ -96,7 +96,7 @@ func copyOf(all shadows) shadows {
 // holds reports whether the log has a record of the group.
 func (s *storage) holds(g id.Group) bool { return s.written[g] != nil }
 
-// write appends, and sees to it that a sync comes.
+// write appends to the log and schedules a sync.
 func (s *storage) write(e core.Write) {
 	s.waiting = append(s.waiting, e)
 	s.admit()
@@ -106,7 +106,7 @@ func (s *storage) write(e core.Write) {
 	}
 }
 
-// admit appends what waits, as far as there is room.
+// appendWaiting appends waiting writes until the log is full.
 func (s *storage) admit() {
 	cl := s.h.cluster
 	for len(s.waiting) > 0 {
@@ -129,8 +129,8 @@ func (s *storage) admit() {
 	}
 }
 
-// sync hands everything to the kernel and waits for the disk. When within that
-// time it becomes durable is the disk's business.
+// sync flushes to the kernel and waits for the disk. The data becomes durable at the start or the
+// end of that wait, at random.
 func (s *storage) sync() {
 	cl := s.h.cluster
 	if s.h.paused { // the goroutine is frozen too
@@ -159,7 +159,7 @@ func (s *storage) sync() {
 	s.finish(took, target, early)
 }
 
-// again tries a full disk once more in a second, as wal.Writer does.
+// retryFullDisk retries after a second, as wal.Writer does.
 func (s *storage) again() {
 	if s.watchSpace(); !s.h.up {
 		return
@@ -204,7 +204,7 @@ func (s *storage) finish(wait time.Duration, target uint64, early bool) {
 	})
 }
 
-// synced makes everything durable that was flushed.
+// synced makes all flushed data durable. It returns false if the host died.
 func (s *storage) synced() bool {
 	if !s.ok("sync", s.log.Sync()) {
 		return false
@@ -220,8 +220,8 @@ func (s *storage) synced() bool {
 	return true
 }
 
-// ok reports whether the disk did what it was asked. It does not when it is
-// where the process was to die.
+// ok reports whether a disk operation succeeded. If the operation hit the point set by dieAfter,
+// the host dies. Any other error fails the run.
 func (s *storage) ok(act string, err error) bool {
 	if errors.Is(err, waltest.ErrDead) {
 		s.h.die(s.h.cluster.chance(0.5))
@@ -237,8 +237,8 @@ func (s *storage) must(act string, err error) {
 	}
 }
 
-// watchSpace tells the machine when the log has room, and when not. A full log
-// is maintained until nothing is left to be done, as wal.Writer does.
+// watchSpace notifies the machine when the log becomes full or has space again. A full log is
+// maintained until no work is left, as in wal.Writer.
 func (s *storage) watchSpace() {
 	for did := s.full; did; {
 		var err error
@@ -252,7 +252,7 @@ func (s *storage) watchSpace() {
 	}
 }
 
-// die is what a death does to the disk.
+// die applies a process kill or a power loss to the disk.
 func (s *storage) die(process bool) {
 	if process {
 		s.disk.Kill()
@@ -263,13 +263,13 @@ func (s *storage) die(process bool) {
 	s.syncing = false
 }
 
-// hang lets no sync end before d from now.
+// hang blocks all syncs for d.
 func (h *host) hang(d time.Duration) {
 	h.cluster.tracef("%s: disk hangs for %v", h.name, d)
 	h.store.hungUntil = max(h.store.hungUntil, h.cluster.now+d)
 }
 
-// forget takes one group out of a dead host's log, as a careless operator might.
+// dropGroup removes one group from a dead host's log, as a careless operator might.
 func (s *storage) forget(g id.Group) {
 	s.must("open", s.surgery(func(log realLog) error {
 		return log.Append([]wal.Op{{Group: g, Drop: true}})
@@ -277,7 +277,7 @@ func (s *storage) forget(g id.Group) {
 	delete(s.durable, g)
 }
 
-// surgery changes a dead host's log.
+// editOffline opens the log of a dead host, calls do and syncs the changes.
 func (s *storage) surgery(do func(realLog) error) error {
 	log, err := wal.Open(s.disk, logOptions)
 	if err != nil {
@@ -299,9 +299,9 @@ func (s *storage) surgery(do func(realLog) error) error {
 	return log.Close()
 }
 
-// replace puts a copy of a disk in place of a dead host's.
+// replace replaces the disk of a dead host.
 func (s *storage) replace(disk *waltest.Disk) {
-	log, err := wal.Open(disk.Clone(1), logOptions) // opening writes
+	log, err := wal.Open(disk.Clone(1), logOptions) // use a clone, because Open writes
 	s.must("open the copy", err)
 	s.durable, err = read(log)
 	s.must("read the copy", err)

@@ -8,20 +8,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// task is what the mnode's leader does over several groups and crashes: steps
-// that are repeated until their outcome shows, one after the other. It keeps no
-// memory besides the step it is at, as its record in the mnode would.
+// task models a multi-step operation of the mnode leader, which may span groups and crashes. Each
+// step is retried until its result is visible. Like its record in the mnode, a task remembers only
+// the current step.
 type task struct {
 	cluster *cluster
 	name    string
-	steps   []func() bool // true: done, go on
+	steps   []func() bool // each returns true when it is done
 	at      int
 	ended   func()
 }
 
 func (t *task) done() bool { return t.at == len(t.steps) }
 
-// begin works on t every 20 to 60 ms until it is done.
+// startTask starts a task, which is advanced every 20 to 60 ms until it is done.
 func (cl *cluster) begin(name string, steps ...func() bool) *task {
 	t := &task{cluster: cl, name: name, steps: steps}
 	cl.tracef("task %s begins", name)
@@ -55,15 +55,15 @@ func (g *group) change(c core.Change) {
 	h.post(core.ChangeMembers{Group: g.id, Ticket: q.ticket, Change: c})
 }
 
-// admit is the first half of R23 and R39: a host gets a new replica id, joins as
-// learner, and catches up.
+// admit returns the steps of the first half of R23 and R39: a host creates a replica with a new
+// ID, joins as a learner and catches up.
 func (g *group) admit(h *host, r id.Replica) []func() bool {
 	created := func() bool {
 		h.create(g, r, true)
 		return h.store.durable[g.id] != nil
 	}
 	learner := func() bool {
-		created() // a power cut may have taken it
+		created() // a power loss may have undone the creation
 		if c := g.current(); slices.Contains(c.learners, r) || slices.Contains(c.in, r) {
 			return true
 		}
@@ -84,10 +84,10 @@ func (g *group) admit(h *host, r id.Replica) []func() bool {
 	return []func() bool{created, learner, caughtUp}
 }
 
-// enrolled is pitfall 11: the record exists before anyone counts on it.
+// enrolled returns a step that enrolls r. The record must exist before it is relied on (pitfall 11).
 func (g *group) enrolled(r id.Replica) func() bool { return g.enrolledBy(g, r) }
 
-// exchange makes one joint change and waits until it is left.
+// changeVoters returns a step that makes one joint change and waits until it has ended.
 func (g *group) exchange(add []id.Replica, remove ...id.Replica) func() bool {
 	var c core.Change
 	for _, r := range add {
@@ -104,7 +104,7 @@ func (g *group) exchange(add []id.Replica, remove ...id.Replica) func() bool {
 			return true
 		}
 		if l := g.leader(); l != nil && !now.joint() {
-			if slices.Contains(remove, l.replicas[g.id].id) && g.cluster.chance(0.8) { // else it must refuse (R21)
+			if slices.Contains(remove, l.replicas[g.id].id) && g.cluster.chance(0.8) { // otherwise the leader must refuse (R21)
 				g.handFrom(l, remove)
 				return false
 			}
@@ -114,7 +114,7 @@ func (g *group) exchange(add []id.Replica, remove ...id.Replica) func() bool {
 	}
 }
 
-// handFrom is R21: leadership goes to a data voter that stays. Like the mnode, it picks only
+// transferFrom transfers leadership to a remaining data voter (R21). Like the mnode, it picks only
 // one that the leader reports as in sync; chaos.transfer covers transfers to any other.
 func (g *group) handFrom(l *host, leaving []id.Replica) {
 	if g.cluster.now < g.askAgain {
@@ -130,7 +130,7 @@ func (g *group) handFrom(l *host, leaving []id.Replica) {
 	}
 }
 
-// everyoneKnows is R24: all data voters that stay have applied the last change.
+// changeApplied reports whether all remaining data voters have applied the last change (R24).
 func (g *group) everyoneKnows() bool {
 	c := g.current()
 	for _, r := range c.in {
@@ -141,7 +141,7 @@ func (g *group) everyoneKnows() bool {
 	return !c.joint()
 }
 
-// replaceData gives the seat of replica old to a new host (R23).
+// replaceData replaces replica old with a replica on a new host (R23).
 func (g *group) replaceData(old id.Replica, h *host) *task {
 	r := g.seat(&h.box)
 	was := g.host(old)
@@ -154,22 +154,22 @@ func (g *group) replaceData(old id.Replica, h *host) *task {
 	return g.cluster.begin("replace data replica "+itoa(uint64(old))+" by "+itoa(uint64(r)), steps...)
 }
 
-// replaceWitness gives the vote of replica old to another arbitrator, or to the
-// new directory of the same (R23, R41).
+// replaceWitness replaces witness old with another arbitrator, or with a new directory of the same
+// one (R23, R41).
 func (g *group) replaceWitness(old id.Replica, a *witness) *task {
 	r := g.seat(&a.box)
 	return g.cluster.begin("replace witness "+itoa(uint64(old))+" by "+itoa(uint64(r)),
 		g.enrolled(r), g.exchange([]id.Replica{r}, old), g.everyoneKnows)
 }
 
-// retire ends a host for good: nothing of it ever comes back.
+// retire stops a host permanently.
 func (h *host) retire() {
 	h.kill()
 	h.removed = true
 }
 
-// enrolledBy has the leader of another group ask: a group that is being created has
-// none.
+// enrolledBy is like enrolled, but the leader of group by sends the request. A group that is being
+// created has no leader yet.
 func (g *group) enrolledBy(by *group, r id.Replica) func() bool {
 	asked, answered := time.Duration(-1), false
 	return func() bool {

@@ -2,12 +2,11 @@ package main
 
 import "time"
 
-// timeline is the only clock of a run: a heap of what happens when. Nothing in
-// a run happens outside of a moment, and moments of equal time happen in the
-// order in which they were set, so a run depends on its seed alone.
+// timeline is the only clock of a run: a heap of timers. Timers with equal times fire in the order
+// in which they were scheduled, so a run depends only on its seed.
 type timeline struct {
 	now  time.Duration
-	set  uint64 // moments set so far
+	set  uint64 // number of timers scheduled
 	heap []moment
 }
 
@@ -15,21 +14,21 @@ type moment struct {
 	at   time.Duration
 	set  uint64
 	do   func()
-	of   *box   // whose process it belongs to; nil: nobody's
-	life uint64 // of that process: a later one knows nothing of it
+	of   *box   // the process that it belongs to, or nil
+	life uint64 // of owner when the timer was scheduled
 }
 
 func (m *moment) before(o *moment) bool {
 	return m.at < o.at || m.at == o.at && m.set < o.set
 }
 
-// void reports whether the process that m belongs to has died meanwhile.
+// cancelled reports whether the process that owns m has died since m was scheduled.
 func (m *moment) void() bool { return m.of != nil && (m.of.life != m.life || !m.of.up) }
 
-// after has do called d from now.
+// after calls do after d.
 func (t *timeline) after(d time.Duration, do func()) { t.put(d, moment{do: do}) }
 
-// put lets m come d from now.
+// schedule adds m to the heap, to fire after d.
 func (t *timeline) put(d time.Duration, m moment) {
 	t.set++
 	m.at, m.set = t.now+max(d, 0), t.set
@@ -46,8 +45,8 @@ func (t *timeline) put(d time.Duration, m moment) {
 	h[hole] = m
 }
 
-// next takes the earliest moment at or before end off the heap and makes its
-// time the present.
+// next removes the earliest timer at or before end and advances the clock to it. If there is none,
+// it advances the clock to end and returns false.
 func (t *timeline) next(end time.Duration) (m moment, ok bool) {
 	if len(t.heap) == 0 || t.heap[0].at > end {
 		t.now = end

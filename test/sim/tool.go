@@ -9,15 +9,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// tool is tnode recover on a stopped host, as far as the arbitrator hears of it:
-// it asks for permission until there is an answer or somebody interrupts it.
+// recoverTool models tnode recover on a stopped host, as the arbitrator sees it. It requests
+// permission until it gets an answer or is interrupted.
 type tool struct {
 	host   *host
 	ended  bool
-	answer peer.Permission // zero: interrupted
+	answer peer.Permission // zero if interrupted
 }
 
-// recover runs the tool for a stopped host. Frames are lost now and then.
+// recover starts the tool for a stopped host. 5% of its frames are lost.
 func (cl *cluster) recover(h *host, a *witness, g *group) *tool {
 	t := &tool{host: h}
 	a.tools[h.uuid] = t
@@ -38,13 +38,13 @@ func (cl *cluster) recover(h *host, a *witness, g *group) *tool {
 	return t
 }
 
-// end is an answer, or an interruption.
+// end ends the tool with an answer, or with zero for an interruption.
 func (a *witness) end(t *tool, answer peer.Permission) {
 	t.ended, t.answer = true, answer
 	delete(a.tools, t.host.uuid)
 }
 
-// answered brings an answer to the tool that runs for a directory, if one does.
+// answered passes an answer to the tool that is running for a directory, if any.
 func (a *witness) answered(to id.UUID, s peer.Survivor) {
 	a.cluster.tracef("%s answers %d to tnode recover for %s", a.name, s.Permission, to.Short())
 	if t := a.tools[to]; t != nil && s.Permission != peer.AskAgain {
@@ -52,7 +52,7 @@ func (a *witness) answered(to id.UUID, s peer.Survivor) {
 	}
 }
 
-// present lists who is connected but for one: hosts, and tools on stopped ones.
+// present lists the connected hosts and running tools, apart from the directory except.
 func (a *witness) present(but id.UUID) (list []arbitrator.Present) {
 	for _, h := range a.cluster.hosts {
 		if h.uuid != but && (a.tools[h.uuid] != nil || a.cluster.net.path(&a.box, &h.box).conn != 0) {
@@ -62,13 +62,13 @@ func (a *witness) present(but id.UUID) (list []arbitrator.Present) {
 	return list
 }
 
-// survivors returns what the store holds of them, after a look whether that is
-// what was durable. Of what was not, a part may be there.
+// survivors returns the survivor records in the store, after checking that no durable one is
+// missing. Unsynced records may or may not be present.
 func (a *witness) survivors() []arbitrator.Survivor {
 	found := a.store.Survivors()
 	for c, s := range a.alone {
 		if !slices.ContainsFunc(found, func(x arbitrator.Survivor) bool { return x.Cluster == c }) {
-			a.cluster.fail("disk", "%s has forgotten that %s went on alone", a.name, s.Directory.Short())
+			a.cluster.fail("disk", "%s has lost the record that %s continued alone", a.name, s.Directory.Short())
 		}
 	}
 	a.alone = maps.Collect(func(yield func(id.Cluster, arbitrator.Survivor) bool) {

@@ -13,11 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// What members say is checked when they say it: a promise must be on the disk of
-// whoever makes it, a vote is given once, and a witness is told nothing that it
-// may not know.
+// This file checks messages as they are sent: a promise must be durable on the sender, a vote is
+// cast only once per term, and a witness receives only what the rules allow.
 
-// said reads one message of a data host.
+// checkSent checks one outgoing message of a data host.
 func (h *host) said(to *box, m *peer.Message) {
 	g := h.cluster.group(m.Group)
 	if g == nil {
@@ -35,7 +34,7 @@ func (h *host) saidRaft(g *group, to *box, m *peer.Message) {
 	cl, r := h.cluster, m.Raft
 	term, s := id.Term(r.GetTerm()), h.store.durable[g.id]
 	if rep := h.replicas[g.id]; rep == nil || rep.id != m.From {
-		cl.fail("R38", "%s speaks as replica %d of group %d", h.name, m.From, g.id)
+		cl.fail("R38", "%s sends as replica %d of group %d, which it does not host", h.name, m.From, g.id)
 	}
 	if cl.trace != nil {
 		cl.tracef("%s>%s group %d %v", h.name, to.name, g.id, brief(r))
@@ -50,7 +49,7 @@ func (h *host) saidRaft(g *group, to *box, m *peer.Message) {
 			cl.fail("R9", "%s sends %v to the witness", h.name, r.GetType())
 		}
 		if rep := h.replicas[g.id]; to.witness && rep.shutIn == term && g.feed(h) == core.ArbitratorIdle {
-			cl.fail("R9", "%s sends heartbeats of group %d to the witness with the feed shut", h.name, g.id)
+			cl.fail("R9", "%s sends heartbeats of group %d to the idle witness", h.name, g.id)
 		}
 	case raftpb.MsgTimeoutNow:
 		if to.witness {
@@ -68,7 +67,7 @@ func (h *host) saidRaft(g *group, to *box, m *peer.Message) {
 		if r.GetReject() || r.GetIndex() == 0 {
 			return
 		}
-		// What a newer leader has truncated since was there in its own term.
+		// If a newer leader has truncated the entry since, it was still durable in its own term.
 		if s == nil || s.hard.Term < term || s.hard.Term == term && s.last().Index < id.Index(r.GetIndex()) {
 			cl.fail("promise", "%s acknowledges entry %d of group %d in term %d, which is not on its disk", h.name, r.GetIndex(), g.id, term)
 		}
@@ -84,7 +83,7 @@ func (g *group) voted(r id.Replica, term id.Term, candidate id.Replica) {
 	g.votes[b] = candidate
 }
 
-// saidFeed checks what a witness is told: R10, R10b, R11, R11b.
+// checkSentFeed checks a feed message against R10, R10b, R11 and R11b.
 func (h *host) saidFeed(g *group, m *peer.Message) {
 	cl, f := h.cluster, m.Feed
 	g.leads(h, m.From, f.Term)
@@ -118,10 +117,10 @@ func (h *host) saidFeed(g *group, m *peer.Message) {
 			return
 		}
 	}
-	cl.fail("R10b", "%s, on its way out, tells the witness of entry %d of group %d, which nobody who stays holds", h.name, f.Last, g.id)
+	cl.fail("R10b", "the outgoing leader %s reports entry %d of group %d to the witness, but no remaining replica has it", h.name, f.Last, g.id)
 }
 
-// said reads one answer of a witness: I10, and its promises.
+// checkSent checks I10 for one answer of a witness, and that its promises are durable.
 func (a *witness) said(m *peer.Message) {
 	cl := a.cluster
 	if m.Kind != peer.KindRaft && m.Kind != peer.KindAnswer {
@@ -152,22 +151,22 @@ func (a *witness) said(m *peer.Message) {
 	}
 }
 
-// checkOp checks what a log is told to hold: terms and commits never go back,
-// and a vote is not taken back within a term (R4).
+// checkOp checks an operation appended to the log: the term and the commit index never decrease,
+// and the vote does not change within a term (R4).
 func (cl *cluster) checkOp(h *host, s *shadow, op *wal.Op) {
 	if s == nil || op.Hard == nil || op.Drop {
 		return
 	}
 	was, now := s.hard, *op.Hard
-	was.Commit = min(was.Commit, s.last().Index) // of a write that a death cut off
+	was.Commit = min(was.Commit, s.last().Index) // a crash may have truncated the write
 	if now.Term < was.Term || now.Term == was.Term && was.Vote != 0 && now.Vote != was.Vote || now.Commit < was.Commit {
 		cl.fail("R4", "%s: hard state of group %d goes from %+v to %+v", h.name, op.Group, was, now)
 	}
 }
 
-// ---- what the checker knows of a leader's view ----
+// ---- the checker's model of a leader's view ----
 
-// heard notes answers that reach a leader, for I7.
+// recordAnswer records a response that reaches a leader, for I7.
 func (h *host) heard(from *box, m *peer.Message) {
 	if m.Kind != peer.KindRaft {
 		return
@@ -180,10 +179,10 @@ func (h *host) heard(from *box, m *peer.Message) {
 	}
 }
 
-// answer is the last one of a member: when, in which term.
+// answer is the time and term of a member's last response.
 type answer struct {
 	at   time.Duration
-	run  time.Duration // the same without the time for which the leader was frozen
+	run  time.Duration // at, minus the time for which the leader was frozen
 	term id.Term
 }
 
@@ -194,14 +193,14 @@ func (h *host) responsive(g *group, m id.Replica) bool {
 	return g.recent(a, h.cluster.now-a.at)
 }
 
-// seemed reports the same of a leader that was frozen a moment ago: what it was
-// answered last may wait in its queue behind an older answer of somebody else.
+// responsiveIgnoringPause is like responsive, but does not count the time for which h was frozen.
+// The last response of m may still be queued behind an older one from another member.
 func (h *host) seemed(g *group, m id.Replica) bool {
 	a := h.replicas[g.id].answers[m]
 	return g.recent(a, h.cluster.now-h.frozen-a.run)
 }
 
-// recent reports whether an answer of this age keeps a member from being silent.
+// recent reports whether a response of this age keeps a member from counting as silent.
 func (g *group) recent(a answer, age time.Duration) bool {
 	return a.term == g.newest && age < g.cluster.conf.SilentAfter-10*time.Millisecond
 }
@@ -230,7 +229,7 @@ func (h *host) status(g id.Group) core.Status {
 	return core.Status{}
 }
 
-// looked is called after each step of a host.
+// checkAfterStep is called after each step of a host. It checks I7 at most every 10 ms.
 func (cl *cluster) looked(h *host) {
 	if cl.now < h.lookAt {
 		return
@@ -249,8 +248,8 @@ func (cl *cluster) lookShut(h *host, g *group) {
 	g.checkShut(h, r)
 }
 
-// faulty is called when a machine stops a group. In a run without planted faults
-// of the disk no replica has a reason to (R5).
+// checkHalt is called when a machine halts a group. That fails the run unless the host's disk was
+// tampered with (R5).
 func (cl *cluster) faulty(h *host, e core.Halt) {
 	if h.mayFail {
 		return
@@ -258,7 +257,7 @@ func (cl *cluster) faulty(h *host, e core.Halt) {
 	cl.fail("R5", "%s: group %d is faulty: %v", h.name, e.Group, e.Err)
 }
 
-// brief shows a Raft message in one line.
+// formatMessage formats a Raft message as one line.
 func brief(m *raftpb.Message) string {
 	s := m.GetType().String() + " term " + itoa(m.GetTerm())
 	if m.GetIndex() != 0 || m.GetLogTerm() != 0 {

@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-// witness is one arbitrator process: the shell around an arbitrator.Machine,
-// with its real store over a disk that knows process death and power loss.
+// witness is an arbitrator process: the shell around an arbitrator.Machine. Its real store runs on
+// a simulated disk that models process death and power loss.
 type witness struct {
 	box
 	machine  *arbitrator.Machine // nil while the process is dead
@@ -26,21 +26,21 @@ type witness struct {
 	disk    *waltest.Disk
 	store   *arbitrator.Store
 	written uint64 // Seq of the last Write that was appended
-	noted   bool   // something else was appended since
+	noted   bool   // operations were appended since the last flush
 	syncing bool
 	slow    time.Duration // added to every sync
 
-	// What must be in the store: durable, and then any prefix of unsynced.
+	// The store must contain durable, followed by any prefix of unsynced.
 	durable  records
 	unsynced []arbitrator.Write
-	before   map[id.UUID]records // what was in directories before they were wiped or replaced by a copy
+	before   map[id.UUID]records // contents of directories before they were wiped or restored
 
-	alone map[id.Cluster]arbitrator.Survivor // durable
-	tools map[id.UUID]*tool                  // that run now, by the directories that they are for
+	alone map[id.Cluster]arbitrator.Survivor
+	tools map[id.UUID]*tool // running tools, by directory
 
-	enrolled map[arbitrator.Key]bool // asked for by this run, in this directory
+	enrolled map[arbitrator.Key]bool // enrollments that this directory has received
 	removed  bool                    // replaced: never started again
-	received int                     // messages, to know what a quiet group costs
+	received int                     // number of messages, to measure idle traffic
 }
 
 // newWitness adds an arbitrator with an empty directory.
@@ -64,8 +64,8 @@ func (a *witness) empty() {
 	a.uuid = id.UUID{}
 }
 
-// wipe replaces the directory of a dead arbitrator by an empty one. Whoever
-// still means the old directory reaches the new one at the same address.
+// wipe replaces the directory of a dead arbitrator with an empty one. Frames for the old directory
+// reach the new one at the same address.
 func (a *witness) wipe() {
 	a.cluster.tracef("%s is wiped", a.name)
 	a.before[a.uuid] = a.durable
@@ -109,8 +109,8 @@ func (a *witness) start() {
 	a.dialAll()
 }
 
-// checkStore compares what recovery found with what must be there, and makes it
-// what is durable from here on.
+// checkStore compares the recovered records with the expected ones. From then on they count as
+// durable.
 func (a *witness) checkStore(list []arbitrator.Record, generation uint64) error {
 	got := records{}
 	for _, r := range list {
@@ -121,7 +121,7 @@ func (a *witness) checkStore(list []arbitrator.Record, generation uint64) error 
 			a.keep(wr)
 			continue
 		}
-		for i := range wr.Records { // of the last one a part may be there
+		for i := range wr.Records { // the last write may be partly present
 			if r := wr.Records[i]; reflect.DeepEqual(got[r.Key], r) {
 				a.keep(arbitrator.Write{Records: wr.Records[i : i+1]})
 			}
@@ -139,7 +139,7 @@ func (a *witness) checkStore(list []arbitrator.Record, generation uint64) error 
 	return nil
 }
 
-// receive takes a frame that was meant for directory to.
+// receive handles a frame addressed to directory to.
 func (a *witness) receive(from, to id.UUID, messages []peer.Message) {
 	a.received += len(messages)
 	for i := range messages {
@@ -203,7 +203,7 @@ func (a *witness) stepMachine(events []arbitrator.Event) []arbitrator.Effect {
 	return a.machine.Step(a.cluster.now, events)
 }
 
-// write appends to the store, and sees to it that a sync comes.
+// write appends a Write to the store and schedules a sync.
 func (a *witness) write(e arbitrator.Write) {
 	if e.Seq != a.written+1 {
 		a.cluster.fail("face", "%s: Write %d after %d", a.name, e.Seq, a.written)
@@ -213,7 +213,7 @@ func (a *witness) write(e arbitrator.Write) {
 	a.append(append(a.store.Ops(e), a.store.UnsavedHosts()...))
 }
 
-// append appends operations, and sees to it that a sync comes.
+// append appends operations to the log and schedules a sync.
 func (a *witness) append(ops []wal.Op) {
 	a.ok("append", a.store.Log().Append(ops))
 	a.noted = true
@@ -223,7 +223,7 @@ func (a *witness) append(ops []wal.Op) {
 	}
 }
 
-// sync hands everything to the kernel, waits for the disk and says so.
+// sync flushes to the kernel, waits for the disk and notifies the machine.
 func (a *witness) sync() {
 	if a.paused {
 		a.later(time.Millisecond, a.sync)
@@ -268,8 +268,8 @@ func (a *witness) synced(seq uint64) bool {
 	return true
 }
 
-// ok reports whether the disk did what it was asked. It does not when it is
-// where the process was to die.
+// ok reports whether a disk operation succeeded. If the operation hit the point set by dieAfter,
+// the arbitrator dies. Any other error fails the run.
 func (a *witness) ok(act string, err error) bool {
 	switch {
 	case err == nil:
@@ -282,7 +282,7 @@ func (a *witness) ok(act string, err error) bool {
 	return false
 }
 
-// keep makes one Write durable and has the checker look at it.
+// markDurable records one Write as durable and checks its records.
 func (a *witness) keep(wr arbitrator.Write) {
 	for _, s := range wr.Survivors {
 		a.alone[s.Cluster] = s
@@ -327,7 +327,7 @@ func lastOf(r *arbitrator.Record) wal.Position {
 	return p
 }
 
-// last returns where the witness's log of a group ends on its disk.
+// last returns the witness's last durable log position in a group.
 func (a *witness) last(g id.Group, r id.Replica) wal.Position {
 	rec := a.durable[arbitrator.Key{Cluster: clusterID, Group: g, Replica: r}]
 	return lastOf(&rec)
@@ -336,7 +336,7 @@ func (a *witness) last(g id.Group, r id.Replica) wal.Position {
 // records is the content of a directory.
 type records map[arbitrator.Key]arbitrator.Record
 
-// holds reports whether replica r of group g remembers that entry i is of term.
+// holds reports whether the record of replica r in group g covers entry i with that term.
 func (all records) holds(g id.Group, r id.Replica, i id.Index, term id.Term) bool {
 	rec, ok := all[arbitrator.Key{Cluster: clusterID, Group: g, Replica: r}]
 	if !ok || rec.Retired || rec.Tainted || i > rec.Last {
@@ -345,7 +345,7 @@ func (all records) holds(g id.Group, r id.Replica, i id.Index, term id.Term) boo
 	if i <= rec.Commit {
 		return true
 	}
-	if first := rec.Runs[0]; i < first.First { // it has forgotten the term, and votes all the same only for who holds as much
+	if first := rec.Runs[0]; i < first.First { // the term is forgotten, but its vote still requires this entry
 		return rec.CommitTerm <= term && term <= first.Term
 	}
 	at := rec.CommitTerm
@@ -357,7 +357,7 @@ func (all records) holds(g id.Group, r id.Replica, i id.Index, term id.Term) boo
 	return at == term
 }
 
-// send puts answers on the wire, after the checker has read them.
+// send checks the answers and sends them.
 func (a *witness) send(e arbitrator.Send) {
 	to := a.cluster.net.locate(&a.box, e.To)
 	for i := range e.Messages {
@@ -400,7 +400,7 @@ func (a *witness) resume() {
 	if !a.paused {
 		return
 	}
-	a.cluster.tracef("%s goes on", a.name)
+	a.cluster.tracef("%s resumes", a.name)
 	a.paused = false
 	if a.up && len(a.inbox) > 0 {
 		a.stepping = true

@@ -1,4 +1,4 @@
-// Package tty makes terminals for tests of what a person types and sees.
+// Package tty creates pseudo-terminals for tests of interactive programs.
 package tty
 
 import (
@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Open makes a terminal: what its user types and sees, and what a program has. Both
-// are closed at the end of the test.
+// Open creates a pseudo-terminal. It returns the master side, which the test uses as the user, and
+// the slave side, for the program. Both are closed at the end of the test.
 func Open(t testing.TB) (user, program *os.File) {
 	t.Helper()
 	user, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)

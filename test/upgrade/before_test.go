@@ -14,10 +14,10 @@ import (
 	"testing"
 )
 
-var built = flag.String("before", "", "directory with the programs of another version to begin with")
+var built = flag.String("before", "", "directory with the programs of the version to upgrade from")
 
-// buildBefore builds the programs of the version before. What has not changed since comes
-// from the build cache, as -trimpath hides where the source lies.
+// buildPrevious builds the programs of the previous version. Unchanged packages come from the build
+// cache, because -trimpath hides the location of the source.
 func buildBefore(t *testing.T) (dir string) {
 	t.Helper()
 	if *built != "" {
@@ -27,7 +27,7 @@ func buildBefore(t *testing.T) (dir string) {
 	if err := unpack("testdata/before.tar.bz2", source); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"go.mod", "go.sum"} { // this version's: one set of modules for both
+	for _, name := range []string{"go.mod", "go.sum"} { // both versions use the current modules
 		b, err := os.ReadFile(filepath.Join("../..", name))
 		if err == nil {
 			err = os.WriteFile(filepath.Join(source, name), b, 0o600)
@@ -44,12 +44,12 @@ func buildBefore(t *testing.T) (dir string) {
 	build := exec.Command("go", "build", "-trimpath", "-ldflags", name, "-o", dir, "./cmd/...")
 	build.Dir = source
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the version before: %v\n%s", err, out)
+		t.Fatalf("build the previous version: %v\n%s", err, out)
 	}
 	return dir
 }
 
-// unpack writes the files of an archive below dir.
+// unpack extracts the files of an archive into dir.
 func unpack(archive, dir string) error {
 	f, err := os.Open(archive)
 	if err != nil {

@@ -12,8 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// cluster is a pair and its arbitrator. Each keeps its directory and its address, whatever
-// version runs there.
+// cluster is a pair and its arbitrator. Each keeps its directory and its address across versions.
 type cluster struct {
 	t       *testing.T
 	arb     *programs.Process
@@ -21,7 +20,7 @@ type cluster struct {
 	clients *client.Client
 }
 
-// newCluster starts one with the programs of a directory.
+// newCluster starts a cluster with the programs in the directory version.
 func newCluster(t *testing.T, version string) *cluster {
 	arb := programs.NewArbitrator(t)
 	first := programs.NewHost(t, "", arb.Peer)
@@ -37,7 +36,7 @@ func newCluster(t *testing.T, version string) *cluster {
 	return c
 }
 
-// run stops a program, as an operator does, and starts another version.
+// restartWith stops a program gracefully and starts another version of it.
 func run(p *programs.Process, version string) {
 	p.Stop()
 	p.From = version
@@ -49,9 +48,9 @@ func (c *cluster) must(statement string) *client.Rows {
 	return programs.Query(c.t, c.clients, statement)
 }
 
-// whole waits for what an operator waits for before the next machine: the arbitrator has both
-// hosts, and each of them says that everything is available and in sync, and that any machine
-// may fail.
+// awaitHealthy waits for what an operator checks before upgrading the next machine. Both hosts must
+// be connected to the arbitrator, and each must report that everything is available and in sync
+// and that any machine may fail.
 func (c *cluster) whole() {
 	c.t.Helper()
 	programs.AwaitSeen(c.t, "the arbitrator has both hosts", func() (bool, string) {
@@ -85,7 +84,7 @@ func (c *cluster) level() level.Level {
 	return level.Level(n)
 }
 
-// versions are those that the hosts say they have.
+// versions returns the versions that the hosts report.
 func (c *cluster) versions() string {
 	rows := c.must("SHOW DNODES")
 	var list []string

@@ -1,4 +1,4 @@
-// Package upgrade takes a pair and its arbitrator from the version before to this one,
-// machine by machine and under load, as docs/operate/upgrade.md says. It needs no root. The
-// version before is built from its source, which record keeps in testdata.
+// Package upgrade upgrades a pair and its arbitrator from the previous version to this one, one
+// machine at a time and under load, as docs/operate/upgrade.md describes. It does not need root.
+// The previous version is built from its source, which the record script stores in testdata.
 package upgrade

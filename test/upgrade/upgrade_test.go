@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-var long = flag.Bool("long", false, "build the version before, and upgrade it")
+var long = flag.Bool("long", false, "build the previous version and upgrade from it")
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -23,13 +23,13 @@ func TestMain(m *testing.M) {
 	os.Exit(programs.Main(m, "../.."))
 }
 
-// stall is longer than any hand-over, and than any election, even on a busy machine.
+// maxStall is longer than any leader transfer or election, even on a busy machine.
 const stall = 5 * time.Second
 
-// TestOneAfterTheOther: no acknowledged row is lost, nothing fails, and clients wait for one
-// hand-over of each host that led, no more. Each version leads the other for a while. Until the
-// last host is upgraded there is a way back, and after that only if the version brought no new
-// level.
+// TestRollingUpgrade checks that no acknowledged row is lost, no statement fails, and clients wait
+// only for one leader transfer each time a leader is stopped. Each version leads the other for a
+// while. A downgrade is possible until the last host is upgraded, and after that only if the new
+// version adds no feature level.
 func TestOneAfterTheOther(t *testing.T) {
 	if !*long {
 		t.Skip("make upgrade runs it")
@@ -84,8 +84,8 @@ func TestOneAfterTheOther(t *testing.T) {
 	c.compare()
 }
 
-// everyStatement asks each host for every kind of statement that changes something: whichever
-// version takes it, leads or follows.
+// runAllStatementKinds sends each host statements that change databases, tables, rows and users, so
+// that they are tested whichever version receives them, leads or follows.
 func (c *cluster) everyStatement() {
 	c.t.Helper()
 	for _, h := range c.hosts {
@@ -101,29 +101,29 @@ func (c *cluster) everyStatement() {
 			}
 		}
 	}
-	programs.AwaitSeen(c.t, "the cluster gets another secret", func() (bool, string) { // once every host has the last one
+	programs.AwaitSeen(c.t, "the cluster gets another secret", func() (bool, string) { // succeeds once every host has the previous secret
 		_, err := c.clients.Exec(c.t.Context(), "ALTER CLUSTER SECRET")
 		return err == nil, fmt.Sprint(err)
 	})
 }
 
-// handOvers: the master has changed only when a host that led was stopped, so many times. A
-// machine that stood still meanwhile was not upgraded badly.
+// checkLeaderTransfers checks that the master changed exactly stops times, each time because the
+// leader was stopped. It skips the check if a machine stalled, which is not the upgrade's fault.
 func (c *cluster) handOvers(stops int) {
 	c.t.Helper()
 	causes := programs.Column(c.t, c.must("SHOW FAILOVERS"), "cause")
 	switch stood := func(cause string) bool { return cause == "frozen" || cause == "disk hung" }; {
 	case slices.ContainsFunc(causes, stood):
-		c.t.Logf("this machine is too busy to say what the upgrade has cost: %q", causes)
+		c.t.Logf("this machine is too busy to count the failovers of the upgrade: %q", causes)
 	case !slices.Equal(causes, slices.Repeat([]string{"stopped"}, stops)):
 		c.t.Errorf("changes of master: %q, want %d, of hosts that led and were stopped", causes, stops)
 	}
 }
 
-// compare looks for the same in the store of each host: what both versions have written there.
+// compareDigests waits until both hosts have equal replicas, which both versions have written to.
 func (c *cluster) compare() {
 	c.t.Helper()
-	programs.AwaitSeen(c.t, "both hosts hold the same", func() (bool, string) {
+	programs.AwaitSeen(c.t, "both hosts have equal digests", func() (bool, string) {
 		var digests [2]string
 		for i, h := range c.hosts {
 			own, err := c.clients.Vnodes(c.t.Context(), h.HTTP)

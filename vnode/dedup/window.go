@@ -29,10 +29,10 @@ const (
 	MaxIDs = 1 << 20
 )
 
-// PlaceBits is the number of low bits of a Place that hold the position within the entry.
+// PositionBits is the number of low bits of a Position that hold the offset within the entry.
 const PlaceBits = 24
 
-// A Position is a position in a log: an entry index and a position within that entry.
+// A Position identifies a statement in a log: an entry index and an offset within that entry.
 type Position uint64
 
 // Index returns the index of the entry that contains p.
@@ -73,7 +73,7 @@ func (w *Window[K, O]) Len() int {
 }
 
 // Seen returns the outcome of the statement with the given ID. It reports true only if that
-// statement precedes place and is in entry from or a later one.
+// statement precedes pos and is in entry from or a later one.
 func (w *Window[K, O]) Seen(who K, place Position, from id.Index) (O, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -81,7 +81,7 @@ func (w *Window[K, O]) Seen(who K, place Position, from id.Index) (O, bool) {
 	return o, ok && o.Place() < place && o.Place().Index() >= from
 }
 
-// Add records the outcome of a statement. stamp is the HLC timestamp of its entry.
+// Add records the outcome of a statement. timestamp is the HLC timestamp of its entry.
 func (w *Window[K, O]) Add(stamp hlc.Timestamp, who K, o O) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -130,8 +130,8 @@ func between(a, b hlc.Timestamp) time.Duration {
 	return time.Duration(min(max(b, a)-a, hlc.Timestamp(maxStep)))
 }
 
-// From returns the first index whose IDs count for the next entry. stamp is the HLC timestamp of
-// that entry. It never decreases, so neither does the result.
+// From returns the first index whose IDs count for the next entry. timestamp is the HLC timestamp
+// of that entry. It never decreases, so neither does the result.
 func (w *Window[K, O]) From(stamp hlc.Timestamp) id.Index {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -168,7 +168,7 @@ func (w *Window[K, O]) find(index id.Index) (at int, known bool) {
 	})
 }
 
-// Evict drops up to most entries with an index below from, and returns their indexes.
+// Evict drops up to limit entries with an index below from, and returns their indexes.
 func (w *Window[K, O]) Evict(from id.Index, most int) (gone []id.Index) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -18,7 +18,7 @@ func at(index id.Index, n int) place { return place(index)<<PlaceBits | place(n)
 
 const noon = hlc.Timestamp(1_700_000_000_000_000_000)
 
-// slowFrom is what From gives, found by looking at everything.
+// slowFrom is a brute-force reference implementation of From.
 func slowFrom(w *Window[uint64, place], stamp hlc.Timestamp) id.Index {
 	count := w.count
 	for i, e := range w.entries {
@@ -41,8 +41,7 @@ func slowFrom(w *Window[uint64, place], stamp hlc.Timestamp) id.Index {
 	return 0
 }
 
-// TestFrom adds, replays and forgets entries: the first entry that counts is
-// the same as if all of them had been looked at.
+// TestFrom compares From with slowFrom while entries are added, replayed and evicted.
 func TestFrom(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -59,12 +58,12 @@ func TestFrom(t *testing.T) {
 			switch rng.IntN(8) {
 			case 0:
 				w.Evict(slowFrom(w, stamp), rng.IntN(5))
-			case 1: // a replay finds an entry that a power cut took
+			case 1: // a replay adds an entry that was lost in a power cut
 				if back := 1 + id.Index(rng.IntN(50)); back < next && !w.Contains(next-back) && len(w.entries) > 0 && w.entries[0].index < next-back {
 					add(next - back)
 				}
 			default:
-				for range rng.IntN(3) { // without ids, or lost
+				for range rng.IntN(3) { // entries that have no IDs or are lost
 					stamps[next] = stamp
 					next++
 				}
@@ -83,8 +82,8 @@ func TestFrom(t *testing.T) {
 	}
 }
 
-// TestALeapForgetsNothing: a leader whose clock is an hour ahead knows what the
-// one before it has just done.
+// TestClockJumpExpiresNothing checks that recent IDs still count when a leader whose clock is an
+// hour ahead takes over.
 func TestALeapForgetsNothing(t *testing.T) {
 	w := New[uint64, place]()
 	for i := range id.Index(100) {
@@ -93,15 +92,15 @@ func TestALeapForgetsNothing(t *testing.T) {
 	ahead := noon + hlc.Timestamp(time.Hour)
 	from := w.From(ahead)
 	if o, ok := w.Seen(99, Position(at(200, 0)), from); !ok || o != at(100, 0) {
-		t.Errorf("after a leap of an hour ids count from entry %d, the last is %d", from, 100)
+		t.Errorf("after a clock jump of an hour IDs count from entry %d, the last is %d", from, 100)
 	}
 	w.Add(ahead, 200, at(200, 0))
 	if from := w.From(ahead + hlc.Timestamp(TTL)); from > 1 {
-		t.Errorf("29 s later ids count from entry %d", from)
+		t.Errorf("30 s after the clock jump IDs count from entry %d", from)
 	}
 }
 
-// TestTheOldIsForgotten: an id counts half a minute of a log that is written.
+// TestIDsExpireAfterTTL checks that an ID counts for 30 seconds in a log with steady writes.
 func TestTheOldIsForgotten(t *testing.T) {
 	w := New[uint64, place]()
 	for i := range id.Index(100) {
@@ -112,7 +111,7 @@ func TestTheOldIsForgotten(t *testing.T) {
 	}
 }
 
-// TestBound: more ids than may be kept are forgotten from the oldest on.
+// TestMaxIDs checks that the oldest IDs expire first when there are more than MaxIDs.
 func TestBound(t *testing.T) {
 	sample.SkipBulk(t)
 	w := New[uint64, place]()
@@ -129,6 +128,6 @@ func TestBound(t *testing.T) {
 		t.Errorf("%d ids count from entry %d on, want at most %d", kept, from, MaxIDs)
 	}
 	if gone := w.Evict(from, 1<<20); len(gone) != int(from)-1 || w.count > MaxIDs || len(w.byID) != w.count {
-		t.Errorf("forgot %d entries, kept %d ids of %d", len(gone), len(w.byID), w.count)
+		t.Errorf("evicted %d entries, kept %d IDs of %d", len(gone), len(w.byID), w.count)
 	}
 }

@@ -24,13 +24,14 @@ import (
 
 // A damaged part of a file goes through these states:
 //
-//	       a read fails         Admit             Fill                 flush, Compact
-//	sound ─────────────▶ found ───────▶ gaps ─────────────▶ no gaps ─────────────────▶ file replaced
-//	                                         blocks of another
-//	                                         replica, into the head
+//	       a read fails     RegisterDamage            Fill            flush, Compact
+//	intact ────────────▶ found ────────────▶ damaged ───────▶ filled ───────────────▶ file replaced
+//	                                         ranges
 //
-// After Admit, readers skip the part and fail only in its damaged ranges (see Gap). Views and
-// flushes capture the damage state together with the head, so each has either the damaged range
+// Fill adds the blocks of another replica to the head.
+//
+// After RegisterDamage, readers skip the part and fail only in its ranges (see DamagedRange). Views
+// and flushes capture the damage state together with the head, so each has either the damaged range
 // or the blocks that repair it. This state is in memory only and is rediscovered after a restart.
 //
 // Invariant: a part is dropped from a file only after the manifest includes the data that
@@ -43,7 +44,7 @@ type health struct {
 	found    struct {
 		sync.Mutex
 		first error          // nil if the damage was found before the last restart
-		parts map[int64]part // by offset; cleared by Admit
+		parts map[int64]part // by offset; cleared by RegisterDamage
 	}
 }
 
@@ -68,7 +69,8 @@ func (h *health) takeFound() []part {
 	return slices.Collect(maps.Values(h.found.parts))
 }
 
-// finding describes the first error found, and reports whether lost parts are waiting for Admit.
+// finding describes the first error found, and reports whether lost parts are waiting for
+// RegisterDamage.
 func (f *file) finding() (what string, more bool) {
 	f.found.Lock()
 	defer f.found.Unlock()
@@ -78,7 +80,7 @@ func (f *file) finding() (what string, more bool) {
 	return f.found.first.Error(), len(f.found.parts) > 0
 }
 
-// loss is the damage of one file, as registered by Admit. It is copy-on-write.
+// loss is the damage of one file, as recorded by RegisterDamage. It is copy-on-write.
 type loss struct {
 	parts map[int64]part // by offset
 	all   bool           // the page list is lost, so the whole file is unreadable
@@ -104,9 +106,10 @@ func (l losses) without(gone []*file) losses {
 	return l
 }
 
-// A DamageError reports that a reader hit a lost part of a file or a Gap. It wraps ErrDamaged.
+// A DamageError reports that a reader hit a lost part of a file or a DamagedRange. It wraps
+// ErrDamaged.
 type DamageError struct {
-	Gap DamagedRange // zero if Admit has not registered the part yet
+	Gap DamagedRange // zero if the part has not been registered yet
 
 	file  *file
 	known *loss // the damage registered in the reader's view
@@ -157,8 +160,8 @@ func (r *Reader) skipping(l losses) *Reader {
 	return r
 }
 
-// appendGaps appends a placeholder block for each Gap of the series that overlaps span. Next
-// returns an error when it reaches one.
+// appendPlaceholders appends a placeholder block for each damaged range of the series that overlaps
+// span. Next returns an error when it reaches one.
 func (l losses) appendGaps(list []Block, of Series, span Span) []Block {
 	for f, lost := range l {
 		for _, g := range gapsOf(lost.gaps, of) {
@@ -183,14 +186,14 @@ func (v *View) Complete() error {
 	return nil
 }
 
-// A DamagedRange is a damaged range: a time span in which disk damage may have lost rows of a series.
+// A DamagedRange is a time span in which disk damage may have lost rows of a series.
 type DamagedRange struct {
 	Series Series
 	Span
 	Stamp hlc.Timestamp // upper bound of the HLC timestamps of the lost rows
 }
 
-// mergeRanges sorts gaps by series and time, and merges those that overlap or are adjacent.
+// mergeRanges sorts ranges by series and time, and merges those that overlap or are adjacent.
 func mergeRanges(gaps []DamagedRange) (list []DamagedRange) {
 	for _, g := range slices.SortedFunc(slices.Values(gaps), func(a, b DamagedRange) int {
 		return cmp.Or(cmp.Compare(a.Series, b.Series), cmp.Compare(a.From, b.From))
@@ -204,7 +207,7 @@ func mergeRanges(gaps []DamagedRange) (list []DamagedRange) {
 	return list
 }
 
-// gapsOf returns the gaps of one series. gaps must be a result of united.
+// rangesOf returns the ranges of one series. ranges must be a result of mergeRanges.
 func gapsOf(gaps []DamagedRange, of Series) []DamagedRange {
 	gaps = gaps[sort.Search(len(gaps), func(i int) bool { return gaps[i].Series >= of }):]
 	return gaps[:sort.Search(len(gaps), func(i int) bool { return gaps[i].Series > of })]

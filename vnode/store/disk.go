@@ -106,8 +106,8 @@ func IsShortage(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// throttle throttles background work in favour of client writes. It sleeps for as long as the work
-// has run, unless hurry returns true.
+// throttle slows background work in favour of client writes. It sleeps for as long as the work has
+// run, unless urgent returns true.
 type throttle struct {
 	ctx   context.Context //nolint:containedctx // lives only as long as the throttled work
 	hurry func() bool
@@ -185,7 +185,7 @@ func (u *uncached) ReadAt(dst []byte, offset int64) (int, error) {
 	}
 }
 
-// readUncached reads a whole file with direct I/O. It calls rest after each chunk.
+// readUncached reads a whole file with direct I/O. It calls pause after each chunk.
 func readUncached(path string, rest func(bytes int) error) (content []byte, err error) {
 	in, err := openInput(path, true)
 	if err != nil {

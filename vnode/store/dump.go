@@ -137,7 +137,8 @@ type Loader struct {
 	records Records
 }
 
-// NewLoader starts a load in the empty directory dir, or resumes one if kept is a result of Cut.
+// NewLoader starts a load in the empty directory dir, or resumes one if checkpoint is a result of
+// Loader.Checkpoint.
 func NewLoader(dir string, disk *Disk, kept []byte) (*Loader, error) {
 	var m manifest
 	if len(kept) > 0 {
@@ -158,8 +159,8 @@ func NewLoader(dir string, disk *Disk, kept []byte) (*Loader, error) {
 	return &Loader{disk: disk, w: w, begun: len(kept) > 0, records: newRecords()}, err
 }
 
-// EndsFile reports whether the pair with this key ends the current file. A Cut before such a pair
-// has no extra cost.
+// EndsFile reports whether the pair with this key ends the current file. A Checkpoint before such a
+// pair has no extra cost.
 func (l *Loader) EndsFile(key []byte) bool {
 	return l.w.out != nil && (len(key) != blockKeyBytes || key[0] != dumpBlock || binary.BigEndian.Uint32(key[1:]) != l.run)
 }

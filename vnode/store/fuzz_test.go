@@ -16,7 +16,8 @@ import (
 
 var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, Stamp: 7, Origin: 1, Oldest: 6, Data: []byte("rows")}
 
-// FuzzIndexes: bytes are refused as a manifest, a list or a page, or give what can be used.
+// FuzzIndexes checks that an accepted manifest survives a round trip, and that an accepted page
+// list or page contains only valid sizes.
 func FuzzIndexes(f *testing.F) {
 	p := someBlock.part()
 	f.Add(p.append(nil))
@@ -41,7 +42,7 @@ func FuzzIndexes(f *testing.F) {
 	})
 }
 
-// FuzzFile: whatever is written over a file is found.
+// FuzzFile checks that verify detects every change to a file.
 func FuzzFile(f *testing.F) {
 	w := &writer{dir: f.TempDir(), limit: math.MaxInt64, number: func() uint64 { return 1 }}
 	if w.add(&someBlock) != nil || w.cut() != nil {
@@ -68,7 +69,7 @@ func FuzzFile(f *testing.F) {
 	})
 }
 
-// FuzzPatch: a request or a patch that is taken is the same after another trip.
+// FuzzPatch checks that an accepted RepairRequest or RepairData survives a round trip.
 func FuzzPatch(f *testing.F) {
 	asked := Request{Applied: 5, Gaps: []DamagedRange{{3, Span{-5, 10}, 7}}}
 	f.Add(asked.Encode())
@@ -87,7 +88,7 @@ func FuzzPatch(f *testing.F) {
 	})
 }
 
-// FuzzTail: short blocks come out of a tail as they went in.
+// FuzzTail checks that a tail returns short blocks unchanged.
 func FuzzTail(f *testing.F) {
 	f.Add(int64(-1), uint8(0), uint64(9), uint64(1), []byte("row"))
 	f.Fuzz(func(t *testing.T, first int64, more uint8, stamp, origin uint64, data []byte) {
@@ -107,7 +108,7 @@ func FuzzTail(f *testing.F) {
 	})
 }
 
-// noCatalog is enough for a store without a head.
+// noCatalog is a stub Catalog that suffices for a store with an empty head.
 type noCatalog struct{ Catalog }
 
 func (noCatalog) Retention() (oldest, window int64) { return 0, 1 }
@@ -122,7 +123,8 @@ func withShortestVarints(value []byte) []byte {
 	return append(b.appendEntry(window, base{}), r.Rest()...)
 }
 
-// FuzzCopy: a pair is refused, or makes a store that opens and gives it back; no position does harm.
+// FuzzCopy checks that a pair accepted by a Loader yields a store that opens and dumps the same
+// value, and that no resume position makes Walk panic.
 func FuzzCopy(f *testing.F) {
 	f.Add([]byte("key"), []byte("value"), []byte{dumpStart})
 	key := []byte{dumpBlock, 0, 0, 0, 0, 0, 0, 0, 0}
@@ -150,7 +152,7 @@ func FuzzCopy(f *testing.F) {
 		d, last := s.View(nil, Always).Dump(), []byte(nil)
 		defer d.Close()
 		keep := func(_, value []byte) error { last = bytes.Clone(value); return nil }
-		_ = d.Walk(t.Context(), after, keep) // it may be none
+		_ = d.Walk(t.Context(), after, keep) // after may be an invalid position
 		if err := d.Walk(t.Context(), nil, keep); err != nil || !bytes.Equal(last, value) {
 			t.Errorf("got %x, %v, want %x", last, err, value)
 		}

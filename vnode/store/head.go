@@ -153,7 +153,7 @@ type Row struct {
 	Data  []byte
 }
 
-// add appends a block that is not Long.
+// add appends a block that is not Large.
 func (t *tail) add(b *Block) {
 	if len(t.bytes) == 0 {
 		t.base = b.base()

@@ -30,9 +30,10 @@ func TestIntoWindows(t *testing.T) {
 	}
 }
 
-// Whatever the size of flushes, a byte is written a few times, and a window has few small files.
+// TestMergesAreBounded checks, for several flush sizes, that write amplification is low and that
+// few small files remain in a window.
 func TestMergesAreBounded(t *testing.T) {
-	const limit, flushes = 512 << 20, 1440 // ten days of a quiet site
+	const limit, flushes = 512 << 20, 1440 // ten days at one flush per ten minutes
 	for size, most := range map[int64]float64{100 << 10: 6, 5 << 20: 4, 64 << 20: 2} {
 		var files []*file
 		rng, number, written := rand.New(rand.NewPCG(1, 1)), uint64(0), int64(0)

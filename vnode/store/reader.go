@@ -140,8 +140,8 @@ func (r *Reader) Begin(of Series, span Span) {
 }
 
 // Next returns the next block, or nil at the end. The pointer is valid until the next call; a copy
-// of the Block is valid as long as the reader. At a Gap, Next returns a *DamageError, and the
-// following call continues after it.
+// of the Block is valid as long as the reader. At a damaged range, Next returns a *DamageError, and
+// the following call continues after it.
 func (r *Reader) Next() (next *Block, err error) {
 	if r.given < len(r.recent) {
 		next = &r.recent[r.given]

@@ -19,15 +19,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file implements the steps of a repair; damage.go shows their order. Admit, Fill and Reread
-// must not be called concurrently.
+// This file implements the steps of a repair; damage.go shows their order. RegisterDamage, Fill and
+// Reread must not be called concurrently.
 
 // Damage describes one damaged file.
 type Damage struct {
 	Reason     string         // the first error found
-	More       bool           // lost parts are waiting for Admit
+	More       bool           // lost parts are waiting for RegisterDamage
 	Gaps       []DamagedRange // sorted; must not be modified
-	MinApplied id.Index       // a replica that has applied this entry can fill Gaps
+	MinApplied id.Index       // a replica that has applied this entry can fill Ranges
 
 	file *file
 }
@@ -78,8 +78,8 @@ func (s *Store) flushSoonLocked() {
 	s.flushDue.Ring()
 }
 
-// RegisterDamage registers the lost parts found in a file and turns them into damaged ranges. series lists
-// all existing series, sorted. newest is the HLC timestamp of the last statement.
+// RegisterDamage turns the lost parts found in a file into damaged ranges. series lists all
+// existing series, sorted. newest is the HLC timestamp of the last statement.
 func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) {
 	newest = s.firstStamp(d.file, newest)
 	l, parts := s.lossOf(d.file), map[int64]part{}
@@ -100,8 +100,8 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 }
 
 // Fill adds blocks from another replica to the head and reduces the file's damaged ranges to left.
-// That replica must have applied d.Holds, and no entry that this store has not applied. Fill does
-// nothing if the ranges are unchanged.
+// That replica must have applied d.MinApplied, and no entry that this store has not applied. Fill
+// does nothing if the ranges are unchanged.
 func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bool, err error) {
 	l := s.lossOf(d.file)
 	if left = mergeRanges(left); slices.Equal(left, l.gaps) {
@@ -239,7 +239,7 @@ func (s *Store) rewrite(f *file, saved *generation, p *throttle) error {
 	return s.merge([]*file{f}, catalog, saved, p)
 }
 
-// Examine searches the file of met for other lost parts now, instead of waiting for Compact.
+// Examine searches the file in damage for other lost parts now, instead of waiting for Compact.
 func (s *Store) Examine(ctx context.Context, met *DamageError) error {
 	if met.file.examined.Load() {
 		return nil
@@ -274,7 +274,7 @@ type Request struct {
 	Gaps    []DamagedRange
 }
 
-// A RepairData is the repair data for the first ranges of a Request.
+// RepairData holds the blocks for the first ranges of a RepairRequest.
 type RepairData struct {
 	Applied  id.Index       // applied index of the responding replica
 	Answered int            // number of ranges answered, except for Lost and Rest
@@ -285,7 +285,8 @@ type RepairData struct {
 
 const (
 	patchVersion = 1
-	// patchBytes is the approximate size limit of a Patch, which shares the network with writes.
+	// maxRepairBytes is the approximate size limit of RepairData, which shares the network with
+	// writes.
 	patchBytes = 256 << 10
 )
 
@@ -334,7 +335,8 @@ func (q Request) ParsePatch(src []byte) (*RepairData, error) {
 	return p, nil
 }
 
-// Patch reads the blocks that overlap gaps, up to about patchBytes. The caller sets Applied.
+// ReadRepairData reads the blocks that overlap ranges, up to about maxRepairBytes. The caller sets
+// Applied.
 func (v *View) Patch(gaps []DamagedRange) (*RepairData, error) {
 	r := v.Reader()
 	defer r.Close()

@@ -12,7 +12,7 @@ import (
 var errGone = errors.New("the file was replaced")
 
 // Scrub reads all of the store's data on disk, bypassing the page cache, and marks damage for
-// repair. It calls rest with the size of each chunk and stops if rest returns an error. Scrub
+// repair. It calls pause with the size of each chunk and stops if pause returns an error. Scrub
 // does not prevent the removal of files and has one file open at a time.
 func (s *Store) Scrub(rest func(bytes int) error) error {
 	s.Lock()

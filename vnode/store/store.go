@@ -40,7 +40,7 @@ type Config struct {
 // the store's lock from the first change of a batch until Commit, so views and flushes never see
 // a partly applied entry.
 //
-// Lock order: flushing or Disk.merging, naming, the embedded mutex, dead. No mutex is held
+// Lock order: flushing or Disk.merging, manifestToken, the embedded mutex, dead. No mutex is held
 // during I/O.
 type Store struct {
 	sync.Mutex
@@ -364,8 +364,8 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 	return paths, highest, err
 }
 
-// replace replaces the files in gone with those written by w, first in the manifest and then for
-// readers. A flush also passes its generation. On error the in-memory state is unchanged.
+// replace replaces the files in obsolete with those written by w, first in the manifest and then
+// for readers. A flush also passes its generation. On error the in-memory state is unchanged.
 func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 	s.manifestToken <- struct{}{}
 	defer func() { <-s.manifestToken }()

@@ -27,7 +27,7 @@ import (
 // A Tool saves, verifies and restores backups. It is not safe for concurrent use.
 type Tool struct {
 	client      *client.Client // nil if the tool only verifies
-	progressOut *os.File       // progress output
+	progressOut *os.File
 	shown       time.Time
 	disk        backup.Disk   // data disk of the host that serves the backup
 	users       []backup.User // users to include in the backup
@@ -36,7 +36,7 @@ type Tool struct {
 	noRetry bool
 }
 
-// New returns a Tool that writes progress to notes, with live updates if notes is a terminal.
+// New returns a Tool that writes progress to progressOut, with live updates if that is a terminal.
 // If c is nil, only Verify may be called.
 func New(c *client.Client, notes *os.File) *Tool { return &Tool{client: c, progressOut: notes} }
 
@@ -99,7 +99,8 @@ func sum(parts []backup.Part) (tables, rows uint64) {
 	return tables, rows
 }
 
-// incomplete returns an error that lists the data missing from a backup, or nil if lacks is empty.
+// incompleteError returns an error that lists the data missing from a backup, or nil if missing is
+// empty.
 func incomplete(lacks []string, remedy string) error {
 	if len(lacks) == 0 {
 		return nil
@@ -110,7 +111,7 @@ func incomplete(lacks []string, remedy string) error {
 // errIncomplete reports that a command has finished, but without some of the data.
 var errIncomplete = errors.New("the backup is incomplete")
 
-// gapLines describes the gaps in the chosen databases.
+// missingLines describes the missing vgroups of the selected databases.
 func gapLines(gaps []backup.MissingVgroup, c Selection) (lines []string) {
 	for _, g := range gaps {
 		if c.includes(g.Database) {

@@ -88,7 +88,7 @@ func newFakeHost(t *testing.T) *fakeHost {
 	return h
 }
 
-// tool returns a Tool that knows h and a host that is down.
+// tool returns a Tool whose endpoints are h and a host that is down.
 func (h *fakeHost) tool(t *testing.T) *Tool {
 	config := client.DefaultConfig()
 	config.EndPoints, config.Timeout = []string{h.address, "127.0.0.1:1"}, time.Second
@@ -117,7 +117,7 @@ func wantGaps(t *testing.T, err error, databases ...string) {
 	}
 	for _, db := range []string{"db1", "db2", "db3"} {
 		if strings.Contains(err.Error(), db+", vgroup") != slices.Contains(databases, db) {
-			t.Errorf("got %v, want gaps in %v", err, databases)
+			t.Errorf("got %v, want missing vgroups in %v", err, databases)
 		}
 	}
 }

@@ -107,7 +107,7 @@ func TestUnchangedDayFilesAreShared(t *testing.T) {
 		}
 	}
 	if known := h.known.Load(); known != 1100 {
-		t.Errorf("the host was told of %d known days, want 1100", known)
+		t.Errorf("the request listed %d known days, want 1100", known)
 	}
 }
 
@@ -132,6 +132,6 @@ func TestDamageCostsOneDayOfAFile(t *testing.T) {
 	}
 	saveDays(t, h, days, dir) // verifies that the damage is not inherited
 	if known := h.known.Load(); known != minFileDays-1 {
-		t.Errorf("the host was told of %d known days, want all but one", known)
+		t.Errorf("the request listed %d known days, want all but one", known)
 	}
 }

@@ -24,8 +24,8 @@ import (
 )
 
 // A backup directory holds the bytes of the stream format, split into files: one file per vgroup,
-// its day files, and the trailer (wholeName). Each file is renamed into place once it is complete
-// and durable. The trailer is written last.
+// its day files, and the manifest (manifestName). Each file is renamed into place once it is
+// complete and durable. The manifest is written last.
 const (
 	wholeName  = "whole"
 	partPrefix = "vgroup-"
@@ -215,7 +215,7 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 		return err
 	}
 	next := filepath.Join(dir, nextName)
-	// A previous run may have crashed after it wrote the "whole" file, but before the rename.
+	// A previous run may have crashed after it wrote the manifest, but before the rename.
 	if err := os.Remove(filepath.Join(next, wholeName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("write backup: %w", err)
 	}
@@ -248,7 +248,7 @@ func expired(paths []string, count int) (old []string) {
 	for _, path := range slices.Backward(paths) {
 		w, err := readWhole(path)
 		complete := err == nil && len(w.Missing) == 0
-		// A backup whose trailer is unreadable is kept like a complete one, but does not count
+		// A backup whose manifest is unreadable is kept like a complete one, but does not count
 		// as one.
 		if newerComplete >= count || newer >= count && len(w.Missing) > 0 {
 			old = append(old, path)

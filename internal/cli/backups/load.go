@@ -109,7 +109,7 @@ type load struct {
 	path    string
 	unit    sql.Precision // timestamp precision
 	sending *errgroup.Group
-	during  context.Context //nolint:containedctx // the context of the sending group
+	during  context.Context //nolint:containedctx // the context of senders
 }
 
 // frame restores one frame.
@@ -259,9 +259,9 @@ func (l *load) stable(ctx context.Context, s backup.Stable) error {
 	return nil
 }
 
-// mergeSchema merges s, the definition in a later part, into an existing super table. The two differ if
-// the table was altered during the backup. unite changes nothing in a database that existed before
-// the restore, because its writers rely on the columns.
+// mergeSchema merges s, the definition in a later part, into an existing super table. The two
+// differ if the table was altered during the backup. It changes nothing in a database that existed
+// before the restore, because its writers rely on the columns.
 func (l *load) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
 	if !l.created[name.Database] {
 		return nil
@@ -276,7 +276,7 @@ func (l *load) mergeSchema(ctx context.Context, name sql.TableName, s backup.Sta
 	return nil
 }
 
-// A Selection selects the data to restore and its destination. Names must match exactly.
+// A Selection specifies the data to restore and its destination. Names must match exactly.
 type Selection struct {
 	Databases []string // databases to restore; empty means all
 	Tables    []string // names of tables or super tables; empty means all

@@ -151,7 +151,7 @@ func (t *Tool) report(parts []backup.Part, lacks []string, remedy string) error 
 	return incomplete(lacks, remedy)
 }
 
-// writeTrailer writes the trailer of a backup, with the current time.
+// writeManifest writes the manifest of a backup, with the current time.
 func writeTrailer(to io.Writer, w backup.Manifest) error {
 	w.Taken = time.Now().UTC().Truncate(time.Second)
 	b, err := w.Append(nil)
@@ -325,7 +325,7 @@ var errTruncated = errors.New("connection lost (if the host is running, see its 
 // store writes one file of a backup. name is the name that the file has in a backup directory.
 type store func(name string, write func(io.Writer) error) error
 
-// fetch downloads and verifies a vgroup. The host omits the days that are listed in there.
+// fetch downloads and verifies a vgroup. The host omits the days that are listed in existing.
 func (t *Tool) fetch(ctx context.Context, s backup.Shard, there dayIndex, put store) (backup.Part, error) {
 	known := backup.Known{}
 	for d := range there.days {

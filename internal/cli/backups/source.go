@@ -54,7 +54,7 @@ func (t *Tool) open(from string, c Selection) (*source, error) {
 		t.printf("Using the newest backup, %s.", s.dir)
 	}
 	whole, err := readWhole(s.dir)
-	if err != nil { // salvage the readable parts; the caller reports s.lacks and fails
+	if err != nil { // salvage the readable parts; the caller reports s.missing and fails
 		if whole.Parts = findParts(s.dir); len(whole.Parts) > 0 {
 			s.missing, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
@@ -85,7 +85,7 @@ func findParts(dir string) (parts []backup.Part) {
 	return parts
 }
 
-// readWhole reads the trailer of the backup in dir.
+// readManifest reads the manifest of the backup in dir.
 func readWhole(dir string) (backup.Manifest, error) {
 	b, err := os.ReadFile(filepath.Join(dir, wholeName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -103,7 +103,7 @@ func readWhole(dir string) (backup.Manifest, error) {
 }
 
 // walk visits, for each vgroup, one KindShard frame, its super tables and tables, and one
-// KindEnd frame. In a directory it continues past damaged files and adds them to s.lacks.
+// KindEnd frame. In a directory it continues past damaged files and adds them to s.missing.
 // In a stream, damage is an error. Small frames of rows are merged.
 func (s *source) walk(visit visitor) error {
 	var part backup.Part

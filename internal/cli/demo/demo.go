@@ -97,7 +97,7 @@ func Run(ctx context.Context, config Config) (err error) {
 }
 
 // cleanup stops the processes and removes dir. With Config.Keep, a successful run leaves both. A
-// failed run leaves dir for diagnosis. In both cases leave prints the location.
+// failed run leaves dir for diagnosis. In both cases cleanup prints the location.
 func (s *scenario) cleanup(ctx context.Context, dir string, err error) error {
 	if s.config.Keep && err == nil {
 		query := "SELECT COUNT(*), AVG(cpu_percent) FROM demo.machine"
@@ -272,7 +272,7 @@ func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 	return s.write(ctx)
 }
 
-// write lets the load run undisturbed for calm and prints the number of acknowledged rows.
+// write lets the load run undisturbed for steadyPeriod and prints the number of acknowledged rows.
 func (s *scenario) write(ctx context.Context) error {
 	if loop.Pause(ctx, steadyPeriod) != nil {
 		return ctx.Err()

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestLeave: a cluster that is to be kept goes on, and its user is told how to end
-// it. Any other one ends, and its directory is gone unless something went wrong.
+// TestCleanup checks that with Config.Keep a successful demo leaves the cluster running and prints
+// how to stop it. Otherwise the cluster stops, and its directory is removed unless the demo failed.
 func TestLeave(t *testing.T) {
 	wrong := errors.New("something went wrong")
 	for _, c := range []struct {
@@ -22,12 +22,12 @@ func TestLeave(t *testing.T) {
 		runs, stays bool
 		says        string
 	}{
-		{"it ends well", false, nil, false, false, ""},
-		{"it fails", false, wrong, false, true, "data and logs are kept in"},
-		{"it is interrupted", false, context.Canceled, false, false, ""},
+		{"success", false, nil, false, false, ""},
+		{"failure", false, wrong, false, true, "data and logs are kept in"},
+		{"interrupted", false, context.Canceled, false, false, ""},
 		{"kept", true, nil, true, true, "The cluster is still running"},
-		{"to be kept, but it fails", true, wrong, false, true, "data and logs are kept in"},
-		{"to be kept, but it is interrupted", true, context.Canceled, false, false, ""},
+		{"keep, failure", true, wrong, false, true, "data and logs are kept in"},
+		{"keep, interrupted", true, context.Canceled, false, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "demo")
@@ -65,7 +65,7 @@ func TestLeave(t *testing.T) {
 			}
 			said := out.String()
 			if !strings.Contains(said, c.says) || c.says == "" && said != "" || strings.Contains(said, end) != c.runs {
-				t.Errorf("it says %q", said)
+				t.Errorf("unexpected output %q", said)
 			}
 		})
 	}

@@ -13,7 +13,8 @@ import (
 )
 
 func TestVerdictOnGrowth(t *testing.T) {
-	// Masters are on so many hosts in turn, the other replicas on the next of so many.
+	// over places masters round-robin on the first leading hosts. Each second replica goes on the
+	// next of the first holding hosts.
 	over := func(leading, holding int) census {
 		c := make(census, grownHosts)
 		for g := range growVgroups {
@@ -48,10 +49,10 @@ func TestVerdictOnGrowth(t *testing.T) {
 	}
 }
 
-// TestStallCountsForAllWhoWait: writes that could not even be sent during a stall are
-// measured too, from when they were due.
+// TestLatencyIncludesDelayedWrites checks that writes which could not be sent during a stall are
+// measured from their scheduled time.
 func TestStallCountsForAllWhoWait(t *testing.T) {
-	const stall = 2 * steadyTables * time.Second / steadyRate // two turns of each writer
+	const stall = 2 * steadyTables * time.Second / steadyRate // two writes per writer
 	over := make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		<-over

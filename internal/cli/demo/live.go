@@ -103,7 +103,7 @@ func (l *live) poll(ctx context.Context) {
 	}
 }
 
-// note stores the result of a poll. answers is true if the arbitrator responded.
+// recordPoll stores the result of a poll. responded is true if the arbitrator responded.
 func (l *live) note(status *client.Status, bytes uint64, answers bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

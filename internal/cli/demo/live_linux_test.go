@@ -15,8 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/tty"
 )
 
-// openTerminal makes a terminal: what is written to user's side comes out of
-// the other.
+// openTerminal opens a pseudo-terminal. screen records everything that is written to user.
 func openTerminal(t *testing.T, width, height uint16) (user *os.File, screen *recorder) {
 	t.Helper()
 	master, user := tty.Open(t)
@@ -49,7 +48,7 @@ func resize(t *testing.T, f *os.File, width, height uint16) {
 type recorder struct {
 	mu   sync.Mutex
 	b    bytes.Buffer
-	done chan struct{} // closed once the terminal is
+	done chan struct{} // closed when the terminal is closed
 }
 
 func (r *recorder) text() string {
@@ -67,8 +66,8 @@ func (r *recorder) await(t *testing.T, what string) {
 	}
 }
 
-// A terminal gets a view that follows its size, and the lines when that ends;
-// what is no terminal gets each line at once and not one escape.
+// On a terminal, the live view follows the window size, and the event lines are printed when it
+// ends. Any other output receives each line immediately, without escape sequences.
 func TestLiveView(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	t.Setenv("NO_COLOR", "1")
@@ -115,6 +114,6 @@ func TestLiveView(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := string(b); strings.Contains(got, "\x1b") || !strings.HasSuffix(got, " s  first thing\n") {
-		t.Errorf("a file gets %q", got)
+		t.Errorf("output to a file: got %q", got)
 	}
 }

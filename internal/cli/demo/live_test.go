@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 )
 
-// TestTraffic: the view finds the arbitrator's bytes where the arbitrator says them.
+// TestTraffic checks that traffic reads the byte counters of an arbitrator.Status.
 func TestTraffic(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/status" {

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// parentLog makes this test binary a demo that starts one child and is killed.
+// If parentLog is set in the environment, the test binary acts as a demo that starts one child
+// and waits to be killed.
 const (
 	parentLog   = "TARBITRATOR_DEMO_PARENT"
 	parentKeeps = "TARBITRATOR_DEMO_KEEPS"
@@ -33,7 +34,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A demo that is killed leaves no servers behind, unless they are to be kept.
+// Killing the demo also kills its children, unless Config.Keep is set.
 func TestChildrenDieWithTheDemo(t *testing.T) {
 	kept, pid := killedParent(t, parentKeeps+"=1")
 	defer syscall.Kill(pid, syscall.SIGKILL)
@@ -43,12 +44,13 @@ func TestChildrenDieWithTheDemo(t *testing.T) {
 			t.Fatal("the child still runs 30 s after the demo was killed")
 		}
 	}
-	if !runs(kept) { // it has had more time to end than the other one
-		t.Error("a child that is to be kept has ended with the demo")
+	if !runs(kept) { // it has had more time to exit than the other child
+		t.Error("a kept child exited with the demo")
 	}
 }
 
-// killedParent starts a demo with one child, kills the demo, and names the child.
+// killedParent starts a demo with one child and kills the demo. It returns the path of the child's
+// /proc stat file and its PID.
 func killedParent(t *testing.T, env ...string) (stat string, pid int) {
 	t.Helper()
 	parent := exec.Command(os.Args[0])
@@ -77,7 +79,7 @@ func killedParent(t *testing.T, env ...string) (stat string, pid int) {
 	return stat, pid
 }
 
-// runs reports whether a process is there and no zombie.
+// isRunning reports whether a process exists and is not a zombie.
 func runs(stat string) bool {
 	b, err := os.ReadFile(stat)
 	_, state, ok := strings.Cut(string(b), ") ")

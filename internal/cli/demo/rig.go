@@ -177,8 +177,8 @@ func (r *rig) stop() {
 // pollEvery is the polling interval of await.
 const pollEvery = 20 * time.Millisecond
 
-// await polls the condition so until it returns true or within has elapsed. The timeout error
-// includes the description what and the condition's last error.
+// await polls cond until it returns true or timeout has elapsed. The timeout error includes the
+// description what and the condition's last error.
 func await(ctx context.Context, what string, within time.Duration, so func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

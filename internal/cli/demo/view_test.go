@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-// second is the view after the master was killed and has come back.
+// recoveredView returns the view after the master was killed and restarted.
 func second() *view {
 	now := time.Date(2026, 5, 1, 12, 0, 20, 0, time.UTC)
 	v := &view{
@@ -57,11 +57,11 @@ func TestFrame(t *testing.T) {
 			c.story(v)
 			lines := frame(v, c.width, c.height, screen.Paint{})
 			if len(lines) > c.height {
-				t.Errorf("%d lines on a terminal of %d", len(lines), c.height)
+				t.Errorf("%d lines exceed the terminal height of %d", len(lines), c.height)
 			}
 			for _, l := range lines {
 				if n := utf8.RuneCountInString(l); n > c.width {
-					t.Errorf("a line of %d on a terminal of %d: %q", n, c.width, l)
+					t.Errorf("line of %d characters exceeds the terminal width of %d: %q", n, c.width, l)
 				}
 			}
 			got := strings.Join(lines, "\n") + "\n"
@@ -70,7 +70,7 @@ func TestFrame(t *testing.T) {
 	}
 }
 
-// What the view shows of the load is what was acknowledged.
+// The stall and the graph columns are computed from the times of acknowledgements.
 func TestLoadIsMeasured(t *testing.T) {
 	start := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	after := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
@@ -86,16 +86,16 @@ func TestLoadIsMeasured(t *testing.T) {
 		want       time.Duration
 	}{
 		{0, 510, 300 * time.Millisecond},   // 150 to 450
-		{0, 900, 400 * time.Millisecond},   // since 500, still lasting
+		{0, 900, 400 * time.Millisecond},   // ongoing since 500
 		{420, 510, 50 * time.Millisecond},  // 450 to 500
-		{200, 510, 250 * time.Millisecond}, // from the blow to 450
+		{200, 510, 250 * time.Millisecond}, // from the kill at 200 to 450
 	} {
 		if got := l.stall(after(c.since), after(c.now)); got != c.want {
 			t.Errorf("from %d to %d: %v, want %v", c.since, c.now, got, c.want)
 		}
 	}
 	got := fmt.Sprint(l.columns(after(520), 100*time.Millisecond, 4))
-	if want := "[3 0 0 6]"; got != want { // from 120 on in steps of 100: the first came before that
+	if want := "[3 0 0 6]"; got != want { // 100 ms columns starting at 120, which excludes the first ack
 		t.Errorf("columns %s, want %s", got, want)
 	}
 }

@@ -63,7 +63,7 @@ func critical(check, next, format string, args ...any) Finding {
 	return Finding{check, Critical, fmt.Sprintf(format, args...), next}
 }
 
-// Worst returns the highest level in list, or Fine if list is empty.
+// Worst returns the highest level in list, or OK if list is empty.
 func Worst(list []Finding) Level {
 	worst := Fine
 	for _, f := range list {
@@ -177,7 +177,7 @@ const (
 	syncs = 11
 )
 
-// Disk checks that the disk of the data directory dir is mounted and has least bytes free, and
+// Disk checks that the disk of the data directory dir is mounted and has minFree bytes free, and
 // measures its fsync latency.
 func Disk(dir string, least uint64) []Finding {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || empty(dir) {

@@ -20,7 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 )
 
-// TestFaults has each fault really there, and looks for what the operator is told.
+// TestFaults reproduces each fault and checks the level and text of the finding.
 func TestFaults(t *testing.T) {
 	here := conf.Default()
 	here.FQDN, here.DataDir = "127.0.0.1", t.TempDir()
@@ -32,16 +32,16 @@ func TestFaults(t *testing.T) {
 		level Level
 		says  string
 	}{
-		{"well", func(_ *testing.T, c conf.Config) []Finding { return names(t.Context(), c) }, Fine, "all configured names resolve"},
-		{"a name that nobody knows", func(_ *testing.T, c conf.Config) []Finding {
+		{"healthy", func(_ *testing.T, c conf.Config) []Finding { return names(t.Context(), c) }, Fine, "all configured names resolve"},
+		{"unresolvable name", func(_ *testing.T, c conf.Config) []Finding {
 			c.SecondEp = "b.invalid:6030"
 			return names(t.Context(), c)
 		}, Critical, "cannot resolve b.invalid"},
-		{"the own name leads to the loopback interface", func(_ *testing.T, c conf.Config) []Finding {
+		{"fqdn resolves to loopback", func(_ *testing.T, c conf.Config) []Finding {
 			c.FQDN, c.FirstEp, c.SecondEp = "localhost", "localhost:6030", "203.0.113.1:6030"
 			return names(t.Context(), c)
 		}, Critical, "connect to themselves"},
-		{"the own name is another machine's", func(_ *testing.T, c conf.Config) []Finding {
+		{"fqdn resolves to another machine", func(_ *testing.T, c conf.Config) []Finding {
 			c.FQDN = "203.0.113.1"
 			return names(t.Context(), c)
 		}, Critical, "not an address of this machine"},
@@ -71,7 +71,7 @@ func TestFaults(t *testing.T) {
 			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
 		}, Critical, "two of three votes are lost"},
 		{"a full disk", func(_ *testing.T, c conf.Config) []Finding { return Disk(c.DataDir, 1<<62) }, Critical, "MB free"},
-		{"a directory that takes nothing", func(_ *testing.T, _ conf.Config) []Finding { return Disk("/proc/self", 0) }, Critical, "is not writable"},
+		{"unwritable directory", func(_ *testing.T, _ conf.Config) []Finding { return Disk("/proc/self", 0) }, Critical, "is not writable"},
 		{"a directory that is not there yet", func(_ *testing.T, c conf.Config) []Finding { return Disk(filepath.Join(c.DataDir, "a/b"), 0) }, Fine, "and fsync takes"},
 		{"a host that is in no cluster", func(_ *testing.T, c conf.Config) []Finding {
 			refuses := func(context.Context) (*client.Status, error) { return nil, errors.New("type CREATE DNODE") }
@@ -92,7 +92,7 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// listen takes a port of an address.
+// listen occupies a free port on address and returns it.
 func listen(t *testing.T, address string) uint16 {
 	l, err := net.Listen("tcp", address+":0")
 	if err != nil {
@@ -107,8 +107,8 @@ func listen(t *testing.T, address string) uint16 {
 	return uint16(n)
 }
 
-// answering runs the port of another host, and returns its end point. It is no process of its
-// own, because all processes of a machine have one clock.
+// startProbeServer serves probes as another host would, and returns its endpoint. It runs in this
+// process, because a separate process on this machine could not have a different clock.
 func answering(t *testing.T, h probe.Host) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -33,7 +33,7 @@ type Editor struct {
 	keys    decoder
 	history []string // oldest first
 	shown   layout   // the current text and cursor as displayed
-	below   string   // the displayed hint
+	below   string
 }
 
 // New returns an editor that reads keys from the terminal in and draws to out.
@@ -163,7 +163,7 @@ func (s *session) do(k stroke) {
 	}
 }
 
-// recall displays the history entry at index place, or the draft if place is len(history).
+// recall displays the history entry at index, or the draft if index is len(history).
 func (s *session) recall(place int) {
 	if place < 0 || place > len(s.history) || place == s.historyIndex {
 		return

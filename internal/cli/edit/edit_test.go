@@ -12,8 +12,7 @@ import (
 	"github.com/rivo/uniseg"
 )
 
-// typed returns what stands at the prompt after these bytes, which come in pieces of so
-// many.
+// typeInput feeds bytes to s in chunks of chunkSize and returns the resulting text.
 func typed(s *session, bytes string, piece int) string {
 	for len(bytes) > 0 {
 		n := min(piece, len(bytes))
@@ -32,7 +31,7 @@ func newSession(out io.Writer, history ...string) *session {
 	return &session{Editor: e, first: "d> ", next: "   -> ", historyIndex: len(history)}
 }
 
-// Every letter arrives, whatever its language and however the line cuts it.
+// Text in any script arrives intact, regardless of how the input is split into chunks.
 func TestLettersArrive(t *testing.T) {
 	for _, text := range []string{
 		"INSERT INTO t VALUES (1, 'Müller ÄÖÜß ñ é ÿ \u0080 \u00ff')", "decomposed: e\u0301 u\u0308 o\u0302\u0323", "漢字 カナ 한국어", "emoji 👩‍👩‍👧 🇩🇪 👍🏽",
@@ -40,7 +39,7 @@ func TestLettersArrive(t *testing.T) {
 	} {
 		for _, piece := range []int{1, 2, 3, 7, 1 << 20} {
 			if got := typed(newSession(io.Discard), text, piece); got != text {
-				t.Errorf("in pieces of %d: got %q, want %q", piece, got, text)
+				t.Errorf("in chunks of %d: got %q, want %q", piece, got, text)
 			}
 		}
 	}
@@ -50,7 +49,7 @@ func TestKeys(t *testing.T) {
 	history := []string{"SELECT 1", "DROP\nTABLE t", "select 'Zürich'"}
 	for _, c := range []struct{ name, typed, want string }{
 		{"line breaks of all kinds", "a\rb\nc\r\nd", "a\nb\nc\nd"},
-		{"backspace takes a whole letter", "xe\u0301\x7f漢\x7f👩‍👩‍👧\x08", "x"},
+		{"backspace deletes a whole grapheme", "xe\u0301\x7f漢\x7f👩‍👩‍👧\x08", "x"},
 		{"an accent in the middle", "ea\x1b[D\u0301", "e\u0301a"},
 		{"arrows", "ac\x1b[Db\x1bOC!", "abc!"},
 		{"ends of the line", "b\ra\x01>\x05<\x1b[A\x1b[H(\x1b[F)", "(b)\n>a<"},
@@ -61,12 +60,12 @@ func TestKeys(t *testing.T) {
 		{"history", "\x1b[A\x1b[A", "DROP\nTABLE t"},
 		{"history and back", "new\x1b[A\x1b[A\x1b[A\x1b[B\x1b[B\x1b[B", "new"},
 		{"search", "z\u00dc\x12", "select 'Zürich'"},
-		{"search on", "select\x12\x12", "SELECT 1"},
+		{"repeated search", "select\x12\x12", "SELECT 1"},
 		{"keys that do nothing", "a\x1b[15~\x1b[200~b\x1b[201~\x1b[1;2P\x07c", "abc"},
 	} {
 		for _, piece := range []int{1, 1 << 20} {
 			if got := typed(newSession(io.Discard, history...), c.typed, piece); got != c.want {
-				t.Errorf("%s, in pieces of %d: got %q, want %q", c.name, piece, got, c.want)
+				t.Errorf("%s, in chunks of %d: got %q, want %q", c.name, piece, got, c.want)
 			}
 		}
 	}
@@ -139,7 +138,7 @@ func (s *screen) String() string {
 	return fmt.Sprintf("%s\n%d:%d", strings.Join(rows, "\n"), s.y, s.x)
 }
 
-// What is drawn step by step is what the text looks like, with the cursor in its place.
+// Incremental drawing must produce the same screen and cursor position as a full redraw.
 func TestScreen(t *testing.T) {
 	const width = 20
 	strokes := []string{"a", "ü", "漢", "e\u0301", " ", "👍🏽", "\r", "word ", "\x1b[A", "\x1b[B", "\x1b[C", "\x1b[D", "\x01", "\x05", "\x7f", "\x17", "\t", "\x0b", "\x07"}
@@ -168,7 +167,7 @@ func TestScreen(t *testing.T) {
 	}
 }
 
-// A text that is higher than the window shows the part with the cursor.
+// If the text is taller than the window, the visible rows include the cursor.
 func TestWindow(t *testing.T) {
 	l := layout{rows: []string{"0", "1", "2", "3", "4"}, y: 4}
 	for _, c := range []struct {
@@ -183,7 +182,7 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// FuzzKeys: the same letters and keys make the same text, however the line cuts them.
+// FuzzKeys checks that the resulting text does not depend on how the input is split into chunks.
 func FuzzKeys(f *testing.F) {
 	f.Add("select 'Z\u00fcrich'\x1b[D\x7f\x12\x1b[A\r\n", uint8(3))
 	f.Add("\x1b[1;5C\x1bOH\x1b\x7f\x17\x19e\u0301👩‍👩‍👧", uint8(1))
@@ -191,8 +190,8 @@ func FuzzKeys(f *testing.F) {
 		history := []string{"SELECT 1", "DROP\nTABLE t"}
 		whole := typed(newSession(io.Discard, history...), bytes, len(bytes))
 		cut := typed(newSession(io.Discard, history...), bytes, int(piece)+1)
-		if cut != whole && utf8.ValidString(bytes) { // else a key may have come within a letter
-			t.Errorf("%q in pieces of %d: got %q, want %q", bytes, int(piece)+1, cut, whole)
+		if cut != whole && utf8.ValidString(bytes) { // in invalid UTF-8, a control key may interrupt a character
+			t.Errorf("%q in chunks of %d: got %q, want %q", bytes, int(piece)+1, cut, whole)
 		}
 	})
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/rivo/uniseg"
 )
 
-// text is the edit buffer and its cursor. A letter is a grapheme cluster, such as a base character
-// with its accents, and may span several code points.
+// text is the edit buffer and its cursor. A grapheme is a user-perceived character, such as a base
+// character with its accents, and may span several code points.
 type text struct {
-	graphemes []string // a line break is one letter
-	at        int      // the cursor is before letters[at]
-	cut       []string // the most recently cut letters
+	graphemes []string // a line break is one grapheme
+	at        int      // the cursor is before graphemes[cursor]
+	cut       []string // the most recently cut graphemes
 }
 
 func (t *text) String() string { return strings.Join(t.graphemes, "") }
@@ -33,7 +33,7 @@ func split(s string) (letters []string) {
 	return letters
 }
 
-// insert inserts s at the cursor. A leading combining mark joins the preceding letter.
+// insert inserts s at the cursor. A leading combining mark joins the preceding grapheme.
 func (t *text) insert(s string) {
 	from := max(t.at-1, 0)
 	if t.at > 0 && t.graphemes[from] == "\n" {
@@ -44,7 +44,7 @@ func (t *text) insert(s string) {
 	t.at = from + len(added)
 }
 
-// remove deletes and returns letters[from:to], and moves the cursor to from.
+// remove deletes and returns graphemes[from:to], and moves the cursor to from.
 func (t *text) remove(from, to int) (removed []string) {
 	removed = slices.Clone(t.graphemes[from:to])
 	t.graphemes = slices.Delete(t.graphemes, from, to)
@@ -177,7 +177,7 @@ func (t *text) layOut(width int, first, next string) (l layout) {
 	return l
 }
 
-// visible returns the display form of a letter. A tab is four spaces, invalid UTF-8 is "?", and a
+// visible returns the display form of a grapheme. A tab is four spaces, invalid UTF-8 is "?", and a
 // control character is a dot.
 func visible(letter string) string {
 	r, size := utf8.DecodeRuneInString(letter)

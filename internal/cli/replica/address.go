@@ -133,9 +133,9 @@ func askHTTPPort(ctx context.Context, a address) string {
 	return fmt.Sprint(answer.HTTPPort)
 }
 
-// discoverHosts discovers the hosts of c that were not named. Streams discover them on their own, but
+// discoverHosts finds the hosts of c that were not named. Streams discover them on their own, but
 // this tool can reach a sink only through the hosts in SHOW PIPES. If the hosts were given as URLs,
-// explore adds only aliases. An account without SYSINFO discovers nothing.
+// it adds only aliases. An account without SYSINFO discovers nothing.
 func (c *cluster) discoverHosts(ctx context.Context) {
 	if c.explored {
 		return
@@ -167,8 +167,8 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 	}
 }
 
-// enoughHosts is the number of sink hosts at which explore stops adding more. A cluster that has
-// lost this many hosts has vgroups without a master anyway.
+// maxSinkHosts is the number of sink hosts at which discoverHosts stops adding more. A cluster that
+// has lost this many hosts has vgroups without a master anyway.
 const enoughHosts = 4
 
 // union returns a followed by the elements of b that are not in a.
@@ -215,7 +215,7 @@ func (c *cluster) names(ctx context.Context, statement string) (names []string, 
 // statements for the sink to s. renew asks for new credentials. It returns the sink keys
 // that set them, or none if the pipe keeps those that it has.
 //
-// An account that the operator has given to a pipe is replaced only on request (Chosen).
+// An account that the operator has given to a pipe is replaced only on request (ExplicitUser).
 func (w StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
 	isNew := s.user == ""
 	switch {

@@ -11,7 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// What needs clusters is in test/seeds. Here is what they can't be made to do on cue.
+// Tests that need running clusters are in test/seeds. This file covers states that are hard to
+// produce on demand in a real cluster.
 
 func TestVerdictOnRows(t *testing.T) {
 	stream := func(status, latest, diff string) []flow {
@@ -20,7 +21,7 @@ func TestVerdictOnRows(t *testing.T) {
 	rest, one := stream(running, "5", "0"), client.Checksum{Rows: 1, Sum: 1}
 	for _, tc := range []struct {
 		name          string
-		extra         contents // that the source has
+		extra         contents // data that only the source has
 		before, after []flow
 		want          Verdict
 		repairs       int
@@ -30,10 +31,10 @@ func TestVerdictOnRows(t *testing.T) {
 		{"a new row, at rest", contents{recent: one}, rest, rest, Differs, 2},
 		{"a tag, at rest", contents{settled: client.Checksum{Definitions: 1}}, rest, rest, Differs, 2},
 		{"a new row, with writers", contents{recent: one}, rest, stream(running, "6", "0"), Undecided, 0},
-		{"a new row, on its way", contents{recent: one}, stream(running, "5", "1"), stream(running, "5", "1"), Undecided, 0},
+		{"a new row, in transit", contents{recent: one}, stream(running, "5", "1"), stream(running, "5", "1"), Undecided, 0},
 		{"an old row, with writers", contents{settled: one}, rest, stream(running, "6", "0"), Undecided, 0},
-		{"an old row, on its way", contents{settled: one}, stream(running, "5", "1"), rest, Undecided, 0},
-		{"a repair has ended meanwhile", contents{settled: one}, stream(repairing, "5", "0"), rest, Undecided, 0},
+		{"an old row, in transit", contents{settled: one}, stream(running, "5", "1"), rest, Undecided, 0},
+		{"a resync ended during the comparison", contents{settled: one}, stream(repairing, "5", "0"), rest, Undecided, 0},
 		{"a new row, paused", contents{recent: one}, stream(paused, "5", "1"), stream(paused, "6", "2"), Differs, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -41,7 +42,7 @@ func TestVerdictOnRows(t *testing.T) {
 			c.contents("d", [2]contents{tc.extra}, traffic{tc.before, tc.after, [2]string{"ab", "ba"}})
 			got := c.findings[0]
 			if repairs := len(slices.DeleteFunc(c.findings, func(f finding) bool { return !f.safe })); got.verdict != tc.want || repairs != tc.repairs {
-				t.Errorf("got %v with %d repairs, want %v with %d: %s", got.verdict, repairs, tc.want, tc.repairs, got.what)
+				t.Errorf("got %v with %d resyncs, want %v with %d: %s", got.verdict, repairs, tc.want, tc.repairs, got.what)
 			}
 		})
 	}
@@ -97,7 +98,8 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// FuzzTexts: an address never holds an account, and the statement that creates a database again has its KEEP.
+// FuzzTexts checks that a parsed address never contains credentials, and that the generated CREATE
+// DATABASE statement preserves KEEP.
 func FuzzTexts(f *testing.F) {
 	f.Add("https://b1:6041")
 	f.Add(`CREATE DATABASE d KEEP 90m COMMENT 'it\'s'`)

@@ -103,7 +103,7 @@ func (t *Tool) planAddition(ctx context.Context, w StartOptions) (steps []step, 
 	return steps, w.findDatabases(ctx, clusters...)
 }
 
-// additionKeys returns the sink keys that an addition changes. chosen is true if the operator
+// additionKeys returns the sink keys that an addition changes. explicitUser is true if the operator
 // has named an account. It logs in to the sink only if a dedicated account has to change.
 func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, chosen bool) (keys []string, err error) {
 	if chosen && t.Sink.Config.User != superUser {
@@ -161,7 +161,7 @@ func (t *Tool) planJoin(ctx context.Context, w StartOptions) ([]step, error) {
 	return []step{forth, back}, cmp.Or(err, w.findDatabases(ctx, source, sink))
 }
 
-// explored calls c.explore, logs the hosts that did not respond, and returns c.
+// discoverAndLog calls c.discoverHosts, logs the hosts that did not respond, and returns c.
 func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 	c.discoverHosts(ctx)
 	for _, host := range c.unreachable {
@@ -170,7 +170,7 @@ func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 	return c
 }
 
-// join plans the pipe for one direction. have lists the existing pipes of from. word is the name
+// join plans the pipe for one direction. have lists the existing pipes of from. newName is the name
 // of a new pipe if w.ID is empty.
 func (w StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, word string) (step, error) {
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })

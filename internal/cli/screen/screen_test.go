@@ -16,7 +16,7 @@ func TestSpan(t *testing.T) {
 	}
 }
 
-// Long texts go on below where they begin, and no line ends in spaces.
+// A long cell wraps and continues in its own column. No line has trailing spaces.
 func TestTable(t *testing.T) {
 	var p Page
 	p.Table([][]string{

@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Help needs no host, and fits a terminal.
+// Help works without a host, and its lines fit the terminal width.
 func TestHelp(t *testing.T) {
 	type question struct{ typed, want, not string }
 	questions := []question{

@@ -43,8 +43,8 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-// TestComplete: which texts run at Enter, which are for the prompt itself, and which
-// go on, with a word on how to end them.
+// TestComplete checks which texts Enter submits, which are built-in commands, and which continue on
+// the next line with a hint.
 func TestComplete(t *testing.T) {
 	for _, c := range []struct {
 		text, command  string
@@ -77,8 +77,8 @@ func TestComplete(t *testing.T) {
 	}
 }
 
-// TestSession: a database and an own password that were changed are those of the
-// statements that follow. Without a database the shell says how to get one.
+// TestSession checks that USE and a change of the user's own password apply to later statements,
+// and that the error for a missing database explains how to select one.
 func TestSession(t *testing.T) {
 	password := "taosdata"
 	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -105,14 +105,14 @@ func TestSession(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.Execute(t.Context(), "SHOW TABLES"); err == nil || !strings.Contains(err.Error(), "SHOW DATABASES") {
-		t.Errorf("without a database: %v, want the next step", err)
+		t.Errorf("without a database: got %v, want a hint about SHOW DATABASES", err)
 	}
 	if err := s.Execute(t.Context(), "ALTER USER other PASS 'of another'; USE `plant`; ALTER USER root PASS 'a better one'; ALTER USER root CREATEDB 1; SHOW TABLES"); err != nil {
 		t.Error(err)
 	}
 }
 
-// listed is rows that are there.
+// fakeRows is an in-memory query result.
 type listed struct {
 	columns []client.Column
 	data    [][]any
@@ -162,7 +162,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// A cell that is wider than those that decided the width is shown whole.
+// A cell that is wider than all sampled cells is not truncated.
 func TestWideCellComesLate(t *testing.T) {
 	var out bytes.Buffer
 	l := &listed{columns: []client.Column{{Name: "s"}, {Name: "n"}}}
@@ -176,12 +176,12 @@ func TestWideCellComesLate(t *testing.T) {
 	}
 }
 
-// Ctrl-C ends the statement that runs, and not those after it.
+// Ctrl-C cancels the statements of the current line, but not those of later lines.
 func TestInterrupt(t *testing.T) {
 	asked := make(chan struct{})
-	var once sync.Once // a client may ask twice
+	var once sync.Once // the client may retry
 	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		statement, _ := io.ReadAll(r.Body) // only then is the end of the connection seen
+		statement, _ := io.ReadAll(r.Body) // the server detects a disconnect only after the body is read
 		if string(statement) == "SELECT 1" {
 			once.Do(func() { close(asked) })
 			<-r.Context().Done()
@@ -197,7 +197,7 @@ func TestInterrupt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// As the command does, which would end a script.
+	// Like main, cancel ctx on Ctrl-C. That would end a script.
 	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt)
 	defer stop()
 	go func() {
@@ -208,7 +208,7 @@ func TestInterrupt(t *testing.T) {
 	}()
 	s.runInteractive(ctx, "SELECT 1; SELECT 2")
 	if got := out.String(); got != "interrupted\n" {
-		t.Errorf("the statements of the line: got %q, want only that it was interrupted", got)
+		t.Errorf("interrupted line: got %q, want only 'interrupted'", got)
 	}
 	<-ctx.Done()
 	out.Reset()

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// The worst that holds is the exit code of a monitoring plugin.
+// Check returns the monitoring plugin exit code of the most severe condition.
 func TestCheck(t *testing.T) {
 	alarms := func(levels ...string) (list []client.Alarm) {
 		for _, l := range levels {
@@ -26,7 +26,7 @@ func TestCheck(t *testing.T) {
 		want   Verdict
 		words  string
 	}{
-		{"well", 200, client.Status{Service: "full", Mode: "sync"}, Fine, "OK: service full, data sync, alarms: 0"},
+		{"healthy", 200, client.Status{Service: "full", Mode: "sync"}, Fine, "OK: service full, data sync, alarms: 0"},
 		{"a notice", 200, client.Status{Service: "full", Alarms: alarms("notice")}, Fine, "X dnode 2 (notice): w; next: n"},
 		{"equal alarms", 200, client.Status{Service: "full", Alarms: alarms("notice", "notice")}, Fine, "alarms: 2\nX dnode 2, dnode 2 (notice)"},
 		{"a warning", 200, client.Status{Service: "degraded", Alarms: alarms("warning", "notice")}, Warning, "WARNING"},

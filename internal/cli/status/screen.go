@@ -165,7 +165,7 @@ func mayFail(machines []client.Machine) string {
 	return strings.Join(may, " or ") + "; not " + strings.Join(stops, ", not ")
 }
 
-// joinFirst joins the first most names and appends the number of remaining ones.
+// joinFirst joins up to limit names and appends the number of remaining ones.
 func joinFirst(names []string, most int) string {
 	if len(names) <= most {
 		return strings.Join(names, ", ")

@@ -20,7 +20,7 @@ import (
 
 var at = time.Date(2026, 5, 1, 14, 2, 11, 0, time.UTC)
 
-// well is a pair with an arbitrator when all is well.
+// healthyStatus returns the status of two healthy hosts with an arbitrator.
 func well() *client.Status {
 	return &client.Status{
 		Dnode: 1, EndPoint: "a.example.com:6030", Version: "3.3.6.0-tarbitrator", At: at, Started: at.Add(-100 * time.Hour),
@@ -122,7 +122,7 @@ func TestScreen(t *testing.T) {
 			got := Screen(s, screen.Paint{})
 			for line := range strings.Lines(got) {
 				if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > screen.Width {
-					t.Errorf("a line of %d: %q", n, line)
+					t.Errorf("line of %d characters is too long: %q", n, line)
 				}
 			}
 			golden.Check(t, c.name+".golden", []byte(got))
@@ -153,11 +153,11 @@ ASYNC database d000, database d001, database d002 and 104 more, warning for 0 s
 	}
 }
 
-// Colours change no word, and there are none unless a terminal asks for them.
+// Colours appear only if they are enabled, and they do not change the text.
 func TestColours(t *testing.T) {
 	s := well()
 	if got := Screen(s, screen.Paint{}); strings.Contains(got, "\x1b") {
-		t.Errorf("colours on no terminal:\n%q", got)
+		t.Errorf("escape sequences although colours are disabled:\n%q", got)
 	}
 	coloured := Screen(s, screen.Paint{Colours: true})
 	if !strings.Contains(coloured, "\x1b[32mfully available\x1b[0m") {
@@ -169,8 +169,8 @@ func TestColours(t *testing.T) {
 	}
 }
 
-// The first host that has a status is shown. Without one, what a host says
-// tells more than that another one does not answer.
+// Print shows the first host that returns a status. If none does, it prefers an error response to
+// a connection error.
 func TestWhoIsAsked(t *testing.T) {
 	answers := func(code int, body string) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -193,13 +193,13 @@ func TestWhoIsAsked(t *testing.T) {
 		name  string
 		hosts []string
 		want  string // in the screen, or in the error
-		code  int    // of the error
+		code  int    // error code; zero if the error is not a server error
 	}{
 		{"one", []string{good}, "by   dnode 2", 0},
-		{"the second", []string{closed, starting, good}, "by   dnode 2", 0},
-		{"one that starts", []string{closed, starting}, "returned an error: this host is starting", client.CodeOutOfService},
-		{"one that knows us not", []string{stranger, closed}, "returned an error: Authentication failure", client.CodeAuthFailure},
-		{"nobody", []string{closed}, "refused", 0},
+		{"third host responds", []string{closed, starting, good}, "by   dnode 2", 0},
+		{"host is starting", []string{closed, starting}, "returned an error: this host is starting", client.CodeOutOfService},
+		{"authentication failure", []string{stranger, closed}, "returned an error: Authentication failure", client.CodeAuthFailure},
+		{"no host reachable", []string{closed}, "refused", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			config := client.DefaultConfig()

@@ -31,7 +31,7 @@ type Disk struct {
 	random     *rand.Rand
 	files      map[string]*inode // the directory as processes see it
 	durable    map[string]*inode // the durable directory
-	names      []nameChange      // unsynced changes from sure to files
+	names      []nameChange      // unsynced changes from durable to files
 	generation int               // number of crashes
 	dead       bool
 	locked     bool
@@ -42,8 +42,8 @@ type Disk struct {
 	ops           int
 }
 
-// inode is one file. now is the visible content and sure the durable content. now equals sure with
-// writes applied, unless a sync has failed.
+// inode is one file. Its visible content equals its durable content with writes applied, unless a
+// sync has failed.
 type inode struct {
 	visible []byte
 	durable []byte

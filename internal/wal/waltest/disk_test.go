@@ -22,8 +22,8 @@ func TestDirFS(t *testing.T) {
 	})
 }
 
-// TestDeaths checks, over many seeds, what each death may take and that it does
-// take it now and then.
+// TestCrashKinds checks over many seeds that Kill and PowerOff lose only the data that they may
+// lose, and that each kind of loss occurs.
 func TestDeaths(t *testing.T) {
 	var lostName, lostData, lostSome, keptAll, zeros bool
 	for seed := range uint64(300) {
@@ -39,13 +39,13 @@ func TestDeaths(t *testing.T) {
 		create(t, d, "new", "new")
 		d.Kill()
 		if got := content(t, d, "durable", 11*sectorBytes); !bytes.Equal(got[sectorBytes:], late) {
-			t.Fatal("the death of a process took what it had written")
+			t.Fatal("Kill lost written data")
 		}
 		d.PowerOff()
 		lostName = lostName || d.Content("new") == nil
 		now := d.Content("durable")
 		if !bytes.HasPrefix(now, []byte("synced")) {
-			t.Fatalf("a power cut took synced data: %q", now)
+			t.Fatalf("a power cut lost synced data: %q", now)
 		}
 		kept := bytes.Count(now, []byte("x"))
 		lostData = lostData || kept == 0
@@ -64,8 +64,8 @@ func TestDeaths(t *testing.T) {
 	}
 }
 
-// TestFailedSync checks that a sync after a failed one promises what it has
-// not done, as a kernel does.
+// TestFailedSync checks that, as in a real kernel, a sync after a failed one succeeds without
+// making the data durable.
 func TestFailedSync(t *testing.T) {
 	d := NewDisk(1)
 	f := create(t, d, "a", "data")
@@ -93,14 +93,14 @@ func TestCapacity(t *testing.T) {
 	f := create(t, d, "a", "12345678")
 	d.SetCapacity(10)
 	if _, err := f.WriteAt([]byte("abcd"), 7); err == nil {
-		t.Error("a write beyond the capacity was taken")
+		t.Error("a write beyond the capacity succeeded")
 	}
 	if _, err := f.WriteAt([]byte("abcd"), 4); err != nil {
 		t.Errorf("a write within the file: %v", err)
 	}
 }
 
-// TestSameSeedSameDisk runs the same calls twice.
+// TestSameSeedSameDisk checks that the same seed and calls give the same content.
 func TestSameSeedSameDisk(t *testing.T) {
 	trace := func() (all []byte) {
 		d := NewDisk(7)

@@ -30,7 +30,7 @@ type Host interface {
 	Refresh(ctx context.Context) (*mnode.View, error)
 	CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error
 	Exec(ctx context.Context, c mnode.Command) error
-	// URLs returns the value for Welcome.Hosts. Greeted records a stream that has completed
+	// URLs returns the value for Welcome.Hosts. RecordHandshake records a stream that has completed
 	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
 	Greeted(replication.Hello)
@@ -123,8 +123,8 @@ func (h *handler) mayReplicate(ctx context.Context, s query.Session, database st
 	return nil
 }
 
-// handshakeTimeout is the handshake timeout. It is shorter than the source's timeout, so that the
-// source receives an error that names the vgroup without a leader.
+// handshakeTimeout is shorter than the source's timeout, so that the source receives an error that
+// names the vgroup without a leader.
 const handshakeTimeout = 4 * time.Second
 
 // greet handles the handshake of a stream. It creates the database if it is missing.

@@ -22,8 +22,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// sink is a pair with the database d, whose vgroups have no master. Each user's password is "right",
-// and only root has rights.
+// fakeSink is a cluster of two hosts with a database d, whose vgroup has no leader. Every user's
+// password is "right", and only root has privileges.
 type sink struct {
 	Host
 	view    mnode.View
@@ -90,7 +90,7 @@ func TestWhoIsLetIn(t *testing.T) {
 		{"guest", "right", "new", 1, "refused: denied", "refused: denied"},
 		{"root", "right", "new", 2, "refused: the sink is the source itself", "stale"},
 		{"root", "right", "gone", 1, "refused: database gone was dropped", "stale"},
-		{"root", "right", "new", 1, "stale", "stale"}, // vgroup 2 is of another database
+		{"root", "right", "new", 1, "stale", "stale"}, // vgroup 2 belongs to another database
 	} {
 		client := pipes.NewClient(mnode.PipeSink{URLs: []string{port.URL}, User: c.user, Password: c.password})
 		stream := vnode.StreamID{Source: c.source, Sink: 2}
@@ -114,7 +114,7 @@ func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	for _, run := range []method{h.greet, h.users} {
 		_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
 		if err == nil || replication.FailureOf(err).Cause != replication.Unavailable || s.created != nil {
-			t.Errorf("got %v and databases %v, want silence and none", err, s.created)
+			t.Errorf("got %v and databases %v, want Unavailable and none", err, s.created)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestWhatEvenRootIsRefused(t *testing.T) {
 	}
 }
 
-// Whatever somebody without rights sends is refused.
+// FuzzBodies checks that any request of a user without privileges is rejected.
 func FuzzBodies(f *testing.F) {
 	f.Add([]byte(`{"Database":"new"}`))
 	f.Add([]byte(`{"To":9,"Users":[{"Name":"u"}]}`))

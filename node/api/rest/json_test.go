@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// whole renders an answer the way ServeHTTP does, in one piece.
+// render returns the complete response that the handler would send for r.
 func whole(t *testing.T, a *encoder, r *query.Result) string {
 	t.Helper()
 	b := appendHead(nil, r.Columns)
@@ -107,22 +107,22 @@ func TestTimes(t *testing.T) {
 		{sql.Millisecond, -1, `"1969-12-31T23:59:59.999Z"`},
 	} {
 		text := timeText{precision: c.precision}
-		text.append(nil, 5) // what is kept from another row must not show
+		text.append(nil, 5) // the text cached for another row must not be reused
 		if got := string(text.append(nil, c.ts)); got != c.want {
 			t.Errorf("%d %s: got %s, want %s", c.ts, c.precision, got, c.want)
 		}
 	}
 }
 
-// FuzzString: whatever the bytes are, the text is JSON that reads back as
-// encoding/json would have written it.
+// FuzzString checks that appendString writes valid JSON for any bytes, and that valid UTF-8
+// without U+FFFD decodes to the original string.
 func FuzzString(f *testing.F) {
 	f.Add("plain")
 	f.Add("quote \" back \\ newline \n zero \x00 bad \xff\xfe cut \xe4\xb8")
 	f.Fuzz(func(t *testing.T, s string) {
 		var got string
 		if err := json.Unmarshal(appendString(nil, s), &got); err != nil {
-			t.Fatalf("%q is written as no JSON: %v", s, err)
+			t.Fatalf("%q is encoded as invalid JSON: %v", s, err)
 		}
 		if want := strings.ToValidUTF8(s, "\ufffd"); got != want && !strings.Contains(want, "\ufffd") {
 			t.Fatalf("got %q, want %q", got, want)

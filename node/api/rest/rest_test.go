@@ -21,7 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// users is a book of one user.
+// users implements api.Users with the single account root.
 type users struct{}
 
 func (users) PasswordHash(user string) (string, bool) { return "hash", user == "root" }
@@ -30,7 +30,7 @@ func (users) VerifyPassword(user, password string) bool {
 	return user == "root" && password == "taosdata"
 }
 
-// runner answers as it is told and remembers what it was asked.
+// runner returns a preset result and records the last session and statement.
 type runner struct {
 	result    *query.Result
 	err       error
@@ -58,7 +58,7 @@ type exchange struct {
 	name, method, path, auth, body string
 	encoding                       string
 	status                         int
-	want                           string // of the answer's start
+	want                           string // prefix of the response body
 }
 
 const rootAuth = "Basic cm9vdDp0YW9zZGF0YQ=="
@@ -75,15 +75,15 @@ func TestExchanges(t *testing.T) {
 		{name: "another method", method: "GET", path: "/rest/sql", status: 405},
 		{name: "too deep a path", path: "/rest/sql/a/b", status: 404},
 		{name: "an old path", path: "/rest/sqlt", status: 404},
-		{name: "a zone of nowhere", path: "/rest/sql?tz=Mars/Olympus", status: 400, want: `{"code":65535,"desc":"illegal param, unknown time zone \"Mars/Olympus\""}`},
-		{name: "a request id that is none", path: "/rest/sql?req_id=x", status: 400, want: `{"code":65535,"desc":"illegal param, req_id must be numeric`},
-		{name: "a boolean that is none", path: "/rest/sql?row_with_meta=perhaps", status: 400, want: `{"code":65535,`},
+		{name: "an unknown time zone", path: "/rest/sql?tz=Mars/Olympus", status: 400, want: `{"code":65535,"desc":"illegal param, unknown time zone \"Mars/Olympus\""}`},
+		{name: "an invalid request id", path: "/rest/sql?req_id=x", status: 400, want: `{"code":65535,"desc":"illegal param, req_id must be numeric`},
+		{name: "an invalid boolean", path: "/rest/sql?row_with_meta=perhaps", status: 400, want: `{"code":65535,`},
 		{name: "no body", path: "/rest/sql", body: "-", status: 400, want: `{"code":4358,"desc":"request is empty"}`},
 		{name: "a blank body", path: "/rest/sql", body: " \n ", status: 400, want: `{"code":4359,"desc":"no sql input"}`},
 		{name: "no credentials", path: "/rest/sql", auth: "-", status: 401, want: `{"code":4357,"desc":"no auth info input"`},
 		{name: "an unknown scheme", path: "/rest/sql", auth: "Digest x", status: 401, want: `{"code":4386,`},
-		{name: "credentials that are none", path: "/rest/sql", auth: "Basic !", status: 401, want: `{"code":4388,`},
-		{name: "a token that is none", path: "/rest/sql", auth: "Taosd *", status: 401, want: `{"code":4389,`},
+		{name: "malformed credentials", path: "/rest/sql", auth: "Basic !", status: 401, want: `{"code":4388,`},
+		{name: "a malformed token", path: "/rest/sql", auth: "Taosd *", status: 401, want: `{"code":4389,`},
 		{name: "a wrong password", path: "/rest/sql", auth: basicAuth("root:wrong"), status: 200, want: `{"code":855,"desc":"Authentication failure"`},
 		{name: "an unknown encoding", path: "/rest/sql", encoding: "br", status: 400, want: `{"code":4385,`},
 	} {
@@ -111,7 +111,7 @@ func ask(t *testing.T, h http.Handler, c exchange) (int, string) {
 	case "-":
 		body = ""
 	}
-	r := httptest.NewRequest(method, c.path, io.MultiReader(strings.NewReader(body))) // of no known length, as the Go driver sends it
+	r := httptest.NewRequest(method, c.path, io.MultiReader(strings.NewReader(body))) // unknown length, as the Go driver sends it
 	switch auth {
 	case "":
 		r.Header.Set("Authorization", rootAuth)
@@ -195,7 +195,7 @@ func TestGzip(t *testing.T) {
 	}
 	back, err := gzip.NewReader(w.Body)
 	if err != nil {
-		t.Fatalf("answer of %d is not compressed: %v", w.Code, err)
+		t.Fatalf("response with status %d is not compressed: %v", w.Code, err)
 	}
 	text, err := io.ReadAll(back)
 	if err != nil || !bytes.HasSuffix(text, []byte(`"rows":256}`)) {
@@ -225,7 +225,7 @@ func TestBodyLimit(t *testing.T) {
 	}
 }
 
-// A client that is not let in is told how to ask: many programs send a password only then.
+// A 401 response includes a challenge, because many clients send credentials only after one.
 func TestChallenge(t *testing.T) {
 	_, h := open(t, Config{RowLimit: -1})
 	for _, path := range []string{"/rest/sql", "/rest/login/root/wrong"} {
@@ -265,7 +265,7 @@ func TestLogin(t *testing.T) {
 	}
 }
 
-// hung runs statements that end only when nobody wants them any more.
+// hungRunner blocks every statement until its context is cancelled.
 type hung struct{ begun chan struct{} }
 
 func (h hung) Run(ctx context.Context, _ query.Session, _ []byte) (*query.Result, error) {
@@ -274,8 +274,8 @@ func (h hung) Run(ctx context.Context, _ query.Session, _ []byte) (*query.Result
 	return nil, ctx.Err()
 }
 
-// A statement that is given up because its host stops has no answer. An empty
-// one with status 200 would be one.
+// A statement that is cancelled because its host stops must abort the connection. An empty
+// response with status 200 would look like success.
 func TestGivenUpIsNoAnswer(t *testing.T) {
 	server, err := api.New(api.DefaultConfig(), slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -295,11 +295,11 @@ func TestGivenUpIsNoAnswer(t *testing.T) {
 	<-h.begun
 	stop()
 	if got := <-cut; got != http.ErrAbortHandler { //nolint:errorlint // net/http compares like this
-		t.Errorf("the handler ended with %v and status %d, want its connection cut", got, w.Code)
+		t.Errorf("the handler ended with %v and status %d, want http.ErrAbortHandler", got, w.Code)
 	}
 }
 
-// FuzzQuery: whatever stands behind the question mark, the answer is JSON with a code.
+// FuzzQuery checks that the response to any query string is JSON with a code.
 func FuzzQuery(f *testing.F) {
 	f.Add("tz=Europe/Berlin&conn_tz=UTC&req_id=7&row_with_meta=true&timing=true&token=x")
 	f.Add("tz=../../etc/passwd")

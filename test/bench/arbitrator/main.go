@@ -1,6 +1,6 @@
-// Command arbitrator measures what a healthy cluster under full write load costs
-// its arbitrator: bytes on the wire with all headers, syncs, memory. During the
-// measurement no feed may open and nobody may be elected.
+// Command arbitrator measures what a healthy cluster under full write load costs its arbitrator:
+// network bytes including headers, syncs, and memory. During the measurement, the arbitrator must
+// stay idle and no election may happen.
 package main
 
 import (
@@ -27,7 +27,7 @@ var (
 	vgroups = flag.Int("vgroups", 4, "vgroups of the database")
 )
 
-// The gates.
+// The benchmark fails at these limits.
 const (
 	maxBytesPerSecond = 500
 	maxResidentBytes  = 25 << 20
@@ -55,7 +55,7 @@ func measure(ctx context.Context) (err error) {
 	for c := range *clients {
 		done.Go(func() { write(ctx, r, c, &written) })
 	}
-	time.Sleep(8 * time.Second) // start-up, and the first pulse of every group
+	time.Sleep(8 * time.Second) // wait for start-up and the first pulse of every group
 	before, err := look(r)
 	if err != nil {
 		cancel()
@@ -90,7 +90,7 @@ func prepare(ctx context.Context, r *rig.Rig) error {
 	return nil
 }
 
-// write inserts one row after another, at one host and then at the other.
+// write inserts one row at a time. Even clients write to host A, and odd ones to host B.
 func write(ctx context.Context, r *rig.Rig, c int, written *atomic.Int64) {
 	h := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 2}, Timeout: 5 * time.Second}
 	host := r.EndPoint([]string{rig.A, rig.B}[c%2])
@@ -102,7 +102,7 @@ func write(ctx context.Context, r *rig.Rig, c int, written *atomic.Int64) {
 	}
 }
 
-// sight is what is counted, at one moment.
+// sample holds the counters at one moment.
 type sight struct {
 	at        time.Time
 	wire      uint64
@@ -130,7 +130,7 @@ func look(r *rig.Rig) (s sight, err error) {
 	if m == nil {
 		return s, errors.New("the arbitrator's metrics have no tarbitrator_generation")
 	}
-	s.syncs, _ = strconv.ParseUint(m[1], 10, 64) // digits, says the pattern
+	s.syncs, _ = strconv.ParseUint(m[1], 10, 64) // the pattern matches only digits
 	for _, n := range []string{rig.A, rig.B} {
 		log, err := os.ReadFile(r.Log(n))
 		if err != nil {
@@ -162,7 +162,7 @@ func judge(before, after sight, rows int64) error {
 		errs = append(errs, errors.New("too much memory"))
 	}
 	if after.elections != before.elections || after.openings != before.openings {
-		errs = append(errs, errors.New("the cluster was not calm"))
+		errs = append(errs, errors.New("there was an election, or the arbitrator was engaged"))
 	}
 	if rows == 0 {
 		errs = append(errs, errors.New("nothing was written"))

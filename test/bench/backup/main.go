@@ -1,10 +1,10 @@
-// Command backup measures how long statements take while tnode backup reads the database that
-// they write to, restores that backup into another cluster, and compares the rows: real
-// processes in network namespaces, under the load of test/bench/copy.
+// Command backup measures statement latency while tnode backup reads the database that the
+// statements write to. It then restores the backup into another cluster and compares the rows. It
+// runs real processes in network namespaces, under the same load as test/bench/copy.
 //
-// It measures before the backup, during it, during an incremental one, and after. The hosts'
-// disks are in memory, since those of virtual machines stall by themselves; the backup goes to
-// the real one. All processes share the processors.
+// It measures before the backup, during it, during an incremental one, and afterwards. The hosts'
+// disks are in memory, because the disks of virtual machines stall unpredictably. The backup goes
+// to the real disk. All processes share the CPUs.
 package main
 
 import (
@@ -23,11 +23,11 @@ import (
 
 var (
 	bin     = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	million = flag.Int("million", 100, "millions of rows that are there before the load")
+	million = flag.Int("million", 100, "millions of rows to write before the load starts")
 	window  = flag.Duration("window", 80*time.Second, "how long to measure before and after")
 	rate    = flag.Int("rate", 200, "statements per second")
 	rows    = flag.Int("rows", 100, "rows of one statement")
-	from    = flag.String("from", rig.A, "host that is asked for the backup: a leads, b does not")
+	from    = flag.String("from", rig.A, "host to back up from: a is the leader, b is not")
 	keep    = flag.Bool("keep", false, "keep the logs and the backups")
 )
 
@@ -35,7 +35,7 @@ const vgroups = 2
 
 func main() { rig.Main(run) }
 
-// bench is one run.
+// bench is the state of one run.
 type bench struct {
 	dir                              string
 	before, full, incremental, after steady.Phase
@@ -70,7 +70,7 @@ func run(ctx context.Context) error {
 
 func (b *bench) path(name string) string { return filepath.Join(b.dir, name) }
 
-// onCluster runs do with machines of its own.
+// onCluster calls do with a new rig.
 func (b *bench) onCluster(ctx context.Context, name string, do func(context.Context, *rig.Rig) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
 	defer cancel()
@@ -131,7 +131,7 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 		b.acknowledged = l.Acknowledged()
 		return l.Watch(r, rig.Everybody, func() error { return b.tool(ctx, "backup", r.EndPoint(*from), args...) })
 	}
-	if err := calm(); err != nil { // the stores put away what was written at once
+	if err := calm(); err != nil { // let the stores flush and compact the bulk load
 		return err
 	}
 	if b.before, err = l.Watch(r, rig.Everybody, calm); err != nil {
@@ -147,8 +147,8 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 	return err
 }
 
-// restore puts the second backup into a new cluster. All but its newest days are the files that
-// the first has written, which is removed before.
+// restore restores the second backup into a new cluster. It first removes the first backup, which
+// wrote the files of all but the newest days of the second.
 func (b *bench) restore(ctx context.Context, r *rig.Rig) error {
 	if err := errors.Join(os.RemoveAll(b.path("first")), r.Up(ctx)); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (b *bench) restore(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	if got != b.want || got.filled.rows != int64(*million)*1e6 || got.loaded.rows != (b.acknowledged-steady.Epoch)/1000 {
-		return fmt.Errorf("other rows than were written: restored %+v, the first cluster had %+v", got, b.want)
+		return fmt.Errorf("restored rows differ: got %+v, the first cluster had %+v", got, b.want)
 	}
 	fmt.Printf("the same rows by SHA-256: %d, and %d that the load had written\n", got.filled.rows, got.loaded.rows)
 	return nil

@@ -18,11 +18,11 @@ import (
 
 const (
 	fillTables = 100
-	fillRows   = 10_000 // of one statement: one for each table makes a million
+	fillRows   = 10_000 // per statement; one statement per table makes a million
 	fillAtOnce = 4
 )
 
-// fill writes what sensors have given, a row a second, up to where the load begins.
+// fill writes sensor-like rows, one per second, that end where the load's timestamps begin.
 func fill(ctx context.Context, r *rig.Rig) error {
 	if err := r.SQL(ctx, rig.A, "CREATE STABLE d.sensors (ts TIMESTAMP, v DOUBLE, n INT) TAGS (place INT)"); err != nil {
 		return err
@@ -47,7 +47,7 @@ func statement(i int) string {
 	return string(b)
 }
 
-// contents is what a cluster has of the rows of fill, and of those of the load.
+// contents holds the digests of the rows written by fill and by the load.
 type contents struct{ filled, loaded digest }
 
 type digest struct {

@@ -1,11 +1,10 @@
-// Command consensus measures the consensus alone: proposals of 16 bytes, a
-// proposer inside the leader's process, the follower and the arbitrator in
-// processes of their own, real logs and real connections on this machine. A
-// proposal counts when it is durable on both data hosts and applied.
+// Command consensus measures the consensus layer alone, with proposals of 16 bytes. The proposer
+// runs in the leader's process, and the follower and the arbitrator in their own processes, with
+// real WALs and loopback connections. A proposal counts when it is durable on both data hosts and
+// applied.
 //
-// With -lag it measures something else: how long the survivor of a pair needs to
-// its first commit when the arbitrator was away while many entries were
-// committed (the feed must cost the same at any lag).
+// With -lag it instead measures how long the survivor of a pair takes to commit again after the
+// arbitrator missed many entries. Engaging the arbitrator must cost the same at any lag.
 package main
 
 import (
@@ -40,14 +39,14 @@ var (
 	flight  = flag.Int("flight", 1024, "proposals in flight, all groups together")
 	length  = flag.Duration("for", 5*time.Second, "length of one measurement")
 	rounds  = flag.Int("rounds", 5, "measurements; the median is reported")
-	lag     = flag.Int("lag", 0, "measure the opening of the feed after this many entries instead")
+	lag     = flag.Int("lag", 0, "instead measure the time to engage an arbitrator that missed this many entries")
 	total   = flag.Int("total", 0, "with -lag: entries committed in all, those before the lag with the arbitrator; default -lag")
 	profile = flag.String("cpuprofile", "", "write the leader's profile to this file")
-	role    = flag.String("role", "", "for the program's own use")
-	dirFlag = flag.String("dir", "", "for the program's own use")
+	role    = flag.String("role", "", "internal use")
+	dirFlag = flag.String("dir", "", "internal use")
 )
 
-// The fixed cast: directories and ports on loopback.
+// The identities of the processes are fixed, as are their loopback ports below.
 var (
 	leaderKey   = peer.Key{8: 1}
 	followerKey = peer.Key{8: 2}
@@ -79,14 +78,14 @@ func main() {
 	}
 }
 
-// spec is group g as a member of the cast has it.
+// spec returns the specification of group g for the replica self.
 func spec(g id.Group, self id.Replica, witness id.UUID) consensus.GroupSpec {
 	return consensus.GroupSpec{Group: g, Replica: self, Formed: true, Members: []consensus.Member{
 		{Replica: 1, UUID: leaderKey.UUID()}, {Replica: 2, UUID: followerKey.UUID()}, {Replica: 3, UUID: witness, Witness: true},
 	}}
 }
 
-// follow is the follower's process: it holds its replicas until it is killed.
+// follow runs the follower's process, which serves its replicas until it is killed.
 func follow(ctx context.Context) error {
 	witness, err := readWitness(*dirFlag)
 	if err != nil {
@@ -105,7 +104,7 @@ func follow(ctx context.Context) error {
 	return giveAway(ctx, s.host)
 }
 
-// giveAway hands every group that this process comes to lead to the other.
+// transferLeadership transfers every group that this process leads to the leader's process.
 func giveAway(ctx context.Context, h *consensus.Host) error {
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
@@ -134,7 +133,7 @@ func readWitness(dir string) (id.UUID, error) {
 	return id.ParseUUID(string(b))
 }
 
-// lead is the leader's process, which also starts the others and measures.
+// lead runs the leader's process, which also starts the others and measures.
 func lead(ctx context.Context) (err error) {
 	dir, err := os.MkdirTemp("", "consensus")
 	if err != nil {
@@ -165,7 +164,7 @@ func lead(ctx context.Context) (err error) {
 	return nil
 }
 
-// measure keeps *flight proposals under way for *length.
+// measure keeps *inFlight proposals in flight for *length.
 func measure(ctx context.Context, h *consensus.Host) (rate, medianMs float64, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -205,8 +204,7 @@ func measure(ctx context.Context, h *consensus.Host) (rate, medianMs float64, er
 	return float64(n) / took.Seconds(), float64(all[len(all)/2].Microseconds()) / 1000, nil
 }
 
-// measureLags measures *rounds openings of the feed, each with a cast of its
-// own.
+// measureLags calls measureLag *rounds times, each with a new cluster, and prints the median.
 func measureLags(ctx context.Context, dir string) error {
 	var all []float64
 	for i := range *rounds {
@@ -222,8 +220,8 @@ func measureLags(ctx context.Context, dir string) error {
 	return nil
 }
 
-// measureLag commits *lag entries while the arbitrator is away, brings it back,
-// kills the follower, and measures the time to the next commit.
+// measureLag commits *lag entries while the arbitrator is down, restarts it, kills the follower,
+// and measures the time to the next commit.
 func measureLag(ctx context.Context, dir string) (ms float64, err error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return 0, err
@@ -234,8 +232,7 @@ func measureLag(ctx context.Context, dir string) (ms float64, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, c.stop()) }()
-	// A process that has done more takes longer to die: compare lags at the same
-	// total.
+	// A process that has done more work takes longer to exit, so compare lags at the same total.
 	if err := commit(ctx, c.host, max(*total-*lag, 0)); err != nil {
 		return 0, err
 	}
@@ -249,7 +246,7 @@ func measureLag(ctx context.Context, dir string) (ms float64, err error) {
 	if err := c.startArbitrator(ctx); err != nil {
 		return 0, err
 	}
-	for ctx.Err() == nil { // until it has said something to this host
+	for ctx.Err() == nil { // until this host has received a message from the arbitrator
 		if age, ok := c.host.Heard(c.witness); ok && age < time.Since(back) {
 			break
 		}
@@ -265,7 +262,7 @@ func measureLag(ctx context.Context, dir string) (ms float64, err error) {
 	return float64(time.Since(died).Microseconds()) / 1000, nil
 }
 
-// commit proposes n entries, *flight at a time.
+// commit proposes n entries, *inFlight at a time.
 func commit(ctx context.Context, h *consensus.Host, n int) error {
 	var left atomic.Int64
 	left.Store(int64(n))
@@ -283,7 +280,7 @@ func commit(ctx context.Context, h *consensus.Host, n int) error {
 	return workers.Wait()
 }
 
-// cast is the three processes.
+// cluster is the three processes: this one, the follower and the arbitrator.
 type cast struct {
 	*stack
 	dir        string
@@ -318,7 +315,7 @@ func newCast(ctx context.Context, dir string) (c *cast, err error) {
 	return c, c.waitForLead(ctx)
 }
 
-// waitForLead waits until this process leads everything and is in sync.
+// waitForLead waits until this process leads every group and all are in sync.
 func (c *cast) waitForLead(ctx context.Context) error {
 	for ctx.Err() == nil {
 		ready := 0
@@ -347,11 +344,11 @@ func (c *cast) killFollower() error {
 	cmd := c.follower
 	c.follower = nil
 	err := cmd.Process.Kill()
-	_ = cmd.Wait() // killed, as asked
+	_ = cmd.Wait() // the error only reports the kill
 	return err
 }
 
-// startArbitrator starts the real program and learns who it is.
+// startArbitrator starts the real program and fetches its UUID.
 func (c *cast) startArbitrator(ctx context.Context) error {
 	_, port, _ := net.SplitHostPort(addr(arbitratorPort)) // a constant
 	c.arbitrator = exec.Command(filepath.Join(*bin, "tarbitrator"), "--bind", "127.0.0.1", "--port", port,
@@ -375,7 +372,7 @@ func (c *cast) startArbitrator(ctx context.Context) error {
 	}
 	u, err := id.ParseUUID(status.UUID)
 	if err != nil {
-		return fmt.Errorf("ask the arbitrator who it is: %w", err)
+		return fmt.Errorf("get the arbitrator's UUID: %w", err)
 	}
 	c.witness = u
 	return os.WriteFile(filepath.Join(c.dir, "witness"), []byte(u.String()), 0o600)
@@ -388,6 +385,6 @@ func (c *cast) killArbitrator() error {
 	cmd := c.arbitrator
 	c.arbitrator = nil
 	err := cmd.Process.Kill()
-	_ = cmd.Wait() // killed, as asked
+	_ = cmd.Wait() // the error only reports the kill
 	return err
 }

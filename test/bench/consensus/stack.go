@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// stack is one data host without a database: log, transport, consensus.
+// stack is one data host without a database: WAL, transport and consensus.
 type stack struct {
 	host   *consensus.Host
 	net    *peer.Net
@@ -69,13 +69,13 @@ func newStack(ctx context.Context, dir string, self peer.Key, port string, other
 
 func (s *stack) stop() {
 	s.cancel()
-	_ = s.run.Wait() // it was told to end
+	_ = s.run.Wait() // the error only reports the cancellation
 }
 
-// nothing is a state machine that keeps nothing. Its checkpoint stays where the
-// log starts, so that the log is kept whole.
+// noopMachine is a state machine without state. Its checkpoint stays at the start of the log, so the
+// log is never truncated.
 type nothing struct {
-	consensus.Snapshotter // never called: no host stays away
+	consensus.Snapshotter // never called, because no host needs a snapshot
 	results               []any
 }
 

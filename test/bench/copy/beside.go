@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// measureBeside measures with both hosts in sync: alone, and beside larger
-// statements.
+// measureWithBackgroundLoad measures with both hosts in sync, first without and then with a
+// background load of larger statements.
 func measureBeside(ctx context.Context, r *rig.Rig) error {
 	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
 	if err != nil {
@@ -36,7 +36,7 @@ func measureBeside(ctx context.Context, r *rig.Rig) error {
 	return nil
 }
 
-// press writes so many MB in each second until ctx ends.
+// writeBackgroundLoad writes *beside MB per second until ctx is done.
 func press(ctx context.Context, host string) error {
 	ticker := time.NewTicker(time.Second / time.Duration(*beside))
 	defer ticker.Stop()

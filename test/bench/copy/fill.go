@@ -15,13 +15,13 @@ import (
 
 const (
 	tables    = 64
-	fillBytes = 1000 // of the text in a row of the data
-	fillRows  = 200  // of one statement
-	// fillAtOnce keeps the disk busy and the queue of the group short.
+	fillBytes = 1000 // length of the text in each row
+	fillRows  = 200  // per statement
+	// fillConcurrency keeps the disk busy and the group's queue short.
 	fillAtOnce = 4
 )
 
-// fill writes so many bytes of rows that nothing makes shorter.
+// fill writes size bytes of rows with random text.
 func fill(ctx context.Context, host string, size int) error {
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(fillAtOnce)

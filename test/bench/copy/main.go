@@ -1,21 +1,20 @@
-// Command copy measures how long statements take while a host that was away for
-// longer than the log is kept gets a copy of the data: real processes in network
-// namespaces, a moderate load that does not wait for answers, as plants make it.
+// Command copy measures statement latency while a host that was offline for longer than the WAL is
+// retained receives a snapshot. It runs real processes in network namespaces, under a moderate
+// open-loop load that is typical of industrial plants.
 //
-// Each round measures four times: both hosts in sync, one of them down, during
-// the copy, and in sync again. The gate compares the third with the first and the
-// last. In the field each machine has processors and a disk of its own, and who waits
-// for a write feels what the copy does to the other host and the wire. So here the
-// host that gets the copy has one of the processors for itself, and all disks are in
-// memory: those of virtual machines stall by themselves, for longer than anything
-// that is measured here. With -disk the other host writes to the real one.
+// Each round has four phases: both hosts in sync, one host down, the snapshot transfer, and in sync
+// again. The limit applies to the third phase relative to the first and the last. In production
+// each machine has its own CPUs and disk, so writers are affected only by the transfer's cost to
+// the sender and the network. The receiving host therefore gets a dedicated CPU here. All disks are
+// in memory, because the disks of virtual machines stall for longer than anything measured here.
+// With -disk the sender writes to the real disk.
 //
-// With -missed the host was away for less: it gets what it lacks from the log.
+// With -missed the outage is shorter, and the host catches up from the WAL.
 //
-// With -move nobody was away: a third host joins, and each vgroup moves a replica there.
+// With -move there is no outage. A third host joins, and each vgroup moves a replica to it.
 //
-// With -beside there is no copy: it measures how long the same statements take
-// while that much is written beside them, and the stores merge their tables.
+// With -beside there is no snapshot. It measures the latency of the same statements while a
+// background load writes at that rate and the stores compact their files.
 package main
 
 import (
@@ -35,18 +34,18 @@ import (
 
 var (
 	bin      = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	rounds   = flag.Int("rounds", 3, "copies; medians are reported")
+	rounds   = flag.Int("rounds", 3, "number of snapshot transfers; medians are reported")
 	window   = flag.Duration("window", 15*time.Second, "how long to measure before, without the other host, and after")
 	stateMB  = flag.Int("state", 1024, "size of the data, in MB")
 	rate     = flag.Int("rate", 200, "statements per second")
 	rows     = flag.Int("rows", 100, "rows of one statement")
 	vgroups  = flag.Int("vgroups", 2, "vgroups of the database")
-	missed   = flag.Int("missed", 0, "MB that the host misses and gets from the log, not as a copy; zero: it gets a copy")
-	beside   = flag.Int("beside", 0, "MB/s that are written beside; there is no copy then")
-	wire     = flag.Int("wire", 0, "Mbit/s of that host's cable; zero: as fast as it goes")
-	disk     = flag.Bool("disk", false, "host A writes to this machine's disk, not to memory; so it does with -beside")
+	missed   = flag.Int("missed", 0, "MB that the host misses and gets from the WAL; 0 means it gets a snapshot")
+	beside   = flag.Int("beside", 0, "MB/s of background writes to measure against, instead of a snapshot")
+	wire     = flag.Int("wire", 0, "bandwidth of host B's link in Mbit/s; 0 means unlimited")
+	disk     = flag.Bool("disk", false, "host A writes to this machine's disk instead of memory; implied by -beside")
 	move     = flag.Bool("move", false, "a third host joins, and a replica of each vgroup moves there")
-	grow     = flag.Bool("grow", false, "a third host is added, and dropped again; the cluster moves what it likes, which takes a quarter of an hour")
+	grow     = flag.Bool("grow", false, "add a third host and drop it again, with automatic balancing; takes 15 minutes")
 	interval = flag.Int("interval", 0, "balanceInterval with -grow, in seconds; zero: the default")
 	keep     = flag.Bool("keep", false, "keep the logs")
 )
@@ -116,10 +115,10 @@ func measureAll(ctx context.Context, r *rig.Rig) error {
 	return judge(all)
 }
 
-// diskMB is room for the data before it is compacted, a copy of it, and the logs.
+// diskMB returns a disk size that fits the uncompacted data, a snapshot of it, and the WAL.
 func diskMB() int { return 6*(*stateMB+*missed) + 2048 }
 
-// prepare makes a cluster with so much data on both hosts.
+// prepare starts a cluster with *stateMB of data on both hosts.
 func prepare(ctx context.Context, r *rig.Rig) error {
 	up, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
@@ -142,9 +141,10 @@ func prepare(ctx context.Context, r *rig.Rig) error {
 	return digested(up, r)
 }
 
-// digested waits until the stores have put what was written where it stays.
+// awaitCompaction waits until the stores have flushed and compacted the data, that is, until the
+// disk is nearly idle.
 func digested(ctx context.Context, r *rig.Rig) error {
-	const look, little = 5 * time.Second, 2e6 // bytes that are written in that time anyway
+	const look, little = 5 * time.Second, 2e6 // an idle cluster writes fewer bytes per interval
 	before, err := rig.DiskWritten(filepath.Dir(r.Log(rig.A)))
 	for err == nil {
 		select {
@@ -162,10 +162,10 @@ func digested(ctx context.Context, r *rig.Rig) error {
 	return err
 }
 
-// digest is how long a store has to put away what was written at once.
+// compactionDelay is the time that a store gets to flush and compact a bulk load.
 const digest = 10 * time.Second
 
-// round is one copy and what came before and after.
+// round holds the phases before, during and after one snapshot transfer.
 type round struct{ before, alone, during, after steady.Phase }
 
 func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
@@ -217,7 +217,7 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 	return one, err
 }
 
-// installed is how many copies B has taken so far.
+// snapshotsInstalled returns the number of snapshots that B has installed so far.
 func installed(r *rig.Rig) (int, error) {
 	log, err := os.ReadFile(r.Log(rig.B))
 	return strings.Count(string(log), "snapshot installed"), err
@@ -236,5 +236,5 @@ func judge(all []round) error {
 	for _, o := range all {
 		calm, copying = append(calm, o.before, o.after), append(copying, o.during)
 	}
-	return steady.Judge("a copy", copying, calm)
+	return steady.Judge("a snapshot transfer", copying, calm)
 }

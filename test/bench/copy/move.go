@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// withThirdHost makes C the host that gets the copies.
+// withThirdHost configures the rig so that C is the host that receives the snapshots.
 func withThirdHost(o *rig.Options, dir string) error {
 	key := filepath.Join(dir, "join.key")
 	o.Spares, o.Apart, o.Config = true, rig.C, []string{"joinKey " + key}
@@ -26,9 +26,9 @@ func withThirdHost(o *rig.Options, dir string) error {
 	return keyfile.Make(key)
 }
 
-// measureMoves adds a host, and moves one vgroup after the other there, from A and from B
-// by turns. A move is measured whole: from the statement until the old replica is removed,
-// with the change of master where A led.
+// measureMoves adds a host and moves a replica of each vgroup to it, alternately from A and from B.
+// Each move is measured from the statement until the old replica is removed, including the leader
+// transfer if A was the leader.
 func measureMoves(ctx context.Context, r *rig.Rig) error {
 	if err := r.Start(rig.C); err != nil {
 		return err
@@ -76,7 +76,7 @@ func hasTasks(ctx context.Context, r *rig.Rig) (bool, error) {
 	return !strings.Contains(tasks, `"rows":0`), err
 }
 
-// awaitTasks waits until the cluster has nothing left to do.
+// awaitTasks waits until the cluster has no running tasks.
 func awaitTasks(ctx context.Context, r *rig.Rig, l *steady.Load) error {
 	err := l.Until(func() (bool, error) {
 		busy, err := hasTasks(ctx, r)
@@ -88,8 +88,8 @@ func awaitTasks(ctx context.Context, r *rig.Rig, l *steady.Load) error {
 	return l.During(time.Second) // the old replica is removed when the move is over
 }
 
-// measureGrowth measures all that follows by itself from CREATE DNODE and from DROP DNODE, with the
-// pauses between moves.
+// measureGrowth measures the automatic moves that follow CREATE DNODE and DROP DNODE, including the
+// pauses between them.
 func measureGrowth(ctx context.Context, r *rig.Rig) error {
 	if err := r.Start(rig.C); err != nil {
 		return err

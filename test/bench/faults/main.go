@@ -1,9 +1,9 @@
-// Command faults measures how long a client waits when a part of the cluster
-// dies, freezes, is cut off, or has its disk hang.
+// Command faults measures how long a client waits when a part of the cluster dies, freezes, is cut
+// off, or has its disk hang.
 //
-// The client has one INSERT in flight, gives each try 250 ms and then asks the
-// other host. What is reported is the longest time between two acknowledgements
-// in the window after the event, and in an equally long window before it.
+// The client has one INSERT in flight, gives each attempt 250 ms, and then tries the other host.
+// The command reports the longest time between two acknowledgements in a window after the fault,
+// and in an equally long window before it.
 package main
 
 import (
@@ -27,14 +27,14 @@ var (
 	rounds = flag.Int("rounds", 5, "measurements of each fault; the median is reported")
 	only   = flag.String("fault", "", "measure only faults whose name contains this")
 	window = flag.Duration("window", 4*time.Second, "how long to watch before and after the event")
-	logs   = flag.Bool("logs-on-disk", false, "logDir lies on the disk that hangs, too")
+	logs   = flag.Bool("logs-on-disk", false, "put logDir on the disk that hangs")
 	keep   = flag.Bool("keep", false, "keep the logs of every round")
 )
 
-// fault is one event, and its end.
+// fault is a failure to inject, with the limit for the resulting wait.
 type fault struct {
 	name  string
-	limit time.Duration // the gate
+	limit time.Duration // the median must be below this
 	hurt  func(r *rig.Rig, master, other string) error
 }
 
@@ -130,13 +130,13 @@ func measure(ctx context.Context, f fault) (after, before time.Duration, err err
 	return watch(ctx, r, f, master, other)
 }
 
-// watch writes through the event and returns the longest gaps after and before.
+// watch writes while it injects f, and returns the longest gaps after and before the fault.
 func watch(ctx context.Context, r *rig.Rig, f fault, master, other string) (after, before time.Duration, err error) {
 	w := newWriter(r.EndPoint(master), r.EndPoint(other))
 	ctx, cancel := context.WithCancel(ctx)
 	var done sync.WaitGroup
 	done.Go(func() { w.run(ctx) })
-	time.Sleep(2*time.Second + *window) // two to warm up
+	time.Sleep(2*time.Second + *window) // two seconds to warm up
 	event := time.Now()
 	err = f.hurt(r, master, other)
 	time.Sleep(*window)
@@ -146,13 +146,12 @@ func watch(ctx context.Context, r *rig.Rig, f fault, master, other string) (afte
 	return w.longest(event, end), w.longest(event.Add(-*window), event), err
 }
 
-// findMaster waits until every vgroup has a master and is in sync, and tells who
-// it is.
+// findMaster waits until the vgroup is in sync, and returns its master and the other host.
 func findMaster(ctx context.Context, r *rig.Rig) (master, other string, err error) {
 	c := &http.Client{Timeout: time.Second}
 	for ctx.Err() == nil {
 		if body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS"); err == nil && strings.Contains(body, `"shut"`) {
-			// ids are given in order of joining: dnode 1 is A
+			// IDs are assigned in order of joining, so dnode 1 is A.
 			if strings.Contains(body, `1,"master"`) {
 				return rig.A, rig.B, nil
 			}
@@ -194,7 +193,7 @@ func (w *writer) run(ctx context.Context) {
 	}
 }
 
-// longest is the longest time without an acknowledgement within from..to.
+// longest returns the longest time without an acknowledgement between from and to.
 func (w *writer) longest(from, to time.Time) time.Duration {
 	last, gap := from, time.Duration(0)
 	for _, t := range w.acked {

@@ -1,11 +1,10 @@
-// Command ingest measures how fast a pair with its arbitrator takes rows over
-// HTTP: real processes in network namespaces, real disks, an answer only when
-// the rows are durable on both data hosts and applied.
+// Command ingest measures how fast a pair with its arbitrator ingests rows over HTTP. It runs real
+// processes in network namespaces on real disks. A statement is acknowledged only when its rows are
+// durable on both data hosts and applied.
 //
-// The client shares the machine with the cluster, so it is as cheap as it can be
-// made: requests are written by hand on kept connections. What each process
-// spends on a statement is in the table, and under it what this machine's disk
-// needs for one sync, without which the figures say little.
+// The client shares the machine with the cluster, so it is as cheap as possible: it writes raw
+// requests on persistent connections. The table shows each process's CPU time per statement. Below
+// it is the sync latency of this machine's disk, which is needed to interpret the results.
 package main
 
 import (
@@ -32,12 +31,11 @@ var (
 	pause   = flag.Duration("pause", 0, "before the first measurement, print process ids and wait (for a profiler)")
 )
 
-// load is one case: how many connections insert how many rows at a time, at
-// which host.
+// load is one benchmark case: the number of connections, the size of a statement, and the host.
 type load struct {
 	name        string
 	connections int
-	rows        int // of one statement
+	rows        int // per statement
 	other       bool
 }
 
@@ -51,7 +49,7 @@ var loads = []load{
 	{"1000 rows x 8", 8, 1000, false},
 }
 
-// maxConnections is how many tables there are: one for each connection.
+// maxConnections is also the number of tables: there is one for each connection.
 const maxConnections = 256
 
 func main() { rig.Main(run) }
@@ -95,8 +93,8 @@ func run(ctx context.Context) (err error) {
 	return nil
 }
 
-// prepare makes a cluster with one table for each connection, and tells which
-// host leads.
+// prepare starts a cluster with one table for each connection, and returns the leader and the other
+// host.
 func prepare(ctx context.Context, r *rig.Rig) (leader, other string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -121,7 +119,7 @@ type bench struct {
 	next          [maxConnections]int64 // the second of each table's next row
 }
 
-// figures is what one measurement gives.
+// result is the result of one measurement.
 type figures struct {
 	rowsPerSecond float64
 	p50, p99      time.Duration
@@ -209,7 +207,7 @@ func (b *bench) once(ctx context.Context, l load) (figures, error) {
 	return f, nil
 }
 
-// cpuTimes is what each process has used so far, in the order of figures.cpu.
+// cpuTimes returns the CPU time that each process has used so far, in the order of result.cpu.
 func (b *bench) cpuTimes() (times [4]time.Duration, err error) {
 	for i, name := range []string{b.leader, b.other, rig.Arbitrator} {
 		if times[i], err = b.rig.CPUTime(name); err != nil {

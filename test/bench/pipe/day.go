@@ -9,14 +9,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The example of DolphinDB's guide to replication: a row for each security and minute.
+// This is the example in DolphinDB's replication guide: one row for each security and minute.
 const (
 	securities, minutes = 5000, 242
 	securitiesAtOnce    = 20
 	opening             = 1_700_000_000_000
 )
 
-// tradingDay times the rows from the first INSERT, which makes their tables, until the sink has counted all.
+// tradingDay measures the time from the first INSERT until the sink has all rows. The INSERTs also
+// create the tables.
 func (b *bench) tradingDay(ctx context.Context) error {
 	err := b.define(ctx, "CREATE STABLE "+piped+".bars (ts TIMESTAMP, opened DOUBLE, high DOUBLE, low DOUBLE, closed DOUBLE, volume INT) TAGS (security INT)")
 	if err != nil {

@@ -13,14 +13,15 @@ import (
 )
 
 const (
-	// markEvery is out of step with the batches of a stream.
+	// markInterval is chosen not to align with the batches of a stream.
 	markEvery = 17 * time.Millisecond
-	// lookEvery is by how much a lag may be measured too long, beside the time of the query.
+	// pollInterval is the most by which a lag is overestimated, apart from the time of the query.
 	lookEvery = 5 * time.Millisecond
 )
 
-// lag writes marks beside the load, into the same log, and times each from its acknowledgement until a
-// SELECT at the sink has it. No mark waits for the one before to arrive: a stall counts for all that it delays.
+// lag writes marker rows alongside the load, into the same log, and times each from its
+// acknowledgement until a SELECT at the sink returns it. A marker does not wait for the previous
+// one to arrive, so a stall counts for every marker that it delays.
 func (l *load) lag(ctx context.Context, rate float64) error {
 	table := l.stable + "_marks"
 	if err := l.define(ctx, "CREATE TABLE "+piped+"."+table+" (ts TIMESTAMP, v DOUBLE, n BIGINT)"); err != nil {

@@ -15,20 +15,20 @@ import (
 
 const statementRows = 1000
 
-// load is statements of one shape. Each connection has tables of its own.
+// load sends statements of one form. Each connection has its own tables.
 type load struct {
 	*bench
 	stable  string
-	tables  int                // of one statement
+	tables  int                // per statement
 	next    [connections]int64 // the second of each connection's next row
-	shipped int64              // rows that the sink has to get
+	shipped int64              // rows that the sink must receive
 }
 
-// turn is what was measured in one or more of them.
+// sample is the result of one or more periods of writing.
 type turn struct {
 	rows               int64
-	took, behind       time.Duration // writing, and from then until the sink had it all
-	sourceCPU, sinkCPU time.Duration // in both times, of the data hosts
+	took, behind       time.Duration // time spent writing, and from then until the sink caught up
+	sourceCPU, sinkCPU time.Duration // of the data hosts, over both times
 }
 
 func (t turn) rate() float64 { return float64(t.rows) / t.took.Seconds() }
@@ -63,7 +63,7 @@ func (l *load) measure(ctx context.Context) error {
 	return l.complete(ctx, l.stable, l.shipped)
 }
 
-// write writes so many rows a second; zero: as many as are taken.
+// write writes rate rows per second, or as fast as possible if rate is zero.
 func (l *load) write(ctx context.Context, db string, length time.Duration, rate float64) (turn, error) {
 	senders, err := sender.Dial(ctx, l.source.EndPoint(l.leader), "/rest/sql/"+db, connections)
 	if err != nil {
@@ -92,14 +92,14 @@ func (l *load) statement(text []byte, connection int) []byte {
 		text = strconv.AppendInt(append(append(text, ' '), l.stable...), int64(connection*l.tables+t), 10)
 		text = append(text, " VALUES "...)
 		for i := range each {
-			// Tables of one statement differ in time and values, or it would compress to nothing.
+			// Tables in one statement differ in timestamps and values, to keep compression realistic.
 			text = sender.AppendRow(text, first+i+int64(t)*37)
 		}
 	}
 	return text
 }
 
-// turn writes at full speed, and waits for the sink.
+// takeSample writes at full speed and waits for the sink to catch up.
 func (l *load) turn(ctx context.Context, db string, length time.Duration) (turn, error) {
 	source, sink, err := l.cpuTimes()
 	if err != nil {
@@ -123,7 +123,7 @@ func (b *bench) cpuTimes() (source, sink time.Duration, _ error) {
 	return first + second, sink, errors.Join(errA, errB, err)
 }
 
-// throughput returns full ingest: the rate without a stream.
+// throughput compares the ingest rates with and without a stream, and returns the latter.
 func (l *load) throughput(ctx context.Context) (float64, error) {
 	var with, without turn
 	var ratios []float64
@@ -136,7 +136,7 @@ func (l *load) throughput(ctx context.Context) (float64, error) {
 				return 0, err
 			}
 		}
-		slices.Reverse(order) // a turn inherits the flushes of the one before
+		slices.Reverse(order) // a sample inherits the flushes of the previous one
 		with, without = with.plus(turns[piped]), without.plus(turns[plain])
 		ratios = append(ratios, 100*turns[piped].rate()/turns[plain].rate())
 	}
@@ -147,7 +147,8 @@ func (l *load) throughput(ctx context.Context) (float64, error) {
 	return without.rate(), nil
 }
 
-// catchUp lets a backlog grow at full speed, and times its way to the sink while nobody writes.
+// catchUp builds a backlog at full speed, and measures how fast it reaches the sink while there are
+// no writes.
 func (l *load) catchUp(ctx context.Context, full float64) error {
 	if _, err := l.atSource.Exec(ctx, "STOP PIPE p"); err != nil {
 		return err

@@ -1,8 +1,9 @@
-// Command pipe measures what a pipe costs its source, how far the sink lags, and how fast it catches up.
+// Command pipe measures what a pipe costs its source, how far the sink lags, and how fast it catches
+// up.
 //
-// The source is a pair with its arbitrator. The sink is a single host, which in the field has a machine of
-// its own: here it has the last processor and a disk in memory. Source and client share the rest. What is
-// compared is measured by turns, so ratios say more than rates.
+// The source is a pair with its arbitrator. The sink is a single host. In production it has its own
+// machine, so here it gets the last CPU and a disk in memory. The source and the client share the
+// other CPUs. The cases being compared alternate, so ratios are more reliable than rates.
 package main
 
 import (
@@ -23,18 +24,18 @@ import (
 
 var (
 	bin    = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	length = flag.Duration("for", 2*time.Second, "length of one turn; lag and absence take eight times that")
-	rounds = flag.Int("rounds", 20, "turns with and without a stream")
+	length = flag.Duration("for", 2*time.Second, "length of one sample; the lag and backlog phases take eight times as long")
+	rounds = flag.Int("rounds", 20, "number of samples with and without a stream")
 	only   = flag.String("only", "", "measure only the cases whose name contains this")
 )
 
 const (
 	vgroups, connections = 2, 8
-	// The databases of the source: the first has a pipe.
+	// The databases of the source. Only the first has a pipe.
 	piped, plain = "d", "plain"
 )
 
-// bench is the two clusters.
+// bench holds the two clusters.
 type bench struct {
 	source, sink     *rig.Rig
 	atSource, atSink *client.Client
@@ -104,7 +105,7 @@ func (b *bench) prepare(ctx context.Context) (err error) {
 		"CREATE PIPE p WITH SOURCE ('source.databases'='%s') WITH SINK ('sink.node-urls'='%s', 'sink.password'='%s')", piped, b.sink.EndPoint(rig.A), rig.Password))
 }
 
-// define runs statements at the source, and waits for the sink.
+// execAndSync runs statements at the source and waits for the sink to catch up.
 func (b *bench) define(ctx context.Context, statements ...string) error {
 	for _, statement := range statements {
 		if _, err := b.atSource.Exec(ctx, statement); err != nil {
@@ -114,7 +115,7 @@ func (b *bench) define(ctx context.Context, statements ...string) error {
 	return b.inSync(ctx)
 }
 
-// inSync waits until the sink has the whole log.
+// awaitSync waits until the sink has the whole log.
 func (b *bench) inSync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -138,7 +139,7 @@ func (b *bench) inSync(ctx context.Context) error {
 	}
 }
 
-// arrived counts the rows of a table at the sink.
+// countAtSink counts the rows of a table at the sink.
 func (b *bench) arrived(ctx context.Context, table string) (int64, error) {
 	rows, err := b.atSink.Query(ctx, "SELECT COUNT(*) FROM "+piped+"."+table)
 	if err != nil || len(rows.Data) == 0 {
@@ -148,7 +149,7 @@ func (b *bench) arrived(ctx context.Context, table string) (int64, error) {
 	return n, nil
 }
 
-// complete keeps a figure from counting rows that never came.
+// checkRowCount checks the row count at the sink, so that no result includes lost rows.
 func (b *bench) complete(ctx context.Context, table string, want int64) error {
 	got, err := b.arrived(ctx, table)
 	if err == nil && got != want {

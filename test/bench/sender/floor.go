@@ -15,9 +15,9 @@ const (
 	floorBytes  = 16 << 20
 )
 
-// Floor measures what no answer can beat: a small record is written into a file that is there
-// already, and synced, as the log does it. It does so for length, with a rest after each sync,
-// and returns the times, the shortest first.
+// SyncLatencies measures the lower bound for the latency of a write. Like the WAL, it writes a small
+// record into a preallocated file and syncs it. It repeats that for length, sleeps for pause after
+// each sync, and returns the latencies in ascending order.
 func Floor(ctx context.Context, dir string, length, rest time.Duration) ([]time.Duration, error) {
 	f, err := os.Create(filepath.Join(dir, "floor"))
 	if err != nil {

@@ -10,13 +10,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// Leader waits until one host leads all of so many vgroups of database d, and all are in sync.
+// Leader waits until one host leads all vgroups of database d and all are in sync. vgroups is their
+// number.
 func Leader(ctx context.Context, r *rig.Rig, vgroups int) (leader, other string, err error) {
 	c := &http.Client{Timeout: time.Second}
 	for ctx.Err() == nil {
 		body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
 		if err == nil && strings.Count(body, `"shut"`) == vgroups {
-			switch vgroups { // ids are given in order of joining: dnode 1 is A
+			switch vgroups { // IDs are assigned in order of joining, so dnode 1 is A
 			case strings.Count(body, `1,"master"`):
 				return rig.A, rig.B, nil
 			case strings.Count(body, `2,"master"`):

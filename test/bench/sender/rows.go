@@ -2,11 +2,11 @@ package sender
 
 import "strconv"
 
-// epoch is the first timestamp; one row a second follows, with values of two
-// decimals as sensors give them.
+// epoch is the first timestamp. One row per second follows, with sensor-like values that have two
+// decimals.
 const epoch = 1_700_000_000_000
 
-// AppendRow appends the row of a second as SQL: (ts, v DOUBLE, n BIGINT).
+// AppendRow appends the row for the given second as SQL: (ts, v DOUBLE, n BIGINT).
 func AppendRow(b []byte, second int64) []byte {
 	b = strconv.AppendInt(append(b, '('), epoch+second*1000, 10)
 	b = appendReading(append(b, ','), second)

@@ -1,5 +1,5 @@
-// Package sender is the client of the benchmarks of ingest. It shares the machine with what it
-// measures, so it is no general HTTP client: requests are written by hand on kept connections.
+// Package sender is the client of the ingest benchmarks. It shares the machine with the system that
+// it measures, so instead of a general HTTP client it writes raw requests on persistent connections.
 package sender
 
 import (
@@ -19,16 +19,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// Senders is connections that each post one request after another.
+// Senders is a set of connections, each of which posts one request at a time.
 type Senders []*sender
 
-// Body appends the body of the next request of a connection. All connections call it at once.
+// Body appends the body of a connection's next request. The connections call it concurrently.
 type Body func(dst []byte, connection int) []byte
 
 type sender struct {
 	conn  net.Conn
 	in    *bufio.Reader
-	head  []byte // of every request, up to the length of its body
+	head  []byte // start of every request, up to the Content-Length value
 	times []time.Duration
 }
 
@@ -55,7 +55,7 @@ func (all Senders) Close() {
 	}
 }
 
-// Send sends for so long, and returns how long each request took, the shortest first.
+// Send sends requests for length, and returns their latencies in ascending order.
 func (all Senders) Send(ctx context.Context, length time.Duration, body Body) ([]time.Duration, error) {
 	defer context.AfterFunc(ctx, all.Close)()
 	end := time.Now().Add(length)
@@ -86,7 +86,7 @@ func (s *sender) send(end time.Time, connection int, next Body) error {
 			return err
 		}
 		if err := s.answer(); err != nil {
-			return fmt.Errorf("read answer: %w", err)
+			return fmt.Errorf("read response: %w", err)
 		}
 		was := now
 		now = time.Now()
@@ -95,7 +95,7 @@ func (s *sender) send(end time.Time, connection int, next Body) error {
 	return nil
 }
 
-// answer reads one response. Success is code 0, or status 204 as the line protocol has it.
+// readResponse reads one response. Success is code 0, or status 204 for the line protocol.
 func (s *sender) answer() error {
 	length, noContent := 0, false
 	for {

@@ -27,7 +27,7 @@ func Prepare(ctx context.Context, r *rig.Rig, vgroups int) error {
 	return nil
 }
 
-// InSync waits until every vgroup has what it should have.
+// AwaitSync waits until every vgroup has been in sync for SettleTime.
 func InSync(ctx context.Context, r *rig.Rig, vgroups int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -40,8 +40,8 @@ func InSync(ctx context.Context, r *rig.Rig, vgroups int) error {
 			return nil
 		}
 	}
-	return errors.New("the pair does not get in sync: see SHOW VGROUPS")
+	return errors.New("the pair did not get in sync: see SHOW VGROUPS")
 }
 
-// Settle is how long things must be as they should before they are measured.
+// SettleTime is how long the cluster must be stable before a measurement.
 const Settle = 3 * time.Second

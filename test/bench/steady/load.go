@@ -1,6 +1,6 @@
-// Package steady is the moderate load that plants make, for benchmarks that ask how much longer
-// its statements take while something else goes on. It does not find out how much a cluster
-// can take: test/bench/ingest does.
+// Package steady generates a moderate load that is typical of industrial plants. Benchmarks use it
+// to measure how much another activity slows statements down. It does not measure maximum
+// throughput; test/bench/ingest does.
 package steady
 
 import (
@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// Tables is how many a load writes to: d.t0 and so on.
+	// Tables is the number of tables that a load writes to: d.t0, d.t1 and so on.
 	Tables = 64
-	// Epoch is its first timestamp; a row a second follows.
+	// Epoch is the first timestamp of a load. One row per second follows.
 	Epoch = 1_700_000_000_000
 )
 
@@ -34,41 +34,42 @@ func Insert(ctx context.Context, c *http.Client, host, statement string) error {
 	return err
 }
 
-// Load sends statements at fixed moments, whether or not those before it are
-// answered: a stall makes all of them late that were due meanwhile. A statement
-// takes from when it was due until its answer.
+// Load is an open-loop load: it sends statements on a fixed schedule without waiting for earlier
+// responses, so a stall delays every statement that was due during it. Latency is measured from
+// the time a statement was due until its response.
 type Load struct {
 	host   string
 	rate   int // statements per second
-	rows   int // of each
+	rows   int // per statement
 	client *http.Client
 	cancel context.CancelFunc
 	wait   sync.WaitGroup
-	first  int64        // row
-	next   atomic.Int64 // row
+	first  int64        // first row of this load
+	next   atomic.Int64 // next row to write
 
 	mu struct {
 		sync.Mutex
 		done []answered
-		err  error // the first
+		err  error // errors of the failed statements
 	}
 }
 
-// answered is one statement.
+// completion records one successful statement.
 type answered struct {
-	row  int64 // its first
+	row  int64 // its first row
 	due  time.Time
 	took time.Duration
 }
 
-// senders is how many statements may be under way: at 200 a second they are
-// not all in use before a stall has lasted for seconds.
+// senders is the maximum number of statements in flight. At 200 per second, it is reached only
+// after a stall of several seconds.
 const senders = 1024
 
-// started is the first row of the next load: no two write the same.
+// nextLoadRow is the first row of the next load, so that no two loads write the same rows.
 var started int64
 
-// Start sends a host rate statements a second, each of so many rows.
+// Start starts a load that sends rate statements per second to host, each with the given number of
+// rows.
 func Start(ctx context.Context, host string, rate, rows int) (*Load, error) {
 	if rate <= 0 || rows <= 0 {
 		return nil, errors.New("-rate and -rows must be above zero")
@@ -91,7 +92,7 @@ func Start(ctx context.Context, host string, rate, rows int) (*Load, error) {
 	return l, nil
 }
 
-// clock says when statements are due, and closes due when ctx ends.
+// schedule sends the time at which each statement is due, and closes due when ctx is done.
 func (l *Load) clock(ctx context.Context, due chan<- time.Time) {
 	defer close(due)
 	step := time.Second / time.Duration(l.rate)
@@ -129,7 +130,7 @@ func (l *Load) send(ctx context.Context, due time.Time) {
 	l.mu.done = append(l.mu.done, answered{row: row, due: due, took: took})
 }
 
-// statement inserts rows from one on, with values as sensors give them.
+// statement returns an INSERT of sensor-like values that starts at row.
 func (l *Load) statement(row int64) string {
 	b := fmt.Appendf(nil, "INSERT INTO d.t%d VALUES ", row/int64(l.rows)%Tables)
 	for i := range int64(l.rows) {
@@ -153,13 +154,13 @@ func (l *Load) Stop() {
 	started = l.next.Load()
 }
 
-// During waits.
+// Wait waits for d. It returns early with an error if a statement fails.
 func (l *Load) During(d time.Duration) error {
 	end := time.Now().Add(d)
 	return l.Until(func() (bool, error) { return time.Now().After(end), nil })
 }
 
-// Until waits until so is true, or a statement has failed.
+// Until waits until cond returns true or an error, a statement fails, or 20 minutes pass.
 func (l *Load) Until(so func() (bool, error)) error {
 	for end := time.Now().Add(20 * time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		l.mu.Lock()
@@ -175,7 +176,7 @@ func (l *Load) Until(so func() (bool, error)) error {
 	return errors.New("not within 20 minutes")
 }
 
-// Acknowledged is a timestamp before which all rows of the load are acknowledged.
+// Acknowledged returns a timestamp before which all rows of the load are acknowledged.
 func (l *Load) Acknowledged() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -190,7 +191,8 @@ func (l *Load) Acknowledged() int64 {
 	return Epoch + row*1000
 }
 
-// between is how long the statements took that were due in this time but for some spans, sorted.
+// between returns the sorted latencies of the statements that were due in [from, to), except for
+// those that were due in without.
 func (l *Load) between(from, to time.Time, without spans) []time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

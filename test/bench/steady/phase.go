@@ -14,20 +14,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// Phase is what one measurement gives.
+// Phase is the result of one measurement.
 type Phase struct {
 	Took          time.Duration
 	p50, p99, max time.Duration
-	leftOut       float64 // the share of statements that these are without: see watchStolen
+	leftOut       float64 // share of statements excluded from these; see watchStolen
 	p99OfAll      time.Duration
-	written       uint64 // bytes that the disk was given to write
-	used          []used // by each process
+	written       uint64 // bytes written to the disk
+	used          []used // by process
 }
 
-// used is what one process needed.
+// usage is the resource usage of one process.
 type used struct {
-	cpu           float64 // of a core
-	resident, own uint64  // bytes of memory, at most
+	cpu           float64 // in cores
+	resident, own uint64  // peak memory in bytes
 }
 
 // Watch measures while f runs.
@@ -56,7 +56,7 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 	if err != nil {
 		return Phase{}, err
 	}
-	time.Sleep(time.Second) // the last ones are answered
+	time.Sleep(time.Second) // wait for the last responses
 	all, times := l.between(from, to, nil), l.between(from, to, stolen)
 	if len(times) < 100 {
 		return Phase{}, errors.New("fewer than 100 statements at times when no processor was stolen, no p99")
@@ -74,9 +74,9 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 	return p, nil
 }
 
-// counts is what was used up to a moment.
+// counts holds the cumulative resource usage at one moment.
 type counts struct {
-	cpu     []time.Duration // by each process
+	cpu     []time.Duration // by process
 	written uint64
 }
 
@@ -92,10 +92,10 @@ func count(r *rig.Rig, names []string) (c counts, err error) {
 	return c, err
 }
 
-// memory looks now and then how much memory processes hold.
+// memorySampler periodically samples the memory usage of processes.
 type memory struct {
 	end, done     chan struct{} // closed once
-	resident, own []uint64      // at most; owned by the goroutine until done
+	resident, own []uint64      // peaks; owned by the goroutine until done is closed
 }
 
 func startMemory(r *rig.Rig, names []string) *memory {
@@ -110,7 +110,7 @@ func startMemory(r *rig.Rig, names []string) *memory {
 		defer ticker.Stop()
 		for {
 			for i, pid := range pids {
-				if resident, own, err := rig.Memory(pid); err == nil { // it has not ended
+				if resident, own, err := rig.Memory(pid); err == nil { // fails if the process has exited
 					m.resident[i], m.own[i] = max(m.resident[i], resident), max(m.own[i], own)
 				}
 			}
@@ -130,7 +130,7 @@ func (m *memory) stop() (resident, own []uint64) {
 	return m.resident, m.own
 }
 
-// PrintHead names the columns of Print.
+// PrintHeader prints the column names for Print.
 func PrintHead() {
 	fmt.Printf("%-9s %6s %9s %9s %9s %9s %11s %10s  %-22s %s\n", "", "s", "p50", "p99", "max", "left out", "p99 of all",
 		"MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
@@ -149,11 +149,11 @@ func (p Phase) Print(name string) {
 
 func ms(d time.Duration) string { return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1000) }
 
-// maxRatio is the gate: the p99 while something goes on, against that of the pair in sync.
+// maxRatio is the limit for the p99 during an activity, relative to that of the pair in sync.
 const maxRatio = 1.5
 
-// Judge compares medians: a disk that stalls now and then moves the p99 of one window
-// by more than the limit.
+// CheckP99 returns an error if the p99 of during exceeds that of baseline by more than maxRatio. It
+// compares medians, because one disk stall can move the p99 of a single phase past the limit.
 func Judge(what string, during, calm []Phase) error {
 	ratio := float64(medianP99(during)) / float64(medianP99(calm))
 	fmt.Printf("p99 during %s: %.2f times that of the pair in sync (medians of %d and %d, limit %.1f)\n", what, ratio, len(during), len(calm), maxRatio)

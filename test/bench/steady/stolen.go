@@ -9,16 +9,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// The host of a virtual machine takes its processors away now and then, for 10 ms up to seconds. That
-// makes a p99 whatever it likes, and where it meets calm times it flatters a ratio. So statements are
-// left out that were due around such a moment, however long they took.
+// A hypervisor occasionally steals a virtual machine's CPUs, for 10 ms up to seconds. That makes the
+// p99 arbitrary, and makes a ratio look too good if it hits the baseline. Statements that were due
+// around such a moment are therefore excluded, regardless of their latency.
 
 const (
-	stolenEvery = 50 * time.Millisecond // the kernel is asked
-	stolenStep  = 10 * time.Millisecond // it counts in these: one alone may be the sum of many short waits
+	stolenEvery = 50 * time.Millisecond // how often the kernel's counter is read
+	stolenStep  = 10 * time.Millisecond // its unit; a single step may be the sum of many short waits
 )
 
-// span is a stretch of time.
+// span is a time interval.
 type span struct{ from, to time.Time }
 
 // spans are in order, and may overlap.
@@ -28,8 +28,8 @@ func (list spans) cover(t time.Time) bool {
 	return slices.ContainsFunc(list, func(s span) bool { return !t.Before(s.from) && t.Before(s.to) })
 }
 
-// watchStolen finds when time is stolen, until ctx ends. Each span goes on for as long again as it
-// took to notice, in which what has queued up is done.
+// watchStolen records the spans with CPU steal until ctx is done. Each span is the polling interval
+// that saw the steal, extended by the same length so that queued statements can finish.
 func watchStolen(ctx context.Context) (found spans, _ error) {
 	asked := time.Now()
 	before, err := rig.Stolen()

@@ -6,16 +6,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/bench/sender"
 )
 
-// series is how many tables a load writes to, one after the other.
+// series is the number of tables that a load writes to in rotation.
 const series = 1000
 
 // load is one way of sending rows.
 type load struct {
 	name, title string
 	clients     int
-	tables      int64 // of one statement
-	rows        int64 // of each of them
-	using       bool  // each table comes with its tags
+	tables      int64 // per statement
+	rows        int64 // per table
+	using       bool  // each table is named with USING and TAGS
 }
 
 var (
@@ -23,7 +23,7 @@ var (
 	wide  = load{"wide", "one row of each of 1,000 tables, 8 clients", 8, series, 1, false}
 	using = load{"using", "the same with USING and TAGS", 8, series, 1, true}
 
-	// Those that leave the least work behind come first.
+	// The loads that leave the least background work come first.
 	loads = []load{
 		{"single", "single rows, 1 client", 1, 1, 1, false},
 		{"singles", "single rows, 64 clients", 64, 1, 1, false},
@@ -31,7 +31,7 @@ var (
 	}
 )
 
-// appendInsert appends a statement whose tables and seconds begin with these.
+// appendInsert appends an INSERT that starts at the given table and second.
 func (l load) appendInsert(b []byte, table, second int64) []byte {
 	b = append(b, "INSERT INTO"...)
 	for n := range l.tables {
@@ -43,7 +43,7 @@ func (l load) appendInsert(b []byte, table, second int64) []byte {
 	return b
 }
 
-// appendLines is appendInsert for a peer.
+// appendLines is like appendInsert, but uses the line protocol for a peer.
 func (l load) appendLines(b []byte, table, second int64) []byte {
 	for n := range l.tables {
 		for i := range l.rows {

@@ -1,12 +1,12 @@
-// Command store measures what users feel of the store: rates of ingest, the longest answer,
-// and many tables. It takes turns between several builds of the programs, each a pair with
-// its arbitrator, and the peers that are installed, each a single host:
+// Command store measures the user-visible performance of the store: ingest rates, the longest
+// response time, and the cost of many tables. It alternates between several builds of the programs,
+// each run as a pair with its arbitrator, and the installed peer databases, each as a single host:
 //
 //	apt-get install victoria-metrics influxdb
 //	bin/bench/store -bin bin,../before/bin
 //
-// All get the same rows over the same network, and an empty directory for each turn. What it
-// prints is a Markdown table of medians; each single figure goes to standard error.
+// All get the same rows over the same network, and an empty directory for each trial. It prints a
+// Markdown table of medians, and each individual result to standard error.
 package main
 
 import (
@@ -26,12 +26,12 @@ import (
 const allRows = "single,singles,batch,wide,using,longest,create,autocreate"
 
 var (
-	bins       = flag.String("bin", "bin", "directories of tnode and tarbitrator, with commas between them")
+	bins       = flag.String("bin", "bin", "comma-separated directories of tnode and tarbitrator")
 	withPeers  = flag.Bool("peers", true, "measure VictoriaMetrics and InfluxDB too, if they are installed")
 	rows       = flag.String("rows", allRows, "what to measure")
 	length     = flag.Duration("for", 2500*time.Millisecond, "length of one measurement of a rate")
-	rounds     = flag.Int("rounds", 3, "turns for the rates")
-	longRounds = flag.Int("long-rounds", 1, "turns for longest, create and autocreate")
+	rounds     = flag.Int("rounds", 3, "number of trials for the rates")
+	longRounds = flag.Int("long-rounds", 1, "number of trials for longest, create and autocreate")
 	longestFor = flag.Duration("longest-for", time.Minute, "length of the ingest for longest")
 	thousands  = flag.Int("thousands", 100, "thousands of tables for create and autocreate")
 	vgroups    = flag.Int("vgroups", 2, "vgroups of the database")
@@ -42,8 +42,8 @@ func wanted(row string) bool { return slices.Contains(strings.Split(*rows, ","),
 
 // contender is one column of the table: a build of ours, or a peer.
 type contender struct {
-	name string // of ours: the directory
-	peer *peer  // nil: ours
+	name string // for our builds, the directory
+	peer *peer  // nil for our builds
 }
 
 func contenders() (ours, all []contender) {
@@ -74,7 +74,7 @@ func run(ctx context.Context) error {
 	}
 	ours, all := contenders()
 	results := &table{}
-	defer results.print(all) // also what was measured before an error
+	defer results.print(all) // print partial results after an error, too
 	var errs []error
 	for _, m := range []struct {
 		wanted  bool

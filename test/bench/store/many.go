@@ -9,11 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// Many tables, made by one client, a thousand in a statement.
+// These benchmarks create many tables from one client, a thousand per statement.
 
 func manyTables() string { return fmt.Sprintf("%d,000 tables: ", *thousands) }
 
-// forAll runs a statement for each thousand of tables.
+// forAll runs one statement for every thousand tables.
 func (t *turn) forAll(ctx context.Context, statement func(first int64) []byte) error {
 	for n := range int64(*thousands) {
 		if err := t.exec(ctx, statement(n*series)); err != nil {
@@ -63,7 +63,8 @@ func (t *turn) create(ctx context.Context) error {
 	return t.restart(ctx)
 }
 
-// restart kills both hosts. They are back when the newest tables, of all vgroups, take rows.
+// restart kills both hosts and measures the time until the newest tables, in all vgroups, accept
+// rows again.
 func (t *turn) restart(ctx context.Context) error {
 	if err := errors.Join(t.rig.Kill(rig.A), t.rig.Kill(rig.B)); err != nil {
 		return err

@@ -10,10 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// peer is another database, with its defaults. All of them take the line protocol.
+// peer is another database with its default settings. All peers accept the line protocol.
 type peer struct {
 	name, program string
-	debian        string // its package
+	debian        string // Debian package name
 	prepare       string // a path that succeeds once rows can be sent
 	configure     func(dir, address string) (args, env []string)
 }
@@ -39,7 +39,7 @@ var peers = []peer{
 	},
 }
 
-// during runs the peer in the place of a rig's first host for as long as do takes.
+// runWhile runs the peer on the rig's first host until do returns.
 func (p *peer) during(ctx context.Context, r *rig.Rig, dir string, do func() error) error {
 	args, env := p.configure(filepath.Join(dir, "peer"), r.EndPoint(rig.A))
 	cmd := r.Command(rig.A, append([]string{p.program}, args...)...)
@@ -48,8 +48,8 @@ func (p *peer) during(ctx context.Context, r *rig.Rig, dir string, do func() err
 		return err
 	}
 	defer func() {
-		_ = cmd.Process.Kill() // it may have ended
-		_ = cmd.Wait()         // says that it was killed
+		_ = cmd.Process.Kill() // it may have exited
+		_ = cmd.Wait()         // the error only reports the kill
 	}()
 	if err := until(ctx, func() error { return post(ctx, "http://"+r.EndPoint(rig.A)+p.prepare) }); err != nil {
 		return fmt.Errorf("start %s: %w", cmd, err)

@@ -38,7 +38,7 @@ func (t *turn) rates(ctx context.Context) error {
 	return nil
 }
 
-// makeSeries makes the tables of all loads, by a few rows.
+// makeSeries creates the tables of all loads by inserting a few rows.
 func (t *turn) makeSeries(ctx context.Context) error {
 	alone := using
 	alone.clients = 1
@@ -73,7 +73,7 @@ func (t *turn) rate(ctx context.Context, l load) error {
 	return err
 }
 
-// cpuTime is what our two hosts have used so far; zero for a peer.
+// cpuTime returns the CPU time that our two hosts have used so far, or zero for a peer.
 func (t *turn) cpuTime() (time.Duration, error) {
 	if t.peer != nil {
 		return 0, nil
@@ -83,7 +83,7 @@ func (t *turn) cpuTime() (time.Duration, error) {
 	return a + b, errors.Join(errA, errB)
 }
 
-// send sends new rows for a while, and returns the times of the answers, the shortest first.
+// send sends new rows for length, and returns the response times in ascending order.
 func (t *turn) send(ctx context.Context, l load, length time.Duration) ([]time.Duration, error) {
 	path, appendBody := "/rest/sql", l.appendInsert
 	if t.peer != nil {
@@ -94,7 +94,7 @@ func (t *turn) send(ctx context.Context, l load, length time.Duration) ([]time.D
 		return nil, err
 	}
 	defer senders.Close()
-	var named atomic.Int64 // tables, by all statements so far
+	var named atomic.Int64 // table references in all statements so far
 	times, err := senders.Send(ctx, length, func(b []byte, _ int) []byte {
 		n := named.Add(l.tables) - l.tables
 		return appendBody(b, n%series, t.second+n/series*l.rows)
@@ -104,10 +104,12 @@ func (t *turn) send(ctx context.Context, l load, length time.Duration) ([]time.D
 	return times, err
 }
 
-// floorRest keeps the bare loop from being a load itself. It misses that much of a stall at most.
+// syncProbePause keeps the sync probe from being a load itself. The probe underestimates a stall by
+// at most this much.
 const floorRest = 5 * time.Millisecond
 
-// longest finds the longest answer under full ingest, and the disk's own in the same time.
+// longest measures the longest response time under full ingest, and the longest bare sync in the
+// same period.
 func (t *turn) longest(ctx context.Context) error {
 	if err := t.makeSeries(ctx); err != nil {
 		return err

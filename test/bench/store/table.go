@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// table gathers the figures of all turns.
+// table collects the results of all trials.
 type table struct {
-	rows  []string // in the order of their first figures
+	rows  []string // in order of first appearance
 	cells map[cell][]float64
 }
 
@@ -44,9 +44,9 @@ func (t *table) print(columns []contender) {
 	}
 }
 
-// rounded is a figure with three significant digits, and commas between the thousands.
+// rounded formats value with three significant digits and thousands separators.
 func rounded(figure float64) string {
-	figure, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", figure), 64) // it is a number
+	figure, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", figure), 64) // cannot fail
 	text := strconv.FormatFloat(figure, 'f', -1, 64)
 	for at := len(text) - 3; at > 0 && figure >= 1000; at -= 3 {
 		text = text[:at] + "," + text[at:]

@@ -14,26 +14,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-// turn is the life of one contender in an empty directory.
+// trial is one run of a contender, starting from an empty directory.
 type turn struct {
 	contender
 	results *table
 	dir     string
 	rig     *rig.Rig
-	host    string // that clients speak to
-	second  int64  // no row has this one, or a later one
-	rows    int64  // that were acknowledged
+	host    string // the host that clients send to
+	second  int64  // first unused second
+	rows    int64  // acknowledged rows
 }
 
-// patience is how long a start may take.
+// startTimeout is how long a start may take.
 const patience = time.Minute
 
-// settle is how long a new host is left to fill the first segments of its log with zeros.
+// preallocationDelay is the time that a new host gets to zero its first WAL segments.
 const settle = 2 * time.Second
 
-// take starts the contender, measures, and leaves nothing behind.
+// run starts the contender, measures it, and cleans up.
 func (t *turn) take(ctx context.Context, measure func(*turn, context.Context) error) (err error) {
-	syscall.Sync() // what the turn before has left to the kernel
+	syscall.Sync() // flush the dirty pages of the previous trial
 	if t.dir, err = os.MkdirTemp("", "store"); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (t *turn) take(ctx context.Context, measure func(*turn, context.Context) er
 	return t.expect(ctx, "SELECT COUNT(*) FROM d.m", fmt.Sprintf("[[%d]]", t.rows))
 }
 
-// start makes a pair with a super table.
+// start starts a pair and creates a super table.
 func (t *turn) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -91,13 +91,13 @@ func (t *turn) expect(ctx context.Context, statement, want string) error {
 	return err
 }
 
-// note records a figure of this turn.
+// record adds a result of this trial to the table.
 func (t *turn) note(row string, figure float64) {
 	fmt.Fprintf(os.Stderr, "%s: %s: %s\n", t.name, row, rounded(figure))
 	t.results.add(row, t.name, figure)
 }
 
-// until repeats try until it succeeds, or patience is over.
+// retry calls try until it succeeds or startTimeout passes.
 func until(ctx context.Context, try func() error) error {
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		if err := try(); err == nil || ctx.Err() != nil || time.Since(start) > patience {

@@ -15,9 +15,9 @@ import (
 
 // contents is what clients see in a vgroup or a cluster.
 type contents struct {
-	tables  map[table]string // and super tables, with their fields in order of name
-	values  map[place]int    // but for NULL
-	summary vnode.Summary    // of a cluster
+	tables  map[table]string // the sorted fields of each table and super table
+	values  map[place]int    // excludes NULL
+	summary vnode.Summary    // set only for a cluster
 }
 
 func newContents() contents { return contents{tables: map[table]string{}, values: map[place]int{}} }
@@ -29,7 +29,7 @@ func fieldsOf(s *vnode.Schema) (list []string) {
 	return list
 }
 
-// read adds what a replica has.
+// read adds the contents of a replica.
 func (c contents) read(v *replica) contents {
 	define := func(t table, s *vnode.Schema) {
 		c.tables[t] = strings.Join(slices.Sorted(slices.Values(fieldsOf(s))), ", ")
@@ -74,7 +74,8 @@ func (c contents) places() []place {
 	})
 }
 
-// values returns those of a table or super table in a vgroup: in all fields, or in one and no other.
+// values returns the values of a table or super table in a vgroup. If field is not empty, it
+// returns those that appear in that field and in no other.
 func (g *group) values(name, field string) valueSet {
 	found, elsewhere, has := valueSet{}, valueSet{}, newContents()
 	for _, t := range g.master.Tables() {
@@ -97,7 +98,8 @@ func (g *group) values(name, field string) valueSet {
 
 func (c *cluster) keeps(time int64) bool { return time >= epoch.Add(-c.keep).UnixMilli() }
 
-// reaches reports whether pipes lead to another cluster, through those that keep a timestamp.
+// reaches reports whether pipes lead from c to another cluster, with time within the KEEP of every
+// cluster on the path.
 func (c *cluster) reaches(to *cluster, time int64) bool {
 	return c.keeps(time) && to.keeps(time) && (c == to || slices.ContainsFunc(c.pipes, func(p *pipe) bool {
 		return p.sink == to || p.sink.keeps(time) && p.sink.pipeTo(to) != nil
@@ -108,14 +110,14 @@ func (c *cluster) joinedWith(o *cluster, time int64) bool {
 	return c.reaches(o, time) && o.reaches(c, time)
 }
 
-// mirrors reports whether two clusters must hold the same at a timestamp: they are joined both
-// ways, or both have everything from the only cluster that takes statements.
+// mirrors reports whether two clusters must have the same data at a timestamp: they are connected
+// in both directions, or both receive everything from the only cluster that takes statements.
 func (c *cluster) mirrors(o *cluster, time int64) bool {
 	writer := c.w.model.writer
 	return c.joinedWith(o, time) || writer != nil && writer.reaches(c, time) && writer.reaches(o, time)
 }
 
-// check checks clusters that have come to rest.
+// check checks all clusters. The streams must be quiescent.
 func (w *world) check() {
 	all, united := map[*cluster]contents{}, true
 	for _, c := range w.clusters {
@@ -136,7 +138,7 @@ func (w *world) check() {
 	}
 }
 
-// checkGroups checks a cluster by itself, and returns its contents.
+// checkGroups checks the internal consistency of a cluster and returns its contents.
 func (c *cluster) checkGroups() contents {
 	all := newContents()
 	for _, g := range c.groups {
@@ -146,19 +148,19 @@ func (c *cluster) checkGroups() contents {
 			c.w.failf("vgroups", "%s has the super tables %s, and %s has %s", c.groups[0], a, g, b)
 		}
 		if after, held := g.master.Retained(); held != (len(c.pipes) > 0) || held && after < g.last() {
-			c.w.failf("P8", "%s, with %d pipes that lack nothing, holds its log after %d of %d", g, len(c.pipes), after, g.last())
+			c.w.failf("P8", "%s has %d pipes, all in sync, but pins its log after %d of %d", g, len(c.pipes), after, g.last())
 		}
 	}
 	return all
 }
 
-// checkReplicas ends a run.
+// checkReplicas checks at the end of a run that the two replicas of each vgroup are equal.
 func (w *world) checkReplicas() {
 	defer w.catch()
 	for _, c := range w.clusters {
 		for _, g := range c.groups {
 			if a, b := g.state(g.master), g.state(g.follower()); a != b {
-				w.failf("replicas", "those of %s differ: %s and %s", g, a, b)
+				w.failf("replicas", "the replicas of %s differ: %s and %s", g, a, b)
 			}
 		}
 	}
@@ -189,7 +191,8 @@ func (g *group) summary(r *replica) (sum vnode.Summary) {
 	return sum
 }
 
-// checkPresent: every value was acknowledged where it stands, and nothing has returned without cause.
+// checkPresent checks that every value was acknowledged for the cell that holds it, and that no
+// removed value has reappeared without cause.
 func (c *cluster) checkPresent(has contents) {
 	m := &c.w.model
 	for _, at := range has.places() {
@@ -198,7 +201,7 @@ func (c *cluster) checkPresent(has contents) {
 		}
 		x := m.writes[has.values[at]]
 		if x.cluster == nil || x.table != at.table || x.time != at.time || !slices.Contains(m.names(x), at.field) {
-			c.w.failf("P1", "%s has %s = %d, which nobody was told is there", c, at, x.value)
+			c.w.failf("P1", "%s has %s = %d, which was never acknowledged for that cell", c, at, x.value)
 			return
 		}
 		for _, by := range m.changes {
@@ -209,7 +212,7 @@ func (c *cluster) checkPresent(has contents) {
 	}
 }
 
-// checkAbsent: no value is missing but for a newer one, a DELETE or a DROP.
+// checkAbsent checks that a value is missing only because of a newer value, a DELETE or a DROP.
 func (c *cluster) checkAbsent(has contents) {
 	m := &c.w.model
 	for _, x := range m.writes {
@@ -226,7 +229,7 @@ func (c *cluster) checkAbsent(has contents) {
 	}
 }
 
-// explains reports whether a value may have been removed, or one that has replaced it.
+// explains reports whether x, or a value that replaced it, may have been removed.
 func (m *model) explains(x *write, in *cluster) bool {
 	removed := func(x *write) bool { return m.any(func(by *change) bool { return m.mayRemove(by, x, in) }) }
 	return removed(x) || slices.ContainsFunc(m.writes, func(o *write) bool {
@@ -235,17 +238,17 @@ func (m *model) explains(x *write, in *cluster) bool {
 	})
 }
 
-// checkEqual: clusters that have had the same deliveries in other orders have the same.
+// checkEqual checks that two clusters converge after receiving the same data in different orders.
 func (c *cluster) checkEqual(o *cluster, own, theirs contents) {
 	if !maps.Equal(own.tables, theirs.tables) {
 		c.w.failf("P2", "%s has the tables %v, and %s has %v", c, own.tables, o, theirs.tables)
 	}
 	for _, at := range own.places() {
 		if value, ok := theirs.values[at]; (!ok || value != own.values[at]) && c.mirrors(o, at.time) {
-			c.w.failf("P2", "%s has %s = %d, and %s has not", c, at, own.values[at], o)
+			c.w.failf("P2", "%s has %s = %d, but %s does not", c, at, own.values[at], o)
 		}
 	}
 	if c.name > o.name && own.summary != theirs.summary {
-		c.w.failf("P10", "%s has the summary %+v, and %s has %+v", c, own.summary, o, theirs.summary)
+		c.w.failf("P10", "%s has the checksum %+v, and %s has %+v", c, own.summary, o, theirs.summary)
 	}
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// What clients do. Each statement that is acknowledged is told to the model.
+// This file implements client statements. Each acknowledged statement is recorded in the model.
 
-// oldSlots are the first slots: they are too old for a KEEP of 100 days.
+// oldSlots is the number of initial slots that are too old for a KEEP of 100 days.
 const oldSlots = 2
 
-// timeOf is the timestamp of a slot.
+// timeOf returns the timestamp of a slot.
 func timeOf(slot int) int64 {
 	if slot < oldSlots {
 		return epoch.AddDate(0, 0, -200).UnixMilli() + int64(slot)
@@ -24,7 +24,7 @@ func timeOf(slot int) int64 {
 	return epoch.UnixMilli() + int64(slot)
 }
 
-// columnOf reads a field: "a" is a BIGINT, and "a:9" a VARCHAR(9). Names from x on are of tags.
+// columnOf parses a field: "a" is a BIGINT and "a:9" a VARCHAR(9). Names from "x" on are tags.
 func columnOf(field string) (c sql.Column, tag bool) {
 	if name, length, ok := strings.Cut(field, ":"); ok {
 		return sql.Column{Name: name, Type: sql.TypeVarchar, Length: must(strconv.Atoi(length))}, name >= "x"
@@ -32,10 +32,10 @@ func columnOf(field string) (c sql.Column, tag bool) {
 	return sql.Column{Name: field, Type: sql.TypeBigInt, Length: 8}, field >= "x"
 }
 
-// spread has all vgroups carry a statement out. The trace tells if they refuse.
+// broadcast runs a statement on all vgroups. A refusal appears only in the trace.
 func (c *cluster) spread(name string, run func(*group, order) error) { _ = c.mnode.define(name, run) }
 
-// about carries out a statement about a table or a super table, whichever has the name.
+// runOnTable runs a statement on the table or super table with the given name, if it exists.
 func (c *cluster) about(name string, run func(g *group, o order, stable bool) error) {
 	if g := c.groupOf(name); g.master.Stable(name) != nil {
 		c.spread(name, func(g *group, o order) error { return run(g, o, true) })
@@ -45,7 +45,7 @@ func (c *cluster) about(name string, run func(g *group, o order, stable bool) er
 	}
 }
 
-// change writes a statement, and tells the model what it means.
+// change executes a statement and records its meaning in the model.
 func (g *group) change(o order, op vnode.Op, meaning ...change) error {
 	e, err := g.write(o.On(op))
 	if err != nil {
@@ -77,7 +77,7 @@ func (c *cluster) create(name string, fields []string) {
 	})
 }
 
-// using makes up the tags of a child.
+// using generates the tags of a child table.
 func (d *draft) using(s *vnode.Stable) *vnode.Using {
 	u := &vnode.Using{Stable: s.Name}
 	for _, tag := range s.Schema().Tags() {
@@ -86,7 +86,7 @@ func (d *draft) using(s *vnode.Stable) *vnode.Using {
 	return u
 }
 
-// rows makes up rows, with those columns of a schema whose bits are set.
+// rows generates n rows with the columns of s that are selected by bits.
 func (d *draft) rows(s *vnode.Schema, slot, n, bits int) *sql.Rows {
 	rows := &sql.Rows{}
 	for i := range n {
@@ -115,7 +115,8 @@ func (c *cluster) createChild(name, stable string) {
 	}
 }
 
-// insert writes rows, and creates a child if need be. Its repetition has other values, to be known by.
+// insert writes rows, and creates the child table if necessary. With twice it also sends a
+// duplicate of the statement, with different values so that it can be recognized.
 func (c *cluster) insert(name, stable string, slot, n, bits int, twice bool) {
 	g, m, in := c.groupOf(name), &c.w.model, vnode.TableRows{Table: name}
 	tags := m.draft(table{name, stable})

@@ -13,23 +13,23 @@ import (
 
 const database = "d"
 
-// cluster has one database. It is the replication.Host of its receiver.
+// cluster is a simulated cluster with one database. It implements replication.Host.
 type cluster struct {
 	w          *world
 	name       string
 	id, origin id.Cluster
 	keep, skew time.Duration
 	groups     []*group
-	pipes      []*pipe // that leave it
+	pipes      []*pipe // outgoing pipes
 	mnode      definitions
 	view       mnode.View
 	backup     *backup
-	failIn     int  // counts down to the proposal of a stream that is lost
-	harmed     bool // the pipes that reach it have to be repaired
-	joined     bool // a pipe has ever left or reached it
+	failIn     int  // counts down to the stream proposal that is lost
+	harmed     bool // its incoming pipes must resync
+	joined     bool // it has ever been the source or sink of a pipe
 }
 
-// backup is the logs of a cluster at one moment.
+// backup holds the logs of a cluster at one point in time.
 type backup struct {
 	taken  uint64
 	groups []group
@@ -67,7 +67,7 @@ func (c *cluster) Grace() mnode.Grace {
 }
 
 func (c *cluster) View() *mnode.View {
-	v := &c.view // its memory is used again: nobody keeps it beyond a step
+	v := &c.view // reused, because no caller keeps it beyond a step
 	v.Cluster.ID, v.Pipes, v.Definitions = c.id, v.Pipes[:0], v.Definitions[:0]
 	v.Databases = append(v.Databases[:0], mnode.Database{Name: database})
 	for _, g := range c.groups {
@@ -112,8 +112,8 @@ func (c *cluster) backUp() {
 	}
 }
 
-// goBack loses all that came after the backup: its directories are put back, or tnode recover is run on
-// a host that had no more.
+// rollBack discards everything after the backup. It models restored directories or, with
+// recovered, tnode recover on a host that had no later entries.
 func (c *cluster) goBack(recovered bool) {
 	if c.backup == nil {
 		return
@@ -121,7 +121,7 @@ func (c *cluster) goBack(recovered bool) {
 	if recovered {
 		c.origin = id.Cluster(c.w.number())
 	} else {
-		for _, g := range c.groups { // else P1 does not hold: see the limits in docs/pipes.md
+		for _, g := range c.groups { // otherwise P1 does not hold: see the limits in docs/pipes.md
 			c.w.now += max(0, g.master.Newest().Time().Sub(c.Now())+time.Second)
 		}
 	}
@@ -134,14 +134,14 @@ func (c *cluster) goBack(recovered bool) {
 	c.w.model.lose(c, c.backup.taken)
 }
 
-// split doubles the vgroups, in one pass.
+// split doubles the number of vgroups in one pass, unless there are more than two.
 func (c *cluster) split() {
 	n := len(c.groups)
 	if n > 2 {
 		return
 	}
 	c.mnode.finish()
-	c.w.amid, c.failIn = nil, 0 // successors are filled side by side
+	c.w.amid, c.failIn = nil, 0 // successors are filled concurrently
 	next := c.newGroups(2 * n)
 	for i, g := range c.groups {
 		round := c.w.number()

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// layouts are the pipes of a run, each as source and sink.
+// layouts lists the topologies of a run. Each pipe is written as its source and its sink.
 var layouts = []struct{ name, pipes string }{
 	{"one-way", "AB"},
 	{"one-way", "AB"},
@@ -20,25 +20,26 @@ var layouts = []struct{ name, pipes string }{
 	{"mesh", "AB BA BC CB AC CA"},
 }
 
-// The verbs, as often as they are to be drawn. A run has the usual ones, and a random share of the
-// others: most bugs need a few kinds of step often.
+// Verbs are repeated in proportion to their weight. A run uses all usual verbs and a random subset
+// of the others, because most bugs need many steps of a few kinds.
 const (
 	usualVerbs = "insert insert insert insert insert insert create ship ship act act act"
 	otherVerbs = "create child twice restore harm tag delete delete drop trash trash undrop undrop purge add add modify remove rename " +
 		"slow spread amid race race mistake fail lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
-	// repairVerbs make streams compare all rows, which mends what shipping has got wrong. A third of all runs have none.
+	// resyncVerbs make streams compare all rows, which hides shipping bugs. A third of the runs
+	// exclude them.
 	repairVerbs = "harm rename mistake undrop cut putback recover split unpipe"
-	// amidVerbs can be taken while another step is under way.
+	// interleavedVerbs can run while another step is in progress.
 	amidVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
 )
 
-// themes are verbs that get in each other's way. Half of all runs have much of one.
+// themes are sets of verbs that interfere with each other. Half of the runs favor one theme.
 var themes = []string{
 	"trash undrop delete", "add remove rename", "drop create race", "trash undrop add remove", "amid slow act", "tag rename trash",
 	"putback wait", "fail lose race", "unpipe remove drop", "trash undrop create restore", "harm delete split",
 }
 
-// generator writes the script of a seed. Names are few, so that statements meet.
+// generator generates the script of a seed. It uses few names, so that statements collide.
 type generator struct {
 	*rand.Rand
 	clusters, pipes, verbs []string
@@ -145,13 +146,14 @@ func (g *generator) step(verb string) {
 	}
 }
 
-// postpone has the last step taken amid a later one.
+// postpone makes the last step run in the middle of a later one.
 func (g *generator) postpone(places int) {
 	last := &g.lines[len(g.lines)-1]
 	*last = fmt.Sprint("amid ", places, " ", *last)
 }
 
-// race has a statement meet, as it is delivered, one of the sink about the same table, or its own double.
+// race makes the delivery of a statement race with a statement on the same table at the sink, or
+// with a duplicate delivery.
 func (g *generator) race(pipe string) {
 	all, verbs := g.tables, strings.Fields("insert insert insert insert drop trash undrop delete add remove")
 	g.tables = []string{g.pick(all...)}
@@ -166,7 +168,7 @@ func (g *generator) race(pipe string) {
 	g.tables = all
 }
 
-// mistake drops a table and undrops it, while the sink has rows of it that it has not shipped.
+// mistake drops and undrops a table while the sink has unshipped rows of it.
 func (g *generator) mistake(pipe string) {
 	all := g.tables
 	g.tables = []string{g.pick(all...)}
@@ -178,7 +180,7 @@ func (g *generator) mistake(pipe string) {
 	g.tables = all
 }
 
-// around adds a step, and another one some steps before it.
+// around appends the step now, and inserts the step earlier up to 15 steps before it.
 func (g *generator) around(earlier, now string) {
 	g.lines = append(slices.Insert(g.lines, max(0, len(g.lines)-g.IntN(16)), earlier), now)
 }
@@ -203,7 +205,7 @@ func (g *generator) statement(verb, c string) {
 	case "insert", "twice", "restore":
 		rows := 1 + g.IntN(3)
 		if g.IntN(4000) == 0 {
-			rows = 5000 // more than a stretch
+			rows = 5000 // more than one row range of a comparison
 		}
 		g.add(verb, c, table, defined, g.IntN(10), rows, g.pick("255", "255", "255", "1", "2", "5"))
 	case "tag":
@@ -240,7 +242,7 @@ func (g *generator) alter(verb, c, table string) {
 
 func isStable(name string) bool { return name == "s" || name == "u" }
 
-// field gives a name a type: see columnOf.
+// field adds a type to a name; see columnOf.
 func (g *generator) field(name string) string {
 	if (name == "d" || name == "z") != g.discords() {
 		return fmt.Sprint(name, ":", 8+g.IntN(8))

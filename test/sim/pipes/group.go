@@ -14,22 +14,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// group is a vgroup: a list for its log, and two real replicas.
+// group is a vgroup with two real replicas. Its log is a slice.
 type group struct {
 	c   *cluster
 	id  id.Group
 	log []consensus.Entry
-	// Streams can't read the log up to these: it is compacted as soon as no hold forbids it, and cut
-	// in spite of them.
+	// Streams cannot read the log up to these indexes. compacted advances as far as the retention pins
+	// allow; cut ignores them.
 	compacted, cut id.Index
 
 	master *replica
-	second *replica // opened, and brought up to date, when it is needed
-	// proposing says that the master's batcher is in Propose. What comes between is proposed by the second
-	// replica, as if it had been ahead in the master's queue.
+	second *replica // opened and brought up to date on demand
+	// proposing is true while the leader's batcher is in Propose. The second replica proposes any
+	// interleaved statement, as if that had been ahead in the leader's queue.
 	proposing bool
-	client    vnode.Op // whose entry is the next; nil: that of a stream
-	restoring bool     // the next entries are those of a restore
+	client    vnode.Op // the operation of the next entry; nil if a stream proposes it
+	restoring bool     // the next entries belong to a restore
 }
 
 type replica struct {
@@ -50,7 +50,7 @@ func (g *group) newDir() string { return must(os.MkdirTemp(g.c.w.dir, "")) }
 func (g *group) open(dir string, checkpoint id.Index) *replica {
 	cfg := vnode.Config{Dir: dir, Group: g.id, Cluster: g.c.id, Keep: g.c.keep, Origin: g.c.Origin}
 	v := must(vnode.Open(cfg, checkpoint, g, g.c.Now, quiet))
-	go v.Run(ctx) //nolint:errcheck // it ends with Close, and says so
+	go v.Run(ctx) //nolint:errcheck // Close stops Run, which then returns an error
 	v.LeaderChanged(1, id.UUID{}, true)
 	return &replica{v, dir}
 }
@@ -74,7 +74,7 @@ func (g *group) follower() *replica {
 	return g.replay(g.second)
 }
 
-// proposer is the replica that takes statements now.
+// proposer returns the replica that currently takes statements.
 func (g *group) proposer() *vnode.Vnode {
 	if g.proposing {
 		return g.follower().Vnode
@@ -90,12 +90,12 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	defer g.c.w.catch()
 	client, between := g.client, g.proposing
 	if g.client, g.proposing = nil, true; g.restoring {
-		client = vnode.SetTags{} // any statement that nothing interrupts
+		client = vnode.SetTags{} // stands for any statement that cannot be interrupted
 	}
 	defer func() { g.proposing = between }()
 	if _, inserts := client.(vnode.Insert); inserts || client == nil {
 		before := g.last()
-		if g.c.w.interrupt(); g.last() > before { // it would have been stamped after those: docs/format/log-entry.md
+		if g.c.w.interrupt(); g.last() > before { // it would have had a later HLC timestamp than those: docs/format/log-entry.md
 			binary.BigEndian.PutUint64(data[1:], max(binary.BigEndian.Uint64(data[1:]), uint64(g.master.Newest()+1)))
 		}
 	}
@@ -116,7 +116,8 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	return results[0], nil
 }
 
-// write carries out a statement of a client or of the mnode. Repetitions have its id, and share its entry.
+// write executes a statement of a client or of the mnode. The repetitions have the same statement
+// ID and share its entry.
 func (g *group) write(op vnode.Op, repetitions ...vnode.Op) (event, error) {
 	w := g.c.w
 	e := event{cluster: g.c, began: w.number()}
@@ -135,7 +136,7 @@ func (g *group) write(op vnode.Op, repetitions ...vnode.Op) (event, error) {
 	return e, nil
 }
 
-// elect makes the other replica the master.
+// elect makes the other replica the leader.
 func (g *group) elect() {
 	next := g.follower()
 	g.master, g.second = next, g.master
@@ -148,7 +149,7 @@ func (g *group) endStreams() {
 	}
 }
 
-// restart has the master stop, with a flush or by a power cut, replay its log and lead again.
+// restart stops the leader with a flush or a power loss. It then replays its log and leads again.
 func (g *group) restart(flush bool) {
 	checkpoint := must(g.master.Checkpoint(ctx))
 	if !flush {
@@ -160,7 +161,7 @@ func (g *group) restart(flush bool) {
 	g.endStreams()
 }
 
-// copyOver replaces the master by a replica that is made of a copy of it.
+// replaceFromSnapshot replaces the leader with a new replica built from its snapshot.
 func (g *group) copyOver() {
 	if g.last() == 0 {
 		return

@@ -1,13 +1,13 @@
-// Command pipes runs two and three clusters with pipes between them through seeded simulations, in
-// virtual time, and checks P1 to P10 of docs/pipes.md. Vnodes, senders, receivers and the wire format are
-// the real ones. It is no test of consensus (that is test/sim): a log is a list, and the mnode a queue.
+// Command pipes runs seeded simulations of two or three clusters connected by pipes, in virtual
+// time, and checks P1 to P10 of docs/pipes.md. It uses the real vnodes, senders, receivers and
+// wire format. It does not test consensus (see test/sim): a log is a slice and the mnode a queue.
 //
-// A seed gives a script, and equal scripts give equal runs. One that fails is shrunk and printed;
-// saved in testdata, it is a regression test.
+// A seed generates a script, and equal scripts give equal runs. A failing script is shrunk and
+// printed. Save it in testdata to make it a regression test.
 //
 //	go run ./test/sim/pipes -from 1 -seeds 2000     a range of seeds
 //	go run ./test/sim/pipes -for 40s                a time budget, from a random seed
-//	go run ./test/sim/pipes -seed 4711 -trace       one seed, shrunk if it fails, told step by step
+//	go run ./test/sim/pipes -seed 4711 -trace       one seed, shrunk if it fails, with a trace
 //	go run ./test/sim/pipes -script FILE -trace     one script
 package main
 
@@ -40,12 +40,12 @@ func main() {
 	flag.Uint64Var(&o.seeds, "seeds", 2000, "number of seeds")
 	flag.DurationVar(&o.budget, "for", 0, "run from a random seed for this long")
 	flag.IntVar(&o.procs, "procs", runtime.GOMAXPROCS(0), "seeds at a time")
-	flag.IntVar(&o.failures, "failures", 1, "stop after so many seeds have failed")
-	flag.BoolVar(&o.trace, "trace", false, "tell each run step by step")
+	flag.IntVar(&o.failures, "failures", 1, "stop after this many seeds have failed")
+	flag.BoolVar(&o.trace, "trace", false, "print a trace of each run")
 	seed := flag.Uint64("seed", 0, "run only this seed")
 	file := flag.String("script", "", "run only the script in this `file`")
 	flag.Parse()
-	debug.SetGCPercent(-1) // little stays alive: collect seldom, and give nothing back in between
+	debug.SetGCPercent(-1) // the live heap is small, so collect only at the memory limit
 	debug.SetMemoryLimit(int64(1+o.procs) << 26)
 	runtime.GOMAXPROCS(o.procs)
 	if *seed != 0 {
@@ -56,7 +56,7 @@ func main() {
 	var err error
 	switch {
 	case flag.NArg() > 0 || o.procs < 1:
-		err = errors.New("no arguments, only flags, and -procs from 1; see -help")
+		err = errors.New("expected only flags, and -procs of at least 1; see -help")
 	case *file != "":
 		err = o.runFile(*file)
 	default:

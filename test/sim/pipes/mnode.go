@@ -8,12 +8,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// definitions spreads statements about super tables as the mnode does (mnode.Definition): those about one
-// name in one order, vgroup by vgroup, beginning with the one that may refuse.
+// definitions distributes super table statements as the mnode does (mnode.Definition). Statements
+// on one name run in order, vgroup by vgroup, starting with the vgroup that may refuse them.
 type definitions struct {
 	c     *cluster
 	queue []*definition
-	slow  bool // the next one is left unfinished
+	slow  bool // leave the next definition unfinished
 }
 
 type definition struct {
@@ -24,11 +24,11 @@ type definition struct {
 	refusal error
 }
 
-// order is what a vgroup is told beside the statement.
+// order holds the parameters that a vgroup receives with a statement.
 type order struct {
 	vnode.Date
 	vnode.Numbered
-	lenient bool // it is not the first
+	lenient bool // set for every vgroup but the first
 }
 
 var errUnfinished = &mnode.Error{Code: mnode.CodeConflict}
@@ -49,7 +49,7 @@ func (m *definitions) define(name string, run func(*group, order) error) error {
 	return d.refusal
 }
 
-// advance brings a definition to its next vgroup.
+// advance runs definition i on its next vgroup.
 func (m *definitions) advance(i int) {
 	d := m.queue[i]
 	d.Floor = m.queue[0].Number

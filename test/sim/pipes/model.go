@@ -12,30 +12,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// model records the statements that were acknowledged, and what docs/pipes.md promises about them.
-// It knows nothing of incarnations or retirements. It only says which statement may explain that
-// a value is gone, and which forbids that it is there. Anything else must be equal in all clusters.
+// model records the acknowledged statements and what docs/pipes.md promises about them. It does not
+// model incarnations or retirements. It only decides which statements may explain a missing value
+// and which forbid a present one. Everything else must be equal in all clusters.
 type model struct {
-	writes  []*write // by their values, which are numbers
+	writes  []*write // indexed by value
 	changes []*change
 	// settled lists the moments at which every cluster had received all statements.
 	settled []uint64
 	// firstPipes lists the moments at which a cluster without pipes got one.
 	firstPipes []event
-	// disturbed says that a cluster has lost entries, or that a pipe was removed.
+	// disturbed is true once a cluster has lost entries or a pipe was removed.
 	disturbed bool
-	// writer is the only cluster that has taken statements, apart from harm to sinks. It is nil
-	// before the first statement, and once mixed is set.
+	// writer is the only cluster that has taken statements, not counting "harm" steps on sinks. It is
+	// nil before the first statement and once mixed is set.
 	writer *cluster
-	// mixed says that several clusters took statements, that the writer lost entries, or that a pipe
-	// was removed. A one-way sink may then differ from its source.
+	// mixed is true once several clusters have taken statements, the writer has lost entries, or a
+	// pipe was removed. A one-way sink may then differ from its source.
 	mixed bool
 
 	offers     []offer
 	deliveries map[delivery]bool
 }
 
-// wrote notes that a cluster has taken a statement.
+// wrote records that a cluster has taken a statement.
 func (m *model) wrote(c *cluster) {
 	if m.writer != nil && m.writer != c {
 		m.mix()
@@ -60,9 +60,9 @@ func (v version) String() string { return v.stamp.Time().Sub(epoch).String() }
 // event is a statement that was acknowledged.
 type event struct {
 	cluster *cluster
-	began   uint64 // a world.number
+	began   uint64 // from world.nextSerial
 	version
-	lost bool // by its cluster: it may have reached others, or not
+	lost bool // its cluster has lost it; it may still have reached others
 }
 
 // table is a plain table, or a child of a super table.
@@ -75,13 +75,13 @@ func tableOf(t *vnode.Table) table {
 	return table{t.Name, t.Stable.Name}
 }
 
-// definer is the name under which its columns are defined.
+// schemaOwner returns the name of the table or super table that defines the columns of t.
 func (t table) definer() string { return cmp.Or(t.under, t.name) }
 
-// tagTime stands for the timestamp in the place of a tag.
+// tagTime is the time in the place of a tag.
 const tagTime = math.MaxInt64
 
-// place is where a value stands. Without a field it is the row itself.
+// place identifies a cell. With an empty field it identifies the row itself.
 type place struct {
 	table
 	time  int64
@@ -95,12 +95,12 @@ func (p place) String() string {
 	return fmt.Sprintf("%s.%s[%d]", p.name, p.field, p.time%10000)
 }
 
-// write is one value. Without a cluster it was not acknowledged.
+// write is one written value. Its cluster is nil if it was not acknowledged.
 type write struct {
 	event
 	place
 	value int
-	with  valueSet // what its table held just after it was written
+	with  valueSet // the values in its table just after the write
 }
 
 // valueSet is a set of values.
@@ -132,23 +132,23 @@ const (
 	purged
 )
 
-// change is any other statement, at one vgroup.
+// change is a statement other than a write, at one vgroup.
 type change struct {
 	event
 	kind changeKind
 	table
 	span      vnode.Range
 	field, to string
-	// seen is what the table held before a DROP or DELETE, or after an UNDROP. Of a dropped field
-	// it is the values of that field.
+	// seen holds the table's values before a DROP or DELETE, or after an UNDROP. For a dropped field
+	// it holds only the values of that field.
 	seen    valueSet
 	final   bool // it is a PURGE, or a DROP without a grace period
-	binding bool // pipes have left its cluster ever since
-	private bool // its cluster had never been joined
+	binding bool // its cluster has had outgoing pipes ever since
+	private bool // its cluster had never been part of a pipe
 	chosen  bool // it is an UNDROP, and the cluster has dropped several tables of that name
 }
 
-// draft is the values of a statement that is being made.
+// draft collects the values of a statement under construction.
 type draft struct {
 	m *model
 	table
@@ -157,7 +157,7 @@ type draft struct {
 
 func (m *model) draft(t table) *draft { return &draft{m: m, table: t} }
 
-// value is one that was never written before. A text is as long as it may be.
+// value returns a value that was never written before. A string has the column's maximum length.
 func (d *draft) value(time int64, c sql.Column) sql.Value {
 	x := &write{place: place{d.table, time, c.Name}, value: len(d.m.writes)}
 	d.writes, d.m.writes = append(d.writes, x), append(d.m.writes, x)
@@ -172,7 +172,7 @@ func (d *draft) end(e event, refusal error) {
 		return
 	}
 	with := e.cluster.groupOf(d.name).values(d.name, "")
-	if !with[d.writes[0].value] { // a statement in between has replaced the table
+	if !with[d.writes[0].value] { // an interleaved statement has replaced the table
 		with = nil
 	}
 	for _, x := range d.writes {
@@ -180,12 +180,12 @@ func (d *draft) end(e event, refusal error) {
 	}
 }
 
-// created notes that a statement has created a child.
+// created records that a statement has created a child table.
 func (m *model) created(e event, name string) {
 	m.changes = append(m.changes, &change{event: e, kind: created, table: table{name: name}})
 }
 
-// lose notes that a cluster has gone back to a moment.
+// lose records that a cluster has rolled back to the serial number seq.
 func (m *model) lose(c *cluster, moment uint64) {
 	for _, x := range m.writes {
 		x.lost = x.lost || x.cluster == c && x.began > moment
@@ -200,7 +200,8 @@ func (m *model) lose(c *cluster, moment uint64) {
 	}
 }
 
-// part notes that a cluster may have fewer pipes than its logs say. With the last one it forgets all drops.
+// disconnect records that a cluster may have fewer pipes than its logs indicate. Without any pipe
+// it forgets all drops.
 func (m *model) part(c *cluster) {
 	if m.disturbed = true; len(c.pipes) == 0 {
 		for _, x := range m.changes {
@@ -209,7 +210,7 @@ func (m *model) part(c *cluster) {
 	}
 }
 
-// before reports whether the cluster of b had surely heard of a.
+// before reports whether the cluster of b had certainly received a when b began.
 func (m *model) before(a, b event) bool {
 	return a.began < b.began && !a.lost &&
 		(a.cluster == b.cluster || slices.ContainsFunc(m.settled, func(at uint64) bool { return a.began < at && at < b.began }))
@@ -217,7 +218,7 @@ func (m *model) before(a, b event) bool {
 
 func (m *model) any(is func(*change) bool) bool { return slices.ContainsFunc(m.changes, is) }
 
-// names is those that the field of a value may have by now.
+// names returns the names that the field of a value may have by now.
 func (m *model) names(x *write) []string {
 	names := []string{x.field}
 	for i := 0; i < len(names); i++ {
@@ -228,7 +229,7 @@ func (m *model) names(x *write) []string {
 			if c.field == names[i] && !slices.Contains(names, c.to) {
 				names = append(names, c.to)
 			}
-			if c.to == names[i] && !slices.Contains(names, c.field) { // an older statement may overrule it
+			if c.to == names[i] && !slices.Contains(names, c.field) { // an older statement may undo the rename
 				names = append(names, c.field)
 			}
 		}
@@ -246,7 +247,7 @@ func (c *change) deletes(x *write) bool {
 	return c.kind == deleted && c.table == x.table && c.span.From <= x.time && x.time < c.span.To && !x.above(c.version)
 }
 
-// about reports whether a change names the table of a value, or its super table.
+// refersTo reports whether a change names the table of a value, or its super table.
 func (c *change) about(x *write) bool { return c.name == x.name || c.name == x.under }
 
 func (c *change) createsTable() bool { return c.kind == created && c.field == "" }
@@ -291,7 +292,8 @@ func (m *model) choseOlderCopy(u *change, x *write, changed event) bool {
 	})
 }
 
-// droppedNamesake reports whether a cluster has dropped or purged a table of a name after a moment.
+// droppedSameName reports whether a cluster has permanently dropped or purged a table with the
+// given name since the serial number after.
 func (m *model) droppedNamesake(c *cluster, name string, after int64) bool {
 	return m.any(func(o *change) bool { return o.cluster == c && o.name == name && o.final && o.began > uint64(after) })
 }
@@ -306,9 +308,9 @@ func (m *model) merged(name string) bool {
 	})
 }
 
-// revives reports whether an UNDROP surely makes a cluster show the copy of a value's table
-// that it had at an event. The copy must not have been purged, nor its name used again by a
-// CREATE or by the UNDROP of a namesake. See the limits in docs/pipes.md.
+// revives reports whether an UNDROP is certain to make a cluster show the copy of a value's table
+// that it had at an event. The copy must not have been purged, nor its name reused by a CREATE or
+// by the UNDROP of another table. See the limits in docs/pipes.md.
 func (m *model) revives(u *change, at *cluster, x *write, had event) bool {
 	ambiguous := u.chosen && m.merged(u.name)
 	return u.cluster.reaches(at, tagTime) && !m.disturbed && !ambiguous && !m.any(func(o *change) bool {
@@ -361,7 +363,7 @@ func (m *model) precedesRelay(drop *change) bool {
 	})
 }
 
-// sameTable reports whether a DELETE is surely about the table of a value that it has not seen.
+// sameTable reports whether a DELETE certainly refers to the table of a value that it has not seen.
 func (m *model) sameTable(c *change, x *write) bool {
 	return c.seen.meets(x.with) || !m.any(func(d *change) bool {
 		return d.drops(x) && (!m.before(d.event, c.event) || !m.before(d.event, x.event))
@@ -369,7 +371,7 @@ func (m *model) sameTable(c *change, x *write) bool {
 }
 
 // mayReturn reports whether a value may be visible in spite of a DROP of its table: another cluster
-// created that table at the same time, or an UNDROP was not surely of another table of that name.
+// created that table concurrently, or an UNDROP may have restored it.
 func (m *model) mayReturn(drop *change, x *write) bool {
 	return m.any(func(o *change) bool {
 		switch {
@@ -391,7 +393,7 @@ func (m *model) createdTwice(name string) bool {
 	return slices.ContainsFunc(m.changes[first+1:], is)
 }
 
-// otherTable reports whether an UNDROP surely brought back another table than that of a value.
+// otherTable reports whether an UNDROP certainly restored a table other than that of a value.
 func (m *model) otherTable(u *change, x *write) bool {
 	separates := func(d *change, first, second *write) bool {
 		return d.name == u.name && d.drops(first) && d.binding && m.before(first.event, d.event) && m.before(d.event, second.event) &&

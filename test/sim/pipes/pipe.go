@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// pipe runs its streams as node/pipes does, an act at a time.
+// pipe runs its streams as node/pipes does, one action at a time.
 type pipe struct {
 	mnode.Pipe
 	source, sink *cluster
@@ -22,8 +22,8 @@ type pipe struct {
 
 type sender struct {
 	*replication.Sender
-	act     replication.Action // under way
-	entries int                // that a batch has at most
+	act     replication.Action // the action in progress
+	entries int                // maximum number of entries per batch
 }
 
 func (p *pipe) String() string { return p.Name }
@@ -48,7 +48,7 @@ func (c *cluster) addPipe(sink *cluster) {
 }
 
 func (c *cluster) removePipe(p *pipe) {
-	c.tell() // every vgroup hears of a pipe, and of its end: see the limits in docs/pipes.md
+	c.tell() // every vgroup must learn of a pipe before its removal: see the limits in docs/pipes.md
 	c.pipes = slices.DeleteFunc(c.pipes, func(o *pipe) bool { return o == p })
 	c.w.model.part(c)
 	c.w.model.mix()
@@ -60,12 +60,13 @@ func (c *cluster) tell() {
 	}
 }
 
-// waits reports whether the first pipe, or the end of the last, waits for a definition.
+// waitsForDefinition reports whether a queued definition delays the creation of the first pipe or
+// the removal of the last.
 func (c *cluster) waits() bool {
 	return len(c.mnode.queue) > 0 && c.View().Piped(database) != (len(c.pipes) > 0)
 }
 
-// tell tells a vgroup which pipes there are, unless it knows.
+// notifyPipes sends the current list of pipes to a vgroup, unless it is up to date.
 func (g *group) tell() {
 	if g.c.waits() {
 		return
@@ -77,7 +78,7 @@ func (g *group) tell() {
 	on, holders := g.master.Piped()
 	if on != (len(numbers) > 0) || slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers, n) }) {
 		for errors.Is(g.master.SetPipes(ctx, numbers), consensus.ErrLost) {
-			g.c.w.tracef("    %s is told again", g)
+			g.c.w.tracef("    %s retries SetPipes", g)
 		}
 	}
 }
@@ -92,7 +93,7 @@ func (p *pipe) newSender(g *group) *sender {
 		Sink: sink, Throttle: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
 		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
 			if after < g.compacted && s.act == replication.Ship && g.master.RetentionPin(p.Number).Pipe != 0 {
-				c.w.failf("P6", "%s needs the log of %s after %d, and has let it go up to %d", p, g, after, g.compacted)
+				c.w.failf("P6", "%s needs the log of %s after %d, but it is compacted up to %d", p, g, after, g.compacted)
 			}
 			if after < max(g.compacted, g.cut) {
 				return nil, vnode.ErrGap
@@ -105,7 +106,7 @@ func (p *pipe) newSender(g *group) *sender {
 				c.w.failf("P9", "%s has not counted all rows: %+v", p, t.Counts)
 			}
 			if t.RowCounts != sink.told[t.Act] {
-				c.w.failf("P9", "%s has counted %+v, and was told %+v", p, t.RowCounts, sink.told[t.Act])
+				c.w.failf("P9", "%s has counted %+v, but the sink reported %+v", p, t.RowCounts, sink.told[t.Act])
 			}
 			delete(sink.told, t.Act)
 		},
@@ -113,7 +114,8 @@ func (p *pipe) newSender(g *group) *sender {
 	return s
 }
 
-// answers is the link of one sender, with what the sink has told that since its last task of each kind.
+// countingSink wraps the link of one sender. It sums the row counts that the sink has reported
+// since the sender's last task of each kind.
 type answers struct {
 	*link
 	told map[replication.Action]vnode.RowCounts
@@ -137,7 +139,8 @@ func (p *pipe) ship() {
 	}
 }
 
-// run has one stream do so many acts, or fewer if it has to wait after the first.
+// run has one stream perform up to acts actions. It waits out a timer only before the first action,
+// and otherwise returns when the stream has to wait.
 func (p *pipe) run(g *group, acts, entries int) {
 	if g.proposing || g.c.waits() {
 		return
@@ -205,7 +208,7 @@ func (l *link) Deliver(_ context.Context, r replication.Request) (vnode.Delivere
 
 func (l *link) late(n int) {
 	if n < len(l.sent) {
-		_, _ = l.arrive(l.sent[len(l.sent)-1-n]) // nobody waits for the answer
+		_, _ = l.arrive(l.sent[len(l.sent)-1-n]) // the answer is discarded
 	}
 }
 

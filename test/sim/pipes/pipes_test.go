@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Each script has once failed, and says why.
+// TestScripts runs the regression scripts. Each one has failed before and documents the cause.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

@@ -12,11 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// script is what happens in a run, a step a line. It ends with a settle that is not written. A step that
-// makes no sense where it stands is refused or does nothing, so any can be left out.
+// script lists the steps of a run, one per line. A final settle is implied. A step that is invalid
+// at its position is refused or has no effect, so any step can be removed.
 type script []step
 
-// step is a verb, most often a cluster, and further words: see world.do.
+// step is a verb, usually a cluster, and further arguments; see world.do.
 type step []string
 
 func parse(text string) (s script) {
@@ -54,7 +54,7 @@ func (s script) run(trace io.Writer) *failure {
 	return w.failure.Load()
 }
 
-// shrink leaves steps out for as long as the same rule is broken.
+// shrink removes steps as long as the script still violates the same rule.
 func (s script) shrink(f *failure) (script, *failure) {
 	try := func(from, to int, with ...step) bool {
 		less := slices.Concat(s[:from], with, s[to:])
@@ -78,7 +78,7 @@ func (s script) shrink(f *failure) (script, *failure) {
 	return s, f
 }
 
-// do takes one step.
+// do executes one step.
 func (w *world) do(s step) {
 	defer w.catch()
 	w.tracef("%s", s)
@@ -100,17 +100,17 @@ func (w *world) do(s step) {
 			c.operate(s)
 		}
 	}
-	w.now += 400 * time.Microsecond // less than the grain of stamps, so that clusters give equal ones
+	w.now += 400 * time.Microsecond // below the HLC resolution, so that clusters produce equal timestamps
 }
 
-// statement takes a step of a client, if it is one: VERB CLUSTER TABLE ...
+// statement executes s and returns true if it is a client statement: VERB CLUSTER TABLE ...
 func (c *cluster) statement(s step) bool {
 	switch s[0] {
-	case "create": // FIELD...: with tags a super table
+	case "create": // FIELD...; tags make it a super table
 		c.create(s[2], s[3:])
 	case "child": // STABLE
 		c.createChild(s[2], s[3])
-	case "insert", "twice": // STABLE SLOT ROWS COLUMNS, the last as bits
+	case "insert", "twice": // STABLE SLOT ROWS COLUMNS; COLUMNS is a bit mask
 		c.insert(s[2], s[3], s.number(4), s.number(5), s.number(6), s[0] == "twice")
 	case "restore": // as insert
 		c.restore(s[2], s.number(4), s.number(5), s.number(6))
@@ -120,7 +120,7 @@ func (c *cluster) statement(s step) bool {
 		c.delete(s[2], vnode.Range{From: timeOf(s.number(3)), To: timeOf(s.number(3) + s.number(4))})
 	case "drop", "trash":
 		c.drop(s[2], s[0] == "trash")
-	case "undrop", "purge": // NUMBER among its namesakes in the trash, from the newest
+	case "undrop", "purge": // NUMBER among the trashed tables of that name, newest first
 		c.untrash(s[2], s.number(3), s[0] == "purge")
 	case "add": // FIELD
 		c.alter(s[2], sql.AlterAdd, s[3], "")
@@ -136,17 +136,17 @@ func (c *cluster) statement(s step) bool {
 	return true
 }
 
-// accident takes a step that befalls one cluster, if it is one: VERB CLUSTER ...
+// injectFault executes s and returns true if it is an event in one cluster: VERB CLUSTER ...
 func (c *cluster) accident(s step) bool {
 	group := func() *group { return c.groups[s.number(2)%len(c.groups)] }
 	switch s[0] {
 	case "slow": // the next definition reaches its first vgroup only
 		c.mnode.slow = true
-	case "spread": // and one more
+	case "spread": // the oldest definition reaches one more vgroup
 		c.mnode.step()
 	case "fail": // N: the Nth entry from now that a stream proposes is lost, as in an election
 		c.failIn = s.number(2)
-	case "tell": // VGROUP hears which pipes there are
+	case "tell": // VGROUP receives the list of pipes
 		group().tell()
 	case "elect": // VGROUP
 		group().elect()
@@ -160,7 +160,7 @@ func (c *cluster) accident(s step) bool {
 		c.backUp()
 	case "putback", "recover": // to the backup
 		c.goBack(s[0] == "recover")
-	case "harm": // STATEMENT: a removal by mistake, if no pipe leaves the cluster. The next settle repairs it.
+	case "harm": // STATEMENT: an accidental removal in a cluster without outgoing pipes; settle resyncs it
 		if len(c.pipes) == 0 && c != c.w.model.writer {
 			c.harmed = c.statement(s[2:])
 		}
@@ -172,7 +172,7 @@ func (c *cluster) accident(s step) bool {
 	return true
 }
 
-// operate takes a step about a pipe: VERB SOURCE SINK ...
+// operate executes a step on a pipe: VERB SOURCE SINK ...
 func (c *cluster) operate(s step) {
 	sink := c.w.cluster(s[2])
 	p := c.pipeTo(sink)
@@ -191,7 +191,7 @@ func (c *cluster) operate(s step) {
 		clear(p.senders)
 	case "ship": // all its streams, until they wait
 		p.ship()
-	case "act": // VGROUP ACTS ENTRIES-A-BATCH
+	case "act": // VGROUP ACTIONS ENTRIES-PER-BATCH
 		p.run(c.groups[s.number(3)%len(c.groups)], s.number(4), s.number(5))
 	case "lose": // request|answer N: of the Nth delivery from now
 		p.link.lose, p.link.loseIn = s[3], s.number(4)

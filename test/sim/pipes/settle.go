@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// settle ends all faults, lets the streams come to rest, and checks the clusters.
+// settle ends all faults, runs the streams until they are quiescent, and checks the clusters.
 func (w *world) settle() {
 	w.amid = nil
 	for _, c := range w.clusters {
@@ -30,7 +30,7 @@ func (w *world) settle() {
 		c.harmed = false
 	}
 	w.rest()
-	if w.model.disturbed && len(w.clusters) > 2 { // a third cluster is relied on for an hour
+	if w.model.disturbed && len(w.clusters) > 2 { // a stream relies on a third cluster for an hour
 		for range 2 {
 			w.now += 35 * time.Minute
 			w.rest()
@@ -40,13 +40,14 @@ func (w *world) settle() {
 }
 
 const (
-	// round is long enough for every stream to greet its sink and to move its hold.
+	// roundInterval is long enough for every stream to greet its sink and advance its retention pin.
 	round = 11 * time.Second
-	// mostRounds is several times what any run has needed.
+	// maxRounds is several times what any run has needed.
 	mostRounds = 150
 )
 
-// rest runs all streams until each says that it is in sync, and only greets. It is their operator, too.
+// quiesce runs all streams until each reports that it is in sync and sends only greetings. It also
+// resolves conflicts as an operator would.
 func (w *world) rest() {
 	for n := 0; !w.failed(); n++ {
 		w.now += round
@@ -62,7 +63,7 @@ func (w *world) rest() {
 		case p == nil && w.acts == before:
 			return
 		case n == mostRounds:
-			w.failf("rest", "the logs do not come to rest; %v says %+v", p, status)
+			w.failf("rest", "the streams do not become quiescent; %v reports %+v", p, status)
 		case status.Failure.Cause == replication.Ahead:
 			w.now += 5 * time.Minute
 		case status.Failure.Table != "" && n%3 == 2 && w.model.writer == nil: // one writer causes no lasting conflict
@@ -71,7 +72,7 @@ func (w *world) rest() {
 	}
 }
 
-// laggard is a stream that is not in sync, if there is any: one that fails if possible.
+// laggard returns a stream that is not in sync, or nil. It prefers one that is failing.
 func (w *world) laggard() (found *pipe, status replication.Status) {
 	for _, p := range w.pipes() {
 		for _, g := range p.source.groups {
@@ -89,7 +90,7 @@ func (w *world) laggard() (found *pipe, status replication.Status) {
 
 var twoTypes = regexp.MustCompile(`(\w+) has conflicting types; RENAME`)
 
-// followAdvice does what the text of a conflict says, on one side or the other.
+// followAdvice applies the remedy in the message of a conflict, on a pseudo-random side.
 func (p *pipe) followAdvice(f replication.Failure, turn int) {
 	w, side, other := p.sink.w, p.source, p.sink
 	if rand.NewPCG(uint64(turn), 0).Uint64()%2 == 0 {
@@ -111,7 +112,7 @@ func (p *pipe) followAdvice(f replication.Failure, turn int) {
 	}
 }
 
-// schema is that of the table or super table of a name, or nil.
+// schema returns the schema of the named table or super table, or nil.
 func (c *cluster) schema(name string) *vnode.Schema {
 	v := c.groupOf(name).master
 	if s := v.Stable(name); s != nil {

@@ -6,18 +6,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// The checks of every delivery that has had effect.
+// This file checks every delivery that has taken effect.
 
-// delivery names one.
+// delivery identifies a delivery.
 type delivery struct {
 	stream vnode.StreamID
 	group  id.Group
 	count  uint64
 }
 
-// offer is rows that have come into a log, other than by shipping.
+// offer counts rows that entered a log other than by shipping.
 type offer struct {
-	at, from *cluster // from: by a repair
+	at, from *cluster // from is set if the rows came from a resync
 	rows     int64
 }
 
@@ -39,7 +39,8 @@ func (m *model) delivered(p *pipe, r replication.Request, done vnode.Delivered) 
 	}
 }
 
-// checkEcho: among three clusters a row has one way through a pipe at most, and none to where it has been.
+// checkEcho checks P5: among three clusters, a row passes through each pipe at most once, and never
+// returns to a cluster that it came from.
 func (m *model) checkEcho(p *pipe) {
 	var news int64
 	for _, o := range m.offers {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// epoch is when every run begins.
+// epoch is the start time of every run.
 var epoch = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
 var (
@@ -19,24 +19,24 @@ var (
 	quiet = slog.New(slog.DiscardHandler)
 )
 
-// world is one run. Vnodes and senders have goroutines, but whoever calls one waits for it: one thing
-// happens at a time.
+// world is the state of one run. Vnodes and senders have goroutines, but every caller waits for
+// them, so only one thing happens at a time.
 type world struct {
 	dir      string
 	now      time.Duration // since the epoch
 	clusters []*cluster
 	model    model
-	acts     int    // of all streams, but for greetings
-	serial   uint64 // the last number that was given to anything
+	acts     int    // actions of all streams, excluding greetings
+	serial   uint64 // the last number returned by nextSerial
 
 	amid   step // see interrupt
 	amidIn int
 
-	trace   io.Writer // nil: none
+	trace   io.Writer // nil disables tracing
 	failure atomic.Pointer[failure]
 }
 
-// failure is a rule that was broken.
+// failure describes a violated rule.
 type failure struct {
 	rule, text string
 	after      time.Duration
@@ -80,8 +80,8 @@ func (w *world) pipes() (all []*pipe) {
 	return all
 }
 
-// interrupt is called wherever something can come between two halves of an act or of an insert. The
-// step behind "amid N" lets N such places pass, and is taken at the next.
+// interrupt is called wherever another step can interleave with a stream action or an insert. The
+// step after "amid N" skips N such points and runs at the next.
 func (w *world) interrupt() {
 	if s := w.amid; s != nil {
 		if w.amidIn--; w.amidIn < 0 {
@@ -105,7 +105,7 @@ func (w *world) failf(rule, format string, args ...any) {
 
 func (w *world) failed() bool { return w.failure.Load() != nil }
 
-// catch, deferred, makes a failure of a panic.
+// recoverPanic turns a panic into a failure. It must be deferred.
 func (w *world) catch() {
 	if p := recover(); p != nil {
 		w.failf("panic", "%v", p)
@@ -113,7 +113,7 @@ func (w *world) catch() {
 	}
 }
 
-// check is for errors that nothing in a run may cause.
+// check panics on an error that no run may cause.
 func check(err error) {
 	if err != nil {
 		panic(err)

@@ -1,10 +1,9 @@
-// Command plant proves that the simulation has teeth: it plants one bug at a time
-// into a copy of the tree and runs the ordinary simulation until its ordinary
-// checks find it.
+// Command plant checks that the simulations detect bugs. It plants one bug at a time in a copy of
+// the tree and runs the unmodified checks until they find it.
 //
-// It knows nothing about the bugs, and neither does the simulation: a bug is a
-// patch in test/sim/planted, named for the rule that it takes out. Where the simulation
-// does not reach, the patch names the Go test that has to find it.
+// Neither plant nor the simulations know the bugs. Each bug is a patch in test/sim/planted whose
+// first line names the rule that it breaks. If no simulation covers that code, the patch names the
+// Go test that must find it.
 //
 //	go run ./test/sim/plant                  every patch
 //	go run ./test/sim/plant -only above-cap  one of them
@@ -27,15 +26,15 @@ import (
 	"time"
 )
 
-// uncopied is what no planted tree needs. All else is copied, so that a new package
-// can't be forgotten.
+// skippedDirs lists the directories that a patched tree does not need. Everything else is copied,
+// so that a new package cannot be forgotten.
 var uncopied = []string{"bin", "tools"}
 
 const patches = "test/sim/planted"
 
 func main() {
 	only := flag.String("only", "*", "plant only the names that match this `pattern`")
-	seeds := flag.Int("seeds", 2000, "give up after so many seeds")
+	seeds := flag.Int("seeds", 2000, "maximum number of seeds per patch")
 	from := flag.Int("from", 1, "first `seed`")
 	record := flag.String("record", "", "write the table to this `file` too")
 	flag.Parse()
@@ -95,7 +94,7 @@ Each is a patch in test/sim/planted; none is known to the simulation. Written by
 
 `
 
-// finding is what found a bug: the first seed that fails and what it says, or a test.
+// finding describes what detected a bug: the first failing seed and its violation, or a test.
 type finding struct {
 	seed int
 	by   string
@@ -145,7 +144,7 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 	return rule, found, nil
 }
 
-// simulationOf is the command that has to find a patch.
+// simulationOf returns the simulation that must detect a patch.
 func simulationOf(patch string) string {
 	if strings.HasPrefix(filepath.Base(patch), "pipes-") {
 		return "./test/sim/pipes"
@@ -174,8 +173,8 @@ func simulate(dir, simulation string, from, seeds int) (found finding, err error
 	return found, nil
 }
 
-// runTest runs one test of a tree. It has to fail by itself: a tree that does not build
-// finds nothing.
+// runTest runs one test in a tree. Only a failure of the test itself counts as a finding; a build
+// failure is an error.
 func runTest(dir, pkg, name string) (found finding, err error) {
 	cmd := exec.Command("go", "test", "-trimpath", "-vet=off", "-count=1", "-run", "^"+name+"$", "./"+pkg)
 	cmd.Dir = dir

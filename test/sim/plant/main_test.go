@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// A patch proves nothing unless it applies to a copy of the tree, and that copy has the
-// test that is to find it with all its imports. The commit that moves one mends the patch.
+// TestEveryPatchApplies checks that each patch applies to a copy of the tree, and that the copy has
+// the test that must detect it, with all its imports. A commit that moves code must update the patch.
 func TestEveryPatchApplies(t *testing.T) {
 	dir := t.TempDir()
 	if err := copyTree("../../..", dir); err != nil {
