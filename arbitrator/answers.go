@@ -10,56 +10,56 @@ import (
 
 // pendingResponses tracks the responses of one record or cluster that wait for the disk.
 type pendingResponses struct {
-	due   uint64 // Seq of the Write that they wait for
-	waits int    // number of them in Machine.waiting
+	due        uint64 // Seq of the Write that they wait for
+	numPending int    // number of them in Machine.waiting
 }
 
 // queuedResponse is a response that waits for a Write.
-type pendingAnswer struct {
+type queuedResponse struct {
 	due     uint64
-	by      *pendingResponses
+	owner   *pendingResponses
 	cluster id.Cluster
 	to      id.UUID
 	msg     peer.Message
 }
 
-// maxWaits limits the responses of one record that wait for a hung disk. Further responses are
+// maxPendingResponses limits the responses of one record that wait for a hung disk. Further responses are
 // dropped, and the requester retries.
-const maxWaits = 8
+const maxPendingResponses = 8
 
-// answer sends msg as soon as the record's last Write is durable.
-func (m *Machine) answer(rep *replica, to id.UUID, msg peer.Message) {
+// respond sends msg as soon as the record's last Write is durable.
+func (m *Machine) respond(rep *replica, to id.UUID, msg peer.Message) {
 	m.sendWhenDurable(&rep.pendingResponses, rep.Cluster, to, msg)
 }
 
 // sendWhenDurable sends msg as soon as Write owner.due is durable, or drops it if
 // maxPendingResponses is reached.
-func (m *Machine) sendWhenDurable(by *pendingResponses, c id.Cluster, to id.UUID, msg peer.Message) {
+func (m *Machine) sendWhenDurable(owner *pendingResponses, c id.Cluster, to id.UUID, msg peer.Message) {
 	switch {
-	case by.due <= m.durable:
+	case owner.due <= m.durable:
 		m.send(c, to, msg)
-	case by.waits == maxWaits:
+	case owner.numPending == maxPendingResponses:
 		m.counts.Dropped++
 	default:
-		by.waits++
-		m.waiting = append(m.waiting, pendingAnswer{by.due, by, c, to, msg})
+		owner.numPending++
+		m.waiting = append(m.waiting, queuedResponse{owner.due, owner, c, to, msg})
 	}
 }
 
 // dropResponses drops the pending responses of owner, which have become invalid.
-func (m *Machine) forgetAnswers(by *pendingResponses) {
-	m.waiting = slices.DeleteFunc(m.waiting, func(a pendingAnswer) bool { return a.by == by })
-	by.waits = 0
+func (m *Machine) dropResponses(owner *pendingResponses) {
+	m.waiting = slices.DeleteFunc(m.waiting, func(a queuedResponse) bool { return a.owner == owner })
+	owner.numPending = 0
 }
 
 // synced releases the answers that waited for Writes up to seq.
 func (m *Machine) synced(seq uint64) {
-	m.durable = max(m.durable, min(seq, m.handed))
-	m.waiting = slices.DeleteFunc(m.waiting, func(a pendingAnswer) bool {
+	m.durable = max(m.durable, min(seq, m.lastWrite))
+	m.waiting = slices.DeleteFunc(m.waiting, func(a queuedResponse) bool {
 		if a.due > m.durable {
 			return false
 		}
-		a.by.waits--
+		a.owner.numPending--
 		m.send(a.cluster, a.to, a.msg)
 		return true
 	})
@@ -80,12 +80,12 @@ func (m *Machine) send(c id.Cluster, to id.UUID, msg peer.Message) {
 }
 
 const (
-	// refusesAgain is how long a refusal counts as recent. It exceeds the 10 s after which a
+	// refusalTTL is how long a refusal counts as recent. It exceeds the 10 s after which a
 	// host that found this directory stale reconnects and refuses it again.
-	refusesAgain = 30 * time.Second
-	// dialsWithin is the longest time that hosts, including refusing ones, need to connect
+	refusalTTL = 30 * time.Second
+	// connectGracePeriod is the longest time that hosts, including refusing ones, need to connect
 	// after this process starts.
-	dialsWithin = 12 * time.Second
+	connectGracePeriod = 12 * time.Second
 )
 
 // refusals records when each host last refused this directory as stale (R30). It is used only for
@@ -99,10 +99,10 @@ func (r refusals) note(c id.Cluster, host id.UUID, now time.Time) {
 	r[c][host] = now
 }
 
-// lately reports whether host has refused this directory within refusesAgain.
-func (r refusals) lately(c id.Cluster, host id.UUID, now time.Time) bool {
+// isRecent reports whether host has refused this directory within refusalTTL.
+func (r refusals) isRecent(c id.Cluster, host id.UUID, now time.Time) bool {
 	at, ok := r[c][host]
-	return ok && now.Sub(at) < refusesAgain
+	return ok && now.Sub(at) < refusalTTL
 }
 
 // inEffect reports whether cluster c still considers this directory stale. The refusal of a
@@ -110,7 +110,7 @@ func (r refusals) lately(c id.Cluster, host id.UUID, now time.Time) bool {
 // host.
 func (r refusals) inEffect(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
 	for host := range r[c] {
-		if !connected[host] && r.lately(c, host, now) {
+		if !connected[host] && r.isRecent(c, host, now) {
 			return true
 		}
 	}
@@ -126,7 +126,7 @@ func (r refusals) inEffect(c id.Cluster, hosts map[id.Host]Member, connected map
 // record could vote (R48), so it is answered like a vote, after a sync.
 func (m *Machine) ping(r *Received, msg *peer.Message) {
 	if cl := m.clusters[r.Cluster]; cl != nil && msg.Ping.Election > 0 {
-		cl.election = min(msg.Ping.Election, longestElection)
+		cl.election = min(msg.Ping.Election, maxElectionTimeout)
 	}
 	if msg.Group == 0 {
 		m.send(r.Cluster, r.From, peer.Message{Kind: peer.KindPong, Ping: msg.Ping})
@@ -134,7 +134,7 @@ func (m *Machine) ping(r *Received, msg *peer.Message) {
 	}
 	if rep := m.identify(r, msg); rep != nil {
 		rep.changed = mustSync
-		m.settle(rep, nil)
-		m.answer(rep, r.From, peer.Message{Kind: peer.KindPong, Group: msg.Group, From: msg.To, To: msg.From, Ping: msg.Ping})
+		m.queueChanges(rep, nil)
+		m.respond(rep, r.From, peer.Message{Kind: peer.KindPong, Group: msg.Group, From: msg.To, To: msg.From, Ping: msg.Ping})
 	}
 }

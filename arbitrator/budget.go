@@ -32,12 +32,12 @@ const (
 // maxRecords limits the records of one group. A valid cluster never needs more.
 const maxRecords = 8
 
-// keptDropped is the minimum number of dropped groups whose tombstones a cluster retains. They
+// minDroppedGroups is the minimum number of dropped groups whose tombstones a cluster retains. They
 // reject enrolments that were in flight when the group was dropped.
-const keptDropped = 8
+const minDroppedGroups = 8
 
-// bytesOf returns the budget cost of a group with the given number of records.
-func bytesOf(records int) int {
+// groupCost returns the budget cost of a group with the given number of records.
+func groupCost(records int) int {
 	if records == 0 {
 		return 0
 	}
@@ -48,7 +48,7 @@ func bytesOf(records int) int {
 // dropped groups.
 func (m *Machine) hasCapacity(c *cluster, g id.Group) bool {
 	n := len(c.groups[g])
-	return n < maxRecords && (n > 0 || len(c.groups)-len(c.dropped) < m.cfg.MaxGroups) && m.fits(c, bytesOf(n+1)-bytesOf(n))
+	return n < maxRecords && (n > 0 || len(c.groups)-len(c.dropped) < m.cfg.MaxGroups) && m.fits(c, groupCost(n+1)-groupCost(n))
 }
 
 // charge adds bytes, which may be negative, to the budget usage of c.
@@ -69,21 +69,21 @@ func (m *Machine) fits(c *cluster, bytes int) bool {
 	return more <= 0 || m.common+more-max(0, c.bytes-m.cfg.Share) <= m.cfg.Common
 }
 
-// trim evicts dropped groups until c has bytes free in its share or only keptDropped remain. Group
+// trim evicts dropped groups until c has bytes free in its share or only minDroppedGroups remain. Group
 // ids are assigned in order and never reused, so it evicts the lowest, which are the oldest, first.
 func (m *Machine) trim(c *cluster, bytes int) {
-	for i := 0; c.bytes+bytes > m.cfg.Share && len(c.dropped) > keptDropped && i < len(c.dropped); {
-		if !m.forget(c, c.dropped[i]) {
+	for i := 0; c.bytes+bytes > m.cfg.Share && len(c.dropped) > minDroppedGroups && i < len(c.dropped); {
+		if !m.evictGroup(c, c.dropped[i]) {
 			i++
 		}
 	}
 }
 
-// forget removes the tombstones of a dropped group. It returns false and removes nothing if one has
+// evictGroup removes the tombstones of a dropped group. It returns false and removes nothing if one has
 // an unwritten change or a pending response.
-func (m *Machine) forget(c *cluster, g id.Group) bool {
+func (m *Machine) evictGroup(c *cluster, g id.Group) bool {
 	for _, rep := range c.groups[g] {
-		if rep.inDirty || rep.waits > 0 {
+		if rep.inDirty || rep.numPending > 0 {
 			return false
 		}
 	}
@@ -101,7 +101,7 @@ func (m *Machine) remove(c *cluster, rep *replica) {
 		delete(c.groups, rep.Group)
 	}
 	c.retired--
-	m.charge(c, bytesOf(left)-bytesOf(left+1))
+	m.charge(c, groupCost(left)-groupCost(left+1))
 	c.noteDropped(rep.Group)
 	m.removed = append(m.removed, rep.Key)
 	m.write = true
@@ -113,10 +113,10 @@ func (c *cluster) noteDropped(g id.Group) {
 	for _, rep := range c.groups[g] {
 		dropped = dropped && rep.Retired
 	}
-	switch i, there := slices.BinarySearch(c.dropped, g); {
-	case dropped && !there:
+	switch i, found := slices.BinarySearch(c.dropped, g); {
+	case dropped && !found:
 		c.dropped = slices.Insert(c.dropped, i, g)
-	case !dropped && there:
+	case !dropped && found:
 		c.dropped = slices.Delete(c.dropped, i, i+1)
 	}
 }
@@ -125,7 +125,7 @@ func (c *cluster) noteDropped(g id.Group) {
 // within a group, so no id below a retired one is ever enrolled again (R38).
 func (m *Machine) pruneTombstones(c *cluster, by *replica) {
 	for _, rep := range c.groups[by.Group] {
-		if rep.Retired && rep.Replica < by.Replica && !rep.inDirty && rep.waits == 0 {
+		if rep.Retired && rep.Replica < by.Replica && !rep.inDirty && rep.numPending == 0 {
 			m.remove(c, rep)
 		}
 	}
@@ -142,7 +142,7 @@ type Budget struct {
 func (r Budget) Full() bool { return r.Common+groupBytes > r.Limit }
 
 // Budget returns the usage of the shared budget.
-func (m *Machine) Room() Budget { return Budget{Common: m.common, Limit: m.cfg.Common} }
+func (m *Machine) Budget() Budget { return Budget{Common: m.common, Limit: m.cfg.Common} }
 
 // Limits on the frames queued for the machine.
 const (
@@ -164,7 +164,7 @@ type frame struct {
 // intake queues frames per cluster for the server's loop. Each take serves every cluster, so a
 // cluster that floods the arbitrator delays only itself. It is safe for concurrent use.
 type intake struct {
-	ready loop.Bell // there may be something to take
+	ready loop.Waker // there may be something to take
 
 	mu struct {
 		sync.Mutex
@@ -179,11 +179,11 @@ type queue struct {
 	cluster id.Cluster
 	frames  []frame
 	queued  int         // messages in frames
-	room    loop.Signal // notified by every take
+	space   loop.Signal // notified by every take
 }
 
 func newIntake() *intake {
-	in := &intake{ready: loop.NewBell()}
+	in := &intake{ready: loop.NewWaker()}
 	in.mu.queues = make(map[id.Cluster]*queue)
 	return in
 }
@@ -191,12 +191,12 @@ func newIntake() *intake {
 // put queues f. It blocks while the cluster's queue is full, and drops f if ctx ends first.
 func (in *intake) put(ctx context.Context, f frame) {
 	for {
-		room := in.offer(f)
-		if room == nil {
+		space := in.offer(f)
+		if space == nil {
 			return
 		}
 		select {
-		case <-room:
+		case <-space:
 		case <-ctx.Done():
 			return
 		}
@@ -205,7 +205,7 @@ func (in *intake) put(ctx context.Context, f frame) {
 
 // offer queues f and returns nil. If the queue is full, it returns a channel that signals when to
 // retry.
-func (in *intake) offer(f frame) (room <-chan struct{}) {
+func (in *intake) offer(f frame) (space <-chan struct{}) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	q := in.mu.queues[f.remote.Cluster]
@@ -215,12 +215,12 @@ func (in *intake) offer(f frame) (room <-chan struct{}) {
 		in.mu.order = append(in.mu.order, q)
 	}
 	if len(q.frames) >= maxFrames || q.queued > 0 && (q.queued+len(f.messages) > maxQueued || in.mu.waiting > maxWaiting) {
-		return q.room.Watch()
+		return q.space.Watch()
 	}
 	q.frames = append(q.frames, f)
 	q.queued += len(f.messages)
 	in.mu.waiting += len(f.messages)
-	in.ready.Ring()
+	in.ready.Wake()
 	return nil
 }
 
@@ -231,10 +231,10 @@ func (in *intake) take() []frame {
 	defer in.mu.Unlock()
 	var out []frame
 	var rest []*queue
-	most := min(maxMessages, max(minMessages, maxWaiting/max(1, len(in.mu.order))))
+	quota := min(maxMessages, max(minMessages, maxWaiting/max(1, len(in.mu.order))))
 	for _, q := range in.mu.order {
-		out = q.take(out, most)
-		q.room.Notify()
+		out = q.take(out, quota)
+		q.space.Notify()
 		if len(q.frames) > 0 {
 			rest = append(rest, q)
 		} else {
@@ -246,7 +246,7 @@ func (in *intake) take() []frame {
 		in.mu.waiting -= len(out[i].messages)
 	}
 	if len(rest) > 0 {
-		in.ready.Ring()
+		in.ready.Wake()
 	}
 	return out
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// hungAfter is how long a sync may take before the disk is considered hung (R43).
-const hungAfter = 500 * time.Millisecond
+// hungSyncThreshold is how long a sync may take before the disk is considered hung (R43).
+const hungSyncThreshold = 500 * time.Millisecond
 
 // DiskState describes whether the arbitrator's disk accepts writes.
 type DiskState uint8
@@ -68,15 +68,15 @@ func (d *Disk) UnmarshalText(text []byte) (err error) {
 // disk returns the condition of the disk. Only the loop may call it.
 func (s *Server) disk() Disk {
 	if len(s.pending) > 0 {
-		if age := time.Since(s.pending[0].since); age > hungAfter {
+		if age := time.Since(s.pending[0].since); age > hungSyncThreshold {
 			d := Disk{State: DiskHung, For: age.Round(100 * time.Millisecond)}
-			if s.room.reserve.Load() {
+			if s.diskMon.reserve.Load() {
 				d.State = DiskStuck
 			}
 			return d
 		}
 	}
-	if s.room.reserve.Load() || s.room.none.Load() {
+	if s.diskMon.reserve.Load() || s.diskMon.low.Load() {
 		return Disk{State: DiskFull}
 	}
 	return Disk{State: DiskOK}
@@ -97,7 +97,7 @@ const (
 type diskMonitor struct {
 	disk wal.SpaceReporter // nil if free space is unavailable; it is then assumed sufficient
 	log  *slog.Logger
-	none atomic.Bool
+	low  atomic.Bool
 	free atomic.Uint64 // bytes; zero until the first poll
 	// reserve is true while the WAL is out of space and uses its reserve.
 	reserve atomic.Bool
@@ -119,16 +119,16 @@ func (r *diskMonitor) run(ctx context.Context) {
 // note updates and logs the disk-full state. To avoid flapping, the state clears only when the free
 // space exceeds minFreeBytes by a quarter.
 func (r *diskMonitor) note(free uint64) {
-	was, least := r.none.Load(), uint64(minFreeBytes)
+	was, threshold := r.low.Load(), uint64(minFreeBytes)
 	if was {
-		least += least / 4
+		threshold += threshold / 4
 	}
-	none := free < least
-	if none == was {
+	low := free < threshold
+	if low == was {
 		return
 	}
-	r.none.Store(none)
-	if none {
+	r.low.Store(low)
+	if low {
 		r.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "wanted_mib", minFreeBytes*5/4>>20)
 	} else {
 		r.log.Info("disk space available again", "free_mib", free>>20)

@@ -53,7 +53,7 @@ func (m *Machine) add(c *cluster, rep *replica) {
 	if rep.Tainted {
 		m.counts.Tainted++
 	}
-	m.charge(c, bytesOf(len(replicas))-bytesOf(len(replicas)-1))
+	m.charge(c, groupCost(len(replicas))-groupCost(len(replicas)-1))
 	c.noteDropped(rep.Group)
 	m.removed = slices.DeleteFunc(m.removed, func(k Key) bool { return k == rep.Key }) // cancel a pending removal
 }
@@ -100,7 +100,7 @@ func (m *Machine) refuseHost(c id.Cluster, from id.UUID, rep *replica, msg *peer
 		rep.reported = why
 		m.report(false, "message refused", rep.Key, "reason", why.String(), "host", from.Short())
 	}
-	m.answer(rep, from, out)
+	m.respond(rep, from, out)
 }
 
 // enroll creates or retires a record. It is idempotent.
@@ -139,7 +139,7 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 		m.send(r.Cluster, r.From, out)
 		return
 	}
-	m.answer(rep, r.From, out)
+	m.respond(rep, r.From, out)
 }
 
 // admit creates the record of a new replica, or returns peer.Full.
@@ -154,9 +154,9 @@ func (m *Machine) admit(key Key) (*replica, peer.Refusal) {
 	}
 	c.full = false
 	rep := &replica{Record: Record{Key: key}, changed: mustSync}
-	m.grown(c)
+	m.expirePermission(c)
 	m.add(c, rep)
-	m.settle(rep, nil)
+	m.queueChanges(rep, nil)
 	m.report(false, "replica enrolled", key)
 	return rep, 0
 }
@@ -169,30 +169,30 @@ func (m *Machine) retire(key Key, rep *replica) *replica {
 	c := m.cluster(key.Cluster)
 	switch {
 	case rep != nil:
-		m.leaveTombstone(c, rep)
+		m.makeTombstone(c, rep)
 	case !m.hasCapacity(c, key.Group):
 		return nil
 	default:
 		rep = &replica{Record: Record{Key: key, Retired: true}, changed: mustSync}
 		m.add(c, rep)
-		m.settle(rep, nil)
+		m.queueChanges(rep, nil)
 	}
 	m.pruneTombstones(c, rep)
 	m.report(false, "replica retired", key)
 	return rep
 }
 
-// leaveTombstone turns a live record into a tombstone.
-func (m *Machine) leaveTombstone(c *cluster, rep *replica) {
+// makeTombstone turns a live record into a tombstone.
+func (m *Machine) makeTombstone(c *cluster, rep *replica) {
 	c.live--
 	c.retired++
 	if rep.Tainted {
 		m.counts.Tainted--
 	}
 	rep.Record, rep.leaseUntil = Record{Key: rep.Key, Retired: true}, 0
-	m.forgetAnswers(&rep.pendingResponses)
+	m.dropResponses(&rep.pendingResponses)
 	rep.changed = mustSync
-	m.settle(rep, nil)
+	m.queueChanges(rep, nil)
 	c.noteDropped(rep.Group)
 	m.trim(c, 0)
 }

@@ -23,9 +23,9 @@ type Config struct {
 	// Runs is the maximum number of terms that a record stores; it keeps the newest. A
 	// healthy record has at most one. Default 8.
 	Runs int
-	// Watch is how long to wait for other hosts before permitting a forced recovery (R35).
+	// RecoveryWait is how long to wait for other hosts before permitting a forced recovery (R35).
 	// The default is 5 s; a live host redials within 2 s.
-	Watch time.Duration
+	RecoveryWait time.Duration
 }
 
 // recordRuns is the default of Config.Runs, and the most runs that the store accepts when reading.
@@ -34,7 +34,7 @@ const recordRuns = 8
 // DefaultConfig returns the hosts' default election timeout, and limits far above the needs of a
 // two-host cluster.
 func DefaultConfig() Config {
-	return Config{Election: 500 * time.Millisecond, MaxGroups: 4096, Share: 36 << 10, Common: 28 << 20, Runs: recordRuns, Watch: 5 * time.Second}
+	return Config{Election: 500 * time.Millisecond, MaxGroups: 4096, Share: 36 << 10, Common: 28 << 20, Runs: recordRuns, RecoveryWait: 5 * time.Second}
 }
 
 // Key names one record: the vote of one replica id of one group of one cluster.
@@ -87,7 +87,7 @@ type (
 		Process uint64
 		// Others lists the cluster's connected hosts, except From. It is set only if a message
 		// requests a forced recovery.
-		Others []Present
+		Others []ConnectedHost
 		// ClusterLimit is true if the cluster is unknown and MaxClusters is reached.
 		ClusterLimit bool
 	}
@@ -130,9 +130,9 @@ type (
 
 	// Report is an event to be logged for operators.
 	Report struct {
-		What string // a constant message, for the log
-		Args []any  // slog pairs
-		Bad  bool   // an operator must intervene
+		Message string // a constant message, for the log
+		Args    []any  // slog pairs
+		IsError bool   // an operator must intervene
 	}
 )
 

@@ -17,18 +17,18 @@ func TestFindings(t *testing.T) {
 		{"disk full with nothing to overwrite", func(s *Status) { s.Disk.State = DiskStuck }, "DISK_FULL arbitrator"},
 		{"the disk hangs", func(s *Status) { s.Disk.State = DiskHung }, "DISK_HUNG arbitrator"},
 		{"tainted records", func(s *Status) { s.Clusters[0].Tainted = 2 }, "TAINTED cluster 5"},
-		{"budget exhausted", func(s *Status) { s.Room = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
+		{"budget exhausted", func(s *Status) { s.Budget = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
 		{"cluster limit reached", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_FULL arbitrator"},
 		{"stale directory", func(s *Status) {
 			c := &s.Clusters[0]
-			c.OldCopy, c.Tainted = true, 3
+			c.Stale, c.Tainted = true, 3
 			for i := range c.Hosts {
 				c.Hosts[i].Connected, c.Hosts[i].Refuses = false, true
 			}
 		}, "STALE_DIRECTORY arbitrator"},
 		{"stale directory and an offline host", func(s *Status) {
 			c := &s.Clusters[0]
-			c.OldCopy, c.Tainted = true, 3
+			c.Stale, c.Tainted = true, 3
 			c.Hosts[0].Connected, c.Hosts[0].Refuses, c.Hosts[1].Connected = false, true, false
 		}, "STALE_DIRECTORY arbitrator, HOST_OFFLINE dnode 2 of cluster 5"},
 		{"just started, not yet reported as stale", func(s *Status) {
@@ -43,15 +43,15 @@ func TestFindings(t *testing.T) {
 			s.Clusters[0].Hosts[0].Connected, s.Clusters[0].Hosts[1].Connected = false, false
 		}, ""},
 		{"open enrolment, one cluster reports it as stale", func(s *Status) {
-			s.Open, s.Clusters = true, append(s.Clusters, ClusterStatus{Cluster: 66, Replicas: 1, OldCopy: true})
+			s.Open, s.Clusters = true, append(s.Clusters, ClusterStatus{Cluster: 66, Replicas: 1, Stale: true})
 		}, "UNVERIFIED_CLAIM arbitrator"},
-		{"open enrolment, all clusters report it as stale", func(s *Status) { s.Open, s.Clusters[0].OldCopy = true, true }, "STALE_DIRECTORY arbitrator"},
+		{"open enrolment, all clusters report it as stale", func(s *Status) { s.Open, s.Clusters[0].Stale = true, true }, "STALE_DIRECTORY arbitrator"},
 		{"open enrolment, stale host", func(s *Status) {
-			s.Open, s.Clusters[0].Hosts[1].OldCopy = true, true
+			s.Open, s.Clusters[0].Hosts[1].Stale = true, true
 		}, "UNVERIFIED_CLAIM dnode 2 of cluster 5"},
 		{"offline host", func(s *Status) { s.Clusters[0].Hosts[1].Connected = false }, "HOST_OFFLINE dnode 2 of cluster 5"},
 		{"stale host", func(s *Status) {
-			s.Clusters[0].Hosts[1].OldCopy, s.Clusters[0].Hosts[1].Connected = true, false
+			s.Clusters[0].Hosts[1].Stale, s.Clusters[0].Hosts[1].Connected = true, false
 		}, "STALE_DIRECTORY dnode 2 of cluster 5"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

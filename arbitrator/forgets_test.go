@@ -15,7 +15,7 @@ import (
 // raftModel is a group of two data replicas and an arbitrator whose record stores only one or two
 // terms. The data replicas are a hand-written model of Raft, in which elections can happen at any
 // time and interrupt replication.
-type history struct {
+type raftModel struct {
 	*testing.T
 	*rand.Rand
 	m         *Machine
@@ -30,18 +30,18 @@ type history struct {
 	seq            uint64
 }
 
-func newHistory(t *testing.T, seed uint64) *history {
+func newRaftModel(t *testing.T, seed uint64) *raftModel {
 	conf := DefaultConfig()
 	conf.Runs = 1 + int(seed%2)
-	h := &history{T: t, Rand: rand.New(rand.NewPCG(seed, 1)), m: NewMachine(conf, own, 0, nil), term: 1, leader: -1}
-	h.ask(peer.Message{Kind: peer.KindEnroll, Enroll: &peer.Enroll{Witness: own}})
+	h := &raftModel{T: t, Rand: rand.New(rand.NewPCG(seed, 1)), m: NewMachine(conf, selfUUID, 0, nil), term: 1, leader: -1}
+	h.send(peer.Message{Kind: peer.KindEnroll, Enroll: &peer.Enroll{Witness: selfUUID}})
 	return h
 }
 
 // send delivers msg and returns the arbitrator's response, or nil.
-func (h *history) ask(msg peer.Message) *peer.Message {
+func (h *raftModel) send(msg peer.Message) *peer.Message {
 	msg.Group, msg.To = 7, 3
-	effects := h.m.Step(0, []Event{Received{Cluster: 1, From: hostA, To: own, Messages: []peer.Message{msg}}})
+	effects := h.m.Step(0, []Event{Received{Cluster: 1, From: hostA, To: selfUUID, Messages: []peer.Message{msg}}})
 	for _, e := range effects {
 		if w, ok := e.(Write); ok {
 			effects = append(effects, h.m.Step(0, []Event{Synced{Seq: w.Seq}})...)
@@ -63,7 +63,7 @@ func last(log []id.Term) id.Term {
 }
 
 // elect makes a random data replica request a vote from the other one or from the arbitrator.
-func (h *history) elect() {
+func (h *raftModel) elect() {
 	x := h.IntN(2)
 	log, y := h.logs[x], 1-x
 	h.term++
@@ -75,7 +75,7 @@ func (h *history) elect() {
 		h.terms[y] = h.term
 	} else {
 		self := uint64(x + 1)
-		a := h.ask(peer.Message{Kind: peer.KindRaft, From: id.Replica(self), Raft: &raftpb.Message{
+		a := h.send(peer.Message{Kind: peer.KindRaft, From: id.Replica(self), Raft: &raftpb.Message{
 			Type: raftpb.MsgVote.Enum(), From: &self, To: new(uint64(3)), Term: new(uint64(h.term)),
 			Index: new(uint64(len(log))), LogTerm: new(uint64(last(log))),
 		}})
@@ -92,12 +92,12 @@ func (h *history) elect() {
 	h.write()
 }
 
-func (h *history) write() {
+func (h *raftModel) write() {
 	h.logs[h.leader] = append(slices.Clone(h.logs[h.leader]), h.term)
 }
 
 // replicate sends a prefix of the leader's log to the follower, which drops conflicting entries.
-func (h *history) replicate() {
+func (h *raftModel) replicate() {
 	log, y := h.logs[h.leader], 1-h.leader
 	if h.terms[y] > h.term {
 		return
@@ -112,7 +112,7 @@ func (h *history) replicate() {
 }
 
 // feed sends the arbitrator a random range of log positions, or only the commit index.
-func (h *history) feed() {
+func (h *raftModel) feed() {
 	log := h.logs[h.leader]
 	base := max(h.commit, h.witness)
 	if h.IntN(3) == 0 {
@@ -132,7 +132,7 @@ func (h *history) feed() {
 	if err := f.Check(); err != nil {
 		h.Fatal(err)
 	}
-	a := h.ask(peer.Message{Kind: peer.KindFeed, From: id.Replica(h.leader + 1), Feed: f})
+	a := h.send(peer.Message{Kind: peer.KindFeed, From: id.Replica(h.leader + 1), Feed: f})
 	switch {
 	case a == nil || a.Answer == nil:
 		h.Fatalf("term %d: no answer to %+v but %+v", h.term, f, a)
@@ -146,7 +146,7 @@ func (h *history) feed() {
 }
 
 // advanceCommit commits the last entry on two of the three members, if it has the leader's term.
-func (h *history) settle() {
+func (h *raftModel) advanceCommit() {
 	log, n := h.logs[h.leader], max(h.other, h.witness)
 	if n <= h.commit || log[n-1] != h.term {
 		return
@@ -159,10 +159,10 @@ func (h *history) settle() {
 
 // TestDiscardedTermsAreSafe checks over random histories that every elected leader has all
 // committed entries, and that every feed gets a response.
-func TestForgottenTermsAreSafe(t *testing.T) {
+func TestDiscardedTermsAreSafe(t *testing.T) {
 	committed, seeds := 0, sample.Of(t, 0, 3000)
 	for _, seed := range seeds {
-		h := newHistory(t, seed)
+		h := newRaftModel(t, seed)
 		for range 150 {
 			switch n := h.IntN(10); {
 			case h.leader < 0 || n < 2:
@@ -175,7 +175,7 @@ func TestForgottenTermsAreSafe(t *testing.T) {
 				h.feed()
 			}
 			if h.leader >= 0 && h.IntN(2) == 0 {
-				h.settle()
+				h.advanceCommit()
 			}
 			if rec := h.m.Records()[0]; rec.Check() != nil || rec.Tainted {
 				t.Fatalf("seed %d: %v, record %+v", seed, rec.Check(), rec)

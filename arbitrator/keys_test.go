@@ -10,45 +10,45 @@ import (
 // TestKeysTakeEffectOnceDurable checks that the keys of a new secret are not used before they are
 // durable. The cluster revokes the old secret once they are used, so losing them in a power cut
 // would lock it out. A host that has only the previous secret cannot announce keys.
-func TestKeysCountOnceDurable(t *testing.T) {
+func TestKeysTakeEffectOnceDurable(t *testing.T) {
 	s := newTestStore()
 	first := peer.VotesKeys{Newest: peer.VotesKey{1}}
-	s.Adopt(tale, first)
+	s.RegisterCluster(testCluster, first)
 	second := peer.VotesKeys{Number: 1, Newest: peer.VotesKey{2}, Former: first.Newest}
-	tell := func(votes peer.VotesKeys, proved peer.VotesKey) (durable peer.VotesKeys, news bool) {
-		r := peer.Remote{Cluster: tale, Host: 1, UUID: id.UUID{1}, Addr: "a:6030", Votes: votes, Proved: proved}
-		news = s.HasNewerKeys(r)
+	announce := func(votes peer.VotesKeys, proved peer.VotesKey) (durable peer.VotesKeys, isNew bool) {
+		r := peer.Remote{Cluster: testCluster, Host: 1, UUID: id.UUID{1}, Addr: "a:6030", Votes: votes, Proved: proved}
+		isNew = s.HasNewerKeys(r)
 		op, written := s.Announce(r)
-		if written != news {
-			t.Errorf("%+v: HasNewerKeys = %v, but Announce = %v", votes, news, written)
+		if written != isNew {
+			t.Errorf("%+v: HasNewerKeys = %v, but Announce = %v", votes, isNew, written)
 		}
-		if !news {
+		if !isNew {
 			return durable, false
 		}
 		again := newTestStore()
 		if err := again.read(op.Group, op.Meta); err != nil {
 			t.Fatal(err)
 		}
-		durable, _ = again.VotesKeys(tale)
+		durable, _ = again.VotesKeys(testCluster)
 		return durable, true
 	}
-	if durable, news := tell(second, first.Newest); !news || durable != second {
+	if durable, isNew := announce(second, first.Newest); !isNew || durable != second {
 		t.Errorf("the second secret: written %+v", durable)
 	}
-	if now, _ := s.VotesKeys(tale); now != first {
+	if now, _ := s.VotesKeys(testCluster); now != first {
 		t.Errorf("keys in force before the sync: %+v", now)
 	}
-	if _, again := tell(second, first.Newest); again {
+	if _, again := announce(second, first.Newest); again {
 		t.Error("the same keys were written twice")
 	}
-	s.Confirm(announced{tale, second})
-	if now, _ := s.VotesKeys(tale); now != second {
+	s.Confirm(announced{testCluster, second})
+	if now, _ := s.VotesKeys(testCluster); now != second {
 		t.Errorf("keys in force after the sync: %+v", now)
 	}
-	if _, news := tell(peer.VotesKeys{Number: 2, Newest: peer.VotesKey{9}, Former: first.Newest}, first.Newest); news {
+	if _, isNew := announce(peer.VotesKeys{Number: 2, Newest: peer.VotesKey{9}, Former: first.Newest}, first.Newest); isNew {
 		t.Error("a host with only the previous secret announced new keys")
 	}
-	if _, news := tell(peer.VotesKeys{Number: 1, Newest: second.Newest}, second.Newest); !news {
+	if _, isNew := announce(peer.VotesKeys{Number: 1, Newest: second.Newest}, second.Newest); !isNew {
 		t.Error("the revocation of the previous secret was not accepted")
 	}
 }

@@ -31,15 +31,15 @@ func (s *Store) Lineage() peer.Lineage { return s.starts }
 // Verify returns an error if lineage l does not continue the recorded history of host directory u,
 // and otherwise records l (R42). It also refuses a process that DeclaredLost has detected. isNew is
 // true if the directory is refused as stale for the first time. Unknown hosts are accepted.
-func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err error) {
+func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (isNew bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[c]
 	if k == nil {
 		return false, nil
 	}
-	if k.over == u && k.serves == l.Nonce && !u.IsZero() {
-		return false, errors.New(peer.GivenUp + " --other-survivor-is-lost: another host was recovered in its place")
+	if k.lostDirectory == u && k.lostNonce == l.Nonce && !u.IsZero() {
+		return false, errors.New(peer.AbandonedPrefix + " --other-survivor-is-lost: another host was recovered in its place")
 	}
 	for host, m := range k.hosts {
 		if m.UUID != u {
@@ -47,9 +47,9 @@ func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err 
 		}
 		seen, err := m.Seen.Verify(l)
 		if err != nil {
-			news, m.Stale = !m.Stale, true
+			isNew, m.Stale = !m.Stale, true
 			k.hosts[host] = m
-			return news, err
+			return isNew, err
 		}
 		if seen != m.Seen {
 			s.mu.unsaved[c] = true
@@ -60,9 +60,9 @@ func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (news bool, err 
 	return false, nil
 }
 
-// Heard records a host's WAL sequence number. It also registers the host, because a follower may
+// NoteSequence records a host's WAL sequence number. It also registers the host, because a follower may
 // send the arbitrator nothing else.
-func (s *Store) Heard(from peer.Remote, sequence uint64) {
+func (s *Store) NoteSequence(from peer.Remote, sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[from.Cluster]
@@ -72,18 +72,18 @@ func (s *Store) Heard(from peer.Remote, sequence uint64) {
 	if s.noteLocked(k, from) {
 		s.mu.unsaved[from.Cluster] = true
 	}
-	if m := k.hosts[from.Host]; m.UUID == from.UUID && m.Seen.Heard(from.Start, sequence) {
+	if m := k.hosts[from.Host]; m.UUID == from.UUID && m.Seen.ObserveSequence(from.Start, sequence) {
 		k.hosts[from.Host] = m
 		s.mu.unsaved[from.Cluster] = true
 	}
 }
 
-// overrule records the directory that survivor x has declared lost.
-func (s *Store) overrule(x *Survivor) {
+// markLost records the directory that survivor x has declared lost.
+func (s *Store) markLost(x *Survivor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.mu.clusters[x.Cluster]; k != nil && k.over != x.Superseded {
-		k.over, k.serves = x.Superseded, 0
+	if k := s.mu.clusters[x.Cluster]; k != nil && k.lostDirectory != x.Superseded {
+		k.lostDirectory, k.lostNonce = x.Superseded, 0
 	}
 }
 
@@ -94,10 +94,10 @@ func (s *Store) DeclaredLost(from peer.Remote) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[from.Cluster]
-	if k == nil || k.over.IsZero() || k.over != from.UUID {
+	if k == nil || k.lostDirectory.IsZero() || k.lostDirectory != from.UUID {
 		return false
 	}
-	k.serves = from.Start.Nonce
+	k.lostNonce = from.Start.Nonce
 	return true
 }
 

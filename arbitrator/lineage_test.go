@@ -48,8 +48,8 @@ func TestStartsAreCounted(t *testing.T) {
 		if start == 3 {
 			copied = disk.Clone(9)
 		}
-		write(t, s, s.Ops(Write{Seq: start + 1, Records: []Record{{Key: Key{tale, 7, 3}, Term: id.Term(start + 1)}}})...)
-		seen.Heard(o.Start, start+1)
+		write(t, s, s.Ops(Write{Seq: start + 1, Records: []Record{{Key: Key{testCluster, 7, 3}, Term: id.Term(start + 1)}}})...)
+		seen.ObserveSequence(o.Start, start+1)
 		disk.PowerOff()
 		_ = s.Log().Abandon()
 	}
@@ -67,19 +67,19 @@ const startsTested = peer.MaxHistory + 5
 
 // TestLineagesPersist checks that a host's saved position survives a power cut, and that a stale
 // copy of its directory is refused, but only in its own cluster.
-func TestLineagesAreKept(t *testing.T) {
+func TestLineagesPersist(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := openStore(t, disk)
 	u := id.UUID{1}
 	first := peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 11, Sequence: 5}}
-	from := peer.Remote{Cluster: tale, UUID: u, Host: 1, Addr: "a:6030", Start: first.Start}
-	s.Heard(from, 6)
-	if _, err := s.Verify(tale, u, first); err != nil || len(s.Clusters()) > 0 || s.UnsavedHosts() != nil {
+	from := peer.Remote{Cluster: testCluster, UUID: u, Host: 1, Addr: "a:6030", Start: first.Start}
+	s.NoteSequence(from, 6)
+	if _, err := s.Verify(testCluster, u, first); err != nil || len(s.Clusters()) > 0 || s.UnsavedHosts() != nil {
 		t.Errorf("a cluster that never enrolled left state behind: %v", err)
 	}
-	op, _ := s.Adopt(tale, peer.VotesKeys{Newest: peer.VotesKey{42}})
+	op, _ := s.RegisterCluster(testCluster, peer.VotesKeys{Newest: peer.VotesKey{42}})
 	write(t, s, op)
-	s.Heard(from, 6) // the first report registers the host
+	s.NoteSequence(from, 6) // the first report registers the host
 	if ops := s.UnsavedHosts(); len(ops) != 1 {
 		t.Fatalf("%d operations", len(ops))
 	} else {
@@ -88,12 +88,12 @@ func TestLineagesAreKept(t *testing.T) {
 	if ops := s.UnsavedHosts(); ops != nil {
 		t.Errorf("%d operations, and nothing has changed", len(ops))
 	}
-	s.Heard(from, 7) // not written
+	s.NoteSequence(from, 7) // not written
 	disk.PowerOff()
 	_ = s.Log().Abandon()
 
 	s = openStore(t, disk)
-	if m := s.Clusters()[tale][1]; m.UUID != u || m.Addr != "a:6030" || m.Seen != (peer.LastSeen{Start: first.Start, Highest: 6}) {
+	if m := s.Clusters()[testCluster][1]; m.UUID != u || m.Addr != "a:6030" || m.Seen != (peer.LastSeen{Start: first.Start, Highest: 6}) {
 		t.Errorf("remembered %+v", m)
 	}
 	for _, c := range []struct {
@@ -102,33 +102,33 @@ func TestLineagesAreKept(t *testing.T) {
 		lineage       peer.Lineage
 		refused, news bool
 	}{
-		{tale, u, first.Next(12, 5), true, true},
-		{tale, u, first.Next(12, 5), true, false},
-		{tale + 1, u, first.Next(12, 5), false, false},
-		{tale, id.UUID{2}, first.Next(12, 5), false, false},
-		{tale, u, first.Next(13, 6), false, false},
-		{tale, u, first.Next(12, 9), true, true},
+		{testCluster, u, first.Next(12, 5), true, true},
+		{testCluster, u, first.Next(12, 5), true, false},
+		{testCluster + 1, u, first.Next(12, 5), false, false},
+		{testCluster, id.UUID{2}, first.Next(12, 5), false, false},
+		{testCluster, u, first.Next(13, 6), false, false},
+		{testCluster, u, first.Next(12, 9), true, true},
 	} {
-		news, err := s.Verify(c.cluster, c.uuid, c.lineage)
-		if (err != nil) != c.refused || news != c.news {
-			t.Errorf("%+v: news %v, %v", c, news, err)
+		isNew, err := s.Verify(c.cluster, c.uuid, c.lineage)
+		if (err != nil) != c.refused || isNew != c.news {
+			t.Errorf("%+v: news %v, %v", c, isNew, err)
 		}
 	}
-	if m := s.Clusters()[tale][1]; m.Seen.Nonce != 13 || !m.Stale {
+	if m := s.Clusters()[testCluster][1]; m.Seen.Nonce != 13 || !m.Stale {
 		t.Errorf("final state of the host: %+v", m)
 	}
 }
 
 // TestReinitialize checks that a reinitialized directory has a new identity and no other state.
-func TestRenew(t *testing.T) {
+func TestReinitialize(t *testing.T) {
 	disk := waltest.NewDisk(5)
 	s := openStore(t, disk)
 	was := s.UUID()
-	cluster, _ := s.Adopt(1, peer.VotesKeys{Newest: peer.VotesKey{1}})
+	cluster, _ := s.RegisterCluster(1, peer.VotesKeys{Newest: peer.VotesKey{1}})
 	err := errors.Join(
 		s.Begin(1),
 		s.write(append(s.Ops(Write{Seq: 1, Records: []Record{{Key: Key{Cluster: 1, Group: 7, Replica: 3}}}}), cluster)),
-		s.Renew(),
+		s.Reinitialize(),
 		s.Log().Close(),
 	)
 	if err != nil {

@@ -38,9 +38,9 @@ type Machine struct {
 	clusters map[id.Cluster]*cluster
 	counts   Counts
 
-	handed  uint64          // Seq of the last Write emitted
-	durable uint64          // Seq of the last Write known to be durable: the generation (R30)
-	waiting []pendingAnswer // responses that wait for a Write, oldest first
+	lastWrite uint64           // Seq of the last Write emitted
+	durable   uint64           // Seq of the last Write known to be durable: the generation (R30)
+	waiting   []queuedResponse // responses that wait for a Write, oldest first
 
 	// State of the current Step.
 	step    uint64
@@ -50,7 +50,7 @@ type Machine struct {
 	common  int  // bytes used of the shared budget (budget.go)
 
 	survivors []Survivor // to be written
-	copied    bool       // a known cluster has reported this directory as stale
+	stale     bool       // a known cluster has reported this directory as stale
 	sends     []Send
 	reports   []Report
 }
@@ -69,7 +69,7 @@ type Counts struct {
 	Feeds      uint64 `json:"feeds"`
 	Superseded uint64 `json:"feeds_superseded"` // dropped for a newer one in the same batch (R12)
 	Refusals   uint64 `json:"refusals"`
-	Dropped    uint64 `json:"responses_dropped"` // responses dropped because maxWaits was reached
+	Dropped    uint64 `json:"responses_dropped"` // responses dropped because maxPendingResponses was reached
 }
 
 // cluster is the machine's state for one cluster.
@@ -86,7 +86,7 @@ type cluster struct {
 
 	pendingResponses          // pending responses to forced recovery requests
 	survivor         Survivor // zero: there was never a forced recovery
-	watch            watch
+	recoveryWait     recoveryWait
 	tools            map[id.UUID]uint64 // process nonces of tnode recover, by directory
 }
 
@@ -95,7 +95,7 @@ type replica struct {
 	Record
 	leaseUntil time.Duration // R26; zero: none
 	leaseFrom  id.UUID       // the host of the most recent leader
-	talk       activity
+	activity   activity
 	pendingResponses
 	inDirty  bool
 	changed  change
@@ -120,7 +120,7 @@ type change uint8
 
 const (
 	unchanged change = iota
-	lazily           // only the commit index: deferred to the next Write (R25 (6))
+	syncLater        // only the commit index: deferred to the next Write (R25 (6))
 	mustSync         // vote, term or log: responses wait for the Write
 )
 
@@ -128,7 +128,7 @@ const (
 // survivors of its store. generation is the Seq of the last Write, or zero if there was none.
 func NewMachine(cfg Config, self id.UUID, generation uint64, records []Record, survivors ...Survivor) *Machine {
 	m := &Machine{
-		cfg: cfg, self: self, handed: generation, durable: generation,
+		cfg: cfg, self: self, lastWrite: generation, durable: generation,
 		clusters: make(map[id.Cluster]*cluster),
 	}
 	for _, rec := range records {
@@ -167,22 +167,22 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 	case peer.KindGoodbye:
 		m.goodbye(r.Cluster, r.From)
 	case peer.KindEnroll, peer.KindRetire:
-		if msg.Enroll != nil && msg.Group != 0 && usable(msg.To) {
+		if msg.Enroll != nil && msg.Group != 0 && isValidReplicaID(msg.To) {
 			m.enroll(r, msg)
 		}
 	case peer.KindSurvive:
 		if msg.Survive != nil && !r.ClusterLimit {
-			m.survive(now, r, msg.Survive)
+			m.handleRecovery(now, r, msg.Survive)
 		}
 	case peer.KindPosition:
 		m.noteTool(r)
 		if rep := m.identify(r, msg); rep != nil {
-			m.answer(rep, r.From, peer.Message{
+			m.respond(rep, r.From, peer.Message{
 				Kind: peer.KindPosition, Group: msg.Group, From: msg.To, To: msg.From, Term: rep.termAt(rep.Last), Index: rep.Last,
 			})
 		}
 	case peer.KindRaft, peer.KindFeed:
-		if !usable(msg.From) || msg.From == msg.To || (msg.Kind == peer.KindFeed) != (msg.Feed != nil) {
+		if !isValidReplicaID(msg.From) || msg.From == msg.To || (msg.Kind == peer.KindFeed) != (msg.Feed != nil) {
 			return
 		}
 		rep := m.identify(r, msg)
@@ -220,15 +220,15 @@ func (m *Machine) findNewestFeeds(events []Event) {
 	}
 }
 
-// longestElection caps the election timeout that a cluster may report. It equals the maximum that
+// maxElectionTimeout caps the election timeout that a cluster may report. It equals the maximum that
 // hosts can be configured with.
-const longestElection = time.Minute
+const maxElectionTimeout = time.Minute
 
-// leaseOf returns the duration of a leader lease in cluster c: eight tenths of the election
+// leaseDuration returns the duration of a leader lease in cluster c: eight tenths of the election
 // timeout, so that the lease has expired when a follower campaigns (R26).
-func (m *Machine) leaseOf(c id.Cluster) time.Duration { return m.electionOf(c) * 8 / 10 }
+func (m *Machine) leaseDuration(c id.Cluster) time.Duration { return m.electionTimeout(c) * 8 / 10 }
 
-func (m *Machine) electionOf(c id.Cluster) time.Duration {
+func (m *Machine) electionTimeout(c id.Cluster) time.Duration {
 	if cl := m.clusters[c]; cl != nil && cl.election > 0 {
 		return cl.election
 	}
@@ -261,14 +261,14 @@ func (m *Machine) goodbye(c id.Cluster, from id.UUID) {
 // taint permanently disables a record that is behind its own acknowledgements. The mnode then
 // replaces the replica (R25, R23).
 func (m *Machine) taint(rep *replica, args ...any) {
-	m.endVotes(rep)
+	m.markTainted(rep)
 	m.report(true, "vote record has lost acknowledged state: replace this replica", rep.Key, args...)
 }
 
-func (m *Machine) endVotes(rep *replica) {
+func (m *Machine) markTainted(rep *replica) {
 	m.counts.Tainted++
 	rep.Tainted, rep.changed = true, mustSync
-	m.settle(rep, nil)
+	m.queueChanges(rep, nil)
 }
 
 // rolledBack taints all live records of a cluster that has found this directory stale. Any of them
@@ -279,28 +279,28 @@ func (m *Machine) rolledBack(c id.Cluster) {
 	if cl == nil {
 		return
 	}
-	m.copied = true
+	m.stale = true
 	ended := 0
 	for _, g := range slices.Sorted(maps.Keys(cl.groups)) {
 		for _, r := range slices.Sorted(maps.Keys(cl.groups[g])) {
 			if rep := cl.groups[g][r]; !rep.Tainted && !rep.Retired {
-				m.endVotes(rep)
+				m.markTainted(rep)
 				ended++
 			}
 		}
 	}
 	if ended > 0 {
 		m.reports = append(m.reports, Report{
-			What: "data directory is stale: voting disabled for the cluster",
-			Args: []any{"cluster", uint64(c), "records", ended}, Bad: true,
+			Message: "data directory is stale: voting disabled for the cluster",
+			Args:    []any{"cluster", uint64(c), "records", ended}, IsError: true,
 		})
 	}
 }
 
-// Spent reports whether this directory is stale and has no record left that can vote, in any
+// CanReinitialize reports whether this directory is stale and has no record left that can vote, in any
 // cluster. It can then be reinitialized without loss.
-func (m *Machine) Spent() bool {
-	if !m.copied {
+func (m *Machine) CanReinitialize() bool {
+	if !m.stale {
 		return false
 	}
 	for _, cl := range m.clusters {
@@ -315,9 +315,9 @@ func (m *Machine) Spent() bool {
 	return true
 }
 
-// settle queues the changes to rep for the next Write. A non-nil err, from replica.run, taints the
+// queueChanges queues the changes to rep for the next Write. A non-nil err, from replica.run, taints the
 // record instead (R5).
-func (m *Machine) settle(rep *replica, err error) {
+func (m *Machine) queueChanges(rep *replica, err error) {
 	if err != nil {
 		m.taint(rep, "err", err)
 		return
@@ -331,23 +331,23 @@ func (m *Machine) settle(rep *replica, err error) {
 		m.dirty = append(m.dirty, rep)
 	}
 	if rep.changed == mustSync {
-		rep.due, m.write = m.handed+1, true
+		rep.due, m.write = m.lastWrite+1, true
 	}
 	rep.changed = unchanged
 }
 
 // report emits a log message about one record.
-func (m *Machine) report(bad bool, what string, k Key, args ...any) {
+func (m *Machine) report(isError bool, msg string, k Key, args ...any) {
 	args = append([]any{"cluster", uint64(k.Cluster), "group", uint32(k.Group), "replica", uint64(k.Replica)}, args...)
-	m.reports = append(m.reports, Report{What: what, Args: args, Bad: bad})
+	m.reports = append(m.reports, Report{Message: msg, Args: args, IsError: isError})
 }
 
 // effects returns the effects collected during this Step.
 func (m *Machine) effects() []Effect {
 	out := make([]Effect, 0, 1+len(m.sends)+len(m.reports))
 	if m.write {
-		m.handed++
-		w := Write{Seq: m.handed, Survivors: m.survivors, Records: make([]Record, len(m.dirty)), Removed: m.removed}
+		m.lastWrite++
+		w := Write{Seq: m.lastWrite, Survivors: m.survivors, Records: make([]Record, len(m.dirty)), Removed: m.removed}
 		for i, rep := range m.dirty {
 			w.Records[i], rep.inDirty = rep.Record, false
 		}

@@ -15,24 +15,24 @@ import (
 
 // checkedDisk is a store that may lose unsynced writes. It also checks that every response of the
 // machine is covered by durable state.
-type disk struct {
-	t       *testing.T
-	durable map[Key]Record
-	alone   Survivor // durable survivor of the only cluster
-	pending []Write
-	seq     uint64
+type checkedDisk struct {
+	t        *testing.T
+	durable  map[Key]Record
+	survivor Survivor // durable survivor of the only cluster
+	pending  []Write
+	seq      uint64
 }
 
-func (d *disk) sync(n int) uint64 {
+func (d *checkedDisk) sync(n int) uint64 {
 	for _, w := range d.pending[:n] {
 		if w.Seq != d.seq+1 {
 			d.t.Fatalf("write %d follows write %d", w.Seq, d.seq)
 		}
 		for _, x := range w.Survivors {
-			d.alone = x
+			d.survivor = x
 		}
 		for _, rec := range w.Records {
-			old, there := d.durable[rec.Key]
+			old, found := d.durable[rec.Key]
 			if err := rec.Check(); err != nil {
 				d.t.Fatalf("write %d: %v", w.Seq, err)
 			}
@@ -42,7 +42,7 @@ func (d *disk) sync(n int) uint64 {
 			if !rec.Retired && rec.Term == old.Term && old.Vote != 0 && rec.Vote != old.Vote {
 				d.t.Fatalf("write %d changes a vote: %+v to %+v", w.Seq, old, rec)
 			}
-			if (old.Retired || !there && d.outdated(rec.Key)) && !rec.Retired {
+			if (old.Retired || !found && d.coveredByTombstone(rec.Key)) && !rec.Retired {
 				d.t.Fatalf("write %d revives %+v", w.Seq, rec)
 			}
 			d.durable[rec.Key] = rec
@@ -59,24 +59,24 @@ func (d *disk) sync(n int) uint64 {
 	return d.seq
 }
 
-func (d *disk) take(effects []Effect) {
+func (d *checkedDisk) handleEffects(effects []Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case Write:
 			d.pending = append(d.pending, e)
 		case Send:
 			for _, m := range e.Messages {
-				if m.Kind == peer.KindSurvivor && m.Survivor.Permission == peer.Permitted && d.alone.Directory != e.To {
-					d.t.Fatalf("%v was granted a forced recovery, but the durable survivor is %+v", e.To.Short(), d.alone)
+				if m.Kind == peer.KindSurvivor && m.Survivor.Permission == peer.Permitted && d.survivor.Directory != e.To {
+					d.t.Fatalf("%v was granted a forced recovery, but the durable survivor is %+v", e.To.Short(), d.survivor)
 				}
-				d.judge(Key{e.Cluster, m.Group, m.From}, m)
+				d.checkResponse(Key{e.Cluster, m.Group, m.From}, m)
 			}
 		}
 	}
 }
 
 // coveredByTombstone reports whether k's group has a durable tombstone with a higher replica id.
-func (d *disk) outdated(k Key) bool {
+func (d *checkedDisk) coveredByTombstone(k Key) bool {
 	for _, rec := range d.durable {
 		if rec.Group == k.Group && rec.Replica > k.Replica && rec.Retired {
 			return true
@@ -86,10 +86,10 @@ func (d *disk) outdated(k Key) bool {
 }
 
 // checkResponse fails the test if m depends on state that a power cut could lose.
-func (d *disk) judge(k Key, m peer.Message) {
-	rec, there := d.durable[k]
+func (d *checkedDisk) checkResponse(k Key, m peer.Message) {
+	rec, found := d.durable[k]
 	switch {
-	case m.Kind == peer.KindEnrolled && !there, m.Kind == peer.KindRetired && !rec.Retired && !d.outdated(k):
+	case m.Kind == peer.KindEnrolled && !found, m.Kind == peer.KindRetired && !rec.Retired && !d.coveredByTombstone(k):
 		d.t.Fatalf("%v answered, durable is %+v", m.Kind, rec)
 	case m.Kind == peer.KindAnswer:
 		a := m.Answer
@@ -107,9 +107,9 @@ func (d *disk) judge(k Key, m peer.Message) {
 }
 
 // messageGen generates random messages, valid and invalid, for a few groups.
-type oddsmaker struct{ *rand.Rand }
+type messageGen struct{ *rand.Rand }
 
-func (o oddsmaker) message() peer.Message {
+func (o messageGen) message() peer.Message {
 	m := peer.Message{
 		Group: id.Group(1 + o.IntN(2)), From: id.Replica(1 + o.IntN(2)), To: id.Replica(3 + o.IntN(2)),
 		Lease: o.IntN(4) == 0,
@@ -121,13 +121,13 @@ func (o oddsmaker) message() peer.Message {
 	}
 	switch o.IntN(12) {
 	case 0:
-		m.Kind, m.Enroll = peer.KindEnroll, &peer.Enroll{Witness: own}
+		m.Kind, m.Enroll = peer.KindEnroll, &peer.Enroll{Witness: selfUUID}
 	case 1:
 		switch o.IntN(16) {
 		case 0, 1:
-			m.Kind, m.Enroll = peer.KindRetire, &peer.Enroll{Witness: own}
+			m.Kind, m.Enroll = peer.KindRetire, &peer.Enroll{Witness: selfUUID}
 		case 2:
-			return peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: own, OthersLost: o.IntN(2) == 0, Seats: []peer.Seat{{Group: m.Group, Replica: m.To}}}}
+			return peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: selfUUID, OthersLost: o.IntN(2) == 0, Seats: []peer.Seat{{Group: m.Group, Replica: m.To}}}}
 		}
 	case 2, 3, 4, 5:
 		m.Kind = peer.KindRaft
@@ -142,7 +142,7 @@ func (o oddsmaker) message() peer.Message {
 }
 
 // feed generates a feed that usually passes Check.
-func (o oddsmaker) feed(term uint64) *peer.Feed {
+func (o messageGen) feed(term uint64) *peer.Feed {
 	f := &peer.Feed{Seq: uint64(1 + o.IntN(9)), Term: id.Term(term), Lease: o.IntN(4) == 0, BaseCommitted: o.IntN(2) == 0}
 	if o.IntN(8) > 0 {
 		f.Base, f.BaseTerm = id.Index(1+o.IntN(30)), id.Term(1+o.IntN(int(term)))
@@ -157,12 +157,12 @@ func (o oddsmaker) feed(term uint64) *peer.Feed {
 }
 
 // runRandom drives a machine through seeded random messages, syncs and power cuts.
-func play(t *testing.T, seed uint64, steps int) {
-	o := oddsmaker{rand.New(rand.NewPCG(seed, 1))}
-	d := &disk{t: t, durable: map[Key]Record{}}
+func runRandom(t *testing.T, seed uint64, steps int) {
+	o := messageGen{rand.New(rand.NewPCG(seed, 1))}
+	d := &checkedDisk{t: t, durable: map[Key]Record{}}
 	cfg := DefaultConfig()
-	cfg.Watch = 0 // so that some forced recoveries are permitted
-	m := NewMachine(cfg, own, 0, nil)
+	cfg.RecoveryWait = 0 // so that some forced recoveries are permitted
+	m := NewMachine(cfg, selfUUID, 0, nil)
 	now := time.Duration(0)
 	for range steps {
 		now += time.Duration(o.IntN(100)) * time.Millisecond
@@ -174,24 +174,24 @@ func play(t *testing.T, seed uint64, steps int) {
 			for _, rec := range d.durable {
 				records = append(records, rec)
 			}
-			m = NewMachine(cfg, own, d.seq, records, d.alone)
+			m = NewMachine(cfg, selfUUID, d.seq, records, d.survivor)
 		case 1, 2, 3, 4:
-			d.take(m.Step(now, []Event{Synced{Seq: d.sync(o.IntN(len(d.pending) + 1))}}))
+			d.handleEffects(m.Step(now, []Event{Synced{Seq: d.sync(o.IntN(len(d.pending) + 1))}}))
 		default:
-			r := Received{Cluster: tale, From: []id.UUID{hostA, hostB}[o.IntN(2)], To: own}
+			r := Received{Cluster: testCluster, From: []id.UUID{hostA, hostB}[o.IntN(2)], To: selfUUID}
 			for range 1 + o.IntN(4) {
 				r.Messages = append(r.Messages, o.message())
 			}
-			d.take(m.Step(now, []Event{r}))
+			d.handleEffects(m.Step(now, []Event{r}))
 		}
 	}
 }
 
 // TestResponsesAreDurable checks, for random messages in random order, that every response is
 // covered by durable state, no vote changes within a term, and all records stay valid.
-func TestNothingSaidIsForgotten(t *testing.T) {
+func TestResponsesAreDurable(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 3000) {
-		play(t, seed, 60)
+		runRandom(t, seed, 60)
 	}
 }
 
@@ -199,37 +199,37 @@ func TestNothingSaidIsForgotten(t *testing.T) {
 func FuzzStep(f *testing.F) {
 	f.Add(uint64(1), uint64(7), uint64(2), uint64(10), uint64(2), uint64(12), uint64(11), true)
 	f.Fuzz(func(t *testing.T, seed, from, term, base, baseTerm, last, commit uint64, committed bool) {
-		o := oddsmaker{rand.New(rand.NewPCG(seed, 2))}
-		d := &disk{t: t, durable: map[Key]Record{}}
-		m := NewMachine(DefaultConfig(), own, 0, nil)
-		enroll := peer.Message{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: own}}
-		d.take(m.Step(0, []Event{Received{Cluster: tale, From: hostA, To: own, Messages: []peer.Message{enroll}}}))
+		o := messageGen{rand.New(rand.NewPCG(seed, 2))}
+		d := &checkedDisk{t: t, durable: map[Key]Record{}}
+		m := NewMachine(DefaultConfig(), selfUUID, 0, nil)
+		enroll := peer.Message{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: selfUUID}}
+		d.handleEffects(m.Step(0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{enroll}}}))
 		for range 4 {
-			wild := o.message()
-			wild.Group, wild.To, wild.From = 1, 3, id.Replica(from)
-			if wild.Raft != nil {
-				wild.Raft.From, wild.Raft.To = &from, new(uint64(3))
-				wild.Raft.Term, wild.Raft.Index, wild.Raft.LogTerm, wild.Raft.Commit = &term, &base, &baseTerm, &commit
+			fuzzed := o.message()
+			fuzzed.Group, fuzzed.To, fuzzed.From = 1, 3, id.Replica(from)
+			if fuzzed.Raft != nil {
+				fuzzed.Raft.From, fuzzed.Raft.To = &from, new(uint64(3))
+				fuzzed.Raft.Term, fuzzed.Raft.Index, fuzzed.Raft.LogTerm, fuzzed.Raft.Commit = &term, &base, &baseTerm, &commit
 			}
-			if wild.Feed != nil {
-				wild.Feed.Term, wild.Feed.Base, wild.Feed.BaseTerm = id.Term(term), id.Index(base), id.Term(baseTerm)
-				wild.Feed.Last, wild.Feed.Commit, wild.Feed.BaseCommitted = id.Index(last), id.Index(commit), committed
+			if fuzzed.Feed != nil {
+				fuzzed.Feed.Term, fuzzed.Feed.Base, fuzzed.Feed.BaseTerm = id.Term(term), id.Index(base), id.Term(baseTerm)
+				fuzzed.Feed.Last, fuzzed.Feed.Commit, fuzzed.Feed.BaseCommitted = id.Index(last), id.Index(commit), committed
 			}
-			d.take(m.Step(0, []Event{Received{Cluster: tale, From: hostA, To: own, Messages: []peer.Message{wild, o.message()}}}))
-			d.take(m.Step(0, []Event{Synced{Seq: d.sync(len(d.pending))}}))
+			d.handleEffects(m.Step(0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{fuzzed, o.message()}}}))
+			d.handleEffects(m.Step(0, []Event{Synced{Seq: d.sync(len(d.pending))}}))
 		}
 	})
 }
 
 // TestPendingResponsesAreBounded checks the limit on responses that wait for a hung disk.
-func TestWaitingAnswersAreBounded(t *testing.T) {
-	m := NewMachine(DefaultConfig(), own, 0, nil)
-	enroll := peer.Message{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: own}}
+func TestPendingResponsesAreBounded(t *testing.T) {
+	m := NewMachine(DefaultConfig(), selfUUID, 0, nil)
+	enroll := peer.Message{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: selfUUID}}
 	for range 100 {
-		m.Step(0, []Event{Received{Cluster: tale, From: hostA, To: own, Messages: []peer.Message{enroll}}})
+		m.Step(0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{enroll}}})
 	}
-	if len(m.waiting) != maxWaits || m.Counts().Dropped != 100-maxWaits {
-		t.Errorf("%d answers wait, %d dropped; want %d and %d", len(m.waiting), m.Counts().Dropped, maxWaits, 100-maxWaits)
+	if len(m.waiting) != maxPendingResponses || m.Counts().Dropped != 100-maxPendingResponses {
+		t.Errorf("%d answers wait, %d dropped; want %d and %d", len(m.waiting), m.Counts().Dropped, maxPendingResponses, 100-maxPendingResponses)
 	}
 }
 
@@ -258,11 +258,11 @@ func BenchmarkStep(b *testing.B) {
 		}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			m := NewMachine(DefaultConfig(), own, 0, []Record{{Key: Key{tale, 1, 3}}})
+			m := NewMachine(DefaultConfig(), selfUUID, 0, []Record{{Key: Key{testCluster, 1, 3}}})
 			b.ReportAllocs()
 			for i := range uint64(b.N) {
-				m.Step(0, []Event{Received{Cluster: tale, From: hostA, To: own, Messages: []peer.Message{c.msg(i)}}})
-				m.Step(0, []Event{Synced{Seq: m.handed}})
+				m.Step(0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{c.msg(i)}}})
+				m.Step(0, []Event{Synced{Seq: m.lastWrite}})
 			}
 		})
 	}
@@ -270,7 +270,7 @@ func BenchmarkStep(b *testing.B) {
 
 // TestCanReinitialize checks that a stale directory can be reinitialized only when no record can
 // vote any more. One cluster's report does not disable the records of another.
-func TestSpent(t *testing.T) {
+func TestCanReinitialize(t *testing.T) {
 	vote := func(c id.Cluster, g id.Group) Record { return Record{Key: Key{Cluster: c, Group: g, Replica: 3}} }
 	retired := vote(2, 9)
 	retired.Retired = true
@@ -282,7 +282,7 @@ func TestSpent(t *testing.T) {
 		if c.cluster > 0 {
 			m.Step(0, []Event{RolledBack{Cluster: c.cluster}})
 		}
-		if got := m.Spent(); got != c.want {
+		if got := m.CanReinitialize(); got != c.want {
 			t.Errorf("after a stale report from cluster %d: CanReinitialize = %v, want %v", c.cluster, got, c.want)
 		}
 	}
@@ -290,10 +290,10 @@ func TestSpent(t *testing.T) {
 
 // TestUnknownClusterCannotReinitialize checks that an arbitrator without clusters keeps its
 // identity when an unknown cluster reports it as stale.
-func TestStrangersEndNothing(t *testing.T) {
+func TestUnknownClusterCannotReinitialize(t *testing.T) {
 	m := NewMachine(DefaultConfig(), id.UUID{0xee}, 0, nil)
 	m.Step(0, []Event{RolledBack{Cluster: 1}})
-	if m.Spent() {
+	if m.CanReinitialize() {
 		t.Error("a report from an unknown cluster allows reinitialization")
 	}
 }

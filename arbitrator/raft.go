@@ -35,7 +35,7 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 			m.counts.Leased++
 			return // R26: the leader's lease is still valid
 		}
-		rep.talk.noteVoteRequest(now, m.voteRetryWindow(rep.Cluster))
+		rep.activity.noteVoteRequest(now, m.voteRetryWindow(rep.Cluster))
 		m.counts.Votes++
 	case raftpb.MsgHeartbeat:
 		if term == rep.Term && id.Index(in.GetCommit()) > rep.Last {
@@ -48,18 +48,18 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 		return
 	}
 	out, err := rep.run(nil, in)
-	m.settle(rep, err)
+	m.queueChanges(rep, err)
 	if err != nil {
 		m.refuse(rep, from, msg, peer.Tainted)
 		return
 	}
 	if in.GetType() == raftpb.MsgHeartbeat && term == rep.Term {
-		rep.lease(now, m.leaseOf(rep.Cluster), from, msg.Lease)
-		rep.talk.heard(now, true) // R9: an idle arbitrator receives no heartbeats
+		rep.lease(now, m.leaseDuration(rep.Cluster), from, msg.Lease)
+		rep.activity.noteLeader(now, true) // R9: an idle arbitrator receives no heartbeats
 	}
 	for _, o := range out {
 		if o.GetTo() == uint64(msg.From) {
-			m.answer(rep, from, peer.Message{Kind: peer.KindRaft, Group: msg.Group, From: msg.To, To: msg.From, Raft: o})
+			m.respond(rep, from, peer.Message{Kind: peer.KindRaft, Group: msg.Group, From: msg.To, To: msg.From, Raft: o})
 		}
 	}
 }
@@ -80,14 +80,14 @@ func (m *Machine) feed(now time.Duration, rep *replica, from id.UUID, msg *peer.
 		return // the decoder would have closed the connection
 	}
 	out, err := rep.run(f, rep.fromFeed(f, msg.From)...)
-	m.settle(rep, err)
+	m.queueChanges(rep, err)
 	if err != nil {
 		m.refuse(rep, from, msg, peer.Tainted)
 		return
 	}
 	if f.Term == rep.Term {
-		rep.lease(now, m.leaseOf(rep.Cluster), from, f.Lease)
-		rep.talk.heard(now, f.Lease || f.Last > f.Base) // otherwise it is a pulse (R19)
+		rep.lease(now, m.leaseDuration(rep.Cluster), from, f.Lease)
+		rep.activity.noteLeader(now, f.Lease || f.Last > f.Base) // otherwise it is a pulse (R19)
 	}
 	if len(out) == 0 {
 		return
@@ -97,7 +97,7 @@ func (m *Machine) feed(now time.Duration, rep *replica, from id.UUID, msg *peer.
 	if !a.Reject && a.Term == f.Term {
 		a.Last = id.Index(last.GetIndex())
 	}
-	m.answer(rep, from, peer.Message{Kind: peer.KindAnswer, Group: msg.Group, From: msg.To, To: msg.From, Answer: a})
+	m.respond(rep, from, peer.Message{Kind: peer.KindAnswer, Group: msg.Group, From: msg.To, To: msg.From, Answer: a})
 }
 
 // fromFeed converts a feed into standard Raft messages. If the feed's base is committed and missing
@@ -151,12 +151,12 @@ func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Messag
 		return nil, nil
 	}
 	rd := node.Ready()
-	r.take(&rd, f)
+	r.applyReady(&rd, f)
 	return rd.Messages, nil
 }
 
-// take applies the changes in rd to the record and updates r.changed.
-func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
+// applyReady applies the changes in rd to the record and updates r.changed.
+func (r *replica) applyReady(rd *raft.Ready, f *peer.Feed) {
 	next := r.Record
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		at := rd.Snapshot.GetMetadata()
@@ -170,7 +170,7 @@ func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 	if !raft.IsEmptyHardState(rd.HardState) {
 		if id.Term(rd.GetTerm()) != r.Term {
 			r.leaseUntil = 0 // the lease belonged to the previous leader
-			r.talk.leader, r.talk.needs = 0, 0
+			r.activity.lastLeader, r.activity.lastEngaged = 0, 0
 		}
 		next.Term, next.Vote = id.Term(rd.GetTerm()), id.Replica(rd.GetVote())
 		if next.Term != r.Term || next.Vote != r.Vote {
@@ -183,7 +183,7 @@ func (r *replica) take(rd *raft.Ready, f *peer.Feed) {
 			}
 			if known { // otherwise a later message advances the commit index
 				next.compact(c, term)
-				r.changed = max(r.changed, lazily)
+				r.changed = max(r.changed, syncLater)
 			}
 		}
 	}

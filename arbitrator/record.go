@@ -16,7 +16,7 @@ import (
 // that it reads, so the machine can assume valid records.
 func (r *Record) Check() error {
 	switch {
-	case r.Cluster == 0 || r.Group == 0 || !usable(r.Replica):
+	case r.Cluster == 0 || r.Group == 0 || !isValidReplicaID(r.Replica):
 		return fmt.Errorf("record of cluster %d, group %d, replica %d: invalid ID", r.Cluster, r.Group, r.Replica)
 	case r.Commit > r.Last:
 		return fmt.Errorf("record commits %d above its last entry %d", r.Commit, r.Last)
@@ -40,9 +40,9 @@ func (r *Record) Check() error {
 	return nil
 }
 
-// usable reports whether r is a valid replica id for the Raft library, which reserves zero for none
+// isValidReplicaID reports whether r is a valid replica id for the Raft library, which reserves zero for none
 // and the two highest values for its storage threads.
-func usable(r id.Replica) bool { return r != 0 && r < math.MaxUint64-1 }
+func isValidReplicaID(r id.Replica) bool { return r != 0 && r < math.MaxUint64-1 }
 
 // The uncommitted tail of a log may span any number of terms: each election that is not followed by
 // a commit adds one. A record stores only the newest terms. For the older entries, between Commit
@@ -60,9 +60,9 @@ func (r *Record) termDiscarded(i id.Index) bool {
 }
 
 // trimRuns discards the oldest runs until at most limit remain.
-func (r *Record) trimRuns(most int) {
-	if n := len(r.Runs); n > most {
-		r.Runs = slices.Clone(r.Runs[n-most:])
+func (r *Record) trimRuns(limit int) {
+	if n := len(r.Runs); n > limit {
+		r.Runs = slices.Clone(r.Runs[n-limit:])
 	}
 }
 

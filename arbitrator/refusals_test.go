@@ -12,7 +12,7 @@ import (
 func TestRefusals(t *testing.T) {
 	at := time.Unix(1000, 0)
 	r := refusals{}
-	r.note(tale, hostA, at)
+	r.note(testCluster, hostA, at)
 	hosts := func(u id.UUID) map[id.Host]Member { return map[id.Host]Member{1: {UUID: u}} }
 	for _, c := range []struct {
 		name          string
@@ -22,18 +22,18 @@ func TestRefusals(t *testing.T) {
 		after         time.Duration
 		stand, lately bool
 	}{
-		{"at once", tale, hosts(hostA), false, time.Second, true, true},
-		{"in another cluster", tale + 1, hosts(hostA), false, time.Second, false, false},
-		{"the host is not in the store", tale, nil, false, time.Second, true, true},
-		{"the host has died since", tale, hosts(hostA), false, time.Hour, true, false},
-		{"it was replaced since", tale, hosts(hostB), false, time.Hour, false, false},
-		{"it has connected", tale, hosts(hostA), true, time.Second, false, true},
+		{"at once", testCluster, hosts(hostA), false, time.Second, true, true},
+		{"in another cluster", testCluster + 1, hosts(hostA), false, time.Second, false, false},
+		{"the host is not in the store", testCluster, nil, false, time.Second, true, true},
+		{"the host has died since", testCluster, hosts(hostA), false, time.Hour, true, false},
+		{"it was replaced since", testCluster, hosts(hostB), false, time.Hour, false, false},
+		{"it has connected", testCluster, hosts(hostA), true, time.Second, false, true},
 	} {
 		now, connected := at.Add(c.after), map[id.UUID]bool{hostA: c.connected}
 		if got := r.inEffect(c.cluster, c.hosts, connected, now); got != c.stand {
 			t.Errorf("%s: inEffect = %v, want %v", c.name, got, c.stand)
 		}
-		if got := r.lately(c.cluster, hostA, now); got != c.lately {
+		if got := r.isRecent(c.cluster, hostA, now); got != c.lately {
 			t.Errorf("%s: isRecent = %v, want %v", c.name, got, c.lately)
 		}
 	}

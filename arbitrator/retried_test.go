@@ -16,11 +16,11 @@ import (
 func TestElectedTenThousandTimes(t *testing.T) {
 	sample.SkipBulk(t)
 	const times, committed, first = 10_000, id.Index(100), id.Term(2)
-	m := NewMachine(DefaultConfig(), own, 0, nil)
-	said := func(msg peer.Message) peer.Message {
+	m := NewMachine(DefaultConfig(), selfUUID, 0, nil)
+	send := func(msg peer.Message) peer.Message {
 		t.Helper()
 		msg.Group, msg.To = 7, 3
-		effects := m.Step(0, []Event{Received{Cluster: 1, From: hostA, To: own, Messages: []peer.Message{msg}}})
+		effects := m.Step(0, []Event{Received{Cluster: 1, From: hostA, To: selfUUID, Messages: []peer.Message{msg}}})
 		for _, e := range effects {
 			if w, ok := e.(Write); ok {
 				effects = append(effects, m.Step(0, []Event{Synced{Seq: w.Seq}})...)
@@ -36,13 +36,13 @@ func TestElectedTenThousandTimes(t *testing.T) {
 	}
 	vote := func(from uint64, term id.Term, last id.Index, lastTerm id.Term) bool {
 		t.Helper()
-		r := said(peer.Message{Kind: peer.KindRaft, From: id.Replica(from), Raft: &raftpb.Message{
+		r := send(peer.Message{Kind: peer.KindRaft, From: id.Replica(from), Raft: &raftpb.Message{
 			Type: raftpb.MsgVote.Enum(), From: &from, To: new(uint64(3)), Term: new(uint64(term)),
 			Index: new(uint64(last)), LogTerm: new(uint64(lastTerm)),
 		}}).Raft
 		return r != nil && !r.GetReject()
 	}
-	said(peer.Message{Kind: peer.KindEnroll, Enroll: &peer.Enroll{Witness: own}})
+	send(peer.Message{Kind: peer.KindEnroll, Enroll: &peer.Enroll{Witness: selfUUID}})
 	// entry returns the index of the first entry of a term's leader.
 	entry := func(term id.Term) id.Index { return committed + id.Index(term-first) }
 	seq := uint64(0)
@@ -59,7 +59,7 @@ func TestElectedTenThousandTimes(t *testing.T) {
 			for i := base + 1; i <= f.Last; i++ {
 				f.Runs = append(f.Runs, peer.Run{First: i, Term: first + id.Term(i-committed)})
 			}
-			a := said(peer.Message{Kind: peer.KindFeed, From: 1, Feed: f})
+			a := send(peer.Message{Kind: peer.KindFeed, From: 1, Feed: f})
 			if a.Answer == nil || a.Answer.Reject || a.Answer.Last != f.Last {
 				t.Fatalf("term %d, entries %d to %d: %v, %+v", term, base, f.Last, a.Refusal, a.Answer)
 			}
@@ -88,7 +88,7 @@ func TestElectedTenThousandTimes(t *testing.T) {
 	}
 	last += 2
 	seq++
-	a := said(peer.Message{Kind: peer.KindFeed, From: 1, Feed: &peer.Feed{
+	a := send(peer.Message{Kind: peer.KindFeed, From: 1, Feed: &peer.Feed{
 		Seq: seq, Term: last, Base: entry(last - 2), BaseTerm: last - 2, Runs: []peer.Run{{First: entry(last-2) + 1, Term: last}}, Last: entry(last-2) + 1,
 	}})
 	if a.Answer == nil || a.Answer.Reject || a.Answer.Last != entry(last-2)+1 {

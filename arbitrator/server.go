@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	// keepSeenEvery is how often the hosts' reported positions are saved. It matches the pulse
+	// saveHostsInterval is how often the hosts' reported positions are saved. It matches the pulse
 	// interval (R19).
-	keepSeenEvery = 5 * time.Second
-	// generationEvery is how often the generation is sent to all hosts. Only followers need
+	saveHostsInterval = 5 * time.Second
+	// generationInterval is how often the generation is sent to all hosts. Only followers need
 	// this, because every response to a leader includes it. It is infrequent because sending
 	// it to two hosts costs 320 bytes on the wire, including headers.
-	generationEvery = 15 * time.Second
+	generationInterval = 15 * time.Second
 )
 
 // maxOutstanding is the number of batches that may wait for the disk: one being synced and one
@@ -39,33 +39,33 @@ const maxOutstanding = 2
 // store. A wal.Writer syncs the changes of all clusters together. The transport's goroutines queue
 // incoming frames in the intake.
 type Server struct {
-	addr    string
-	enrol   peer.Secret // enrolment key required of new clusters; zero: none
-	store   *Store
-	writer  *wal.Writer
-	net     *peer.Net
-	intake  *intake
-	log     *slog.Logger
-	started time.Time
+	addr     string
+	enrolKey peer.Secret // enrolment key required of new clusters; zero: none
+	store    *Store
+	writer   *wal.Writer
+	net      *peer.Net
+	intake   *intake
+	log      *slog.Logger
+	started  time.Time
 
-	done   atomic.Uint64 // number of the last batch that is durable
-	synced loop.Bell     // done has changed
-	room   diskMonitor
-	asked  chan chan<- Status
-	copied chan peer.Remote // hosts that report this directory as stale; dropped if full, as they retry
+	done           atomic.Uint64 // number of the last batch that is durable
+	synced         loop.Waker    // done has changed
+	diskMon        diskMonitor
+	statusRequests chan chan<- Status
+	staleReports   chan peer.Remote // hosts that report this directory as stale; dropped if full, as they retry
 
 	// ---- owned by Run's loop ----
-	machine *Machine
-	number  uint64    // of the last batch
-	pending []pending // batches that are not durable yet, oldest first
-	seen    map[id.Cluster]time.Time
-	refused refusals
-	told    uint64 // last generation sent to all hosts
-	full    bool   // reaching MaxClusters has been logged
+	machine       *Machine
+	number        uint64         // of the last batch
+	pending       []pendingBatch // batches that are not durable yet, oldest first
+	seen          map[id.Cluster]time.Time
+	refused       refusals
+	lastBroadcast uint64 // last generation sent to all hosts
+	full          bool   // reaching MaxClusters has been logged
 }
 
-// pending is a batch that is not yet durable.
-type pending struct {
+// pendingBatch is a batch that is not yet durable.
+type pendingBatch struct {
 	number uint64
 	seq    uint64 // of the machine's Write in it, or of the last one before
 	since  time.Time
@@ -75,30 +75,30 @@ type pending struct {
 // NewServer returns a server for a store from OpenStore and its records. addr is the listen
 // address, used only in status output. enrolKey is the key that new clusters must have; if it is
 // zero, any cluster may enrol.
-func NewServer(store *Store, records []Record, addr string, enrol peer.Secret, log *slog.Logger) *Server {
-	if enrol == (peer.Secret{}) { // any machine can invent a cluster and cause its log records
+func NewServer(store *Store, records []Record, addr string, enrolKey peer.Secret, log *slog.Logger) *Server {
+	if enrolKey == (peer.Secret{}) { // any machine can invent a cluster and cause its log records
 		log = loglimit.New(log)
 	}
 	s := &Server{
-		addr: addr, enrol: enrol, store: store, log: log, started: time.Now(), intake: newIntake(),
-		synced: loop.NewBell(), asked: make(chan chan<- Status),
-		copied: make(chan peer.Remote, 16), seen: make(map[id.Cluster]time.Time), refused: make(refusals),
+		addr: addr, enrolKey: enrolKey, store: store, log: log, started: time.Now(), intake: newIntake(),
+		synced: loop.NewWaker(), statusRequests: make(chan chan<- Status),
+		staleReports: make(chan peer.Remote, 16), seen: make(map[id.Cluster]time.Time), refused: make(refusals),
 	}
-	s.room.disk, s.room.log = store.disk, log
+	s.diskMon.disk, s.diskMon.log = store.disk, log
 	s.machine = NewMachine(DefaultConfig(), store.UUID(), store.Generation(), records, store.Survivors()...)
-	s.writer = wal.NewWriter(store.Log(), wal.WriterConfig{Log: log, Full: s.room.reserve.Store, Done: func(n uint64) {
+	s.writer = wal.NewWriter(store.Log(), wal.WriterConfig{Log: log, Full: s.diskMon.reserve.Store, Done: func(n uint64) {
 		s.done.Store(n)
-		s.synced.Ring()
+		s.synced.Wake()
 	}})
 	return s
 }
 
-// ErrRenewed means that the data directory was stale and has been reinitialized with a new
+// ErrReinitialized means that the data directory was stale and has been reinitialized with a new
 // identity.
-var ErrRenewed = errors.New("the data directory was stale and has been reinitialized")
+var ErrReinitialized = errors.New("the data directory was stale and has been reinitialized")
 
 // Run serves connections from l until ctx is cancelled, and then returns nil. It returns an error
-// if the disk fails; the stored state is then unknown and the process must exit. After ErrRenewed,
+// if the disk fails; the stored state is then unknown and the process must exit. After ErrReinitialized,
 // the caller should reopen the store and serve it again. Run closes l and the store.
 func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	ctx, stop := context.WithCancelCause(ctx)
@@ -110,11 +110,11 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		return errors.Join(fmt.Errorf("vote store: %w", err), s.store.Log().Close())
 	}
 	s.net = peer.NewNet(peer.Config{
-		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrol, // no Addr: hosts use their configured address
-		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.refusedAsCopy,
+		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrolKey, // no Addr: hosts use their configured address
+		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.onRejectedAsStale,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) { s.intake.put(ctx, frame{from, msgs}) },
 		OnSequence: func(from peer.Remote, sequence uint64) {
-			s.heard(from, sequence)
+			s.onSequence(from, sequence)
 			if s.store.HasNewerKeys(from) { // an idle cluster may send no other frame
 				s.intake.put(ctx, frame{remote: from})
 			}
@@ -136,13 +136,13 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 			stop(err)
 		}
 	})
-	stopRoom := loop.Go(background, s.room.run)
-	spent := s.loop(ctx)
+	stopDiskMon := loop.Go(background, s.diskMon.run)
+	reinitialize := s.loop(ctx)
 	stopNet()
-	stopRoom()
+	stopDiskMon()
 	stopWriter()
-	if spent && writeErr == nil {
-		writeErr = s.store.Renew()
+	if reinitialize && writeErr == nil {
+		writeErr = s.store.Reinitialize()
 	}
 	if err := s.store.Log().Close(); err != nil && writeErr == nil {
 		writeErr = fmt.Errorf("close vote store: %w", err)
@@ -150,8 +150,8 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	if writeErr != nil {
 		return fmt.Errorf("vote store: %w", writeErr)
 	}
-	if spent {
-		return ErrRenewed
+	if reinitialize {
+		return ErrReinitialized
 	}
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return cause
@@ -161,11 +161,11 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 
 // loop passes incoming frames and completed syncs to the machine and performs its effects. It
 // returns false when ctx ends, and true when the directory is stale and has no usable vote left.
-func (s *Server) loop(ctx context.Context) (spent bool) {
-	save, tell := time.NewTicker(keepSeenEvery), time.NewTicker(generationEvery)
+func (s *Server) loop(ctx context.Context) (reinitialize bool) {
+	save, broadcast := time.NewTicker(saveHostsInterval), time.NewTicker(generationInterval)
 	defer func() {
 		save.Stop()
-		tell.Stop()
+		broadcast.Stop()
 		s.saveHosts()
 		s.broadcastGeneration() // final update before shutdown
 	}()
@@ -178,37 +178,37 @@ func (s *Server) loop(ctx context.Context) (spent bool) {
 		select {
 		case <-ctx.Done():
 			return false
-		case answer := <-s.asked:
+		case answer := <-s.statusRequests:
 			answer <- s.status()
 			continue
 		case <-save.C:
 			s.saveHosts()
 			continue
-		case <-tell.C:
+		case <-broadcast.C:
 			s.broadcastGeneration()
 			continue
-		case by := <-s.copied:
+		case by := <-s.staleReports:
 			s.refused.note(by.Cluster, by.UUID, time.Now())
-			s.act(s.machine.Step(time.Since(s.started), []Event{RolledBack{Cluster: by.Cluster}}))
-			if s.machine.Spent() {
+			s.applyEffects(s.machine.Step(time.Since(s.started), []Event{RolledBack{Cluster: by.Cluster}}))
+			if s.machine.CanReinitialize() {
 				return true
 			}
 			continue
 		case <-s.synced:
-			events = s.settle(events)
+			events = s.collectSynced(events)
 		case <-ready:
 			if events = s.receive(events); len(events) == 0 {
 				continue
 			}
 		}
-		s.act(s.machine.Step(time.Since(s.started), events))
+		s.applyEffects(s.machine.Step(time.Since(s.started), events))
 	}
 	return false
 }
 
-// settle removes the durable batches from s.pending and appends a Synced event if they include a
+// collectSynced removes the durable batches from s.pending and appends a Synced event if they include a
 // Write.
-func (s *Server) settle(events []Event) []Event {
+func (s *Server) collectSynced(events []Event) []Event {
 	done, seq := s.done.Load(), uint64(0)
 	for len(s.pending) > 0 && s.pending[0].number <= done {
 		seq = s.pending[0].seq
@@ -228,10 +228,10 @@ func (s *Server) receive(events []Event) []Event {
 	links := sync.OnceValue(s.net.Links) // lists all clusters, so compute it at most once per batch
 	for _, f := range s.intake.take() {
 		votes, known := s.store.VotesKeys(f.remote.Cluster)
-		noPlace := false
+		atLimit := false
 		if !known && s.enrols(f.messages) {
-			known = s.adopt(f.remote)
-			votes, noPlace = f.remote.Votes, !known
+			known = s.registerCluster(f.remote)
+			votes, atLimit = f.remote.Votes, !known
 		}
 		if known && !votes.Has(f.remote.Proved) {
 			s.log.Warn("host disconnected: its secret is no longer valid, or another cluster has the same ID", "cluster", uint64(f.remote.Cluster), "addr", f.remote.Source)
@@ -240,11 +240,11 @@ func (s *Server) receive(events []Event) []Event {
 		}
 		if known {
 			s.seen[f.remote.Cluster] = now
-			if op, news := s.store.Note(f.remote); news {
+			if op, isNew := s.store.NoteHost(f.remote); isNew {
 				s.append([]wal.Op{op}, 0)
 			}
 			s.store.MarkAlive(f.remote, now)
-			if op, news := s.store.Announce(f.remote); news {
+			if op, isNew := s.store.Announce(f.remote); isNew {
 				s.append([]wal.Op{op}, 0)
 				s.pending[len(s.pending)-1].keys = announced{f.remote.Cluster, f.remote.Votes}
 			}
@@ -252,9 +252,9 @@ func (s *Server) receive(events []Event) []Event {
 		if len(f.messages) == 0 {
 			continue
 		}
-		r := Received{Cluster: f.remote.Cluster, From: f.remote.UUID, To: s.store.UUID(), Messages: f.messages, Process: f.remote.Start.Nonce, ClusterLimit: noPlace}
+		r := Received{Cluster: f.remote.Cluster, From: f.remote.UUID, To: s.store.UUID(), Messages: f.messages, Process: f.remote.Start.Nonce, ClusterLimit: atLimit}
 		if slices.ContainsFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindSurvive }) {
-			r.Others = others(links(), f.remote)
+			r.Others = otherHosts(links(), f.remote)
 		}
 		events = append(events, r)
 	}
@@ -262,10 +262,10 @@ func (s *Server) receive(events []Event) []Event {
 }
 
 // otherHosts returns the connected hosts in the cluster of except, without except itself.
-func others(links []peer.Link, but peer.Remote) (list []Present) {
+func otherHosts(links []peer.Link, except peer.Remote) (list []ConnectedHost) {
 	for _, l := range links {
-		if r := l.Remote; r.Cluster == but.Cluster && r.UUID != but.UUID && l.Classes[peer.Beats] {
-			list = append(list, Present{Directory: r.UUID, Dnode: r.Host})
+		if r := l.Remote; r.Cluster == except.Cluster && r.UUID != except.UUID && l.Classes[peer.Beats] {
+			list = append(list, ConnectedHost{Directory: r.UUID, Dnode: r.Host})
 		}
 	}
 	return list
@@ -280,10 +280,10 @@ func (s *Server) enrols(messages []peer.Message) bool {
 	})
 }
 
-// adopt registers the cluster of r, and returns false if MaxClusters is reached. The cluster's keys
+// registerCluster registers the cluster of r, and returns false if MaxClusters is reached. The cluster's keys
 // become durable before its first record, and thus before any response.
-func (s *Server) adopt(r peer.Remote) bool {
-	op, ok := s.store.Adopt(r.Cluster, r.Votes)
+func (s *Server) registerCluster(r peer.Remote) bool {
+	op, ok := s.store.RegisterCluster(r.Cluster, r.Votes)
 	if !ok {
 		if !s.full {
 			s.log.Error("cluster limit reached, enrolment refused: see tarbitrator status", "cluster", uint64(r.Cluster), "addr", r.Source, "limit", MaxClusters)
@@ -298,17 +298,17 @@ func (s *Server) adopt(r peer.Remote) bool {
 
 // verify implements peer.Config.Verify.
 func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
-	news, err := s.store.Verify(c, u, l)
-	if news {
+	isNew, err := s.store.Verify(c, u, l)
+	if isNew {
 		s.log.Error("host refused: its data directory is stale",
 			"cluster", uint64(c), "host", u, "err", err)
 	}
 	return err
 }
 
-// heard records a host's WAL sequence number, and disconnects a host that was declared lost.
-func (s *Server) heard(from peer.Remote, sequence uint64) {
-	s.store.Heard(from, sequence)
+// onSequence records a host's WAL sequence number, and disconnects a host that was declared lost.
+func (s *Server) onSequence(from peer.Remote, sequence uint64) {
+	s.store.NoteSequence(from, sequence)
 	s.store.MarkAlive(from, time.Now())
 	if s.store.DeclaredLost(from) {
 		s.log.Error("host refused: it was declared lost but is still serving", "cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
@@ -316,19 +316,19 @@ func (s *Server) heard(from peer.Remote, sequence uint64) {
 	}
 }
 
-// refusedAsCopy implements peer.Config.OnRejectedAsStale.
-func (s *Server) refusedAsCopy(by peer.Remote, _ string) {
+// onRejectedAsStale implements peer.Config.OnRejectedAsStale.
+func (s *Server) onRejectedAsStale(by peer.Remote, _ string) {
 	s.log.Debug("data directory refused by a host", "cluster", uint64(by.Cluster), "host", uint32(by.Host), "addr", by.Source)
 	select {
-	case s.copied <- by:
+	case s.staleReports <- by:
 	default:
 	}
 }
 
 // broadcastGeneration sends the generation to all hosts if it has advanced (R30).
 func (s *Server) broadcastGeneration() {
-	if g := s.machine.Generation(); g > s.told {
-		s.told = g
+	if g := s.machine.Generation(); g > s.lastBroadcast {
+		s.lastBroadcast = g
 		s.net.AnnounceSequence(g)
 	}
 }
@@ -346,12 +346,12 @@ func (s *Server) append(ops []wal.Op, seq uint64) {
 	if seq == 0 && len(s.pending) > 0 {
 		seq = s.pending[len(s.pending)-1].seq
 	}
-	s.pending = append(s.pending, pending{number: s.number, seq: seq, since: time.Now()})
+	s.pending = append(s.pending, pendingBatch{number: s.number, seq: seq, since: time.Now()})
 	s.writer.Append(s.number, ops)
 }
 
-// act carries out the machine's effects.
-func (s *Server) act(effects []Effect) {
+// applyEffects carries out the machine's effects.
+func (s *Server) applyEffects(effects []Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case Write:
@@ -360,10 +360,10 @@ func (s *Server) act(effects []Effect) {
 			// The frame is dropped if the send queue is full; the hosts retry.
 			s.net.SendTo(e.Cluster, e.To, peer.Beats, e.Messages)
 		case Report:
-			if e.Bad {
-				s.log.Error(e.What, e.Args...)
+			if e.IsError {
+				s.log.Error(e.Message, e.Args...)
 			} else {
-				s.log.Info(e.What, e.Args...)
+				s.log.Info(e.Message, e.Args...)
 			}
 		}
 	}
@@ -382,9 +382,9 @@ type lookupReply struct {
 	Dnode   id.Host    `json:"dnode"`
 	Witness string     `json:"witness"`
 	Others  []string   `json:"others,omitempty"` // endpoints of the cluster's other hosts
-	// Lives is the time, in nanoseconds, since that host was last heard from. It is zero if
+	// SinceContact is the time, in nanoseconds, since that host was last heard from. It is zero if
 	// the host has not been heard from since the arbitrator started.
-	Lives time.Duration `json:"lives,omitempty"`
+	SinceContact time.Duration `json:"lives,omitempty"`
 }
 
 // lookup serves a host that must decide whether to create a new cluster. It requires no secret,
@@ -395,10 +395,10 @@ func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, e
 		return nil, fmt.Errorf("read cluster.lookup: %w", err)
 	}
 	r := lookupReply{Witness: s.store.UUID().String()}
-	if place, ok := s.store.Lookup(q.EndPoint, q.Cluster); ok {
-		r.Known, r.Cluster, r.Dnode, r.Others = true, place.Cluster, place.Dnode, place.Others
-		if !place.Heard.IsZero() {
-			r.Lives = max(1, time.Since(place.Heard))
+	if info, ok := s.store.Lookup(q.EndPoint, q.Cluster); ok {
+		r.Known, r.Cluster, r.Dnode, r.Others = true, info.Cluster, info.Dnode, info.Others
+		if !info.LastContact.IsZero() {
+			r.SinceContact = max(1, time.Since(info.LastContact))
 		}
 	}
 	return json.Marshal(r)

@@ -26,19 +26,19 @@ import (
 )
 
 // testServer is a server under test.
-type running struct {
+type testServer struct {
 	*Server
 	addr string
 	stop func() error
 }
 
-func serve(t *testing.T, fs wal.FS) *running {
+func serve(t *testing.T, fs wal.FS) *testServer {
 	t.Helper()
 	return serveKeyed(t, fs, peer.Secret{})
 }
 
 // serveKeyed serves with an enrolment key.
-func serveKeyed(t *testing.T, fs wal.FS, key peer.Secret) *running {
+func serveKeyed(t *testing.T, fs wal.FS, key peer.Secret) *testServer {
 	t.Helper()
 	store, err := OpenStore(fs, wal.Options{SegmentBytes: 64 << 10, CacheBytes: 4 << 10})
 	if err != nil {
@@ -53,7 +53,7 @@ func serveKeyed(t *testing.T, fs wal.FS, key peer.Secret) *running {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx, l) }()
-	r := &running{Server: s, addr: l.Addr().String()}
+	r := &testServer{Server: s, addr: l.Addr().String()}
 	r.stop = sync.OnceValue(func() error {
 		cancel()
 		return <-done
@@ -94,7 +94,7 @@ func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *cl
 		},
 	}, self, slog.New(slog.DiscardHandler))
 	c.SetPeers([]peer.Peer{{UUID: witness, Addrs: []string{addr}, Arbitrator: true}})
-	carry(t, c.Net)
+	runNet(t, c.Net)
 	select {
 	case <-up:
 	case <-time.After(20 * time.Second):
@@ -104,7 +104,7 @@ func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *cl
 }
 
 // runNet runs the connections of a host until the test ends.
-func carry(t *testing.T, n *peer.Net) {
+func runNet(t *testing.T, n *peer.Net) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -119,8 +119,8 @@ func carry(t *testing.T, n *peer.Net) {
 	t.Cleanup(func() { cancel(); <-done })
 }
 
-// ask sends a message and waits for its answer.
-func (c *client) ask(t *testing.T, m peer.Message) peer.Message {
+// roundTrip sends a message and waits for its answer.
+func (c *client) roundTrip(t *testing.T, m peer.Message) peer.Message {
 	t.Helper()
 	if !c.Send(c.witness, peer.Beats, []peer.Message{m}) {
 		t.Fatal("not connected")
@@ -136,12 +136,12 @@ func (c *client) ask(t *testing.T, m peer.Message) peer.Message {
 
 func (c *client) enroll(t *testing.T, g id.Group, r id.Replica) peer.Message {
 	t.Helper()
-	return c.ask(t, peer.Message{Kind: peer.KindEnroll, Group: g, To: r, Enroll: &peer.Enroll{Witness: c.witness}})
+	return c.roundTrip(t, peer.Message{Kind: peer.KindEnroll, Group: g, To: r, Enroll: &peer.Enroll{Witness: c.witness}})
 }
 
 func (c *client) vote(t *testing.T, g id.Group, from, to id.Replica, term uint64) peer.Message {
 	t.Helper()
-	return c.ask(t, peer.Message{Kind: peer.KindRaft, Group: g, From: from, To: to, Raft: &raftpb.Message{
+	return c.roundTrip(t, peer.Message{Kind: peer.KindRaft, Group: g, From: from, To: to, Raft: &raftpb.Message{
 		Type: raftpb.MsgVote.Enum(), From: new(uint64(from)), To: new(uint64(to)), Term: &term,
 		Index: new(uint64(1)), LogTerm: new(uint64(1)),
 	}})
@@ -158,11 +158,11 @@ func status(t *testing.T, s *Server) Status {
 	return st
 }
 
-var hostOne = peer.Identity{Cluster: tale, Host: 1, Secret: peer.Secret{42}}
+var hostOne = peer.Identity{Cluster: testCluster, Host: 1, Secret: peer.Secret{42}}
 
 // TestVoteSurvivesPowerCut checks that a cluster can enrol and vote, that the status reflects
 // this, and that the vote is still there after a power cut.
-func TestServerRemembers(t *testing.T) {
+func TestVoteSurvivesPowerCut(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := serve(t, disk)
 	uuid := s.store.UUID()
@@ -170,7 +170,7 @@ func TestServerRemembers(t *testing.T) {
 	if got := a.vote(t, 7, 1, 3, 2); got.Kind != peer.KindRefusal || got.Refusal != peer.UnknownGroup {
 		t.Errorf("vote before enrolment: %+v", got)
 	}
-	if _, known := s.store.VotesKeys(tale); known {
+	if _, known := s.store.VotesKeys(testCluster); known {
 		t.Error("a cluster is known before it has enrolled")
 	}
 	if got := a.enroll(t, 7, 3); got.Kind != peer.KindEnrolled {
@@ -187,7 +187,7 @@ func TestServerRemembers(t *testing.T) {
 	if d := st.Clusters[0].Data; d != (DataStatus{Groups: 1}) {
 		t.Errorf("status without a leader: %+v", d)
 	}
-	a.ask(t, peer.Message{Kind: peer.KindFeed, Group: 7, From: 1, To: 3, Feed: &peer.Feed{
+	a.roundTrip(t, peer.Message{Kind: peer.KindFeed, Group: 7, From: 1, To: 3, Feed: &peer.Feed{
 		Seq: 1, Term: 2, Base: 1, BaseTerm: 2, BaseCommitted: true, Last: 1, Commit: 1,
 	}})
 	if c := status(t, s.Server).Clusters[0]; c.Data != (DataStatus{Groups: 1, Sync: 1}) || c.Hosts[0].Leads != 1 {
@@ -202,11 +202,11 @@ func TestServerRemembers(t *testing.T) {
 	if s.store.UUID() != uuid || s.store.Generation() == 0 {
 		t.Fatalf("after the power cut: uuid %v, generation %d", s.store.UUID(), s.store.Generation())
 	}
-	b := connect(t, s.addr, uuid, peer.Identity{Cluster: tale, Host: 2, Secret: peer.Secret{42}})
+	b := connect(t, s.addr, uuid, peer.Identity{Cluster: testCluster, Host: 2, Secret: peer.Secret{42}})
 	if got := b.vote(t, 7, 2, 3, 2); !got.Raft.GetReject() {
 		t.Errorf("a second vote in one term: %+v", got)
 	}
-	if got, ok := s.store.Lookup("host:6030", 0); !ok || got.Cluster != tale || got.Dnode == 0 {
+	if got, ok := s.store.Lookup("host:6030", 0); !ok || got.Cluster != testCluster || got.Dnode == 0 {
 		t.Errorf("lookup: %+v %v", got, ok)
 	}
 }
@@ -216,18 +216,18 @@ func TestLookup(t *testing.T) {
 	s := serve(t, waltest.NewDisk(2))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
 	a.enroll(t, 7, 3)
-	guest := peer.NewNet(peer.Config{Key: peer.Key{8: 7}}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	unauthenticated := peer.NewNet(peer.Config{Key: peer.Key{8: 7}}, peer.Identity{}, slog.New(slog.DiscardHandler))
 	for addr, want := range map[string]lookupReply{
-		"host:6030": {Known: true, Cluster: tale, Dnode: 1, Witness: s.store.UUID().String()},
+		"host:6030": {Known: true, Cluster: testCluster, Dnode: 1, Witness: s.store.UUID().String()},
 		"else:6030": {Witness: s.store.UUID().String()},
 	} {
 		req, _ := json.Marshal(lookupRequest{EndPoint: addr})
-		body, err := guest.CallAddr(t.Context(), s.addr, peer.Secret{}, "cluster.lookup", req)
+		body, err := unauthenticated.CallAddr(t.Context(), s.addr, peer.Secret{}, "cluster.lookup", req)
 		var got lookupReply
-		if err := errors.Join(err, json.Unmarshal(body, &got)); err != nil || got.Known != (got.Lives > 0) {
+		if err := errors.Join(err, json.Unmarshal(body, &got)); err != nil || got.Known != (got.SinceContact > 0) {
 			t.Errorf("lookup of %s: %s, %v", addr, body, err)
 		}
-		if got.Lives = 0; !reflect.DeepEqual(got, want) {
+		if got.SinceContact = 0; !reflect.DeepEqual(got, want) {
 			t.Errorf("lookup of %s: %s", addr, body)
 		}
 	}
@@ -235,15 +235,15 @@ func TestLookup(t *testing.T) {
 
 // TestLookupListsOtherHosts checks that a lookup returns the endpoints of the cluster's other
 // hosts, which can readmit the caller.
-func TestLookupNamesTheOthers(t *testing.T) {
+func TestLookupListsOtherHosts(t *testing.T) {
 	s := serve(t, waltest.NewDisk(2))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
 	a.enroll(t, 7, 3)
 	for host, addr := range map[id.Host]string{1: "host:6030", 2: "other:6030", 3: "third:6030"} {
-		s.store.Note(peer.Remote{Cluster: tale, Host: host, UUID: id.UUID{byte(host)}, Addr: addr})
+		s.store.NoteHost(peer.Remote{Cluster: testCluster, Host: host, UUID: id.UUID{byte(host)}, Addr: addr})
 	}
 	got, ok := s.store.Lookup("other:6030", 0)
-	if want := []string{"host:6030", "third:6030"}; !ok || got.Cluster != tale || got.Dnode != 2 || !slices.Equal(got.Others, want) {
+	if want := []string{"host:6030", "third:6030"}; !ok || got.Cluster != testCluster || got.Dnode != 2 || !slices.Equal(got.Others, want) {
 		t.Errorf("got %+v, %v, want %v", got, ok, want)
 	}
 }
@@ -252,7 +252,7 @@ func TestLookupNamesTheOthers(t *testing.T) {
 // cluster returns the host that has been silent longest. With a cluster, it returns that cluster.
 func TestLookupOfTwoSites(t *testing.T) {
 	s := serve(t, waltest.NewDisk(2))
-	other := peer.Identity{Cluster: tale - 1, Host: 1, Secret: peer.Secret{43}}
+	other := peer.Identity{Cluster: testCluster - 1, Host: 1, Secret: peer.Secret{43}}
 	for _, site := range []peer.Identity{hostOne, other} {
 		connect(t, s.addr, s.store.UUID(), site).enroll(t, 7, 3)
 	}
@@ -263,7 +263,7 @@ func TestLookupOfTwoSites(t *testing.T) {
 		}
 	}
 	for range 2 {
-		for _, c := range []id.Cluster{tale, tale - 1} {
+		for _, c := range []id.Cluster{testCluster, testCluster - 1} {
 			now = now.Add(time.Hour)
 			alive(c)
 			if got, ok := s.store.Lookup("host:6030", 0); !ok || got.Cluster == c {
@@ -277,19 +277,19 @@ func TestLookupOfTwoSites(t *testing.T) {
 }
 
 // TestFirstEnrolmentWins checks that if two clusters claim one ID, the first to enrol owns it.
-func TestFirstEnrolmentCounts(t *testing.T) {
+func TestFirstEnrolmentWins(t *testing.T) {
 	s := serve(t, waltest.NewDisk(3))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
-	thief := connect(t, s.addr, s.store.UUID(), peer.Identity{Cluster: tale, Host: 2, Secret: peer.Secret{1}})
+	impostor := connect(t, s.addr, s.store.UUID(), peer.Identity{Cluster: testCluster, Host: 2, Secret: peer.Secret{1}})
 	if got := a.enroll(t, 7, 3); got.Kind != peer.KindEnrolled {
 		t.Fatalf("enrol: %+v", got)
 	}
-	thief.Send(thief.witness, peer.Beats, []peer.Message{{Kind: peer.KindPing}})
-	if got := a.ask(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
+	impostor.Send(impostor.witness, peer.Beats, []peer.Message{{Kind: peer.KindPing}})
+	if got := a.roundTrip(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
 		t.Errorf("ping: %+v", got)
 	}
 	select {
-	case m := <-thief.answers:
+	case m := <-impostor.answers:
 		t.Errorf("the impostor got a response: %+v", m)
 	default:
 	}
@@ -297,16 +297,16 @@ func TestFirstEnrolmentCounts(t *testing.T) {
 
 // TestClusterLimit checks that at MaxClusters a new cluster is refused and the status reports it.
 // Known clusters can still enrol replicas.
-func TestNoPlaceForAnotherCluster(t *testing.T) {
+func TestClusterLimit(t *testing.T) {
 	s := serve(t, waltest.NewDisk(5))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
 	a.enroll(t, 7, 3)
 	for c := range id.Cluster(MaxClusters - 1) {
-		if _, ok := s.store.Adopt(1000+c, peer.VotesKeys{Newest: peer.VotesKey{1}}); !ok {
+		if _, ok := s.store.RegisterCluster(1000+c, peer.VotesKeys{Newest: peer.VotesKey{1}}); !ok {
 			t.Fatalf("cluster %d was refused below the limit", c)
 		}
 	}
-	late := peer.Identity{Cluster: tale + 1, Host: 3, Secret: peer.Secret{43}}
+	late := peer.Identity{Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}}
 	if got := connect(t, s.addr, s.store.UUID(), late).enroll(t, 7, 3); got.Refusal != peer.Full {
 		t.Errorf("enrolment beyond the limit: %+v", got)
 	}
@@ -342,9 +342,9 @@ func TestEnrolmentKey(t *testing.T) {
 		key  peer.Secret
 		want error // nil: enrolled
 	}{{peer.Secret{}, peer.ErrNeedsKey}, {peer.Secret{78}, peer.ErrOtherKey}, {key, nil}} {
-		n := peer.NewNet(peer.Config{Key: peer.Key{9}, Addr: "new:6030"}, peer.Identity{Cluster: tale + 1, Host: 3, Secret: peer.Secret{43}}, slog.New(slog.DiscardHandler))
+		n := peer.NewNet(peer.Config{Key: peer.Key{9}, Addr: "new:6030"}, peer.Identity{Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}}, slog.New(slog.DiscardHandler))
 		n.SetPeers([]peer.Peer{{UUID: s.store.UUID(), Addrs: []string{s.addr}, Arbitrator: true, AdmissionKey: c.key}})
-		carry(t, n)
+		runNet(t, n)
 		var link peer.Link
 		for end := time.Now().Add(20 * time.Second); link.State != peer.LinkUp && link.Cause == nil && time.Now().Before(end); time.Sleep(time.Millisecond) {
 			if l := n.Links(); len(l) > 0 {
@@ -379,21 +379,21 @@ func TestDiskFull(t *testing.T) {
 
 // TestStatusOfStaleDirectory checks the status of a stale directory that is not reinitialized,
 // because another cluster still has votes in it. The status has exactly one finding.
-func TestStatusOfOldCopy(t *testing.T) {
+func TestStatusOfStaleDirectory(t *testing.T) {
 	s := serve(t, waltest.NewDisk(7))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
 	a.enroll(t, 7, 3)
-	other := connect(t, s.addr, s.store.UUID(), peer.Identity{Cluster: tale + 1, Host: 3, Secret: peer.Secret{43}})
+	other := connect(t, s.addr, s.store.UUID(), peer.Identity{Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}})
 	other.enroll(t, 7, 3)
-	s.store.Note(peer.Remote{Cluster: tale, Host: 2, UUID: peer.Key{8: 2}.UUID(), Addr: "knows:6030"})
-	knows := peer.NewNet(peer.Config{
+	s.store.NoteHost(peer.Remote{Cluster: testCluster, Host: 2, UUID: peer.Key{8: 2}.UUID(), Addr: "knows:6030"})
+	refuser := peer.NewNet(peer.Config{
 		Key: peer.Key{8: 2}, Addr: "knows:6030",
 		Verify: func(id.Cluster, id.UUID, peer.Lineage) error { return errors.New("old copy") },
-	}, peer.Identity{Cluster: tale, Host: 2, Secret: peer.Secret{42}}, slog.New(slog.DiscardHandler))
-	knows.SetPeers([]peer.Peer{{UUID: s.store.UUID(), Addrs: []string{s.addr}, Arbitrator: true}})
-	carry(t, knows)
+	}, peer.Identity{Cluster: testCluster, Host: 2, Secret: peer.Secret{42}}, slog.New(slog.DiscardHandler))
+	refuser.SetPeers([]peer.Peer{{UUID: s.store.UUID(), Addrs: []string{s.addr}, Arbitrator: true}})
+	runNet(t, refuser)
 	var st Status
-	for end := time.Now().Add(20 * time.Second); len(st.Clusters) == 0 || !st.Clusters[0].OldCopy; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(20 * time.Second); len(st.Clusters) == 0 || !st.Clusters[0].Stale; time.Sleep(10 * time.Millisecond) {
 		if st = status(t, s.Server); time.Now().After(end) {
 			t.Fatalf("the status does not report a stale directory: %+v", st)
 		}
@@ -403,26 +403,26 @@ func TestStatusOfOldCopy(t *testing.T) {
 		t.Errorf("with open enrolment: found %+v", found)
 	}
 	st.Open = false
-	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.OldCopy || !strings.Contains(found[0].Next, "stop the arbitrator, move the contents of its directory aside and start it again") {
+	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.StaleDirectory || !strings.Contains(found[0].Next, "stop the arbitrator, move the contents of its directory aside and start it again") {
 		t.Errorf("found %+v", found)
 	}
-	if c := st.Clusters; !c[0].Hosts[1].Refuses || c[0].Tainted != 1 || c[1].OldCopy || c[1].Tainted != 0 {
+	if c := st.Clusters; !c[0].Hosts[1].Refuses || c[0].Tainted != 1 || c[1].Stale || c[1].Tainted != 0 {
 		t.Errorf("clusters %+v", c)
 	}
 }
 
 // freeSpaceDisk is a disk that reports a settable amount of free space.
-type roomyDisk struct {
+type freeSpaceDisk struct {
 	*waltest.Disk
 	free atomic.Uint64
 }
 
-func (d *roomyDisk) FreeBytes() (uint64, error) { return d.free.Load(), nil }
+func (d *freeSpaceDisk) FreeBytes() (uint64, error) { return d.free.Load(), nil }
 
 // TestLowSpaceStatus checks that the status reports a full disk while voting continues and
 // /healthz succeeds.
-func TestNoRoom(t *testing.T) {
-	disk := &roomyDisk{Disk: waltest.NewDisk(4)}
+func TestLowSpaceStatus(t *testing.T) {
+	disk := &freeSpaceDisk{Disk: waltest.NewDisk(4)}
 	disk.free.Store(minFreeBytes - 1)
 	s := serve(t, disk)
 	await := func(want DiskState) {

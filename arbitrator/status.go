@@ -25,7 +25,7 @@ type Status struct {
 	Disk       Disk            `json:"disk"`
 	Free       uint64          `json:"disk_free_bytes"`
 	Counts     Counts          `json:"counts"`
-	Room       Budget          `json:"capacity"`
+	Budget     Budget          `json:"capacity"`
 	Clusters   []ClusterStatus `json:"clusters"`
 	Sent       uint64          `json:"bytes_sent"`
 	Received   uint64          `json:"bytes_received"`
@@ -33,14 +33,14 @@ type Status struct {
 
 // ClusterStatus is the status of one cluster that the arbitrator serves.
 type ClusterStatus struct {
-	Cluster  id.Cluster   `json:"cluster,string"` // JSON readers lose digits above 2^53
-	Replicas int          `json:"replicas"`
-	Retired  int          `json:"retired"`
-	Tainted  int          `json:"tainted"`
-	Heard    *time.Time   `json:"heard,omitempty"` // last frame; nil if none since this process started
-	Data     DataStatus   `json:"data"`
-	OldCopy  bool         `json:"stale_directory,omitempty"` // a host has reported this arbitrator's directory as stale
-	Hosts    []HostStatus `json:"hosts"`
+	Cluster     id.Cluster   `json:"cluster,string"` // JSON readers lose digits above 2^53
+	Replicas    int          `json:"replicas"`
+	Retired     int          `json:"retired"`
+	Tainted     int          `json:"tainted"`
+	LastContact *time.Time   `json:"heard,omitempty"` // last frame; nil if none since this process started
+	Data        DataStatus   `json:"data"`
+	Stale       bool         `json:"stale_directory,omitempty"` // a host has reported this arbitrator's directory as stale
+	Hosts       []HostStatus `json:"hosts"`
 }
 
 // HostStatus is one host of a cluster.
@@ -49,7 +49,7 @@ type HostStatus struct {
 	UUID      string  `json:"uuid"`
 	EndPoint  string  `json:"end_point"`
 	Connected bool    `json:"connected"`
-	OldCopy   bool    `json:"stale_directory,omitempty"` // the host is refused because its directory is stale
+	Stale     bool    `json:"stale_directory,omitempty"` // the host is refused because its directory is stale
 	Leads     int     `json:"leads"`                     // how many of the groups in ClusterStatus.Data it leads
 	Refuses   bool    `json:"refuses,omitempty"`         // the host refuses this arbitrator's directory as stale
 	Awaited   bool    `json:"awaited,omitempty"`         // not connected, but this process has only just started
@@ -60,7 +60,7 @@ type HostStatus struct {
 func (s *Server) Status(ctx context.Context) (Status, error) {
 	answer := make(chan Status, 1)
 	select {
-	case s.asked <- answer:
+	case s.statusRequests <- answer:
 		return <-answer, nil
 	case <-ctx.Done():
 		return Status{}, fmt.Errorf("get status: %w", context.Cause(ctx))
@@ -71,7 +71,7 @@ func (s *Server) Status(ctx context.Context) (Status, error) {
 func (s *Server) status() Status {
 	st := Status{
 		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
-		Generation: s.machine.Generation(), Open: s.enrol == peer.Secret{}, Disk: s.disk(), Free: s.room.free.Load(), Counts: s.machine.Counts(), Room: s.machine.Room(),
+		Generation: s.machine.Generation(), Open: s.enrolKey == peer.Secret{}, Disk: s.disk(), Free: s.diskMon.free.Load(), Counts: s.machine.Counts(), Budget: s.machine.Budget(),
 		Clusters: []ClusterStatus{},
 	}
 	connected := make(map[id.UUID]bool)
@@ -91,21 +91,21 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]Member, con
 	c := ClusterStatus{Cluster: cluster, Hosts: []HostStatus{}}
 	c.Replicas, c.Retired, c.Tainted = s.machine.ClusterCounts(cluster)
 	now := time.Now()
-	look := connView{now: now.Sub(s.started), connected: connected, all: true}
+	view := connView{now: now.Sub(s.started), connected: connected, allConnected: true}
 	if at, ok := s.seen[cluster]; ok {
-		c.Heard, look.heard = &at, at.Sub(s.started)
+		c.LastContact, view.lastFrame = &at, at.Sub(s.started)
 	}
 	for _, m := range hosts {
-		look.all = look.all && connected[m.UUID]
+		view.allConnected = view.allConnected && connected[m.UUID]
 	}
-	data, leads := s.machine.leads(cluster, &look)
-	c.Data, c.OldCopy = data, s.refused.inEffect(cluster, hosts, connected, now)
+	data, leads := s.machine.dataStatus(cluster, &view)
+	c.Data, c.Stale = data, s.refused.inEffect(cluster, hosts, connected, now)
 	for host, m := range hosts {
 		h := HostStatus{
-			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Connected: connected[m.UUID], OldCopy: m.Stale, Leads: leads[m.UUID],
+			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Connected: connected[m.UUID], Stale: m.Stale, Leads: leads[m.UUID],
 		}
-		h.Refuses = !h.Connected && s.refused.lately(cluster, m.UUID, now)
-		h.Awaited = !h.Connected && !h.Refuses && look.now < dialsWithin
+		h.Refuses = !h.Connected && s.refused.isRecent(cluster, m.UUID, now)
+		h.Awaited = !h.Connected && !h.Refuses && view.now < connectGracePeriod
 		c.Hosts = append(c.Hosts, h)
 	}
 	slices.SortFunc(c.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
@@ -181,8 +181,8 @@ func writeMetrics(w io.Writer, st Status) {
 		{"replicas", "gauge", "Live vote records.", st.Counts.Replicas},
 		{"replicas_retired", "gauge", "Tombstones of retired replicas, which cannot be enrolled again.", st.Counts.Retired},
 		{"replicas_tainted", "gauge", "Records that can no longer vote and must be replaced.", st.Counts.Tainted},
-		{"capacity_used_bytes", "gauge", "Bytes in use of the record capacity that clusters share.", st.Room.Common},
-		{"capacity_bytes", "gauge", "Size of the shared record capacity; once it is full, a cluster cannot enrol beyond its own quota.", st.Room.Limit},
+		{"capacity_used_bytes", "gauge", "Bytes in use of the record capacity that clusters share.", st.Budget.Common},
+		{"capacity_bytes", "gauge", "Size of the shared record capacity; once it is full, a cluster cannot enrol beyond its own quota.", st.Budget.Limit},
 		{"disk_ok", "gauge", "1 while the disk accepts writes.", healthy},
 		{"disk_full", "gauge", "1 while the disk is full; voting continues as long as disk_ok is 1.", full},
 		{"disk_free_bytes", "gauge", "Available bytes on the disk of the data directory; 0 if unknown.", st.Free},
@@ -211,13 +211,13 @@ func (st Status) Findings() []alarm.Finding {
 	add := func(code alarm.Code, object, what, next string) {
 		out = append(out, alarm.Finding{Code: code, Object: object, What: what, Next: next})
 	}
-	const room = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; the arbitrator recovers automatically"
+	const freeSpaceAdvice = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; the arbitrator recovers automatically"
 	switch st.Disk.State {
 	case DiskOK:
 	case DiskFull:
-		add(alarm.DiskFull, "arbitrator", "disk is full: voting continues by overwriting old records", room)
+		add(alarm.DiskFull, "arbitrator", "disk is full: voting continues by overwriting old records", freeSpaceAdvice)
 	case DiskStuck:
-		add(alarm.DiskFull, "arbitrator", "disk is full: requests that need a disk sync get no response", room+", and clusters in sync do not need it meanwhile")
+		add(alarm.DiskFull, "arbitrator", "disk is full: requests that need a disk sync get no response", freeSpaceAdvice+", and clusters in sync do not need it meanwhile")
 	default:
 		add(alarm.DiskHung, "arbitrator", "disk is not responding: "+st.Disk.String(),
 			"check dmesg and the underlying storage; clusters in sync do not need the arbitrator meanwhile")
@@ -226,27 +226,27 @@ func (st Status) Findings() []alarm.Finding {
 		add(alarm.ArbitratorFull, "arbitrator", full+"; existing votes are not affected",
 			"move some clusters to another arbitrator (ALTER CLUSTER ARBITRATOR); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
 	}
-	out = append(out, st.oldCopy()...)
+	out = append(out, st.staleFindings()...)
 	for i := range st.Clusters {
 		out = append(out, st.Clusters[i].findings(st.Open)...)
 	}
 	return out
 }
 
-// oldCopy reports that hosts refuse this directory as stale. With open enrolment, any machine can
+// staleFindings reports that hosts refuse this directory as stale. With open enrolment, any machine can
 // enrol a cluster and make that claim, so it is only a notice until every cluster with live records
 // agrees.
-func (st *Status) oldCopy() []alarm.Finding {
-	first := slices.IndexFunc(st.Clusters, func(c ClusterStatus) bool { return c.OldCopy })
+func (st *Status) staleFindings() []alarm.Finding {
+	first := slices.IndexFunc(st.Clusters, func(c ClusterStatus) bool { return c.Stale })
 	switch {
 	case first < 0:
 		return nil
-	case st.Open && slices.ContainsFunc(st.Clusters, func(c ClusterStatus) bool { return !c.OldCopy && c.Replicas > 0 }):
+	case st.Open && slices.ContainsFunc(st.Clusters, func(c ClusterStatus) bool { return !c.Stale && c.Replicas > 0 }):
 		return []alarm.Finding{unverified("arbitrator",
 			fmt.Sprintf("cluster %d reports this data directory as stale, but other clusters do not", st.Clusters[first].Cluster))}
 	}
 	return []alarm.Finding{{
-		Code: alarm.OldCopy, Object: "arbitrator", What: "data directory is stale and may have lost votes: hosts refuse it",
+		Code: alarm.StaleDirectory, Object: "arbitrator", What: "data directory is stale and may have lost votes: hosts refuse it",
 		Next: "wait until hosts of all its clusters have refused it: it then reinitializes automatically; if the alarm persists, stop the arbitrator, move the contents of its directory aside and start it again",
 	}}
 }
@@ -264,7 +264,7 @@ func (st *Status) full() string {
 	switch {
 	case len(st.Clusters) >= MaxClusters:
 		return fmt.Sprintf("the limit of %d clusters is reached", len(st.Clusters))
-	case len(st.Clusters) > 0 && st.Room.Limit > 0 && st.Room.Full():
+	case len(st.Clusters) > 0 && st.Budget.Limit > 0 && st.Budget.Full():
 		most := slices.MaxFunc(st.Clusters, func(a, b ClusterStatus) int { return a.Replicas + a.Retired - b.Replicas - b.Retired })
 		return fmt.Sprintf("the capacity for vote records is exhausted, and cluster %d uses the most: new databases get no arbitrator vote", most.Cluster)
 	}
@@ -272,13 +272,13 @@ func (st *Status) full() string {
 }
 
 // findings returns the problems of one cluster and its hosts. A stale arbitrator directory is
-// reported by oldCopy instead.
+// reported by staleFindings instead.
 func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	if c.Replicas == 0 {
 		return nil // the cluster has moved to another arbitrator; its hosts need not connect
 	}
 	awaited := len(c.Hosts) > 0 && !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
-	if c.Tainted > 0 && !c.OldCopy && !awaited {
+	if c.Tainted > 0 && !c.Stale && !awaited {
 		out = append(out, alarm.Finding{
 			Code: alarm.Tainted, Object: fmt.Sprintf("cluster %d", c.Cluster),
 			What: fmt.Sprintf("%d of its vote records have lost acknowledged state and can no longer vote", c.Tainted),
@@ -288,10 +288,10 @@ func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	for _, h := range c.Hosts {
 		f := alarm.Finding{Object: fmt.Sprintf("dnode %d of cluster %d", h.Host, c.Cluster)}
 		switch {
-		case h.OldCopy && open: // an impostor may have claimed a healthy host's endpoint
+		case h.Stale && open: // an impostor may have claimed a healthy host's endpoint
 			f = unverified(f.Object, "the host is refused because its data directory is stale")
-		case h.OldCopy:
-			f.Code, f.What = alarm.OldCopy, "the data directory at "+h.EndPoint+" is stale and is refused"
+		case h.Stale:
+			f.Code, f.What = alarm.StaleDirectory, "the data directory at "+h.EndPoint+" is stale and is refused"
 			f.Next = "stop that host and restore its current data directory from the disk or machine that has it; only if that is permanently lost, see the alarms of the other host"
 		case h.Connected, h.Refuses, h.Awaited:
 			continue

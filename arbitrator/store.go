@@ -52,21 +52,21 @@ type Store struct {
 
 // knownCluster is a cluster that has enrolled a replica here.
 type knownCluster struct {
-	slot      id.Group
-	votes     peer.VotesKeys // authenticate its hosts
-	announced peer.VotesKeys // last announced; newer than votes until they are durable
-	hosts     map[id.Host]Member
-	over      id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Superseded
-	serves    uint64  // nonce of the process that was found serving from lostDirectory
+	slot          id.Group
+	votes         peer.VotesKeys // authenticate its hosts
+	announced     peer.VotesKeys // last announced; newer than votes until they are durable
+	hosts         map[id.Host]Member
+	lostDirectory id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Superseded
+	lostNonce     uint64  // nonce of the process that was found serving from lostDirectory
 }
 
 // A Member is the last known state of one host of a cluster.
 type Member struct {
-	UUID  id.UUID
-	Addr  string        // host:port
-	Seen  peer.LastSeen // of its directory (R42)
-	Stale bool          // a stale version of its directory was refused; not stored
-	heard time.Time     // not stored
+	UUID        id.UUID
+	Addr        string        // host:port
+	Seen        peer.LastSeen // of its directory (R42)
+	Stale       bool          // a stale version of its directory was refused; not stored
+	lastContact time.Time     // not stored
 }
 
 // Limits on the state stored for clusters.
@@ -118,7 +118,7 @@ func (s *Store) load() error {
 		used[g.Group] = true
 	}
 	for i := range s.survivors {
-		s.overrule(&s.survivors[i])
+		s.markLost(&s.survivors[i])
 	}
 	for slot := identitySlot + 1; slot < s.next; slot++ {
 		if !used[slot] {
@@ -135,10 +135,10 @@ func (s *Store) load() error {
 	return nil
 }
 
-// Renew reinitializes the directory with a new identity and no records (R29). The caller must
+// Reinitialize reinitializes the directory with a new identity and no records (R29). The caller must
 // ensure that no record can still vote, and must reopen the store afterwards. A power failure
 // leaves either identity, but never a usable vote.
-func (s *Store) Renew() error {
+func (s *Store) Reinitialize() error {
 	s.newIdentity()
 	s.generation = 0
 	ops := []wal.Op{s.identityOp()}
@@ -199,7 +199,7 @@ func (s *Store) Ops(w Write) []wal.Op {
 	ops := make([]wal.Op, 0, 1+len(w.Survivors)+len(w.Records)+len(w.Removed))
 	for i := range w.Survivors {
 		x := &w.Survivors[i]
-		s.overrule(x)
+		s.markLost(x)
 		ops = append(ops, wal.Op{Group: s.slot(Key{Cluster: x.Cluster}), Meta: appendSurvivor(nil, x)})
 	}
 	for i := range w.Records {
@@ -252,16 +252,16 @@ func (s *Store) VotesKeys(c id.Cluster) (peer.VotesKeys, bool) {
 
 // A HostInfo describes the host that is registered at an endpoint.
 type HostInfo struct {
-	Cluster id.Cluster
-	Dnode   id.Host
-	Others  []string  // endpoints of the cluster's other hosts
-	Heard   time.Time // when the host was last heard; zero: not since this process started
+	Cluster     id.Cluster
+	Dnode       id.Host
+	Others      []string  // endpoints of the cluster's other hosts
+	LastContact time.Time // when the host was last heard; zero: not since this process started
 }
 
 // Lookup returns the host with endpoint addr. Several clusters may use the same private address; it
 // then returns the host that has been silent longest. If of is not zero, only that cluster is
 // searched.
-func (s *Store) Lookup(addr string, of id.Cluster) (place HostInfo, ok bool) {
+func (s *Store) Lookup(addr string, of id.Cluster) (info HostInfo, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, c := range slices.Sorted(maps.Keys(s.mu.clusters)) {
@@ -269,21 +269,21 @@ func (s *Store) Lookup(addr string, of id.Cluster) (place HostInfo, ok bool) {
 			continue
 		}
 		for n, m := range s.mu.clusters[c].hosts {
-			if m.Addr == addr && (!ok || m.heard.Before(place.Heard)) {
-				place, ok = HostInfo{Cluster: c, Dnode: n, Heard: m.heard}, true
+			if m.Addr == addr && (!ok || m.lastContact.Before(info.LastContact)) {
+				info, ok = HostInfo{Cluster: c, Dnode: n, LastContact: m.lastContact}, true
 			}
 		}
 	}
 	if !ok {
-		return place, false
+		return info, false
 	}
-	for n, m := range s.mu.clusters[place.Cluster].hosts {
-		if n != place.Dnode && m.Addr != "" {
-			place.Others = append(place.Others, m.Addr)
+	for n, m := range s.mu.clusters[info.Cluster].hosts {
+		if n != info.Dnode && m.Addr != "" {
+			info.Others = append(info.Others, m.Addr)
 		}
 	}
-	slices.Sort(place.Others)
-	return place, true
+	slices.Sort(info.Others)
+	return info, true
 }
 
 // MarkAlive records that host r was heard from at now.
@@ -292,7 +292,7 @@ func (s *Store) MarkAlive(r peer.Remote, now time.Time) {
 	defer s.mu.Unlock()
 	if k := s.mu.clusters[r.Cluster]; k != nil {
 		if m, known := k.hosts[r.Host]; known && m.UUID == r.UUID {
-			m.heard = now
+			m.lastContact = now
 			k.hosts[r.Host] = m
 		}
 	}
@@ -309,9 +309,9 @@ func (s *Store) Clusters() map[id.Cluster]map[id.Host]Member {
 	return out
 }
 
-// Adopt registers a new cluster and returns the operation that makes it durable. It returns false
+// RegisterCluster registers a new cluster and returns the operation that makes it durable. It returns false
 // if MaxClusters is reached.
-func (s *Store) Adopt(c id.Cluster, votes peer.VotesKeys) (wal.Op, bool) {
+func (s *Store) RegisterCluster(c id.Cluster, votes peer.VotesKeys) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.mu.clusters) >= MaxClusters {
@@ -322,9 +322,9 @@ func (s *Store) Adopt(c id.Cluster, votes peer.VotesKeys) (wal.Op, bool) {
 	return wal.Op{Group: k.slot, Meta: appendCluster(nil, c, k)}, true
 }
 
-// Note records the endpoint and directory of host r, and returns the operation that makes them
+// NoteHost records the endpoint and directory of host r, and returns the operation that makes them
 // durable. It returns false if nothing changed.
-func (s *Store) Note(r peer.Remote) (wal.Op, bool) {
+func (s *Store) NoteHost(r peer.Remote) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[r.Cluster]
@@ -348,7 +348,7 @@ func (s *Store) noteLocked(k *knownCluster, r peer.Remote) bool {
 		m = Member{UUID: r.UUID, Seen: peer.LastSeen{Start: r.Start, Highest: r.Start.Sequence}}
 	}
 	m.Addr = r.Addr
-	if !known && len(k.hosts) >= s.membersLocked() {
+	if !known && len(k.hosts) >= s.memberLimitLocked() {
 		delete(k.hosts, slices.Min(slices.Collect(maps.Keys(k.hosts)))) // evict the oldest: host numbers increase
 	}
 	k.hosts[r.Host] = m
@@ -358,14 +358,14 @@ func (s *Store) noteLocked(k *knownCluster, r peer.Remote) bool {
 // isEndPoint reports whether addr is a plausible endpoint. The address is untrusted input and is
 // shown to operators of other clusters.
 func isEndPoint(addr string) bool {
-	strange := func(r rune) bool {
+	invalid := func(r rune) bool {
 		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_:[]%", r)
 	}
-	return addr != "" && len(addr) <= maxAddr && !strings.ContainsFunc(addr, strange)
+	return addr != "" && len(addr) <= maxAddr && !strings.ContainsFunc(addr, invalid)
 }
 
-// membersLocked returns the current limit on hosts stored per cluster.
-func (s *Store) membersLocked() int {
+// memberLimitLocked returns the current limit on hosts stored per cluster.
+func (s *Store) memberLimitLocked() int {
 	all := 0
 	for _, k := range s.mu.clusters {
 		all += len(k.hosts)
@@ -480,14 +480,14 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 	case slotRecord:
 		rec := d.record()
 		d.Fail(rec.Check())
-		if _, twice := s.slots[rec.Key]; twice {
+		if _, duplicate := s.slots[rec.Key]; duplicate {
 			d.Fail(fmt.Errorf("group %d of cluster %d has two records", rec.Group, rec.Cluster))
 		}
 		s.slots[rec.Key] = slot
 		s.records = append(s.records, rec)
 	case slotSurvivor:
 		x := d.survivor()
-		if _, twice := s.slots[Key{Cluster: x.Cluster}]; twice {
+		if _, duplicate := s.slots[Key{Cluster: x.Cluster}]; duplicate {
 			d.Fail(fmt.Errorf("cluster %d has two survivors", x.Cluster))
 		}
 		s.slots[Key{Cluster: x.Cluster}] = slot

@@ -25,7 +25,7 @@ var smallSegments = wal.Options{SegmentBytes: 16 << 10, CacheBytes: 4 << 10}
 // unsynced version of a record may or may not survive, but never partly.
 func TestStoreSurvivesPowerCuts(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 300) {
-		o := oddsmaker{rand.New(rand.NewPCG(seed, 3))}
+		o := messageGen{rand.New(rand.NewPCG(seed, 3))}
 		fs := waltest.NewDisk(seed)
 		durable, later := map[Key]Record{}, map[Key][]Record{}
 		synced, uuid := uint64(0), id.UUID{}
@@ -46,7 +46,7 @@ func TestStoreSurvivesPowerCuts(t *testing.T) {
 			for _, rec := range records {
 				durable[rec.Key] = rec
 			}
-			m := NewMachine(DefaultConfig(), own, store.Generation(), records, store.Survivors()...)
+			m := NewMachine(DefaultConfig(), selfUUID, store.Generation(), records, store.Survivors()...)
 			if life < 3 {
 				fs.DieAfter(1 + o.IntN(200))
 			}
@@ -70,11 +70,11 @@ var removed Record
 
 // drive applies random messages for steps steps or until the disk fails. It records the synced
 // version of each record in durable, and unsynced versions in later.
-func drive(o oddsmaker, m *Machine, store *Store, durable map[Key]Record, later map[Key][]Record, steps int) (synced uint64) {
+func drive(o messageGen, m *Machine, store *Store, durable map[Key]Record, later map[Key][]Record, steps int) (synced uint64) {
 	log := store.Log()
 	synced = store.Generation()
 	for range steps {
-		r := Received{Cluster: tale, From: hostA, To: own, Messages: []peer.Message{o.message(), o.message()}}
+		r := Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{o.message(), o.message()}}
 		for _, e := range m.Step(time.Second, []Event{r}) {
 			w, ok := e.(Write)
 			if !ok {
@@ -96,7 +96,7 @@ func drive(o oddsmaker, m *Machine, store *Store, durable map[Key]Record, later 
 		if log.Sync() != nil {
 			return synced
 		}
-		synced = m.handed
+		synced = m.lastWrite
 		m.Step(time.Second, []Event{Synced{Seq: synced}})
 		for k, versions := range later {
 			if durable[k] = versions[len(versions)-1]; durable[k].Group == 0 {
@@ -169,7 +169,7 @@ func TestStoreFormat(t *testing.T) {
 			t.Errorf("%s: %v", names[i], err)
 		}
 	}
-	golden.Promise(t, "votes.golden", []byte(b.String()))
+	golden.CheckFormat(t, "votes.golden", []byte(b.String()))
 }
 
 // FuzzStoreRead checks that every accepted slot survives a round trip.
@@ -207,7 +207,7 @@ func FuzzStoreRead(f *testing.F) {
 }
 
 // TestEmptyDirectoryGetsNewIdentity checks that two empty directories get different identities.
-func TestWipeIsAnotherIdentity(t *testing.T) {
+func TestEmptyDirectoryGetsNewIdentity(t *testing.T) {
 	open := func(seed uint64) id.UUID {
 		s, err := OpenStore(waltest.NewDisk(seed), smallSegments)
 		if err != nil {
@@ -224,7 +224,7 @@ func TestWipeIsAnotherIdentity(t *testing.T) {
 func TestSlotsAreReused(t *testing.T) {
 	s := newTestStore()
 	s.next = 2
-	rec := func(r id.Replica) Record { return Record{Key: Key{tale, 2, r}} }
+	rec := func(r id.Replica) Record { return Record{Key: Key{testCluster, 2, r}} }
 	first := s.Ops(Write{Seq: 1, Records: []Record{rec(3), rec(4)}})
 	s.Ops(Write{Seq: 2, Removed: []Key{rec(3).Key}})
 	third := s.Ops(Write{Seq: 3, Records: []Record{rec(5)}})

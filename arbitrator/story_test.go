@@ -16,40 +16,40 @@ import (
 
 // The directories of the hosts and arbitrators in the scripts.
 var (
-	hostA     = id.UUID{0xa}
-	hostB     = id.UUID{0xb}
-	hostC     = id.UUID{0xc}
-	own       = id.UUID{0xf}
-	elsewhere = id.UUID{0xe}
+	hostA           = id.UUID{0xa}
+	hostB           = id.UUID{0xb}
+	hostC           = id.UUID{0xc}
+	selfUUID        = id.UUID{0xf}
+	otherArbitrator = id.UUID{0xe}
 )
 
-const tale = id.Cluster(9) // the default cluster of the tests
+const testCluster = id.Cluster(9) // the default cluster of the tests
 
 // scriptRunner drives one machine with the commands of a script. Its store loses unsynced writes
 // on a restart.
-type story struct {
-	m       *Machine
-	now     time.Duration
-	heard   time.Duration // time of the last frame
-	store   map[Key]Record
-	alone   []Survivor // in the store
-	pending []Write
-	durable uint64
+type scriptRunner struct {
+	m         *Machine
+	now       time.Duration
+	lastFrame time.Duration // time of the last frame
+	store     map[Key]Record
+	survivors []Survivor // in the store
+	pending   []Write
+	durable   uint64
 }
 
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := &story{m: NewMachine(DefaultConfig(), own, 0, nil), store: map[Key]Record{}}
+		s := &scriptRunner{m: NewMachine(DefaultConfig(), selfUUID, 0, nil), store: map[Key]Record{}}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			return s.do(t, d)
 		})
 	})
 }
 
-func (s *story) do(t *testing.T, d *datadriven.TestData) string {
+func (s *scriptRunner) do(t *testing.T, d *datadriven.TestData) string {
 	switch d.Cmd {
 	case "say": // one frame; the arguments name the sender and connected hosts, each line is a message
-		r := Received{Cluster: tale, From: hostA, To: own}
+		r := Received{Cluster: testCluster, From: hostA, To: selfUUID}
 		for _, arg := range d.CmdArgs {
 			switch arg.Key {
 			case "b":
@@ -58,11 +58,11 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 			case "c":
 				r.From = hostC
 			case "to-elsewhere":
-				r.To = elsewhere
+				r.To = otherArbitrator
 			case "beside-a":
-				r.Others = []Present{{hostA, 1}}
+				r.Others = []ConnectedHost{{hostA, 1}}
 			case "beside-b":
-				r.Others = []Present{{hostB, 2}}
+				r.Others = []ConnectedHost{{hostB, 2}}
 			case "process":
 				arg.Scan(t, 0, &r.Process)
 			case "cluster":
@@ -76,20 +76,20 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 		for line := range strings.Lines(d.Input) {
 			r.Messages = append(r.Messages, parseMessage(t, line))
 		}
-		s.heard = s.now
+		s.lastFrame = s.now
 		return s.show(s.m.Step(s.now, []Event{r}))
 	case "ask": // like "say", but repeats while the response is "ask again"
 		for {
-			said := s.do(t, &datadriven.TestData{Pos: d.Pos, Cmd: "say", CmdArgs: d.CmdArgs, Input: d.Input})
-			if !strings.Contains(said, "ask again") {
-				return said
+			output := s.do(t, &datadriven.TestData{Pos: d.Pos, Cmd: "say", CmdArgs: d.CmdArgs, Input: d.Input})
+			if !strings.Contains(output, "ask again") {
+				return output
 			}
-			s.now += watchGap / 2
+			s.now += maxRecoveryRequestGap / 2
 		}
 	case "sync":
 		for _, w := range s.pending {
 			if len(w.Survivors) > 0 {
-				s.alone = w.Survivors // there is one cluster
+				s.survivors = w.Survivors // there is one cluster
 			}
 			for _, k := range w.Removed {
 				delete(s.store, k)
@@ -115,7 +115,7 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 			d.ScanArgs(t, "common", &common)
 			s.m.cfg.Share, s.m.cfg.Common = share*groupBytes, common*groupBytes
 		}
-		return fmt.Sprintf("%d of %d common", s.m.Room().Common/groupBytes, s.m.cfg.Common/groupBytes)
+		return fmt.Sprintf("%d of %d common", s.m.Budget().Common/groupBytes, s.m.cfg.Common/groupBytes)
 	case "restart": // loses unsynced writes
 		var records []Record
 		for _, rec := range s.store {
@@ -124,10 +124,10 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 			}
 			records = append(records, rec)
 		}
-		s.m, s.pending = NewMachine(s.m.cfg, own, s.durable, records, s.alone...), nil
+		s.m, s.pending = NewMachine(s.m.cfg, selfUUID, s.durable, records, s.survivors...), nil
 		return s.records()
 	case "rolled-back":
-		return s.show(s.m.Step(s.now, []Event{RolledBack{Cluster: tale}}))
+		return s.show(s.m.Step(s.now, []Event{RolledBack{Cluster: testCluster}}))
 	case "records":
 		return s.records()
 	case "status": // the arguments name the connected hosts
@@ -139,18 +139,18 @@ func (s *story) do(t *testing.T, d *datadriven.TestData) string {
 }
 
 // leads formats the group counts that the status would report.
-func (s *story) leads(d *datadriven.TestData) string {
+func (s *scriptRunner) leads(d *datadriven.TestData) string {
 	hosts := map[string]id.UUID{"a": hostA, "b": hostB}
-	look := connView{now: s.now, heard: s.heard, connected: map[id.UUID]bool{}}
+	view := connView{now: s.now, lastFrame: s.lastFrame, connected: map[id.UUID]bool{}}
 	for _, arg := range d.CmdArgs {
-		look.connected[hosts[arg.Key]] = true
+		view.connected[hosts[arg.Key]] = true
 	}
-	look.all = len(look.connected) == len(hosts)
-	data, by := s.m.leads(tale, &look)
+	view.allConnected = len(view.connected) == len(hosts)
+	data, by := s.m.dataStatus(testCluster, &view)
 	return fmt.Sprintf("%+v, a leads %d, b leads %d", data, by[hostA], by[hostB])
 }
 
-func (s *story) records() string {
+func (s *scriptRunner) records() string {
 	var b strings.Builder
 	for _, rec := range s.m.Records() {
 		fmt.Fprintf(&b, "%s\n", showRecord(rec))
@@ -158,7 +158,7 @@ func (s *story) records() string {
 	return b.String()
 }
 
-func (s *story) show(effects []Effect) string {
+func (s *scriptRunner) show(effects []Effect) string {
 	var b strings.Builder
 	for _, e := range effects {
 		switch e := e.(type) {
@@ -179,10 +179,10 @@ func (s *story) show(effects []Effect) string {
 			}
 		case Report:
 			bad := ""
-			if e.Bad {
+			if e.IsError {
 				bad = "ALARM "
 			}
-			fmt.Fprintf(&b, "%s%s %v\n", bad, e.What, e.Args[2:])
+			fmt.Fprintf(&b, "%s%s %v\n", bad, e.Message, e.Args[2:])
 		}
 	}
 	if b.Len() == 0 {
@@ -244,9 +244,9 @@ func showMessage(m peer.Message) string {
 		switch m.Survivor.Permission {
 		case peer.Permitted:
 			return "go on alone"
-		case peer.AskAgain:
+		case peer.RetryLater:
 			return "ask again"
-		case peer.OtherLives:
+		case peer.OtherAlive:
 			return hostName(m.Survivor.Directory) + " lives"
 		case peer.OtherContinued:
 			return hostName(m.Survivor.Directory) + " went on alone"
@@ -267,7 +267,7 @@ func parseMessage(t *testing.T, line string) peer.Message {
 	flag := map[string]bool{}
 	var m peer.Message
 	var runs []peer.Run
-	witness := own
+	witness := selfUUID
 	for i, w := range words[1:] {
 		key, value, ok := strings.Cut(w, "=")
 		switch {
@@ -276,7 +276,7 @@ func parseMessage(t *testing.T, line string) peer.Message {
 				t.Fatal(err)
 			}
 		case key == "witness":
-			witness = elsewhere
+			witness = otherArbitrator
 		case key == "runs":
 			for _, r := range strings.Split(value, ",") {
 				var run peer.Run

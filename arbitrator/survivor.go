@@ -24,47 +24,47 @@ type Survivor struct {
 	Superseded id.UUID
 }
 
-// Present is a host that is connected to the arbitrator.
-type Present struct {
+// ConnectedHost is a host that is connected to the arbitrator.
+type ConnectedHost struct {
 	Directory id.UUID
 	Dnode     id.Host
 }
 
-// watchGap is the longest gap between repeated forced recovery requests. The requesting host must
-// wait for Config.Watch, because other hosts may be about to connect after a lost connection or a
-// restart of this process. It repeats its request several times per watchGap. A longer gap restarts
+// maxRecoveryRequestGap is the longest gap between repeated forced recovery requests. The requesting host must
+// wait for Config.RecoveryWait, because other hosts may be about to connect after a lost connection or a
+// restart of this process. It repeats its request several times per maxRecoveryRequestGap. A longer gap restarts
 // the wait, because connections are checked only on a request.
-const watchGap = time.Second
+const maxRecoveryRequestGap = time.Second
 
-// watch tracks how long one host has requested a forced recovery with no other host connected.
-type watch struct {
+// recoveryWait tracks how long one host has requested a forced recovery with no other host connected.
+type recoveryWait struct {
 	by          id.UUID
 	since, last time.Duration
 }
 
 // elapsed records a request from by and reports whether its requests have spanned wait.
-func (w *watch) over(now time.Duration, by id.UUID, long time.Duration) bool {
-	if w.by != by || now-w.last > watchGap {
-		*w = watch{by: by, since: now}
+func (w *recoveryWait) elapsed(now time.Duration, by id.UUID, wait time.Duration) bool {
+	if w.by != by || now-w.last > maxRecoveryRequestGap {
+		*w = recoveryWait{by: by, since: now}
 	}
 	w.last = now
-	return now-w.since >= long
+	return now-w.since >= wait
 }
 
-// survive handles a forced recovery request (R35). It makes the permission durable before granting
+// handleRecovery handles a forced recovery request (R35). It makes the permission durable before granting
 // it. The same Write retires all replicas of the cluster, so a returning host gets no vote and no
 // other host can present a live replica.
-func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
-	if r.To != m.self || ask.Witness != m.self {
+func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Survive) {
+	if r.To != m.self || req.Witness != m.self {
 		return // the handshake already rules this out
 	}
 	c := m.cluster(r.Cluster)
-	answer, group := m.permit(now, c, r, ask)
+	answer, group := m.permit(now, c, r, req)
 	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) { // a crash can leave a prefix of the Write
-		m.note(c, c.survivor.next(r, ask))
+		m.setSurvivor(c, c.survivor.next(r, req))
 		m.retireAll(c)
-		m.reports = append(m.reports, Report{What: "forced recovery of a host permitted", Args: []any{
-			"cluster", uint64(c.id), "host", uint32(ask.Dnode), "directory", r.From.Short(), "others_lost", ask.OthersLost,
+		m.reports = append(m.reports, Report{Message: "forced recovery of a host permitted", Args: []any{
+			"cluster", uint64(c.id), "host", uint32(req.Dnode), "directory", r.From.Short(), "others_lost", req.OthersLost,
 		}})
 	}
 	if answer.Permission == peer.Permitted {
@@ -79,40 +79,40 @@ func (m *Machine) survive(now time.Duration, r *Received, ask *peer.Survive) {
 // A host that presents live replicas belongs to the current cluster. An earlier survivor whose
 // cluster has grown again therefore does not block a later recovery, while a host that an earlier
 // recovery excluded stays excluded.
-func (m *Machine) permit(now time.Duration, c *cluster, r *Received, ask *peer.Survive) (peer.Survivor, id.Group) {
+func (m *Machine) permit(now time.Duration, c *cluster, r *Received, req *peer.Survive) (peer.Survivor, id.Group) {
 	if len(r.Others) > 0 {
-		c.watch = watch{}
-		return peer.Survivor{Permission: peer.OtherLives, Directory: r.Others[0].Directory, Dnode: r.Others[0].Dnode}, 0
+		c.recoveryWait = recoveryWait{}
+		return peer.Survivor{Permission: peer.OtherAlive, Directory: r.Others[0].Directory, Dnode: r.Others[0].Dnode}, 0
 	}
-	if !c.watch.over(now, r.From, m.cfg.Watch) {
-		return peer.Survivor{Permission: peer.AskAgain}, 0
+	if !c.recoveryWait.elapsed(now, r.From, m.cfg.RecoveryWait) {
+		return peer.Survivor{Permission: peer.RetryLater}, 0
 	}
-	if ask.OthersLost || c.permitted(r.From) {
+	if req.OthersLost || c.permitted(r.From) {
 		return peer.Survivor{Permission: peer.Permitted}, 0
 	}
-	dead := slices.IndexFunc(ask.Seats, func(s peer.Seat) bool {
+	dead := slices.IndexFunc(req.Seats, func(s peer.Seat) bool {
 		rep := c.groups[s.Group][s.Replica]
 		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have missed a forced recovery
 	})
 	s := c.survivor
 	switch {
-	case dead < 0 && (len(ask.Seats) > 0 || s.Directory.IsZero()):
+	case dead < 0 && (len(req.Seats) > 0 || s.Directory.IsZero()):
 		return peer.Survivor{Permission: peer.Permitted}, 0
 	case !s.Directory.IsZero() && s.Directory != r.From:
 		return peer.Survivor{Permission: peer.OtherContinued, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
 	case dead < 0: // this host was the survivor, and others have joined it since
 		return peer.Survivor{Permission: peer.LeftBehind}, 0
 	}
-	return peer.Survivor{Permission: peer.LeftBehind}, ask.Seats[dead].Group
+	return peer.Survivor{Permission: peer.LeftBehind}, req.Seats[dead].Group
 }
 
 // next returns the Survivor that succeeds s when r.From is granted permission, possibly again.
-func (s Survivor) next(r *Received, ask *peer.Survive) Survivor {
-	n := Survivor{Cluster: r.Cluster, Directory: r.From, Dnode: ask.Dnode, At: ask.At}
+func (s Survivor) next(r *Received, req *peer.Survive) Survivor {
+	n := Survivor{Cluster: r.Cluster, Directory: r.From, Dnode: req.Dnode, At: req.At}
 	switch {
 	case s.Directory == r.From:
 		n.Superseded = s.Superseded
-	case ask.OthersLost:
+	case req.OthersLost:
 		n.Superseded = s.Directory
 	}
 	return n
@@ -124,21 +124,21 @@ func (c *cluster) permitted(directory id.UUID) bool {
 	return c.survivor.Directory == directory && !c.survivor.Grown
 }
 
-// note adds survivor s to this Step's Write. It drops pending responses, which may grant permission
+// setSurvivor adds survivor s to this Step's Write. It drops pending responses, which may grant permission
 // to another host.
-func (m *Machine) note(c *cluster, s Survivor) {
-	m.forgetAnswers(&c.pendingResponses)
+func (m *Machine) setSurvivor(c *cluster, s Survivor) {
+	m.dropResponses(&c.pendingResponses)
 	m.survivors = slices.DeleteFunc(m.survivors, func(x Survivor) bool { return x.Cluster == c.id })
 	m.survivors = append(m.survivors, s)
-	c.survivor, c.due, m.write = s, m.handed+1, true
+	c.survivor, c.due, m.write = s, m.lastWrite+1, true
 }
 
-// grown marks the survivor's permission as expired, because the cluster's leader has enrolled a
+// expirePermission marks the survivor's permission as expired, because the cluster's leader has enrolled a
 // replica.
-func (m *Machine) grown(c *cluster) {
+func (m *Machine) expirePermission(c *cluster) {
 	if s := c.survivor; !s.Directory.IsZero() && !s.Grown {
 		s.Grown = true
-		m.note(c, s)
+		m.setSurvivor(c, s)
 	}
 }
 
@@ -148,7 +148,7 @@ func (m *Machine) retireAll(c *cluster) {
 	for _, g := range slices.Sorted(maps.Keys(c.groups)) {
 		for _, r := range slices.Sorted(maps.Keys(c.groups[g])) {
 			if rep := c.groups[g][r]; !rep.Retired {
-				m.leaveTombstone(c, rep)
+				m.makeTombstone(c, rep)
 			}
 		}
 	}
@@ -178,6 +178,6 @@ func (m *Machine) isTool(r *Received) bool {
 	if c == nil {
 		return false
 	}
-	process, is := c.tools[r.From]
-	return is && process == r.Process
+	process, ok := c.tools[r.From]
+	return ok && process == r.Process
 }

@@ -10,48 +10,48 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
-var hostTwo = peer.Identity{Cluster: tale, Host: 2, Secret: peer.Secret{42}}
+var hostTwo = peer.Identity{Cluster: testCluster, Host: 2, Secret: peer.Secret{42}}
 
 // TestRecoveryRefusedWhileOtherHostConnected checks that a forced recovery is refused while another
 // host is connected. Even without one it is not permitted immediately, as a host may reconnect.
-func TestNoLeaveWhileAnotherHostIsThere(t *testing.T) {
+func TestRecoveryRefusedWhileOtherHostConnected(t *testing.T) {
 	s := serve(t, waltest.NewDisk(1))
 	uuid := s.store.UUID()
 	a := connect(t, s.addr, uuid, hostOne)
 	a.enroll(t, 7, 3)
 	ask := peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: uuid, OthersLost: true, Seats: []peer.Seat{{Group: 7, Replica: 3}}}}
-	if got := a.ask(t, ask); got.Kind != peer.KindSurvivor || got.Survivor.Permission != peer.AskAgain {
+	if got := a.roundTrip(t, ask); got.Kind != peer.KindSurvivor || got.Survivor.Permission != peer.RetryLater {
 		t.Errorf("alone: %+v", got)
 	}
 	b := connect(t, s.addr, uuid, hostTwo)
-	b.ask(t, peer.Message{Kind: peer.KindPing}) // the response proves that the server has registered the connection
-	if got := a.ask(t, ask).Survivor; got == nil || *got != (peer.Survivor{Permission: peer.OtherLives, Directory: peer.Key{8: 2}.UUID(), Dnode: 2}) {
+	b.roundTrip(t, peer.Message{Kind: peer.KindPing}) // the response proves that the server has registered the connection
+	if got := a.roundTrip(t, ask).Survivor; got == nil || *got != (peer.Survivor{Permission: peer.OtherAlive, Directory: peer.Key{8: 2}.UUID(), Dnode: 2}) {
 		t.Errorf("with dnode 2 connected: %+v", got)
 	}
-	if got := b.ask(t, ask).Survivor; got == nil || got.Permission != peer.OtherLives || got.Dnode != 1 {
+	if got := b.roundTrip(t, ask).Survivor; got == nil || got.Permission != peer.OtherAlive || got.Dnode != 1 {
 		t.Errorf("with dnode 1 connected: %+v", got)
 	}
 }
 
 // TestRecoveryRequestRegistersCluster checks that a wiped arbitrator registers an unknown cluster
 // on its first forced recovery request.
-func TestEmptiedArbitratorTakesTheQuestion(t *testing.T) {
+func TestRecoveryRequestRegistersCluster(t *testing.T) {
 	s := serve(t, waltest.NewDisk(1))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
-	got := a.ask(t, peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: s.store.UUID()}})
-	if _, known := s.store.VotesKeys(tale); !known || got.Kind != peer.KindSurvivor {
+	got := a.roundTrip(t, peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: s.store.UUID()}})
+	if _, known := s.store.VotesKeys(testCluster); !known || got.Kind != peer.KindSurvivor {
 		t.Errorf("known: %t, answer %+v", known, got)
 	}
 }
 
 // TestSurvivorDeclaredLostIsRefused checks that a survivor that was declared lost is refused, with
 // the reason, once it serves. tnode recover can still connect from its directory.
-func TestOverruledSurvivorIsRefused(t *testing.T) {
+func TestSurvivorDeclaredLostIsRefused(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	store := openStore(t, disk)
-	op, _ := store.Adopt(tale, hostOne.VotesKeys())
+	op, _ := store.RegisterCluster(testCluster, hostOne.VotesKeys())
 	write(t, store, op)
-	over := Survivor{Cluster: tale, Directory: peer.Key{8: 2}.UUID(), Superseded: peer.Key{8: 1}.UUID()}
+	over := Survivor{Cluster: testCluster, Directory: peer.Key{8: 2}.UUID(), Superseded: peer.Key{8: 1}.UUID()}
 	write(t, store, store.Ops(Write{Seq: 1, Survivors: []Survivor{over}})...)
 	if err := store.Log().Close(); err != nil {
 		t.Fatal(err)
@@ -59,13 +59,13 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 
 	s := serve(t, disk)
 	tool := connect(t, s.addr, s.store.UUID(), hostOne)
-	if got := tool.ask(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
+	if got := tool.roundTrip(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
 		t.Errorf("ping from tnode recover: %+v", got)
 	}
 	tool.AnnounceSequence(5) // only a serving host sends this
 	select {
 	case why := <-tool.refused:
-		if !strings.Contains(why, peer.GivenUp) {
+		if !strings.Contains(why, peer.AbandonedPrefix) {
 			t.Errorf("refused because %q", why)
 		}
 	case <-time.After(20 * time.Second):
@@ -73,7 +73,7 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 	}
 	other := connect(t, s.addr, s.store.UUID(), hostTwo)
 	other.AnnounceSequence(5)
-	if got := other.ask(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
+	if got := other.roundTrip(t, peer.Message{Kind: peer.KindPing}); got.Kind != peer.KindPong {
 		t.Errorf("ping from the current survivor: %+v", got)
 	}
 }
@@ -81,16 +81,16 @@ func TestOverruledSurvivorIsRefused(t *testing.T) {
 // TestRecoveryResumesAfterPartialWrite starts from a crash during the Write that grants permission:
 // the survivor is stored, but only some records are retired. That host can repeat its request, and
 // other hosts are refused.
-func TestLeaveCutByACrash(t *testing.T) {
-	m := NewMachine(DefaultConfig(), own, 1, []Record{
-		{Key: Key{tale, 7, 3}, Retired: true}, {Key: Key{tale, 8, 3}},
-	}, Survivor{Cluster: tale, Directory: hostA})
+func TestRecoveryResumesAfterPartialWrite(t *testing.T) {
+	m := NewMachine(DefaultConfig(), selfUUID, 1, []Record{
+		{Key: Key{testCluster, 7, 3}, Retired: true}, {Key: Key{testCluster, 8, 3}},
+	}, Survivor{Cluster: testCluster, Directory: hostA})
 	ask := func(from id.UUID) (last peer.Permission) {
-		r := Received{Cluster: tale, From: from, To: own, Messages: []peer.Message{{Kind: peer.KindSurvive, Survive: &peer.Survive{
-			Witness: own, Seats: []peer.Seat{{Group: 7, Replica: 3}, {Group: 8, Replica: 3}},
+		r := Received{Cluster: testCluster, From: from, To: selfUUID, Messages: []peer.Message{{Kind: peer.KindSurvive, Survive: &peer.Survive{
+			Witness: selfUUID, Seats: []peer.Seat{{Group: 7, Replica: 3}, {Group: 8, Replica: 3}},
 		}}}}
-		for now := m.cfg.Watch; now <= 3*m.cfg.Watch; now += watchGap / 2 {
-			for _, effects := range [][]Effect{m.Step(now, []Event{r}), m.Step(now, []Event{Synced{Seq: m.handed}})} {
+		for now := m.cfg.RecoveryWait; now <= 3*m.cfg.RecoveryWait; now += maxRecoveryRequestGap / 2 {
+			for _, effects := range [][]Effect{m.Step(now, []Event{r}), m.Step(now, []Event{Synced{Seq: m.lastWrite}})} {
 				for _, e := range effects {
 					if s, ok := e.(Send); ok {
 						last = s.Messages[0].Survivor.Permission
@@ -106,17 +106,17 @@ func TestLeaveCutByACrash(t *testing.T) {
 	if got := ask(hostA); got != peer.Permitted {
 		t.Errorf("the survivor gets answer %d, want %d", got, peer.Permitted)
 	}
-	if live, _, _ := m.ClusterCounts(tale); live > 0 {
+	if live, _, _ := m.ClusterCounts(testCluster); live > 0 {
 		t.Errorf("%d replicas may still vote", live)
 	}
 }
 
 // TestSurvivorsPersist checks that the latest survivor of each cluster survives a power cut.
-func TestSurvivorsAreKept(t *testing.T) {
+func TestSurvivorsPersist(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := openStore(t, disk)
-	first := Survivor{Cluster: tale, Directory: hostA, Dnode: 1, At: 9}
-	second := Survivor{Cluster: tale, Directory: hostB, Dnode: 2, At: 10, Superseded: hostA, Grown: true}
+	first := Survivor{Cluster: testCluster, Directory: hostA, Dnode: 1, At: 9}
+	second := Survivor{Cluster: testCluster, Directory: hostB, Dnode: 2, At: 10, Superseded: hostA, Grown: true}
 	write(t, s, s.Ops(Write{Seq: 1, Survivors: []Survivor{first, {Cluster: 8, Directory: hostC}}})...)
 	write(t, s, s.Ops(Write{Seq: 2, Survivors: []Survivor{second}})...)
 	disk.PowerOff()

@@ -25,15 +25,15 @@ var pumps = Stable{
 	Tags:    []sql.Column{{Name: "site", Type: sql.TypeNChar, Length: 20}, {Name: "n", Type: sql.TypeInt, Length: 4}},
 }
 
-func shard(group id.Group) Shard {
+func testShard(group id.Group) Shard {
 	return Shard{
 		Database: "plant", Options: "REPLICA 2 VGROUPS 2 KEEP 3650d DURATION 10d PRECISION 'ms'", Group: group, Cluster: 77,
-		Index: 1234, Stamp: 1_700_000_000_000_000_000, Taken: time.Unix(1_700_000_000, 0).UTC(), Version: "0.1.0",
+		Index: 1234, HLCTime: 1_700_000_000_000_000_000, Taken: time.Unix(1_700_000_000, 0).UTC(), Version: "0.1.0",
 	}
 }
 
 // randomTable returns a table with a column of every type and random values, some of them NULL.
-func table(name string, rows int, r *rand.Rand) Table {
+func randomTable(name string, rows int, r *rand.Rand) Table {
 	t := Table{Name: name, Time: pumps.Columns[0], Rows: &sql.Rows{}}
 	var columns []sql.Column
 	for typ := sql.TypeBool; typ <= sql.TypeGeometry; typ++ {
@@ -44,7 +44,7 @@ func table(name string, rows int, r *rand.Rand) Table {
 	t.Rows = sql.NewRows(columns, rows)
 	for i := range rows {
 		t.Rows.Timestamps = append(t.Rows.Timestamps, 1_700_000_000_000+int64(i)*1000+r.Int64N(3))
-		t.Stamps = append(t.Stamps, hlc.Timestamp(1_700_000_000_000_000_000+r.Int64N(1e12)))
+		t.HLCTimes = append(t.HLCTimes, hlc.Timestamp(1_700_000_000_000_000_000+r.Int64N(1e12)))
 		t.Origins = append(t.Origins, id.Cluster(1+r.Uint64N(2)*math.MaxUint64/2))
 		for c := range t.Rows.Columns {
 			v := &t.Rows.Columns[c]
@@ -66,7 +66,7 @@ func table(name string, rows int, r *rand.Rand) Table {
 }
 
 // encodePart returns the part of a vgroup with these tables, followed by one day part per table.
-func part(t testing.TB, s Shard, tables ...Table) []byte {
+func encodePart(t testing.TB, s Shard, tables ...Table) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w, err := NewWriter(&b, s)
@@ -103,19 +103,19 @@ func part(t testing.TB, s Shard, tables ...Table) []byte {
 }
 
 // readAll reads a backup to its end and returns its tables, each with all of its rows.
-func all(from io.Reader) (r *Reader, tables []Table, whole bool, err error) {
+func readAll(from io.Reader) (r *Reader, tables []Table, hasManifest bool, err error) {
 	r = NewReader(from)
 	for {
 		f, err := r.Next()
 		if errors.Is(err, io.EOF) {
-			return r, tables, whole, nil
+			return r, tables, hasManifest, nil
 		}
 		if err != nil {
-			return r, tables, whole, err
+			return r, tables, hasManifest, err
 		}
 		switch f.Kind {
 		case KindManifest:
-			whole = true
+			hasManifest = true
 		case KindStable:
 			_, err = f.Stable()
 		case KindTables:
@@ -128,27 +128,27 @@ func all(from io.Reader) (r *Reader, tables []Table, whole bool, err error) {
 				}
 				at := slices.IndexFunc(tables, func(o Table) bool { return o.Name == t.Name })
 				if at < 0 {
-					return r, tables, whole, fmt.Errorf("rows of %s before its definition", t.Name)
+					return r, tables, hasManifest, fmt.Errorf("rows of %s before its definition", t.Name)
 				}
 				last := &tables[at]
 				last.Rows.Append(t.Rows, 0, t.Rows.Len())
-				last.Stamps, last.Origins = append(last.Stamps, t.Stamps...), append(last.Origins, t.Origins...)
+				last.HLCTimes, last.Origins = append(last.HLCTimes, t.HLCTimes...), append(last.Origins, t.Origins...)
 			}
 		}
 		if err != nil {
-			return r, tables, whole, err
+			return r, tables, hasManifest, err
 		}
 	}
 }
 
-func sample(t testing.TB) (b []byte, tables []Table) {
+func sampleBackup(t testing.TB) (b []byte, tables []Table) {
 	r := rand.New(rand.NewPCG(1, 2))
 	child := Table{
 		Name: "p1", Stable: "pumps", Tags: pumps.Tags, Values: []sql.Value{{Type: sql.TypeNChar, Text: "Köln"}, {}}, Time: pumps.Columns[0],
 		Rows: sql.NewRows(pumps.Columns[1:], 0),
 	}
-	tables = []Table{table("one", 20, r), child, table("two", 3, r)}
-	b = append(part(t, shard(2), tables[:2]...), part(t, shard(3), tables[2])...)
+	tables = []Table{randomTable("one", 20, r), child, randomTable("two", 3, r)}
+	b = append(encodePart(t, testShard(2), tables[:2]...), encodePart(t, testShard(3), tables[2])...)
 	read := NewReader(bytes.NewReader(b))
 	for {
 		if _, err := read.Next(); errors.Is(err, io.EOF) {
@@ -164,7 +164,7 @@ func sample(t testing.TB) (b []byte, tables []Table) {
 	return b, tables
 }
 
-func same(t *testing.T, got, want []Table) {
+func checkTablesEqual(t *testing.T, got, want []Table) {
 	t.Helper()
 	if len(got) != len(want) {
 		t.Fatalf("%d tables, want %d", len(got), len(want))
@@ -176,7 +176,7 @@ func same(t *testing.T, got, want []Table) {
 				g.Name, g.Stable, g.Values, g.Rows.Len(), w.Name, w.Stable, w.Values, w.Rows.Len())
 		}
 		for row := range w.Rows.Len() {
-			if g.Rows.Timestamps[row] != w.Rows.Timestamps[row] || g.Stamps[row] != w.Stamps[row] || g.Origins[row] != w.Origins[row] {
+			if g.Rows.Timestamps[row] != w.Rows.Timestamps[row] || g.HLCTimes[row] != w.HLCTimes[row] || g.Origins[row] != w.Origins[row] {
 				t.Fatalf("row %d of %s has another time or version", row, g.Name)
 			}
 			for c := range w.Rows.Columns {
@@ -189,22 +189,22 @@ func same(t *testing.T, got, want []Table) {
 	}
 }
 
-func TestWhatIsWrittenIsRead(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	want := []Table{table("empty", 0, r), table("long", 20_000, r), table("short", 1, r)}
-	read, got, _, err := all(bytes.NewReader(part(t, shard(2), want...)))
+	want := []Table{randomTable("empty", 0, r), randomTable("long", 20_000, r), randomTable("short", 1, r)}
+	read, got, _, err := readAll(bytes.NewReader(encodePart(t, testShard(2), want...)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, got, want)
-	if p := read.Part(); p.Tables != 3 || p.Rows != 20_001 || p.Shard != shard(2) {
+	checkTablesEqual(t, got, want)
+	if p := read.Part(); p.Tables != 3 || p.Rows != 20_001 || p.Shard != testShard(2) {
 		t.Errorf("the part is %+v", p)
 	}
 }
 
 // TestPack checks that tables survive a round trip through a single frame.
 func TestPack(t *testing.T) {
-	_, want := sample(t)
+	_, want := sampleBackup(t)
 	f, err := Pack(want)
 	if err != nil {
 		t.Fatal(err)
@@ -213,32 +213,32 @@ func TestPack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, got, want)
+	checkTablesEqual(t, got, want)
 }
 
 // TestReadOlderFormats checks that backups written by earlier versions remain readable.
-func TestRecorded(t *testing.T) {
-	_, want := sample(t)
+func TestReadOlderFormats(t *testing.T) {
+	_, want := sampleBackup(t)
 	for _, name := range []string{"first", "days"} {
 		b, err := os.ReadFile("testdata/" + name + ".backup")
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, got, whole, err := all(bytes.NewReader(b))
-		if err != nil || !whole {
-			t.Fatalf("%s: manifest read: %v, error: %v", name, whole, err)
+		_, got, hasManifest, err := readAll(bytes.NewReader(b))
+		if err != nil || !hasManifest {
+			t.Fatalf("%s: manifest read: %v, error: %v", name, hasManifest, err)
 		}
-		same(t, got, want)
+		checkTablesEqual(t, got, want)
 	}
 }
 
 // TestIncompleteBackupIsRejected checks that a backup is not accepted as complete if it is
 // truncated, or if parts are missing or swapped.
-func TestHalfIsNotWhole(t *testing.T) {
-	b, _ := sample(t)
+func TestIncompleteBackupIsRejected(t *testing.T) {
+	b, _ := sampleBackup(t)
 	for n := range b {
-		if _, _, whole, err := all(bytes.NewReader(b[:n])); whole || err != nil && !errors.Is(err, ErrTruncated) {
-			t.Fatalf("the first %d of %d bytes: manifest read: %v, error: %v", n, len(b), whole, err)
+		if _, _, hasManifest, err := readAll(bytes.NewReader(b[:n])); hasManifest || err != nil && !errors.Is(err, ErrTruncated) {
+			t.Fatalf("the first %d of %d bytes: manifest read: %v, error: %v", n, len(b), hasManifest, err)
 		}
 	}
 	parts := bytes.Split(b, []byte(magic))
@@ -246,9 +246,9 @@ func TestHalfIsNotWhole(t *testing.T) {
 		for to := from + 1; to < len(parts); to++ {
 			without, swapped := slices.Delete(slices.Clone(parts), from, to), slices.Clone(parts)
 			swapped[from], swapped[to] = swapped[to], swapped[from]
-			for _, wrong := range [][][]byte{without, swapped} {
-				if _, _, whole, err := all(bytes.NewReader(bytes.Join(wrong, []byte(magic)))); !errors.Is(err, ErrCorrupt) {
-					t.Errorf("parts %d to %d missing or swapped: manifest read: %v, error: %v", from, to, whole, err)
+			for _, corrupt := range [][][]byte{without, swapped} {
+				if _, _, hasManifest, err := readAll(bytes.NewReader(bytes.Join(corrupt, []byte(magic)))); !errors.Is(err, ErrCorrupt) {
+					t.Errorf("parts %d to %d missing or swapped: manifest read: %v, error: %v", from, to, hasManifest, err)
 				}
 			}
 		}
@@ -256,11 +256,11 @@ func TestHalfIsNotWhole(t *testing.T) {
 }
 
 // TestCorruptionIsDetected checks that a flipped bit in any byte causes an error.
-func TestDamageIsFound(t *testing.T) {
-	b, _ := sample(t)
+func TestCorruptionIsDetected(t *testing.T) {
+	b, _ := sampleBackup(t)
 	for n := range b {
 		b[n] ^= 4
-		if _, _, _, err := all(bytes.NewReader(b)); err == nil {
+		if _, _, _, err := readAll(bytes.NewReader(b)); err == nil {
 			t.Fatalf("corruption of byte %d was not detected", n)
 		}
 		b[n] ^= 4
@@ -270,24 +270,24 @@ func TestDamageIsFound(t *testing.T) {
 // FuzzRead checks that the decoders do not panic on arbitrary input, and that a decoded table is
 // consistent and can be encoded again.
 func FuzzRead(f *testing.F) {
-	b, tables := sample(f)
+	b, tables := sampleBackup(f)
 	f.Add(b, byte(0))
 	raw := tables[0].append(nil, 0, 20, false)
 	f.Add(raw, byte(KindTables))
 	f.Add(pumps.append(nil), byte(KindStable))
 	f.Fuzz(func(t *testing.T, b []byte, kind byte) {
-		_, _, _, _ = all(bytes.NewReader(b))
+		_, _, _, _ = readAll(bytes.NewReader(b))
 		_, _ = DecodeFrame(b)
 		_, _ = DecodeManifest(b)
-		_, _ = DecodeKnown(b)
+		_, _ = DecodeDigestSet(b)
 		_, _ = DecodeUser(b)
 		_, _ = ReadPart(bytes.NewReader(b), func(Frame, Part) error { return nil })
 		frame := Frame{Kind(kind), b}
 		_, _ = frame.Shard()
-		_, _ = frame.Whole()
+		_, _ = frame.Manifest()
 		_, _ = frame.Stable()
 		_, _ = frame.Tables()
-		r := read(b)
+		r := newPayloadReader(b)
 		table := r.table()
 		if r.Err() != nil {
 			return
@@ -297,7 +297,7 @@ func FuzzRead(f *testing.F) {
 				table.Rows.Columns[c].Value(row)
 			}
 		}
-		again := read(table.append(nil, 0, table.Rows.Len(), table.Continued))
+		again := newPayloadReader(table.append(nil, 0, table.Rows.Len(), table.Continued))
 		if again.table(); again.end() != nil {
 			t.Fatalf("decoded table does not round-trip: %v", again.Err())
 		}

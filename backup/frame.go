@@ -48,7 +48,7 @@ type Frame struct {
 var ErrCorrupt = errors.New("the backup is damaged")
 
 const (
-	headBytes = 1 + 4 + 4
+	headerBytes = 1 + 4 + 4
 	// maxPayload is the largest payload length that a reader accepts. Writers stay far below it.
 	maxPayload = 16 << 20
 )
@@ -57,24 +57,24 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Append appends the encoded frame to dst.
 func (f Frame) Append(dst []byte) []byte {
-	return append(append(dst, f.head()...), f.Payload...)
+	return append(append(dst, f.header()...), f.Payload...)
 }
 
-// head returns the frame header: kind, payload length and checksum.
-func (f Frame) head() []byte {
-	b := append(make([]byte, 0, headBytes), byte(f.Kind))
+// header returns the frame header: kind, payload length and checksum.
+func (f Frame) header() []byte {
+	b := append(make([]byte, 0, headerBytes), byte(f.Kind))
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(f.Payload)))
-	return binary.LittleEndian.AppendUint32(b, sumOf(b, f.Payload))
+	return binary.LittleEndian.AppendUint32(b, frameChecksum(b, f.Payload))
 }
 
-func sumOf(head, payload []byte) uint32 {
+func frameChecksum(head, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, payload)
 }
 
 // ReadFrame reads one frame and verifies its checksum. It returns io.EOF only if the input ends
 // before the first byte of the frame.
 func ReadFrame(from io.Reader) (Frame, error) {
-	var head [headBytes]byte
+	var head [headerBytes]byte
 	if _, err := io.ReadFull(from, head[:]); err != nil {
 		return Frame{}, err
 	}
@@ -86,7 +86,7 @@ func ReadFrame(from io.Reader) (Frame, error) {
 	if _, err := io.ReadFull(from, f.Payload); err != nil {
 		return Frame{}, unexpectedEOF(err)
 	}
-	if got, want := sumOf(head[:5], f.Payload), binary.LittleEndian.Uint32(head[5:]); got != want {
+	if got, want := frameChecksum(head[:5], f.Payload), binary.LittleEndian.Uint32(head[5:]); got != want {
 		return Frame{}, fmt.Errorf("%w: frame checksum is %08x, want %08x", ErrCorrupt, got, want)
 	}
 	return f, nil
@@ -102,7 +102,7 @@ func unexpectedEOF(err error) error {
 
 // DecodeFrame decodes b, which must contain exactly one frame. All its errors wrap ErrCorrupt.
 func DecodeFrame(b []byte) (Frame, error) {
-	if len(b) >= headBytes && int(binary.LittleEndian.Uint32(b[1:])) > len(b)-headBytes { // check before ReadFrame allocates the payload
+	if len(b) >= headerBytes && int(binary.LittleEndian.Uint32(b[1:])) > len(b)-headerBytes { // check before ReadFrame allocates the payload
 		return Frame{}, fmt.Errorf("%w: %w", ErrCorrupt, io.ErrUnexpectedEOF)
 	}
 	from := bytes.NewReader(b)
@@ -141,20 +141,20 @@ func (d Day) frame() Frame {
 }
 
 func (f Frame) day() (Day, error) {
-	r := read(f.Payload)
+	r := newPayloadReader(f.Payload)
 	d := Day{Number: r.Varint(), Rows: r.Uvarint()}
 	r.Fill(d.Digest[:])
 	return d, r.end()
 }
 
 // DigestSet identifies the days that the receiver already has and that need not be sent.
-type Known map[Digest]bool
+type DigestSet map[Digest]bool
 
-// MaxKnown is the maximum number of digests in a request. It corresponds to 179 years.
-const MaxKnown = 1 << 16
+// MaxDigests is the maximum number of digests in a request. It corresponds to 179 years.
+const MaxDigests = 1 << 16
 
 // Append appends the digests to dst, in unspecified order.
-func (k Known) Append(dst []byte) []byte {
+func (k DigestSet) Append(dst []byte) []byte {
 	for d := range k {
 		dst = append(dst, d[:]...)
 	}
@@ -162,12 +162,12 @@ func (k Known) Append(dst []byte) []byte {
 }
 
 // DecodeDigestSet decodes the output of DigestSet.Append.
-func DecodeKnown(b []byte) (Known, error) {
+func DecodeDigestSet(b []byte) (DigestSet, error) {
 	const each = len(Digest{})
-	if len(b)%each != 0 || len(b) > MaxKnown*each {
-		return nil, fmt.Errorf("invalid digest list of %d bytes; the limit is %d digests", len(b), MaxKnown)
+	if len(b)%each != 0 || len(b) > MaxDigests*each {
+		return nil, fmt.Errorf("invalid digest list of %d bytes; the limit is %d digests", len(b), MaxDigests)
 	}
-	k := Known{}
+	k := DigestSet{}
 	for ; len(b) > 0; b = b[each:] {
 		k[Digest(b)] = true
 	}

@@ -25,8 +25,8 @@ func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newPacker(
 
 // Add buffers or emits the next frame, which may be of any kind.
 func (j *Joiner) Add(f Frame) error {
-	packed := read(f.Payload)
-	tables, rows := packed.UpTo(maxRaw), packed.UpTo(maxRaw)
+	packed := newPayloadReader(f.Payload)
+	tables, rows := packed.UpTo(maxUncompressedBytes), packed.UpTo(maxUncompressedBytes)
 	if f.Kind != KindTables || len(f.Payload) >= smallFrameBytes || tables > 0 || packed.Err() != nil {
 		if err := j.Flush(); err != nil {
 			return err
@@ -34,7 +34,7 @@ func (j *Joiner) Add(f Frame) error {
 		return j.emit(f)
 	}
 	raw, err := inflate(packed.Rest())
-	if err == nil && j.pending.rawBytes+len(raw) > frameBytes {
+	if err == nil && j.pending.rawBytes+len(raw) > targetFrameBytes {
 		err = j.Flush()
 	}
 	if err == nil {
@@ -57,8 +57,8 @@ func (j *Joiner) Flush() error {
 
 // inflate decompresses the tables of a frame.
 func inflate(packed []byte) ([]byte, error) {
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxRaw+1))
-	if err != nil || len(raw) > maxRaw {
+	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxUncompressedBytes+1))
+	if err != nil || len(raw) > maxUncompressedBytes {
 		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
 	}
 	return raw, nil
@@ -68,7 +68,7 @@ func inflate(packed []byte) ([]byte, error) {
 // that have the same type and a greater length in o. It returns the alterations that make the same
 // changes to a table.
 func (s *Stable) Merge(o Stable) (steps []sql.Alteration) {
-	unite := func(has, wanted []sql.Column, tag bool) []sql.Column {
+	merge := func(has, wanted []sql.Column, tag bool) []sql.Column {
 		has = slices.Clone(has)
 		for _, c := range wanted {
 			switch i := slices.IndexFunc(has, func(h sql.Column) bool { return h.Name == c.Name }); {
@@ -80,7 +80,7 @@ func (s *Stable) Merge(o Stable) (steps []sql.Alteration) {
 		}
 		return has
 	}
-	s.Columns = unite(s.Columns, o.Columns[min(1, len(o.Columns)):], false) // the timestamp column is matched by position
-	s.Tags = unite(s.Tags, o.Tags, true)
+	s.Columns = merge(s.Columns, o.Columns[min(1, len(o.Columns)):], false) // the timestamp column is matched by position
+	s.Tags = merge(s.Tags, o.Tags, true)
 	return steps
 }

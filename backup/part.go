@@ -21,8 +21,8 @@ type Shard struct {
 	Group    id.Group   `json:"vgroup"`
 	Cluster  id.Cluster `json:"cluster"`
 	Index    id.Index   `json:"index"`
-	// Stamp is the HLC timestamp of the last entry up to Index. No row version in the part is newer.
-	Stamp   hlc.Timestamp `json:"stamp"`
+	// HLCTime is the HLC timestamp of the last entry up to Index. No row version in the part is newer.
+	HLCTime hlc.Timestamp `json:"stamp"`
 	Taken   time.Time     `json:"taken"`
 	Version string        `json:"version"` // program version, for information only
 }
@@ -53,8 +53,8 @@ type Part struct {
 	Day  Day   `json:"-"` // for a day part, which has no Shard: its day
 }
 
-// With returns the vgroup part p with the row and byte counts of one of its days added.
-func (p Part) With(day Part) Part {
+// AddDay returns the vgroup part p with the row and byte counts of one of its days added.
+func (p Part) AddDay(day Part) Part {
 	p.Rows, p.Bytes = p.Rows+day.Rows, p.Bytes+day.Bytes
 	return p
 }
@@ -84,8 +84,8 @@ func (g MissingVgroup) String() string {
 // Shard decodes a KindShard frame.
 func (f Frame) Shard() (s Shard, err error) { return s, f.json(KindShard, &s) }
 
-// Whole decodes a KindManifest frame.
-func (f Frame) Whole() (w Manifest, err error) { return w, f.json(KindManifest, &w) }
+// Manifest decodes a KindManifest frame.
+func (f Frame) Manifest() (w Manifest, err error) { return w, f.json(KindManifest, &w) }
 
 func (f Frame) json(want Kind, to any) error {
 	if f.Kind != want {
@@ -115,7 +115,7 @@ func DecodeManifest(b []byte) (Manifest, error) {
 	if err != nil {
 		return Manifest{}, err
 	}
-	return f.Whole()
+	return f.Manifest()
 }
 
 // ReadPart reads and verifies one vgroup or day part, and does not read past its end. It calls visit
@@ -184,9 +184,9 @@ func (r *partReader) next() (Frame, error) {
 		r.first = f.Kind
 	}
 	err = r.record(f)
-	r.sum.Write(f.head())
+	r.sum.Write(f.header())
 	r.sum.Write(f.Payload)
-	r.part.Bytes += uint64(headBytes + len(f.Payload))
+	r.part.Bytes += uint64(headerBytes + len(f.Payload))
 	return f, err
 }
 
@@ -222,9 +222,9 @@ func (r *partReader) record(f Frame) (err error) {
 		p.Tables, p.Rows = p.Tables+tables, p.Rows+rows
 	case KindEnd:
 		p.Sum = r.sum.Sum(nil)
-		says := read(f.Payload)
-		tables, rows := says.Uvarint(), says.Uvarint()
-		if says.Err() != nil || tables != p.Tables || rows != p.Rows || !bytes.Equal(says.Rest(), p.Sum) {
+		end := newPayloadReader(f.Payload)
+		tables, rows := end.Uvarint(), end.Uvarint()
+		if end.Err() != nil || tables != p.Tables || rows != p.Rows || !bytes.Equal(end.Rest(), p.Sum) {
 			return fmt.Errorf("%w: counts or checksum do not match the end frame", ErrCorrupt)
 		}
 		if r.first == KindDay && rows != p.Day.Rows {

@@ -25,7 +25,7 @@ func asTruncated(err error) error {
 // vgroup's last rows.
 type Reader struct {
 	from        *bufio.Reader
-	at          *partReader // the part being read; nil between parts
+	current     *partReader // the part being read; nil between parts
 	group       Part        // the current vgroup, including the days already read
 	pendingDays []Day       // its remaining days
 	parts       []Part
@@ -39,12 +39,12 @@ func NewReader(from io.Reader) *Reader { return &Reader{from: bufio.NewReaderSiz
 // backup, it returns those of the last vgroup read.
 func (r *Reader) Part() Part {
 	switch {
-	case r.at == nil:
+	case r.current == nil:
 		return r.group
 	case len(r.pendingDays) > 0:
-		return r.group.With(r.at.part)
+		return r.group.AddDay(r.current.part)
 	}
-	return r.at.part
+	return r.current.part
 }
 
 // Next returns the next frame. It returns io.EOF after the end of a complete backup, and also if the
@@ -68,36 +68,36 @@ func (r *Reader) where() string {
 	switch s := r.Part().Shard; {
 	case len(r.pendingDays) > 0:
 		return fmt.Sprintf("vgroup %d of database %s, rows of %s", s.Group, s.Database, r.pendingDays[0])
-	case r.at != nil && s.Group != 0:
+	case r.current != nil && s.Group != 0:
 		return fmt.Sprintf("vgroup %d of database %s", s.Group, s.Database)
 	}
 	return fmt.Sprintf("after %d complete vgroups", len(r.parts))
 }
 
 func (r *Reader) next() (f Frame, err error) {
-	if r.at == nil {
-		if r.at, err = beginPart(r.from); err != nil {
+	if r.current == nil {
+		if r.current, err = beginPart(r.from); err != nil {
 			return f, err
 		}
 	}
-	if f, err = r.at.next(); err != nil {
+	if f, err = r.current.next(); err != nil {
 		return f, err
 	}
-	switch day := r.at.first == KindDay; {
+	switch day := r.current.first == KindDay; {
 	case r.ended:
 		return f, fmt.Errorf("%w: unexpected data after the trailer", ErrCorrupt)
-	case day != (len(r.pendingDays) > 0), day && r.at.part.Day != r.pendingDays[0]:
+	case day != (len(r.pendingDays) > 0), day && r.current.part.Day != r.pendingDays[0]:
 		return f, fmt.Errorf("%w: days do not match the vgroup's list", ErrCorrupt)
 	case f.Kind == KindEnd:
 		r.endPart()
 	case f.Kind == KindManifest:
-		err = r.endAll(f)
+		err = r.checkManifest(f)
 	}
 	return f, err
 }
 
 func (r *Reader) endPart() {
-	r.group, r.at = r.Part(), nil
+	r.group, r.current = r.Part(), nil
 	if len(r.pendingDays) > 0 {
 		r.pendingDays = r.pendingDays[1:]
 	} else {
@@ -108,8 +108,8 @@ func (r *Reader) endPart() {
 	}
 }
 
-func (r *Reader) endAll(f Frame) error {
-	w, err := f.Whole()
+func (r *Reader) checkManifest(f Frame) error {
+	w, err := f.Manifest()
 	if err != nil {
 		return err
 	}
@@ -117,6 +117,6 @@ func (r *Reader) endAll(f Frame) error {
 	if !slices.EqualFunc(w.Parts, r.parts, same) {
 		return fmt.Errorf("%w: parts do not match the trailer", ErrCorrupt)
 	}
-	r.at, r.ended = nil, true
+	r.current, r.ended = nil, true
 	return nil
 }

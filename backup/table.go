@@ -30,7 +30,7 @@ type Table struct {
 	Rows   *sql.Rows
 	// HLCTimes and Origins hold the version of each row: the HLC timestamp of the write and the
 	// cluster in which it was made.
-	Stamps    []hlc.Timestamp
+	HLCTimes  []hlc.Timestamp
 	Origins   []id.Cluster
 	Continued bool // continues a table that appeared earlier in the backup
 }
@@ -55,15 +55,15 @@ func (t *Table) Clip(from, to int64) {
 	if n > 0 {
 		rows.Append(t.Rows, lo, lo+n)
 	}
-	t.Rows, t.Stamps, t.Origins = rows, t.Stamps[lo:lo+n], t.Origins[lo:lo+n]
+	t.Rows, t.HLCTimes, t.Origins = rows, t.HLCTimes[lo:lo+n], t.Origins[lo:lo+n]
 }
 
 // Limits for decoding. The row count needs no limit of its own: each value takes at least one byte,
 // so the frame size bounds it.
 const (
-	maxName    = 1 << 10
-	maxColumns = 4096 + 128
-	maxRaw     = 4 << 20 // decompressed size of a frame
+	maxName              = 1 << 10
+	maxColumns           = 4096 + 128
+	maxUncompressedBytes = 4 << 20 // decompressed size of a frame
 )
 
 func appendText(dst []byte, s string) []byte {
@@ -80,7 +80,7 @@ func appendColumns(dst []byte, list []sql.Column) []byte {
 	return dst
 }
 
-func (r *reader) columns() (list []sql.Column) {
+func (r *payloadReader) columns() (list []sql.Column) {
 	for range r.UpTo(maxColumns) {
 		c := sql.Column{Name: r.Text(maxName), Type: sql.Type(r.Byte())}
 		c.Length, c.Scale = int(r.UpTo(1<<31-1)), int(r.UpTo(1<<31-1))
@@ -101,7 +101,7 @@ func (s *Stable) append(dst []byte) []byte {
 
 // Stable decodes a KindStable frame.
 func (f Frame) Stable() (Stable, error) {
-	r := read(f.Payload)
+	r := newPayloadReader(f.Payload)
 	if f.Kind != KindStable {
 		r.fail(fmt.Sprintf("frame of kind %d is not a super table", f.Kind))
 	}
@@ -113,9 +113,9 @@ func (f Frame) Stable() (Stable, error) {
 }
 
 // append appends the encoding of t, with rows [lo, hi), to dst.
-func (t *Table) append(dst []byte, lo, hi int, more bool) []byte {
+func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
 	dst = append(dst, 0)
-	if more {
+	if continued {
 		dst[len(dst)-1] = 1
 	}
 	dst = appendText(appendText(dst, t.Name), t.Stable)
@@ -128,7 +128,7 @@ func (t *Table) append(dst []byte, lo, hi int, more bool) []byte {
 	dst = appendColumns(dst, t.Columns())
 	dst = binary.AppendUvarint(dst, uint64(hi-lo))
 	dst = appendDeltas(dst, t.Rows.Timestamps[lo:hi])
-	dst = appendDeltas(dst, t.Stamps[lo:hi])
+	dst = appendDeltas(dst, t.HLCTimes[lo:hi])
 	dst = appendDeltas(dst, t.Origins[lo:hi])
 	for i := range t.Rows.Columns {
 		dst = appendValues(dst, &t.Rows.Columns[i], lo, hi)
@@ -136,7 +136,7 @@ func (t *Table) append(dst []byte, lo, hi int, more bool) []byte {
 	return dst
 }
 
-func (r *reader) table() (t Table) {
+func (r *payloadReader) table() (t Table) {
 	t.Continued = r.Byte() == 1
 	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.columns()
 	for _, c := range t.Tags {
@@ -154,7 +154,7 @@ func (r *reader) table() (t Table) {
 	t.Time = columns[0]
 	rows := int(r.UpTo(uint64(len(r.Rest()))))
 	t.Rows = &sql.Rows{Timestamps: readDeltas[int64](r, rows)}
-	t.Stamps, t.Origins = readDeltas[hlc.Timestamp](r, rows), readDeltas[id.Cluster](r, rows)
+	t.HLCTimes, t.Origins = readDeltas[hlc.Timestamp](r, rows), readDeltas[id.Cluster](r, rows)
 	for _, c := range columns[1:] {
 		if r.Err() != nil {
 			return t
@@ -166,28 +166,28 @@ func (r *reader) table() (t Table) {
 
 // Counts returns the number of tables that begin in a KindTables frame, and its number of rows.
 func (f Frame) Counts() (tables, rows uint64, err error) {
-	r := read(f.Payload)
-	tables, rows = r.UpTo(maxRaw), r.UpTo(maxRaw)
+	r := newPayloadReader(f.Payload)
+	tables, rows = r.UpTo(maxUncompressedBytes), r.UpTo(maxUncompressedBytes)
 	return tables, rows, r.corruptErr()
 }
 
 // UnpackedBytes returns the length of a frame's tables once they are decompressed, in constant
 // memory. The result is bounded, and meaningless if Tables fails.
 func (f Frame) UnpackedBytes() int {
-	packed := read(f.Payload)
-	packed.UpTo(maxRaw)
-	packed.UpTo(maxRaw)
-	n, _ := io.CopyN(io.Discard, flate.NewReader(bytes.NewReader(packed.Rest())), maxRaw) // Tables reports the error
+	packed := newPayloadReader(f.Payload)
+	packed.UpTo(maxUncompressedBytes)
+	packed.UpTo(maxUncompressedBytes)
+	n, _ := io.CopyN(io.Discard, flate.NewReader(bytes.NewReader(packed.Rest())), maxUncompressedBytes) // Tables reports the error
 	return int(n)
 }
 
 // Tables decompresses and decodes a KindTables frame.
 func (f Frame) Tables() ([]Table, error) {
-	packed := read(f.Payload)
+	packed := newPayloadReader(f.Payload)
 	if f.Kind != KindTables {
 		packed.fail(fmt.Sprintf("frame of kind %d has no tables", f.Kind))
 	}
-	tables, rows := packed.UpTo(maxRaw), packed.UpTo(maxRaw)
+	tables, rows := packed.UpTo(maxUncompressedBytes), packed.UpTo(maxUncompressedBytes)
 	if err := packed.corruptErr(); err != nil {
 		return nil, err
 	}
@@ -195,7 +195,7 @@ func (f Frame) Tables() ([]Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := read(raw)
+	r := newPayloadReader(raw)
 	var list []Table
 	for len(r.Rest()) > 0 {
 		t := r.table()

@@ -23,7 +23,7 @@ func appendDeltas[T ~int64 | ~uint64](dst []byte, list []T) []byte {
 }
 
 // readDeltas decodes n values that appendDeltas encoded.
-func readDeltas[T ~int64 | ~uint64](r *reader, n int) []T {
+func readDeltas[T ~int64 | ~uint64](r *payloadReader, n int) []T {
 	if n > len(r.Rest()) {
 		r.Fail(unpack.ErrShort)
 		return nil
@@ -80,7 +80,7 @@ func appendNulls(dst []byte, nulls sql.Bitmap, lo, hi int) []byte {
 	return dst
 }
 
-func (r *reader) values(c sql.Column, rows int) sql.Values {
+func (r *payloadReader) values(c sql.Column, rows int) sql.Values {
 	v := sql.Values{Column: c}
 	if r.Byte() == 1 {
 		for i, octet := range r.Bytes(uint64(rows+7) / 8) {
@@ -102,7 +102,7 @@ func (r *reader) values(c sql.Column, rows int) sql.Values {
 	return v
 }
 
-func (r *reader) texts(v *sql.Values, rows int) {
+func (r *payloadReader) texts(v *sql.Values, rows int) {
 	if rows > len(r.Rest()) {
 		r.Fail(unpack.ErrShort)
 		return
@@ -110,14 +110,14 @@ func (r *reader) texts(v *sql.Values, rows int) {
 	v.Ends = make([]uint32, rows)
 	end := uint64(0)
 	for i := range v.Ends {
-		end += r.UpTo(maxRaw)
+		end += r.UpTo(maxUncompressedBytes)
 		v.Ends[i] = uint32(min(end, math.MaxUint32))
 	}
 	v.Data = append([]byte(nil), r.Bytes(end)...)
 }
 
 func appendFloats(dst []byte, list []float64, single bool) []byte {
-	digits := digitsOf(list, single)
+	digits := decimalPlaces(list, single)
 	dst = append(dst, digits)
 	if digits == noDecimal {
 		for _, x := range list {
@@ -125,7 +125,7 @@ func appendFloats(dst []byte, list []float64, single bool) []byte {
 		}
 		return dst
 	}
-	last, p := int64(0), powers[digits]
+	last, p := int64(0), powersOfTen[digits]
 	for _, x := range list {
 		n := int64(math.Round(x * p))
 		dst = binary.AppendVarint(dst, n-last)
@@ -134,7 +134,7 @@ func appendFloats(dst []byte, list []float64, single bool) []byte {
 	return dst
 }
 
-var powers = [maxDigits + 1]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9}
+var powersOfTen = [maxDigits + 1]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9}
 
 // decimal returns n divided by p, a power of ten. The result is rounded to 32 bits if single is set.
 func decimal(n int64, p float64, single bool) float64 {
@@ -145,21 +145,21 @@ func decimal(n int64, p float64, single bool) float64 {
 	return x
 }
 
-// digitsOf returns the smallest number of decimal places at which every value round-trips bit for
+// decimalPlaces returns the smallest number of decimal places at which every value round-trips bit for
 // bit, or noDecimal if there is none.
-func digitsOf(list []float64, single bool) byte {
-	for digits, p := range powers {
-		comesBack := func(x float64) bool {
+func decimalPlaces(list []float64, single bool) byte {
+	for digits, p := range powersOfTen {
+		roundTrips := func(x float64) bool {
 			return math.Abs(x) < 1<<50/p && math.Float64bits(decimal(int64(math.Round(x*p)), p, single)) == math.Float64bits(x)
 		}
-		if !slices.ContainsFunc(list, func(x float64) bool { return !comesBack(x) }) {
+		if !slices.ContainsFunc(list, func(x float64) bool { return !roundTrips(x) }) {
 			return byte(digits)
 		}
 	}
 	return noDecimal
 }
 
-func (r *reader) floats(rows int, single bool) []float64 {
+func (r *payloadReader) floats(rows int, single bool) []float64 {
 	digits := r.Byte()
 	if digits == noDecimal {
 		b := r.Bytes(8 * uint64(rows))
@@ -176,20 +176,20 @@ func (r *reader) floats(rows int, single bool) []float64 {
 	scaled := readDeltas[int64](r, rows)
 	list := make([]float64, len(scaled))
 	for i, n := range scaled {
-		list[i] = decimal(n, powers[digits], single)
+		list[i] = decimal(n, powersOfTen[digits], single)
 	}
 	return list
 }
 
-// reader decodes the payload of a frame.
-type reader struct{ unpack.Reader }
+// payloadReader decodes the payload of a frame.
+type payloadReader struct{ unpack.Reader }
 
-func read(b []byte) *reader { return &reader{unpack.From(b)} }
+func newPayloadReader(b []byte) *payloadReader { return &payloadReader{unpack.From(b)} }
 
-func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
+func (r *payloadReader) fail(what string) { r.Fail(errors.New(what)) }
 
 // corruptErr returns the first decoding error, wrapped in ErrCorrupt, or nil.
-func (r *reader) corruptErr() error {
+func (r *payloadReader) corruptErr() error {
 	if err := r.Err(); err != nil {
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
@@ -197,7 +197,7 @@ func (r *reader) corruptErr() error {
 }
 
 // end is like corruptErr but also returns an error if unread bytes remain.
-func (r *reader) end() error {
+func (r *payloadReader) end() error {
 	_ = r.End() // corruptErr returns the error
 	return r.corruptErr()
 }

@@ -11,20 +11,20 @@ import (
 	"io"
 )
 
-// frameBytes is the approximate uncompressed size of a KindTables frame. A single long row can exceed
+// targetFrameBytes is the approximate uncompressed size of a KindTables frame. A single long row can exceed
 // it. During a restore, a host receives each frame as the body of one request.
-const frameBytes = 256 << 10
+const targetFrameBytes = 256 << 10
 
-// frameTables limits the number of tables that begin in a frame, because one request must create them
+// maxFrameTables limits the number of tables that begin in a frame, because one request must create them
 // all.
-const frameTables = 512
+const maxFrameTables = 512
 
 // Writer writes the part of one vgroup (header, super tables, tables, end frame), followed by the
 // parts of its days. It is not safe for concurrent use.
 type Writer struct {
-	to   io.Writer
-	sum  hash.Hash
-	next *packer
+	to     io.Writer
+	sum    hash.Hash
+	packer *packer
 
 	tables, rows uint64 // totals of the frames written in the current part
 }
@@ -35,7 +35,7 @@ func NewWriter(to io.Writer, s Shard) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write backup header: %w", err)
 	}
-	w := &Writer{to: to, sum: sha256.New(), next: newPacker()}
+	w := &Writer{to: to, sum: sha256.New(), packer: newPacker()}
 	return w, w.write(Frame{KindShard, payload}.Append([]byte(magic)))
 }
 
@@ -55,25 +55,25 @@ func (w *Writer) Stable(s *Stable) error {
 // Table writes a table with zero or more of its rows, and returns the uncompressed size in bytes.
 // Further rows of the same table may follow in the next call, with t.Continued set.
 func (w *Writer) Table(t *Table) (int, error) {
-	written, more := 0, t.Continued
+	written, continued := 0, t.Continued
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
-		hi, size := t.portion(lo)
-		if w.next.rawBytes > 0 && w.next.rawBytes+size > frameBytes || w.next.tables == frameTables {
+		hi, size := t.nextChunk(lo)
+		if w.packer.rawBytes > 0 && w.packer.rawBytes+size > targetFrameBytes || w.packer.tables == maxFrameTables {
 			if err := w.Flush(); err != nil {
 				return written, err
 			}
 		}
-		written += w.next.add(t, lo, hi, more)
-		if lo, more = hi, true; hi == 0 {
+		written += w.packer.add(t, lo, hi, continued)
+		if lo, continued = hi, true; hi == 0 {
 			break
 		}
 	}
 	return written, nil
 }
 
-// portion returns the end of the range of rows, starting at lo, that fits in one frame, and an
+// nextChunk returns the end of the range of rows, starting at lo, that fits in one frame, and an
 // estimate of its size in bytes.
-func (t *Table) portion(lo int) (hi, size int) {
+func (t *Table) nextChunk(lo int) (hi, size int) {
 	fixed := 10 * (3 + len(t.Rows.Columns))
 	for hi = lo; hi < t.Rows.Len(); hi++ {
 		row := fixed
@@ -82,7 +82,7 @@ func (t *Table) portion(lo int) (hi, size int) {
 				row += len(c.Bytes(hi))
 			}
 		}
-		if hi > lo && size+row > frameBytes {
+		if hi > lo && size+row > targetFrameBytes {
 			break
 		}
 		size += row
@@ -92,8 +92,8 @@ func (t *Table) portion(lo int) (hi, size int) {
 
 // Flush writes the buffered tables as one frame. It writes a frame even if no tables are buffered.
 func (w *Writer) Flush() error {
-	w.tables, w.rows = w.tables+w.next.tables, w.rows+w.next.rows
-	f, err := w.next.frame()
+	w.tables, w.rows = w.tables+w.packer.tables, w.rows+w.packer.rows
+	f, err := w.packer.frame()
 	if err != nil {
 		return err
 	}
@@ -117,10 +117,10 @@ func newPacker() *packer {
 }
 
 // add adds rows [lo, hi) of a table and returns their uncompressed size.
-func (p *packer) add(t *Table, lo, hi int, more bool) int {
-	p.raw = t.append(p.raw[:0], lo, hi, more)
+func (p *packer) add(t *Table, lo, hi int, continued bool) int {
+	p.raw = t.append(p.raw[:0], lo, hi, continued)
 	p.write(p.raw, uint64(hi-lo))
-	if !more {
+	if !continued {
 		p.tables++
 	}
 	return len(p.raw)
@@ -163,7 +163,7 @@ func (w *Writer) BeginDay(d Day) error {
 // End finishes the current part. For the part of a vgroup, days lists the day parts that follow it.
 // Readers treat a part that was not ended as truncated.
 func (w *Writer) End(days ...Day) error {
-	if w.next.rawBytes > 0 {
+	if w.packer.rawBytes > 0 {
 		if err := w.Flush(); err != nil {
 			return err
 		}

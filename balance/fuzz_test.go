@@ -45,7 +45,7 @@ func randomCluster(seed uint64) (c Cluster) {
 
 // sharedDomains returns the number of host pairs that share a site and the number that share a
 // rack.
-func shared(c Cluster, hosts []id.Host) []int {
+func sharedDomains(c Cluster, hosts []id.Host) []int {
 	n := []int{0, 0}
 	for i, a := range hosts {
 		for _, b := range hosts[:i] {
@@ -63,23 +63,23 @@ func shared(c Cluster, hosts []id.Host) []int {
 
 // lessCrowded returns hosts with one of them replaced by another, if that reduces the number of
 // shared failure domains. Otherwise it returns nil.
-func furtherApart(c Cluster, hosts []id.Host, another id.Host) []id.Host {
+func lessCrowded(c Cluster, hosts []id.Host, another id.Host) []id.Host {
 	for i := range hosts {
 		with := slices.Clone(hosts)
 		with[i] = another
-		if !slices.Contains(hosts, another) && slices.Compare(shared(c, with), shared(c, hosts)) < 0 {
+		if !slices.Contains(hosts, another) && slices.Compare(sharedDomains(c, with), sharedDomains(c, hosts)) < 0 {
 			return with
 		}
 	}
 	return nil
 }
 
-func hasRoom(h Host, bytes uint64) bool {
+func hasSpace(h Host, bytes uint64) bool {
 	return h.DiskBytes == 0 || 5*(h.DiskBytes-h.FreeBytes+bytes) <= 4*h.DiskBytes
 }
 
 // applyMove applies m to c. It fails the test if the move is invalid or violates M1.
-func carryOut(t *testing.T, c Cluster, m Move) {
+func applyMove(t *testing.T, c Cluster, m Move) {
 	g := &c.Groups[slices.IndexFunc(c.Groups, func(g Group) bool { return g.ID == m.Group })]
 	if m.Kind == Leader {
 		if g.Leader != m.From || g.LeaderPinned || !slices.Contains(g.Hosts, m.To) {
@@ -88,13 +88,13 @@ func carryOut(t *testing.T, c Cluster, m Move) {
 		g.Leader = m.To
 		return
 	}
-	from, to, was := &c.Hosts[m.From-1], &c.Hosts[m.To-1], shared(c, g.Hosts)
+	from, to, was := &c.Hosts[m.From-1], &c.Hosts[m.To-1], sharedDomains(c, g.Hosts)
 	pinned := m.Reason <= EmptyHost && slices.Contains(g.Pinned, m.From)
-	if !slices.Contains(g.Hosts, m.From) || slices.Contains(g.Hosts, m.To) || m.Bytes != g.Bytes || pinned || to.Drained || !hasRoom(*to, g.Bytes) {
+	if !slices.Contains(g.Hosts, m.From) || slices.Contains(g.Hosts, m.To) || m.Bytes != g.Bytes || pinned || to.Drained || !hasSpace(*to, g.Bytes) {
 		t.Fatalf("invalid move %+v for group %+v and target %+v", m, g, to)
 	}
 	g.Hosts = append(slices.DeleteFunc(g.Hosts, func(n id.Host) bool { return n == m.From }), m.To)
-	if slices.Compare(shared(c, g.Hosts), was) > 0 {
+	if slices.Compare(sharedDomains(c, g.Hosts), was) > 0 {
 		t.Fatalf("M1: %+v increases crowding", m)
 	}
 	g.Pinned = append(g.Pinned, m.To)
@@ -121,39 +121,39 @@ func FuzzPlan(f *testing.F) {
 		if _, due := Due(c); due && len(moves) == 0 || len(c.Hosts) <= 2 && len(moves) > 0 {
 			t.Fatalf("%d hosts, due: %v, and the plan is %+v", len(c.Hosts), due, moves)
 		}
-		copies, replicas := 0, 0
+		replicaMoves, replicas := 0, 0
 		for _, m := range moves {
-			carryOut(t, c, m)
+			applyMove(t, c, m)
 			if m.Kind == Replica {
-				copies++
+				replicaMoves++
 			}
 		}
 		for _, g := range c.Groups {
 			replicas += len(g.Hosts)
 			for _, h := range c.Hosts {
-				if better := furtherApart(c, g.Hosts, h.ID); better != nil && hasRoom(h, g.Bytes) && len(c.Hosts) > 2 && !c.Hosts[0].Drained {
+				if better := lessCrowded(c, g.Hosts, h.ID); better != nil && hasSpace(h, g.Bytes) && len(c.Hosts) > 2 && !c.Hosts[0].Drained {
 					t.Fatalf("M1: group %d stays on %v, but %v are less crowded", g.ID, g.Hosts, better)
 				}
 			}
 		}
-		if copies > replicas {
-			t.Fatalf("%d replica moves for %d replicas: %+v", copies, replicas, moves)
+		if replicaMoves > replicas {
+			t.Fatalf("%d replica moves for %d replicas: %+v", replicaMoves, replicas, moves)
 		}
 		if again := Plan(c); len(again) > 0 {
 			t.Fatalf("M4: after the plan there is another: %+v", again)
 		}
 		for _, h := range c.Hosts {
-			staysAtRest(t, c, func(g Group) bool { return slices.Contains(g.Hosts, h.ID) })
-			staysAtRest(t, c, func(g Group) bool { return !slices.Contains(g.Hosts, h.ID) })
-			staysAtRest(t, c, func(g Group) bool { return g.Leader == h.ID })
+			checkStable(t, c, func(g Group) bool { return slices.Contains(g.Hosts, h.ID) })
+			checkStable(t, c, func(g Group) bool { return !slices.Contains(g.Hosts, h.ID) })
+			checkStable(t, c, func(g Group) bool { return g.Leader == h.ID })
 		}
-		comesToRest(t, c)
+		checkConverges(t, c)
 	})
 }
 
 // checkConverges clears the pins and plans again until the plan is empty. Replicas may move again,
 // but no layout may recur, and M4 must finally hold without pins.
-func comesToRest(t *testing.T, c Cluster) {
+func checkConverges(t *testing.T, c Cluster) {
 	for seen := map[string]bool{}; ; {
 		for i := range c.Groups {
 			c.Groups[i].Pinned = nil
@@ -168,17 +168,17 @@ func comesToRest(t *testing.T, c Cluster) {
 		}
 		seen[layout] = true
 		for _, m := range moves {
-			carryOut(t, c, m)
+			applyMove(t, c, m)
 		}
 	}
 	for _, h := range c.Hosts {
-		staysAtRest(t, c, func(g Group) bool { return slices.Contains(g.Hosts, h.ID) })
+		checkStable(t, c, func(g Group) bool { return slices.Contains(g.Hosts, h.ID) })
 	}
 }
 
 // checkStable checks that no move is due if the write rate of the selected groups grows by 20% and
 // that of all others shrinks by 20%.
-func staysAtRest(t *testing.T, c Cluster, grows func(Group) bool) {
+func checkStable(t *testing.T, c Cluster, grows func(Group) bool) {
 	c.Groups = slices.Clone(c.Groups)
 	for i, g := range c.Groups {
 		if grows(g) {

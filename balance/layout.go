@@ -66,8 +66,8 @@ const (
 	// their full weight. Lower rates are negligible for a host, and their distribution is mostly
 	// noise.
 	halfWeightWriteRate = 64 << 10
-	// margin is the smallest significant load difference: a tenth of a fair share.
-	margin = 0.1
+	// loadMargin is the smallest significant load difference: a tenth of a fair share.
+	loadMargin = 0.1
 )
 
 // A Layout tracks the load of each host while replicas are placed. It is not safe for concurrent
@@ -75,20 +75,20 @@ const (
 type Layout struct {
 	hosts []*host
 	byID  map[id.Host]*host
-	// perWritten is the load of a write rate of one byte per second.
-	perWritten float64
-	// fair is the load of each host in a perfectly balanced cluster: 1 for the bytes, plus up to
+	// loadPerWriteRate is the load of a write rate of one byte per second.
+	loadPerWriteRate float64
+	// fairLoad is the load of each host in a perfectly balanced cluster: 1 for the bytes, plus up to
 	// 1 for the writes.
-	fair float64
+	fairLoad float64
 }
 
 // host is a Host with its current load.
 type host struct {
 	Host
-	perByte       float64 // load per byte; lower on a larger disk
+	loadPerByte   float64 // load per byte; lower on a larger disk
 	replicas      int
 	bytes, writes float64 // the two parts of its load
-	leads         float64 // leader load; set by Plan and Due
+	leaderLoad    float64 // leader load; set by Plan and Due
 }
 
 func (h *host) load() float64 { return h.bytes + h.writes }
@@ -108,19 +108,19 @@ func NewLayout(c Cluster) *Layout {
 		known = known && h.DiskBytes > 0
 	}
 	n := float64(len(c.Hosts))
-	l := &Layout{byID: map[id.Host]*host{}, perWritten: n / (written + halfWeightWriteRate), fair: 1 + written/(written+halfWeightWriteRate)}
+	l := &Layout{byID: map[id.Host]*host{}, loadPerWriteRate: n / (written + halfWeightWriteRate), fairLoad: 1 + written/(written+halfWeightWriteRate)}
 	for _, h := range c.Hosts {
 		parts := n
 		if known {
 			parts = disks / float64(h.DiskBytes)
 		}
-		l.byID[h.ID] = &host{Host: h, perByte: parts / max(bytes, replicaBytes)}
+		l.byID[h.ID] = &host{Host: h, loadPerByte: parts / max(bytes, replicaBytes)}
 		l.hosts = append(l.hosts, l.byID[h.ID])
 	}
 	for i := range c.Groups {
 		for _, n := range c.Groups[i].Hosts {
 			if h := l.byID[n]; h != nil {
-				l.count(&c.Groups[i], h, +1)
+				l.adjustLoad(&c.Groups[i], h, +1)
 			}
 		}
 	}
@@ -130,30 +130,30 @@ func NewLayout(c Cluster) *Layout {
 // Load returns the load of host n as a multiple of its fair share, or zero for an unknown host.
 func (l *Layout) Load(n id.Host) float64 {
 	if h := l.byID[n]; h != nil {
-		return h.load() / l.fair
+		return h.load() / l.fairLoad
 	}
 	return 0
 }
 
-// parts returns the two components of the load that a replica of g puts on h.
-func (l *Layout) parts(g *Group, h *host) (bytes, writes float64) {
+// loadComponents returns the two components of the load that a replica of g puts on h.
+func (l *Layout) loadComponents(g *Group, h *host) (bytes, writes float64) {
 	if g.ID == id.Mnode {
 		return 0, 0
 	}
-	return (float64(g.Bytes) + replicaBytes) * h.perByte, float64(g.WrittenPerSecond) * l.perWritten
+	return (float64(g.Bytes) + replicaBytes) * h.loadPerByte, float64(g.WrittenPerSecond) * l.loadPerWriteRate
 }
 
 func (l *Layout) weight(g *Group, h *host) float64 {
-	bytes, writes := l.parts(g, h)
+	bytes, writes := l.loadComponents(g, h)
 	return bytes + writes
 }
 
-// count adds a replica of g to the load of h if sign is +1, and subtracts it if sign is -1.
-func (l *Layout) count(g *Group, h *host, sign int) {
+// adjustLoad adds a replica of g to the load of h if sign is +1, and subtracts it if sign is -1.
+func (l *Layout) adjustLoad(g *Group, h *host, sign int) {
 	if g.ID == id.Mnode {
 		return
 	}
-	bytes, writes := l.parts(g, h)
+	bytes, writes := l.loadComponents(g, h)
 	h.replicas += sign
 	h.bytes += float64(sign) * bytes
 	h.writes += float64(sign) * writes
@@ -162,30 +162,30 @@ func (l *Layout) count(g *Group, h *host, sign int) {
 // add and remove are like adjustLoad, but also adjust the free disk space, which does not reflect
 // the change yet.
 func (l *Layout) add(g *Group, h *host) {
-	l.count(g, h, +1)
+	l.adjustLoad(g, h, +1)
 	h.FreeBytes -= min(g.Bytes, h.FreeBytes)
 }
 
 func (l *Layout) remove(g *Group, h *host) {
-	l.count(g, h, -1)
+	l.adjustLoad(g, h, -1)
 	h.FreeBytes += g.Bytes
 }
 
-// sameSite is the penalty for sharing a site, where sharing a rack costs 1. It exceeds the number
+// sameSitePenalty is the penalty for sharing a site, where sharing a rack costs 1. It exceeds the number
 // of replicas in any group.
-const sameSite = 1 << 8
+const sameSitePenalty = 1 << 8
 
 // crowding returns the penalty for the sites and racks that h shares with others, ignoring except.
-func (h *host) crowding(others []*host, but *host) (n int) {
+func (h *host) crowding(others []*host, except *host) (n int) {
 	if h.Site == "" && h.Rack == "" {
 		return 0
 	}
 	for _, x := range others {
-		if x == but || x.Site != h.Site {
+		if x == except || x.Site != h.Site {
 			continue
 		}
 		if h.Site != "" {
-			n += sameSite
+			n += sameSitePenalty
 		}
 		if h.Rack != "" && x.Rack == h.Rack {
 			n++
@@ -197,15 +197,15 @@ func (h *host) crowding(others []*host, but *host) (n int) {
 // Crowding returns the penalty for the sites and racks that hosts share, or zero if they share none
 // (M1).
 func (l *Layout) Crowding(hosts []id.Host) (n int) {
-	list := l.lookUp(hosts)
+	list := l.lookup(hosts)
 	for i, h := range list {
 		n += h.crowding(list[:i], nil)
 	}
 	return n
 }
 
-// lookUp returns the entries for hosts, skipping unknown ones.
-func (l *Layout) lookUp(hosts []id.Host) []*host {
+// lookup returns the entries for hosts, skipping unknown ones.
+func (l *Layout) lookup(hosts []id.Host) []*host {
 	list := make([]*host, 0, len(hosts))
 	for _, n := range hosts {
 		if h := l.byID[n]; h != nil {

@@ -18,53 +18,53 @@ type Candidate struct {
 // the layout. It returns fewer than n hosts if the candidates run out. Within a rank it prefers, in
 // this order: a different site and rack (M1), a host that has disk space and is not drained, the
 // lowest load, the fewest replicas, and the earlier candidate.
-func (l *Layout) Place(g Group, n int, among []Candidate) (chosen []id.Host) {
-	beside := l.lookUp(g.Hosts)
+func (l *Layout) Place(g Group, n int, candidates []Candidate) (chosen []id.Host) {
+	existing := l.lookup(g.Hosts)
 	for range n {
-		best := l.choose(&g, beside, among)
+		best := l.choose(&g, existing, candidates)
 		if best == nil {
 			break
 		}
 		l.add(&g, best)
-		beside, chosen = append(beside, best), append(chosen, best.ID)
+		existing, chosen = append(existing, best), append(chosen, best.ID)
 	}
 	return chosen
 }
 
 // Remove subtracts the replicas of g from the layout, so that they can be placed again.
 func (l *Layout) Remove(g Group) {
-	for _, h := range l.lookUp(g.Hosts) {
+	for _, h := range l.lookup(g.Hosts) {
 		l.remove(&g, h)
 	}
 }
 
 // choose filters the candidates by each criterion in turn and returns the best, or nil. Their order
 // only breaks ties, so the winner would also win if it were listed first.
-func (l *Layout) choose(g *Group, beside []*host, among []Candidate) *host {
-	among = slices.DeleteFunc(slices.Clone(among), func(c Candidate) bool { return l.byID[c.ID] == nil || slices.Contains(beside, l.byID[c.ID]) })
-	if len(among) == 0 {
+func (l *Layout) choose(g *Group, existing []*host, candidates []Candidate) *host {
+	candidates = slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool { return l.byID[c.ID] == nil || slices.Contains(existing, l.byID[c.ID]) })
+	if len(candidates) == 0 {
 		return nil
 	}
-	least := func(within float64, cost func(rank int, h *host) float64) {
+	keepCheapest := func(tolerance float64, cost func(rank int, h *host) float64) {
 		low := math.Inf(1)
-		for _, c := range among {
+		for _, c := range candidates {
 			low = min(low, cost(c.Rank, l.byID[c.ID]))
 		}
-		among = slices.DeleteFunc(among, func(c Candidate) bool { return cost(c.Rank, l.byID[c.ID]) > low+within })
+		candidates = slices.DeleteFunc(candidates, func(c Candidate) bool { return cost(c.Rank, l.byID[c.ID]) > low+tolerance })
 	}
-	least(0, func(rank int, _ *host) float64 { return float64(rank) })
-	least(0, func(_ int, h *host) float64 { return float64(h.crowding(beside, nil)) })
-	least(0, func(_ int, h *host) float64 {
+	keepCheapest(0, func(rank int, _ *host) float64 { return float64(rank) })
+	keepCheapest(0, func(_ int, h *host) float64 { return float64(h.crowding(existing, nil)) })
+	keepCheapest(0, func(_ int, h *host) float64 {
 		if h.accepts(g) {
 			return 0
 		}
 		return 1
 	})
 	if g.Size != (Size{}) { // new groups have no size yet; by load, all would go to one host
-		least(margin, func(_ int, h *host) float64 { return h.load() + l.weight(g, h) })
+		keepCheapest(loadMargin, func(_ int, h *host) float64 { return h.load() + l.weight(g, h) })
 	}
-	least(0, func(_ int, h *host) float64 { return float64(h.replicas) })
-	return l.byID[among[0].ID]
+	keepCheapest(0, func(_ int, h *host) float64 { return float64(h.replicas) })
+	return l.byID[candidates[0].ID]
 }
 
 // accepts reports whether h is not drained and has disk space for a replica of g.

@@ -10,7 +10,7 @@ import (
 
 const gib = 1 << 30
 
-func everyHost(c Cluster) (list []Candidate) {
+func allCandidates(c Cluster) (list []Candidate) {
 	for _, h := range c.Hosts {
 		list = append(list, Candidate{ID: h.ID})
 	}
@@ -22,7 +22,7 @@ func TestPlace(t *testing.T) {
 	two, three := []Host{{ID: 1}, {ID: 2}}, []Host{{ID: 1}, {ID: 2}, {ID: 3}}
 	on := func(bytes uint64, hosts ...id.Host) Group { return Group{Hosts: hosts, Size: Size{Bytes: bytes}} }
 	uneven := []Group{on(9*gib, 1), on(gib, 2), on(gib, 2)}
-	for _, rule := range []struct {
+	for _, tc := range []struct {
 		name     string
 		c        Cluster
 		among    []Candidate // nil: all
@@ -44,16 +44,16 @@ func TestPlace(t *testing.T) {
 		{"another site goes before another rack", Cluster{Hosts: []Host{{ID: 1, Site: "a", Rack: "7"}, {ID: 2, Site: "a", Rack: "8"}, {ID: 3, Site: "b", Rack: "7"}}}, nil, on(0), 2, places{{1, 3}, {2, 3}}},
 		{"drained hosts and full disks come last", Cluster{Hosts: []Host{{ID: 1, Drained: true}, {ID: 2, Disk: Disk{100, 19}}, {ID: 3}}}, nil, on(0), 2, places{{3, 1}, {3, 2}}},
 	} {
-		if rule.among == nil {
-			rule.among = everyHost(rule.c)
+		if tc.among == nil {
+			tc.among = allCandidates(tc.c)
 		}
-		l := NewLayout(rule.c)
+		l := NewLayout(tc.c)
 		var got places
-		for range rule.want {
-			got = append(got, l.Place(rule.g, rule.replicas, rule.among))
+		for range tc.want {
+			got = append(got, l.Place(tc.g, tc.replicas, tc.among))
 		}
-		if !reflect.DeepEqual(got, rule.want) {
-			t.Errorf("%s: got %v, want %v", rule.name, got, rule.want)
+		if !reflect.DeepEqual(got, tc.want) {
+			t.Errorf("%s: got %v, want %v", tc.name, got, tc.want)
 		}
 	}
 }
@@ -66,12 +66,12 @@ func FuzzPlace(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, replicas uint8) {
 		c := randomCluster(seed)
-		place := NewLayout(c).Place(Group{}, int(replicas), everyHost(c))
+		place := NewLayout(c).Place(Group{}, int(replicas), allCandidates(c))
 		if different := slices.Compact(slices.Sorted(slices.Values(place))); len(place) != min(int(replicas), len(c.Hosts)) || len(different) != len(place) {
 			t.Fatalf("%d replicas on %d hosts: got %v", replicas, len(c.Hosts), place)
 		}
 		for _, h := range c.Hosts {
-			if better := furtherApart(c, place, h.ID); better != nil {
+			if better := lessCrowded(c, place, h.ID); better != nil {
 				t.Fatalf("got %v, but %v are less crowded: %+v", place, better, c.Hosts)
 			}
 		}

@@ -20,18 +20,18 @@ const MinHosts = 3
 // busier one, and no move reintroduces a problem that a move for another reason has fixed.
 func Plan(c Cluster) []Move {
 	p := newPlanner(c)
-	p.sweep(p.leader)
-	for again := true; again; again = p.once(p.exchange, option.useful) {
-		p.sweep(p.replica)
+	p.planAll(p.moveLeader)
+	for again := true; again; again = p.planOne(p.exchange, moveLoads.useful) {
+		p.planAll(p.moveReplica)
 	}
-	p.sweep(p.leader)
+	p.planAll(p.moveLeader)
 	return p.moves
 }
 
 // PlanLeaders returns the first phase of Plan: the leader transfers, which copy no data.
 func PlanLeaders(c Cluster) []Move {
 	p := newPlanner(c)
-	p.sweep(p.leader)
+	p.planAll(p.moveLeader)
 	return p.moves
 }
 
@@ -39,19 +39,19 @@ func PlanLeaders(c Cluster) []Move {
 // it returns true, Plan returns at least one move.
 func Due(c Cluster) (Move, bool) {
 	p := newPlanner(c)
-	for _, move := range []mover{p.replica, p.exchange, p.leader} {
-		if p.once(move, option.certain) {
+	for _, move := range []mover{p.moveReplica, p.exchange, p.moveLeader} {
+		if p.planOne(move, moveLoads.robust) {
 			return p.moves[0], true
 		}
 	}
 	return Move{}, false
 }
 
-// option describes a candidate move in terms of load.
-type option struct {
-	from, to float64 // loads of the source and the target before the move
-	off, on  float64 // load removed from the source and added to the target
-	fair     float64
+// moveLoads describes a candidate move in terms of load.
+type moveLoads struct {
+	from, to       float64 // loads of the source and the target before the move
+	removed, added float64 // load removed from the source and added to the target
+	fair           float64
 }
 
 // moveCostFraction is the fraction of its own weight that a move must gain in addition to
@@ -59,12 +59,14 @@ type option struct {
 const moveCostFraction = 0.1
 
 // useful is the criterion of Plan: the target ends well below the source's previous load.
-func (o option) useful() bool { return !less(o.from, o.to+o.on+moveCostFraction*o.off+margin) }
+func (o moveLoads) useful() bool {
+	return !less(o.from, o.to+o.added+moveCostFraction*o.removed+loadMargin)
+}
 
 // direct reports whether a move is useful and brings both hosts closer to their fair share. Direct
 // moves are made first, so that no host sheds load that it must later take back.
-func (o option) direct() bool {
-	return o.useful() && o.from-o.off/2 >= o.fair && o.to+o.on/2 <= o.fair
+func (o moveLoads) direct() bool {
+	return o.useful() && o.from-o.removed/2 >= o.fair && o.to+o.added/2 <= o.fair
 }
 
 // loadFluctuation is the factor by which two loads diverge if one grows and the other shrinks by
@@ -73,35 +75,35 @@ const loadFluctuation = 1.2 / 0.8
 
 // robust is the criterion of Due: the move would be useful even if loadFluctuation had inflated
 // the difference between the hosts. No move is therefore robust after a plan has been executed.
-func (o option) certain() bool {
-	extra := o.on - o.off + margin
-	return loadFluctuation*(o.to+moveCostFraction*o.off)+max(extra, loadFluctuation*extra) <= o.from-o.off
+func (o moveLoads) robust() bool {
+	extra := o.added - o.removed + loadMargin
+	return loadFluctuation*(o.to+moveCostFraction*o.removed)+max(extra, loadFluctuation*extra) <= o.from-o.removed
 }
 
-func (o option) loads() (from, to Change) {
-	return Change{o.from / o.fair, (o.from - o.off) / o.fair}, Change{o.to / o.fair, (o.to + o.on) / o.fair}
+func (o moveLoads) loads() (from, to Change) {
+	return Change{o.from / o.fair, (o.from - o.removed) / o.fair}, Change{o.to / o.fair, (o.to + o.added) / o.fair}
 }
 
 // A mover plans the best move of g that satisfies accept, and reports whether there was one.
-type mover func(g *group, worth func(option) bool) bool
+type mover func(g *group, accept func(moveLoads) bool) bool
 
 // planner simulates moves on a cluster.
 type planner struct {
 	*Layout
-	groups    []*group // heaviest first, so that small groups fill the gaps
-	fairLeads float64
-	draining  bool
-	moves     []Move
+	groups         []*group // heaviest first, so that small groups fill the gaps
+	fairLeaderLoad float64
+	draining       bool
+	moves          []Move
 }
 
 // group is a Group with the planned moves applied.
 type group struct {
 	*Group
-	on     []*host
-	pinned []id.Host // Group.Pinned plus the targets of planned moves
-	leader *host     // nil: none
-	lead   float64   // leader load: its share of the groups plus its share of the writes
-	order  float64   // sort key: the weight of a replica on the first host
+	hosts      []*host
+	pinned     []id.Host // Group.Pinned plus the targets of planned moves
+	leader     *host     // nil: none
+	leaderLoad float64   // leader load: its share of the groups plus its share of the writes
+	order      float64   // sort key: the weight of a replica on the first host
 }
 
 func newPlanner(c Cluster) *planner {
@@ -115,10 +117,10 @@ func newPlanner(c Cluster) *planner {
 	}
 	for i := range c.Groups {
 		g := &group{Group: &c.Groups[i], pinned: slices.Clip(c.Groups[i].Pinned)}
-		g.on, g.order = p.lookUp(g.Hosts), p.weight(g.Group, p.hosts[0])
+		g.hosts, g.order = p.lookup(g.Hosts), p.weight(g.Group, p.hosts[0])
 		if g.ID != id.Mnode {
-			g.lead = n/float64(len(c.Groups)) + n*float64(g.WrittenPerSecond)/written
-			p.fairLeads += g.lead / n
+			g.leaderLoad = n/float64(len(c.Groups)) + n*float64(g.WrittenPerSecond)/written
+			p.fairLeaderLoad += g.leaderLoad / n
 		}
 		g.setLeader(p.byID[g.Leader])
 		p.groups = append(p.groups, g)
@@ -128,17 +130,17 @@ func newPlanner(c Cluster) *planner {
 }
 
 // planOne plans the first move that satisfies accept, and reports whether there was one.
-func (p *planner) once(move mover, worth func(option) bool) bool {
-	return slices.ContainsFunc(p.groups, func(g *group) bool { return move(g, worth) })
+func (p *planner) planOne(move mover, accept func(moveLoads) bool) bool {
+	return slices.ContainsFunc(p.groups, func(g *group) bool { return move(g, accept) })
 }
 
-// sweep applies move to all groups until no useful move remains, starting with direct moves.
-func (p *planner) sweep(move mover) {
-	for _, worth := range []func(option) bool{option.direct, option.useful} {
+// planAll applies move to all groups until no useful move remains, starting with direct moves.
+func (p *planner) planAll(move mover) {
+	for _, accept := range []func(moveLoads) bool{moveLoads.direct, moveLoads.useful} {
 		for moved := true; moved; {
 			moved = false
 			for _, g := range p.groups {
-				for move(g, worth) {
+				for move(g, accept) {
 					moved = true
 				}
 			}
@@ -146,19 +148,19 @@ func (p *planner) sweep(move mover) {
 	}
 }
 
-// leader transfers leadership of g to the replica whose host has the lowest leader load.
-func (p *planner) leader(g *group, worth func(option) bool) bool {
+// moveLeader transfers leadership of g to the replica whose host has the lowest leader load.
+func (p *planner) moveLeader(g *group, accept func(moveLoads) bool) bool {
 	if g.leader == nil || g.LeaderPinned || g.ID == id.Mnode || p.draining {
 		return false
 	}
 	to := g.leader
-	for _, h := range g.on {
-		if less(h.leads, to.leads) {
+	for _, h := range g.hosts {
+		if less(h.leaderLoad, to.leaderLoad) {
 			to = h
 		}
 	}
-	o := option{from: g.leader.leads, to: to.leads, off: g.lead, on: g.lead, fair: p.fairLeads}
-	if !worth(o) {
+	o := moveLoads{from: g.leader.leaderLoad, to: to.leaderLoad, removed: g.leaderLoad, added: g.leaderLoad, fair: p.fairLeaderLoad}
+	if !accept(o) {
 		return false
 	}
 	m := Move{Kind: Leader, Reason: LeadsMore, Group: g.ID, From: g.leader.ID, To: to.ID}
@@ -173,26 +175,26 @@ func less(a, b float64) bool { return a < b-1e-9 }
 
 func (g *group) setLeader(h *host) {
 	if g.leader != nil {
-		g.leader.leads -= g.lead
+		g.leader.leaderLoad -= g.leaderLoad
 	}
 	if g.leader = h; h != nil {
-		h.leads += g.lead
+		h.leaderLoad += g.leaderLoad
 	}
 }
 
 // exchange relieves a host with a few large replicas, each of which would overload any other host.
 // It moves the replica of g anyway and moves smaller replicas back in return.
-func (p *planner) exchange(g *group, worth func(option) bool) bool {
-	for _, source := range g.on {
-		if p.draining || !worth(gap(source.load(), p.fair)) || !worth(gap(p.weight(g.Group, source), 0)) {
+func (p *planner) exchange(g *group, accept func(moveLoads) bool) bool {
+	for _, source := range g.hosts {
+		if p.draining || !accept(loadGap(source.load(), p.fairLoad)) || !accept(loadGap(p.weight(g.Group, source), 0)) {
 			continue
 		}
 		for _, target := range p.hosts {
-			back := p.exchangeSet(g, source, target, worth)
+			back := p.exchangeSet(g, source, target, accept)
 			if back == nil {
 				continue
 			}
-			p.addMove(g, p.route(g, source, target), heavier(source, target))
+			p.addMove(g, p.route(g, source, target), imbalanceReason(source, target))
 			for _, small := range back {
 				p.addMove(small, p.route(small, target, source), Exchange)
 			}
@@ -203,46 +205,46 @@ func (p *planner) exchange(g *group, worth func(option) bool) bool {
 }
 
 // loadGap returns the loads of a zero-weight move, to test whether high significantly exceeds low.
-func gap(high, low float64) option { return option{from: high, to: low} }
+func loadGap(high, low float64) moveLoads { return moveLoads{from: high, to: low} }
 
 // exchangeSet selects the replicas to move from target to source in exchange for g, so that both
 // hosts end well below the source's previous load. It returns nil if it finds no such set.
-func (p *planner) exchangeSet(g *group, source, target *host, worth func(option) bool) (back []*group) {
-	if !g.mayGo(source, target) {
+func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLoads) bool) (back []*group) {
+	if !g.canMove(source, target) {
 		return nil
 	}
-	o := p.route(g, source, target).option
-	load, bytes := moveCostFraction*o.off, uint64(0) // totals moving to source
+	o := p.route(g, source, target).moveLoads
+	load, bytes := moveCostFraction*o.removed, uint64(0) // totals moving to source
 	for _, small := range p.groups {
 		more := p.weight(small.Group, source)
-		if !small.mayGo(target, source) || !worth(gap(o.off, load+more)) || !source.HasSpace(bytes+small.Bytes) {
+		if !small.canMove(target, source) || !accept(loadGap(o.removed, load+more)) || !source.HasSpace(bytes+small.Bytes) {
 			continue
 		}
 		back, load, bytes = append(back, small), load+more, bytes+small.Bytes
-		if o.to -= p.weight(small.Group, target); worth(o) {
+		if o.to -= p.weight(small.Group, target); accept(o) {
 			return back
 		}
 	}
 	return nil
 }
 
-// mayGo reports whether g has a replica on source that may move to target for the sake of load.
-func (g *group) mayGo(source, target *host) bool {
-	return g.ID != id.Mnode && slices.Contains(g.on, source) && !slices.Contains(g.on, target) && !slices.Contains(g.pinned, source.ID) &&
-		target.accepts(g.Group) && target.crowding(g.on, source) <= source.crowding(g.on, source)
+// canMove reports whether g has a replica on source that may move to target for the sake of load.
+func (g *group) canMove(source, target *host) bool {
+	return g.ID != id.Mnode && slices.Contains(g.hosts, source) && !slices.Contains(g.hosts, target) && !slices.Contains(g.pinned, source.ID) &&
+		target.accepts(g.Group) && target.crowding(g.hosts, source) <= source.crowding(g.hosts, source)
 }
 
 // route is a candidate move of one replica.
 type route struct {
 	source, target *host
-	option
+	moveLoads
 	crowdingGain int // reduction in crowding
 }
 
 func (p *planner) route(g *group, source, target *host) route {
 	return route{
-		source: source, target: target, crowdingGain: source.crowding(g.on, source) - target.crowding(g.on, source),
-		option: option{from: source.load(), to: target.load(), off: p.weight(g.Group, source), on: p.weight(g.Group, target), fair: p.fair},
+		source: source, target: target, crowdingGain: source.crowding(g.hosts, source) - target.crowding(g.hosts, source),
+		moveLoads: moveLoads{from: source.load(), to: target.load(), removed: p.weight(g.Group, source), added: p.weight(g.Group, target), fair: p.fairLoad},
 	}
 }
 
@@ -257,20 +259,20 @@ func (r *route) better(than *route) bool {
 	case r.source != than.source:
 		return less(than.from, r.from)
 	}
-	return less(r.to+r.on, than.to+than.on)
+	return less(r.to+r.added, than.to+than.added)
 }
 
-// replica moves one replica of g.
-func (p *planner) replica(g *group, worth func(option) bool) bool {
+// moveReplica moves one replica of g.
+func (p *planner) moveReplica(g *group, accept func(moveLoads) bool) bool {
 	var best route
 	var why Reason
 	for _, target := range p.hosts {
-		if slices.Contains(g.on, target) || !target.accepts(g.Group) {
+		if slices.Contains(g.hosts, target) || !target.accepts(g.Group) {
 			continue
 		}
-		for _, source := range g.on {
+		for _, source := range g.hosts {
 			r := p.route(g, source, target)
-			if reason, ok := p.reasonFor(g, &r, worth); ok && r.better(&best) {
+			if reason, ok := p.reasonFor(g, &r, accept); ok && r.better(&best) {
 				best, why = r, reason
 			}
 		}
@@ -282,7 +284,7 @@ func (p *planner) replica(g *group, worth func(option) bool) bool {
 }
 
 // reasonFor reports whether a replica of g should move along r, and why.
-func (p *planner) reasonFor(g *group, r *route, worth func(option) bool) (Reason, bool) {
+func (p *planner) reasonFor(g *group, r *route, accept func(moveLoads) bool) (Reason, bool) {
 	switch {
 	case r.crowdingGain < 0:
 		return 0, false
@@ -294,14 +296,14 @@ func (p *planner) reasonFor(g *group, r *route, worth func(option) bool) (Reason
 		return 0, false
 	case r.source.Full(0):
 		return FullDisk, true
-	case !worth(r.option) || slices.Contains(g.pinned, r.source.ID):
+	case !accept(r.moveLoads) || slices.Contains(g.pinned, r.source.ID):
 		return 0, false
 	}
-	return heavier(r.source, r.target), true
+	return imbalanceReason(r.source, r.target), true
 }
 
-// heavier returns the main reason that source has more load than target.
-func heavier(source, target *host) Reason {
+// imbalanceReason returns the main reason that source has more load than target.
+func imbalanceReason(source, target *host) Reason {
 	switch {
 	case target.replicas == 0:
 		return EmptyHost
@@ -319,8 +321,8 @@ func (p *planner) addMove(g *group, r route, why Reason) {
 	p.remove(g.Group, r.source)
 	p.add(g.Group, r.target)
 	g.pinned = append(g.pinned, r.target.ID)
-	g.on = append(slices.DeleteFunc(g.on, func(h *host) bool { return h == r.source }), r.target)
+	g.hosts = append(slices.DeleteFunc(g.hosts, func(h *host) bool { return h == r.source }), r.target)
 	if g.leader == r.source {
-		g.setLeader(g.on[0])
+		g.setLeader(g.hosts[0])
 	}
 }

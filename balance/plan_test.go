@@ -17,7 +17,7 @@ func TestPlans(t *testing.T) {
 	datadriven.RunTest(t, "testdata/plans", func(t *testing.T, d *datadriven.TestData) string {
 		var c Cluster
 		for line := range strings.Lines(d.Input) {
-			c.read(t, strings.TrimSpace(line))
+			c.parseLine(t, strings.TrimSpace(line))
 		}
 		var out strings.Builder
 		for _, m := range Plan(c) {
@@ -30,8 +30,8 @@ func TestPlans(t *testing.T) {
 	})
 }
 
-func (c *Cluster) read(t *testing.T, line string) {
-	what, args, err := datadriven.ParseLine(line)
+func (c *Cluster) parseLine(t *testing.T, line string) {
+	command, args, err := datadriven.ParseLine(line)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func (c *Cluster) read(t *testing.T, line string) {
 		return n
 	}
 	for range max(number("times"), 1) {
-		if what == "host" {
+		if command == "host" {
 			h := Host{ID: id.Host(len(c.Hosts) + 1), Disk: Disk{number("disk") * gib, number("free") * gib}, Drained: d.HasArg("drained")}
 			d.MaybeScanArgs(t, "rack", &h.Rack)
 			c.Hosts = append(c.Hosts, h)
@@ -60,7 +60,7 @@ func (c *Cluster) read(t *testing.T, line string) {
 
 // expandedCluster returns a cluster with 10,000 groups on its first two hosts. The other hosts are
 // empty.
-func outgrown(hosts int) (c Cluster) {
+func expandedCluster(hosts int) (c Cluster) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range hosts {
 		c.Hosts = append(c.Hosts, Host{ID: id.Host(i + 1), Rack: fmt.Sprint(i % 4), Disk: Disk{20_000 * gib, 15_000 * gib}})
@@ -74,10 +74,10 @@ func outgrown(hosts int) (c Cluster) {
 // Many small groups are spread although no single move is significant. Half of the bytes must be
 // copied, and the plan may copy at most 55%.
 func TestTenThousandGroups(t *testing.T) {
-	c := outgrown(4)
+	c := expandedCluster(4)
 	var copied, all uint64
 	for _, m := range Plan(c) {
-		carryOut(t, Cluster{c.Hosts, c.Groups[m.Group-2:]}, m)
+		applyMove(t, Cluster{c.Hosts, c.Groups[m.Group-2:]}, m)
 		copied += m.Bytes
 	}
 	for _, g := range c.Groups {
@@ -96,7 +96,7 @@ func TestTenThousandGroups(t *testing.T) {
 func BenchmarkPlan(b *testing.B) {
 	for _, hosts := range []int{4, 8} {
 		b.Run(fmt.Sprintf("10000-groups-%d-hosts", hosts), func(b *testing.B) {
-			c := outgrown(hosts)
+			c := expandedCluster(hosts)
 			for b.Loop() {
 				Plan(c)
 			}

@@ -40,24 +40,24 @@ type outcome struct {
 	Desc string `json:"desc"`
 }
 
-// maxValue limits the size of one row, and of the text before the first row, in bytes.
-const maxValue = 64 << 20
+// maxValueBytes limits the size of one row, and of the text before the first row, in bytes.
+const maxValueBytes = 64 << 20
 
-// maxQuoted bounds how much of a response that is not JSON appears in an error.
-const maxQuoted = 1 << 10
+// maxQuotedBytes bounds how much of a response that is not JSON appears in an error.
+const maxQuotedBytes = 1 << 10
 
 var errMalformedResponse = errors.New("malformed statement response")
 
 // open reads everything before the first row. It returns an error from the server as an *Error.
 func (a *resultDecoder) open(status int) error {
-	o, err := a.readHead()
+	o, err := a.readHeader()
 	if a.rows == nil {
 		// Reach the end of a short response, so that its connection is reused.
-		_, _ = io.CopyN(&a.start, a.from, maxQuoted) // the outcome is already known
+		_, _ = io.CopyN(&a.start, a.from, maxQuotedBytes) // the outcome is already known
 	}
 	switch {
 	case err != nil && status != http.StatusOK:
-		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(a.start.Bytes()[:min(a.start.Len(), maxQuoted)]))
+		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(a.start.Bytes()[:min(a.start.Len(), maxQuotedBytes)]))
 	case errors.Is(err, io.EOF):
 		return fmt.Errorf("read response: %w", io.ErrUnexpectedEOF)
 	case err != nil:
@@ -71,8 +71,8 @@ func (a *resultDecoder) open(status int) error {
 }
 
 // readHeader reads the response up to its first row, or to its end if it has no "data".
-func (a *resultDecoder) readHead() (o outcome, err error) {
-	d := json.NewDecoder(io.TeeReader(io.LimitReader(a.from, maxValue), &a.start))
+func (a *resultDecoder) readHeader() (o outcome, err error) {
+	d := json.NewDecoder(io.TeeReader(io.LimitReader(a.from, maxValueBytes), &a.start))
 	d.UseNumber()
 	if err := expect(d, '{'); err != nil {
 		return o, err
@@ -133,7 +133,7 @@ func (a *resultDecoder) beginRows(d *json.Decoder) error {
 		return err
 	}
 	a.rows = bufio.NewScanner(io.MultiReader(d.Buffered(), a.from))
-	a.rows.Buffer(make([]byte, 64<<10), maxValue)
+	a.rows.Buffer(make([]byte, 64<<10), maxValueBytes)
 	a.rows.Split(a.splitRows)
 	return nil
 }
@@ -179,7 +179,7 @@ func (a *resultDecoder) next() (bool, error) {
 func (a *resultDecoder) nextRow() (ok bool, err error) {
 	if !a.rows.Scan() {
 		if errors.Is(a.rows.Err(), bufio.ErrTooLong) {
-			return false, fmt.Errorf("value exceeds %d bytes", maxValue)
+			return false, fmt.Errorf("value exceeds %d bytes", maxValueBytes)
 		}
 		return false, cmp.Or(a.rows.Err(), io.ErrUnexpectedEOF)
 	}
@@ -259,7 +259,7 @@ func appendCells(cells []any, row []byte) ([]any, error) {
 	for len(row) > 0 {
 		var s scanner
 		end, _ := s.scan(row)
-		cell, err := cellOf(row[:end])
+		cell, err := parseCell(row[:end])
 		if err != nil {
 			return cells, err
 		}
@@ -269,7 +269,7 @@ func appendCells(cells []any, row []byte) ([]any, error) {
 	return cells, nil
 }
 
-func cellOf(b []byte) (any, error) {
+func parseCell(b []byte) (any, error) {
 	if len(b) == 0 {
 		return nil, errMalformedResponse
 	}

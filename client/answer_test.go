@@ -23,7 +23,7 @@ func FuzzAnswer(f *testing.F) {
 		if (rows == nil) == (err == nil) {
 			t.Fatalf("got %v, %v", rows, err)
 		}
-		small := &resultDecoder{from: oneByOne{bytes.NewReader(body)}}
+		small := &resultDecoder{from: oneByteReader{bytes.NewReader(body)}}
 		var again *Rows
 		errAgain := small.open(status)
 		if errAgain == nil {
@@ -39,9 +39,9 @@ func FuzzAnswer(f *testing.F) {
 }
 
 // A response that is truncated at any point, or has a misplaced comma, must be rejected.
-func TestBrokenAnswers(t *testing.T) {
+func TestMalformedResponses(t *testing.T) {
 	broken := []string{`{"data":[[1][2]]}`, `{"data":[,[1]]}`, `{"data":[[1],]}`, `{"data":[[1],,[2]]}`, `{"data":[}`, `{"data":[1]}`, `[]`}
-	for _, whole := range []string{changed, `{"code":0,"desc":"no rows"}`} {
+	for _, whole := range []string{affectedRowsBody, `{"code":0,"desc":"no rows"}`} {
 		for n := range len(whole) {
 			broken = append(broken, whole[:n])
 		}
@@ -54,9 +54,9 @@ func TestBrokenAnswers(t *testing.T) {
 }
 
 // oneByteReader returns at most one byte per Read.
-type oneByOne struct{ *bytes.Reader }
+type oneByteReader struct{ *bytes.Reader }
 
-func (o oneByOne) Read(b []byte) (int, error) { return o.Reader.Read(b[:min(len(b), 1)]) }
+func (o oneByteReader) Read(b []byte) (int, error) { return o.Reader.Read(b[:min(len(b), 1)]) }
 
 // FuzzCells checks that appendCells agrees with encoding/json on every valid JSON array.
 func FuzzCells(f *testing.F) {

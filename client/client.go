@@ -50,19 +50,19 @@ func DefaultConfig() Config {
 
 // Check returns an error that joins all problems in c, or nil if c is valid.
 func (c Config) Check() error {
-	wrong := []error{c.Reconnect.check()}
+	errs := []error{c.Reconnect.check()}
 	if len(c.EndPoints) == 0 {
-		wrong = append(wrong, errors.New("no endpoint given"))
+		errs = append(errs, errors.New("no endpoint given"))
 	}
 	for _, e := range slices.Concat(c.EndPoints, c.Reconnect.Secondary) {
 		if _, _, err := net.SplitHostPort(e); err != nil {
-			wrong = append(wrong, fmt.Errorf("endpoint %q: %w", e, err))
+			errs = append(errs, fmt.Errorf("endpoint %q: %w", e, err))
 		}
 	}
 	if c.TryTimeout <= 0 || c.Timeout <= 0 {
-		wrong = append(wrong, errors.New("timeouts must be positive"))
+		errs = append(errs, errors.New("timeouts must be positive"))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 // Client runs statements. It is safe for concurrent use.
@@ -71,7 +71,7 @@ type Client struct {
 	http   *http.Client
 	// primary routes to EndPoints only; anyCluster also includes the secondary cluster. Without a
 	// secondary cluster they are the same route.
-	first, either *route
+	primary, anyCluster *route
 }
 
 // New returns a client, or an error if config is invalid. It does not connect to any host.
@@ -88,7 +88,7 @@ func New(config Config) (*Client, error) {
 	if second := config.Reconnect.Secondary; len(second) > 0 {
 		either = newRoute(config.EndPoints, second)
 	}
-	return &Client{config: config, first: first, either: either, http: &http.Client{Transport: &http.Transport{
+	return &Client{config: config, primary: first, anyCluster: either, http: &http.Client{Transport: &http.Transport{
 		DialContext:           dial,
 		TLSClientConfig:       config.TLS,
 		MaxIdleConnsPerHost:   config.Connections,
@@ -101,7 +101,7 @@ func New(config Config) (*Client, error) {
 // EndPoint returns the element of Config.EndPoints that the client currently uses. After a
 // statement has succeeded, it is the host that answered, unless a secondary cluster did.
 func (c *Client) EndPoint() string {
-	endPoint, _ := c.first.current()
+	endPoint, _ := c.primary.current()
 	return endPoint
 }
 
@@ -125,7 +125,7 @@ func (c *Client) Exec(ctx context.Context, statement string) (int64, error) {
 // fails with ErrUnknownOutcome in that case. If a host goes down while running the statement, the
 // statement is retried only once.
 func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
-	limited, cancel := context.WithTimeout(ctx, c.config.statementTime())
+	limited, cancel := context.WithTimeout(ctx, c.config.statementTimeout())
 	defer cancel()
 	var rows *Rows
 	err := c.run(limited, ctx, statement, func(x *exchange) (err error) {
@@ -139,28 +139,28 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 // run sends the statement to one host after another until consume succeeds on a response or the
 // retry policy ends the attempts. If consume returns an error, it must close the exchange. ctx is
 // caller with the statement timeout applied.
-func (c *Client) run(ctx, caller context.Context, statement string, take func(*exchange) error) error {
-	r := c.first
+func (c *Client) run(ctx, caller context.Context, statement string, consume func(*exchange) error) error {
+	r := c.primary
 	if forEitherCluster(statement) {
-		r = c.either
+		r = c.anyCluster
 	}
 	t := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
 		host, at := r.current()
 		x, err := c.exchange(ctx, host, statement, t.attemptTimeout())
 		if err == nil {
-			err = x.translateError(take(x))
+			err = x.translateError(consume(x))
 		}
 		if err == nil {
-			r.answered(at)
+			r.resetFailures(at)
 			return nil
 		}
-		if final(err) {
-			r.answered(at)
+		if isFinal(err) {
+			r.resetFailures(at)
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
-			t.hostSlow = c.failed(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
+			t.hostSlow = c.advanceRoute(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
 		}
-		if err, over := t.recordFailure(ctx, host, err); over {
+		if err, done := t.recordFailure(ctx, host, err); done {
 			return err
 		}
 		if wait(ctx, t.pause()); ctx.Err() != nil {
@@ -170,8 +170,8 @@ func (c *Client) run(ctx, caller context.Context, statement string, take func(*e
 }
 
 const (
-	firstPause   = 5 * time.Millisecond
-	longestPause = 200 * time.Millisecond
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
 )
 
 func wait(ctx context.Context, d time.Duration) {
@@ -230,12 +230,12 @@ func (t *retryState) attemptTimeout() time.Duration {
 
 // recordFailure records a failed attempt on host. If the statement must not be retried, it returns the final
 // error and true.
-func (t *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, over bool) {
+func (t *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, done bool) {
 	if !t.hostSlow { // otherwise the attempt is repeated and does not count
 		t.failed++
 	}
-	refused, said := errors.AsType[*Error](err)
-	if said && refused.Code == CodeNoDnode {
+	serverErr, isServerErr := errors.AsType[*Error](err)
+	if isServerErr && serverErr.Code == CodeNoDnode {
 		t.noClusterCount++
 	} else {
 		t.noClusterCount = 0
@@ -245,11 +245,11 @@ func (t *retryState) recordFailure(ctx context.Context, host string, err error) 
 		if t.noClusterCount >= t.hosts && time.Since(t.began) >= noClusterRetryTime {
 			return err, true
 		}
-	case final(err) && t.mayHaveRun && firstWord(t.statement) == "INSERT":
+	case isFinal(err) && t.mayHaveRun && firstWord(t.statement) == "INSERT":
 		return fmt.Errorf("%w on one host, and the next host rejected the statement: %w", ErrUnknownOutcome, err), true
-	case final(err):
+	case isFinal(err):
 		return err, true
-	case !Repeatable(t.statement) && (mayHaveRun(err) || said && severalTables(t.statement)):
+	case !Repeatable(t.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(t.statement)):
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
 	case t.hostCrashed(host, err) && t.lost > maxLostHosts:
 		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", t.lost, err), true
@@ -264,10 +264,10 @@ func (t *retryState) recordFailure(ctx context.Context, host string, err error) 
 	return nil, false
 }
 
-// final reports whether err is a rejection that every other host would also return.
-func final(err error) bool {
-	var refused *Error
-	return errors.As(err, &refused) && !refused.Temporary() && refused.Code != CodeNoDnode
+// isFinal reports whether err is a rejection that every other host would also return.
+func isFinal(err error) bool {
+	var serverErr *Error
+	return errors.As(err, &serverErr) && !serverErr.Temporary() && serverErr.Code != CodeNoDnode
 }
 
 // exhausted reports whether the retry budget is used up. Every host gets at least one attempt.
@@ -288,7 +288,7 @@ func (t *retryState) pause() time.Duration {
 	case t.config.Reconnect.Enabled:
 		return t.config.Reconnect.Interval
 	}
-	return min(firstPause<<min(t.failed/t.hosts-1, 10), longestPause)
+	return min(minBackoff<<min(t.failed/t.hosts-1, 10), maxBackoff)
 }
 
 // maxLostHosts is the number of hosts that may go down during a statement before the statement is
@@ -299,7 +299,7 @@ const maxLostHosts = 1
 // A host counts as down if it broke the connection, or if it timed out earlier and now cannot be
 // dialed.
 func (t *retryState) hostCrashed(host string, err error) bool {
-	var late net.Error
+	var netErr net.Error
 	switch {
 	case errors.As(err, new(*Error)):
 		delete(t.timedOut, host)
@@ -309,7 +309,7 @@ func (t *retryState) hostCrashed(host string, err error) bool {
 			return false
 		}
 		delete(t.timedOut, host)
-	case errors.Is(err, context.Canceled), errors.As(err, &late) && late.Timeout():
+	case errors.Is(err, context.Canceled), errors.As(err, &netErr) && netErr.Timeout():
 		t.timedOut[host] = true
 		return false
 	}
@@ -330,8 +330,8 @@ func (t *retryState) finalError() error {
 
 // mayHaveRun reports whether an attempt that failed with err may have started to run the statement.
 func mayHaveRun(err error) bool {
-	if refused, ok := errors.AsType[*Error](err); ok {
-		return refused.Code == CodeUnknownOutcome
+	if serverErr, ok := errors.AsType[*Error](err); ok {
+		return serverErr.Code == CodeUnknownOutcome
 	}
 	return !dialFailed(err) && !errors.Is(err, errUnsent)
 }
@@ -339,9 +339,9 @@ func mayHaveRun(err error) bool {
 // errUnsent marks an attempt that ended before it obtained a connection.
 var errUnsent = errors.New("not sent")
 
-// severalTables reports whether a statement may contain rows for several vgroups. If one vgroup
+// hasMultipleTables reports whether a statement may contain rows for several vgroups. If one vgroup
 // rejects its rows, the others may still have stored theirs.
-func severalTables(statement string) bool { return count(statement, "values") > 1 }
+func hasMultipleTables(statement string) bool { return countWord(statement, "values") > 1 }
 
 // dialFailed reports whether err is a failure to establish a connection, including ErrTLS.
 func dialFailed(err error) bool {
@@ -355,7 +355,7 @@ func dialFailed(err error) bool {
 func Repeatable(statement string) bool {
 	first := firstWord(statement)
 	if first == "INSERT" {
-		return !slices.ContainsFunc(timeFunctions, func(word string) bool { return count(statement, word) > 0 })
+		return !slices.ContainsFunc(timeFunctions, func(word string) bool { return countWord(statement, word) > 0 })
 	}
 	return slices.Contains(readOnlyKeywords, first)
 }
@@ -374,19 +374,19 @@ var (
 	timeFunctions    = []string{"now", "today"}
 )
 
-// count returns the number of occurrences of word, which must be in lower case, as a whole word in
+// countWord returns the number of occurrences of word, which must be in lower case, as a whole word in
 // text. It ignores case and includes occurrences inside quotes.
-func count(text, word string) (n int) {
+func countWord(text, word string) (n int) {
 	for at := 0; at+len(word) <= len(text); at++ {
 		end := at + len(word)
 		if text[at]|0x20 == word[0] && strings.EqualFold(text[at:end], word) &&
-			(at == 0 || !inName(text[at-1])) && (end == len(text) || !inName(text[end])) {
+			(at == 0 || !isIdentByte(text[at-1])) && (end == len(text) || !isIdentByte(text[end])) {
 			n++
 		}
 	}
 	return n
 }
 
-func inName(b byte) bool {
+func isIdentByte(b byte) bool {
 	return b == '_' || '0' <= b && b <= '9' || 'a' <= b|0x20 && b|0x20 <= 'z'
 }

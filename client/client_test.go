@@ -17,30 +17,30 @@ import (
 )
 
 // fakeHost is an HTTP server that counts its requests.
-type host struct {
+type fakeHost struct {
 	*httptest.Server
-	asked atomic.Int64
+	requests atomic.Int64
 }
 
-func serve(t *testing.T, answer func(w http.ResponseWriter, r *http.Request)) *host {
+func serve(t *testing.T, handler func(w http.ResponseWriter, r *http.Request)) *fakeHost {
 	t.Helper()
-	h := &host{}
+	h := &fakeHost{}
 	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		h.asked.Add(1)
+		h.requests.Add(1)
 		io.Copy(io.Discard, r.Body)
-		answer(w, r)
+		handler(w, r)
 	}))
 	t.Cleanup(h.Close)
 	return h
 }
 
-func (h *host) addr() string { return strings.TrimPrefix(h.URL, "http://") }
+func (h *fakeHost) addr() string { return strings.TrimPrefix(h.URL, "http://") }
 
-func say(body string) func(http.ResponseWriter, *http.Request) {
+func respondWith(body string) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }
 }
 
-const changed = `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[3]],"rows":1}`
+const affectedRowsBody = `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[3]],"rows":1}`
 
 func hangUp(w http.ResponseWriter, _ *http.Request) {
 	conn, _, _ := w.(http.Hijacker).Hijack()
@@ -71,10 +71,10 @@ func closedPort(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func TestNextHost(t *testing.T) {
-	good := serve(t, say(changed))
+func TestFailover(t *testing.T) {
+	good := serve(t, respondWith(affectedRowsBody))
 	cut := serve(t, hangUp)
-	masterless := serve(t, say(`{"code":32,"desc":"some vnode/qnode/mnode(s) out of service"}`))
+	masterless := serve(t, respondWith(`{"code":32,"desc":"some vnode/qnode/mnode(s) out of service"}`))
 	for _, c := range []struct {
 		name, first, statement string
 		want                   error
@@ -85,7 +85,7 @@ func TestNextHost(t *testing.T) {
 		{"connection lost, non-idempotent statement", cut.addr(), "CREATE DATABASE d", ErrUnknownOutcome},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			before := good.asked.Load()
+			before := good.requests.Load()
 			n, err := dial(t, c.first, good.addr()).Exec(context.Background(), c.statement)
 			if !errors.Is(err, c.want) {
 				t.Fatalf("got %v, want %v", err, c.want)
@@ -93,7 +93,7 @@ func TestNextHost(t *testing.T) {
 			if c.want == nil && n != 3 {
 				t.Errorf("got %d rows, want 3", n)
 			}
-			if c.want != nil && good.asked.Load() != before {
+			if c.want != nil && good.requests.Load() != before {
 				t.Error("the statement was repeated on another host")
 			}
 		})
@@ -101,7 +101,7 @@ func TestNextHost(t *testing.T) {
 }
 
 // If a retry times out, the client returns the earlier server error instead of the timeout.
-func TestLastWordOfAHost(t *testing.T) {
+func TestServerErrorPreferredToTimeout(t *testing.T) {
 	first := true
 	h := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if first {
@@ -120,20 +120,20 @@ func TestLastWordOfAHost(t *testing.T) {
 }
 
 func TestRefusalIsFinal(t *testing.T) {
-	bad := serve(t, say(`{"code":9728,"desc":"syntax error near \"x\"","timing":1}`))
-	other := serve(t, say(changed))
+	bad := serve(t, respondWith(`{"code":9728,"desc":"syntax error near \"x\"","timing":1}`))
+	other := serve(t, respondWith(affectedRowsBody))
 	_, err := dial(t, bad.addr(), other.addr()).Query(context.Background(), "x")
 	var refused *Error
 	if !errors.As(err, &refused) || refused.Code != 0x2600 {
 		t.Fatalf("got %v, want code 0x2600", err)
 	}
-	if other.asked.Load() != 0 {
+	if other.requests.Load() != 0 {
 		t.Error("a refused statement was sent to the other host too")
 	}
 }
 
 func TestCells(t *testing.T) {
-	h := serve(t, say(`{"code":0,"column_meta":[["ts","TIMESTAMP",8],["n","BIGINT",8],["s","VARCHAR",5]],`+
+	h := serve(t, respondWith(`{"code":0,"column_meta":[["ts","TIMESTAMP",8],["n","BIGINT",8],["s","VARCHAR",5]],`+
 		`"data":[["2024-05-01T08:00:00.000Z",9007199254740993,null]],"rows":1}`))
 	rows, err := dial(t, h.addr()).Query(context.Background(), "SELECT 1")
 	if err != nil {
@@ -148,14 +148,14 @@ func TestCells(t *testing.T) {
 }
 
 // A statement that crashes its hosts is retried only once.
-func TestStatementThatEndsHosts(t *testing.T) {
+func TestCrashingStatementIsRetriedOnce(t *testing.T) {
 	for name, count := range map[string]int{"one host": 1, "three hosts": 3} {
 		t.Run(name, func(t *testing.T) {
-			var asked atomic.Int64
+			var requests atomic.Int64
 			var endPoints []string
 			for range count {
 				endPoints = append(endPoints, serve(t, func(w http.ResponseWriter, r *http.Request) {
-					asked.Add(1)
+					requests.Add(1)
 					hangUp(w, r)
 				}).addr())
 			}
@@ -163,13 +163,13 @@ func TestStatementThatEndsHosts(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "not retried") {
 				t.Errorf("got %v, want a 'not retried' error", err)
 			}
-			if n := asked.Load(); n != 2 {
+			if n := requests.Load(); n != 2 {
 				t.Errorf("it ran %d times, want twice", n)
 			}
 		})
 	}
 	t.Run("slowly", func(t *testing.T) {
-		var hosts []*host
+		var hosts []*fakeHost
 		var endPoints []string
 		for range 2 {
 			dying := make(chan struct{})
@@ -187,7 +187,7 @@ func TestStatementThatEndsHosts(t *testing.T) {
 		c := dial(t, endPoints...)
 		c.config.TryTimeout = 50 * time.Millisecond
 		_, err := c.Query(context.Background(), "SELECT * FROM everything")
-		if err == nil || !strings.Contains(err.Error(), "not retried") || hosts[0].asked.Load() != 1 {
+		if err == nil || !strings.Contains(err.Error(), "not retried") || hosts[0].requests.Load() != 1 {
 			t.Errorf("got %v, want a 'not retried' error and one request to the first host", err)
 		}
 	})
@@ -207,13 +207,13 @@ func TestStream(t *testing.T) {
 		{"cut before its end", ",[2,null]]", true, "unexpected EOF"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			goOn := make(chan struct{})
-			release := sync.OnceFunc(func() { close(goOn) })
+			resume := make(chan struct{})
+			release := sync.OnceFunc(func() { close(resume) })
 			defer release()
 			h := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 				io.WriteString(w, head)
 				w.(http.Flusher).Flush()
-				<-goOn
+				<-resume
 				io.WriteString(w, c.rest)
 				w.(http.Flusher).Flush()
 				if c.cut {
@@ -241,7 +241,7 @@ func TestStream(t *testing.T) {
 
 // A response that arrives one byte at a time is decoded correctly, and consecutive statements
 // reuse one connection.
-func TestAnswerInPieces(t *testing.T) {
+func TestChunkedResponseAndConnectionReuse(t *testing.T) {
 	const text = `{"code":0,"column_meta":[["n","DOUBLE",8],["j","JSON",9]], "data":[ [-1.5e-7,{"a":[1,"}"]}] ,[true,"\u00e9"],[],[false,12] ],"rows":4}` + "\n"
 	a := &resultDecoder{from: iotest.OneByteReader(strings.NewReader(text))}
 	if err := a.open(http.StatusOK); err != nil {
@@ -254,7 +254,7 @@ func TestAnswerInPieces(t *testing.T) {
 	from := make(chan string, 5)
 	h := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		from <- r.RemoteAddr
-		say(changed)(w, r)
+		respondWith(affectedRowsBody)(w, r)
 	})
 	c := dial(t, h.addr())
 	for range 5 {
@@ -270,7 +270,7 @@ func TestAnswerInPieces(t *testing.T) {
 	}
 }
 
-const outside = `{"code":817,"desc":"Dnode does not exist: type CREATE DNODE 'b:6030'"}`
+const noClusterBody = `{"code":817,"desc":"Dnode does not exist: type CREATE DNODE 'b:6030'"}`
 
 func unavailable(body string) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) {
@@ -281,25 +281,25 @@ func unavailable(body string) func(http.ResponseWriter, *http.Request) {
 
 // If a host has not been admitted to a cluster, the client retries only briefly, and fails over to
 // another host if there is one.
-func TestOutsiders(t *testing.T) {
-	lone := serve(t, unavailable(outside))
+func TestHostWithoutCluster(t *testing.T) {
+	lone := serve(t, unavailable(noClusterBody))
 	_, err := dial(t, lone.addr()).Query(context.Background(), "SELECT 1")
 	var refused *Error
 	if !errors.As(err, &refused) || refused.Code != CodeNoDnode || !strings.HasPrefix(err.Error(), "Dnode does not exist") {
 		t.Errorf("got %v, want the server's error", err)
 	}
-	good := serve(t, say(changed))
+	good := serve(t, respondWith(affectedRowsBody))
 	if _, err := dial(t, lone.addr(), good.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
 		t.Errorf("with another host: %v", err)
 	}
 	// The host is admitted while the client retries.
-	var asked atomic.Int64
+	var requests atomic.Int64
 	late := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if asked.Add(1) < 5 {
-			unavailable(outside)(w, r)
+		if requests.Add(1) < 5 {
+			unavailable(noClusterBody)(w, r)
 			return
 		}
-		say(changed)(w, r)
+		respondWith(affectedRowsBody)(w, r)
 	})
 	if _, err := dial(t, late.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
 		t.Errorf("host admitted during the retries: %v", err)
@@ -312,7 +312,7 @@ func TestSlowAndNotRepeatable(t *testing.T) {
 	slow := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-time.After(300 * time.Millisecond):
-			say(changed)(w, r)
+			respondWith(affectedRowsBody)(w, r)
 		case <-r.Context().Done():
 		}
 	})
@@ -326,11 +326,11 @@ func TestSlowAndNotRepeatable(t *testing.T) {
 
 // A query that outlasts TryTimeout eventually succeeds, because the attempt timeout grows.
 func TestSlowQuery(t *testing.T) {
-	slow := func() *host {
+	slow := func() *fakeHost {
 		return serve(t, func(w http.ResponseWriter, r *http.Request) {
 			select {
 			case <-time.After(400 * time.Millisecond):
-				say(changed)(w, r)
+				respondWith(affectedRowsBody)(w, r)
 			case <-r.Context().Done():
 			}
 		})
@@ -356,7 +356,7 @@ func TestRepeatable(t *testing.T) {
 }
 
 func TestTLSErrorIsNoTimeout(t *testing.T) {
-	server := httptest.NewTLSServer(http.HandlerFunc(say(changed)))
+	server := httptest.NewTLSServer(http.HandlerFunc(respondWith(affectedRowsBody)))
 	defer server.Close()
 	config := DefaultConfig()
 	config.EndPoints, config.Unreachable = []string{server.Listener.Addr().String()}, 0

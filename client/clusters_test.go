@@ -27,17 +27,17 @@ const (
 
 // fakeNetwork is a client with in-memory hosts, for use with synctest. It records the host and
 // time of each dial.
-type wire struct {
+type fakeNetwork struct {
 	*Client
-	mu    sync.Mutex
-	hosts map[string]string
-	began time.Time
-	tries []string
+	mu       sync.Mutex
+	hosts    map[string]string
+	began    time.Time
+	attempts []string
 }
 
-func newWire(t *testing.T, config Config, hosts map[string]string) *wire {
+func newFakeNetwork(t *testing.T, config Config, hosts map[string]string) *fakeNetwork {
 	t.Helper()
-	w := &wire{hosts: hosts}
+	w := &fakeNetwork{hosts: hosts}
 	config.Dial = w.dial
 	var err error
 	if w.Client, err = New(config); err != nil {
@@ -47,16 +47,16 @@ func newWire(t *testing.T, config Config, hosts map[string]string) *wire {
 	return w
 }
 
-func (w *wire) dial(ctx context.Context, endPoint string) (net.Conn, error) {
+func (w *fakeNetwork) dial(ctx context.Context, endPoint string) (net.Conn, error) {
 	name, _, _ := net.SplitHostPort(endPoint)
 	w.mu.Lock()
-	does := w.hosts[name]
-	w.tries = append(w.tries, strings.TrimSuffix(fmt.Sprint(name, "@", time.Since(w.began)), "@0s"))
+	behavior := w.hosts[name]
+	w.attempts = append(w.attempts, strings.TrimSuffix(fmt.Sprint(name, "@", time.Since(w.began)), "@0s"))
 	w.mu.Unlock()
-	if does == unplugged {
+	if behavior == unplugged {
 		wait(ctx, w.config.TryTimeout+time.Millisecond)
 	}
-	if does == down || does == unplugged {
+	if behavior == down || behavior == unplugged {
 		return nil, &net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}
 	}
 	near, far := net.Pipe()
@@ -64,49 +64,49 @@ func (w *wire) dial(ctx context.Context, endPoint string) (net.Conn, error) {
 		defer far.Close()
 		if r, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
 			io.Copy(io.Discard, r.Body)
-			if does == busy {
-				if does = changed; r.Method == http.MethodPost {
+			if behavior == busy {
+				if behavior = affectedRowsBody; r.Method == http.MethodPost {
 					time.Sleep(10 * time.Second)
 				}
 			}
 		}
-		if does == frozen {
+		if behavior == frozen {
 			io.Copy(io.Discard, far)
-		} else if does != dying {
-			io.WriteString(far, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+does)
+		} else if behavior != dying {
+			io.WriteString(far, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+behavior)
 		}
 	}()
 	return near, nil
 }
 
 // exec runs a statement and checks the sequence of dials and the resulting error.
-func (w *wire) exec(t *testing.T, statement, tries string, want error) {
+func (w *fakeNetwork) exec(t *testing.T, statement, tries string, want error) {
 	t.Helper()
 	w.mu.Lock()
-	w.began, w.tries = time.Now(), nil
+	w.began, w.attempts = time.Now(), nil
 	w.mu.Unlock()
 	_, err := w.Exec(t.Context(), statement)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if got := strings.Join(w.tries, " "); got != tries || !errors.Is(err, want) {
+	if got := strings.Join(w.attempts, " "); got != tries || !errors.Is(err, want) {
 		t.Errorf("%s: got %v after %s, want %v after %s", statement, err, got, want, tries)
 	}
 }
 
 const (
-	insertRow = "INSERT INTO t VALUES (1, 1)"
-	insertNow = "INSERT INTO t VALUES (NOW, 1)"
-	full      = `{"code":2327,"desc":"not enough disk space"}`
+	insertRow    = "INSERT INTO t VALUES (1, 1)"
+	insertNow    = "INSERT INTO t VALUES (NOW, 1)"
+	diskFullBody = `{"code":2327,"desc":"not enough disk space"}`
 )
 
 // twoHostConfig returns a configuration like that of tnode sql -h a,b.
-func listed() Config {
+func twoHostConfig() Config {
 	config := DefaultConfig()
 	config.EndPoints, config.Unreachable = []string{"a:1", "b:1"}, time.Second
 	return config
 }
 
-func TestOnlyWhatIsHarmlessIsRepeated(t *testing.T) {
+func TestOnlySafeStatementsAreRetried(t *testing.T) {
 	for _, c := range []struct {
 		a, statement, tries string
 		want                error
@@ -121,13 +121,13 @@ func TestOnlyWhatIsHarmlessIsRepeated(t *testing.T) {
 		{down, "DELETE FROM t", "a b", nil},
 		{unplugged, insertNow, "a b@2s", nil},
 		{unplugged, "DELETE FROM t", "a b@2.001s", nil},
-		{full, insertNow, "a b", nil},
-		{full, insertRow + " u VALUES (1, 1)", "a b", nil},
-		{full, insertNow + " u values (NOW, 1)", "a", ErrUnknownOutcome}, // one of two vgroups may have stored its row
+		{diskFullBody, insertNow, "a b", nil},
+		{diskFullBody, insertRow + " u VALUES (1, 1)", "a b", nil},
+		{diskFullBody, insertNow + " u values (NOW, 1)", "a", ErrUnknownOutcome}, // one of two vgroups may have stored its row
 	} {
 		t.Run(c.a+" "+c.statement, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWire(t, listed(), map[string]string{"a": c.a, "b": changed})
+				w := newFakeNetwork(t, twoHostConfig(), map[string]string{"a": c.a, "b": affectedRowsBody})
 				w.exec(t, c.statement, c.tries, c.want)
 				w.exec(t, c.statement, "b", nil) // the next statement avoids the failed host
 			})
@@ -139,28 +139,28 @@ func TestOnlyWhatIsHarmlessIsRepeated(t *testing.T) {
 // attempt failed to store the row.
 func TestRefusalAfterAnUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(t, listed(), map[string]string{"a": dying, "b": `{"code":9731,"desc":"Table does not exist"}`})
+		w := newFakeNetwork(t, twoHostConfig(), map[string]string{"a": dying, "b": `{"code":9731,"desc":"Table does not exist"}`})
 		w.exec(t, insertRow, "a b", ErrUnknownOutcome)
 	})
 }
 
 func TestTimeoutChangesClusterOnlyIfAPingFails(t *testing.T) {
-	for does, want := range map[string]string{busy: "a:1", frozen: "c:1"} {
+	for behavior, want := range map[string]string{busy: "a:1", frozen: "c:1"} {
 		for _, deadline := range []time.Duration{time.Second, time.Minute} {
 			synctest.Test(t, func(t *testing.T) {
-				config := listed()
+				config := twoHostConfig()
 				config.Reconnect = Reconnect{Enabled: true, Secondary: []string{"c:1"}}
-				w := newWire(t, config, map[string]string{"a": does, "b": down, "c": changed})
+				w := newFakeNetwork(t, config, map[string]string{"a": behavior, "b": down, "c": affectedRowsBody})
 				for range 3 {
 					ctx, cancel := context.WithTimeout(t.Context(), deadline)
 					if _, err := w.Query(ctx, "SELECT 1"); err != nil && deadline == time.Minute {
-						t.Errorf("%s: %v", does, err)
+						t.Errorf("%s: %v", behavior, err)
 					}
 					cancel()
 					time.Sleep(time.Minute)
 				}
-				if got, _ := w.either.current(); got != want {
-					t.Errorf("%s, within %v: got %s, want %s", does, deadline, got, want)
+				if got, _ := w.anyCluster.current(); got != want {
+					t.Errorf("%s, within %v: got %s, want %s", behavior, deadline, got, want)
 				}
 			})
 		}

@@ -40,8 +40,8 @@ func (r Reconnect) check() error {
 // forever is a duration longer than any program runs, yet small enough not to overflow in a sum.
 const forever = math.MaxInt64 / 2
 
-// statementTime returns the time limit of a statement: Timeout plus the delays set in Reconnect.
-func (c *Config) statementTime() time.Duration {
+// statementTimeout returns the time limit of a statement: Timeout plus the delays set in Reconnect.
+func (c *Config) statementTimeout() time.Duration {
 	if r := c.Reconnect; r.Enabled {
 		return time.Duration(min(float64(c.Timeout)+float64(r.Interval)*float64(r.Retries), forever))
 	}
@@ -140,7 +140,7 @@ type route struct {
 type position struct {
 	cluster, host int
 	failed        int    // hosts of this cluster that have failed since the last response
-	late          string // the last of those that only timed out, possibly because the statement is slow
+	timedOutHost  string // the last of those that only timed out, possibly because the statement is slow
 }
 
 func newRoute(clusters ...[]string) *route {
@@ -157,24 +157,24 @@ func (r *route) current() (endPoint string, at *position) {
 
 // after returns the position that follows a failure at at. If that position is in the other cluster
 // and a host of this one only timed out, it also returns that host, to be pinged before the switch.
-func (r *route) after(at *position, late bool) (_ *position, doubted string) {
+func (r *route) after(at *position, timedOut bool) (_ *position, suspect string) {
 	hosts := r.clusters[at.cluster]
-	to := &position{at.cluster, (at.host + 1) % len(hosts), at.failed + 1, at.late}
-	if late {
-		to.late = hosts[at.host]
+	to := &position{at.cluster, (at.host + 1) % len(hosts), at.failed + 1, at.timedOutHost}
+	if timedOut {
+		to.timedOutHost = hosts[at.host]
 	}
 	if to.failed == len(hosts) && len(r.clusters) > 1 {
-		return &position{cluster: (at.cluster + 1) % len(r.clusters)}, to.late
+		return &position{cluster: (at.cluster + 1) % len(r.clusters)}, to.timedOutHost
 	}
 	return to, ""
 }
 
-// failed advances r after a failure at at, unless another statement has already done so. It reports
+// advanceRoute advances r after a failure at at, unless another statement has already done so. It reports
 // whether r stays on a host that timed out but responds to a ping.
-func (c *Client) failed(ctx context.Context, r *route, at *position, err error) (slow bool) {
-	late := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) && mayHaveRun(err)
-	to, doubted := r.after(at, late)
-	if doubted == "" {
+func (c *Client) advanceRoute(ctx context.Context, r *route, at *position, err error) (slow bool) {
+	timedOut := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) && mayHaveRun(err)
+	to, suspect := r.after(at, timedOut)
+	if suspect == "" {
 		r.at.CompareAndSwap(at, to)
 		return false
 	}
@@ -182,13 +182,13 @@ func (c *Client) failed(ctx context.Context, r *route, at *position, err error) 
 	// The ping outlives ctx by at most TryTimeout. Otherwise, callers with short deadlines would
 	// never fail over from a frozen cluster.
 	go func() {
-		silent := c.Ping(context.WithoutCancel(ctx), doubted) != nil
-		if stay := (position{at.cluster, slices.Index(r.clusters[at.cluster], doubted), at.failed, ""}); silent {
+		unresponsive := c.Ping(context.WithoutCancel(ctx), suspect) != nil
+		if stay := (position{at.cluster, slices.Index(r.clusters[at.cluster], suspect), at.failed, ""}); unresponsive {
 			r.at.CompareAndSwap(at, to)
 		} else if stay != *at {
 			r.at.CompareAndSwap(at, &stay)
 		}
-		alive <- !silent
+		alive <- !unresponsive
 	}()
 	select {
 	case slow = <-alive:
@@ -197,8 +197,8 @@ func (c *Client) failed(ctx context.Context, r *route, at *position, err error) 
 	return slow
 }
 
-// answered resets the failure count after a response from the host at at.
-func (r *route) answered(at *position) {
+// resetFailures resets the failure count after a response from the host at at.
+func (r *route) resetFailures(at *position) {
 	if at.failed > 0 {
 		r.at.CompareAndSwap(at, &position{cluster: at.cluster, host: at.host})
 	}

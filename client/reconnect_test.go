@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func parsed(t *testing.T, text string) Config {
+func mustParseURL(t *testing.T, text string) Config {
 	t.Helper()
 	config, err := ParseURL(text)
 	if err != nil {
@@ -22,17 +22,17 @@ func parsed(t *testing.T, text string) Config {
 func TestParseURL(t *testing.T) {
 	want := DefaultConfig()
 	want.EndPoints, want.Reconnect = []string{"a:6041"}, Reconnect{Interval: 2 * time.Second, Retries: 3}
-	if got := parsed(t, "jdbc:TAOS-RS://a:6041/?user=root&password=taosdata"); !reflect.DeepEqual(got, want) {
+	if got := mustParseURL(t, "jdbc:TAOS-RS://a:6041/?user=root&password=taosdata"); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	want.EndPoints, want.Database, want.User, want.Password = []string{"a:1", "[::1]:6041"}, "plant", "app", "x&y"
 	want.Reconnect = Reconnect{true, []string{"b:7", "c:8"}, 5 * time.Millisecond, 9}
-	got := parsed(t, "http://a:1,[::1]/plant?user=app&password=x%26y&batchfetch=true&"+
+	got := mustParseURL(t, "http://a:1,[::1]/plant?user=app&password=x%26y&batchfetch=true&"+
 		"slaveClusterHost=b,c:8&slaveClusterPort=7&enableAutoReconnect=true&reconnectIntervalMs=5&reconnectRetryCount=9")
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	for text, says := range map[string]string{
+	for text, wantErr := range map[string]string{
 		"jdbc:TAOS://a:6030?password=secret": "must begin with",
 		"http://root:secret@a":               "must end with",
 		"http://a?password=secret%":          "escaped",
@@ -42,8 +42,8 @@ func TestParseURL(t *testing.T) {
 		"http://a?reconnectRetryCount=-1":    "reconnectRetryCount=-1",
 		"http://a?passwort=secret":           "unknown key",
 	} {
-		if _, err := ParseURL(text); err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: got %v, want %q and no password", text, err, says)
+		if _, err := ParseURL(text); err == nil || !strings.Contains(err.Error(), wantErr) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v, want %q and no password", text, err, wantErr)
 		}
 	}
 }
@@ -52,11 +52,11 @@ func TestParseURL(t *testing.T) {
 func FuzzKeys(f *testing.F) {
 	f.Add("enableAutoReconnect=true&slaveClusterHost=b,[::1]&reconnectIntervalMs=18446744073709551615&reconnectRetryCount=18446744073709551615")
 	f.Fuzz(func(t *testing.T, keys string) {
-		if c, err := ParseURL("http://a?" + keys); err == nil && c.statementTime() < c.Timeout {
-			t.Errorf("in a connection string: got %v", c.statementTime())
+		if c, err := ParseURL("http://a?" + keys); err == nil && c.statementTimeout() < c.Timeout {
+			t.Errorf("in a connection string: got %v", c.statementTimeout())
 		}
-		if c := DefaultConfig(); c.Reconnect.Set(keys) == nil && c.statementTime() < c.Timeout {
-			t.Errorf("with Reconnect.Set: got %v", c.statementTime())
+		if c := DefaultConfig(); c.Reconnect.Set(keys) == nil && c.statementTimeout() < c.Timeout {
+			t.Errorf("with Reconnect.Set: got %v", c.statementTimeout())
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestIntervalAndRetries(t *testing.T) {
 		"reconnectIntervalMs=3600000&reconnectRetryCount=1": "a b a@1h0m0s b@1h0m0s",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWire(t, parsed(t, "http://a?slaveClusterHost=b&enableAutoReconnect=true&"+keys), nil)
+			w := newFakeNetwork(t, mustParseURL(t, "http://a?slaveClusterHost=b&enableAutoReconnect=true&"+keys), nil)
 			w.exec(t, insertRow, tries, syscall.EHOSTUNREACH)
 		})
 	}
@@ -79,23 +79,23 @@ const twoPairs = "http://a1,a2?slaveClusterHost=b1,b2&enableAutoReconnect=true&r
 
 func TestClusterIsLeftOnlyWhenAllItsHostsFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(t, parsed(t, twoPairs), map[string]string{"a2": changed, "b1": changed})
+		w := newFakeNetwork(t, mustParseURL(t, twoPairs), map[string]string{"a2": affectedRowsBody, "b1": affectedRowsBody})
 		w.exec(t, insertRow, "a1 a2", nil)
-		w.hosts["a1"], w.hosts["a2"] = changed, down
+		w.hosts["a1"], w.hosts["a2"] = affectedRowsBody, down
 		w.exec(t, insertRow, "a2 a1", nil)
 		w.hosts["a1"], w.hosts["a2"] = frozen, frozen
 		w.exec(t, insertNow, "a1", ErrUnknownOutcome)
 		w.exec(t, insertNow, "a2 a2@2s", ErrUnknownOutcome) // the second dial is a ping
-		w.hosts["a1"] = changed
+		w.hosts["a1"] = affectedRowsBody
 		w.exec(t, insertNow, "b1", nil)
 		w.hosts["b1"] = down
 		w.exec(t, insertRow, "b1 b2 a1", nil)
 	})
 }
 
-func TestWhatIsAboutOneClusterStaysThere(t *testing.T) {
+func TestClusterSpecificRequestsStayOnPrimary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(t, parsed(t, twoPairs), map[string]string{"b1": changed})
+		w := newFakeNetwork(t, mustParseURL(t, twoPairs), map[string]string{"b1": affectedRowsBody})
 		w.exec(t, " drop\ntable t", "a1 a2 b1", nil)
 		for _, statement := range []string{"DROP DNODE 2", "DROP DATABASE d", "ALTER DATABASE d KEEP 1", "STOP PIPE p", "PURGE TABLE t ID 7", "DROP"} {
 			w.exec(t, statement, "a1 a2", syscall.EHOSTUNREACH)

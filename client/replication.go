@@ -26,7 +26,7 @@ const (
 // Values of PipeHealth.Status, which describes the current activity of a pipe or stream.
 const (
 	PipeRunning     = "RUNNING" // the sink is up to date except for Diff
-	PipeRepairing   = "RESYNCING"
+	PipeResyncing   = "RESYNCING"
 	PipeInterrupted = "INTERRUPTED"
 	PipePaused      = "PAUSED"
 )
@@ -69,7 +69,7 @@ type PipeStream struct {
 	Source        string `json:"source"` // the host that leads the vgroup; empty if none has responded
 	Current       uint64 `json:"current"`
 	Latest        uint64 `json:"latest"`
-	RepairPercent *int64 `json:"resync_percent,omitempty"` // nil unless a resync is running
+	ResyncPercent *int64 `json:"resync_percent,omitempty"` // nil unless a resync is running
 	ResyncedRows  int64  `json:"resynced_rows"`            // rows repaired by the last resync
 }
 
@@ -131,13 +131,13 @@ type Checksum struct {
 // Checksum computes the checksum of a database. The server reads all rows with timestamps at or
 // after oldest, in the database's precision. Rows written concurrently may or may not be included.
 // Checksum requires READ on the database. All of the client's hosts must belong to one cluster.
-func (c *Client) Summary(ctx context.Context, database string, oldest int64) (Checksum, error) {
-	return c.SummaryBetween(ctx, database, oldest, math.MaxInt64)
+func (c *Client) Checksum(ctx context.Context, database string, oldest int64) (Checksum, error) {
+	return c.ChecksumBetween(ctx, database, oldest, math.MaxInt64)
 }
 
 // ChecksumBetween is like Checksum but covers only timestamps in [oldest, before). Use it to
 // exclude recent rows that may still be changing.
-func (c *Client) SummaryBetween(ctx context.Context, database string, oldest, before int64) (Checksum, error) {
+func (c *Client) ChecksumBetween(ctx context.Context, database string, oldest, before int64) (Checksum, error) {
 	var sum Checksum
 	params := url.Values{"database": {database}, "oldest": {strconv.FormatInt(oldest, 10)}, "before": {strconv.FormatInt(before, 10)}}
 	for {

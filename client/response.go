@@ -29,7 +29,7 @@ type response struct {
 }
 
 // do sends a request to one host. The caller must close the response.
-func (c *Client) do(ctx context.Context, method, host, path string, body io.Reader, patience time.Duration) (*response, error) {
+func (c *Client) do(ctx context.Context, method, host, path string, body io.Reader, idleTimeout time.Duration) (*response, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	req, err := http.NewRequestWithContext(ctx, method, c.url(host, path), body)
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	if c.config.User != "" {
 		req.SetBasicAuth(c.config.User, c.config.Password)
 	}
-	r := &response{host: host, body: http.NoBody, idleTimeout: patience, cancel: cancel}
+	r := &response{host: host, body: http.NoBody, idleTimeout: idleTimeout, cancel: cancel}
 	r.watchdog = time.AfterFunc(forever, func() {
 		r.timedOut.Store(true)
 		cancel()
@@ -48,7 +48,7 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	resp, err := c.http.Do(req) //nolint:bodyclose // closed by r.close
 	if err != nil {
 		r.close()
-		if untrusted(err) {
+		if isTLSError(err) {
 			err = fmt.Errorf("%w: %w", ErrTLS, err)
 		}
 		return nil, r.translateError(fmt.Errorf("request to %s: %w", host, err))
@@ -143,11 +143,11 @@ func (c *Client) url(host, path string) string {
 	return "http://" + host + path
 }
 
-// untrusted reports whether err is a TLS failure that should be reported as ErrTLS.
-func untrusted(err error) bool {
-	var refused *net.OpError // a TLS alert from the peer
+// isTLSError reports whether err is a TLS failure that should be reported as ErrTLS.
+func isTLSError(err error) bool {
+	var alert *net.OpError // a TLS alert from the peer
 	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError)) ||
-		errors.Is(err, http.ErrSchemeMismatch) || errors.As(err, &refused) && refused.Op == "remote error"
+		errors.Is(err, http.ErrSchemeMismatch) || errors.As(err, &alert) && alert.Op == "remote error"
 }
 
 // checkTLS returns ErrTLS if body is the response of Go's HTTPS server to a plain HTTP request.

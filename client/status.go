@@ -161,13 +161,13 @@ type Vnode struct {
 
 // Vnodes returns the replicas on one host. The request is never forwarded to another host.
 func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
-	var answer struct {
+	var resp struct {
 		Vnodes []Vnode `json:"vnodes"`
 	}
-	if err := c.getJSON(ctx, host, "/api/v1/vnodes", c.config.Timeout, "replicas", &answer); err != nil {
+	if err := c.getJSON(ctx, host, "/api/v1/vnodes", c.config.Timeout, "replicas", &resp); err != nil {
 		return nil, err
 	}
-	return answer.Vnodes, nil
+	return resp.Vnodes, nil
 }
 
 // Ping returns nil if host responds to an HTTP health check within TryTimeout.

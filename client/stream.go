@@ -33,7 +33,7 @@ type Stream struct {
 // fails over like Query. A later error ends the stream. The caller must close the stream.
 func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) {
 	limited, cancel := context.WithCancelCause(ctx)
-	tooLate := time.AfterFunc(c.config.statementTime(), func() { cancel(context.DeadlineExceeded) })
+	timer := time.AfterFunc(c.config.statementTimeout(), func() { cancel(context.DeadlineExceeded) })
 	s := &Stream{}
 	err := c.run(limited, ctx, statement, func(x *exchange) error {
 		var err error
@@ -44,7 +44,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		s.exchange = x
 		return nil
 	})
-	if !tooLate.Stop() && err == nil { // the timeout fired just as the attempt succeeded
+	if !timer.Stop() && err == nil { // the timeout fired just as the attempt succeeded
 		s.Close()
 		err = fmt.Errorf("no host responded in time: %w", context.DeadlineExceeded)
 	}
@@ -95,14 +95,14 @@ type exchange struct {
 }
 
 // exchange sends a statement to one host and reads everything before the first row.
-func (c *Client) exchange(ctx context.Context, host, statement string, patience time.Duration) (*exchange, error) {
+func (c *Client) exchange(ctx context.Context, host, statement string, idleTimeout time.Duration) (*exchange, error) {
 	path := "/rest/sql"
 	if c.config.Database != "" {
 		path += "/" + url.PathEscape(c.config.Database)
 	}
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	r, err := c.do(ctx, http.MethodPost, host, path, strings.NewReader(statement), patience)
+	r, err := c.do(ctx, http.MethodPost, host, path, strings.NewReader(statement), idleTimeout)
 	if err != nil {
 		if !connected.Load() && !dialFailed(err) {
 			return nil, fmt.Errorf("%w: %w", errUnsent, err)
@@ -140,30 +140,30 @@ func (c *Client) PostOnce(ctx context.Context, path string, body []byte) (io.Rea
 // transfer sends a request to one host after another until one succeeds. It uses only the primary
 // cluster, because the requests refer to that cluster's vgroups and log entries. When it runs out of
 // retries, it prefers a host's rejection to the error of a host that is down.
-func (c *Client) transfer(ctx context.Context, method, path string, body []byte, patient bool) (io.ReadCloser, error) {
-	began, pause := time.Now(), firstPause
+func (c *Client) transfer(ctx context.Context, method, path string, body []byte, keepRetrying bool) (io.ReadCloser, error) {
+	began, pause := time.Now(), minBackoff
 	var refusal error
 	for try := 1; ; try++ {
-		host, at := c.first.current()
-		answer, err := c.send(ctx, method, host, path, body)
+		host, at := c.primary.current()
+		resp, err := c.send(ctx, method, host, path, body)
 		if err == nil {
-			return answer, nil
+			return resp, nil
 		}
-		var refused *Error
-		said, round := errors.As(err, &refused), try%len(c.config.EndPoints) == 0
-		if said {
+		var serverErr *Error
+		isServerErr, round := errors.As(err, &serverErr), try%len(c.config.EndPoints) == 0
+		if isServerErr {
 			refusal = err
 		}
-		switch over := time.Since(began); {
-		case ctx.Err() != nil, said && !refused.Temporary() && (refused.Code != codeNoVgroup || round):
+		switch elapsed := time.Since(began); {
+		case ctx.Err() != nil, isServerErr && !serverErr.Temporary() && (serverErr.Code != codeNoVgroup || round):
 			return nil, err
-		case over > c.config.Timeout, round && over > c.config.Unreachable && dialFailed(err), round && !patient && refusal != nil:
+		case elapsed > c.config.Timeout, round && elapsed > c.config.Unreachable && dialFailed(err), round && !keepRetrying && refusal != nil:
 			return nil, cmp.Or(refusal, err)
 		}
-		c.failed(ctx, c.first, at, err)
+		c.advanceRoute(ctx, c.primary, at, err)
 		if round {
 			wait(ctx, pause)
-			pause = min(2*pause, longestPause)
+			pause = min(2*pause, maxBackoff)
 		}
 	}
 }

@@ -11,12 +11,12 @@ import (
 
 // These types are defined and documented in package core.
 type (
-	Config    = core.Config
-	Member    = core.Member
-	GroupSpec = core.GroupSpec
-	Change    = core.Change
-	Entry     = core.Entry
-	Image     = core.SnapshotMeta
+	Config       = core.Config
+	Member       = core.Member
+	GroupSpec    = core.GroupSpec
+	Change       = core.Change
+	Entry        = core.Entry
+	SnapshotMeta = core.SnapshotMeta
 
 	Status       = core.Status
 	MemberStatus = core.MemberStatus
@@ -24,8 +24,8 @@ type (
 	Mode         = core.Mode
 	FeedState    = core.FeedState
 
-	Stored  = core.Stored
-	Remains = core.RecoveryState
+	Stored        = core.Stored
+	RecoveryState = core.RecoveryState
 
 	Leadership = core.Leadership
 	Failover   = core.Failover
@@ -47,24 +47,24 @@ const (
 	ModeSyncRecover = core.ModeSyncRecover
 	ModeSync        = core.ModeSync
 
-	FeedNone    = core.FeedNone
-	FeedShut    = core.ArbitratorIdle
-	FeedClosing = core.ArbitratorReleasing
-	FeedOpen    = core.ArbitratorEngaged
+	FeedNone            = core.FeedNone
+	ArbitratorIdle      = core.ArbitratorIdle
+	ArbitratorReleasing = core.ArbitratorReleasing
+	ArbitratorEngaged   = core.ArbitratorEngaged
 
-	CauseUnknown  = core.CauseUnknown
-	CauseSilent   = core.CauseSilent
-	CauseKilled   = core.CauseKilled
-	CauseStopped  = core.CauseStopped
-	CauseFrozen   = core.CauseFrozen
-	CauseCut      = core.CauseCut
-	CauseDiskHung = core.CauseDiskHung
-	CauseDiskFull = core.CauseDiskFull
-	CauseMoved    = core.CauseMoved
-	CauseAsked    = core.CauseAsked
-	CauseMembers  = core.CauseMembers
-	CauseStart    = core.CauseStart
-	CauseNoQuorum = core.CauseNoQuorum
+	CauseUnknown     = core.CauseUnknown
+	CauseSilent      = core.CauseSilent
+	CauseKilled      = core.CauseKilled
+	CauseStopped     = core.CauseStopped
+	CauseFrozen      = core.CauseFrozen
+	CausePartitioned = core.CausePartitioned
+	CauseDiskHung    = core.CauseDiskHung
+	CauseDiskFull    = core.CauseDiskFull
+	CauseMoved       = core.CauseMoved
+	CauseRequested   = core.CauseRequested
+	CauseMembers     = core.CauseMembers
+	CauseStart       = core.CauseStart
+	CauseNoQuorum    = core.CauseNoQuorum
 )
 
 // A StateMachine is the state that a group replicates. Apply is called with one batch at a time.
@@ -112,8 +112,10 @@ func (e *ApplyError) Unwrap() error { return e.Err }
 // DefaultConfig returns the configuration that was tested in simulation.
 func DefaultConfig() Config { return core.DefaultConfig() }
 
-// ReadRemains lists the groups in the WAL of a stopped host, ordered by group.
-func ReadRemains(log core.LogReader) ([]Remains, error) { return core.ReadRemains(log) }
+// ReadRecoveryStates lists the groups in the WAL of a stopped host, ordered by group.
+func ReadRecoveryStates(log core.LogReader) ([]RecoveryState, error) {
+	return core.ReadRecoveryStates(log)
+}
 
 // Errors that callers must distinguish. The aliases are documented in package core.
 var (
@@ -144,11 +146,11 @@ type Snapshotter interface {
 	Snapshot() (Snapshot, error)
 	// Finished returns the metadata of a snapshot that was completely received but not installed,
 	// if there is one. It may have been received by an earlier process.
-	Finished() (Image, bool)
+	Finished() (SnapshotMeta, bool)
 	// Receive starts receiving a snapshot, or resumes after a broken connection or a crash. It
 	// deletes any other partly received snapshot, and any finished one. It may run concurrently
 	// with Apply.
-	Receive(snapshot SnapshotID, image Image) (IncomingSnapshot, error)
+	Receive(snapshot SnapshotID, meta SnapshotMeta) (IncomingSnapshot, error)
 	// Install replaces the whole state with the finished snapshot at index. It is never called
 	// concurrently with Apply, and only after the WAL durably records index as its start and
 	// checkpoint. A state machine that is reopened must do the same by itself: it installs the
@@ -168,7 +170,7 @@ type Snapshot interface {
 	// Read returns the chunk that follows the position after, and the position that follows the
 	// chunk. A chunk is at most about 64 KiB, and next is never empty. A nil position selects the
 	// first chunk. The same position always yields the same chunk. At the end, Read returns io.EOF.
-	Read(after []byte) (piece, next []byte, err error)
+	Read(after []byte) (data, next []byte, err error)
 	// Digest returns a digest of all chunks, which IncomingSnapshot.Finish verifies. It may have to
 	// read the whole snapshot.
 	Digest(ctx context.Context) ([]byte, error)
@@ -191,7 +193,7 @@ type IncomingSnapshot interface {
 	After() []byte
 	// Write appends the chunk that follows After. next is the position that Snapshot.Read returned
 	// with it.
-	Write(piece, next []byte) error
+	Write(data, next []byte) error
 	// Finish verifies the digest and makes the snapshot durable. If the snapshot is damaged, Finish
 	// deletes it and returns an error. After a temporary failure, such as a lack of disk space or
 	// file descriptors, the data is kept so that Receive can resume.

@@ -29,8 +29,8 @@ type call struct {
 
 func (r *replies) init() { r.mu.waiting = map[uint64]call{} }
 
-// begin allocates a ticket. The returned channel receives exactly one outcome.
-func (r *replies) begin(on *replica) (uint64, chan outcome) {
+// register allocates a ticket. The returned channel receives exactly one outcome.
+func (r *replies) register(on *replica) (uint64, chan outcome) {
 	out := make(chan outcome, 1)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,8 +97,8 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 	if r == nil {
 		return nil, core.ErrNoGroup
 	}
-	begun := time.Now()
-	ticket, out := h.replies.begin(r)
+	start := time.Now()
+	ticket, out := h.replies.register(r)
 	if err := h.inbox.propose(g, ticket, data); err != nil {
 		h.replies.take(ticket)
 		return nil, err
@@ -106,7 +106,7 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 	select {
 	case o := <-out:
 		if o.err == nil {
-			h.pace.observeWrite(time.Since(begun))
+			h.limiter.observeWrite(time.Since(start))
 		}
 		return o.result, o.err
 	case <-ctx.Done():
@@ -117,16 +117,16 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 // Read blocks until a read of the local state is linearizable. It succeeds only on the group's
 // leader.
 func (h *Host) Read(ctx context.Context, g id.Group) error {
-	return h.ask(ctx, g, func(ticket uint64) core.Event { return core.Read{Group: g, Ticket: ticket} })
+	return h.request(ctx, g, func(ticket uint64) core.Event { return core.Read{Group: g, Ticket: ticket} })
 }
 
 // ChangeMembers changes the group's membership and returns once the change is applied on this
 // host. Requesting a change that is already in effect is not an error.
 func (h *Host) ChangeMembers(ctx context.Context, g id.Group, c Change) error {
-	return h.ask(ctx, g, func(ticket uint64) core.Event { return core.ChangeMembers{Group: g, Ticket: ticket, Change: c} })
+	return h.request(ctx, g, func(ticket uint64) core.Event { return core.ChangeMembers{Group: g, Ticket: ticket, Change: c} })
 }
 
-func (h *Host) ask(ctx context.Context, g id.Group, event func(ticket uint64) core.Event) error {
+func (h *Host) request(ctx context.Context, g id.Group, event func(ticket uint64) core.Event) error {
 	r := h.replica(g)
 	if r == nil {
 		return core.ErrNoGroup
@@ -137,7 +137,7 @@ func (h *Host) ask(ctx context.Context, g id.Group, event func(ticket uint64) co
 // wait submits a request to the machine and waits for its outcome. It cancels the request if ctx
 // ends first.
 func (h *Host) wait(ctx context.Context, r *replica, event func(ticket uint64) core.Event) error {
-	ticket, out := h.replies.begin(r)
+	ticket, out := h.replies.register(r)
 	if !h.inbox.put(event(ticket)) {
 		h.replies.take(ticket)
 		return core.ErrStopped
@@ -181,21 +181,21 @@ func (h *Host) Transfer(ctx context.Context, g id.Group, to id.Replica) error {
 	return h.do(ctx, core.Transfer{Group: g, To: to})
 }
 
-// handOverWithin bounds HandOver, so that it cannot block a shutdown.
-const handOverWithin = time.Second
+// handOverTimeout bounds HandOver, so that it cannot block a shutdown.
+const handOverTimeout = time.Second
 
 // HandOver transfers leadership of every group that this host leads, waits at most a second for
 // the transfers, and then announces the shutdown to its peers (R32, R33).
 func (h *Host) HandOver(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, handOverWithin)
+	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	if err := h.do(ctx, core.Stopping{}); err != nil {
 		return err
 	}
-	left := h.led()
+	left := h.numLed()
 	for left > 0 && ctx.Err() == nil {
 		changed := h.Changed()
-		if left = h.led(); left == 0 {
+		if left = h.numLed(); left == 0 {
 			break
 		}
 		select {
@@ -212,8 +212,8 @@ func (h *Host) HandOver(ctx context.Context) error {
 	return nil
 }
 
-// led returns the number of groups that this host leads and that have other members.
-func (h *Host) led() int {
+// numLed returns the number of groups that this host leads and that have other members.
+func (h *Host) numLed() int {
 	n := 0
 	for _, s := range h.Statuses() {
 		if s.Role == RoleMaster && len(s.Members) > 1 {
@@ -224,24 +224,24 @@ func (h *Host) led() int {
 }
 
 // CheckHealth runs a health check to find the voters that this host can currently rely on (R48). It
-// takes at most core.RollCallWithin.
+// takes at most core.HealthCheckTimeout.
 func (h *Host) CheckHealth(ctx context.Context) (core.HealthReport, error) {
-	ticket, out := h.replies.begin(nil)
+	ticket, out := h.replies.register(nil)
 	defer h.replies.take(ticket)
 	if !h.inbox.put(core.HealthCheck{Ticket: ticket}) {
 		return core.HealthReport{}, core.ErrStopped
 	}
 	select {
 	case o := <-out:
-		roll, _ := o.result.(core.HealthReport)
-		return roll, o.err
+		report, _ := o.result.(core.HealthReport)
+		return report, o.err
 	case <-ctx.Done():
 		return core.HealthReport{}, context.Cause(ctx)
 	}
 }
 
-func (r *replies) rollCalled(e core.HealthChecked) {
+func (r *replies) healthChecked(e core.HealthChecked) {
 	if c, ok := r.take(e.Ticket); ok {
-		c.out <- outcome{result: e.Roll}
+		c.out <- outcome{result: e.Report}
 	}
 }

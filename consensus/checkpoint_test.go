@@ -14,9 +14,9 @@ import (
 // fullMachine is a state machine whose Checkpoint fails while full is set.
 type fullMachine struct {
 	*listMachine
-	full  atomic.Bool
-	made  atomic.Uint64 // index of the last checkpoint
-	calls atomic.Int64
+	full         atomic.Bool
+	checkpointed atomic.Uint64 // index of the last checkpoint
+	calls        atomic.Int64
 }
 
 func (m *fullMachine) Checkpoint(ctx context.Context) (id.Index, error) {
@@ -25,12 +25,12 @@ func (m *fullMachine) Checkpoint(ctx context.Context) (id.Index, error) {
 		return 0, fmt.Errorf("write the state: %w", ErrDiskFull)
 	}
 	index, err := m.listMachine.Checkpoint(ctx)
-	m.made.Store(uint64(index))
+	m.checkpointed.Store(uint64(index))
 	return index, err
 }
 
 // A checkpoint that fails with ErrDiskFull is retried, and the group keeps running.
-func TestACheckpointWithoutRoomIsTriedAgain(t *testing.T) {
+func TestCheckpointRetriedAfterDiskFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := newCluster(t).add('a')
 		sm := &fullMachine{listMachine: &listMachine{}}
@@ -43,18 +43,18 @@ func TestACheckpointWithoutRoomIsTriedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 3 {
-			time.Sleep(2 * checkpointEvery)
+			time.Sleep(2 * checkpointInterval)
 			if _, err := host.Propose(t.Context(), 2, []byte("x")); err != nil {
 				t.Fatalf("on a full disk: %v", err)
 			}
 		}
-		if sm.made.Load() != 0 {
+		if sm.checkpointed.Load() != 0 {
 			t.Fatal("the disk was not full")
 		}
 		sm.full.Store(false)
-		time.Sleep(2 * checkpointEvery)
-		if s, _ := host.Status(2); s.Faulty != nil || uint64(s.Applied) != sm.made.Load() {
-			t.Errorf("after space was freed: fault %v, checkpoint %d, applied %d", s.Faulty, sm.made.Load(), s.Applied)
+		time.Sleep(2 * checkpointInterval)
+		if s, _ := host.Status(2); s.Faulty != nil || uint64(s.Applied) != sm.checkpointed.Load() {
+			t.Errorf("after space was freed: fault %v, checkpoint %d, applied %d", s.Faulty, sm.checkpointed.Load(), s.Applied)
 		}
 		host.cluster.kill(host)
 	})
@@ -62,7 +62,7 @@ func TestACheckpointWithoutRoomIsTriedAgain(t *testing.T) {
 
 // An idle group makes no checkpoints, even though its log ends with a new leader's empty entry,
 // which the state machine never applies.
-func TestAQuietGroupMakesNoCheckpoints(t *testing.T) {
+func TestIdleGroupMakesNoCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := newCluster(t).add('a')
 		sm := &fullMachine{listMachine: &listMachine{}}
@@ -73,21 +73,21 @@ func TestAQuietGroupMakesNoCheckpoints(t *testing.T) {
 		if err := host.Form(t.Context(), 2); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * checkpointEvery)
+		time.Sleep(2 * checkpointInterval)
 		if s, _ := host.Status(2); s.Applied == 0 {
 			t.Fatal("no leader entry was applied")
 		}
 		before := sm.calls.Load()
-		time.Sleep(20 * checkpointEvery)
+		time.Sleep(20 * checkpointInterval)
 		if n := sm.calls.Load() - before; n > 0 {
 			t.Errorf("an idle group made %d checkpoints", n)
 		}
 		if _, err := host.Propose(t.Context(), 2, []byte("x")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * checkpointEvery)
-		if s, _ := host.Status(2); uint64(s.Applied) != sm.made.Load() {
-			t.Errorf("the checkpoint is at %d, applied is %d", sm.made.Load(), s.Applied)
+		time.Sleep(2 * checkpointInterval)
+		if s, _ := host.Status(2); uint64(s.Applied) != sm.checkpointed.Load() {
+			t.Errorf("the checkpoint is at %d, applied is %d", sm.checkpointed.Load(), s.Applied)
 		}
 		host.cluster.kill(host)
 	})

@@ -23,14 +23,14 @@ const clusterID = id.Cluster(7)
 
 // cluster is a few hosts and an arbitrator in one process, with a perfect network.
 type cluster struct {
-	mu    sync.Mutex
-	hosts map[id.UUID]*testHost
-	arb   *arbitrator.Machine
-	deaf  atomic.Bool              // messages to the arbitrator are dropped
-	alone atomic.Pointer[testHost] // messages from and to this host are dropped
-	start time.Time
-	conf  Config
-	bulk  atomic.Int64 // extra latency of Bulk messages, in nanoseconds
+	mu             sync.Mutex
+	hosts          map[id.UUID]*testHost
+	arb            *arbitrator.Machine
+	arbitratorDown atomic.Bool              // messages to the arbitrator are dropped
+	isolated       atomic.Pointer[testHost] // messages from and to this host are dropped
+	start          time.Time
+	conf           Config
+	bulkDelay      atomic.Int64 // extra latency of Bulk messages, in nanoseconds
 }
 
 // testHost is one Host with its log and state machine.
@@ -93,10 +93,10 @@ type listMachine struct {
 	mu      sync.Mutex
 	applied []string
 	index   id.Index
-	serves  bool
+	leading bool
 	closed  bool
 	fail    error
-	shelf   *shelf
+	disk    *fakeDisk
 }
 
 func (m *listMachine) Apply(entries []Entry) ([]any, error) {
@@ -123,8 +123,8 @@ func (m *listMachine) Applied() id.Index {
 func (m *listMachine) Checkpoint(context.Context) (id.Index, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.shelf != nil {
-		m.shelf.save(m.index, m.applied)
+	if m.disk != nil {
+		m.disk.save(m.index, m.applied)
 	}
 	return m.index, nil
 }
@@ -132,7 +132,7 @@ func (m *listMachine) Checkpoint(context.Context) (id.Index, error) {
 func (m *listMachine) LeaderChanged(_ id.Term, _ id.UUID, self bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.serves = self
+	m.leading = self
 }
 
 func (m *listMachine) Close() error { m.closed = true; return nil }
@@ -164,11 +164,11 @@ func newPair(t *testing.T) (cl *cluster, master, other *testHost) {
 }
 
 func (cl *cluster) add(name byte) *testHost {
-	return cl.startHost(id.UUID{name}, waltest.NewMemoryLog(), newShelf())
+	return cl.startHost(id.UUID{name}, waltest.NewMemoryLog(), newFakeDisk())
 }
 
 // startHost starts a host on the given WAL and disk, which may come from an earlier host.
-func (cl *cluster) startHost(u id.UUID, mem *waltest.MemoryLog, s *shelf) *testHost {
+func (cl *cluster) startHost(u id.UUID, mem *waltest.MemoryLog, s *fakeDisk) *testHost {
 	r := &testHost{cluster: cl, uuid: u, log: &lockedLog{mem: mem}, list: s.open(mem)}
 	r.Host = New(cl.conf, r.uuid, Log{r.log, r.log}, r, slog.New(slog.DiscardHandler))
 	r.log.host = r.Host
@@ -186,23 +186,23 @@ func (r *testHost) Send(to id.UUID, class peer.Class, msgs []peer.Message) bool 
 	cl := r.cluster
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
-	if alone := cl.alone.Load(); alone != nil && (alone == r || alone.uuid == to) {
+	if alone := cl.isolated.Load(); alone != nil && (alone == r || alone.uuid == to) {
 		return true
 	}
 	if to == arbUUID {
-		cl.ask(r, msgs)
+		cl.sendToArbitrator(r, msgs)
 	} else if h := cl.hosts[to]; h != nil {
-		takes := 50 * time.Microsecond
+		delay := 50 * time.Microsecond
 		if class == peer.Bulk {
-			takes += time.Duration(cl.bulk.Load())
+			delay += time.Duration(cl.bulkDelay.Load())
 		}
-		time.AfterFunc(takes, func() { h.Receive(r.uuid, class, msgs) })
+		time.AfterFunc(delay, func() { h.Receive(r.uuid, class, msgs) })
 	}
 	return true
 }
 
-func (cl *cluster) ask(from *testHost, msgs []peer.Message) {
-	if cl.deaf.Load() {
+func (cl *cluster) sendToArbitrator(from *testHost, msgs []peer.Message) {
+	if cl.arbitratorDown.Load() {
 		return
 	}
 	events := []arbitrator.Event{arbitrator.Received{Cluster: clusterID, From: from.uuid, To: arbUUID, Messages: msgs}}
@@ -234,7 +234,7 @@ func (cl *cluster) kill(r *testHost) {
 	}
 	cl.mu.Unlock()
 	for _, h := range rest {
-		h.Linked(r.uuid, peer.LinkRefused)
+		h.LinkChanged(r.uuid, peer.LinkRefused)
 	}
 }
 
@@ -290,9 +290,9 @@ func (r *testHost) Call(ctx context.Context, to id.UUID, method string, req []by
 }
 
 // restart starts a killed host again and attaches group 2.
-func (cl *cluster) again(t *testing.T, r *testHost) *testHost {
+func (cl *cluster) restart(t *testing.T, r *testHost) *testHost {
 	t.Helper()
-	n := cl.startHost(r.uuid, r.log.mem, r.list.shelf)
+	n := cl.startHost(r.uuid, r.log.mem, r.list.disk)
 	cl.mu.Lock()
 	var others []*testHost
 	for _, h := range cl.hosts {
@@ -302,8 +302,8 @@ func (cl *cluster) again(t *testing.T, r *testHost) *testHost {
 	}
 	cl.mu.Unlock()
 	for _, h := range others {
-		h.Linked(n.uuid, peer.LinkUp)
-		n.Linked(h.uuid, peer.LinkUp)
+		h.LinkChanged(n.uuid, peer.LinkUp)
+		n.LinkChanged(h.uuid, peer.LinkUp)
 	}
 	if err := n.Attach(t.Context(), 2, n.list); err != nil {
 		t.Fatal(err)
@@ -313,7 +313,7 @@ func (cl *cluster) again(t *testing.T, r *testHost) *testHost {
 
 // laggingPair creates a pair of hosts. The second is stopped, and the first has compacted the
 // entries that the second lacks.
-func (cl *cluster) lag(t *testing.T, entries int) (master, other *testHost) {
+func (cl *cluster) laggingPair(t *testing.T, entries int) (master, other *testHost) {
 	t.Helper()
 	cl.conf.KeepForReplicaBytes = 500 // five entries of a waltest.MemoryLog
 	a, b := cl.add('a'), cl.add('b')
@@ -324,25 +324,25 @@ func (cl *cluster) lag(t *testing.T, entries int) (master, other *testHost) {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(2 * checkpointEvery)
+	time.Sleep(2 * checkpointInterval)
 	if start := master.log.Groups()[0].Start.Index; start < id.Index(entries/2) {
 		t.Fatalf("the log starts after %d, so no snapshot is needed", start)
 	}
 	return master, other
 }
 
-func (cl *cluster) end(t *testing.T, hosts ...*testHost) {
+func (cl *cluster) shutDown(t *testing.T, hosts ...*testHost) {
 	t.Helper()
 	for _, h := range hosts {
 		cl.kill(h)
-		if n := h.list.shelf.opened.Load(); n != 0 {
+		if n := h.list.disk.opened.Load(); n != 0 {
 			t.Errorf("%d snapshots were left open", n)
 		}
 	}
 }
 
 // waitClosed waits up to a minute for c to be closed.
-func within(t *testing.T, c <-chan struct{}) {
+func waitClosed(t *testing.T, c <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-c:
@@ -351,7 +351,7 @@ func within(t *testing.T, c <-chan struct{}) {
 	}
 }
 
-func sameLists(t *testing.T, a, b *testHost) {
+func wantSameLists(t *testing.T, a, b *testHost) {
 	t.Helper()
 	if x, y := a.list.list(), b.list.list(); !slices.Equal(x, y) {
 		t.Errorf("%d values on one host, %d on the other", len(x), len(y))

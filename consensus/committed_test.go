@@ -36,7 +36,7 @@ func (r *testHost) write(t *testing.T, value string, times int) {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(2 * checkpointEvery)
+	time.Sleep(2 * checkpointInterval)
 }
 
 func wantLogAfter(t *testing.T, want id.Index, hosts ...*testHost) {
@@ -59,7 +59,7 @@ func values(entries []Entry) (text string) {
 }
 
 // This test checks P6 on both the leader and the follower.
-func TestAHeldLogGoesOnlyBeyondItsBudgetOrForRoom(t *testing.T) {
+func TestPinnedLogCompactedOnlyOverBudgetOrOnLowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
 		master.write(t, "hold 3", 1)
@@ -67,7 +67,7 @@ func TestAHeldLogGoesOnlyBeyondItsBudgetOrForRoom(t *testing.T) {
 		wantLogAfter(t, 3, master, other)
 
 		cl.kill(other)
-		other = cl.again(t, other)
+		other = cl.restart(t, other)
 		if got, err := other.Committed(t.Context(), 2, 3, 2); values(got) != "4:x 5:x " {
 			t.Errorf("after a restart: got %q, %v", values(got), err)
 		}
@@ -79,7 +79,7 @@ func TestAHeldLogGoesOnlyBeyondItsBudgetOrForRoom(t *testing.T) {
 
 		other.RetainAtMost(2, 50*100)
 		master.DiskTight(10 * 100)
-		time.Sleep(checkpointEvery)
+		time.Sleep(checkpointInterval)
 		wantLogAfter(t, 60, other)
 		wantLogAfter(t, 100, master)
 
@@ -88,11 +88,11 @@ func TestAHeldLogGoesOnlyBeyondItsBudgetOrForRoom(t *testing.T) {
 	})
 }
 
-func TestCommittedGivesNothingThatIsUndone(t *testing.T) {
+func TestCommittedOmitsUncommittedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
 		master.write(t, "hold 3", 1)
-		cl.alone.Store(master)
+		cl.isolated.Store(master)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if _, err := master.Propose(ctx, 2, []byte("undone")); !errors.Is(err, ErrUnknownOutcome) {
@@ -101,7 +101,7 @@ func TestCommittedGivesNothingThatIsUndone(t *testing.T) {
 		if got, err := master.Committed(ctx, 2, 3, 100); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("cut off: got %q, %v", values(got), err)
 		}
-		cl.alone.Store(nil)
+		cl.isolated.Store(nil)
 		if err := other.ChangeMembers(t.Context(), 2, Change{AddLearner: []Member{{Replica: 4, UUID: id.UUID{'c'}}}}); err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func TestCommittedGivesNothingThatIsUndone(t *testing.T) {
 	})
 }
 
-func TestEntriesAreReadFromTheMemberThatHasThem(t *testing.T) {
+func TestCommittedAnywhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
 		master.RetainAtMost(2, 100)
@@ -140,11 +140,11 @@ func TestEntriesAreReadFromTheMemberThatHasThem(t *testing.T) {
 func FuzzLent(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{2, 1, 'x', 3, 0})
-	f.Fuzz(func(t *testing.T, answer []byte) {
-		if _, err := new(Host).serveReadLog(t.Context(), id.UUID{1}, answer); err == nil {
+	f.Fuzz(func(t *testing.T, resp []byte) {
+		if _, err := new(Host).serveReadLog(t.Context(), id.UUID{1}, resp); err == nil {
 			t.Error("a request from a non-member was served")
 		}
-		if got, err := parseLogResponse(answer, 7); err == nil && got[len(got)-1].Index != id.Index(7+len(got)) {
+		if got, err := parseLogResponse(resp, 7); err == nil && got[len(got)-1].Index != id.Index(7+len(got)) {
 			t.Errorf("got %q", values(got))
 		}
 	})

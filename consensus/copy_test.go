@@ -15,18 +15,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
-func TestCopy(t *testing.T) {
+func TestSnapshotTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
-		other = cl.again(t, other)
+		master, other := cl.laggingPair(t, 100)
+		other = cl.restart(t, other)
 		time.Sleep(3 * time.Second)
-		sameLists(t, master, other)
-		if s := other.list.shelf; s.installs != 1 || s.wrote != 100 {
-			t.Errorf("installed %d snapshots with %d chunks, want one with 100", s.installs, s.wrote)
+		wantSameLists(t, master, other)
+		if s := other.list.disk; s.installs != 1 || s.chunksWritten != 100 {
+			t.Errorf("installed %d snapshots with %d chunks, want one with 100", s.installs, s.chunksWritten)
 		}
-		time.Sleep(sweepEvery)
-		if n := master.list.shelf.opened.Load(); n != 0 {
+		time.Sleep(idleCheckInterval)
+		if n := master.list.disk.opened.Load(); n != 0 {
 			t.Errorf("%d snapshots are still open after the receiver caught up", n)
 		}
 		if _, err := master.Propose(t.Context(), 2, []byte("after it")); err != nil {
@@ -40,27 +40,27 @@ func TestCopy(t *testing.T) {
 		if n := len(other.list.list()); n != 102 {
 			t.Errorf("it holds %d values, want 102", n)
 		}
-		cl.end(t, other)
-		cl.end(t)
+		cl.shutDown(t, other)
+		cl.shutDown(t)
 	})
 }
 
 // A receiver that crashes at any step of a transfer keeps one complete state and resumes where it
 // stopped.
-func TestCopyIsResumed(t *testing.T) {
+func TestSnapshotResumesAfterCrash(t *testing.T) {
 	for _, at := range []struct {
-		act string
-		n   int // which occurrence of op, from 1
+		op string
+		n  int // which occurrence of op, from 1
 	}{{"receive", 1}, {"write", 1}, {"write", 50}, {"write", 100}, {"finish", 1}, {"close", 1}, {"install", 1}} {
-		t.Run(fmt.Sprintf("%s %d", at.act, at.n), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%s %d", at.op, at.n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cl := newCluster(t)
-				master, other := cl.lag(t, 100)
-				s := other.list.shelf
+				master, other := cl.laggingPair(t, 100)
+				s := other.list.disk
 				reached := make(chan struct{})
 				n := 0
-				s.step = func(act string) error { // after the crash, all disk operations fail
-					if act == at.act {
+				s.hook = func(op string) error { // after the crash, all disk operations fail
+					if op == at.op {
 						if n++; n == at.n {
 							close(reached)
 						}
@@ -70,17 +70,17 @@ func TestCopyIsResumed(t *testing.T) {
 					}
 					return nil
 				}
-				other = cl.again(t, other)
-				within(t, reached)
+				other = cl.restart(t, other)
+				waitClosed(t, reached)
 				cl.kill(other)
-				s.step = nil
-				other = cl.again(t, other)
+				s.hook = nil
+				other = cl.restart(t, other)
 				time.Sleep(5 * time.Second)
-				sameLists(t, master, other)
-				if s.wrote != 100 {
-					t.Errorf("%d chunks were written, want each of 100 once", s.wrote)
+				wantSameLists(t, master, other)
+				if s.chunksWritten != 100 {
+					t.Errorf("%d chunks were written, want each of 100 once", s.chunksWritten)
 				}
-				cl.end(t, master, other)
+				cl.shutDown(t, master, other)
 			})
 		})
 	}
@@ -88,186 +88,186 @@ func TestCopyIsResumed(t *testing.T) {
 
 // A snapshot that was finished before the receiver crashed is still used, although the source has
 // restarted and has no record of it. This works because a new leader retains its log for a while.
-func TestFinishedCopyNeedsNoSource(t *testing.T) {
+func TestFinishedSnapshotNeedsNoSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
-		s := other.list.shelf
+		master, other := cl.laggingPair(t, 100)
+		s := other.list.disk
 		reached := make(chan struct{})
-		s.step = func(act string) error {
-			if act == "close" {
+		s.hook = func(op string) error {
+			if op == "close" {
 				close(reached)
-				s.step = func(string) error { return errors.New("the process is gone") }
-				return s.step(act)
+				s.hook = func(string) error { return errors.New("the process is gone") }
+				return s.hook(op)
 			}
 			return nil
 		}
-		other = cl.again(t, other)
-		within(t, reached)
+		other = cl.restart(t, other)
+		waitClosed(t, reached)
 		cl.kill(other)
 		cl.kill(master)
-		s.step = nil
-		master = cl.again(t, master)
+		s.hook = nil
+		master = cl.restart(t, master)
 		time.Sleep(time.Second)
 		for range 100 {
 			if _, err := master.Propose(t.Context(), 2, []byte("meanwhile")); err != nil {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(2 * checkpointEvery)
-		other = cl.again(t, other)
+		time.Sleep(2 * checkpointInterval)
+		other = cl.restart(t, other)
 		time.Sleep(5 * time.Second)
-		sameLists(t, master, other)
-		if s.wrote != 100 || s.installs != 1 {
-			t.Errorf("%d chunks were written, %d snapshots installed, want 100 and 1", s.wrote, s.installs)
+		wantSameLists(t, master, other)
+		if s.chunksWritten != 100 || s.installs != 1 {
+			t.Errorf("%d chunks were written, %d snapshots installed, want 100 and 1", s.chunksWritten, s.installs)
 		}
-		cl.end(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // If the source crashes, its snapshot is lost and the transfer starts over.
-func TestCopyFromADyingHost(t *testing.T) {
+func TestSnapshotSourceCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
+		master, other := cl.laggingPair(t, 100)
 		reached := make(chan struct{})
 		n := 0
-		other.list.shelf.step = func(act string) error {
+		other.list.disk.hook = func(op string) error {
 			if n++; n == 50 {
 				close(reached)
 				time.Sleep(time.Second)
 			}
 			return nil
 		}
-		other = cl.again(t, other)
-		within(t, reached)
+		other = cl.restart(t, other)
+		waitClosed(t, reached)
 		cl.kill(master)
 		time.Sleep(3 * time.Second)
 		if s, _ := other.Status(2); s.Role == RoleMaster {
 			t.Error("a host that lacks acknowledged entries became leader")
 		}
-		master = cl.again(t, master)
+		master = cl.restart(t, master)
 		time.Sleep(20 * time.Second)
-		sameLists(t, master, other)
-		cl.end(t, master, other)
+		wantSameLists(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // The log after a snapshot is retained however long the receiver takes to verify the snapshot.
-func TestLogStaysWhileACopyIsFinished(t *testing.T) {
+func TestLogRetainedDuringSlowFinish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
-		other.list.shelf.step = func(act string) error {
-			if act == "finish" {
-				time.Sleep(5 * readIdle)
+		master, other := cl.laggingPair(t, 100)
+		other.list.disk.hook = func(op string) error {
+			if op == "finish" {
+				time.Sleep(5 * snapshotIdleTimeout)
 			}
 			return nil
 		}
-		other = cl.again(t, other)
+		other = cl.restart(t, other)
 		for range 50 {
 			time.Sleep(5 * time.Second)
 			if _, err := master.Propose(t.Context(), 2, []byte("meanwhile")); err != nil {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(2 * readIdle)
-		sameLists(t, master, other)
-		if s := other.list.shelf; s.installs != 1 {
+		time.Sleep(2 * snapshotIdleTimeout)
+		wantSameLists(t, master, other)
+		if s := other.list.disk; s.installs != 1 {
 			t.Errorf("installed %d snapshots, want one", s.installs)
 		}
-		cl.end(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // The entries written during a transfer may far exceed KeepForReplicaBytes. They are retained while
 // the receiver catches up, even if that is slow.
-func TestLogStaysForWhoComesBack(t *testing.T) {
+func TestLogRetainedDuringCatchUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
-		other.list.shelf.step = func(act string) error {
-			if act == "finish" {
+		master, other := cl.laggingPair(t, 100)
+		other.list.disk.hook = func(op string) error {
+			if op == "finish" {
 				for range 100 {
 					if _, err := master.Propose(t.Context(), 2, []byte("meanwhile")); err != nil {
 						return err
 					}
 				}
-				cl.bulk.Store(int64(3 * checkpointEvery))
+				cl.bulkDelay.Store(int64(3 * checkpointInterval))
 			}
 			return nil
 		}
-		other = cl.again(t, other)
-		time.Sleep(10 * checkpointEvery)
-		cl.bulk.Store(0)
-		time.Sleep(10 * checkpointEvery)
-		sameLists(t, master, other)
-		if s := other.list.shelf; s.installs != 1 {
+		other = cl.restart(t, other)
+		time.Sleep(10 * checkpointInterval)
+		cl.bulkDelay.Store(0)
+		time.Sleep(10 * checkpointInterval)
+		wantSameLists(t, master, other)
+		if s := other.list.disk; s.installs != 1 {
 			t.Errorf("installed %d snapshots, want one", s.installs)
 		}
 		if g := master.log.Groups()[0]; g.Start.Index+6 < g.Checkpoint {
 			t.Errorf("the log is kept from %d on, with its checkpoint at %d", g.Start.Index+1, g.Checkpoint)
 		}
-		cl.end(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // A leader with a full disk compacts the log after a snapshot that is being read. That transfer is
 // aborted at once, and the receiver finishes only the next snapshot.
-func TestCopyOfACutLogEnds(t *testing.T) {
+func TestSnapshotAbortedByCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
+		master, other := cl.laggingPair(t, 100)
 		var finished, read atomic.Int64
-		other.list.shelf.step = func(act string) error {
-			if act == "finish" {
+		other.list.disk.hook = func(op string) error {
+			if op == "finish" {
 				finished.Add(1)
 			}
 			return nil
 		}
-		master.list.shelf.step = func(act string) error {
-			if act == "read" && read.Add(1) == 50 {
+		master.list.disk.hook = func(op string) error {
+			if op == "read" && read.Add(1) == 50 {
 				for range 100 {
 					if _, err := master.Propose(t.Context(), 2, []byte("meanwhile")); err != nil {
 						return err
 					}
 				}
-				time.Sleep(2 * checkpointEvery)
+				time.Sleep(2 * checkpointInterval)
 				master.DiskSpace(true)
-				time.Sleep(2 * checkpointEvery)
+				time.Sleep(2 * checkpointInterval)
 				master.DiskSpace(false)
 			}
 			return nil
 		}
-		other = cl.again(t, other)
-		time.Sleep(10 * checkpointEvery)
-		sameLists(t, master, other)
-		if s := other.list.shelf; s.installs != 1 || finished.Load() != 1 {
+		other = cl.restart(t, other)
+		time.Sleep(10 * checkpointInterval)
+		wantSameLists(t, master, other)
+		if s := other.list.disk; s.installs != 1 || finished.Load() != 1 {
 			t.Errorf("%d snapshots were finished, %d installed, want one", finished.Load(), s.installs)
 		}
-		cl.end(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // A replica that cannot finish a snapshot, because its disk is too small or damaged, does not pin
 // the leader's log indefinitely.
-func TestLogIsNotKeptForACopyInVain(t *testing.T) {
-	for name, spoil := range map[string]int{"disk full": 0, "always damaged": math.MaxInt} {
+func TestFailingReceiverDoesNotPinLog(t *testing.T) {
+	for name, corrupt := range map[string]int{"disk full": 0, "always damaged": math.MaxInt} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cl := newCluster(t)
-				master, other := cl.lag(t, 100)
+				master, other := cl.laggingPair(t, 100)
 				n := 0
-				other.list.shelf.spoil = spoil
-				other.list.shelf.step = func(act string) error {
-					if act == "write" {
-						if n++; n > 50 && spoil == 0 {
+				other.list.disk.corruptNext = corrupt
+				other.list.disk.hook = func(op string) error {
+					if op == "write" {
+						if n++; n > 50 && corrupt == 0 {
 							return errors.New("no room")
 						}
 					}
 					return nil
 				}
-				other = cl.again(t, other)
+				other = cl.restart(t, other)
 				for range 10 * 60 {
 					time.Sleep(time.Second)
 					if _, err := master.Propose(t.Context(), 2, []byte("meanwhile")); err != nil {
@@ -277,7 +277,7 @@ func TestLogIsNotKeptForACopyInVain(t *testing.T) {
 				if g := master.log.Groups()[0]; g.Start.Index+3*60 < g.Last.Index {
 					t.Errorf("the log is kept from %d to %d, more than the last three minutes", g.Start.Index+1, g.Last.Index)
 				}
-				cl.end(t, master, other)
+				cl.shutDown(t, master, other)
 			})
 		})
 	}
@@ -288,52 +288,52 @@ func TestLogIsNotKeptForACopyInVain(t *testing.T) {
 func TestUnreadableSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
+		master, other := cl.laggingPair(t, 100)
 		var opened atomic.Int64
-		master.list.shelf.step = func(act string) error {
-			if act == "snapshot" {
+		master.list.disk.hook = func(op string) error {
+			if op == "snapshot" {
 				opened.Add(1)
 			}
-			if act == "read" && opened.Load() == 1 {
+			if op == "read" && opened.Load() == 1 {
 				return errors.New("bad sector")
 			}
 			return nil
 		}
-		other = cl.again(t, other)
+		other = cl.restart(t, other)
 		time.Sleep(5 * time.Minute)
-		sameLists(t, master, other)
-		cl.end(t, master, other)
+		wantSameLists(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // A corrupt snapshot is discarded and fetched again.
-func TestDamagedCopy(t *testing.T) {
+func TestCorruptSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
-		other.list.shelf.spoil = 2
-		other = cl.again(t, other)
+		master, other := cl.laggingPair(t, 100)
+		other.list.disk.corruptNext = 2
+		other = cl.restart(t, other)
 		time.Sleep(20 * time.Second)
-		sameLists(t, master, other)
-		if s := other.list.shelf; s.wrote != 300 || s.installs != 1 {
-			t.Errorf("%d chunks written, %d snapshots installed, want 300 and 1", s.wrote, s.installs)
+		wantSameLists(t, master, other)
+		if s := other.list.disk; s.chunksWritten != 300 || s.installs != 1 {
+			t.Errorf("%d chunks written, %d snapshots installed, want 300 and 1", s.chunksWritten, s.installs)
 		}
-		cl.end(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // Both hosts report the progress of a transfer. Dropping the replica ends the transfer at once.
-func TestCopyIsSeenAndDropped(t *testing.T) {
+func TestSnapshotProgressAndDrop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t)
-		master, other := cl.lag(t, 100)
-		master.list.shelf.step = func(act string) error {
-			if act == "read" {
+		master, other := cl.laggingPair(t, 100)
+		master.list.disk.hook = func(op string) error {
+			if op == "read" {
 				time.Sleep(100 * time.Millisecond)
 			}
 			return nil
 		}
-		other = cl.again(t, other)
+		other = cl.restart(t, other)
 		time.Sleep(5 * time.Second)
 		for _, h := range []*testHost{master, other} {
 			st, _ := h.Status(2)
@@ -348,26 +348,26 @@ func TestCopyIsSeenAndDropped(t *testing.T) {
 		if st, _ := other.Status(2); len(st.Members) > 0 {
 			t.Errorf("after the drop there is %+v", st)
 		}
-		cl.end(t, other)
+		cl.shutDown(t, other)
 		for range 3 { // the snapshot becomes idle, which unpins the log
-			time.Sleep(readIdle)
+			time.Sleep(snapshotIdleTimeout)
 			if _, err := master.Propose(t.Context(), 2, []byte("x")); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if n := master.list.shelf.opened.Load(); n != 0 {
+		if n := master.list.disk.opened.Load(); n != 0 {
 			t.Errorf("%d snapshots are still open", n)
 		}
 		g := master.log.Groups()[0]
 		if g.Start.Index+6 < g.Checkpoint {
 			t.Errorf("the log is kept from %d on, with its checkpoint at %d", g.Start.Index+1, g.Checkpoint)
 		}
-		cl.end(t, master)
+		cl.shutDown(t, master)
 	})
 }
 
 // When the machine halts a group, its waiting callers get ErrStopped.
-func TestHaltAnswers(t *testing.T) {
+func TestHaltReleasesWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
 		out := make(chan outcome, 1)
@@ -376,51 +376,51 @@ func TestHaltAnswers(t *testing.T) {
 		if o := <-out; !errors.Is(o.err, ErrStopped) {
 			t.Errorf("got %v, want %v", o.err, ErrStopped)
 		}
-		cl.end(t, master, other)
+		cl.shutDown(t, master, other)
 	})
 }
 
 // TestSnapshotMessagesGolden checks that the encoding of each request and response stays
 // compatible with other versions.
-func TestCopyBodiesGolden(t *testing.T) {
+func TestSnapshotMessagesGolden(t *testing.T) {
 	var got strings.Builder
 	for _, body := range []struct {
 		name  string
 		bytes []byte
 	}{
-		{"open", openCopy{group: 2, above: 70}.encode()},
-		{"opened", openedCopy{snapshot: SnapshotID{1, 2}, image: Image{Index: 900, Term: 2, Record: exampleRecord(t)}, bytes: 1000}.encode()},
-		{"at", atCopy{group: 2, snapshot: SnapshotID{7}, after: []byte("key")}.encode()},
+		{"open", openRequest{group: 2, above: 70}.encode()},
+		{"opened", openResponse{snapshot: SnapshotID{1, 2}, meta: SnapshotMeta{Index: 900, Term: 2, Record: exampleRecord(t)}, bytes: 1000}.encode()},
+		{"at", readRequest{group: 2, snapshot: SnapshotID{7}, after: []byte("key")}.encode()},
 		{"pieces", chunkList{list: []chunk{{[]byte("abc"), []byte("k")}, {nil, []byte("l")}}}.encode()},
 		{"last pieces", chunkList{list: []chunk{{[]byte("abc"), []byte("k")}}, end: true}.encode()},
 	} {
 		fmt.Fprintf(&got, "%s %x\n", body.name, body.bytes)
 	}
-	golden.Promise(t, "copy.golden", []byte(got.String()))
+	golden.CheckFormat(t, "copy.golden", []byte(got.String()))
 }
 
 // FuzzCopyBodies checks that the snapshot decoders never panic, and that accepted input survives a
 // round trip.
 func FuzzCopyBodies(f *testing.F) {
-	f.Add(openCopy{group: 2, above: 70}.encode())
-	f.Add(openedCopy{snapshot: SnapshotID{1}, image: Image{Index: 9, Term: 2, Record: exampleRecord(f)}, bytes: 100}.encode())
-	f.Add(atCopy{group: 2, snapshot: SnapshotID{7}, after: []byte("k")}.encode())
+	f.Add(openRequest{group: 2, above: 70}.encode())
+	f.Add(openResponse{snapshot: SnapshotID{1}, meta: SnapshotMeta{Index: 9, Term: 2, Record: exampleRecord(f)}, bytes: 100}.encode())
+	f.Add(readRequest{group: 2, snapshot: SnapshotID{7}, after: []byte("k")}.encode())
 	f.Add(chunkList{list: []chunk{{[]byte("abc"), []byte("k")}}, end: true}.encode())
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if o, err := decodeOpenCopy(b); err == nil {
-			if again, err := decodeOpenCopy(o.encode()); err != nil || again != o {
+		if o, err := decodeOpenRequest(b); err == nil {
+			if again, err := decodeOpenRequest(o.encode()); err != nil || again != o {
 				t.Errorf("%+v became %+v, %v", o, again, err)
 			}
 		}
-		if o, err := decodeOpenedCopy(b); err == nil {
-			again, err := decodeOpenedCopy(o.encode())
-			if err != nil || again.snapshot != o.snapshot || again.image.Index != o.image.Index || string(again.image.Record) != string(o.image.Record) {
+		if o, err := decodeOpenResponse(b); err == nil {
+			again, err := decodeOpenResponse(o.encode())
+			if err != nil || again.snapshot != o.snapshot || again.meta.Index != o.meta.Index || string(again.meta.Record) != string(o.meta.Record) {
 				t.Errorf("%+v became %+v, %v", o, again, err)
 			}
 		}
-		if a, err := decodeAtCopy(b); err == nil {
-			if again, err := decodeAtCopy(a.encode()); err != nil || string(again.after) != string(a.after) {
+		if a, err := decodeReadRequest(b); err == nil {
+			if again, err := decodeReadRequest(a.encode()); err != nil || string(again.after) != string(a.after) {
 				t.Errorf("%+v became %+v, %v", a, again, err)
 			}
 		}

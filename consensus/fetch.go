@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// fetchCallWithin is the timeout for one call of a fetch. The source's disk may hang while
+	// fetchCallTimeout is the timeout for one call of a fetch. The source's disk may hang while
 	// its connection stays up.
-	fetchCallWithin = time.Minute
+	fetchCallTimeout = time.Minute
 	// digestBytesPerSecond is the assumed read rate of the slowest disk. It determines the
 	// timeout for a digest.
 	digestBytesPerSecond = 5_000_000
@@ -27,11 +27,11 @@ const (
 )
 
 // numFetchers is the number of snapshots that can be received at once, including one for the mnode.
-const fetchers = core.MaxFetches + 1
+const numFetchers = core.MaxFetches + 1
 
-// fetches runs Fetch effects one at a time until ctx ends. Run starts one such goroutine for each
+// runFetcher runs Fetch effects one at a time until ctx ends. Run starts one such goroutine for each
 // fetcher.
-func (h *Host) fetches(ctx context.Context) {
+func (h *Host) runFetcher(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -53,70 +53,70 @@ func (h *Host) startFetch(f core.Fetch) {
 }
 
 func (h *Host) fetch(ctx context.Context, f core.Fetch) {
-	begun := time.Now()
+	start := time.Now()
 	log := h.log.With("group", f.Group, "peer", f.From.Short())
-	image, err := h.copyFrom(ctx, f)
+	meta, err := h.downloadSnapshot(ctx, f)
 	if err != nil {
-		log.Warn("snapshot download failed", "duration", time.Since(begun), "err", err)
+		log.Warn("snapshot download failed", "duration", time.Since(start), "err", err)
 	} else {
-		log.Info("snapshot download complete", "index", image.Index, "duration", time.Since(begun))
+		log.Info("snapshot download complete", "index", meta.Index, "duration", time.Since(start))
 	}
-	h.inbox.put(core.Fetched{Group: f.Group, Attempt: f.Attempt, Image: image, Err: err})
+	h.inbox.put(core.Fetched{Group: f.Group, Attempt: f.Attempt, Meta: meta, Err: err})
 }
 
-// copyFrom fetches a snapshot from another host and stores it durably next to the local state.
+// downloadSnapshot fetches a snapshot from another host and stores it durably next to the local state.
 // After a failure or a crash, the next fetch resumes the transfer if the source still has the same
 // snapshot open.
-func (h *Host) copyFrom(ctx context.Context, f core.Fetch) (Image, error) {
+func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta, error) {
 	r := h.replica(f.Group)
 	if r == nil {
-		return Image{}, core.ErrNoGroup
+		return SnapshotMeta{}, core.ErrNoGroup
 	}
 	r.busy.RLock()
 	defer r.busy.RUnlock()
-	ctx, done, ok := r.untilEnd(ctx)
+	ctx, done, ok := r.fetchContext(ctx)
 	if !ok {
-		return Image{}, core.ErrStopped
+		return SnapshotMeta{}, core.ErrStopped
 	}
 	defer done()
-	if image, ok := r.hasCopy(f); ok {
-		return image, nil
+	if meta, ok := r.finishedSnapshot(f); ok {
+		return meta, nil
 	}
-	answer, err := h.fetchCall(ctx, f.From, callOpenCopy, openCopy{group: f.Group, above: f.Above}.encode(), 0)
+	resp, err := h.fetchCall(ctx, f.From, callOpenSnapshot, openRequest{group: f.Group, above: f.Above}.encode(), 0)
 	if err != nil {
-		return Image{}, err
+		return SnapshotMeta{}, err
 	}
-	o, err := decodeOpenedCopy(answer)
-	if err == nil && o.image.Index <= f.Above {
-		err = fmt.Errorf("it ends at entry %d, but this replica already has entry %d", o.image.Index, f.Above)
+	o, err := decodeOpenResponse(resp)
+	if err == nil && o.meta.Index <= f.Above {
+		err = fmt.Errorf("it ends at entry %d, but this replica already has entry %d", o.meta.Index, f.Above)
 	}
 	if err != nil {
-		return Image{}, fmt.Errorf("open snapshot on host %s: %w", f.From.Short(), err)
+		return SnapshotMeta{}, fmt.Errorf("open snapshot on host %s: %w", f.From.Short(), err)
 	}
-	h.inbox.put(core.Opened{Group: f.Group, Attempt: f.Attempt, Index: o.image.Index})
+	h.inbox.put(core.Opened{Group: f.Group, Attempt: f.Attempt, Index: o.meta.Index})
 	var c IncomingSnapshot
 	err = r.guarded(func(sm Snapshotter) (err error) {
-		c, err = sm.Receive(o.snapshot, o.image)
+		c, err = sm.Receive(o.snapshot, o.meta)
 		return err
 	})
 	if err != nil {
-		return Image{}, fmt.Errorf("receive snapshot: %w", err)
+		return SnapshotMeta{}, fmt.Errorf("receive snapshot: %w", err)
 	}
 	err = h.receive(ctx, f, o, c)
 	if err := errors.Join(err, c.Close()); err != nil {
-		return Image{}, err
+		return SnapshotMeta{}, err
 	}
-	return o.image, nil
+	return o.meta, nil
 }
 
 // finishedSnapshot returns the metadata of a snapshot that an earlier Fetch completed, if it
 // satisfies f.
-func (r *replica) hasCopy(f core.Fetch) (image Image, ok bool) {
+func (r *replica) finishedSnapshot(f core.Fetch) (meta SnapshotMeta, ok bool) {
 	err := r.guarded(func(sm Snapshotter) error {
-		image, ok = sm.Finished()
+		meta, ok = sm.Finished()
 		return nil
 	})
-	return image, err == nil && ok && image.Index > f.Above && image.Index >= f.Begins
+	return meta, err == nil && ok && meta.Index > f.Above && meta.Index >= f.LogStart
 }
 
 // cancelFetch cancels the group's running Fetch. It cannot cancel the wrong one, because the
@@ -132,19 +132,19 @@ func (h *Host) cancelFetch(e core.AbortFetch) {
 }
 
 // receive downloads the remaining chunks into c and finishes it.
-func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c IncomingSnapshot) error {
-	at := atCopy{group: f.Group, snapshot: o.snapshot, after: c.After()}
-	log := h.log.With("group", f.Group, "peer", f.From.Short(), "index", o.image.Index)
+func (h *Host) receive(ctx context.Context, f core.Fetch, o openResponse, c IncomingSnapshot) error {
+	at := readRequest{group: f.Group, snapshot: o.snapshot, after: c.After()}
+	log := h.log.With("group", f.Group, "peer", f.From.Short(), "index", o.meta.Index)
 	log.Info("snapshot download started", "bytes", o.bytes, "resumed", at.after != nil)
-	p := h.copies.begin(f.Group, h.self, o.bytes)
+	p := h.transfers.begin(f.Group, h.self, o.bytes)
 	defer p.end()
-	told := time.Now()
+	loggedAt := time.Now()
 	for end := false; !end; {
-		answer, err := h.fetchCall(ctx, f.From, callReadCopy, at.encode(), 0)
+		resp, err := h.fetchCall(ctx, f.From, callReadSnapshot, at.encode(), 0)
 		if err != nil {
 			return err
 		}
-		got, err := decodeChunks(answer)
+		got, err := decodeChunks(resp)
 		if err != nil {
 			return fmt.Errorf("read snapshot: %w", err)
 		}
@@ -156,13 +156,13 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Incomi
 			at.after = x.next
 		}
 		end = got.end
-		if time.Since(told) >= progressLogInterval {
-			told = time.Now()
+		if time.Since(loggedAt) >= progressLogInterval {
+			loggedAt = time.Now()
 			log.Info("snapshot download in progress", "done", p.done.Load(), "bytes", o.bytes)
 		}
 	}
-	whole := atCopy{group: f.Group, snapshot: o.snapshot}
-	digest, err := h.fetchCall(ctx, f.From, callDigestCopy, whole.encode(), o.bytes)
+	digestReq := readRequest{group: f.Group, snapshot: o.snapshot}
+	digest, err := h.fetchCall(ctx, f.From, callDigestSnapshot, digestReq.encode(), o.bytes)
 	if err != nil {
 		return err
 	}
@@ -174,11 +174,11 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openedCopy, c Incomi
 
 // finish verifies c and makes it durable. That can be slow, so finish periodically reads past the
 // last chunk as a keep-alive. Otherwise the source would release the log after its snapshot.
-func (h *Host) finish(ctx context.Context, f core.Fetch, at atCopy, c IncomingSnapshot, digest []byte) error {
-	stop := loop.Go(ctx, func(asking context.Context) {
-		for range loop.Every(asking, readIdle/3) {
+func (h *Host) finish(ctx context.Context, f core.Fetch, at readRequest, c IncomingSnapshot, digest []byte) error {
+	stop := loop.Go(ctx, func(keepAliveCtx context.Context) {
+		for range loop.Every(keepAliveCtx, snapshotIdleTimeout/3) {
 			// If the call fails, the source may compact its log, and the transfer is repeated.
-			_, _ = h.fetchCall(asking, f.From, callReadCopy, at.encode(), 0)
+			_, _ = h.fetchCall(keepAliveCtx, f.From, callReadSnapshot, at.encode(), 0)
 		}
 	})
 	defer stop()
@@ -188,18 +188,18 @@ func (h *Host) finish(ctx context.Context, f core.Fetch, at atCopy, c IncomingSn
 // fetchCall makes one call of a fetch. bytes is the amount that the source may have to read for
 // it, and extends the timeout.
 func (h *Host) fetchCall(ctx context.Context, to id.UUID, method string, req []byte, bytes uint64) ([]byte, error) {
-	within := fetchCallWithin + time.Duration(bytes/digestBytesPerSecond)*time.Second
-	ctx, cancel := context.WithTimeoutCause(ctx, within, errNoAnswer)
+	timeout := fetchCallTimeout + time.Duration(bytes/digestBytesPerSecond)*time.Second
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errNoResponse)
 	defer cancel()
-	answer, err := h.net.Call(ctx, to, method, req)
+	resp, err := h.net.Call(ctx, to, method, req)
 	if err != nil {
-		return nil, fmt.Errorf("host %s: %w", to.Short(), refused(err))
+		return nil, fmt.Errorf("host %s: %w", to.Short(), fromCallError(err))
 	}
-	return answer, nil
+	return resp, nil
 }
 
 var (
-	errNoAnswer     = errors.New("no response")
+	errNoResponse   = errors.New("no response")
 	errBusyFetching = errors.New("this host is still finishing other snapshot downloads")
 )
 
@@ -210,7 +210,7 @@ func (w *worker) install(e core.Install) {
 	if r == nil {
 		return
 	}
-	for _, s := range r.readings() { // snapshots of the state that is being replaced
+	for _, s := range r.outgoingSnapshots() { // snapshots of the state that is being replaced
 		if err := s.close(); err != nil {
 			w.host.log.Error("snapshot did not close cleanly", "group", e.Group, "err", err)
 		}
@@ -227,7 +227,7 @@ func (w *worker) install(e core.Install) {
 		return
 	}
 	w.applied(r, e.Index)
-	r.abandon() // the snapshot does not show the results of pending proposals
+	r.failProposals() // the snapshot does not show the results of pending proposals
 	r.finished(nil, nil, e.Index)
 }
 
@@ -242,9 +242,9 @@ func (r *replica) guarded(f func(Snapshotter) error) (err error) {
 	return f(r.sm)
 }
 
-// untilEnd returns a context for the replica's single running Fetch, which is also cancelled when
+// fetchContext returns a context for the replica's single running Fetch, which is also cancelled when
 // the replica ends. ok is false if it has already ended.
-func (r *replica) untilEnd(ctx context.Context) (_ context.Context, done func(), ok bool) {
+func (r *replica) fetchContext(ctx context.Context) (_ context.Context, done func(), ok bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -259,10 +259,10 @@ func (r *replica) untilEnd(ctx context.Context) (_ context.Context, done func(),
 const (
 	// callReadLog is the method that runs Committed for another member; see docs/format/wire.md.
 	callReadLog = "log.read"
-	// borrowWithin is the timeout for callReadLog. borrowBytes limits its response, beyond the
+	// readLogTimeout is the timeout for callReadLog. maxReadLogBytes limits its response, beyond the
 	// first entry.
-	borrowWithin = 10 * time.Second
-	borrowBytes  = 4 << 20
+	readLogTimeout  = 10 * time.Second
+	maxReadLogBytes = 4 << 20
 )
 
 // CommittedAnywhere is like Committed, but asks the other members for entries that the local log
@@ -298,19 +298,19 @@ func (h *Host) otherMembers(g id.Group) (list []id.UUID) {
 
 // readRemoteLog reads committed entries from another member.
 func (h *Host) readRemoteLog(ctx context.Context, from id.UUID, g id.Group, after id.Index, bytes int) ([]Entry, error) {
-	ctx, cancel := context.WithTimeout(ctx, borrowWithin)
+	ctx, cancel := context.WithTimeout(ctx, readLogTimeout)
 	defer cancel()
-	answer, err := h.net.Call(ctx, from, callReadLog, appendUvarints(nil, uint64(g), uint64(after), uint64(bytes)))
+	resp, err := h.net.Call(ctx, from, callReadLog, appendUvarints(nil, uint64(g), uint64(after), uint64(bytes)))
 	if err != nil {
 		return nil, err
 	}
-	return parseLogResponse(answer, after)
+	return parseLogResponse(resp, after)
 }
 
 // serveReadLog serves callReadLog.
-func (h *Host) serveReadLog(ctx context.Context, to id.UUID, request []byte) (answer []byte, _ error) {
+func (h *Host) serveReadLog(ctx context.Context, to id.UUID, request []byte) (resp []byte, _ error) {
 	r := unpack.From(request)
-	g, after, bytes := id.Group(r.UpTo(math.MaxUint32)), id.Index(r.UpTo(math.MaxInt64)), min(r.Uvarint(), borrowBytes)
+	g, after, bytes := id.Group(r.UpTo(math.MaxUint32)), id.Index(r.UpTo(math.MaxInt64)), min(r.Uvarint(), maxReadLogBytes)
 	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("read a request for entries: %w", err)
 	}
@@ -319,14 +319,14 @@ func (h *Host) serveReadLog(ctx context.Context, to id.UUID, request []byte) (an
 	}
 	entries, err := h.Committed(ctx, g, after, int(bytes))
 	for _, e := range entries {
-		answer = append(appendUvarints(answer, uint64(e.Term), uint64(len(e.Data))), e.Data...)
+		resp = append(appendUvarints(resp, uint64(e.Term), uint64(len(e.Data))), e.Data...)
 	}
-	return answer, err
+	return resp, err
 }
 
 // parseLogResponse decodes a response to callReadLog, which must contain at least one entry.
-func parseLogResponse(answer []byte, after id.Index) (entries []Entry, _ error) {
-	r := unpack.From(answer)
+func parseLogResponse(resp []byte, after id.Index) (entries []Entry, _ error) {
+	r := unpack.From(resp)
 	for r.Err() == nil && (len(entries) == 0 || len(r.Rest()) > 0) {
 		after++
 		entries = append(entries, Entry{Index: after, Term: id.Term(r.Uvarint()), Data: r.Bytes(r.Uvarint())})

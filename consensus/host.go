@@ -45,20 +45,20 @@ type Transport interface {
 // The goroutine of Run owns the machine. All other goroutines put events into the inbox.
 // Lock order: no lock is held while another is acquired.
 type Host struct {
-	conf    Config
-	self    id.UUID
-	wal     Log
-	net     Transport
-	log     *slog.Logger
-	start   time.Time
-	inbox   inbox
-	replies replies
-	workers []*worker
-	toFetch chan core.Fetch // from the loop to the fetchers; never closed
-	copies  progresses
-	pace    rateLimiter // rate limit for outgoing snapshots
-	tight   atomic.Bool // disk space is low
-	changed loop.Signal // see Changed
+	conf      Config
+	self      id.UUID
+	wal       Log
+	net       Transport
+	log       *slog.Logger
+	start     time.Time
+	inbox     inbox
+	replies   replies
+	workers   []*worker
+	toFetch   chan core.Fetch // from the loop to the fetchers; never closed
+	transfers progressTracker
+	limiter   rateLimiter // rate limit for outgoing snapshots
+	lowOnDisk atomic.Bool // disk space is low
+	changed   loop.Signal // see Changed
 
 	shared struct {
 		sync.Mutex
@@ -96,8 +96,8 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.shared.replicas = map[id.Group]*replica{}
 	h.shared.heard = map[id.UUID]time.Duration{}
 	h.machine = core.NewMachine(conf, self, log)
-	h.toFetch = make(chan core.Fetch, fetchers)
-	h.pace.bytesPerSecond = conf.CopyBytesPerSecond
+	h.toFetch = make(chan core.Fetch, numFetchers)
+	h.limiter.bytesPerSecond = conf.SnapshotBytesPerSecond
 	for range applyWorkers + 1 {
 		h.workers = append(h.workers, newWorker(h))
 	}
@@ -113,7 +113,7 @@ func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
 // DiskTight records that disk space is low, so that only keepBytes of each log are kept for other
 // replicas. Zero means that space is not low. It does not block.
 func (h *Host) DiskTight(keepBytes uint64) {
-	h.tight.Store(keepBytes > 0)
+	h.lowOnDisk.Store(keepBytes > 0)
 	h.inbox.put(core.DiskTight{KeepBytes: keepBytes})
 }
 
@@ -124,11 +124,13 @@ func (h *Host) DataHosts(n int) { h.inbox.put(core.DataHosts{Count: n}) }
 // Receive accepts one frame from a directory that the transport has authenticated. It blocks while
 // too many frames are queued, which applies backpressure to the sender and bounds memory use.
 func (h *Host) Receive(from id.UUID, _ peer.Class, msgs []peer.Message) {
-	h.inbox.putWaiting(core.Received{From: from, Messages: msgs})
+	h.inbox.putFrame(core.Received{From: from, Messages: msgs})
 }
 
-// Linked records the state of the transport's link to a directory.
-func (h *Host) Linked(u id.UUID, state peer.LinkState) { h.inbox.put(core.Link{Peer: u, State: state}) }
+// LinkChanged records the state of the transport's link to a directory.
+func (h *Host) LinkChanged(u id.UUID, state peer.LinkState) {
+	h.inbox.put(core.Link{Peer: u, State: state})
+}
 
 // Run drives all groups until ctx ends. When it returns, all its goroutines have exited, all state
 // machines are closed, and all waiting callers have been released.
@@ -138,15 +140,15 @@ func (h *Host) Run(ctx context.Context) error {
 	for _, w := range h.workers {
 		workers.Go(func() error { w.run(work); return nil })
 	}
-	for range fetchers {
-		workers.Go(func() error { h.fetches(work); return nil })
+	for range numFetchers {
+		workers.Go(func() error { h.runFetcher(work); return nil })
 	}
-	workers.Go(func() error { h.checkpoints(work); return nil })
+	workers.Go(func() error { h.runCheckpoints(work); return nil })
 	workers.Go(func() error { h.closeIdleSnapshots(work); return nil })
 	h.loop(ctx)
 	stop()
 	for _, w := range h.workers {
-		w.ready.Ring()
+		w.ready.Wake()
 	}
 	_ = workers.Wait() // workers report through the inbox and return nil
 	h.end()
@@ -183,12 +185,12 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 	}
 	now := time.Since(h.start)
 	effects := h.machine.Step(now, events)
-	wrote := uint64(0)
-	moved := false
+	lastSeq := uint64(0)
+	changed := false
 	for _, e := range effects {
 		switch e := e.(type) {
 		case core.Write:
-			wrote = e.Seq
+			lastSeq = e.Seq
 			h.wal.Append(e.Seq, e.Ops)
 		case core.Send:
 			h.net.Send(e.To, e.Class, e.Messages)
@@ -215,32 +217,32 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 		case core.Enrolled:
 			h.replies.done(e.Ticket)
 		case core.HealthChecked:
-			h.replies.rollCalled(e)
+			h.replies.healthChecked(e)
 		case core.ReadReady:
 			h.readReady(e)
 		case core.LeaderChange:
-			moved = true
+			changed = true
 			h.leaderChanged(e)
 		case core.Report:
-			moved = true
+			changed = true
 			h.report(e)
 		case core.FeedChange:
-			moved = true
+			changed = true
 			h.log.Info("arbitrator state changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
 		case core.FailedOver:
-			moved = true
+			changed = true
 			h.failedOver(now, e)
 		case core.Deposed:
-			moved = true
+			changed = true
 			h.deposed(e)
 		}
 	}
-	if ticked || moved || len(after) > 0 {
-		h.publish(now, moved)
+	if ticked || changed || len(after) > 0 {
+		h.publish(now, changed)
 	}
 	for _, done := range after {
-		if wrote > 0 {
-			h.barrier = append(h.barrier, barrier{seq: wrote, done: done})
+		if lastSeq > 0 {
+			h.barrier = append(h.barrier, barrier{seq: lastSeq, done: done})
 		} else {
 			close(done)
 		}
@@ -272,7 +274,7 @@ func (h *Host) report(r core.Report) {
 // publish makes the machine's status available to other goroutines.
 func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
-	h.copies.addTo(statuses)
+	h.transfers.addTo(statuses)
 	h.shared.Lock()
 	h.shared.ticked = now
 	h.shared.statuses, h.shared.diskHung, h.shared.tooFar = statuses, h.machine.DiskHung(), h.machine.WitnessTooFar()
@@ -289,7 +291,7 @@ func (h *Host) leaderChanged(e core.LeaderChange) {
 		return
 	}
 	if !e.Self {
-		r.abandon()
+		r.failProposals()
 	}
 	r.sm.LeaderChanged(e.Term, e.Leader, e.Self)
 }
@@ -300,8 +302,8 @@ func (h *Host) replica(g id.Group) *replica {
 	return h.shared.replicas[g]
 }
 
-// all returns the replicas that run on this host.
-func (h *Host) all() []*replica {
+// allReplicas returns the replicas that run on this host.
+func (h *Host) allReplicas() []*replica {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return slices.Collect(maps.Values(h.shared.replicas))
@@ -366,17 +368,17 @@ func (h *Host) Stored() ([]Stored, error) { return core.ReadStored(h.wal) }
 
 // Attach starts a stored group with its state machine.
 func (h *Host) Attach(ctx context.Context, g id.Group, sm StateMachine) error {
-	return h.begin(ctx, g, sm, core.Attach{Group: g, Applied: sm.Applied(), Retained: retainedBy(sm)})
+	return h.startReplica(ctx, g, sm, core.Attach{Group: g, Applied: sm.Applied(), Retained: retainedBy(sm)})
 }
 
 // Create creates a replica from the initial record (R40). If it returns nil, the replica is
 // durable. The replica stays passive until it is formed.
 func (h *Host) Create(ctx context.Context, spec GroupSpec, sm StateMachine) error {
-	return h.begin(ctx, spec.Group, sm, core.Create{Spec: spec})
+	return h.startReplica(ctx, spec.Group, sm, core.Create{Spec: spec})
 }
 
-// begin registers the group's state machine and then submits e, which starts the replica.
-func (h *Host) begin(ctx context.Context, g id.Group, sm StateMachine, e core.Event) error {
+// startReplica registers the group's state machine and then submits e, which starts the replica.
+func (h *Host) startReplica(ctx context.Context, g id.Group, sm StateMachine, e core.Event) error {
 	r := newReplica(g, sm)
 	h.shared.Lock()
 	if h.shared.ended || h.shared.replicas[g] != nil {
@@ -459,8 +461,8 @@ func (h *Host) Changed() <-chan struct{} {
 	return h.changed.Watch()
 }
 
-// Heard returns the time since the last message from a directory, and false if there was none.
-func (h *Host) Heard(u id.UUID) (time.Duration, bool) {
+// SinceHeard returns the time since the last message from a directory, and false if there was none.
+func (h *Host) SinceHeard(u id.UUID) (time.Duration, bool) {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	at, ok := h.shared.heard[u]

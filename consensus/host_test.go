@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-func TestTheOtherHostGoesOn(t *testing.T) {
+func TestFailoverKeepsAcknowledgedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
 
@@ -64,10 +64,10 @@ func TestTheOtherHostGoesOn(t *testing.T) {
 // A partitioned leader cannot learn the outcome of its last entry. The proposal must fail as soon
 // as leadership is lost, not when the partition heals, and must never return the result of the
 // entry that replaced it.
-func TestLostLeadEndsTheWait(t *testing.T) {
+func TestLostLeadershipFailsProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
-		cl.alone.Store(master)
+		cl.isolated.Store(master)
 		answered := make(chan error, 1)
 		go func() {
 			_, err := master.Propose(t.Context(), 2, []byte("lost"))
@@ -85,7 +85,7 @@ func TestLostLeadEndsTheWait(t *testing.T) {
 		default:
 			t.Error("the proposal is still pending after leadership was lost")
 		}
-		cl.alone.Store(nil)
+		cl.isolated.Store(nil)
 		time.Sleep(3 * time.Second)
 		if got := master.list.list(); !slices.Equal(got, []string{"in its place"}) {
 			t.Errorf("after the partition healed, the old leader has %v", got)
@@ -125,7 +125,7 @@ func TestHandOver(t *testing.T) {
 
 // A leader with a full disk refuses writes. The other host takes over and commits with the
 // arbitrator.
-func TestFullLeaderGivesWay(t *testing.T) {
+func TestFullLeaderTransfersLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, master, other := newPair(t)
 		master.DiskSpace(true)
@@ -152,7 +152,7 @@ func TestFullLeaderGivesWay(t *testing.T) {
 func TestFullLeaderStaysWithoutArbitrator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, _ := newPair(t)
-		cl.deaf.Store(true)
+		cl.arbitratorDown.Store(true)
 		time.Sleep(time.Minute)
 		master.DiskSpace(true)
 		time.Sleep(time.Second)
@@ -162,7 +162,7 @@ func TestFullLeaderStaysWithoutArbitrator(t *testing.T) {
 	})
 }
 
-func TestAStateMachineThatFailsStopsItsGroupOnly(t *testing.T) {
+func TestApplyErrorStopsReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, master, other := newPair(t)
 		master.list.mu.Lock()
@@ -183,7 +183,7 @@ func TestAStateMachineThatFailsStopsItsGroupOnly(t *testing.T) {
 	})
 }
 
-func TestRestartReplaysFromTheMark(t *testing.T) {
+func TestRestartReplaysFromCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, master, other := newPair(t)
 		for i := range 5 {
@@ -192,8 +192,8 @@ func TestRestartReplaysFromTheMark(t *testing.T) {
 			}
 		}
 		cl.kill(other)
-		other = cl.startHost(other.uuid, other.log.mem, other.list.shelf)
-		master.Linked(other.uuid, peer.LinkUp)
+		other = cl.startHost(other.uuid, other.log.mem, other.list.disk)
+		master.LinkChanged(other.uuid, peer.LinkUp)
 		stored, err := other.Stored()
 		if err != nil || len(stored) != 1 || !stored[0].Formed || len(stored[0].Members) != 3 {
 			t.Fatalf("stored %+v, %v", stored, err)
@@ -220,7 +220,7 @@ func TestDropWithoutAttach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl, _, other := newPair(t)
 		cl.kill(other)
-		other = cl.startHost(other.uuid, other.log.mem, other.list.shelf)
+		other = cl.startHost(other.uuid, other.log.mem, other.list.disk)
 		if err := other.Drop(t.Context(), 2); err != nil {
 			t.Fatal(err)
 		}
@@ -234,7 +234,7 @@ func TestDropWithoutAttach(t *testing.T) {
 }
 
 // A membership change is refused if it was planned for a different set of voters.
-func TestStaleChangeOfMembers(t *testing.T) {
+func TestStaleMembershipChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, master, other := newPair(t)
 		s, _ := other.Status(2)

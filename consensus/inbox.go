@@ -11,10 +11,10 @@ import (
 // inbox queues events for the machine. Proposals and reads that arrive during a step are batched,
 // so that a busy group costs one pass.
 //
-// putWaiting blocks while maxFrames frames are queued. Proposals are bounded by maxProposals and
+// putFrame blocks while maxFrames frames are queued. Proposals are bounded by maxProposals and
 // by the machine (ErrBusy). All other events are bounded by the host's own operations in flight.
 type inbox struct {
-	ready loop.Bell // signals queued events
+	ready loop.Waker // signals queued events
 
 	mu struct {
 		sync.Mutex
@@ -34,7 +34,7 @@ const (
 )
 
 func (b *inbox) init() {
-	b.ready = loop.NewBell()
+	b.ready = loop.NewWaker()
 	b.mu.proposals = map[id.Group]int{}
 	b.notFull = sync.NewCond(&b.mu.Mutex)
 }
@@ -54,12 +54,12 @@ func (b *inbox) putThen(e core.Event, done chan struct{}) bool {
 	if done != nil {
 		b.mu.after = append(b.mu.after, done)
 	}
-	b.ready.Ring()
+	b.ready.Wake()
 	return true
 }
 
-// putWaiting adds a received frame. It blocks while maxFrames frames are queued.
-func (b *inbox) putWaiting(e core.Event) {
+// putFrame adds a received frame. It blocks while maxFrames frames are queued.
+func (b *inbox) putFrame(e core.Event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for b.mu.frames >= maxFrames && !b.mu.closed {
@@ -70,7 +70,7 @@ func (b *inbox) putWaiting(e core.Event) {
 	}
 	b.mu.frames++
 	b.mu.events = append(b.mu.events, e)
-	b.ready.Ring()
+	b.ready.Wake()
 }
 
 // propose adds a proposal to the group's batch.
@@ -93,7 +93,7 @@ func (b *inbox) propose(g id.Group, ticket uint64, data []byte) error {
 	p := b.mu.events[at].(*core.Propose)
 	p.Tickets = append(p.Tickets, ticket)
 	p.Data = append(p.Data, data)
-	b.ready.Ring()
+	b.ready.Wake()
 	return nil
 }
 
@@ -114,7 +114,7 @@ func (b *inbox) take() ([]core.Event, []chan struct{}) {
 	return events, after
 }
 
-// close rejects further events and wakes the callers blocked in putWaiting.
+// close rejects further events and wakes the callers blocked in putFrame.
 func (b *inbox) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

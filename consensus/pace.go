@@ -32,18 +32,18 @@ const (
 
 // rateProfile sets how much a snapshot transfer may slow down writes.
 type rateProfile struct {
-	begin, faster float64 // initial rate and increase per good window, as fractions of the maximum
-	tolerance     float64 // accepted write latency, as a multiple of the baseline
+	initial, increase float64 // initial rate and increase per good window, as fractions of the maximum
+	tolerance         float64 // accepted write latency, as a multiple of the baseline
 }
 
 var (
 	// urgentProfile is for under-replicated data. It goes from the minimum to the maximum rate in
 	// about ten seconds.
-	urgentProfile = rateProfile{begin: 0.25, faster: 0.05, tolerance: 1.5}
+	urgentProfile = rateProfile{initial: 0.25, increase: 0.05, tolerance: 1.5}
 	// backgroundProfile is for a move, during which no data is at risk. It must keep p99 latency
 	// within 1.5 times the baseline, and p99 rises sooner than the measure that rateLimiter uses
 	// (docs/benchmarks).
-	backgroundProfile = rateProfile{faster: 0.02, tolerance: 1.25}
+	backgroundProfile = rateProfile{increase: 0.02, tolerance: 1.25}
 )
 
 // rateLimiter is an adaptive rate limiter for outgoing snapshots. It spreads chunks evenly over time,
@@ -62,16 +62,16 @@ type rateLimiter struct {
 
 	mu struct {
 		sync.Mutex
-		next    time.Time   // when the next byte may be sent
-		rate    float64     // bytes per second; zero if no transfer has started
-		gait    rateProfile // of the most urgent transfer
-		hurried time.Time   // time of the last request with urgentProfile
-		sent    time.Time   // when the last byte was sent
-		window  struct {
+		next     time.Time   // when the next byte may be sent
+		rate     float64     // bytes per second; zero if no transfer has started
+		profile  rateProfile // of the most urgent transfer
+		urgentAt time.Time   // time of the last request with urgentProfile
+		sent     time.Time   // when the last byte was sent
+		window   struct {
 			since        time.Time
 			sum, squares float64 // of the write durations, in seconds
 		}
-		calm struct {
+		baseline struct {
 			waits   [baselineWindows]float64 // ring of baseline latencies, in seconds
 			windows int                      // total number of windows recorded
 		}
@@ -85,17 +85,17 @@ func (p *rateLimiter) take(n int, g rateProfile) time.Duration {
 	defer p.mu.Unlock()
 	p.adjustLocked(now)
 	if g == urgentProfile {
-		p.mu.hurried = now
+		p.mu.urgentAt = now
 	}
-	if g == urgentProfile || now.Sub(p.mu.hurried) >= baselineDelay {
-		p.mu.gait = g
+	if g == urgentProfile || now.Sub(p.mu.urgentAt) >= baselineDelay {
+		p.mu.profile = g
 	}
 	at := p.mu.next
-	if least := now.Add(-rateCredit); at.Before(least) {
-		at = least
+	if earliest := now.Add(-rateCredit); at.Before(earliest) {
+		at = earliest
 	}
 	if p.mu.rate == 0 {
-		p.mu.rate, at = p.begin(p.mu.gait), now
+		p.mu.rate, at = p.initialRate(p.mu.profile), now
 	}
 	p.mu.next = at.Add(time.Duration(float64(n) / p.mu.rate * float64(time.Second)))
 	p.mu.sent = at
@@ -123,7 +123,7 @@ func profileFor(s Status) rateProfile {
 // Throttle blocks until bytes may be read by a background task that must not slow down writes. It
 // shares its rate limit with the snapshots that this host sends.
 func (h *Host) Throttle(ctx context.Context, bytes int) error {
-	return loop.Pause(ctx, h.pace.take(bytes, urgentProfile))
+	return loop.Pause(ctx, h.limiter.take(bytes, urgentProfile))
 }
 
 // observeWrite records the latency of a write that this host led, from proposal to apply.
@@ -138,7 +138,7 @@ func (p *rateLimiter) observeWrite(took time.Duration) {
 
 // adjustLocked adjusts the rate or the baseline and starts a new window, if the current one is over.
 func (p *rateLimiter) adjustLocked(now time.Time) {
-	w, calm := &p.mu.window, &p.mu.calm
+	w, baseline := &p.mu.window, &p.mu.baseline
 	if w.since.IsZero() {
 		w.since = now
 	}
@@ -154,36 +154,38 @@ func (p *rateLimiter) adjustLocked(now time.Time) {
 	case now.Sub(p.mu.sent) >= baselineDelay:
 		p.mu.rate = 0
 		if wait > 0 {
-			calm.waits[calm.windows%baselineWindows] = wait
-			calm.windows++
+			baseline.waits[baseline.windows%baselineWindows] = wait
+			baseline.windows++
 		}
 	case p.mu.rate == 0: // take sets the rate when the next transfer starts
 	case wait == 0: // no writes to yield to
-		p.mu.rate = min(p.mu.rate+urgentProfile.faster*p.most(), p.most())
-	case calm.windows == 0: // no baseline yet
-		p.mu.rate = p.begin(urgentProfile)
-	case wait > p.mu.gait.tolerance*p.baselineLocked():
-		p.mu.rate = max(p.mu.rate*rateDecrease, p.least())
+		p.mu.rate = min(p.mu.rate+urgentProfile.increase*p.maxRate(), p.maxRate())
+	case baseline.windows == 0: // no baseline yet
+		p.mu.rate = p.initialRate(urgentProfile)
+	case wait > p.mu.profile.tolerance*p.baselineLocked():
+		p.mu.rate = max(p.mu.rate*rateDecrease, p.minRate())
 	default:
-		p.mu.rate = min(p.mu.rate+p.mu.gait.faster*p.most(), p.most())
+		p.mu.rate = min(p.mu.rate+p.mu.profile.increase*p.maxRate(), p.maxRate())
 	}
 }
 
 // baselineLocked returns the baseline latency. It uses the median, so that a single stall in the
 // baseline does not mask the effect of a transfer.
 func (p *rateLimiter) baselineLocked() float64 {
-	waits := p.mu.calm.waits // sort a copy
-	n := min(p.mu.calm.windows, baselineWindows)
+	waits := p.mu.baseline.waits // sort a copy
+	n := min(p.mu.baseline.windows, baselineWindows)
 	slices.Sort(waits[:n])
 	return waits[n/2]
 }
 
-func (p *rateLimiter) most() float64               { return float64(p.bytesPerSecond) }
-func (p *rateLimiter) least() float64              { return min(minSnapshotRate, p.most()) }
-func (p *rateLimiter) begin(g rateProfile) float64 { return max(g.begin*p.most(), p.least()) }
+func (p *rateLimiter) maxRate() float64 { return float64(p.bytesPerSecond) }
+func (p *rateLimiter) minRate() float64 { return min(minSnapshotRate, p.maxRate()) }
+func (p *rateLimiter) initialRate(g rateProfile) float64 {
+	return max(g.initial*p.maxRate(), p.minRate())
+}
 
-// progresses tracks the snapshot transfers that this host receives or serves.
-type progresses struct {
+// progressTracker tracks the snapshot transfers that this host receives or serves.
+type progressTracker struct {
 	mu struct {
 		sync.Mutex
 		list []*progress
@@ -192,15 +194,15 @@ type progresses struct {
 
 // progress tracks the transfer of a group's snapshot to one directory.
 type progress struct {
-	of    *progresses
-	group id.Group
-	to    id.UUID
-	total uint64 // approximate
-	done  atomic.Uint64
+	tracker *progressTracker
+	group   id.Group
+	to      id.UUID
+	total   uint64 // approximate
+	done    atomic.Uint64
 }
 
-func (ps *progresses) begin(g id.Group, to id.UUID, total uint64) *progress {
-	p := &progress{of: ps, group: g, to: to, total: total}
+func (ps *progressTracker) begin(g id.Group, to id.UUID, total uint64) *progress {
+	p := &progress{tracker: ps, group: g, to: to, total: total}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.mu.list = append(ps.mu.list, p)
@@ -210,13 +212,13 @@ func (ps *progresses) begin(g id.Group, to id.UUID, total uint64) *progress {
 func (p *progress) add(n int) { p.done.Add(uint64(n)) }
 
 func (p *progress) end() {
-	p.of.mu.Lock()
-	defer p.of.mu.Unlock()
-	p.of.mu.list = slices.DeleteFunc(p.of.mu.list, func(q *progress) bool { return q == p })
+	p.tracker.mu.Lock()
+	defer p.tracker.mu.Unlock()
+	p.tracker.mu.list = slices.DeleteFunc(p.tracker.mu.list, func(q *progress) bool { return q == p })
 }
 
 // addTo adds the progress of each transfer to the receiving member in statuses.
-func (ps *progresses) addTo(statuses []Status) {
+func (ps *progressTracker) addTo(statuses []Status) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, p := range ps.mu.list {

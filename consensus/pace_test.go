@@ -12,24 +12,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-func TestPace(t *testing.T) {
+func TestRateLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := rateLimiter{bytesPerSecond: 1000}
-		begun := time.Now()
+		start := time.Now()
 		for range 5 {
 			if err := loop.Pause(t.Context(), p.take(500, urgentProfile)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(begun); took != 2*time.Second {
+		if took := time.Since(start); took != 2*time.Second {
 			t.Errorf("the fifth 500 bytes went after %s, want 2s", took)
 		}
 		time.Sleep(time.Minute) // idle time does not allow a later burst
-		begun = time.Now()
+		start = time.Now()
 		for range 3 {
 			_ = loop.Pause(t.Context(), p.take(500, urgentProfile)) // t's context does not end here
 		}
-		if took := time.Since(begun); took != time.Second {
+		if took := time.Since(start); took != time.Second {
 			t.Errorf("the third 500 bytes went after %s, want 1s", took)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -42,46 +42,46 @@ func TestPace(t *testing.T) {
 
 // A short round trip does not lower a receiver's rate. A receiver with a long round trip gets at
 // most one full response per round trip.
-func TestPaceOfADistantReader(t *testing.T) {
+func TestRateWithDistantReceiver(t *testing.T) {
 	const n = 64 << 10
 	for _, test := range []struct {
-		away time.Duration
+		rtt  time.Duration
 		want float64 // bytes per second
 	}{
-		{0, urgentProfile.begin * pacedMost},
-		{10 * time.Millisecond, urgentProfile.begin * pacedMost},
-		{time.Second, answerBytes},
+		{0, urgentProfile.initial * testMaxRate},
+		{10 * time.Millisecond, urgentProfile.initial * testMaxRate},
+		{time.Second, maxResponseBytes},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
-			sent, begun := 0, time.Now()
-			for time.Since(begun) < time.Minute {
+			p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
+			sent, start := 0, time.Now()
+			for time.Since(start) < time.Minute {
 				wait := time.Duration(0)
-				for answer := 0; answer < answerBytes && wait <= 0; answer += n {
+				for resp := 0; resp < maxResponseBytes && wait <= 0; resp += n {
 					sent, wait = sent+n, p.take(n, urgentProfile)
 				}
 				if err := loop.Pause(t.Context(), wait); err != nil {
 					t.Fatal(err)
 				}
 				p.observeWrite(time.Millisecond) // without a baseline, the rate stays at its initial value
-				time.Sleep(test.away)
+				time.Sleep(test.rtt)
 			}
-			p.want(test.away.String()+" away", float64(sent)/time.Since(begun).Seconds(), test.want)
+			p.want(test.rtt.String()+" away", float64(sent)/time.Since(start).Seconds(), test.want)
 		})
 	}
 }
 
 // limiterTest drives a rateLimiter with simulated transfers and write latencies.
-type paced struct {
-	t    *testing.T
-	asks rateProfile
+type limiterTest struct {
+	t       *testing.T
+	profile rateProfile
 	rateLimiter
 }
 
-const pacedMost = 30_000_000
+const testMaxRate = 30_000_000
 
 // writes records 100 writes per second for the given length of time, each with latency took.
-func (p *paced) writes(length, took time.Duration) {
+func (p *limiterTest) writes(length, took time.Duration) {
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		p.observeWrite(took)
 	}
@@ -89,17 +89,17 @@ func (p *paced) writes(length, took time.Duration) {
 
 // transfers sends chunks for the given length of time and returns the mean rate over the second
 // half. write returns the latency of concurrent writes at a rate, or zero for no writes.
-func (p *paced) copies(length time.Duration, write func(rate float64) time.Duration) (bytesPerSecond float64) {
+func (p *limiterTest) transfers(length time.Duration, write func(rate float64) time.Duration) (bytesPerSecond float64) {
 	p.t.Helper()
 	const n = 256 << 10
 	half, sent := length/2, 0
-	begun := time.Now()
+	start := time.Now()
 	var wrote time.Time
-	for time.Since(begun) < length {
-		if err := loop.Pause(p.t.Context(), p.take(n, cmp.Or(p.asks, urgentProfile))); err != nil {
+	for time.Since(start) < length {
+		if err := loop.Pause(p.t.Context(), p.take(n, cmp.Or(p.profile, urgentProfile))); err != nil {
 			p.t.Fatal(err)
 		}
-		if time.Since(begun) > half {
+		if time.Since(start) > half {
 			sent += n
 		}
 		if took := write(p.mu.rate); took > 0 {
@@ -118,7 +118,7 @@ func always(took time.Duration) func(float64) time.Duration {
 	return func(float64) time.Duration { return took }
 }
 
-func (p *paced) want(what string, got, want float64) {
+func (p *limiterTest) want(what string, got, want float64) {
 	p.t.Helper()
 	if math.Abs(got-want) > want/10 {
 		p.t.Errorf("%s: %.1f MB/s, want %.1f", what, got/1e6, want/1e6)
@@ -127,32 +127,32 @@ func (p *paced) want(what string, got, want float64) {
 
 // A transfer runs at the maximum rate while write latency stays near the baseline, and slows down
 // while it is higher. It never stops.
-func TestPaceGivesWay(t *testing.T) {
+func TestRateYieldsToWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
+		p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
 		p.writes(30*time.Second, 2*time.Millisecond)
-		p.want("writes as before", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
-		p.want("writes take a little longer", p.copies(time.Minute, always(2500*time.Microsecond)), pacedMost)
-		p.want("writes take twice as long", p.copies(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
-		p.want("after ten minutes of slow writes", p.copies(10*time.Minute, always(4*time.Millisecond)), minSnapshotRate)
-		p.want("ten times as many writes", p.copies(time.Minute, func(float64) time.Duration {
+		p.want("writes as before", p.transfers(time.Minute, always(2*time.Millisecond)), testMaxRate)
+		p.want("writes take a little longer", p.transfers(time.Minute, always(2500*time.Microsecond)), testMaxRate)
+		p.want("writes take twice as long", p.transfers(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
+		p.want("after ten minutes of slow writes", p.transfers(10*time.Minute, always(4*time.Millisecond)), minSnapshotRate)
+		p.want("ten times as many writes", p.transfers(time.Minute, func(float64) time.Duration {
 			for range 9 {
 				p.observeWrite(2 * time.Millisecond)
 			}
 			return 2 * time.Millisecond
-		}), pacedMost)
-		p.want("writes as before again", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
-		p.want("no writes", p.copies(time.Minute, always(0)), pacedMost)
+		}), testMaxRate)
+		p.want("writes as before again", p.transfers(time.Minute, always(2*time.Millisecond)), testMaxRate)
+		p.want("no writes", p.transfers(time.Minute, always(0)), testMaxRate)
 	})
 }
 
 // If writes slow down only above some transfer rate, the rate settles near that value.
-func TestPaceFindsWhatFits(t *testing.T) {
+func TestRateConverges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
+		p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
 		p.writes(30*time.Second, 2*time.Millisecond)
 		const fits = 12e6
-		got := p.copies(5*time.Minute, func(rate float64) time.Duration {
+		got := p.transfers(5*time.Minute, func(rate float64) time.Duration {
 			if rate > fits {
 				return 20 * time.Millisecond
 			}
@@ -166,62 +166,62 @@ func TestPaceFindsWhatFits(t *testing.T) {
 
 // A rare long stall among many fast writes is weighted by the delay that it causes, and lowers the
 // rate.
-func TestPaceFeelsStalls(t *testing.T) {
+func TestRateDropsOnStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
+		p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
 		p.writes(30*time.Second, 2*time.Millisecond)
 		writes := 0
-		got := p.copies(time.Minute, func(float64) time.Duration {
+		got := p.transfers(time.Minute, func(float64) time.Duration {
 			if writes++; writes%40 == 0 {
 				return 100 * time.Millisecond
 			}
 			return 2 * time.Millisecond
 		})
-		if got > pacedMost/3 {
+		if got > testMaxRate/3 {
 			t.Errorf("got %.1f MB/s despite stalls", got/1e6)
 		}
 	})
 }
 
 // One long stall before a transfer does not inflate the baseline.
-func TestPaceForgetsAStall(t *testing.T) {
+func TestBaselineIgnoresSingleStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
+		p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
 		p.writes(15*time.Second, 2*time.Millisecond)
 		p.observeWrite(time.Second)
 		p.writes(5*time.Second, 2*time.Millisecond)
-		p.want("writes take twice as long", p.copies(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
+		p.want("writes take twice as long", p.transfers(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
 	})
 }
 
 // A host that led no write before the transfer has no baseline, and keeps the initial rate.
-func TestPaceWithoutACalmTime(t *testing.T) {
+func TestRateWithoutBaseline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
-		p.want("first writes", p.copies(time.Minute, always(50*time.Millisecond)), urgentProfile.begin*pacedMost)
+		p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
+		p.want("first writes", p.transfers(time.Minute, always(50*time.Millisecond)), urgentProfile.initial*testMaxRate)
 		time.Sleep(baselineDelay)
 		p.writes(30*time.Second, 50*time.Millisecond)
-		p.want("next transfer", p.copies(time.Minute, always(50*time.Millisecond)), pacedMost)
+		p.want("next transfer", p.transfers(time.Minute, always(50*time.Millisecond)), testMaxRate)
 	})
 }
 
-func TestMovesGiveWaySooner(t *testing.T) {
+func TestBackgroundProfileYieldsSooner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &paced{t: t, asks: backgroundProfile, rateLimiter: rateLimiter{bytesPerSecond: pacedMost}}
+		p := &limiterTest{t: t, profile: backgroundProfile, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
 		p.writes(30*time.Second, 2*time.Millisecond)
 		p.take(1, backgroundProfile)
 		p.want("at first", p.mu.rate, minSnapshotRate)
-		p.want("writes as before", p.copies(time.Minute, always(2*time.Millisecond)), pacedMost)
-		p.want("writes take 1.4 times as long", p.copies(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
-		p.want("alongside an urgent transfer", p.copies(time.Minute, func(float64) time.Duration {
+		p.want("writes as before", p.transfers(time.Minute, always(2*time.Millisecond)), testMaxRate)
+		p.want("writes take 1.4 times as long", p.transfers(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
+		p.want("alongside an urgent transfer", p.transfers(time.Minute, func(float64) time.Duration {
 			p.take(1, urgentProfile)
 			return 2800 * time.Microsecond
-		}), pacedMost)
-		p.want("after that", p.copies(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
+		}), testMaxRate)
+		p.want("after that", p.transfers(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
 	})
 }
 
-func TestOnlyAWholeGroupIsCopiedGently(t *testing.T) {
+func TestProfileFor(t *testing.T) {
 	master, learner, witness := MemberStatus{Role: RoleMaster}, MemberStatus{Member: Member{Learner: true}}, MemberStatus{Member: Member{Witness: true}}
 	for name, c := range map[string]struct {
 		members []MemberStatus

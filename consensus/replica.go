@@ -28,11 +28,11 @@ type replica struct {
 		applied   id.Index
 		proposals map[id.Index]proposal
 		readers   []reader
-		copies    map[id.UUID]*outgoingSnapshot // open snapshots, by receiving host
+		transfers map[id.UUID]*outgoingSnapshot // open snapshots, by receiving host
 		stopFetch context.CancelCauseFunc       // cancels the running Fetch; may be nil
 		ended     bool                          // closed, or Apply failed; nothing more is applied
 	}
-	checkpointed id.Index // entries up to here need no further checkpoint; owned by Host.checkpoints
+	checkpointed id.Index // entries up to here need no further checkpoint; owned by Host.runCheckpoints
 	retained     id.Index // last value reported to the machine; owned by the worker
 }
 
@@ -55,7 +55,7 @@ type reader struct {
 
 func newReplica(g id.Group, sm StateMachine) *replica {
 	r := &replica{group: g, sm: sm, attached: sm.Applied(), retained: retainedBy(sm)}
-	r.mu.proposals, r.mu.copies = map[id.Index]proposal{}, map[id.UUID]*outgoingSnapshot{}
+	r.mu.proposals, r.mu.transfers = map[id.Index]proposal{}, map[id.UUID]*outgoingSnapshot{}
 	return r
 }
 
@@ -120,8 +120,8 @@ func (r *replica) finished(entries []Entry, results []any, last id.Index) {
 	})
 }
 
-// abandon fails all pending proposals with ErrUnknownOutcome.
-func (r *replica) abandon() {
+// failProposals fails all pending proposals with ErrUnknownOutcome.
+func (r *replica) failProposals() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for index, p := range r.mu.proposals {
@@ -141,7 +141,7 @@ func (r *replica) end() {
 	readers := r.mu.readers
 	r.mu.readers = nil
 	r.mu.Unlock()
-	r.abandon()
+	r.failProposals()
 	for _, w := range readers {
 		w.out <- outcome{err: core.ErrStopped}
 	}
@@ -150,7 +150,7 @@ func (r *replica) end() {
 // close ends the replica and closes its snapshots and its state machine.
 func (r *replica) close(log *slog.Logger) {
 	r.end()
-	for _, s := range r.readings() {
+	for _, s := range r.outgoingSnapshots() {
 		if err := s.close(); err != nil {
 			log.Error("snapshot did not close cleanly", "group", r.group, "err", err)
 		}
@@ -176,16 +176,16 @@ type worker struct {
 		sync.Mutex
 		jobs []core.Effect // Apply, Capture, Install
 	}
-	ready loop.Bell // signals new jobs or shutdown
+	ready loop.Waker // signals new jobs or shutdown
 }
 
-func newWorker(h *Host) *worker { return &worker{host: h, ready: loop.NewBell()} }
+func newWorker(h *Host) *worker { return &worker{host: h, ready: loop.NewWaker()} }
 
 func (w *worker) add(e core.Effect) {
 	w.mu.Lock()
 	w.mu.jobs = append(w.mu.jobs, e)
 	w.mu.Unlock()
-	w.ready.Ring()
+	w.ready.Wake()
 }
 
 func (w *worker) run(ctx context.Context) {
@@ -253,22 +253,22 @@ func (r *replica) apply(entries []Entry) (results []any, err error) {
 	return results, err
 }
 
-// checkpointEvery is the interval between checkpoints, which limits replay after a power failure.
-// tightCheckpointEvery applies while disk space is low, so that the WAL is truncated sooner.
+// checkpointInterval is the interval between checkpoints, which limits replay after a power failure.
+// lowDiskCheckpointInterval applies while disk space is low, so that the WAL is truncated sooner.
 const (
-	checkpointEvery      = 5 * time.Second
-	tightCheckpointEvery = 500 * time.Millisecond
+	checkpointInterval        = 5 * time.Second
+	lowDiskCheckpointInterval = 500 * time.Millisecond
 )
 
-// checkpoints periodically checkpoints all groups, one at a time, until ctx ends.
-func (h *Host) checkpoints(ctx context.Context) {
+// runCheckpoints periodically checkpoints all groups, one at a time, until ctx ends.
+func (h *Host) runCheckpoints(ctx context.Context) {
 	var waited time.Duration
-	for range loop.Every(ctx, tightCheckpointEvery) {
-		if waited += tightCheckpointEvery; waited < checkpointEvery && !h.tight.Load() {
+	for range loop.Every(ctx, lowDiskCheckpointInterval) {
+		if waited += lowDiskCheckpointInterval; waited < checkpointInterval && !h.lowOnDisk.Load() {
 			continue
 		}
 		waited = 0
-		for _, r := range h.all() {
+		for _, r := range h.allReplicas() {
 			h.checkpoint(ctx, r)
 		}
 	}
@@ -284,16 +284,16 @@ func (h *Host) checkpoint(ctx context.Context, r *replica) {
 	if idle || ctx.Err() != nil {
 		return
 	}
-	holds := r.sm.Applied()
+	smApplied := r.sm.Applied()
 	index, err := r.sm.Checkpoint(ctx)
 	switch {
 	case ctx.Err() != nil:
 	case errors.Is(err, core.ErrDiskFull): // the WAL keeps the entries; retry in the next round
 	case err != nil:
 		h.inbox.put(core.Failed{Group: r.group, Err: fmt.Errorf("checkpoint: %w", err)})
-	case index <= r.checkpointed && index < holds: // no checkpoint is due yet
+	case index <= r.checkpointed && index < smApplied: // no checkpoint is due yet
 	case h.do(ctx, core.Checkpointed{Group: r.group, Index: index}) == nil:
-		if r.checkpointed = index; index >= holds { // the entries between index and applied carry no data
+		if r.checkpointed = index; index >= smApplied { // the entries between index and applied carry no data
 			r.checkpointed = max(index, applied)
 		}
 	}

@@ -77,7 +77,7 @@ func TestNothingIsAppliedAfterAFailure(t *testing.T) {
 
 // The entry at a proposal's index provides its result only if the terms match. Otherwise another
 // leader wrote the entry.
-func TestAnswerIsOfTheSameTerm(t *testing.T) {
+func TestProposalResultRequiresSameTerm(t *testing.T) {
 	r := newReplica(1, &flaky{})
 	for _, c := range []struct {
 		index id.Index

@@ -23,14 +23,14 @@ import (
 )
 
 const (
-	// readIdle is how long an unused snapshot, and the log after it, are kept for the receiver.
+	// snapshotIdleTimeout is how long an unused snapshot, and the log after it, are kept for the receiver.
 	// It exceeds the receiver's backoff after a failure.
-	readIdle = time.Minute
-	// sweepEvery is the interval between checks for snapshots that are idle or pin disk space.
-	sweepEvery = time.Second
-	// answerBytes is the size at which a response to copy.read is cut off. Only one call is in
+	snapshotIdleTimeout = time.Minute
+	// idleCheckInterval is the interval between checks for snapshots that are idle or pin disk space.
+	idleCheckInterval = time.Second
+	// maxResponseBytes is the size at which a response to copy.read is cut off. Only one call is in
 	// flight at a time, so it also limits the transfer per round trip.
-	answerBytes = 256 << 10
+	maxResponseBytes = 256 << 10
 )
 
 // outgoingSnapshot is a local snapshot that another host is fetching. It stays open after the last
@@ -40,19 +40,19 @@ const (
 // progress for snapshotIdleTimeout. Without that limit, a receiver that lacks disk space or finds
 // every snapshot damaged would pin the log until this host's disk is full.
 type outgoingSnapshot struct {
-	openedCopy
+	openResponse
 	replica  *replica
-	by       id.UUID
+	receiver id.UUID
 	progress *progress
-	holder   SpacePinner // snap, if it implements SpacePinner
+	pinner   SpacePinner // snap, if it implements SpacePinner
 
 	// sem is a cancellable lock for snap. It holds a token while snap is unused.
-	turn chan struct{}
+	sem chan struct{}
 
 	// ---- guarded by sem ----
-	snap  Snapshot // nil once closed
-	after []byte   // the furthest position read
-	again bool     // the receiver started over, so a new snapshot would serve as well
+	snap      Snapshot // nil once closed
+	after     []byte   // the furthest position read
+	restarted bool     // the receiver started over, so a new snapshot would serve as well
 
 	mu struct {
 		sync.Mutex
@@ -66,11 +66,11 @@ type outgoingSnapshot struct {
 // transfer ends.
 func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snapshot) error) error {
 	select {
-	case <-s.turn:
+	case <-s.sem:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	defer func() { s.turn <- struct{}{} }()
+	defer func() { s.sem <- struct{}{} }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	s.mu.Lock()
@@ -88,18 +88,18 @@ func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snap
 func (s *outgoingSnapshot) markProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.again {
+	if !s.restarted {
 		s.mu.used = time.Now()
 	}
 }
 
 // end fails current and future reads with cause. It does not wait for a running read.
-func (s *outgoingSnapshot) end(why error) {
+func (s *outgoingSnapshot) end(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.ended = cmp.Or(s.mu.ended, why)
+	s.mu.ended = cmp.Or(s.mu.ended, cause)
 	if s.mu.cancel != nil {
-		s.mu.cancel(why)
+		s.mu.cancel(cause)
 	}
 }
 
@@ -116,8 +116,8 @@ func (s *outgoingSnapshot) failed(err error) error {
 // close ends the transfer and closes the snapshot.
 func (s *outgoingSnapshot) close() error {
 	s.end(core.ErrNoSnapshot)
-	<-s.turn
-	defer func() { s.turn <- struct{}{} }()
+	<-s.sem
+	defer func() { s.sem <- struct{}{} }()
 	if s.snap == nil {
 		return nil
 	}
@@ -138,13 +138,13 @@ func (s *outgoingSnapshot) state() (ended bool, idle time.Duration) {
 // host. The owner of the network must register them.
 func (h *Host) Methods() map[string]peer.Handler {
 	return map[string]peer.Handler{
-		callOpenCopy: h.serveOpen, callReadCopy: h.serveRead, callDigestCopy: h.serveDigest, callReadLog: h.serveReadLog,
+		callOpenSnapshot: h.serveOpen, callReadSnapshot: h.serveRead, callDigestSnapshot: h.serveDigest, callReadLog: h.serveReadLog,
 	}
 }
 
 // serveOpen opens a snapshot for from, or returns the one that it is already fetching.
 func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
-	o, err := decodeOpenCopy(req)
+	o, err := decodeOpenRequest(req)
 	if err != nil {
 		return nil, fmt.Errorf("open snapshot: %w", err)
 	}
@@ -152,12 +152,12 @@ func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if r == nil {
 		return nil, core.ErrNoGroup
 	}
-	if s := r.reading(from); s != nil && s.image.Index > o.above {
+	if s := r.outgoingFor(from); s != nil && s.meta.Index > o.above {
 		if ended, _ := s.state(); !ended {
 			return s.encode(), nil
 		}
 	}
-	ticket, out := h.replies.begin(r)
+	ticket, out := h.replies.register(r)
 	if !h.inbox.put(core.RequestSnapshot{Group: o.group, For: from, Above: o.above, Ticket: ticket}) {
 		h.replies.take(ticket)
 		return nil, core.ErrStopped
@@ -178,7 +178,7 @@ func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte,
 func (w *worker) capture(c core.Capture) {
 	s, err := w.open(c)
 	if err != nil {
-		w.host.inbox.put(core.Release{Group: c.Group, For: c.For, Index: c.Image.Index})
+		w.host.inbox.put(core.Release{Group: c.Group, For: c.For, Index: c.Meta.Index})
 		w.host.replies.refused(core.Refused{Ticket: c.Ticket, Err: err})
 		return
 	}
@@ -202,14 +202,14 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a snapshot of group %d: %w", c.Group, err)
 	}
-	s := &outgoingSnapshot{replica: r, by: c.For, snap: snap, turn: make(chan struct{}, 1)}
-	s.image, s.bytes = c.Image, snap.Bytes()
-	s.holder, _ = snap.(SpacePinner)
+	s := &outgoingSnapshot{replica: r, receiver: c.For, snap: snap, sem: make(chan struct{}, 1)}
+	s.meta, s.bytes = c.Meta, snap.Bytes()
+	s.pinner, _ = snap.(SpacePinner)
 	rand.Read(s.snapshot[:]) // never fails (crypto/rand, Go 1.24)
 	s.mu.used = time.Now()
-	s.progress = w.host.copies.begin(c.Group, c.For, s.bytes)
-	s.turn <- struct{}{}
-	old, ok := r.addReading(s)
+	s.progress = w.host.transfers.begin(c.Group, c.For, s.bytes)
+	s.sem <- struct{}{}
+	old, ok := r.addOutgoing(s)
 	if !ok {
 		return nil, errors.Join(core.ErrStopped, s.close())
 	}
@@ -218,13 +218,13 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 			w.host.log.Error("snapshot did not close cleanly", "group", c.Group, "err", err)
 		}
 	}
-	w.host.log.Info("snapshot upload started", "group", c.Group, "peer", c.For.Short(), "index", c.Image.Index, "bytes", s.bytes)
+	w.host.log.Info("snapshot upload started", "group", c.Group, "peer", c.For.Short(), "index", c.Meta.Index, "bytes", s.bytes)
 	return s, nil
 }
 
-// readingOf decodes a request and returns the open snapshot that it refers to.
-func (h *Host) readingOf(from id.UUID, req []byte) (*outgoingSnapshot, atCopy, error) {
-	a, err := decodeAtCopy(req)
+// lookupSnapshot decodes a request and returns the open snapshot that it refers to.
+func (h *Host) lookupSnapshot(from id.UUID, req []byte) (*outgoingSnapshot, readRequest, error) {
+	a, err := decodeReadRequest(req)
 	if err != nil {
 		return nil, a, fmt.Errorf("read snapshot: %w", err)
 	}
@@ -232,7 +232,7 @@ func (h *Host) readingOf(from id.UUID, req []byte) (*outgoingSnapshot, atCopy, e
 	if r == nil {
 		return nil, a, core.ErrNoGroup
 	}
-	s := r.reading(from)
+	s := r.outgoingFor(from)
 	if s == nil || s.snapshot != a.snapshot {
 		return nil, a, core.ErrNoSnapshot
 	}
@@ -242,18 +242,18 @@ func (h *Host) readingOf(from id.UUID, req []byte) (*outgoingSnapshot, atCopy, e
 // serveRead returns the next chunk, and further chunks as long as the rate limit allows them
 // without delay. Small responses take less CPU time and bandwidth from a concurrent write.
 func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
-	s, a, err := h.readingOf(from, req)
+	s, a, err := h.lookupSnapshot(from, req)
 	if err != nil {
 		return nil, err
 	}
 	var p chunkList
 	status, _ := h.Status(a.group)
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
-		s.again = s.again || len(a.after) == 0 && s.after != nil
+		s.restarted = s.restarted || len(a.after) == 0 && s.after != nil
 		wait := time.Duration(0)
-		for n := 0; n < answerBytes && wait <= 0; {
-			further := bytes.Equal(a.after, s.after) // false if the receiver rereads chunks that it lost
-			if further {
+		for n := 0; n < maxResponseBytes && wait <= 0; {
+			advancing := bytes.Equal(a.after, s.after) // false if the receiver rereads chunks that it lost
+			if advancing {
 				s.markProgress()
 			}
 			data, next, err := snap.Read(a.after)
@@ -264,24 +264,24 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			if err != nil {
 				return s.failed(fmt.Errorf("read a snapshot of group %d: %w", a.group, err))
 			}
-			if further {
+			if advancing {
 				s.after = next
 			}
 			p.list = append(p.list, chunk{data: data, next: next})
 			n, a.after = n+len(data), next
 			s.progress.add(len(data))
-			wait = h.pace.take(len(data), profileFor(status))
+			wait = h.limiter.take(len(data), profileFor(status))
 		}
 		return loop.Pause(ctx, wait)
 	})
 	if err != nil {
-		return nil, refusal(err)
+		return nil, toCallError(err)
 	}
 	return p.encode(), nil
 }
 
 func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (digest []byte, err error) {
-	s, _, err := h.readingOf(from, req)
+	s, _, err := h.lookupSnapshot(from, req)
 	if err != nil {
 		return nil, err
 	}
@@ -290,7 +290,7 @@ func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (diges
 		s.markProgress()
 		return err
 	})
-	return digest, refusal(err)
+	return digest, toCallError(err)
 }
 
 // dismiss ends a host's snapshot transfer. closeIdleSnapshots closes the snapshot later.
@@ -299,8 +299,8 @@ func (h *Host) dismiss(e core.Dismiss) {
 	if r == nil {
 		return
 	}
-	s := r.reading(e.For)
-	if s == nil || s.image.Index != e.Index {
+	s := r.outgoingFor(e.For)
+	if s == nil || s.meta.Index != e.Index {
 		return
 	}
 	log := h.log.With("group", e.Group, "peer", e.For.Short(), "index", e.Index)
@@ -315,87 +315,87 @@ func (h *Host) dismiss(e core.Dismiss) {
 
 // closeIdleSnapshots periodically closes snapshots that are no longer in use, until ctx ends.
 func (h *Host) closeIdleSnapshots(ctx context.Context) {
-	for range loop.Every(ctx, sweepEvery) {
-		for _, r := range h.all() {
-			for _, s := range r.readings() {
-				h.sweepOne(s)
+	for range loop.Every(ctx, idleCheckInterval) {
+		for _, r := range h.allReplicas() {
+			for _, s := range r.outgoingSnapshots() {
+				h.closeIfUnused(s)
 			}
 		}
 	}
 }
 
-// sweepOne closes s if it has ended, is idle, or pins disk space while space is low.
-func (h *Host) sweepOne(s *outgoingSnapshot) {
+// closeIfUnused closes s if it has ended, is idle, or pins disk space while space is low.
+func (h *Host) closeIfUnused(s *outgoingSnapshot) {
 	ended, idle := s.state()
-	if !ended && h.tight.Load() && s.holder != nil && s.holder.PinsSpace() {
-		h.log.Warn("snapshot upload aborted to reclaim the disk space of deleted rows", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
+	if !ended && h.lowOnDisk.Load() && s.pinner != nil && s.pinner.PinsSpace() {
+		h.log.Warn("snapshot upload aborted to reclaim the disk space of deleted rows", "group", s.replica.group, "peer", s.receiver.Short(), "index", s.meta.Index)
 		ended = true
 	}
-	inUse := len(s.turn) == 0
-	if !ended && (inUse || idle < readIdle) {
+	inUse := len(s.sem) == 0
+	if !ended && (inUse || idle < snapshotIdleTimeout) {
 		return
 	}
 	if err := s.close(); err != nil {
 		h.log.Error("snapshot did not close cleanly", "group", s.replica.group, "err", err)
 	}
 	if !ended {
-		h.log.Warn("snapshot upload aborted: the receiver is making no progress", "group", s.replica.group, "peer", s.by.Short(), "index", s.image.Index)
+		h.log.Warn("snapshot upload aborted: the receiver is making no progress", "group", s.replica.group, "peer", s.receiver.Short(), "index", s.meta.Index)
 	}
-	if s.replica.removeReading(s) {
-		h.inbox.put(core.Release{Group: s.replica.group, For: s.by, Index: s.image.Index})
+	if s.replica.removeOutgoing(s) {
+		h.inbox.put(core.Release{Group: s.replica.group, For: s.receiver, Index: s.meta.Index})
 	}
 }
 
-// addReading registers s and returns the receiver's previous snapshot, if any. If the replica has
+// addOutgoing registers s and returns the receiver's previous snapshot, if any. If the replica has
 // ended, it does nothing and ok is false.
-func (r *replica) addReading(s *outgoingSnapshot) (before *outgoingSnapshot, ok bool) {
+func (r *replica) addOutgoing(s *outgoingSnapshot) (before *outgoingSnapshot, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.ended {
 		return nil, false
 	}
-	before = r.mu.copies[s.by]
-	r.mu.copies[s.by] = s
+	before = r.mu.transfers[s.receiver]
+	r.mu.transfers[s.receiver] = s
 	return before, true
 }
 
-// removeReading unregisters s. It returns false if s is no longer the registered snapshot.
-func (r *replica) removeReading(s *outgoingSnapshot) bool {
+// removeOutgoing unregisters s. It returns false if s is no longer the registered snapshot.
+func (r *replica) removeOutgoing(s *outgoingSnapshot) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.mu.copies[s.by] != s {
+	if r.mu.transfers[s.receiver] != s {
 		return false
 	}
-	delete(r.mu.copies, s.by)
+	delete(r.mu.transfers, s.receiver)
 	return true
 }
 
-// reading returns the snapshot that directory u is fetching, or nil.
-func (r *replica) reading(u id.UUID) *outgoingSnapshot {
+// outgoingFor returns the snapshot that directory u is fetching, or nil.
+func (r *replica) outgoingFor(u id.UUID) *outgoingSnapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.copies[u]
+	return r.mu.transfers[u]
 }
 
-func (r *replica) readings() []*outgoingSnapshot {
+func (r *replica) outgoingSnapshots() []*outgoingSnapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Collect(maps.Values(r.mu.copies))
+	return slices.Collect(maps.Values(r.mu.transfers))
 }
 
 // The methods of a snapshot transfer; see docs/format/wire.md. The receiver pulls the chunks, so
 // it never gets more data than it has requested.
 const (
-	callOpenCopy   = "copy.open"
-	callReadCopy   = "copy.read"
-	callDigestCopy = "copy.digest"
+	callOpenSnapshot   = "copy.open"
+	callReadSnapshot   = "copy.read"
+	callDigestSnapshot = "copy.digest"
 )
 
 // codeCompacted is the peer.CallError code for ErrCompacted.
 const codeCompacted = 1
 
-// refusal converts err to the form that is sent to the other host.
-func refusal(err error) error {
+// toCallError converts err to the form that is sent to the other host.
+func toCallError(err error) error {
 	if errors.Is(err, core.ErrCompacted) {
 		return &peer.CallError{Code: codeCompacted, Text: core.ErrCompacted.Error()}
 	}
@@ -403,28 +403,28 @@ func refusal(err error) error {
 }
 
 // fromCallError is the inverse of toCallError.
-func refused(err error) error {
-	if said, ok := errors.AsType[*peer.CallError](err); ok && said.Code == codeCompacted {
+func fromCallError(err error) error {
+	if callErr, ok := errors.AsType[*peer.CallError](err); ok && callErr.Code == codeCompacted {
 		return core.ErrCompacted
 	}
 	return err
 }
 
-// openCopy is a request for a snapshot with an index greater than above.
-type openCopy struct {
+// openRequest is a request for a snapshot with an index greater than above.
+type openRequest struct {
 	group id.Group
 	above id.Index
 }
 
-// openedCopy is the response to openCopy.
-type openedCopy struct {
+// openResponse is the response to openRequest.
+type openResponse struct {
 	snapshot SnapshotID
-	image    Image
+	meta     SnapshotMeta
 	bytes    uint64 // approximate
 }
 
-// atCopy identifies an open snapshot and, for a read, the position to continue from.
-type atCopy struct {
+// readRequest identifies an open snapshot and, for a read, the position to continue from.
+type readRequest struct {
 	group    id.Group
 	snapshot SnapshotID
 	after    []byte // nil means the beginning
@@ -439,42 +439,42 @@ type chunkList struct {
 // chunk is a part of a snapshot's data and the position after it.
 type chunk struct{ data, next []byte }
 
-func (o openCopy) encode() []byte {
+func (o openRequest) encode() []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(o.group)), uint64(o.above))
 }
 
-func decodeOpenCopy(b []byte) (openCopy, error) {
+func decodeOpenRequest(b []byte) (openRequest, error) {
 	d := unpack.From(b)
-	o := openCopy{group: id.Group(d.Uvarint()), above: id.Index(d.Uvarint())}
+	o := openRequest{group: id.Group(d.Uvarint()), above: id.Index(d.Uvarint())}
 	return o, d.End()
 }
 
-func (o openedCopy) encode() []byte {
+func (o openResponse) encode() []byte {
 	b := append([]byte(nil), o.snapshot[:]...)
-	b = appendUvarints(b, uint64(o.image.Index), uint64(o.image.Term), o.bytes)
-	return append(b, o.image.Record...)
+	b = appendUvarints(b, uint64(o.meta.Index), uint64(o.meta.Term), o.bytes)
+	return append(b, o.meta.Record...)
 }
 
-func decodeOpenedCopy(b []byte) (openedCopy, error) {
+func decodeOpenResponse(b []byte) (openResponse, error) {
 	d := unpack.From(b)
-	var o openedCopy
+	var o openResponse
 	d.Fill(o.snapshot[:])
-	o.image.Index, o.image.Term, o.bytes = id.Index(d.Uvarint()), id.Term(d.Uvarint()), d.Uvarint()
-	o.image.Record = d.Rest()
+	o.meta.Index, o.meta.Term, o.bytes = id.Index(d.Uvarint()), id.Term(d.Uvarint()), d.Uvarint()
+	o.meta.Record = d.Rest()
 	if d.Err() == nil {
-		d.Fail(o.image.Check())
+		d.Fail(o.meta.Check())
 	}
 	return o, d.Err()
 }
 
-func (a atCopy) encode() []byte {
+func (a readRequest) encode() []byte {
 	b := append(binary.AppendUvarint(nil, uint64(a.group)), a.snapshot[:]...)
 	return append(b, a.after...)
 }
 
-func decodeAtCopy(b []byte) (atCopy, error) {
+func decodeReadRequest(b []byte) (readRequest, error) {
 	d := unpack.From(b)
-	a := atCopy{group: id.Group(d.Uvarint())}
+	a := readRequest{group: id.Group(d.Uvarint())}
 	d.Fill(a.snapshot[:])
 	a.after = d.Bytes(uint64(len(d.Rest())))
 	return a, d.Err()

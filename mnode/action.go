@@ -23,7 +23,7 @@ type (
 
 	// Enroll asks the arbitrator to create a witness record, or to retire it permanently.
 	Enroll struct {
-		Enrolment
+		Enrollment
 		Retire bool
 	}
 
@@ -51,7 +51,7 @@ type (
 	// ApplyDefinition asks the leader of a vgroup to apply a definition.
 	ApplyDefinition struct {
 		Group id.Group
-		Order Order
+		Order DefinitionRequest
 	}
 
 	// ProbeArbitrator queries the UUID of the arbitrator at an end point.
@@ -82,53 +82,53 @@ func (a ApplyDefinition) key() string {
 
 func (a ProbeArbitrator) key() string { return "contact arbitrator at " + a.EndPoint }
 
-// outcome is the result of one action.
-type outcome struct {
+// actionResult is the result of one action.
+type actionResult struct {
 	key   string
 	err   error
 	after func() // run by the loop when err is nil
 	quiet bool   // do not log a failure
 }
 
-// failure is the last error of an action. It is logged on its second occurrence, because the first
+// actionFailure is the last error of an action. It is logged on its second occurrence, because the first
 // may only mean that the peer is not connected yet.
-type failure struct {
+type actionFailure struct {
 	err    string
 	logged bool
 }
 
-// start runs an action in a new goroutine, unless it is already running, its retry delay has not
+// startAction runs an action in a new goroutine, unless it is already running, its retry delay has not
 // elapsed, or maxActions are running.
-func (s *Master) start(ctx context.Context, now time.Time, key string, act func(context.Context) (func(), error)) {
+func (s *Master) startAction(ctx context.Context, now time.Time, key string, act func(context.Context) (func(), error)) {
 	if s.running[key] || len(s.running) >= maxActions {
 		return // the loop plans again when any action finishes
 	}
 	if at := s.retry[key]; now.Before(at) {
-		if at.Before(s.again) {
-			s.again = at
+		if at.Before(s.nextPlanAt) {
+			s.nextPlanAt = at
 		}
 		return
 	}
 	s.running[key] = true
 	done := s.done
-	s.wait.Go(func() {
+	s.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 		defer cancel()
 		after, err := act(ctx)
 		// The transport already logs unreachable hosts.
-		done <- outcome{key: key, err: err, after: after, quiet: strings.HasPrefix(key, pushKey)}
+		done <- actionResult{key: key, err: err, after: after, quiet: strings.HasPrefix(key, pushKey)}
 	})
 }
 
-// act executes one action. If it succeeds, the master loop calls after, unless that is nil.
-func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
+// execute executes one action. If it succeeds, the master loop calls after, unless that is nil.
+func (s *Master) execute(ctx context.Context, a Action) (after func(), err error) {
 	switch a := a.(type) {
 	case Propose:
 		result, err := s.propose(ctx, Request{}, a.Command)
 		if err == nil {
 			err = result.Error()
 		}
-		return func() { s.logDecided(a.Command) }, err
+		return func() { s.logCommand(a.Command) }, err
 	case Enroll:
 		if !s.executor.Linked(a.Witness) {
 			return nil, errors.New("the arbitrator is not connected")
@@ -142,9 +142,9 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 			a.Retire, err = true, nil // the witness is already retired: record that instead
 		}
 		if full := errors.Is(err, consensus.ErrWitnessFull); full || err == nil {
-			s.updateFacts(func(f *Facts) { f.ArbitratorFull[a.Enrolment] = full })
+			s.updateFacts(func(f *Facts) { f.ArbitratorFull[a.Enrollment] = full })
 		}
-		return func() { s.enrolled(a) }, err
+		return func() { s.recordEnrollment(a) }, err
 	case Change:
 		s.updateFacts(func(f *Facts) { f.Changing[a.Group] = time.Now() })
 		return nil, s.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
@@ -152,20 +152,20 @@ func (s *Master) act(ctx context.Context, a Action) (after func(), err error) {
 		s.updateFacts(func(f *Facts) { f.Transferred[a.Group] = time.Now() })
 		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
 	case BalanceLeader:
-		s.updateFacts(func(f *Facts) { f.Balance.shift(time.Now(), a) })
-		return s.act(ctx, a.Transfer)
+		s.updateFacts(func(f *Facts) { f.Balance.recordTransfer(time.Now(), a) })
+		return s.execute(ctx, a.Transfer)
 	case ApplyDefinition:
 		refusal, err := s.executor.Define(ctx, a.Group, a.Order)
-		return func() { s.defined(Step{a.Order.Number, a.Group}, refusal) }, err
+		return func() { s.recordDefinitionStep(DefinitionStep{a.Order.Number, a.Group}, refusal) }, err
 	case ProbeArbitrator:
-		u, err := s.executor.AskArbitrator(ctx, a.EndPoint)
-		return func() { s.asked(a.EndPoint, u) }, err
+		u, err := s.executor.ProbeArbitrator(ctx, a.EndPoint)
+		return func() { s.recordProbe(a.EndPoint, u) }, err
 	}
 	panic(a) // every Action is above
 }
 
-// logDecided logs the notable commands that the master has proposed.
-func (s *Master) logDecided(c Command) {
+// logCommand logs the notable commands that the master has proposed.
+func (s *Master) logCommand(c Command) {
 	switch c := c.(type) {
 	case SetArbitrator:
 		s.log.Info("arbitrator set", "end_point", c.EndPoint, "uuid", c.UUID)
@@ -190,12 +190,12 @@ func (s *Master) logDecided(c Command) {
 	}
 }
 
-// finish records the outcome of an action. It logs a persistent failure once.
-func (s *Master) finish(o outcome) {
-	defer s.forgetOld()
+// finishAction records the outcome of an action. It logs a persistent failure once.
+func (s *Master) finishAction(o actionResult) {
+	defer s.pruneRetries()
 	delete(s.running, o.key)
 	if o.err == nil {
-		s.retry[o.key] = time.Now().Add(repeatAfter)
+		s.retry[o.key] = time.Now().Add(repeatDelay)
 		if s.failed[o.key].logged {
 			s.log.Info("cluster change resumed", "action", o.key)
 		}
@@ -205,11 +205,11 @@ func (s *Master) finish(o outcome) {
 		}
 		return
 	}
-	s.retry[o.key] = time.Now().Add(retryAfter)
+	s.retry[o.key] = time.Now().Add(retryDelay)
 	if errors.Is(o.err, context.Canceled) || o.quiet {
 		return
 	}
-	was, now := s.failed[o.key], failure{err: o.err.Error(), logged: true}
+	was, now := s.failed[o.key], actionFailure{err: o.err.Error(), logged: true}
 	switch {
 	case was.err != now.err:
 		now.logged = false
@@ -219,12 +219,12 @@ func (s *Master) finish(o outcome) {
 	s.failed[o.key] = now
 }
 
-// forgetOld bounds the retry and failed maps by deleting expired entries.
-func (s *Master) forgetOld() {
+// pruneRetries bounds the retry and failed maps by deleting expired entries.
+func (s *Master) pruneRetries() {
 	if len(s.retry) < 4*maxActions {
 		return
 	}
 	now := time.Now()
 	maps.DeleteFunc(s.retry, func(_ string, at time.Time) bool { return now.After(at) })
-	maps.DeleteFunc(s.failed, func(key string, _ failure) bool { _, recent := s.retry[key]; return !recent })
+	maps.DeleteFunc(s.failed, func(key string, _ actionFailure) bool { _, recent := s.retry[key]; return !recent })
 }

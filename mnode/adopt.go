@@ -13,9 +13,9 @@ import (
 // Invariant: a pipe never restores a user or a privilege that this cluster has removed.
 
 const (
-	maxWithdrawals = 4096
-	// grantsAtOnce keeps a command within MaxCommand. Later offers import the remaining grants.
-	grantsAtOnce = 256
+	maxGrantTombstones = 4096
+	// maxGrantsPerImport keeps a command within MaxCommand. Later offers import the remaining grants.
+	maxGrantsPerImport = 256
 )
 
 // A GrantTombstone records the removal of a user or of one grant. It applies to accounts of that
@@ -26,14 +26,14 @@ type GrantTombstone struct {
 	At    time.Time
 }
 
-// withdraw records a tombstone for grant g of u, or for u itself if g is zero.
-func (v *View) withdraw(u User, g Grant, now time.Time) {
-	list := slices.DeleteFunc(v.Withdrawals, func(w GrantTombstone) bool { return w.User == u.Name && (w.Grant == g || g == Grant{}) })
-	if len(list) >= maxWithdrawals {
+// addGrantTombstone records a tombstone for grant g of u, or for u itself if g is zero.
+func (v *View) addGrantTombstone(u User, g Grant, now time.Time) {
+	list := slices.DeleteFunc(v.GrantTombstones, func(w GrantTombstone) bool { return w.User == u.Name && (w.Grant == g || g == Grant{}) })
+	if len(list) >= maxGrantTombstones {
 		list = slices.Replace(list, 0, 2, GrantTombstone{At: later(list[0].At, list[1].At)})
 	}
 	list = append(list, GrantTombstone{u.Name, g, later(now, u.Created)}) // u.Created may come from another cluster's clock
-	v.Withdrawals = list
+	v.GrantTombstones = list
 }
 
 func later(a, b time.Time) time.Time {
@@ -43,9 +43,9 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Offered returns the users that a pipe offers to its sink, with their global grants and their
+// ExportedUsers returns the users that a pipe offers to its sink, with their global grants and their
 // grants on the pipe's databases. It omits superusers and pipe accounts.
-func (v *View) Offered(pipe string) (users []User) {
+func (v *View) ExportedUsers(pipe string) (users []User) {
 	foreign := func(g Grant) bool {
 		return g.Database != "" && !slices.ContainsFunc(v.PipesOf(g.Database), func(p Pipe) bool { return p.Name == pipe })
 	}
@@ -60,25 +60,25 @@ func (v *View) Offered(pipe string) (users []User) {
 // MissingUser returns a user offered by another cluster, reduced to the grants that this cluster
 // should import. It returns false if there is nothing to import.
 func (v *View) MissingUser(offered User) (User, bool) {
-	var withdrawn []Grant
-	for _, w := range v.Withdrawals {
+	var revoked []Grant
+	for _, w := range v.GrantTombstones {
 		if (w.User == "" || w.User == offered.Name) && !offered.Created.After(w.At) {
-			withdrawn = append(withdrawn, w.Grant)
+			revoked = append(revoked, w.Grant)
 		}
 	}
-	if offered.Super || sql.IsPipeAccount(offered.Name) || slices.Contains(withdrawn, Grant{}) {
+	if offered.Super || sql.IsPipeAccount(offered.Name) || slices.Contains(revoked, Grant{}) {
 		return User{}, false
 	}
-	here, exists := v.User(offered.Name)
+	local, exists := v.User(offered.Name)
 	var grants []Grant
 	for _, g := range offered.Grants {
-		g = here.lacking(g)
-		for _, w := range withdrawn {
+		g = local.missingPrivileges(g)
+		for _, w := range revoked {
 			if w.within(g) || g.within(w) {
-				g = g.without(here.lacking(w).privileges()) // it may have been granted again
+				g = g.without(local.missingPrivileges(w).privileges()) // it may have been granted again
 			}
 		}
-		if db, known := v.Database(g.Database); g.privileges() != 0 && (known && !db.Unpiped || g.Database == "") && len(grants) < grantsAtOnce {
+		if db, known := v.Database(g.Database); g.privileges() != 0 && (known && !db.NoReplicate || g.Database == "") && len(grants) < maxGrantsPerImport {
 			grants = append(grants, g)
 		}
 	}
@@ -86,15 +86,15 @@ func (v *View) MissingUser(offered User) (User, bool) {
 	return offered, !exists || len(grants) > 0
 }
 
-// lacking returns g reduced to the privileges that u does not have yet.
-func (u User) lacking(g Grant) Grant {
+// missingPrivileges returns g reduced to the privileges that u does not have yet.
+func (u User) missingPrivileges(g Grant) Grant {
 	return g.With(g.privileges() &^ u.allowed(g.Database, g.Table, g.Of))
 }
 
 // LostReplicate reports whether an account once had REPLICATE on a database, by name.
 // The grant ends when the database is dropped.
 func (v *View) LostReplicate(user, database string) bool {
-	return slices.ContainsFunc(v.Withdrawals, func(w GrantTombstone) bool {
+	return slices.ContainsFunc(v.GrantTombstones, func(w GrantTombstone) bool {
 		return w.User == user && w.Grant.Database == database && w.Grant.Replicate
 	})
 }
@@ -104,8 +104,8 @@ func (v *View) LostReplicate(user, database string) bool {
 type AdoptUser struct{ User User }
 
 func (c AdoptUser) apply(v *View, _ time.Time) Result {
-	u, lacks := v.MissingUser(c.User)
-	if !lacks {
+	u, missing := v.MissingUser(c.User)
+	if !missing {
 		return Result{}
 	}
 	var steps []Command

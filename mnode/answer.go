@@ -20,14 +20,14 @@ type ReportResponse struct {
 	View    []byte    // encoded View, if newer than the host's
 	Unready           // why the host does not count as ready
 	Others  []Relayed // the reports of the other hosts
-	// AnswersAgo is the time since the arbitrator last responded to the master. It is negative if
+	// ArbitratorSilence is the time since the arbitrator last responded to the master. It is negative if
 	// the arbitrator never has.
-	AnswersAgo time.Duration
-	Remarks    []Remark // by dnode
-	Tasks      []Task   // the first maxTasks unfinished tasks
-	// Told lists the alarms for which notifications were sent, so that the next master does not
+	ArbitratorSilence time.Duration  `json:"AnswersAgo"`
+	DnodeProblems     []DnodeProblem // by `json:"Remarks"` dnode
+	Tasks             []Task         // the first maxTasks unfinished tasks
+	// Notified lists the alarms for which notifications were sent, so that the next master does not
 	// send them again. The master's host fills it in. It is nil if the master is an older version.
-	Told []alarm.Notified `json:",omitzero"`
+	Notified []alarm.Notified `json:"Told,omitzero"`
 }
 
 // maxTasks bounds ReportResponse.Tasks, which is sent to every host in response to every report.
@@ -43,7 +43,7 @@ type Relayed struct {
 // Report records a host's report and returns the response. It fails if this host is not the master,
 // if the sender is not a member, or if the sender's binary is too old.
 func (s *Master) Report(r Report) (ReportResponse, error) {
-	if err := s.leading(); err != nil {
+	if err := s.checkLeader(); err != nil {
 		return ReportResponse{}, err
 	}
 	now, v := time.Now(), s.mnode.View()
@@ -52,43 +52,43 @@ func (s *Master) Report(r Report) (ReportResponse, error) {
 		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
 			s.updateFacts(func(f *Facts) { f.RefusedJoins[next.ID] = now })
 		}
-		return ReportResponse{}, fail(CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), v.whyNoMember(r))
+		return ReportResponse{}, fail(CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), v.nonMemberReason(r))
 	}
-	if refusal := s.tooOld(d.EndPoint, r.Level); refusal != nil {
+	if refusal := s.checkHostLevel(d.EndPoint, r.Level); refusal != nil {
 		return ReportResponse{}, refusal
 	}
-	h := ReceivedReport{Report: r, At: now, Unready: s.mismatch(v, r)}
+	h := ReceivedReport{Report: r, At: now, Unready: s.checkSettings(v, r)}
 	if s.storeReport(d, h) {
 		s.log.Warn("host settings check result changed", "host", d.ID, "reason", h.Reason)
 	}
-	answer := ReportResponse{Master: s.cfg.Self, Unready: h.Unready, AnswersAgo: -1, Remarks: s.Remarks(), Tasks: s.Tasks()}
-	answer.Tasks = slices.Clone(answer.Tasks[:min(len(answer.Tasks), maxTasks)])
-	for i := range answer.Tasks {
-		answer.Tasks[i].For = now.Sub(answer.Tasks[i].Since)
+	response := ReportResponse{Master: s.cfg.Self, Unready: h.Unready, ArbitratorSilence: -1, DnodeProblems: s.DnodeProblems(), Tasks: s.Tasks()}
+	response.Tasks = slices.Clone(response.Tasks[:min(len(response.Tasks), maxTasks)])
+	for i := range response.Tasks {
+		response.Tasks[i].Age = now.Sub(response.Tasks[i].Since)
 	}
 	if r.Seen < v.Index {
 		b, err := EncodeView(v)
 		if err != nil {
 			return ReportResponse{}, err
 		}
-		answer.View = b
+		response.View = b
 	}
 	f := s.Facts()
 	for n, other := range f.Hosts {
 		if n != d.ID {
-			answer.Others = append(answer.Others, Relayed{Report: other.Report, Unready: other.Unready, Ago: now.Sub(other.At)})
+			response.Others = append(response.Others, Relayed{Report: other.Report, Unready: other.Unready, Ago: now.Sub(other.At)})
 		}
 	}
-	slices.SortFunc(answer.Others, func(a, b Relayed) int { return cmp.Compare(a.Report.Dnode, b.Report.Dnode) })
+	slices.SortFunc(response.Others, func(a, b Relayed) int { return cmp.Compare(a.Report.Dnode, b.Report.Dnode) })
 	if !f.Arbitrator.At.IsZero() {
-		answer.AnswersAgo = now.Sub(f.Arbitrator.At)
+		response.ArbitratorSilence = now.Sub(f.Arbitrator.At)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // storeReport stores a report and wakes the master loop if the report contains a relevant change.
 // It reports whether the host's Unready reason has changed.
-func (s *Master) storeReport(d Dnode, h ReceivedReport) (refit bool) {
+func (s *Master) storeReport(d Dnode, h ReceivedReport) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	was, known := s.mu.facts.Hosts[d.ID]
@@ -117,7 +117,7 @@ func sameGroups(a, b Report) bool {
 // checkSettings returns the settings in r that differ from this host's, with both values (A38).
 // The arbitrator setting may also equal the current arbitrator or the last adopted configuration,
 // which allows a rolling change. It also detects a host that claims another member's end point.
-func (s *Master) mismatch(v *View, r Report) Unready {
+func (s *Master) checkSettings(v *View, r Report) Unready {
 	var keys []string
 	for k, want := range s.cfg.Settings {
 		got, ok := r.Settings[k]
@@ -129,35 +129,35 @@ func (s *Master) mismatch(v *View, r Report) Unready {
 		}
 	}
 	if f := s.Facts(); len(keys) == 0 {
-		if other, there := f.stillAt(time.Now(), v, r.EndPoint); there && other.ID != r.Dnode {
-			return because(OtherCause, fmt.Sprintf("fqdn and serverPort give the endpoint %s, which belongs to dnode %d", r.EndPoint, other.ID))
+		if other, there := f.confirmedAt(time.Now(), v, r.EndPoint); there && other.ID != r.Dnode {
+			return newUnready(OtherCause, fmt.Sprintf("fqdn and serverPort give the endpoint %s, which belongs to dnode %d", r.EndPoint, other.ID))
 		}
 		return Unready{}
 	}
 	slices.Sort(keys)
-	return because(SettingsDiffer, strings.Join(keys, ", "))
+	return newUnready(SettingsDiffer, strings.Join(keys, ", "))
 }
 
-// whyNoMember returns the reason the sender of r is no longer a member, and the remedy.
-func (v *View) whyNoMember(r Report) string {
+// nonMemberReason returns the reason the sender of r is no longer a member, and the remedy.
+func (v *View) nonMemberReason(r Report) string {
 	d, ok := v.Dnode(r.Dnode)
 	if ok && !d.Dropped {
 		return fmt.Sprintf("restored with another directory, which replaces this one: dnode %d is at %s; stop tnode here, and keep this directory until you have verified that no data is missing", d.ID, d.EndPoint)
 	}
-	return d.whyDropped(r.EndPoint)
+	return d.droppedMessage(r.EndPoint)
 }
 
 // SeedReports fills the facts with the reports and tasks last received from the master. If this
 // host takes over, it then neither shows all hosts as offline for a second nor loses task start
 // times.
-func (s *Master) SeedReports(told []Relayed, tasks []Task, at time.Time) {
+func (s *Master) SeedReports(relayed []Relayed, tasks []Task, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.began = make(map[string]time.Time, len(tasks))
+	s.mu.taskStarts = make(map[string]time.Time, len(tasks))
 	for _, t := range tasks {
-		s.mu.began[t.key()] = t.Since
+		s.mu.taskStarts[t.key()] = t.Since
 	}
-	for _, t := range told {
+	for _, t := range relayed {
 		if was, ok := s.mu.facts.Hosts[t.Report.Dnode]; ok && !was.Relayed && was.At.After(at) {
 			continue
 		}
@@ -168,7 +168,7 @@ func (s *Master) SeedReports(told []Relayed, tasks []Task, at time.Time) {
 // Join admits a host by binding its directory u to the dnode created for endPoint. It is
 // idempotent, so a host may retry after a lost response. vouched is set if the host has the joinKey
 // or runs on the machine that it contacted. hostLevel is the feature level of its binary.
-func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, reads level.Level) (Dnode, *View, error) {
+func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level) (Dnode, *View, error) {
 	if _, err := s.Newest(ctx); err != nil {
 		return Dnode{}, nil, err
 	}
@@ -178,14 +178,14 @@ func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 	v := s.mnode.View()
 	d, taken := v.DnodeAt(endPoint)
 	if taken && !d.UUID.IsZero() && d.UUID != u {
-		if d, there := s.stillThere(d.ID); there {
-			return Dnode{}, nil, fail(CodeRefused, "%s", TakenText(d.ID, d.EndPoint))
+		if d, there := s.dnodeRunning(d.ID); there {
+			return Dnode{}, nil, fail(CodeRefused, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
 		}
 	}
 	if result := admit.apply(v.clone(), time.Time{}); result.Err != nil {
 		return Dnode{}, nil, result.Err // record nothing: any caller can claim any end point
 	}
-	if refusal := s.tooOld(endPoint, reads); refusal != nil {
+	if refusal := s.checkHostLevel(endPoint, hostLevel); refusal != nil {
 		return Dnode{}, nil, refusal
 	}
 	result, err := s.propose(ctx, Request{}, admit)
@@ -200,9 +200,9 @@ func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 	return d, v, nil
 }
 
-// stillThere reports whether the directory of dnode n is connected and reporting, in which case it
+// dnodeRunning reports whether the directory of dnode n is connected and reporting, in which case it
 // must not be replaced.
-func (s *Master) stillThere(n id.Host) (Dnode, bool) {
+func (s *Master) dnodeRunning(n id.Host) (Dnode, bool) {
 	f, v := s.Facts(), s.mnode.View()
 	d, _ := v.Dnode(n)
 	linked := d.UUID == s.cfg.Self || s.executor.Linked(d.UUID)
@@ -210,26 +210,26 @@ func (s *Master) stillThere(n id.Host) (Dnode, bool) {
 	return d, fresh && linked && r.UUID == d.UUID
 }
 
-// GoneText returns the message for a host with directory by whose end point belongs to d, a member
+// MissingDirectoryMessage returns the message for a host with directory by whose end point belongs to d, a member
 // with a different directory. The host is not admitted automatically, because an empty replacement
 // would lose acknowledged writes.
-func (v *View) GoneText(d Dnode, by id.UUID) string {
-	helper := "another host"
+func (v *View) MissingDirectoryMessage(d Dnode, by id.UUID) string {
+	otherHost := "another host"
 	if other, ok := find(v.Live(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
-		helper = other.EndPoint
+		otherHost = other.EndPoint
 	}
-	return GoneText(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, by), helper)
+	return MissingDirectoryMessage(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, by), otherHost)
 }
 
 // MissingDirectoryMessage is like the View method of that name, for callers that have no View.
 // proof is the result of ProofClause.
-func GoneText(d id.Host, c id.Cluster, proof, helper string) string {
+func MissingDirectoryMessage(d id.Host, c id.Cluster, proof, otherHost string) string {
 	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, run RESTORE DNODE %d%s on %s",
-		d, c, d, proof, helper)
+		d, c, d, proof, otherHost)
 }
 
-// TakenText returns the message for a host whose end point belongs to a running member, as happens
+// EndPointTakenMessage returns the message for a host whose end point belongs to a running member, as happens
 // when the configuration was copied from that member.
-func TakenText(d id.Host, endPoint string) string {
+func EndPointTakenMessage(d id.Host, endPoint string) string {
 	return fmt.Sprintf("dnode %d is already running at %s on another machine, with its own data directory: set fqdn here to this machine's own name, and restart tnode", d, endPoint)
 }

@@ -55,8 +55,8 @@ func (e Envelope) apply(v *View, index id.Index, term id.Term) Result {
 	return result
 }
 
-// answered reports whether the result of request is cached, which makes it a retry (R46).
-func (v *View) answered(request Request) bool {
+// hasResult reports whether the result of request is cached, which makes it a retry (R46).
+func (v *View) hasResult(request Request) bool {
 	return slices.ContainsFunc(v.Recent, func(r Recent) bool { return r.Request == request })
 }
 
@@ -64,7 +64,7 @@ func reject(code uint16, format string, args ...any) Result {
 	return Result{Err: fail(code, format, args...)}
 }
 
-func refuseWith(err error) Result {
+func rejectWith(err error) Result {
 	if e, ok := err.(*Error); ok { //nolint:errorlint // fail returns an unwrapped *Error
 		return Result{Err: e}
 	}
@@ -239,7 +239,7 @@ func DecodeEnvelope(b []byte) (Envelope, error) {
 		return Envelope{}, fmt.Errorf("decode command %d: %w: %w", b[1], err, ErrNewer)
 	}
 	e.Command = c.Elem().Interface().(Command) // commands are immutable values
-	if l := sets(e.Command); !level.Newest.Has(l) {
+	if l := levelSetBy(e.Command); !level.Newest.Has(l) {
 		return Envelope{}, fmt.Errorf("decode command %d: level %d: %w", b[1], l, ErrNewer)
 	}
 	return e, nil

@@ -10,7 +10,7 @@ import (
 func (c SetArbitrator) apply(v *View, now time.Time) Result {
 	if c.EndPoint != "" {
 		if err := checkEndPoint(c.EndPoint); err != nil {
-			return refuseWith(err)
+			return rejectWith(err)
 		}
 	}
 	was, next := v.Arbitrator, Arbitrator{EndPoint: c.EndPoint, UUID: c.UUID, Since: now, Configured: c.Configured}
@@ -23,23 +23,23 @@ func (c SetArbitrator) apply(v *View, now time.Time) Result {
 		v.Former = append(v.Former, was)
 		v.undrain(0)
 	}
-	v.forgetArbitrators()
+	v.pruneFormerArbitrators()
 	v.bindWitnesses()
 	return Result{}
 }
 
-// forgetArbitrators removes the former arbitrators that no longer belong to any group.
-func (v *View) forgetArbitrators() {
+// pruneFormerArbitrators removes the former arbitrators that no longer belong to any group.
+func (v *View) pruneFormerArbitrators() {
 	v.Former = slices.DeleteFunc(v.Former, func(a Arbitrator) bool {
-		return a.UUID.IsZero() || a.UUID == v.Arbitrator.UUID || !v.votes(a.UUID)
+		return a.UUID.IsZero() || a.UUID == v.Arbitrator.UUID || !v.hasWitness(a.UUID)
 	})
 	if len(v.Former) == 0 {
 		v.Former = nil // equal states must have equal encodings
 	}
 }
 
-// votes reports whether an arbitrator's directory is a member of any group.
-func (v *View) votes(u id.UUID) bool {
+// hasWitness reports whether an arbitrator's directory is a member of any group.
+func (v *View) hasWitness(u id.UUID) bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool {
 		return slices.ContainsFunc(g.Members, func(m Member) bool { return m.Witness && m.UUID == u })
 	})

@@ -118,7 +118,7 @@ func (v *View) changePipe(name string, change func(*Pipe)) Result {
 		err = p.check()
 	}
 	if err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	i, _ := v.findPipe(name)
 	v.Pipes[i] = p
@@ -126,9 +126,9 @@ func (v *View) changePipe(name string, change func(*Pipe)) Result {
 }
 
 func (p Pipe) check() error {
-	s, unfit := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
+	s, invalid := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
 	switch {
-	case unfit(p.Name) || slices.ContainsFunc(p.Databases, unfit):
+	case invalid(p.Name) || slices.ContainsFunc(p.Databases, invalid):
 		return fail(CodeParameter, "Invalid parameters: pipe and database names must be 1 to %d bytes long", sql.MaxDatabaseName)
 	case max(len(p.Databases), len(p.Except)) > maxPipeDatabases:
 		return fail(CodeParameter, "Invalid parameters: a pipe can list at most %d databases: replicate all databases, and exclude some with ALTER DATABASE ... REPLICATE 0", maxPipeDatabases)
@@ -194,7 +194,7 @@ func (c CreatePipe) apply(v *View, now time.Time) Result {
 	// An index may repeat after tnode recover, so the time is added to keep Number unique.
 	p := Pipe{Name: c.Name, Number: uint64(v.Index) + uint64(now.UnixNano()), Created: now, Sink: PipeSink{User: "root", Password: DefaultPassword}}
 	if err := c.Change.setPassword(&p, v.Cluster); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	c.Change.set(&p)
 	i, taken := v.findPipe(c.Name)
@@ -206,7 +206,7 @@ func (c CreatePipe) apply(v *View, now time.Time) Result {
 	case len(v.Pipes) >= maxPipes:
 		return reject(CodeParameter, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
 	case err != nil:
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	v.Pipes = slices.Insert(v.Pipes, i, p)
 	return Result{}
@@ -217,10 +217,10 @@ func (c CreatePipe) apply(v *View, now time.Time) Result {
 func (c AlterPipe) apply(v *View, _ time.Time) Result {
 	p, err := v.Pipe(c.Name)
 	if err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	if err := c.Change.setPassword(&p, v.Cluster); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	before := p.Sink
 	c.Change.set(&p)
@@ -239,10 +239,10 @@ func (c RepairPipe) apply(v *View, _ time.Time) Result {
 func (c SwitchPipe) apply(v *View, _ time.Time) Result {
 	p, err := v.Pipe(c.Name)
 	if err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	for _, name := range c.Databases {
-		if _, exists := v.Database(name); !p.Takes(name) || !exists && !slices.Contains(p.Databases, name) {
+		if _, exists := v.Database(name); !p.Selects(name) || !exists && !slices.Contains(p.Databases, name) {
 			return reject(CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
 		}
 	}
@@ -264,11 +264,11 @@ func (c SwitchPipe) apply(v *View, _ time.Time) Result {
 func (c DropPipe) apply(v *View, _ time.Time) Result {
 	dropped, err := v.Pipe(c.Name)
 	if err != nil && !c.Lenient {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	v.Pipes = slices.DeleteFunc(v.Pipes, func(p Pipe) bool { return p.Name == c.Name })
 	for i, db := range v.Databases {
-		if dropped.Takes(db.Name) && len(v.PipesOf(db.Name)) == 0 {
+		if dropped.Selects(db.Name) && len(v.PipesOf(db.Name)) == 0 {
 			v.Databases[i].SchemaOwner = SchemaOwner{} // a later pipe may lead to other clusters
 		}
 	}
@@ -282,7 +282,7 @@ func (c SkipEntries) apply(v *View, now time.Time) Result {
 	}
 	switch p, err := v.Pipe(s.Pipe); {
 	case err != nil:
-		return refuseWith(err)
+		return rejectWith(err)
 	case p.Number != s.Number || s.First == 0 || s.First > s.Last:
 		return reject(CodeParameter, "Invalid parameters: pipe %s has no such task: see SHOW REPLICATION TASKS", s.Pipe)
 	case slices.ContainsFunc(v.Skips, has):
@@ -297,7 +297,7 @@ func (c SkipEntries) apply(v *View, now time.Time) Result {
 
 func (c SetReplicate) apply(v *View, _ time.Time) Result {
 	return v.changeDatabase(c.Database, func(db *Database) {
-		db.Unpiped = !c.On
+		db.NoReplicate = !c.On
 		db.Restored = db.Restored && !c.On
 	})
 }

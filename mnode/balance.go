@@ -54,7 +54,7 @@ type Scope struct {
 	Group    id.Group `json:",omitzero"`  // move only the leader of this group
 }
 
-func (s Scope) has(g Group) bool {
+func (s Scope) includes(g Group) bool {
 	return (s.Database == "" || s.Database == g.Database) && (s.Group == 0 || s.Group == g.ID)
 }
 
@@ -68,10 +68,10 @@ type BalanceConfig struct {
 // for the default, at which they outlast a restart, a batch of late rows and a work shift's peak
 // load.
 const (
-	unevenIntervals   = 2  // 10 min of imbalance, under one master, before a round starts
-	meanIntervals     = 6  // 30 min over which writes are averaged
-	cooldownIntervals = 12 // 1 h before a moved replica moves again or a stopped round restarts
-	emptyHostDivisor  = 5  // 1 min for an empty or drained host: time to label it or add another
+	imbalanceIntervals = 2  // 10 min of imbalance, under one master, before a round starts
+	averagingIntervals = 6  // 30 min over which writes are averaged
+	cooldownIntervals  = 12 // 1 h before a moved replica moves again or a stopped round restarts
+	emptyHostDivisor   = 5  // 1 min for an empty or drained host: time to label it or add another
 	// movePauseDivisor gives 30 s between the moves of a round or an evacuation. Only the snapshot
 	// transfer is rate limited. Membership and leader changes cause a burst of work, and the rate
 	// limiter needs a quiet period as its baseline.
@@ -79,7 +79,7 @@ const (
 )
 
 // Window returns the period over which write rates are averaged.
-func (c BalanceConfig) Window() time.Duration { return meanIntervals * c.Interval }
+func (c BalanceConfig) Window() time.Duration { return averagingIntervals * c.Interval }
 
 // The commands about balancing.
 type (
@@ -115,7 +115,7 @@ func (c BeginRound) apply(v *View, now time.Time) Result {
 		return reject(CodeNoDatabase, "Database not exist: %s", c.Database)
 	case c.Group != 0 && v.group(c.Group) == nil:
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
-	case len(v.holders()) < balance.MinHosts:
+	case len(v.eligibleHosts()) < balance.MinHosts:
 		return reject(CodeOutOfDnodes, "more dnodes are needed: %s", tooFewHosts)
 	case c.Reason != "" && (v.Balance.Round.Number != 0 || v.Balance.Switch == BalanceOff):
 		return reject(CodeConflict, "balancing is already in progress or is disabled")
@@ -160,11 +160,11 @@ type Move struct {
 	Round  uint64 `json:",omitzero"` // its balancing round; zero if started by an operator
 }
 
-// Moves reports whether the group has a move in progress.
-func (g Group) Moves() bool { return g.Move.Number != 0 }
+// IsMoving reports whether the group has a move in progress.
+func (g Group) IsMoving() bool { return g.Move.Number != 0 }
 
-// to reports whether x is on one of the target hosts.
-func (m Move) to(x Member) bool { return slices.Contains(m.Hosts, x.Dnode) }
+// hasTarget reports whether x is on one of the target hosts.
+func (m Move) hasTarget(x Member) bool { return slices.Contains(m.Hosts, x.Dnode) }
 
 // The commands about moves.
 type (
@@ -191,10 +191,10 @@ type (
 	Kill struct{ Number uint64 }
 )
 
-// steady reports whether g has the desired number of replicas and no pending membership changes.
-func (v *View) steady(g Group) bool {
-	return g.State == Formed && (g.ID == id.Mnode || len(g.Data()) == v.wanted(g)) &&
-		!slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || v.departs(m) })
+// membersStable reports whether g has the desired number of replicas and no pending membership changes.
+func (v *View) membersStable(g Group) bool {
+	return g.State == Formed && (g.ID == id.Mnode || len(g.Data()) == v.desiredReplicas(g)) &&
+		!slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || v.mustLeave(m) })
 }
 
 // check returns an error if the View does not allow the move.
@@ -203,20 +203,20 @@ func (c MoveGroup) check(v *View) error {
 	switch {
 	case !ok || g.State == Dropping:
 		return fail(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
-	case g.Moves():
+	case g.IsMoving():
 		return fail(CodeConflict, "vgroup %d is being moved: wait for the move to finish, or run KILL TRANSACTION %d", g.ID, g.Move.Number)
-	case !v.steady(g):
+	case !v.membersStable(g):
 		return fail(CodeConflict, "the members of vgroup %d are changing: wait until SHOW TRANSACTIONS no longer lists it", g.ID)
 	case len(c.Hosts) != len(g.Data()):
 		return fail(CodeReplica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move", g.ID, len(g.Data()))
-	case c.Round != 0 && (c.Round != v.Balance.Round.Number || c.As != g.NextReplica || v.moving()):
+	case c.Round != 0 && (c.Round != v.Balance.Round.Number || c.As != g.NextReplica || v.anyGroupMoving()):
 		return fail(CodeConflict, "the plan for vgroup %d is out of date", g.ID)
 	}
 	for i, n := range c.Hosts {
 		switch d, ok := v.Dnode(n); {
 		case !ok || d.Dropped:
 			return fail(CodeNoDnode, "Dnode does not exist: %d", n)
-		case !d.holds():
+		case !d.canHoldReplicas():
 			return fail(CodeConflict, "dnode %d is being dropped or has never joined: choose another dnode", n)
 		case slices.Contains(c.Hosts[:i], n):
 			return fail(CodeParameter, "Invalid parameters: dnode %d is listed twice, but can hold only one replica of a vgroup", n)
@@ -225,9 +225,9 @@ func (c MoveGroup) check(v *View) error {
 	return nil
 }
 
-// moving reports whether any group moves.
-func (v *View) moving() bool {
-	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.Moves() && g.State == Formed })
+// anyGroupMoving reports whether any group moves.
+func (v *View) anyGroupMoving() bool {
+	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.IsMoving() && g.State == Formed })
 }
 
 // checkWithFacts extends check with the master's facts, so that a move that would be cancelled
@@ -237,19 +237,19 @@ func (c MoveGroup) checkWithFacts(now time.Time, v *View, f *Facts) error {
 		return err
 	}
 	g, _ := v.Group(c.Group)
-	is := f.balanceGroup(v, g)
+	current := f.balanceGroup(v, g)
 	for _, n := range c.Hosts {
 		switch d, _ := v.Dnode(n); {
-		case f.silent(now, d) > quietIntervals*f.Interval || f.Hosts[n].Reason != "":
+		case f.silenceOf(now, d) > maxMissedReports*f.Interval || f.Hosts[n].Reason != "":
 			return fail(CodeConflict, "dnode %d is not ready: see SHOW DNODES", n)
-		case slices.Contains(is.Hosts, n):
+		case slices.Contains(current.Hosts, n):
 		case v.Drained(n):
 			return fail(CodeConflict, "dnode %d is drained: choose another dnode, or run tnode undrain %d", n, n)
-		case f.disk(n).Full(is.Bytes):
-			return fail(CodeConflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode", is.Bytes/1e6, g.ID, n, balance.FullPercent)
+		case f.disk(n).Full(current.Bytes):
+			return fail(CodeConflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode", current.Bytes/1e6, g.ID, n, balance.FullPercent)
 		}
 	}
-	if l := f.layout(v); l.Crowding(c.Hosts) > l.Crowding(is.Hosts) {
+	if l := f.layout(v); l.Crowding(c.Hosts) > l.Crowding(current.Hosts) {
 		return fail(CodeConflict, "replicas of vgroup %d would share a rack or site and could be lost together: choose other dnodes, or correct their LABELS", g.ID)
 	}
 	return nil
@@ -257,7 +257,7 @@ func (c MoveGroup) checkWithFacts(now time.Time, v *View, f *Facts) error {
 
 func (c MoveGroup) apply(v *View, _ time.Time) Result {
 	if err := c.check(v); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	v.group(c.Group).Move = Move{Number: uint64(v.Index), Hosts: c.Hosts, Reason: c.Reason, Round: c.Round}
 	return Result{Number: uint64(v.Index)}

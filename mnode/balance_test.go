@@ -18,17 +18,17 @@ import (
 
 // testLoad holds the load and the injected faults for balancing tests.
 type testLoad struct {
-	on      bool // the balance setting of all hosts
-	usage   map[id.Group]Usage
-	full    id.Host     // host whose disk is full
-	slow    id.Host     // host whose learners never catch up
-	broken  id.Host     // host that cannot create replicas
-	refuses id.Host     // host that rejects leader transfers
-	crash   func() bool // passed to settle by runFor
+	on               bool // the balance setting of all hosts
+	usage            map[id.Group]Usage
+	full             id.Host     // host whose disk is full
+	slow             id.Host     // host whose learners never catch up
+	broken           id.Host     // host that cannot create replicas
+	rejectsTransfers id.Host     // host that rejects leader transfers
+	crash            func() bool // passed to settle by runFor
 }
 
 // addTo adds the load to a report.
-func (l *testLoad) tell(r *Report) {
+func (l *testLoad) addTo(r *Report) {
 	r.Balance, r.DiskBytes, r.FreeBytes = l.on, 1000<<30, 900<<30
 	if r.Dnode == l.full {
 		r.FreeBytes = 50 << 30
@@ -42,7 +42,7 @@ func (l *testLoad) tell(r *Report) {
 }
 
 // catchUpLearners brings all members up to date, except for learners on the slow host.
-func (w *testCluster) copies() {
+func (w *testCluster) catchUpLearners() {
 	for _, raft := range w.rafts {
 		for i, m := range raft.members {
 			raft.members[i].Match = raft.last
@@ -53,9 +53,9 @@ func (w *testCluster) copies() {
 	}
 }
 
-func (w *testCluster) shift(a BalanceLeader) {
-	w.facts.Balance.shift(w.now, a)
-	if m, _ := w.v.group(a.Group).at(w.load.refuses); m.Replica == a.To {
+func (w *testCluster) balanceLeader(a BalanceLeader) {
+	w.facts.Balance.recordTransfer(w.now, a)
+	if m, _ := w.v.group(a.Group).memberOnDnode(w.load.rejectsTransfers); m.Replica == a.To {
 		fmt.Fprintf(w.log, "transfer group %d: to %d, which does not take it\n", a.Group, a.To)
 		return
 	}
@@ -66,17 +66,17 @@ func (w *testCluster) shift(a BalanceLeader) {
 func (w *testCluster) checkMove(raft *testRaft) {
 	g, good := w.v.group(raft.group), 0
 	for _, m := range raft.members {
-		if !m.Witness && !m.Learner && w.holds(raft, m.UUID) {
+		if !m.Witness && !m.Learner && w.hasLiveReplica(raft, m.UUID) {
 			good++
 		}
 	}
-	if g.Moves() && good < len(g.Move.Hosts) {
+	if g.IsMoving() && good < len(g.Move.Hosts) {
 		w.t.Fatalf("M2: a move leaves group %d with %d good replicas:\n%s", g.ID, good, w.log)
 	}
 }
 
 // runFor runs the master for the given simulated time.
-func (w *testCluster) pass(span time.Duration) {
+func (w *testCluster) runFor(span time.Duration) {
 	for end := w.now.Add(span); w.now.Before(end); {
 		w.now = w.now.Add(min(span/4, time.Minute))
 		before := w.log.Len()
@@ -87,7 +87,7 @@ func (w *testCluster) pass(span time.Duration) {
 }
 
 // runBalanceCommand executes a script command about moves or balancing.
-func (w *testCluster) balancing(d *datadriven.TestData) string {
+func (w *testCluster) runBalanceCommand(d *datadriven.TestData) string {
 	number := func(key string) (n uint64) {
 		d.MaybeScanArgs(w.t, key, &n)
 		return n
@@ -108,27 +108,27 @@ func (w *testCluster) balancing(d *datadriven.TestData) string {
 		}
 	case "trouble": // trouble [full=N] [slow=N] [refuses=N] [broken=N]
 		w.load.broken = id.Host(number("broken"))
-		w.load.full, w.load.slow, w.load.refuses = id.Host(number("full")), id.Host(number("slow")), id.Host(number("refuses"))
+		w.load.full, w.load.slow, w.load.rejectsTransfers = id.Host(number("full")), id.Host(number("slow")), id.Host(number("refuses"))
 	case "pass": // pass <time> [steps]: without steps, print only actions about moves
 		span, err := time.ParseDuration(d.CmdArgs[0].Key)
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		w.pass(span)
-		return w.told(d.HasArg("steps")) + w.places()
+		w.runFor(span)
+		return w.filteredLog(d.HasArg("steps")) + w.placementText()
 	case "plan":
 		return w.planText()
 	case "labels": // labels dnode=N rack=N
-		return outcome1(w.commit(SetLabels{Dnode: dnode, Labels: Labels{Rack: strconv.FormatUint(number("rack"), 10)}}))
+		return formatResult(w.commit(SetLabels{Dnode: dnode, Labels: Labels{Rack: strconv.FormatUint(number("rack"), 10)}}))
 	case "switch": // switch default|off|on
-		return outcome1(w.commit(SetBalance{Switch(slices.Index([]string{"default", "off", "on"}, d.CmdArgs[0].Key))}))
+		return formatResult(w.commit(SetBalance{Switch(slices.Index([]string{"default", "off", "on"}, d.CmdArgs[0].Key))}))
 	case "balance": // balance [leaders] [group=N]
-		return outcome1(w.commit(BeginRound{Scope: Scope{Leaders: d.HasArg("leaders"), Group: group}}))
+		return formatResult(w.commit(BeginRound{Scope: Scope{Leaders: d.HasArg("leaders"), Group: group}}))
 	case "redistribute": // redistribute group=N on=(N,N)
 		return w.redistribute(d, group)
 	case "kill": // kill [group=N]: cancel the group's move, or else the round
 		g, _ := w.v.Group(group)
-		return outcome1(w.commit(Kill{cmp.Or(g.Move.Number, w.v.Balance.Round.Number)}))
+		return formatResult(w.commit(Kill{cmp.Or(g.Move.Number, w.v.Balance.Round.Number)}))
 	default:
 		w.t.Fatalf("unknown command %s", d.Cmd)
 	}
@@ -144,12 +144,12 @@ func (w *testCluster) redistribute(d *datadriven.TestData, group id.Group) strin
 	}
 	w.reconcile()
 	if err := c.checkWithFacts(w.now, w.v, &w.facts); err != nil { // as Master.Exec does
-		return outcome1(refuseWith(err))
+		return formatResult(rejectWith(err))
 	}
-	return outcome1(w.commit(c))
+	return formatResult(w.commit(c))
 }
 
-func (w *testCluster) told(steps bool) string {
+func (w *testCluster) filteredLog(steps bool) string {
 	lines := slices.DeleteFunc(slices.Collect(strings.Lines(w.log.String())), func(line string) bool {
 		return !steps && !slices.ContainsFunc([]string{"Round", "MoveGroup", "called off", "transfer", "refused"}, func(s string) bool { return strings.Contains(line, s) })
 	})
@@ -157,7 +157,7 @@ func (w *testCluster) told(steps bool) string {
 }
 
 // placementText lists the hosts of each group, with a star for the leader, followed by the tasks.
-func (w *testCluster) places() string {
+func (w *testCluster) placementText() string {
 	var b strings.Builder
 	for _, g := range w.v.Groups {
 		fmt.Fprintf(&b, "[%d:", g.ID)
@@ -193,7 +193,7 @@ func (w *testCluster) planText() string {
 
 // Each trigger script is rerun with a master crash before one of its steps. The final placement
 // must equal that of a run without a crash.
-func TestMasterDiesBetweenAnyTwoSteps(t *testing.T) {
+func TestMasterCrashAtEveryStep(t *testing.T) {
 	paths, _ := filepath.Glob("testdata/stories/trigger_*")
 	if len(paths) == 0 {
 		t.Fatal("no stories")
@@ -204,18 +204,18 @@ func TestMasterDiesBetweenAnyTwoSteps(t *testing.T) {
 			script = append(script, *d)
 			return d.Expected
 		})
-		tell := func(diesAt int) (end string, steps int) {
+		run := func(crashAt int) (end string, steps int) {
 			w := newTestCluster(t, true)
-			w.load.crash = func() bool { steps++; return steps == diesAt }
+			w.load.crash = func() bool { steps++; return steps == crashAt }
 			for _, d := range script[1:] {
 				w.run(&d)
 			}
 			_, tasks := Plan(w.now, w.v, &w.facts)
 			return fmt.Sprint(w.members(), tasks), steps
 		}
-		want, steps := tell(0)
+		want, steps := run(0)
 		for _, at := range sample.Of(t, 1, uint64(steps)) {
-			if got, _ := tell(int(at)); got != want {
+			if got, _ := run(int(at)); got != want {
 				t.Fatalf("%s, master crash before step %d of %d: got\n%s\nwant\n%s", path, at, steps, got, want)
 			}
 		}
@@ -224,14 +224,14 @@ func TestMasterDiesBetweenAnyTwoSteps(t *testing.T) {
 
 // move changes the load of a random group and commits a random balancing command.
 func (c *chaos) move() {
-	g, hosts := c.v.Groups[c.rng.IntN(len(c.v.Groups))], c.v.holders()
+	g, hosts := c.v.Groups[c.rng.IntN(len(c.v.Groups))], c.v.eligibleHosts()
 	c.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 	c.load.usage[g.ID] = Usage{Bytes: c.rng.Uint64N(1 << 32), WrittenPerSecond: c.rng.Uint64N(1 << 20)}
 	move := MoveGroup{Group: g.ID, Hosts: hosts[:min(len(hosts), len(g.Data()))]}
 	commands := []Command{move, move, BeginRound{}, Kill{cmp.Or(g.Move.Number, c.v.Balance.Round.Number)},
 		SetLabels{Dnode: hosts[0], Labels: Labels{Rack: strconv.Itoa(c.rng.IntN(3))}}}
 	command := commands[c.rng.IntN(len(commands))]
-	c.say("%T %+v: %v", command, command, c.commit(command).Error())
+	c.record("%T %+v: %v", command, command, c.commit(command).Error())
 }
 
 // FuzzParseLabels checks that parsed labels round-trip through String.

@@ -9,7 +9,7 @@ import (
 
 // A membership change that needs the arbitrator's vote waits for the directory that holds the
 // witness. Another directory at the same address does not count.
-func TestWhoCarriesAChange(t *testing.T) {
+func TestQuorumReachable(t *testing.T) {
 	want := []Member{{Replica: 1, Dnode: 1, UUID: uuidA}, {Replica: 2, Dnode: 2, UUID: uuidB}, {Replica: 3, UUID: uuidW, Witness: true}}
 	for _, c := range []struct {
 		name    string

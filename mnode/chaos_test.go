@@ -14,15 +14,15 @@ import (
 // chaos applies operator commands and faults to a cluster in random order.
 type chaos struct {
 	*testCluster
-	rng   *rand.Rand
-	story []string
-	uuids byte // number of UUIDs allocated
-	names int
-	dead  map[id.Host]bool // dropped hosts that never come back
+	rng     *rand.Rand
+	history []string
+	uuids   byte // number of UUIDs allocated
+	names   int
+	dead    map[id.Host]bool // dropped hosts that never come back
 }
 
-func (c *chaos) say(format string, args ...any) {
-	c.story = append(c.story, fmt.Sprintf(format, args...))
+func (c *chaos) record(format string, args ...any) {
+	c.history = append(c.history, fmt.Sprintf(format, args...))
 }
 
 func (c *chaos) uuid() id.UUID {
@@ -46,9 +46,9 @@ func (c *chaos) step() {
 		}
 	case 1:
 		if d, _ := c.member(); d.UUID != c.rafts[id.Mnode].leader {
-			dead := c.whole() && !c.alone(d.ID)
+			dead := c.healthy() && !c.hasOnlyReplica(d.ID)
 			r := c.commit(DropDnode{Dnode: d.ID})
-			c.say("drop dnode %d (dead: %v): %v", d.ID, dead, r.Error())
+			c.record("drop dnode %d (dead: %v): %v", d.ID, dead, r.Error())
 			if r.Err == nil && dead {
 				c.dead[d.ID] = true
 				c.hosts[d.ID].up = false
@@ -59,42 +59,42 @@ func (c *chaos) step() {
 		o := DefaultOptions()
 		o.Replica, o.Vgroups = 1+c.rng.IntN(4), 1+c.rng.IntN(2)
 		c.names++
-		r := c.create(fmt.Sprint("d", c.names), o, c.v.holders())
-		c.say("create database d%d replica %d: %v", c.names, o.Replica, r.Error())
+		r := c.create(fmt.Sprint("d", c.names), o, c.v.eligibleHosts())
+		c.record("create database d%d replica %d: %v", c.names, o.Replica, r.Error())
 	case 4:
 		if n := len(c.v.Databases); n > 0 {
 			db := c.v.Databases[c.rng.IntN(n)]
-			c.say("drop database %s: %v", db.Name, c.commit(DropDatabase{Name: db.Name}).Error())
+			c.record("drop database %s: %v", db.Name, c.commit(DropDatabase{Name: db.Name}).Error())
 		}
 	case 5, 6:
 		if n := len(c.v.Databases); n > 0 {
 			db, replica := c.v.Databases[c.rng.IntN(n)], 1+c.rng.IntN(4)
-			c.say("alter database %s replica %d: %v", db.Name, replica, c.commit(AlterReplica{Name: db.Name, Replica: replica}).Error())
+			c.record("alter database %s replica %d: %v", db.Name, replica, c.commit(AlterReplica{Name: db.Name, Replica: replica}).Error())
 		}
 	case 7, 8:
 		if _, h := c.member(); h != nil {
 			h.up = c.rng.IntN(2) == 0
-			c.say("host %s up: %v", h.endPoint, h.up)
+			c.record("host %s up: %v", h.endPoint, h.up)
 			c.wait()
 		}
 	case 9:
 		c.arb.up = c.rng.IntN(2) == 0
-		c.say("arbitrator up: %v", c.arb.up)
+		c.record("arbitrator up: %v", c.arb.up)
 		c.wait()
 	case 10:
-		c.loseOne()
+		c.loseDirectory()
 	case 11:
-		c.say("new master")
+		c.record("new master")
 		c.newMaster()
 	case 12:
 		at := fmt.Sprintf("w%d:6042", c.rng.IntN(3))
 		a := c.arbs[at]
 		if a == nil {
-			a = &testArbitrator{uuid: c.uuid(), up: true, records: map[Enrolment]bool{}}
+			a = &testArbitrator{uuid: c.uuid(), up: true, records: map[Enrollment]bool{}}
 			c.arbs[at] = a
 		}
 		if a.up {
-			c.say("alter cluster arbitrator %s: %v", at, c.commit(SetArbitrator{EndPoint: at, UUID: a.uuid, Configured: "w:6042"}).Error())
+			c.record("alter cluster arbitrator %s: %v", at, c.commit(SetArbitrator{EndPoint: at, UUID: a.uuid, Configured: "w:6042"}).Error())
 		}
 	case 13:
 		c.rounds(1+c.rng.IntN(20), nil)
@@ -106,34 +106,34 @@ func (c *chaos) step() {
 }
 
 // wait advances the clock until the master considers silent hosts offline.
-func (c *chaos) wait() { c.now = c.now.Add(2 * quietIntervals * c.facts.Interval) }
+func (c *chaos) wait() { c.now = c.now.Add(2 * maxMissedReports * c.facts.Interval) }
 
 func (c *chaos) join() {
 	n := c.v.NextDnode
 	at := fmt.Sprintf("h%d:6030", n)
 	c.commit(CreateDnode{EndPoint: at})
-	c.say("create dnode %d: %v", n, c.addHost(n, c.uuid(), at).Error())
+	c.record("create dnode %d: %v", n, c.addHost(n, c.uuid(), at).Error())
 }
 
 // loseDirectory permanently destroys one directory. It first heals the cluster, which only has to
 // survive one loss at a time.
-func (c *chaos) loseOne() {
+func (c *chaos) loseDirectory() {
 	c.heal()
 	c.settle(nil)
-	if !c.whole() {
+	if !c.healthy() {
 		return
 	}
 	if c.rng.IntN(3) == 0 {
-		c.say("the arbitrator is wiped")
-		c.arb.uuid, c.arb.records = c.uuid(), map[Enrolment]bool{}
+		c.record("the arbitrator is wiped")
+		c.arb.uuid, c.arb.records = c.uuid(), map[Enrollment]bool{}
 		c.rounds(2, nil) // let the master detect the wipe
 		return
 	}
 	d, h := c.member()
-	if len(c.v.Live()) < 2 || h == nil || c.alone(d.ID) {
+	if len(c.v.Live()) < 2 || h == nil || c.hasOnlyReplica(d.ID) {
 		return
 	}
-	c.say("the directory of dnode %d is lost", d.ID)
+	c.record("the directory of dnode %d is lost", d.ID)
 	h.up = false
 	c.wait()
 	c.rounds(c.rng.IntN(5), nil)
@@ -143,13 +143,13 @@ func (c *chaos) loseOne() {
 	}
 }
 
-// alone reports whether a dnode has the only replica of a group.
-func (c *chaos) alone(n id.Host) bool {
-	return slices.ContainsFunc(c.v.Groups, func(g Group) bool { _, on := g.at(n); return on && len(g.Data()) == 1 })
+// hasOnlyReplica reports whether a dnode has the only replica of a group.
+func (c *chaos) hasOnlyReplica(n id.Host) bool {
+	return slices.ContainsFunc(c.v.Groups, func(g Group) bool { _, on := g.memberOnDnode(n); return on && len(g.Data()) == 1 })
 }
 
 // healthy reports whether all machines are up and no work is pending.
-func (c *chaos) whole() bool {
+func (c *chaos) healthy() bool {
 	c.reconcile()
 	actions, tasks := Plan(c.now, c.v, &c.facts)
 	down := slices.ContainsFunc(c.v.Live(), func(d Dnode) bool { return !c.alive(d.UUID) })
@@ -164,7 +164,7 @@ func (c *chaos) heal() {
 	for _, a := range c.arbs {
 		a.up = true
 	}
-	c.say("all are up")
+	c.record("all are up")
 }
 
 func newChaos(t *testing.T, seed uint64) *chaos {
@@ -173,7 +173,7 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 
 // After any sequence of commands and faults, once all hosts but the dead ones are back, every
 // group must have the right members and no task may remain.
-func TestAnyOrderEnds(t *testing.T) {
+func TestRandomOperationsConverge(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 200) {
 		newChaos(t, seed).run(t, seed)
 	}
@@ -182,7 +182,7 @@ func TestAnyOrderEnds(t *testing.T) {
 func (c *chaos) run(t *testing.T, seed uint64) {
 	defer func() {
 		if t.Failed() {
-			t.Logf("seed %d: %s\n%s", seed, strings.Join(c.story, "\n"), c)
+			t.Logf("seed %d: %s\n%s", seed, strings.Join(c.history, "\n"), c)
 		}
 	}()
 	c.join()
@@ -191,13 +191,13 @@ func (c *chaos) run(t *testing.T, seed uint64) {
 	}
 	c.heal()
 	c.settle(nil)
-	if wrong := c.wrong(); wrong != "" {
-		t.Fatal(wrong)
+	if violation := c.violation(); violation != "" {
+		t.Fatal(violation)
 	}
 }
 
 // violation describes the first deviation from the expected final state, or returns "".
-func (c *chaos) wrong() string {
+func (c *chaos) violation() string {
 	if _, tasks := Plan(c.now, c.v, &c.facts); len(tasks) > 0 {
 		return fmt.Sprintf("%+v is not done", tasks[0])
 	}
@@ -205,9 +205,9 @@ func (c *chaos) wrong() string {
 		_, witness := g.Witness()
 		n := len(g.Data())
 		switch {
-		case g.State != Formed, slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || c.v.gone(m) }):
+		case g.State != Formed, slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || c.v.directoryLost(m) }):
 			return fmt.Sprintf("group %d is not done", g.ID)
-		case g.ID != id.Mnode && n != c.v.wanted(g), witness != (n%2 == 0):
+		case g.ID != id.Mnode && n != c.v.desiredReplicas(g), witness != (n%2 == 0):
 			return fmt.Sprintf("group %d has %d data replicas, arbitrator %v", g.ID, n, witness)
 		}
 	}

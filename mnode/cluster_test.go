@@ -52,8 +52,8 @@ type testHost struct {
 type testArbitrator struct {
 	uuid    id.UUID
 	up      bool
-	full    bool               // it has no space for another record
-	records map[Enrolment]bool // false: permanently retired
+	full    bool                // it has no space for another record
+	records map[Enrollment]bool // false: permanently retired
 }
 
 // testRaft is the configuration that a group has applied.
@@ -73,7 +73,7 @@ func newTestCluster(t *testing.T, arbitrator bool) *testCluster {
 	}
 	bootstrap := BootstrapCluster{Cluster: 7, Name: "plant", Secret: peer.Secret{1}, EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest}
 	if arbitrator {
-		w.arb = &testArbitrator{uuid: uuidW, up: true, records: map[Enrolment]bool{}}
+		w.arb = &testArbitrator{uuid: uuidW, up: true, records: map[Enrollment]bool{}}
 		w.arbs["w:6042"], w.config = w.arb, "w:6042"
 		bootstrap.Arbitrator, bootstrap.Witness = w.config, uuidW
 	}
@@ -90,9 +90,9 @@ func newTestCluster(t *testing.T, arbitrator bool) *testCluster {
 func (w *testCluster) newMaster() {
 	w.facts = Facts{
 		NumOfMnodes: 3, Interval: time.Second, OfflineThreshold: 10 * 24 * time.Hour, Began: w.now,
-		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
+		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrollment]bool{}, Retired: map[Enrollment]bool{},
 		Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{}, Changing: map[id.Group]time.Time{},
-		Defined: map[Step]*Error{}, Balance: BalanceFacts{Interval: 5 * time.Minute},
+		Defined: map[DefinitionStep]*Error{}, Balance: BalanceFacts{Interval: 5 * time.Minute},
 	}
 }
 
@@ -119,11 +119,11 @@ func (w *testCluster) reconcile() {
 	for _, h := range w.hosts {
 		if h.up {
 			h.seen = w.v
-			w.equal(h)
+			w.reconcileHost(h)
 		}
 	}
 	w.elect()
-	w.copies()
+	w.catchUpLearners()
 	for n, h := range w.hosts {
 		if h.up {
 			w.facts.Hosts[n] = ReceivedReport{Report: w.report(n, h), At: w.now}
@@ -149,7 +149,7 @@ func (w *testCluster) reconcile() {
 // w.leader.
 func (w *testCluster) elect() {
 	for _, raft := range w.rafts {
-		if w.leads(raft, raft.leader) && w.quorum(raft) {
+		if w.canLead(raft, raft.leader) && w.quorum(raft) {
 			continue
 		}
 		raft.leader = id.UUID{}
@@ -158,7 +158,7 @@ func (w *testCluster) elect() {
 		}
 		raft.term++
 		for _, m := range raft.members {
-			if w.leads(raft, m.UUID) && (raft.leader.IsZero() || m.UUID == w.hosts[w.leader].uuid) {
+			if w.canLead(raft, m.UUID) && (raft.leader.IsZero() || m.UUID == w.hosts[w.leader].uuid) {
 				raft.leader = m.UUID
 			}
 		}
@@ -166,13 +166,13 @@ func (w *testCluster) elect() {
 }
 
 // canLead reports whether directory u is a running data voter of the group.
-func (w *testCluster) leads(raft *testRaft, u id.UUID) bool {
-	return w.holds(raft, u) && slices.ContainsFunc(raft.members, func(m consensus.MemberStatus) bool {
+func (w *testCluster) canLead(raft *testRaft, u id.UUID) bool {
+	return w.hasLiveReplica(raft, u) && slices.ContainsFunc(raft.members, func(m consensus.MemberStatus) bool {
 		return m.UUID == u && !m.Witness && !m.Learner
 	})
 }
 
-func (w *testCluster) equal(h *testHost) {
+func (w *testCluster) reconcileHost(h *testHost) {
 	for _, g := range h.seen.Groups {
 		m, mine := g.On(h.uuid)
 		replica, has := h.held[g.ID]
@@ -200,21 +200,21 @@ func (w *testCluster) report(n id.Host, h *testHost) Report {
 		Dnode: n, UUID: h.uuid, EndPoint: h.endPoint, Level: level.Newest - level.Level(h.behind), Version: fmt.Sprint("version ", -h.behind), Done: h.seen.Index, Seen: h.seen.Index,
 		Settings: map[string]string{settingArbitrator: cmp.Or(h.config, w.config)}, Secret: h.seen.Cluster.SecretNumber,
 	}
-	if arb := h.seen.Arbitrator.UUID; w.arbitrates(arb) {
+	if arb := h.seen.Arbitrator.UUID; w.arbitratorUp(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.seen.Cluster.SecretNumber
 	}
 	for g, replica := range h.held {
 		rec, _ := h.seen.Group(g)
-		line := GroupReport{Status: consensus.Status{Group: g, Self: replica, Formed: rec.State == Formed}, Epoch: rec.Epoch}
+		report := GroupReport{Status: consensus.Status{Group: g, Self: replica, Formed: rec.State == Formed}, Epoch: rec.Epoch}
 		if raft := w.rafts[g]; raft != nil && rec.State == Formed {
-			line.Last, line.Term = raft.last, raft.term
-			line.Leader, line.Role = raft.leader, consensus.RoleSlave
+			report.Last, report.Term = raft.last, raft.term
+			report.Leader, report.Role = raft.leader, consensus.RoleSlave
 			if raft.leader == h.uuid {
-				line.Role, line.Shipped = consensus.RoleMaster, w.shipped(h.seen, rec)
+				report.Role, report.Shipped = consensus.RoleMaster, w.shipped(h.seen, rec)
 			}
-			line.Members = slices.Clone(raft.members)
-			for i := range line.Members {
-				switch m := &line.Members[i]; {
+			report.Members = slices.Clone(raft.members)
+			for i := range report.Members {
+				switch m := &report.Members[i]; {
 				case m.UUID == raft.leader:
 					m.Role = consensus.RoleMaster
 				case !m.Witness && w.alive(m.UUID):
@@ -222,15 +222,15 @@ func (w *testCluster) report(n id.Host, h *testHost) Report {
 				default:
 					m.Role = consensus.RoleOffline
 				}
-				if m := line.Members[i]; m.Witness && w.retired(Enrolment{g, m.Replica, m.UUID}) {
-					line.Refusal = peer.Retired
+				if m := report.Members[i]; m.Witness && w.retired(Enrollment{g, m.Replica, m.UUID}) {
+					report.Refusal = peer.Retired
 				}
 			}
 		}
-		r.Groups = append(r.Groups, line)
+		r.Groups = append(r.Groups, report)
 	}
 	slices.SortFunc(r.Groups, func(a, b GroupReport) int { return cmp.Compare(a.Group, b.Group) })
-	w.load.tell(&r)
+	w.load.addTo(&r)
 	return r
 }
 
@@ -242,7 +242,7 @@ func (w *testCluster) quorum(raft *testRaft) bool {
 			continue
 		}
 		all++
-		if m.Witness && w.arbitrates(m.UUID) || !m.Witness && w.holds(raft, m.UUID) {
+		if m.Witness && w.arbitratorUp(m.UUID) || !m.Witness && w.hasLiveReplica(raft, m.UUID) {
 			up++
 		}
 	}
@@ -251,11 +251,11 @@ func (w *testCluster) quorum(raft *testRaft) bool {
 
 // arbitratorUp reports whether the arbitrator with directory u is running at an end point that is
 // recorded in the View.
-func (w *testCluster) arbitrates(u id.UUID) bool {
-	return w.serving(u) != nil
+func (w *testCluster) arbitratorUp(u id.UUID) bool {
+	return w.findArbitrator(u) != nil
 }
 
-func (w *testCluster) serving(u id.UUID) *testArbitrator {
+func (w *testCluster) findArbitrator(u id.UUID) *testArbitrator {
 	for _, known := range append(slices.Clone(w.v.Former), w.v.Arbitrator) {
 		if a := w.arbs[known.EndPoint]; a != nil && a.up && a.uuid == u {
 			return a
@@ -266,7 +266,7 @@ func (w *testCluster) serving(u id.UUID) *testArbitrator {
 
 // hasLiveReplica reports whether the host with directory u is running and has a replica of the
 // group. It has none if the group was formed without it.
-func (w *testCluster) holds(raft *testRaft, u id.UUID) bool {
+func (w *testCluster) hasLiveReplica(raft *testRaft, u id.UUID) bool {
 	for _, h := range w.hosts {
 		if h.uuid == u {
 			_, has := h.held[raft.group]
@@ -277,7 +277,7 @@ func (w *testCluster) holds(raft *testRaft, u id.UUID) bool {
 }
 
 // enrolled reports whether an arbitrator has a record, whether or not it is up.
-func (w *testCluster) enrolled(e Enrolment) bool {
+func (w *testCluster) enrolled(e Enrollment) bool {
 	for _, a := range w.arbs {
 		if a.uuid == e.Witness && a.records[e] {
 			return true
@@ -287,8 +287,8 @@ func (w *testCluster) enrolled(e Enrolment) bool {
 }
 
 // retired reports whether a running arbitrator has retired the record e.
-func (w *testCluster) retired(e Enrolment) bool {
-	a := w.serving(e.Witness)
+func (w *testCluster) retired(e Enrollment) bool {
+	a := w.findArbitrator(e.Witness)
 	if a == nil {
 		return false
 	}
@@ -316,7 +316,7 @@ func (w *testCluster) act(a Action) {
 		if a.Retire {
 			what = "retire"
 		}
-		arb := w.serving(a.Witness)
+		arb := w.findArbitrator(a.Witness)
 		if arb == nil {
 			if w.arbUp() {
 				w.t.Fatalf("%s for another directory: %+v", what, a)
@@ -324,35 +324,35 @@ func (w *testCluster) act(a Action) {
 			fmt.Fprintf(w.log, "%s group %d replica %d: no answer\n", what, a.Group, a.Replica)
 			return
 		}
-		if live, known := arb.records[a.Enrolment]; !a.Retire && known && !live {
-			w.facts.Retired[a.Enrolment] = true // as Master.execute does
+		if live, known := arb.records[a.Enrollment]; !a.Retire && known && !live {
+			w.facts.Retired[a.Enrollment] = true // as Master.execute does
 			fmt.Fprintf(w.log, "enroll group %d replica %d: it was retired\n", a.Group, a.Replica)
 			return
 		}
 		if !a.Retire { // as Master.execute does
-			w.facts.ArbitratorFull = map[Enrolment]bool{a.Enrolment: arb.full}
+			w.facts.ArbitratorFull = map[Enrollment]bool{a.Enrollment: arb.full}
 			if arb.full {
 				fmt.Fprintf(w.log, "enroll group %d replica %d: no room\n", a.Group, a.Replica)
 				return
 			}
 		}
-		arb.records[a.Enrolment] = !a.Retire
+		arb.records[a.Enrollment] = !a.Retire
 		if a.Retire {
-			w.facts.Retired[a.Enrolment] = true
+			w.facts.Retired[a.Enrollment] = true
 		} else {
-			w.facts.Enrolled[a.Enrolment] = true
+			w.facts.Enrolled[a.Enrollment] = true
 		}
 		fmt.Fprintf(w.log, "%s group %d replica %d\n", what, a.Group, a.Replica)
 	case Change:
 		w.change(a)
 	case ApplyDefinition:
-		w.spread(a)
+		w.applyDefinition(a)
 	case BalanceLeader:
-		w.shift(a)
+		w.balanceLeader(a)
 	case Transfer:
 		raft := w.rafts[a.Group]
 		i := slices.IndexFunc(raft.members, func(m consensus.MemberStatus) bool { return m.Replica == a.To })
-		if i < 0 || !w.leads(raft, raft.members[i].UUID) {
+		if i < 0 || !w.canLead(raft, raft.members[i].UUID) {
 			w.t.Fatalf("%+v: the target cannot lead", a)
 		}
 		raft.leader, raft.term = raft.members[i].UUID, raft.term+1
@@ -428,7 +428,7 @@ func (w *testCluster) change(a Change) {
 	}
 	for _, m := range a.Change.AddVoter {
 		fmt.Fprintf(w.log, " voter %d", m.Replica)
-		if m.Witness && !w.enrolled(Enrolment{a.Group, m.Replica, m.UUID}) {
+		if m.Witness && !w.enrolled(Enrollment{a.Group, m.Replica, m.UUID}) {
 			w.t.Fatalf("group %d: replica %d votes before it is enrolled", a.Group, m.Replica)
 		}
 		raft.members = slices.DeleteFunc(slices.Clone(raft.members), func(x consensus.MemberStatus) bool { return x.Replica == m.Replica })
@@ -465,10 +465,10 @@ func (w *testCluster) change(a Change) {
 // settle runs the master until it is idle. If crash is not nil, it is called before every action,
 // and the master is replaced if it returns true.
 func (w *testCluster) settle(crash func() bool) {
-	w.rounds(manyRounds, crash)
+	w.rounds(maxRounds, crash)
 }
 
-const manyRounds = 10000
+const maxRounds = 10000
 
 // rounds runs up to n planning rounds.
 func (w *testCluster) rounds(n int, crash func() bool) {
@@ -477,8 +477,8 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 		w.now = w.now.Add(100 * time.Millisecond)
 		w.reconcile()
 		actions, tasks := Plan(w.now, w.v, &w.facts)
-		waits := slices.ContainsFunc(tasks, func(t Task) bool { return t.Waiting == awaitsItsTurn })
-		if b := &w.facts.Balance; waits && len(actions) == 0 && b.pauses(w.now) && b.moved.Before(w.now) {
+		waits := slices.ContainsFunc(tasks, func(t Task) bool { return t.Waiting == evacuationThrottledReason })
+		if b := &w.facts.Balance; waits && len(actions) == 0 && b.inMovePause(w.now) && b.movedAt.Before(w.now) {
 			fmt.Fprintln(w.log, "a pause")
 			w.now, idle = w.now.Add(b.Interval/movePauseDivisor), 0
 			continue
@@ -502,22 +502,22 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 		} else {
 			w.now = w.now.Add(time.Second)
 		}
-		if stuck := (!w.arbUp() || w.arb != nil && w.arb.full) && onlyEnrolments(actions); len(actions) > 0 && (stuck || onlyQuestions(actions) && len(w.facts.Probed) == 0) {
+		if stuck := (!w.arbUp() || w.arb != nil && w.arb.full) && onlyEnrollments(actions); len(actions) > 0 && (stuck || onlyProbes(actions) && len(w.facts.Probed) == 0) {
 			return
 		}
 	}
-	if n == manyRounds {
+	if n == maxRounds {
 		w.t.Fatalf("never settles:\n%s", w.log)
 	}
 }
 
 func (w *testCluster) arbUp() bool { return w.arb == nil || w.arb.up }
 
-func onlyQuestions(actions []Action) bool {
+func onlyProbes(actions []Action) bool {
 	return !slices.ContainsFunc(actions, func(a Action) bool { _, ok := a.(ProbeArbitrator); return !ok })
 }
 
-func onlyEnrolments(actions []Action) bool {
+func onlyEnrollments(actions []Action) bool {
 	return !slices.ContainsFunc(actions, func(a Action) bool { _, ok := a.(Enroll); return !ok })
 }
 
@@ -564,7 +564,7 @@ func (w *testCluster) String() string {
 
 // A fixed scenario must reach the same final state when the master is replaced before random
 // steps. No progress may depend on the master's unreplicated state.
-func TestAnyMasterFinishes(t *testing.T) {
+func TestConvergesAcrossMasterChanges(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		w := newTestCluster(t, true)
@@ -575,15 +575,15 @@ func TestAnyMasterFinishes(t *testing.T) {
 		w.settle(crash)
 		o := DefaultOptions()
 		o.Replica = 2
-		w.create("demo", o, w.v.holders())
+		w.create("demo", o, w.v.eligibleHosts())
 		w.settle(crash)
-		w.arb.uuid, w.arb.records = id.UUID{0xef}, map[Enrolment]bool{} // wiped
+		w.arb.uuid, w.arb.records = id.UUID{0xef}, map[Enrollment]bool{} // wiped
 		w.settle(crash)
-		w.create("other", o, w.v.holders())
+		w.create("other", o, w.v.eligibleHosts())
 		w.commit(DropDatabase{Name: "demo"})
 		w.settle(crash)
 		w.hosts[2].up = false
-		w.create("third", o, w.v.holders()) // includes the offline host
+		w.create("third", o, w.v.eligibleHosts()) // includes the offline host
 		w.settle(crash)
 		w.hosts[2].up = true
 		w.settle(crash)
@@ -604,7 +604,7 @@ func TestAnyMasterFinishes(t *testing.T) {
 		w.settle(crash)
 		w.addHost(2, id.UUID{0xb2}, "b:6030")
 		w.settle(crash)
-		w.arbs["w2:6042"] = &testArbitrator{uuid: id.UUID{0xe2}, up: true, records: map[Enrolment]bool{}}
+		w.arbs["w2:6042"] = &testArbitrator{uuid: id.UUID{0xe2}, up: true, records: map[Enrollment]bool{}}
 		w.commit(SetArbitrator{EndPoint: "w2:6042", UUID: id.UUID{0xe2}, Configured: "w:6042"})
 		w.commit(AlterReplica{Name: "other", Replica: 2})
 		w.settle(crash)
@@ -636,7 +636,7 @@ func (w *testCluster) members() string {
 			if m.Witness {
 				name = "w"
 			}
-			if m.Joining || m.Leaving || w.v.gone(m) {
+			if m.Joining || m.Leaving || w.v.directoryLost(m) {
 				name += " on its way"
 			}
 			names = append(names, name)

@@ -125,8 +125,8 @@ type (
 		Hosts [][]id.Host `json:",omitempty"`
 		// Owner gets READ, WRITE and REPLICATE on it; if empty, no grant is made.
 		Owner string `json:",omitempty"`
-		// Unpiped creates it with REPLICATE 0, so that no pipe ever sees it.
-		Unpiped bool `json:",omitempty"`
+		// NoReplicate creates it with REPLICATE 0, so that no pipe ever sees it.
+		NoReplicate bool `json:"Unpiped,omitempty"`
 		// Restored gives it a new RestoreMark.
 		Restored bool `json:",omitempty"`
 	}
@@ -153,7 +153,7 @@ type (
 		InTrash  bool   `json:",omitempty"`
 		Alter    bool   `json:",omitempty"`
 		Delete   Moment `json:",omitzero"`
-		Unite    []byte `json:",omitempty"`
+		Merge    []byte `json:"Unite,omitempty"`
 
 		// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
 		KeepMinutes int64 `json:",omitempty"`

@@ -10,9 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// createDatabase creates a database and waits until it is usable, for at most createWait.
+// createDatabase creates a database and waits until it is usable, for at most createTimeout.
 func (s *Master) createDatabase(ctx context.Context, request Request, c CreateDatabase) (Result, error) {
-	waiting, cancel := context.WithTimeout(ctx, createWait)
+	waiting, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	if err := s.awaitDnodes(waiting, c); err != nil {
 		return Result{}, err
@@ -21,14 +21,14 @@ func (s *Master) createDatabase(ctx context.Context, request Request, c CreateDa
 	if err != nil || result.Err != nil {
 		return result, err
 	}
-	return result, s.awaitService(waiting, c.Name)
+	return result, s.awaitInService(waiting, c.Name)
 }
 
 // proposeDatabase chooses the hosts of the vgroups and proposes c, retrying if the placement is
 // stale. Calls are serialized, so that each placement accounts for the previous one.
 func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateDatabase) (Result, error) {
 	if err := c.Options.Check(); err != nil {
-		return refuseWith(err), nil
+		return rejectWith(err), nil
 	}
 	select {
 	case s.placing <- struct{}{}:
@@ -43,8 +43,8 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 		}
 		v, f := s.mnode.View(), s.Facts()
 		// For a retry or a command that fails anyway, apply determines the result.
-		if c.Hosts, err = c.place(v, &f, hosts); err != nil && c.check(v) == nil && !v.answered(request) {
-			return refuseWith(err), nil
+		if c.Hosts, err = c.place(v, &f, hosts); err != nil && c.check(v) == nil && !v.hasResult(request) {
+			return rejectWith(err), nil
 		}
 		result, err := s.propose(ctx, request, c)
 		if err != nil || !errors.Is(result.Error(), errStale) {
@@ -57,7 +57,7 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 // that it does not skip a host that has not reported yet.
 func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 	for range s.changes(ctx) {
-		if err := s.leading(); err != nil {
+		if err := s.checkLeader(); err != nil {
 			return nil, err
 		}
 		f := s.Facts()
@@ -72,27 +72,27 @@ func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 // to a second, and scripts run CREATE DATABASE right after CREATE DNODE. It does not wait if c has
 // any other error, which apply then reports.
 func (s *Master) awaitDnodes(ctx context.Context, c CreateDatabase) error {
-	var absent []string
+	var unjoined []string
 	for range s.changes(ctx) {
-		if err := s.leading(); err != nil {
+		if err := s.checkLeader(); err != nil {
 			return err
 		}
 		v := s.mnode.View()
-		absent = v.absent()
-		missing := c.Options.Replica - len(v.holders())
-		if !errors.Is(c.check(v), &Error{Code: CodeOutOfDnodes}) || len(absent) < missing {
+		unjoined = v.unjoinedDnodes()
+		missing := c.Options.Replica - len(v.eligibleHosts())
+		if !errors.Is(c.check(v), &Error{Code: CodeOutOfDnodes}) || len(unjoined) < missing {
 			return nil
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; check that tnode is running there",
-			c.Options.Replica, c.Options.Replica, strings.Join(absent, ", "))
+			c.Options.Replica, c.Options.Replica, strings.Join(unjoined, ", "))
 	}
 	return fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
 }
 
-// absent returns the display names of the dnodes that were created but have never joined.
-func (v *View) absent() []string {
+// unjoinedDnodes returns the display names of the dnodes that were created but have never joined.
+func (v *View) unjoinedDnodes() []string {
 	var names []string
 	for _, d := range v.Live() {
 		if d.UUID.IsZero() && !d.Dropping {
@@ -102,11 +102,11 @@ func (v *View) absent() []string {
 	return names
 }
 
-// awaitService waits until the database is in service. It fails if this host loses leadership and
+// awaitInService waits until the database is in service. It fails if this host loses leadership and
 // so stops receiving reports; a retry of the request then waits on the next master.
-func (s *Master) awaitService(ctx context.Context, database string) error {
+func (s *Master) awaitInService(ctx context.Context, database string) error {
 	for range s.changes(ctx) {
-		if err := s.leadingAfterPropose(); err != nil {
+		if err := s.checkLeaderAfterPropose(); err != nil {
 			return err
 		}
 		f, v := s.Facts(), s.mnode.View()
@@ -146,7 +146,7 @@ func inService(now time.Time, v *View, f *Facts, database string) bool {
 			if !ok {
 				return false
 			}
-			if line, has := r.Group(g.ID); !has || !line.Formed || line.Leader.IsZero() {
+			if report, has := r.Group(g.ID); !has || !report.Formed || report.Leader.IsZero() {
 				return false
 			}
 		}

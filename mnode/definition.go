@@ -39,8 +39,8 @@ type Definition struct {
 	Grace    Grace  `json:",omitzero"`  // of a drop or a shorter KEEP
 	InTrash  bool   `json:",omitempty"` // UNDROP or PURGE
 	Alter    bool   `json:",omitempty"`
-	Delete   Moment `json:",omitzero"`  // zero unless the statement is a DELETE
-	Unite    []byte `json:",omitempty"` // replaces Text: another cluster's version of the table, to merge
+	Delete   Moment `json:",omitzero"`       // zero unless the statement is a DELETE
+	Merge    []byte `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
 	Date     Date   `json:",omitzero"`
 	// Align replaces Text after tnode recover: these vgroups adopt the newest state of
 	// each super table. Every other definition of the database waits for that.
@@ -75,8 +75,8 @@ func (s *SQL) UnmarshalText(text []byte) error {
 
 // Date orders a definition relative to those of other clusters. It mirrors vnode.Date.
 type Date struct {
-	Stamp hlc.Timestamp
-	Piped bool `json:",omitzero"`
+	HLCTime hlc.Timestamp `json:"Stamp"`
+	Piped   bool          `json:",omitzero"`
 }
 
 // Moment fixes the current time and time zone of a statement, so that all vgroups evaluate it
@@ -86,14 +86,14 @@ type Moment struct {
 	Zone string
 }
 
-// what returns the name of the definition's kind for SHOW TRANSACTIONS.
-func (d *Definition) what() string {
+// taskName returns the name of the definition's kind for SHOW TRANSACTIONS.
+func (d *Definition) taskName() string {
 	switch {
 	case len(d.Align) > 0:
 		return "align super tables after recovery"
 	case d.Table == "":
 		return "alter KEEP"
-	case len(d.Unite) > 0:
+	case len(d.Merge) > 0:
 		return "take super table from a pipe"
 	case d.Drop:
 		return "drop super table"
@@ -116,13 +116,13 @@ type RefusedDefinition struct {
 
 // Limits on the definitions in a View.
 const (
-	maxDefinitions     = 1024
-	maxDefinitionBytes = 4 << 20 // of all texts
-	keptRefusals       = 64
+	maxDefinitions        = 1024
+	maxDefinitionBytes    = 4 << 20 // of all texts
+	maxRefusedDefinitions = 64
 )
 
 // A DefinitionRequest is the part of a Definition that is sent to a vgroup.
-type Order struct {
+type DefinitionRequest struct {
 	Number uint64
 	// Floor is the lowest unfinished number. A vgroup may discard its records of lower numbers.
 	Floor uint64
@@ -132,7 +132,7 @@ type Order struct {
 	Text    SQL
 	Grace   Grace      `json:",omitzero"`
 	Moment  Moment     `json:",omitzero"`
-	Unite   []byte     `json:",omitempty"`
+	Merge   []byte     `json:"Unite,omitempty"`
 	Date    Date       `json:",omitzero"`
 	Align   []id.Group `json:",omitempty"`
 }
@@ -148,14 +148,14 @@ func (c Define) apply(v *View, now time.Time) Result {
 	if c.First < 0 || c.First >= len(db.Groups) {
 		return reject(CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
-	size := len(c.Text) + len(c.Unite)
+	size := len(c.Text) + len(c.Merge)
 	for i := len(v.Definitions) - 1; i >= 0; i-- {
 		d := v.Definitions[i]
-		if size += len(d.Text) + len(d.Unite); d.Database != c.Database || d.Table != c.Table {
+		if size += len(d.Text) + len(d.Merge); d.Database != c.Database || d.Table != c.Table {
 			continue
 		}
 		// A second DELETE has a different Moment and is no duplicate: it also deletes newer rows.
-		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && bytes.Equal(d.Unite, c.Unite) && (c.Lenient || d.Text == c.Text) {
+		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && bytes.Equal(d.Merge, c.Merge) && (c.Lenient || d.Text == c.Text) {
 			return Result{Number: d.Number} // duplicate of a pending statement: wait for that one
 		}
 		break
@@ -165,14 +165,14 @@ func (c Define) apply(v *View, now time.Time) Result {
 	}
 	if c.KeepMinutes != 0 {
 		if err := v.alterKeep(c.Database, c.KeepMinutes); err != nil {
-			return refuseWith(err)
+			return rejectWith(err)
 		}
 	}
 	date := Date{hlc.At(now), v.Piped(c.Database)}
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, Definition{
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
-		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Unite: c.Unite, Date: date,
+		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date,
 	})
 	return Result{Number: v.LastDefinition}
 }
@@ -189,14 +189,14 @@ func (c EndDefinition) apply(v *View, now time.Time) Result {
 	}
 	if c.Refusal != nil {
 		v.Refused = append(v.Refused, RefusedDefinition{c.Number, c.Refusal})
-		v.Refused = slices.Delete(v.Refused, 0, max(0, len(v.Refused)-keptRefusals))
+		v.Refused = slices.Delete(v.Refused, 0, max(0, len(v.Refused)-maxRefusedDefinitions))
 	}
 	return Result{}
 }
 
-// definition returns the state of a definition. If it is neither unfinished nor among the recent
+// definitionState returns the state of a definition. If it is neither unfinished nor among the recent
 // rejections, it counts as applied.
-func (v *View) definition(number uint64) (unfinished bool, refusal *Error) {
+func (v *View) definitionState(number uint64) (unfinished bool, refusal *Error) {
 	unfinished = slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Number == number })
 	for _, r := range v.Refused {
 		if r.Number == number {
@@ -206,8 +206,8 @@ func (v *View) definition(number uint64) (unfinished bool, refusal *Error) {
 	return unfinished, refusal
 }
 
-// A Step identifies the execution of one definition on one vgroup.
-type Step struct {
+// A DefinitionStep identifies the execution of one definition on one vgroup.
+type DefinitionStep struct {
 	Number uint64
 	Group  id.Group
 }
@@ -224,9 +224,9 @@ func (p *planner) definitions() {
 		case len(d.Align) > 0:
 			p.align(d)
 		case aligning[d.Database]:
-			p.defining(d, 0, "the vgroups are aligning their super tables after tnode recover")
+			p.addDefinitionTask(d, 0, "the vgroups are aligning their super tables after tnode recover")
 		case busy[name]:
-			p.defining(d, 0, "an earlier statement on the table is still in progress")
+			p.addDefinitionTask(d, 0, "an earlier statement on the table is still in progress")
 		default:
 			busy[name] = true
 			p.define(d)
@@ -238,56 +238,56 @@ func (p *planner) definitions() {
 func (p *planner) define(d Definition) {
 	db, _ := p.v.Database(d.Database)
 	if db.Split.Phase == Sealed {
-		p.defining(d, 0, "the database is switching to new vgroups")
+		p.addDefinitionTask(d, 0, "the database is switching to new vgroups")
 		return
 	}
 	first := db.Groups[d.First]
-	refusal, done := p.f.Defined[Step{d.Number, first}]
+	refusal, done := p.f.Defined[DefinitionStep{d.Number, first}]
 	switch {
 	case !done && d.Delete == (Moment{}): // a delayed DELETE would remove rows that other vgroups accept meanwhile
-		p.order(d, first, true)
+		p.sendDefinition(d, first, true)
 		return
 	case refusal != nil:
-		p.do(Propose{EndDefinition{Number: d.Number, Refusal: refusal}})
+		p.addAction(Propose{EndDefinition{Number: d.Number, Refusal: refusal}})
 		return
 	}
 	for _, g := range db.Groups {
-		if _, done := p.f.Defined[Step{d.Number, g}]; !done {
-			p.order(d, g, false)
+		if _, done := p.f.Defined[DefinitionStep{d.Number, g}]; !done {
+			p.sendDefinition(d, g, false)
 			first = 0
 		}
 	}
 	if first != 0 {
-		p.do(Propose{EndDefinition{Number: d.Number}})
+		p.addAction(Propose{EndDefinition{Number: d.Number}})
 	}
 }
 
-// order sends d to vgroup n if that has a leader.
-func (p *planner) order(d Definition, n id.Group, first bool) {
+// sendDefinition sends d to vgroup n if that has a leader.
+func (p *planner) sendDefinition(d Definition, n id.Group, first bool) {
 	g, _ := p.v.Group(n)
 	if _, _, led := p.f.leader(p.now, p.v, g); !led {
-		p.defining(d, n, "vgroup %d has no master; the statement resumes automatically once it has one", n)
+		p.addDefinitionTask(d, n, "vgroup %d has no master; the statement resumes automatically once it has one", n)
 		return
 	}
-	p.defining(d, n, "")
-	p.do(ApplyDefinition{Group: n, Order: Order{
+	p.addDefinitionTask(d, n, "")
+	p.addAction(ApplyDefinition{Group: n, Order: DefinitionRequest{
 		Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
-		Unite: d.Unite, Date: d.Date, Align: d.Align,
+		Merge: d.Merge, Date: d.Date, Align: d.Align,
 	}})
 }
 
-// defining adds the task for definition d.
-func (p *planner) defining(d Definition, g id.Group, waiting string, args ...any) {
-	p.task(Group{ID: g}, d.what(), waiting, args...)
+// addDefinitionTask adds the task for definition d.
+func (p *planner) addDefinitionTask(d Definition, g id.Group, waiting string, args ...any) {
+	p.addTask(Group{ID: g}, d.taskName(), waiting, args...)
 	t := &p.tasks[len(p.tasks)-1]
 	t.Database, t.Table, t.Since = d.Database, d.Table, d.Created
 }
 
-// defineWait is how long a super table statement waits for vgroups without a leader. It outlasts an
+// defineTimeout is how long a super table statement waits for vgroups without a leader. It outlasts an
 // election.
-const defineWait = 5 * time.Second
+const defineTimeout = 5 * time.Second
 
-// define proposes c and waits until every vgroup has applied it. After defineWait it returns an
+// define proposes c and waits until every vgroup has applied it. After defineTimeout it returns an
 // error, and the definition continues in the background. A retry on any master waits for the same
 // definition.
 func (s *Master) define(ctx context.Context, request Request, c Define) (Result, error) {
@@ -295,13 +295,13 @@ func (s *Master) define(ctx context.Context, request Request, c Define) (Result,
 	if err != nil || result.Err != nil {
 		return result, err
 	}
-	waiting, cancel := context.WithTimeout(ctx, defineWait)
+	waiting, cancel := context.WithTimeout(ctx, defineTimeout)
 	defer cancel()
 	for range s.changes(waiting) {
-		if err := s.leadingAfterPropose(); err != nil {
+		if err := s.checkLeaderAfterPropose(); err != nil {
 			return Result{}, err
 		}
-		unfinished, refusal := s.mnode.View().definition(result.Number)
+		unfinished, refusal := s.mnode.View().definitionState(result.Number)
 		if !unfinished {
 			return Result{Number: result.Number, Err: refusal}, nil
 		}
@@ -324,6 +324,6 @@ func (s *Master) defineWaitReason(c Define) string {
 }
 
 // recordDefinitionStep records that a vgroup has applied or rejected a definition.
-func (s *Master) defined(step Step, refusal *Error) {
+func (s *Master) recordDefinitionStep(step DefinitionStep, refusal *Error) {
 	s.updateFacts(func(f *Facts) { f.Defined[step] = refusal })
 }

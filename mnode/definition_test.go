@@ -34,7 +34,7 @@ func (w *testCluster) vgroup(n id.Group) *testVgroup {
 func (w *testCluster) tables(n id.Group) map[string]string { return w.vgroup(n).tables }
 
 // applyDefinition applies a definition as a vgroup would.
-func (w *testCluster) spread(a ApplyDefinition) {
+func (w *testCluster) applyDefinition(a ApplyDefinition) {
 	if raft := w.rafts[a.Group]; raft.leader.IsZero() {
 		fmt.Fprintf(w.log, "%s: no answer\n", a.key()) // the leader was lost after its last report
 		return
@@ -63,7 +63,7 @@ func (w *testCluster) spread(a ApplyDefinition) {
 		fmt.Fprintf(w.log, " refused: %s", refusal.Text)
 	}
 	fmt.Fprintln(w.log)
-	w.facts.Defined[Step{o.Number, a.Group}] = refusal
+	w.facts.Defined[DefinitionStep{o.Number, a.Group}] = refusal
 }
 
 // define executes a script command about a super table.
@@ -76,7 +76,7 @@ func (w *testCluster) define(d *datadriven.TestData, path string) string {
 	}
 	c.Text = SQL(verb + " " + path)
 	d.MaybeScanArgs(w.t, "first", &c.First)
-	return outcome1(w.commit(c))
+	return formatResult(w.commit(c))
 }
 
 func (w *testCluster) listTables() string {
@@ -93,7 +93,7 @@ func (w *testCluster) listTables() string {
 
 // All vgroups of a database must end up with the same super tables, although the master changes
 // before random steps and some vgroups are temporarily offline.
-func TestDefinitionsEndEverywhere(t *testing.T) {
+func TestDefinitionsReachAllVgroups(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 100) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		w := newTestCluster(t, true)
@@ -103,7 +103,7 @@ func TestDefinitionsEndEverywhere(t *testing.T) {
 		w.settle(crash)
 		o := DefaultOptions()
 		o.Vgroups = 4
-		w.create("demo", o, w.v.holders())
+		w.create("demo", o, w.v.eligibleHosts())
 		w.settle(crash)
 		for i := range 20 {
 			if rng.IntN(3) == 0 {
@@ -129,7 +129,7 @@ func TestDefinitionsEndEverywhere(t *testing.T) {
 }
 
 // Only an identical statement is merged with a pending one. Any other gets its own number.
-func TestWhichDefinitionIsARepetition(t *testing.T) {
+func TestDefinitionDeduplication(t *testing.T) {
 	alter, create := Define{Alter: true, Text: "add a"}, Define{Lenient: true, Text: "create"}
 	remove := Define{Delete: Moment{Now: 1}, Text: "delete"}
 	for _, c := range []struct {

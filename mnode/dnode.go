@@ -21,11 +21,11 @@ func checkEndPoint(endPoint string) error {
 
 func (c CreateDnode) apply(v *View, now time.Time) Result {
 	if err := checkEndPoint(c.EndPoint); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
-	proof, err := readProof(c.Proof)
+	proof, err := parseProof(c.Proof)
 	if c.Proof != "" && err != nil { // the proof is optional
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	if d, ok := v.DnodeAt(c.EndPoint); ok {
 		if d.UUID.IsZero() && proof != "" && proof != d.Proof {
@@ -51,7 +51,7 @@ func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 	if d, ok := v.DnodeOf(c.UUID); ok {
 		switch {
 		case d.Dropped:
-			return reject(CodeRefused, "dnode %d was %s", d.ID, d.whyDropped(c.EndPoint))
+			return reject(CodeRefused, "dnode %d was %s", d.ID, d.droppedMessage(c.EndPoint))
 		case d.EndPoint != c.EndPoint:
 			return reject(CodeRefused, "this directory is dnode %d at %s", d.ID, d.EndPoint)
 		}
@@ -62,10 +62,10 @@ func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 		return reject(CodeNoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, ProofClause(c.EndPoint, c.UUID))
 	}
 	if !d.UUID.IsZero() && !d.Restoring {
-		return reject(CodeRefused, "%s", v.GoneText(d, c.UUID))
+		return reject(CodeRefused, "%s", v.MissingDirectoryMessage(d, c.UUID))
 	}
-	if err := d.admits(c.UUID, c.Vouched); err != nil {
-		return refuseWith(err)
+	if err := d.checkAdmission(c.UUID, c.Vouched); err != nil {
+		return rejectWith(err)
 	}
 	p := v.dnode(d.ID)
 	p.UUID, p.Proof, p.Restoring, p.OfflineSince = c.UUID, "", false, time.Time{}
@@ -74,7 +74,7 @@ func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 
 func (c MoveDnode) apply(v *View, _ time.Time) Result {
 	if err := checkEndPoint(c.EndPoint); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	d, ok := v.DnodeOf(c.UUID)
 	if !ok || d.Dropped {
@@ -99,7 +99,7 @@ func (c DropDnode) apply(v *View, _ time.Time) Result {
 		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	if err := v.checkDroppable(d); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	if c.Overdue && !d.Dropping {
 		v.dnode(d.ID).Removal = RemovalUnacknowledged
@@ -110,8 +110,8 @@ func (c DropDnode) apply(v *View, _ time.Time) Result {
 
 // checkDroppable returns an error if too few hosts would remain without d. It considers all groups,
 // because the replicas of other dnodes that are being dropped also need a host.
-func (v *View) checkDroppable(d Dnode) (kept error) {
-	all := v.holders()
+func (v *View) checkDroppable(d Dnode) (trashErr error) {
+	all := v.eligibleHosts()
 	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
 	for _, g := range v.Groups {
 		here := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.Dnode == d.ID })
@@ -121,16 +121,16 @@ func (v *View) checkDroppable(d Dnode) (kept error) {
 		switch {
 		case g.ID == id.Mnode && len(others) == 0:
 			return fail(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d is the only one", d.ID)
-		case len(others) < v.wanted(g) && v.InTrash(g.ID):
-			kept = v.trashedWith(g.ID).needs(d.ID)
-		case len(others) < v.wanted(g) && here:
+		case len(others) < v.desiredReplicas(g) && v.InTrash(g.ID):
+			trashErr = v.trashedWith(g.ID).dnodeNeededError(d.ID)
+		case len(others) < v.desiredReplicas(g) && here:
 			return fail(CodeOutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and run RESTORE DNODE %d",
 				g.ID, d.ID, d.ID)
-		case len(others) < v.wanted(g):
-			return fail(CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.wanted(g), g.ID)
+		case len(others) < v.desiredReplicas(g):
+			return fail(CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.desiredReplicas(g), g.ID)
 		}
 	}
-	return kept // reported last, so that the operator purges only if that suffices
+	return trashErr // reported last, so that the operator purges only if that suffices
 }
 
 func (c RemoveDnode) apply(v *View, _ time.Time) Result {
@@ -157,9 +157,9 @@ func (c RestoreDnode) apply(v *View, _ time.Time) Result {
 	case d.UUID.IsZero():
 		return reject(CodeConflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
 	}
-	proof, err := readProof(c.Proof)
+	proof, err := parseProof(c.Proof)
 	if c.Proof != "" && err != nil { // the proof is optional
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	p := v.dnode(d.ID)
 	p.Restoring, p.Proof = true, proof
@@ -184,27 +184,27 @@ func (c MarkOffline) apply(v *View, _ time.Time) Result {
 
 // checkRestorable returns an error if the directory of dnode n cannot be abandoned because it
 // holds the only replica of a vgroup.
-func (v *View) checkRestorable(n id.Host) (kept *Error) {
+func (v *View) checkRestorable(n id.Host) (trashErr *Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {
 		here := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.UUID == d.UUID && !m.Joining })
-		elsewhere := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.UUID != d.UUID && !m.Joining && !v.gone(m) })
+		elsewhere := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.UUID != d.UUID && !m.Joining && !v.directoryLost(m) })
 		switch {
 		case g.ID == id.Mnode || g.State != Formed || !here || elsewhere:
 		case v.InTrash(g.ID):
-			kept = v.trashedWith(g.ID).needs(n)
+			trashErr = v.trashedWith(g.ID).dnodeNeededError(n)
 		default:
 			return fail(CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
 				n, g.Database)
 		}
 	}
-	return kept
+	return trashErr
 }
 
 // groupOn returns a group that has a member on dnode n.
 func (v *View) groupOn(n id.Host) (id.Group, bool) {
 	for _, g := range v.Groups {
-		if _, ok := g.at(n); ok {
+		if _, ok := g.memberOnDnode(n); ok {
 			return g.ID, true
 		}
 	}
@@ -235,9 +235,9 @@ func (v *View) acknowledgeRemovalAt(endPoint string) {
 	}
 }
 
-// whyDropped returns the message for a dropped host that reconnects from endPoint: the reason for
+// droppedMessage returns the message for a dropped host that reconnects from endPoint: the reason for
 // the drop and the steps to rejoin.
-func (d Dnode) whyDropped(endPoint string) string {
+func (d Dnode) droppedMessage(endPoint string) string {
 	why := "dropped"
 	if d.Removal != RemovalNone {
 		why = "dropped after being offline for longer than offlineThreshold"
@@ -252,14 +252,14 @@ type Labels struct {
 	Rack string `json:",omitempty"`
 }
 
-var labelForm = regexp.MustCompile(`^\s*(dc|rack)\s*=\s*([a-z0-9._-]{1,32})\s*$`)
+var labelPattern = regexp.MustCompile(`^\s*(dc|rack)\s*=\s*([a-z0-9._-]{1,32})\s*$`)
 
 // ParseLabels parses a case-insensitive list such as "rack=7,dc=b". Both keys are optional. Any
 // other key yields an *Error, because a mistyped label would give no protection.
 func ParseLabels(text string) (Labels, error) {
 	values := map[string]string{}
 	for part := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool { return r == ',' }) {
-		m := labelForm.FindStringSubmatch(part)
+		m := labelPattern.FindStringSubmatch(part)
 		if m == nil || values[m[1]] != "" {
 			return Labels{}, fail(CodeParameter, "Invalid parameters: label %.40q: want 'rack=7,dc=b', each key once, with up to 32 letters, digits, dots and dashes", part)
 		}
@@ -311,8 +311,8 @@ func MachineName(n id.Host) string {
 	return fmt.Sprintf("dnode %d", n)
 }
 
-// Refusal returns the error message for an attempt to drain a second machine.
-func (d Drain) Refusal() string {
+// ConflictMessage returns the error message for an attempt to drain a second machine.
+func (d Drain) ConflictMessage() string {
 	argument := "arbitrator"
 	if d.Dnode != 0 {
 		argument = fmt.Sprint(d.Dnode)
@@ -333,18 +333,18 @@ type (
 func (c DrainMachine) apply(v *View, now time.Time) Result {
 	switch err := v.checkMachine(c.Dnode); {
 	case err != nil:
-		return refuseWith(err)
+		return rejectWith(err)
 	case v.Drain == Drain{}:
 		v.Drain = Drain{Dnode: c.Dnode, Since: now}
 	case !v.Drained(c.Dnode):
-		return reject(CodeConflict, "%s", v.Drain.Refusal())
+		return reject(CodeConflict, "%s", v.Drain.ConflictMessage())
 	}
 	return Result{Number: uint64(c.Dnode)}
 }
 
 func (c UndrainMachine) apply(v *View, _ time.Time) Result {
 	if err := v.checkMachine(c.Dnode); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	v.undrain(c.Dnode)
 	return Result{Number: uint64(c.Dnode)}

@@ -19,7 +19,7 @@ func drainedPair(t *testing.T, n id.Host) *testCluster {
 	return w
 }
 
-func TestDrainSparesAHostThatCannotLead(t *testing.T) {
+func TestDrainSkipsHostThatCannotLead(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		asked     time.Duration // time since the last, unsuccessful transfer request
@@ -27,7 +27,7 @@ func TestDrainSparesAHostThatCannotLead(t *testing.T) {
 		transfers int
 	}{
 		{"asked just now", time.Second, "", 0},
-		{"asked a while ago", drainRetry, "", 1},
+		{"asked a while ago", drainRetryInterval, "", 1},
 		{"damaged", time.Hour, alarm.DiskDamaged, 0},
 		{"full", time.Hour, alarm.DiskFull, 0},
 		{"nearly full", time.Hour, alarm.DiskNearlyFull, 1},
@@ -43,7 +43,7 @@ func TestDrainSparesAHostThatCannotLead(t *testing.T) {
 	}
 }
 
-func TestDrainEndsWithItsMachine(t *testing.T) {
+func TestDrainEndsWhenMachineIsRemoved(t *testing.T) {
 	for _, c := range []struct {
 		drained id.Host
 		then    Command

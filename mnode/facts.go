@@ -48,21 +48,21 @@ type Facts struct {
 	Arbitrator ArbitratorResponse
 	// Enrolled and Retired hold the requests that the arbitrator has confirmed to this master.
 	// They are idempotent, so a new master repeats them.
-	Enrolled map[Enrolment]bool
-	Retired  map[Enrolment]bool
+	Enrolled map[Enrollment]bool
+	Retired  map[Enrollment]bool
 	// ArbitratorFull marks the enrollments that last failed because the arbitrator was full.
-	ArbitratorFull map[Enrolment]bool
+	ArbitratorFull map[Enrollment]bool
 	// Defined holds the completed steps of definitions, with an error if the vgroup rejected
 	// one. A new master repeats them; a vgroup applies each number only once.
-	Defined map[Step]*Error
+	Defined map[DefinitionStep]*Error
 	Balance BalanceFacts
 }
 
 // prune updates Known, and deletes the facts about groups, dnodes and definitions that
 // no longer exist. It replaces Known, because snapshots of the facts share that map.
 func (f *Facts) prune(now time.Time, v *View) {
-	for _, records := range []map[Enrolment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
-		maps.DeleteFunc(records, func(e Enrolment, _ bool) bool { return v.group(e.Group) == nil })
+	for _, records := range []map[Enrollment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
+		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return v.group(e.Group) == nil })
 	}
 	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
 	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
@@ -78,12 +78,12 @@ func (f *Facts) prune(now time.Time, v *View) {
 		}
 	}
 	f.Known = known
-	unfinished := func(s Step) bool { is, _ := v.definition(s.Number); return is }
-	maps.DeleteFunc(f.Defined, func(s Step, _ *Error) bool { return !unfinished(s) })
+	unfinished := func(s DefinitionStep) bool { is, _ := v.definitionState(s.Number); return is }
+	maps.DeleteFunc(f.Defined, func(s DefinitionStep, _ *Error) bool { return !unfinished(s) })
 }
 
-// silent returns how long this master has gone without a report from d.
-func (f *Facts) silent(now time.Time, d Dnode) time.Duration {
+// silenceOf returns how long this master has gone without a report from d.
+func (f *Facts) silenceOf(now time.Time, d Dnode) time.Duration {
 	last := now
 	if at, ok := f.Known[d.UUID]; ok {
 		last = at
@@ -94,21 +94,21 @@ func (f *Facts) silent(now time.Time, d Dnode) time.Duration {
 	return now.Sub(last)
 }
 
-// quietIntervals is the number of status intervals that a host may miss and still count as ready.
-const quietIntervals = 3
+// maxMissedReports is the number of status intervals that a host may miss and still count as ready.
+const maxMissedReports = 3
 
 // Fresh returns the report of dnode n if this master received it within the last maxMissedReports
 // status intervals.
 func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
 	h, ok := f.Hosts[n]
-	if !ok || h.Relayed || now.Sub(h.At) > quietIntervals*f.Interval {
+	if !ok || h.Relayed || now.Sub(h.At) > maxMissedReports*f.Interval {
 		return nil, false
 	}
 	return &h.Report, true
 }
 
-// stillAt returns the dnode recorded at endPoint, and whether a fresh report confirms that address.
-func (f *Facts) stillAt(now time.Time, v *View, endPoint string) (Dnode, bool) {
+// confirmedAt returns the dnode recorded at endPoint, and whether a fresh report confirms that address.
+func (f *Facts) confirmedAt(now time.Time, v *View, endPoint string) (Dnode, bool) {
 	d, taken := v.DnodeAt(endPoint)
 	if !taken {
 		return Dnode{}, false
@@ -133,7 +133,7 @@ func (f *Facts) availableHosts(now time.Time, v *View) (hosts []id.Host, known b
 		case d.Dropping || d.UUID.IsZero():
 		case f.usable(now, d):
 			hosts = append(hosts, d.ID)
-		case !reports && f.silent(now, d) <= quietIntervals*f.Interval:
+		case !reports && f.silenceOf(now, d) <= maxMissedReports*f.Interval:
 			known = false
 		}
 	}
@@ -150,8 +150,8 @@ func (f *Facts) leader(now time.Time, v *View, g Group) (GroupReport, Dnode, boo
 		if m.Witness || !ok || r.UUID != m.UUID {
 			continue
 		}
-		if line, has := r.Group(g.ID); has && line.Role == consensus.RoleMaster && line.Term > best.Term {
-			best = line
+		if report, has := r.Group(g.ID); has && report.Role == consensus.RoleMaster && report.Term > best.Term {
+			best = report
 			host, _ = v.Dnode(m.Dnode)
 		}
 	}
@@ -170,7 +170,7 @@ func (f *Facts) arbitratorSilent(now time.Time, v *View, needed time.Time) bool 
 	if f.Arbitrator.EndPoint == v.Arbitrator.EndPoint && f.Arbitrator.At.After(last) {
 		last = f.Arbitrator.At
 	}
-	return now.Sub(last) > quietIntervals*f.Interval
+	return now.Sub(last) > maxMissedReports*f.Interval
 }
 
 // ArbitratorResponse records a response from an arbitrator.
@@ -183,9 +183,9 @@ type ArbitratorResponse struct {
 // settingArbitrator is the key of Report.Settings that names the arbitrator.
 const settingArbitrator = "arbitrator"
 
-// configured returns the arbitrator setting of the hosts. agreed is true only if every joined host
+// configuredArbitrator returns the arbitrator setting of the hosts. agreed is true only if every joined host
 // has a fresh report and all settings are equal.
-func (f *Facts) configured(now time.Time, v *View) (endPoint string, agreed bool) {
+func (f *Facts) configuredArbitrator(now time.Time, v *View) (endPoint string, agreed bool) {
 	for _, d := range v.Live() {
 		if d.UUID.IsZero() {
 			continue
@@ -199,8 +199,8 @@ func (f *Facts) configured(now time.Time, v *View) (endPoint string, agreed bool
 	return endPoint, agreed
 }
 
-// An Enrolment identifies the arbitrator's record of one witness.
-type Enrolment struct {
+// An Enrollment identifies the arbitrator's record of one witness.
+type Enrollment struct {
 	Group   id.Group
 	Replica id.Replica
 	Witness id.UUID
@@ -212,37 +212,37 @@ type BalanceFacts struct {
 	Interval time.Duration // BalanceConfig.Interval
 	// Due is the last result of balance.Due. Since is the time from which a move of that kind
 	// has been due continuously, with all hosts available. It is zero if nothing is due.
-	Due    balance.Move
-	Since  time.Time
-	looked time.Time
-	moved  time.Time            // when a move was last seen in progress
-	shifts map[id.Group]shifted // from the last cooldownIntervals; copied on write
+	Due       balance.Move
+	Since     time.Time
+	checkedAt time.Time
+	movedAt   time.Time                   // when a move was last seen in progress
+	transfers map[id.Group]leaderTransfer // from the last cooldownIntervals; copied on write
 }
 
 // leaderTransfer records a requested BalanceLeader action.
-type shifted struct {
+type leaderTransfer struct {
 	term id.Term
 	at   time.Time
 }
 
-func (b *BalanceFacts) shift(now time.Time, a BalanceLeader) {
-	all := map[id.Group]shifted{}
-	maps.Copy(all, b.shifts)
-	maps.DeleteFunc(all, func(_ id.Group, s shifted) bool { return !b.recent(now, s.at) })
-	all[a.Group] = shifted{a.Term, now}
-	b.shifts = all
+func (b *BalanceFacts) recordTransfer(now time.Time, a BalanceLeader) {
+	all := map[id.Group]leaderTransfer{}
+	maps.Copy(all, b.transfers)
+	maps.DeleteFunc(all, func(_ id.Group, s leaderTransfer) bool { return !b.inCooldown(now, s.at) })
+	all[a.Group] = leaderTransfer{a.Term, now}
+	b.transfers = all
 }
 
-// recent reports whether at is within cooldownIntervals of now. It uses the absolute difference,
+// inCooldown reports whether at is within cooldownIntervals of now. It uses the absolute difference,
 // because at may come from a clock that was far ahead.
-func (b *BalanceFacts) recent(now, at time.Time) bool {
+func (b *BalanceFacts) inCooldown(now, at time.Time) bool {
 	return now.Sub(at).Abs() < cooldownIntervals*b.Interval
 }
 
 // transferRequestedAt returns when a BalanceLeader action was requested in the replica's current
 // term, or zero if none was.
-func (b *BalanceFacts) shiftRequestedAt(line GroupReport) time.Time {
-	if s := b.shifts[line.Group]; s.term == line.Term {
+func (b *BalanceFacts) transferRequestedAt(report GroupReport) time.Time {
+	if s := b.transfers[report.Group]; s.term == report.Term {
 		return s.at
 	}
 	return time.Time{}
@@ -251,14 +251,14 @@ func (b *BalanceFacts) shiftRequestedAt(line GroupReport) time.Time {
 // updateBalance updates f.Balance. It calls balance.Due at most once per status interval.
 func (f *Facts) updateBalance(now time.Time, v *View) {
 	b := &f.Balance
-	if v.moving() || f.evacuating(now, v) {
-		b.moved = now
+	if v.anyGroupMoving() || f.evacuating(now, v) {
+		b.movedAt = now
 	}
 	if hosts, _ := f.availableHosts(now, v); len(hosts) < max(v.DataHosts(), balance.MinHosts) || v.Balance.Round.Number != 0 {
 		b.Since = time.Time{}
 		return
 	}
-	if now.Sub(b.looked) < f.Interval {
+	if now.Sub(b.checkedAt) < f.Interval {
 		return
 	}
 	move, due := balance.Due(f.balanceInput(now, v, Round{Since: now, Reason: "it is due"}))
@@ -267,16 +267,16 @@ func (f *Facts) updateBalance(now time.Time, v *View) {
 	} else if b.Since.IsZero() || move.Kind > b.Due.Kind {
 		b.Since = now
 	}
-	b.Due, b.looked = move, now
+	b.Due, b.checkedAt = move, now
 }
 
-// noticeLoad updates the balancing facts. It computes on the copy f so that it does not block
+// refreshBalanceFacts updates the balancing facts. It computes on the copy f so that it does not block
 // incoming reports.
-func (s *Master) noticeLoad(now time.Time, v *View, f *Facts) {
+func (s *Master) refreshBalanceFacts(now time.Time, v *View, f *Facts) {
 	f.updateBalance(now, v)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.Balance.shifts = s.mu.facts.Balance.shifts
+	f.Balance.transfers = s.mu.facts.Balance.transfers
 	s.mu.facts.Balance = f.Balance
 }
 
@@ -287,15 +287,15 @@ func (f *Facts) balanceInput(now time.Time, v *View, r Round) balance.Cluster {
 	for i := range c.Groups {
 		out := &c.Groups[i]
 		g, _ := v.Group(out.ID)
-		line, leader, _ := f.leader(now, v, g)
-		out.Leader, out.LeaderPinned = leader.ID, !r.has(g) || f.Balance.recent(now, f.Balance.shiftRequestedAt(line))
-		if g.Moves() && !slices.Contains(out.Hosts, out.Leader) {
+		report, leader, _ := f.leader(now, v, g)
+		out.Leader, out.LeaderPinned = leader.ID, !r.includes(g) || f.Balance.inCooldown(now, f.Balance.transferRequestedAt(report))
+		if g.IsMoving() && !slices.Contains(out.Hosts, out.Leader) {
 			out.Leader = out.Hosts[0]
 		}
 		for _, n := range out.Hosts {
-			m, there := g.at(n)
-			came := int(m.Replica) > len(g.Founders)
-			if !there || v.InTrash(g.ID) || came && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.recent(now, m.Created)) {
+			m, there := g.memberOnDnode(n)
+			added := int(m.Replica) > len(g.Founders)
+			if !there || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {
 				out.Pinned = append(out.Pinned, n)
 			}
 		}

@@ -12,39 +12,39 @@ import (
 // A Failover is one leader change, covering all groups that moved from one host to another within a
 // second. It merges the observations of both hosts. The former leader reports once it is back.
 type Failover struct {
-	Name   consensus.Leadership // the first group's new leadership; unique key
-	Groups int
-	Ended  []consensus.Leadership // the former leader's terms, for the lowest groups only
-	From   id.Host                // zero if the new leader knew of no former leader
-	To     id.Host
-	At     time.Time // when the first group had its new leader, by that leader's clock
-	Heard  time.Time // last message from the former leader, by the same clock
-	Cause  consensus.Cause
-	Mode   consensus.Mode // mode at the time
+	Name        consensus.Leadership // the first group's new leadership; unique key
+	Groups      int
+	Ended       []consensus.Leadership // the former leader's terms, for the lowest groups only
+	From        id.Host                // zero if the new leader knew of no former leader
+	To          id.Host
+	At          time.Time // when the first group had its new leader, by that leader's clock
+	LastContact time.Time `json:"Heard"` // last message from the former leader, by the same clock
+	Cause       consensus.Cause
+	Mode        consensus.Mode // mode at the time
 	// As in consensus.Failover and consensus.Deposition.
 	Detection, Vote, FirstWrite, Stood time.Duration
 	// Boot is the Report.Boot of the former leader, or zero if unknown.
 	Boot uint64
-	// Told is set once the former leader has reported its observations.
-	Told bool
+	// OldLeaderReported is set once the former leader has reported its observations.
+	OldLeaderReported bool `json:"Told"`
 }
 
-// keptFailovers bounds View.Failovers. It covers years of normal operation plus one bad night.
-const keptFailovers = 100
+// maxFailovers bounds View.Failovers. It covers years of normal operation plus one bad night.
+const maxFailovers = 100
 
 // NoteFailover records a leader change or updates its record.
 type NoteFailover struct{ Failover Failover }
 
 func (c NoteFailover) apply(v *View, _ time.Time) Result {
 	if err := c.Failover.check(); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
-	if i := failoverNamed(v.Failovers, c.Failover.Name); i >= 0 {
+	if i := failoverIndex(v.Failovers, c.Failover.Name); i >= 0 {
 		v.Failovers[i] = c.Failover
 		return Result{}
 	}
 	v.Failovers = append(v.Failovers, c.Failover)
-	if over := len(v.Failovers) - keptFailovers; over > 0 {
+	if over := len(v.Failovers) - maxFailovers; over > 0 {
 		v.Failovers = slices.Delete(v.Failovers, 0, over)
 	}
 	return Result{}
@@ -60,7 +60,7 @@ func (f Failover) check() error {
 	return nil
 }
 
-func failoverNamed(list []Failover, name consensus.Leadership) int {
+func failoverIndex(list []Failover, name consensus.Leadership) int {
 	return slices.IndexFunc(list, func(f Failover) bool { return f.Name == name })
 }
 
@@ -69,7 +69,7 @@ func failoverNamed(list []Failover, name consensus.Leadership) int {
 func (f Failover) withNewLeaderReport(c consensus.Failover) Failover {
 	f.Groups, f.Ended, f.Mode = c.Groups, c.Ended, c.Mode
 	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
-	if !f.Told && c.Cause != consensus.CauseSilent || f.Cause == consensus.CauseUnknown {
+	if !f.OldLeaderReported && c.Cause != consensus.CauseSilent || f.Cause == consensus.CauseUnknown {
 		f.Cause = c.Cause
 	}
 	return f
@@ -78,11 +78,11 @@ func (f Failover) withNewLeaderReport(c consensus.Failover) Failover {
 // withOldLeaderReport returns f updated with the former leader's report. That report explains a
 // silence and rules out a crash. A cause that was announced before the change is kept.
 func (f Failover) withOldLeaderReport(d consensus.Deposition) Failover {
-	f.Told = true
+	f.OldLeaderReported = true
 	if f.From == f.To {
 		return f
 	}
-	f.Stood = d.Stood
+	f.Stood = d.StalledFor
 	switch f.Cause {
 	case consensus.CauseSilent, consensus.CauseKilled, consensus.CauseUnknown:
 		f.Cause = d.Cause
@@ -90,33 +90,33 @@ func (f Failover) withOldLeaderReport(d consensus.Deposition) Failover {
 	return f
 }
 
-// ends reports whether d, reported by the host from, describes this failover.
-func (f Failover) ends(from id.Host, d consensus.Deposition) bool {
+// matchesDeposition reports whether d, reported by the host from, describes this failover.
+func (f Failover) matchesDeposition(from id.Host, d consensus.Deposition) bool {
 	return f.From == from && slices.ContainsFunc(d.Ended, func(l consensus.Leadership) bool { return slices.Contains(f.Ended, l) })
 }
 
-func (f Failover) same(o Failover) bool {
+func (f Failover) equal(o Failover) bool {
 	ended := slices.Equal(f.Ended, o.Ended)
-	return ended && f.At.Equal(o.At) && f.Heard.Equal(o.Heard) && f.Name == o.Name && f.Groups == o.Groups && f.From == o.From && f.To == o.To && f.Cause == o.Cause &&
+	return ended && f.At.Equal(o.At) && f.LastContact.Equal(o.LastContact) && f.Name == o.Name && f.Groups == o.Groups && f.From == o.From && f.To == o.To && f.Cause == o.Cause &&
 		f.Mode == o.Mode && f.Detection == o.Detection && f.Vote == o.Vote && f.FirstWrite == o.FirstWrite && f.Stood == o.Stood &&
-		f.Boot == o.Boot && f.Told == o.Told
+		f.Boot == o.Boot && f.OldLeaderReported == o.OldLeaderReported
 }
 
 // Times returns when the former leader was last known to be healthy, and the delays from then to
 // the election campaign and to the first write. A host with a hung disk keeps sending messages, so
 // in that case the times count from the disk's last response.
-func (f Failover) Times() (well time.Time, detection, firstWrite time.Duration) {
-	well, detection, firstWrite = f.Heard, f.Detection, f.FirstWrite
-	if f.Cause == consensus.CauseDiskHung && !well.IsZero() {
-		well, detection = well.Add(-f.Stood), detection+f.Stood
+func (f Failover) Times() (lastHealthy time.Time, detection, firstWrite time.Duration) {
+	lastHealthy, detection, firstWrite = f.LastContact, f.Detection, f.FirstWrite
+	if f.Cause == consensus.CauseDiskHung && !lastHealthy.IsZero() {
+		lastHealthy, detection = lastHealthy.Add(-f.Stood), detection+f.Stood
 		if firstWrite > 0 {
 			firstWrite += f.Stood
 		}
 	}
 	if f.From == 0 {
-		well = time.Time{}
+		lastHealthy = time.Time{}
 	}
-	return well, detection, firstWrite
+	return lastHealthy, detection, firstWrite
 }
 
 // Info returns a user-visible explanation of the cause.
@@ -133,7 +133,7 @@ func (f Failover) Info() string {
 			return fmt.Sprintf("dnode %d was paused and is master again", f.From)
 		}
 		return fmt.Sprintf("dnode %d was paused for %.1f s", f.From, f.Stood.Seconds())
-	case consensus.CauseCut:
+	case consensus.CausePartitioned:
 		return fmt.Sprintf("dnode %d was healthy but could not reach the other hosts", f.From)
 	case consensus.CauseDiskHung:
 		if f.Stood == 0 {
@@ -144,7 +144,7 @@ func (f Failover) Info() string {
 		return fmt.Sprintf("the disk of dnode %d was full", f.From)
 	case consensus.CauseMoved:
 		return "moved back to the host of the mnode master"
-	case consensus.CauseAsked:
+	case consensus.CauseRequested:
 		return "a transfer was requested"
 	case consensus.CauseMembers:
 		return fmt.Sprintf("dnode %d was being removed from the groups", f.From)
@@ -158,26 +158,26 @@ func (f Failover) Info() string {
 
 // UnrecordedHistory returns the part of a host's history that is not in v yet.
 func (v *View) UnrecordedHistory(host id.Host, h consensus.History) consensus.History {
-	var news consensus.History
+	var unrecorded consensus.History
 	for _, f := range h.Failovers {
-		if i := failoverNamed(v.Failovers, f.Leadership); i < 0 || !v.Failovers[i].same(v.Failovers[i].withNewLeaderReport(f)) {
-			news.Failovers = append(news.Failovers, f)
+		if i := failoverIndex(v.Failovers, f.Leadership); i < 0 || !v.Failovers[i].equal(v.Failovers[i].withNewLeaderReport(f)) {
+			unrecorded.Failovers = append(unrecorded.Failovers, f)
 		}
 	}
 	for _, d := range h.Depositions {
-		if !slices.ContainsFunc(v.Failovers, func(f Failover) bool { return f.Told && f.ends(host, d) }) {
-			news.Depositions = append(news.Depositions, d)
+		if !slices.ContainsFunc(v.Failovers, func(f Failover) bool { return f.OldLeaderReported && f.matchesDeposition(host, d) }) {
+			unrecorded.Depositions = append(unrecorded.Depositions, d)
 		}
 	}
-	return news
+	return unrecorded
 }
 
 // logFailover logs the cause and the timing of a leader change.
 func (s *Master) logFailover(f Failover) {
-	well, detection, write := f.Times()
+	lastHealthy, detection, write := f.Times()
 	log := s.log
-	if !well.IsZero() {
-		log = log.With("last_contact", well)
+	if !lastHealthy.IsZero() {
+		log = log.With("last_contact", lastHealthy)
 	}
 	log.Info("master change recorded", "from", f.From, "to", f.To, "cause", f.Cause.String(), "info", f.Info(), "groups", f.Groups,
 		"detection", detection.Round(time.Millisecond), "vote", f.Vote.Round(time.Millisecond), "first_write", write.Round(time.Millisecond), "mode", f.Mode.String())
@@ -192,7 +192,7 @@ func (p *planner) failovers() {
 			continue
 		}
 		for _, f := range r.History.Failovers {
-			list = p.hear(list, d, f)
+			list = p.mergeFailover(list, d, f)
 		}
 	}
 	for i, f := range list {
@@ -201,7 +201,7 @@ func (p *planner) failovers() {
 			continue
 		}
 		for _, d := range r.History.Depositions {
-			if !f.Told && f.ends(f.From, d) {
+			if !f.OldLeaderReported && f.matchesDeposition(f.From, d) {
 				list[i] = f.withOldLeaderReport(d)
 			}
 		}
@@ -210,23 +210,23 @@ func (p *planner) failovers() {
 		}
 	}
 	for _, f := range list {
-		if i := failoverNamed(p.v.Failovers, f.Name); i < 0 || !p.v.Failovers[i].same(f) {
-			p.do(Propose{NoteFailover{f}})
+		if i := failoverIndex(p.v.Failovers, f.Name); i < 0 || !p.v.Failovers[i].equal(f) {
+			p.addAction(Propose{NoteFailover{f}})
 		}
 	}
 }
 
-// hear merges the report of a new leader into list.
-func (p *planner) hear(list []Failover, to Dnode, c consensus.Failover) []Failover {
-	if i := failoverNamed(list, c.Leadership); i >= 0 {
+// mergeFailover merges the report of a new leader into list.
+func (p *planner) mergeFailover(list []Failover, to Dnode, c consensus.Failover) []Failover {
+	if i := failoverIndex(list, c.Leadership); i >= 0 {
 		list[i] = list[i].withNewLeaderReport(c)
 		return list
 	}
-	if len(list) >= keptFailovers && c.At.Before(list[0].At) {
+	if len(list) >= maxFailovers && c.At.Before(list[0].At) {
 		return list // already evicted from the list
 	}
 	from, _ := p.v.DnodeOf(c.From)
-	f := Failover{Name: c.Leadership, From: from.ID, To: to.ID, At: c.At, Heard: c.Heard}
+	f := Failover{Name: c.Leadership, From: from.ID, To: to.ID, At: c.At, LastContact: c.Heard}
 	if h, ok := p.f.Hosts[from.ID]; ok {
 		f.Boot = h.Report.Boot
 	}

@@ -9,24 +9,24 @@ import (
 )
 
 // failoverFixture holds the View and the Facts of a master in a cluster of two hosts.
-type takeover struct {
+type failoverFixture struct {
 	t     *testing.T
 	v     *View
 	facts Facts
 }
 
-func newTakeover(t *testing.T) *takeover {
+func newFailoverFixture(t *testing.T) *failoverFixture {
 	v := &View{
 		Index: 9, Cluster: Cluster{ID: 7}, NextDnode: 3,
 		Dnodes: []Dnode{{ID: 1, EndPoint: "a:6030", UUID: uuidA}, {ID: 2, EndPoint: "b:6030", UUID: uuidB}},
 	}
-	w := &takeover{t: t, v: v}
+	w := &failoverFixture{t: t, v: v}
 	w.newMaster()
 	return w
 }
 
 // newMaster discards all unreplicated state.
-func (w *takeover) newMaster() {
+func (w *failoverFixture) newMaster() {
 	w.facts = Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{}}
 	w.report(1, 11, consensus.History{})
 	w.report(2, 21, consensus.History{})
@@ -34,14 +34,14 @@ func (w *takeover) newMaster() {
 
 // report stores a report of host n. Like a real host, it omits history that is already in the
 // View.
-func (w *takeover) report(n id.Host, boot uint64, h consensus.History) {
+func (w *failoverFixture) report(n id.Host, boot uint64, h consensus.History) {
 	d, _ := w.v.Dnode(n)
 	r := Report{Dnode: n, UUID: d.UUID, Boot: boot, History: w.v.UnrecordedHistory(n, h)}
 	w.facts.Hosts[n] = ReceivedReport{Report: r, At: t0}
 }
 
 // plan applies the NoteFailover commands that Plan proposes and returns their number.
-func (w *takeover) plan() (noted int) {
+func (w *failoverFixture) plan() (proposed int) {
 	actions, _ := Plan(t0, w.v, &w.facts)
 	for _, a := range actions {
 		d, ok := a.(Propose)
@@ -56,12 +56,12 @@ func (w *takeover) plan() (noted int) {
 			w.t.Fatal(r.Err)
 		}
 		w.v = next
-		noted++
+		proposed++
 	}
-	return noted
+	return proposed
 }
 
-func (w *takeover) last() Failover {
+func (w *failoverFixture) last() Failover {
 	w.t.Helper()
 	if len(w.v.Failovers) == 0 {
 		w.t.Fatal("no failover is recorded")
@@ -70,7 +70,7 @@ func (w *takeover) last() Failover {
 }
 
 // newLeaderHistory returns dnode 2's report of taking over two groups from dnode 1.
-func seen(term id.Term, cause consensus.Cause) consensus.History {
+func newLeaderHistory(term id.Term, cause consensus.Cause) consensus.History {
 	return consensus.History{Failovers: []consensus.Failover{{
 		Leadership: consensus.Leadership{Group: 1, Term: term}, Groups: 2, From: uuidA,
 		Ended: []consensus.Leadership{{Group: 1, Term: term - 1}, {Group: 5, Term: 2}},
@@ -80,13 +80,13 @@ func seen(term id.Term, cause consensus.Cause) consensus.History {
 }
 
 // oldLeaderHistory returns dnode 1's report of the same failover. Its list of groups differs.
-func says(cause consensus.Cause, stood time.Duration) consensus.History {
+func oldLeaderHistory(cause consensus.Cause, stood time.Duration) consensus.History {
 	return consensus.History{Depositions: []consensus.Deposition{{
-		Ended: []consensus.Leadership{{Group: 5, Term: 2}, {Group: 9, Term: 2}}, Cause: cause, Stood: stood,
+		Ended: []consensus.Leadership{{Group: 5, Term: 2}, {Group: 9, Term: 2}}, Cause: cause, StalledFor: stood,
 	}}}
 }
 
-func TestCauseComesFromBothSides(t *testing.T) {
+func TestFailoverCauseMergesBothReports(t *testing.T) {
 	const silent, killed, stopped = consensus.CauseSilent, consensus.CauseKilled, consensus.CauseStopped
 	for name, c := range map[string]struct {
 		seen consensus.Cause // reported by the new leader
@@ -96,24 +96,24 @@ func TestCauseComesFromBothSides(t *testing.T) {
 	}{
 		"silent, and not back yet":      {seen: silent, boot: 11, want: silent},
 		"frozen":                        {seen: silent, says: consensus.CauseFrozen, boot: 11, want: consensus.CauseFrozen},
-		"partitioned":                   {seen: silent, says: consensus.CauseCut, boot: 11, want: consensus.CauseCut},
+		"partitioned":                   {seen: silent, says: consensus.CausePartitioned, boot: 11, want: consensus.CausePartitioned},
 		"restarted":                     {seen: silent, boot: 12, want: killed},
-		"connection refused, but alive": {seen: killed, says: consensus.CauseCut, boot: 11, want: consensus.CauseCut},
+		"connection refused, but alive": {seen: killed, says: consensus.CausePartitioned, boot: 11, want: consensus.CausePartitioned},
 		"killed":                        {seen: killed, boot: 12, want: killed},
 		"clean shutdown":                {seen: stopped, boot: 12, want: stopped},
-		"partitioned after a transfer":  {seen: consensus.CauseDiskFull, says: consensus.CauseCut, boot: 11, want: consensus.CauseDiskFull},
+		"partitioned after a transfer":  {seen: consensus.CauseDiskFull, says: consensus.CausePartitioned, boot: 11, want: consensus.CauseDiskFull},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newTakeover(t)
-			w.report(2, 21, seen(7, c.seen))
+			w := newFailoverFixture(t)
+			w.report(2, 21, newLeaderHistory(7, c.seen))
 			w.plan()
 			var h consensus.History
 			if c.says != consensus.CauseUnknown {
-				h = says(c.says, 3*time.Second)
+				h = oldLeaderHistory(c.says, 3*time.Second)
 			}
 			w.report(1, c.boot, h)
 			w.plan()
-			w.report(2, 21, seen(7, c.seen)) // a repeated report must not undo later information
+			w.report(2, 21, newLeaderHistory(7, c.seen)) // a repeated report must not undo later information
 			w.plan()
 			f := w.last()
 			if f.Cause != c.want || f.From != 1 || f.To != 2 || f.Groups != 2 {
@@ -126,9 +126,9 @@ func TestCauseComesFromBothSides(t *testing.T) {
 	}
 }
 
-func TestFailoverIsNotedOnce(t *testing.T) {
-	w := newTakeover(t)
-	first := seen(7, consensus.CauseSilent)
+func TestFailoverIsRecordedOnce(t *testing.T) {
+	w := newFailoverFixture(t)
+	first := newLeaderHistory(7, consensus.CauseSilent)
 	w.report(2, 21, first)
 	if n := w.plan(); n != 1 {
 		t.Fatalf("recorded %d times, want once", n)
@@ -139,11 +139,11 @@ func TestFailoverIsNotedOnce(t *testing.T) {
 	first.Failovers[0].FirstWrite = time.Second
 	w.report(2, 21, first)
 	w.plan()
-	w.report(1, 11, says(consensus.CauseFrozen, time.Second))
+	w.report(1, 11, oldLeaderHistory(consensus.CauseFrozen, time.Second))
 	w.plan()
 	w.newMaster() // the hosts report only what is not in the log
 	w.report(2, 21, first)
-	w.report(1, 11, says(consensus.CauseFrozen, time.Second))
+	w.report(1, 11, oldLeaderHistory(consensus.CauseFrozen, time.Second))
 	if n := w.plan(); n != 0 || len(w.v.Failovers) != 1 {
 		t.Errorf("a new master proposed %d more records, and there are %d", n, len(w.v.Failovers))
 	}
@@ -156,25 +156,25 @@ func TestFailoverIsNotedOnce(t *testing.T) {
 }
 
 func TestFailoversAreBounded(t *testing.T) {
-	w := newTakeover(t)
-	for term := id.Term(2); term < keptFailovers+50; term++ {
-		w.report(2, 21, seen(term, consensus.CauseKilled))
+	w := newFailoverFixture(t)
+	for term := id.Term(2); term < maxFailovers+50; term++ {
+		w.report(2, 21, newLeaderHistory(term, consensus.CauseKilled))
 		w.plan()
 	}
-	if n := len(w.v.Failovers); n != keptFailovers {
-		t.Fatalf("%d are kept, want %d", n, keptFailovers)
+	if n := len(w.v.Failovers); n != maxFailovers {
+		t.Fatalf("%d are kept, want %d", n, maxFailovers)
 	}
-	w.report(2, 21, seen(3, consensus.CauseKilled)) // evicted long ago
-	if n := w.plan(); n != 0 || w.last().Name.Term != keptFailovers+49 {
+	w.report(2, 21, newLeaderHistory(3, consensus.CauseKilled)) // evicted long ago
+	if n := w.plan(); n != 0 || w.last().Name.Term != maxFailovers+49 {
 		t.Errorf("an evicted failover was recorded as the newest: %+v", w.last())
 	}
 }
 
-func TestHungDiskCountsFromItsLastWord(t *testing.T) {
-	f := Failover{From: 1, Cause: consensus.CauseDiskHung, Heard: t0, Detection: time.Millisecond, FirstWrite: 5 * time.Millisecond, Stood: 500 * time.Millisecond}
-	well, detection, write := f.Times()
-	if !well.Equal(t0.Add(-f.Stood)) || detection != 501*time.Millisecond || write != 505*time.Millisecond {
-		t.Errorf("got %v, %v, %v", well, detection, write)
+func TestHungDiskTimesCountFromLastResponse(t *testing.T) {
+	f := Failover{From: 1, Cause: consensus.CauseDiskHung, LastContact: t0, Detection: time.Millisecond, FirstWrite: 5 * time.Millisecond, Stood: 500 * time.Millisecond}
+	lastHealthy, detection, write := f.Times()
+	if !lastHealthy.Equal(t0.Add(-f.Stood)) || detection != 501*time.Millisecond || write != 505*time.Millisecond {
+		t.Errorf("got %v, %v, %v", lastHealthy, detection, write)
 	}
 	f.Cause = consensus.CauseFrozen
 	if _, detection, write = f.Times(); detection != f.Detection || write != f.FirstWrite {

@@ -38,14 +38,14 @@ func FuzzHash(f *testing.F) {
 func FuzzProof(f *testing.F) {
 	f.Add(Proof(uuidA))
 	f.Add("3F9A 1C22:07be-55d1")
-	f.Fuzz(func(t *testing.T, typed string) {
-		digits, err := readProof(typed)
+	f.Fuzz(func(t *testing.T, input string) {
+		digits, err := parseProof(input)
 		if err != nil {
 			return
 		}
 		whole := digits + strings.Repeat("0", 2*len(id.UUID{})-len(digits))
-		if u, err := id.ParseUUID(whole); err != nil || u.String() != whole || len(digits) < leastDigits {
-			t.Errorf("%q was read as %q: %v", typed, digits, err)
+		if u, err := id.ParseUUID(whole); err != nil || u.String() != whole || len(digits) < minProofDigits {
+			t.Errorf("%q was read as %q: %v", input, digits, err)
 		}
 	})
 }
@@ -58,9 +58,9 @@ func FuzzPosition(f *testing.F) {
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
 	s := &snapshot{encoded: make([]byte, chunkBytes+10)}
 	f.Fuzz(func(t *testing.T, after []byte) {
-		piece, next, err := s.Read(after)
-		if err == nil && (len(piece) == 0 || string(next) <= string(after)) {
-			t.Errorf("after %x: %d bytes up to %x", after, len(piece), next)
+		chunk, next, err := s.Read(after)
+		if err == nil && (len(chunk) == 0 || string(next) <= string(after)) {
+			t.Errorf("after %x: %d bytes up to %x", after, len(chunk), next)
 		}
 		if errors.Is(err, io.EOF) && len(after) != 8 {
 			t.Errorf("malformed position %x returned io.EOF", after)

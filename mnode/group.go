@@ -24,12 +24,12 @@ func (s GroupState) String() string {
 
 // A Group is one Raft group: the mnode group, or a vgroup, which holds a shard of a database.
 type Group struct {
-	ID       id.Group
-	Database string // empty for the mnode group
-	State    GroupState
-	Epoch    uint64 // log index of its creation; distinguishes groups with the same ID (R40)
-	Doomed   uint64 // log index of its drop, zero until then
-	Members  []Member
+	ID        id.Group
+	Database  string // empty for the mnode group
+	State     GroupState
+	Epoch     uint64 // log index of its creation; distinguishes groups with the same ID (R40)
+	DropIndex uint64 `json:"Doomed"` // log index of its drop, zero until then
+	Members   []Member
 	// Founders is the initial membership. Every replica starts from it, including those that
 	// join later.
 	Founders    []Member
@@ -77,27 +77,27 @@ func (g Group) On(u id.UUID) (Member, bool) {
 	return find(g.Members, func(m Member) bool { return !m.Witness && m.UUID == u })
 }
 
-// at returns the data member on dnode n.
-func (g Group) at(n id.Host) (Member, bool) {
+// memberOnDnode returns the data member on dnode n.
+func (g Group) memberOnDnode(n id.Host) (Member, bool) {
 	return find(g.Members, func(m Member) bool { return !m.Witness && m.Dnode == n })
 }
 
-// gone reports whether the directory of a data member is permanently lost, because its dnode was
+// directoryLost reports whether the directory of a data member is permanently lost, because its dnode was
 // dropped or has a different directory.
-func (v *View) gone(m Member) bool {
+func (v *View) directoryLost(m Member) bool {
 	d, ok := v.Dnode(m.Dnode)
 	return !m.Witness && (!ok || d.Dropped || d.UUID != m.UUID)
 }
 
-// departs reports whether a data member must leave its group once it has been replaced.
-func (v *View) departs(m Member) bool {
+// mustLeave reports whether a data member must leave its group once it has been replaced.
+func (v *View) mustLeave(m Member) bool {
 	d, _ := v.Dnode(m.Dnode)
-	return !m.Witness && (d.Dropping || v.gone(m))
+	return !m.Witness && (d.Dropping || v.directoryLost(m))
 }
 
-// wanted returns the desired number of data replicas of g. It returns zero for the mnode group; see
-// planner.target.
-func (v *View) wanted(g Group) int {
+// desiredReplicas returns the desired number of data replicas of g. It returns zero for the mnode group; see
+// planner.targetReplicas.
+func (v *View) desiredReplicas(g Group) int {
 	db, _ := v.DatabaseOf(g)
 	return db.Options.Replica
 }
@@ -121,7 +121,7 @@ func (c CreateDatabase) check(v *View) error {
 
 // checkHostCount returns an error if the cluster has too few hosts for this number of replicas.
 func (v *View) checkHostCount(replicas int) error {
-	if n := len(v.holders()); n < replicas {
+	if n := len(v.eligibleHosts()); n < replicas {
 		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
 	}
 	return nil
@@ -129,9 +129,9 @@ func (v *View) checkHostCount(replicas int) error {
 
 func (c CreateDatabase) apply(v *View, now time.Time) Result {
 	if err := c.check(v); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
-	db := Database{Name: c.Name, Options: c.Options.normal(), Created: now, Unpiped: c.Unpiped}
+	db := Database{Name: c.Name, Options: c.Options.canonical(), Created: now, NoReplicate: c.NoReplicate}
 	if len(c.Hosts) != db.Options.Vgroups || !v.validPlacement(c.Hosts, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
@@ -149,7 +149,7 @@ func (c CreateDatabase) apply(v *View, now time.Time) Result {
 }
 
 func (v *View) addDatabase(db Database) {
-	v.nameDropped(db.Name, false)
+	v.setDroppedName(db.Name, false)
 	at, _ := slices.BinarySearchFunc(v.Databases, db.Name, func(d Database, n string) int { return cmp.Compare(d.Name, n) })
 	v.Databases = slices.Insert(v.Databases, at, db)
 }
@@ -166,7 +166,7 @@ func (c PlaceGroup) apply(v *View, now time.Time) Result {
 	if !v.validPlacement([][]id.Host{c.Hosts}, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
-	old.State, old.Doomed = Dropping, uint64(v.Index)
+	old.State, old.DropIndex = Dropping, uint64(v.Index)
 	n := v.addGroup(db.Name, c.Hosts, !c.Unarbitrated, now)
 	places := db.Siblings(c.Group)
 	places[slices.Index(places, c.Group)] = n // keep the shard position
@@ -200,10 +200,10 @@ func (c AlterReplica) apply(v *View, _ time.Time) Result {
 	options := db.Options
 	options.Replica, options.ImplicitReplica = c.Replica, false
 	if err := options.Check(); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	if err := v.checkHostCount(c.Replica); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	db.Options = options
 	return Result{}
@@ -222,8 +222,8 @@ func (c DropDatabase) apply(v *View, now time.Time) Result {
 		v.dropGroups(db)
 	}
 	v.Databases = slices.Delete(v.Databases, i, i+1)
-	v.nameDropped(c.Name, true)
-	v.forgetGrants(db, kept, true, now, func(g Grant) bool { return g.Database == c.Name })
+	v.setDroppedName(c.Name, true)
+	v.removeGrants(db, kept, true, now, func(g Grant) bool { return g.Database == c.Name })
 	v.Definitions = slices.DeleteFunc(v.Definitions, func(d Definition) bool { return d.Database == c.Name })
 	return Result{}
 }
@@ -232,7 +232,7 @@ func (c DropDatabase) apply(v *View, now time.Time) Result {
 func (v *View) dropGroups(db Database) {
 	for _, n := range db.Groups {
 		g := v.group(n)
-		g.State, g.Doomed = Dropping, uint64(v.Index)
+		g.State, g.DropIndex = Dropping, uint64(v.Index)
 	}
 }
 
@@ -257,7 +257,7 @@ func (c RemoveGroup) apply(v *View, _ time.Time) Result {
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
 	}
 	v.Groups = slices.DeleteFunc(v.Groups, func(x Group) bool { return x.ID == c.Group })
-	v.forgetArbitrators()
+	v.pruneFormerArbitrators()
 	return Result{}
 }
 
@@ -280,7 +280,7 @@ func (c AddMember) apply(v *View, now time.Time) Result {
 		return reject(CodeConflict, "group %d: this is not the arbitrator's directory", c.Group)
 	case !witness && (!known || d.Dropped || d.Dropping || d.UUID != c.UUID):
 		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
-	case !witness && slices.ContainsFunc(g.Members, func(m Member) bool { return m.Dnode == c.Dnode && !v.gone(m) }):
+	case !witness && slices.ContainsFunc(g.Members, func(m Member) bool { return m.Dnode == c.Dnode && !v.directoryLost(m) }):
 		return reject(CodeConflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
 	}
 	m := Member{Replica: g.NextReplica, Dnode: c.Dnode, UUID: c.UUID, Witness: witness, Joining: true, Created: now}
@@ -327,6 +327,6 @@ func (c ForgetMember) apply(v *View, _ time.Time) Result {
 		return reject(CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)
 	}
 	g.Members = slices.Delete(g.Members, i, i+1)
-	v.forgetArbitrators()
+	v.pruneFormerArbitrators()
 	return Result{}
 }

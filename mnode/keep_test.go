@@ -19,7 +19,7 @@ func TestAlterKeep(t *testing.T) {
 		{30 * minutesPerDay, 30 * minutesPerDay, 2},
 		{7 * minutesPerDay, 7 * minutesPerDay, 3}, // not a duplicate of the first
 	} {
-		Define{Database: "d", Text: SQL(Span(step.minutes)), KeepMinutes: step.minutes}.apply(v, time.Time{})
+		Define{Database: "d", Text: SQL(FormatMinutes(step.minutes)), KeepMinutes: step.minutes}.apply(v, time.Time{})
 		o := v.Databases[0].Options
 		if o.KeepMinutes != step.want || len(v.Definitions) != step.orders || o.FirstKeep() != DefaultOptions().FirstKeep() {
 			t.Errorf("%+v: got %+v and %d definitions", step, o, len(v.Definitions))

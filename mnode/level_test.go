@@ -24,16 +24,16 @@ import (
 // updates that list. After it, a new entry needs a new level instead.
 func TestEveryFieldStatesItsLevel(t *testing.T) {
 	var unleveled []string
-	see := func(path string, l level.Level) {
+	visit := func(path string, l level.Level) {
 		if l <= level.First {
 			unleveled = append(unleveled, path)
 		}
 	}
-	fields(t, "view", reflect.TypeFor[View](), level.None, see)
+	walkFields(t, "view", reflect.TypeFor[View](), level.None, visit)
 	for k, zero := range kinds {
 		name := fmt.Sprintf("command %d", k)
-		see(name, since[k])
-		fields(t, name, reflect.TypeOf(zero), since[k], see)
+		visit(name, commandLevels[k])
+		walkFields(t, name, reflect.TypeOf(zero), commandLevels[k], visit)
 	}
 	slices.Sort(unleveled)
 	golden.Check(t, "first-level", []byte(strings.Join(unleveled, "\n")+"\n"))
@@ -41,11 +41,11 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 
 // walkFields calls visit with the JSON path and the required level of every field of a type. A
 // field added at a later level must be omitted when empty, or older versions would stop.
-func fields(t *testing.T, path string, of reflect.Type, since level.Level, see func(string, level.Level)) {
+func walkFields(t *testing.T, path string, of reflect.Type, since level.Level, visit func(string, level.Level)) {
 	for of.Kind() == reflect.Slice || of.Kind() == reflect.Pointer {
 		of = of.Elem()
 	}
-	if of.Kind() != reflect.Struct || texts(of) {
+	if of.Kind() != reflect.Struct || hasMarshaler(of) {
 		return
 	}
 	for i := range of.NumField() {
@@ -55,7 +55,7 @@ func fields(t *testing.T, path string, of reflect.Type, since level.Level, see f
 			continue
 		}
 		if f.Anonymous {
-			fields(t, path, f.Type, since, see)
+			walkFields(t, path, f.Type, since, visit)
 			continue
 		}
 		if name == "" {
@@ -68,33 +68,33 @@ func fields(t *testing.T, path string, of reflect.Type, since level.Level, see f
 		if needs > level.Newest {
 			t.Errorf("%s.%s has level %d, but the newest is %d", path, name, needs, level.Newest)
 		}
-		see(path+"."+name, needs)
-		fields(t, path+"."+name, f.Type, needs, see)
+		visit(path+"."+name, needs)
+		walkFields(t, path+"."+name, f.Type, needs, visit)
 	}
 }
 
 // hasMarshaler reports whether a type has a custom JSON or text encoding.
-func texts(of reflect.Type) bool {
+func hasMarshaler(of reflect.Type) bool {
 	p := reflect.PointerTo(of)
 	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
 // readableExecutor is a flakyExecutor whose reads succeed.
-type readable struct{ shaky }
+type readableExecutor struct{ flakyExecutor }
 
-func (*readable) Read(context.Context, id.Group) error { return nil }
+func (*readableExecutor) Read(context.Context, id.Group) error { return nil }
 
 // A command above the cluster's feature level is not proposed, and a host below that level is not
 // admitted.
-func TestNothingAboveTheLevel(t *testing.T) {
+func TestFeatureLevelIsEnforced(t *testing.T) {
 	m := openTest(t, t.TempDir())
 	applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash}, CreateDnode{EndPoint: "b:6030"})
 	m.LeaderChanged(2, uuidA, true)
-	out := &readable{}
+	out := &readableExecutor{}
 	log := new(bytes.Buffer)
 	s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, out, slog.New(slog.NewTextHandler(log, nil)))
-	since[kindOf(DropUser{})] = level.First
-	defer delete(since, kindOf(DropUser{}))
+	commandLevels[kindOf(DropUser{})] = level.First
+	defer delete(commandLevels, kindOf(DropUser{}))
 	exec := func() Result {
 		r, _ := s.Exec(t.Context(), Request{}, DropUser{Name: "u"}) // the executor's error is irrelevant here
 		return r
@@ -102,7 +102,7 @@ func TestNothingAboveTheLevel(t *testing.T) {
 	if r := exec(); !errors.Is(r.Error(), &Error{Code: CodeConflict}) || len(out.proposed) > 0 {
 		t.Errorf("at level 0: got %v and %d proposals, want a refusal", r.Error(), len(out.proposed))
 	}
-	if got := needs(SetLevel{Level: level.Newest}); got != level.None {
+	if got := requiredLevel(SetLevel{Level: level.Newest}); got != level.None {
 		t.Errorf("SetLevel requires level %d, so the level could never be raised", got)
 	}
 	applyAll(t, m, 4, SetLevel{Level: level.First})
@@ -116,14 +116,14 @@ func TestNothingAboveTheLevel(t *testing.T) {
 	if _, err := s.Report(report); !errors.Is(err, &Error{Code: CodeRefused}) {
 		t.Errorf("report with an older binary: got %v, want a refusal", err)
 	}
-	if r := s.Remarks(); len(r) == 0 || r[0].Reason != olderProgram {
+	if r := s.DnodeProblems(); len(r) == 0 || r[0].Reason != outdatedBinaryReason {
 		t.Errorf("got the problems %+v, want an outdated binary", r)
 	}
 	report.Level = level.First
-	if _, err := s.Report(report); err != nil || len(s.Remarks()) > 0 && s.Remarks()[0].Dnode == 1 {
-		t.Errorf("after the upgrade: got %v and %+v", err, s.Remarks())
+	if _, err := s.Report(report); err != nil || len(s.DnodeProblems()) > 0 && s.DnodeProblems()[0].Dnode == 1 {
+		t.Errorf("after the upgrade: got %v and %+v", err, s.DnodeProblems())
 	}
-	if n := strings.Count(log.String(), olderProgram); n != 2 {
+	if n := strings.Count(log.String(), outdatedBinaryReason); n != 2 {
 		t.Errorf("the log names %d hosts, want each of 2 once:\n%s", n, log)
 	}
 }

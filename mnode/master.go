@@ -29,11 +29,11 @@ type Executor interface {
 	// show whether the transfer succeeded.
 	Transfer(ctx context.Context, leader id.UUID, group id.Group, to id.Replica) error
 	// Define asks a vgroup to apply a definition. refusal is set if the vgroup rejected it.
-	Define(ctx context.Context, group id.Group, o Order) (refusal *Error, err error)
+	Define(ctx context.Context, group id.Group, o DefinitionRequest) (refusal *Error, err error)
 	// Push sends a View to a host.
 	Push(ctx context.Context, to id.UUID, v *View) error
-	// AskArbitrator returns the UUID of the arbitrator at endPoint.
-	AskArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
+	// ProbeArbitrator returns the UUID of the arbitrator at endPoint.
+	ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
 	// Linked reports whether a directory is connected to this host.
 	Linked(u id.UUID) bool
 }
@@ -57,14 +57,14 @@ type MasterConfig struct {
 
 const (
 	actionTimeout = 5 * time.Second        // timeout of one attempt
-	retryAfter    = 200 * time.Millisecond // delay before a failed action is retried
-	// repeatAfter is the delay before a successful action may run again if Plan still returns
+	retryDelay    = 200 * time.Millisecond // delay before a failed action is retried
+	// repeatDelay is the delay before a successful action may run again if Plan still returns
 	// it. It gives the effect time to appear in a report.
-	repeatAfter = 200 * time.Millisecond
+	repeatDelay = 200 * time.Millisecond
 	// maxActions limits the number of concurrent actions. The rest wait for the next plan.
-	maxActions = 64
-	createWait = 20 * time.Second // timeout of CREATE DATABASE
-	pushKey    = "push view to "
+	maxActions    = 64
+	createTimeout = 20 * time.Second // timeout of CREATE DATABASE
+	pushKey       = "push view to "
 )
 
 // A Master collects host reports and executes the actions of Plan while this host leads the mnode
@@ -82,39 +82,39 @@ type Master struct {
 
 	mu struct {
 		sync.Mutex
-		facts Facts
-		tasks []Task
-		began map[string]time.Time // task start times from the previous master
-		older map[string]bool      // end points of dnodes whose binary is too old
+		facts      Facts
+		tasks      []Task
+		taskStarts map[string]time.Time // task start times from the previous master
+		outdated   map[string]bool      // end points of dnodes whose binary is too old
 	}
 
 	// ---- owned by Run ----
-	running map[string]bool      // actions in progress, by key
-	retry   map[string]time.Time // earliest time at which each action may run again
-	again   time.Time            // when to plan again at the latest
-	failed  map[string]failure   // last error of each action
-	pushed  map[id.Host]id.Index // newest View that a host has confirmed
-	warned  bool                 // warnEven has logged its warning
-	logged  map[string]logged    // log state of unfinished tasks
-	done    chan outcome
-	wait    sync.WaitGroup
+	running    map[string]bool          // actions in progress, by key
+	retry      map[string]time.Time     // earliest time at which each action may run again
+	nextPlanAt time.Time                // when to plan again at the latest
+	failed     map[string]actionFailure // last error of each action
+	pushed     map[id.Host]id.Index     // newest View that a host has confirmed
+	warned     bool                     // warnEvenReplicas has logged its warning
+	taskLogs   map[string]taskLogState  // log state of unfinished tasks
+	done       chan actionResult
+	wg         sync.WaitGroup
 }
 
 // NewMaster returns a Master for the replica m. The caller must call Run.
 func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) *Master {
 	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1)}
-	s.mu.older = map[string]bool{}
-	s.mu.facts = s.blankFacts()
+	s.mu.outdated = map[string]bool{}
+	s.mu.facts = s.newFacts()
 	return s
 }
 
-func (s *Master) blankFacts() Facts {
+func (s *Master) newFacts() Facts {
 	return Facts{
 		NumOfMnodes: s.cfg.NumOfMnodes, Interval: s.cfg.Interval, OfflineThreshold: s.cfg.OfflineThreshold, Began: time.Now(),
-		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
+		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrollment]bool{}, Retired: map[Enrollment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{},
 		Changing: map[id.Group]time.Time{}, Balance: BalanceFacts{Interval: s.cfg.BalanceInterval},
-		Transferred: map[id.Group]time.Time{}, ArbitratorFull: map[Enrolment]bool{}, Defined: map[Step]*Error{},
+		Transferred: map[id.Group]time.Time{}, ArbitratorFull: map[Enrollment]bool{}, Defined: map[DefinitionStep]*Error{},
 	}
 }
 
@@ -134,7 +134,7 @@ func (s *Master) Run(ctx context.Context) error {
 func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 	return func(yield func() bool) {
 		for {
-			changed, heard := s.mnode.Watch(), s.reported.Watch()
+			changed, reported := s.mnode.Watch(), s.reported.Watch()
 			if !yield() || ctx.Err() != nil {
 				return
 			}
@@ -142,7 +142,7 @@ func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 			case <-ctx.Done():
 				return
 			case <-changed:
-			case <-heard:
+			case <-reported:
 			case <-time.After(s.cfg.Interval):
 			}
 		}
@@ -153,14 +153,14 @@ func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 // have finished.
 func (s *Master) lead(ctx context.Context, term id.Term) {
 	ctx, cancel := context.WithCancel(ctx)
-	s.begin(term)
+	s.beginTerm(term)
 	defer func() {
 		cancel()
-		s.wait.Wait()
+		s.wg.Wait()
 		s.log.Info("no longer mnode master", "term", term)
 	}()
 	for {
-		changed, heard := s.mnode.Watch(), s.reported.Watch()
+		changed, reported := s.mnode.Watch(), s.reported.Watch()
 		if now, leads := s.mnode.Leads(); !leads || now != term {
 			return
 		}
@@ -169,25 +169,25 @@ func (s *Master) lead(ctx context.Context, term id.Term) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-heard:
+		case <-reported:
 		case <-time.After(wait):
 		case o := <-s.done:
-			s.finish(o)
+			s.finishAction(o)
 		}
 	}
 }
 
 // beginTerm resets the state for a new term. Earlier reports are kept, but marked as Relayed.
-func (s *Master) begin(term id.Term) {
+func (s *Master) beginTerm(term id.Term) {
 	s.log.Info("became mnode master", "term", term)
-	s.running, s.retry, s.failed = map[string]bool{}, map[string]time.Time{}, map[string]failure{}
-	s.pushed, s.warned, s.logged = map[id.Host]id.Index{}, false, map[string]logged{}
-	s.done = make(chan outcome, maxActions) // never blocks: at most maxActions are under way
+	s.running, s.retry, s.failed = map[string]bool{}, map[string]time.Time{}, map[string]actionFailure{}
+	s.pushed, s.warned, s.taskLogs = map[id.Host]id.Index{}, false, map[string]taskLogState{}
+	s.done = make(chan actionResult, maxActions) // never blocks: at most maxActions are under way
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hearsay := s.mu.facts.Hosts
-	s.mu.facts = s.blankFacts()
-	for n, h := range hearsay {
+	previous := s.mu.facts.Hosts
+	s.mu.facts = s.newFacts()
+	for n, h := range previous {
 		h.Relayed = true
 		s.mu.facts.Hosts[n] = h
 	}
@@ -198,7 +198,7 @@ func (s *Master) begin(term id.Term) {
 // delay until the next call.
 func (s *Master) reconcile(ctx context.Context) time.Duration {
 	now := time.Now()
-	s.again = now.Add(s.cfg.Interval)
+	s.nextPlanAt = now.Add(s.cfg.Interval)
 	v := s.mnode.View()
 	s.findArbitrator(ctx, now, v)
 	s.updateFacts(func(f *Facts) { f.prune(now, v) })
@@ -211,20 +211,20 @@ func (s *Master) reconcile(ctx context.Context) time.Duration {
 			facts.Linked[d.UUID] = s.executor.Linked(d.UUID)
 		}
 	}
-	s.noticeLoad(now, v, &facts)
+	s.refreshBalanceFacts(now, v, &facts)
 	actions, tasks := Plan(now, v, &facts)
 	for _, a := range actions {
-		s.start(ctx, now, a.key(), func(ctx context.Context) (func(), error) { return s.act(ctx, a) })
+		s.startAction(ctx, now, a.key(), func(ctx context.Context) (func(), error) { return s.execute(ctx, a) })
 	}
 	for i := range tasks {
 		if tasks[i].Waiting == "" && tasks[i].Table == "" {
 			tasks[i].Waiting = s.failed[Change{Group: tasks[i].Group}.key()].err
 		}
 	}
-	s.keepTasks(now, tasks)
+	s.storeTasks(now, tasks)
 	s.push(ctx, now, v, &facts)
-	s.warnEven(v)
-	return s.again.Sub(now)
+	s.warnEvenReplicas(v)
+	return s.nextPlanAt.Sub(now)
 }
 
 // push sends v to every other host that does not have it yet. Hosts with a metadata replica also
@@ -238,7 +238,7 @@ func (s *Master) push(ctx context.Context, now time.Time, v *View, f *Facts) {
 			s.pushed[d.ID] = v.Index
 			continue
 		}
-		s.start(ctx, now, pushKey+d.EndPoint, func(ctx context.Context) (func(), error) {
+		s.startAction(ctx, now, pushKey+d.EndPoint, func(ctx context.Context) (func(), error) {
 			err := s.executor.Push(ctx, d.UUID, v)
 			return func() { s.pushed[d.ID] = v.Index }, err
 		})
@@ -266,8 +266,8 @@ func (s *Master) updateFacts(change func(f *Facts)) {
 	change(&s.mu.facts)
 }
 
-// leading returns a *consensus.NotLeaderError unless this host is the master.
-func (s *Master) leading() error {
+// checkLeader returns a *consensus.NotLeaderError unless this host is the master.
+func (s *Master) checkLeader() error {
 	if _, leads := s.mnode.Leads(); leads {
 		return nil
 	}
@@ -278,8 +278,8 @@ func (s *Master) leading() error {
 
 // checkLeaderAfterPropose is like checkLeader, for a statement that is already in the log. Its
 // error also wraps consensus.ErrUnknownOutcome, because the next master completes the statement.
-func (s *Master) leadingAfterPropose() error {
-	if err := s.leading(); err != nil {
+func (s *Master) checkLeaderAfterPropose() error {
+	if err := s.checkLeader(); err != nil {
 		return fmt.Errorf("%w: the statement was accepted: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil
@@ -290,7 +290,7 @@ func (s *Master) leadingAfterPropose() error {
 // A *consensus.NotLeaderError or consensus.ErrLost means that the statement was not applied. After
 // consensus.ErrUnknownOutcome, which takes precedence, retry with the same Request.
 func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, error) {
-	if err := s.leading(); err != nil {
+	if err := s.checkLeader(); err != nil {
 		return Result{}, err
 	}
 	switch x := c.(type) {
@@ -305,16 +305,16 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 			return reject(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
 		}
 	case RestoreDnode:
-		if d, there := s.stillThere(x.Dnode); there {
+		if d, there := s.dnodeRunning(x.Dnode); there {
 			return reject(CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
 		}
 		if err := s.mnode.View().checkRestorable(x.Dnode); err != nil {
 			return Result{Err: err}, nil
 		}
 	case MoveGroup:
-		if f := s.Facts(); !s.mnode.View().answered(request) {
+		if f := s.Facts(); !s.mnode.View().hasResult(request) {
 			if err := x.checkWithFacts(time.Now(), s.mnode.View(), &f); err != nil {
-				return refuseWith(err), nil
+				return rejectWith(err), nil
 			}
 		}
 	case SetArbitrator:
@@ -328,7 +328,7 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 // Newest performs a linearizable read: the returned View includes every change that was visible on
 // any host before the call.
 func (s *Master) Newest(ctx context.Context) (*View, error) {
-	if err := s.leading(); err != nil {
+	if err := s.checkLeader(); err != nil {
 		return nil, err
 	}
 	if err := s.executor.Read(ctx, id.Mnode); err != nil {
@@ -337,9 +337,9 @@ func (s *Master) Newest(ctx context.Context) (*View, error) {
 	return s.mnode.View(), nil
 }
 
-// warnEven warns, once per term, if a group has an even number of replicas and the cluster has no
+// warnEvenReplicas warns, once per term, if a group has an even number of replicas and the cluster has no
 // arbitrator (A31, A34).
-func (s *Master) warnEven(v *View) {
+func (s *Master) warnEvenReplicas(v *View) {
 	even := slices.ContainsFunc(v.Groups, func(g Group) bool { return len(g.Data())%2 == 0 })
 	if even && v.Arbitrator.EndPoint == "" && !s.warned {
 		s.warned = true
@@ -356,7 +356,7 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 		return
 	}
 	if !arb.UUID.IsZero() && s.executor.Linked(arb.UUID) {
-		s.noteArbitrator(arb.EndPoint, arb.UUID, now)
+		s.recordArbitrator(arb.EndPoint, arb.UUID, now)
 		return
 	}
 	unknown := arb.UUID.IsZero() && len(v.Live()) > 1
@@ -364,16 +364,16 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 		return
 	}
 	const key = "contact the arbitrator"
-	s.start(ctx, now, key, func(ctx context.Context) (func(), error) {
-		u, err := s.executor.AskArbitrator(ctx, arb.EndPoint)
+	s.startAction(ctx, now, key, func(ctx context.Context) (func(), error) {
+		u, err := s.executor.ProbeArbitrator(ctx, arb.EndPoint)
 		return func() {
-			s.noteArbitrator(arb.EndPoint, u, time.Now())
+			s.recordArbitrator(arb.EndPoint, u, time.Now())
 			s.retry[key] = time.Now().Add(s.cfg.Interval)
 		}, err
 	})
 }
 
-func (s *Master) noteArbitrator(from string, u id.UUID, at time.Time) {
+func (s *Master) recordArbitrator(from string, u id.UUID, at time.Time) {
 	s.updateFacts(func(f *Facts) { f.Arbitrator = ArbitratorResponse{EndPoint: from, UUID: u, At: at} })
 }
 
@@ -383,11 +383,11 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 	set := SetArbitrator{EndPoint: endPoint, Configured: s.mnode.View().Arbitrator.Configured}
 	if endPoint != "" {
 		if err := checkEndPoint(endPoint); err != nil {
-			return refuseWith(err), nil
+			return rejectWith(err), nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 		defer cancel()
-		u, err := s.executor.AskArbitrator(ctx, endPoint)
+		u, err := s.executor.ProbeArbitrator(ctx, endPoint)
 		if err != nil {
 			return reject(CodeConflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
 		}
@@ -395,25 +395,25 @@ func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint st
 	}
 	result, err := s.propose(ctx, request, set)
 	if err == nil && result.Err == nil {
-		s.logDecided(set)
+		s.logCommand(set)
 	}
 	return result, err
 }
 
 // recordProbe records the directory that responded at the end point of a prospective arbitrator.
 // Only one end point is probed at a time, so the response replaces all earlier ones.
-func (s *Master) asked(endPoint string, u id.UUID) {
-	answer := ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
-	s.updateFacts(func(f *Facts) { f.Probed = map[string]ArbitratorResponse{endPoint: answer} })
+func (s *Master) recordProbe(endPoint string, u id.UUID) {
+	response := ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
+	s.updateFacts(func(f *Facts) { f.Probed = map[string]ArbitratorResponse{endPoint: response} })
 }
 
-// enrolled records that the arbitrator has confirmed an Enroll.
-func (s *Master) enrolled(a Enroll) {
+// recordEnrollment records that the arbitrator has confirmed an Enroll.
+func (s *Master) recordEnrollment(a Enroll) {
 	s.updateFacts(func(f *Facts) {
 		if a.Retire {
-			f.Retired[a.Enrolment] = true
+			f.Retired[a.Enrollment] = true
 		} else {
-			f.Enrolled[a.Enrolment] = true
+			f.Enrolled[a.Enrollment] = true
 		}
 	})
 }

@@ -16,12 +16,12 @@ import (
 
 // flakyExecutor is an Executor whose first proposal fails. It implements only the methods that a
 // cluster of one host needs.
-type shaky struct {
+type flakyExecutor struct {
 	Executor
 	proposed []time.Time
 }
 
-func (o *shaky) Propose(context.Context, id.Group, []byte) (any, error) {
+func (o *flakyExecutor) Propose(context.Context, id.Group, []byte) (any, error) {
 	o.proposed = append(o.proposed, time.Now())
 	if len(o.proposed) == 1 {
 		return nil, errors.New("not this time")
@@ -29,16 +29,16 @@ func (o *shaky) Propose(context.Context, id.Group, []byte) (any, error) {
 	return Result{}, nil
 }
 
-func (o *shaky) Linked(id.UUID) bool { return true }
+func (o *flakyExecutor) Linked(id.UUID) bool { return true }
 
 // A failed action is retried after retryDelay, even if no other event wakes the master.
-func TestFailedActionIsTriedAgainSoon(t *testing.T) {
+func TestFailedActionIsRetried(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		m := openTest(t, dir)
 		applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
 			CreateDnode{EndPoint: "b:6030"}, DropDnode{Dnode: 2})
-		out := &shaky{}
+		out := &flakyExecutor{}
 		cfg := MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Hour}
 		s := NewMaster(cfg, m, out, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -48,40 +48,40 @@ func TestFailedActionIsTriedAgainSoon(t *testing.T) {
 			_ = s.Run(ctx)
 		}()
 		m.LeaderChanged(2, uuidA, true)
-		time.Sleep(2 * retryAfter)
+		time.Sleep(2 * retryDelay)
 		cancel()
 		<-ended
 		if len(out.proposed) < 2 {
-			t.Fatalf("RemoveDnode was proposed %d times, want again after %v", len(out.proposed), retryAfter)
+			t.Fatalf("RemoveDnode was proposed %d times, want again after %v", len(out.proposed), retryDelay)
 		}
-		if waited := out.proposed[1].Sub(out.proposed[0]); waited != retryAfter {
-			t.Errorf("tried again after %v, want %v", waited, retryAfter)
+		if waited := out.proposed[1].Sub(out.proposed[0]); waited != retryDelay {
+			t.Errorf("tried again after %v, want %v", waited, retryDelay)
 		}
 	})
 }
 
 // wipedArbitratorExecutor is an Executor that has no connections. Its arbitrator responds with a
 // different UUID than the recorded one.
-type emptied struct {
-	shaky
+type wipedArbitratorExecutor struct {
+	flakyExecutor
 	asked int
 }
 
-func (o *emptied) Linked(id.UUID) bool { return false }
+func (o *wipedArbitratorExecutor) Linked(id.UUID) bool { return false }
 
-func (o *emptied) AskArbitrator(context.Context, string) (id.UUID, error) {
+func (o *wipedArbitratorExecutor) ProbeArbitrator(context.Context, string) (id.UUID, error) {
 	o.asked++
 	return uuidC, nil
 }
 
 // A single host does not contact the arbitrator, unless it is the survivor of a recovery.
-func TestSurvivorLooksForTheArbitrator(t *testing.T) {
+func TestSurvivorProbesArbitrator(t *testing.T) {
 	for _, survivor := range []bool{false, true} {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			m := openTest(t, dir)
 			applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Arbitrator: "w:6042", Witness: uuidW})
-			out := &emptied{}
+			out := &wipedArbitratorExecutor{}
 			s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second, Survivor: survivor}, m, out, slog.New(slog.DiscardHandler))
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan struct{})
@@ -108,22 +108,22 @@ func TestTwoHostsAtOneEndPoint(t *testing.T) {
 		applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
 			CreateDnode{EndPoint: "b:6030"}, AdmitDnode{EndPoint: "b:6030", UUID: uuidB, Vouched: true})
 		m.LeaderChanged(2, uuidA, true)
-		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &shaky{}, slog.New(slog.DiscardHandler))
-		say := func(n id.Host, u id.UUID, endPoint string) string {
+		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &flakyExecutor{}, slog.New(slog.DiscardHandler))
+		report := func(n id.Host, u id.UUID, endPoint string) string {
 			a, err := s.Report(Report{Dnode: n, UUID: u, EndPoint: endPoint, Seen: m.View().Index})
 			if err != nil {
 				t.Fatal(err)
 			}
 			return a.Reason
 		}
-		if got := say(1, uuidA, "a:6030"); got != "" {
+		if got := report(1, uuidA, "a:6030"); got != "" {
 			t.Errorf("sole host at the end point: got %q, want no reason", got)
 		}
-		if got, want := say(2, uuidB, "a:6030"), "fqdn and serverPort give the endpoint a:6030, which belongs to dnode 1"; got != want {
+		if got, want := report(2, uuidB, "a:6030"), "fqdn and serverPort give the endpoint a:6030, which belongs to dnode 1"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		say(1, uuidA, "a2:6030")
-		if got := say(2, uuidB, "a:6030"); got != "" {
+		report(1, uuidA, "a2:6030")
+		if got := report(2, uuidB, "a:6030"); got != "" {
 			t.Errorf("after the other host moved: got %q, want no reason", got)
 		}
 	})
@@ -131,7 +131,7 @@ func TestTwoHostsAtOneEndPoint(t *testing.T) {
 
 // After the arbitrator is changed, the last response of the former one must not be attributed to
 // the new end point.
-func TestAnswersBelongToAnEndPoint(t *testing.T) {
+func TestResponseOfFormerArbitratorIsIgnored(t *testing.T) {
 	w := newTestCluster(t, true)
 	w.settle(nil)
 	w.commit(SetArbitrator{EndPoint: "w2:6042", UUID: id.UUID{0xe2}, Configured: "w:6042"})
@@ -142,7 +142,7 @@ func TestAnswersBelongToAnEndPoint(t *testing.T) {
 }
 
 // Dropped databases and failed actions must not leak memory in a long-lived master.
-func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
+func TestMasterPrunesObsoleteState(t *testing.T) {
 	w := newTestCluster(t, true)
 	w.commit(CreateDnode{EndPoint: "b:6030"})
 	w.addHost(2, uuidB, "b:6030")
@@ -150,7 +150,7 @@ func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
 	o := DefaultOptions()
 	o.Replica = 2
 	for range 5 {
-		w.create("demo", o, w.v.holders())
+		w.create("demo", o, w.v.eligibleHosts())
 		w.settle(nil)
 		w.commit(DropDatabase{Name: "demo"})
 		w.settle(nil)
@@ -169,11 +169,11 @@ func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
 		t.Errorf("reports of %d hosts are kept, want 2", n)
 	}
 
-	s := &Master{running: map[string]bool{}, retry: map[string]time.Time{}, failed: map[string]failure{}, log: slog.New(slog.DiscardHandler)}
+	s := &Master{running: map[string]bool{}, retry: map[string]time.Time{}, failed: map[string]actionFailure{}, log: slog.New(slog.DiscardHandler)}
 	synctest.Test(t, func(t *testing.T) {
 		for i := range 100 * maxActions {
-			s.finish(outcome{key: fmt.Sprint(i), err: errors.New("not this time")})
-			time.Sleep(retryAfter)
+			s.finishAction(actionResult{key: fmt.Sprint(i), err: errors.New("not this time")})
+			time.Sleep(retryDelay)
 		}
 	})
 	if n := len(s.retry) + len(s.failed); n > 10*maxActions {
@@ -182,12 +182,12 @@ func TestAMasterForgetsWhatIsNoMore(t *testing.T) {
 }
 
 // deposingExecutor is an Executor that loses leadership right after it applies a proposal.
-type deposed struct {
-	shaky
+type deposingExecutor struct {
+	flakyExecutor
 	m *Mnode
 }
 
-func (o *deposed) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
+func (o *deposingExecutor) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
 	results, err := o.m.Apply([]consensus.Entry{{Index: o.m.Applied() + 1, Term: 2, Data: data}})
 	o.m.LeaderChanged(3, id.UUID{}, false)
 	return results[0], err
@@ -195,7 +195,7 @@ func (o *deposed) Propose(_ context.Context, _ id.Group, data []byte) (any, erro
 
 // The next master completes a statement that is in the log. A master that loses leadership after
 // proposing it must therefore report an unknown outcome, not a failure.
-func TestAcceptedIsNotUndone(t *testing.T) {
+func TestLeaderLossAfterProposeIsUnknownOutcome(t *testing.T) {
 	for _, c := range []Command{
 		Define{Database: "demo", Table: "st", Text: "CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (x INT)"},
 		onFirstDnode("next", ""),
@@ -204,7 +204,7 @@ func TestAcceptedIsNotUndone(t *testing.T) {
 		applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest},
 			onFirstDnode("demo", ""))
 		m.LeaderChanged(2, uuidA, true)
-		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &deposed{m: m}, slog.New(slog.DiscardHandler))
+		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &deposingExecutor{m: m}, slog.New(slog.DiscardHandler))
 		if _, err := s.Report(Report{Dnode: 1, UUID: uuidA, EndPoint: "a:6030", Level: level.Newest}); err != nil {
 			t.Fatal(err)
 		}

@@ -49,11 +49,11 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 	if err != nil {
 		return nil, err
 	}
-	named, err := m.recoverSnapshot(v.Index, checkpointed)
+	adopted, err := m.recoverSnapshot(v.Index, checkpointed)
 	if err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}
-	if named {
+	if adopted {
 		if v, err = load(dir); err != nil {
 			return nil, err
 		}
@@ -150,11 +150,11 @@ func propose(ctx context.Context, log Proposer, e Envelope) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	answer, err := log.Propose(ctx, id.Mnode, data)
+	applied, err := log.Propose(ctx, id.Mnode, data)
 	if err != nil {
 		return Result{}, fmt.Errorf("propose metadata: %w", err)
 	}
-	result, ok := answer.(Result)
+	result, ok := applied.(Result)
 	if !ok { // the entry arrived in a snapshot, so its result is unknown
 		return Result{}, fmt.Errorf("propose metadata: %w", consensus.ErrUnknownOutcome)
 	}

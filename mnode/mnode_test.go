@@ -51,8 +51,8 @@ func everyCommand() []Command {
 		Recover{Survivor: 2, Replicas: []Renumbered{{Group: 1, From: 2, To: 1004}}},
 		NoteFailover{Failover{
 			Name: consensus.Leadership{Group: 1, Term: 7}, Groups: 2, Ended: []consensus.Leadership{{Group: 1, Term: 6}}, From: 1, To: 2,
-			At: t0, Heard: t0, Cause: consensus.CauseFrozen, Mode: consensus.ModeAsync,
-			Detection: 1, Vote: 2, FirstWrite: 3, Stood: 4, Boot: 5, Told: true,
+			At: t0, LastContact: t0, Cause: consensus.CauseFrozen, Mode: consensus.ModeAsync,
+			Detection: 1, Vote: 2, FirstWrite: 3, Stood: 4, Boot: 5, OldLeaderReported: true,
 		}},
 		CreateDatabase{Name: "demo", Options: o, Hosts: slices.Repeat([][]id.Host{{1, 2}}, o.Vgroups), Owner: "u"},
 		PlaceGroup{Group: 2, Epoch: 10, Hosts: []id.Host{1}, Unarbitrated: true},
@@ -127,7 +127,7 @@ func TestGoldenCommands(t *testing.T) {
 		}
 		fmt.Fprintf(&b, "version %d kind %d header %x body %s\n", raw[0], raw[1], raw[2:commandHeader], raw[commandHeader:])
 	}
-	golden.Promise(t, "commands.golden", b.Bytes())
+	golden.CheckFormat(t, "commands.golden", b.Bytes())
 }
 
 func TestUnknownCommandsStopTheReplica(t *testing.T) {
@@ -247,7 +247,7 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 	}
 }
 
-func TestViewsAreNeverChanged(t *testing.T) {
+func TestPublishedViewsAreImmutable(t *testing.T) {
 	m := openTest(t, t.TempDir())
 	var views []*View
 	var bytesOf [][]byte
@@ -266,7 +266,7 @@ func TestViewsAreNeverChanged(t *testing.T) {
 	}
 }
 
-func TestRepeatedRequestIsAnsweredNotRun(t *testing.T) {
+func TestRetriedRequestReturnsCachedResult(t *testing.T) {
 	v := &View{}
 	Envelope{At: t0, Command: everyCommand()[0]}.apply(v, 2, 1)
 	e := Envelope{Request: Request{Boot: 9, Seq: 1}, At: t0, Command: CreateDnode{EndPoint: "b:6030"}}
@@ -349,7 +349,7 @@ func FuzzDecodeEnvelope(f *testing.F) {
 			t.Fatalf("decoded %+v cannot be encoded: %v", e, err)
 		}
 		twice, err := DecodeEnvelope(again)
-		if err != nil || !reflect.DeepEqual(normalise(e), normalise(twice)) {
+		if err != nil || !reflect.DeepEqual(normalize(e), normalize(twice)) {
 			t.Fatalf("got %+v, %v, want %+v", twice, err, e)
 		}
 		v := base.clone()
@@ -361,7 +361,7 @@ func FuzzDecodeEnvelope(f *testing.F) {
 }
 
 // normalize returns the encoding of e, for comparisons that ignore differences lost in JSON.
-func normalise(e Envelope) string {
+func normalize(e Envelope) string {
 	b, _ := e.Encode()
 	return string(b)
 }

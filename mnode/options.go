@@ -77,7 +77,7 @@ func (o Options) Check() error {
 	case o.Vgroups < 1 || o.Vgroups > MaxVgroups:
 		return fail(CodeOptions, "Invalid database options: VGROUPS %d, want 1 to %d", o.Vgroups, MaxVgroups)
 	case o.KeepMinutes < minKeep || o.KeepMinutes > maxKeep:
-		return fail(CodeOptions, "Invalid database options: KEEP %s, want 1 minute to 365000 days", Span(o.KeepMinutes))
+		return fail(CodeOptions, "Invalid database options: KEEP %s, want 1 minute to 365000 days", FormatMinutes(o.KeepMinutes))
 	case o.Precision != "ms" && o.Precision != "us" && o.Precision != "ns":
 		return fail(CodeOptions, "Invalid database options: PRECISION %q, want 'ms', 'us' or 'ns'", o.Precision)
 	case len(o.Others) > maxOthers:
@@ -91,8 +91,8 @@ func (o Options) Check() error {
 	return nil
 }
 
-// normal returns o in canonical form, in which equal options have equal encodings.
-func (o Options) normal() Options {
+// canonical returns o in canonical form, in which equal options have equal encodings.
+func (o Options) canonical() Options {
 	o.Others = slices.SortedFunc(slices.Values(o.Others), func(a, b Option) int { return strings.Compare(a.Name, b.Name) })
 	return o
 }
@@ -114,7 +114,7 @@ func checkDatabaseName(name string) error {
 func (o Options) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "REPLICA %d VGROUPS %d KEEP %s DURATION %s PRECISION '%s'",
-		o.Replica, o.Vgroups, Span(o.KeepMinutes), Span(o.DurationMinutes), o.Precision)
+		o.Replica, o.Vgroups, FormatMinutes(o.KeepMinutes), FormatMinutes(o.DurationMinutes), o.Precision)
 	for _, x := range o.Others {
 		fmt.Fprintf(&b, " %s", x)
 	}
@@ -129,8 +129,8 @@ func (x Option) String() string {
 	return strings.ToUpper(x.Name) + " " + x.Value
 }
 
-// Span formats minutes in the largest exact unit, such as 10d or 90m.
-func Span(minutes int64) string {
+// FormatMinutes formats minutes in the largest exact unit, such as 10d or 90m.
+func FormatMinutes(minutes int64) string {
 	switch {
 	case minutes%minutesPerDay == 0:
 		return fmt.Sprintf("%dd", minutes/minutesPerDay)
@@ -186,7 +186,7 @@ const optionRetention = "wal_retention_size"
 // rows is cheaper than shipping the log, and startup, which reads the whole WAL, takes too long.
 const (
 	defaultRetentionBytes = 8 << 30
-	retentionPartOfDisk   = 10
+	retentionDiskDivisor  = 10
 )
 
 // RetentionBytes returns how much WAL a replica may retain for pipes. diskBytes is the disk size,
@@ -202,7 +202,7 @@ func (o Options) RetentionBytes(diskBytes uint64) uint64 {
 	case diskBytes == 0:
 		return defaultRetentionBytes
 	}
-	return min(defaultRetentionBytes, diskBytes/retentionPartOfDisk)
+	return min(defaultRetentionBytes, diskBytes/retentionDiskDivisor)
 }
 
 // AlterRetention sets WAL_RETENTION_SIZE of a database.
@@ -220,8 +220,8 @@ func (c AlterRetention) apply(v *View, _ time.Time) Result {
 	o.Others = slices.DeleteFunc(slices.Clone(o.Others), func(x Option) bool { return x.Name == optionRetention })
 	o.Others = append(o.Others, Option{optionRetention, strconv.FormatInt(c.KiB, 10)})
 	if err := o.Check(); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
-	db.Options = o.normal()
+	db.Options = o.canonical()
 	return Result{}
 }

@@ -79,8 +79,8 @@ func (s Skip) Covers(table string, entry id.Index) bool {
 	return s.First <= entry && entry <= s.Last && (s.Table == "" || s.Table == table)
 }
 
-// Takes reports whether the pipe selects a database of this name. It does not check REPLICATE 0.
-func (p Pipe) Takes(database string) bool {
+// Selects reports whether the pipe selects a database of this name. It does not check REPLICATE 0.
+func (p Pipe) Selects(database string) bool {
 	return p.All && database != "log" && database != "audit" || slices.Contains(p.Databases, database)
 }
 
@@ -89,11 +89,11 @@ func (p Pipe) Runs(database string) bool { return p.Stopped == slices.Contains(p
 
 // PipesOf returns the outgoing pipes of a database, including stopped ones.
 func (v *View) PipesOf(database string) (pipes []Pipe) {
-	if db, ok := v.Database(database); !ok || db.Unpiped {
+	if db, ok := v.Database(database); !ok || db.NoReplicate {
 		return nil
 	}
 	for _, p := range v.Pipes {
-		if p.Takes(database) {
+		if p.Selects(database) {
 			pipes = append(pipes, p)
 		}
 	}
@@ -112,16 +112,16 @@ func (v *View) Piped(database string) bool {
 	return len(v.PipesOf(database)) > 0
 }
 
-// keptDroppedNames bounds View.DroppedNames.
-const keptDroppedNames = 256
+// maxDroppedNames bounds View.DroppedNames.
+const maxDroppedNames = 256
 
-// nameDropped adds name to v.DroppedNames if dropped is set, and removes it otherwise.
-func (v *View) nameDropped(name string, dropped bool) {
+// setDroppedName adds name to v.DroppedNames if dropped is set, and removes it otherwise.
+func (v *View) setDroppedName(name string, dropped bool) {
 	names := slices.DeleteFunc(slices.Clone(v.DroppedNames), func(n string) bool { return n == name })
 	if dropped {
 		names = append(names, name)
 	}
-	v.DroppedNames = append([]string(nil), names[max(0, len(names)-keptDroppedNames):]...)
+	v.DroppedNames = append([]string(nil), names[max(0, len(names)-maxDroppedNames):]...)
 }
 
 // maxSinkURL is the maximum length of a sink URL: a scheme and an end point.

@@ -27,13 +27,13 @@ func pipeCommands() []Command {
 		InheritRestoreMark{Database: "demo", RestoreID: 9},
 		AdoptUser{User{Name: "far", Hash: testHash, Enabled: true, Created: t0, Grants: []Grant{{Read: true}}}},
 		DropPipe{Name: "ab", Lenient: true},
-		Define{Database: "demo", Table: "st", Unite: []byte{1}},
+		Define{Database: "demo", Table: "st", Merge: []byte{1}},
 		AlterRetention{Name: "demo", KiB: 1024},
 	}
 }
 
 // pipeFixture is a cluster with the databases a, b and log, and a pipe ab that selects all.
-type piped struct {
+type pipeFixture struct {
 	*View
 	t   *testing.T
 	now time.Time
@@ -41,10 +41,10 @@ type piped struct {
 
 var toB = PipeChange{All: true, Hosts: []string{"b1:6041"}}
 
-func newPiped(t *testing.T, now time.Time) *piped {
-	c := &piped{&View{}, t, now}
-	c.do(BootstrapCluster{Cluster: 7, EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest}, CreatePipe{Name: "ab", Change: toB})
-	c.do(plainDatabase("a"), plainDatabase("b"), plainDatabase("log"))
+func newPipeFixture(t *testing.T, now time.Time) *pipeFixture {
+	c := &pipeFixture{&View{}, t, now}
+	c.mustApply(BootstrapCluster{Cluster: 7, EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest}, CreatePipe{Name: "ab", Change: toB})
+	c.mustApply(plainDatabase("a"), plainDatabase("b"), plainDatabase("log"))
 	return c
 }
 
@@ -54,7 +54,7 @@ func plainDatabase(name string) Command {
 
 // tryApply applies a command. It checks that the previous View is not modified, and that a rejected
 // command has no effect.
-func (c *piped) try(command Command) error {
+func (c *pipeFixture) tryApply(command Command) error {
 	c.t.Helper()
 	was, text := c.View, fmt.Sprint(c.View)
 	c.View, c.now = was.clone(), c.now.Add(time.Second)
@@ -65,24 +65,24 @@ func (c *piped) try(command Command) error {
 	return err
 }
 
-func (c *piped) do(commands ...Command) {
+func (c *pipeFixture) mustApply(commands ...Command) {
 	c.t.Helper()
 	for _, command := range commands {
-		if err := c.try(command); err != nil {
+		if err := c.tryApply(command); err != nil {
 			c.t.Fatalf("%+v: %v", command, err)
 		}
 	}
 }
 
-func (c *piped) refuses(command Command, words string) {
+func (c *pipeFixture) mustReject(command Command, text string) {
 	c.t.Helper()
-	if err := c.try(command); err == nil || !strings.Contains(err.Error(), words) {
-		c.t.Errorf("%T: got %v, want %q", command, err, words)
+	if err := c.tryApply(command); err == nil || !strings.Contains(err.Error(), text) {
+		c.t.Errorf("%T: got %v, want %q", command, err, text)
 	}
 }
 
-func TestWhichDatabasesAPipeShips(t *testing.T) {
-	c := newPiped(t, t0)
+func TestPipeDatabaseSelection(t *testing.T) {
+	c := newPipeFixture(t, t0)
 	for _, step := range []struct {
 		command Command
 		want    string
@@ -98,7 +98,7 @@ func TestWhichDatabasesAPipeShips(t *testing.T) {
 		{SetReplicate{"b", false}, "[a c log]"},
 		{DropPipe{Name: "ab"}, "[]"},
 	} {
-		c.do(step.command)
+		c.mustApply(step.command)
 		var shipped []string
 		for _, db := range c.Databases {
 			if pipes := c.PipesOf(db.Name); pipes != nil && pipes[0].Runs(db.Name) {
@@ -109,18 +109,18 @@ func TestWhichDatabasesAPipeShips(t *testing.T) {
 			t.Errorf("after %+v: got %s, want %s", step.command, got, step.want)
 		}
 	}
-	c.refuses(SwitchPipe{Name: "ab"}, "Replication is not enabled")
+	c.mustReject(SwitchPipe{Name: "ab"}, "Replication is not enabled")
 }
 
 func TestPipesAreBounded(t *testing.T) {
-	c := newPiped(t, t0)
-	c.refuses(CreatePipe{Name: "ab", Change: toB}, "already exists")
-	c.refuses(CreatePipe{Name: "ac"}, "0 sink hosts")
-	c.refuses(AlterPipe{"ab", PipeChange{Password: strings.Repeat("x", maxSinkBytes)}}, "of a sink must not exceed")
-	c.refuses(SwitchPipe{"ab", true, []string{"a", "typo"}}, "no database typo")
+	c := newPipeFixture(t, t0)
+	c.mustReject(CreatePipe{Name: "ab", Change: toB}, "already exists")
+	c.mustReject(CreatePipe{Name: "ac"}, "0 sink hosts")
+	c.mustReject(AlterPipe{"ab", PipeChange{Password: strings.Repeat("x", maxSinkBytes)}}, "of a sink must not exceed")
+	c.mustReject(SwitchPipe{"ab", true, []string{"a", "typo"}}, "no database typo")
 	numbers := map[uint64]bool{}
 	for i := 1; i < maxPipes; i++ { // all at one index, as after tnode recover
-		c.do(CreatePipe{Name: fmt.Sprint("p", i), Change: toB})
+		c.mustApply(CreatePipe{Name: fmt.Sprint("p", i), Change: toB})
 	}
 	for _, p := range c.Pipes {
 		numbers[p.Number] = true
@@ -128,50 +128,50 @@ func TestPipesAreBounded(t *testing.T) {
 	if len(numbers) != maxPipes {
 		t.Errorf("got %d numbers for %d pipes", len(numbers), maxPipes)
 	}
-	c.refuses(CreatePipe{Name: "more", Change: toB}, "too many pipes")
+	c.mustReject(CreatePipe{Name: "more", Change: toB}, "too many pipes")
 }
 
 func TestSkipsOutliveTheirPipe(t *testing.T) {
-	c := newPiped(t, t0)
+	c := newPipeFixture(t, t0)
 	skip := SkipEntries{Skip{Pipe: "ab", Number: c.Pipes[0].Number, Group: 2, First: 7, Last: 9, Reason: strings.Repeat("東", maxSkipReason)}}
-	c.do(skip, skip, DropPipe{Name: "ab"}, CreatePipe{Name: "ab", Change: toB})
-	c.refuses(skip, "no such task")
+	c.mustApply(skip, skip, DropPipe{Name: "ab"}, CreatePipe{Name: "ab", Change: toB})
+	c.mustReject(skip, "no such task")
 	if len(c.Skips) != 1 || c.Skips[0].At.IsZero() || c.Skips[0].Reason != strings.Repeat("東", maxSkipReason/3) {
 		t.Errorf("got %+v, want one skip with a time and a truncated reason", c.Skips)
 	}
 }
 
-func TestPipeWithOtherHostsKeepsHTTPSAndForgetsItsSink(t *testing.T) {
-	c := newPiped(t, t0)
+func TestChangingSinkHostsKeepsHTTPSAndResetsKnownSink(t *testing.T) {
+	c := newPipeFixture(t, t0)
 	learn := LearnSink{"ab", []string{"https://b1:6041"}, KnownSink{Cluster: 8}}
-	c.do(AlterPipe{"ab", PipeChange{Hosts: learn.Given, Password: "p"}}, learn, AlterPipe{"ab", toB})
+	c.mustApply(AlterPipe{"ab", PipeChange{Hosts: learn.Given, Password: "p"}}, learn, AlterPipe{"ab", toB})
 	if got := c.Pipes[0].Known; !got.Equal(learn.Known) {
 		t.Errorf("with the same host: got %v, want %v", got, learn.Known)
 	}
-	c.do(AlterPipe{"ab", PipeChange{Hosts: []string{"c1:6041"}, Password: "p"}}, learn)
+	c.mustApply(AlterPipe{"ab", PipeChange{Hosts: []string{"c1:6041"}, Password: "p"}}, learn)
 	if p := c.Pipes[0]; p.Sink.URLs[0] != "https://c1:6041" || p.Known.Cluster != 0 {
 		t.Errorf("with another host: got %v and %v", p.Sink.URLs, p.Known)
 	}
 }
 
 // grantsText formats the grants of the user u.
-func (c *piped) rights() string {
+func (c *pipeFixture) grantsText() string {
 	u, exists := c.User("u")
 	if !exists {
 		return "no user"
 	}
-	var words []string
+	var text []string
 	for _, g := range u.Grants {
-		words = append(words, g.String()+":"+map[bool]string{true: "r"}[g.Read]+map[bool]string{true: "w"}[g.Write])
+		text = append(text, g.String()+":"+map[bool]string{true: "r"}[g.Read]+map[bool]string{true: "w"}[g.Write])
 	}
-	return strings.Join(words, " ")
+	return strings.Join(text, " ")
 }
 
-func TestPipesBringNoUserOrGrantBack(t *testing.T) {
-	a, b := newPiped(t, t0.Add(time.Hour)), newPiped(t, t0)
+func TestPipeDoesNotRestoreRemovedUsersOrGrants(t *testing.T) {
+	a, b := newPipeFixture(t, t0.Add(time.Hour)), newPipeFixture(t, t0)
 	user, read := CreateUser{Name: "u", Hash: testHash}, Grant{Database: "a", Read: true}
 	for _, step := range []struct {
-		at       *piped
+		at       *pipeFixture
 		command  Command
 		atA, atB string
 	}{
@@ -188,39 +188,39 @@ func TestPipesBringNoUserOrGrantBack(t *testing.T) {
 		{b, GrantRights{"u", Grant{Database: "log", Read: true}}, "", "log.*:r"}, // no pipe selects the database
 		{b, DropUser{"u"}, "", "no user"},
 	} {
-		step.at.do(step.command)
-		for _, way := range [][2]*piped{{a, b}, {b, a}} {
-			for _, u := range way[0].Offered("ab") {
-				way[1].do(AdoptUser{u})
+		step.at.mustApply(step.command)
+		for _, direction := range [][2]*pipeFixture{{a, b}, {b, a}} {
+			for _, u := range direction[0].ExportedUsers("ab") {
+				direction[1].mustApply(AdoptUser{u})
 			}
 		}
-		if a.rights() != step.atA || b.rights() != step.atB {
-			t.Fatalf("after %#v: got %q and %q, want %q and %q", step.command, a.rights(), b.rights(), step.atA, step.atB)
+		if a.grantsText() != step.atA || b.grantsText() != step.atB {
+			t.Fatalf("after %#v: got %q and %q, want %q and %q", step.command, a.grantsText(), b.grantsText(), step.atA, step.atB)
 		}
 	}
-	b.refuses(AdoptUser{User{Name: "v", Hash: testHash, Grants: []Grant{{Table: "t", Read: true}}}}, "the grant has no privileges")
-	for i := range maxWithdrawals + 1 {
-		b.withdraw(User{Name: fmt.Sprint(i)}, Grant{}, b.now)
+	b.mustReject(AdoptUser{User{Name: "v", Hash: testHash, Grants: []Grant{{Table: "t", Read: true}}}}, "the grant has no privileges")
+	for i := range maxGrantTombstones + 1 {
+		b.addGrantTombstone(User{Name: fmt.Sprint(i)}, Grant{}, b.now)
 	}
-	if _, lacks := b.MissingUser(a.Offered("ab")[0]); lacks || len(b.Withdrawals) != maxWithdrawals {
-		t.Errorf("with %d tombstones, the user would be imported again: %t", len(b.Withdrawals), lacks)
+	if _, lacks := b.MissingUser(a.ExportedUsers("ab")[0]); lacks || len(b.GrantTombstones) != maxGrantTombstones {
+		t.Errorf("with %d tombstones, the user would be imported again: %t", len(b.GrantTombstones), lacks)
 	}
 }
 
-func TestNoGrantIsAdoptedOnAnUnpipedDatabase(t *testing.T) {
-	c := newPiped(t, t0)
+func TestGrantOnUnreplicatedDatabaseIsNotImported(t *testing.T) {
+	c := newPipeFixture(t, t0)
 	grants := []Grant{{Database: "a", Read: true}, {Database: "b", Read: true}}
-	c.do(SetReplicate{"a", false}, AdoptUser{User{Name: "u", Hash: testHash, Created: t0, Grants: grants}})
-	if got := c.rights(); got != "b.*:r" {
+	c.mustApply(SetReplicate{"a", false}, AdoptUser{User{Name: "u", Hash: testHash, Created: t0, Grants: grants}})
+	if got := c.grantsText(); got != "b.*:r" {
 		t.Errorf("got %q, want b.*:r", got)
 	}
 }
 
-func TestPipeWithACAHasNoPlainHost(t *testing.T) {
-	c := newPiped(t, t0)
-	c.refuses(AlterPipe{"ab", PipeChange{CA: new("pem"), Password: "p"}}, "are not encrypted")
-	c.do(AlterPipe{"ab", PipeChange{CA: new("pem"), Hosts: toB.Hosts, Password: "p"}})
-	c.refuses(AlterPipe{"ab", PipeChange{Hosts: []string{"http://b1:6041"}, Password: "p"}}, "are not encrypted")
+func TestPipeWithCARejectsHTTP(t *testing.T) {
+	c := newPipeFixture(t, t0)
+	c.mustReject(AlterPipe{"ab", PipeChange{CA: new("pem"), Password: "p"}}, "are not encrypted")
+	c.mustApply(AlterPipe{"ab", PipeChange{CA: new("pem"), Hosts: toB.Hosts, Password: "p"}})
+	c.mustReject(AlterPipe{"ab", PipeChange{Hosts: []string{"http://b1:6041"}, Password: "p"}}, "are not encrypted")
 }
 
 // onFirstDnode returns the command that creates a default database with all its vgroups on dnode 1.
@@ -230,9 +230,9 @@ func onFirstDnode(name, owner string) CreateDatabase {
 }
 
 func TestSchemaOwner(t *testing.T) {
-	c := newPiped(t, t0)
+	c := newPipeFixture(t, t0)
 	created := c.SchemaOwner("a").Created
-	heard := func(term uint64, created int64, cluster id.Cluster) Command {
+	ownerRecord := func(term uint64, created int64, cluster id.Cluster) Command {
 		return SetSchemaOwner{"a", SchemaOwner{Term: term, Created: created, Cluster: cluster}}
 	}
 	for _, step := range []struct {
@@ -241,34 +241,34 @@ func TestSchemaOwner(t *testing.T) {
 		owner   id.Cluster
 		owns    bool
 	}{
-		{"a newer database loses", heard(0, created+1, 9), 7, true},
-		{"the larger ID breaks a tie", heard(0, created, 8), 8, false},
-		{"an older database wins", heard(0, created-1, 5), 5, false},
+		{"a newer database loses", ownerRecord(0, created+1, 9), 7, true},
+		{"the larger ID breaks a tie", ownerRecord(0, created, 8), 8, false},
+		{"an older database wins", ownerRecord(0, created-1, 5), 5, false},
 		{"a stopped pipe counts", SwitchPipe{Name: "ab", Stop: true}, 5, false},
 		{"ownership is taken", SetSchemaOwner{Database: "a"}, 7, true},
-		{"the former owner's greeting is stale", heard(0, created-1, 5), 7, true},
-		{"a higher term wins", heard(3, created+1, 6), 6, false},
+		{"the former owner's greeting is stale", ownerRecord(0, created-1, 5), 7, true},
+		{"a higher term wins", ownerRecord(3, created+1, 6), 6, false},
 		{"no outgoing pipe", SetReplicate{"a", false}, 6, true},
 		{"outgoing pipe again", SetReplicate{"a", true}, 6, false},
 		{"dropping the last pipe clears the record", DropPipe{Name: "ab"}, 7, true},
 	} {
-		c.do(step.command)
+		c.mustApply(step.command)
 		if got, owns := c.SchemaOwner("a"), c.OwnsSchema("a"); got.Cluster != step.owner || owns != step.owns {
 			t.Fatalf("%s: got owner %v and OwnsSchema %t, want cluster %d and %t", step.name, got, owns, step.owner, step.owns)
 		}
 	}
 }
 
-func TestPasswordDoesNotFollowAPipe(t *testing.T) {
-	c := newPiped(t, t0)
+func TestChangingSinkRequiresPassword(t *testing.T) {
+	c := newPipeFixture(t, t0)
 	first := PipeChange{Hosts: []string{"https://b1:6041"}, User: "u", Password: "secret", CA: new("pem")}
 	for _, change := range []PipeChange{
 		{Hosts: []string{"evil:6041"}}, {Hosts: []string{"b1:6041", "evil:6041"}}, {Hosts: []string{"b1:6042"}},
 		{Hosts: []string{"http://b1:6041"}, CA: new("")}, {CA: new("other")}, {CA: new("")}, {User: "root"},
 	} {
-		c.do(AlterPipe{"ab", first}, AlterPipe{"ab", PipeChange{Hosts: first.Hosts, User: first.User, CA: first.CA}})
-		c.refuses(AlterPipe{"ab", change}, "needs its password again")
+		c.mustApply(AlterPipe{"ab", first}, AlterPipe{"ab", PipeChange{Hosts: first.Hosts, User: first.User, CA: first.CA}})
+		c.mustReject(AlterPipe{"ab", change}, "needs its password again")
 		change.Password = "again"
-		c.do(AlterPipe{"ab", change})
+		c.mustApply(AlterPipe{"ab", change})
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestPipePasswordIsEncrypted(t *testing.T) {
-	c := newPiped(t, t0)
+	c := newPipeFixture(t, t0)
 	c.Cluster.Secret = peer.Secret{1}
 	alter := func(password string) Command {
 		return c.Cluster.encryptPassword(AlterPipe{"ab", PipeChange{Password: password}})
@@ -25,21 +25,21 @@ func TestPipePasswordIsEncrypted(t *testing.T) {
 			t.Fatalf("got the password %q, want %q", got, password)
 		}
 	}
-	c.do(alter("first password"))
+	c.mustApply(alter("first password"))
 	want("first password")
 
 	concurrent, late := alter("second password"), alter("third password")
-	c.do(ChangeSecret{peer.Secret{2}})
+	c.mustApply(ChangeSecret{peer.Secret{2}})
 	want("first password")
-	c.do(concurrent, EndSecret{1})
+	c.mustApply(concurrent, EndSecret{1})
 	want("second password")
-	c.refuses(late, "retry the statement")
+	c.mustReject(late, "retry the statement")
 
-	c.do(ChangeSecret{peer.Secret{3}}, EndSecret{2})
-	recovery, err := c.Survive(uuidA)
+	c.mustApply(ChangeSecret{peer.Secret{3}}, EndSecret{2})
+	recovery, err := c.RecoverCommand(uuidA)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.do(recovery)
+	c.mustApply(recovery)
 	want("second password")
 }

@@ -18,7 +18,7 @@ import (
 
 // A placement is chosen from an earlier View than the one that the command is applied to. If it is
 // no longer valid, the command has no effect and its result is not cached.
-func TestPlacesAreChecked(t *testing.T) {
+func TestStalePlacementIsRejected(t *testing.T) {
 	w := newTestCluster(t, true)
 	for _, d := range []struct {
 		endPoint string
@@ -71,14 +71,14 @@ func TestPlacesAreChecked(t *testing.T) {
 
 // instantExecutor is an Executor that commits immediately. It calls before ahead of the first
 // command.
-type instant struct {
-	shaky
+type instantExecutor struct {
+	flakyExecutor
 	mu     sync.Mutex
 	m      *Mnode
 	before func()
 }
 
-func (o *instant) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
+func (o *instantExecutor) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.before != nil {
@@ -93,13 +93,13 @@ func (o *instant) Propose(_ context.Context, _ id.Group, data []byte) (any, erro
 }
 
 // newPlacementMaster returns the master of three hosts that have all reported.
-func placing(t *testing.T, dir string) (*Master, *instant) {
+func newPlacementMaster(t *testing.T, dir string) (*Master, *instantExecutor) {
 	m := openTest(t, dir)
 	applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
 		CreateDnode{EndPoint: "b:6030"}, AdmitDnode{EndPoint: "b:6030", UUID: uuidB, Vouched: true},
 		CreateDnode{EndPoint: "c:6030"}, AdmitDnode{EndPoint: "c:6030", UUID: uuidC, Vouched: true}, SetLevel{level.Newest})
 	m.LeaderChanged(2, uuidA, true)
-	out := &instant{m: m}
+	out := &instantExecutor{m: m}
 	s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, out, slog.New(slog.DiscardHandler))
 	for n, u := range []id.UUID{uuidA, uuidB, uuidC} {
 		if _, err := s.Report(Report{Dnode: id.Host(n + 1), UUID: u, Level: level.Newest}); err != nil {
@@ -111,13 +111,13 @@ func placing(t *testing.T, dir string) (*Master, *instant) {
 
 // A dnode is dropped after the hosts of a database were chosen, but before the command is applied.
 // The master must choose again, and a retry must return the same result.
-func TestHostDroppedMeanwhile(t *testing.T) {
+func TestHostDroppedDuringPlacement(t *testing.T) {
 	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) { dropMeanwhile(t, dir) })
+	synctest.Test(t, func(t *testing.T) { testHostDroppedDuringPlacement(t, dir) })
 }
 
-func dropMeanwhile(t *testing.T, dir string) {
-	s, out := placing(t, dir)
+func testHostDroppedDuringPlacement(t *testing.T, dir string) {
+	s, out := newPlacementMaster(t, dir)
 	out.before = func() { applyAll(t, out.m, out.m.Applied()+1, DropDnode{Dnode: 2}) }
 	o := DefaultOptions()
 	o.Replica, o.Vgroups = 2, 1
@@ -134,10 +134,10 @@ func dropMeanwhile(t *testing.T, dir string) {
 }
 
 // The placements of concurrently created databases must account for each other's replicas.
-func TestDatabasesAtOnce(t *testing.T) {
+func TestConcurrentCreateDatabase(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		s, out := placing(t, dir)
+		s, out := newPlacementMaster(t, dir)
 		o := DefaultOptions()
 		o.Vgroups = 1
 		var all sync.WaitGroup
@@ -149,7 +149,7 @@ func TestDatabasesAtOnce(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if load := out.m.View().load(); !reflect.DeepEqual(load, map[id.Host]int{1: 1, 2: 1, 3: 1}) {
+		if load := out.m.View().replicaCounts(); !reflect.DeepEqual(load, map[id.Host]int{1: 1, 2: 1, 3: 1}) {
 			t.Errorf("replicas by dnode: got %v, want one on each", load)
 		}
 	})

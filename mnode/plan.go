@@ -21,7 +21,7 @@ type planner struct {
 	actions []Action
 	tasks   []Task
 
-	turnTaken bool // see takeTurn
+	evacuationTried bool // see tryStartEvacuation
 }
 
 // Plan returns the next actions for all unfinished work, and tasks that describe that work. It is a
@@ -41,10 +41,10 @@ func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 		case Dropping:
 			p.drop(g)
 		case Formed:
-			if g.Moves() {
+			if g.IsMoving() {
 				p.move(g)
 			} else {
-				p.members(g)
+				p.reconcileMembers(g)
 			}
 		}
 	}
@@ -60,9 +60,9 @@ func Plan(now time.Time, v *View, f *Facts) ([]Action, []Task) {
 	return p.actions, p.tasks
 }
 
-func (p *planner) do(a Action) { p.actions = append(p.actions, a) }
+func (p *planner) addAction(a Action) { p.actions = append(p.actions, a) }
 
-func (p *planner) task(g Group, what, waiting string, args ...any) {
+func (p *planner) addTask(g Group, what, waiting string, args ...any) {
 	p.tasks = append(p.tasks, Task{Group: g.ID, What: what, Waiting: fmt.Sprintf(waiting, args...)})
 }
 
@@ -70,53 +70,53 @@ func (p *planner) task(g Group, what, waiting string, args ...any) {
 // data host and the witness record at the arbitrator. If a member is unreachable, the group is
 // placed again without it. The group is still empty, and missing members are added later as usual.
 func (p *planner) create(g Group) {
-	if slices.ContainsFunc(g.Members, p.missed) {
+	if slices.ContainsFunc(g.Members, p.unavailable) {
 		hosts, _ := p.f.availableHosts(p.now, p.v)
 		if len(hosts) == 0 {
-			p.task(g, "create vgroup", "no data host is reachable")
+			p.addTask(g, "create vgroup", "no data host is reachable")
 			return
 		}
-		p.task(g, "create vgroup", "")
+		p.addTask(g, "create vgroup", "")
 		p.placeAgain(g, hosts)
 		return
 	}
 	for _, m := range g.Members {
 		switch {
 		case m.UUID.IsZero():
-			p.task(g, "create vgroup", "the arbitrator %s has never responded", p.v.Arbitrator.EndPoint)
+			p.addTask(g, "create vgroup", "the arbitrator %s has never responded", p.v.Arbitrator.EndPoint)
 			return
-		case m.Witness && !p.f.Enrolled[Enrolment{g.ID, m.Replica, m.UUID}]:
-			p.enrol(g, "create vgroup", Enrolment{g.ID, m.Replica, m.UUID})
+		case m.Witness && !p.f.Enrolled[Enrollment{g.ID, m.Replica, m.UUID}]:
+			p.enroll(g, "create vgroup", Enrollment{g.ID, m.Replica, m.UUID})
 			return
 		case !m.Witness && !p.confirmed(g, m):
-			p.task(g, "create vgroup", "waiting for dnode %d to create its replica", m.Dnode)
+			p.addTask(g, "create vgroup", "waiting for dnode %d to create its replica", m.Dnode)
 			return
 		}
 	}
-	p.task(g, "create vgroup", "")
-	p.do(Propose{FormGroup{Group: g.ID, Epoch: g.Epoch}})
+	p.addTask(g, "create vgroup", "")
+	p.addAction(Propose{FormGroup{Group: g.ID, Epoch: g.Epoch}})
 }
 
 // placeAgain proposes new hosts for a group that was never formed.
 func (p *planner) placeAgain(g Group, hosts []id.Host) {
 	p.layout().Remove(p.f.balanceGroup(p.v, g))
-	hosts = p.layout().Place(balance.Group{}, p.v.wanted(g), candidates(hosts))
-	p.do(Propose{PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.unarbitrated(g)}})
+	hosts = p.layout().Place(balance.Group{}, p.v.desiredReplicas(g), candidates(hosts))
+	p.addAction(Propose{PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.mustOmitWitness(g)}})
 }
 
 // unavailable reports whether the directory of a new group's member is lost, or has not responded
 // for more than maxMissedReports status intervals.
-func (p *planner) missed(m Member) bool {
+func (p *planner) unavailable(m Member) bool {
 	if m.Witness {
 		return m.UUID != p.v.Arbitrator.UUID || p.f.arbitratorSilent(p.now, p.v, m.Created)
 	}
 	d, _ := p.v.Dnode(m.Dnode)
-	return p.lost(m) || p.f.silent(p.now, d) > quietIntervals*p.f.Interval
+	return p.lost(m) || p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
 }
 
-// unarbitrated reports whether a new group must start without its witness because the arbitrator is
+// mustOmitWitness reports whether a new group must start without its witness because the arbitrator is
 // unreachable.
-func (p *planner) unarbitrated(g Group) bool {
+func (p *planner) mustOmitWitness(g Group) bool {
 	w, has := g.Witness()
 	return has && p.f.arbitratorSilent(p.now, p.v, w.Created)
 }
@@ -128,8 +128,8 @@ func (p *planner) confirmed(g Group, m Member) bool {
 	if !ok || r.UUID != m.UUID {
 		return false
 	}
-	line, has := r.Group(g.ID)
-	return has && line.Self == m.Replica && line.Epoch == g.Epoch && line.Fault == ""
+	report, has := r.Group(g.ID)
+	return has && report.Self == m.Replica && report.Epoch == g.Epoch && report.Fault == ""
 }
 
 // drop removes a dropped group: first its replicas, then the arbitrator's record, then its
@@ -137,31 +137,31 @@ func (p *planner) confirmed(g Group, m Member) bool {
 func (p *planner) drop(g Group) {
 	for _, m := range g.Members {
 		if !m.Witness && !p.lost(m) && !p.removed(g, m) {
-			p.task(g, "drop vgroup", "waiting for dnode %d to remove its replica", m.Dnode)
+			p.addTask(g, "drop vgroup", "waiting for dnode %d to remove its replica", m.Dnode)
 			return
 		}
 	}
 	for _, m := range g.Members {
-		if m.Witness && !p.retired(g, m) {
-			p.task(g, "drop vgroup", "waiting for the arbitrator %s to remove its record", p.v.Arbitrator.EndPoint)
+		if m.Witness && !p.ensureRetired(g, m) {
+			p.addTask(g, "drop vgroup", "waiting for the arbitrator %s to remove its record", p.v.Arbitrator.EndPoint)
 			return
 		}
 	}
-	p.task(g, "drop vgroup", "")
-	p.do(Propose{RemoveGroup{Group: g.ID, Epoch: g.Epoch}})
+	p.addTask(g, "drop vgroup", "")
+	p.addAction(Propose{RemoveGroup{Group: g.ID, Epoch: g.Epoch}})
 }
 
 // lost reports whether there is no point in waiting for the host of m: its directory is lost, or it
 // is offline and being dropped.
 func (p *planner) lost(m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
-	return p.v.gone(m) || d.Dropping && p.f.silent(p.now, d) > quietIntervals*p.f.Interval
+	return p.v.directoryLost(m) || d.Dropping && p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
 }
 
 // removed reports whether the host of m has processed the drop of g and no longer has the replica.
 func (p *planner) removed(g Group, m Member) bool {
 	r, ok := p.f.Fresh(p.now, m.Dnode)
-	if !ok || r.UUID != m.UUID || uint64(r.Done) < g.Doomed {
+	if !ok || r.UUID != m.UUID || uint64(r.Done) < g.DropIndex {
 		return false
 	}
 	_, has := r.Group(g.ID)
@@ -199,7 +199,7 @@ func (f *Facts) layout(v *View) *balance.Layout { return balance.NewLayout(f.clu
 // change slowly, so it uses the last report regardless of its age.
 func (f *Facts) cluster(v *View) (c balance.Cluster) {
 	for _, d := range v.Dnodes {
-		if d.holds() {
+		if d.canHoldReplicas() {
 			c.Hosts = append(c.Hosts, balance.Host{ID: d.ID, Site: d.Labels.Site, Rack: d.Labels.Rack, Disk: f.disk(d.ID), Drained: v.Drained(d.ID)})
 		}
 	}
@@ -222,13 +222,13 @@ func (f *Facts) balanceGroup(v *View, g Group) balance.Group {
 	best := Usage{Watched: -1}
 	for _, m := range g.Data() {
 		r := f.Hosts[m.Dnode].Report
-		if line, has := r.Group(g.ID); has && !m.Joining && line.Self == m.Replica && line.Watched > best.Watched {
-			best = line.Usage
+		if report, has := r.Group(g.ID); has && !m.Joining && report.Self == m.Replica && report.Watched > best.Watched {
+			best = report.Usage
 		}
 	}
 	out := balance.Group{ID: g.ID, Hosts: g.Move.Hosts, Size: balance.Size{Bytes: best.Bytes, WrittenPerSecond: best.WrittenPerSecond}}
-	if !g.Moves() {
-		out.Hosts = hostsOf(slices.DeleteFunc(g.Data(), v.departs))
+	if !g.IsMoving() {
+		out.Hosts = hostsOf(slices.DeleteFunc(g.Data(), v.mustLeave))
 	}
 	return out
 }
@@ -239,19 +239,19 @@ func (v *View) validPlacement(places [][]id.Host, replicas int) bool {
 	return !slices.ContainsFunc(places, func(hosts []id.Host) bool {
 		different := slices.Compact(slices.Sorted(slices.Values(hosts)))
 		return len(hosts) < 1 || len(hosts) > replicas || len(different) < len(hosts) ||
-			slices.ContainsFunc(hosts, func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || !d.holds() })
+			slices.ContainsFunc(hosts, func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || !d.canHoldReplicas() })
 	})
 }
 
-// holds reports whether a dnode may hold replicas: it has joined and is neither dropped nor being
+// canHoldReplicas reports whether a dnode may hold replicas: it has joined and is neither dropped nor being
 // dropped.
-func (d Dnode) holds() bool { return !d.Dropped && !d.Dropping && !d.UUID.IsZero() }
+func (d Dnode) canHoldReplicas() bool { return !d.Dropped && !d.Dropping && !d.UUID.IsZero() }
 
-// holders returns the dnodes that may hold replicas.
-func (v *View) holders() []id.Host {
+// eligibleHosts returns the dnodes that may hold replicas.
+func (v *View) eligibleHosts() []id.Host {
 	var hosts []id.Host
 	for _, d := range v.Dnodes {
-		if d.holds() {
+		if d.canHoldReplicas() {
 			hosts = append(hosts, d.ID)
 		}
 	}

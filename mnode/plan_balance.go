@@ -21,20 +21,20 @@ const taskBalance = "balance"
 func (p *planner) balance() {
 	round := p.v.Balance.Round
 	if round.Number == 0 {
-		if begin, wait, due := p.nextRound(); due && wait <= 0 && p.switchedOff() == "" && p.balanceBlocker() == "" {
-			p.do(Propose{begin})
+		if begin, wait, due := p.nextRound(); due && wait <= 0 && p.balanceDisabledReason() == "" && p.balanceBlocker() == "" {
+			p.addAction(Propose{begin})
 		}
 		return
 	}
 	task := Task{ID: round.Number, What: taskBalance, Waiting: p.balanceBlocker()}
-	if task.Waiting == "" && round.Reason != "" && p.f.Balance.pauses(p.now) {
+	if task.Waiting == "" && round.Reason != "" && p.f.Balance.inMovePause(p.now) {
 		task.Waiting = "pausing after a move"
 	}
 	p.tasks = append(p.tasks, task)
-	if len(p.v.holders()) < balance.MinHosts || round.Reason != "" && p.switchedOff() != "" {
-		p.do(Propose{EndRound{round.Number}})
+	if len(p.v.eligibleHosts()) < balance.MinHosts || round.Reason != "" && p.balanceDisabledReason() != "" {
+		p.addAction(Propose{EndRound{round.Number}})
 	} else if task.Waiting == "" {
-		p.do(p.nextMove(round))
+		p.addAction(p.nextMove(round))
 	}
 }
 
@@ -44,13 +44,13 @@ func (p *planner) nextRound() (begin BeginRound, wait time.Duration, due bool) {
 	if b.Since.IsZero() {
 		return BeginRound{}, 0, false
 	}
-	patience := unevenIntervals * b.Interval
-	wait = patience - p.now.Sub(p.f.Began)
+	delay := imbalanceIntervals * b.Interval
+	wait = delay - p.now.Sub(p.f.Began)
 	if b.Due.Reason == balance.EmptyHost || b.Due.Reason == balance.DrainedHost {
-		patience = b.Interval / emptyHostDivisor
+		delay = b.Interval / emptyHostDivisor
 	}
-	wait = max(wait, patience-p.now.Sub(b.Since))
-	if stopped := p.v.Balance.Stopped; b.recent(p.now, stopped) {
+	wait = max(wait, delay-p.now.Sub(b.Since))
+	if stopped := p.v.Balance.Stopped; b.inCooldown(p.now, stopped) {
 		wait = max(wait, cooldownIntervals*b.Interval-p.now.Sub(stopped))
 	}
 	return BeginRound{Scope: Scope{Leaders: b.Due.Kind == balance.Leader}, Reason: b.Due.Why()}, wait, true
@@ -65,23 +65,23 @@ func (p *planner) nextMove(round Round) Action {
 	m := moves[0]
 	g, _ := p.v.Group(m.Group)
 	if m.Kind == balance.Leader {
-		line, leader, _ := p.f.leader(p.now, p.v, g)
-		to, _ := g.at(m.To)
-		return BalanceLeader{Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica}, line.Term}
+		report, leader, _ := p.f.leader(p.now, p.v, g)
+		to, _ := g.memberOnDnode(m.To)
+		return BalanceLeader{Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica}, report.Term}
 	}
 	stay := slices.DeleteFunc(hostsOf(g.Data()), func(n id.Host) bool { return n == m.From })
 	return Propose{MoveGroup{Group: g.ID, Hosts: append(stay, m.To), Reason: m.Why(), Round: round.Number, As: g.NextReplica}}
 }
 
-// switchedOff returns the reason automatic balancing is disabled (M5), or "" if it is enabled.
-func (p *planner) switchedOff() string {
+// balanceDisabledReason returns the reason automatic balancing is disabled (M5), or "" if it is enabled.
+func (p *planner) balanceDisabledReason() string {
 	switch p.v.Balance.Switch {
 	case BalanceOff:
 		return "balance is 0"
 	case BalanceOn:
 		return ""
 	}
-	for _, n := range p.v.holders() {
+	for _, n := range p.v.eligibleHosts() {
 		if r, ok := p.f.Fresh(p.now, n); ok && !r.Balance {
 			return fmt.Sprintf("balance is 0 in the configuration of dnode %d", n)
 		}
@@ -102,7 +102,7 @@ func (p *planner) balanceBlocker() string {
 			return fmt.Sprintf("dnode %d is being dropped", d.ID)
 		case !p.f.usable(p.now, d):
 			return fmt.Sprintf("dnode %d is not ready", d.ID)
-		case slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.DiskFails):
+		case slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure):
 			return fmt.Sprintf("the disk of dnode %d is failing: see SHOW ALARMS", d.ID)
 		}
 	}
@@ -116,18 +116,18 @@ func (p *planner) balanceBlocker() string {
 
 // groupBalanceBlocker returns the reason g blocks balancing, or "" if it does not.
 func (p *planner) groupBalanceBlocker(g Group) string {
-	line, _, led := p.f.leader(p.now, p.v, g)
+	report, _, led := p.f.leader(p.now, p.v, g)
 	w, arbitrated := g.Witness()
 	switch {
-	case g.Moves():
+	case g.IsMoving():
 		return "is being moved"
-	case !p.v.steady(g):
+	case !p.v.membersStable(g):
 		return "is changing members"
-	case !led || p.now.Sub(p.f.Balance.shiftRequestedAt(line)) < actionTimeout:
+	case !led || p.now.Sub(p.f.Balance.transferRequestedAt(report)) < actionTimeout:
 		return "is changing its master"
-	case arbitrated && (!p.arbitratorAnswers(w) || p.v.Drained(0)):
+	case arbitrated && (!p.arbitratorReachable(w) || p.v.Drained(0)):
 		return "has no available arbitrator"
-	case line.Feed > consensus.FeedShut, slices.ContainsFunc(g.Data(), func(m Member) bool { return !inSync(line, m) }):
+	case report.Feed > consensus.ArbitratorIdle, slices.ContainsFunc(g.Data(), func(m Member) bool { return !inSync(report, m) }):
 		return "is not in sync"
 	}
 	return ""
@@ -142,13 +142,13 @@ const taskMove = "move vgroup"
 func (p *planner) move(g Group) {
 	before := len(p.tasks)
 	if failure, lasting := p.moveFailure(g); failure != "" {
-		p.do(Propose{EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
-	} else if !p.v.steady(g) || len(g.Data()) != len(g.Move.Hosts) || !p.nextHost(g) {
-		p.members(g)
+		p.addAction(Propose{EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
+	} else if !p.v.membersStable(g) || len(g.Data()) != len(g.Move.Hosts) || !p.nextHost(g) {
+		p.reconcileMembers(g)
 	}
 	task := Task{ID: g.Move.Number, Group: g.ID, What: taskMove}
 	for _, step := range p.tasks[before:] {
-		task.Waiting, task.NoRoom = cmp.Or(task.Waiting, step.Waiting), task.NoRoom || step.NoRoom
+		task.Waiting, task.ArbitratorFull = cmp.Or(task.Waiting, step.Waiting), task.ArbitratorFull || step.ArbitratorFull
 	}
 	p.tasks = append(p.tasks[:before], task)
 }
@@ -157,43 +157,43 @@ func (p *planner) move(g Group) {
 // target host is not ready.
 func (p *planner) nextHost(g Group) bool {
 	for _, n := range g.Move.Hosts {
-		if _, there := g.at(n); there {
+		if _, there := g.memberOnDnode(n); there {
 			continue
 		}
 		d, _ := p.v.Dnode(n)
-		if !p.free(g, d) {
-			p.task(g, taskMove, "dnode %d is not ready", n)
+		if !p.canAddReplica(g, d) {
+			p.addTask(g, taskMove, "dnode %d is not ready", n)
 			return false
 		}
-		p.do(Propose{AddMember{Group: g.ID, Dnode: n, UUID: d.UUID, As: g.NextReplica}})
+		p.addAction(Propose{AddMember{Group: g.ID, Dnode: n, UUID: d.UUID, As: g.NextReplica}})
 		return true
 	}
-	p.do(Propose{EndMove{Group: g.ID, Number: g.Move.Number}})
+	p.addAction(Propose{EndMove{Group: g.ID, Number: g.Move.Number}})
 	return true
 }
 
 // moveFailure returns the reason a move must be cancelled, or "" if it can continue. lasting is
 // set if the balancer could not detect the cause itself and would plan the same move again.
 func (p *planner) moveFailure(g Group) (failure string, lasting bool) {
-	if n := p.v.wanted(g); n != 0 && n != len(g.Move.Hosts) {
+	if n := p.v.desiredReplicas(g); n != 0 && n != len(g.Move.Hosts) {
 		return fmt.Sprintf("the database was changed to REPLICA %d", n), false
 	}
 	for _, n := range g.Move.Hosts {
 		d, _ := p.v.Dnode(n)
 		m, there := g.On(d.UUID)
 		r := p.f.Hosts[n].Report
-		line, _ := r.Group(g.ID)
+		report, _ := r.Group(g.ID)
 		switch {
-		case !d.holds():
+		case !d.canHoldReplicas():
 			return fmt.Sprintf("dnode %d is being dropped", n), false
 		case p.v.Drained(n) && (!there || m.Joining):
 			return fmt.Sprintf("dnode %d is drained", n), false
-		case p.f.silent(p.now, d) > newReplicaTimeout:
+		case p.f.silenceOf(p.now, d) > newReplicaTimeout:
 			return fmt.Sprintf("dnode %d has been unreachable for a minute", n), false
 		case m.Joining && p.f.disk(n).Full(0):
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
-		case m.Joining && p.answers(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > newReplicaTimeout:
-			return fmt.Sprintf("the new replica on dnode %d is not running: %s", n, cmp.Or(line.Fault, "see the log of that host")), true
+		case m.Joining && p.reachable(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > newReplicaTimeout:
+			return fmt.Sprintf("the new replica on dnode %d is not running: %s", n, cmp.Or(report.Fault, "see the log of that host")), true
 		}
 	}
 	return "", false
@@ -201,10 +201,10 @@ func (p *planner) moveFailure(g Group) (failure string, lasting bool) {
 
 // remainingInSync reports whether the remaining voters are in sync. A move must not remove a
 // healthy replica while another one lags (M2).
-func (p *planner) remainingInSync(g Group, line GroupReport, keep []Member) bool {
-	i := slices.IndexFunc(keep, func(m Member) bool { return !m.Joining && (!p.answers(m) || !inSync(line, m)) })
+func (p *planner) remainingInSync(g Group, report GroupReport, keep []Member) bool {
+	i := slices.IndexFunc(keep, func(m Member) bool { return !m.Joining && (!p.reachable(m) || !inSync(report, m)) })
 	if i >= 0 {
-		p.task(g, taskMove, "the remaining replica on dnode %d is not in sync", keep[i].Dnode)
+		p.addTask(g, taskMove, "the remaining replica on dnode %d is not in sync", keep[i].Dnode)
 	}
 	return i < 0
 }
@@ -235,7 +235,7 @@ func (s *Master) BalancePlan(ctx context.Context) ([]PlanRow, error) {
 
 func (p *planner) planRows() (rows []PlanRow) {
 	for _, g := range p.v.Groups {
-		if g.Moves() && g.State == Formed {
+		if g.IsMoving() && g.State == Formed {
 			rows = append(rows, p.movingRows(g)...)
 		}
 	}
@@ -247,16 +247,16 @@ func (p *planner) planRows() (rows []PlanRow) {
 		})
 	}
 	if len(rows) == 0 {
-		return []PlanRow{{Kind: "none", Reason: p.whyEmpty(), Status: p.switchedOff()}}
+		return []PlanRow{{Kind: "none", Reason: p.emptyPlanReason(), Status: p.balanceDisabledReason()}}
 	}
 	return rows
 }
 
 // movingRows returns the remaining steps of the move of g, pairing each source host with a target.
 func (p *planner) movingRows(g Group) (rows []PlanRow) {
-	leaves := slices.DeleteFunc(g.Data(), g.Move.to)
+	leaves := slices.DeleteFunc(g.Data(), g.Move.hasTarget)
 	for _, n := range g.Move.Hosts {
-		if m, there := g.at(n); (!there || m.Joining) && len(rows) < len(leaves) {
+		if m, there := g.memberOnDnode(n); (!there || m.Joining) && len(rows) < len(leaves) {
 			rows = append(rows, PlanRow{
 				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.f.balanceGroup(p.v, g).Bytes,
 				Reason: g.Move.Reason, Status: fmt.Sprintf("in progress: transaction %d", g.Move.Number),
@@ -268,33 +268,33 @@ func (p *planner) movingRows(g Group) (rows []PlanRow) {
 
 // displayedRound returns the round whose plan is shown, and its status text.
 func (p *planner) displayedRound() (Round, string) {
-	round, unrest := p.v.Balance.Round, p.balanceBlocker()
+	round, blocker := p.v.Balance.Round, p.balanceBlocker()
 	begin, wait, due := p.nextRound()
-	switch off := p.switchedOff(); {
+	switch off := p.balanceDisabledReason(); {
 	case round.Number != 0:
 	case off != "":
 		return Round{Since: p.now}, "only by BALANCE VGROUP: " + off
 	case due:
 		round = Round{Since: p.now, Scope: begin.Scope, Reason: begin.Reason}
-	case unrest != "":
+	case blocker != "":
 		round = Round{Since: p.now}
 	default:
 		return Round{Since: p.now}, "only by BALANCE VGROUP: the gain is small, or these replicas moved recently"
 	}
 	switch wait = wait.Round(time.Second); {
-	case unrest != "":
-		return round, "waiting: " + unrest
+	case blocker != "":
+		return round, "waiting: " + blocker
 	case round.Number != 0 || wait <= 0:
 		return round, "next"
-	case p.f.Balance.recent(p.now, p.v.Balance.Stopped):
+	case p.f.Balance.inCooldown(p.now, p.v.Balance.Stopped):
 		return round, fmt.Sprintf("in %s, or by BALANCE VGROUP; stopped because %s", wait, p.v.Balance.Why)
 	}
 	return round, fmt.Sprintf("in %s, or by BALANCE VGROUP", wait)
 }
 
-// whyEmpty returns the explanation for an empty plan.
-func (p *planner) whyEmpty() string {
-	hosts := p.v.holders()
+// emptyPlanReason returns the explanation for an empty plan.
+func (p *planner) emptyPlanReason() string {
+	hosts := p.v.eligibleHosts()
 	if len(hosts) < balance.MinHosts {
 		return tooFewHosts
 	}

@@ -18,8 +18,8 @@ func (p *planner) moveDnodes() {
 		if !ok || d.Dropped || r.UUID != d.UUID || r.EndPoint == "" || r.EndPoint == d.EndPoint {
 			continue
 		}
-		if _, there := p.f.stillAt(p.now, p.v, r.EndPoint); !there {
-			p.do(Propose{MoveDnode{UUID: d.UUID, EndPoint: r.EndPoint}})
+		if _, there := p.f.confirmedAt(p.now, p.v, r.EndPoint); !there {
+			p.addAction(Propose{MoveDnode{UUID: d.UUID, EndPoint: r.EndPoint}})
 		}
 	}
 }
@@ -32,7 +32,7 @@ func (p *planner) restoreDnodes() {
 			continue
 		}
 		if r, ok := p.f.Fresh(p.now, d.ID); ok && r.UUID == d.UUID && p.f.Linked[d.UUID] {
-			p.do(Propose{KeepDnode{Dnode: d.ID}})
+			p.addAction(Propose{KeepDnode{Dnode: d.ID}})
 			continue
 		}
 		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: taskRestore, Waiting: "waiting for a host with an empty directory to report from " + d.EndPoint})
@@ -49,7 +49,7 @@ func (p *planner) dropDnodes() {
 			p.tasks = append(p.tasks, Task{Group: g, Dnode: d.ID, What: taskDrop, Waiting: fmt.Sprintf("dnode %d is still a member of group %d", d.ID, g)})
 			continue
 		}
-		p.do(Propose{RemoveDnode{Dnode: d.ID}})
+		p.addAction(Propose{RemoveDnode{Dnode: d.ID}})
 	}
 }
 
@@ -61,8 +61,8 @@ const (
 )
 
 const (
-	// offlineAfter is the silence after which a dnode is marked offline. It outlasts a restart.
-	offlineAfter = time.Minute
+	// offlineTimeout is the silence after which a dnode is marked offline. It outlasts a restart.
+	offlineTimeout = time.Minute
 	// minSilence is the silence that a master must observe itself, on the monotonic clock, before
 	// it removes a dnode. It is capped at a tenth of offlineThreshold, because otherwise a master
 	// change would restart a short threshold.
@@ -77,14 +77,14 @@ func (p *planner) watchDnodes() {
 		if d.UUID.IsZero() || d.Dropping || threshold <= 0 {
 			continue
 		}
-		silent := p.f.silent(p.now, d)
+		silent := p.f.silenceOf(p.now, d)
 		_, there := p.f.Fresh(p.now, d.ID)
 		switch {
 		case there && !d.OfflineSince.IsZero():
-			p.do(Propose{MarkOffline{Dnode: d.ID}})
-		case there || silent <= min(offlineAfter, threshold/2):
+			p.addAction(Propose{MarkOffline{Dnode: d.ID}})
+		case there || silent <= min(offlineTimeout, threshold/2):
 		case d.OfflineSince.IsZero():
-			p.do(Propose{MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})
+			p.addAction(Propose{MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})
 		case p.now.Sub(d.OfflineSince) > threshold && !d.Restoring:
 			p.removeOverdue(d, silent)
 		}
@@ -94,17 +94,17 @@ func (p *planner) watchDnodes() {
 // removeOverdue drops a dnode that has been offline for too long. If its replicas cannot be rebuilt
 // elsewhere, it remains a member and an operator must intervene.
 func (p *planner) removeOverdue(d Dnode, silent time.Duration) {
-	if why := p.unremovable(d); why != "" {
+	if why := p.removalBlocker(d); why != "" {
 		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: taskRemove, Waiting: why})
 		return
 	}
 	if silent > min(minSilence, p.f.OfflineThreshold/10) {
-		p.do(Propose{DropDnode{Dnode: d.ID, Overdue: true}})
+		p.addAction(Propose{DropDnode{Dnode: d.ID, Overdue: true}})
 	}
 }
 
-// unremovable returns the reason the replicas of d cannot be rebuilt elsewhere, or "" if they can.
-func (p *planner) unremovable(d Dnode) string {
+// removalBlocker returns the reason the replicas of d cannot be rebuilt elsewhere, or "" if they can.
+func (p *planner) removalBlocker(d Dnode) string {
 	others := 0
 	for _, x := range p.v.Live() {
 		if x.ID != d.ID && p.f.usable(p.now, x) {
@@ -115,15 +115,15 @@ func (p *planner) unremovable(d Dnode) string {
 		return "fewer than two other hosts are available to hold its replicas"
 	}
 	for _, g := range p.v.Groups {
-		m, on := g.at(d.ID)
+		m, on := g.memberOnDnode(d.ID)
 		if !on || m.Leaving || g.State == Dropping {
 			continue
 		}
-		if others < p.v.wanted(g) {
+		if others < p.v.desiredReplicas(g) {
 			return fmt.Sprintf("its replica of vgroup %d cannot be moved to another host", g.ID)
 		}
 		if _, _, led := p.f.leader(p.now, p.v, g); !led {
-			return p.v.masterless(g.ID) + " without it"
+			return p.v.noLeaderMessage(g.ID) + " without it"
 		}
 	}
 	if p.v.checkDroppable(d) != nil {
@@ -134,9 +134,9 @@ func (p *planner) unremovable(d Dnode) string {
 
 const (
 	taskDrain = "drain dnode"
-	// drainRetry is the minimum interval between leader transfers of one group during a drain.
+	// drainRetryInterval is the minimum interval between leader transfers of one group during a drain.
 	// Each attempt stalls the group's writes.
-	drainRetry = 5 * time.Second
+	drainRetryInterval = 5 * time.Second
 )
 
 // drain transfers leadership away from a drained dnode, regardless of the balance setting. The
@@ -146,20 +146,20 @@ func (p *planner) drain() {
 		return
 	}
 	leads := map[id.Host]int{}
-	var its []Group
+	var drained []Group
 	for _, g := range p.v.Groups {
 		if _, d, led := p.f.leader(p.now, p.v, g); led && g.State == Formed {
 			leads[d.ID]++
 			if p.v.Drained(d.ID) {
-				its = append(its, g)
+				drained = append(drained, g)
 			}
 		}
 	}
-	for _, g := range its {
+	for _, g := range drained {
 		if len(g.Data()) > 1 {
 			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.v.Drain.Dnode, What: taskDrain, Waiting: p.transferFromDrained(g, leads)})
 		}
-		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.v.holders()) <= 2 {
+		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.v.eligibleHosts()) <= 2 {
 			return // move the mnode first, or the other groups would return to its host (R44)
 		}
 	}
@@ -168,53 +168,53 @@ func (p *planner) drain() {
 // transferFromDrained transfers leadership of g to the eligible host that leads the fewest groups.
 // It returns the wait reason for the task.
 func (p *planner) transferFromDrained(g Group, leads map[id.Host]int) (waiting string) {
-	line, from, _ := p.f.leader(p.now, p.v, g)
-	fit := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.canTakeOver(line, m) })
-	if len(fit) == 0 || line.Feed > consensus.FeedShut {
+	report, from, _ := p.f.leader(p.now, p.v, g)
+	eligible := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
+	if len(eligible) == 0 || report.Feed > consensus.ArbitratorIdle {
 		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
 	}
-	to := slices.MinFunc(fit, func(a, b Member) int { return leads[a.Dnode] - leads[b.Dnode] })
+	to := slices.MinFunc(eligible, func(a, b Member) int { return leads[a.Dnode] - leads[b.Dnode] })
 	leads[to.Dnode]++
-	if p.now.Sub(p.f.Transferred[g.ID]) >= drainRetry {
-		p.do(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
+	if p.now.Sub(p.f.Transferred[g.ID]) >= drainRetryInterval {
+		p.addAction(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
 	}
 	return fmt.Sprintf("waiting for dnode %d to become master", to.Dnode)
 }
 
 // canTakeOver reports whether m can take over leadership and keep it.
-func (p *planner) canTakeOver(line GroupReport, m Member) bool {
+func (p *planner) canTakeOver(report GroupReport, m Member) bool {
 	d, _ := p.v.Dnode(m.Dnode)
-	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.DiskFails)
-	return inSync(line, m) && p.answers(m) && p.f.usable(p.now, d) && !badDisk
+	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure)
+	return inSync(report, m) && p.reachable(m) && p.f.usable(p.now, d) && !badDisk
 }
 
 // A healthy dnode that is being dropped is evacuated at the same throttled rate as balancing. The
 // throttle does not apply to a group with a missing replica or an offline host.
 
-const awaitsItsTurn = "vgroups are moved off a healthy dnode one at a time, with a pause after each"
+const evacuationThrottledReason = "vgroups are moved off a healthy dnode one at a time, with a pause after each"
 
 // throttledEvacuation reports whether a vgroup has all t replicas and needs another only because a
 // dnode is being dropped.
 func (p *planner) throttledEvacuation(g Group, t int) bool {
-	lacking := func(m Member) bool { return m.Joining || p.v.gone(m) || !p.answers(m) }
-	return p.v.evacuates(g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
+	lacking := func(m Member) bool { return m.Joining || p.v.directoryLost(m) || !p.reachable(m) }
+	return p.v.needsEvacuation(g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
 }
 
 // tryStartEvacuation reports whether a throttled evacuation may start its move now. Only the first
 // call in each plan can return true.
-func (p *planner) takeTurn() bool {
-	first := !p.turnTaken
-	p.turnTaken = true
-	return first && !p.f.evacuating(p.now, p.v) && !p.f.Balance.pauses(p.now)
+func (p *planner) tryStartEvacuation() bool {
+	first := !p.evacuationTried
+	p.evacuationTried = true
+	return first && !p.f.evacuating(p.now, p.v) && !p.f.Balance.inMovePause(p.now)
 }
 
-// pauses reports whether the last move was too recent for another.
-func (b *BalanceFacts) pauses(now time.Time) bool {
-	return now.Sub(b.moved) < b.Interval/movePauseDivisor
+// inMovePause reports whether the last move was too recent for another.
+func (b *BalanceFacts) inMovePause(now time.Time) bool {
+	return now.Sub(b.movedAt) < b.Interval/movePauseDivisor
 }
 
-// evacuates reports whether a vgroup has a replica on a dnode that is being dropped.
-func (v *View) evacuates(g Group) bool {
+// needsEvacuation reports whether a vgroup has a replica on a dnode that is being dropped.
+func (v *View) needsEvacuation(g Group) bool {
 	return g.ID != id.Mnode && g.State != Dropping && slices.ContainsFunc(g.Data(), func(m Member) bool {
 		d, _ := v.Dnode(m.Dnode)
 		return d.Dropping
@@ -224,7 +224,7 @@ func (v *View) evacuates(g Group) bool {
 // evacuating reports whether a replica on a dnode that is being dropped is being replaced.
 func (f *Facts) evacuating(now time.Time, v *View) bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool {
-		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining && !m.Witness }) || !v.evacuates(g) {
+		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining && !m.Witness }) || !v.needsEvacuation(g) {
 			return false
 		}
 		_, _, led := f.leader(now, v, g)

@@ -12,15 +12,15 @@ import (
 const (
 	taskSplit = "split vgroups"
 
-	// sealLimit is how long one switch attempt may block clients. It is less than defineWait.
-	sealLimit = 3 * time.Second
-	// ShortPass is the maximum duration of each old vgroup's last pass that allows a seal.
-	ShortPass = sealLimit / 3
-	// sealDoublings caps the exponential backoff after a failed switch at about 13 minutes.
-	sealDoublings = 8
-	// supersededFor is how long the old vgroups are kept after the switch, to answer retried
+	// sealTimeout is how long one switch attempt may block clients. It is less than defineTimeout.
+	sealTimeout = 3 * time.Second
+	// MaxLastPass is the maximum duration of each old vgroup's last pass that allows a seal.
+	MaxLastPass = sealTimeout / 3
+	// maxSealDoublings caps the exponential backoff after a failed switch at about 13 minutes.
+	maxSealDoublings = 8
+	// supersededRetention is how long the old vgroups are kept after the switch, to answer retried
 	// statements (R46) and to serve the remaining pages of queries.
-	supersededFor = time.Minute
+	supersededRetention = time.Minute
 )
 
 // Shipped is the progress of a vgroup's leader in copying its data to the new vgroups of a split.
@@ -54,10 +54,10 @@ func (db Database) splitTask(since time.Time) Task {
 }
 
 // split plans the next step of a split and returns the wait reason.
-func (p *planner) split(db Database) (waits string) {
+func (p *planner) split(db Database) (waitReason string) {
 	s := db.Split
 	step := func(to SplitPhase, why string) {
-		p.do(Propose{StepSplit{Name: db.Name, Round: s.Round, To: to, Why: why}})
+		p.addAction(Propose{StepSplit{Name: db.Name, Round: s.Round, To: to, Why: why}})
 	}
 	lasted := p.now.Sub(s.Since).Abs() // the clock of another master may be ahead
 	if s.Phase == Switched {
@@ -66,34 +66,34 @@ func (p *planner) split(db Database) (waits string) {
 				return fmt.Sprintf("the new vgroup %d has no master: the old vgroups are kept until it has one", n)
 			}
 		}
-		if min(lasted, p.now.Sub(p.f.Began)) >= supersededFor {
+		if min(lasted, p.now.Sub(p.f.Began)) >= supersededRetention {
 			step(NoSplit, "")
 		}
 		return fmt.Sprintf("%d new vgroups are in service; the old ones are dropped after a minute", len(db.Groups))
 	}
-	if why := p.runsFull(db); why != "" {
+	if why := p.exhaustedResource(db); why != "" {
 		step(NoSplit, why)
 		return why
 	}
-	unfit := p.switchBlocker(db)
-	behind, final := p.shipped(db)
+	blocker := p.switchBlocker(db)
+	behind, final := p.shippingStatus(db)
 	if s.Phase == Sealed {
 		switch {
-		case unfit != "":
-			step(Shipping, unfit)
+		case blocker != "":
+			step(Shipping, blocker)
 		case final:
 			step(Switched, "")
-		case lasted > sealLimit:
+		case lasted > sealTimeout:
 			step(Shipping, "copying the final changes timed out")
 		}
 		return "clients are blocked while the final changes are copied"
 	}
-	switch pause := sealLimit << min(s.Seals, sealDoublings); {
-	case unfit != "", behind != "":
-		return cmp.Or(unfit, behind)
+	switch pause := sealTimeout << min(s.Seals, maxSealDoublings); {
+	case blocker != "", behind != "":
+		return cmp.Or(blocker, behind)
 	case p.v.Drain != Drain{}:
 		return "a machine is drained: the switch waits for tnode undrain"
-	case p.v.defines(db.Name):
+	case p.v.hasPendingDefinition(db.Name):
 		return "a super table statement is still in progress"
 	case s.Seals > 0 && lasted < pause:
 		return fmt.Sprintf("switch attempt %d was aborted; retrying after %s", s.Seals, pause)
@@ -102,21 +102,21 @@ func (p *planner) split(db Database) (waits string) {
 	return ""
 }
 
-// shipped returns the reason an old vgroup is not ready to be sealed, if any, and whether all of
+// shippingStatus returns the reason an old vgroup is not ready to be sealed, if any, and whether all of
 // them have completed their final pass under the current seal.
-func (p *planner) shipped(db Database) (behind string, final bool) {
+func (p *planner) shippingStatus(db Database) (behind string, final bool) {
 	final = true
 	for _, n := range db.Groups {
-		line, _, _ := p.f.leader(p.now, p.v, *p.v.group(n))
-		s := line.Shipped
+		report, _, _ := p.f.leader(p.now, p.v, *p.v.group(n))
+		s := report.Shipped
 		final = final && s.Final && s.Round == db.Split.Round
 		switch {
 		case s.Fault != "":
 			behind = fmt.Sprintf("vgroup %d is retrying after an error: %s", n, s.Fault)
-		case behind == "" && (s.Round != db.Split.Round || s.Took > ShortPass):
+		case behind == "" && (s.Round != db.Split.Round || s.Took > MaxLastPass):
 			behind = fmt.Sprintf("vgroup %d, pass %d: %d of %d tables, %d MiB copied", n, s.Pass, s.Done, s.Tables, s.Bytes>>20)
-			if s.Took > ShortPass && s.Pass > 1 {
-				behind += fmt.Sprintf("; a pass takes %s, and the switch requires at most %s", s.Took.Round(time.Millisecond), ShortPass)
+			if s.Took > MaxLastPass && s.Pass > 1 {
+				behind += fmt.Sprintf("; a pass takes %s, and the switch requires at most %s", s.Took.Round(time.Millisecond), MaxLastPass)
 			}
 		}
 	}
@@ -131,18 +131,18 @@ func (p *planner) switchBlocker(db Database) string {
 	}
 	for _, n := range slices.Concat(db.Split.Groups, db.Groups, []id.Group{id.Mnode}) {
 		g := *p.v.group(n)
-		line, _, led := p.f.leader(p.now, p.v, g)
+		report, _, led := p.f.leader(p.now, p.v, g)
 		if !led {
 			return fmt.Sprintf("vgroup %d has no master yet", n)
 		}
-		if len(g.Data()) < p.v.wanted(g) {
+		if len(g.Data()) < p.v.desiredReplicas(g) {
 			return fmt.Sprintf("vgroup %d is missing a replica", n)
 		}
-		if w, has := g.Witness(); len(g.Data())%2 == 0 && p.v.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorAnswers(w)) {
+		if w, has := g.Witness(); len(g.Data())%2 == 0 && p.v.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorReachable(w)) {
 			return fmt.Sprintf("vgroup %d has no available arbitrator", n)
 		}
 		for _, m := range g.Data() {
-			if m.Joining || !inSync(line, m) {
+			if m.Joining || !inSync(report, m) {
 				return fmt.Sprintf("the replica of vgroup %d on dnode %d is not in sync", n, m.Dnode)
 			}
 		}
@@ -153,8 +153,8 @@ func (p *planner) switchBlocker(db Database) string {
 // sealRisk returns a reason if the database would survive the loss of a host but the mnode
 // group would not. Only the mnode can lift a seal, so the database could stay sealed indefinitely.
 func (v *View) sealRisk(db Database) string {
-	const outlives = 3 // voters needed to survive one failure
-	if len(v.group(id.Mnode).Members) < outlives && len(v.group(db.Groups[0]).Members) >= outlives {
+	const minVoters = 3 // voters needed to survive one failure
+	if len(v.group(id.Mnode).Members) < minVoters && len(v.group(db.Groups[0]).Members) >= minVoters {
 		return "the mnode would not survive the loss of a host, which would also block the database: set numOfMnodes 3 on all hosts"
 	}
 	return ""

@@ -9,19 +9,19 @@ import (
 
 func TestProof(t *testing.T) {
 	u := id.UUID{0x3f, 0x9a, 0x1c, 0x22, 0x07, 0xbe, 0x55, 0xd1, 0x90, 0xac, 0xff}
-	typed := Proof(u)
-	if want := "3f9a-1c22-07be-55d1-90ac"; typed != want {
-		t.Errorf("got %q, want %q", typed, want)
+	proof := Proof(u)
+	if want := "3f9a-1c22-07be-55d1-90ac"; proof != want {
+		t.Errorf("got %q, want %q", proof, want)
 	}
-	for _, way := range []string{typed, strings.ToUpper(typed), strings.ReplaceAll(typed, "-", " "), u.String(), typed[:19]} {
-		digits, err := readProof(way)
+	for _, input := range []string{proof, strings.ToUpper(proof), strings.ReplaceAll(proof, "-", " "), u.String(), proof[:19]} {
+		digits, err := parseProof(input)
 		if err != nil || !strings.HasPrefix(u.String(), digits) {
-			t.Errorf("%q reads as %q, %v", way, digits, err)
+			t.Errorf("%q reads as %q, %v", input, digits, err)
 		}
 	}
-	for _, way := range []string{"", "3f9a", typed[:18], "3f9a-1c22-07be-55dx", u.String() + "00"} {
-		if digits, err := readProof(way); err == nil {
-			t.Errorf("%q reads as %q", way, digits)
+	for _, input := range []string{"", "3f9a", proof[:18], "3f9a-1c22-07be-55dx", u.String() + "00"} {
+		if digits, err := parseProof(input); err == nil {
+			t.Errorf("%q reads as %q", input, digits)
 		}
 	}
 }
@@ -39,7 +39,7 @@ func TestLoopback(t *testing.T) {
 
 // Only the directory that matches the proof is admitted. Without a proof, any host that is vouched
 // for is admitted.
-func TestAdmits(t *testing.T) {
+func TestCheckAdmission(t *testing.T) {
 	u := id.UUID{0x3f, 0x9a, 0x1c, 0x22, 0x07, 0xbe, 0x55, 0xd1, 0x90, 0xac, 0xff}
 	for name, c := range map[string]struct {
 		typed   string
@@ -54,7 +54,7 @@ func TestAdmits(t *testing.T) {
 		"its proof, and vouched for": {u.String()[:20], true, true},
 	} {
 		d := Dnode{ID: 2, EndPoint: "b:6030", Proof: c.typed}
-		if got := d.admits(u, c.vouched) == nil; got != c.want {
+		if got := d.checkAdmission(u, c.vouched) == nil; got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}

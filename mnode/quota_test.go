@@ -16,7 +16,7 @@ import (
 func TestCreateDatabaseWithinSupportVnodes(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		s, out := placing(t, dir)
+		s, out := newPlacementMaster(t, dir)
 		limits := map[id.Host]int{1: 1, 2: 4, 3: 3}
 		for i, u := range []id.UUID{uuidA, uuidB, uuidC} {
 			n := id.Host(i + 1)
@@ -42,7 +42,7 @@ func TestCreateDatabaseWithinSupportVnodes(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if load := out.m.View().load(); !maps.Equal(load, limits) {
+		if load := out.m.View().replicaCounts(); !maps.Equal(load, limits) {
 			t.Errorf("replicas by dnode: got %v, want %v", load, limits)
 		}
 		if err := create(1, "first"); err != nil {
@@ -70,7 +70,7 @@ func TestTrashCountsTowardsSupportVnodes(t *testing.T) {
 
 func TestSplitWithinQuota(t *testing.T) {
 	w := pairToSplit(t)
-	old := w.d().Groups
+	old := w.splitDB().Groups
 	tables := map[id.Group]int64{}
 	for _, g := range old {
 		tables[g] = 10 << 20
@@ -95,7 +95,7 @@ func TestSplitWithinQuota(t *testing.T) {
 		}
 	}
 	report(Quota{MaxCatalogBytes: total / 2, CatalogBytes: tables})
-	if p := (&planner{now: w.now, v: w.v, f: &w.facts}); p.runsFull(w.d()) == "" {
+	if p := (&planner{now: w.now, v: w.v, f: &w.facts}); p.exhaustedResource(w.splitDB()) == "" {
 		t.Error("the split continues at twice the limit")
 	}
 }

@@ -24,7 +24,7 @@ import (
 // A recording is never rewritten. To add one for a new form of commands, run
 //
 //	go test ./mnode -run TestRecord -record NAME
-func TestRecordedLogIsAppliedAsItWas(t *testing.T) {
+func TestRecordedLogReplaysIdentically(t *testing.T) {
 	applyRecorded(t, "first")
 }
 
@@ -53,7 +53,7 @@ func applyRecorded(t *testing.T, name string) {
 			t.Fatalf("entry %d: %v", index, err)
 		}
 		r := e.apply(v, index, 1)
-		if got, want := fmt.Sprintf("%s %08x", number(r), digest(t, v)), field[1]+" "+field[2]; got != want {
+		if got, want := fmt.Sprintf("%s %08x", formatResultCode(r), digest(t, v)), field[1]+" "+field[2]; got != want {
 			t.Fatalf("entry %d, %+v: got %s, want %s", index, e, got, want)
 		}
 	}
@@ -81,7 +81,7 @@ func compareSnapshot(t *testing.T, want *View, snapshot []byte) {
 	}
 }
 
-func number(r Result) string {
+func formatResultCode(r Result) string {
 	if r.Err != nil {
 		return fmt.Sprintf("0x%04X", r.Err.Code)
 	}
@@ -138,7 +138,7 @@ func record(t *testing.T, f io.Writer, commands []Envelope) {
 			t.Fatal(err)
 		}
 		r := e.apply(v, index, 1)
-		fmt.Fprintf(f, "%d %s %08x %x %s\n", index, number(r), digest(t, v), b[:commandHeader], b[commandHeader:])
+		fmt.Fprintf(f, "%d %s %08x %x %s\n", index, formatResultCode(r), digest(t, v), b[:commandHeader], b[commandHeader:])
 	}
 	state, err := EncodeView(v)
 	if err != nil {

@@ -32,7 +32,7 @@ func (c Recover) apply(v *View, now time.Time) Result {
 	}
 	for _, r := range c.Replicas {
 		if err := v.checkRenumber(c.Survivor, r); err != nil {
-			return refuseWith(err)
+			return rejectWith(err)
 		}
 	}
 	for _, r := range c.Replicas {
@@ -59,14 +59,14 @@ func (c Recover) apply(v *View, now time.Time) Result {
 	v.dnode(c.Survivor).Dropping = false
 	v.Drain = Drain{}
 	v.History = v.History.Later(c.History)
-	v.LastDefinition += lostDefinitions
+	v.LastDefinition += definitionNumberGap
 	c.alignDatabases(v, now)
 	return Result{}
 }
 
-// lostDefinitions is the number of definition numbers that a recovery skips. A vgroup ignores
+// definitionNumberGap is the number of definition numbers that a recovery skips. A vgroup ignores
 // numbers that it has already applied, and may be ahead of the metadata by a whole outage.
-const lostDefinitions = 1 << 32
+const definitionNumberGap = 1 << 32
 
 // alignDatabases adds an Align definition to every database of which several vgroups
 // survive, also in the trash. Each vgroup's log may end at another definition.
@@ -104,10 +104,10 @@ func (c Recover) alignDatabases(v *View, now time.Time) {
 
 // align asks the first vgroup of an Align definition to execute it for all of them.
 func (p *planner) align(d Definition) {
-	if _, done := p.f.Defined[Step{d.Number, d.Align[0]}]; done {
-		p.do(Propose{EndDefinition{Number: d.Number}})
+	if _, done := p.f.Defined[DefinitionStep{d.Number, d.Align[0]}]; done {
+		p.addAction(Propose{EndDefinition{Number: d.Number}})
 	} else {
-		p.order(d, d.Align[0], true)
+		p.sendDefinition(d, d.Align[0], true)
 	}
 }
 
@@ -128,9 +128,9 @@ func (v *View) checkRenumber(survivor id.Host, r Renumbered) error {
 // number of IDs that the lost part of the log can have allocated.
 const replicaIDGap = 1000
 
-// Survive returns the command that makes the dnode with this directory the sole survivor. It
+// RecoverCommand returns the command that makes the dnode with this directory the sole survivor. It
 // includes only formed groups, because a group that was being created holds no data.
-func (v *View) Survive(directory id.UUID) (Recover, error) {
+func (v *View) RecoverCommand(directory id.UUID) (Recover, error) {
 	d, ok := v.DnodeOf(directory)
 	if !ok || d.Dropped {
 		return Recover{}, fmt.Errorf("the metadata has no dnode with this data directory (%s)", directory.Short())

@@ -34,9 +34,9 @@ func pairView() *View {
 	}
 }
 
-func TestSurvivorGoesOnAlone(t *testing.T) {
+func TestRecoverLeavesSoleSurvivor(t *testing.T) {
 	v := pairView()
-	c, err := v.Survive(uuidB)
+	c, err := v.RecoverCommand(uuidB)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,14 +65,14 @@ func TestSurvivorGoesOnAlone(t *testing.T) {
 
 	// The new master retires the arbitrator's old replicas and assigns nothing to the abandoned
 	// host.
-	line := func(n id.Group) GroupReport {
+	leaderReport := func(n id.Group) GroupReport {
 		return GroupReport{Status: consensus.Status{Group: n, Self: 4 + replicaIDGap, Formed: true, Role: consensus.RoleMaster, Leader: uuidB, Term: 9, Members: []consensus.MemberStatus{
 			{Member: consensus.Member{Replica: 4 + replicaIDGap, UUID: uuidB}, Role: consensus.RoleMaster},
 		}}}
 	}
 	f := Facts{
-		NumOfMnodes: 3, Arbitrator: ArbitratorResponse{UUID: uuidW, At: t0}, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
-		Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 21, Groups: []GroupReport{line(1), line(2)}}}},
+		NumOfMnodes: 3, Arbitrator: ArbitratorResponse{UUID: uuidW, At: t0}, Enrolled: map[Enrollment]bool{}, Retired: map[Enrollment]bool{},
+		Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 21, Groups: []GroupReport{leaderReport(1), leaderReport(2)}}}},
 	}
 	f.Interval = 1e9
 	actions, _ := Plan(t0, v, &f)
@@ -93,7 +93,7 @@ func TestSurvivorGoesOnAlone(t *testing.T) {
 	}
 }
 
-func TestRecoverIsChecked(t *testing.T) {
+func TestInvalidRecoverIsRejected(t *testing.T) {
 	for name, c := range map[string]Recover{
 		"unknown survivor":         {Survivor: 9},
 		"another host's replica":   {Survivor: 2, Replicas: []Renumbered{{Group: 2, From: 1, To: 2000}}},
@@ -109,7 +109,7 @@ func TestRecoverIsChecked(t *testing.T) {
 			t.Errorf("%s: rejected, but partly applied: %+v", name, g.Members)
 		}
 	}
-	if _, err := pairView().Survive(uuidC); err == nil {
+	if _, err := pairView().RecoverCommand(uuidC); err == nil {
 		t.Error("a directory that is not a member was accepted as the survivor")
 	}
 	s := &Master{mnode: &Mnode{}, cfg: MasterConfig{Self: uuidA}}
@@ -136,7 +136,7 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 	v.Trash = []Trashed{{Database: Database{Name: "old", Groups: []id.Group{7, 8}}}}
 	Define{Database: "d", Table: "st", Alter: true, Text: "ALTER"}.apply(v, t0)
 	Define{Database: "d", Table: "st", Delete: Moment{Now: 1}, Text: "DELETE"}.apply(v, t0)
-	c, err := v.Survive(uuidB)
+	c, err := v.RecoverCommand(uuidB)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +156,7 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 			Group: r.Group, Self: r.To, Formed: true, Role: consensus.RoleMaster, Leader: uuidB, Term: 9,
 		}})
 	}
-	f := Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: report}}, Defined: map[Step]*Error{}}
+	f := Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: report}}, Defined: map[DefinitionStep]*Error{}}
 	var orders []string
 	for range 3 {
 		p := &planner{now: t0, v: v, f: &f}
@@ -165,7 +165,7 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 			switch a := a.(type) {
 			case ApplyDefinition:
 				orders = append(orders, fmt.Sprint(a.Order.Text, a.Order.Align, a.Group))
-				f.Defined[Step{a.Order.Number, a.Group}] = nil
+				f.Defined[DefinitionStep{a.Order.Number, a.Group}] = nil
 			case Propose:
 				a.Command.apply(v, t0)
 			}

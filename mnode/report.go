@@ -63,9 +63,9 @@ type Scrub struct {
 
 // DiskPressure describes the disk space constraints of a host.
 type DiskPressure struct {
-	// RefusesRows is set if the disk is too full for rows, so the host's vgroups must reject
+	// RejectsRows is set if the disk is too full for rows, so the host's vgroups must reject
 	// them. Other entries still fit.
-	RefusesRows bool `json:",omitzero"`
+	RejectsRows bool `json:"RefusesRows,omitzero"`
 	// ReserveBytes is the space to keep free. Well below it, the host empties the trash.
 	ReserveBytes uint64 `json:",omitzero"`
 }
@@ -128,17 +128,17 @@ const (
 	SettingsDiffer                // Detail names the keys, with both values
 	RemovalBlocked                // offline beyond offlineThreshold but not removable; Detail gives the reason
 	NewDirectory                  // a host with a new directory and no cluster responds at its end point
-	OlderProgram                  // its binary is below the cluster's feature level
+	OutdatedBinary                // its binary is below the cluster's feature level
 	Unresolved                    // Detail is a name that the reporting host cannot resolve
 	OtherCluster                  // a host of another cluster responds at its end point
 	DroppedDirectory              // never joined; a dropped dnode's directory reports from its end point
 )
 
 // FoundNewDirectory describes a dnode with the cause NewDirectory.
-func FoundNewDirectory() Unready { return because(NewDirectory, "") }
+func FoundNewDirectory() Unready { return newUnready(NewDirectory, "") }
 
-// because returns the Unready for a cause, including its user-visible message.
-func because(c Cause, detail string) Unready {
+// newUnready returns the Unready for a cause, including its user-visible message.
+func newUnready(c Cause, detail string) Unready {
 	text := ""
 	switch c {
 	case SettingsDiffer:
@@ -149,8 +149,8 @@ func because(c Cause, detail string) Unready {
 		text = "new directory: is its disk mounted? see SHOW ALARMS"
 	case DroppedDirectory:
 		text = "the host uses the data directory of a dropped dnode"
-	case OlderProgram:
-		text = olderProgram
+	case OutdatedBinary:
+		text = outdatedBinaryReason
 	}
 	return Unready{Reason: text + detail, Cause: c, Detail: detail}
 }
@@ -179,7 +179,7 @@ func (q Quota) allowsVnodes(n int) bool { return q.MaxVnodes == 0 || n <= q.MaxV
 func (f *Facts) quota(n id.Host) Quota { return f.Hosts[n].Report.Quota }
 
 // Vnodes returns the number of vgroup replicas on a dnode, including those in the trash.
-func (v *View) Vnodes(n id.Host) int { return v.load()[n] }
+func (v *View) Vnodes(n id.Host) int { return v.replicaCounts()[n] }
 
 // placer chooses the hosts of new vgroups within their supportVnodes.
 type placer struct {
@@ -190,7 +190,7 @@ type placer struct {
 }
 
 func (f *Facts) placer(v *View, hosts []id.Host) *placer {
-	return &placer{f: f, layout: f.layout(v), hosts: hosts, load: v.load()}
+	return &placer{f: f, layout: f.layout(v), hosts: hosts, load: v.replicaCounts()}
 }
 
 // place chooses the hosts of one vgroup. It skips full hosts, and fails if the vgroup would get

@@ -207,7 +207,7 @@ func (c RevokeRights) apply(v *View, now time.Time) Result {
 		if g := &u.Grants[i]; g.within(from) {
 			rest := g.without(c.privileges())
 			if lost := g.allows() &^ rest.allows(); lost != 0 {
-				v.withdraw(*u, g.With(lost), now)
+				v.addGrantTombstone(*u, g.With(lost), now)
 			}
 			*g = rest
 		}
@@ -220,7 +220,7 @@ func (c RevokeRights) apply(v *View, now time.Time) Result {
 // apply removes the grants on the dropped tables and on their child tables.
 func (c ForgetTables) apply(v *View, now time.Time) Result {
 	db, _ := v.Database(c.Database)
-	v.forgetGrants(db, c.Grace, false, now, func(g Grant) bool {
+	v.removeGrants(db, c.Grace, false, now, func(g Grant) bool {
 		return g.Database == c.Database && g.Table != "" && (slices.Contains(c.Tables, g.Table) || slices.Contains(c.Tables, g.Of))
 	})
 	return Result{}
@@ -249,19 +249,19 @@ type SavedGrant struct {
 // removeGrants removes the grants in db that match selects, and saves them if the drop has a grace
 // period. It also discards saved grants whose grace period has ended, and the oldest ones
 // beyond maxGrants: the mnode does not see every purge of a table.
-func (v *View) forgetGrants(db Database, grace Grace, withDatabase bool, now time.Time, gone func(Grant) bool) {
+func (v *View) removeGrants(db Database, grace Grace, withDatabase bool, now time.Time, match func(Grant) bool) {
 	saved := slices.DeleteFunc(v.SavedGrants, func(s SavedGrant) bool { return s.Until < grace.Dropped })
 	for i, u := range v.Users {
 		for _, g := range u.Grants {
-			if !gone(g) {
+			if !match(g) {
 				continue
 			}
-			v.withdraw(u, g.With(g.allows()), now)
+			v.addGrantTombstone(u, g.With(g.allows()), now)
 			if grace != (Grace{}) {
 				saved = append(saved, SavedGrant{u.Name, g, grace, withDatabase, db.Created})
 			}
 		}
-		v.Users[i].Grants = slices.DeleteFunc(v.Users[i].Grants, gone)
+		v.Users[i].Grants = slices.DeleteFunc(v.Users[i].Grants, match)
 	}
 	v.SavedGrants = saved[max(0, len(saved)-maxGrants):]
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // viewWithUser returns a cluster with the databases plant and ship and the user joe.
-func withUser(t *testing.T) *View {
+func viewWithUser(t *testing.T) *View {
 	t.Helper()
 	v := &View{}
 	for i, c := range []Command{
@@ -68,7 +68,7 @@ func TestGrantsAndRevokes(t *testing.T) {
 		{"database owner", []Command{DropDatabase{Name: "ship"}, onFirstDnode("ship", "joe")}, "- - - rws", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			v := withUser(t)
+			v := viewWithUser(t)
 			var last Result
 			for _, x := range c.commands {
 				v.Index++
@@ -106,7 +106,7 @@ func TestGrantsAndRevokes(t *testing.T) {
 
 // Grants are sent to every host on every change, so their number must be bounded.
 func TestGrantsAreBounded(t *testing.T) {
-	v := withUser(t)
+	v := viewWithUser(t)
 	for i := range maxGrants {
 		if r := (GrantRights{User: "joe", Grant: Grant{Database: "plant", Table: fmt.Sprintf("t%05d", i), Read: true}}).apply(v, t0); r.Err != nil {
 			t.Fatal(r.Err)
@@ -118,8 +118,8 @@ func TestGrantsAreBounded(t *testing.T) {
 }
 
 // User.Default tracks the default password for any account, even if that password is set again.
-func TestFirstPasswordIsKnown(t *testing.T) {
-	v := withUser(t)
+func TestDefaultPasswordFlag(t *testing.T) {
+	v := viewWithUser(t)
 	for _, c := range []struct {
 		command Command
 		user    string
@@ -140,8 +140,8 @@ func TestFirstPasswordIsKnown(t *testing.T) {
 }
 
 // A superuser cannot be disabled, dropped or restricted, so the cluster always has one.
-func TestRootStays(t *testing.T) {
-	v := withUser(t)
+func TestRootCannotBeLockedOut(t *testing.T) {
+	v := viewWithUser(t)
 	for _, c := range []Command{
 		AlterUser{Name: "root", Account: Account{Enable: new(bool)}}, DropUser{Name: "root"}, RevokeRights{User: "root", Grant: Grant{Read: true}},
 	} {
@@ -152,7 +152,7 @@ func TestRootStays(t *testing.T) {
 }
 
 func TestReplicatePrivilege(t *testing.T) {
-	c := newPiped(t, t0)
+	c := newPipeFixture(t, t0)
 	want := func(database string, read, write, replicate bool) {
 		t.Helper()
 		u, _ := c.User("u")
@@ -160,19 +160,19 @@ func TestReplicatePrivilege(t *testing.T) {
 			t.Fatalf("%s: got %+v, want read %v, write %v, replicate %v", database, u.Grants, read, write, replicate)
 		}
 	}
-	c.do(CreateUser{Name: "u", Hash: testHash}, GrantRights{"u", Grant{Database: "a", Read: true, Write: true}})
+	c.mustApply(CreateUser{Name: "u", Hash: testHash}, GrantRights{"u", Grant{Database: "a", Read: true, Write: true}})
 	want("a", true, true, false)
-	c.refuses(GrantRights{"u", Grant{Database: "b", Table: "t", Replicate: true}}, "on b.t")
-	c.do(GrantRights{"u", Grant{Database: "b", Replicate: true}})
+	c.mustReject(GrantRights{"u", Grant{Database: "b", Table: "t", Replicate: true}}, "on b.t")
+	c.mustApply(GrantRights{"u", Grant{Database: "b", Replicate: true}})
 	want("b", true, true, true)
-	c.refuses(RevokeRights{"u", Grant{Database: "b", Table: "t", Read: true}}, "would keep the privilege")
+	c.mustReject(RevokeRights{"u", Grant{Database: "b", Table: "t", Read: true}}, "would keep the privilege")
 
 	// The creator of a database gets REPLICATE, which must not allow reads after REVOKE READ.
-	c.do(onFirstDnode("own", "u"))
+	c.mustApply(onFirstDnode("own", "u"))
 	want("own", true, true, true)
 	before, _ := c.User("u")
-	c.do(RevokeRights{"u", Grant{Database: "own", Read: true}}, RevokeRights{"u", Grant{Database: "b", Replicate: true}})
-	c.do(AdoptUser{before}) // a pipe must not restore revoked privileges
+	c.mustApply(RevokeRights{"u", Grant{Database: "own", Read: true}}, RevokeRights{"u", Grant{Database: "b", Replicate: true}})
+	c.mustApply(AdoptUser{before}) // a pipe must not restore revoked privileges
 	want("own", false, true, false)
 	want("b", false, false, false)
 }

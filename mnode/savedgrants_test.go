@@ -56,7 +56,7 @@ func TestSavedGrants(t *testing.T) {
 		{"grace period over", []Command{t1, drop("t1", 1), drop("t2", 200)}, "", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			v := withUser(t)
+			v := viewWithUser(t)
 			for i, command := range c.commands {
 				before, saved := v, slices.Clone(v.SavedGrants)
 				v = v.clone()
@@ -82,7 +82,7 @@ func TestSavedGrants(t *testing.T) {
 }
 
 func TestSavedGrantsAreBounded(t *testing.T) {
-	v := withUser(t)
+	v := viewWithUser(t)
 	for i := range maxGrants {
 		v.SavedGrants = append(v.SavedGrants, SavedGrant{User: "joe", Grant: Grant{Table: fmt.Sprint("t", i)}, Grace: Grace{1, 9}})
 	}

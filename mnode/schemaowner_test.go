@@ -9,7 +9,7 @@ import (
 
 // The owner repeats its claim, and the other cluster takes over before a handshake has delivered
 // that claim.
-func TestTakeoverWinsOverUnheardClaims(t *testing.T) {
+func TestTakeoverWinsOverUndeliveredClaims(t *testing.T) {
 	cluster := func(n id.Cluster) *View {
 		return &View{Cluster: Cluster{ID: n}, Databases: []Database{{Name: "d", Created: time.Unix(int64(n), 0)}}}
 	}

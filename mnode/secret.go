@@ -70,7 +70,7 @@ func (p *planner) secret() {
 		}
 	}
 	// Wait even for an unused arbitrator: it must recognize the cluster when it is needed again.
-	if arb := p.v.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorKnows() {
+	if arb := p.v.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorHasSecret() {
 		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER ARBITRATOR", arb.EndPoint)
 		return
 	}
@@ -78,12 +78,12 @@ func (p *planner) secret() {
 		wait("the former arbitrator %s is still being removed", p.v.Former[0].EndPoint)
 		return
 	}
-	p.do(Propose{EndSecret{Number: c.SecretNumber}})
+	p.addAction(Propose{EndSecret{Number: c.SecretNumber}})
 }
 
-// arbitratorKnows reports whether a host has authenticated to the arbitrator with the newest
+// arbitratorHasSecret reports whether a host has authenticated to the arbitrator with the newest
 // secret.
-func (p *planner) arbitratorKnows() bool {
+func (p *planner) arbitratorHasSecret() bool {
 	return slices.ContainsFunc(p.v.Live(), func(d Dnode) bool {
 		r, ok := p.f.Fresh(p.now, d.ID)
 		return ok && r.Arbitrator == p.v.Arbitrator.UUID && r.ArbitratorSecret == p.v.Cluster.SecretNumber
@@ -96,9 +96,9 @@ func (p *planner) arbitratorKnows() bool {
 // (consensus/peer), in groups of digits that can be read aloud.
 
 const (
-	proofDigits = 20 // 80 bits: finding another key with this prefix is infeasible
-	leastDigits = 16
-	proofGroup  = 4
+	proofDigits    = 20 // 80 bits: finding another key with this prefix is infeasible
+	minProofDigits = 16
+	proofGroup     = 4
 )
 
 // Proof returns the fingerprint that an operator enters to admit the host with directory u.
@@ -111,11 +111,11 @@ func Proof(u id.UUID) string {
 	return strings.Join(groups, "-")
 }
 
-// readProof validates a proof entered by an operator and returns its hexadecimal digits.
-func readProof(typed string) (digits string, err error) {
-	digits = strings.ToLower(strings.NewReplacer("-", "", " ", "", ":", "").Replace(typed))
-	if len(digits) < leastDigits || len(digits) > 2*len(id.UUID{}) || strings.Trim(digits, "0123456789abcdef") != "" {
-		return "", fail(CodeParameter, "Invalid parameters: PROOF '%s' is malformed: enter it as shown in the log of the new host, or by tnode status on that host", typed)
+// parseProof validates a proof entered by an operator and returns its hexadecimal digits.
+func parseProof(input string) (digits string, err error) {
+	digits = strings.ToLower(strings.NewReplacer("-", "", " ", "", ":", "").Replace(input))
+	if len(digits) < minProofDigits || len(digits) > 2*len(id.UUID{}) || strings.Trim(digits, "0123456789abcdef") != "" {
+		return "", fail(CodeParameter, "Invalid parameters: PROOF '%s' is malformed: enter it as shown in the log of the new host, or by tnode status on that host", input)
 	}
 	return digits, nil
 }
@@ -139,8 +139,8 @@ func ProofClause(endPoint string, u id.UUID) string {
 	return " PROOF '" + Proof(u) + "'"
 }
 
-// admits returns an error if directory u may not join as d.
-func (d *Dnode) admits(u id.UUID, vouched bool) error {
+// checkAdmission returns an error if directory u may not join as d.
+func (d *Dnode) checkAdmission(u id.UUID, vouched bool) error {
 	switch {
 	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):
 		return fail(CodeRefused, "dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement", d.ID, d.EndPoint, Proof(u))

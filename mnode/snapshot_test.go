@@ -17,25 +17,25 @@ import (
 
 // transferSnapshot sends a snapshot of from to the replica to, labeled with the given index. It
 // finishes the transfer but does not install the snapshot.
-func copyOf(t *testing.T, from, to *Mnode, index id.Index) error {
+func transferSnapshot(t *testing.T, from, to *Mnode, index id.Index) error {
 	t.Helper()
 	s, err := from.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	c, err := to.Receive(consensus.SnapshotID{1}, consensus.Image{Index: index})
+	c, err := to.Receive(consensus.SnapshotID{1}, consensus.SnapshotMeta{Index: index})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	for {
-		piece, next, err := s.Read(c.After())
+		chunk, next, err := s.Read(c.After())
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err == nil {
-			err = c.Write(piece, next)
+			err = c.Write(chunk, next)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -49,17 +49,17 @@ func copyOf(t *testing.T, from, to *Mnode, index id.Index) error {
 }
 
 // extraCommand returns a command to apply after a snapshot.
-func oneMore() Command {
+func extraCommand() Command {
 	return CreateUser{Name: "reader", Hash: testHash}
 }
 
 // A received snapshot is invisible until it is installed. It then replaces the state, and the log
 // continues after its index.
-func TestCopyMovesTheState(t *testing.T) {
+func TestSnapshotInstall(t *testing.T) {
 	from, to := openTest(t, t.TempDir()), openTest(t, t.TempDir())
 	applyAll(t, from, 2, everyCommand()[:3]...)
 	applyAll(t, to, 2, everyCommand()[:1]...)
-	if err := copyOf(t, from, to, 9); err != nil { // entries 5 to 9 contain no commands
+	if err := transferSnapshot(t, from, to, 9); err != nil { // entries 5 to 9 contain no commands
 		t.Fatal(err)
 	}
 	if at := to.View().Index; at != 2 {
@@ -74,8 +74,8 @@ func TestCopyMovesTheState(t *testing.T) {
 	default:
 		t.Error("watchers were not notified of the new state")
 	}
-	applyAll(t, from, 10, oneMore())
-	applyAll(t, to, 10, oneMore())
+	applyAll(t, from, 10, extraCommand())
+	applyAll(t, to, 10, extraCommand())
 	if !reflect.DeepEqual(to.View(), from.View()) {
 		t.Errorf("got %+v, want %+v", to.View(), from.View())
 	}
@@ -85,19 +85,19 @@ func TestCopyMovesTheState(t *testing.T) {
 }
 
 // A large snapshot is read in chunks, and reading the same position again returns the same chunk.
-func TestLargeStateGoesInPieces(t *testing.T) {
+func TestLargeSnapshotIsChunked(t *testing.T) {
 	s := &snapshot{index: 5, encoded: []byte(strings.Repeat("0123456789", 3*chunkBytes/10+1))}
 	var whole, after []byte
 	for {
-		piece, next, err := s.Read(after)
+		chunk, next, err := s.Read(after)
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		again, _, _ := s.Read(after)
-		if err != nil || len(piece) > chunkBytes || string(again) != string(piece) {
-			t.Fatalf("at %x: %d bytes, then %d, %v", after, len(piece), len(again), err)
+		if err != nil || len(chunk) > chunkBytes || string(again) != string(chunk) {
+			t.Fatalf("at %x: %d bytes, then %d, %v", after, len(chunk), len(again), err)
 		}
-		whole, after = append(whole, piece...), next
+		whole, after = append(whole, chunk...), next
 	}
 	if string(whole) != string(s.encoded) {
 		t.Errorf("got %d bytes, want %d", len(whole), len(s.encoded))
@@ -109,7 +109,7 @@ func TestLargeStateGoesInPieces(t *testing.T) {
 
 // The replica restarts at each stage of a snapshot installation. The state that Open loads depends
 // on the WAL's checkpoint and on how far the state file has advanced without the snapshot.
-func TestOpenByMark(t *testing.T) {
+func TestOpenRecoversInterruptedInstall(t *testing.T) {
 	for name, c := range map[string]struct {
 		checkpointed id.Index
 		checkpoint   bool // the state file advances past the snapshot, to entry 12
@@ -128,11 +128,11 @@ func TestOpenByMark(t *testing.T) {
 			if _, err := to.Checkpoint(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if err := copyOf(t, from, to, 9); err != nil {
+			if err := transferSnapshot(t, from, to, 9); err != nil {
 				t.Fatal(err)
 			}
 			if c.checkpoint {
-				applyAll(t, to, 12, oneMore())
+				applyAll(t, to, 12, extraCommand())
 				if _, err := to.Checkpoint(t.Context()); err != nil {
 					t.Fatal(err)
 				}
@@ -155,23 +155,23 @@ func TestOpenByMark(t *testing.T) {
 }
 
 // A corrupt snapshot is rejected and leaves no file behind.
-func TestBrokenCopyIsNotTaken(t *testing.T) {
+func TestCorruptSnapshotIsRejected(t *testing.T) {
 	from, to := openTest(t, t.TempDir()), openTest(t, t.TempDir())
 	applyAll(t, from, 2, everyCommand()[:3]...)
 	s, err := from.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	piece, next, err := s.Read(nil)
+	chunk, next, err := s.Read(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	digest, _ := s.Digest(t.Context())
 	for name, bad := range map[string]string{
-		"changed": strings.Replace(string(piece), "6030", "6031", 1),
-		"short":   string(piece[:len(piece)-1]),
+		"changed": strings.Replace(string(chunk), "6030", "6031", 1),
+		"short":   string(chunk[:len(chunk)-1]),
 	} {
-		c, err := to.Receive(consensus.SnapshotID{1}, consensus.Image{Index: 9})
+		c, err := to.Receive(consensus.SnapshotID{1}, consensus.SnapshotMeta{Index: 9})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -182,7 +182,7 @@ func TestBrokenCopyIsNotTaken(t *testing.T) {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	if err := copyOf(t, from, to, 3); err == nil { // the snapshot contains entry 4
+	if err := transferSnapshot(t, from, to, 3); err == nil { // the snapshot contains entry 4
 		t.Error("a snapshot with entries beyond its index was accepted")
 	}
 	if err := to.Install(9); err == nil {
@@ -196,7 +196,7 @@ func TestBrokenCopyIsNotTaken(t *testing.T) {
 
 // Every field of a View, including any that is added later, must survive the encoding used for
 // checkpoints and snapshots.
-func TestEveryFieldTravels(t *testing.T) {
+func TestEveryViewFieldRoundTrips(t *testing.T) {
 	want := new(View)
 	fill(t, reflect.ValueOf(want).Elem(), "View")
 	b, err := EncodeView(want)
@@ -255,7 +255,7 @@ func fill(t *testing.T, v reflect.Value, name string) {
 }
 
 // A View with an unknown field yields ErrNewer, which gives the remedy after a downgrade.
-func TestNewerStateIsNamed(t *testing.T) {
+func TestUnknownViewFieldIsErrNewer(t *testing.T) {
 	m := openTest(t, t.TempDir())
 	applyAll(t, m, 2, everyCommand()[:1]...)
 	b, err := EncodeView(m.View())

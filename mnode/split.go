@@ -144,7 +144,7 @@ func (c StepSplit) apply(v *View, now time.Time) Result {
 	case c.To == NoSplit:
 		v.endSplit(db)
 		return Result{}
-	case from == Shipping && c.To == Sealed && !v.defines(c.Name):
+	case from == Shipping && c.To == Sealed && !v.hasPendingDefinition(c.Name):
 		db.Split.Seals++
 	case from == Sealed && c.To == Shipping:
 	case from == Sealed && c.To == Switched:
@@ -182,8 +182,8 @@ func (v *View) killSplit(epoch uint64) bool {
 	return i >= 0
 }
 
-// defines reports whether a statement about a super table of a database is unfinished.
-func (v *View) defines(database string) bool {
+// hasPendingDefinition reports whether a statement about a super table of a database is unfinished.
+func (v *View) hasPendingDefinition(database string) bool {
 	return slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Database == database })
 }
 
@@ -206,7 +206,7 @@ func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitData
 		v, f := s.mnode.View(), s.Facts()
 		if needed, _ := c.check(v); needed { // otherwise apply determines the result
 			if c.Hosts, err = c.place(v, &f, hosts); err != nil {
-				return refuseWith(err), nil
+				return rejectWith(err), nil
 			}
 		}
 		result, err := s.propose(ctx, request, c)
@@ -221,7 +221,7 @@ func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitData
 func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
 	db, _ := v.Database(c.Name)
 	why := v.sealRisk(db)
-	for _, n := range v.holders() {
+	for _, n := range v.eligibleHosts() {
 		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no share
 			why = fmt.Sprintf("dnode %d is not ready, see SHOW DNODES", n)
 		}
@@ -258,9 +258,9 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 	return places, f.checkSplitCatalog(db, places)
 }
 
-// runsFull returns a reason if a host of the new vgroups has exhausted its disk reserve or catalog
+// exhaustedResource returns a reason if a host of the new vgroups has exhausted its disk reserve or catalog
 // memory, and "" otherwise.
-func (p *planner) runsFull(db Database) string {
+func (p *planner) exhaustedResource(db Database) string {
 	for _, n := range db.Split.Groups {
 		for _, m := range p.v.group(n).Data() {
 			if r, ok := p.f.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
@@ -284,8 +284,8 @@ func (s *Master) logSplit(c StepSplit) {
 	}
 }
 
-// load returns the number of vgroup replicas on each dnode.
-func (v *View) load() map[id.Host]int {
+// replicaCounts returns the number of vgroup replicas on each dnode.
+func (v *View) replicaCounts() map[id.Host]int {
 	load := map[id.Host]int{}
 	for _, g := range v.Groups {
 		if g.State == Dropping || g.ID == id.Mnode {

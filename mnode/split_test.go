@@ -27,7 +27,7 @@ func pairToSplit(t *testing.T) *testCluster {
 	w.addHost(2, uuidB, "b:6030")
 	o := DefaultOptions()
 	o.Replica = 2
-	w.create("d", o, w.v.holders())
+	w.create("d", o, w.v.eligibleHosts())
 	w.settle(nil)
 	return w
 }
@@ -44,16 +44,16 @@ func (w *testCluster) split(vgroups int) (err error) {
 	return w.commit(c).Error()
 }
 
-func (w *testCluster) d() Database {
+func (w *testCluster) splitDB() Database {
 	db, _ := w.v.Database("d")
 	return db
 }
 
 // runUntilPhase runs the master until the split of d reaches phase.
-func (w *testCluster) reach(phase SplitPhase, crash func() bool) {
+func (w *testCluster) runUntilPhase(phase SplitPhase, crash func() bool) {
 	w.t.Helper()
-	for n := 0; w.d().Split.Phase != phase; n++ {
-		if w.rounds(1, crash); n == manyRounds {
+	for n := 0; w.splitDB().Split.Phase != phase; n++ {
+		if w.rounds(1, crash); n == maxRounds {
 			w.t.Fatalf("the split is never %s:\n%s", phase, w)
 		}
 	}
@@ -64,13 +64,13 @@ func sealedPair(t *testing.T) *testCluster {
 	if err := w.split(4); err != nil {
 		t.Fatal(err)
 	}
-	w.reach(Sealed, nil)
+	w.runUntilPhase(Sealed, nil)
 	return w
 }
 
 // A split completes although the master changes before random steps and a host is temporarily
 // offline.
-func TestAnyMasterSplits(t *testing.T) {
+func TestSplitAcrossMasterChanges(t *testing.T) {
 	for seed := range uint64(24) {
 		rng, w := rand.New(rand.NewPCG(seed, 1)), pairToSplit(t)
 		crash := func() bool { return rng.IntN(3) == 0 }
@@ -80,21 +80,21 @@ func TestAnyMasterSplits(t *testing.T) {
 		w.rounds(int(seed/3), crash)
 		if w.hosts[2].up = seed%3 == 0; !w.hosts[2].up {
 			w.settle(crash)
-			if w.d().Split.Phase == Sealed {
+			if w.splitDB().Split.Phase == Sealed {
 				t.Fatalf("seed %d: the database stays sealed while a host is offline", seed)
 			}
 			w.hosts[2].up = true
 		}
-		w.reach(NoSplit, crash)
+		w.runUntilPhase(NoSplit, crash)
 		w.settle(crash)
-		if db := w.d(); len(db.Groups) != 4 || db.Options.Vgroups != 4 || len(w.v.Groups) != 5 || strings.Count(w.members(), ": 1 2 w\n") != 5 {
+		if db := w.splitDB(); len(db.Groups) != 4 || db.Options.Vgroups != 4 || len(w.v.Groups) != 5 || strings.Count(w.members(), ": 1 2 w\n") != 5 {
 			t.Fatalf("seed %d: got %+v and\n%s", seed, db, w)
 		}
 	}
 }
 
 // If a seal ends without a switch, for any reason, hosts may lift it and a late switch is rejected.
-func TestSealIsGivenUp(t *testing.T) {
+func TestAbortedSealExpires(t *testing.T) {
 	for name, event := range map[string]func(*testCluster){
 		"a slow vgroup": func(w *testCluster) { w.vgroup(3).slow = true; w.rounds(4, nil) },
 		"a host dies":   func(w *testCluster) { w.hosts[2].up = false; w.rounds(1, nil) },
@@ -103,42 +103,42 @@ func TestSealIsGivenUp(t *testing.T) {
 			w.commit(UndropDatabase{Name: "d", Dropped: 1, As: "d"})
 		},
 		"kill":    func(w *testCluster) { w.commit(Kill{w.v.WithRecorded(w.now, nil)[0].ID}) },
-		"recover": func(w *testCluster) { c, _ := w.v.Survive(uuidA); w.commit(c) },
+		"recover": func(w *testCluster) { c, _ := w.v.RecoverCommand(uuidA); w.commit(c) },
 		"a disk fills": func(w *testCluster) {
-			w.free(2, 100<<20)
+			w.setFreeBytes(2, 100<<20)
 			actions, _ := Plan(w.now, w.v, &w.facts)
 			w.act(actions[0])
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := sealedPair(t)
-			round := w.d().Split.Round
-			if w.v.SealExpired(w.d(), round) || w.v.SealExpired(w.d(), round+1) {
+			round := w.splitDB().Split.Round
+			if w.v.SealExpired(w.splitDB(), round) || w.v.SealExpired(w.splitDB(), round+1) {
 				t.Fatal("the current seal, or one newer than the View, counts as expired")
 			}
 			event(w)
 			w.commit(StepSplit{Name: "d", Round: round, To: Switched})
-			if db := w.d(); !w.v.SealExpired(db, round) || !slices.Equal(db.Groups, []id.Group{2, 3}) || len(w.v.Vgroups("d")) != 2+len(db.Split.Groups) {
+			if db := w.splitDB(); !w.v.SealExpired(db, round) || !slices.Equal(db.Groups, []id.Group{2, 3}) || len(w.v.Vgroups("d")) != 2+len(db.Split.Groups) {
 				t.Errorf("got %+v and\n%s", db, w)
 			}
 		})
 	}
 }
 
-func (w *testCluster) free(n id.Host, bytes uint64) {
+func (w *testCluster) setFreeBytes(n id.Host, bytes uint64) {
 	h := w.facts.Hosts[n]
 	h.Report.FreeBytes = bytes
 	w.facts.Hosts[n] = h
 }
 
-func TestSplitGoesOnWhileMembersChange(t *testing.T) {
+func TestSplitContinuesWhileMembersChange(t *testing.T) {
 	for replicas, c := range map[int]Command{1: AlterReplica{Name: "d", Replica: 1}, 2: DropDnode{Dnode: 2}, 3: AlterReplica{Name: "d", Replica: 3}} {
 		w := sealedPair(t)
 		w.commit(CreateDnode{EndPoint: "c:6030"})
 		w.addHost(3, uuidC, "c:6030")
-		w.commit(StepSplit{Name: "d", Round: w.d().Split.Round, To: Shipping})
+		w.commit(StepSplit{Name: "d", Round: w.splitDB().Split.Round, To: Shipping})
 		err := w.commit(c).Error()
-		w.reach(NoSplit, nil)
+		w.runUntilPhase(NoSplit, nil)
 		w.settle(nil)
 		if got := w.v.Vgroups("d"); err != nil || len(got) != 4 || slices.ContainsFunc(got, func(g Group) bool { return len(g.Data()) != replicas }) {
 			t.Errorf("%+v: got %v and\n%s", c, err, w)
@@ -149,7 +149,7 @@ func TestSplitGoesOnWhileMembersChange(t *testing.T) {
 // A definition that arrives during the seal, or from a stale host, starts in the right new vgroup.
 func TestDefinitionsAcrossTheSwitch(t *testing.T) {
 	w := sealedPair(t)
-	next := w.d().Split.Groups
+	next := w.splitDB().Split.Groups
 	for n := 0; len(w.v.Refused) < 2; n++ {
 		if name := fmt.Sprint("t", n); Shard(name, 4) >= 2 {
 			w.tables(next[Shard(name, 4)])[name] = "plain"
@@ -164,15 +164,15 @@ func TestDefinitionsAcrossTheSwitch(t *testing.T) {
 
 func TestSplitIsRefused(t *testing.T) {
 	w := pairToSplit(t)
-	want := func(vgroups int, words string) {
+	want := func(vgroups int, text string) {
 		t.Helper()
-		if got := fmt.Sprint(w.split(vgroups)); !strings.Contains(got, words) {
-			t.Errorf("VGROUPS %d: got %s, want %s", vgroups, got, words)
+		if got := fmt.Sprint(w.split(vgroups)); !strings.Contains(got, text) {
+			t.Errorf("VGROUPS %d: got %s, want %s", vgroups, got, text)
 		}
 	}
 	want(1, "want a multiple of the 2")
 	want(5, "want a multiple of the 2")
-	w.free(2, 2<<30)
+	w.setFreeBytes(2, 2<<30)
 	w.facts.Hosts[1].Report.Groups[1].Bytes = 1 << 30
 	want(4, "dnode 2 needs 2432 MiB")
 	w.hosts[2].up = false
@@ -183,11 +183,11 @@ func TestSplitIsRefused(t *testing.T) {
 	want(4, "<nil>")
 	want(4, "<nil>")
 	want(8, "being split into 4")
-	w.reach(Switched, nil)
-	if w.commit(Kill{w.d().Split.Epoch}).Err == nil {
+	w.runUntilPhase(Switched, nil)
+	if w.commit(Kill{w.splitDB().Split.Epoch}).Err == nil {
 		t.Error("the split was cancelled after the switch")
 	}
-	w.now = w.now.Add(supersededFor - 2*time.Second)
+	w.now = w.now.Add(supersededRetention - 2*time.Second)
 	w.rounds(1, nil)
 	want(8, "has just been split")
 }
@@ -203,22 +203,22 @@ func TestSwitchWaitsForTheArbitrator(t *testing.T) {
 		w.now = w.now.Add(time.Second)
 		w.rounds(1, nil)
 	}
-	if phase := w.d().Split.Phase; phase != Shipping {
+	if phase := w.splitDB().Split.Phase; phase != Shipping {
 		t.Fatalf("without the arbitrator the split is %s:\n%s", phase, w)
 	}
 	w.arb.up = true
-	w.reach(NoSplit, nil)
+	w.runUntilPhase(NoSplit, nil)
 }
 
 // The old vgroups are not dropped while a new one has no leader, because they may hold the only
 // remaining data.
 func TestOldVgroupsOutliveLostSuccessors(t *testing.T) {
 	w := sealedPair(t)
-	w.reach(Switched, nil)
+	w.runUntilPhase(Switched, nil)
 	for _, h := range w.hosts {
-		delete(h.held, w.d().Groups[0])
+		delete(h.held, w.splitDB().Groups[0])
 	}
-	if w.pass(10 * time.Minute); w.d().Split.Phase != Switched {
+	if w.runFor(10 * time.Minute); w.splitDB().Split.Phase != Switched {
 		t.Errorf("the old vgroups are gone:\n%s", w)
 	}
 }

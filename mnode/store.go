@@ -176,7 +176,7 @@ func (s *snapshot) Bytes() uint64   { return uint64(len(s.encoded)) }
 func (s *snapshot) Close() error    { return nil }
 
 // Read implements consensus.Snapshot. A position is a big-endian byte offset.
-func (s *snapshot) Read(after []byte) (piece, next []byte, err error) {
+func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 	var from uint64
 	if len(after) == 8 {
 		from = binary.BigEndian.Uint64(after)
@@ -186,9 +186,9 @@ func (s *snapshot) Read(after []byte) (piece, next []byte, err error) {
 	if from >= uint64(len(s.encoded)) {
 		return nil, nil, io.EOF
 	}
-	piece = s.encoded[from:]
-	piece = piece[:min(len(piece), chunkBytes)]
-	return piece, binary.BigEndian.AppendUint64(nil, from+uint64(len(piece))), nil
+	chunk = s.encoded[from:]
+	chunk = chunk[:min(len(chunk), chunkBytes)]
+	return chunk, binary.BigEndian.AppendUint64(nil, from+uint64(len(chunk))), nil
 }
 
 // Digest implements consensus.Snapshot.
@@ -197,9 +197,9 @@ func (s *snapshot) Digest(context.Context) ([]byte, error) {
 	return sum[:], nil
 }
 
-// incoming is a snapshot that is being received. Snapshots are small, so an interrupted transfer
+// incomingSnapshot is a snapshot that is being received. Snapshots are small, so an interrupted transfer
 // starts over.
-type incoming struct {
+type incomingSnapshot struct {
 	m       *Mnode
 	index   id.Index
 	after   []byte
@@ -208,28 +208,28 @@ type incoming struct {
 
 // Finished implements consensus.Snapshotter. It always returns false, because a metadata snapshot
 // is small enough to be sent again.
-func (m *Mnode) Finished() (consensus.Image, bool) { return consensus.Image{}, false }
+func (m *Mnode) Finished() (consensus.SnapshotMeta, bool) { return consensus.SnapshotMeta{}, false }
 
 // Receive implements consensus.Snapshotter.
-func (m *Mnode) Receive(_ consensus.SnapshotID, image consensus.Image) (consensus.IncomingSnapshot, error) {
-	return &incoming{m: m, index: image.Index}, nil
+func (m *Mnode) Receive(_ consensus.SnapshotID, image consensus.SnapshotMeta) (consensus.IncomingSnapshot, error) {
+	return &incomingSnapshot{m: m, index: image.Index}, nil
 }
 
-func (c *incoming) After() []byte { return c.after }
-func (c *incoming) Close() error  { return nil }
+func (c *incomingSnapshot) After() []byte { return c.after }
+func (c *incomingSnapshot) Close() error  { return nil }
 
 // Write implements consensus.IncomingSnapshot.
-func (c *incoming) Write(piece, next []byte) error {
-	if len(c.encoded)+len(piece) > checkfile.MaxBytes {
+func (c *incomingSnapshot) Write(chunk, next []byte) error {
+	if len(c.encoded)+len(chunk) > checkfile.MaxBytes {
 		return fmt.Errorf("metadata snapshot at entry %d: larger than %d bytes", c.index, checkfile.MaxBytes)
 	}
-	c.encoded = append(c.encoded, piece...)
+	c.encoded = append(c.encoded, chunk...)
 	c.after = bytes.Clone(next)
 	return nil
 }
 
 // Finish implements consensus.IncomingSnapshot.
-func (c *incoming) Finish(_ context.Context, digest []byte) error {
+func (c *incomingSnapshot) Finish(_ context.Context, digest []byte) error {
 	if sum := sha256.Sum256(c.encoded); !bytes.Equal(sum[:], digest) {
 		return fmt.Errorf("metadata snapshot at entry %d: checksum is %x, want %x", c.index, sum, digest)
 	}
@@ -252,7 +252,7 @@ func (m *Mnode) Install(index id.Index) error {
 	if m.Applied() >= index { // Open has already installed it
 		return nil
 	}
-	err := m.adopt(index)
+	err := m.promoteSnapshot(index)
 	var v *View
 	if err == nil {
 		v, err = load(m.dir)
@@ -265,8 +265,8 @@ func (m *Mnode) Install(index id.Index) error {
 	return nil
 }
 
-// adopt makes the received snapshot at index the state file.
-func (m *Mnode) adopt(index id.Index) error {
+// promoteSnapshot makes the received snapshot at index the state file.
+func (m *Mnode) promoteSnapshot(index id.Index) error {
 	if err := os.Rename(m.snapshotPath(index), filepath.Join(m.dir, fileName)); err != nil {
 		return err
 	}
@@ -279,21 +279,21 @@ func (m *Mnode) adopt(index id.Index) error {
 //
 // An ordinary checkpoint writes the state file before it advances the WAL's checkpoint. A snapshot
 // in that range must therefore have been recorded in the WAL for installation.
-func (m *Mnode) recoverSnapshot(index, checkpointed id.Index) (named bool, err error) {
-	copies, err := m.snapshotIndexes()
+func (m *Mnode) recoverSnapshot(index, checkpointed id.Index) (adopted bool, err error) {
+	indexes, err := m.snapshotIndexes()
 	if err != nil {
 		return false, err
 	}
-	for _, i := range slices.Backward(copies) {
+	for _, i := range slices.Backward(indexes) {
 		if i > index && i <= checkpointed {
-			if err := m.adopt(i); err != nil {
+			if err := m.promoteSnapshot(i); err != nil {
 				return false, err
 			}
-			named = true
+			adopted = true
 			break
 		}
 	}
-	return named, m.removeSnapshots(math.MaxUint64)
+	return adopted, m.removeSnapshots(math.MaxUint64)
 }
 
 func (m *Mnode) snapshotPath(index id.Index) string {

@@ -36,14 +36,14 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 	d.MaybeScanArgs(w.t, "dnode", &dnode)
 	switch d.Cmd {
 	case "create-dnode":
-		return outcome1(w.commit(CreateDnode{EndPoint: name()}))
+		return formatResult(w.commit(CreateDnode{EndPoint: name()}))
 	case "drop-dnode":
 		d.ScanArgs(w.t, "dnode", &n)
-		return outcome1(w.commit(DropDnode{Dnode: id.Host(n)}))
+		return formatResult(w.commit(DropDnode{Dnode: id.Host(n)}))
 	case "start": // start <end point> dnode=N uuid=xx
 		var u string
 		d.ScanArgs(w.t, "uuid", &u)
-		return outcome1(w.addHost(id.Host(dnode), id.UUID{hexByte(u)}, name()))
+		return formatResult(w.addHost(id.Host(dnode), id.UUID{hexByte(u)}, name()))
 	case "dnodes":
 		var list strings.Builder
 		for _, d := range w.v.Live() {
@@ -54,13 +54,13 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		w.hosts[id.Host(dnode)].endPoint = name()
 	case "restore-dnode":
 		d.ScanArgs(w.t, "dnode", &n)
-		return outcome1(w.commit(RestoreDnode{Dnode: id.Host(n)}))
+		return formatResult(w.commit(RestoreDnode{Dnode: id.Host(n)}))
 	case "drain": // drain {dnode=N | arbitrator}
-		return outcome1(w.commit(DrainMachine{Dnode: id.Host(dnode)}))
+		return formatResult(w.commit(DrainMachine{Dnode: id.Host(dnode)}))
 	case "undrain":
-		return outcome1(w.commit(UndrainMachine{Dnode: id.Host(dnode)}))
+		return formatResult(w.commit(UndrainMachine{Dnode: id.Host(dnode)}))
 	case "change-secret": // change-secret <byte>
-		return outcome1(w.commit(ChangeSecret{Secret: peer.Secret{hexByte(name())}}))
+		return formatResult(w.commit(ChangeSecret{Secret: peer.Secret{hexByte(name())}}))
 	case "create-database", "drop-database", "alter-database":
 		return w.database(d, name())
 	case "trash-database", "undrop-database", "purge-database": // <name> id=N [as=<name>]
@@ -75,7 +75,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 	case "start-arbitrator": // start-arbitrator <end point> uuid=xx
 		var u string
 		d.ScanArgs(w.t, "uuid", &u)
-		w.arbs[name()] = &testArbitrator{uuid: id.UUID{hexByte(u)}, up: true, records: map[Enrolment]bool{}}
+		w.arbs[name()] = &testArbitrator{uuid: id.UUID{hexByte(u)}, up: true, records: map[Enrollment]bool{}}
 	case "alter-cluster-arbitrator": // like Master.setArbitrator, which probes it first
 		return w.alterArbitrator(d)
 	case "configure": // configure [<arbitrator>] [dnode=N]
@@ -106,7 +106,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 	case "fill-arbitrator", "empty-arbitrator": // other clusters use up or release its capacity
 		w.arb.full = d.Cmd == "fill-arbitrator"
 	case "wipe-arbitrator":
-		w.arb.uuid, w.arb.records = id.UUID{w.arb.uuid[0] + 1}, map[Enrolment]bool{}
+		w.arb.uuid, w.arb.records = id.UUID{w.arb.uuid[0] + 1}, map[Enrollment]bool{}
 	case "retire-all": // as the arbitrator does for tnode recover
 		for e := range w.arb.records {
 			w.arb.records[e] = false
@@ -117,7 +117,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		fmt.Sscanf(name(), "%d", &n)
 		w.leader = id.Host(n)
 		for _, raft := range w.rafts {
-			if u := w.hosts[w.leader].uuid; w.leads(raft, u) && raft.leader != u {
+			if u := w.hosts[w.leader].uuid; w.canLead(raft, u) && raft.leader != u {
 				raft.leader, raft.term = u, raft.term+1
 			}
 		}
@@ -137,7 +137,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		w.rounds(n, nil)
 		return w.log.String() + w.String()
 	default:
-		return w.balancing(d)
+		return w.runBalanceCommand(d)
 	}
 	return ""
 }
@@ -148,7 +148,7 @@ func (w *testCluster) alterArbitrator(d *datadriven.TestData) string {
 		set.EndPoint = d.CmdArgs[0].String()
 		set.UUID = w.arbs[set.EndPoint].uuid
 	}
-	return outcome1(w.commit(set))
+	return formatResult(w.commit(set))
 }
 
 func (w *testCluster) configure(d *datadriven.TestData, n id.Host) string {
@@ -169,20 +169,20 @@ func (w *testCluster) configure(d *datadriven.TestData, n id.Host) string {
 
 func (w *testCluster) database(d *datadriven.TestData, name string) string {
 	if d.Cmd == "drop-database" {
-		return outcome1(w.commit(DropDatabase{Name: name}))
+		return formatResult(w.commit(DropDatabase{Name: name}))
 	}
 	o := DefaultOptions()
 	d.MaybeScanArgs(w.t, "replica", &o.Replica)
 	if d.Cmd == "alter-database" {
-		return outcome1(w.commit(AlterReplica{Name: name, Replica: o.Replica}))
+		return formatResult(w.commit(AlterReplica{Name: name, Replica: o.Replica}))
 	}
 	d.MaybeScanArgs(w.t, "vgroups", &o.Vgroups)
 	w.reconcile() // as Master.awaitReports does
 	hosts, _ := w.facts.availableHosts(w.now, w.v)
-	return outcome1(w.create(name, o, hosts))
+	return formatResult(w.create(name, o, hosts))
 }
 
-func outcome1(r Result) string {
+func formatResult(r Result) string {
 	if r.Err != nil {
 		return fmt.Sprintf("0x%04X %s", r.Err.Code, r.Err.Text)
 	}

@@ -17,11 +17,11 @@ type Task struct {
 	Waiting string   // why the task is blocked; empty if it is not
 	// Database and Table are set for a super table statement.
 	Database, Table string `json:",omitempty"`
-	NoRoom          bool   `json:",omitempty"` // blocked because the arbitrator is full
+	ArbitratorFull  bool   `json:"NoRoom,omitempty"` // blocked because the arbitrator is full
 	// Since is the start time by this host's clock. The master sends the task's age instead,
 	// because the clocks of hosts may differ.
-	Since time.Time `json:"-"`
-	For   time.Duration
+	Since time.Time     `json:"-"`
+	Age   time.Duration `json:"For"`
 }
 
 // key returns an identifier that is stable for the lifetime of the task.
@@ -37,10 +37,10 @@ func (s *Master) Tasks() []Task {
 // WithRecorded returns the tasks reported by the master, plus the moves, splits and balancing
 // round recorded in v. The reported list lags by one report, so without them an operation that has
 // just started would appear to be finished.
-func (v *View) WithRecorded(now time.Time, told []Task) []Task {
-	tasks := slices.Clip(told)
+func (v *View) WithRecorded(now time.Time, reported []Task) []Task {
+	tasks := slices.Clip(reported)
 	add := func(t Task) {
-		if t.ID != 0 && !slices.ContainsFunc(told, func(x Task) bool { return x.ID == t.ID }) {
+		if t.ID != 0 && !slices.ContainsFunc(reported, func(x Task) bool { return x.ID == t.ID }) {
 			tasks = append(tasks, t)
 		}
 	}
@@ -58,47 +58,47 @@ func (v *View) WithRecorded(now time.Time, told []Task) []Task {
 	return tasks
 }
 
-// logEvery is how often a task that makes progress is logged.
-const logEvery = 10 * time.Second
+// taskLogInterval is how often a task that makes progress is logged.
+const taskLogInterval = 10 * time.Second
 
-// logged is the last logged state of a task.
-type logged struct {
+// taskLogState is the last logged state of a task.
+type taskLogState struct {
 	waiting string
 	at      time.Time
 	since   time.Time // when the task started
 }
 
-// keepTasks stores the tasks for Tasks. It logs changes in their wait reason, at most once per
-// logEvery, and the completion of tasks that were logged as waiting.
-func (s *Master) keepTasks(now time.Time, tasks []Task) {
+// storeTasks stores the tasks for Tasks. It logs changes in their wait reason, at most once per
+// taskLogInterval, and the completion of tasks that were logged as waiting.
+func (s *Master) storeTasks(now time.Time, tasks []Task) {
 	s.mu.Lock()
-	began := s.mu.began
+	began := s.mu.taskStarts
 	s.mu.Unlock()
 	open := map[string]bool{}
 	for i, t := range tasks {
 		key := t.key()
 		open[key] = true
-		was, known := s.logged[key]
+		was, known := s.taskLogs[key]
 		if !known {
-			was = logged{at: now.Add(-logEvery + time.Second), since: now} // most are over within a second
+			was = taskLogState{at: now.Add(-taskLogInterval + time.Second), since: now} // most are over within a second
 			if earlier, ok := began[key]; ok {
 				was.since = earlier
 			}
 		}
 		tasks[i].Since = was.since
-		if t.Waiting != was.waiting && now.Sub(was.at) >= logEvery {
+		if t.Waiting != was.waiting && now.Sub(was.at) >= taskLogInterval {
 			was.waiting, was.at = t.Waiting, now
-			say := s.log.Info
+			logf := s.log.Info
 			if t.What == taskRemove {
-				say = s.log.Error
+				logf = s.log.Error
 			}
-			say("cluster change in progress", "task", t.What, "group", t.Group, "host", t.Dnode, "reason", t.Waiting)
+			logf("cluster change in progress", "task", t.What, "group", t.Group, "host", t.Dnode, "reason", t.Waiting)
 		}
-		s.logged[key] = was
+		s.taskLogs[key] = was
 	}
-	for key, was := range s.logged {
+	for key, was := range s.taskLogs {
 		if !open[key] {
-			delete(s.logged, key)
+			delete(s.taskLogs, key)
 			if was.waiting != "" {
 				s.log.Info("cluster change done", "task", key)
 			}
@@ -109,8 +109,8 @@ func (s *Master) keepTasks(now time.Time, tasks []Task) {
 	s.mu.tasks = tasks
 }
 
-// A Remark is a problem with a dnode that the master detects and the dnode cannot report itself.
-type Remark struct {
+// A DnodeProblem is a problem with a dnode that the master detects and the dnode cannot report itself.
+type DnodeProblem struct {
 	Dnode id.Host
 	Unready
 	// RemovalBlocked is the reason a dnode is still a member although it has been offline for
@@ -118,33 +118,33 @@ type Remark struct {
 	RemovalBlocked string
 }
 
-// refusedJoinAge is how long a rejected join is reported. Such a host retries several times a
+// refusedJoinTTL is how long a rejected join is reported. Such a host retries several times a
 // second.
-const refusedJoinAge = 5 * time.Second
+const refusedJoinTTL = 5 * time.Second
 
 // DnodeProblems returns the problems that the master has detected, ordered by dnode.
-func (s *Master) Remarks() []Remark {
+func (s *Master) DnodeProblems() []DnodeProblem {
 	now, v := time.Now(), s.mnode.View()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var list []Remark
+	var list []DnodeProblem
 	for _, d := range v.Live() {
-		r := Remark{Dnode: d.ID}
+		r := DnodeProblem{Dnode: d.ID}
 		for _, t := range s.mu.tasks {
 			switch {
 			case t.Dnode != d.ID:
 			case t.What == taskRemove:
 				r.RemovalBlocked = t.Waiting
-				r.Unready = because(RemovalBlocked, t.Waiting)
+				r.Unready = newUnready(RemovalBlocked, t.Waiting)
 			case t.What == taskRestore:
-				r.Unready = because(OtherCause, t.Waiting)
+				r.Unready = newUnready(OtherCause, t.Waiting)
 			}
 		}
-		if at, ok := s.mu.facts.RefusedJoins[d.ID]; ok && now.Sub(at) < refusedJoinAge && d.UUID.IsZero() && !d.Restoring {
-			r.Unready = because(DroppedDirectory, "")
+		if at, ok := s.mu.facts.RefusedJoins[d.ID]; ok && now.Sub(at) < refusedJoinTTL && d.UUID.IsZero() && !d.Restoring {
+			r.Unready = newUnready(DroppedDirectory, "")
 		}
-		if s.mu.older[d.EndPoint] {
-			r.Unready = because(OlderProgram, "")
+		if s.mu.outdated[d.EndPoint] {
+			r.Unready = newUnready(OutdatedBinary, "")
 		}
 		if r.Reason != "" {
 			list = append(list, r)

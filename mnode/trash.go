@@ -35,10 +35,10 @@ const (
 	maxScratch = 3 // a script may create and drop one every second
 )
 
-// lived returns the time between the creation of the database and its drop.
-func (t Trashed) lived() time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
+// lifetime returns the time between the creation of the database and its drop.
+func (t Trashed) lifetime() time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
 
-func (t Trashed) scratch() bool { return t.lived() < time.Hour }
+func (t Trashed) isScratch() bool { return t.lifetime() < time.Hour }
 
 type (
 	// UndropDatabase restores the database identified by Name and Dropped under the name As.
@@ -57,14 +57,14 @@ type (
 
 // trash moves db to the trash. It returns g with Dropped made unique for the name.
 func (v *View) trash(db Database, g Grace) Grace {
-	for v.trashed(db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
+	for v.trashIndex(db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
 		g.Dropped++
 	}
 	t := Trashed{Database: db, Grace: g}
-	scratch := len(v.Trash) - len(slices.DeleteFunc(slices.Clone(v.Trash), Trashed.scratch))
-	if len(v.Trash) >= maxTrashed || t.scratch() && scratch >= maxScratch {
-		shortest := slices.MinFunc(v.Trash, func(a, b Trashed) int { return cmp.Compare(a.lived(), b.lived()) })
-		v.purge(v.trashed(shortest.Name, shortest.Dropped))
+	scratch := len(v.Trash) - len(slices.DeleteFunc(slices.Clone(v.Trash), Trashed.isScratch))
+	if len(v.Trash) >= maxTrashed || t.isScratch() && scratch >= maxScratch {
+		shortest := slices.MinFunc(v.Trash, func(a, b Trashed) int { return cmp.Compare(a.lifetime(), b.lifetime()) })
+		v.purge(v.trashIndex(shortest.Name, shortest.Dropped))
 	}
 	for _, d := range v.Definitions {
 		if d.Database == db.Name {
@@ -75,8 +75,8 @@ func (v *View) trash(db Database, g Grace) Grace {
 	return g
 }
 
-// trashed returns the index of a database in v.Trash, or -1.
-func (v *View) trashed(name string, dropped int64) int {
+// trashIndex returns the index of a database in v.Trash, or -1.
+func (v *View) trashIndex(name string, dropped int64) int {
 	return slices.IndexFunc(v.Trash, func(t Trashed) bool { return t.Name == name && t.Dropped == dropped })
 }
 
@@ -86,12 +86,12 @@ func NotInTrash(name string) *Error {
 }
 
 func (c UndropDatabase) apply(v *View, now time.Time) Result {
-	i := v.trashed(c.Name, c.Dropped)
+	i := v.trashIndex(c.Name, c.Dropped)
 	if i < 0 {
 		return Result{Err: NotInTrash(c.Name)}
 	}
 	if err := checkDatabaseName(c.As); err != nil {
-		return refuseWith(err)
+		return rejectWith(err)
 	}
 	if _, taken := v.Database(c.As); taken {
 		return reject(CodeDatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
@@ -99,7 +99,7 @@ func (c UndropDatabase) apply(v *View, now time.Time) Result {
 	t := v.Trash[i]
 	v.Trash = slices.Delete(v.Trash, i, i+1)
 	db := t.Database
-	db.Name, db.Unpiped = c.As, db.Unpiped || c.As != c.Name // as with restore --as, pipes skip a renamed copy
+	db.Name, db.NoReplicate = c.As, db.NoReplicate || c.As != c.Name // as with restore --as, pipes skip a renamed copy
 	v.addDatabase(db)
 	v.restoreDatabaseGrants(t, c.As, now)
 	for _, n := range t.Groups {
@@ -114,7 +114,7 @@ func (c UndropDatabase) apply(v *View, now time.Time) Result {
 }
 
 func (c PurgeDatabase) apply(v *View, _ time.Time) Result {
-	i := v.trashed(c.Name, c.Dropped)
+	i := v.trashIndex(c.Name, c.Dropped)
 	if i < 0 {
 		return Result{Err: NotInTrash(c.Name)}
 	}
@@ -149,18 +149,18 @@ func (v *View) DatabaseOf(g Group) (Database, bool) {
 	return v.Database(g.Database)
 }
 
-// masterless returns the message for a group without a leader. Users do not see groups in the
+// noLeaderMessage returns the message for a group without a leader. Users do not see groups in the
 // trash, so for those it also explains how to end the wait.
-func (v *View) masterless(g id.Group) string {
+func (v *View) noLeaderMessage(g id.Group) string {
 	if t := v.trashedWith(g); t != nil {
 		return fmt.Sprintf("group %d of the dropped database %s (if it is no longer needed, run PURGE DATABASE %[2]s ID %d) has no master", g, t.Name, t.Dropped)
 	}
 	return fmt.Sprintf("group %d has no master", g)
 }
 
-// needs returns the error for dropping or restoring a dnode that t depends on. The message includes
+// dnodeNeededError returns the error for dropping or restoring a dnode that t depends on. The message includes
 // the ID of the drop, because a live database may have the same name.
-func (t *Trashed) needs(n id.Host) *Error {
+func (t *Trashed) dnodeNeededError(n id.Host) *Error {
 	return fail(CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
 }

@@ -15,14 +15,14 @@ func (w *testCluster) trash(d *datadriven.TestData, name string) string {
 	d.ScanArgs(w.t, "id", &dropped)
 	as := name
 	d.MaybeScanArgs(w.t, "as", &as)
-	return outcome1(w.commit(map[string]Command{
+	return formatResult(w.commit(map[string]Command{
 		"trash-database":  DropDatabase{Name: name, Grace: Grace{Dropped: dropped, Until: dropped + 86_400_000}},
 		"undrop-database": UndropDatabase{Name: name, Dropped: dropped, As: as},
 		"purge-database":  PurgeDatabase{Name: name, Dropped: dropped},
 	}[d.Cmd]))
 }
 
-func TestScratchDatabasesPushOutNoRealOne(t *testing.T) {
+func TestScratchDatabasesDoNotEvictLongLivedOne(t *testing.T) {
 	w := newTestCluster(t, false)
 	live := func(name string, span time.Duration) {
 		w.create(name, DefaultOptions(), []id.Host{1})

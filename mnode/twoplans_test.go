@@ -10,23 +10,23 @@ import (
 // The master plans again before its first proposal is applied, and has received another host's
 // report in between. The second proposal uses a replica ID that is taken by then, and has no
 // effect.
-func TestTwoPlansFromOneRecord(t *testing.T) {
+func TestSecondPlanFromStaleViewIsRejected(t *testing.T) {
 	v := &View{
 		Index: 20, Cluster: Cluster{ID: 7}, NextDnode: 4, NextGroup: 2,
 		Dnodes: []Dnode{{ID: 1, EndPoint: "a:6030", UUID: uuidA}, {ID: 2, EndPoint: "b:6030", UUID: uuidB}, {ID: 3, EndPoint: "c:6030", UUID: uuidC}},
 		Groups: []Group{{ID: id.Mnode, State: Formed, Members: []Member{{Replica: 1, Dnode: 1, UUID: uuidA}}, NextReplica: 2}},
 	}
-	line := GroupReport{Status: consensus.Status{Group: id.Mnode, Self: 1, Formed: true, Role: consensus.RoleMaster, Leader: uuidA, Term: 2, Members: []consensus.MemberStatus{
+	report := GroupReport{Status: consensus.Status{Group: id.Mnode, Self: 1, Formed: true, Role: consensus.RoleMaster, Leader: uuidA, Term: 2, Members: []consensus.MemberStatus{
 		{Member: consensus.Member{Replica: 1, UUID: uuidA}, Role: consensus.RoleMaster},
 	}}}
 	f := Facts{
-		NumOfMnodes: 2, Interval: 1e9, Enrolled: map[Enrolment]bool{}, Retired: map[Enrolment]bool{},
+		NumOfMnodes: 2, Interval: 1e9, Enrolled: map[Enrollment]bool{}, Retired: map[Enrollment]bool{},
 		Hosts: map[id.Host]ReceivedReport{
-			1: {At: t0, Report: Report{Dnode: 1, UUID: uuidA, Done: 20, Groups: []GroupReport{line}}},
+			1: {At: t0, Report: Report{Dnode: 1, UUID: uuidA, Done: 20, Groups: []GroupReport{report}}},
 			3: {At: t0, Report: Report{Dnode: 3, UUID: uuidC, Done: 20}},
 		},
 	}
-	decided := func() AddMember {
+	proposed := func() AddMember {
 		t.Helper()
 		actions, _ := Plan(t0, v, &f)
 		for _, a := range actions {
@@ -39,9 +39,9 @@ func TestTwoPlansFromOneRecord(t *testing.T) {
 		t.Fatalf("no AddMember was proposed: %+v", actions)
 		return AddMember{}
 	}
-	first := decided()
+	first := proposed()
 	f.Hosts[2] = ReceivedReport{At: t0, Report: Report{Dnode: 2, UUID: uuidB, Done: 20}}
-	second := decided()
+	second := proposed()
 	if first.Dnode != 3 || second.Dnode != 2 {
 		t.Fatalf("AddMember proposed for dnodes %d and %d, want 3 and 2", first.Dnode, second.Dnode)
 	}

@@ -66,7 +66,7 @@ func (c AlterUser) apply(v *View, _ time.Time) Result {
 		u.Hash, u.Default = c.Hash, c.Default
 	}
 	if c.EndTokens {
-		u.Disablings++
+		u.TokenGeneration++
 	}
 	c.Account.set(u)
 	return Result{}
@@ -80,7 +80,7 @@ func (c DropUser) apply(v *View, now time.Time) Result {
 	case v.Users[i].Super:
 		return reject(CodeInvalidUser, "Invalid user: %s cannot be dropped", c.Name)
 	}
-	v.withdraw(v.Users[i], Grant{}, now)
+	v.addGrantTombstone(v.Users[i], Grant{}, now)
 	v.Users = slices.Delete(v.Users, i, i+1)
 	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s SavedGrant) bool { return s.User == c.Name })
 	return Result{}

@@ -55,8 +55,8 @@ type View struct {
 	Pipes []Pipe `json:",omitempty"` // by Name
 	Skips []Skip `json:",omitempty"` // oldest first
 	// DroppedNames lists the most recently dropped databases, so that no pipe recreates them.
-	DroppedNames []string         `json:",omitempty"`
-	Withdrawals  []GrantTombstone `json:",omitempty"` // oldest first
+	DroppedNames    []string         `json:",omitempty"`
+	GrantTombstones []GrantTombstone `json:"Withdrawals,omitempty"` // oldest first
 }
 
 // Cluster holds the identity and the secret that all hosts share.
@@ -114,9 +114,9 @@ type User struct {
 	Default  bool   // still has DefaultPassword
 	Created  time.Time
 	Grants   []Grant `json:",omitempty"` // by database and table
-	// Disablings counts how often the account was disabled. Each increment permanently
+	// TokenGeneration counts how often the account was disabled. Each increment permanently
 	// invalidates its existing tokens.
-	Disablings uint32 `json:",omitzero"`
+	TokenGeneration uint32 `json:"Disablings,omitzero"`
 
 	// ImportUsers allows a pipe that logs in with this account to create users and to import
 	// grants on the databases that the account may replicate. Pipes do not copy this field.
@@ -125,14 +125,14 @@ type User struct {
 
 // A Database is a named set of vgroups with their options.
 type Database struct {
-	Name    string
-	Options Options
-	Created time.Time
-	Ready   bool       // every vgroup has been formed once
-	Groups  []id.Group // vgroups in shard order; see Shard
-	Split   Split      `json:",omitzero"`
-	Grown   bool       `json:",omitempty"` // the database has been split
-	Unpiped bool       `json:",omitempty"` // REPLICATE 0: no pipe reads or writes it
+	Name        string
+	Options     Options
+	Created     time.Time
+	Ready       bool       // every vgroup has been formed once
+	Groups      []id.Group // vgroups in shard order; see Shard
+	Split       Split      `json:",omitzero"`
+	Grown       bool       `json:",omitempty"`        // the database has been split
+	NoReplicate bool       `json:"Unpiped,omitempty"` // REPLICATE 0: no pipe reads or writes it
 
 	ReadOnly    bool        `json:",omitzero"` // READONLY 1: only pipes write into it
 	SchemaOwner SchemaOwner `json:",omitzero"` // zero: this cluster; see View.SchemaOwner
@@ -242,7 +242,7 @@ func (v *View) clone() *View {
 	c.Databases = slices.Clone(v.Databases)
 	c.Groups = slices.Clone(v.Groups)
 	c.Trash, c.SavedGrants = slices.Clone(v.Trash), slices.Clone(v.SavedGrants)
-	c.Pipes, c.Skips, c.Withdrawals = slices.Clone(v.Pipes), slices.Clone(v.Skips), slices.Clone(v.Withdrawals)
+	c.Pipes, c.Skips, c.GrantTombstones = slices.Clone(v.Pipes), slices.Clone(v.Skips), slices.Clone(v.GrantTombstones)
 	c.Recent = slices.Clone(v.Recent)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)
@@ -327,8 +327,8 @@ func (c SetLevel) apply(v *View, _ time.Time) Result {
 	return Result{Number: uint64(v.Level)}
 }
 
-// sets returns the feature level that c sets, or level.None if it sets none.
-func sets(c Command) level.Level {
+// levelSetBy returns the feature level that c sets, or level.None if it sets none.
+func levelSetBy(c Command) level.Level {
 	switch c := c.(type) {
 	case SetLevel:
 		return c.Level
@@ -338,27 +338,27 @@ func sets(c Command) level.Level {
 	return level.None
 }
 
-// since maps each command that was added after level.First to the level that
+// commandLevels maps each command that was added after level.First to the level that
 // introduced it. A field that was added later states its level in a struct tag.
-var since = map[kind]level.Level{}
+var commandLevels = map[kind]level.Level{}
 
-// needs returns the minimum feature level at which c may be proposed.
-func needs(c Command) level.Level {
-	return max(since[kindOf(c)], level.Of(c))
+// requiredLevel returns the minimum feature level at which c may be proposed.
+func requiredLevel(c Command) level.Level {
+	return max(commandLevels[kindOf(c)], level.Of(c))
 }
 
 // propose appends c to the log. It rejects c if the cluster's feature level is too low for it.
 func (s *Master) propose(ctx context.Context, request Request, c Command) (Result, error) {
-	if now, need := s.mnode.View().Level, needs(c); !now.Has(need) {
+	if now, need := s.mnode.View().Level, requiredLevel(c); !now.Has(need) {
 		return reject(CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, now), nil
 	}
-	return propose(ctx, s.executor, Envelope{Request: request, At: s.timeOf(c).UTC(), Command: c})
+	return propose(ctx, s.executor, Envelope{Request: request, At: s.proposalTime(c).UTC(), Command: c})
 }
 
-// timeOf returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
+// proposalTime returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
 // clusters see. Other commands use the wall clock, because Plan compares their times with it.
-func (s *Master) timeOf(c Command) time.Time {
-	if _, stamps := c.(Define); stamps && s.cfg.Now != nil {
+func (s *Master) proposalTime(c Command) time.Time {
+	if _, isDefine := c.(Define); isDefine && s.cfg.Now != nil {
 		return s.cfg.Now()
 	}
 	return time.Now()
@@ -368,46 +368,46 @@ func (s *Master) timeOf(c Command) time.Time {
 // that are waiting for a directory, because Join checks their version, and offline dnodes that are
 // being dropped.
 func (p *planner) level() {
-	next, waits := level.Newest, ""
+	next, waitReason := level.Newest, ""
 	for _, d := range p.v.Live() {
 		if d.UUID.IsZero() || d.Restoring {
 			continue
 		}
 		r, ok := p.f.Fresh(p.now, d.ID)
-		away := p.f.silent(p.now, d) > quietIntervals*p.f.Interval
+		offline := p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
 		switch {
-		case away && d.Dropping:
-		case !away && (!ok || r.UUID != d.UUID): // a report is expected shortly
+		case offline && d.Dropping:
+		case !offline && (!ok || r.UUID != d.UUID): // a report is expected shortly
 			next = level.None
-		case away:
-			next, waits = level.None, fmt.Sprintf("dnode %d is offline: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
+		case offline:
+			next, waitReason = level.None, fmt.Sprintf("dnode %d is offline: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
 		case r.Level < next:
-			next, waits = r.Level, fmt.Sprintf("dnode %d runs an older version: %s", d.ID, r.Version)
+			next, waitReason = r.Level, fmt.Sprintf("dnode %d runs an older version: %s", d.ID, r.Version)
 		}
 	}
 	if next > p.v.Level {
-		p.do(Propose{SetLevel{next}})
-	} else if waits != "" && !p.v.Level.Has(level.Newest) {
-		p.tasks = append(p.tasks, Task{What: "raise level", Waiting: waits})
+		p.addAction(Propose{SetLevel{next}})
+	} else if waitReason != "" && !p.v.Level.Has(level.Newest) {
+		p.tasks = append(p.tasks, Task{What: "raise level", Waiting: waitReason})
 	}
 }
 
-// olderProgram is the offline reason for a dnode whose binary is below the cluster's feature level.
-const olderProgram = "its tnode version is too old: install the version that the other hosts run"
+// outdatedBinaryReason is the offline reason for a dnode whose binary is below the cluster's feature level.
+const outdatedBinaryReason = "its tnode version is too old: install the version that the other hosts run"
 
-// tooOld returns an error if a host's feature level is below the cluster's. It logs the rejection
+// checkHostLevel returns an error if a host's feature level is below the cluster's. It logs the rejection
 // only once, until the host has been upgraded.
-func (s *Master) tooOld(endPoint string, reads level.Level) *Error {
+func (s *Master) checkHostLevel(endPoint string, hostLevel level.Level) *Error {
 	now := s.mnode.View().Level
 	s.mu.Lock()
-	said := s.mu.older[endPoint]
-	s.mu.older[endPoint] = !reads.Has(now)
+	logged := s.mu.outdated[endPoint]
+	s.mu.outdated[endPoint] = !hostLevel.Has(now)
 	s.mu.Unlock()
-	if reads.Has(now) {
+	if hostLevel.Has(now) {
 		return nil
 	}
-	if !said {
-		s.log.Error("host rejected: "+olderProgram+", and restart it", "end_point", endPoint, "host_level", reads, "cluster_level", now)
+	if !logged {
+		s.log.Error("host rejected: "+outdatedBinaryReason+", and restart it", "end_point", endPoint, "host_level", hostLevel, "cluster_level", now)
 	}
-	return fail(CodeRefused, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, reads, now)
+	return fail(CodeRefused, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, hostLevel, now)
 }

@@ -32,11 +32,11 @@ const alarmInterval = time.Second
 // alarmMonitor polls for findings, logs each alarm when it is raised or cleared, and publishes the
 // active alarms. The check function supplies the findings; alarm.Board decides how long a finding
 // must last to become an alarm.
-type alarms struct {
-	look     func() ([]alarm.Finding, consensus.Mode)
-	election time.Duration // the longest expected duration of an election
-	log      *slog.Logger
-	now      atomic.Pointer[alarmState]
+type alarmMonitor struct {
+	check        func() ([]alarm.Finding, consensus.Mode)
+	electionTime time.Duration // the longest expected duration of an election
+	log          *slog.Logger
+	state        atomic.Pointer[alarmState]
 }
 
 // alarmState is the immutable result of one alarm check.
@@ -49,35 +49,35 @@ type alarmState struct {
 }
 
 // Alarms returns the active alarms, most urgent first.
-func (a *alarms) Alarms() []alarm.Alarm { return a.outlook().alarms }
+func (a *alarmMonitor) Alarms() []alarm.Alarm { return a.current().alarms }
 
-func (a *alarms) outlook() alarmState {
-	if o := a.now.Load(); o != nil {
+func (a *alarmMonitor) current() alarmState {
+	if o := a.state.Load(); o != nil {
 		return *o
 	}
 	return alarmState{}
 }
 
 // run checks for alarms every alarmInterval until ctx ends.
-func (a *alarms) run(ctx context.Context) error {
-	board := alarm.Board{Election: a.election}
+func (a *alarmMonitor) run(ctx context.Context) error {
+	board := alarm.Board{Election: a.electionTime}
 	for range loop.NowAndEvery(ctx, alarmInterval) {
 		now := time.Now()
-		found, mode := a.look()
+		found, mode := a.check()
 		for _, c := range board.Step(now, found) {
 			a.logChange(now, c)
 		}
 		next := &alarmState{alarms: board.Raised(), mode: mode, since: now}
-		if was := a.now.Load(); was != nil && was.mode == mode {
-			next.since = was.since
+		if prev := a.state.Load(); prev != nil && prev.mode == mode {
+			next.since = prev.since
 		}
-		a.now.Store(next)
+		a.state.Store(next)
 	}
 	return nil
 }
 
 // logChange logs that an alarm was raised or cleared.
-func (a *alarms) logChange(now time.Time, c alarm.Change) {
+func (a *alarmMonitor) logChange(now time.Time, c alarm.Change) {
 	if !c.Raised {
 		a.log.Info("alarm cleared", "code", c.Code, "object", c.Object, "duration", now.Sub(c.Since).Round(time.Second))
 		return
@@ -93,7 +93,7 @@ func (a *alarms) logChange(now time.Time, c alarm.Change) {
 }
 
 // collect writes the alarms as metrics.
-func (a *alarms) collect(t *api.MetricText) {
+func (a *alarmMonitor) collect(t *api.MetricText) {
 	list := a.Alarms()
 	t.Family("tnode_alarm", "gauge", "1 for each active alarm; docs/operate/alerts.md explains the codes.")
 	count := map[alarm.Level]int{}
@@ -111,8 +111,8 @@ func (a *alarms) collect(t *api.MetricText) {
 // A host that was dropped, or has a stale data directory, reports only that condition.
 func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	switch r := n.host.Readiness(); r.State {
-	case host.OldCopy:
-		return []alarm.Finding{{Code: alarm.OldCopy, Object: n.name(), What: r.What, Next: r.Next}}, consensus.ModeUnknown
+	case host.Stale:
+		return []alarm.Finding{{Code: alarm.StaleDirectory, Object: n.name(), What: r.What, Next: r.Next}}, consensus.ModeUnknown
 	case host.Dropped:
 		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), What: r.What, Next: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
 	}
@@ -120,19 +120,19 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.Mode()
 }
 
-// duty returns which host is responsible for alert notifications. A host with a stale data
+// alertDuty returns which host is responsible for alert notifications. A host with a stale data
 // directory does not track the mnode leader.
-func (n *Node) duty() host.Duty {
+func (n *Node) alertDuty() host.AlertDuty {
 	if n.isStale() {
-		return host.Duty{Self: n.host.Dnode()}
+		return host.AlertDuty{Self: n.host.Dnode()}
 	}
-	return n.host.Duty()
+	return n.host.AlertDuty()
 }
 
-// ownFindings returns the problems that only this host can detect. They reach the other hosts
+// localFindings returns the problems that only this host can detect. They reach the other hosts
 // in its status report.
-func (n *Node) ownFindings() []alarm.Finding {
-	found := slices.Concat(n.space.findings(n.name()), n.damageFindings(), n.guard.findings(n.name()), n.teller.findings(n.name()), n.streams.Outlook().Findings)
+func (n *Node) localFindings() []alarm.Finding {
+	found := slices.Concat(n.disk.findings(n.name()), n.damageFindings(), n.guard.findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalog.used(), n.vnodeCount())...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)
@@ -159,7 +159,7 @@ func (n *Node) ownFindings() []alarm.Finding {
 // name returns this host's name for use in alarms.
 func (n *Node) name() string {
 	if d := n.host.Dnode(); d != 0 {
-		return name(d)
+		return dnodeName(d)
 	}
 	return "this host"
 }
@@ -179,22 +179,22 @@ type notifier struct {
 	command alertCommand // empty disables notifications
 	log     *slog.Logger
 	alarms  func() []alarm.Alarm
-	duty    func() host.Duty
+	duty    func() host.AlertDuty
 
-	said    atomic.Pointer[[]alarm.Notified] // snapshot of ledger, for the other hosts
-	failure atomic.Pointer[string]           // why alerts cannot be sent; nil if they can
+	notified atomic.Pointer[[]alarm.Notified] // snapshot of ledger, for the other hosts
+	failure  atomic.Pointer[string]           // why alerts cannot be sent; nil if they can
 
 	// ---- owned by run ----
-	ledger  alarm.Ledger // alerts that the mnode leader sends
-	alone   alarm.Ledger // alerts that this host sends while there is no leader
-	master  time.Time    // when this host became the mnode leader; zero if it is not
-	adopted time.Time    // AlertDuty.NotifiedAt of the state that ledger last adopted
+	ledger           alarm.Ledger // alerts that the mnode leader sends
+	leaderlessLedger alarm.Ledger // alerts that this host sends while there is no leader
+	leaderSince      time.Time    // when this host became the mnode leader; zero if it is not
+	adoptedAt        time.Time    // AlertDuty.NotifiedAt of the state that ledger last adopted
 }
 
 // Notified returns the notified alarms in this host's copy of the mnode leader's ledger.
 func (t *notifier) Notified() []alarm.Notified {
-	if said := t.said.Load(); said != nil {
-		return *said
+	if notified := t.notified.Load(); notified != nil {
+		return *notified
 	}
 	return nil
 }
@@ -213,29 +213,29 @@ func (t *notifier) run(ctx context.Context) error {
 func (t *notifier) sendPending(ctx context.Context) bool {
 	now, duty, list := time.Now(), t.duty(), t.alarms()
 	switch leads := duty.Master != 0 && duty.Master == duty.Self; {
-	case leads && t.master.IsZero():
-		t.master = now
+	case leads && t.leaderSince.IsZero():
+		t.leaderSince = now
 	case !leads:
-		t.master = time.Time{}
+		t.leaderSince = time.Time{}
 	}
-	if duty.Told != nil && duty.ToldAt.After(t.adopted) { // even if that leader has died since the last check
-		t.ledger.Adopt(duty.Told)
-		t.adopted = duty.ToldAt
+	if duty.Notified != nil && duty.NotifiedAt.After(t.adoptedAt) { // even if that leader has died since the last check
+		t.ledger.Adopt(duty.Notified)
+		t.adoptedAt = duty.NotifiedAt
 	}
 	busy := false
 	if t.command != "" {
-		if !t.master.IsZero() && now.Sub(t.master) >= alertLeaderDelay {
+		if !t.leaderSince.IsZero() && now.Sub(t.leaderSince) >= alertLeaderDelay {
 			busy = t.send(ctx, &t.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
-				return a.Code == alarm.AlertFails && a.Object == name(duty.Self) // if this could be sent, it would be over
+				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // if this could be sent, it would be over
 			}))
 		}
-		busy = t.send(ctx, &t.alone, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
-			return duty.Master != 0 || a.Code != alarm.NoMaster && a.Code != alarm.CutOff && a.Code != alarm.OldCopy
+		busy = t.send(ctx, &t.leaderlessLedger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
+			return duty.Master != 0 || a.Code != alarm.NoMaster && a.Code != alarm.CutOff && a.Code != alarm.StaleDirectory
 		})) || busy
 		t.check()
 	}
-	said := t.ledger.Notified()
-	t.said.Store(&said)
+	notified := t.ledger.Notified()
+	t.notified.Store(&notified)
 	return busy
 }
 
@@ -257,7 +257,7 @@ func (t *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Ala
 		}
 	default:
 		l.Done(next)
-		t.log.Info("alert sent", "code", next[0].Code, "object", objects(next), "raised", next[0].Raised)
+		t.log.Info("alert sent", "code", next[0].Code, "object", joinObjects(next), "raised", next[0].Raised)
 	}
 	return true
 }
@@ -267,12 +267,12 @@ func (t *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Ala
 func (t *notifier) check() {
 	if err := unix.Access(string(t.command), unix.X_OK); err != nil {
 		why := "cannot be run: " + err.Error()
-		if was := t.failure.Swap(&why); was == nil {
+		if prev := t.failure.Swap(&why); prev == nil {
 			t.log.Error("alerts cannot be sent: alertCommand cannot be run", "command", t.command, "err", err)
 		}
 		return
 	}
-	if !t.ledger.RetryPending() && !t.alone.RetryPending() && t.failure.Swap(nil) != nil {
+	if !t.ledger.RetryPending() && !t.leaderlessLedger.RetryPending() && t.failure.Swap(nil) != nil {
 		t.log.Info("alertCommand problem cleared; no alerts are pending", "command", t.command)
 	}
 }
@@ -305,8 +305,8 @@ const (
 	maxAlertOutputBytes = 1 << 10
 )
 
-// message is the alert that is passed to the command.
-type message struct {
+// alertMessage is the alert that is passed to the command.
+type alertMessage struct {
 	State   string    `json:"state"` // raised or cleared
 	Code    string    `json:"code"`
 	Object  string    `json:"object"`
@@ -318,28 +318,28 @@ type message struct {
 	Subject string    `json:"subject"`
 }
 
-func newMessage(changes []alarm.Change, from id.Host) message {
+func newAlertMessage(changes []alarm.Change, from id.Host) alertMessage {
 	c := changes[0]
-	m := message{
-		State: "cleared", Code: string(c.Code), Object: plain(objects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
-		Text: "the alarm has cleared", Next: "nothing", From: name(from),
+	m := alertMessage{
+		State: "cleared", Code: string(c.Code), Object: sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
+		Text: "the alarm has cleared", Next: "nothing", From: dnodeName(from),
 	}
 	if c.Raised {
-		m.State, m.Text, m.Next = "raised", plain(c.What), plain(c.Next)
+		m.State, m.Text, m.Next = "raised", sanitize(c.What), sanitize(c.Next)
 	}
 	m.Subject = fmt.Sprintf("%s: %s %s (%s)", m.State, m.Code, m.Object, m.Level)
 	return m
 }
 
-// plain returns s as one printable line of at most maxAlertTextBytes bytes. This prevents mail header
+// sanitize returns s as one printable line of at most maxAlertTextBytes bytes. This prevents mail header
 // injection, since some names come from other machines.
-func plain(s string) string {
+func sanitize(s string) string {
 	s = printable.Replace(s, ' ')
 	return strings.ToValidUTF8(s[:min(len(s), maxAlertTextBytes)], "")
 }
 
-// objects returns a comma-separated list of the objects that the changes affect.
-func objects(changes []alarm.Change) string {
+// joinObjects returns a comma-separated list of the objects that the changes affect.
+func joinObjects(changes []alarm.Change) string {
 	var names []string
 	for i, c := range changes {
 		if i == maxAlertObjects {
@@ -353,7 +353,7 @@ func objects(changes []alarm.Change) string {
 
 // environment returns this process's environment without the systemd variables, plus the
 // ALERT_ variables of m.
-func (m message) environment() []string {
+func (m alertMessage) environment() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "NOTIFY_SOCKET=") || strings.HasPrefix(v, "WATCHDOG_") || strings.HasPrefix(v, "LISTEN_")
 	})
@@ -364,7 +364,7 @@ func (m message) environment() []string {
 }
 
 // String returns the message as readable text.
-func (m message) String() string {
+func (m alertMessage) String() string {
 	return fmt.Sprintf("%s\n\n%s\nWhat to do: %s\n\nSince %s. Sent by %s.\n", m.Subject, m.Text, m.Next, m.Since.Format(time.RFC3339), m.From)
 }
 
@@ -372,14 +372,14 @@ func (m message) String() string {
 // the command's output. The command and its process group are killed when ctx ends or alertTimeout
 // has passed.
 func (c alertCommand) run(ctx context.Context, changes []alarm.Change, from id.Host) (output string, err error) {
-	return c.exec(ctx, newMessage(changes, from), alertTimeout)
+	return c.exec(ctx, newAlertMessage(changes, from), alertTimeout)
 }
 
 // exec runs the command for m with the given timeout.
-func (c alertCommand) exec(ctx context.Context, m message, within time.Duration) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (c alertCommand) exec(ctx context.Context, m alertMessage, timeout time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var output tail
+	var output tailWriter
 	cmd := exec.CommandContext(ctx, string(c))
 	cmd.Env, cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = m.environment(), "/", strings.NewReader(m.String()), &output, &output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -390,17 +390,17 @@ func (c alertCommand) exec(ctx context.Context, m message, within time.Duration)
 	case errors.Is(err, exec.ErrWaitDelay): // the command succeeded but left a child running
 		err = nil
 	case ctx.Err() != nil:
-		err = fmt.Errorf("timed out after %v", within)
+		err = fmt.Errorf("timed out after %v", timeout)
 	case err != nil:
 		err = fmt.Errorf("failed: %w", err)
 	}
 	return strings.TrimSpace(string(output)), err
 }
 
-// tail is an io.Writer that keeps the last maxAlertOutputBytes bytes.
-type tail []byte
+// tailWriter is an io.Writer that keeps the last maxAlertOutputBytes bytes.
+type tailWriter []byte
 
-func (t *tail) Write(b []byte) (int, error) {
+func (t *tailWriter) Write(b []byte) (int, error) {
 	*t = append(*t, b...)
 	if over := len(*t) - maxAlertOutputBytes; over > 0 {
 		*t = bytes.Clone((*t)[over:])

@@ -18,12 +18,12 @@ import (
 
 // An alarm is logged only when it is raised and when it is cleared. The metrics show it while it
 // is active.
-func TestAlarmsAreSaidOnce(t *testing.T) {
+func TestAlarmsAreLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		var away atomic.Bool
-		a := &alarms{log: slog.New(slog.NewTextHandler(&log, nil)), look: func() ([]alarm.Finding, consensus.Mode) {
-			if !away.Load() {
+		var offline atomic.Bool
+		a := &alarmMonitor{log: slog.New(slog.NewTextHandler(&log, nil)), check: func() ([]alarm.Finding, consensus.Mode) {
+			if !offline.Load() {
 				return nil, consensus.ModeSync
 			}
 			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2", What: "it is offline", Next: "start it"}}, consensus.ModeAsync
@@ -42,16 +42,16 @@ func TestAlarmsAreSaidOnce(t *testing.T) {
 		if got := scrape(); strings.Contains(got, "HOST_OFFLINE") || !strings.Contains(got, `tnode_alarms{level="warning"} 0`) {
 			t.Errorf("metrics of a healthy cluster:\n%s", got)
 		}
-		if o := a.outlook(); o.mode != consensus.ModeSync || time.Since(o.since) < 59*time.Second {
+		if o := a.current(); o.mode != consensus.ModeSync || time.Since(o.since) < 59*time.Second {
 			t.Errorf("mode %v since %v", o.mode, o.since)
 		}
-		away.Store(true)
+		offline.Store(true)
 		time.Sleep(time.Hour)
 		if got := scrape(); !strings.Contains(got, `tnode_alarm{code="HOST_OFFLINE",level="warning",object="dnode 2"} 1`) ||
 			!strings.Contains(got, `tnode_alarms{level="warning"} 1`) {
 			t.Errorf("the metrics do not show the alarm:\n%s", got)
 		}
-		away.Store(false)
+		offline.Store(false)
 		time.Sleep(time.Minute)
 		stop()
 		if err := <-done; err != nil {

@@ -24,7 +24,7 @@ func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
 				{Database: "behind", Members: []host.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2}}},
 			},
 		}
-		_, err := archiver{overview: func() host.Overview { return o }}.Restore(t.Context(), query.Session{}, query.RestoreRequest{Database: "both"})
+		_, err := backupService{overview: func() host.Overview { return o }}.Restore(t.Context(), query.Session{}, query.RestoreRequest{Database: "both"})
 		f := api.Describe(err)
 		if !strings.Contains(f.Text, "dnode 2 is nearly full") || (&client.Error{Code: int(f.Code)}).Temporary() {
 			t.Errorf("%s: got %+v, want a final refusal that names dnode 2", code, f)

@@ -26,37 +26,37 @@ import (
 
 const (
 	// The arbitrator is polled less often, because each request opens a new connection.
-	hostClocksEvery, arbitratorClockEvery = 2 * time.Second, 10 * time.Second
-	// clockAnswerWithin is the request timeout. It allows for connecting to a distant arbitrator.
-	clockAnswerWithin = 8 * time.Second
-	// After a start, HLC timestamps wait at most firstClocksWithin for other clocks, which is about
+	hostClockInterval, arbitratorClockInterval = 2 * time.Second, 10 * time.Second
+	// clockRequestTimeout is the request timeout. It allows for connecting to a distant arbitrator.
+	clockRequestTimeout = 8 * time.Second
+	// After a start, HLC timestamps wait at most initialClockTimeout for other clocks, which is about
 	// as long as an election. Meanwhile hosts are polled often, as connections are still being set up.
-	firstClocksWithin, firstClocksEvery = time.Second, 20 * time.Millisecond
+	initialClockTimeout, initialClockInterval = time.Second, 20 * time.Millisecond
 )
 
-// otherClock reads the clock of another machine with peer.CallClock.
-type otherClock func(context.Context) ([]byte, error)
+// remoteClock reads the clock of another machine with peer.CallClock.
+type remoteClock func(context.Context) ([]byte, error)
 
 // clock is the median of the wall clocks of this host, the other hosts and the arbitrator. HLC
 // timestamps follow it through a clockGuard. Elections, commits and the order within a log do not
 // depend on it.
 type clock struct {
 	wall       func() time.Time
-	hosts      func() []otherClock
-	arbitrator func() []otherClock // returns at most one
+	hosts      func() []remoteClock
+	arbitrator func() []remoteClock // returns at most one
 	log        *slog.Logger
-	began      time.Time
+	start      time.Time
 	onStep     func(median hlc.Offset, others []hlc.Reading) // called by run before it publishes a median
 
-	median  atomic.Pointer[hlc.Median] // nil until settled
-	settled chan struct{}              // closed once there is a median
-	needed  atomic.Bool                // the other hosts do not confirm this clock, so ask the arbitrator
-	doubted bool                       // a correction was last logged as active; owned by run
+	median         atomic.Pointer[hlc.Median] // nil until settled
+	settled        chan struct{}              // closed once there is a median
+	needArbitrator atomic.Bool                // the other hosts do not confirm this clock, so ask the arbitrator
+	correcting     bool                       // a correction was last logged as active; owned by run
 }
 
-func newClock(wall func() time.Time, hosts, arbitrator func() []otherClock, log *slog.Logger) *clock {
+func newClock(wall func() time.Time, hosts, arbitrator func() []remoteClock, log *slog.Logger) *clock {
 	return &clock{
-		wall: wall, hosts: hosts, arbitrator: arbitrator, log: log, began: time.Now(), settled: make(chan struct{}),
+		wall: wall, hosts: hosts, arbitrator: arbitrator, log: log, start: time.Now(), settled: make(chan struct{}),
 		onStep: func(hlc.Offset, []hlc.Reading) {},
 	}
 }
@@ -67,45 +67,45 @@ func (c *clock) Now() time.Time {
 	if c.median.Load() == nil {
 		<-c.settled
 	}
-	now, own := c.own()
+	now, own := c.readLocal()
 	return now.Add(c.median.Load().Correction(own))
 }
 
-func (c *clock) own() (time.Time, hlc.Offset) {
+func (c *clock) readLocal() (time.Time, hlc.Offset) {
 	now := c.wall()
-	return now, c.settingOf(now)
+	return now, c.offsetOf(now)
 }
 
 // offsetOf returns the offset of a clock that shows t now.
-func (c *clock) settingOf(t time.Time) hlc.Offset {
-	return time.Duration(t.UnixNano()) - time.Since(c.began)
+func (c *clock) offsetOf(t time.Time) hlc.Offset {
+	return time.Duration(t.UnixNano()) - time.Since(c.start)
 }
 
 // run updates the median until ctx ends. It polls the hosts and the arbitrator in separate
 // goroutines, so that a timeout of one does not delay the other.
 func (c *clock) run(ctx context.Context) error {
 	fromHosts, fromArbitrator := make(chan []hlc.Reading), make(chan []hlc.Reading)
-	var askers sync.WaitGroup
-	defer askers.Wait()
-	c.needed.Store(true)
-	askers.Go(func() { c.askHosts(ctx, fromHosts) })
-	askers.Go(func() { c.askArbitrator(ctx, fromArbitrator) })
+	var pollers sync.WaitGroup
+	defer pollers.Wait()
+	c.needArbitrator.Store(true)
+	pollers.Go(func() { c.pollHosts(ctx, fromHosts) })
+	pollers.Go(func() { c.pollArbitrator(ctx, fromArbitrator) })
 	var hosts, arbitrator []hlc.Reading
-	patience, waits := time.After(firstClocksWithin), true
+	deadline, waiting := time.After(initialClockTimeout), true
 	for last := time.Now(); ; last = time.Now() {
 		select {
 		case hosts = <-fromHosts:
 		case arbitrator = <-fromArbitrator:
-		case <-patience:
-			waits = false
+		case <-deadline:
+			waiting = false
 		case <-ctx.Done():
 			c.step(nil, 0) // unblock callers of Now
 			return nil
 		}
-		_, own := c.own()
-		c.needed.Store(!hlc.Confirmed(own, hosts))
+		_, own := c.readLocal()
+		c.needArbitrator.Store(!hlc.Confirmed(own, hosts))
 		others := slices.Concat(hosts, arbitrator)
-		if waits = waits && !hlc.Confirmed(own, others) && len(others) < len(c.hosts())+len(c.arbitrator()); !waits {
+		if waiting = waiting && !hlc.Confirmed(own, others) && len(others) < len(c.hosts())+len(c.arbitrator()); !waiting {
 			c.step(others, time.Since(last))
 		}
 	}
@@ -119,52 +119,52 @@ func (c *clock) step(others []hlc.Reading, elapsed time.Duration) {
 	} else {
 		defer close(c.settled)
 	}
-	_, own := c.own()
+	_, own := c.readLocal()
 	median = median.Step(own, others, elapsed)
 	c.onStep(own+median.Correction(own), others)
 	c.median.Store(&median)
 	switch by := median.Correction(own); {
-	case by != 0 && !c.doubted:
+	case by != 0 && !c.correcting:
 		c.log.Warn("HLC timestamps no longer follow the local clock, which has jumped or differs from the other clocks; run NTP on all machines", "ahead", -by.Round(time.Second))
-	case by == 0 && c.doubted:
+	case by == 0 && c.correcting:
 		c.log.Info("HLC timestamps follow the local clock again")
 	}
-	c.doubted = median.Correction(own) != 0
+	c.correcting = median.Correction(own) != 0
 }
 
-func (c *clock) askHosts(ctx context.Context, out chan<- []hlc.Reading) {
+func (c *clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
-		c.ask(ctx, c.hosts(), out)
-		if pause = hostClocksEvery; c.median.Load() == nil {
-			pause = firstClocksEvery
+		c.poll(ctx, c.hosts(), out)
+		if pause = hostClockInterval; c.median.Load() == nil {
+			pause = initialClockInterval
 		}
 	}
 }
 
-// askArbitrator polls the arbitrator's clock. It skips the request while the hosts agree,
+// pollArbitrator polls the arbitrator's clock. It skips the request while the hosts agree,
 // because the reading would not change the median.
-func (c *clock) askArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
-	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = arbitratorClockEvery {
-		var who []otherClock
-		if c.needed.Load() {
-			who = c.arbitrator()
+func (c *clock) pollArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
+	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = arbitratorClockInterval {
+		var clocks []remoteClock
+		if c.needArbitrator.Load() {
+			clocks = c.arbitrator()
 		}
-		c.ask(ctx, who, out)
+		c.poll(ctx, clocks, out)
 	}
 }
 
-// ask reads the given clocks in parallel and sends the successful readings to out.
-func (c *clock) ask(ctx context.Context, who []otherClock, out chan<- []hlc.Reading) {
-	round, cancel := context.WithTimeout(ctx, clockAnswerWithin)
+// poll reads the given clocks in parallel and sends the successful readings to out.
+func (c *clock) poll(ctx context.Context, clocks []remoteClock, out chan<- []hlc.Reading) {
+	round, cancel := context.WithTimeout(ctx, clockRequestTimeout)
 	defer cancel()
-	readings := make([][]hlc.Reading, len(who))
+	readings := make([][]hlc.Reading, len(clocks))
 	var all sync.WaitGroup
-	for i, call := range who {
+	for i, call := range clocks {
 		all.Go(func() {
-			asked := time.Since(c.began)
+			sent := time.Since(c.start)
 			answer, err := call(round)
-			if shown, bad := peer.ParseClock(answer); err == nil && bad == nil { // otherwise it is left out
-				readings[i] = []hlc.Reading{{Least: shown - time.Since(c.began), Most: shown - asked}}
+			if remote, parseErr := peer.ParseClock(answer); err == nil && parseErr == nil { // otherwise it is left out
+				readings[i] = []hlc.Reading{{Least: remote - time.Since(c.start), Most: remote - sent}}
 			}
 		})
 	}
@@ -175,7 +175,7 @@ func (c *clock) ask(ctx context.Context, who []otherClock, out chan<- []hlc.Read
 	}
 }
 
-func (n *Node) hostClocks() (list []otherClock) {
+func (n *Node) hostClocks() (list []remoteClock) {
 	for _, d := range n.host.View().Live() {
 		if !d.UUID.IsZero() && d.UUID != n.host.Self() {
 			list = append(list, func(ctx context.Context) ([]byte, error) { return n.net.Call(ctx, d.UUID, peer.CallClock, nil) })
@@ -184,7 +184,7 @@ func (n *Node) hostClocks() (list []otherClock) {
 	return list
 }
 
-func (n *Node) arbitratorClock() []otherClock {
+func (n *Node) arbitratorClock() []remoteClock {
 	view := n.host.View()
 	at := view.Arbitrator.EndPoint
 	if view.Index == 0 { // the first start
@@ -193,7 +193,7 @@ func (n *Node) arbitratorClock() []otherClock {
 	if at == "" {
 		return nil
 	}
-	return []otherClock{func(ctx context.Context) ([]byte, error) {
+	return []remoteClock{func(ctx context.Context) ([]byte, error) {
 		return n.net.CallAddr(ctx, at, n.config.Secrets.Enrol, peer.CallClock, nil)
 	}}
 }
@@ -201,13 +201,13 @@ func (n *Node) arbitratorClock() []otherClock {
 const (
 	// clockFile holds the last trusted time, so that a restart can detect a jump.
 	clockFile = "clock"
-	// saveClockEvery must be well below hlc.MaxJump, or a quick restart would look like a jump.
-	saveClockEvery = 5 * time.Minute
+	// clockSaveInterval must be well below hlc.MaxJump, or a quick restart would look like a jump.
+	clockSaveInterval = 5 * time.Minute
 	// timesyncFile is touched by systemd-timesyncd at each synchronization; see systemd-timesyncd(8).
 	// adjtimex(2) would also cover other time services, but the sandbox of the service forbids it.
 	timesyncFile = "/run/systemd/timesync/synchronized"
-	// checkClockEvery is the interval at which run polls timesyncFile and updates the alarm.
-	checkClockEvery = time.Second
+	// clockCheckInterval is the interval at which run polls timesyncFile and updates the alarm.
+	clockCheckInterval = time.Second
 )
 
 var clockMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
@@ -227,7 +227,7 @@ type clockGuard struct {
 
 	state    atomic.Pointer[hlc.Guard]
 	jump     atomic.Pointer[string] // describes the unconfirmed jump; nil if there is none
-	trustEnd atomic.Int64           // when JustTrusted ends, in nanoseconds since clock.began
+	trustEnd atomic.Int64           // when JustTrusted ends, in nanoseconds since clock.start
 }
 
 // newClockGuard loads the last trusted time from dir. Without one, the guard
@@ -236,7 +236,7 @@ func newClockGuard(c *clock, dir string, log *slog.Logger) *clockGuard {
 	g := &clockGuard{clock: c, timesyncPath: timesyncFile, path: filepath.Join(dir, clockFile), log: log}
 	var state hlc.Guard
 	if b, err := checkfile.Read(g.path, clockMagic); err == nil && len(b) == 8 {
-		state = hlc.Trusting(c.settingOf(hlc.Timestamp(binary.BigEndian.Uint64(b)).Time()))
+		state = hlc.Trusting(c.offsetOf(hlc.Timestamp(binary.BigEndian.Uint64(b)).Time()))
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("cannot read the last trusted time; trusting the current clock", "file", g.path, "bytes", len(b), "err", err)
 	}
@@ -248,12 +248,12 @@ func newClockGuard(c *clock, dir string, log *slog.Logger) *clockGuard {
 // Now returns the cluster's median time, without any unconfirmed jump ahead.
 func (g *clockGuard) Now() time.Time {
 	now := g.clock.Now()
-	return now.Add(-g.state.Load().Excess(g.clock.settingOf(now)))
+	return now.Add(-g.state.Load().Excess(g.clock.offsetOf(now)))
 }
 
 // Excess returns the size of the unconfirmed jump ahead, or zero if there is none.
 func (g *clockGuard) Excess() time.Duration {
-	return g.state.Load().Excess(g.clock.settingOf(g.clock.Now()))
+	return g.state.Load().Excess(g.clock.offsetOf(g.clock.Now()))
 }
 
 // Trusted returns the last trusted time plus the time that has elapsed since. Unlike Now,
@@ -261,24 +261,24 @@ func (g *clockGuard) Excess() time.Duration {
 // deadline must add Excess.
 func (g *clockGuard) Trusted() time.Time {
 	now := g.clock.Now()
-	return now.Add(g.state.Load().Trusted() - g.clock.settingOf(now))
+	return now.Add(g.state.Load().Trusted() - g.clock.offsetOf(now))
 }
 
 // Observe reports that an independent clock shows t now.
 func (g *clockGuard) Observe(t time.Time) {
-	other := g.clock.settingOf(t)
-	g.step(g.clock.settingOf(g.clock.Now()), []hlc.Reading{{Least: other, Most: other}})
+	other := g.clock.offsetOf(t)
+	g.step(g.clock.offsetOf(g.clock.Now()), []hlc.Reading{{Least: other, Most: other}})
 }
 
-// Trust confirms the current time; run saves it within checkClockEvery. It implements ALTER CLUSTER TRUST CLOCK.
+// Trust confirms the current time; run saves it within clockCheckInterval. It implements ALTER CLUSTER TRUST CLOCK.
 // It also lowers a trusted time that is ahead, which undoes the confirmation of a wrong clock.
 func (g *clockGuard) Trust() {
 	g.Observe(g.clock.Now())
-	g.trustEnd.Store(int64(time.Since(g.clock.began) + time.Minute))
+	g.trustEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
 }
 
 // JustTrusted reports whether Trust was called within the last minute, which outlasts an election.
-func (g *clockGuard) JustTrusted() bool { return int64(time.Since(g.clock.began)) < g.trustEnd.Load() }
+func (g *clockGuard) JustTrusted() bool { return int64(time.Since(g.clock.start)) < g.trustEnd.Load() }
 
 // step advances the guard with the cluster's median clock and the readings of other clocks.
 func (g *clockGuard) step(median hlc.Offset, others []hlc.Reading) {
@@ -293,17 +293,17 @@ func (g *clockGuard) step(median hlc.Offset, others []hlc.Reading) {
 // run asks the time service, reports jumps and saves the trusted time, until ctx ends.
 func (g *clockGuard) run(ctx context.Context) error {
 	var saved time.Time
-	for range loop.NowAndEvery(ctx, checkClockEvery) {
+	for range loop.NowAndEvery(ctx, clockCheckInterval) {
 		if info, err := os.Stat(g.timesyncPath); err == nil { // the file exists only after a synchronization
 			g.Observe(info.ModTime())
 		}
 		// Save before the alarm ends, so that it does not return after a crash. A failed save is
-		// repeated after saveClockEvery.
+		// repeated after clockSaveInterval.
 		now := g.clock.Now().UTC()
-		excess := g.state.Load().Excess(g.clock.settingOf(now))
+		excess := g.state.Load().Excess(g.clock.offsetOf(now))
 		changed := (excess > 0) != (g.jump.Load() != nil)
 		// The trusted time moves as time passes, and in either direction when a jump is confirmed.
-		if trusted := g.Trusted().Round(0); changed || trusted.Sub(saved).Abs() >= saveClockEvery {
+		if trusted := g.Trusted().Round(0); changed || trusted.Sub(saved).Abs() >= clockSaveInterval {
 			saved = trusted
 			if err := checkfile.Write(g.path, clockMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(trusted)))); err != nil {
 				g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)

@@ -11,43 +11,43 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 )
 
-func TestStampsIgnoreAWrongClock(t *testing.T) {
+func TestTimestampsIgnoreWrongClock(t *testing.T) {
 	const year = 365 * 24 * time.Hour
-	right := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
+	correct := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
 	older := func(context.Context) ([]byte, error) { return nil, peer.ErrNoMethod }
 	silent := func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
 	for name, c := range map[string]struct {
-		host, arbitrator otherClock
+		host, arbitrator remoteClock
 		atStart, waits   time.Duration
-		inPeace          bool
+		hostsAgree       bool
 	}{
-		"all answer":               {right, right, year, 0, true},
-		"behind at start":          {right, right, -year, 0, true},
-		"the other host is silent": {silent, right, 0, 0, false},
-		"the arbitrator is silent": {right, silent, 0, 0, true},
-		"older binaries":           {older, older, 0, firstClocksWithin, false},
+		"all answer":               {correct, correct, year, 0, true},
+		"behind at start":          {correct, correct, -year, 0, true},
+		"the other host is silent": {silent, correct, 0, 0, false},
+		"the arbitrator is silent": {correct, silent, 0, 0, true},
+		"older binaries":           {older, older, 0, initialClockTimeout, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var ahead, asked atomic.Int64
 			ahead.Store(int64(c.atStart))
 			clock := newClock(func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) },
-				func() []otherClock { return []otherClock{c.host} },
-				func() []otherClock { asked.Add(1); return []otherClock{c.arbitrator} }, slog.New(slog.DiscardHandler))
+				func() []remoteClock { return []remoteClock{c.host} },
+				func() []remoteClock { asked.Add(1); return []remoteClock{c.arbitrator} }, slog.New(slog.DiscardHandler))
 			go func() { _ = clock.run(t.Context()) }()
-			if got := clock.Now().Sub(clock.began); got != c.waits {
+			if got := clock.Now().Sub(clock.start); got != c.waits {
 				t.Errorf("%s: the first timestamp is %v after the start, want %v", name, got, c.waits)
 			}
-			for _, leap := range []time.Duration{0, year, 0, 0} {
-				ahead.Store(int64(leap))
+			for _, jump := range []time.Duration{0, year, 0, 0} {
+				ahead.Store(int64(jump))
 				asked.Store(0)
 				for range 30 {
 					if off := time.Until(clock.Now()); off != 0 {
-						t.Fatalf("%s: with a clock %v ahead, timestamps are %v ahead", name, leap, off)
+						t.Fatalf("%s: with a clock %v ahead, timestamps are %v ahead", name, jump, off)
 					}
 					time.Sleep(time.Second)
 				}
 			}
-			if n := asked.Load(); (n == 0) != c.inPeace {
+			if n := asked.Load(); (n == 0) != c.hostsAgree {
 				t.Errorf("%s: the arbitrator was asked %d times in the end", name, n)
 			}
 		})

@@ -15,9 +15,9 @@ import (
 )
 
 // runGuard runs a guard whose wall clock is off by offset, and stops it when check returns.
-func runGuard(t *testing.T, dir string, offset time.Duration, others []otherClock, check func(*clockGuard)) {
+func runGuard(t *testing.T, dir string, offset time.Duration, others []remoteClock, check func(*clockGuard)) {
 	log := slog.New(slog.DiscardHandler)
-	c := newClock(func() time.Time { return time.Now().Add(offset) }, func() []otherClock { return nil }, func() []otherClock { return others }, log)
+	c := newClock(func() time.Time { return time.Now().Add(offset) }, func() []remoteClock { return nil }, func() []remoteClock { return others }, log)
 	g := newClockGuard(c, dir, log)
 	g.timesyncPath = filepath.Join(dir, "synchronized")
 	ctx, stop := context.WithCancel(t.Context())
@@ -26,7 +26,7 @@ func runGuard(t *testing.T, dir string, offset time.Duration, others []otherCloc
 	running.Go(func() { _ = g.run(ctx) })
 	defer running.Wait()
 	defer stop()
-	time.Sleep(3 * checkClockEvery)
+	time.Sleep(3 * clockCheckInterval)
 	check(g)
 }
 
@@ -34,12 +34,12 @@ func runGuard(t *testing.T, dir string, offset time.Duration, others []otherCloc
 // second clock confirms it.
 func TestSecondClockConfirmsJump(t *testing.T) {
 	const weekend = 60 * time.Hour
-	right := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
+	correct := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
 	for name, c := range map[string]struct {
-		others  []otherClock
+		others  []remoteClock
 		confirm func(*clockGuard)
 	}{
-		"arbitrator": {others: []otherClock{right}, confirm: func(*clockGuard) {}},
+		"arbitrator": {others: []remoteClock{correct}, confirm: func(*clockGuard) {}},
 		"operator":   {confirm: (*clockGuard).Trust},
 		"pipe":       {confirm: func(g *clockGuard) { g.Observe(time.Now()) }},
 		"time service": {confirm: func(g *clockGuard) {
@@ -65,7 +65,7 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 			}
 			runGuard(t, dir, 0, c.others, func(g *clockGuard) {
 				c.confirm(g)
-				time.Sleep(2 * checkClockEvery)
+				time.Sleep(2 * clockCheckInterval)
 				if behind := time.Since(g.Now()); behind != 0 || len(g.findings("h")) != 0 {
 					t.Errorf("%s: after the confirmation: %v behind, alarms %v", name, behind, g.findings("h"))
 				}
@@ -88,7 +88,7 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 				runGuard(t, dir, 0, nil, func(*clockGuard) {})
 				runGuard(t, dir, year, nil, func(g *clockGuard) {
 					g.Trust()
-					time.Sleep(2 * checkClockEvery)
+					time.Sleep(2 * clockCheckInterval)
 				})
 				runGuard(t, dir, year, nil, func(g *clockGuard) {
 					if excess := g.Excess(); excess != 0 {
@@ -96,9 +96,9 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 					}
 				})
 				runGuard(t, dir, 0, nil, func(g *clockGuard) {
-					time.Sleep(checkClockEvery / 2) // between two checks of run
+					time.Sleep(clockCheckInterval / 2) // between two checks of run
 					confirm(g)
-					time.Sleep(2 * checkClockEvery)
+					time.Sleep(2 * clockCheckInterval)
 					if ahead := time.Until(g.Trusted()); ahead > time.Minute {
 						t.Errorf("the trusted time is still %v ahead", ahead)
 					}

@@ -17,20 +17,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// overall supplies the cluster summary for api.Status and api.Safe.
-type overall struct{ *Node }
+// statusSource supplies the cluster summary for api.Status and api.Safe.
+type statusSource struct{ *Node }
 
 // Cluster implements api.StatusSource.
-func (n overall) Cluster(user string) client.Status {
-	s := describe(n.host.Overview(), n.alarms.outlook(), client.Status{
-		EndPoint: n.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: n.began,
+func (n statusSource) Cluster(user string) client.Status {
+	s := buildStatus(n.host.Overview(), n.alarms.current(), client.Status{
+		EndPoint: n.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: n.startTime,
 	})
-	s.Failovers, s.Replication = failovers(n.host.Failovers()), n.streams.Outlook().Replication
+	s.Failovers, s.Replication = failovers(n.host.Failovers()), n.streams.CachedStatus().Replication
 	return restrict(s, n.host.View(), user)
 }
 
 // Safe implements api.SafetyChecker.
-func (n overall) Safe(ctx context.Context, user, machine string) (host.Verdict, error) {
+func (n statusSource) Safe(ctx context.Context, user, machine string) (host.Verdict, error) {
 	v, err := n.host.Safe(ctx, machine)
 	v.Reasons = maskAll(v.Reasons, n.host.View().Masker(user))
 	return v, err
@@ -75,41 +75,41 @@ func restrict(s client.Status, v *mnode.View, user string) client.Status {
 	return s
 }
 
-// lastFailovers is the number of recent leader changes that the status shows.
-const lastFailovers = 5
+// maxFailoversShown is the number of recent leader changes that the status shows.
+const maxFailoversShown = 5
 
 func failovers(all []mnode.Failover) []client.Failover {
 	list := []client.Failover{}
-	for _, f := range all[:min(len(all), lastFailovers)] {
+	for _, f := range all[:min(len(all), maxFailoversShown)] {
 		c := client.Failover{
-			At: f.At, To: name(f.To), Cause: f.Cause.String(), Info: f.Info(), Milliseconds: (f.Detection + f.Vote).Milliseconds(),
+			At: f.At, To: dnodeName(f.To), Cause: f.Cause.String(), Info: f.Info(), Milliseconds: (f.Detection + f.Vote).Milliseconds(),
 		}
 		if f.From != 0 {
-			c.From = name(f.From)
+			c.From = dnodeName(f.From)
 		}
 		list = append(list, c)
 	}
 	return list
 }
 
-// name returns the display name of a data host.
-func name(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
+// dnodeName returns the display name of a data host.
+func dnodeName(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 
-// describe adds cluster-wide information to s, which describes only this host.
-func describe(o host.Overview, now alarmState, s client.Status) client.Status {
+// buildStatus adds cluster-wide information to s, which describes only this host.
+func buildStatus(o host.Overview, alarms alarmState, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
 	// The last alarm check may be a second old. If it saw another mode, this one has just begun.
 	mode := o.Mode()
 	s.Mode, s.ModeSince = mode.String(), s.At
-	if now.mode == mode && !now.since.IsZero() {
-		s.ModeSince = now.since
+	if alarms.mode == mode && !alarms.since.IsZero() {
+		s.ModeSince = alarms.since
 	}
 	s.Machines, s.Databases = machines(o), databases(o)
 	s.Tasks = tasks(o.Tasks)
 	s.Alarms = []client.Alarm{} // not null in JSON
-	for _, a := range now.alarms {
+	for _, a := range alarms.alarms {
 		s.Alarms = append(s.Alarms, client.Alarm{
 			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Since: a.Since, Description: a.What, Action: a.Next,
 		})
@@ -128,8 +128,8 @@ func machines(o host.Overview) []client.Machine {
 	list := []client.Machine{}
 	for _, d := range o.Dnodes {
 		m := client.Machine{
-			Name: name(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
-			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Seen.Seconds(), DrainedSince: drained[d.ID],
+			Name: dnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
+			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drained[d.ID],
 			Scrub: client.Scrub(d.Scrub),
 		}
 		for _, g := range o.Groups {
@@ -146,7 +146,7 @@ func machines(o host.Overview) []client.Machine {
 	}
 	if a := o.Arbitrator; a != nil {
 		list = append(list, client.Machine{
-			Name: "arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Stops: stops[0], SeenSeconds: a.Seen.Seconds(),
+			Name: "arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Stops: stops[0], SeenSeconds: a.Age.Seconds(),
 			DrainedSince: drained[0],
 		})
 	}
@@ -178,7 +178,7 @@ func tasks(all []mnode.Task) []client.Task {
 		case t.Group != 0:
 			object = fmt.Sprintf("vgroup %d", t.Group)
 		case t.Dnode != 0:
-			object = name(t.Dnode)
+			object = dnodeName(t.Dnode)
 		}
 		list = append(list, client.Task{Object: object, Description: t.What, Waiting: t.Waiting, Since: t.Since})
 	}
@@ -208,7 +208,7 @@ func databases(o host.Overview) []client.Database {
 				continue
 			}
 			d.Led++
-			if name := name(m.Dnode); !slices.Contains(d.Masters, name) {
+			if name := dnodeName(m.Dnode); !slices.Contains(d.Masters, name) {
 				d.Masters = append(d.Masters, name)
 			}
 		}

@@ -15,11 +15,11 @@ import (
 )
 
 // The status shows every consequence of the second host being offline.
-func TestDescribe(t *testing.T) {
+func TestBuildStatus(t *testing.T) {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	members := []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
 	async := func(g id.Group, database string) host.GroupRow {
-		return host.GroupRow{Group: g, Database: database, Status: mnode.Formed, Mode: consensus.ModeAsync, Feed: consensus.FeedOpen, Members: []host.MemberRow{
+		return host.GroupRow{Group: g, Database: database, Status: mnode.Formed, Mode: consensus.ModeAsync, Feed: consensus.ArbitratorEngaged, Members: []host.MemberRow{
 			{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2},
 		}}
 	}
@@ -30,17 +30,17 @@ func TestDescribe(t *testing.T) {
 			{ID: id.Mnode, Members: members}, {ID: 3, Members: members}, {ID: 4, Members: members[:1]},
 		}},
 		Dnodes: []host.DnodeRow{
-			{ID: 1, EndPoint: "a:6030", Status: host.DnodeReady, Arbitrated: true}, {ID: 2, EndPoint: "b:6030", Status: host.DnodeOffline, Unready: mnode.Unready{Reason: "status msg timeout"}, Seen: time.Minute},
+			{ID: 1, EndPoint: "a:6030", Status: host.DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: host.DnodeOffline, Unready: mnode.Unready{Reason: "status msg timeout"}, Age: time.Minute},
 		},
 		Tasks: []mnode.Task{
 			{Group: 3, What: "add replica", Waiting: "dnode 2 has 7 of 100 entries", Since: at}, {Group: id.Mnode, What: "change members", Since: at},
 		},
 		Arbitrator: &host.DnodeRow{EndPoint: "w:6042", Status: host.DnodeReady},
 	}
-	look := alarmState{mode: consensus.ModeAsync, since: at.Add(-time.Minute), alarms: []alarm.Alarm{
+	state := alarmState{mode: consensus.ModeAsync, since: at.Add(-time.Minute), alarms: []alarm.Alarm{
 		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", What: "some are away", Next: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
-	status := describe(o, look, client.Status{EndPoint: "a:6030", At: at, Started: at})
+	status := buildStatus(o, state, client.Status{EndPoint: "a:6030", At: at, Started: at})
 	status.Failovers = failovers([]mnode.Failover{{
 		At: at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
 	}})

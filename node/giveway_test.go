@@ -10,13 +10,13 @@ import (
 
 // TestPlanTransfers checks which groups a host with a damaged replica of group 3 transfers, and to
 // which member.
-func TestToGive(t *testing.T) {
+func TestPlanTransfers(t *testing.T) {
 	here, b, c := id.UUID{1}, id.UUID{2}, id.UUID{3}
 	member := func(r id.Replica, u id.UUID, role consensus.Role) consensus.MemberStatus {
 		return consensus.MemberStatus{Member: consensus.Member{Replica: r, UUID: u}, Role: role}
 	}
 	group := func(g id.Group, role consensus.Role, mode consensus.Mode, others ...consensus.MemberStatus) consensus.Status {
-		feed := consensus.FeedShut
+		feed := consensus.ArbitratorIdle
 		if len(others) == 2 {
 			feed = consensus.FeedNone // an odd group has no arbitrator
 		}
@@ -25,10 +25,10 @@ func TestToGive(t *testing.T) {
 	const leads, follows = consensus.RoleMaster, consensus.RoleSlave
 	onB, lags := member(2, b, follows), member(2, b, consensus.RoleUnsynced)
 	for _, x := range []struct {
-		name   string
-		groups []consensus.Status
-		well   []id.UUID
-		want   string
+		name    string
+		groups  []consensus.Status
+		healthy []id.UUID
+		want    string
 	}{
 		{"leads all groups: metadata first", []consensus.Status{group(1, leads, consensus.ModeSync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, "1 to 2"},
 		{"another host leads the metadata", []consensus.Status{group(1, follows, 0, onB), group(2, leads, consensus.ModeSync, onB), group(3, leads, consensus.ModeSync, onB)}, []id.UUID{b}, "3 to 2"},
@@ -39,7 +39,7 @@ func TestToGive(t *testing.T) {
 		{"the other replica lags", []consensus.Status{group(3, leads, consensus.ModeSyncRecover, lags)}, []id.UUID{b}, ""},
 	} {
 		got := ""
-		for _, g := range planTransfers([]id.Group{3}, x.groups, x.well) {
+		for _, g := range planTransfers([]id.Group{3}, x.groups, x.healthy) {
 			got += fmt.Sprintf("%d to %d", g.Group, g.to.Replica)
 		}
 		if got != x.want {

@@ -30,14 +30,14 @@ const callGossip = "gossip.place"
 
 // Backoff and timeout of callGossip, which is retried until the host answers.
 const (
-	askGossipFirst = 250 * time.Millisecond // doubled up to askGossipMost
-	askGossipMost  = 15 * time.Second
-	askGossipFor   = 2 * time.Second
+	minGossipBackoff  = 250 * time.Millisecond // doubled up to maxGossipBackoff
+	maxGossipBackoff  = 15 * time.Second
+	gossipCallTimeout = 2 * time.Second
 )
 
 type gossipInfo struct {
-	Port  uint16
-	Print string // fingerprint of the gossip key
+	Port        uint16
+	Fingerprint string `json:"Print"` // fingerprint of the gossip key
 }
 
 // gossip connects membership.Gossip to this host. It supplies the peers and their addresses, and
@@ -47,35 +47,35 @@ type gossip struct {
 	config conf.Config
 	ports  *membership.Ports
 	log    *slog.Logger
-	wake   loop.Bell // rung when a link changes or a host answers callGossip
+	wake   loop.Waker // rung when a link changes or a host answers callGossip
 
-	keys  atomic.Pointer[gossipKeys]        // nil until this host is in a cluster
-	heard atomic.Pointer[membership.Gossip] // nil until gossip has started
+	keys       atomic.Pointer[gossipKeys]        // nil until this host is in a cluster
+	membership atomic.Pointer[membership.Gossip] // nil until gossip has started
 
 	mu struct {
 		sync.Mutex
 		refused map[id.UUID]time.Time   // when each directory's endpoint refused a connection
-		places  map[id.UUID]gossipReply // responses to callGossip
+		replies map[id.UUID]gossipReply // responses to callGossip
 		starts  map[id.UUID]uint64      // the start number of each connected directory
 	}
 }
 
 // gossipReply is the callGossip response from one start of a directory.
 type gossipReply struct {
-	start peer.Start
-	place gossipInfo
-	other bool // it uses a key that this host does not accept
+	start       peer.Start
+	info        gossipInfo
+	keyMismatch bool // it uses a key that this host does not accept
 }
 
 func newGossip(c conf.Config, ports *membership.Ports, log *slog.Logger) *gossip {
-	g := &gossip{config: c, ports: ports, log: log, wake: loop.NewBell()}
-	g.mu.refused, g.mu.places, g.mu.starts = map[id.UUID]time.Time{}, map[id.UUID]gossipReply{}, map[id.UUID]uint64{}
+	g := &gossip{config: c, ports: ports, log: log, wake: loop.NewWaker()}
+	g.mu.refused, g.mu.replies, g.mu.starts = map[id.UUID]time.Time{}, map[id.UUID]gossipReply{}, map[id.UUID]uint64{}
 	return g
 }
 
 // EndPoint implements host.Hints.
 func (g *gossip) EndPoint(u id.UUID) string {
-	if m := g.heard.Load(); m != nil {
+	if m := g.membership.Load(); m != nil {
 		return m.Host(u).EndPoint
 	}
 	return ""
@@ -90,15 +90,15 @@ func (g *gossip) Gone(u id.UUID) (since time.Time, why string) {
 	if refuses {
 		return since, "its process has exited"
 	}
-	if m := g.heard.Load(); m != nil {
+	if m := g.membership.Load(); m != nil {
 		h := m.Host(u)
-		return h.Since, g.missed(h)
+		return h.Since, g.goneReason(h)
 	}
 	return time.Time{}, ""
 }
 
-// missed returns why gossip considers h gone, or "" if it does not.
-func (g *gossip) missed(h membership.Host) string {
+// goneReason returns why gossip considers h gone, or "" if it does not.
+func (g *gossip) goneReason(h membership.Host) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch start, linked := g.mu.starts[h.UUID]; {
@@ -111,8 +111,8 @@ func (g *gossip) missed(h membership.Host) string {
 	return ""
 }
 
-// linked handles a change of a connection's state. It does not block.
-func (g *gossip) linked(r peer.Remote, s peer.LinkState) {
+// onLinkChange handles a change of a connection's state. It does not block.
+func (g *gossip) onLinkChange(r peer.Remote, s peer.LinkState) {
 	g.mu.Lock()
 	if delete(g.mu.starts, r.UUID); s == peer.LinkUp {
 		g.mu.starts[r.UUID] = r.Start.Boot
@@ -123,16 +123,16 @@ func (g *gossip) linked(r peer.Remote, s peer.LinkState) {
 		delete(g.mu.refused, r.UUID)
 	}
 	g.mu.Unlock()
-	g.wake.Ring()
+	g.wake.Wake()
 }
 
-// answer handles callGossip.
-func (g *gossip) answer(context.Context, id.UUID, []byte) ([]byte, error) {
+// serveInfo handles callGossip.
+func (g *gossip) serveInfo(context.Context, id.UUID, []byte) ([]byte, error) {
 	keys := g.keys.Load()
 	if keys == nil {
 		return nil, fmt.Errorf("gossip has not started on this host yet")
 	}
-	return json.Marshal(gossipInfo{Port: g.config.GossipPort, Print: keys.newest.Fingerprint()})
+	return json.Marshal(gossipInfo{Port: g.config.GossipPort, Fingerprint: keys.newest.Fingerprint()})
 }
 
 // runGossip runs gossip once this host is a cluster member. A failure is logged, but does not
@@ -143,19 +143,19 @@ func (n *Node) runGossip(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	who := n.record.Identity()
+	identity := n.record.Identity()
 	keys := n.gossip.keysOf(n.host.Secrets())
 	n.gossip.keys.Store(keys)
 	m, err := membership.New(membership.Config{
-		Cluster: who.Cluster, UUID: who.UUID, Dnode: who.Dnode, EndPoint: n.config.EndPoint(),
+		Cluster: identity.Cluster, UUID: identity.UUID, Dnode: identity.Dnode, EndPoint: n.config.EndPoint(),
 		Start: n.record.Lineage().Boot, Nonce: n.record.Boot(), Key: keys.newest, Changed: n.gossipChanged,
 	}, n.gossip.ports, n.log)
 	if err == nil {
-		n.gossip.heard.Store(m)
-		var parts sync.WaitGroup
-		parts.Go(func() { n.seekByGossip(ctx, m) })
+		n.gossip.membership.Store(m)
+		var wg sync.WaitGroup
+		wg.Go(func() { n.updateGossipPeers(ctx, m) })
 		err = m.Run(ctx)
-		defer parts.Wait()
+		defer wg.Wait()
 	}
 	if err != nil && ctx.Err() == nil {
 		n.log.Error("gossip failed; this host continues to serve, but SHOW DNODES may lag", "err", err)
@@ -169,34 +169,34 @@ func (n *Node) runGossip(ctx context.Context) error {
 func (n *Node) gossipChanged() {
 	n.host.HintsChanged()
 	for _, l := range n.net.Links() {
-		if l.State != peer.LinkUp && n.gossip.heard.Load().Host(l.Remote.UUID).State == membership.Alive {
+		if l.State != peer.LinkUp && n.gossip.membership.Load().Host(l.Remote.UUID).State == membership.Alive {
 			n.net.Hint(l.Remote.UUID)
 		}
 	}
 }
 
-// seekByGossip keeps m's keys and peer list up to date, and asks connected hosts for their
+// updateGossipPeers keeps m's keys and peer list up to date, and asks connected hosts for their
 // gossip ports.
-func (n *Node) seekByGossip(ctx context.Context, m *membership.Gossip) {
-	var questions sync.WaitGroup
-	defer questions.Wait()
-	wait := askGossipFirst
+func (n *Node) updateGossipPeers(ctx context.Context, m *membership.Gossip) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	wait := minGossipBackoff
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		changed := n.host.Watch()
 		links := n.net.Links()
-		n.gossip.followKeys(m, n.gossip.keysOf(n.host.Secrets()))
-		m.Seek(n.gossip.sought(n.host.View(), n.host.Self(), links, n.host.Addrs))
-		if open := n.gossip.unasked(links); len(open) > 0 {
-			for _, r := range open {
-				questions.Go(func() { n.askGossip(ctx, r) })
+		n.gossip.useKeys(m, n.gossip.keysOf(n.host.Secrets()))
+		m.SetExpected(n.gossip.expectedHosts(n.host.View(), n.host.Self(), links, n.host.Addrs))
+		if pending := n.gossip.pendingHosts(links); len(pending) > 0 {
+			for _, r := range pending {
+				calls.Go(func() { n.fetchGossipInfo(ctx, r) })
 			}
-			questions.Wait() // at most askGossipFor
+			calls.Wait() // at most gossipCallTimeout
 			timer.Reset(wait)
-			wait = min(2*wait, askGossipMost)
+			wait = min(2*wait, maxGossipBackoff)
 		} else {
-			wait = askGossipFirst
+			wait = minGossipBackoff
 		}
 		select {
 		case <-ctx.Done():
@@ -216,8 +216,8 @@ type gossipKeys struct {
 }
 
 // accepts reports whether the key with the given fingerprint is accepted.
-func (k *gossipKeys) accepts(print string) bool {
-	return k.newest.Fingerprint() == print || slices.ContainsFunc(k.others, func(o membership.Key) bool { return o.Fingerprint() == print })
+func (k *gossipKeys) accepts(fingerprint string) bool {
+	return k.newest.Fingerprint() == fingerprint || slices.ContainsFunc(k.others, func(o membership.Key) bool { return o.Fingerprint() == fingerprint })
 }
 
 // keysOf returns the configured gossip key, or else keys derived from the cluster secrets.
@@ -232,65 +232,65 @@ func (g *gossip) keysOf(secret, former peer.Secret) *gossipKeys {
 	return k
 }
 
-// followKeys switches to the given keys. Hosts that have answered with another
+// useKeys switches to the given keys. Hosts that have answered with another
 // key are asked again.
-func (g *gossip) followKeys(m *membership.Gossip, keys *gossipKeys) {
+func (g *gossip) useKeys(m *membership.Gossip, keys *gossipKeys) {
 	if err := m.UseKeys(keys.newest, keys.others...); err != nil {
 		g.log.Error("switching to the new gossip key failed; SHOW DNODES may lag", "err", err)
 	}
-	if was := g.keys.Swap(keys); was.newest != keys.newest {
+	if prev := g.keys.Swap(keys); prev.newest != keys.newest {
 		g.mu.Lock()
-		clear(g.mu.places)
+		clear(g.mu.replies)
 		g.mu.Unlock()
 	}
 }
 
-// askGossip sends callGossip to one connected host and records the response.
-func (n *Node) askGossip(ctx context.Context, r peer.Remote) {
-	ctx, cancel := context.WithTimeout(ctx, askGossipFor)
+// fetchGossipInfo sends callGossip to one connected host and records the response.
+func (n *Node) fetchGossipInfo(ctx context.Context, r peer.Remote) {
+	ctx, cancel := context.WithTimeout(ctx, gossipCallTimeout)
 	defer cancel()
 	reply, err := n.net.Call(ctx, r.UUID, callGossip, nil)
 	if err != nil {
-		return // seekByGossip retries
+		return // updateGossipPeers retries
 	}
-	var place gossipInfo
-	if err := json.Unmarshal(reply, &place); err != nil {
+	var info gossipInfo
+	if err := json.Unmarshal(reply, &info); err != nil {
 		n.log.Warn("decoding a host's gossip port failed", "host", r.Host, "err", err)
 	}
-	n.gossip.noteAnswer(r, place)
+	n.gossip.recordReply(r, info)
 }
 
-// noteAnswer records a callGossip response, and logs when a key mismatch begins or ends.
-func (g *gossip) noteAnswer(r peer.Remote, place gossipInfo) {
-	now := gossipReply{start: r.Start, place: place, other: !g.keys.Load().accepts(place.Print)}
+// recordReply records a callGossip response, and logs when a key mismatch begins or ends.
+func (g *gossip) recordReply(r peer.Remote, info gossipInfo) {
+	now := gossipReply{start: r.Start, info: info, keyMismatch: !g.keys.Load().accepts(info.Fingerprint)}
 	g.mu.Lock()
-	was := g.mu.places[r.UUID]
-	g.mu.places[r.UUID] = now
+	prev := g.mu.replies[r.UUID]
+	g.mu.replies[r.UUID] = now
 	g.mu.Unlock()
-	g.wake.Ring()
+	g.wake.Wake()
 	switch {
-	case now.other && !was.other:
+	case now.keyMismatch && !prev.keyMismatch:
 		g.log.Warn("gossip: key mismatch prevents gossip with another host; set the same gossipKey on all hosts, or on none", "host", r.Host, "addr", r.Addr)
-	case was.other && !now.other:
+	case prev.keyMismatch && !now.keyMismatch:
 		g.log.Info("gossip: keys match again", "host", r.Host)
 	}
 }
 
-// unasked lists the connected hosts that have not answered since their start.
-func (g *gossip) unasked(links []peer.Link) (open []peer.Remote) {
+// pendingHosts lists the connected hosts that have not answered since their start.
+func (g *gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range links {
-		if r := l.Remote; l.State == peer.LinkUp && r.Host != 0 && g.mu.places[r.UUID].start != r.Start {
-			open = append(open, r)
+		if r := l.Remote; l.State == peer.LinkUp && r.Host != 0 && g.mu.replies[r.UUID].start != r.Start {
+			pending = append(pending, r)
 		}
 	}
-	return open
+	return pending
 }
 
 // expectedHosts returns the other members with their candidate gossip addresses. The endPoints
 // function returns the endpoints at which a member may be dialled.
-func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where func(mnode.Dnode) []string) []membership.ExpectedHost {
+func (g *gossip) expectedHosts(v *mnode.View, self id.UUID, links []peer.Link, endPoints func(mnode.Dnode) []string) []membership.ExpectedHost {
 	up := map[id.UUID]peer.Remote{}
 	for _, l := range links {
 		if l.State == peer.LinkUp {
@@ -298,7 +298,7 @@ func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where fu
 		}
 	}
 	g.mu.Lock()
-	places := maps.Clone(g.mu.places)
+	replies := maps.Clone(g.mu.replies)
 	g.mu.Unlock()
 	var list []membership.ExpectedHost
 	for _, d := range v.Live() {
@@ -307,21 +307,21 @@ func (g *gossip) sought(v *mnode.View, self id.UUID, links []peer.Link, where fu
 		}
 		x := membership.ExpectedHost{UUID: d.UUID, Dnode: d.ID}
 		remote, linked := up[d.UUID]
-		place := places[d.UUID]
-		x.Linked = linked && !place.other
+		info := replies[d.UUID]
+		x.Connected = linked && !info.keyMismatch
 		if linked && remote.Addr != "" {
-			x.Addrs = g.around(remote.Addr, place.place.Port)
+			x.Addrs = g.candidateAddrs(remote.Addr, info.info.Port)
 		}
-		for _, ep := range where(d) {
-			x.Addrs = append(x.Addrs, g.around(ep, place.place.Port)...)
+		for _, ep := range endPoints(d) {
+			x.Addrs = append(x.Addrs, g.candidateAddrs(ep, info.info.Port)...)
 		}
 		list = append(list, x)
 	}
 	return list
 }
 
-// around returns the candidate gossip addresses of a host with the given endpoint.
-func (g *gossip) around(endPoint string, port uint16) []string {
+// candidateAddrs returns the candidate gossip addresses of a host with the given endpoint.
+func (g *gossip) candidateAddrs(endPoint string, port uint16) []string {
 	return membership.AddrsFor(endPoint, port, g.config.GossipPort)
 }
 
@@ -339,7 +339,7 @@ type addressBook struct {
 	log     *slog.Logger
 	lookup  func(ctx context.Context, name string) ([]string, error)
 	connect func(ctx context.Context, network, address string) (net.Conn, error)
-	changed loop.Bell
+	changed loop.Waker
 
 	mu   sync.Mutex
 	last map[string]string // "name:port" to the "ip:port" of the last connection
@@ -349,7 +349,7 @@ type addressBook struct {
 // gives an empty one.
 func openAddressBook(dataDir string, log *slog.Logger) *addressBook {
 	b := &addressBook{
-		path: filepath.Join(dataDir, "addresses"), log: log, changed: loop.NewBell(), last: map[string]string{},
+		path: filepath.Join(dataDir, "addresses"), log: log, changed: loop.NewWaker(), last: map[string]string{},
 		lookup: net.DefaultResolver.LookupHost, connect: new(net.Dialer).DialContext,
 	}
 	var saved map[string]string
@@ -408,7 +408,7 @@ func (b *addressBook) remember(endPoint, address string) {
 	last, known := b.last[endPoint]
 	if address != endPoint && address != last && (known || len(b.last) < maxAddresses) {
 		b.last[endPoint] = address
-		b.changed.Ring()
+		b.changed.Wake()
 	}
 }
 

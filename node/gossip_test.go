@@ -27,7 +27,7 @@ func linkTo(n byte, boot uint64, addr string) peer.Link {
 
 // TestExpectedHosts checks the candidate addresses of members. They use the gossip port that a
 // member has reported, or else the ports that this host's configuration suggests.
-func TestSought(t *testing.T) {
+func TestExpectedHosts(t *testing.T) {
 	g := testGossip(&bytes.Buffer{})
 	v := &mnode.View{Dnodes: []mnode.Dnode{
 		{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}, {ID: 3, EndPoint: "c:1", UUID: id.UUID{3}},
@@ -38,42 +38,42 @@ func TestSought(t *testing.T) {
 	where := func(d mnode.Dnode) []string { return []string{d.EndPoint} }
 	expect := func(what string, want ...membership.ExpectedHost) {
 		t.Helper()
-		got := g.sought(v, id.UUID{1}, links, where)
+		got := g.expectedHosts(v, id.UUID{1}, links, where)
 		if !slices.EqualFunc(got, want, func(a, b membership.ExpectedHost) bool {
-			return a.UUID == b.UUID && a.Dnode == b.Dnode && a.Linked == b.Linked && slices.Equal(a.Addrs, b.Addrs)
+			return a.UUID == b.UUID && a.Dnode == b.Dnode && a.Connected == b.Connected && slices.Equal(a.Addrs, b.Addrs)
 		}) {
 			t.Errorf("%s: %+v, want %+v", what, got, want)
 		}
 	}
-	two := membership.ExpectedHost{UUID: id.UUID{2}, Dnode: 2, Linked: true, Addrs: []string{"b2:2", "b2:7000", "b:2", "b:7000"}}
+	two := membership.ExpectedHost{UUID: id.UUID{2}, Dnode: 2, Connected: true, Addrs: []string{"b2:2", "b2:7000", "b:2", "b:7000"}}
 	three := membership.ExpectedHost{UUID: id.UUID{3}, Dnode: 3, Addrs: []string{"c:2", "c:7000"}}
 	expect("before any reply", two, three)
-	if open := g.unasked(links); len(open) != 1 || open[0].Host != 2 {
-		t.Errorf("pending hosts = %+v, want only dnode 2", open)
+	if pending := g.pendingHosts(links); len(pending) != 1 || pending[0].Host != 2 {
+		t.Errorf("pending hosts = %+v, want only dnode 2", pending)
 	}
-	g.noteAnswer(links[0].Remote, gossipInfo{Port: 9, Print: membership.Key{1}.Fingerprint()})
+	g.recordReply(links[0].Remote, gossipInfo{Port: 9, Fingerprint: membership.Key{1}.Fingerprint()})
 	two.Addrs = []string{"b2:9", "b:9"}
 	expect("after the connected host replied", two, three)
-	if open := g.unasked(links); len(open) > 0 {
-		t.Errorf("pending hosts after the reply = %+v, want none", open)
+	if pending := g.pendingHosts(links); len(pending) > 0 {
+		t.Errorf("pending hosts after the reply = %+v, want none", pending)
 	}
 	links[0].Remote.Start.Boot++
-	if open := g.unasked(links); len(open) != 1 {
-		t.Errorf("pending hosts after its restart = %+v, want dnode 2", open)
+	if pending := g.pendingHosts(links); len(pending) != 1 {
+		t.Errorf("pending hosts after its restart = %+v, want dnode 2", pending)
 	}
-	g.noteAnswer(links[0].Remote, gossipInfo{Port: 9, Print: membership.Key{2}.Fingerprint()})
-	two.Linked = false // the key mismatch explains why no gossip arrives
+	g.recordReply(links[0].Remote, gossipInfo{Port: 9, Fingerprint: membership.Key{2}.Fingerprint()})
+	two.Connected = false // the key mismatch explains why no gossip arrives
 	expect("key mismatch", two, three)
 }
 
 // A key mismatch is logged once when it begins and once when it ends.
-func TestOtherKeyIsSaidOnce(t *testing.T) {
+func TestKeyMismatchIsLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
 	g := testGossip(&log)
 	r := linkTo(2, 1, "b:1").Remote
 	for boot, key := range []membership.Key{{1}, {2}, {2}, {1}, {1}} {
 		r.Start.Boot = uint64(boot + 1)
-		g.noteAnswer(r, gossipInfo{Port: 9, Print: key.Fingerprint()})
+		g.recordReply(r, gossipInfo{Port: 9, Fingerprint: key.Fingerprint()})
 	}
 	if lines := strings.Split(strings.TrimSpace(log.String()), "\n"); len(lines) != 2 ||
 		!strings.Contains(lines[0], "key mismatch") || !strings.Contains(lines[1], "keys match again") {
@@ -89,7 +89,7 @@ func TestGoneByConnection(t *testing.T) {
 		state peer.LinkState
 		want  string
 	}{{peer.LinkUp, ""}, {peer.LinkDown, ""}, {peer.LinkRefused, "its process has exited"}, {peer.LinkUp, ""}} {
-		g.linked(r, step.state)
+		g.onLinkChange(r, step.state)
 		since, why := g.Gone(r.UUID)
 		if why != step.want || since.IsZero() != (why == "") {
 			t.Errorf("%v: gone since %v because %q, want %q", step.state, since, why, step.want)
@@ -98,15 +98,15 @@ func TestGoneByConnection(t *testing.T) {
 }
 
 // A clone that leaves the gossip does not affect the real host while that host is connected.
-func TestGossipOfAnotherStart(t *testing.T) {
+func TestGossipIgnoresClone(t *testing.T) {
 	g, remote := testGossip(&bytes.Buffer{}), linkTo(2, 1, "b:1").Remote
 	for _, c := range []struct {
 		link peer.LinkState
 		left uint64
 		want string
 	}{{peer.LinkUp, 1, "it was stopped"}, {peer.LinkUp, 2, ""}, {peer.LinkDown, 2, "it was stopped"}} {
-		g.linked(remote, c.link)
-		if got := g.missed(membership.Host{UUID: remote.UUID, Start: c.left, State: membership.Left}); got != c.want {
+		g.onLinkChange(remote, c.link)
+		if got := g.goneReason(membership.Host{UUID: remote.UUID, Start: c.left, State: membership.Left}); got != c.want {
 			t.Errorf("start 1 is %s, start %d has left: got %q, want %q", c.link, c.left, got, c.want)
 		}
 	}

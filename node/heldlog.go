@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// heldEvery is the interval at which the WAL retained for pipes is measured and its budgets
+	// retentionInterval is the interval at which the WAL retained for pipes is measured and its budgets
 	// are updated.
-	heldEvery = time.Second
-	// growthLooks is the number of samples over which the growth rate is averaged.
-	growthLooks = 60
-	// longestRunway caps the estimated time until a budget is exhausted.
-	longestRunway = 365 * 24 * time.Hour
+	retentionInterval = time.Second
+	// growthSamples is the number of samples over which the growth rate is averaged.
+	growthSamples = 60
+	// maxRetentionEstimate caps the estimated time until a budget is exhausted.
+	maxRetentionEstimate = 365 * 24 * time.Hour
 )
 
 // retainedWAL is a sample of the WAL that one replica retains for pipes.
 type retainedWAL struct {
 	applied        id.Index
 	bytes          uint64
-	looks          int // number of samples in bytesPerSecond
+	samples        int // number of samples in bytesPerSecond
 	bytesPerSecond float64
 }
 
@@ -36,16 +36,16 @@ type retainedWAL struct {
 // newBytes if the stream stalled.
 func (h retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) retainedWAL {
 	grown := max(newBytes, bytes-min(bytes, h.bytes))
-	h.applied, h.bytes, h.looks = applied, bytes, min(h.looks+1, growthLooks)
-	h.bytesPerSecond += (float64(grown)/elapsed.Seconds() - h.bytesPerSecond) / float64(h.looks)
+	h.applied, h.bytes, h.samples = applied, bytes, min(h.samples+1, growthSamples)
+	h.bytesPerSecond += (float64(grown)/elapsed.Seconds() - h.bytesPerSecond) / float64(h.samples)
 	return h
 }
 
-// watchRetainedWAL keeps the retention budgets and n.heldLogs up to date. It does not set the
+// watchRetainedWAL keeps the retention budgets and n.retainedWALs up to date. It does not set the
 // retention pins; the groups get those from their vnodes.
 func (n *Node) watchRetainedWAL(ctx context.Context) error {
 	var before map[id.Group]retainedWAL
-	for last := time.Now(); loop.Pause(ctx, heldEvery) == nil; last = time.Now() {
+	for last := time.Now(); loop.Pause(ctx, retentionInterval) == nil; last = time.Now() {
 		logs := map[id.Group]retainedWAL{}
 		for g, shard := range n.host.Shards() {
 			v := shard.(*vnode.Vnode) // openShard returns no other type
@@ -63,7 +63,7 @@ func (n *Node) watchRetainedWAL(ctx context.Context) error {
 			logs[g] = now
 		}
 		before = logs
-		n.heldLogs.Store(&logs)
+		n.retainedWALs.Store(&logs)
 	}
 	return nil
 }
@@ -74,19 +74,19 @@ func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
 	view := n.host.View()
 	group, known := view.Group(g)
 	db, _ := view.Database(group.Database) // a database in the trash accepts no rows, so any budget works
-	return db.Options.RetentionBytes(n.space.disk().DiskBytes), known
+	return db.Options.RetentionBytes(n.disk.disk().DiskBytes), known
 }
 
-// runway returns the retention budget that remains on this host for a stream that needs the
+// retentionBudget returns the retention budget that remains on this host for a stream that needs the
 // entries after the given index. It does not block.
-func (n *Node) runway(g id.Group, after id.Index) (r pipes.RetentionBudget) {
+func (n *Node) retentionBudget(g id.Group, after id.Index) (r pipes.RetentionBudget) {
 	r.BudgetBytes, _ = n.logBudget(g)
 	if _, err := n.wal.Term(g, after); errors.Is(err, wal.ErrCompacted) {
 		return r
 	}
 	r.LeftBytes = r.BudgetBytes - min(r.BudgetBytes, n.wal.Pinned(g, after))
-	if logs := n.heldLogs.Load(); logs != nil && (*logs)[g].bytesPerSecond > 0 && r.BudgetBytes != math.MaxInt64 {
-		r.Time = time.Duration(min(float64(r.LeftBytes)/(*logs)[g].bytesPerSecond, longestRunway.Seconds()) * float64(time.Second))
+	if logs := n.retainedWALs.Load(); logs != nil && (*logs)[g].bytesPerSecond > 0 && r.BudgetBytes != math.MaxInt64 {
+		r.Time = time.Duration(min(float64(r.LeftBytes)/(*logs)[g].bytesPerSecond, maxRetentionEstimate.Seconds()) * float64(time.Second))
 	}
 	return r
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestGrowthOfAHeldLog(t *testing.T) {
+func TestRetainedWALGrowthRate(t *testing.T) {
 	var shipped, stuck retainedWAL
 	for i := range uint64(100) {
 		shipped, stuck = shipped.next(0, i%10*1000, 1000, 2*time.Second), stuck.next(0, (i+1)*1000, 0, 2*time.Second)

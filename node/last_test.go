@@ -44,17 +44,17 @@ func TestStartThisHostFirst(t *testing.T) {
 			l := &lastHolder{groups: func() []consensus.Status { return now }}
 			for _, s := range c.seen {
 				now = []consensus.Status{s}
-				l.note(now)
+				l.update(now)
 			}
-			var said bytes.Buffer
-			l.warn(slog.New(slog.NewTextHandler(&said, nil)), func(u id.UUID) string {
+			var logged bytes.Buffer
+			l.warn(slog.New(slog.NewTextHandler(&logged, nil)), func(u id.UUID) string {
 				if u != other {
 					t.Errorf("it waits for %s", u.Short())
 				}
 				return "dnode 2"
 			})
-			if got := strings.Contains(said.String(), "start this host first") && strings.Contains(said.String(), `others="dnode 2"`); got != c.want {
-				t.Errorf("logged %q, want a warning: %v", said.String(), c.want)
+			if got := strings.Contains(logged.String(), "start this host first") && strings.Contains(logged.String(), `others="dnode 2"`); got != c.want {
+				t.Errorf("logged %q, want a warning: %v", logged.String(), c.want)
 			}
 		})
 	}

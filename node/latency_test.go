@@ -21,7 +21,7 @@ func (f runnerFunc) Run(_ context.Context, _ query.Session, statement []byte) (*
 }
 
 func TestStatementsAreTimedByKind(t *testing.T) {
-	times := &timed{runner: runnerFunc(func(s string) error {
+	times := &timedRunner{runner: runnerFunc(func(s string) error {
 		if strings.Contains(s, "wrong") {
 			return errors.New("wrong")
 		}
@@ -58,7 +58,7 @@ func TestZone(t *testing.T) {
 
 // Failures caused by the cluster are counted separately from client errors.
 func TestUnservedStatements(t *testing.T) {
-	times := &timed{runner: runnerFunc(func(s string) error {
+	times := &timedRunner{runner: runnerFunc(func(s string) error {
 		switch s {
 		case "wrong":
 			return errors.New("wrong")

@@ -21,16 +21,16 @@ import (
 type components struct {
 	log    *slog.Logger
 	flush  func() // waits until log is written; may be nil
-	list   []layer
+	list   []component
 	failed chan error // capacity 1; the error of the first component that exited unexpectedly
 }
 
-type layer struct {
+type component struct {
 	name string
 	stop func() // cancels the component and waits for it to return
 }
 
-func newLayers(log *slog.Logger, flush func()) *components {
+func newComponents(log *slog.Logger, flush func()) *components {
 	return &components{log: log, flush: flush, failed: make(chan error, 1)}
 }
 
@@ -51,45 +51,45 @@ func (l *components) start(name string, run func(context.Context) error) {
 			l.log.Error("component failed", "component", name, "err", err)
 		}
 	})
-	l.list = append(l.list, layer{name, stop})
+	l.list = append(l.list, component{name, stop})
 }
 
 // run runs a component. If it panics, run flushes the log before the process ends.
-func (l *components) run(ctx context.Context, part func(context.Context) error) error {
+func (l *components) run(ctx context.Context, c func(context.Context) error) error {
 	returned := false
 	defer func() {
 		if !returned && l.flush != nil {
 			l.flush()
 		}
 	}()
-	err := part(ctx)
+	err := c(ctx)
 	returned = true
 	return err
 }
 
 // stop stops all components in reverse start order.
 func (l *components) stop() {
-	for _, part := range slices.Backward(l.list) {
-		part.stop()
+	for _, c := range slices.Backward(l.list) {
+		c.stop()
 	}
 	l.list = nil
 }
 
 // stopOnly stops the named components in reverse start order and leaves the others running.
 func (l *components) stopOnly(names ...string) {
-	for _, part := range slices.Backward(l.list) {
-		if slices.Contains(names, part.name) {
-			part.stop() // idempotent, so l.stop may call it again
+	for _, c := range slices.Backward(l.list) {
+		if slices.Contains(names, c.name) {
+			c.stop() // idempotent, so l.stop may call it again
 		}
 	}
 }
 
-// stopWithin is the shutdown timeout. After a disk failure a store retries its flush forever.
+// shutdownTimeout is the shutdown timeout. After a disk failure a store retries its flush forever.
 // Abandoning it is safe, because the WAL or the other host has the data.
-const stopWithin = 10 * time.Second
+const shutdownTimeout = 10 * time.Second
 
-// within runs f and reports whether it returned before the timeout. If not, f keeps running.
-func within(most time.Duration, f func()) bool {
+// runWithTimeout runs f and reports whether it returned before the timeout. If not, f keeps running.
+func runWithTimeout(timeout time.Duration, f func()) bool {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -98,12 +98,12 @@ func within(most time.Duration, f func()) bool {
 	select {
 	case <-done:
 		return true
-	case <-time.After(most):
+	case <-time.After(timeout):
 		return false
 	}
 }
 
-// heartbeatInterval is the interval between calls of Config.Alive. A service manager restarts the
+// heartbeatInterval is the interval between calls of Config.Heartbeat. A service manager restarts the
 // process if it misses many heartbeats in a row.
 const heartbeatInterval = time.Second
 
@@ -114,8 +114,8 @@ const maxTickDelay = 5 * time.Second
 // that loop, and a restart would not fix the disk. A host with a stale data directory has no
 // consensus loop, but keeps sending heartbeats so that it stays up to report its state.
 func (n *Node) heartbeat() {
-	if n.config.Alive != nil && (n.isStale() || n.groups.SinceTick() < maxTickDelay) {
-		n.config.Alive(plain(n.activity()))
+	if n.config.Heartbeat != nil && (n.isStale() || n.groups.SinceTick() < maxTickDelay) {
+		n.config.Heartbeat(sanitize(n.activity()))
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 )
 
 // Components stop in reverse start order. Some can be stopped early while the others keep running.
-func TestLayersStopInOrder(t *testing.T) {
-	l := newLayers(slog.New(slog.DiscardHandler), nil)
+func TestComponentsStopInReverseOrder(t *testing.T) {
+	l := newComponents(slog.New(slog.DiscardHandler), nil)
 	var ended []string
 	for _, name := range []string{"log", "network", "groups", "host", "http"} {
 		l.start(name, func(ctx context.Context) error {
@@ -35,8 +35,8 @@ func TestLayersStopInOrder(t *testing.T) {
 }
 
 // A component that exits without being stopped fails the host.
-func TestLayerThatEnds(t *testing.T) {
-	l := newLayers(slog.New(slog.DiscardHandler), nil)
+func TestComponentExitIsFailure(t *testing.T) {
+	l := newComponents(slog.New(slog.DiscardHandler), nil)
 	broken := errors.New("broken")
 	l.start("part", func(context.Context) error { return broken })
 	if err := <-l.failed; !errors.Is(err, broken) {
@@ -48,7 +48,7 @@ func TestLayerThatEnds(t *testing.T) {
 // The log is flushed only when a component panics, because flushing ends logging.
 func TestPanicFlushesTheLog(t *testing.T) {
 	flushed := 0
-	l := newLayers(slog.New(slog.DiscardHandler), func() { flushed++ })
+	l := newComponents(slog.New(slog.DiscardHandler), func() { flushed++ })
 	if err := l.run(t.Context(), func(context.Context) error { return nil }); err != nil || flushed != 0 {
 		t.Errorf("component that returns: %v, flushed %d times", err, flushed)
 	}

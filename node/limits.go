@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// leastMemory is the minimum memory budget for statements, in bytes.
-const leastMemory = 64 << 20
+// minStatementMemory is the minimum memory budget for statements, in bytes.
+const minStatementMemory = 64 << 20
 
 // statementMemory returns the memory budget of all statements together, in bytes. If configured
 // is zero, it is a quarter of the usable memory.
 func statementMemory(configured uint64) int64 {
 	if configured > 0 {
-		return int64(max(configured, leastMemory))
+		return int64(max(configured, minStatementMemory))
 	}
-	return max(usableMemory("/")/4, leastMemory)
+	return max(usableMemory("/")/4, minStatementMemory)
 }
 
 // configuredHeapLimit is GOMEMLIMIT, or math.MaxInt64 if that is not set.
@@ -44,25 +44,25 @@ const connectionBytes = 512 << 10
 // contains proc and sys.
 func usableMemory(root string) int64 {
 	const unknown = 4 << 30 // fallback on systems other than Linux
-	most := configuredHeapLimit
+	limit := configuredHeapLimit
 	var data unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_DATA, &data) == nil {
-		most = int64(min(uint64(most), data.Cur))
+		limit = int64(min(uint64(limit), data.Cur))
 	}
 	if n, ok := memTotal(filepath.Join(root, "proc/meminfo")); ok {
-		most = min(most, n)
+		limit = min(limit, n)
 	}
 	for _, file := range limitFiles(root) {
 		if b, err := os.ReadFile(file); err == nil {
 			if n, err := strconv.ParseInt(string(bytes.TrimSpace(b)), 10, 64); err == nil && n > 0 { // not "max"
-				most = min(most, n)
+				limit = min(limit, n)
 			}
 		}
 	}
-	if most == math.MaxInt64 {
+	if limit == math.MaxInt64 {
 		return unknown
 	}
-	return most
+	return limit
 }
 
 // memTotal returns the machine's memory in bytes from a file in /proc/meminfo format.
@@ -102,19 +102,19 @@ func limitFiles(root string) []string {
 	}
 }
 
-// leastClients is the number of client connections allowed regardless of the open file limit,
+// minClientConns is the number of client connections allowed regardless of the open file limit,
 // so that an operator can always connect.
-const leastClients = 16
+const minClientConns = 16
 
-// clients returns the client connection limit: wanted, capped at half of the open file limit.
+// clientConnLimit returns the client connection limit: wanted, capped at half of the open file limit.
 // The stores and the WAL need the other half, because a replica that cannot open a file is
 // stopped permanently.
-func clients(wanted int, log *slog.Logger) int {
+func clientConnLimit(wanted int, log *slog.Logger) int {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil || limit.Cur/2 >= uint64(wanted) {
 		return wanted
 	}
-	allowed := max(int(limit.Cur/2), leastClients)
+	allowed := max(int(limit.Cur/2), minClientConns)
 	log.Warn("low open file limit reduces the number of client connections; raise it (ulimit -n, or LimitNOFILE in systemd)",
 		"open_files", limit.Cur, "clients", allowed, "wanted", wanted)
 	return allowed

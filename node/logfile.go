@@ -16,8 +16,8 @@ const maxLogBytes = 64 << 20
 // logName is the name of the log file in logDir.
 const logName = "tnode.log"
 
-// openWithin is how long startup waits for the log file to open.
-const openWithin = 2 * time.Second
+// logOpenTimeout is how long startup waits for the log file to open.
+const logOpenTimeout = 2 * time.Second
 
 // A LogFile is a message log with size-based rotation. Writes block on the disk, and it is not
 // safe for concurrent use; the goroutine of a logqueue.Writer owns it.
@@ -28,7 +28,7 @@ type LogFile struct {
 	size  int64
 }
 
-// OpenLog opens the log file in dir, creating dir if necessary. It waits at most openWithin, so
+// OpenLog opens the log file in dir, creating dir if necessary. It waits at most logOpenTimeout, so
 // that a host can start even if that disk hangs. In that case late is true, and the first Write
 // blocks until the file is open.
 func OpenLog(dir string) (l *LogFile, late bool, err error) {
@@ -39,7 +39,7 @@ func OpenLog(dir string) (l *LogFile, late bool, err error) {
 		}
 		return l.open()
 	})
-	if !within(openWithin, func() { _ = l.ready() }) { // later calls return the error
+	if !runWithTimeout(logOpenTimeout, func() { _ = l.ready() }) { // later calls return the error
 		return l, true, nil
 	}
 	return l, false, l.ready()

@@ -36,7 +36,7 @@ func TestLogFileIsBounded(t *testing.T) {
 
 // A failed rotation loses no message. Writes continue to the old file, and rotation succeeds as
 // soon as a new file can be created.
-func TestLogFileGoesOnWithTheOldOne(t *testing.T) {
+func TestLogFileSurvivesFailedRotation(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	path := filepath.Join(dir, "tnode.log")
 	l := openLog(t, dir)
@@ -63,7 +63,7 @@ func TestLogFileGoesOnWithTheOldOne(t *testing.T) {
 
 // OpenLog does not wait for a disk that hangs at startup. The first message is written once the
 // disk responds. The test uses a named pipe, which blocks in open until it has a reader.
-func TestLogFileThatIsLate(t *testing.T) {
+func TestOpenLogTimeout(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "tnode.log")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
@@ -93,7 +93,7 @@ func TestLogFileThatIsLate(t *testing.T) {
 }
 
 // OpenLog returns an error if the log file cannot be created.
-func TestLogFileThatCanNotBe(t *testing.T) {
+func TestOpenLogError(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)

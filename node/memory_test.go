@@ -37,7 +37,7 @@ func TestUsableMemory(t *testing.T) {
 			}
 		})
 	}
-	if got := statementMemory(1); got != leastMemory {
-		t.Errorf("got %d for a setting below the minimum, want %d", got, leastMemory)
+	if got := statementMemory(1); got != minStatementMemory {
+		t.Errorf("got %d for a setting below the minimum, want %d", got, minStatementMemory)
 	}
 }

@@ -41,9 +41,9 @@ type Config struct {
 	TrustDirectory bool
 	// Ready is called once, when the host starts to serve or is waiting to join a cluster.
 	Ready func()
-	// Alive, if not nil, is the watchdog heartbeat. It is called every heartbeatInterval with a status
+	// Heartbeat, if not nil, is the watchdog heartbeat. It is called every heartbeatInterval with a status
 	// line, unless the consensus loop is stuck.
-	Alive func(activity string)
+	Heartbeat func(activity string)
 	// Flush is called before a panic in a component ends the process. It waits briefly for
 	// queued log messages to be written.
 	Flush func()
@@ -51,37 +51,37 @@ type Config struct {
 
 // A Node is one data host. Run creates and starts it.
 type Node struct {
-	config Config
-	log    *slog.Logger
-	began  time.Time
+	config    Config
+	log       *slog.Logger
+	startTime time.Time
 
-	record     *host.Record
-	lineages   *host.Lineages
-	wal        *wal.Log
-	writer     *wal.Writer
-	space      *diskMonitor
-	limits     mnode.Quota // without CatalogBytes
-	catalog    *catalogQuota
-	clock      *clock
-	guard      *clockGuard
-	last       *lastHolder
-	scrubber   *scrubber
-	alarms     *alarms
-	teller     *notifier
-	net        *peer.Net
-	book       *addressBook
-	groups     *consensus.Host
-	host       *host.Host
-	engine     *query.Engine
-	splitter   *split.Splitter
-	streams    *pipes.Streams
-	server     *api.Server
-	components *components
+	record      *host.Record
+	lineages    *host.Lineages
+	wal         *wal.Log
+	writer      *wal.Writer
+	disk        *diskMonitor
+	limits      mnode.Quota // without CatalogBytes
+	catalog     *catalogQuota
+	clock       *clock
+	guard       *clockGuard
+	lastHolder  *lastHolder
+	scrubber    *scrubber
+	alarms      *alarmMonitor
+	notifier    *notifier
+	net         *peer.Net
+	addressBook *addressBook
+	groups      *consensus.Host
+	host        *host.Host
+	engine      *query.Engine
+	splitter    *split.Splitter
+	streams     *pipes.Streams
+	server      *api.Server
+	components  *components
 
-	heldLogs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
-	lateDrops atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
+	retainedWALs atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
+	lateDrops    atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
 
-	refused     chan refusal            // capacity 1; a peer has rejected the data directory as stale
+	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
 	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
 
@@ -94,7 +94,7 @@ type Node struct {
 // Run runs a host until ctx ends, then transfers leadership of its groups and stops. It
 // returns an error early if the host cannot start or a component fails.
 func Run(ctx context.Context, config Config, log *slog.Logger) error {
-	n := &Node{config: config, log: log, began: time.Now(), components: newLayers(log, config.Flush), refused: make(chan refusal, 1)}
+	n := &Node{config: config, log: log, startTime: time.Now(), components: newComponents(log, config.Flush), rejections: make(chan staleRejection, 1)}
 	if err := n.open(); err != nil {
 		log.Error("startup failed", "err", err)
 		n.close()
@@ -110,8 +110,8 @@ func Run(ctx context.Context, config Config, log *slog.Logger) error {
 	if err != nil {
 		log.Error("stopping after an error", "err", err)
 	}
-	if !within(stopWithin, func() { n.shutDown(ctx) }) {
-		log.Error("shutdown timed out; exiting with components still running; no acknowledged write is lost", "waited", stopWithin)
+	if !runWithTimeout(shutdownTimeout, func() { n.shutDown(ctx) }) {
+		log.Error("shutdown timed out; exiting with components still running; no acknowledged write is lost", "waited", shutdownTimeout)
 	}
 	return err
 }
@@ -151,8 +151,8 @@ func (n *Node) open() error {
 		return err
 	}
 	options := wal.OptionsFor(c.DataDir)
-	n.space = newSpace(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
-	n.space.stores.LogBytes = c.WALKeepForReplica
+	n.disk = newDiskMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
+	n.disk.stores.LogBytes = c.WALKeepForReplica
 	if n.wal, err = wal.Open(fs, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
@@ -190,39 +190,39 @@ func (n *Node) close() {
 // build creates and connects the components, but does not start them.
 func (n *Node) build() {
 	c, log := n.config, n.log
-	who := n.record.Identity()
+	identity := n.record.Identity()
 	n.writer = wal.NewWriter(n.wal, wal.WriterConfig{
 		Done: func(seq uint64) { n.groups.Durable(seq) },
-		Full: n.space.logFull,
+		Full: n.disk.setWALFull,
 		Log:  log,
 	})
 	n.buildQuota()
-	n.book = openAddressBook(c.DataDir, log)
+	n.addressBook = openAddressBook(c.DataDir, log)
 	n.net = peer.NewNet(peer.Config{
-		Key: who.Key, Addr: c.EndPoint(), AdmissionKey: n.config.Secrets.Join,
-		Lineage: n.record.Lineage(), Verify: n.verify, OnRejectedAsStale: n.noteRefusal, OnSequence: n.lineages.Heard,
-		OnFrame: n.receive, OnLink: n.linked, Dial: n.book.dial,
-	}, who.Peer(), log)
+		Key: identity.Key, Addr: c.EndPoint(), AdmissionKey: n.config.Secrets.Join,
+		Lineage: n.record.Lineage(), Verify: n.verify, OnRejectedAsStale: n.onRejected, OnSequence: n.lineages.ObserveSequence,
+		OnFrame: n.receive, OnLink: n.onLinkChange, Dial: n.addressBook.dial,
+	}, identity.Peer(), log)
 	n.clock = newClock(time.Now, n.hostClocks, n.arbitratorClock, log)
 	n.guard = newClockGuard(n.clock, c.DataDir, log)
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
-	n.alarms = &alarms{look: n.findings, election: 2*c.ElectionTimeout + alarmInterval, log: log}
-	n.teller = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.duty}
-	n.teller.ledger.Election, n.teller.alone.Election = n.alarms.election, n.alarms.election
-	n.groups = consensus.New(groupConfig(c.Config), who.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
+	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
+	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
+	n.notifier.ledger.Election, n.notifier.leaderlessLedger.Election = n.alarms.electionTime, n.alarms.electionTime
+	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
 	for method, h := range n.groups.Methods() {
 		n.net.Handle(method, h)
 	}
-	n.last = &lastHolder{groups: n.groups.Statuses}
+	n.lastHolder = &lastHolder{groups: n.groups.Statuses}
 	n.scrubber = &scrubber{
-		every: c.ScrubInterval, log: log,
+		interval: c.ScrubInterval, log: log,
 		replicas: func() map[id.Group]host.Shard { return n.host.Shards() },
 	}
 }
 
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
-	g := consensus.DefaultConfig().Timed(c.ElectionTimeout, c.WaitReplicaTimeout)
+	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
 	g.KeepForReplicaBytes = c.WALKeepForReplica
 	return g
 }
@@ -241,35 +241,35 @@ func (n *Node) start() error {
 			return fmt.Errorf("configuration: --trust-directory: %w", err)
 		}
 	}
-	if why := n.record.OldCopy(); why != "" {
-		n.startMarked(refusal{why, n.record.Finder()})
+	if why := n.record.StaleReason(); why != "" {
+		n.startStale(staleRejection{why, n.record.DetectedBy()})
 		return nil
 	}
-	n.space.look(n.space.measure()) // measure before the first row is accepted
+	n.disk.record(n.disk.measure()) // measure before the first row is accepted
 	n.components.start("WAL", n.writer.Run)
-	n.components.start("address book", n.book.run)
+	n.components.start("address book", n.addressBook.run)
 	n.components.start("network", n.runNet)
 	n.components.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.AnnounceSequence) })
 	n.components.start("clock", n.clock.run)
 	n.components.start("clock guard", n.guard.run)
 	n.components.start("groups", n.groups.Run)
-	n.components.start("disk space", n.space.run)
+	n.components.start("disk space", n.disk.run)
 	n.components.start("host", n.host.Run)
-	n.components.start("peer disk space", n.watchOthers)
+	n.components.start("peer disk space", n.watchPeerDisks)
 	n.components.start("quotas", n.watchQuotas)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.ageRows)
-	n.components.start("last holder", n.last.run)
+	n.components.start("last holder", n.lastHolder.run)
 	n.components.start("scrub", n.scrubber.run)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)
-	n.components.start("purger", (&purger{now: n.guard.Now, trash: n.trash, room: n.space.room, purge: n.engine.Purge, log: n.log, dropGrace: n.config.DropGrace}).run)
+	n.components.start("purger", (&purger{now: n.guard.Now, trash: n.trash, spaceLevel: n.disk.level, purge: n.engine.Purge, log: n.log, dropGrace: n.config.DropGrace}).run)
 	n.components.start("late drops", n.watchLateDrops)
 	n.components.start("leader transfer", n.transferDamaged)
 	n.components.start("gossip", n.runGossip)
 	n.components.start("alarms", n.alarms.run)
-	n.components.start("notifier", n.teller.run)
+	n.components.start("notifier", n.notifier.run)
 	n.components.start("http", n.runHTTP)
 	return nil
 }
@@ -294,10 +294,10 @@ func (n *Node) newHost() (err error) {
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
 		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.guard.Now,
-		FillReport: n.fillReport, Told: n.teller.Notified,
+		FillReport: n.fillReport, Notified: n.notifier.Notified,
 		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
-	n.net.Handle(callGossip, n.gossip.answer)
+	n.net.Handle(callGossip, n.gossip.serveInfo)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
 	n.net.HandleAll(probe.Method, probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}.Answer)
 	return err
@@ -305,9 +305,9 @@ func (n *Node) newHost() (err error) {
 
 // fillReport implements host.Config.FillReport.
 func (n *Node) fillReport(r *mnode.Report) {
-	disk := n.space.disk()
-	r.DiskBytes, r.FreeBytes, r.DiskPressure = disk.DiskBytes, disk.FreeBytes, n.space.report()
-	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubbed(), n.ownFindings()
+	disk := n.disk.disk()
+	r.DiskBytes, r.FreeBytes, r.DiskPressure = disk.DiskBytes, disk.FreeBytes, n.disk.report()
+	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
 }
 
 func (n *Node) newHTTP() (err error) {
@@ -339,7 +339,7 @@ func (n *Node) newHTTP() (err error) {
 	httpConfig := api.DefaultConfig()
 	httpConfig.Certificates = n.certificates
 	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)
-	httpConfig.MaxConnections = clients(min(httpConfig.MaxConnections, int(usableMemory("/")/2/connectionBytes)), n.log)
+	httpConfig.MaxConnections = clientConnLimit(min(httpConfig.MaxConnections, int(usableMemory("/")/2/connectionBytes)), n.log)
 	if n.server, err = api.New(httpConfig, n.log); err != nil {
 		return err
 	}
@@ -347,16 +347,16 @@ func (n *Node) newHTTP() (err error) {
 		secret, _ := n.host.Secrets()
 		return secret[:]
 	}, n.log)
-	statements := &timed{runner: n.engine}
+	statements := &timedRunner{runner: n.engine}
 	metrics := api.Metrics{
 		n.collect, n.alarms.collect, statements.collect, statements.collectTotals,
-		n.space.collect, n.collectQuota, n.collectRisk, n.collectScrub,
-		n.collectBackups, n.collectPipes, n.collectShipped, auth.Collect,
+		n.disk.collect, n.collectQuota, n.collectRisk, n.collectScrub,
+		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	}
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
-	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, overall{n}, func() uint32 { return uint32(n.host.Dnode()) })
-	api.Safe(n.server, auth, n.engine, overall{n})
-	api.Backups(n.server, auth, archiver{n.engine, n.host.Overview}, n.space.backupDisk)
+	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
+	api.Safe(n.server, auth, n.engine, statusSource{n})
+	api.Backups(n.server, auth, backupService{n.engine, n.host.Overview}, n.disk.backupDisk)
 	n.servePipes(auth)
 	api.Summaries(n.server, auth, n.engine)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
@@ -366,21 +366,21 @@ func (n *Node) newHTTP() (err error) {
 // serve blocks until ctx ends or a component fails.
 func (n *Node) serve(ctx context.Context) error {
 	started := n.host.Started()
-	pulse := time.NewTicker(heartbeatInterval)
-	defer pulse.Stop()
+	heartbeat := time.NewTicker(heartbeatInterval)
+	defer heartbeat.Stop()
 	ready := sync.OnceFunc(n.config.Ready)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-pulse.C:
+		case <-heartbeat.C:
 			if n.host.Readiness().State <= host.Unadmitted { // joining may take indefinitely
 				ready()
 			}
 			n.heartbeat()
 		case err := <-n.components.failed:
 			return err
-		case why := <-n.refused:
+		case why := <-n.rejections:
 			n.markStale(why)
 		case <-started:
 			started = nil
@@ -401,7 +401,7 @@ func (n *Node) shutDown(ctx context.Context) {
 		if err := n.groups.HandOver(context.WithoutCancel(ctx)); err != nil {
 			n.log.Info("leader transfer failed at shutdown; some groups have no master until another host is back", "err", err)
 		}
-		n.last.warn(n.log, n.nameOf)
+		n.lastHolder.warn(n.log, n.nameOf)
 	}
 	n.components.stop()
 	n.close()

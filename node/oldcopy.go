@@ -26,44 +26,44 @@ import (
 // startup its rejection counts: if the other host was down, the arbitrator may be the only witness
 // of writes that this directory lacks.
 
-// noteRefusal is called when a peer rejects this directory as stale. It does not block; only
+// onRejected is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.
-func (n *Node) noteRefusal(by peer.Remote, why string) {
+func (n *Node) onRejected(by peer.Remote, why string) {
 	if n.record.IgnoresRejection(by.UUID) {
 		return
 	}
-	r := refusal{why: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
+	r := staleRejection{reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
 	if by.Host == 0 {
-		if in := n.acceptedBy.Load(); in != nil && *in == by.UUID && peer.CauseOf(why) != peer.Abandoned {
+		if accepted := n.acceptedBy.Load(); accepted != nil && *accepted == by.UUID && peer.CauseOf(why) != peer.Abandoned {
 			n.ignoredOnce.Do(func() {
 				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
 			})
 			return
 		}
-		r = refusal{why: "found by the arbitrator: " + why, arbitrator: by.UUID}
+		r = staleRejection{reason: "found by the arbitrator: " + why, arbitrator: by.UUID}
 	}
 	select {
-	case n.refused <- r:
+	case n.rejections <- r:
 	default:
 	}
 }
 
-// refusal is a peer's claim that this directory is stale.
-type refusal struct {
-	why        string
+// staleRejection is a peer's claim that this directory is stale.
+type staleRejection struct {
+	reason     string
 	arbitrator id.UUID // the arbitrator that made the claim; zero for a data host
 }
 
 // markStale stops all components that serve or vote, and marks the directory as stale for
 // later starts.
-func (n *Node) markStale(r refusal) {
+func (n *Node) markStale(r staleRejection) {
 	if n.isStale() {
 		return
 	}
-	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r)) // clients get this error from now on
+	n.host.MarkStale(staleTexts(n.host.Dnode(), r)) // clients get this error from now on
 	n.net.MarkStale()
 	n.net.SetPeers(nil)
-	if err := n.record.MarkOldCopy(r.why, r.arbitrator); err != nil {
+	if err := n.record.MarkStale(r.reason, r.arbitrator); err != nil {
 		n.log.Error("marking the data directory as stale failed; the mark will be missing at the next start", "err", err)
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
@@ -71,22 +71,22 @@ func (n *Node) markStale(r refusal) {
 }
 
 // isStale reports whether the data directory is known to be stale.
-func (n *Node) isStale() bool { return n.host.Readiness().State == host.OldCopy }
+func (n *Node) isStale() bool { return n.host.Readiness().State == host.Stale }
 
-// oldCopyTexts returns the description and the remedy for a stale directory. The remedy never
+// staleTexts returns the description and the remedy for a stale directory. The remedy never
 // suggests deleting anything: the host cannot determine which of two directories is current, or
 // whether the current one is lost.
-func oldCopyTexts(d id.Host, r refusal) (what, next string) {
-	if peer.CauseOf(r.why) == peer.Cloned {
-		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.why),
+func staleTexts(d id.Host, r staleRejection) (what, next string) {
+	if peer.CauseOf(r.reason) == peer.Cloned {
+		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.reason),
 			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)
 	}
-	takeBack := ""
+	override := ""
 	if !r.arbitrator.IsZero() { // an operator may override the arbitrator
-		takeBack = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"
+		override = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"
 	}
-	return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.why),
-		fmt.Sprintf("stop tnode here and restore the current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE %d on another host%s", d, takeBack)
+	return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.reason),
+		fmt.Sprintf("stop tnode here and restore the current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE %d on another host%s", d, override)
 }
 
 // receive handles a frame from the network.
@@ -95,34 +95,34 @@ func (n *Node) receive(from peer.Remote, class peer.Class, msgs []peer.Message) 
 		return
 	}
 	if from.Host == 0 {
-		n.lineages.HeardAnswers(from, msgs)
+		n.lineages.ObserveGeneration(from, msgs)
 	}
 	n.groups.Receive(from.UUID, class, msgs)
 }
 
-// linked handles a change of a connection's state.
-func (n *Node) linked(r peer.Remote, s peer.LinkState) {
+// onLinkChange handles a change of a connection's state.
+func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 	if s != peer.LinkUp {
 		n.lineages.LinkLost()
 	} else if r.Host == 0 {
 		n.acceptedBy.Store(&r.UUID)
 	}
-	n.gossip.linked(r, s)
+	n.gossip.onLinkChange(r, s)
 	if !n.isStale() {
-		n.groups.Linked(r.UUID, s)
+		n.groups.LinkChanged(r.UUID, s)
 	}
 }
 
-// startMarked starts the components that run with a stale directory. The HTTP server and the
+// startStale starts the components that run with a stale directory. The HTTP server and the
 // network report the condition to clients and peers, and the alarms to the operator.
-func (n *Node) startMarked(r refusal) {
-	n.host.BecomeOldCopy(oldCopyTexts(n.host.Dnode(), r))
+func (n *Node) startStale(r staleRejection) {
+	n.host.MarkStale(staleTexts(n.host.Dnode(), r))
 	n.net.MarkStale()
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.start("network", n.runNet)
 	n.components.start("clock", n.clock.run)
 	n.components.start("alarms", n.alarms.run)
-	n.components.start("notifier", n.teller.run)
+	n.components.start("notifier", n.notifier.run)
 	n.components.start("http", n.runHTTP)
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }

@@ -12,30 +12,30 @@ import (
 
 // A rejection by a data host always stops a host. A rejection by an arbitrator does so only if that
 // arbitrator has not accepted this process before, or if another host was recovered without it.
-func TestWhoMayCallADirectoryOld(t *testing.T) {
+func TestStaleRejectionSources(t *testing.T) {
 	arb, other := id.UUID{9}, id.UUID{8}
 	for name, c := range map[string]struct {
-		letIn id.UUID
-		by    peer.Remote
-		why   string
-		stops bool
+		acceptedBy id.UUID
+		by         peer.Remote
+		why        string
+		stops      bool
 	}{
 		"a data host":                 {arb, peer.Remote{Host: 2, UUID: id.UUID{2}}, "old", true},
 		"the arbitrator at the start": {id.UUID{}, peer.Remote{UUID: arb}, "old", true},
 		"the arbitrator later":        {arb, peer.Remote{UUID: arb}, "old", false},
 		"another arbitrator":          {other, peer.Remote{UUID: arb}, "old", true},
-		"the arbitrator later, after another host's recovery": {arb, peer.Remote{UUID: arb}, peer.GivenUp + " on b", true},
+		"the arbitrator later, after another host's recovery": {arb, peer.Remote{UUID: arb}, peer.AbandonedPrefix + " on b", true},
 	} {
 		record, err := host.OpenRecord(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
-		n := &Node{record: record, refused: make(chan refusal, 1), log: slog.New(slog.DiscardHandler)}
-		if !c.letIn.IsZero() {
-			n.acceptedBy.Store(&c.letIn)
+		n := &Node{record: record, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
+		if !c.acceptedBy.IsZero() {
+			n.acceptedBy.Store(&c.acceptedBy)
 		}
-		n.noteRefusal(c.by, c.why)
-		if got := len(n.refused) == 1; got != c.stops {
+		n.onRejected(c.by, c.why)
+		if got := len(n.rejections) == 1; got != c.stops {
 			t.Errorf("%s: it stops: %v, want %v", name, got, c.stops)
 		}
 		if err := record.Close(); err != nil {
@@ -51,16 +51,16 @@ func TestTrustDirectory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := record.MarkOldCopy("found by somebody", arbitrator); err != nil {
+		if err := record.MarkStale("found by somebody", arbitrator); err != nil {
 			t.Fatal(err)
 		}
 		err = record.Trust()
 		if arbitrator.IsZero() {
-			if err == nil || record.OldCopy() == "" || !strings.Contains(err.Error(), "a data host found") {
+			if err == nil || record.StaleReason() == "" || !strings.Contains(err.Error(), "a data host found") {
 				t.Errorf("a data host's stale mark was overridden: %v", err)
 			}
-		} else if err != nil || record.OldCopy() != "" || !record.IgnoresRejection(arbitrator) || record.IgnoresRejection(id.UUID{8}) {
-			t.Errorf("an arbitrator's stale mark was not overridden: %v, %q", err, record.OldCopy())
+		} else if err != nil || record.StaleReason() != "" || !record.IgnoresRejection(arbitrator) || record.IgnoresRejection(id.UUID{8}) {
+			t.Errorf("an arbitrator's stale mark was not overridden: %v, %q", err, record.StaleReason())
 		}
 		if err := record.Close(); err != nil {
 			t.Error(err)

@@ -28,9 +28,9 @@ import (
 // hosts' requests for the status of this host's streams.
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{cluster{Host: n.host}, n}
-	receiver := replication.Receiver{Host: h, Overruled: replication.NewOverruledFile(n.config.ConflictFile), Audit: n.auditPipe}
+	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
 	n.host.Handle(pipes.MethodReport, n.streams.Serve)
-	for _, method := range []string{replication.MethodReceipt, replication.MethodDeliver} {
+	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 			updateGrants := h.watchGrants(g)
 			defer updateGrants(ctx)
@@ -81,19 +81,19 @@ func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, byt
 	return entries, err
 }
 
-func (h pipeHost) Runway(g id.Group, after id.Index) pipes.RetentionBudget {
-	return h.node.runway(g, after)
+func (h pipeHost) RetentionBudget(g id.Group, after id.Index) pipes.RetentionBudget {
+	return h.node.retentionBudget(g, after)
 }
 
-func (h pipeHost) Greeted(hello replication.Hello) { h.node.streams.Greeted(hello) }
+func (h pipeHost) RecordHandshake(hello replication.Hello) { h.node.streams.RecordHandshake(hello) }
 
 func (h pipeHost) LeadsMetadata() bool {
 	s, _ := h.node.groups.Status(id.Mnode)
 	return s.Role == consensus.RoleMaster
 }
 
-// grantsWithin bounds the update of grants after a delivery, which continues if the source disconnects.
-const grantsWithin = 30 * time.Second
+// grantUpdateTimeout bounds the update of grants after a delivery, which continues if the source disconnects.
+const grantUpdateTimeout = 30 * time.Second
 
 // watchGrants is called before a delivery to a group, and its result afterwards. The result ends
 // the grants on tables that the delivery has dropped, and restores those on tables that it has undropped.
@@ -101,13 +101,13 @@ func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
 	view, created := h.View(), map[string]time.Time{}
 	group, _ := view.Group(g)
 	v, here := h.Vnode(g)
-	if !here || v.Leads() == 0 {
+	if !here || v.LeaderTerm() == 0 {
 		return func(context.Context) {}
 	}
 	for _, u := range view.Users {
 		for _, grant := range u.Grants {
 			if grant.Database == group.Database && grant.Table != "" {
-				created[grant.Table], created[grant.Of] = createdIn(v, grant.Table), createdIn(v, grant.Of)
+				created[grant.Table], created[grant.Of] = creationTime(v, grant.Table), creationTime(v, grant.Of)
 			}
 		}
 	}
@@ -116,11 +116,11 @@ func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
 		trash = v.Trashed()
 	}
 	return func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grantsWithin)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grantUpdateTimeout)
 		defer cancel()
-		err := h.endGrants(ctx, v, group.Database, created)
+		err := h.revokeGrants(ctx, v, group.Database, created)
 		for _, t := range trash {
-			if t.Created().Equal(createdIn(v, t.Name)) {
+			if t.Created().Equal(creationTime(v, t.Name)) {
 				err = errors.Join(err, h.node.engine.RestoreGrants(ctx, group.Database, t.Name, t.Dropped))
 			}
 		}
@@ -130,10 +130,10 @@ func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
 	}
 }
 
-// endGrants ends the grants on the tables that no longer have their creation times, and
+// revokeGrants ends the grants on the tables that no longer have their creation times, and
 // saves the grants of those that are in the trash.
-func (h pipeHost) endGrants(ctx context.Context, v *vnode.Vnode, database string, created map[string]time.Time) (err error) {
-	maps.DeleteFunc(created, func(name string, at time.Time) bool { return at.IsZero() || at.Equal(createdIn(v, name)) })
+func (h pipeHost) revokeGrants(ctx context.Context, v *vnode.Vnode, database string, created map[string]time.Time) (err error) {
+	maps.DeleteFunc(created, func(name string, at time.Time) bool { return at.IsZero() || at.Equal(creationTime(v, name)) })
 	if len(created) == 0 {
 		return nil
 	}
@@ -145,8 +145,8 @@ func (h pipeHost) endGrants(ctx context.Context, v *vnode.Vnode, database string
 	return errors.Join(err, h.Exec(ctx, mnode.ForgetTables{Database: database, Tables: slices.Sorted(maps.Keys(created))}))
 }
 
-// createdIn returns when the table or super table of a name was created, or zero if there is none.
-func createdIn(v *vnode.Vnode, name string) time.Time {
+// creationTime returns when the table or super table of a name was created, or zero if there is none.
+func creationTime(v *vnode.Vnode, name string) time.Time {
 	if t := v.Table(name); t != nil {
 		return t.Created
 	}
@@ -158,7 +158,7 @@ func createdIn(v *vnode.Vnode, name string) time.Time {
 
 // collectPipes writes the cluster-wide pipe metrics.
 func (n *Node) collectPipes(t *api.MetricText) {
-	o := n.streams.Outlook()
+	o := n.streams.CachedStatus()
 	t.Family("tnode_pipe_info", "gauge", "1 for each outgoing pipe, with its state and status as in SHOW PIPES.")
 	for _, p := range o.Pipes {
 		t.Sample(1, "pipe", p.Name, "state", p.State, "status", p.Status)
@@ -172,7 +172,7 @@ func (n *Node) collectPipes(t *api.MetricText) {
 		for _, p := range o.Pipes {
 			for _, x := range p.Streams {
 				if value := of(x); value != nil && x.Source != "" {
-					t.Sample(float64(*value), "pipe", p.Name, "group", group(id.Group(x.Vgroup)))
+					t.Sample(float64(*value), "pipe", p.Name, "group", groupLabel(id.Group(x.Vgroup)))
 				}
 			}
 		}
@@ -180,7 +180,7 @@ func (n *Node) collectPipes(t *api.MetricText) {
 	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.", func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
 	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the stream is stopped.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
 	per("tnode_pipe_runway_seconds", "How long the WAL can be retained at the current write rate.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
-	per("tnode_pipe_resync_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.RepairPercent })
+	per("tnode_pipe_resync_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.ResyncPercent })
 	connected := 0
 	for _, x := range o.Sources {
 		if x.Connected {
@@ -191,9 +191,9 @@ func (n *Node) collectPipes(t *api.MetricText) {
 	t.Sample(float64(connected))
 }
 
-// collectShipped writes the pipe counters of this host.
-func (n *Node) collectShipped(t *api.MetricText) {
-	o := n.streams.Outlook()
+// collectPipeTotals writes the pipe counters of this host.
+func (n *Node) collectPipeTotals(t *api.MetricText) {
+	o := n.streams.CachedStatus()
 	per := func(name, help string, of func(pipes.Totals) float64) {
 		t.Family(name, "counter", help)
 		for _, p := range o.Pipes {
@@ -211,11 +211,11 @@ func (n *Node) collectShipped(t *api.MetricText) {
 		add("sent", x.Sent)
 		add("stored", x.Stored)
 		add("filtered", x.Filtered)
-		add("resynced", x.Mended)
+		add("resynced", x.Resynced)
 		add("too_old", x.TooOld)
 		add("dropped", x.Dropped+x.Partial)
 		add("skipped", x.Skipped)
-		add("conflict", x.Overruled)
+		add("conflict", x.Conflicts)
 	}
 }
 
@@ -255,11 +255,11 @@ func (n *Node) watchLateDrops(ctx context.Context) error {
 }
 
 func lateDropFinding(database string, t *vnode.Trashed) alarm.Finding {
-	d := sql.Dropped{Of: sql.TableName{Database: database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
+	d := sql.Dropped{Object: sql.TableName{Database: database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
 	return alarm.Finding{
 		Code: alarm.DropHidNewerRows, Object: "database " + database,
 		What: fmt.Sprintf("a DROP of %s that was run at %s arrived late, and moved newer rows to the trash; they are kept until %s",
-			d.Of, t.DropTime().Format(time.RFC3339), time.UnixMilli(t.Until).UTC().Format(time.RFC3339)),
+			d.Object, t.DropTime().Format(time.RFC3339), time.UnixMilli(t.Until).UTC().Format(time.RFC3339)),
 		Next: fmt.Sprintf("to keep the rows, run UNDROP %s (if the name is in use, see docs/operate/alerts.md#drop_hid_newer_rows); to accept the loss, run PURGE %[1]s", d),
 	}
 }

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// purgeEvery is the interval between checks of the trash.
-	purgeEvery = time.Second
+	// purgeInterval is the interval between checks of the trash.
+	purgeInterval = time.Second
 	// maxPurgeDelay caps how long a grace period must appear expired before the purge. The delay
 	// ensures that a host whose clock starts years ahead and is corrected a minute later purges nothing.
 	maxPurgeDelay = 10 * time.Minute
-	// tightFor is how long disk space must be low before an item is purged to free space. By then
+	// lowSpaceDelay is how long disk space must be low before an item is purged to free space. By then
 	// temporary files are gone, and the previous purge has taken effect.
-	tightFor = 5 * time.Second
+	lowSpaceDelay = 5 * time.Second
 )
 
 // purger purges dropped databases and tables when their grace period expires, or earlier if this
@@ -32,11 +32,11 @@ const (
 // DROP. An item therefore expires only after this process has also seen it in the trash for
 // dropGrace or vnode.MinGrace, whichever is shorter, by the monotonic clock.
 type purger struct {
-	now   func() time.Time   // without unconfirmed clock jumps
-	trash func() []trashItem // oldest drop first
-	room  func() spaceLevel  // the free space level of this host's disk
-	purge func(context.Context, sql.Dropped) error
-	log   *slog.Logger
+	now        func() time.Time   // without unconfirmed clock jumps
+	trash      func() []trashItem // oldest drop first
+	spaceLevel func() spaceLevel  // the free space level of this host's disk
+	purge      func(context.Context, sql.Dropped) error
+	log        *slog.Logger
 
 	dropGrace time.Duration
 
@@ -50,25 +50,25 @@ type purger struct {
 // trashItem is a database or table in the trash, as seen from this host.
 type trashItem struct {
 	sql.Dropped
-	until int64 // end of the grace period, in Unix milliseconds
-	led   bool  // this host leads the group that records it, so its clock decides
-	here  bool  // it uses disk space on this host
-	// doubted means that log entries lost in tnode recover may have undropped it. The operator
+	until    int64 // end of the grace period, in Unix milliseconds
+	isLeader bool  // this host leads the group that records it, so its clock decides
+	local    bool  // it uses disk space on this host
+	// extraGrace means that log entries lost in tnode recover may have undropped it. The operator
 	// gets another full grace period to notice.
-	doubted bool
+	extraGrace bool
 }
 
 // purgeDelay returns how long k must be observed as expired before it is purged.
 func (k trashItem) purgeDelay() time.Duration {
 	grace := time.Duration(k.until-k.ID) * time.Millisecond
-	if k.doubted {
+	if k.extraGrace {
 		return grace
 	}
 	return min(grace/10, maxPurgeDelay)
 }
 
 func (p *purger) run(ctx context.Context) error {
-	for last := time.Now(); loop.Pause(ctx, purgeEvery) == nil; {
+	for last := time.Now(); loop.Pause(ctx, purgeInterval) == nil; {
 		now := time.Now()
 		p.purgeDue(ctx, p.now(), now.Sub(last))
 		last = now
@@ -81,13 +81,13 @@ func (p *purger) run(ctx context.Context) error {
 func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
 	purge := func(k trashItem, level slog.Level, why string) bool {
-		if failed[k.Of.Database] { // each attempt may block waiting for a leader
+		if failed[k.Object.Database] { // each attempt may block waiting for a leader
 			return false
 		}
 		err := p.purge(ctx, k.Dropped)
-		if failed[k.Of.Database] = err != nil; err == nil {
+		if failed[k.Object.Database] = err != nil; err == nil {
 			p.log.Log(ctx, level, "dropped data purged", "object", k.Dropped, "reason", why)
-		} else if !p.failing[k.Of.Database] && ctx.Err() == nil {
+		} else if !p.failing[k.Object.Database] && ctx.Err() == nil {
 			p.log.Warn("purging dropped data failed", "object", k.Dropped, "err", err)
 		}
 		return err == nil
@@ -101,17 +101,17 @@ func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 			waits[k.Dropped] = max(k.purgeDelay(), wait-elapsed)
 		}
 		switch {
-		case k.led && waits[k.Dropped] < 0:
+		case k.isLeader && waits[k.Dropped] < 0:
 			purge(k, slog.LevelInfo, "dropGrace expired")
-		case k.here && k.Of.Name == "":
+		case k.local && k.Object.Name == "":
 			databases = append(databases, k)
-		case k.here:
+		case k.local:
 			tables = append(tables, k)
 		}
 	}
-	here := slices.Concat(databases, tables) // databases free their space soonest
-	due := p.due(elapsed, len(here))
-	for _, k := range here {
+	local := slices.Concat(databases, tables) // databases free their space soonest
+	due := p.due(elapsed, len(local))
+	for _, k := range local {
 		if due > 0 && purge(k, slog.LevelWarn, "low disk space") {
 			due--
 			p.lowFor, p.purged = 0, p.purged+1
@@ -123,20 +123,20 @@ func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 // due returns how many items to purge now for disk space; local is the number of candidates. It
 // starts with one and escalates while that does not help. It escalates faster while rows are being
 // rejected, as there is no time for many rounds.
-func (p *purger) due(elapsed time.Duration, here int) int {
-	const hurry = 30
-	now := p.room()
+func (p *purger) due(elapsed time.Duration, local int) int {
+	const escalation = 30
+	now := p.spaceLevel()
 	if p.lowFor += elapsed; now < spaceTight || now == spaceNone { // at spaceNone the WAL could not take a PURGE
 		p.lowFor = 0
 	}
-	if now < spaceTight || here == 0 {
+	if now < spaceTight || local == 0 {
 		p.purged = 0
 	}
 	switch {
-	case p.lowFor < tightFor:
+	case p.lowFor < lowSpaceDelay:
 		return 0
 	case now == spaceFull:
-		return 1 + hurry*p.purged
+		return 1 + escalation*p.purged
 	}
 	return 1 + p.purged
 }
@@ -154,10 +154,10 @@ func (n *Node) trash() []trashItem {
 	var list []trashItem
 	view := n.host.View()
 	for _, t := range view.Trash {
-		d := sql.Dropped{Of: sql.TableName{Database: t.Name}, ID: t.Dropped}
-		list = append(list, trashItem{Dropped: d, until: t.Until, led: leads(id.Mnode), here: slices.ContainsFunc(t.Groups, has)})
+		d := sql.Dropped{Object: sql.TableName{Database: t.Name}, ID: t.Dropped}
+		list = append(list, trashItem{Dropped: d, until: t.Until, isLeader: leads(id.Mnode), local: slices.ContainsFunc(t.Groups, has)})
 	}
-	places := map[sql.Dropped]int{} // a super table is in every vgroup
+	indexes := map[sql.Dropped]int{} // a super table is in every vgroup
 	for _, g := range view.Vgroups("") {
 		v, ok := cluster{Host: n.host}.Vnode(g.ID)
 		if !ok || !view.Serves(g) {
@@ -165,18 +165,18 @@ func (n *Node) trash() []trashItem {
 		}
 		led := leads(g.ID)
 		for _, t := range v.Trashed() {
-			d := sql.Dropped{Of: sql.TableName{Database: g.Database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
-			if i, listed := places[d]; listed {
-				list[i].led = list[i].led || led
+			d := sql.Dropped{Object: sql.TableName{Database: g.Database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
+			if i, listed := indexes[d]; listed {
+				list[i].isLeader = list[i].isLeader || led
 				continue
 			}
-			places[d] = len(list)
-			list = append(list, trashItem{Dropped: d, until: t.Until, led: led, here: true})
+			indexes[d] = len(list)
+			list = append(list, trashItem{Dropped: d, until: t.Until, isLeader: led, local: true})
 		}
 	}
 	_, survived := n.record.Recovery()
 	for i := range list {
-		list[i].doubted = survived && list[i].ID < n.began.UnixMilli()
+		list[i].extraGrace = survived && list[i].ID < n.startTime.UnixMilli()
 	}
 	slices.SortStableFunc(list, func(a, b trashItem) int { return cmp.Compare(a.ID, b.ID) })
 	return list

@@ -15,7 +15,7 @@ func TestPurger(t *testing.T) {
 	const day = 24 * time.Hour
 	dropped := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC)
 	database := func(name string, led, here bool) trashItem {
-		return trashItem{sql.Dropped{Of: sql.TableName{Database: name}, ID: dropped.UnixMilli()}, dropped.Add(day).UnixMilli(), led, here, name == "recovered"}
+		return trashItem{sql.Dropped{Object: sql.TableName{Database: name}, ID: dropped.UnixMilli()}, dropped.Add(day).UnixMilli(), led, here, name == "recovered"}
 	}
 	trash := []trashItem{database("elsewhere", true, false), database("old", false, true), database("new", false, true), database("recovered", true, false)}
 	p := purger{log: slog.New(slog.DiscardHandler), trash: func() []trashItem { return slices.Clone(trash) }}
@@ -26,25 +26,25 @@ func TestPurger(t *testing.T) {
 	for _, step := range []struct {
 		what        string
 		clock, span time.Duration
-		room        spaceLevel
+		level       spaceLevel
 		left        string
 	}{
 		{"the clock jumps a year ahead for a few minutes", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
 		{"the clock is corrected", time.Hour, time.Hour, spaceLow, "elsewhere old new recovered"},
 		{"the clock jumps again", 365 * day, 9 * time.Minute, spaceLow, "elsewhere old new recovered"},
-		{"disk space is briefly low", time.Hour, tightFor - purgeEvery, spaceTight, "elsewhere old new recovered"},
-		{"the WAL accepts no entries, so nothing is purged", time.Hour, 4 * tightFor, spaceNone, "elsewhere old new recovered"},
-		{"disk space stays low: the oldest local item is purged", time.Hour, tightFor, spaceTight, "elsewhere new recovered"},
+		{"disk space is briefly low", time.Hour, lowSpaceDelay - purgeInterval, spaceTight, "elsewhere old new recovered"},
+		{"the WAL accepts no entries, so nothing is purged", time.Hour, 4 * lowSpaceDelay, spaceNone, "elsewhere old new recovered"},
+		{"disk space stays low: the oldest local item is purged", time.Hour, lowSpaceDelay, spaceTight, "elsewhere new recovered"},
 		{"the grace period expires: only the leader purges", day, 11 * time.Minute, spaceLow, "new recovered"},
 		{"tnode recover adds a second grace period", 2 * day, day, spaceLow, "new"},
 	} {
-		p.room = func() spaceLevel { return step.room }
-		for range step.span / purgeEvery {
-			p.purgeDue(t.Context(), dropped.Add(step.clock), purgeEvery)
+		p.spaceLevel = func() spaceLevel { return step.level }
+		for range step.span / purgeInterval {
+			p.purgeDue(t.Context(), dropped.Add(step.clock), purgeInterval)
 		}
 		var left []string
 		for _, k := range trash {
-			left = append(left, k.Of.Database)
+			left = append(left, k.Object.Database)
 		}
 		if got := strings.Join(left, " "); got != step.left {
 			t.Fatalf("%s: got %q, want %q", step.what, got, step.left)
@@ -58,32 +58,32 @@ func TestPurgerWaitsForRunningTime(t *testing.T) {
 	for grace, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, day: day, 30 * day: day} {
 		dropped, purged := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC), false
 		p := purger{
-			log: slog.New(slog.DiscardHandler), room: func() spaceLevel { return spaceAmple }, dropGrace: grace,
+			log: slog.New(slog.DiscardHandler), spaceLevel: func() spaceLevel { return spaceAmple }, dropGrace: grace,
 			trash: func() []trashItem {
-				return []trashItem{{Dropped: sql.Dropped{ID: dropped.UnixMilli()}, until: dropped.Add(grace).UnixMilli(), led: true}}
+				return []trashItem{{Dropped: sql.Dropped{ID: dropped.UnixMilli()}, until: dropped.Add(grace).UnixMilli(), isLeader: true}}
 			},
 			purge: func(context.Context, sql.Dropped) error { purged = true; return nil },
 		}
 		var waited time.Duration
-		for ; !purged && waited <= 2*want; waited += purgeEvery {
-			p.purgeDue(t.Context(), dropped.Add(grace+2*day+waited), purgeEvery)
+		for ; !purged && waited <= 2*want; waited += purgeInterval {
+			p.purgeDue(t.Context(), dropped.Add(grace+2*day+waited), purgeInterval)
 		}
-		if waited < want || waited > want+2*purgeEvery {
+		if waited < want || waited > want+2*purgeInterval {
 			t.Errorf("dropGrace %v: purged after %v, want %v", grace, waited, want)
 		}
 	}
 }
 
 // An operator who drops many small tables to free disk space does not wait one round per table.
-func TestPurgerHurriesWhileRowsAreRefused(t *testing.T) {
+func TestPurgerEscalatesWhileDiskIsFull(t *testing.T) {
 	left := 900
 	p := purger{
-		log: slog.New(slog.DiscardHandler), room: func() spaceLevel { return spaceFull },
-		trash: func() []trashItem { return slices.Repeat([]trashItem{{until: 1, here: true}}, left) },
+		log: slog.New(slog.DiscardHandler), spaceLevel: func() spaceLevel { return spaceFull },
+		trash: func() []trashItem { return slices.Repeat([]trashItem{{until: 1, local: true}}, left) },
 		purge: func(context.Context, sql.Dropped) error { left--; return nil },
 	}
 	for _, want := range []int{899, 868, 0} {
-		if p.purgeDue(t.Context(), time.UnixMilli(0), tightFor); left != want {
+		if p.purgeDue(t.Context(), time.UnixMilli(0), lowSpaceDelay); left != want {
 			t.Fatalf("got %d tables in the trash, want %d", left, want)
 		}
 	}

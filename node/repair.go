@@ -33,7 +33,7 @@ func (n *Node) peersOf(g id.Group) (list []vnode.Peer) {
 		list = append(list, func(ctx context.Context, request []byte) ([]byte, error) {
 			answer, err := n.host.Ask(ctx, m.UUID, g, methodPatch, request)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", name(m.Dnode), err)
+				return nil, fmt.Errorf("%s: %w", dnodeName(m.Dnode), err)
 			}
 			return answer, nil
 		})
@@ -46,11 +46,11 @@ func (n *Node) servePatch(_ context.Context, _ id.UUID, g id.Group, request []by
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	return s.(*vnode.Vnode).Patch(request) // openShard returns no other type
+	return s.(*vnode.Vnode).RepairData(request) // openShard returns no other type
 }
 
-// lackingRows returns the groups whose local replicas have damaged ranges that they cannot fetch.
-func (n *Node) lackingRows() (list []id.Group) {
+// damagedGroups returns the groups whose local replicas have damaged ranges that they cannot fetch.
+func (n *Node) damagedGroups() (list []id.Group) {
 	for _, v := range n.scrubber.vnodes() {
 		if d := v.Damage(); d.Ranges > 0 {
 			list = append(list, v.Group())
@@ -74,7 +74,7 @@ func (n *Node) damageFindings() (found []alarm.Finding) {
 
 // explainDamage returns the alarm text and remedy for a damaged replica. It suggests a DELETE
 // only if there is no other replica, because a DELETE applies to all replicas.
-func explainDamage(d vnode.Damage, database string, alone bool) (what, next string) {
+func explainDamage(d vnode.Damage, database string, singleReplica bool) (what, next string) {
 	if d.Ranges == 0 {
 		return d.Problem, "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
 	}
@@ -85,10 +85,10 @@ func explainDamage(d vnode.Damage, database string, alone bool) (what, next stri
 	}
 	what += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Reason, d.Problem)
 	switch {
-	case !alone && d.SnapshotBlocked:
+	case !singleReplica && d.SnapshotBlocked:
 		next = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
 			"save its data directory before you delete anything; see docs/operate/damaged-files.md#each-host-waits-for-the-other"
-	case !alone:
+	case !singleReplica:
 		next = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. " +
 			"If no host has them, see docs/operate/damaged-files.md"
 	case l.Dropped:
@@ -104,14 +104,14 @@ const (
 	// scrubRate is the scrub's read rate in bytes per second. It is unnoticeable even on a
 	// memory card, and covers 100 GB in seven hours.
 	scrubRate = 4 << 20
-	// scrubAfter delays the first scrub, so that it does not compete with catching up after a start.
-	scrubAfter = 10 * time.Minute
+	// firstScrubDelay delays the first scrub, so that it does not compete with catching up after a start.
+	firstScrubDelay = 10 * time.Minute
 )
 
 // scrubber periodically reads all data of this host's replicas, to detect silent corruption
 // while another host still has a good copy. The replicas repair the damage that it finds.
 type scrubber struct {
-	every    time.Duration // pause between scrubs; zero disables scrubbing
+	interval time.Duration // pause between scrubs; zero disables scrubbing
 	replicas func() map[id.Group]host.Shard
 	log      *slog.Logger
 
@@ -123,11 +123,11 @@ type scrubber struct {
 
 // run scrubs until ctx ends.
 func (s *scrubber) run(ctx context.Context) error {
-	if s.every == 0 {
+	if s.interval == 0 {
 		<-ctx.Done()
 		return nil
 	}
-	for wait := min(s.every, scrubAfter); loop.Pause(ctx, wait) == nil; wait = s.every {
+	for wait := min(s.interval, firstScrubDelay); loop.Pause(ctx, wait) == nil; wait = s.interval {
 		s.scrub(ctx)
 	}
 	return nil
@@ -135,15 +135,15 @@ func (s *scrubber) run(ctx context.Context) error {
 
 // scrub reads all replicas once.
 func (s *scrubber) scrub(ctx context.Context) {
-	list, bytes, whole := s.vnodes(), uint64(0), true
+	list, bytes, complete := s.vnodes(), uint64(0), true
 	for _, v := range list {
 		stored, _ := v.Size()
 		bytes += stored
 	}
-	s.note(func(p *mnode.Scrub) { p.Bytes = bytes })
+	s.update(func(p *mnode.Scrub) { p.Bytes = bytes })
 	for _, v := range list {
 		err := v.Scrub(ctx, func(ctx context.Context, bytes int) error {
-			s.note(func(p *mnode.Scrub) { p.Done = min(p.Done+uint64(bytes), p.Bytes) })
+			s.update(func(p *mnode.Scrub) { p.Done = min(p.Done+uint64(bytes), p.Bytes) })
 			return loop.Pause(ctx, time.Duration(bytes)*time.Second/scrubRate)
 		})
 		if ctx.Err() != nil {
@@ -151,33 +151,33 @@ func (s *scrubber) scrub(ctx context.Context) {
 		}
 		if err != nil && !errors.Is(err, vnode.ErrClosed) && !errors.Is(err, vnode.ErrReplaced) {
 			s.log.Warn("scrub did not complete", "group", v.Group(), "err", err)
-			whole = false
+			complete = false
 		}
 	}
-	s.note(func(p *mnode.Scrub) {
-		if p.Done, p.Bytes = 0, 0; whole {
+	s.update(func(p *mnode.Scrub) {
+		if p.Done, p.Bytes = 0, 0; complete {
 			p.Ended = time.Now()
 		}
 	})
 }
 
-func (s *scrubber) note(change func(*mnode.Scrub)) {
+func (s *scrubber) update(change func(*mnode.Scrub)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.mu.Scrub)
 }
 
-// scrubbed returns this host's scrub progress.
-func (n *Node) scrubbed() mnode.Scrub {
+// scrubProgress returns this host's scrub progress.
+func (n *Node) scrubProgress() mnode.Scrub {
 	n.scrubber.mu.Lock()
 	defer n.scrubber.mu.Unlock()
 	p := n.scrubber.mu.Scrub
-	p.Off, p.Repaired = n.scrubber.every == 0, n.space.stores.Repaired()
+	p.Off, p.Repaired = n.scrubber.interval == 0, n.disk.stores.Repaired()
 	return p
 }
 
 func (n *Node) collectScrub(t *api.MetricText) {
-	p := n.scrubbed()
+	p := n.scrubProgress()
 	t.Family("tnode_scrub_bytes", "gauge", "Approximate total bytes that the running scrub has to read; 0 if none is running.")
 	t.Sample(float64(p.Bytes))
 	t.Family("tnode_scrub_done_bytes", "gauge", "Bytes that the running scrub has read.")

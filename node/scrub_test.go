@@ -19,7 +19,7 @@ func TestScrubTimes(t *testing.T) {
 	}{{0, 0}, {time.Minute, 3 * 24 * 60}, {24 * time.Hour, 3}} {
 		synctest.Test(t, func(t *testing.T) {
 			scrubs := 0
-			s := &scrubber{every: c.every, replicas: func() map[id.Group]host.Shard { scrubs++; return nil }}
+			s := &scrubber{interval: c.every, replicas: func() map[id.Group]host.Shard { scrubs++; return nil }}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*24*time.Hour+time.Second)
 			defer cancel()
 			if err := s.run(ctx); err != nil || ctx.Err() == nil {

@@ -15,7 +15,7 @@ import (
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
-		Disk: n.space.stores, CheckSnapshotSpace: n.space.admitSnapshotChunk, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
+		Disk: n.disk.stores, CheckSnapshotSpace: n.disk.admitSnapshotChunk, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
 		Peers:           func() []vnode.Peer { return n.peersOf(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
@@ -31,7 +31,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 // cluster adapts a host to the interface that node/query needs.
 type cluster struct {
 	*host.Host
-	*alarms
+	*alarmMonitor
 }
 
 // Vnode returns this host's replica of g, if it has one that serves clients. A replica in the
@@ -45,20 +45,20 @@ func (c cluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
 }
 
 const (
-	// ageEvery is the interval between calls of Vnode.Age. Few of the calls write a log entry.
-	ageEvery = time.Second
-	// ageWithin is how long a round waits for groups that can't commit.
-	ageWithin = 5 * time.Second
+	// ageInterval is the interval between calls of Vnode.Age. Few of the calls write a log entry.
+	ageInterval = time.Second
+	// ageTimeout is how long a round waits for groups that can't commit.
+	ageTimeout = 5 * time.Second
 )
 
 // ageRows advances each replica's retention (KEEP) time, so that rows expire even without writes.
 // It skips the new vgroups of a split until they serve, because the old vgroups determine the age
 // of their rows.
 func (n *Node) ageRows(ctx context.Context) error {
-	for last := time.Now(); loop.Pause(ctx, ageEvery) == nil; {
+	for last := time.Now(); loop.Pause(ctx, ageInterval) == nil; {
 		elapsed := time.Since(last)
 		last = last.Add(elapsed)
-		round, cancel := context.WithTimeout(ctx, ageWithin)
+		round, cancel := context.WithTimeout(ctx, ageTimeout)
 		var all sync.WaitGroup
 		view := n.host.View()
 		for number, shard := range n.host.Shards() {

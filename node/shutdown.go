@@ -16,15 +16,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// giveWayEvery is how often a host with damaged replicas tries to transfer their leadership.
-const giveWayEvery = 5 * time.Second
+// transferInterval is how often a host with damaged replicas tries to transfer their leadership.
+const transferInterval = 5 * time.Second
 
 // transferDamaged transfers leadership away while local replicas have damaged ranges that they cannot
 // repair, for example because the disk rejects writes. If no other host is healthy, this host
 // remains the leader.
 func (n *Node) transferDamaged(ctx context.Context) error {
-	for loop.Pause(ctx, giveWayEvery) == nil {
-		damaged := n.lackingRows()
+	for loop.Pause(ctx, transferInterval) == nil {
+		damaged := n.damagedGroups()
 		if len(damaged) == 0 {
 			continue
 		}
@@ -47,7 +47,7 @@ type leaderTransfer struct {
 // planTransfers plans the leader transfers of damaged groups to the healthy hosts. With two data
 // hosts, all leaders follow the mnode leader (R44). If this host leads the mnode, only that group
 // is transferred, because any group transferred earlier would move back.
-func planTransfers(damaged []id.Group, led []consensus.Status, well []id.UUID) []leaderTransfer {
+func planTransfers(damaged []id.Group, led []consensus.Status, healthy []id.UUID) []leaderTransfer {
 	led = slices.DeleteFunc(slices.Clone(led), func(s consensus.Status) bool { return s.Role != consensus.RoleMaster })
 	if slices.ContainsFunc(led, func(s consensus.Status) bool { return s.Group == id.Mnode }) {
 		damaged = []id.Group{id.Mnode}
@@ -55,7 +55,7 @@ func planTransfers(damaged []id.Group, led []consensus.Status, well []id.UUID) [
 	var list []leaderTransfer
 	for _, s := range led {
 		to := slices.IndexFunc(s.Members, func(m consensus.MemberStatus) bool {
-			return m.Role == consensus.RoleSlave && !m.Witness && !m.Learner && slices.Contains(well, m.UUID)
+			return m.Role == consensus.RoleSlave && !m.Witness && !m.Learner && slices.Contains(healthy, m.UUID)
 		})
 		// Without an arbitrator, the Raft library ensures that the target is up to date.
 		safe := s.Mode == consensus.ModeSync || s.Feed == consensus.FeedNone
@@ -80,7 +80,7 @@ func (n *Node) healthyHosts() []id.UUID {
 
 // diskFailing reports whether d has a failing disk.
 func diskFailing(d host.DnodeRow) bool {
-	return slices.ContainsFunc(d.Findings, alarm.Finding.DiskFails)
+	return slices.ContainsFunc(d.Findings, alarm.Finding.IsDiskFailure)
 }
 
 // lastHolder records which replicas lacked committed entries when this host last led their
@@ -96,20 +96,20 @@ type lastHolder struct {
 	}
 }
 
-// sampleEvery is the sampling interval. It is much shorter than the time that a leader takes to
+// sampleInterval is the sampling interval. It is much shorter than the time that a leader takes to
 // detect the loss of its quorum.
-const sampleEvery = 100 * time.Millisecond
+const sampleInterval = 100 * time.Millisecond
 
 // run samples the groups until ctx ends.
 func (l *lastHolder) run(ctx context.Context) error {
-	for range loop.NowAndEvery(ctx, sampleEvery) {
-		l.note(l.groups())
+	for range loop.NowAndEvery(ctx, sampleInterval) {
+		l.update(l.groups())
 	}
 	return nil
 }
 
-// note records the current status of the groups.
-func (l *lastHolder) note(groups []consensus.Status) {
+// update records the current status of the groups.
+func (l *lastHolder) update(groups []consensus.Status) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.behind == nil {
@@ -118,15 +118,15 @@ func (l *lastHolder) note(groups []consensus.Status) {
 	for i := range groups {
 		switch s := &groups[i]; {
 		case s.Role == consensus.RoleMaster:
-			l.mu.behind[s.Group] = lacking(s)
+			l.mu.behind[s.Group] = laggingReplicas(s)
 		case !s.Leader.IsZero(): // another leader has all acknowledged entries
 			delete(l.mu.behind, s.Group)
 		}
 	}
 }
 
-// lacking returns the other voting data replicas that have not acknowledged all committed entries.
-func lacking(s *consensus.Status) (behind []id.UUID) {
+// laggingReplicas returns the other voting data replicas that have not acknowledged all committed entries.
+func laggingReplicas(s *consensus.Status) (behind []id.UUID) {
 	for _, m := range s.Members {
 		if !m.Witness && !m.Learner && m.Replica != s.Self && m.Match < s.Commit {
 			behind = append(behind, m.UUID)
@@ -135,9 +135,9 @@ func lacking(s *consensus.Status) (behind []id.UUID) {
 	return behind
 }
 
-// others returns the names of the replicas that lack entries, sorted, and the number of
+// laggingNames returns the names of the replicas that lack entries, sorted, and the number of
 // groups in which one does.
-func (l *lastHolder) others(name func(id.UUID) string) (names []string, groups int) {
+func (l *lastHolder) laggingNames(name func(id.UUID) string) (names []string, groups int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, list := range l.mu.behind {
@@ -155,8 +155,8 @@ func (l *lastHolder) others(name func(id.UUID) string) (names []string, groups i
 // warn logs a warning if this host must be started first. It is called at shutdown, after the
 // leader transfers.
 func (l *lastHolder) warn(log *slog.Logger, name func(id.UUID) string) {
-	l.note(l.groups())
-	names, groups := l.others(name)
+	l.update(l.groups())
+	names, groups := l.laggingNames(name)
 	if len(names) == 0 {
 		return
 	}

@@ -41,9 +41,9 @@ type watermarks struct {
 	step uint64
 }
 
-// marksOf returns the watermarks for a disk of the given size. segment is the WAL segment size,
+// watermarksFor returns the watermarks for a disk of the given size. segment is the WAL segment size,
 // and stores is the space that the stores need for their next flush and compaction, all in bytes.
-func marksOf(size, segment, stores uint64) watermarks {
+func watermarksFor(size, segment, stores uint64) watermarks {
 	const smallFiles = 16 << 20 // metadata, manifests
 	m := watermarks{step: min(max(size/32, 16<<20), 256<<20)}
 	m.below[spaceNone] = smallFiles + 3*segment // one for the WAL, two to flush its contents
@@ -53,38 +53,38 @@ func marksOf(size, segment, stores uint64) watermarks {
 	return m
 }
 
-// ends returns the free bytes at which level r ends. It is above the mark at which r begins;
+// recoveryMark returns the free bytes at which level r ends. It is above the mark at which r begins;
 // the hysteresis prevents flapping.
-func (m watermarks) ends(r spaceLevel) uint64 { return m.below[r] + m.below[r]/8 }
+func (m watermarks) recoveryMark(r spaceLevel) uint64 { return m.below[r] + m.below[r]/8 }
 
 // level returns the level for the given free bytes and previous level.
-func (m watermarks) room(free uint64, was spaceLevel) spaceLevel {
+func (m watermarks) level(free uint64, prev spaceLevel) spaceLevel {
 	for r := spaceNone; r > spaceAmple; r-- {
-		if free < m.below[r] || r <= was && free < m.ends(r) {
+		if free < m.below[r] || r <= prev && free < m.recoveryMark(r) {
 			return r
 		}
 	}
 	return spaceAmple
 }
 
-// forCopy returns the bytes that an incoming snapshot must leave free, so that it does not cause
+// snapshotReserve returns the bytes that an incoming snapshot must leave free, so that it does not cause
 // rows to be rejected.
-func (m watermarks) forCopy() uint64 { return m.below[spaceFull] + m.step }
+func (m watermarks) snapshotReserve() uint64 { return m.below[spaceFull] + m.step }
 
 const (
-	// roomEvery is the interval between disk measurements. Another program that writes 1 GB/s
+	// diskCheckInterval is the interval between disk measurements. Another program that writes 1 GB/s
 	// uses only a fraction of the reserve in that time.
-	roomEvery = 25 * time.Millisecond
-	// othersEvery is the interval between checks of the other hosts' reports.
-	othersEvery = 100 * time.Millisecond
-	// copyRetriedWithin is longer than the pause between two attempts to send a snapshot.
-	copyRetriedWithin = 90 * time.Second
+	diskCheckInterval = 25 * time.Millisecond
+	// peerDiskInterval is the interval between checks of the other hosts' reports.
+	peerDiskInterval = 100 * time.Millisecond
+	// snapshotRetryWindow is longer than the pause between two attempts to send a snapshot.
+	snapshotRetryWindow = 90 * time.Second
 )
 
 // Remedies for a full disk, used in alarms and errors.
 const (
-	freeOthers = "make the disk larger, or free space on it, but delete nothing in dataDir itself"
-	freeRows   = freeOthers + "; or delete rows permanently: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
+	remedyFreeDisk   = "make the disk larger, or free space on it, but delete nothing in dataDir itself"
+	remedyDeleteRows = remedyFreeDisk + "; or delete rows permanently: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
 		"DROP TABLE or DROP DATABASE; see docs/operate/disk-full.md"
 )
 
@@ -107,22 +107,22 @@ type diskMonitor struct {
 
 // diskState is the last known state of a disk. It is zero until the first measurement.
 type diskState struct {
-	disk        balance.Disk
-	marks       watermarks
-	measured    spaceLevel
-	logFull     bool      // the WAL writer reports a full disk
-	copyRefused time.Time // when a snapshot chunk was rejected; zero if the last one fitted
+	disk               balance.Disk
+	marks              watermarks
+	measured           spaceLevel
+	walFull            bool      // the WAL writer reports a full disk
+	snapshotRejectedAt time.Time // when a snapshot chunk was rejected; zero if the last one fitted
 }
 
-func (s diskState) room() spaceLevel {
-	if s.logFull {
+func (s diskState) level() spaceLevel {
+	if s.walFull {
 		return spaceNone
 	}
 	return s.measured
 }
 
-func newSpace(dir string, segment uint64, tell func(spaceLevel), log *slog.Logger) *diskMonitor {
-	s := &diskMonitor{dir: dir, segment: segment, onChange: tell, log: log}
+func newDiskMonitor(dir string, segment uint64, onChange func(spaceLevel), log *slog.Logger) *diskMonitor {
+	s := &diskMonitor{dir: dir, segment: segment, onChange: onChange, log: log}
 	s.stores = store.NewDisk(s.measure)
 	return s
 }
@@ -138,76 +138,76 @@ func (s *diskMonitor) measure() (free, size uint64) {
 }
 
 func (s *diskMonitor) run(ctx context.Context) error {
-	for loop.Pause(ctx, roomEvery) == nil {
-		s.look(s.measure())
+	for loop.Pause(ctx, diskCheckInterval) == nil {
+		s.record(s.measure())
 	}
 	return nil
 }
 
-// look records a measurement. A failed measurement leaves the state unchanged; the WAL still
+// record records a measurement. A failed measurement leaves the state unchanged; the WAL still
 // reports a full disk.
-func (s *diskMonitor) look(free, size uint64) {
+func (s *diskMonitor) record(free, size uint64) {
 	if size == 0 {
 		return
 	}
-	m := marksOf(size, s.segment, s.stores.Needed())
-	s.note(func(st *diskState) {
-		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, m, m.room(free, st.measured)
+	m := watermarksFor(size, s.segment, s.stores.Needed())
+	s.update(func(st *diskState) {
+		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, m, m.level(free, st.measured)
 	})
 }
 
-// logFull records whether the WAL writer has run out of space.
-func (s *diskMonitor) logFull(full bool) { s.note(func(st *diskState) { st.logFull = full }) }
+// walFull records whether the WAL writer has run out of space.
+func (s *diskMonitor) setWALFull(full bool) { s.update(func(st *diskState) { st.walFull = full }) }
 
 // update applies change under the lock. If the level changes, it notifies the stores and calls
 // s.onChange.
-func (s *diskMonitor) note(change func(*diskState)) {
+func (s *diskMonitor) update(change func(*diskState)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	was := s.mu.room()
+	prev := s.mu.level()
 	change(&s.mu.diskState)
-	if now := s.mu.room(); now != was {
+	if now := s.mu.level(); now != prev {
 		s.stores.SetLowSpace(now >= spaceTight)
 		s.onChange(now)
-		s.logChange(was, s.mu.diskState)
+		s.logChange(prev, s.mu.diskState)
 	}
 }
 
 // logChange logs a level change.
-func (s *diskMonitor) logChange(was spaceLevel, st diskState) {
+func (s *diskMonitor) logChange(prev spaceLevel, st diskState) {
 	log := s.log.With("data_dir", s.dir, "free", mib(st.disk.FreeBytes))
-	switch now := st.room(); {
+	switch now := st.level(); {
 	case now == spaceNone:
-		log.Error("disk full: this host has stopped all writes; "+freeOthers, "needed", mib(st.marks.ends(spaceFull)))
+		log.Error("disk full: this host has stopped all writes; "+remedyFreeDisk, "needed", mib(st.marks.recoveryMark(spaceFull)))
 	case now == spaceFull:
-		log.Error("disk full: rows are refused; "+freeRows, "needed", mib(st.marks.ends(spaceFull)))
-	case was >= spaceFull:
+		log.Error("disk full: rows are refused; "+remedyDeleteRows, "needed", mib(st.marks.recoveryMark(spaceFull)))
+	case prev >= spaceFull:
 		log.Info("disk space recovered: rows are accepted again")
 	case now == spaceTight:
 		log.Warn("disk nearly full: deleting WAL retained for offline hosts and pipes, then the trash")
 	}
 }
 
-func (s *diskMonitor) standing() diskState {
+func (s *diskMonitor) state() diskState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.diskState
 }
 
-func (s *diskMonitor) room() spaceLevel   { return s.standing().room() }
-func (s *diskMonitor) disk() balance.Disk { return s.standing().disk }
+func (s *diskMonitor) level() spaceLevel  { return s.state().level() }
+func (s *diskMonitor) disk() balance.Disk { return s.state().disk }
 
 // report returns the disk state for this host's status report.
 func (s *diskMonitor) report() mnode.DiskPressure {
-	st := s.standing()
-	return mnode.DiskPressure{RefusesRows: st.room() == spaceFull, ReserveBytes: st.marks.ends(spaceTight)}
+	st := s.state()
+	return mnode.DiskPressure{RejectsRows: st.level() == spaceFull, ReserveBytes: st.marks.recoveryMark(spaceTight)}
 }
 
 // findings returns the disk space finding for the named host, if there is one.
 func (s *diskMonitor) findings(host string) []alarm.Finding {
-	st := s.standing()
-	f := alarm.Finding{Code: alarm.DiskFull, Object: host, What: "the disk of " + s.dir, Next: freeRows}
-	switch st.room() {
+	st := s.state()
+	f := alarm.Finding{Code: alarm.DiskFull, Object: host, What: "the disk of " + s.dir, Next: remedyDeleteRows}
+	switch st.level() {
 	case spaceAmple:
 		return nil
 	case spaceLow, spaceTight:
@@ -215,18 +215,18 @@ func (s *diskMonitor) findings(host string) []alarm.Finding {
 	case spaceFull:
 		f.What += " is full: rows are refused"
 	case spaceNone:
-		f.What, f.Next = f.What+" is full: this host has stopped all writes", freeOthers+"; see docs/operate/disk-full.md"
+		f.What, f.Next = f.What+" is full: this host has stopped all writes", remedyFreeDisk+"; see docs/operate/disk-full.md"
 	}
-	if time.Since(st.copyRefused) < copyRetriedWithin {
+	if time.Since(st.snapshotRejectedAt) < snapshotRetryWindow {
 		f.What += ", and there is no space for a snapshot that this host needs to catch up"
-		f.Next = freeOthers + "; or see docs/operate/disk-full.md#a-host-that-was-away"
+		f.Next = remedyFreeDisk + "; or see docs/operate/disk-full.md#a-host-that-was-away"
 	}
 	return []alarm.Finding{f}
 }
 
 // collect writes the disk space metrics.
 func (s *diskMonitor) collect(t *api.MetricText) {
-	st := s.standing()
+	st := s.state()
 	if st.disk.DiskBytes == 0 {
 		return
 	}
@@ -240,11 +240,11 @@ func (s *diskMonitor) collect(t *api.MetricText) {
 
 // admitSnapshotChunk returns an error if there is not enough space for another snapshot chunk.
 func (s *diskMonitor) admitSnapshotChunk() (err error) {
-	s.note(func(st *diskState) {
-		st.copyRefused = time.Time{}
-		if free, want := st.disk.FreeBytes, st.marks.forCopy(); free < want {
-			st.copyRefused = time.Now()
-			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s", mib(free), s.dir, mib(want), freeOthers)
+	s.update(func(st *diskState) {
+		st.snapshotRejectedAt = time.Time{}
+		if free, want := st.disk.FreeBytes, st.marks.snapshotReserve(); free < want {
+			st.snapshotRejectedAt = time.Now()
+			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s", mib(free), s.dir, mib(want), remedyFreeDisk)
 		}
 	})
 	return err
@@ -254,7 +254,7 @@ func (s *diskMonitor) admitSnapshotChunk() (err error) {
 // DISK_NEARLY_FULL would begin, which is well before the trash is purged.
 func (s *diskMonitor) backupDisk() backup.Disk {
 	dir, _ := filepath.Abs(s.dir) // fails only without a working directory; the tool then finds no disk
-	return backup.Disk{DataDir: dir, ReserveBytes: s.standing().marks.below[spaceLow]}
+	return backup.Disk{DataDir: dir, ReserveBytes: s.state().marks.below[spaceLow]}
 }
 
 func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
@@ -263,18 +263,18 @@ func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 func (n *Node) spaceChanged(now spaceLevel) {
 	var keepBytes uint64
 	if now >= spaceTight { // half a segment in total, which the WAL occupies anyway
-		keepBytes = n.space.segment / 2 / uint64(len(n.wal.Groups())+1)
+		keepBytes = n.disk.segment / 2 / uint64(len(n.wal.Groups())+1)
 	}
 	n.groups.DiskTight(keepBytes)
 	n.groups.DiskSpace(now == spaceNone)
 	n.host.ReportSoon()
 }
 
-// watchOthers keeps fullMembers up to date.
-func (n *Node) watchOthers(ctx context.Context) error {
-	for loop.Pause(ctx, othersEvery) == nil {
+// watchPeerDisks keeps fullMembers up to date.
+func (n *Node) watchPeerDisks(ctx context.Context) error {
+	for loop.Pause(ctx, peerDiskInterval) == nil {
 		full := n.host.FullMembers()
-		n.space.fullMembers.Store(&full)
+		n.disk.fullMembers.Store(&full)
 	}
 	return nil
 }
@@ -284,13 +284,13 @@ func (n *Node) watchOthers(ctx context.Context) error {
 // would never receive the statement that frees space.
 func (n *Node) admitRows(g id.Group) error {
 	var full id.Host
-	if n.space.room() == spaceFull {
+	if n.disk.level() == spaceFull {
 		full = n.host.Dnode()
-	} else if members := n.space.fullMembers.Load(); members != nil {
+	} else if members := n.disk.fullMembers.Load(); members != nil {
 		full = (*members)[g]
 	}
 	if full == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the disk of dnode %d is full: %s", vnode.ErrDiskSpace, full, freeRows)
+	return fmt.Errorf("%w: the disk of dnode %d is full: %s", vnode.ErrDiskSpace, full, remedyDeleteRows)
 }

@@ -30,7 +30,7 @@ func (u users) PasswordHash(name string) (string, bool) {
 		return "", false
 	}
 	b := append(make([]byte, 0, 128), user.Hash...)
-	b = binary.BigEndian.AppendUint32(b, user.Disablings)
+	b = binary.BigEndian.AppendUint32(b, user.TokenGeneration)
 	return string(binary.BigEndian.AppendUint64(b, uint64(user.Created.UnixMilli()))), true
 }
 
@@ -99,7 +99,7 @@ func (n *Node) collect(t *api.MetricText) {
 	per := func(name, kind, help string, of func(i int) float64) {
 		t.Family(name, kind, help)
 		for i := range statuses {
-			t.Sample(of(i), "group", group(statuses[i].Group))
+			t.Sample(of(i), "group", groupLabel(statuses[i].Group))
 		}
 	}
 	per("tnode_group_role", "gauge", "Role of this host's replica: 0 offline, 1 unsynced, 2 slave, 3 master.", func(i int) float64 { return float64(statuses[i].Role) })
@@ -113,7 +113,7 @@ func (n *Node) collect(t *api.MetricText) {
 // collectRisk writes the metrics about the effect of the next failure.
 func (n *Node) collectRisk(t *api.MetricText) {
 	t.Family("tnode_start_time_seconds", "gauge", "When this process started.")
-	t.Sample(float64(n.began.Unix()))
+	t.Sample(float64(n.startTime.Unix()))
 	if n.isStale() {
 		return // it has no information about the other hosts
 	}
@@ -124,7 +124,7 @@ func (n *Node) collectRisk(t *api.MetricText) {
 	t.Family("tnode_group_lag_entries", "gauge", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
-			t.Sample(float64(lag(s)), "group", group(s.Group))
+			t.Sample(float64(lag(s)), "group", groupLabel(s.Group))
 		}
 	}
 }
@@ -140,7 +140,7 @@ func lag(s consensus.Status) id.Index {
 	return s.Commit - least
 }
 
-func group(g id.Group) string { return strconv.FormatUint(uint64(g), 10) }
+func groupLabel(g id.Group) string { return strconv.FormatUint(uint64(g), 10) }
 
 // oneIf returns the value of a boolean gauge.
 func oneIf(condition bool) float64 {
@@ -150,9 +150,9 @@ func oneIf(condition bool) float64 {
 	return 0
 }
 
-// timed wraps a rest.Runner and records statement latency by kind, including the time spent
+// timedRunner wraps a rest.Runner and records statement latency by kind, including the time spent
 // waiting for a leader.
-type timed struct {
+type timedRunner struct {
 	runner rest.Runner
 	kinds  [len(statementKinds)]struct{ done, failed api.Latency }
 
@@ -176,7 +176,7 @@ func kindOf(statement []byte) int {
 }
 
 // Run implements rest.Runner.
-func (t *timed) Run(ctx context.Context, s query.Session, statement []byte) (*query.Result, error) {
+func (t *timedRunner) Run(ctx context.Context, s query.Session, statement []byte) (*query.Result, error) {
 	kind, start := &t.kinds[kindOf(statement)], time.Now()
 	result, err := t.runner.Run(ctx, s, statement)
 	t.bytes.Add(uint64(len(statement)))
@@ -194,7 +194,7 @@ func (t *timed) Run(ctx context.Context, s query.Session, statement []byte) (*qu
 }
 
 // collect writes the latency histograms that have samples.
-func (t *timed) collect(text *api.MetricText) {
+func (t *timedRunner) collect(text *api.MetricText) {
 	text.Family("tnode_statement_seconds", "histogram", "Statement duration on this host, by first keyword and outcome.")
 	for i := range t.kinds {
 		for _, x := range []struct {
@@ -209,7 +209,7 @@ func (t *timed) collect(text *api.MetricText) {
 }
 
 // collectTotals writes the statement metrics that are not broken down by kind.
-func (t *timed) collectTotals(text *api.MetricText) {
+func (t *timedRunner) collectTotals(text *api.MetricText) {
 	text.Family("tnode_rows_written_total", "counter", "Rows that were acknowledged to clients of this host.")
 	text.Sample(float64(t.rows.Load()))
 	text.Family("tnode_statement_bytes_total", "counter", "Bytes of the statements that clients sent.")

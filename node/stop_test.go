@@ -10,14 +10,14 @@ import (
 )
 
 // A component that never stops, such as a store on a dead disk, must not keep the process alive.
-func TestStopDoesNotWaitForEver(t *testing.T) {
+func TestShutdownTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		forever := make(chan struct{})
-		if within(stopWithin, func() { <-forever }) {
+		if runWithTimeout(shutdownTimeout, func() { <-forever }) {
 			t.Error("a function that blocks forever did not time out")
 		}
 		close(forever)
-		if !within(stopWithin, func() { time.Sleep(stopWithin / 2) }) {
+		if !runWithTimeout(shutdownTimeout, func() { time.Sleep(shutdownTimeout / 2) }) {
 			t.Error("a function that returns in time timed out")
 		}
 	})
@@ -39,7 +39,7 @@ func TestFailedHostLeavesTheNetworkFirst(t *testing.T) {
 			stop()
 		}
 		log := slog.New(slog.DiscardHandler)
-		n := &Node{log: log, components: newLayers(log, nil)}
+		n := &Node{log: log, components: newComponents(log, nil)}
 		var ended []string
 		for _, name := range []string{"log", "network", "host", "http"} {
 			n.components.start(name, func(ctx context.Context) error {

@@ -18,7 +18,7 @@ import (
 
 // writeAlertScript creates an alertCommand that runs the given shell lines. The returned function
 // reads the file that the script knows as $out.
-func script(t *testing.T, lines string) (command alertCommand, said func() string) {
+func writeAlertScript(t *testing.T, lines string) (command alertCommand, received func() string) {
 	t.Helper()
 	dir := t.TempDir()
 	path, out := filepath.Join(dir, "tell"), filepath.Join(dir, "said")
@@ -32,14 +32,14 @@ func script(t *testing.T, lines string) (command alertCommand, said func() strin
 }
 
 // notifierPair simulates two hosts that see the same leader and alarms, which the test sets.
-type pairOfTellers struct {
+type notifierPair struct {
 	sync.Mutex
-	master  id.Host
-	alarms  []alarm.Alarm
-	tellers [3]*notifier // by dnode
+	master    id.Host
+	alarms    []alarm.Alarm
+	notifiers [3]*notifier // by dnode
 }
 
-func (p *pairOfTellers) set(master id.Host, codes ...alarm.Code) {
+func (p *notifierPair) set(master id.Host, codes ...alarm.Code) {
 	p.Lock()
 	defer p.Unlock()
 	p.master, p.alarms = master, nil
@@ -48,28 +48,28 @@ func (p *pairOfTellers) set(master id.Host, codes ...alarm.Code) {
 	}
 }
 
-func startTellers(ctx context.Context, command alertCommand) *pairOfTellers {
-	p := &pairOfTellers{}
+func startNotifiers(ctx context.Context, command alertCommand) *notifierPair {
+	p := &notifierPair{}
 	for self := id.Host(1); self <= 2; self++ {
-		p.tellers[self] = &notifier{
+		p.notifiers[self] = &notifier{
 			command: command, log: slog.New(slog.DiscardHandler),
 			alarms: func() []alarm.Alarm {
 				p.Lock()
 				defer p.Unlock()
 				return p.alarms
 			},
-			duty: func() host.Duty {
+			duty: func() host.AlertDuty {
 				p.Lock()
 				defer p.Unlock()
-				d := host.Duty{Master: p.master, Self: self}
+				d := host.AlertDuty{Master: p.master, Self: self}
 				if p.master != 0 && p.master != self {
-					d.Told, d.ToldAt = p.tellers[p.master].Notified(), time.Now()
+					d.Notified, d.NotifiedAt = p.notifiers[p.master].Notified(), time.Now()
 				}
 				return d
 			},
 		}
 	}
-	for _, t := range p.tellers[1:] {
+	for _, t := range p.notifiers[1:] {
 		go t.run(ctx)
 	}
 	return p
@@ -77,11 +77,11 @@ func startTellers(ctx context.Context, command alertCommand) *pairOfTellers {
 
 // The leader sends the alerts. Its successor sends only the alarms that were raised or cleared
 // since. While there is no leader, each host sends an alert about that.
-func TestTellersOfTwoMasters(t *testing.T) {
-	command, said := script(t, `echo "$ALERT_FROM $ALERT_STATE $ALERT_CODE" >>"$out"`)
+func TestNotifierLeaderChange(t *testing.T) {
+	command, received := writeAlertScript(t, `echo "$ALERT_FROM $ALERT_STATE $ALERT_CODE" >>"$out"`)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
-		p := startTellers(ctx, command)
+		p := startNotifiers(ctx, command)
 		want := ""
 		for _, step := range []struct {
 			master id.Host
@@ -99,7 +99,7 @@ func TestTellersOfTwoMasters(t *testing.T) {
 			p.set(step.master, step.codes...)
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			got := said()
+			got := received()
 			for _, line := range step.want {
 				if n := strings.Count(got, line); n != 1 {
 					t.Errorf("%q was sent %d times in\n%s", line, n, got)
@@ -117,13 +117,13 @@ func TestTellersOfTwoMasters(t *testing.T) {
 
 // A failing alertCommand raises its own alarm. Once it works again, the pending alerts are sent.
 func TestAlertCommandFails(t *testing.T) {
-	command, said := script(t, `[ -e "$out.mended" ] || { echo no mail server; exit 3; }; echo "$ALERT_CODE" >>"$out"`)
+	command, received := writeAlertScript(t, `[ -e "$out.mended" ] || { echo no mail server; exit 3; }; echo "$ALERT_CODE" >>"$out"`)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
-		p := startTellers(ctx, command)
+		p := startNotifiers(ctx, command)
 		p.set(1, alarm.HostOffline)
 		time.Sleep(time.Minute)
-		found := p.tellers[1].findings("dnode 1")
+		found := p.notifiers[1].findings("dnode 1")
 		if len(found) != 1 || found[0].Code != alarm.AlertFails || !strings.Contains(found[0].What, "exit status 3") {
 			t.Errorf("found %+v", found)
 		}
@@ -131,14 +131,14 @@ func TestAlertCommandFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(6 * time.Minute)
-		if found := p.tellers[1].findings("dnode 1"); len(found) > 0 || said() != "HOST_OFFLINE" {
-			t.Errorf("told %q, found %+v", said(), found)
+		if found := p.notifiers[1].findings("dnode 1"); len(found) > 0 || received() != "HOST_OFFLINE" {
+			t.Errorf("told %q, found %+v", received(), found)
 		}
 		if err := os.Remove(string(command)); err != nil { // the host that sends no alerts must notice this too
 			t.Fatal(err)
 		}
 		time.Sleep(2 * alarmInterval)
-		if found := p.tellers[2].findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].What, "no such file") {
+		if found := p.notifiers[2].findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].What, "no such file") {
 			t.Errorf("found %+v", found)
 		}
 		stop()
@@ -146,8 +146,8 @@ func TestAlertCommandFails(t *testing.T) {
 }
 
 // The alert text reaches the program unchanged, even if it contains shell syntax.
-func TestAlertCommandIsNoShell(t *testing.T) {
-	command, said := script(t, `{ echo "$#|$ALERT_TEXT|$ALERT_NEXT|$ALERT_JSON"; cat; } >"$out"`)
+func TestAlertTextIsNotInterpreted(t *testing.T) {
+	command, received := writeAlertScript(t, `{ echo "$#|$ALERT_TEXT|$ALERT_NEXT|$ALERT_JSON"; cat; } >"$out"`)
 	const evil = "`touch /tmp/x` $(id) \"; rm -rf '"
 	changes := []alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.Async, Object: "database a", What: evil, Next: "wait"}, Level: alarm.Warning}, Raised: true}}
 	for range maxAlertObjects + 4 {
@@ -158,12 +158,12 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 	}
 	long := changes[0]
 	long.What, long.Object = strings.Repeat("é", 1<<20), "x\nBcc: all"
-	if m := newMessage([]alarm.Change{long}, 1); len(m.Text) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
+	if m := newAlertMessage([]alarm.Change{long}, 1); len(m.Text) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
 		t.Errorf("a text of %d bytes about %q", len(m.Text), m.Subject)
 	}
 	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nWhat to do: wait\n", "Sent by dnode 1."} {
-		if !strings.Contains(said(), want) {
-			t.Errorf("%q is not in\n%s", want, said())
+		if !strings.Contains(received(), want) {
+			t.Errorf("%q is not in\n%s", want, received())
 		}
 	}
 }
@@ -171,24 +171,24 @@ func TestAlertCommandIsNoShell(t *testing.T) {
 // A program that hangs is killed with all its children. A program that exits and leaves a child
 // running has succeeded.
 func TestAlertCommandHangs(t *testing.T) {
-	command, said := script(t, `echo $$ >"$out"; sleep 600 & sleep 600`)
-	_, err := command.exec(t.Context(), message{}, 300*time.Millisecond)
+	command, received := writeAlertScript(t, `echo $$ >"$out"; sleep 600 & sleep 600`)
+	_, err := command.exec(t.Context(), alertMessage{}, 300*time.Millisecond)
 	if err == nil || !strings.Contains(err.Error(), "timed out after") {
 		t.Errorf("got %v", err)
 	}
-	for end := time.Now().Add(10 * time.Second); runs(said()); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(10 * time.Second); processGroupAlive(received()); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("its processes still run")
 		}
 	}
-	command, _ = script(t, `sleep 3 &`)
-	if output, err := command.exec(t.Context(), message{}, 20*time.Second); err != nil {
+	command, _ = writeAlertScript(t, `sleep 3 &`)
+	if output, err := command.exec(t.Context(), alertMessage{}, 20*time.Second); err != nil {
 		t.Errorf("command that leaves a child running: %v, %s", err, output)
 	}
 }
 
-// runs reports whether a process of this group is alive.
-func runs(group string) bool {
+// processGroupAlive reports whether a process of this group is alive.
+func processGroupAlive(group string) bool {
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, s := range stats {
 		b, _ := os.ReadFile(s)
@@ -211,7 +211,7 @@ func TestAlertExamples(t *testing.T) {
 	if len(blocks) != 3 {
 		t.Fatalf("%d examples, want 3", len(blocks))
 	}
-	tools, said := script(t, `{ printf '%s\n' "$@"; cat; } >"$out"`)
+	tools, received := writeAlertScript(t, `{ printf '%s\n' "$@"; cat; } >"$out"`)
 	bin := filepath.Dir(string(tools))
 	for _, name := range []string{"sendmail", "curl"} {
 		if err := os.Symlink(string(tools), filepath.Join(bin, name)); err != nil {
@@ -227,18 +227,18 @@ func TestAlertExamples(t *testing.T) {
 			t.Fatal(err)
 		}
 		output, err := alertCommand(example).run(t.Context(), []alarm.Change{{Alarm: full, Raised: true}}, 1)
-		if err != nil || !strings.Contains(said(), want) {
-			t.Errorf("example %d: %v %s, and %q is not in\n%s", i+1, err, output, want, said())
+		if err != nil || !strings.Contains(received(), want) {
+			t.Errorf("example %d: %v %s, and %q is not in\n%s", i+1, err, output, want, received())
 		}
 	}
 }
 
 // The previous leader's state is adopted even if its last response and its crash both fall between
 // two checks.
-func TestLastWordOfAMasterIsAdopted(t *testing.T) {
-	duty := host.Duty{Master: 2, Self: 2, Told: []alarm.Notified{{Code: alarm.DefaultPassword}}, ToldAt: time.Now()}
-	next := &notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.Duty { return duty }}
+func TestNotifierAdoptsPreviousLeaderState(t *testing.T) {
+	duty := host.AlertDuty{Master: 2, Self: 2, Notified: []alarm.Notified{{Code: alarm.DefaultPassword}}, NotifiedAt: time.Now()}
+	next := &notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.AlertDuty { return duty }}
 	if next.sendPending(t.Context()); len(next.Notified()) != 1 {
-		t.Errorf("Notified() = %v, want %v", next.Notified(), duty.Told)
+		t.Errorf("Notified() = %v, want %v", next.Notified(), duty.Notified)
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"testing"
 )
 
-func TestFullDiskLeavesNoHalfLine(t *testing.T) {
+func TestFailedAppendLeavesNoPartialLine(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "conflicts.sql")
 	var was syscall.Rlimit
-	if err := errors.Join(appendWhole(path, []byte("one\n")), os.Truncate(path, 1<<30), syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was)); err != nil {
+	if err := errors.Join(appendAllOrNothing(path, []byte("one\n")), os.Truncate(path, 1<<30), syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was)); err != nil {
 		t.Fatal(err)
 	}
 	// The limit applies to all files of this process, so it must be large.
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 1<<30 + 2, Max: was.Max}); err != nil {
 		t.Fatal(err)
 	}
-	failed := appendWhole(path, []byte("two\n"))
+	failed := appendAllOrNothing(path, []byte("two\n"))
 	info, err := os.Stat(path)
 	if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &was)); err != nil {
 		t.Fatal(err)

@@ -23,12 +23,12 @@ import (
 
 // The RPC methods that a Receiver calls on the leaders of its cluster's vgroups.
 const (
-	MethodReceipt = "pipe.receipt"
-	MethodDeliver = "pipe.deliver"
+	MethodCheckpoint = "pipe.receipt"
+	MethodDeliver    = "pipe.deliver"
 )
 
-// directFor is how long after its last delivery an origin is assumed to send its rows directly.
-const directFor = time.Hour
+// directTimeout is how long after its last delivery an origin is assumed to send its rows directly.
+const directTimeout = time.Hour
 
 // Host is the interface to the host on which a Receiver runs.
 type Host interface {
@@ -49,19 +49,19 @@ type Host interface {
 // authorized the sender and created the database.
 type Receiver struct {
 	Host      Host
-	Overruled *ConflictFile // if nil, rows that lose a conflict are only counted
+	Conflicts *ConflictFile // if nil, rows that lose a conflict are only counted
 	// Audit logs that a delivery drops or defines tables of a database. It may be nil.
 	Audit func(by Client, database, action string, tables []string)
 }
 
-// status is one vgroup's contribution to a Welcome.
-type status struct {
-	Receipt vnode.StreamCheckpoint
-	Direct  []id.Cluster
-	Oldest  int64
-	Newest  id.Group      `json:",omitzero"`
-	Lost    hlc.Timestamp `json:",omitzero"`
-	Empty   bool          `json:",omitzero"`
+// vgroupStatus is one vgroup's contribution to a Welcome.
+type vgroupStatus struct {
+	Checkpoint vnode.StreamCheckpoint `json:"Receipt"`
+	Direct     []id.Cluster
+	Oldest     int64
+	Newest     id.Group      `json:",omitzero"`
+	Lost       hlc.Timestamp `json:",omitzero"`
+	Empty      bool          `json:",omitzero"`
 }
 
 // Greet implements Sink.
@@ -79,12 +79,12 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 	w := Welcome{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, Oldest: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
 	h.Stream.Sink = w.Origin
 	for i, g := range db.Groups {
-		s, err := forward[status](ctx, r.Host, MethodReceipt, Request{Database: db.Name, Group: g, Delivery: vnode.Delivery{Stream: h.Stream}})
+		s, err := forward[vgroupStatus](ctx, r.Host, MethodCheckpoint, Request{Database: db.Name, Group: g, Delivery: vnode.Delivery{Stream: h.Stream}})
 		if err != nil {
 			return Welcome{}, err
 		}
 		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
-		w.Receipts, w.Oldest, w.Lost = append(w.Receipts, s.Receipt), max(w.Oldest, s.Oldest), append(w.Lost, s.Lost)
+		w.Checkpoints, w.Oldest, w.Lost = append(w.Checkpoints, s.Checkpoint), max(w.Oldest, s.Oldest), append(w.Lost, s.Lost)
 		w.Newest, w.Empty = max(w.Newest, s.Newest), s.Empty && (i == 0 || w.Empty)
 	}
 	w.Clock = r.Host.Now()
@@ -92,11 +92,11 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 }
 
 // Deliver implements Sink.
-func (r Receiver) Deliver(ctx context.Context, req Request) (vnode.Delivered, error) {
+func (r Receiver) Deliver(ctx context.Context, req Request) (vnode.DeliveryResult, error) {
 	if db, _ := r.Host.View().Database(req.Database); !slices.Contains(db.Groups, req.Group) || req.Stream.Sink != r.Host.Origin() {
-		return vnode.Delivered{}, vnode.ErrStaleDelivery
+		return vnode.DeliveryResult{}, vnode.ErrStaleDelivery
 	}
-	return forward[vnode.Delivered](ctx, r.Host, MethodDeliver, req)
+	return forward[vnode.DeliveryResult](ctx, r.Host, MethodDeliver, req)
 }
 
 func forward[T any](ctx context.Context, h Host, method string, req Request) (result T, _ error) {
@@ -107,7 +107,7 @@ func forward[T any](ctx context.Context, h Host, method string, req Request) (re
 	if err != nil {
 		return result, err
 	}
-	return DecodeAnswer[T](body)
+	return DecodeResponse[T](body)
 }
 
 // Serve runs a method on the leader of a group. A returned error means that the caller should try
@@ -122,7 +122,7 @@ func (r Receiver) Serve(ctx context.Context, g id.Group, method string, body []b
 		return nil, consensus.ErrNoGroup
 	}
 	var result any
-	if method == MethodReceipt {
+	if method == MethodCheckpoint {
 		result, err = r.status(ctx, v, req.Stream)
 	} else {
 		result, err = r.deliver(ctx, v, req)
@@ -130,50 +130,50 @@ func (r Receiver) Serve(ctx context.Context, g id.Group, method string, body []b
 	if err != nil && outcome.Of(err) == outcome.Elsewhere {
 		return nil, err
 	}
-	return EncodeAnswer(result, err)
+	return EncodeResponse(result, err)
 }
 
-func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID) (status, error) {
+func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID) (vgroupStatus, error) {
 	if err := v.Read(ctx); err != nil {
-		return status{}, err
+		return vgroupStatus{}, err
 	}
 	tables, stables := v.Counts()
-	s := status{Receipt: v.StreamCheckpoint(of), Oldest: v.Oldest(0), Lost: v.Lost(), Empty: tables+stables == 0}
-	for stream, receipt := range v.StreamCheckpoints() {
+	s := vgroupStatus{Checkpoint: v.StreamCheckpoint(of), Oldest: v.Oldest(0), Lost: v.LostBefore(), Empty: tables+stables == 0}
+	for stream, checkpoint := range v.StreamCheckpoints() {
 		if stream.Source == of.Source {
 			s.Newest = max(s.Newest, stream.Group)
 		}
-		if stream.Sink == of.Sink && r.Host.Now().Sub(receipt.Heard.Time()).Abs() < directFor {
+		if stream.Sink == of.Sink && r.Host.Now().Sub(checkpoint.LastDelivery.Time()).Abs() < directTimeout {
 			s.Direct = union(s.Direct, []id.Cluster{stream.Source})
 		}
 	}
 	return s, nil
 }
 
-func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vnode.Delivered, error) {
+func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vnode.DeliveryResult, error) {
 	view, grace := r.Host.View(), r.Host.Grace()
 	db, _ := view.Database(req.Database)
-	place := slices.Index(db.Groups, v.Group())
-	if place < 0 {
-		return vnode.Delivered{}, vnode.ErrStaleDelivery
+	shard := slices.Index(db.Groups, v.Group())
+	if shard < 0 {
+		return vnode.DeliveryResult{}, vnode.ErrStaleDelivery
 	}
-	var keep func([]vnode.Conflict) error
-	if r.Overruled != nil {
-		keep = func(rows []vnode.Conflict) error { return r.Overruled.keep(ctx, db.Name, rows) }
+	var saveConflicts func([]vnode.Conflict) error
+	if r.Conflicts != nil {
+		saveConflicts = func(rows []vnode.Conflict) error { return r.Conflicts.save(ctx, db.Name, rows) }
 	}
 	var audit func(string, []string)
 	if r.Audit != nil {
 		audit = func(action string, tables []string) { r.Audit(req.Client, db.Name, action, tables) }
 	}
 	return v.Deliver(ctx, req.Delivery, vnode.DeliverOptions{
-		SaveConflicts: keep,
+		SaveConflicts: saveConflicts,
 		Audit:         audit,
 		Piped:         view.Piped(db.Name),
 		Grace:         vnode.Grace(grace),
-		Owns:          func(table string) bool { return mnode.Shard(table, len(db.Groups)) == place },
+		Owns:          func(table string) bool { return mnode.Shard(table, len(db.Groups)) == shard },
 		Define: func(ctx context.Context, stable string, definition []byte) error {
 			err := r.Host.Define(ctx, mnode.Define{
-				Database: db.Name, Table: stable, First: mnode.Shard(stable, len(db.Groups)), Unite: definition, Grace: grace,
+				Database: db.Name, Table: stable, First: mnode.Shard(stable, len(db.Groups)), Merge: definition, Grace: grace,
 			})
 			if err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrTableExists).Code { // the mnode keeps only the error code
 				return vnode.ErrTableExists
@@ -187,42 +187,42 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 // is safe for concurrent use.
 type ConflictFile struct {
 	path string
-	turn chan struct{} // holds a token during a write
+	sem  chan struct{} // holds a token during a write
 }
 
-// NewOverruledFile returns a ConflictFile for path, or nil if path is empty. It does not open the
+// NewConflictFile returns a ConflictFile for path, or nil if path is empty. It does not open the
 // file.
-func NewOverruledFile(path string) *ConflictFile {
+func NewConflictFile(path string) *ConflictFile {
 	if path == "" {
 		return nil
 	}
 	return &ConflictFile{path, make(chan struct{}, 1)}
 }
 
-// keep durably appends one line per row. On failure it refuses the delivery, so the rows stay in the
+// save durably appends one line per row. On failure it refuses the delivery, so the rows stay in the
 // source's log.
-func (f *ConflictFile) keep(ctx context.Context, database string, rows []vnode.Conflict) error {
+func (f *ConflictFile) save(ctx context.Context, database string, rows []vnode.Conflict) error {
 	var text []byte
 	for _, r := range rows {
 		insert := sql.InsertText(sql.TableName{Database: database, Name: r.Table}, r.Columns, r.Values)
 		text = fmt.Appendf(text, "%s; -- written %s\n", insert, r.Written.UTC().Format(time.RFC3339Nano))
 	}
 	select {
-	case f.turn <- struct{}{}:
-		defer func() { <-f.turn }()
+	case f.sem <- struct{}{}:
+		defer func() { <-f.sem }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if err := appendWhole(f.path, text); err != nil {
+	if err := appendAllOrNothing(f.path, text); err != nil {
 		return &Failure{Cause: Refused, Text: fmt.Sprintf(
 			"the sink cannot save conflicting rows: %v; make its conflictFile writable, or remove that setting and restart the sink", err)}
 	}
 	return nil
 }
 
-// appendWhole appends all of text or nothing. It reopens the file on every call, so the file can be
+// appendAllOrNothing appends all of text or nothing. It reopens the file on every call, so the file can be
 // rotated at any time.
-func appendWhole(path string, text []byte) error {
+func appendAllOrNothing(path string, text []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err // err includes the path

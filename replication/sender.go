@@ -53,7 +53,7 @@ type Sender struct {
 	skew       time.Duration
 	batch      Task // most recently started batch
 	lastLogged Status
-	roster     vnode.TableCache
+	tables     vnode.TableCache
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
 	uncounted [SaveProgress + 1]Counts
 }
@@ -69,7 +69,7 @@ func NewSender(cfg Config) *Sender {
 // Run runs the stream until ctx is done.
 func (s *Sender) Run(ctx context.Context) {
 	for began := time.Now(); ctx.Err() == nil; {
-		_, moved := s.cfg.Vnode.Latest()
+		_, moved := s.cfg.Vnode.LastPipeEntry()
 		effect := s.Next(time.Since(began))
 		if effect.Action != Wait {
 			s.Do(ctx, effect)
@@ -89,7 +89,7 @@ func (s *Sender) Run(ctx context.Context) {
 // Next advances the stream and returns its next effect. Unless that is Wait, the caller must call Do
 // before calling Next again.
 func (s *Sender) Next(now time.Duration) Effect {
-	latest, _ := s.cfg.Vnode.Latest()
+	latest, _ := s.cfg.Vnode.LastPipeEntry()
 	effect := s.stream.Step(now, latest, s.event)
 	s.event = nil
 	s.publish(now)
@@ -102,8 +102,8 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 	switch e.Action {
 	case Greet:
 		s.event, err = s.greet(ctx)
-	case Anchor:
-		s.event, err = s.anchor(ctx, e.MayHaveLostEntries)
+	case StartResync:
+		s.event, err = s.startResync(ctx, e.MayHaveLostEntries)
 	case Ship:
 		s.event, err = s.ship(ctx)
 	case Compare:
@@ -111,7 +111,7 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 	case Confirm:
 		s.event, err = s.confirm(ctx, e.Vgroups)
 	case SaveProgress:
-		s.event, err = s.note(ctx)
+		s.event, err = s.saveProgress(ctx)
 	}
 	if err != nil {
 		s.event = FailureOf(err)
@@ -119,7 +119,7 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 }
 
 func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
-	asked := s.cfg.Now()
+	sentAt := s.cfg.Now()
 	w, err := s.cfg.Sink.Greet(ctx, s.cfg.Hello)
 	if err != nil {
 		return g, err
@@ -127,9 +127,9 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	if s.cfg.ObserveClock != nil {
 		s.cfg.ObserveClock(w.Clock)
 	}
-	s.skew = min(w.Clock.Sub(asked), max(w.Clock.Sub(s.cfg.Now()), 0))
-	if len(w.Groups) == 0 || len(w.Groups) != len(w.Receipts) {
-		return g, fmt.Errorf("the sink returned %d stream checkpoints for %d vgroups", len(w.Receipts), len(w.Groups))
+	s.skew = min(w.Clock.Sub(sentAt), max(w.Clock.Sub(s.cfg.Now()), 0))
+	if len(w.Groups) == 0 || len(w.Groups) != len(w.Checkpoints) {
+		return g, fmt.Errorf("the sink returned %d stream checkpoints for %d vgroups", len(w.Checkpoints), len(w.Groups))
 	}
 	// Confirm leadership after the response. Otherwise a deposed leader would treat the positions
 	// shipped by its successor as unknown.
@@ -138,19 +138,19 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	}
 	s.welcome = w
 	g = Greeted{
-		Hold: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
-		Resyncs: s.cfg.Pipe.Resyncs, Receipts: w.Receipts, Direct: w.Direct,
+		Pin: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
+		Resyncs: s.cfg.Pipe.Resyncs, Checkpoints: w.Checkpoints, Direct: w.Direct,
 	}
 	if len(s.cfg.Groups) > 0 && w.Newest > slices.Max(s.cfg.Groups) { // the source was restored to a point before a split
 		g.Sink += fmt.Sprint(" ", w.Newest)
 	}
-	g.Noted = progressOf(g.Hold)
-	for i, r := range w.Receipts {
+	g.Progress = progressOf(g.Pin)
+	for i, r := range w.Checkpoints {
 		at := r.Furthest()
-		if known := s.stream.Receipts; i < len(known) && at == known[i].Furthest() && !s.stream.greeting.Unknown || at == s.batch.Upto {
+		if known := s.stream.Checkpoints; i < len(known) && at == known[i].Furthest() && !s.stream.handshake.Unknown || at == s.batch.Upto {
 			continue // already verified, and its entry may be compacted by now
 		}
-		found, err := s.hasPosition(ctx, at, g.Hold)
+		found, err := s.hasPosition(ctx, at, g.Pin)
 		if g.Unknown = !found; g.Unknown {
 			return g, err
 		}
@@ -182,20 +182,20 @@ func (s *Sender) hasPosition(ctx context.Context, p vnode.Position, h vnode.Rete
 	return len(entries) > 0 && vnode.PositionOf(entries[0]) == p, err
 }
 
-func (s *Sender) anchor(ctx context.Context, doubt bool) (Anchored, error) {
-	hold, err := s.cfg.Vnode.StartResync(ctx, s.cfg.Pipe.Number, doubt)
-	if err == nil && hold.At.Index == 0 { // the pin was released concurrently
+func (s *Sender) startResync(ctx context.Context, mayHaveLostEntries bool) (ResyncStarted, error) {
+	pin, err := s.cfg.Vnode.StartResync(ctx, s.cfg.Pipe.Number, mayHaveLostEntries)
+	if err == nil && pin.At.Index == 0 { // the pin was released concurrently
 		err = vnode.ErrGap
 	}
-	return Anchored{hold}, err
+	return ResyncStarted{pin}, err
 }
 
-func (s *Sender) note(ctx context.Context) (ProgressSaved, error) {
-	note, err := json.Marshal(s.stream.Progress)
+func (s *Sender) saveProgress(ctx context.Context) (ProgressSaved, error) {
+	data, err := json.Marshal(s.stream.Progress)
 	if err != nil {
 		return ProgressSaved{}, fmt.Errorf("encode stream progress: %w", err)
 	}
-	return ProgressSaved{}, s.cfg.Vnode.Advance(ctx, s.cfg.Pipe.Number, s.stream.At, note)
+	return ProgressSaved{}, s.cfg.Vnode.AdvancePin(ctx, s.cfg.Pipe.Number, s.stream.At, data)
 }
 
 // Status is the state of a stream as shown to operators.
@@ -206,8 +206,8 @@ type Status struct {
 	Joined bool
 	Sink   id.Cluster    `json:",omitzero"` // zero until the sink responds to this host
 	Skew   time.Duration `json:",omitzero"` // lower bound of how far the sink's clock is ahead
-	// Repair is the current or last resync. Percent is the share of tables done in its current pass.
-	Repair  Resync `json:",omitzero"`
+	// Resync is the current or last resync. Percent is the share of tables done in its current pass.
+	Resync  Resync `json:"Repair,omitzero"`
 	Percent int    `json:",omitzero"`
 
 	Failure  Failure       `json:",omitzero"` // zero if the stream is healthy
@@ -222,9 +222,9 @@ func (s *Status) Stopped() bool { return s.Refusals >= MaxRefusals }
 
 // StatusOf returns the status of a pipe at a replica that has no running Sender for it.
 func StatusOf(v *vnode.Vnode, pipe uint64) Status {
-	hold := v.RetentionPin(pipe)
-	noted := progressOf(hold)
-	return Status{Current: hold.After, Joined: noted.Sink != "", Repair: noted.Repair}.at(v)
+	pin := v.RetentionPin(pipe)
+	progress := progressOf(pin)
+	return Status{Current: pin.After, Joined: progress.Sink != "", Resync: progress.Resync}.at(v)
 }
 
 // Status returns the status as of the stream's last step. It is safe for concurrent use.
@@ -232,22 +232,22 @@ func (s *Sender) Status() Status { return s.status.Load().at(s.cfg.Vnode) }
 
 // at returns s updated with the current state of v.
 func (s Status) at(v *vnode.Vnode) Status {
-	s.Latest, _ = v.Latest()
+	s.Latest, _ = v.LastPipeEntry()
 	s.Current = min(s.Current, s.Latest)
-	if tables, _ := v.Counts(); s.Repair.Pass > 0 {
-		s.Percent = min(100*s.Repair.Cursor.Tables/max(tables, 1), 99)
+	if tables, _ := v.Counts(); s.Resync.Pass > 0 {
+		s.Percent = min(100*s.Resync.Cursor.Tables/max(tables, 1), 99)
 	}
 	return s
 }
 
 func (s *Sender) publish(now time.Duration) {
-	m, t := &s.stream, &s.stream.Trouble
-	next := Status{Current: m.Read, Joined: true, Repair: m.Repair}
-	if m.Anchor.Index == 0 {
+	m, t := &s.stream, &s.stream.Retry
+	next := Status{Current: m.Read, Joined: true, Resync: m.Resync}
+	if m.ResyncStart.Index == 0 {
 		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
 	}
-	if m.Phase == Anchoring {
-		next.Repair = Resync{Pass: 1, Why: m.why}
+	if m.Phase == StartingResync {
+		next.Resync = Resync{Pass: 1, Why: m.resyncCause}
 	}
 	next.Sink, next.Skew = s.welcome.Cluster, s.skew
 	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
@@ -255,7 +255,7 @@ func (s *Sender) publish(now time.Duration) {
 	if t.Tries > 2 || t.Tries > 0 && t.Cause != Stale && t.Cause != UnknownTable {
 		next.Failure, next.Failing, next.Refusals = t.Failure, now-t.Since, t.Refusals
 	}
-	if t.Cause == Refused && t.Act == s.batch.Act && (t.Act == Ship || t.Table != "") {
+	if t.Cause == Refused && t.Action == s.batch.Action && (t.Action == Ship || t.Table != "") {
 		next.Skip = mnode.Skip{
 			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Hello.Database, Group: s.cfg.Vnode.Group(),
 			Table: t.Table, First: s.batch.First, Last: s.batch.Upto.Index, Reason: t.Text,
@@ -268,12 +268,12 @@ func (s *Sender) publish(now time.Duration) {
 	s.logChanges(next)
 }
 
-// quietFor is how long a failure must last to be logged. It is longer than an election at the sink.
-const quietFor = 3 * time.Second
+// failureLogDelay is how long a failure must last to be logged. It is longer than an election at the sink.
+const failureLogDelay = 3 * time.Second
 
 // logChanges logs changes of the status.
 func (s *Sender) logChanges(now Status) {
-	if now.Failing < quietFor {
+	if now.Failing < failureLogDelay {
 		now.Failure = Failure{}
 	}
 	switch was := s.lastLogged; {
@@ -284,11 +284,11 @@ func (s *Sender) logChanges(now Status) {
 	case now.Failure.Cause == "" && was.Failure.Cause != "":
 		s.cfg.Log.Info("stream resumed", "index", now.Current)
 	}
-	switch was := s.lastLogged.Repair; {
-	case now.Repair.Pass > 0 && was.Pass == 0:
-		s.cfg.Log.Info("stream resync started", "reason", now.Repair.Why)
-	case now.Repair.Pass == 0 && was.Pass > 0:
-		s.cfg.Log.Info("stream resync finished", "resynced_rows", now.Repair.Mended)
+	switch was := s.lastLogged.Resync; {
+	case now.Resync.Pass > 0 && was.Pass == 0:
+		s.cfg.Log.Info("stream resync started", "reason", now.Resync.Why)
+	case now.Resync.Pass == 0 && was.Pass > 0:
+		s.cfg.Log.Info("stream resync finished", "resynced_rows", now.Resync.RepairedRows)
 	}
 	s.lastLogged = now
 }

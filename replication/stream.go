@@ -36,22 +36,22 @@ import (
 type Stream struct {
 	Phase Phase
 	Progress
-	Anchor   vnode.Position
-	At       vnode.Position // last entry up to Read that is relevant to pipes
-	Read     id.Index
-	Receipts []vnode.StreamCheckpoint
-	Omitted  []id.Cluster
-	Trouble  RetryState
+	ResyncStart vnode.Position
+	At          vnode.Position // last entry up to Read that is relevant to pipes
+	Read        id.Index
+	Checkpoints []vnode.StreamCheckpoint
+	Omitted     []id.Cluster
+	Retry       RetryState
 
-	last     Effect
-	began    time.Duration // start time of the last effect
-	greeting Greeted       // result of the last handshake
-	why      string        // reason for the resync
-	doubt    bool          // Effect.MayHaveLostEntries of the next StartResync
-	lost     bool          // the sink has yet to receive vnode.Delivery.SourceLost
-	halved   int           // how many times the batch size is halved for a slow link
-	owed     pendingActions
-	due      due
+	last               Effect
+	began              time.Duration // start time of the last effect
+	handshake          Greeted       // result of the last handshake
+	resyncCause        string        // reason for the resync
+	mayHaveLostEntries bool          // Effect.MayHaveLostEntries of the next StartResync
+	lost               bool          // the sink has yet to receive vnode.Delivery.SourceLost
+	halvings           int           // how many times the batch size is halved for a slow link
+	pending            pendingActions
+	due                dueTimes
 }
 
 // Phase is a state in the diagram of Stream.
@@ -60,25 +60,25 @@ type Phase uint8
 // The phases.
 const (
 	Greeting Phase = iota
-	Anchoring
+	StartingResync
 	Resetting
 	Shipping
 )
 
 // pendingActions lists the actions that a Stream still has to perform.
 type pendingActions struct {
-	confirm bool // the stream is ahead of its retention pin
-	note    bool // the sink has confirmed the progress; store it in the pin
-	compare bool // a resync step goes before the next Ship
+	confirm      bool // the stream is ahead of its retention pin
+	saveProgress bool // the sink has confirmed the progress; store it in the pin
+	compare      bool // a resync step goes before the next Ship
 }
 
-// due holds the earliest time for each action.
-type due struct{ any, greet, ship, confirm, beat time.Duration }
+// dueTimes holds the earliest time for each action.
+type dueTimes struct{ any, greet, ship, confirm, heartbeat time.Duration }
 
 // RetryState describes an action that failed and has not succeeded since. It is zero if there is none.
 type RetryState struct {
 	Failure
-	Act      Action
+	Action   Action
 	Since    time.Duration
 	Tries    int
 	Refusals int  // up to MaxRefusals
@@ -96,74 +96,74 @@ const (
 	// linger lets entries accumulate, so that a busy source sends few batches. It is measured from
 	// the start of the last batch, because entries that arrived during it have already waited.
 	linger = 80 * time.Millisecond
-	// greetEvery is the handshake interval. It bounds the time until an idle stream notices that
+	// handshakeInterval is the handshake interval. It bounds the time until an idle stream notices that
 	// its sink is unreachable or has lost data.
-	greetEvery = 5 * time.Second
-	// confirmEvery limits how long the log retains entries that the sink already has.
-	confirmEvery = 10 * time.Second
-	// beatEvery is the heartbeat interval that keeps an idle stream in the sink's Welcome.Direct.
-	beatEvery = directFor / 6
+	handshakeInterval = 5 * time.Second
+	// confirmInterval limits how long the log retains entries that the sink already has.
+	confirmInterval = 10 * time.Second
+	// heartbeatInterval is the heartbeat interval that keeps an idle stream in the sink's Welcome.Direct.
+	heartbeatInterval = directTimeout / 6
 
-	firstPause, longestPause   = 100 * time.Millisecond, 5 * time.Second
-	refusedPause, stoppedPause = 500 * time.Millisecond, time.Minute
+	minBackoff, maxBackoff         = 100 * time.Millisecond, 5 * time.Second
+	refusedBackoff, stoppedBackoff = 500 * time.Millisecond, time.Minute
 )
 
 // BatchBytes returns the number of bytes that the next Ship or Compare should read.
-func (s *Stream) BatchBytes() int { return batchBytes >> s.halved }
+func (s *Stream) BatchBytes() int { return batchBytes >> s.halvings }
 
 // Step consumes the result of the last effect and returns the next effect. latest is the last log
 // entry that is relevant to pipes.
 func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
-	if _, failed := event.(*Failure); !failed && s.last.Action == s.Trouble.Act {
-		s.Trouble = RetryState{}
+	if _, failed := event.(*Failure); !failed && s.last.Action == s.Retry.Action {
+		s.Retry = RetryState{}
 	}
 	switch e := event.(type) {
 	case Greeted:
 		s.greeted(now, e)
-	case Anchored:
-		s.Phase, s.Anchor, s.At, s.Read, s.Omitted = Resetting, e.Hold.ResyncStart, e.Hold.At, e.Hold.At.Index, nil
-		s.Progress = Progress{Repair: Resync{Pass: 1, Why: s.why}}
-		s.doubt, s.owed.compare = false, true // compare first: rows may fail with Gap until the drops are sent
+	case ResyncStarted:
+		s.Phase, s.ResyncStart, s.At, s.Read, s.Omitted = Resetting, e.Pin.ResyncStart, e.Pin.At, e.Pin.At.Index, nil
+		s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
+		s.mayHaveLostEntries, s.pending.compare = false, true // compare first: rows may fail with Gap until the drops are sent
 	case Shipped:
 		s.shipped(now, e)
 	case Compared:
 		s.compared(now, e)
 	case Confirmed:
-		if s.received(e.Receipts); len(s.last.Vgroups) == len(s.Receipts) {
-			s.due.beat = now + beatEvery
+		if s.setCheckpoints(e.Checkpoints); len(s.last.Vgroups) == len(s.Checkpoints) {
+			s.due.heartbeat = now + heartbeatInterval
 		}
-		s.Phase, s.Sink, s.Resyncs, s.owed.note = Shipping, s.greeting.Sink, s.greeting.Resyncs, true
+		s.Phase, s.Sink, s.Resyncs, s.pending.saveProgress = Shipping, s.handshake.Sink, s.handshake.Resyncs, true
 		s.lost = false
 	case ProgressSaved:
-		s.owed.confirm, s.owed.note, s.due.confirm = false, false, now+confirmEvery
+		s.pending.confirm, s.pending.saveProgress, s.due.confirm = false, false, now+confirmInterval
 	case *Failure:
 		s.failed(now, e)
 	}
 	if s.last, s.began = s.next(now, latest), now; s.last.ForLog {
-		s.Trouble = RetryState{} // no work is left, so the failure is obsolete
+		s.Retry = RetryState{} // no work is left, so the failure is obsolete
 	}
 	return s.last
 }
 
 func (s *Stream) greeted(now time.Duration, g Greeted) {
-	if s.Sink == "" || s.Anchor != g.Hold.ResyncStart {
-		s.Progress, s.Anchor, s.At, s.Read, s.Omitted, s.owed = g.Noted, g.Hold.ResyncStart, g.Hold.At, g.Hold.At.Index, nil, pendingActions{}
+	if s.Sink == "" || s.ResyncStart != g.Pin.ResyncStart {
+		s.Progress, s.ResyncStart, s.At, s.Read, s.Omitted, s.pending = g.Progress, g.Pin.ResyncStart, g.Pin.At, g.Pin.At.Index, nil, pendingActions{}
 	}
-	for _, r := range g.Receipts {
+	for _, r := range g.Checkpoints {
 		s.Omitted = union(s.Omitted, r.Omitted)
 	}
-	s.greeting, s.Receipts, s.due.greet = g, g.Receipts, now+greetEvery
+	s.handshake, s.Checkpoints, s.due.greet = g, g.Checkpoints, now+handshakeInterval
 	s.lost = s.lost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
-	s.doubt = s.lost || g.Hold.ResyncStart.Index == 0 // no checkpoint confirms this log
-	if s.why = s.resyncReason(&g); s.why != "" {
-		s.Phase = Anchoring
+	s.mayHaveLostEntries = s.lost || g.Pin.ResyncStart.Index == 0 // no checkpoint confirms this log
+	if s.resyncCause = s.resyncReason(&g); s.resyncCause != "" {
+		s.Phase = StartingResync
 		return
 	}
 	s.Phase = Shipping
-	s.received(g.Receipts)
-	least := slices.MinFunc(g.Receipts, func(a, b vnode.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
+	s.setCheckpoints(g.Checkpoints)
+	least := slices.MinFunc(g.Checkpoints, func(a, b vnode.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
 	if least.Index > s.Read {
-		s.At, s.Read, s.owed.confirm = least.Position, least.Index, true
+		s.At, s.Read, s.pending.confirm = least.Position, least.Index, true
 	}
 }
 
@@ -173,17 +173,17 @@ func (s *Stream) resyncReason(g *Greeted) string {
 	case g.Unknown:
 		return "the sink's position is not in the WAL: the WAL was truncated at its retention limit, or lost its newest entries"
 	case s.Sink == "":
-		return cmp.Or(s.why, "initial sync")
-	case s.Sink != g.Sink || len(s.Counts) != len(g.Receipts):
+		return cmp.Or(s.resyncCause, "initial sync")
+	case s.Sink != g.Sink || len(s.Counts) != len(g.Checkpoints):
 		return "the source or the sink was recovered, or its vgroups changed"
 	case s.Resyncs != g.Resyncs:
 		return "requested by an operator"
 	}
-	for i, r := range g.Receipts {
+	for i, r := range g.Checkpoints {
 		if r.Index == 0 {
 			return "requested by the sink"
 		}
-		if r.Count < s.Counts[i] || r.Index < g.Hold.At.Index {
+		if r.Count < s.Counts[i] || r.Index < g.Pin.At.Index {
 			return "the sink has lost data that it had received"
 		}
 	}
@@ -193,37 +193,37 @@ func (s *Stream) resyncReason(g *Greeted) string {
 	return ""
 }
 
-func (s *Stream) received(receipts []vnode.StreamCheckpoint) {
-	s.Receipts, s.Counts = receipts, make([]uint64, len(receipts))
-	for i, r := range receipts {
+func (s *Stream) setCheckpoints(checkpoints []vnode.StreamCheckpoint) {
+	s.Checkpoints, s.Counts = checkpoints, make([]uint64, len(checkpoints))
+	for i, r := range checkpoints {
 		s.Counts[i] = r.Count
 	}
 }
 
 func (s *Stream) shipped(now time.Duration, e Shipped) {
-	s.received(e.Receipts)
-	s.Read, s.Omitted, s.owed.compare = e.Read, union(s.Omitted, e.Omitted), true
+	s.setCheckpoints(e.Checkpoints)
+	s.Read, s.Omitted, s.pending.compare = e.Read, union(s.Omitted, e.Omitted), true
 	if e.Upto.Index > s.At.Index {
-		s.At, s.owed.confirm = e.Upto, true
+		s.At, s.pending.confirm = e.Upto, true
 	}
-	if s.grow(now); !e.More {
+	if s.growBatch(now); !e.More {
 		s.due.ship = s.began + linger
 	}
 }
 
-// grow doubles a reduced batch size after a batch that finished before the next handshake was due.
-func (s *Stream) grow(now time.Duration) {
+// growBatch doubles a reduced batch size after a batch that finished before the next handshake was due.
+func (s *Stream) growBatch(now time.Duration) {
 	if now < s.due.greet {
-		s.halved = max(0, s.halved-1)
+		s.halvings = max(0, s.halvings-1)
 	}
 }
 
 func (s *Stream) compared(now time.Duration, e Compared) {
-	s.received(e.Receipts)
-	s.grow(now)
-	r := &s.Repair
-	r.Cursor, r.Found, r.Mended = e.Cursor, r.Found || e.RepairedRows > 0, r.Mended+e.RepairedRows
-	if s.owed.compare, s.owed.confirm = false, true; !e.Cursor.End {
+	s.setCheckpoints(e.Checkpoints)
+	s.growBatch(now)
+	r := &s.Resync
+	r.Cursor, r.Found, r.RepairedRows = e.Cursor, r.Found || e.RepairedRows > 0, r.RepairedRows+e.RepairedRows
+	if s.pending.compare, s.pending.confirm = false, true; !e.Cursor.End {
 		return
 	}
 	if r.Pass++; !r.Found {
@@ -233,26 +233,26 @@ func (s *Stream) compared(now time.Duration, e Compared) {
 }
 
 func (s *Stream) failed(now time.Duration, f *Failure) {
-	t := &s.Trouble
+	t := &s.Retry
 	if t.Tries == 0 {
 		t.Since = now
 	}
 	described := t.Describe
-	t.Failure, t.Act, t.Tries, t.Describe = *f, s.last.Action, t.Tries+1, described || f.Cause == UnknownTable || f.Table != ""
-	s.owed.compare = false // keep shipping the log even if the resync fails
-	s.Phase = Greeting     // some deliveries may have been applied
-	pause := min(firstPause<<min(t.Tries-1, 10), longestPause)
+	t.Failure, t.Action, t.Tries, t.Describe = *f, s.last.Action, t.Tries+1, described || f.Cause == UnknownTable || f.Table != ""
+	s.pending.compare = false // keep shipping the log even if the resync fails
+	s.Phase = Greeting        // some deliveries may have been applied
+	pause := min(minBackoff<<min(t.Tries-1, 10), maxBackoff)
 	switch {
-	case f.Cause == Gap && (t.Act == Ship || t.Act == Compare):
-		s.Phase, s.why, s.greeting.Unknown, *t, pause = Anchoring, f.Text, false, RetryState{}, firstPause
+	case f.Cause == Gap && (t.Action == Ship || t.Action == Compare):
+		s.Phase, s.resyncCause, s.handshake.Unknown, *t, pause = StartingResync, f.Text, false, RetryState{}, minBackoff
 	case t.Describe && !described:
 		pause = 0
 	case f.Cause == Refused:
-		if t.Refusals, pause = min(t.Refusals+1, MaxRefusals), refusedPause; t.Refusals == MaxRefusals {
-			pause = stoppedPause
+		if t.Refusals, pause = min(t.Refusals+1, MaxRefusals), refusedBackoff; t.Refusals == MaxRefusals {
+			pause = stoppedBackoff
 		}
-	case f.Cause == Unavailable && (t.Act == Ship || t.Act == Compare):
-		s.halved = min(s.halved+2, maxHalvings)
+	case f.Cause == Unavailable && (t.Action == Ship || t.Action == Compare):
+		s.halvings = min(s.halvings+2, maxHalvings)
 	}
 	s.due.any = now + pause
 }
@@ -264,21 +264,21 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 		return Effect{Action: Wait, Until: s.due.any}
 	case s.Phase == Greeting, s.Phase == Shipping && now >= s.due.greet:
 		return Effect{Action: Greet}
-	case s.Phase == Anchoring:
-		return Effect{Action: Anchor, MayHaveLostEntries: s.doubt}
-	case s.Phase == Resetting, now >= s.due.beat:
+	case s.Phase == StartingResync:
+		return Effect{Action: StartResync, MayHaveLostEntries: s.mayHaveLostEntries}
+	case s.Phase == Resetting, now >= s.due.heartbeat:
 		return s.confirm(math.MaxUint64)
-	case s.owed.note:
+	case s.pending.saveProgress:
 		return Effect{Action: SaveProgress}
-	case s.owed.confirm && now >= s.due.confirm:
+	case s.pending.confirm && now >= s.due.confirm:
 		return s.confirm(s.At.Index)
-	case s.Repair.Pass > 0 && (s.owed.compare || !ships):
+	case s.Resync.Pass > 0 && (s.pending.compare || !ships):
 		return Effect{Action: Compare}
 	case ships:
 		return Effect{Action: Ship}
 	case s.Read < latest:
 		return Effect{Action: Wait, Until: s.due.ship}
-	case s.owed.confirm:
+	case s.pending.confirm:
 		return Effect{Action: Wait, Until: min(s.due.greet, s.due.confirm), ForLog: true}
 	}
 	return Effect{Action: Wait, Until: s.due.greet, ForLog: true}
@@ -288,7 +288,7 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 // no rows in recent batches, and would otherwise pin the log forever.
 func (s *Stream) confirm(below id.Index) Effect {
 	e := Effect{Action: Confirm}
-	for i, r := range s.Receipts {
+	for i, r := range s.Checkpoints {
 		if r.Index < below {
 			e.Vgroups = append(e.Vgroups, i)
 		}
@@ -309,7 +309,7 @@ type Action uint8
 const (
 	Wait         Action = iota // wait until Effect.Until or for a new entry; nil
 	Greet                      // fetch the sink's checkpoints; Greeted
-	Anchor                     // pin the log at a new entry; ResyncStarted
+	StartResync                // pin the log at a new entry; ResyncStarted
 	Ship                       // send the entries after Stream.Read; Shipped
 	Compare                    // run the next step of the resync; Compared
 	Confirm                    // advance the positions of Effect.Vgroups to Stream.At; Confirmed
@@ -336,38 +336,38 @@ type Event interface{ event() }
 type (
 	// Greeted holds the stream state stored at the source and at the sink.
 	Greeted struct {
-		Hold     vnode.RetentionPin
-		Noted    Progress // decoded from Pin
-		Sink     string   // identifies the sink's origin and vgroups
-		Resyncs  uint32   // number of resyncs requested by an operator
-		Receipts []vnode.StreamCheckpoint
-		Direct   []id.Cluster
-		Unknown  bool // a position of the sink is not in this log
+		Pin         vnode.RetentionPin
+		Progress    Progress // decoded from Pin
+		Sink        string   // identifies the sink's origin and vgroups
+		Resyncs     uint32   // number of resyncs requested by an operator
+		Checkpoints []vnode.StreamCheckpoint
+		Direct      []id.Cluster
+		Unknown     bool // a position of the sink is not in this log
 	}
-	// Anchored holds the new retention pin.
-	Anchored struct{ Hold vnode.RetentionPin }
+	// ResyncStarted holds the new retention pin.
+	ResyncStarted struct{ Pin vnode.RetentionPin }
 	// Shipped reports that the sink has all its data up to the entry Read.
 	Shipped struct {
-		Read     id.Index
-		Upto     vnode.Position // last entry relevant to pipes; zero if there was none
-		Omitted  []id.Cluster
-		More     bool // more entries are waiting
-		Receipts []vnode.StreamCheckpoint
+		Read        id.Index
+		Upto        vnode.Position // last entry relevant to pipes; zero if there was none
+		Omitted     []id.Cluster
+		More        bool // more entries are waiting
+		Checkpoints []vnode.StreamCheckpoint
 	}
 	// Compared reports that the sink has all rows before Cursor.
 	Compared struct {
 		Cursor       vnode.Cursor
 		RepairedRows int64 // rows that the sink was missing
-		Receipts     []vnode.StreamCheckpoint
+		Checkpoints  []vnode.StreamCheckpoint
 	}
 	// Confirmed reports that every vgroup of the sink has reached Stream.At.
-	Confirmed struct{ Receipts []vnode.StreamCheckpoint }
+	Confirmed struct{ Checkpoints []vnode.StreamCheckpoint }
 	// ProgressSaved reports that the retention pin has been advanced to Stream.At.
 	ProgressSaved struct{}
 )
 
 func (Greeted) event()       {}
-func (Anchored) event()      {}
+func (ResyncStarted) event() {}
 func (Shipped) event()       {}
 func (Compared) event()      {}
 func (Confirmed) event()     {}
@@ -380,17 +380,17 @@ type Progress struct {
 	Sink    string
 	Resyncs uint32   `json:",omitzero"`
 	Counts  []uint64 // lower bounds of the sink's StreamCheckpoint.Count values
-	Repair  Resync   `json:",omitzero"`
+	Resync  Resync   `json:"Repair,omitzero"`
 }
 
 // Resync is the state of a resync, which compares all data older than Stream.ResyncStart with the
 // sink. It repeats until a full pass over the vgroup finds nothing missing.
 type Resync struct {
-	Pass   int // starts at 1; zero when finished
-	Why    string
-	Cursor vnode.Cursor `json:",omitzero"`
-	Found  bool         `json:",omitzero"` // the current pass found missing rows
-	Mended int64        `json:",omitzero"` // rows repaired in all passes
+	Pass         int // starts at 1; zero when finished
+	Why          string
+	Cursor       vnode.Cursor `json:",omitzero"`
+	Found        bool         `json:",omitzero"`       // the current pass found missing rows
+	RepairedRows int64        `json:"Mended,omitzero"` // rows repaired in all passes
 }
 
 // A Cause classifies a Failure. The values are part of the wire format.

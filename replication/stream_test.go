@@ -19,15 +19,15 @@ func (p Phase) String() string {
 
 // streamSim runs a Stream between a simulated log and a sink with two vgroups. The first vgroup
 // receives all rows.
-type story struct {
+type streamSim struct {
 	Stream
-	now    time.Duration
-	event  Event
-	latest id.Index
-	ends   Greeted // persistent state of the source and the sink
-	lacks  int64   // rows from before the resync start
-	fails  map[Action]Cause
-	lines  []string
+	now         time.Duration
+	event       Event
+	latest      id.Index
+	stored      Greeted // persistent state of the source and the sink
+	missingRows int64   // rows from before the resync start
+	fails       map[Action]Cause
+	lines       []string
 }
 
 // Each command changes the environment and then runs the stream for=DURATION (default 1s):
@@ -38,7 +38,7 @@ type story struct {
 // Consecutive equal lines are collapsed and counted.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
+		s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]vnode.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			s.change(t, d)
 			length := time.Second
@@ -48,13 +48,13 @@ func TestStories(t *testing.T) {
 	})
 }
 
-func (s *story) change(t *testing.T, d *datadriven.TestData) {
+func (s *streamSim) change(t *testing.T, d *datadriven.TestData) {
 	switch d.Cmd {
 	case "run":
 	case "write":
 		s.latest += 10
 	case "lack":
-		s.lacks = 1204
+		s.missingRows = 1204
 	case "new-master":
 		s.Stream, s.event = Stream{}, nil
 	case "fail":
@@ -66,22 +66,22 @@ func (s *story) change(t *testing.T, d *datadriven.TestData) {
 	case "mend":
 		clear(s.fails)
 	case "put-back":
-		s.ends.Receipts[1].Count--
+		s.stored.Checkpoints[1].Count--
 	case "other-history":
-		s.ends.Unknown = true
+		s.stored.Unknown = true
 	case "third-silent":
-		s.ends.Receipts[0].Omitted = []id.Cluster{3}
+		s.stored.Checkpoints[0].Omitted = []id.Cluster{3}
 	default:
 		t.Fatalf("unknown command %s", d.Cmd)
 	}
 }
 
-func (s *story) run(until time.Duration) string {
+func (s *streamSim) run(until time.Duration) string {
 	for s.lines = nil; s.now < until; {
 		e := s.Step(s.now, s.latest, s.event)
 		if cause := s.fails[e.Action]; cause != "" {
 			s.event = &Failure{Cause: cause, Text: "the log was cut"}
-			s.say("%s: %s", e.Action, cause)
+			s.logf("%s: %s", e.Action, cause)
 		} else if s.event = s.do(e); e.Action == Wait {
 			s.now = min(e.Until, until)
 		}
@@ -92,58 +92,58 @@ func (s *story) run(until time.Duration) string {
 		out.WriteString(strings.TrimSuffix(fmt.Sprintf("%s, %d times", s.lines[0], n), ", 1 times") + "\n")
 		s.lines = s.lines[n:]
 	}
-	return out.String() + fmt.Sprintf("=> %s at %d of %d, %d/30, batches of %d KiB", s.Phase, s.Read, s.latest, s.Trouble.Refusals, s.BatchBytes()>>10)
+	return out.String() + fmt.Sprintf("=> %s at %d of %d, %d/30, batches of %d KiB", s.Phase, s.Read, s.latest, s.Retry.Refusals, s.BatchBytes()>>10)
 }
 
-func (s *story) say(format string, args ...any) {
+func (s *streamSim) logf(format string, args ...any) {
 	s.lines = append(s.lines, fmt.Sprintf(format, args...))
 }
 
-func (s *story) do(e Effect) Event {
+func (s *streamSim) do(e Effect) Event {
 	end := vnode.Position{Index: s.latest}
 	switch e.Action {
 	case Greet:
-		g := s.ends
-		g.Receipts = s.deliver(end)
+		g := s.stored
+		g.Checkpoints = s.deliver(end)
 		return g
-	case Anchor:
+	case StartResync:
 		s.latest++
 		end.Index++
-		s.ends.Hold, s.ends.Noted, s.ends.Unknown = vnode.RetentionPin{ResyncStart: end, At: end}, Progress{}, false
-		s.say("anchor at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.why)
-		return Anchored{s.ends.Hold}
+		s.stored.Pin, s.stored.Progress, s.stored.Unknown = vnode.RetentionPin{ResyncStart: end, At: end}, Progress{}, false
+		s.logf("anchor at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.resyncCause)
+		return ResyncStarted{s.stored.Pin}
 	case Ship:
-		s.say("ship %d to %d", s.Read+1, end.Index)
-		return Shipped{Read: end.Index, Upto: end, Receipts: s.deliver(end, 0)}
+		s.logf("ship %d to %d", s.Read+1, end.Index)
+		return Shipped{Read: end.Index, Upto: end, Checkpoints: s.deliver(end, 0)}
 	case Compare:
-		s.say("compare, pass %d: %d rows lack", s.Repair.Pass, s.lacks)
-		defer func() { s.lacks = 0 }()
-		return Compared{Cursor: vnode.Cursor{End: true}, RepairedRows: s.lacks, Receipts: s.deliver(s.At, 0)}
+		s.logf("compare, pass %d: %d rows lack", s.Resync.Pass, s.missingRows)
+		defer func() { s.missingRows = 0 }()
+		return Compared{Cursor: vnode.Cursor{End: true}, RepairedRows: s.missingRows, Checkpoints: s.deliver(s.At, 0)}
 	case Confirm:
 		if len(e.Vgroups) > 0 {
-			s.say("confirm %d to %v", s.At.Index, e.Vgroups)
+			s.logf("confirm %d to %v", s.At.Index, e.Vgroups)
 		}
 		return Confirmed{s.deliver(s.At, e.Vgroups...)}
 	case SaveProgress:
-		s.say("hold the log after %d", s.At.Index)
-		s.ends.Hold.At, s.ends.Noted = s.At, s.Progress
+		s.logf("hold the log after %d", s.At.Index)
+		s.stored.Pin.At, s.stored.Progress = s.At, s.Progress
 		return ProgressSaved{}
 	}
 	return nil
 }
 
-func (s *story) deliver(upto vnode.Position, vgroups ...int) []vnode.StreamCheckpoint {
+func (s *streamSim) deliver(upto vnode.Position, vgroups ...int) []vnode.StreamCheckpoint {
 	for _, i := range vgroups {
-		r := &s.ends.Receipts[i]
+		r := &s.stored.Checkpoints[i]
 		if r.Count, r.Omitted = r.Count+1, s.Omitted; upto.Index > r.Index {
 			r.Position = upto
 		}
 	}
-	return slices.Clone(s.ends.Receipts)
+	return slices.Clone(s.stored.Checkpoints)
 }
 
-func TestTimeUnderWayCountsAsLingering(t *testing.T) {
-	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}}
+func TestLingerIncludesDeliveryTime(t *testing.T) {
+	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]vnode.StreamCheckpoint, 2)}}
 	s.run(time.Second)
 	s.latest++
 	shipped := s.do(s.Step(s.now, s.latest, nil))
@@ -154,8 +154,8 @@ func TestTimeUnderWayCountsAsLingering(t *testing.T) {
 
 // A resync must compare even if every batch fails with Gap, because only a comparison may deliver
 // the drops that end those failures.
-func TestRepairGoesOnThoughEachBatchMeetsAGap(t *testing.T) {
-	s := &story{ends: Greeted{Sink: "b", Receipts: make([]vnode.StreamCheckpoint, 2)}}
+func TestResyncProgressesWhenEveryBatchHitsGap(t *testing.T) {
+	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]vnode.StreamCheckpoint, 2)}}
 	for range 50 {
 		s.latest++
 		e := s.Step(s.now, s.latest, s.event)

@@ -19,7 +19,7 @@ import (
 // A Sink is the receiving cluster. Both methods are safe to retry. FailureOf classifies their errors.
 type Sink interface {
 	Greet(ctx context.Context, h Hello) (Welcome, error)
-	Deliver(ctx context.Context, r Request) (vnode.Delivered, error)
+	Deliver(ctx context.Context, r Request) (vnode.DeliveryResult, error)
 }
 
 // Hello is the handshake request. A stream sends it when it starts and then every few seconds.
@@ -41,17 +41,17 @@ type Hello struct {
 
 // Welcome is the handshake response: the sink's state for a stream.
 type Welcome struct {
-	Cluster  id.Cluster
-	Origin   id.Cluster
-	Groups   []id.Group               // vgroups of the database, in shard order
-	Receipts []vnode.StreamCheckpoint // stream checkpoint of each vgroup
-	Direct   []id.Cluster             `json:",omitempty"` // origins that recently delivered to every vgroup
-	Oldest   int64                    // oldest timestamp that every vgroup retains
-	Lost     []hlc.Timestamp          `json:",omitempty"` // see vnode.Sink
-	Newest   id.Group                 `json:",omitzero"`  // highest source vgroup that has a checkpoint
-	OneWay   bool                     `json:",omitzero"`  // the sink has no outgoing pipe for the database
-	Empty    bool                     `json:"-"`          // the database has no tables or super tables; used only at the sink
-	Clock    time.Time
+	Cluster     id.Cluster
+	Origin      id.Cluster
+	Groups      []id.Group               // vgroups of the database, in shard order
+	Checkpoints []vnode.StreamCheckpoint `json:"Receipts"`   // stream checkpoint of each vgroup
+	Direct      []id.Cluster             `json:",omitempty"` // origins that recently delivered to every vgroup
+	Oldest      int64                    // oldest timestamp that every vgroup retains
+	Lost        []hlc.Timestamp          `json:",omitempty"` // see vnode.Sink
+	Newest      id.Group                 `json:",omitzero"`  // highest source vgroup that has a checkpoint
+	OneWay      bool                     `json:",omitzero"`  // the sink has no outgoing pipe for the database
+	Empty       bool                     `json:"-"`          // the database has no tables or super tables; used only at the sink
+	Clock       time.Time
 	// Hosts holds the URL of each dnode of the sink. An empty URL is currently unknown.
 	Hosts map[id.Host]string `json:",omitempty"`
 }
@@ -75,34 +75,34 @@ const MaxRequestBytes = 4 << 20
 // Encode returns the wire encoding of r: a line of JSON followed by the batch data. See
 // docs/format/pipe.md.
 func (r *Request) Encode() ([]byte, error) {
-	head, err := json.Marshal(r)
-	return slices.Concat(head, []byte{'\n'}, r.Parcel), err
+	header, err := json.Marshal(r)
+	return slices.Concat(header, []byte{'\n'}, r.Payload), err
 }
 
 // DecodeRequest decodes the output of Request.Encode. r.Parcel aliases b and is not validated.
 func DecodeRequest(b []byte) (r Request, err error) {
-	head, parcel, _ := bytes.Cut(b, []byte{'\n'})
-	if err := decodeHead(head, &r); err != nil {
+	header, batch, _ := bytes.Cut(b, []byte{'\n'})
+	if err := decodeHeader(header, &r); err != nil {
 		return Request{}, fmt.Errorf("decode delivery: %w", err)
 	}
-	r.Parcel = parcel
+	r.Payload = batch
 	return r, nil
 }
 
 // DecodeHello decodes a JSON-encoded Hello.
 func DecodeHello(b []byte) (h Hello, _ error) {
-	if err := decodeHead(b, &h); err != nil {
+	if err := decodeHeader(b, &h); err != nil {
 		return Hello{}, fmt.Errorf("decode handshake: %w", err)
 	}
 	return h, nil
 }
 
-// maxHeadBytes limits the JSON header. It names the database, so it is parsed before authorization.
-const maxHeadBytes = 64 << 10
+// maxHeaderBytes limits the JSON header. It names the database, so it is parsed before authorization.
+const maxHeaderBytes = 64 << 10
 
-func decodeHead(b []byte, into any) error {
-	if len(b) > maxHeadBytes {
-		return fmt.Errorf("JSON header has %d bytes, the limit is %d", len(b), maxHeadBytes)
+func decodeHeader(b []byte, into any) error {
+	if len(b) > maxHeaderBytes {
+		return fmt.Errorf("JSON header has %d bytes, the limit is %d", len(b), maxHeaderBytes)
 	}
 	return json.Unmarshal(b, into)
 }
@@ -126,23 +126,23 @@ func Decompress(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// answer is the wire form of a call's result, between hosts and between clusters.
-type answer[T any] struct {
+// response is the wire form of a call's result, between hosts and between clusters.
+type response[T any] struct {
 	Result  *T       `json:",omitempty"`
 	Failure *Failure `json:",omitempty"`
 }
 
-// EncodeAnswer encodes the result or the error of a call as JSON.
-func EncodeAnswer[T any](result T, err error) ([]byte, error) {
+// EncodeResponse encodes the result or the error of a call as JSON.
+func EncodeResponse[T any](result T, err error) ([]byte, error) {
 	if err != nil {
-		return json.Marshal(answer[T]{Failure: FailureOf(err)})
+		return json.Marshal(response[T]{Failure: FailureOf(err)})
 	}
-	return json.Marshal(answer[T]{Result: &result})
+	return json.Marshal(response[T]{Result: &result})
 }
 
-// DecodeAnswer decodes the output of EncodeAnswer. Any error is a *Failure.
-func DecodeAnswer[T any](b []byte) (result T, _ error) {
-	var a answer[T]
+// DecodeResponse decodes the output of EncodeResponse. Any error is a *Failure.
+func DecodeResponse[T any](b []byte) (result T, _ error) {
+	var a response[T]
 	switch err := json.Unmarshal(b, &a); {
 	case err == nil && a.Failure != nil:
 		return result, a.Failure

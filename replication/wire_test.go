@@ -17,9 +17,9 @@ import (
 )
 
 var (
-	someStream  = vnode.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
-	someReceipt = vnode.StreamCheckpoint{Count: 5, Position: vnode.Position{Index: 6, Stamp: 7}, Omitted: []id.Cluster{14}, Heard: 8}
-	someRequest = Request{Database: "d", Group: 3, Delivery: vnode.Delivery{Stream: someStream, StreamCheckpoint: someReceipt, Cut: 9, Parcel: []byte("a\nparcel")}}
+	someStream     = vnode.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
+	someCheckpoint = vnode.StreamCheckpoint{Count: 5, Position: vnode.Position{Index: 6, HLCTime: 7}, Omitted: []id.Cluster{14}, LastDelivery: 8}
+	someRequest    = Request{Database: "d", Group: 3, Delivery: vnode.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, Cut: 9, Payload: []byte("a\nparcel")}}
 )
 
 // bodies returns one encoding of each message that another version must be able to read.
@@ -30,16 +30,16 @@ func bodies(t testing.TB) (list [][]byte) {
 		}
 	}
 	add(json.Marshal(Hello{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: mnode.DefaultOptions()}))
-	add(EncodeAnswer(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Receipts: []vnode.StreamCheckpoint{someReceipt}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
+	add(EncodeResponse(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []vnode.StreamCheckpoint{someCheckpoint}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
 	add(someRequest.Encode())
-	add(EncodeAnswer(vnode.Delivered{Receipt: someReceipt, RowCounts: vnode.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
-	add(EncodeAnswer(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
+	add(EncodeResponse(vnode.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: vnode.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
+	add(EncodeResponse(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
 	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Resync{2, "first copy", vnode.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
 	return list
 }
 
 func TestWireGolden(t *testing.T) {
-	golden.Promise(t, "wire.golden", append(bytes.Join(bodies(t), []byte("\n")), '\n'))
+	golden.CheckFormat(t, "wire.golden", append(bytes.Join(bodies(t), []byte("\n")), '\n'))
 }
 
 func TestCauses(t *testing.T) {
@@ -49,8 +49,8 @@ func TestCauses(t *testing.T) {
 		vnode.ErrStaleDelivery: Stale, vnode.ErrSuperseded: Stale, outcome.ErrDropped: Stale,
 		consensus.ErrUnknownOutcome: Unavailable, consensus.ErrBusy: Unavailable, &outcome.NoMasterError{}: Unavailable, context.Canceled: Unavailable,
 	} {
-		body, _ := EncodeAnswer(0, fmt.Errorf("wrapped: %w", err))
-		if _, got := DecodeAnswer[int](body); FailureOf(got).Cause != want {
+		body, _ := EncodeResponse(0, fmt.Errorf("wrapped: %w", err))
+		if _, got := DecodeResponse[int](body); FailureOf(got).Cause != want {
 			t.Errorf("%v: got %s, want %s", err, FailureOf(got).Cause, want)
 		}
 	}
@@ -76,10 +76,10 @@ func FuzzWire(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		progressOf(vnode.RetentionPin{Note: b})
 		_, _ = Decompress(b)
-		_, _ = DecodeAnswer[Welcome](b)
+		_, _ = DecodeResponse[Welcome](b)
 		if r, err := DecodeRequest(b); err == nil {
 			b, _ = r.Encode()
-			if again, err := DecodeRequest(b); err != nil || !bytes.Equal(again.Parcel, r.Parcel) {
+			if again, err := DecodeRequest(b); err != nil || !bytes.Equal(again.Payload, r.Payload) {
 				t.Errorf("got %+v, %v, want %+v", again, err, r)
 			}
 		}
@@ -96,7 +96,7 @@ func FuzzHello(f *testing.F) {
 }
 
 // The error text is shown at the source, whose dnodes have the same numbers as the sink's.
-func TestLimitOfSinkNamesSink(t *testing.T) {
+func TestSinkLimitErrorNamesSink(t *testing.T) {
 	for _, err := range []error{vnode.ErrCatalogFull, &mnode.Error{Code: mnode.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
 		want := Failure{Cause: Refused, Text: "at the sink: " + err.Error()}
 		if got := FailureOf(FailureOf(err)); *got != want {

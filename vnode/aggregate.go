@@ -37,7 +37,7 @@ func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 		req.Columns = []string{}
 	}
 	var groups []Group
-	err := v.reading(ctx, func(ctx context.Context, s *state) (err error) {
+	err := v.readWithRepair(ctx, func(ctx context.Context, s *state) (err error) {
 		groups, err = s.aggregate(ctx, req)
 		return err
 	})
@@ -45,13 +45,13 @@ func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 }
 
 func (s *state) aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
-	in, err := s.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
+	in, err := s.read(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return nil, err
 	}
 	defer in.view.Close()
-	if req.ignoreGaps {
-		in.view.IgnoreGaps()
+	if req.ignoreDamage {
+		in.view.SkipDamage()
 	}
 	work := make(chan []*Table, len(in.tables)/tablesPerTask+1)
 	for tables := range slices.Chunk(in.tables, tablesPerTask) {
@@ -59,17 +59,17 @@ func (s *state) aggregate(ctx context.Context, req AggregateRequest) ([]Group, e
 	}
 	close(work)
 
-	found := make([]*aggregation, max(1, min(runtime.GOMAXPROCS(0), len(work))))
+	results := make([]*aggregation, max(1, min(runtime.GOMAXPROCS(0), len(work))))
 	var workers errgroup.Group
-	for i := range found {
+	for i := range results {
 		a := &aggregation{req: &req, span: in.span, r: in.reader(), groups: make(map[string]map[int64]*Window)}
-		found[i] = a
+		results[i] = a
 		workers.Go(func() error { return a.addTables(ctx, work) })
 	}
 	if err := workers.Wait(); err != nil {
 		return nil, err
 	}
-	return gather(found), nil
+	return mergeGroups(results), nil
 }
 
 // aggregation is the state of one worker goroutine of Aggregate.
@@ -92,7 +92,7 @@ type aggregation struct {
 // addTables adds tables until work is empty, and then closes the reader.
 func (a *aggregation) addTables(ctx context.Context, work <-chan []*Table) error {
 	defer a.r.close()
-	if a.everyRow() {
+	if a.needsRows() {
 		a.rows = sql.NewRows(a.r.wanted, 0)
 	}
 	for tables := range work {
@@ -114,8 +114,8 @@ func (a *aggregation) table(ctx context.Context, t *Table) error {
 	return a.r.readTable(ctx, t, a.span, func(r run) error { return a.run(t, r) })
 }
 
-// everyRow reports whether the request filters or groups individual rows.
-func (a *aggregation) everyRow() bool { return a.req.Filter != nil || a.req.GroupRows != nil }
+// needsRows reports whether the request filters or groups individual rows.
+func (a *aggregation) needsRows() bool { return a.req.Filter != nil || a.req.GroupRows != nil }
 
 // group selects the current group, and creates it if necessary.
 func (a *aggregation) group(key string) {
@@ -128,8 +128,8 @@ func (a *aggregation) group(key string) {
 
 // run adds the rows of a run.
 func (a *aggregation) run(t *Table, r run) error {
-	if r.whole && !a.everyRow() {
-		done, err := a.head(r.block)
+	if r.whole && !a.needsRows() {
+		done, err := a.addFromHeader(r.block)
 		if done || err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (a *aggregation) run(t *Table, r run) error {
 
 // addDecoded adds the rows of a decoded run.
 func (a *aggregation) addDecoded(t *Table, r run) error {
-	if !a.everyRow() {
+	if !a.needsRows() {
 		return a.add(r.block.rows, r.lo, r.hi)
 	}
 	a.rows.Reset()
@@ -201,15 +201,15 @@ func (a *aggregation) window(ts int64) error {
 // reserveWindow reserves the memory of a new window, for up to 64 KiB of windows at a time.
 func (a *aggregation) reserveWindow() error {
 	size := windowBytes + aggregateBytes*len(a.r.wanted)
-	if atOnce := max(1, 64<<10/size); (a.total-1)%atOnce == 0 {
-		return a.req.Memory(int64(atOnce * size))
+	if windowsPerStep := max(1, 64<<10/size); (a.total-1)%windowsPerStep == 0 {
+		return a.req.Memory(int64(windowsPerStep * size))
 	}
 	return nil
 }
 
-// head adds a whole block using only its header and directory. If they are not sufficient, it
+// addFromHeader adds a whole block using only its header and directory. If they are not sufficient, it
 // returns false and the caller must decode the block.
-func (a *aggregation) head(c *cursor) (done bool, err error) {
+func (a *aggregation) addFromHeader(c *cursor) (done bool, err error) {
 	if err := a.window(c.First); err != nil || c.Last >= a.current.End {
 		return false, err
 	}
@@ -217,11 +217,11 @@ func (a *aggregation) head(c *cursor) (done bool, err error) {
 		a.current.add(int64(c.Rows), c.First, c.Last)
 		return true, nil
 	}
-	if err := a.r.load(c); err != nil || c.head.oneRow {
+	if err := a.r.load(c); err != nil || c.header.oneRow {
 		return false, err
 	}
 	dir := &a.r.dec.dir
-	if err := dir.parse(&c.head, c.from.columns); err != nil {
+	if err := dir.parse(&c.header, c.from.columns); err != nil {
 		return false, c.failed(err)
 	}
 	for j, place := range c.from.want.from {
@@ -233,7 +233,7 @@ func (a *aggregation) head(c *cursor) (done bool, err error) {
 		if !h.hasAggregates || h.nulls > 0 {
 			return false, nil
 		}
-		if _, ok := sumWithin(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int); !ok {
+		if _, ok := sumHighBits(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int); !ok {
 			return false, nil
 		}
 	}
@@ -243,7 +243,7 @@ func (a *aggregation) head(c *cursor) (done bool, err error) {
 			continue
 		}
 		h := &dir.columns[place]
-		over, _ := sumWithin(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int)
+		over, _ := sumHighBits(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int)
 		more := Aggregate{
 			Type: a.r.wanted[j].Type, Count: int64(c.Rows),
 			SumInt: h.sum.int, SumOver: over, SumFloat: h.sum.float,
@@ -316,11 +316,11 @@ func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 		}
 		a.min.int, a.max.int, a.SumInt = low, high, sum
 		a.first.int, a.last.int = values[0], values[len(values)-1]
-		over, ok := sumWithin(c.Type, a.Count, low, high, sum)
+		over, ok := sumHighBits(c.Type, a.Count, low, high, sum)
 		if a.SumOver = over; !ok {
 			a.SumInt = 0
 			for _, v := range values {
-				a.addSum(overOf(c.Type, v), v)
+				a.addSum(signExtension(c.Type, v), v)
 			}
 		}
 		return
@@ -346,7 +346,7 @@ func (a *Aggregate) addEach(times []int64, c *sql.Values, lo, hi int) {
 		one := Aggregate{Type: c.Type, Count: 1, FirstTime: times[i], LastTime: times[i]}
 		switch c.Type.Storage() {
 		case sql.StoreInts:
-			one.SumInt, one.SumOver, one.min.int = c.Ints[i], overOf(c.Type, c.Ints[i]), c.Ints[i]
+			one.SumInt, one.SumOver, one.min.int = c.Ints[i], signExtension(c.Type, c.Ints[i]), c.Ints[i]
 		case sql.StoreFloats:
 			one.SumFloat, one.min.float = c.Floats[i], c.Floats[i]
 		default:
@@ -357,11 +357,11 @@ func (a *Aggregate) addEach(times []int64, c *sql.Values, lo, hi int) {
 	}
 }
 
-// gather merges the results of the workers. It sorts groups by key and windows by start time, and
+// mergeGroups merges the results of the workers. It sorts groups by key and windows by start time, and
 // omits empty ones.
-func gather(found []*aggregation) []Group {
-	all := found[0].groups
-	for _, p := range found[1:] {
+func mergeGroups(results []*aggregation) []Group {
+	all := results[0].groups
+	for _, p := range results[1:] {
 		for key, windows := range p.groups {
 			into := all[key]
 			if into == nil {
@@ -404,24 +404,24 @@ func (a *Aggregate) addSum(over, low int64) {
 	a.SumInt, a.SumOver = int64(sum), a.SumOver+over+int64(carry)
 }
 
-// overOf returns the upper 64 bits of v when it is extended to 128 bits.
-func overOf(t sql.Type, v int64) int64 {
+// signExtension returns the upper 64 bits of v when it is extended to 128 bits.
+func signExtension(t sql.Type, v int64) int64 {
 	if v < 0 && !unsigned(t) {
 		return -1
 	}
 	return 0
 }
 
-// sumWithin returns the upper 64 bits of the sum of count values in [low, high], given their sum
+// sumHighBits returns the upper 64 bits of the sum of count values in [low, high], given their sum
 // modulo 2^64. ok is false if the range is too wide to determine them.
-func sumWithin(t sql.Type, count, low, high, sum int64) (over int64, ok bool) {
-	if far, _ := bits.Mul64(uint64(count), uint64(high-low)); far != 0 {
+func sumHighBits(t sql.Type, count, low, high, sum int64) (over int64, ok bool) {
+	if overflow, _ := bits.Mul64(uint64(count), uint64(high-low)); overflow != 0 {
 		return 0, false
 	}
 	// The sum is count*low plus the offsets of the values from low. The total of the offsets
 	// fits into 64 bits.
 	least, rest := bits.Mul64(uint64(count), uint64(low))
-	least += uint64(count * overOf(t, low))
+	least += uint64(count * signExtension(t, low))
 	_, carry := bits.Add64(rest, uint64(sum)-rest, 0)
 	return int64(least + carry), true
 }

@@ -15,7 +15,7 @@ func (v *Vnode) StableStates() (states [][]byte) {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
-	for _, r := range s.piping.sharedDrops(s.store.Records(), allDrops, func(r dropRecord) bool { return r.stable }) {
+	for _, r := range s.pipes.sharedDrops(s.store.Records(), allDrops, func(r dropRecord) bool { return r.stable }) {
 		states = append(states, append(r.key(), r.value()...))
 	}
 	for of, t := range s.catalog.stablesByID() {
@@ -107,7 +107,7 @@ func (op AlignStable) append(dst []byte) []byte {
 func (a *applier) alignStable(op AlignStable) outcome {
 	// Record the Number and follow the statement's Date. The work is done outside runOnce,
 	// because all states of an alignment have the same Number.
-	a.once(op.Numbered, func() outcome { return outcome{} })
+	a.runOnce(op.Numbered, func() outcome { return outcome{} })
 	if len(op.State) == 0 || slices.ContainsFunc(a.state.executed, func(x executed) bool { return x.Number > op.Number }) {
 		return outcome{}
 	}

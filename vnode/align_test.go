@@ -8,7 +8,7 @@ import (
 
 // A split preserves the serial and the revision by which vgroups align a super table.
 func TestSplitKeepsRevisions(t *testing.T) {
-	s := newSplitting(t, 1)
+	s := newTestSplit(t, 1)
 	create := CreateStable{Name: "st", Columns: createSensor("st").(CreateTable).Columns, Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}
 	again := create
 	create.Number, again.Number = 3, 8

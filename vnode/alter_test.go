@@ -21,7 +21,7 @@ func alterPumps(action sql.AlterAction, tag bool, name string) Alter {
 func TestInsertAcrossAlters(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, createPumps)
-	shape := v.Stable("st").Schema().Shape()
+	schemaHash := v.Stable("st").Schema().Hash()
 	body, err := v.prepare(pump(1, 2, 3))
 	writeEach(t, v, alterPumps(sql.AlterDrop, true, "x"), alterPumps(sql.AlterAdd, true, "x"),
 		alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v"))
@@ -32,7 +32,7 @@ func TestInsertAcrossAlters(t *testing.T) {
 	if got := v.Table("p").Tags(); !slices.Equal(got, append(ints(2), sql.Value{})) {
 		t.Errorf("got tags %v, want 2 and NULL", got)
 	}
-	if _, err := v.Aggregate(t.Context(), AggregateRequest{Table: "st", Shape: shape, Columns: []string{"v"}}); !errors.Is(err, ErrSchemaChanged) {
+	if _, err := v.Aggregate(t.Context(), AggregateRequest{Table: "st", SchemaHash: schemaHash, Columns: []string{"v"}}); !errors.Is(err, ErrSchemaChanged) {
 		t.Errorf("query planned with the old schema: got %v, want %v", err, ErrSchemaChanged)
 	}
 }
@@ -57,14 +57,14 @@ func TestNumberedChangesRunOnce(t *testing.T) {
 }
 
 // alterAndDeleteOps holds one Alter and one Delete.
-var everyChange = []Op{
+var alterAndDeleteOps = []Op{
 	Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}},
-	Delete{Table: "st", Stable: true, Range: Range{-5, 9}, Rows: 7, Numbered: Numbered{4, 2}, some: true, picked: []objectID{3, 1 << 30}},
+	Delete{Table: "st", Stable: true, Range: Range{-5, 9}, Rows: 7, Numbered: Numbered{4, 2}, filtered: true, tableIDs: []objectID{3, 1 << 30}},
 }
 
 func TestChangesGolden(t *testing.T) {
 	var list []byte
-	for _, op := range everyChange {
+	for _, op := range alterAndDeleteOps {
 		d := newDecoder(appendOp(nil, op))
 		list = fmt.Appendf(list, "kind %d: %x\n", op.kind(), d.rest())
 		if got := d.op(op.kind()); d.end() != nil || !reflect.DeepEqual(got, op) {
@@ -74,16 +74,16 @@ func TestChangesGolden(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	for i, op := range []Op{createPumps, pump(), alterPumps(sql.AlterDrop, true, "x"), SetTags{"p", []string{"y"}, ints(7)}} {
 		body, err := v.prepare(op)
-		head := appendEntryHead(nil, entryHead{first: hlc.At(testNow.Add(time.Duration(i+1) * time.Second)), origin: 9, count: 1})
+		head := appendEntryHeader(nil, entryHeader{first: hlc.At(testNow.Add(time.Duration(i+1) * time.Second)), origin: 9, count: 1})
 		if _, failed := v.rep.Propose(t.Context(), testGroup, appendStatement(head, op.kind(), StatementID{}, body)); err != nil || failed != nil {
 			t.Fatal(err, failed)
 		}
 	}
-	golden.Promise(t, "changes.golden", fmt.Appendf(list, "super table: %x\nchild: %x\nshipment: %x\n",
-		appendStable(nil, v.Stable("st")), appendTable(nil, v.Table("p")), someErasures.append(nil)))
+	golden.CheckFormat(t, "changes.golden", fmt.Appendf(list, "super table: %x\nchild: %x\nshipment: %x\n",
+		appendStable(nil, v.Stable("st")), appendTable(nil, v.Table("p")), sampleTombstoneBatch.append(nil)))
 }
 
-var someErasures = tombstoneBatch{fencingToken{1, 2, 3}, []shippedErasure{{6, Range{-7, 8}, version{9, 10}, true}}}
+var sampleTombstoneBatch = tombstoneBatch{fencingToken{1, 2, 3}, []shippedTombstone{{6, Range{-7, 8}, version{9, 10}, true}}}
 
 func addColumn(table string, stable bool, c sql.Column) Alter {
 	return Alter{Name: table, Stable: stable, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}}

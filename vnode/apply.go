@@ -18,22 +18,22 @@ import (
 type outcome struct {
 	result  Result
 	fault   fault
-	place   objectID // log position of a statement that adopts tables in a split
+	pos     objectID // log position of a statement that adopts tables in a split
 	version version  // of the statement; set by the batcher
 }
 
-// applier holds the state of one call of applySome.
+// applier holds the state of one call of applyBatch.
 type applier struct {
-	state     *state
-	at        position
-	head      entryHead
-	pos       objectID // log position of the current statement
-	version   version  // version of the current statement
-	date      Date     // set if the current statement is Dated
-	number    uint64   // set if the current statement is Numbered
-	ids       []byte   // dedup record of the current entry
-	last      StatementID
-	redefined bool // the catalog has changed
+	state          *state
+	at             position
+	header         entryHeader
+	pos            objectID // log position of the current statement
+	version        version  // version of the current statement
+	date           Date     // set if the current statement is Dated
+	number         uint64   // set if the current statement is Numbered
+	ids            []byte   // dedup record of the current entry
+	last           StatementID
+	catalogChanged bool // the catalog has changed
 }
 
 // Apply implements consensus.StateMachine. The result of an entry is a []outcome with one
@@ -43,7 +43,7 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	results := make([]any, len(entries))
 	for done := 0; done < len(entries); {
 		s.store.Throttle()
-		n, err := v.applySome(s, entries[done:], results[done:])
+		n, err := v.applyBatch(s, entries[done:], results[done:])
 		if done += n; err != nil {
 			return nil, v.saveFailed(entries[done], err)
 		}
@@ -51,8 +51,8 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	return results, nil
 }
 
-// applySome applies entries until the store's head is full, and returns how many it consumed.
-func (v *Vnode) applySome(s *state, entries []consensus.Entry, results []any) (n int, err error) {
+// applyBatch applies entries until the store's head is full, and returns how many it consumed.
+func (v *Vnode) applyBatch(s *state, entries []consensus.Entry, results []any) (n int, err error) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	defer func() {
@@ -92,12 +92,12 @@ const entryWeight = 256
 func (a *applier) commit(weight int) {
 	s := a.state
 	s.store.Set([]byte{keyApplied}, a.at.append(nil))
-	if s.setPosition(a.at); a.redefined {
-		s.redefined.Add(1)
+	if s.setPosition(a.at); a.catalogChanged {
+		s.catalogChanges.Add(1)
 	}
-	if s.piping.used {
-		s.store.Set([]byte{keyPiping}, s.piping.append(nil))
-		s.publishPiping()
+	if s.pipes.used {
+		s.store.Set([]byte{keyPipeState}, s.pipes.append(nil))
+		s.publishPipeState()
 	}
 	for _, index := range s.dedup.Evict(a.at.dedupFrom, maxDedupDeletes+weight/entryWeight) {
 		s.store.Delete(objectKey(keyDedup, objectID(index)))
@@ -108,31 +108,31 @@ func (a *applier) commit(weight int) {
 // entry applies one entry and returns the outcome of each of its statements.
 func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	d := newDecoder(e.Data)
-	a.head = d.entryHead()
+	a.header = d.entryHeader()
 	if d.err() != nil {
 		return nil, d.err()
 	}
-	if a.head.skips != a.at.skips {
+	if a.header.skips != a.at.skips {
 		return nil, errSkipsDiffer
 	}
 	// An entry built before a leader change may refer to statement ids that have since expired.
-	a.head.dedupFrom = max(a.head.dedupFrom, a.at.dedupFrom)
-	outcomes := make([]outcome, a.head.count)
+	a.header.dedupFrom = max(a.header.dedupFrom, a.at.dedupFrom)
+	outcomes := make([]outcome, a.header.count)
 	a.ids, a.last = nil, StatementID{}
-	before, concerned := a.at.stamp, false
+	before, hasData := a.at.hlcTime, false
 	next := objectID(e.Index) << positionBits
 	for i := range outcomes {
-		kind, who, body := d.statement()
+		kind, stmtID, body := d.statement()
 		if d.err() != nil {
 			return nil, d.err()
 		}
 		place := next
-		next += places(kind, body)
+		next += positionCount(kind, body)
 		a.pos, a.date, a.number = place, Date{}, 0
-		concerned = concerned || a.state.piping.on && hasPipeData(kind, body)
-		a.version = version{stamp: a.head.first + hlc.Timestamp(i), origin: a.head.origin}
-		if !who.IsZero() {
-			if r, ok := a.state.dedup.Seen(who, dedup.Position(a.pos), a.head.dedupFrom); ok {
+		hasData = hasData || a.state.pipes.on && hasPipeData(kind, body)
+		a.version = version{hlcTime: a.header.first + hlc.Timestamp(i), origin: a.header.origin}
+		if !stmtID.IsZero() {
+			if r, ok := a.state.dedup.Seen(stmtID, dedup.Position(a.pos), a.header.dedupFrom); ok {
 				outcomes[i] = outcome{result: r.result(), fault: r.fault}
 				a.markUnstored(kind, i)
 				continue
@@ -145,8 +145,8 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 		if outcomes[i] = out; out.fault != faultNone {
 			a.markUnstored(kind, i)
 		}
-		if !who.IsZero() && out.fault != faultSealed { // a statement refused by a seal is retried
-			a.record(place, who, out)
+		if !stmtID.IsZero() && out.fault != faultSealed { // a statement refused by a seal is retried
+			a.recordOutcome(place, stmtID, out)
 		}
 	}
 	if err := d.end(); err != nil {
@@ -154,18 +154,18 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	}
 	a.deleteOrphans()
 	a.at.index = max(a.at.index, e.Index)
-	a.at.stamp = max(a.at.stamp, a.head.first+hlc.Timestamp(a.head.count-1))
-	a.at.age(before)
-	a.state.piping.advancePins(e.Index, concerned)
-	a.at.dedupFrom = max(a.at.dedupFrom, a.head.dedupFrom)
+	a.at.hlcTime = max(a.at.hlcTime, a.header.first+hlc.Timestamp(a.header.count-1))
+	a.at.advanceRetentionTime(before)
+	a.state.pipes.advancePins(e.Index, hasData)
+	a.at.dedupFrom = max(a.at.dedupFrom, a.header.dedupFrom)
 	if len(a.ids) > 0 {
 		a.state.store.Set(objectKey(keyDedup, objectID(e.Index)), a.ids)
 	}
 	return outcomes, nil
 }
 
-// places returns the number of log positions that a statement occupies.
-func places(kind opKind, body []byte) objectID {
+// positionCount returns the number of log positions that a statement occupies.
+func positionCount(kind opKind, body []byte) objectID {
 	if kind == opAdoptRows {
 		return 1 + objectID(len(body)) // an upper bound on its number of blocks
 	}
@@ -176,15 +176,15 @@ func places(kind opKind, body []byte) objectID {
 	return 1 + objectID(d.count(3))
 }
 
-// record adds a statement's outcome to the dedup record of its entry and to the dedup window.
-func (a *applier) record(place objectID, who StatementID, out outcome) {
+// recordOutcome adds a statement's outcome to the dedup record of its entry and to the dedup window.
+func (a *applier) recordOutcome(place objectID, stmtID StatementID, out outcome) {
 	if a.ids == nil {
-		a.ids = binary.BigEndian.AppendUint64(nil, uint64(a.head.first))
+		a.ids = binary.BigEndian.AppendUint64(nil, uint64(a.header.first))
 	}
-	r := firstOutcome{pos: place, rows: uint32(min(out.result.Rows, math.MaxUint32)), fault: out.fault, extra: out.result.Existed}
-	a.ids = appendFirstOutcome(a.ids, a.last, who, r)
-	a.last = who
-	a.state.dedup.Add(a.head.first, who, r)
+	r := firstOutcome{pos: place, rows: uint32(min(out.result.Rows, math.MaxUint32)), fault: out.fault, existed: out.result.Existed}
+	a.ids = appendFirstOutcome(a.ids, a.last, stmtID, r)
+	a.last = stmtID
+	a.state.dedup.Add(a.header.first, stmtID, r)
 }
 
 // maxDedupDeletes bounds how many more dedup records one commit deletes than it may have added.
@@ -195,7 +195,7 @@ const maxDedupDeletes = 256
 func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	d := newDecoder(body)
 	switch {
-	case kind.barrier() && a.head.count > 1:
+	case kind.barrier() && a.header.count > 1:
 		return outcome{}, corruptf("statement of kind %d is not alone in its entry", kind)
 	case kind == opSeal:
 		return a.seal(&d)
@@ -209,15 +209,15 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 		return a.adoptTables(&d)
 	case kind == opAdoptRows:
 		return a.adoptRows(&d)
-	case kind == opAdoptErasures:
-		return a.adoptErasures(&d)
+	case kind == opAdoptTombstones:
+		return a.adoptTombstones(&d)
 	case kind == opAdoptDrops:
 		return a.adoptDrops(&d)
 	case kind == opSetPipes:
 		return a.setPipes(&d)
-	case kind == opHold:
-		return a.hold(&d)
-	case kind == opUniteTables:
+	case kind == opPin:
+		return a.pin(&d)
+	case kind == opMergeTables:
 		return a.mergeTables(&d)
 	case kind == opNewSeries:
 		return a.newSeries(&d)
@@ -235,9 +235,9 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 func (a *applier) op(op Op) outcome {
 	switch op := op.(type) {
 	case CreateStable:
-		return a.once(op.Numbered, func() outcome { return a.createStable(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.createStable(op) })
 	case CreateTable:
-		o := object{kind: objectPlain, name: op.Name, schema: newSchema(op.Columns, nil, a.pos, a.version.stamp)}
+		o := object{kind: objectPlain, name: op.Name, schema: newSchema(op.Columns, nil, a.pos, a.version.hlcTime)}
 		return a.createTable(&o, nil, op.IfNotExists)
 	case CreateChild:
 		stable := a.stable(op.Using.Stable)
@@ -247,41 +247,41 @@ func (a *applier) op(op Op) outcome {
 		o := object{kind: objectChild, name: op.Name, values: tagValues{values: op.Using.Tags, set: a.pos}}
 		return a.createTable(&o, stable, op.IfNotExists)
 	case Trash:
-		return a.once(op.Numbered, func() outcome { return a.trash(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.trash(op) })
 	case Undrop:
-		return a.once(op.Numbered, func() outcome { return a.undrop(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.undrop(op) })
 	case Purge:
-		return a.once(op.Numbered, func() outcome { return a.purge(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.purge(op) })
 	case Alter:
-		return a.once(op.Numbered, func() outcome { return a.alter(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.alter(op) })
 	case Delete:
 		if _, done := a.executedBefore(op.Numbered); op.more && !done {
 			return a.delete(op)
 		}
-		return a.once(op.Numbered, func() outcome { return a.delete(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.delete(op) })
 	case Dated:
 		a.date = op.Date
 		return a.op(op.Op)
 	case MergeStable:
-		return a.once(op.Numbered, func() outcome { return a.uniteStable(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.mergeStable(op) })
 	case AlignStable:
 		return a.alignStable(op)
 	case SetTags:
 		return a.setTags(op)
 	case SetKeep:
-		return a.once(op.Numbered, func() outcome { return a.setKeep(op) })
+		return a.runOnce(op.Numbered, func() outcome { return a.setKeep(op) })
 	}
 	panic("vnode: unknown statement kind")
 }
 
 // position describes how far the log has been applied.
 type position struct {
-	index     id.Index
-	stamp     hlc.Timestamp // the largest HLC timestamp applied so far
-	dedupFrom id.Index      // statement ids in older entries have expired (R46)
-	aged      hlc.Timestamp // the reference time for KEEP; see advanceRetentionTime
-	horizon   horizon
-	skips     uint64 // checksum of the skipped entries; stored in a separate record
+	index         id.Index
+	hlcTime       hlc.Timestamp // the largest HLC timestamp applied so far
+	dedupFrom     id.Index      // statement ids in older entries have expired (R46)
+	retentionTime hlc.Timestamp // the reference time for KEEP; see advanceRetentionTime
+	horizon       horizon
+	skips         uint64 // checksum of the skipped entries; stored in a separate record
 }
 
 // maxRetentionStep caps the time between two consecutive entries that counts towards retention.
@@ -295,28 +295,28 @@ const maxRetentionStep = 6 * time.Hour
 // corrected a second later. If retention followed the jump, it would delete all rows. One entry
 // therefore advances p.retentionTime by at most twice maxRetentionStep. A log that was idle for
 // longer catches up at twice the speed of the clock.
-func (p *position) age(before hlc.Timestamp) {
+func (p *position) advanceRetentionTime(before hlc.Timestamp) {
 	if p.horizon.keep != 0 {
 		return
 	}
-	if before == 0 && p.aged == 0 { // the successor of a split receives p.retentionTime in its first entry
-		p.aged = p.stamp
+	if before == 0 && p.retentionTime == 0 { // the successor of a split receives p.retentionTime in its first entry
+		p.retentionTime = p.hlcTime
 		return
 	}
-	p.aged = min(p.stamp, p.aged+2*min(p.stamp-before, hlc.Timestamp(maxRetentionStep)))
+	p.retentionTime = min(p.hlcTime, p.retentionTime+2*min(p.hlcTime-before, hlc.Timestamp(maxRetentionStep)))
 }
 
 func (p position) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.index))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(p.stamp))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(p.hlcTime))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.dedupFrom))
-	return p.horizon.append(binary.BigEndian.AppendUint64(dst, uint64(p.aged)))
+	return p.horizon.append(binary.BigEndian.AppendUint64(dst, uint64(p.retentionTime)))
 }
 
 func parsePosition(src []byte) (position, error) {
 	d := newDecoder(src)
-	p := position{index: id.Index(d.uint64()), stamp: hlc.Timestamp(d.uint64()), dedupFrom: id.Index(d.uint64())}
-	p.aged = hlc.Timestamp(d.uint64())
+	p := position{index: id.Index(d.uint64()), hlcTime: hlc.Timestamp(d.uint64()), dedupFrom: id.Index(d.uint64())}
+	p.retentionTime = hlc.Timestamp(d.uint64())
 	p.horizon = d.horizon()
 	return p, d.end()
 }

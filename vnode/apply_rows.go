@@ -88,11 +88,11 @@ func (a *applier) target(in *insertTable) *Table {
 
 // block stores one block of a table.
 func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err error) {
-	h, err := parseHead(block)
+	h, err := parseBlockHeader(block)
 	if err != nil {
 		return 0, err
 	}
-	if h.stamped {
+	if h.hasRowVersions {
 		return 0, corruptf("compacted block in a log entry")
 	}
 	if h.schema > t.Schema().Version {
@@ -102,10 +102,10 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 	if in.foreign {
 		// Later local writes must win over these rows.
 		v = in.own
-		a.at.stamp = max(a.at.stamp, v.stamp)
+		a.at.hlcTime = max(a.at.hlcTime, v.hlcTime)
 	}
-	a.state.changes.note(t.id, Range{From: h.first, To: h.last + 1}, v.stamp)
-	return h.rows, a.putRows(t, v, v.stamp, block, &h)
+	a.state.changes.note(t.id, Range{From: h.first, To: h.last + 1}, v.hlcTime)
+	return h.rows, a.putRows(t, v, v.hlcTime, block, &h)
 }
 
 // putRows stores a block. v is an upper bound on the versions of its values, and oldest is a
@@ -113,7 +113,7 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 func (a *applier) putRows(t *Table, v version, oldest hlc.Timestamp, block []byte, h *blockHeader) error {
 	b := store.Block{
 		Series: t.series, First: h.first, Last: h.last, Rows: h.rows,
-		Stamp: v.stamp, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
+		HLCTime: v.hlcTime, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
 		Decoded: a.state.tails.b.dec.sizeOf(block, t.Schema()),
 	}
 	a.noteWrite(t, v)
@@ -168,9 +168,9 @@ type singleRow struct {
 	block []byte
 }
 
-// cutSingle reads the next table of an insert from src, if the table is referenced by id and has
+// cutSingleBlock reads the next table of an insert from src, if the table is referenced by id and has
 // exactly one block. Otherwise block is nil.
-func cutSingle(src []byte) (table objectID, block, rest []byte) {
+func cutSingleBlock(src []byte) (table objectID, block, rest []byte) {
 	if len(src) == 0 || src[0] != refID {
 		return 0, nil, nil
 	}
@@ -192,7 +192,7 @@ func cutBlock(src []byte) (block, rest []byte) {
 	return src[n:end:end], src[end:]
 }
 
-// parse is like parseHead, but fills h in place and has a fast path for a plainRow block.
+// parse is like parseBlockHeader, but fills h in place and has a fast path for a plainRow block.
 func (h *blockHeader) parse(block []byte) (err error) {
 	if len(block) > 2 && block[0] == plainRow && block[1] > 0 && block[1] < 0x80 {
 		if time, n := binary.Varint(block[2:]); n > 0 {
@@ -201,12 +201,12 @@ func (h *blockHeader) parse(block []byte) (err error) {
 			return nil
 		}
 	}
-	*h, err = parseHead(block)
+	*h, err = parseBlockHeader(block)
 	return err
 }
 
-// fits reports whether the body of a plainRow block has exactly one valid value per column.
-func fits(body []byte, columns []sql.Column) bool {
+// validPlainRow reports whether the body of a plainRow block has exactly one valid value per column.
+func validPlainRow(body []byte, columns []sql.Column) bool {
 	d := newDecoder(body)
 	for i := range columns {
 		switch c := &columns[i]; c.Type.Storage() {
@@ -233,7 +233,7 @@ func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
 	var head blockHeader
 	for range n {
-		table, block, rest := cutSingle(d.rest())
+		table, block, rest := cutSingleBlock(d.rest())
 		t := visible(a.state.catalog.byID[table]) // no lock: only Apply writes byID
 		if t == nil || block == nil || block[0] != plainRow || head.parse(block) != nil || head.schema != t.Schema().Version {
 			return nil
@@ -249,13 +249,13 @@ func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
 
 // insertSingle stores the rows that singleRows returned.
 func (a *applier) insertSingle(rows []singleRow) (outcome, error) {
-	b := store.Block{Rows: 1, Stamp: a.version.stamp, Origin: a.version.origin, Oldest: a.version.stamp}
+	b := store.Block{Rows: 1, HLCTime: a.version.hlcTime, Origin: a.version.origin, Oldest: a.version.hlcTime}
 	for i := range rows {
 		r := &rows[i]
 		b.Series, b.First, b.Last, b.Size, b.Data = r.table.series, r.time, r.time, len(r.block), r.block
 		a.noteWrite(r.table, a.version)
 		a.noteRow(r.time)
-		a.state.changes.note(r.table.id, Range{From: r.time, To: r.time + 1}, a.version.stamp)
+		a.state.changes.note(r.table.id, Range{From: r.time, To: r.time + 1}, a.version.hlcTime)
 		if err := a.state.store.Add(&b, a.packTail); err != nil {
 			return outcome{}, err
 		}
@@ -285,11 +285,11 @@ func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
 		}
 		if d.err() != nil || len(d.rest()) > 0 {
 			b.rows.Reset()
-			b.stamps.reset()
+			b.versions.reset()
 			return false
 		}
 		b.rows.Timestamps = append(b.rows.Timestamps, rows[i].Time)
-		b.stamps.add(version{rows[i].Stamp, origin})
+		b.versions.add(version{rows[i].HLCTime, origin})
 	}
 	return true
 }

@@ -27,8 +27,8 @@ func (a *applier) table(name string) *Table { return a.state.catalog.table(name)
 
 func (a *applier) stable(name string) *Stable { return a.state.catalog.stable(name) }
 
-// taken returns a fault if a table or super table already has the name.
-func (a *applier) taken(name string) fault {
+// checkNameFree returns a fault if a table or super table already has the name.
+func (a *applier) checkNameFree(name string) fault {
 	switch {
 	case a.table(name) != nil:
 		return faultTableExists
@@ -39,7 +39,7 @@ func (a *applier) taken(name string) fault {
 }
 
 func (a *applier) putObject(of objectID, record []byte) {
-	a.redefined = true
+	a.catalogChanged = true
 	a.state.store.Set(objectKey(keyObject, of), record)
 }
 
@@ -50,7 +50,7 @@ func (a *applier) putTable(t *Table) {
 }
 
 func (a *applier) createStable(op CreateStable) outcome {
-	if fault := a.taken(op.Name); fault == faultStableExists && op.IfNotExists {
+	if fault := a.checkNameFree(op.Name); fault == faultStableExists && op.IfNotExists {
 		return outcome{result: Result{Existed: true}}
 	} else if fault != faultNone {
 		return outcome{fault: fault}
@@ -64,7 +64,7 @@ func (a *applier) createStable(op CreateStable) outcome {
 
 // newStable creates a super table. The caller has checked that the name is free.
 func (a *applier) newStable(name string, schema *Schema) {
-	s := newStable(a.pos, &object{created: a.version.stamp, name: name, serial: a.number})
+	s := newStable(a.pos, &object{created: a.version.hlcTime, name: name, serial: a.number})
 	a.putStable(s, schema)
 	a.state.catalog.addStable(s)
 }
@@ -85,7 +85,7 @@ func (a *applier) createTable(o *object, stable *Stable, ifNotExists bool) outco
 	if stable != nil {
 		under = stable.id
 	}
-	if fault := a.taken(o.name); fault == faultTableExists && ifNotExists && a.table(o.name).under() == under {
+	if fault := a.checkNameFree(o.name); fault == faultTableExists && ifNotExists && a.table(o.name).under() == under {
 		return outcome{result: Result{Existed: true}}
 	} else if fault != faultNone {
 		return outcome{fault: fault}
@@ -96,7 +96,7 @@ func (a *applier) createTable(o *object, stable *Stable, ifNotExists bool) outco
 
 // newTable creates a table. The caller has checked that the name is free.
 func (a *applier) newTable(o *object, stable *Stable) *Table {
-	if o.created = a.version.stamp; a.version.origin != a.state.cfg.Cluster {
+	if o.created = a.version.hlcTime; a.version.origin != a.state.cfg.Cluster {
 		o.history.origin = a.version.origin
 	}
 	t := newTable(a.pos, o, stable)
@@ -152,22 +152,22 @@ func (op Alter) check() error {
 
 func (a *applier) alter(op Alter) outcome {
 	s, t := a.state.catalog.stable(op.Name), a.state.catalog.table(op.Name)
-	var now *Schema
+	var current *Schema
 	switch {
 	case op.Stable && s == nil:
 		return outcome{fault: faultNoStable}
 	case op.Stable:
-		now = s.Schema()
+		current = s.Schema()
 	case t == nil || t.Stable != nil || op.Tag:
 		return outcome{fault: faultNoTable}
 	default:
-		now = t.Schema()
+		current = t.Schema()
 	}
-	next, fault := now.with(op.Alteration)
+	next, fault := current.withAlteration(op.Alteration)
 	if fault != faultNone {
 		return outcome{fault: fault}
 	}
-	next.naming, next.changed = now.namingAfter(op.Alteration, a.now()), a.pos
+	next.naming, next.changed = current.namingAfter(op.Alteration, a.now()), a.pos
 	if len(next.naming.retired) > maxRetirements {
 		return outcome{fault: faultTableLimit}
 	}
@@ -180,15 +180,15 @@ func (a *applier) alter(op Alter) outcome {
 	return outcome{}
 }
 
-// with returns the schema after an alteration, or the fault that refuses it. The fault depends
+// withAlteration returns the schema after an alteration, or the fault that refuses it. The fault depends
 // only on s and x, so all vgroups of a super table reach the same result.
-func (s *Schema) with(x sql.Alteration) (*Schema, fault) {
+func (s *Schema) withAlteration(x sql.Alteration) (*Schema, fault) {
 	next := *s
 	next.Columns, next.tags = slices.Clone(s.Columns), slices.Clone(s.tags)
 	c := next.find(x.Column.Name, x.Tag)
 	refusal := faultNone
 	switch {
-	case x.Action == sql.AlterAdd && s.names(x.Column.Name), x.Action == sql.AlterRename && c != nil && s.names(x.NewName):
+	case x.Action == sql.AlterAdd && s.hasName(x.Column.Name), x.Action == sql.AlterRename && c != nil && s.hasName(x.NewName):
 		refusal = faultColumnExists
 	case x.Action == sql.AlterAdd && x.Tag:
 		next.tags = append(next.tags, x.Column)
@@ -231,8 +231,8 @@ func (s *Schema) find(name string, tag bool) *sql.Column {
 	return nil
 }
 
-// names reports whether a live column or tag has the given name.
-func (s *Schema) names(name string) bool {
+// hasName reports whether a live column or tag has the given name.
+func (s *Schema) hasName(name string) bool {
 	return s.find(name, false) != nil || s.find(name, true) != nil
 }
 
@@ -244,11 +244,11 @@ func indexOf(columns []sql.Column, name string) int {
 func (s *Schema) drop(name string, tag bool) fault {
 	switch {
 	case name == s.Time.Name, tag && len(s.tags) == 1, !tag && len(s.Live()) == 1:
-		return faultMustStay
+		return faultCannotDrop
 	case tag:
 		i := indexOf(s.tags, name)
-		s.vacant = append(slices.Clone(s.vacant), s.slot(i))
-		slices.Sort(s.vacant)
+		s.droppedSlots = append(slices.Clone(s.droppedSlots), s.slot(i))
+		slices.Sort(s.droppedSlots)
 		s.tags = slices.Delete(s.tags, i, i+1)
 	default:
 		i := s.liveIndex(name)
@@ -260,7 +260,7 @@ func (s *Schema) drop(name string, tag bool) fault {
 
 // widens reports whether to is a longer text column of the same type as from.
 func widens(from, to sql.Column) bool {
-	return from.Type == to.Type && from.Type.Storage() == sql.StoreBytes && from.Type != sql.TypeDecimal && bytesOf(to) > bytesOf(from)
+	return from.Type == to.Type && from.Type.Storage() == sql.StoreBytes && from.Type != sql.TypeDecimal && maxTextSize(to) > maxTextSize(from)
 }
 
 // withinLimits reports whether CREATE would accept the schema. A restore must be able to

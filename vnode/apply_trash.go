@@ -30,7 +30,7 @@ func (a *applier) hideTable(t *Table, grace Grace, sharedAt hlc.Timestamp) {
 
 // hide moves a table or super table to the trash, and purges it if it has no grace period.
 func (a *applier) hide(t *Trashed) {
-	t.place = a.pos
+	t.pos = a.pos
 	if t.Stable != nil {
 		a.putStable(t.Stable, t.Stable.Schema()) // advances the revision
 	}
@@ -68,7 +68,7 @@ func (a *applier) purge(op Purge) outcome {
 func (a *applier) purgeTrashed(t *Trashed) {
 	a.state.catalog.purge(t)
 	a.deleteRecords(t.id())
-	a.redefined = true
+	a.catalogChanged = true
 	a.state.store.MarkGarbage()
 }
 
@@ -102,7 +102,7 @@ func (a *applier) undrop(op Undrop) outcome {
 		return outcome{fault: faultNotInTrash}
 	case t.Table != nil && t.Table.hidden():
 		return outcome{fault: faultStableInTrash}
-	case a.taken(t.Name) != faultNone:
+	case a.checkNameFree(t.Name) != faultNone:
 		return outcome{fault: faultNameTaken}
 	case t.Table != nil:
 		a.showTable(t.Table, a.undropIncarnation(t.Table.identity(), t.Table.Stable, t.Table.incarnation, t.shared != 0))
@@ -117,16 +117,16 @@ func (a *applier) undrop(op Undrop) outcome {
 func (a *applier) undropStable(t *Trashed, as incarnation) {
 	s := t.Stable
 	// A child that got its name after this time is not one of the children in the trash.
-	hidden := max(a.state.lastDropLocked(s.identity()).withUndrop(s.Schema().incarnation).since, t.shared)
+	hidden := max(a.state.tableTombstoneLocked(s.identity()).withUndrop(s.Schema().incarnation).since, t.shared)
 	if as.undropped {
-		a.mergeDrop(s.identity(), tableTombstone{undone: as})
+		a.mergeDrop(s.identity(), tableTombstone{undrop: as})
 	}
 	for _, child := range a.showStable(s, as) {
 		a.hideTable(child, t.Grace, a.recordDrop(child.identity(), child.since))
 	}
 	drops := a.dropsUnder(s)
-	for _, child := range a.coveredChildren(s, drops) {
-		if last := a.state.lastDropLocked(child.identity()); last.of > max(child.since, hidden) { // a later table of that name was dropped
+	for _, child := range a.childrenCoveredByDrops(s, drops) {
+		if last := a.state.tableTombstoneLocked(child.identity()); last.of > max(child.since, hidden) { // a later table of that name was dropped
 			a.showTable(child, a.undropIncarnation(child.identity(), s, child.incarnation, true))
 		} else {
 			a.hideTable(child, t.Grace, last.at)
@@ -146,25 +146,25 @@ func (a *applier) showUndroppedChildren(drops []dropRecord) {
 // showUndroppedChild takes a child out of the trash if its drop record ends with an UNDROP and
 // its name is free. The cluster that undropped the child may never ship the table itself,
 // because the super table may be in the trash there by now.
-func (a *applier) showUndroppedChild(who identity, last tableTombstone) {
-	stable := a.stable(who.under)
-	if stable == nil || last.covers(last.undone) || a.taken(who.name) != faultNone {
+func (a *applier) showUndroppedChild(ident identity, last tableTombstone) {
+	stable := a.stable(ident.under)
+	if stable == nil || last.covers(last.undrop) || a.checkNameFree(ident.name) != faultNone {
 		return
 	}
-	if old := a.state.catalog.revivedBy(who, stable, last.undone); old != nil {
-		a.showTable(old.Table, last.undone)
+	if old := a.state.catalog.revivedBy(ident, stable, last.undrop); old != nil {
+		a.showTable(old.Table, last.undrop)
 	}
 }
 
 // undropIncarnation returns the incarnation that UNDROP gives a table. After a local drop no other
 // cluster has a copy in its trash, so for them the table is a new one. After the shared drop of a
 // child, it also adds the UNDROP to the drop record.
-func (a *applier) undropIncarnation(who identity, under *Stable, old incarnation, shared bool) incarnation {
-	next := a.newIncarnation(who, under)
+func (a *applier) undropIncarnation(ident identity, under *Stable, old incarnation, shared bool) incarnation {
+	next := a.newIncarnation(ident, under)
 	if shared {
 		next.generation, next.span, next.undropped = old.generation, old.span, true
 		if under != nil {
-			a.mergeDrop(who, tableTombstone{undone: next})
+			a.mergeDrop(ident, tableTombstone{undrop: next})
 		}
 	}
 	return next
@@ -194,9 +194,9 @@ func (a *applier) setIncarnation(s *Stable, as incarnation) {
 	a.forceResync()
 }
 
-// coveredChildren returns the children of s that are covered by drops received while s was in
+// childrenCoveredByDrops returns the children of s that are covered by drops received while s was in
 // the trash.
-func (a *applier) coveredChildren(s *Stable, drops []dropRecord) (list []*Table) {
+func (a *applier) childrenCoveredByDrops(s *Stable, drops []dropRecord) (list []*Table) {
 	for _, r := range drops {
 		if t := a.table(r.name); t != nil && t.Stable == s && r.covers(t.incarnation) {
 			list = append(list, t)
@@ -208,7 +208,7 @@ func (a *applier) coveredChildren(s *Stable, drops []dropRecord) (list []*Table)
 // dropsUnder returns the records of the shared drops of children of a super table. It leaves out
 // those that can have no effect, because the name is free and was never undropped.
 func (a *applier) dropsUnder(s *Stable) []dropRecord {
-	return a.state.piping.sharedDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool {
-		return r.under == s.Name && (r.undone != incarnation{} || a.table(r.name) != nil)
+	return a.state.pipes.sharedDrops(a.state.store.Records(), allDrops, func(r dropRecord) bool {
+		return r.under == s.Name && (r.undrop != incarnation{} || a.table(r.name) != nil)
 	})
 }

@@ -17,7 +17,7 @@ import (
 // This file tests the background work of the store, mostly with a fake clock.
 
 // runningLeader returns a leader on disk that has a table d and runs the store's background work.
-func running(t *testing.T, disk *store.Disk) *Vnode {
+func runningLeader(t *testing.T, disk *store.Disk) *Vnode {
 	cfg := testConfig(t.TempDir())
 	cfg.Disk = disk
 	v, _ := leader(t, cfg)
@@ -29,7 +29,7 @@ func running(t *testing.T, disk *store.Disk) *Vnode {
 }
 
 // fillBlocks writes the given number of 1,000-row blocks to d, in ascending time order.
-func fill(t *testing.T, v *Vnode, blocks int) {
+func fillBlocks(t *testing.T, v *Vnode, blocks int) {
 	for range blocks {
 		rows := noisyRows(1000)
 		for i := range rows.Timestamps {
@@ -61,22 +61,22 @@ func rowBytesAfter(t *testing.T, v *Vnode, d time.Duration) (bytes int64) {
 	return bytes
 }
 
-func TestWhenAHeadIsFlushed(t *testing.T) {
+func TestHeadFlushTriggers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Uint64
 		free.Store(1 << 30)
 		disk := store.NewDisk(func() (uint64, uint64) { return free.Load(), 64 * 100_000 })
-		quiet, busy := running(t, disk), running(t, disk)
+		quiet, busy := runningLeader(t, disk), runningLeader(t, disk)
 		if flushedAfter(t, quiet, 9*time.Minute) || !flushedAfter(t, quiet, time.Minute) {
 			t.Error("an idle replica was not flushed between minute nine and minute ten")
 		}
-		fill(t, quiet, 1)
-		if fill(t, busy, 20); !flushedAfter(t, quiet, time.Second) {
+		fillBlocks(t, quiet, 1)
+		if fillBlocks(t, busy, 20); !flushedAfter(t, quiet, time.Second) {
 			t.Error("an idle replica pins the WAL of a busy host")
 		}
 		free.Store(0)
 		disk.SetLowSpace(true)
-		if fill(t, quiet, 60); flushedAfter(t, quiet, time.Minute) { // Apply does not wait for disk space
+		if fillBlocks(t, quiet, 60); flushedAfter(t, quiet, time.Minute) { // Apply does not wait for disk space
 			t.Error("flushed without free disk space")
 		}
 		if free.Store(1 << 30); !flushedAfter(t, quiet, 2*time.Second) || mustDigest(t, quiet).Rows != 61_000 {
@@ -85,14 +85,14 @@ func TestWhenAHeadIsFlushed(t *testing.T) {
 	})
 }
 
-func TestGarbageGoesWithinSeconds(t *testing.T) {
+func TestGarbageIsRemovedWithinSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := store.NewDisk(nil)
-		v := running(t, disk)
-		fill(t, v, 20)
+		v := runningLeader(t, disk)
+		fillBlocks(t, v, 20)
 		all := rowBytesAfter(t, v, 10*time.Minute)
-		erase := func(blocks int64) {
-			eraseNow(t, v, "d", Range{From: 1, To: testNow.UnixMilli() + 1000*(1+blocks)}, version{v.Newest(), testCluster})
+		deleteBlocks := func(blocks int64) {
+			deleteUpTo(t, v, "d", Range{From: 1, To: testNow.UnixMilli() + 1000*(1+blocks)}, version{v.Newest(), testCluster})
 		}
 		want := func(when string, blocks int64) {
 			t.Helper()
@@ -100,9 +100,9 @@ func TestGarbageGoesWithinSeconds(t *testing.T) {
 				t.Errorf("%s the files have the size of %d blocks, want %d", when, got, blocks)
 			}
 		}
-		erase(10)
+		deleteBlocks(10)
 		want("after deleting half of the rows", 10)
-		erase(11)
+		deleteBlocks(11)
 		want("after deleting one more block", 10)
 		disk.SetLowSpace(true)
 		want("with low disk space", 9)
@@ -115,16 +115,16 @@ func TestGarbageGoesWithinSeconds(t *testing.T) {
 }
 
 // While a reader such as a backup keeps the files open, compaction uses disk space and frees none.
-func TestNoSweepsBehindALongReader(t *testing.T) {
+func TestLongReaderLimitsCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := store.NewDisk(func() (uint64, uint64) { return 1 << 20, 64 * 50_000 })
-		v := running(t, disk)
-		fill(t, v, 100)
+		v := runningLeader(t, disk)
+		fillBlocks(t, v, 100)
 		all := rowBytesAfter(t, v, 10*time.Minute)
 		view := v.current.Load().view()
 		for block := range int64(102) {
 			from := testNow.UnixMilli() + 1000*block
-			eraseNow(t, v, "d", Range{From: from + 500, To: from + 1000}, version{v.Newest(), testCluster})
+			deleteUpTo(t, v, "d", Range{From: from + 500, To: from + 1000}, version{v.Newest(), testCluster})
 		}
 		if got := rowBytesAfter(t, v, time.Minute); got > all+50_000 {
 			t.Errorf("the files have grown from %d to %d bytes", all, got)
@@ -136,15 +136,15 @@ func TestNoSweepsBehindALongReader(t *testing.T) {
 	})
 }
 
-func TestSmallFilesAreMergedWithoutRoomForLargeOnes(t *testing.T) {
+func TestSmallFilesAreCompactedOnLowDisk(t *testing.T) {
 	sample.SkipBulk(t)
 	cfg := testConfig(t.TempDir())
 	cfg.Disk = store.NewDisk(func() (uint64, uint64) { return 16 << 20, 1 << 40 })
 	v, _ := leader(t, cfg)
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	for _, blocks := range slices.Concat(slices.Repeat([]int{300}, 5), slices.Repeat([]int{1}, 20)) {
-		fill(t, v, blocks)
-		mergeAll(t, v)
+		fillBlocks(t, v, blocks)
+		flushAndCompact(t, v)
 	}
 	if paths, _ := filepath.Glob(filepath.Join(v.current.Load().dir, "*.rows")); len(paths) > 12 {
 		t.Errorf("%d of 25 files are left", len(paths))

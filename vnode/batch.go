@@ -24,13 +24,13 @@ type batcher struct {
 
 	mu struct {
 		sync.Mutex
-		leads  bool
-		leader id.UUID // zero if unknown
-		queue  []*waiter
-		bytes  int
-		floor  hlc.Timestamp // lower bound for new HLC timestamps; see raiseFloor
+		isLeader bool
+		leader   id.UUID // zero if unknown
+		queue    []*waiter
+		bytes    int
+		floor    hlc.Timestamp // lower bound for new HLC timestamps; see raiseFloor
 	}
-	wake loop.Bell // signals that the queue may be non-empty
+	wake loop.Waker // signals that the queue may be non-empty
 
 	// Owned by run.
 	clock hlc.Clock
@@ -40,18 +40,18 @@ type batcher struct {
 type waiter struct {
 	statement    []byte
 	decodedBytes int
-	ctx          context.Context //nolint:containedctx // the waiting caller's; see nextEntry
-	proposed     bool            // guarded by batcher.mu; once set, withdraw fails
-	done         chan answer     // receives one answer; the send never blocks
+	ctx          context.Context  //nolint:containedctx // the waiting caller's; see nextEntry
+	proposed     bool             // guarded by batcher.mu; once set, withdraw fails
+	done         chan writeResult // receives one answer; the send never blocks
 }
 
-type answer struct {
+type writeResult struct {
 	out outcome
 	err error
 }
 
 func newBatcher(v *Vnode) *batcher {
-	return &batcher{v: v, wake: loop.NewBell()}
+	return &batcher{v: v, wake: loop.NewWaker()}
 }
 
 // notLeader returns a *consensus.NotLeaderError unless this host is the leader.
@@ -62,7 +62,7 @@ func (b *batcher) notLeader() error {
 }
 
 func (b *batcher) notLeaderLocked() error {
-	if b.mu.leads {
+	if b.mu.isLeader {
 		return nil
 	}
 	return &consensus.NotLeaderError{Group: b.v.cfg.Group, Leader: b.mu.leader}
@@ -72,13 +72,13 @@ func (b *batcher) notLeaderLocked() error {
 func (b *batcher) leaderChanged(leader id.UUID, self bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.mu.leader, b.mu.leads = leader, self
+	b.mu.leader, b.mu.isLeader = leader, self
 	if self {
 		return
 	}
 	err := b.notLeaderLocked()
 	for _, w := range b.mu.queue {
-		w.done <- answer{err: err}
+		w.done <- writeResult{err: err}
 	}
 	b.mu.queue, b.mu.bytes = nil, 0
 }
@@ -117,7 +117,7 @@ func (b *batcher) push(waiters ...*waiter) error {
 	}
 	b.mu.queue = append(b.mu.queue, waiters...)
 	b.mu.bytes += size
-	b.wake.Ring()
+	b.wake.Wake()
 	return nil
 }
 
@@ -164,7 +164,7 @@ func (b *batcher) nextEntry() []*waiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var entry []*waiter
-	size, decoded, n := entryHeadBytes, 0, 0
+	size, decoded, n := entryHeaderBytes, 0, 0
 	for _, w := range b.mu.queue {
 		if w.ctx.Err() != nil {
 			n++
@@ -196,9 +196,9 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	at := b.v.position()
 	// Round the clock down and count from there. HLC timestamps with small low bits compress
 	// well in compacted blocks.
-	wall := b.v.trustedTime().UnixNano() &^ (1<<stampShift - 1)
-	head := entryHead{
-		first:     b.clock.Next(wall, b.raiseFloor(at.stamp)),
+	wall := b.v.trustedTime().UnixNano() &^ (1<<hlcShift - 1)
+	head := entryHeader{
+		first:     b.clock.Next(wall, b.raiseFloor(at.hlcTime)),
 		origin:    b.v.cfg.Origin(),
 		count:     len(waiters),
 		dedupFrom: at.dedupFrom,
@@ -206,12 +206,12 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	}
 	head.dedupFrom = max(head.dedupFrom, b.v.current.Load().dedup.From(head.first))
 	b.clock.Next(0, head.first+hlc.Timestamp(len(waiters)-1))
-	size := entryHeadBytes
+	size := entryHeaderBytes
 	for _, w := range waiters {
 		size += len(w.statement)
 	}
 	// The log may retain the bytes, so each entry gets a new buffer.
-	entry := appendEntryHead(make([]byte, 0, size), head)
+	entry := appendEntryHeader(make([]byte, 0, size), head)
 	for _, w := range waiters {
 		entry = append(entry, w.statement...)
 	}
@@ -227,12 +227,12 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	}
 	for i, w := range waiters {
 		if err != nil {
-			w.done <- answer{err: err}
+			w.done <- writeResult{err: err}
 			continue
 		}
 		out := outcomes[i]
 		out.version = version{head.first + hlc.Timestamp(i), head.origin}
-		w.done <- answer{out: out}
+		w.done <- writeResult{out: out}
 	}
 }
 

@@ -19,8 +19,8 @@ func benchEntries(v *Vnode, from id.Index, at int64, entries, perEntry, tables, 
 	list := make([]consensus.Entry, entries)
 	e := new(encoder)
 	for i := range list {
-		h := entryHead{first: hlc.At(testNow) + hlc.Timestamp(int(from)+i)<<stampShift, origin: testCluster, count: perEntry}
-		data := appendEntryHead(nil, h)
+		h := entryHeader{first: hlc.At(testNow) + hlc.Timestamp(int(from)+i)<<hlcShift, origin: testCluster, count: perEntry}
+		data := appendEntryHeader(nil, h)
 		for j := range perEntry {
 			n := i*perEntry + j
 			t := v.Table(fmt.Sprint("d", n%tables))

@@ -20,9 +20,9 @@ const (
 	partialVersion = 2
 	versionMask    = 0x0f
 
-	flagOneRow = 0x10 // a single row, without directory
-	flagStamps = 0x20 // each row has its own version: a compacted block
-	flagNulls  = 0x40 // one row only: some column is NULL
+	flagOneRow      = 0x10 // a single row, without directory
+	flagRowVersions = 0x20 // each row has its own version: a compacted block
+	flagNulls       = 0x40 // one row only: some column is NULL
 
 	// maxBlockRows bounds the decoder's allocations for a block. maxBlockBytes bounds the size of
 	// a block in the log, and of each section of any block.
@@ -55,22 +55,22 @@ const (
 
 // blockHeader is the decoded header of a block.
 type blockHeader struct {
-	schema      uint32
-	rows        int
-	first, last int64
-	oneRow      bool
-	stamped     bool
-	partial     bool
-	nulls       bool // one row only
+	schema         uint32
+	rows           int
+	first, last    int64
+	oneRow         bool
+	hasRowVersions bool
+	partial        bool
+	nulls          bool // one row only
 
-	size        int    // of the whole block, in bytes
-	body        []byte // the bytes after the header
-	stampsBytes int
-	timesBytes  int
+	size          int    // of the whole block, in bytes
+	body          []byte // the bytes after the header
+	versionsBytes int
+	timesBytes    int
 }
 
-// parseHead decodes and validates the header of a block. It does not read the body.
-func parseHead(src []byte) (blockHeader, error) {
+// parseBlockHeader decodes and validates the header of a block. It does not read the body.
+func parseBlockHeader(src []byte) (blockHeader, error) {
 	d := newDecoder(src)
 	flags := d.byte()
 	if d.err() == nil && flags&versionMask != blockVersion {
@@ -79,13 +79,13 @@ func parseHead(src []byte) (blockHeader, error) {
 		}
 	}
 	h := blockHeader{
-		rows:    1,
-		oneRow:  flags&flagOneRow != 0,
-		stamped: flags&flagStamps != 0,
-		partial: flags&versionMask == partialVersion,
-		nulls:   flags&flagNulls != 0,
+		rows:           1,
+		oneRow:         flags&flagOneRow != 0,
+		hasRowVersions: flags&flagRowVersions != 0,
+		partial:        flags&versionMask == partialVersion,
+		nulls:          flags&flagNulls != 0,
 	}
-	if h.oneRow && h.stamped { // never written: the format has no field for the version
+	if h.oneRow && h.hasRowVersions { // never written: the format has no field for the version
 		return blockHeader{}, corruptf("compacted block in the one-row format")
 	}
 	schema := d.uvarint()
@@ -102,8 +102,8 @@ func parseHead(src []byte) (blockHeader, error) {
 		h.first = d.varint()
 		h.last = h.first + int64(d.uvarint())
 		h.timesBytes = d.size()
-		if h.stamped {
-			h.stampsBytes = d.size()
+		if h.hasRowVersions {
+			h.versionsBytes = d.size()
 		}
 	}
 	if d.err() == nil && (h.last < h.first || schema == 0 || schema > 1<<31) {
@@ -113,8 +113,8 @@ func parseHead(src []byte) (blockHeader, error) {
 	return h, d.err()
 }
 
-// columnHead is the entry of one column in a block's directory.
-type columnHead struct {
+// columnHeader is the entry of one column in a block's directory.
+type columnHeader struct {
 	codec         uint8
 	nulls         int  // how many values are NULL
 	hasAggregates bool // the aggregates below are set
@@ -129,12 +129,12 @@ type columnHead struct {
 
 // directory describes the columns of a block that is not in the single-row form.
 type directory struct {
-	columns []columnHead
+	columns []columnHeader
 	rest    []byte // the encoded data after the directory
 
 	// Set by find.
-	times  []byte
-	stamps []byte
+	times    []byte
+	versions []byte
 }
 
 // parse decodes the directory that follows h. columns are the columns of the block's schema
@@ -145,13 +145,13 @@ func (dir *directory) parse(h *blockHeader, columns []sql.Column) error {
 		return corruptf("block has %d columns, but its schema has %d", n, len(columns))
 	}
 	if cap(dir.columns) < len(columns) {
-		dir.columns = make([]columnHead, len(columns))
+		dir.columns = make([]columnHeader, len(columns))
 	}
 	dir.columns = dir.columns[:len(columns)]
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.byte()
-		*c = columnHead{codec: flags & codecMask, hasAggregates: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: d.size()}
+		*c = columnHeader{codec: flags & codecMask, hasAggregates: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: d.size()}
 		if flags&codecNulls != 0 {
 			c.nulls = int(min(d.uvarint(), maxBlockRows+1))
 			if c.nulls > h.rows {
@@ -170,7 +170,7 @@ func (dir *directory) parse(h *blockHeader, columns []sql.Column) error {
 func (dir *directory) find(h *blockHeader) error {
 	d := newDecoder(dir.rest)
 	dir.times = d.take(h.timesBytes)
-	dir.stamps = d.take(h.stampsBytes)
+	dir.versions = d.take(h.versionsBytes)
 	for i := range dir.columns {
 		dir.columns[i].body = d.take(dir.columns[i].size)
 	}
@@ -178,7 +178,7 @@ func (dir *directory) find(h *blockHeader) error {
 }
 
 // aggregate decodes the output of appendIntAggregate or appendFloatAggregate.
-func (d *decoder) aggregate(c *columnHead, t sql.Type) {
+func (d *decoder) aggregate(c *columnHeader, t sql.Type) {
 	switch t.Storage() {
 	case sql.StoreInts:
 		c.min.int = d.varint()
@@ -277,7 +277,7 @@ func (b *blockDecoder) measure(h *blockHeader, s *Schema) (size store.DecodedSiz
 		return size, err
 	}
 	total, text := plainSize(h, len(columns)), 0
-	budget := maxBlockBytes - h.rows*leastRowBytes(len(columns))
+	budget := maxBlockBytes - h.rows*minRowBytes(len(columns))
 	for i := 0; i < len(columns) && text <= budget; i++ {
 		c := &b.dir.columns[i]
 		if c.cells || c.codec == codecAbsent {
@@ -300,13 +300,13 @@ func (b *blockDecoder) measure(h *blockHeader, s *Schema) (size store.DecodedSiz
 
 // minRowBytes returns the size that blockBoundaries counts for a row in which all columns are
 // absent.
-func leastRowBytes(columns int) int { return 8 + 2*columns }
+func minRowBytes(columns int) int { return 8 + 2*columns }
 
 // plainSize returns the decoded size of a block without dictionaries and absent values.
 func plainSize(h *blockHeader, columns int) int { return h.size + h.rows*(1+columns)*decodedValueBytes }
 
 // dictionaryBytes returns the total length of the texts of a dictionary column.
-func (b *blockDecoder) dictionaryBytes(c *columnHead, rows int) (total int, err error) {
+func (b *blockDecoder) dictionaryBytes(c *columnHeader, rows int) (total int, err error) {
 	if rows < aggregateRows {
 		return 0, corruptf("dictionary in a block of %d rows", rows)
 	}
@@ -341,7 +341,7 @@ func (b *blockDecoder) sizeOf(block []byte, s *Schema) store.DecodedSize {
 	if len(block) == 0 || block[0]&flagOneRow != 0 {
 		return store.DecodedSize{}
 	}
-	h, err := parseHead(block)
+	h, err := parseBlockHeader(block)
 	if err != nil {
 		return store.DecodedSize{}
 	}

@@ -113,8 +113,8 @@ func randomValue(rng *rand.Rand, t sql.Type, style int) sql.Value {
 	return v
 }
 
-func encode(r *sql.Rows, stamps *rowVersions) []byte {
-	return new(encoder).appendBlock(nil, r, 0, r.Len(), 3, stamps)
+func encode(r *sql.Rows, versions *rowVersions) []byte {
+	return new(encoder).appendBlock(nil, r, 0, r.Len(), 3, versions)
 }
 
 // sameRows compares rows bit for bit, and returns an error for the first difference.
@@ -138,28 +138,28 @@ func sameRows(got, want *sql.Rows) error {
 }
 
 func decodeAll(src []byte, columns []sql.Column) (*sql.Rows, *rowVersions, error) {
-	h, err := parseHead(src)
+	h, err := parseBlockHeader(src)
 	if err != nil {
 		return nil, nil, err
 	}
-	got, stamps := sql.NewRows(columns, 0), &rowVersions{}
-	err = new(blockDecoder).decode(got, stamps, &h, columns, everything(len(columns)))
-	return got, stamps, err
+	got, versions := sql.NewRows(columns, 0), &rowVersions{}
+	err = new(blockDecoder).decode(got, versions, &h, columns, identityProjection(len(columns)))
+	return got, versions, err
 }
 
 func TestBlockRoundTrip(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 400) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		want := randomRows(rng, 1+rng.IntN(1+1<<rng.IntN(12)))
-		var stamps *rowVersions
+		var versions *rowVersions
 		if seed%3 == 0 {
-			stamps = &rowVersions{}
+			versions = &rowVersions{}
 			for range want.Timestamps {
-				stamps.stamps = append(stamps.stamps, rng.Int64())
-				stamps.origins = append(stamps.origins, int64(rng.Uint64()))
+				versions.hlcTimes = append(versions.hlcTimes, rng.Int64())
+				versions.origins = append(versions.origins, int64(rng.Uint64()))
 			}
 		}
-		got, gotStamps, err := decodeAll(encode(want, stamps), allColumns)
+		got, gotVersions, err := decodeAll(encode(want, versions), allColumns)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -167,8 +167,8 @@ func TestBlockRoundTrip(t *testing.T) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		for i := range want.Timestamps {
-			if stamps != nil && gotStamps.at(i) != stamps.at(i) {
-				t.Fatalf("seed %d row %d: got version %v, want %v", seed, i, gotStamps.at(i), stamps.at(i))
+			if versions != nil && gotVersions.at(i) != versions.at(i) {
+				t.Fatalf("seed %d row %d: got version %v, want %v", seed, i, gotVersions.at(i), versions.at(i))
 			}
 		}
 	}
@@ -176,7 +176,7 @@ func TestBlockRoundTrip(t *testing.T) {
 
 func TestBlockAggregates(t *testing.T) {
 	rows := sensorRows(1000, 1_700_000_000_000, 3)
-	h, err := parseHead(encode(rows, nil))
+	h, err := parseBlockHeader(encode(rows, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,9 +201,9 @@ func TestBlockAggregates(t *testing.T) {
 
 func TestBlockSizes(t *testing.T) {
 	for _, c := range []struct {
-		name string
-		rows *sql.Rows
-		most float64 // bytes per row
+		name  string
+		rows  *sql.Rows
+		limit float64 // bytes per row
 	}{
 		{"sensor", sensorRows(1000, 1_700_000_000_000, 0), 1.6},
 		{"jitter", sensorRows(1000, 1_700_000_000_000, 3), 2.1},
@@ -213,8 +213,8 @@ func TestBlockSizes(t *testing.T) {
 	} {
 		got := float64(len(encode(c.rows, nil))) / float64(c.rows.Len())
 		t.Logf("%s: %.2f bytes a row", c.name, got)
-		if got > c.most {
-			t.Errorf("%s: got %.2f bytes a row, want at most %.2f", c.name, got, c.most)
+		if got > c.limit {
+			t.Errorf("%s: got %.2f bytes a row, want at most %.2f", c.name, got, c.limit)
 		}
 	}
 }
@@ -226,9 +226,9 @@ func TestBlockGolden(t *testing.T) {
 		"sensor": sensorRows(40, 1_700_000_000_000, 3),
 		"one":    sensorRows(1, 1_700_000_000_000, 0),
 	} {
-		golden.Promise(t, "block-"+name+".golden", encode(rows, nil))
+		golden.CheckFormat(t, "block-"+name+".golden", encode(rows, nil))
 	}
-	golden.Promise(t, "block-all.golden", encode(randomRows(rng, 50), nil))
+	golden.CheckFormat(t, "block-all.golden", encode(randomRows(rng, 50), nil))
 }
 
 // FuzzBlock checks that the decoder never panics, and that every column of an accepted block has
@@ -252,13 +252,13 @@ func FuzzBlock(f *testing.F) {
 }
 
 // The one-row format has no field for a row version, so a header that sets both flags is corrupt.
-func TestShortMergedBlock(t *testing.T) {
+func TestOneRowBlockWithRowVersionsIsRejected(t *testing.T) {
 	src := encode(sensorRows(1, 1_700_000_000_000, 0), nil)
-	if _, err := parseHead(src); err != nil {
+	if _, err := parseBlockHeader(src); err != nil {
 		t.Fatal(err)
 	}
-	src[0] |= flagStamps
-	if _, err := parseHead(src); !errors.Is(err, ErrCorrupt) {
+	src[0] |= flagRowVersions
+	if _, err := parseBlockHeader(src); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)
 	}
 }
@@ -292,9 +292,9 @@ func BenchmarkBlockDecode(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			src := encode(rows, nil)
 			var d blockDecoder
-			dst, want := sql.NewRows(sensorColumns, 1000), everything(2)
+			dst, want := sql.NewRows(sensorColumns, 1000), identityProjection(2)
 			for b.Loop() {
-				h, err := parseHead(src)
+				h, err := parseBlockHeader(src)
 				if err == nil {
 					err = d.decode(dst, &rowVersions{}, &h, sensorColumns, want)
 				}
@@ -308,7 +308,7 @@ func BenchmarkBlockDecode(b *testing.B) {
 }
 
 // identityProjection returns the projection that keeps all n columns in order.
-func everything(n int) projection {
+func identityProjection(n int) projection {
 	from := make([]int, n)
 	for i := range from {
 		from[i] = i

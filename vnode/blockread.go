@@ -40,11 +40,11 @@ func project(from []int, n int) projection {
 // decode replaces the contents of dst with the rows of a block. dst must have the projected
 // columns, and columns must be those of the block's schema version. On entry, versions holds the
 // version of the block. decode adds the versions of rows and values that have their own.
-func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
+func (b *blockDecoder) decode(dst *sql.Rows, versions *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
 	dst.Reset()
-	stamps.reset()
+	versions.reset()
 	if b.unpacked = 0; h.oneRow {
-		return decodeOneRow(dst, stamps, h, columns, want)
+		return decodeOneRow(dst, versions, h, columns, want)
 	}
 	if err := b.dir.parse(h, columns); err != nil {
 		return err
@@ -56,8 +56,8 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowVersions, h *blockHeader
 	if err := b.times(dst.Timestamps, h); err != nil {
 		return err
 	}
-	if h.stamped {
-		if err := b.stamps(stamps, h.rows); err != nil {
+	if h.hasRowVersions {
+		if err := b.decodeVersions(versions, h.rows); err != nil {
 			return err
 		}
 	}
@@ -65,13 +65,13 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowVersions, h *blockHeader
 		v := &dst.Columns[j]
 		if place < 0 || b.dir.columns[place].codec == codecAbsent {
 			v.AppendNulls(h.rows)
-			clear(stamps.own(j, h.rows))
+			clear(versions.ensureCells(j, h.rows))
 			continue
 		}
 		c := &b.dir.columns[place]
 		d := newDecoder(c.body)
 		if c.cells {
-			b.cells(&d, stamps.own(j, h.rows))
+			b.cells(&d, versions.ensureCells(j, h.rows))
 		}
 		if err := b.values(v, d, c, columns[place].Type, h.rows); err != nil {
 			return err
@@ -83,28 +83,28 @@ func (b *blockDecoder) decode(dst *sql.Rows, stamps *rowVersions, h *blockHeader
 // times fills dst with the timestamps of the block that was parsed last.
 func (b *blockDecoder) times(dst []int64, h *blockHeader) error {
 	d := newDecoder(b.dir.times)
-	d.steps(dst, h.first)
+	d.deltas(dst, h.first)
 	if len(dst) > 1 && dst[len(dst)-1] != h.last {
 		d.fail("last timestamp does not match the block header")
 	}
 	return d.end()
 }
 
-func (b *blockDecoder) stamps(dst *rowVersions, rows int) error {
-	d := newDecoder(b.dir.stamps)
-	dst.stamps, dst.origins = resize(dst.stamps, rows), resize(dst.origins, rows)
-	d.steps(dst.stamps, d.varint())
+func (b *blockDecoder) decodeVersions(dst *rowVersions, rows int) error {
+	d := newDecoder(b.dir.versions)
+	dst.hlcTimes, dst.origins = resize(dst.hlcTimes, rows), resize(dst.origins, rows)
+	d.deltas(dst.hlcTimes, d.varint())
 	b.ints = resize(b.ints, rows)
 	d.ints(b.ints)
 	for i, low := range b.ints {
-		dst.stamps[i] = dst.stamps[i]<<stampShift | low
+		dst.hlcTimes[i] = dst.hlcTimes[i]<<hlcShift | low
 	}
 	d.ints(dst.origins)
 	return d.end()
 }
 
 // values appends one column of the block to v, which is empty.
-func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sql.Type, rows int) error {
+func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHeader, stored sql.Type, rows int) error {
 	if c.codec == codecAllNull {
 		v.AppendNulls(rows)
 		return d.end()
@@ -133,11 +133,11 @@ func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHead, stored sq
 	case sql.StoreInts:
 		v.Ints = resize(v.Ints, rows)
 		d.intColumn(v.Ints[:present], c.codec)
-		spread(v.Ints, present, v.Nulls)
+		spreadOverNulls(v.Ints, present, v.Nulls)
 	case sql.StoreFloats:
 		v.Floats = resize(v.Floats, rows)
 		b.floatColumn(&d, v.Floats[:present], c.codec, stored)
-		spread(v.Floats, present, v.Nulls)
+		spreadOverNulls(v.Floats, present, v.Nulls)
 	default:
 		b.textColumn(&d, v, c.codec, rows, present)
 	}
@@ -149,7 +149,7 @@ func (d *decoder) intColumn(dst []int64, codec uint8) {
 	case codecInts:
 		d.ints(dst)
 	case codecDeltas:
-		d.steps(dst, d.varint())
+		d.deltas(dst, d.varint())
 	default:
 		d.fail("unknown integer codec")
 	}
@@ -170,22 +170,22 @@ func (b *blockDecoder) floatColumn(d *decoder, dst []float64, codec uint8, t sql
 
 func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 	flags := d.byte()
-	digits := int(flags &^ (hasExceptions | decimalSteps))
-	if digits >= len(powers) {
+	digits := int(flags &^ (hasExceptions | decimalDeltas))
+	if digits >= len(powersOfTen) {
 		d.fail("bad decimal")
 		return
 	}
 	scaled := resize(b.ints, len(dst))
 	b.ints = scaled
-	if flags&decimalSteps != 0 {
-		d.steps(scaled, d.varint())
+	if flags&decimalDeltas != 0 {
+		d.deltas(scaled, d.varint())
 	} else {
 		d.ints(scaled)
 	}
 	if d.err() != nil {
 		return
 	}
-	p := powers[digits]
+	p := powersOfTen[digits]
 	switch {
 	case single:
 		for i, n := range scaled {
@@ -263,7 +263,7 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 
 // decodeOneRow appends the row of a single-row block to dst. If a wanted value may be absent,
 // versions must be non-nil and describe only this row.
-func decodeOneRow(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
+func decodeOneRow(dst *sql.Rows, versions *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
 	d := newDecoder(h.body)
 	dst.Timestamps = append(dst.Timestamps, h.first)
 	var nulls, missing []byte
@@ -276,7 +276,7 @@ func decodeOneRow(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []
 	for j, place := range want.from {
 		if place < 0 || hasBit(missing, place) {
 			dst.Columns[j].AppendNull()
-			clear(stamps.own(j, 1))
+			clear(versions.ensureCells(j, 1))
 		}
 	}
 	for place, c := range columns {
@@ -310,9 +310,9 @@ func decodeOneRow(dst *sql.Rows, stamps *rowVersions, h *blockHeader, columns []
 
 func hasBit(set []byte, i int) bool { return i>>3 < len(set) && set[i>>3]&(1<<(i&7)) != 0 }
 
-// spread moves the first n values to the rows that are not NULL, and zeroes the other rows.
+// spreadOverNulls moves the first n values to the rows that are not NULL, and zeroes the other rows.
 // Exactly n rows must not be NULL. It works backwards, so it overwrites no value that has yet to move.
-func spread[T int64 | float64](values []T, n int, nulls sql.Bitmap) {
+func spreadOverNulls[T int64 | float64](values []T, n int, nulls sql.Bitmap) {
 	for row := len(values) - 1; row >= n; row-- {
 		if nulls.Get(row) {
 			values[row] = 0
@@ -333,7 +333,7 @@ func resize[T any](s []T, n int) []T {
 
 // aggregatesMatch reports whether a directory entry has the aggregates of the decoded column, or
 // none. Queries use either, depending on how a replica has merged its blocks.
-func (b *blockDecoder) aggregatesMatch(c *columnHead, v *sql.Values) bool {
+func (b *blockDecoder) aggregatesMatch(c *columnHeader, v *sql.Values) bool {
 	if !c.hasAggregates {
 		return true
 	}
@@ -344,13 +344,13 @@ func (b *blockDecoder) aggregatesMatch(c *columnHead, v *sql.Values) bool {
 	case nulls == v.Len():
 		return false
 	case v.Type.Storage() == sql.StoreInts:
-		values := present(&b.ints, v.Ints, v.Nulls, 0, v.Len(), nulls)
-		low, high := extent(values)
+		values := nonNullValues(&b.ints, v.Ints, v.Nulls, 0, v.Len(), nulls)
+		low, high := minMax(values)
 		encoded = appendIntAggregate(scratch[:0], values, low, high)
 	default:
-		encoded, _ = appendFloatAggregate(scratch[:0], present(&b.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
+		encoded, _ = appendFloatAggregate(scratch[:0], nonNullValues(&b.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
 	}
-	var want columnHead
+	var want columnHeader
 	d := newDecoder(encoded)
 	d.aggregate(&want, v.Type)
 	return d.err() == nil && want.min == c.min && want.max == c.max && want.first == c.first && want.lastValue == c.lastValue && want.sum == c.sum

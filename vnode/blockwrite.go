@@ -11,54 +11,54 @@ import (
 
 // encoder encodes rows into blocks. It holds only scratch memory.
 type encoder struct {
-	steps     []int64
+	deltas    []int64
 	ints      []int64
 	floats    []float64
 	directory []byte
 	bodies    []byte
 	block     []byte           // buffer for callers that split rows into several blocks
-	numbers   map[string]int64 // dictionary index of each text
+	dictIndex map[string]int64 // dictionary index of each text
 }
 
 // appendBlock appends rows [from, to) as one block. There must be 1 to maxBlockRows rows, with
 // strictly increasing timestamps and the columns of the given schema version. versions holds the
 // versions of these rows, or is nil.
-func (e *encoder) appendBlock(dst []byte, rows *sql.Rows, from, to int, schema uint32, stamps *rowVersions) []byte {
-	return e.appendPlaced(dst, &placed{rows: rows}, len(rows.Columns), from, to, schema, stamps)
+func (e *encoder) appendBlock(dst []byte, rows *sql.Rows, from, to int, schema uint32, versions *rowVersions) []byte {
+	return e.appendSparseRows(dst, &sparseRows{rows: rows}, len(rows.Columns), from, to, schema, versions)
 }
 
-// appendPlaced is like appendBlock, for rows that may have only some of the schema's columns.
+// appendSparseRows is like appendBlock, for rows that may have only some of the schema's columns.
 // columns is the number of columns in the schema.
-func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, schema uint32, stamps *rowVersions) []byte {
-	if stamps == nil {
-		stamps = &rowVersions{}
+func (e *encoder) appendSparseRows(dst []byte, p *sparseRows, columns, from, to int, schema uint32, versions *rowVersions) []byte {
+	if versions == nil {
+		versions = &rowVersions{}
 	}
-	stamped := len(stamps.stamps) > 0
-	if to-from == 1 && !stamped && len(stamps.cells) == 0 {
+	hasRowVersions := len(versions.hlcTimes) > 0
+	if to-from == 1 && !hasRowVersions && len(versions.cells) == 0 {
 		return appendOneRow(dst, p, columns, from, schema)
 	}
 	n, rows := to-from, p.rows
 	e.directory = binary.AppendUvarint(e.directory[:0], uint64(columns))
 	times := rows.Timestamps[from:to]
-	e.bodies = e.appendSteps(e.bodies[:0], times)
+	e.bodies = e.appendDeltas(e.bodies[:0], times)
 	timesBytes := len(e.bodies)
-	if stamped {
-		e.bodies = e.appendStamps(e.bodies, stamps)
+	if hasRowVersions {
+		e.bodies = e.appendRowVersions(e.bodies, versions)
 	}
-	stampsBytes := len(e.bodies) - timesBytes
+	versionsBytes := len(e.bodies) - timesBytes
 	next := 0
 	for i := range rows.Columns {
-		e.appendAbsent(p.place(i)-next, n)
-		next = p.place(i) + 1
-		e.appendValues(&rows.Columns[i], from, to, stamps, i)
+		e.appendAbsent(p.schemaIndex(i)-next, n)
+		next = p.schemaIndex(i) + 1
+		e.appendValues(&rows.Columns[i], from, to, versions, i)
 	}
 	e.appendAbsent(columns-next, n)
 	flags := byte(blockVersion)
-	if p.lacks(columns) || len(stamps.cells) > 0 {
+	if p.isPartial(columns) || len(versions.cells) > 0 {
 		flags = partialVersion
 	}
-	if stamped {
-		flags |= flagStamps
+	if hasRowVersions {
+		flags |= flagRowVersions
 	}
 	dst = append(dst, flags)
 	dst = binary.AppendUvarint(dst, uint64(schema))
@@ -66,28 +66,28 @@ func (e *encoder) appendPlaced(dst []byte, p *placed, columns, from, to int, sch
 	dst = binary.AppendVarint(dst, times[0])
 	dst = binary.AppendUvarint(dst, uint64(times[n-1]-times[0]))
 	dst = binary.AppendUvarint(dst, uint64(timesBytes))
-	if stamped {
-		dst = binary.AppendUvarint(dst, uint64(stampsBytes))
+	if hasRowVersions {
+		dst = binary.AppendUvarint(dst, uint64(versionsBytes))
 	}
 	dst = append(dst, e.directory...)
 	return append(dst, e.bodies...)
 }
 
-// stampShift is the bit at which HLC timestamps are split for encoding. The leader rounds the
-// clock down to 2^stampShift nanoseconds and uses the low bits as a counter, so the high part
+// hlcShift is the bit at which HLC timestamps are split for encoding. The leader rounds the
+// clock down to 2^hlcShift nanoseconds and uses the low bits as a counter, so the high part
 // follows the clock and the low part is small.
-const stampShift = 20
+const hlcShift = 20
 
-func (e *encoder) appendStamps(dst []byte, s *rowVersions) []byte {
+func (e *encoder) appendRowVersions(dst []byte, s *rowVersions) []byte {
 	half := e.ints[:0]
-	for _, stamp := range s.stamps {
-		half = append(half, int64(uint64(stamp)>>stampShift))
+	for _, hlcTime := range s.hlcTimes {
+		half = append(half, int64(uint64(hlcTime)>>hlcShift))
 	}
 	dst = binary.AppendVarint(dst, half[0])
-	dst = e.appendSteps(dst, half)
+	dst = e.appendDeltas(dst, half)
 	half = half[:0]
-	for _, stamp := range s.stamps {
-		half = append(half, stamp&(1<<stampShift-1))
+	for _, hlcTime := range s.hlcTimes {
+		half = append(half, hlcTime&(1<<hlcShift-1))
 	}
 	dst = appendInts(dst, half)
 	e.ints = half
@@ -95,15 +95,15 @@ func (e *encoder) appendStamps(dst []byte, s *rowVersions) []byte {
 }
 
 // appendValues appends column j to the directory and to the bodies.
-func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowVersions, j int) {
+func (e *encoder) appendValues(v *sql.Values, from, to int, versions *rowVersions, j int) {
 	nulls := countNulls(v.Nulls, from, to)
-	at, own := len(e.bodies), stamps.column(j)
+	at, own := len(e.bodies), versions.column(j)
 	if len(own) > 0 && !slices.ContainsFunc(own, func(v version) bool { return v != absent }) {
 		e.appendAbsent(1, nulls)
 		return
 	}
 	if len(own) > 0 {
-		e.bodies = e.appendCells(e.bodies, stamps, j)
+		e.bodies = e.appendCells(e.bodies, versions, j)
 	}
 	if nulls > 0 && nulls < to-from {
 		e.bodies = appendNulls(e.bodies, v.Nulls, from, to)
@@ -117,10 +117,10 @@ func (e *encoder) appendValues(v *sql.Values, from, to int, stamps *rowVersions,
 	case nulls == to-from:
 		codec = codecAllNull
 	case storage == sql.StoreInts:
-		codec, extra = e.appendIntColumn(present(&e.ints, v.Ints, v.Nulls, from, to, nulls), extra, v.Type)
+		codec, extra = e.appendIntColumn(nonNullValues(&e.ints, v.Ints, v.Nulls, from, to, nulls), extra, v.Type)
 	case storage == sql.StoreFloats:
 		single := v.Type == sql.TypeFloat
-		codec, extra = e.appendFloatColumn(present(&e.floats, v.Floats, v.Nulls, from, to, nulls), extra, single)
+		codec, extra = e.appendFloatColumn(nonNullValues(&e.floats, v.Floats, v.Nulls, from, to, nulls), extra, single)
 	default:
 		codec = e.appendTextColumn(v, from, to)
 	}
@@ -149,9 +149,9 @@ func (e *encoder) appendAbsent(columns, rows int) {
 	}
 }
 
-// present returns the non-NULL values of rows [from, to). missing is the number of NULLs. If it
+// nonNullValues returns the non-NULL values of rows [from, to). missing is the number of NULLs. If it
 // is zero, the result is a subslice of values. Otherwise it is a copy in scratch.
-func present[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from, to, missing int) []T {
+func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from, to, missing int) []T {
 	if missing == 0 {
 		return values[from:to]
 	}
@@ -166,24 +166,24 @@ func present[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from
 }
 
 func (e *encoder) appendIntColumn(values []int64, extra []byte, t sql.Type) (codec byte, _ []byte) {
-	low, high := extent(values)
+	low, high := minMax(values)
 	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
 	sorted := t != sql.TypeUBigInt || low >= 0 || high < 0
 	if len(values) >= aggregateRows && sorted {
 		extra = appendIntAggregate(extra, values, low, high)
 	}
-	return e.appendIntsOrSteps(values, low, high), extra
+	return e.appendIntsOrDeltas(values, low, high), extra
 }
 
-// appendIntsOrSteps appends values, which lie in [low, high], directly or as deltas, whichever
+// appendIntsOrDeltas appends values, which lie in [low, high], directly or as deltas, whichever
 // takes fewer bits. It returns the codec that it used.
-func (e *encoder) appendIntsOrSteps(values []int64, low, high int64) (codec byte) {
+func (e *encoder) appendIntsOrDeltas(values []int64, low, high int64) (codec byte) {
 	if len(values) > 2 && uint64(high-low) > 1 {
-		steps := e.stepsOf(values)
-		down, up := extent(steps)
+		deltas := e.deltasOf(values)
+		down, up := minMax(deltas)
 		if bits.Len64(uint64(up-down)) < bits.Len64(uint64(high-low)) {
 			e.bodies = binary.AppendVarint(e.bodies, values[0])
-			e.bodies = appendPackedInts(e.bodies, steps, down, uint64(up-down))
+			e.bodies = appendPackedInts(e.bodies, deltas, down, uint64(up-down))
 			return codecDeltas
 		}
 	}
@@ -205,8 +205,8 @@ func (e *encoder) appendFloatColumn(values []float64, extra []byte, single bool)
 
 // digitsOf returns the smallest number of decimal places, not less than minDigits, that represents
 // v exactly. ok is false if there is none.
-func digitsOf(v float64, least int, single bool) (digits int, ok bool) {
-	for digits = least; digits < len(powers); digits++ {
+func digitsOf(v float64, minDigits int, single bool) (digits int, ok bool) {
+	for digits = minDigits; digits < len(powersOfTen); digits++ {
 		if single {
 			_, ok = scaleSingle(v, digits)
 		} else {
@@ -219,8 +219,8 @@ func digitsOf(v float64, least int, single bool) (digits int, ok bool) {
 	return 0, false
 }
 
-// decimalSteps flags decimals that are delta-encoded.
-const decimalSteps = 0x40
+// decimalDeltas flags decimals that are delta-encoded.
+const decimalDeltas = 0x40
 
 // appendDecimals appends values as scaled integers, followed by a list of the exceptions that
 // cannot be scaled. If there are too many exceptions, it appends nothing and returns false.
@@ -234,21 +234,21 @@ func (e *encoder) appendDecimals(values []float64, single bool) bool {
 	}
 	scaled := resize(e.ints, len(values))
 	e.ints = scaled
-	var strays []int
+	var exceptions []int
 	for restart := true; restart; {
 		restart = false
-		strays = strays[:0]
+		exceptions = exceptions[:0]
 		at := 0
 		for at < len(values) {
 			at += scaleAll(scaled[at:], values[at:], digits, single)
 			if at == len(values) {
 				break
 			}
-			if n, ok := digitsOf(values[at], digits+1, single); ok && len(strays) == 0 {
+			if n, ok := digitsOf(values[at], digits+1, single); ok && len(exceptions) == 0 {
 				digits, restart = n, true
 				break
 			}
-			if strays = append(strays, at); len(strays) > len(values)/16 {
+			if exceptions = append(exceptions, at); len(exceptions) > len(values)/16 {
 				return false
 			}
 			scaled[at] = 0
@@ -260,18 +260,18 @@ func (e *encoder) appendDecimals(values []float64, single bool) bool {
 	}
 	at := len(e.bodies)
 	e.bodies = append(e.bodies, byte(digits))
-	low, high := extent(scaled)
-	if e.appendIntsOrSteps(scaled, low, high) == codecDeltas {
-		e.bodies[at] |= decimalSteps
+	low, high := minMax(scaled)
+	if e.appendIntsOrDeltas(scaled, low, high) == codecDeltas {
+		e.bodies[at] |= decimalDeltas
 	}
-	if len(strays) > 0 {
+	if len(exceptions) > 0 {
 		e.bodies[at] |= hasExceptions
 	} else {
 		return true
 	}
-	e.bodies = binary.AppendUvarint(e.bodies, uint64(len(strays)))
+	e.bodies = binary.AppendUvarint(e.bodies, uint64(len(exceptions)))
 	before := 0
-	for _, at := range strays {
+	for _, at := range exceptions {
 		e.bodies = binary.AppendUvarint(e.bodies, uint64(at-before))
 		e.bodies = binary.BigEndian.AppendUint64(e.bodies, math.Float64bits(values[at]))
 		before = at
@@ -326,30 +326,30 @@ func (e *encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
 // appendDictionary appends the texts with dictionary encoding. If there are too many distinct
 // texts, it appends nothing and returns false.
 func (e *encoder) appendDictionary(v *sql.Values, from, to int) bool {
-	if e.numbers == nil {
-		e.numbers = make(map[string]int64)
+	if e.dictIndex == nil {
+		e.dictIndex = make(map[string]int64)
 	}
-	clear(e.numbers)
+	clear(e.dictIndex)
 	var distinct []string
-	codes := e.steps[:0]
+	codes := e.deltas[:0]
 	for i := from; i < to; i++ {
 		if v.Nulls.Get(i) {
 			continue
 		}
-		code, ok := e.numbers[string(v.Bytes(i))]
+		code, ok := e.dictIndex[string(v.Bytes(i))]
 		if !ok {
 			code = int64(len(distinct))
 			if len(distinct) == maxDictionary || len(distinct) > (to-from)/4 {
-				e.steps = codes
+				e.deltas = codes
 				return false
 			}
 			text := string(v.Bytes(i))
 			distinct = append(distinct, text)
-			e.numbers[text] = code
+			e.dictIndex[text] = code
 		}
 		codes = append(codes, code)
 	}
-	e.steps = codes
+	e.deltas = codes
 	e.bodies = binary.AppendUvarint(e.bodies, uint64(len(distinct)))
 	for _, text := range distinct {
 		e.bodies = appendBytes(e.bodies, text)
@@ -359,12 +359,12 @@ func (e *encoder) appendDictionary(v *sql.Values, from, to int) bool {
 }
 
 // appendOneRow appends a block of a single row.
-func appendOneRow(dst []byte, p *placed, columns, row int, schema uint32) []byte {
+func appendOneRow(dst []byte, p *sparseRows, columns, row int, schema uint32) []byte {
 	rows, start := p.rows, len(dst)
 	dst = append(dst, blockVersion|flagOneRow)
 	dst = binary.AppendUvarint(dst, uint64(schema))
 	dst = binary.AppendVarint(dst, rows.Timestamps[row])
-	if p.lacks(columns) {
+	if p.isPartial(columns) {
 		dst[start] = partialVersion | flagOneRow
 		dst = p.appendUnless(dst, columns, func(*sql.Values) bool { return true })
 	}

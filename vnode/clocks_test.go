@@ -39,7 +39,7 @@ func (l *pairLog) Read(context.Context, id.Group) error { return nil }
 
 // The clocks of two hosts are hours apart and jump in both directions. A later write replaces an
 // earlier one, whichever host is the leader.
-func TestClocksApart(t *testing.T) {
+func TestLaterWriteWinsDespiteClockSkew(t *testing.T) {
 	l := &pairLog{}
 	clocks := []time.Time{testNow.Add(time.Hour), testNow.Add(-time.Hour)}
 	for i := range clocks {
@@ -57,7 +57,7 @@ func TestClocksApart(t *testing.T) {
 	}
 	term := id.Term(1)
 	// writeVia makes one host the leader, and overwrites the same row through it.
-	through := func(leader int, value float64) {
+	writeVia := func(leader int, value float64) {
 		t.Helper()
 		term++
 		for i, v := range l.both {
@@ -69,15 +69,15 @@ func TestClocksApart(t *testing.T) {
 		}
 	}
 	write(t, l.both[0], CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
-	through(0, 1)                         // an hour ahead
-	through(1, 2)                         // an hour behind
+	writeVia(0, 1)                        // an hour ahead
+	writeVia(1, 2)                        // an hour behind
 	clocks[0] = testNow.AddDate(-1, 0, 0) // jump back
-	through(0, 3)
+	writeVia(0, 3)
 	clocks[1] = testNow.AddDate(0, 0, 1) // jump forward
-	through(1, 4)
+	writeVia(1, 4)
 	clocks[1] = testNow
-	through(1, 5)
-	through(0, 6)
+	writeVia(1, 5)
+	writeVia(0, 6)
 	a, err := l.both[0].Digest(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestClocksApart(t *testing.T) {
 
 // The leader's clock is briefly a year ahead. Rows that are within KEEP by the correct time are
 // retained, and so are rows that are written afterwards.
-func TestAClockThatLeapsRemovesNothing(t *testing.T) {
+func TestClockJumpExpiresNothing(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 10 * 24 * time.Hour
 	v, _ := leader(t, cfg)
@@ -104,7 +104,7 @@ func TestAClockThatLeapsRemovesNothing(t *testing.T) {
 	put := func(ts time.Time) {
 		t.Helper()
 		write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: numbers(at(ts), 1, 1)}}})
-		mergeAll(t, v)
+		flushAndCompact(t, v)
 	}
 	put(now.AddDate(0, 0, -8))
 	put(now)
@@ -123,15 +123,15 @@ func TestAClockThatLeapsRemovesNothing(t *testing.T) {
 }
 
 // The retention time catches up after an idle period, but does not follow a clock jump.
-func TestRowsGrowOldSteadily(t *testing.T) {
+func TestRetentionTimeIgnoresClockJumps(t *testing.T) {
 	const start = hlc.Timestamp(1_700_000_000_000_000_000)
 	var p position
 	step := func(pause time.Duration) {
-		before := p.stamp
-		p.stamp += hlc.Timestamp(pause)
-		p.age(before)
+		before := p.hlcTime
+		p.hlcTime += hlc.Timestamp(pause)
+		p.advanceRetentionTime(before)
 	}
-	behind := func() time.Duration { return time.Duration(p.stamp - p.aged) }
+	behind := func() time.Duration { return time.Duration(p.hlcTime - p.retentionTime) }
 	step(time.Duration(start))
 	for range 100 {
 		step(time.Minute)
@@ -149,12 +149,12 @@ func TestRowsGrowOldSteadily(t *testing.T) {
 	if behind() != 0 {
 		t.Errorf("got %s behind two days later, want none", behind())
 	}
-	aged := p.aged
+	aged := p.retentionTime
 	step(365 * 24 * time.Hour)
 	for range 1000 {
 		step(1) // the clock was corrected, so HLC timestamps advance by one
 	}
-	if got := time.Duration(p.aged - aged); got > 2*maxRetentionStep+2000 {
+	if got := time.Duration(p.retentionTime - aged); got > 2*maxRetentionStep+2000 {
 		t.Errorf("a clock jump of a year advanced the retention time by %s", got)
 	}
 }

@@ -128,8 +128,8 @@ func appendColumns(dst []byte, columns []sql.Column) []byte {
 // columnBytes is the minimum encoded size of a column.
 const columnBytes = 5
 
-func (d *decoder) columns(most int) []sql.Column {
-	columns := make([]sql.Column, d.countUpTo(most, columnBytes))
+func (d *decoder) columns(limit int) []sql.Column {
+	columns := make([]sql.Column, d.countUpTo(limit, columnBytes))
 	for i := range columns {
 		columns[i] = d.column()
 	}
@@ -174,9 +174,9 @@ func appendValues(dst []byte, values []sql.Value) []byte {
 	return dst
 }
 
-func (d *decoder) values(most int) []sql.Value {
+func (d *decoder) values(limit int) []sql.Value {
 	n := d.count(1)
-	if n > most {
+	if n > limit {
 		d.fail("too many values")
 		return nil
 	}

@@ -41,60 +41,60 @@ type RowRange struct {
 // ResyncStep returns the batch for the next step of a resync, and advances the cursor. It stops after
 // reading approximately the given number of bytes, and returns the amount read. It returns ErrGap
 // if the resync must restart.
-func (v *Vnode) ResyncStep(ctx context.Context, at *Cursor, anchor Position, bytes int, to Sink) (b *Batch, read int, err error) {
-	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
-		x := s.newDispatch(to)
-		x.comparing, x.entry = true, anchor.Index
-		w := walk{Cursor: *at, state: s, span: Range{to.Oldest, math.MaxInt64}, anchor: anchor, left: bytes, stretch: x.addStretch}
+func (v *Vnode) ResyncStep(ctx context.Context, at *Cursor, resyncStart Position, bytes int, to Sink) (b *Batch, read int, err error) {
+	err = v.readWithRepair(ctx, func(ctx context.Context, s *state) (err error) {
+		x := s.newBatchBuilder(to)
+		x.isResync, x.entry = true, resyncStart.Index
+		w := catalogScan{Cursor: *at, state: s, span: Range{to.Oldest, math.MaxInt64}, resyncStart: resyncStart, budget: bytes, rowRange: x.addRangeChecksum}
 		w.stable = func(s *Stable) { x.addName(s.Name) }
-		w.table = func(t tableAs) { x.addName(t.Name) }
+		w.table = func(t tableWithSchema) { x.addName(t.Name) }
 		if w.Table > 0 || w.drops(x.addName) {
 			if err := w.step(ctx); err != nil {
 				return err
 			}
 		}
-		if b, err = x.end(anchor.Index); err == nil {
-			*at, read = w.Cursor, bytes-w.left
+		if b, err = x.end(resyncStart.Index); err == nil {
+			*at, read = w.Cursor, bytes-w.budget
 		}
 		return err
 	})
 	return b, read, err
 }
 
-func (x *batchBuilder) addStretch(t tableAs, span Range, sum rowSum) {
+func (x *batchBuilder) addRangeChecksum(t tableWithSchema, span Range, sum rowSum) {
 	if x.skips(t.identity()) {
 		x.Skipped += int64(sum.rows)
 		return
 	}
-	p, n := x.place(x.VgroupOf(t.Name), t)
+	p, n := x.writerForTable(x.VgroupOf(t.Name), t)
 	p.addChecksum(n, RowRange{t.id, span}, sum)
 }
 
 // Fetch returns a batch with the rows in the given ranges, as of resyncStart. It returns ErrGap if
 // the resync must restart.
-func (v *Vnode) Fetch(ctx context.Context, stretches []RowRange, anchor Position, to Sink) (b *Batch, err error) {
-	err = v.reading(ctx, func(ctx context.Context, s *state) (err error) {
-		x, tables := s.newDispatch(to), map[objectID]*Table{}
-		x.comparing, x.entry, x.erasedAfter = true, anchor.Index, math.MaxUint64
+func (v *Vnode) Fetch(ctx context.Context, ranges []RowRange, resyncStart Position, to Sink) (b *Batch, err error) {
+	err = v.readWithRepair(ctx, func(ctx context.Context, s *state) (err error) {
+		x, tables := s.newBatchBuilder(to), map[objectID]*Table{}
+		x.isResync, x.entry, x.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
 		s.store.Lock()
-		for _, stretch := range stretches {
-			if t := s.catalog.tableOf(stretch.table); t != nil {
+		for _, rowRange := range ranges {
+			if t := s.catalog.tableOf(rowRange.table); t != nil {
 				tables[t.id] = t
 			}
 		}
 		view := s.store.View(seriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), store.Always)
 		s.store.Unlock()
 		defer view.Close()
-		from, build := &Export{r: newReader(view), cut: anchor.Stamp}, &builder{width: s.cfg.window(s.position())}
+		from, build := &Export{r: newReader(view), cut: resyncStart.HLCTime}, &builder{width: s.cfg.window(s.position())}
 		defer from.close()
-		for _, stretch := range stretches {
-			if t := tables[stretch.table]; t != nil {
-				if err := x.fetch(ctx, from, build, withCurrentSchema(t), stretch.Range, anchor.Stamp); err != nil {
+		for _, rowRange := range ranges {
+			if t := tables[rowRange.table]; t != nil {
+				if err := x.fetch(ctx, from, build, withCurrentSchema(t), rowRange.Range, resyncStart.HLCTime); err != nil {
 					return err
 				}
 			}
 		}
-		b, err = x.end(anchor.Index)
+		b, err = x.end(resyncStart.Index)
 		return err
 	})
 	return b, err
@@ -102,69 +102,69 @@ func (v *Vnode) Fetch(ctx context.Context, stretches []RowRange, anchor Position
 
 // fetch adds the rows in span that have a version at or before cut. Newer rows are shipped from
 // the log.
-func (x *batchBuilder) fetch(ctx context.Context, from *Export, build *builder, t tableAs, span Range, cut hlc.Timestamp) error {
-	path := []id.Cluster{resyncPathFlag | id.Cluster(x.state.position().stamp), x.Stream.Source}
+func (x *batchBuilder) fetch(ctx context.Context, from *Export, build *builder, t tableWithSchema, span Range, cut hlc.Timestamp) error {
+	path := []id.Cluster{resyncPathFlag | id.Cluster(x.state.position().hlcTime), x.Stream.Source}
 	build.begin(store.Series(t.id), t.schema, func(b *store.Block) error {
-		x.addBlock(x.VgroupOf(t.Name), t, pipedBlock{shippedBlock{newest: versionOf(b), block: b.Data, head: blockHeader{rows: b.Rows}}, path})
+		x.addBlock(x.VgroupOf(t.Name), t, pipedBlock{shippedBlock{newest: versionOf(b), block: b.Data, header: blockHeader{rows: b.Rows}}, path})
 		return nil
 	})
 	err := from.runs(ctx, t.frozen(), span, func(r run) error {
-		return build.addIf(r, func(row int) bool { return !r.block.stamps.allAbove(row, cut) })
+		return build.addIf(r, func(row int) bool { return !r.block.versions.allNewerThan(row, cut) })
 	})
 	return cmp.Or(err, build.flush())
 }
 
-// allAbove reports whether a row and all its values are newer than cut.
-func (s *rowVersions) allAbove(row int, cut hlc.Timestamp) bool {
-	older := func(cells []version) bool { return len(cells) > 0 && cells[row] != absent && cells[row].stamp <= cut }
-	return s.at(row).stamp > cut && !slices.ContainsFunc(s.cells, older)
+// allNewerThan reports whether a row and all its values are newer than cut.
+func (s *rowVersions) allNewerThan(row int, cut hlc.Timestamp) bool {
+	older := func(cells []version) bool { return len(cells) > 0 && cells[row] != absent && cells[row].hlcTime <= cut }
+	return s.at(row).hlcTime > cut && !slices.ContainsFunc(s.cells, older)
 }
 
 // catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
-type walk struct {
+type catalogScan struct {
 	Cursor
-	state  *state
-	span   Range
-	anchor Position
-	left   int // remaining budget in bytes
+	state       *state
+	span        Range
+	resyncStart Position
+	budget      int // remaining budget in bytes
 
-	stable  func(*Stable)
-	table   func(tableAs) // called before the table's first row range
-	stretch func(tableAs, Range, rowSum)
+	stable   func(*Stable)
+	table    func(tableWithSchema) // called before the table's first row range
+	rowRange func(tableWithSchema, Range, rowSum)
 }
 
 const (
 	// tableCost is the budget, in bytes, charged for a table or table tombstone. A plain table
 	// is also charged columnCost for each column.
 	tableCost, columnCost = 512, 32
-	// walkTables bounds how many tables a step opens while it blocks Apply.
-	walkTables = 1024
+	// maxTablesPerStep bounds how many tables a step opens while it blocks Apply.
+	maxTablesPerStep = 1024
 )
 
 // drops resumes the scan of the table tombstones, and reports whether it is complete.
-func (w *walk) drops(mention func(name string)) bool {
+func (w *catalogScan) drops(addName func(name string)) bool {
 	if len(w.Drop) == 0 {
 		w.Drop = allDrops
 	}
 	return walkDrops(w.state.records(), w.Drop, allDrops, func(r dropRecord) error {
-		if w.Drop = r.key(); w.left <= 0 {
+		if w.Drop = r.key(); w.budget <= 0 {
 			return errStop
 		}
-		mention(r.name)
-		w.left -= tableCost
+		addName(r.name)
+		w.budget -= tableCost
 		return nil
 	}) == nil
 }
 
 // step resumes the scan of the tables.
-func (w *walk) step(ctx context.Context) error {
+func (w *catalogScan) step(ctx context.Context) error {
 	s, stables := w.state, w.state.catalog.stablesByID()
 	var ids []objectID
 	tables := map[objectID]*Table{}
 	s.store.Lock()
 	_ = s.store.Records().WalkFrom(objectKey(keyObject, objectID(w.Table)), []byte{keyObject}, func(key, _ []byte) error { // the only error is errStop
 		of := objectID(binary.BigEndian.Uint64(key[1:]))
-		if len(ids) == walkTables || dedup.Position(of).Index() > w.anchor.Index {
+		if len(ids) == maxTablesPerStep || dedup.Position(of).Index() > w.resyncStart.Index {
 			return errStop
 		}
 		if ids = append(ids, of); s.catalog.tableOf(of) != nil {
@@ -172,15 +172,15 @@ func (w *walk) step(ctx context.Context) error {
 		}
 		return nil
 	})
-	span := s.cfg.kept(s.position(), w.span)
+	span := s.cfg.visibleRange(s.position(), w.span)
 	view := s.store.View(seriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), store.Span(span))
 	s.store.Unlock()
 	defer view.Close()
-	from := &Export{r: newReader(view), cut: w.anchor.Stamp}
+	from := &Export{r: newReader(view), cut: w.resyncStart.HLCTime}
 	defer from.close()
 
 	for _, of := range ids {
-		if w.Drop, w.Table, w.Begun = nil, uint64(of), w.Begun && w.Table == uint64(of); w.left <= 0 {
+		if w.Drop, w.Table, w.Begun = nil, uint64(of), w.Begun && w.Table == uint64(of); w.budget <= 0 {
 			return nil
 		}
 		if t := tables[of]; t != nil {
@@ -188,34 +188,34 @@ func (w *walk) step(ctx context.Context) error {
 				return err
 			}
 			if w.Tables++; t.Stable == nil {
-				w.left -= columnCost * len(t.Schema().Columns)
+				w.budget -= columnCost * len(t.Schema().Columns)
 			}
 		} else if stable := stables[of]; stable != nil && s.catalog.stable(stable.Name) == stable {
 			w.stable(stable)
 		}
-		w.Table, w.Begun, w.left = w.Table+1, false, w.left-tableCost
+		w.Table, w.Begun, w.budget = w.Table+1, false, w.budget-tableCost
 	}
-	w.End = len(ids) < walkTables
+	w.End = len(ids) < maxTablesPerStep
 	return nil
 }
 
 // rows resumes the scan of one table. It leaves w.Begun set if rows remain.
-func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) error {
+func (w *catalogScan) rows(ctx context.Context, from *Export, t tableWithSchema, span Range) error {
 	if w.Begun {
 		span.From = max(span.From, w.Time)
 	} else {
 		w.table(t)
 	}
-	sum, stretch := newSummer(t.Name, t.schema, w.anchor.Stamp), Range{}
+	sum, rowRange := newRowHasher(t.Name, t.schema, w.resyncStart.HLCTime), Range{}
 	end := func() {
 		if sum.rowSum != (rowSum{}) {
-			w.stretch(t, stretch, sum.rowSum)
+			w.rowRange(t, rowRange, sum.rowSum)
 		}
 		sum.rowSum = rowSum{}
 	}
 	err := from.runs(ctx, t.frozen(), span, func(r run) error {
 		times, before := r.block.rows.Timestamps, sum.rowSum
-		if w.Time = times[r.lo]; w.left <= 0 {
+		if w.Time = times[r.lo]; w.budget <= 0 {
 			return errStop
 		}
 		// Rows newer than the resync start cost no budget. Otherwise the scan might never catch
@@ -224,9 +224,9 @@ func (w *walk) rows(ctx context.Context, from *Export, t tableAs, span Range) er
 			return nil
 		}
 		if before == (rowSum{}) {
-			stretch.From = times[r.lo]
+			rowRange.From = times[r.lo]
 		}
-		if stretch.To, w.left = times[r.hi-1]+1, w.left-readCost(r); sum.rows >= checksumRows {
+		if rowRange.To, w.budget = times[r.hi-1]+1, w.budget-readCost(r); sum.rows >= checksumRows {
 			end()
 		}
 		return nil

@@ -12,7 +12,7 @@ import (
 
 // While a request selects its tables, a column is added and a row is written with the new schema.
 // The request must read rows and columns as of the same log entry.
-func TestReadBesideAlter(t *testing.T) {
+func TestReadConcurrentWithAlter(t *testing.T) {
 	for name, read := range map[string]func(v *Vnode, pick func(*Table) bool) (int64, error){
 		"scan": func(v *Vnode, pick func(*Table) bool) (rows int64, err error) {
 			err = v.Scan(t.Context(), ScanRequest{Table: "st", Tables: pick}, func(_ *Table, r *sql.Rows) error {
@@ -53,14 +53,14 @@ func TestReadBesideAlter(t *testing.T) {
 }
 
 // noResultLog is a log whose proposals succeed without being applied on this host.
-type passedBy struct{ *testLog }
+type noResultLog struct{ *testLog }
 
-func (passedBy) Propose(context.Context, id.Group, []byte) (any, error) { return nil, nil }
+func (noResultLog) Propose(context.Context, id.Group, []byte) (any, error) { return nil, nil }
 
 // A statement without a result on this host fails with ErrUnknownOutcome, so that the caller
 // retries it. It must not cause a panic.
-func TestAnEntryWithoutResult(t *testing.T) {
-	v := openTest(t, testConfig(t.TempDir()), passedBy{})
+func TestEntryWithoutResultHasUnknownOutcome(t *testing.T) {
+	v := openTest(t, testConfig(t.TempDir()), noResultLog{})
 	lead(t, v)
 	op := CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)}
 	if _, err := v.Write(t.Context(), Statement{Op: op}); !errors.Is(err, consensus.ErrUnknownOutcome) {

@@ -25,16 +25,16 @@ const progressName = "progress"
 
 var progressMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'O', 'P', 'Y', '5'}
 
-// progress records the part of a snapshot that is durable on the receiver.
-type progress struct {
+// snapshotProgress records the part of a snapshot that is durable on the receiver.
+type snapshotProgress struct {
 	snapshot consensus.SnapshotID
-	image    consensus.Image
-	files    []byte // the files written so far; see store.Loader.Cut
+	image    consensus.SnapshotMeta
+	files    []byte // the files written so far; see store.Loader.Checkpoint
 	hashed   []byte // the marshaled state of the hash
 	after    []byte // the key of the last record received
 }
 
-func (p progress) append(dst []byte) []byte {
+func (p snapshotProgress) append(dst []byte) []byte {
 	dst = append(dst, p.snapshot[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.image.Index))
 	dst = binary.AppendUvarint(dst, uint64(p.image.Term))
@@ -43,9 +43,9 @@ func (p progress) append(dst []byte) []byte {
 	return appendBytes(dst, p.after)
 }
 
-func parseProgress(src []byte) (progress, error) {
+func parseProgress(src []byte) (snapshotProgress, error) {
 	d := newDecoder(src)
-	var p progress
+	var p snapshotProgress
 	copy(p.snapshot[:], d.take(len(p.snapshot)))
 	p.image.Index, p.image.Term = id.Index(d.uint64()), id.Term(d.uvarint())
 	p.image.Record = bytes.Clone(d.bytes())
@@ -56,17 +56,17 @@ func parseProgress(src []byte) (progress, error) {
 
 // readProgress returns the progress of the incoming snapshot in dir. It returns errNoPartialSnapshot if
 // there is no snapshot to resume.
-func readProgress(dir string) (progress, error) {
+func readProgress(dir string) (snapshotProgress, error) {
 	content, err := checkfile.Read(filepath.Join(dir, progressName), progressMagic)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, checkfile.ErrCorrupt) {
-		return progress{}, errNoPartialSnapshot
+		return snapshotProgress{}, errNoPartialSnapshot
 	}
 	if err != nil {
-		return progress{}, err
+		return snapshotProgress{}, err
 	}
 	p, err := parseProgress(content)
 	if err != nil {
-		return progress{}, errNoPartialSnapshot
+		return snapshotProgress{}, errNoPartialSnapshot
 	}
 	return p, nil
 }
@@ -79,11 +79,11 @@ var errNoPartialSnapshot = errors.New("no partial snapshot to resume")
 type snapshotReceiver struct {
 	v   *Vnode
 	dir string
-	progress
-	hash   resumableHash // of every record up to after
-	load   *store.Loader // nil once closed
-	kept   []byte        // the value of after in the progress file
-	failed error         // sticky error; a new Receive may resume from syncedKey
+	snapshotProgress
+	hash      resumableHash // of every record up to after
+	load      *store.Loader // nil once closed
+	syncedKey []byte        // the value of after in the progress file
+	failed    error         // sticky error; a new Receive may resume from syncedKey
 }
 
 type resumableHash interface {
@@ -93,20 +93,20 @@ type resumableHash interface {
 }
 
 // Finished implements consensus.Snapshotter.
-func (v *Vnode) Finished() (consensus.Image, bool) { return v.dirs.finishedCopy() }
+func (v *Vnode) Finished() (consensus.SnapshotMeta, bool) { return v.dirs.finishedSnapshot() }
 
 // Receive implements consensus.Snapshotter.
-func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.Image) (consensus.IncomingSnapshot, error) {
+func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.SnapshotMeta) (consensus.IncomingSnapshot, error) {
 	if err := v.dirs.receive(image.Index); err != nil {
 		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
 	}
-	c := &snapshotReceiver{v: v, dir: v.dirs.copy(), progress: progress{snapshot: snapshot, image: image}, hash: sha256.New().(resumableHash)}
+	c := &snapshotReceiver{v: v, dir: v.dirs.partialDir(), snapshotProgress: snapshotProgress{snapshot: snapshot, image: image}, hash: sha256.New().(resumableHash)}
 	err := c.resume()
 	if errors.Is(err, errNoPartialSnapshot) {
 		err = c.begin()
 	}
 	if err != nil {
-		err = errors.Join(err, v.dirs.closeCopy())
+		err = errors.Join(err, v.dirs.closePartial())
 		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
 	}
 	return c, nil
@@ -127,13 +127,13 @@ func (c *snapshotReceiver) resume() error {
 		c.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", c.image.Index, "err", err)
 		return errNoPartialSnapshot
 	}
-	c.progress, c.kept = p, p.after
+	c.snapshotProgress, c.syncedKey = p, p.after
 	return nil
 }
 
 // begin discards any partial snapshot and starts an empty one.
 func (c *snapshotReceiver) begin() (err error) {
-	if err := c.v.dirs.discardCopy(); err != nil {
+	if err := c.v.dirs.discardPartial(); err != nil {
 		return err
 	}
 	if err := os.Mkdir(c.dir, 0o700); err != nil {
@@ -148,7 +148,7 @@ func (c *snapshotReceiver) begin() (err error) {
 func (c *snapshotReceiver) After() []byte { return bytes.Clone(c.after) }
 
 // Write implements consensus.IncomingSnapshot.
-func (c *snapshotReceiver) Write(piece, _ []byte) error {
+func (c *snapshotReceiver) Write(chunk, _ []byte) error {
 	if c.failed != nil {
 		return c.failed
 	}
@@ -157,12 +157,12 @@ func (c *snapshotReceiver) Write(piece, _ []byte) error {
 			return c.fail(err)
 		}
 	}
-	return c.fail(eachRecord(piece, c.after, c.add))
+	return c.fail(eachRecord(chunk, c.after, c.add))
 }
 
 // add loads one record. It saves the progress after each file.
 func (c *snapshotReceiver) add(key, value, whole []byte) error {
-	if c.load.EndsFile(key) || c.kept == nil {
+	if c.load.EndsFile(key) || c.syncedKey == nil {
 		if err := c.sync(); err != nil {
 			return err
 		}
@@ -183,7 +183,7 @@ func (c *snapshotReceiver) fail(err error) error {
 
 // sync makes the blocks written so far durable, and updates the progress file.
 func (c *snapshotReceiver) sync() (err error) {
-	if c.files, err = c.load.Cut(); c.files == nil || bytes.Equal(c.after, c.kept) {
+	if c.files, err = c.load.Checkpoint(); c.files == nil || bytes.Equal(c.after, c.syncedKey) {
 		return err
 	}
 	if c.hashed, err = c.hash.MarshalBinary(); err != nil {
@@ -192,7 +192,7 @@ func (c *snapshotReceiver) sync() (err error) {
 	if err := checkfile.SyncDir(c.dir); err != nil {
 		return err
 	}
-	c.kept = bytes.Clone(c.after)
+	c.syncedKey = bytes.Clone(c.after)
 	return checkfile.Write(filepath.Join(c.dir, progressName), progressMagic, c.append(nil))
 }
 
@@ -203,7 +203,7 @@ func (c *snapshotReceiver) Finish(ctx context.Context, digest []byte) error {
 		err = c.fail(c.complete(ctx, digest))
 	}
 	if ctx.Err() == nil && errors.Is(err, ErrCorrupt) {
-		err = errors.Join(err, c.end(), c.v.dirs.discardCopy())
+		err = errors.Join(err, c.end(), c.v.dirs.discardPartial())
 	}
 	return err // after any error but ErrCorrupt, Receive resumes the partial snapshot
 }
@@ -226,7 +226,7 @@ func (c *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 	} else if err != nil {
 		return err
 	}
-	return c.v.dirs.keep(c.image)
+	return c.v.dirs.markFinished(c.image)
 }
 
 // check verifies that the snapshot can be opened as a state. Once the log refers to it, there is
@@ -249,7 +249,7 @@ func (c *snapshotReceiver) Close() error {
 	if c.load != nil && c.failed == nil {
 		err = c.sync()
 	}
-	if err = errors.Join(err, c.end(), c.v.dirs.closeCopy()); err != nil {
+	if err = errors.Join(err, c.end(), c.v.dirs.closePartial()); err != nil {
 		return fmt.Errorf("close snapshot of group %d: %w", c.v.cfg.Group, err)
 	}
 	return nil

@@ -19,19 +19,19 @@ import (
 )
 
 // TestSnapshotGolden pins the formats of the progress file and of a snapshot chunk.
-func TestCopyGolden(t *testing.T) {
-	golden.Promise(t, "progress5.golden", progress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), files: []byte("files"), hashed: []byte("hash"), after: []byte("d-key")}.append(nil))
-	golden.Promise(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
+func TestSnapshotGolden(t *testing.T) {
+	golden.CheckFormat(t, "progress5.golden", snapshotProgress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), files: []byte("files"), hashed: []byte("hash"), after: []byte("d-key")}.append(nil))
+	golden.CheckFormat(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
 }
 
 // FuzzPiece checks that an accepted snapshot chunk has ascending keys, and that its records survive
 // a round trip.
 func FuzzPiece(f *testing.F) {
 	f.Add(appendRecord(appendRecord(nil, []byte("a"), []byte("1")), []byte("b"), nil), []byte(nil))
-	f.Fuzz(func(t *testing.T, piece, after []byte) {
+	f.Fuzz(func(t *testing.T, chunk, after []byte) {
 		var again []byte
 		last := after
-		err := eachRecord(piece, after, func(key, value, _ []byte) error {
+		err := eachRecord(chunk, after, func(key, value, _ []byte) error {
 			if bytes.Compare(key, last) <= 0 {
 				t.Fatalf("key %x follows %x", key, last)
 			}
@@ -55,7 +55,7 @@ func FuzzPiece(f *testing.F) {
 
 // FuzzProgress checks that an accepted progress record survives a round trip.
 func FuzzProgress(f *testing.F) {
-	f.Add(progress{snapshot: consensus.SnapshotID{1}, image: imageOf(5), files: []byte("files"), hashed: []byte("hash"), after: []byte("k")}.append(nil))
+	f.Add(snapshotProgress{snapshot: consensus.SnapshotID{1}, image: imageOf(5), files: []byte("files"), hashed: []byte("hash"), after: []byte("k")}.append(nil))
 	f.Fuzz(func(t *testing.T, src []byte) {
 		p, err := parseProgress(src)
 		if err != nil {
@@ -71,7 +71,7 @@ func FuzzProgress(f *testing.F) {
 // TestCrashAtEverySnapshotStep copies a replica's directory after every step of a snapshot
 // transfer. Each copy must open with the state that belongs to the log's checkpoint, and must be
 // able to complete the transfer.
-func TestDieAtEveryStep(t *testing.T) {
+func TestCrashAtEverySnapshotStep(t *testing.T) {
 	const old, index = 60, 110
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
@@ -86,22 +86,22 @@ func TestDieAtEveryStep(t *testing.T) {
 		t.Helper()
 		for _, checkpointed := range checkpoints {
 			t.Run(fmt.Sprintf("%s, checkpoint %d", step, checkpointed), func(t *testing.T) {
-				die(t, v, checkpointed, func(left *Vnode) {
-					if got := mustDigest(t, left); got != want[checkpointed] {
+				withCrashCopy(t, v, checkpointed, func(recovered *Vnode) {
+					if got := mustDigest(t, recovered); got != want[checkpointed] {
 						t.Errorf("got %+v, want %+v", got, want[checkpointed])
 					}
 					if checkpointed == index {
 						return
 					}
-					if image, ok := left.Finished(); ok != (step == "finished") || ok && !reflect.DeepEqual(image, imageOf(index)) {
+					if image, ok := recovered.Finished(); ok != (step == "finished") || ok && !reflect.DeepEqual(image, imageOf(index)) {
 						t.Errorf("snapshot finished: %v, image %+v", ok, image)
 					} else if !ok {
-						finish(t, n, mustReceive(t, left, 1, index))
+						finishTransfer(t, n, mustReceive(t, recovered, 1, index))
 					}
-					if err := left.Install(index); err != nil {
+					if err := recovered.Install(index); err != nil {
 						t.Fatal(err)
 					}
-					if got := mustDigest(t, left); got != want[index] {
+					if got := mustDigest(t, recovered); got != want[index] {
 						t.Errorf("copied: got %+v, want %+v", got, want[index])
 					}
 				})
@@ -110,7 +110,7 @@ func TestDieAtEveryStep(t *testing.T) {
 	}
 	c := mustReceive(t, v, 1, index)
 	after("receive", old)
-	pieces(t, n, c, 5)
+	sendChunks(t, n, c, 5)
 	after("write", old)
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
@@ -120,16 +120,16 @@ func TestDieAtEveryStep(t *testing.T) {
 	if c.After() == nil {
 		t.Error("the interrupted transfer restarted from the beginning")
 	}
-	pieces(t, n, c, -1)
+	sendChunks(t, n, c, -1)
 	after("all chunks written", old)
-	finish(t, n, c)
+	finishTransfer(t, n, c)
 	after("finished", old, index)
 	if err := v.Install(index); err != nil {
 		t.Fatal(err)
 	}
 	after("installed", index)
 	other := mustReceive(t, v, 2, index+5)
-	pieces(t, n, other, 2)
+	sendChunks(t, n, other, 2)
 	if err := other.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestDieAtEveryStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	after("old state discarded", index)
-	gone, err := filepath.Glob(filepath.Join(v.cfg.Dir, gonePrefix+"*", "store.manifest"))
+	gone, err := filepath.Glob(filepath.Join(v.cfg.Dir, discardedPrefix+"*", "store.manifest"))
 	if err != nil || len(gone) != 1 {
 		t.Fatalf("got discarded manifests %v, %v, want one", gone, err)
 	}
@@ -147,7 +147,7 @@ func TestDieAtEveryStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	after("old state half removed", index)
-	if err := v.dirs.clear(t.Context()); err != nil {
+	if err := v.dirs.removeDiscarded(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	after("old state removed", index)
@@ -160,26 +160,26 @@ func TestDieAtEveryStep(t *testing.T) {
 
 // A discarded directory is deleted one file at a time, with a pause after each. If the deletion is
 // interrupted, the remains are not mistaken for a state, and the next Run deletes them.
-func TestRemovalGoesOn(t *testing.T) {
+func TestRemovalResumesAfterRestart(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v := openTest(t, cfg, nil)
 	applyCuts(t, v, 1, 10)
 	want := mustDigest(t, v)
-	old := filepath.Join(cfg.Dir, copyName)
+	old := filepath.Join(cfg.Dir, partialName)
 	must(t, os.Mkdir(old, 0o700))
 	for i := range 5 {
 		must(t, os.WriteFile(filepath.Join(old, strconv.Itoa(i)), make([]byte, 1<<20), 0o600))
 	}
-	must(t, v.dirs.discardCopy())
-	left := func() int {
-		names, err := filepath.Glob(filepath.Join(cfg.Dir, gonePrefix+"*", "*"))
+	must(t, v.dirs.discardPartial())
+	recovered := func() int {
+		names, err := filepath.Glob(filepath.Join(cfg.Dir, discardedPrefix+"*", "*"))
 		must(t, err)
 		return len(names)
 	}
 	ended, end := context.WithCancel(t.Context())
 	end()
-	if err := v.dirs.clear(ended); !errors.Is(err, context.Canceled) || left() != 4 {
-		t.Errorf("%d of 5 files are left after a canceled removal, want 4: %v", left(), err)
+	if err := v.dirs.removeDiscarded(ended); !errors.Is(err, context.Canceled) || recovered() != 4 {
+		t.Errorf("%d of 5 files are left after a canceled removal, want 4: %v", recovered(), err)
 	}
 	must(t, v.Close())
 	v = openAt(t, cfg, 10)
@@ -194,23 +194,23 @@ func TestRemovalGoesOn(t *testing.T) {
 }
 
 // withCrashCopy simulates a crash. It copies the directory of v, opens the copy and calls check.
-func die(t *testing.T, v *Vnode, checkpointed id.Index, look func(*Vnode)) {
+func withCrashCopy(t *testing.T, v *Vnode, checkpointed id.Index, check func(*Vnode)) {
 	t.Helper()
 	cfg := v.cfg
 	cfg.Dir = t.TempDir()
 	if err := os.CopyFS(cfg.Dir, os.DirFS(v.cfg.Dir)); err != nil {
 		t.Fatal(err)
 	}
-	look(openAt(t, cfg, checkpointed))
+	check(openAt(t, cfg, checkpointed))
 }
 
 // If all states of a replica are newer than its log, Open fails and keeps them. It must not start
 // with an empty state.
-func TestWrongLog(t *testing.T) {
+func TestOpenRejectsOlderLog(t *testing.T) {
 	from, cfg := openTest(t, testConfig(t.TempDir()), nil), testConfig(t.TempDir())
 	applyCuts(t, from, 1, 60)
 	to := openTest(t, cfg, nil)
-	finish(t, mustSnapshot(t, from), mustReceive(t, to, 1, 60))
+	finishTransfer(t, mustSnapshot(t, from), mustReceive(t, to, 1, 60))
 	if err := to.Install(60); err != nil {
 		t.Fatal(err)
 	}
@@ -227,9 +227,9 @@ func TestWrongLog(t *testing.T) {
 
 // These environment variables make TestPowerCutAtCopy run as the child process that cuts the power.
 const (
-	copyCutDir  = "VNODE_COPY_CUT_DIR"
-	copyCutStep = "VNODE_COPY_CUT_STEP"
-	copyCutHow  = "VNODE_COPY_CUT_HOW"
+	snapshotCutDir  = "VNODE_COPY_CUT_DIR"
+	snapshotCutStep = "VNODE_COPY_CUT_STEP"
+	snapshotCutHow  = "VNODE_COPY_CUT_HOW"
 )
 
 // In TestPowerCutAtCopy, the replica has applied cutOld entries, receives a snapshot at cutIndex,
@@ -240,8 +240,8 @@ const cutOld, cutIndex, cutLater id.Index = 60, 120, 140
 // progress is saved during the transfer or on an interruption, after the snapshot is finished, and
 // after it is installed and the old state is removed.
 func TestPowerCutAtCopy(t *testing.T) {
-	if dir := os.Getenv(copyCutDir); dir != "" {
-		cutPowerAtCopy(t, dir)
+	if dir := os.Getenv(snapshotCutDir); dir != "" {
+		cutPowerAtSnapshot(t, dir)
 	}
 	reference := openTest(t, testConfig(t.TempDir()), nil)
 	want := map[id.Index]Digest{}
@@ -255,13 +255,13 @@ func TestPowerCutAtCopy(t *testing.T) {
 	for step, checkpoints := range map[string][]id.Index{
 		"under way": {cutOld}, "broken off": {cutOld}, "finished": {cutOld, cutIndex}, "installed": {cutIndex},
 	} {
-		for _, how := range []powercut.How{powercut.NoLogFlush, powercut.LogFlush} {
+		for _, how := range []powercut.Mode{powercut.NoLogFlush, powercut.LogFlush} {
 			for _, checkpointed := range checkpoints {
 				t.Run(fmt.Sprintf("%s, checkpoint %d, %s", step, checkpointed, how), func(t *testing.T) {
 					volume := powercut.NewVolume(t, 256)
 					dir := filepath.Join(volume.Dir(), "v")
 					cmd := exec.Command(os.Args[0], "-test.run=^TestPowerCutAtCopy$")
-					cmd.Env = append(os.Environ(), copyCutDir+"="+dir, copyCutStep+"="+step, fmt.Sprint(copyCutHow, "=", uint32(how)))
+					cmd.Env = append(os.Environ(), snapshotCutDir+"="+dir, snapshotCutStep+"="+step, fmt.Sprint(snapshotCutHow, "=", uint32(how)))
 					if out, err := cmd.CombinedOutput(); err != nil || string(out) != step {
 						t.Fatalf("replica: %v\n%s", err, out)
 					}
@@ -278,7 +278,7 @@ func TestPowerCutAtCopy(t *testing.T) {
 						if _, ok := v.Finished(); ok != (step == "finished") {
 							t.Errorf("snapshot finished: %v", ok)
 						} else if !ok {
-							goOn(t, v, from)
+							resumeTransfer(t, v, from)
 						}
 						if err := v.Install(cutIndex); err != nil {
 							t.Fatal(err)
@@ -297,18 +297,18 @@ func TestPowerCutAtCopy(t *testing.T) {
 }
 
 // resumeTransfer resumes and completes the partial snapshot of v.
-func goOn(t *testing.T, v *Vnode, from consensus.Snapshot) {
+func resumeTransfer(t *testing.T, v *Vnode, from consensus.Snapshot) {
 	t.Helper()
 	c := mustReceive(t, v, 1, cutIndex)
 	if c.After() == nil {
 		t.Error("the transfer restarted from the beginning")
 	}
-	finish(t, from, c)
+	finishTransfer(t, from, c)
 }
 
 // cutPowerAtSnapshot runs a transfer up to a step, cuts the power immediately, and prints the name
 // of the step. It does not return.
-func cutPowerAtCopy(t *testing.T, dir string) {
+func cutPowerAtSnapshot(t *testing.T, dir string) {
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, cutIndex)
 	v := openTest(t, testConfig(dir), nil)
@@ -317,19 +317,19 @@ func cutPowerAtCopy(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	n, c := mustSnapshot(t, from), mustReceive(t, v, 1, cutIndex)
-	step := os.Getenv(copyCutStep)
+	step := os.Getenv(snapshotCutStep)
 	switch step {
 	case "under way":
-		pieces(t, n, c, 3)
+		sendChunks(t, n, c, 3)
 		must(t, c.(*snapshotReceiver).sync())
-		pieces(t, n, c, 5)
+		sendChunks(t, n, c, 5)
 	case "broken off":
-		pieces(t, n, c, 10)
+		sendChunks(t, n, c, 10)
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}
 	default:
-		finish(t, n, c)
+		finishTransfer(t, n, c)
 	}
 	if step == "installed" {
 		go func() { _ = v.Run(t.Context()) }()
@@ -342,9 +342,9 @@ func cutPowerAtCopy(t *testing.T, dir string) {
 		})
 		applyCuts(t, v, cutIndex+1, cutLater)
 	}
-	how, err := strconv.ParseUint(os.Getenv(copyCutHow), 10, 32)
+	how, err := strconv.ParseUint(os.Getenv(snapshotCutHow), 10, 32)
 	if err == nil {
-		err = powercut.Cut(dir, powercut.How(how))
+		err = powercut.Cut(dir, powercut.Mode(how))
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -21,23 +21,23 @@ import (
 // them, in order of ID, and all others are absent. decodeRun widens its rows for the caller.
 type cursor struct {
 	store.Block
-	source *store.Reader
-	erased rangeTombstones // range tombstones that may affect the block
+	source     *store.Reader
+	tombstones rangeTombstones // range tombstones that may affect the block
 
-	raw  []byte // buffer for the block's bytes
-	head blockHeader
-	from *plan // nil until the block is loaded
+	raw    []byte // buffer for the block's bytes
+	header blockHeader
+	from   *plan // nil until the block is loaded
 
-	rows    *sql.Rows // the wanted columns, or fewer if narrow; nil until decoded
-	stamps  rowVersions
-	at, end int // rows [at, end) have not been returned yet
+	rows     *sql.Rows // the wanted columns, or fewer if narrow; nil until decoded
+	versions rowVersions
+	at, end  int // rows [at, end) have not been returned yet
 }
 
 // width returns the number of columns of a decoded block.
 func (c *cursor) width() int { return len(c.rows.Columns) }
 
 // version returns the version of a row of a decoded block.
-func (c *cursor) version(row int) version { return c.stamps.at(row) }
+func (c *cursor) version(row int) version { return c.versions.at(row) }
 
 // value returns a hash of a value of a decoded block. If two values have equal versions, the
 // larger hash wins. That happens if two clusters have renamed different columns to the same name.
@@ -62,11 +62,11 @@ func (c *cursor) time() int64 { return c.rows.Timestamps[c.at] }
 
 // plan maps the columns of one schema version to the wanted columns.
 type plan struct {
-	version uint32
-	columns []sql.Column
-	want    projection
-	held    projection // the columns that cursors hold; equals want unless they are narrow
-	lacking bool       // the schema version lacks some wanted column
+	version        uint32
+	columns        []sql.Column
+	want           projection
+	held           projection // the columns that cursors hold; equals want unless they are narrow
+	missingColumns bool       // the schema version lacks some wanted column
 }
 
 func (r *reader) planOf(version uint32) (*plan, error) {
@@ -88,8 +88,8 @@ func (r *reader) planOf(version uint32) (*plan, error) {
 			from[j] = place
 		}
 	}
-	p.want, p.lacking = project(from, len(p.columns)), slices.Contains(from, -1)
-	if p.held = p.want; p.lacking {
+	p.want, p.missingColumns = project(from, len(p.columns)), slices.Contains(from, -1)
+	if p.held = p.want; p.missingColumns {
 		p.held = r.narrowed(p.want)
 	}
 	if len(r.plans) == maxFree {
@@ -125,9 +125,9 @@ func (r *reader) narrowed(want projection) projection {
 	return project(from[:width], len(want.to))
 }
 
-// place returns the index in src of column j of dst, and whether src has that column. Either dst
+// columnIndex returns the index in src of column j of dst, and whether src has that column. Either dst
 // has all wanted columns, or both have the same width.
-func (r *reader) place(dst, src *cursor, j int) (int, bool) {
+func (r *reader) columnIndex(dst, src *cursor, j int) (int, bool) {
 	if src.width() != dst.width() {
 		j = r.rank[j]
 	}
@@ -140,7 +140,7 @@ const maxFree = 64
 func (r *reader) acquire() *cursor {
 	if n := len(r.free); n > 0 {
 		c := r.free[n-1]
-		r.free, c.from, c.erased = r.free[:n-1], nil, nil
+		r.free, c.from, c.tombstones = r.free[:n-1], nil, nil
 		return c
 	}
 	return &cursor{}
@@ -150,7 +150,7 @@ func (r *reader) acquire() *cursor {
 func (r *reader) acquireRows(c *cursor, width int) {
 	columns := r.wanted
 	if width < len(columns) {
-		columns, c.stamps.cells = r.byID[:width], nil // do not keep the memory of a wider cursor
+		columns, c.versions.cells = r.byID[:width], nil // do not keep the memory of a wider cursor
 	}
 	for i, rows := range slices.Backward(r.unused) {
 		if len(rows.Columns) == width {
@@ -166,7 +166,7 @@ func (r *reader) acquireRows(c *cursor, width int) {
 func (r *reader) scratch(width int) *cursor {
 	c := r.acquire()
 	r.acquireRows(c, width)
-	c.stamps.reset()
+	c.versions.reset()
 	return c
 }
 
@@ -187,13 +187,13 @@ func (r *reader) load(c *cursor) error {
 	}
 	err := c.source.Load(&c.Block, &c.raw)
 	if err == nil {
-		c.head, err = parseHead(c.Data)
+		c.header, err = parseBlockHeader(c.Data)
 	}
-	if err == nil && c.head.rows != c.Rows {
-		err = corruptf("block has %d rows, but the index lists %d", c.head.rows, c.Rows)
+	if err == nil && c.header.rows != c.Rows {
+		err = corruptf("block has %d rows, but the index lists %d", c.header.rows, c.Rows)
 	}
 	if err == nil {
-		c.from, err = r.planOf(c.head.schema)
+		c.from, err = r.planOf(c.header.schema)
 	}
 	return c.failed(err)
 }
@@ -220,8 +220,8 @@ func (r *reader) decode(c *cursor) error {
 // decodeAs decodes a loaded block with one of the projections of its plan.
 func (r *reader) decodeAs(c *cursor, p projection) error {
 	r.acquireRows(c, len(p.from))
-	c.stamps.all = versionOf(&c.Block)
-	return c.failed(r.dec.decode(c.rows, &c.stamps, &c.head, c.from.columns, p))
+	c.versions.all = versionOf(&c.Block)
+	return c.failed(r.dec.decode(c.rows, &c.versions, &c.header, c.from.columns, p))
 }
 
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
@@ -237,18 +237,18 @@ func (r *reader) decodeRun(x run, take func(run) error) error {
 		c := r.scratch(len(r.wanted))
 		c.Block, c.rows.Timestamps = src.Block, append(c.rows.Timestamps, src.rows.Timestamps[x.lo:x.lo+n]...)
 		for i := range n {
-			c.stamps.add(src.version(x.lo + i))
+			c.versions.add(src.version(x.lo + i))
 		}
 		for j := range c.rows.Columns {
-			k, ok := r.place(c, src, j)
+			k, ok := r.columnIndex(c, src, j)
 			if !ok {
 				c.rows.Columns[j].AppendNulls(n)
-				clear(c.stamps.own(j, n))
+				clear(c.versions.ensureCells(j, n))
 				continue
 			}
 			c.rows.Columns[j].Append(&src.rows.Columns[k], x.lo, x.lo+n)
-			if own := src.stamps.column(k); len(own) > 0 {
-				copy(c.stamps.own(j, n), own[x.lo:])
+			if own := src.versions.column(k); len(own) > 0 {
+				copy(c.versions.ensureCells(j, n), own[x.lo:])
 			}
 		}
 		err = take(run{block: c, hi: n})
@@ -262,11 +262,11 @@ func (r *reader) decodeRun(x run, take func(run) error) error {
 // releases the cursor, also after an error.
 func (r *reader) decodeReceived(b *shippedBlock) (c *cursor, err error) {
 	c = r.acquire()
-	c.Block, c.head = store.Block{First: b.head.first, Stamp: b.newest.stamp, Origin: b.newest.origin}, b.head
-	if c.from, err = r.planOf(b.head.schema); err != nil {
+	c.Block, c.header = store.Block{First: b.header.first, HLCTime: b.newest.hlcTime, Origin: b.newest.origin}, b.header
+	if c.from, err = r.planOf(b.header.schema); err != nil {
 		return c, err
 	}
-	if err := r.decodeAs(c, c.from.want); err != nil || b.head.oneRow {
+	if err := r.decodeAs(c, c.from.want); err != nil || b.header.oneRow {
 		return c, err
 	}
 	for j, place := range c.from.want.from {
@@ -282,48 +282,48 @@ func (r *reader) applyTombstones(c *cursor) {
 	left, times, row := r.scratch(c.width()), c.rows.Timestamps, 0
 	keep := func(end int) {
 		left.rows.Append(c.rows, row, end)
-		left.stamps.append(&c.stamps, row, end)
+		left.versions.append(&c.versions, row, end)
 		row = end
 	}
-	for _, e := range c.erased {
+	for _, e := range c.tombstones {
 		n, _ := slices.BinarySearch(times[row:], e.From)
 		for keep(row + n); row < len(times) && times[row] < e.To; row++ {
-			if c.at = row; c.version(row).above(e.upTo) {
+			if c.at = row; c.version(row).newerThan(e.upTo) {
 				r.combine(left, c, []*cursor{c}, e.upTo)
 			}
 		}
 	}
 	keep(len(times))
-	c.rows, c.stamps, left.rows, left.stamps = left.rows, left.stamps, c.rows, c.stamps
+	c.rows, c.versions, left.rows, left.versions = left.rows, left.versions, c.rows, c.versions
 	r.release(left)
 }
 
 // combine appends to c the current row of newest, which is one of sources. Each column gets the
 // newest value that any source has in its current row. Values up to the version deletedUpTo are
 // absent.
-func (r *reader) combine(c, newest *cursor, sources []*cursor, erased version) {
+func (r *reader) combine(c, newest *cursor, sources []*cursor, deletedUpTo version) {
 	row, whole := c.rows.Len(), newest.version(newest.at)
 	c.rows.Timestamps = append(c.rows.Timestamps, newest.time())
-	c.stamps.add(whole)
+	c.versions.add(whole)
 	for j := range c.rows.Columns {
 		from, column, v := newest, 0, absent
 		for _, o := range sources {
-			k, ok := r.place(c, o, j)
+			k, ok := r.columnIndex(c, o, j)
 			if !ok {
 				continue
 			}
-			if x := o.stamps.cell(k, o.at); x.above(v) || x == v && v != absent && o.value(k, o.at) > from.value(column, from.at) {
+			if x := o.versions.cell(k, o.at); x.newerThan(v) || x == v && v != absent && o.value(k, o.at) > from.value(column, from.at) {
 				from, column, v = o, k, x
 			}
 		}
-		if v.above(erased) {
+		if v.newerThan(deletedUpTo) {
 			c.rows.Columns[j].Append(&from.rows.Columns[column], from.at, from.at+1)
 		} else {
 			v = absent
 			c.rows.Columns[j].AppendNull()
 		}
 		if v != whole {
-			c.stamps.own(j, row+1)[row] = v
+			c.versions.ensureCells(j, row+1)[row] = v
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// DedupFor is how long a statement id is remembered, measured by the log's HLC timestamps (R46).
-const DedupFor = dedup.TTL
+// DedupTTL is how long a statement id is remembered, measured by the log's HLC timestamps (R46).
+const DedupTTL = dedup.TTL
 
 // dedupWindow holds the statements of the last 30 seconds of the log by id (R46), so that a
 // retried statement returns its first result. The store has a record for each entry with ids,
@@ -24,10 +24,10 @@ func newDedupWindow() *dedupWindow { return dedup.New[StatementID, firstOutcome]
 
 // firstOutcome is the outcome of the first execution of a statement.
 type firstOutcome struct {
-	pos   objectID // log position of the statement
-	rows  uint32
-	fault fault
-	extra bool // Result.Existed
+	pos     objectID // log position of the statement
+	rows    uint32
+	fault   fault
+	existed bool // Result.Existed
 }
 
 // Place returns the log position of the statement.
@@ -35,28 +35,28 @@ func (r firstOutcome) Place() dedup.Position { return dedup.Position(r.pos) }
 
 // Outcome returns the result of a statement that this replica has recently applied (R46). It
 // returns false if the statement is not in the dedup window or was refused.
-func (v *Vnode) Outcome(who StatementID) (Result, bool) {
-	r, ok := v.current.Load().dedup.Seen(who, math.MaxUint64, 0)
+func (v *Vnode) Outcome(stmtID StatementID) (Result, bool) {
+	r, ok := v.current.Load().dedup.Seen(stmtID, math.MaxUint64, 0)
 	return r.result(), ok && r.fault == faultNone
 }
 
-func (r firstOutcome) result() Result { return Result{Rows: int64(r.rows), Existed: r.extra} }
+func (r firstOutcome) result() Result { return Result{Rows: int64(r.rows), Existed: r.existed} }
 
 // appendFirstOutcome appends one statement to the record of its entry. before is
 // the statement appended before it, zero for the first.
-func appendFirstOutcome(dst []byte, before, who StatementID, r firstOutcome) []byte {
+func appendFirstOutcome(dst []byte, before, stmtID StatementID, r firstOutcome) []byte {
 	flags := byte(r.fault) << 2
-	if r.extra {
+	if r.existed {
 		flags |= 2
 	}
-	if who.Boot != before.Boot {
+	if stmtID.Boot != before.Boot {
 		flags |= 1
 	}
 	dst = append(dst, flags)
-	if who.Boot != before.Boot {
-		dst = binary.BigEndian.AppendUint64(dst, who.Boot)
+	if stmtID.Boot != before.Boot {
+		dst = binary.BigEndian.AppendUint64(dst, stmtID.Boot)
 	}
-	dst = binary.AppendVarint(dst, int64(who.Seq-before.Seq))
+	dst = binary.AppendVarint(dst, int64(stmtID.Seq-before.Seq))
 	dst = binary.AppendUvarint(dst, uint64(r.pos&(1<<positionBits-1)))
 	return binary.AppendUvarint(dst, uint64(r.rows))
 }
@@ -64,14 +64,14 @@ func appendFirstOutcome(dst []byte, before, who StatementID, r firstOutcome) []b
 // loadOutcomes adds the statements in the stored record of an entry to w.
 func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 	d := newDecoder(record)
-	stamp := hlc.Timestamp(d.uint64())
-	var who StatementID
+	hlcTime := hlc.Timestamp(d.uint64())
+	var stmtID StatementID
 	for len(d.rest()) > 0 {
 		flags := d.byte()
 		if flags&1 != 0 {
-			who.Boot = d.uint64()
+			stmtID.Boot = d.uint64()
 		}
-		who.Seq += uint64(d.varint())
+		stmtID.Seq += uint64(d.varint())
 		pos := d.uvarint()
 		rows := d.uvarint()
 		if d.err() == nil && (pos >= 1<<positionBits || rows > math.MaxUint32) {
@@ -80,9 +80,9 @@ func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 		if d.err() != nil {
 			break
 		}
-		w.Add(stamp, who, firstOutcome{
+		w.Add(hlcTime, stmtID, firstOutcome{
 			pos: objectID(index)<<positionBits | objectID(pos), rows: uint32(rows),
-			fault: fault(flags >> 2), extra: flags&2 != 0,
+			fault: fault(flags >> 2), existed: flags&2 != 0,
 		})
 	}
 	return d.end()
@@ -102,7 +102,7 @@ type Numbered struct {
 // executed is a numbered statement that was applied, with its outcome.
 type executed struct {
 	Numbered
-	place objectID // log position
+	pos objectID // log position
 	outcome
 }
 
@@ -111,14 +111,14 @@ const executedVersion = 1
 // append appends the record of the statement. See docs/format/vnode.md.
 func (d *executed) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, executedVersion), d.Floor)
-	dst = binary.AppendUvarint(dst, uint64(d.place))
+	dst = binary.AppendUvarint(dst, uint64(d.pos))
 	return appendBool(append(dst, byte(d.fault)), d.result.Existed)
 }
 
 func parseExecuted(number uint64, src []byte) (executed, error) {
 	d := newDecoder(src)
 	d.stop(checkVersion("numbered statement record", d.byte(), executedVersion))
-	x := executed{Numbered: Numbered{Number: number, Floor: d.uvarint()}, place: objectID(d.uvarint())}
+	x := executed{Numbered: Numbered{Number: number, Floor: d.uvarint()}, pos: objectID(d.uvarint())}
 	x.fault, x.result.Existed = fault(d.byte()), d.byte() != 0
 	return x, d.end()
 }
@@ -150,8 +150,8 @@ func (a *applier) executedBefore(n Numbered) (_ outcome, done bool) {
 	return outcome{}, false
 }
 
-// once runs a numbered statement unless it was executed before.
-func (a *applier) once(n Numbered, run func() outcome) outcome {
+// runOnce runs a numbered statement unless it was executed before.
+func (a *applier) runOnce(n Numbered, run func() outcome) outcome {
 	if n.Number == 0 {
 		return run()
 	}

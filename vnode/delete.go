@@ -15,15 +15,15 @@ type Delete struct {
 	Table  string
 	Stable bool // Table is a super table; delete from its children
 	// Tables, if set, filters the tables. It is evaluated when SelectTables or Write is called.
-	Tables func(*Table) bool
-	Shape  SchemaHash // as in ScanRequest
-	Range  Range      // taken literally: the zero Range is empty
-	Rows   int64      // the row count to report, fixed so that retries agree; see Count
+	Tables     func(*Table) bool
+	SchemaHash SchemaHash // as in ScanRequest
+	Range      Range      // taken literally: the zero Range is empty
+	Rows       int64      // the row count to report, fixed so that retries agree; see Count
 	Numbered
 
-	some   bool       // Tables has been evaluated
-	picked []objectID // the tables that it matched, ascending
-	more   bool       // further entries follow, and the last one completes Numbered
+	filtered bool       // Tables has been evaluated
+	tableIDs []objectID // the tables that it matched, ascending
+	more     bool       // further entries follow, and the last one completes Numbered
 }
 
 func (Delete) kind() opKind { return opDelete }
@@ -36,13 +36,13 @@ func (v *Vnode) Count(ctx context.Context, op Delete) (rows int64, err error) {
 	if op.Range.From >= op.Range.To {
 		return 0, nil
 	}
-	if op, err = v.Pick(ctx, op); err != nil {
+	if op, err = v.SelectTables(ctx, op); err != nil {
 		return 0, err
 	}
 	req := AggregateRequest{Table: op.Table, Tables: op.Tables, Range: op.Range}
 	groups, err := v.Aggregate(ctx, req)
 	if errors.Is(err, ErrDamaged) { // DELETE must work on damaged ranges: it is how they are cleared
-		req.ignoreGaps = true
+		req.ignoreDamage = true
 		groups, err = v.Aggregate(ctx, req)
 	}
 	for _, g := range groups {
@@ -53,26 +53,26 @@ func (v *Vnode) Count(ctx context.Context, op Delete) (rows int64, err error) {
 	return rows, err
 }
 
-// Pick evaluates op.Tables once and returns a Delete with a fixed set of tables, which Count and
+// SelectTables evaluates op.Tables once and returns a Delete with a fixed set of tables, which Count and
 // Write do not evaluate again. It returns the error of ctx if that ends first.
-func (v *Vnode) Pick(ctx context.Context, op Delete) (Delete, error) {
-	if op.some || op.Tables == nil {
+func (v *Vnode) SelectTables(ctx context.Context, op Delete) (Delete, error) {
+	if op.filtered || op.Tables == nil {
 		return op, checkName(op.Table)
 	}
 	tables, schema := v.current.Load().catalog.named(op.Table, op.Stable)
-	if schema != nil && !op.Shape.fits(schema) {
+	if schema != nil && !op.SchemaHash.matches(schema) {
 		return op, fmt.Errorf("table %s: %w", op.Table, ErrSchemaChanged)
 	}
 	names := map[string]bool{}
 	for _, t := range tables {
 		if op.Range.From < op.Range.To && op.Tables(t) {
-			op.picked, names[t.Name] = append(op.picked, t.id), true
+			op.tableIDs, names[t.Name] = append(op.tableIDs, t.id), true
 		}
 		if err := ctx.Err(); err != nil {
 			return op, err
 		}
 	}
-	op.some, op.Tables = true, func(t *Table) bool { return names[t.Name] }
+	op.filtered, op.Tables = true, func(t *Table) bool { return names[t.Name] }
 	return op, checkName(op.Table)
 }
 
@@ -84,12 +84,12 @@ func (v *Vnode) deleteInParts(ctx context.Context, op Delete) (rest Delete, err 
 	if s := v.Stable(op.Table); op.Tables == nil && s != nil && s.Children() > deleteTablesPerEntry {
 		op.Tables = func(*Table) bool { return true }
 	}
-	if op, err = v.Pick(ctx, op); err != nil {
+	if op, err = v.SelectTables(ctx, op); err != nil {
 		return op, err
 	}
-	for ; len(op.picked) > deleteTablesPerEntry && err == nil; op.picked = op.picked[deleteTablesPerEntry:] {
+	for ; len(op.tableIDs) > deleteTablesPerEntry && err == nil; op.tableIDs = op.tableIDs[deleteTablesPerEntry:] {
 		part := op
-		part.picked, part.more = op.picked[:deleteTablesPerEntry], true
+		part.tableIDs, part.more = op.tableIDs[:deleteTablesPerEntry], true
 		_, err = v.propose(ctx, opDelete, part.append(nil))
 	}
 	return op, err
@@ -98,11 +98,11 @@ func (v *Vnode) deleteInParts(ctx context.Context, op Delete) (rest Delete, err 
 // targets returns the tables that a DELETE covers now. ok is false if the name is not in use.
 func (op Delete) targets(c *catalog) (tables []*Table, ok bool) {
 	s := c.stable(op.Table)
-	if s == nil || !op.Stable || !op.some {
+	if s == nil || !op.Stable || !op.filtered {
 		tables, schema := c.named(op.Table, op.Stable)
-		return slices.DeleteFunc(tables, func(t *Table) bool { return op.some && !slices.Contains(op.picked, t.id) }), schema != nil
+		return slices.DeleteFunc(tables, func(t *Table) bool { return op.filtered && !slices.Contains(op.tableIDs, t.id) }), schema != nil
 	}
-	for _, of := range op.picked {
+	for _, of := range op.tableIDs {
 		if t := c.tableOf(of); t != nil && t.Stable == s {
 			tables = append(tables, t)
 		}
@@ -125,11 +125,11 @@ func (c *catalog) named(name string, stable bool) ([]*Table, *Schema) {
 func (op Delete) append(dst []byte) []byte {
 	dst = appendNumbered(appendBool(appendBytes(dst, op.Table), op.Stable), op.Numbered)
 	dst = binary.AppendVarint(binary.AppendVarint(dst, op.Range.From), op.Range.To)
-	dst = appendBool(binary.AppendUvarint(dst, uint64(op.Rows)), op.some)
+	dst = appendBool(binary.AppendUvarint(dst, uint64(op.Rows)), op.filtered)
 	dst = appendBool(dst, op.more)
-	dst = binary.AppendUvarint(dst, uint64(len(op.picked)))
+	dst = binary.AppendUvarint(dst, uint64(len(op.tableIDs)))
 	last := objectID(0)
-	for _, of := range op.picked {
+	for _, of := range op.tableIDs {
 		dst, last = binary.AppendUvarint(dst, uint64(of-last)), of
 	}
 	return dst
@@ -137,11 +137,11 @@ func (op Delete) append(dst []byte) []byte {
 
 func (d *decoder) delete() Delete {
 	op := Delete{Table: d.name(), Stable: d.byte() != 0, Numbered: d.numbered(), Range: Range{From: d.varint(), To: d.varint()}}
-	op.Rows, op.some, op.more = int64(d.uvarint()&math.MaxInt64), d.byte() != 0, d.byte() != 0
+	op.Rows, op.filtered, op.more = int64(d.uvarint()&math.MaxInt64), d.byte() != 0, d.byte() != 0
 	last := objectID(0)
 	for range d.count(1) {
 		last += objectID(d.uvarint())
-		op.picked = append(op.picked, last)
+		op.tableIDs = append(op.tableIDs, last)
 	}
 	return op
 }
@@ -153,7 +153,7 @@ func (a *applier) delete(op Delete) outcome {
 	}
 	for _, t := range tables {
 		if op.Range.From < op.Range.To {
-			a.erase(t, rangeTombstones{{Range: op.Range, upTo: a.version}}, a.state.piping.on)
+			a.addRangeTombstones(t, rangeTombstones{{Range: op.Range, upTo: a.version}}, a.state.pipes.on)
 		}
 	}
 	return outcome{result: Result{Rows: op.Rows}}

@@ -21,17 +21,17 @@ type Delivery struct {
 	// Cut is set during a resync. Only versions up to this HLC timestamp are compared, and only
 	// missing rows are stored.
 	Cut hlc.Timestamp `json:",omitzero"`
-	// Again is set in the later passes of a resync. The first pass has counted the conflicts.
-	Again bool `json:",omitzero"`
+	// LaterPass is set in the later passes of a resync. The first pass has counted the conflicts.
+	LaterPass bool `json:"Again,omitzero"`
 	// SourceLost reports that the source may have lost rows that it has delivered. In a ring
 	// their origin may have lost them too, and only this vgroup's streams can restore them.
 	SourceLost bool   `json:",omitzero"`
-	Parcel     []byte `json:"-"` // if empty, only the checkpoint changes
+	Payload    []byte `json:"-"` // if empty, only the checkpoint changes
 }
 
-// Delivered is the result of a delivery.
-type Delivered struct {
-	Receipt StreamCheckpoint
+// DeliveryResult is the result of a delivery.
+type DeliveryResult struct {
+	Checkpoint StreamCheckpoint `json:"Receipt"`
 	RowCounts
 	Differ []int `json:",omitempty"` // indexes of the row ranges whose checksums differ here
 }
@@ -42,15 +42,15 @@ type RowCounts struct {
 	TooOld  int64 `json:",omitzero"` // older than the sink's KEEP
 	Dropped int64 `json:",omitzero"` // their table was dropped
 	Partial int64 `json:",omitzero"` // stored without a column that was dropped here but not at the source
-	// Overruled counts conflicts: rows that lost to a newer value or DELETE of another cluster.
+	// Conflicts counts conflicts: rows that lost to a newer value or DELETE of another cluster.
 	// Rows shipped from the log are also counted in Stored.
-	Overruled int64 `json:",omitzero"`
+	Conflicts int64 `json:"Overruled,omitzero"`
 }
 
 // Add adds the counts of o to t.
 func (t *RowCounts) Add(o RowCounts) {
 	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
-	t.Overruled, t.Partial = t.Overruled+o.Overruled, t.Partial+o.Partial
+	t.Conflicts, t.Partial = t.Conflicts+o.Conflicts, t.Partial+o.Partial
 }
 
 // DeliverOptions connects Deliver to the cluster of the receiving vgroup.
@@ -93,13 +93,13 @@ func (c changedTables) report(audit func(action string, tables []string)) {
 // changed definitions, and then stores the rows together with the stream checkpoint. It is safe
 // to retry. In addition to the errors of Write, it returns ErrStaleDelivery, ErrUndescribed,
 // ErrAhead, ErrCatalogFull and *ConflictError.
-func (v *Vnode) Deliver(ctx context.Context, d Delivery, r DeliverOptions) (Delivered, error) {
+func (v *Vnode) Deliver(ctx context.Context, d Delivery, r DeliverOptions) (DeliveryResult, error) {
 	if err := v.batcher.notLeader(); err != nil {
-		return Delivered{}, err
+		return DeliveryResult{}, err
 	}
 	s, err := v.enter()
 	if err != nil {
-		return Delivered{}, err
+		return DeliveryResult{}, err
 	}
 	defer s.leave()
 	ctx, done := s.withLifetime(ctx)
@@ -107,7 +107,7 @@ func (v *Vnode) Deliver(ctx context.Context, d Delivery, r DeliverOptions) (Deli
 	in := &deliveryState{v: v, state: s, Delivery: d, DeliverOptions: r, pipeBatch: &pipeBatch{}}
 	for _, step := range []func(context.Context) error{in.open, in.stables, in.mergeTables, in.bypassLocalDeletes, in.rows} {
 		if err := step(ctx); err != nil {
-			return Delivered{}, err
+			return DeliveryResult{}, err
 		}
 	}
 	return in.done, nil
@@ -121,7 +121,7 @@ type deliveryState struct {
 	DeliverOptions
 	*pipeBatch
 	conflict error // a super table conflict; a drop in this delivery may resolve it
-	done     Delivered
+	done     DeliveryResult
 }
 
 // open validates the delivery, and updates the group's pipe state for it.
@@ -129,13 +129,13 @@ func (in *deliveryState) open(ctx context.Context) error {
 	if in.v.superseded.Load() {
 		return ErrStaleDelivery
 	}
-	if in.done.Receipt = in.v.StreamCheckpoint(in.Stream); in.done.Receipt.Count != in.Count {
+	if in.done.Checkpoint = in.v.StreamCheckpoint(in.Stream); in.done.Checkpoint.Count != in.Count {
 		return ErrStaleDelivery
 	}
 	if len(in.Omitted) > MaxClusters {
 		return corruptf("too many omitted origins: %d", len(in.Omitted))
 	}
-	if len(in.Parcel) > 0 {
+	if len(in.Payload) > 0 {
 		if err := in.unpack(); err != nil {
 			return err
 		}
@@ -147,9 +147,9 @@ func (in *deliveryState) open(ctx context.Context) error {
 }
 
 func (in *deliveryState) unpack() error {
-	d, x := newDecoder(in.Parcel), in.v.newValidator()
+	d, x := newDecoder(in.Payload), in.v.newValidator()
 	defer x.release()
-	if in.pipeBatch = x.parcel(&d); d.end() != nil {
+	if in.pipeBatch = x.pipeBatch(&d); d.end() != nil {
 		return d.err()
 	}
 	for i := range in.tables {
@@ -215,7 +215,7 @@ const maxMergeRounds = 16
 // mergeTables proposes the states of tables until they contain nothing new.
 func (in *deliveryState) mergeTables(ctx context.Context) error {
 	for range maxMergeRounds {
-		news, conflict, growth := &pipeBatchWriter{}, in.conflict, int64(0)
+		changes, conflict, growth := &pipeBatchWriter{}, in.conflict, int64(0)
 		changed := changedTables{}
 		for i, work := 0, 0; i < len(in.tables) && work < maxMergeBytes; i++ {
 			t := &in.tables[i]
@@ -228,18 +228,18 @@ func (in *deliveryState) mergeTables(ctx context.Context) error {
 			} else if err != nil {
 				return err
 			} else if p.step == stepDrop || p.step != stepNone && in.conflict == nil {
-				news.add(t)
+				changes.add(t)
 				work, growth = work+p.work, growth+p.growth(t, in.state.catalog.stable(t.def.name))
 				changed.add(t.name, p.step, t.def.name == "" && (p.step != stepMerge || p.next != nil))
-				if p.erased != nil || p.step == stepCreate && t.erased != nil {
+				if p.tombstones != nil || p.step == stepCreate && t.tombstones != nil {
 					changed["delete from"] = append(changed["delete from"], t.name)
 				}
 			}
 		}
-		if news.tables.count == 0 {
+		if changes.tables.count == 0 {
 			return conflict
 		}
-		if err := in.proposeTables(ctx, news, growth, changed); err != nil {
+		if err := in.proposeTables(ctx, changes, growth, changed); err != nil {
 			return err
 		}
 	}
@@ -247,14 +247,14 @@ func (in *deliveryState) mergeTables(ctx context.Context) error {
 }
 
 // proposeTables reserves the growth of the catalog, and proposes the states of tables.
-func (in *deliveryState) proposeTables(ctx context.Context, news *pipeBatchWriter, growth int64, changed changedTables) error {
+func (in *deliveryState) proposeTables(ctx context.Context, changes *pipeBatchWriter, growth int64, changed changedTables) error {
 	release, err := in.v.reserve(growth, false)
 	if err != nil {
 		return err
 	}
 	defer release()
 	changed.report(in.Audit)
-	return in.propose(ctx, opUniteTables, news.append(appendGrace(nil, in.Grace)))
+	return in.propose(ctx, opMergeTables, changes.append(appendGrace(nil, in.Grace)))
 }
 
 // plan returns the next step for a table.
@@ -289,8 +289,8 @@ func (in *deliveryState) rows(ctx context.Context) error {
 	}
 	in.done.RowCounts, in.done.Differ = x.RowCounts, x.differ
 	for i, blocks := range x.statements {
-		r := &in.done.Receipt
-		if r.Count, r.Heard = r.Count+1, hlc.At(in.v.now()); i == len(x.statements)-1 {
+		r := &in.done.Checkpoint
+		if r.Count, r.LastDelivery = r.Count+1, hlc.At(in.v.now()); i == len(x.statements)-1 {
 			r.Position, r.Horizon, r.Omitted = in.Position, in.Horizon, in.Omitted
 		}
 		if err := in.propose(ctx, opDeliver, append(r.append(in.Stream.key()), blocks...)); err != nil {
@@ -324,14 +324,14 @@ type conflictBuffer struct {
 
 const (
 	// maxConflictBufferBytes is the size at which a conflictBuffer is flushed.
-	keepBytes = 1 << 20
+	maxConflictBufferBytes = 1 << 20
 	// valueBytes is the memory of a value and its name, without text.
 	valueBytes = 64
 )
 
 // noteWrite updates t.written for a row or range tombstone with the version v.
 func (a *applier) noteWrite(t *Table, v version) {
-	t.written = max(cmp.Or(t.written, max(a.at.stamp, a.version.stamp)), v.stamp)
+	t.written = max(cmp.Or(t.written, max(a.at.hlcTime, a.version.hlcTime)), v.hlcTime)
 }
 
 // writtenUpTo initializes Table.written for all tables of a newly loaded catalog.
@@ -343,26 +343,26 @@ func (c *catalog) writtenUpTo(newest hlc.Timestamp) {
 
 // countConflicts counts the conflicts among the rows of a decoded block that x.take selects.
 func (x *translation) countConflicts(ctx context.Context, c *cursor, to *destination) error {
-	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, to.table.series)
+	times, tombstones := c.rows.Timestamps, rangeTombstonesOf(x.local.r.view.Records, to.table.series)
 	next := 0 // the first row that has not been checked
 	// checkUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
 	// as the last of them.
-	judgeUpTo := func(end int, own *cursor, at int) (err error) {
+	checkUpTo := func(end int, own *cursor, at int) (err error) {
 		for ; next < end && err == nil; next++ {
 			switch {
 			case !x.take[next]:
 			case own != nil && next == end-1:
-				err = x.checkConflict(c, next, to, erased, own, at)
-			case len(erased) > 0:
-				err = x.checkConflict(c, next, to, erased, nil, 0)
+				err = x.checkConflict(c, next, to, tombstones, own, at)
+			case len(tombstones) > 0:
+				err = x.checkConflict(c, next, to, tombstones, nil, 0)
 			}
 		}
 		return err
 	}
-	err := x.own.runs(ctx, to.frozen(), Range{c.head.first, c.head.last + 1}, func(r run) (err error) {
+	err := x.local.runs(ctx, to.frozen(), Range{c.header.first, c.header.last + 1}, func(r run) (err error) {
 		for at := r.lo; at < r.hi && err == nil; at++ {
 			if row, both := slices.BinarySearch(times, r.block.rows.Timestamps[at]); both {
-				err = judgeUpTo(row+1, r.block, at)
+				err = checkUpTo(row+1, r.block, at)
 			}
 		}
 		return err
@@ -370,45 +370,45 @@ func (x *translation) countConflicts(ctx context.Context, c *cursor, to *destina
 	if err != nil && !errors.Is(err, ErrDamaged) { // damaged local rows cause no conflict, and must not stop a pipe
 		return err
 	}
-	return judgeUpTo(len(times), nil, 0)
+	return checkUpTo(len(times), nil, 0)
 }
 
 // checkConflict checks one row for a conflict. If own is not nil, its row at is the local row with the
 // same timestamp.
-func (x *translation) checkConflict(c *cursor, row int, to *destination, erased rangeTombstones, own *cursor, at int) error {
+func (x *translation) checkConflict(c *cursor, row int, to *destination, tombstones rangeTombstones, own *cursor, at int) error {
 	ts := c.rows.Timestamps[row]
-	deleted, lost := erased.overlapping(ts, ts).newest(), Conflict{Table: to.table.Name, Written: c.version(row).stamp.Time()}
+	deleted, lost := tombstones.overlapping(ts, ts).newest(), Conflict{Table: to.table.Name, Written: c.version(row).hlcTime.Time()}
 	for j := range c.rows.Columns {
-		v, winner := c.stamps.cell(j, row), deleted
-		if own != nil && own.stamps.cell(j, at) != absent {
-			if winner = own.stamps.cell(j, at); own.value(j, at) == c.value(j, row) { // for example, a client retried its INSERT here
+		v, winner := c.versions.cell(j, row), deleted
+		if own != nil && own.versions.cell(j, at) != absent {
+			if winner = own.versions.cell(j, at); own.value(j, at) == c.value(j, row) { // for example, a client retried its INSERT here
 				continue
 			}
 		}
-		if v != absent && winner.above(v) && winner.origin != v.origin {
+		if v != absent && winner.newerThan(v) && winner.origin != v.origin {
 			lost.Columns, lost.Values = append(lost.Columns, c.rows.Columns[j].Name), append(lost.Values, c.rows.Columns[j].Value(row))
 		}
 	}
 	if len(lost.Values) == 0 {
 		return nil
 	}
-	if x.Overruled++; x.SaveConflicts == nil {
+	if x.Conflicts++; x.SaveConflicts == nil {
 		return nil
 	}
 	lost.Columns = slices.Insert(lost.Columns, 0, to.schema.Time.Name)
 	lost.Values = slices.Insert(lost.Values, 0, sql.Value{Type: sql.TypeTimestamp, Int: ts})
 	for _, v := range lost.Values {
-		x.losers.bytes += valueBytes + len(v.Text)
+		x.conflicts.bytes += valueBytes + len(v.Text)
 	}
-	if x.losers.rows = append(x.losers.rows, lost); x.losers.bytes < keepBytes {
+	if x.conflicts.rows = append(x.conflicts.rows, lost); x.conflicts.bytes < maxConflictBufferBytes {
 		return nil
 	}
 	return x.flushConflicts()
 }
 
 func (x *translation) flushConflicts() error {
-	rows := x.losers.rows
-	if x.losers = (conflictBuffer{}); len(rows) == 0 {
+	rows := x.conflicts.rows
+	if x.conflicts = (conflictBuffer{}); len(rows) == 0 {
 		return nil
 	}
 	if err := x.v.checkSpace(Insert{}); err != nil { // otherwise every refused retry would save them again

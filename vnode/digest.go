@@ -84,16 +84,16 @@ func (s *Summary) Add(o Summary) {
 // number of bytes and advances the cursor, which starts as the zero value. Every vgroup has
 // every super table, so it counts only those for which owns returns true.
 func (v *Vnode) Summarize(ctx context.Context, at *Cursor, span Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
-	err = v.reading(ctx, func(ctx context.Context, s *state) error {
+	err = v.readWithRepair(ctx, func(ctx context.Context, s *state) error {
 		sum = Summary{}
-		w := walk{Cursor: *at, state: s, span: span, anchor: Position{math.MaxUint64, math.MaxUint64}, left: bytes}
+		w := catalogScan{Cursor: *at, state: s, span: span, resyncStart: Position{math.MaxUint64, math.MaxUint64}, budget: bytes}
 		w.stable = func(s *Stable) {
 			if owns(s.Name) {
 				sum.Add(summaryOf(s.identity(), s.Schema(), nil))
 			}
 		}
-		w.table = func(t tableAs) { sum.Add(summaryOf(t.identity(), t.schema, t.Table)) }
-		w.stretch = func(_ tableAs, _ Range, rows rowSum) { sum.Add(Summary{Rows: rows.rows, Sum: rows.sum}) }
+		w.table = func(t tableWithSchema) { sum.Add(summaryOf(t.identity(), t.schema, t.Table)) }
+		w.rowRange = func(_ tableWithSchema, _ Range, rows rowSum) { sum.Add(Summary{Rows: rows.rows, Sum: rows.sum}) }
 		if err := w.step(ctx); err != nil {
 			return err
 		}
@@ -104,10 +104,10 @@ func (v *Vnode) Summarize(ctx context.Context, at *Cursor, span Range, bytes int
 }
 
 // summaryOf returns the summary of a definition. For a super table, t is nil.
-func summaryOf(who identity, s *Schema, t *Table) Summary {
+func summaryOf(ident identity, s *Schema, t *Table) Summary {
 	sum := Summary{Tables: 1}
 	for i, f := range s.fields() {
-		text := append(appendColumn(who.key(), f.Column), byte(f.role))
+		text := append(appendColumn(ident.key(), f.Column), byte(f.role))
 		if f.role == roleTag && t != nil {
 			text = appendValue(text, s.Tag(t, i-len(s.all)))
 		}
@@ -140,7 +140,7 @@ const allVersions hlc.Timestamp = math.MaxUint64
 // checksum returns the row checksum of a table in a range.
 func (e *Export) checksum(ctx context.Context, t *Table, span Range) (rowSum, error) {
 	t = withCurrentSchema(t).frozen() // the hasher and the reader need the same schema
-	s := newSummer(t.Name, t.Schema(), allVersions)
+	s := newRowHasher(t.Name, t.Schema(), allVersions)
 	err := e.runs(ctx, t, span, func(r run) error {
 		s.add(r)
 		return nil
@@ -148,7 +148,7 @@ func (e *Export) checksum(ctx context.Context, t *Table, span Range) (rowSum, er
 	return s.rowSum, err
 }
 
-func newSummer(table string, s *Schema, cut hlc.Timestamp) *rowHasher {
+func newRowHasher(table string, s *Schema, cut hlc.Timestamp) *rowHasher {
 	x := &rowHasher{cut: cut, table: xxhash.Sum64String(table)}
 	for _, c := range s.Live() {
 		x.columns = append(x.columns, xxhash.Sum64String(c.Name))
@@ -157,20 +157,20 @@ func newSummer(table string, s *Schema, cut hlc.Timestamp) *rowHasher {
 }
 
 func (x *rowHasher) add(r run) {
-	for row, stamps := r.lo, &r.block.stamps; row < r.hi; row++ {
+	for row, versions := r.lo, &r.block.versions; row < r.hi; row++ {
 		place := mix(x.table + uint64(r.block.rows.Timestamps[row]))
-		if v := stamps.at(row); v.stamp <= x.cut {
+		if v := versions.at(row); v.hlcTime <= x.cut {
 			x.rows, x.sum = x.rows+1, x.sum+v.hash(place)
 		}
 		for j, column := range x.columns {
-			if v := stamps.cell(j, row); v != absent && v.stamp <= x.cut {
+			if v := versions.cell(j, row); v != absent && v.hlcTime <= x.cut {
 				x.sum += v.hash(place + column + r.block.value(j, row))
 			}
 		}
 	}
 }
 
-func (v version) hash(of uint64) uint64 { return mix(mix(of+uint64(v.stamp)) + uint64(v.origin)) }
+func (v version) hash(of uint64) uint64 { return mix(mix(of+uint64(v.hlcTime)) + uint64(v.origin)) }
 
 // mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014; constants by Stafford).
 func mix(x uint64) uint64 {

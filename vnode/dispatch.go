@@ -21,7 +21,7 @@ type Sink struct {
 	OwnOnly bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
-	// Lost holds the result of Vnode.Lost for each vgroup of the sink.
+	// Lost holds the result of Vnode.LostBefore for each vgroup of the sink.
 	Lost []hlc.Timestamp
 	// Describe includes the full state of every table that has rows in the batch, and of every
 	// dropped super table.
@@ -29,12 +29,12 @@ type Sink struct {
 	// Skips, if set, reports whether an operator has excluded a table or super table from an entry.
 	Skips func(name string, entry id.Index) bool
 	// Cache, if set, is the table cache that the stream's previous batch used.
-	Roster *TableCache
+	Cache *TableCache
 }
 
 // Batch is the set of changes that a stream sends to its sink in one round.
 type Batch struct {
-	Parcels [][]Payload // for each vgroup of the sink, in delivery order
+	Payloads [][]Payload // for each vgroup of the sink, in delivery order
 	// Since is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
 	// position of the last. Both are zero if there is none.
 	Since   hlc.Timestamp
@@ -50,8 +50,8 @@ type Batch struct {
 
 // Payload is the encoded payload of one Delivery, with the row ranges that the sink must compare.
 type Payload struct {
-	Bytes     []byte
-	Stretches []RowRange
+	Bytes  []byte
+	Ranges []RowRange
 }
 
 // batchBuilder builds the payloads of one batch. It does not block Apply, so it may see a table that
@@ -62,50 +62,50 @@ type batchBuilder struct {
 	Batch
 	state *state
 	entry id.Index // the current entry; during a resync, the resync start
-	// erasedAfter excludes range tombstones up to this index, which earlier batches have sent.
-	erasedAfter id.Index
-	comparing   bool
-	leftOut     bool // the rows of a dropped table were omitted
+	// tombstonesAfter excludes range tombstones up to this index, which earlier batches have sent.
+	tombstonesAfter id.Index
+	isResync        bool
+	omittedRows     bool // the rows of a dropped table were omitted
 
 	open        []*pipeBatchWriter // by vgroup
 	definitions map[*Schema]*definition
-	mentioned   map[string]bool
+	added       map[string]bool
 	dec         blockDecoder
 }
 
-// tableAs is a table with the schema that it had when its rows were read.
-type tableAs struct {
+// tableWithSchema is a table with the schema that it had when its rows were read.
+type tableWithSchema struct {
 	*Table
 	schema *Schema
 }
 
-func withCurrentSchema(t *Table) tableAs { return tableAs{t, t.Schema()} }
+func withCurrentSchema(t *Table) tableWithSchema { return tableWithSchema{t, t.Schema()} }
 
 // frozen returns a copy of the table whose schema is fixed at t.schema, for use by a reader.
-func (t tableAs) frozen() *Table {
+func (t tableWithSchema) frozen() *Table {
 	frozen := t.clone()
 	frozen.Stable = nil
 	frozen.schema.Store(t.schema)
 	return frozen
 }
 
-func (s *state) newDispatch(to Sink) *batchBuilder {
-	to.Roster = cmp.Or(to.Roster, &TableCache{})
-	to.Roster.begin(s.catalog, len(to.Applied))
+func (s *state) newBatchBuilder(to Sink) *batchBuilder {
+	to.Cache = cmp.Or(to.Cache, &TableCache{})
+	to.Cache.begin(s.catalog, len(to.Applied))
 	return &batchBuilder{
-		Sink: to, Batch: Batch{Parcels: make([][]Payload, len(to.Applied))}, state: s,
-		open: make([]*pipeBatchWriter, len(to.Applied)), definitions: map[*Schema]*definition{}, mentioned: map[string]bool{},
+		Sink: to, Batch: Batch{Payloads: make([][]Payload, len(to.Applied))}, state: s,
+		open: make([]*pipeBatchWriter, len(to.Applied)), definitions: map[*Schema]*definition{}, added: map[string]bool{},
 	}
 }
 
-// due returns the sink vgroup of a name, and whether that vgroup still needs the current entry.
-func (x *batchBuilder) due(name string) (vgroup int, ok bool) {
+// needsEntry returns the sink vgroup of a name, and whether that vgroup still needs the current entry.
+func (x *batchBuilder) needsEntry(name string) (vgroup int, ok bool) {
 	vgroup = x.VgroupOf(name)
-	return vgroup, x.comparing || x.entry > x.Applied[vgroup]
+	return vgroup, x.isResync || x.entry > x.Applied[vgroup]
 }
 
-func (x *batchBuilder) skips(who identity) bool {
-	return x.Skips != nil && (x.Skips(who.name, x.entry) || who.under != "" && x.Skips(who.under, x.entry))
+func (x *batchBuilder) skips(ident identity) bool {
+	return x.Skips != nil && (x.Skips(ident.name, x.entry) || ident.under != "" && x.Skips(ident.under, x.entry))
 }
 
 // writerFor returns a writer for the vgroup with space for one more item. It starts a new payload if
@@ -115,20 +115,20 @@ func (x *batchBuilder) writerFor(vgroup int) *pipeBatchWriter {
 	if p != nil && !p.full() {
 		return p
 	}
-	x.seal(vgroup)
-	x.Roster.parcels++
-	x.open[vgroup] = newParcelWriter(x.Roster.parcels)
+	x.finishPayload(vgroup)
+	x.Cache.payloads++
+	x.open[vgroup] = newPipeBatchWriter(x.Cache.payloads)
 	if p == nil && x.Describe { // a child of a dropped super table may block a new table of its name
-		for _, r := range x.state.piped.Load().sharedDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
+		for _, r := range x.state.pipesView.Load().sharedDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
 			x.writerFor(vgroup).define(&definition{name: r.name, tableTombstone: r.tableTombstone})
 		}
 	}
 	return x.open[vgroup]
 }
 
-func (x *batchBuilder) seal(vgroup int) {
+func (x *batchBuilder) finishPayload(vgroup int) {
 	if p := x.open[vgroup]; p != nil {
-		x.Parcels[vgroup] = append(x.Parcels[vgroup], Payload{p.append(nil), p.asked})
+		x.Payloads[vgroup] = append(x.Payloads[vgroup], Payload{p.append(nil), p.ranges})
 		x.open[vgroup] = nil
 		p.release()
 	}
@@ -138,15 +138,15 @@ func (x *batchBuilder) seal(vgroup int) {
 // after may be missing from it.
 func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 	for vgroup := range x.open {
-		x.seal(vgroup)
+		x.finishPayload(vgroup)
 	}
 	x.state.store.Lock()
 	defer x.state.store.Unlock()
-	if p := &x.state.piping; after < p.resyncBefore || p.holdOf(x.Stream.Pipe) == nil {
+	if p := &x.state.pipes; after < p.resyncBefore || p.pinOf(x.Stream.Pipe) == nil {
 		return nil, ErrGap
 	}
-	if x.leftOut {
-		x.Horizon = x.state.piping.changed
+	if x.omittedRows {
+		x.Horizon = x.state.pipes.changed
 	}
 	return &x.Batch, nil
 }
@@ -155,14 +155,14 @@ func (x *batchBuilder) stableDefinition(s *Stable, schema *Schema) *definition {
 	if x.definitions[schema] == nil {
 		x.state.store.Lock()
 		defer x.state.store.Unlock()
-		x.definitions[schema] = &definition{name: s.Name, tableTombstone: x.state.lastDropLocked(s.identity()), schema: schema}
+		x.definitions[schema] = &definition{name: s.Name, tableTombstone: x.state.tableTombstoneLocked(s.identity()), schema: schema}
 	}
 	return x.definitions[schema]
 }
 
 // describe adds the state of a table to the payload for its vgroup, including the range
-// tombstones written after the entry erasedAfter.
-func (x *batchBuilder) describe(vgroup int, t tableAs, erasedAfter id.Index) {
+// tombstones written after the entry tombstonesAfter.
+func (x *batchBuilder) describe(vgroup int, t tableWithSchema, tombstonesAfter id.Index) {
 	var def *definition
 	if t.Stable != nil {
 		def = x.stableDefinition(t.Stable, t.schema)
@@ -172,56 +172,56 @@ func (x *batchBuilder) describe(vgroup int, t tableAs, erasedAfter id.Index) {
 	x.state.store.Lock()
 	state := x.state.stateLocked(t.Table, def)
 	x.state.store.Unlock()
-	left := slices.DeleteFunc(state.erased, func(e rangeTombstone) bool { return e.index <= erasedAfter })
+	left := slices.DeleteFunc(state.tombstones, func(e rangeTombstone) bool { return e.index <= tombstonesAfter })
 	for more := true; more; more = len(left) > 0 {
 		p, n := x.writerFor(vgroup), min(len(left), splitBatchItems)
-		state.erased, left = left[:n], left[n:]
-		at := x.Roster.findOrAdd(x.state, t.Table, vgroup)
-		at.parcel, at.number, at.schema = p.serial, p.add(&state), t.schema
+		state.tombstones, left = left[:n], left[n:]
+		at := x.Cache.findOrAdd(x.state, t.Table, vgroup)
+		at.payload, at.number, at.schema = p.serial, p.add(&state), t.schema
 	}
 }
 
-// place returns the writer for the rows of a table, and the table's number in that payload. It
+// writerForTable returns the writer for the rows of a table, and the table's number in that payload. It
 // adds the table to the payload if necessary.
-func (x *batchBuilder) place(vgroup int, t tableAs) (*pipeBatchWriter, int) {
-	p, at := x.writerFor(vgroup), x.Roster.findOrAdd(x.state, t.Table, vgroup)
+func (x *batchBuilder) writerForTable(vgroup int, t tableWithSchema) (*pipeBatchWriter, int) {
+	p, at := x.writerFor(vgroup), x.Cache.findOrAdd(x.state, t.Table, vgroup)
 	switch {
-	case at.parcel == p.serial && at.schema == t.schema:
+	case at.payload == p.serial && at.schema == t.schema:
 	case x.Describe:
 		x.describe(vgroup, t, 0)
 	case t.Stable == nil:
-		x.describe(vgroup, t, x.erasedAfter)
+		x.describe(vgroup, t, x.tombstonesAfter)
 	default:
-		x.name(p, at, t.schema)
+		x.addChildByName(p, at, t.schema)
 	}
 	return x.open[vgroup], at.number
 }
 
-// name adds a child table to a payload by name, without its full state.
-func (x *batchBuilder) name(p *pipeBatchWriter, child *cachedTable, schema *Schema) {
+// addChildByName adds a child table to a payload by name, without its full state.
+func (x *batchBuilder) addChildByName(p *pipeBatchWriter, child *cachedTable, schema *Schema) {
 	if p.child.schema != schema {
 		p.child.schema, p.child.definition = schema, p.define(x.stableDefinition(child.stable, schema))
 	}
-	child.parcel, child.number, child.schema = p.serial, p.addName(p.child.definition, child), schema
+	child.payload, child.number, child.schema = p.serial, p.addName(p.child.definition, child), schema
 }
 
-func (x *batchBuilder) addBlock(vgroup int, t tableAs, b pipedBlock) {
-	p, n := x.place(vgroup, t)
+func (x *batchBuilder) addBlock(vgroup int, t tableWithSchema, b pipedBlock) {
+	p, n := x.writerForTable(vgroup, t)
 	p.addBlock(n, &b)
 	p.decodedBytes += x.dec.sizeOf(b.block, t.schema).Bytes
-	x.Rows += int64(b.head.rows)
+	x.Rows += int64(b.header.rows)
 }
 
 // addName adds the current state of a name: its table tombstones, and its table or super table.
 func (x *batchBuilder) addName(name string) {
-	vgroup, due := x.due(name)
+	vgroup, due := x.needsEntry(name)
 	t, s := x.state.catalog.table(name), x.state.catalog.stable(name)
-	if !due || x.mentioned[name] || x.skips(identity{name: name}) || t != nil && x.skips(t.identity()) {
+	if !due || x.added[name] || x.skips(identity{name: name}) || t != nil && x.skips(t.identity()) {
 		return
 	}
-	x.mentioned[name] = true
+	x.added[name] = true
 	x.state.store.Lock()
-	drops := x.state.piping.sharedDrops(x.state.store.Records(), dropsOf(name), func(r dropRecord) bool {
+	drops := x.state.pipes.sharedDrops(x.state.store.Records(), dropsOf(name), func(r dropRecord) bool {
 		return (t == nil || r.identity != t.identity()) && (s == nil || !r.stable)
 	})
 	x.state.store.Unlock()
@@ -236,7 +236,7 @@ func (x *batchBuilder) addName(name string) {
 		x.writerFor(vgroup).define(x.stableDefinition(s, s.Schema()))
 	}
 	if t != nil {
-		x.describe(vgroup, withCurrentSchema(t), x.erasedAfter)
+		x.describe(vgroup, withCurrentSchema(t), x.tombstonesAfter)
 	}
 }
 
@@ -247,15 +247,15 @@ func (x *batchBuilder) addName(name string) {
 // bounds its size. The cache therefore does not affect the contents of a batch, except that a
 // concurrent drop is treated as if it came after the batch.
 type TableCache struct {
-	validFor rosterKey
-	seats    []cachedTable // in order of first use
-	places   map[objectID]int
+	validFor tableCacheKey
+	entries  []cachedTable // in order of first use
+	indexes  map[objectID]int
 	next     int    // the index after the last entry found
-	parcels  uint64 // the number of payloads started
+	payloads uint64 // the number of payloads started
 }
 
-// rosterKey holds everything that cached entries depend on. A change invalidates the cache.
-type rosterKey struct {
+// tableCacheKey holds everything that cached entries depend on. A change invalidates the cache.
+type tableCacheKey struct {
 	catalog  *catalog
 	removals uint64
 	vgroups  int // of the sink
@@ -269,32 +269,32 @@ type cachedTable struct {
 	stable      *Stable // nil for a plain table
 	vgroup      int
 	incarnation incarnation
-	lastDrop    tableTombstone
+	tombstone   tableTombstone
 
-	parcel uint64 // see pipeBatchWriter.serial
-	number int
-	schema *Schema
+	payload uint64 // see pipeBatchWriter.serial
+	number  int
+	schema  *Schema
 }
 
 // begin clears the cache if it is stale. It must be called before a batch reads the catalog.
 func (r *TableCache) begin(c *catalog, vgroups int) {
-	if key := (rosterKey{c, c.removals.Load(), vgroups}); key != r.validFor {
-		clear(r.seats)
-		*r = TableCache{validFor: key, seats: r.seats[:0], places: make(map[objectID]int, len(r.seats))}
+	if key := (tableCacheKey{c, c.removals.Load(), vgroups}); key != r.validFor {
+		clear(r.entries)
+		*r = TableCache{validFor: key, entries: r.entries[:0], indexes: make(map[objectID]int, len(r.entries))}
 	}
 }
 
 // find returns the entry of a table, or nil. The pointer is valid until the next call of findOrAdd.
 func (r *TableCache) find(table objectID) *cachedTable {
 	at := r.next // collectors write their tables in the same order each time
-	if at == len(r.seats) || r.seats[at].table != table {
+	if at == len(r.entries) || r.entries[at].table != table {
 		var known bool
-		if at, known = r.places[table]; !known {
+		if at, known = r.indexes[table]; !known {
 			return nil
 		}
 	}
 	r.next = at + 1
-	return &r.seats[at]
+	return &r.entries[at]
 }
 
 // findOrAdd is like find, but adds the table if it is not cached.
@@ -303,9 +303,9 @@ func (r *TableCache) findOrAdd(in *state, t *Table, vgroup int) *cachedTable {
 		return s
 	}
 	in.store.Lock()
-	last := in.lastDropLocked(t.identity())
+	last := in.tableTombstoneLocked(t.identity())
 	in.store.Unlock()
-	r.places[t.id] = len(r.seats)
-	r.seats = append(r.seats, cachedTable{table: t.id, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.incarnation, lastDrop: last})
-	return &r.seats[len(r.seats)-1]
+	r.indexes[t.id] = len(r.entries)
+	r.entries = append(r.entries, cachedTable{table: t.id, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.incarnation, tombstone: last})
+	return &r.entries[len(r.entries)-1]
 }

@@ -24,7 +24,7 @@ var everyOp = []Op{
 
 // testEntry returns an entry with the statements of everyOp and an insert.
 func testEntry() []byte {
-	data := appendEntryHead(nil, entryHead{first: 1 << 60, origin: testCluster, dedupFrom: 5, count: len(everyOp) + 1})
+	data := appendEntryHeader(nil, entryHeader{first: 1 << 60, origin: testCluster, dedupFrom: 5, count: len(everyOp) + 1})
 	for i, op := range everyOp {
 		data = appendStatement(data, op.kind(), StatementID{Boot: uint64(i / 2), Seq: uint64(i)}, appendOp(nil, op))
 	}
@@ -41,20 +41,20 @@ func testEntry() []byte {
 
 func TestEntryRoundTrip(t *testing.T) {
 	d := newDecoder(testEntry())
-	if h := d.entryHead(); h.first != 1<<60 || h.origin != testCluster || h.dedupFrom != 5 || h.count != len(everyOp)+1 {
+	if h := d.entryHeader(); h.first != 1<<60 || h.origin != testCluster || h.dedupFrom != 5 || h.count != len(everyOp)+1 {
 		t.Errorf("got header %+v", h)
 	}
 	for i, want := range everyOp {
-		kind, who, body := d.statement()
+		kind, stmtID, body := d.statement()
 		b := newDecoder(body)
 		if got := b.op(kind); b.end() != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, %v, want %+v", got, b.err(), want)
 		}
-		if want := (StatementID{uint64(i / 2), uint64(i)}); who != want {
-			t.Errorf("got id %v, want %v", who, want)
+		if want := (StatementID{uint64(i / 2), uint64(i)}); stmtID != want {
+			t.Errorf("got id %v, want %v", stmtID, want)
 		}
 	}
-	golden.Promise(t, "entry.golden", testEntry())
+	golden.CheckFormat(t, "entry.golden", testEntry())
 }
 
 // TestStoreGolden pins the formats of the store's records.
@@ -64,20 +64,20 @@ func TestStoreGolden(t *testing.T) {
 	schema.complete()
 	o := object{created: 1 << 60, name: "st", schema: schema}
 	s := newStable(1<<positionBits, &o)
-	golden.Promise(t, "stable.golden", appendStable(nil, s))
+	golden.CheckFormat(t, "stable.golden", appendStable(nil, s))
 	o = object{created: 1 << 60, name: "c", values: tagValues{values: []sql.Value{{Type: sql.TypeInt, Int: 5}}, set: 3 << positionBits}}
-	golden.Promise(t, "child.golden", appendTable(nil, newTable(3<<positionBits, &o, s)))
+	golden.CheckFormat(t, "child.golden", appendTable(nil, newTable(3<<positionBits, &o, s)))
 	o = object{created: 1 << 60, name: "t", schema: schema}
-	golden.Promise(t, "table.golden", appendTable(nil, newTable(4<<positionBits, &o, nil)))
-	golden.Promise(t, "executed.golden", (&executed{Numbered{7, 5}, 9 << positionBits, outcome{fault: faultTableExists}}).append(nil))
-	golden.Promise(t, "position.golden", position{index: 7, stamp: 1 << 60, dedupFrom: 3, aged: 1 << 59, horizon: horizon{}}.append(nil))
+	golden.CheckFormat(t, "table.golden", appendTable(nil, newTable(4<<positionBits, &o, nil)))
+	golden.CheckFormat(t, "executed.golden", (&executed{Numbered{7, 5}, 9 << positionBits, outcome{fault: faultTableExists}}).append(nil))
+	golden.CheckFormat(t, "position.golden", position{index: 7, hlcTime: 1 << 60, dedupFrom: 3, retentionTime: 1 << 59, horizon: horizon{}}.append(nil))
 	expired := rangeTombstones{{Range{-99, -7}, version{1 << 58, 2}, 5}}
-	golden.Promise(t, "horizon.golden", position{index: 7, stamp: 1 << 60, dedupFrom: 3, aged: 1 << 59, horizon: horizon{time.Hour, DefaultKeep, 1 << 60, 9, -5, true, -7, expired}}.append(nil))
-	golden.Promise(t, "setkeep.golden", appendOp(nil, SetKeep{DefaultKeep, time.Hour, Numbered{7, 5}, hlc.At(testNow)}))
+	golden.CheckFormat(t, "horizon.golden", position{index: 7, hlcTime: 1 << 60, dedupFrom: 3, retentionTime: 1 << 59, horizon: horizon{time.Hour, DefaultKeep, 1 << 60, 9, -5, true, -7, expired}}.append(nil))
+	golden.CheckFormat(t, "setkeep.golden", appendOp(nil, SetKeep{DefaultKeep, time.Hour, Numbered{7, 5}, hlc.At(testNow)}))
 	var ids []byte
 	ids = appendFirstOutcome(ids, StatementID{}, StatementID{5, 100}, firstOutcome{pos: 7 << positionBits, rows: 1})
-	ids = appendFirstOutcome(ids, StatementID{5, 100}, StatementID{5, 99}, firstOutcome{pos: 7<<positionBits | 2, fault: faultNoTable, extra: true})
-	golden.Promise(t, "ids.golden", ids)
+	ids = appendFirstOutcome(ids, StatementID{5, 100}, StatementID{5, 99}, firstOutcome{pos: 7<<positionBits | 2, fault: faultNoTable, existed: true})
+	golden.CheckFormat(t, "ids.golden", ids)
 }
 
 // Apply fails on a truncated entry and leaves the store unchanged.
@@ -89,22 +89,22 @@ func TestRejectedEntry(t *testing.T) {
 			t.Errorf("%d bytes: got %v, want %v", cut, err, ErrCorrupt)
 		}
 	}
-	die(t, v, 0, func(left *Vnode) {
-		if got := mustDigest(t, left); got != before || len(left.Stables()) > 0 {
-			t.Errorf("got %+v and %d super tables, want %+v and none", got, len(left.Stables()), before)
+	withCrashCopy(t, v, 0, func(recovered *Vnode) {
+		if got := mustDigest(t, recovered); got != before || len(recovered.Stables()) > 0 {
+			t.Errorf("got %+v and %d super tables, want %+v and none", got, len(recovered.Stables()), before)
 		}
 	})
 }
 
 // Data in a newer format is reported as ErrNewer, not as ErrCorrupt.
-func TestNewerBytesAreNamed(t *testing.T) {
+func TestNewerFormatReturnsErrNewer(t *testing.T) {
 	entry := testEntry()
 	entry[0]++
 	d := newDecoder(entry)
-	d.entryHead()
+	d.entryHeader()
 	unknown := newDecoder(nil)
 	unknown.op(99)
-	_, block := parseHead([]byte{partialVersion + 1, 1})
+	_, block := parseBlockHeader([]byte{partialVersion + 1, 1})
 	_, table := parseObject([]byte{trashedVersion + 1, objectPlain})
 	for what, err := range map[string]error{
 		"entry": d.err(), "statement": unknown.err(), "block": block, "table": table,
@@ -119,12 +119,12 @@ func TestNewerBytesAreNamed(t *testing.T) {
 // decoded again.
 func FuzzEntry(f *testing.F) {
 	f.Add(testEntry())
-	for _, op := range everyChange {
-		f.Add(appendStatement(appendEntryHead(nil, entryHead{count: 1}), op.kind(), StatementID{}, appendOp(nil, op)))
+	for _, op := range alterAndDeleteOps {
+		f.Add(appendStatement(appendEntryHeader(nil, entryHeader{count: 1}), op.kind(), StatementID{}, appendOp(nil, op)))
 	}
 	f.Fuzz(func(t *testing.T, src []byte) {
 		d := newDecoder(src)
-		h := d.entryHead()
+		h := d.entryHeader()
 		for i := 0; i < h.count && d.err() == nil; i++ {
 			kind, _, body := d.statement()
 			b := newDecoder(body)
@@ -141,7 +141,7 @@ func FuzzEntry(f *testing.F) {
 			}
 			for n := b.count(3); n > 0 && b.err() == nil; n-- {
 				for in := b.insertTable(); in.blocks > 0 && b.err() == nil; in.blocks-- {
-					_, _ = parseHead(b.bytes())
+					_, _ = parseBlockHeader(b.bytes())
 				}
 			}
 		}
@@ -152,7 +152,7 @@ func FuzzEntry(f *testing.F) {
 func FuzzStore(f *testing.F) {
 	f.Add([]byte{1})
 	f.Fuzz(func(_ *testing.T, value []byte) {
-		_, _ = parseErasures(value)
+		_, _ = parseRangeTombstones(value)
 		_, _ = parseObject(value)
 		_, _, _ = parseStableState(value)
 		_, _ = PlanAlignment([][][]byte{{value}, nil}, Grace{1, 2})

@@ -24,23 +24,23 @@ type rangeTombstone struct {
 // rangeTombstones holds the tombstones of one series. They are sorted by time and do not overlap.
 type rangeTombstones []rangeTombstone
 
-const erasuresVersion = 1
+const rangeTombstonesVersion = 1
 
 // append appends the record of the list. See docs/format/vnode.md.
 func (list rangeTombstones) append(dst []byte) []byte {
-	dst = append(dst, erasuresVersion)
+	dst = append(dst, rangeTombstonesVersion)
 	for _, e := range list {
 		dst = binary.AppendVarint(binary.AppendVarint(dst, e.From), e.To)
-		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(e.upTo.stamp)), uint64(e.upTo.origin))
+		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(e.upTo.hlcTime)), uint64(e.upTo.origin))
 		dst = binary.AppendUvarint(dst, uint64(e.index))
 	}
 	return dst
 }
 
-func parseErasures(src []byte) (list rangeTombstones, err error) {
+func parseRangeTombstones(src []byte) (list rangeTombstones, err error) {
 	d := newDecoder(src)
 	if len(src) > 0 {
-		d.stop(checkVersion("range tombstone record", d.byte(), erasuresVersion))
+		d.stop(checkVersion("range tombstone record", d.byte(), rangeTombstonesVersion))
 	}
 	for len(d.rest()) > 0 {
 		e := rangeTombstone{Range{d.varint(), d.varint()}, version{hlc.Timestamp(d.uint64()), id.Cluster(d.uint64())}, id.Index(d.uvarint())}
@@ -52,8 +52,8 @@ func parseErasures(src []byte) (list rangeTombstones, err error) {
 	return list, d.end()
 }
 
-func erasuresOf(records store.Records, of store.Series) rangeTombstones {
-	list, _ := parseErasures(records.Get(objectKey(keyRangeTombstones, objectID(of)))) // state.load has checked all records
+func rangeTombstonesOf(records store.Records, of store.Series) rangeTombstones {
+	list, _ := parseRangeTombstones(records.Get(objectKey(keyRangeTombstones, objectID(of)))) // state.load has checked all records
 	return list
 }
 
@@ -76,12 +76,12 @@ func (list rangeTombstones) newest() (newest version) {
 
 // mayCover reports whether the tombstones may cover a value of b. They must all overlap b.
 func (list rangeTombstones) mayCover(b *store.Block) bool {
-	return slices.ContainsFunc(list, func(e rangeTombstone) bool { return e.upTo.stamp >= b.Oldest })
+	return slices.ContainsFunc(list, func(e rangeTombstone) bool { return e.upTo.hlcTime >= b.Oldest })
 }
 
 // cover reports whether a single tombstone covers all of b. The tombstones must all overlap b.
 func (list rangeTombstones) cover(b *store.Block) bool {
-	return len(list) == 1 && list[0].From <= b.First && b.Last < list[0].To && !versionOf(b).above(list[0].upTo)
+	return len(list) == 1 && list[0].From <= b.First && b.Last < list[0].To && !versionOf(b).newerThan(list[0].upTo)
 }
 
 // with returns a new list that includes e. Where two tombstones overlap, the newer version wins.
@@ -93,7 +93,7 @@ func (list rangeTombstones) with(e rangeTombstone) (next rangeTombstones) {
 	}
 	done := e.From // the part of e before this timestamp is handled
 	for _, old := range list {
-		if e.upTo.above(old.upTo) {
+		if e.upTo.newerThan(old.upTo) {
 			add(old, old.From, e.From)
 			add(old, e.To, old.To)
 		} else {
@@ -117,9 +117,9 @@ func (list rangeTombstones) union(other rangeTombstones) rangeTombstones {
 	return list
 }
 
-// sharedErasures returns the shared range tombstones of a table.
-func (p *pipeState) sharedErasures(records store.Records, table objectID) rangeTombstones {
-	list, _ := parseErasures(records.Get(objectKey(keySharedRangeTombstones, table))) // state.load has checked all records
+// sharedRangeTombstones returns the shared range tombstones of a table.
+func (p *pipeState) sharedRangeTombstones(records store.Records, table objectID) rangeTombstones {
+	list, _ := parseRangeTombstones(records.Get(objectKey(keySharedRangeTombstones, table))) // state.load has checked all records
 	return slices.DeleteFunc(list, func(e rangeTombstone) bool { return !p.shares(e.index) })
 }
 
@@ -127,7 +127,7 @@ func (p *pipeState) sharedErasures(records store.Records, table objectID) rangeT
 func (list rangeTombstones) missing(e rangeTombstone, oldest int64) bool {
 	from := max(e.From, oldest)
 	for _, own := range list.overlapping(from, e.To-1) {
-		if own.From > from || e.upTo.above(own.upTo) {
+		if own.From > from || e.upTo.newerThan(own.upTo) {
 			break
 		}
 		from = own.To
@@ -135,31 +135,31 @@ func (list rangeTombstones) missing(e rangeTombstone, oldest int64) bool {
 	return from < e.To
 }
 
-// erase adds range tombstones to all series of a table and, if they are shared, to those that pipes ship.
-func (a *applier) erase(t *Table, more rangeTombstones, shared bool) {
+// addRangeTombstones adds range tombstones to all series of a table and, if they are shared, to those that pipes ship.
+func (a *applier) addRangeTombstones(t *Table, more rangeTombstones, shared bool) {
 	s := a.state.store
 	for _, of := range appendSeries(nil, s.Records(), t.id) {
-		a.putErasures(objectKey(keyRangeTombstones, objectID(of)), erasuresOf(s.Records(), of), more)
+		a.putRangeTombstones(objectKey(keyRangeTombstones, objectID(of)), rangeTombstonesOf(s.Records(), of), more)
 	}
 	if shared {
-		a.putErasures(objectKey(keySharedRangeTombstones, t.id), a.state.piping.sharedErasures(s.Records(), t.id), more)
+		a.putRangeTombstones(objectKey(keySharedRangeTombstones, t.id), a.state.pipes.sharedRangeTombstones(s.Records(), t.id), more)
 	}
 	a.noteWrite(t, more.newest())
-	a.state.changes.noteErasure(t.id)
+	a.state.changes.noteTombstone(t.id)
 	s.MarkGarbage()
 }
 
-// putErasures stores the union of two lists under a key, without the ranges that are older than KEEP.
+// putRangeTombstones stores the union of two lists under a key, without the ranges that are older than KEEP.
 // It takes linear time, and overwrites list.
-func (a *applier) putErasures(key []byte, list, more rangeTombstones) {
+func (a *applier) putRangeTombstones(key []byte, list, more rangeTombstones) {
 	var done rangeTombstones // the result so far; it precedes list and the rest of more
 	for _, e := range more {
 		first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
-		met := list.overlapping(e.From, e.To-1)
+		overlapping := list.overlapping(e.From, e.To-1)
 		e.index = a.index()
-		done = append(append(done, list[:first]...), met.with(e)...)
-		if list = list[first:]; len(met) > 0 { // the last one may overlap the next element of more
-			list = list[len(met)-1:]
+		done = append(append(done, list[:first]...), overlapping.with(e)...)
+		if list = list[first:]; len(overlapping) > 0 { // the last one may overlap the next element of more
+			list = list[len(overlapping)-1:]
 			list[0], done = done[len(done)-1], done[:len(done)-1]
 		}
 	}
@@ -210,12 +210,12 @@ func appendSeries(list []store.Series, records store.Records, table objectID) []
 
 // bypassLocalDeletes starts a new series for each table in which a local DELETE would hide rows of the delivery.
 func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
-	local := in.localErasures()
+	local := in.localRangeTombstones()
 	var tables []byte
 	d := newDecoder(in.blocks)
 	for b := (pipedBlock{}); len(local) > 0 && d.pipedBlock(&b); {
 		t := local[int(b.table)]
-		if t.erased.overlapping(b.head.first, b.head.last).mayCover(&store.Block{Oldest: b.earliest()}) {
+		if t.tombstones.overlapping(b.header.first, b.header.last).mayCover(&store.Block{Oldest: b.earliest()}) {
 			tables = binary.AppendUvarint(tables, uint64(t.id))
 			delete(local, int(b.table))
 		}
@@ -226,18 +226,18 @@ func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
 	return in.propose(ctx, opNewSeries, tables)
 }
 
-// erasedTable is a table with some of its range tombstones.
-type erasedTable struct {
-	id     objectID
-	erased rangeTombstones
+// tableWithTombstones is a table with some of its range tombstones.
+type tableWithTombstones struct {
+	id         objectID
+	tombstones rangeTombstones
 }
 
-// localErasures returns the local range tombstones of the delivery's tables, by their numbers in the delivery.
-func (in *deliveryState) localErasures() map[int]erasedTable {
+// localRangeTombstones returns the local range tombstones of the delivery's tables, by their numbers in the delivery.
+func (in *deliveryState) localRangeTombstones() map[int]tableWithTombstones {
 	s := in.state
 	s.store.Lock()
 	defer s.store.Unlock()
-	records, expired, local := s.store.Records(), s.position().horizon.expired, map[int]erasedTable{}
+	records, expired, local := s.store.Records(), s.position().horizon.expired, map[int]tableWithTombstones{}
 	if !hasAny(records, keyRangeTombstones) && len(expired) == 0 {
 		return nil
 	}
@@ -246,10 +246,10 @@ func (in *deliveryState) localErasures() map[int]erasedTable {
 		if t == nil || len(expired) == 0 && t.written != 0 && t.written < in.oldest { // all delivered rows are newer than its tombstones
 			continue
 		}
-		shared := s.piping.sharedErasures(records, t.id)
+		shared := s.pipes.sharedRangeTombstones(records, t.id)
 		isShared := func(e rangeTombstone) bool { return !shared.missing(e, s.position().retained().From) }
-		if list := slices.DeleteFunc(erasuresOf(records, t.series), isShared).union(expired.of(t.series)); len(list) > 0 {
-			local[i] = erasedTable{t.id, list}
+		if list := slices.DeleteFunc(rangeTombstonesOf(records, t.series), isShared).union(expired.of(t.series)); len(list) > 0 {
+			local[i] = tableWithTombstones{t.id, list}
 		}
 	}
 	return local
@@ -264,10 +264,10 @@ func (a *applier) newSeries(d *decoder) (outcome, error) {
 		}
 		a.pos++
 		t = t.clone()
-		t.series, t.seriesSince = store.Series(a.pos), a.version.stamp
+		t.series, t.seriesSince = store.Series(a.pos), a.version.hlcTime
 		a.state.owners[t.series] = t.id
 		s.Set(seriesKey(t.id, a.pos), nil)
-		if shared := a.state.piping.sharedErasures(s.Records(), t.id); len(shared) > 0 {
+		if shared := a.state.pipes.sharedRangeTombstones(s.Records(), t.id); len(shared) > 0 {
 			s.Set(objectKey(keyRangeTombstones, a.pos), shared.append(nil))
 		}
 		a.putTable(t)

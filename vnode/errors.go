@@ -19,7 +19,7 @@ var (
 	// ErrOtherStable means that USING names a super table that an existing table does not belong to.
 	ErrOtherStable = errors.New("table already exists and does not belong to that super table: correct USING, or choose another table name")
 	// Errors of Alter.
-	ErrMustStay   = errors.New("cannot drop the timestamp column, the only other column or the only tag: ADD another one first, or RENAME it")
+	ErrCannotDrop = errors.New("cannot drop the timestamp column, the only other column or the only tag: ADD another one first, or RENAME it")
 	ErrNotWider   = errors.New("MODIFY can only increase the length of a text type: for another type or a shorter length, ADD a new column or tag")
 	ErrTableLimit = errors.New("a table is limited to 4096 columns (including dropped ones) totaling 64 KiB, " +
 		"and 128 tags (1024 including dropped ones) totaling 16 KiB; JSON is allowed only as the sole tag")
@@ -101,8 +101,8 @@ const (
 	faultStableInTrash
 	faultNameTaken
 	faultSealed
-	faultLateShipment
-	faultMustStay
+	faultStaleBatch
+	faultCannotDrop
 	faultNotWider
 	faultTableLimit
 	_ // unused
@@ -124,8 +124,8 @@ var faultErrors = [...]error{
 	faultStableInTrash: ErrStableInTrash,
 	faultNameTaken:     ErrNameTaken,
 	faultSealed:        ErrSealed,
-	faultLateShipment:  errStaleBatch,
-	faultMustStay:      ErrMustStay,
+	faultStaleBatch:    errStaleBatch,
+	faultCannotDrop:    ErrCannotDrop,
 	faultNotWider:      ErrNotWider,
 	faultTableLimit:    ErrTableLimit,
 	faultStaleDelivery: ErrStaleDelivery,

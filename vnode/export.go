@@ -23,7 +23,7 @@ import (
 // concurrent use.
 type Export struct {
 	Index   id.Index
-	Stamp   hlc.Timestamp // no row is newer
+	HLCTime hlc.Timestamp // no row is newer
 	Stables []*Stable     // by name
 	Tables  []*Table      // oldest first
 
@@ -43,11 +43,11 @@ type Export struct {
 // index. If the damage has been repaired by then, the error is a *store.DamageError and a new
 // export will get past it.
 func (v *Vnode) Export(ctx context.Context, read func(context.Context, *Export) error) error {
-	return v.withState(ctx, func(ctx context.Context, on *state) error { return on.export(ctx, read) })
+	return v.withState(ctx, func(ctx context.Context, st *state) error { return st.export(ctx, read) })
 }
 
 func (s *state) export(ctx context.Context, read func(context.Context, *Export) error) error {
-	if err := s.retryAfterRepair(ctx, s.complete); err != nil {
+	if err := s.retryAfterRepair(ctx, s.checkComplete); err != nil {
 		return err
 	}
 	view := s.view()
@@ -62,14 +62,14 @@ func (s *state) export(ctx context.Context, read func(context.Context, *Export) 
 		return err
 	}
 	e := &Export{
-		Index: at.index, Stamp: at.stamp, Tables: tables.all(),
+		Index: at.index, HLCTime: at.hlcTime, Tables: tables.all(),
 		Stables: slices.SortedFunc(maps.Values(tables.stables), func(a, b *Stable) int { return cmp.Compare(a.Name, b.Name) }),
-		r:       newReader(view), local: s.cfg.Cluster, group: s.cfg.Group, day: int64(24 * time.Hour / s.cfg.Precision.Unit()), span: s.cfg.kept(at, Range{}),
+		r:       newReader(view), local: s.cfg.Cluster, group: s.cfg.Group, day: int64(24 * time.Hour / s.cfg.Precision.Unit()), span: s.cfg.visibleRange(at, Range{}),
 	}
 	defer e.close()
 	err = read(ctx, e)
-	if met, ok := errors.AsType[*store.DamageError](err); ok { // repair now: a backup restarts only a few times
-		_, err = s.repaired(ctx, cmp.Or(s.store.Examine(ctx, met), err))
+	if damage, ok := errors.AsType[*store.DamageError](err); ok { // repair now: a backup restarts only a few times
+		_, err = s.tryRepair(ctx, cmp.Or(s.store.Examine(ctx, damage), err))
 	}
 	return err
 }
@@ -89,9 +89,9 @@ func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) 
 
 // VersionedRows holds rows with the HLC timestamp and origin cluster of each.
 type VersionedRows struct {
-	Rows    *sql.Rows
-	Stamps  []hlc.Timestamp
-	Origins []id.Cluster
+	Rows     *sql.Rows
+	HLCTimes []hlc.Timestamp
+	Origins  []id.Cluster
 }
 
 // Rows passes the rows of one day to take, table by table and in timestamp order. Days must be
@@ -118,30 +118,30 @@ func (e *Export) Rows(ctx context.Context, day int64, take func(*Table, *Version
 // exportBatch collects rows for one call of take.
 type exportBatch struct {
 	VersionedRows
-	table *Table
-	most  int
-	take  func(*Table, *VersionedRows) error
+	table   *Table
+	maxRows int
+	take    func(*Table, *VersionedRows) error
 }
 
 func (b *exportBatch) begin(t *Table) {
 	if schema := t.Schema(); b.table == nil || schema != b.table.Schema() {
-		b.Rows, b.most = sql.NewRows(schema.Live(), 0), batchRows(schema.Live())
+		b.Rows, b.maxRows = sql.NewRows(schema.Live(), 0), batchRows(schema.Live())
 	}
 	b.table = t
 }
 
 func (b *exportBatch) add(r run) error {
 	for r.lo < r.hi {
-		if b.Rows.Len() == b.most {
+		if b.Rows.Len() == b.maxRows {
 			if err := b.flush(); err != nil {
 				return err
 			}
 		}
-		hi := min(r.hi, r.lo+b.most-b.Rows.Len())
+		hi := min(r.hi, r.lo+b.maxRows-b.Rows.Len())
 		b.Rows.Append(r.block.rows, r.lo, hi)
 		for ; r.lo < hi; r.lo++ {
 			v := r.block.version(r.lo)
-			b.Stamps, b.Origins = append(b.Stamps, v.stamp), append(b.Origins, v.origin)
+			b.HLCTimes, b.Origins = append(b.HLCTimes, v.hlcTime), append(b.Origins, v.origin)
 		}
 	}
 	return nil
@@ -153,13 +153,13 @@ func (b *exportBatch) flush() error {
 	}
 	err := b.take(b.table, &b.VersionedRows)
 	b.Rows.Reset()
-	b.Stamps, b.Origins = b.Stamps[:0], b.Origins[:0]
+	b.HLCTimes, b.Origins = b.HLCTimes[:0], b.Origins[:0]
 	return err
 }
 
 // Newest returns the largest HLC timestamp that this replica has applied. Unlike Applied, it is
 // not advanced by the empty entries of elections, so it shows which of two replicas has newer data.
-func (v *Vnode) Newest() hlc.Timestamp { return v.position().stamp }
+func (v *Vnode) Newest() hlc.Timestamp { return v.position().hlcTime }
 
 // Day summarizes the rows of all tables whose timestamps lie in one day.
 type Day struct {
@@ -224,10 +224,10 @@ type daySum struct {
 // begin starts the next table.
 func (s *dayScan) begin(t *Table, span *Range) {
 	b := s.table[:0]
-	for _, n := range []uint64{uint64(s.export.local), uint64(s.export.group), uint64(t.id), uint64(t.Schema().Shape())} {
+	for _, n := range []uint64{uint64(s.export.local), uint64(s.export.group), uint64(t.id), uint64(t.Schema().Hash())} {
 		b = binary.AppendUvarint(b, n)
 	}
-	s.table, s.span, s.sum = appendDefinition(b, t, t.Schema()), span, newSummer(t.Name, t.Schema(), allVersions)
+	s.table, s.span, s.sum = appendDefinition(b, t, t.Schema()), span, newRowHasher(t.Name, t.Schema(), allVersions)
 }
 
 // add splits a run at day boundaries and adds each part to the checksum of its day.

@@ -19,11 +19,11 @@ type exported struct {
 }
 
 // export reads a whole export. It calls hook after the export has been opened.
-func export(t testing.TB, v *Vnode, during func()) exported {
+func export(t testing.TB, v *Vnode, hook func()) exported {
 	t.Helper()
 	got := exported{tables: map[string][]string{}}
 	err := v.Export(t.Context(), func(ctx context.Context, e *Export) (err error) {
-		during()
+		hook()
 		for _, table := range e.Tables {
 			got.tables[table.Name] = nil
 		}
@@ -32,7 +32,7 @@ func export(t testing.TB, v *Vnode, during func()) exported {
 			rows := uint64(0)
 			err := e.Rows(ctx, d.Number, func(table *Table, r *VersionedRows) error {
 				for i, ts := range r.Rows.Timestamps {
-					line := fmt.Sprint(ts, " ", version{r.Stamps[i], r.Origins[i]})
+					line := fmt.Sprint(ts, " ", version{r.HLCTimes[i], r.Origins[i]})
 					for c := range r.Rows.Columns {
 						line += " " + valueText(r.Rows.Columns[c].Value(i))
 					}
@@ -54,7 +54,7 @@ func export(t testing.TB, v *Vnode, during func()) exported {
 }
 
 // sensorLeader returns a leader with a super table, and a USING clause for its children.
-func sensors(t *testing.T, cfg Config) (*Vnode, *Using) {
+func sensorLeader(t *testing.T, cfg Config) (*Vnode, *Using) {
 	v, _ := leader(t, cfg)
 	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	return v, &Using{Stable: "st", Tags: []sql.Value{{}}}
@@ -62,7 +62,7 @@ func sensors(t *testing.T, cfg Config) (*Vnode, *Using) {
 
 // An export is a point-in-time view. It includes tables that are dropped while it is open.
 func TestExport(t *testing.T) {
-	v, using := sensors(t, testConfig(t.TempDir()))
+	v, using := sensorLeader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...)})
 	write(t, v, CreateChild{Name: "empty", Using: *using})
 	write(t, v, Insert{Tables: []TableRows{{Table: "a", Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}, {Table: "plain", Rows: numbers(1, 1, 1)}}})
@@ -83,14 +83,14 @@ const dayMillis = 24 * 60 * 60 * 1000
 func TestDigestsOfDays(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 100 * 365 * 24 * time.Hour
-	v, using := sensors(t, cfg)
+	v, using := sensorLeader(t, cfg)
 	insert := func(table string, times ...int64) Insert {
 		rows := numbers(make([]float64, 3*len(times))...)
 		rows.Timestamps = times
 		return Insert{Tables: []TableRows{{Table: table, Using: using, Rows: rows}}}
 	}
 	restored := insert("b", dayMillis+5)
-	restored.Tables[0].Stamp, restored.Tables[0].Origin = hlc.At(testNow.Add(-time.Hour)), testCluster
+	restored.Tables[0].HLCTime, restored.Tables[0].Origin = hlc.At(testNow.Add(-time.Hour)), testCluster
 	var before []Day
 	for _, step := range []struct {
 		name    string
@@ -122,7 +122,7 @@ func TestDigestsOfDays(t *testing.T) {
 		if !slices.Equal(changed, step.changed) {
 			t.Errorf("%s: days %v have changed, want %v", step.name, changed, step.changed)
 		}
-		mergeAll(t, v)
+		flushAndCompact(t, v)
 		if before = export(t, v, func() {}).days; !slices.Equal(before, days) {
 			t.Errorf("%s: compaction changed the days", step.name)
 		}
@@ -132,8 +132,8 @@ func TestDigestsOfDays(t *testing.T) {
 // TestDayDigestCoversValues checks that days which differ only in a value have different digests.
 func TestDayDigestCoversValues(t *testing.T) {
 	digest := func(value float64) [32]byte {
-		v, using := sensors(t, testConfig(t.TempDir()))
-		rows := TableRows{Table: "a", Using: using, Rows: numbers(1, value, 1), Stamp: hlc.At(testNow.Add(-time.Hour)), Origin: testCluster}
+		v, using := sensorLeader(t, testConfig(t.TempDir()))
+		rows := TableRows{Table: "a", Using: using, Rows: numbers(1, value, 1), HLCTime: hlc.At(testNow.Add(-time.Hour)), Origin: testCluster}
 		write(t, v, Insert{Tables: []TableRows{rows}})
 		return export(t, v, func() {}).days[0].Digest
 	}
@@ -144,10 +144,10 @@ func TestDayDigestCoversValues(t *testing.T) {
 }
 
 // The expired rows of a day are neither exported nor included in its digest.
-func TestDayThatKeepCuts(t *testing.T) {
+func TestPartlyExpiredDay(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 24 * time.Hour
-	v, using := sensors(t, cfg)
+	v, using := sensorLeader(t, cfg)
 	write(t, v, Insert{Tables: []TableRows{{Table: "a", Using: using, Rows: numbers(60e3-dayMillis, 1, 1, 7200e3-dayMillis, 2, 2, 0, 3, 3)}}})
 	before := export(t, v, func() {}).days
 	ageTo(t, v, testNow.Add(30*time.Minute))

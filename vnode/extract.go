@@ -21,16 +21,16 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 		return nil, err
 	}
 	defer s.leave()
-	if after < s.piped.Load().resyncBefore { // check first: Apply may have skipped one of the entries
+	if after < s.pipesView.Load().resyncBefore { // check first: Apply may have skipped one of the entries
 		return nil, ErrGap
 	}
-	x := &extraction{batchBuilder: s.newDispatch(to), own: []id.Cluster{to.Stream.Source}}
+	x := &extraction{batchBuilder: s.newBatchBuilder(to), own: []id.Cluster{to.Stream.Source}}
 	if !to.Describe {
-		x.erasedAfter = after
+		x.tombstonesAfter = after
 	}
-	if s.piped.Load().voids > 0 {
+	if s.pipesView.Load().unstored > 0 {
 		records := s.records()
-		x.voids = &records
+		x.unstored = &records
 	}
 	for _, e := range entries {
 		if err := x.add(e); err != nil {
@@ -43,8 +43,8 @@ func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Ba
 // extraction holds the state of one call of Extract.
 type extraction struct {
 	*batchBuilder
-	own   []id.Cluster   // the path of locally written rows
-	voids *store.Records // marks statements whose rows were not stored; nil if none
+	own      []id.Cluster   // the path of locally written rows
+	unstored *store.Records // marks statements whose rows were not stored; nil if none
 }
 
 func (x *extraction) add(e consensus.Entry) error {
@@ -52,14 +52,14 @@ func (x *extraction) add(e consensus.Entry) error {
 		return nil
 	}
 	d := newDecoder(e.Data)
-	head, next := d.entryHead(), objectID(e.Index)<<positionBits
+	head, next := d.entryHeader(), objectID(e.Index)<<positionBits
 	for i := 0; i < head.count && d.err() == nil; i++ {
 		kind, _, body := d.statement()
-		if next += places(kind, body); d.err() != nil || !hasPipeData(kind, body) {
+		if next += positionCount(kind, body); d.err() != nil || !hasPipeData(kind, body) {
 			continue
 		}
 		x.entry, x.Upto, x.Since = e.Index, Position{e.Index, head.first}, cmp.Or(x.Since, head.first)
-		if x.voids != nil && x.voids.Get(voidKey(e.Index, i)) != nil {
+		if x.unstored != nil && x.unstored.Get(unstoredKey(e.Index, i)) != nil {
 			continue
 		}
 		statement := newDecoder(body)
@@ -68,12 +68,12 @@ func (x *extraction) add(e consensus.Entry) error {
 			x.insert(&statement, version{head.first + hlc.Timestamp(i), head.origin}, next)
 		case opDeliver:
 			x.forward(&statement)
-		case opUniteTables:
+		case opMergeTables:
 			statement.grace()
-			for _, t := range statement.parcel().tables {
+			for _, t := range statement.pipeBatch().tables {
 				x.addName(t.name)
 			}
-		case opAdoptTables, opAdoptRows, opAdoptErasures, opAdoptDrops: // these arrived late and were refused
+		case opAdoptTables, opAdoptRows, opAdoptTombstones, opAdoptDrops: // these arrived late and were refused
 		default:
 			x.op(statement.op(kind))
 		}
@@ -99,7 +99,7 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 		}
 		for ; in.blocks > 0 && d.err() == nil; in.blocks-- {
 			b := pipedBlock{shippedBlock{newest: cmp.Or(in.own, own), block: d.bytes()}, x.own}
-			d.stop(b.head.parse(b.block))
+			d.stop(b.header.parse(b.block))
 			x.block(t, b)
 		}
 	}
@@ -108,20 +108,20 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 // singleRow is the fast path for the next table of an insert, if the table is in the TableCache and
 // receives one row. It reports whether it has consumed the table.
 func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
-	table, block, rest := cutSingle(d.rest())
+	table, block, rest := cutSingleBlock(d.rest())
 	if block == nil || block[0]&flagOneRow == 0 {
 		return false
 	}
-	at := x.Roster.find(table)
+	at := x.Cache.find(table)
 	if at == nil || x.entry <= x.Applied[at.vgroup] {
 		return false
 	}
 	p := x.writerFor(at.vgroup)
-	if at.parcel != p.serial {
+	if at.payload != p.serial {
 		if x.Describe || at.stable == nil {
 			return false
 		}
-		x.name(p, at, at.stable.Schema())
+		x.addChildByName(p, at, at.stable.Schema())
 	}
 	row.block = block
 	p.addBlock(at.number, row)
@@ -134,7 +134,7 @@ func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 // from their origin. A block's path grows with each hop and contains no cluster twice, so
 // forwarding terminates (P5).
 func (x *extraction) forward(d *decoder) {
-	d.deliveryHead()
+	d.deliveryHeader()
 	for read := (pipedBlock{}); d.pipedBlock(&read); {
 		b := read
 		if x.mayHaveLost(&b) {
@@ -150,14 +150,14 @@ func (x *extraction) forward(d *decoder) {
 		case !slices.Contains(x.Omitted, b.path[0]):
 			x.Omitted = append(x.Omitted, b.path[0])
 		}
-		x.Filtered += int64(b.head.rows)
+		x.Filtered += int64(b.header.rows)
 	}
 }
 
 // mayHaveLost reports whether the sink may have lost a block that it sent itself, and that arrived
 // here through another cluster.
 func (x *extraction) mayHaveLost(b *pipedBlock) bool {
-	path, sent := b.path, b.newest.stamp
+	path, sent := b.path, b.newest.hlcTime
 	if path[0] >= resyncPathFlag {
 		path, sent = path[1:], hlc.Timestamp(path[0]-resyncPathFlag)
 	}
@@ -168,9 +168,9 @@ func (x *extraction) mayHaveLost(b *pipedBlock) bool {
 	return t != nil && sent < x.Lost[x.VgroupOf(t.Name)]
 }
 
-// mayBeLost returns path with the earliest possible send time, so that mayHaveLost treats the
+// withEarliestSendTime returns path with the earliest possible send time, so that mayHaveLost treats the
 // block as sent before any data loss in the path's first cluster.
-func mayBeLost(path []id.Cluster) []id.Cluster {
+func withEarliestSendTime(path []id.Cluster) []id.Cluster {
 	if path[0] >= resyncPathFlag {
 		return slices.Concat([]id.Cluster{resyncPathFlag}, path[1:])
 	}
@@ -182,13 +182,13 @@ func mayBeLost(path []id.Cluster) []id.Cluster {
 
 func (x *extraction) block(t *Table, b pipedBlock) {
 	if t == nil {
-		x.leftOut = true
+		x.omittedRows = true
 		return
 	}
-	switch vgroup, due := x.due(t.Name); {
+	switch vgroup, due := x.needsEntry(t.Name); {
 	case !due:
 	case x.skips(t.identity()):
-		x.Skipped += int64(b.head.rows)
+		x.Skipped += int64(b.header.rows)
 	default:
 		x.addBlock(vgroup, withCurrentSchema(t), b)
 	}

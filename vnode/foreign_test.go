@@ -45,7 +45,7 @@ func restore(t testing.TB, v *Vnode, in Op) {
 
 // In each case, a pipe finally delivers an older row and tag to a restarted replica and to the
 // successor of a split.
-func TestOlderWriteBringsNothingBack(t *testing.T) {
+func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
 	for _, c := range []struct {
 		name string
@@ -70,7 +70,7 @@ func TestOlderWriteBringsNothingBack(t *testing.T) {
 			b.run(pump(9, 9, 9), SetTags{"p", []string{"x"}, ints(9)})
 			a.run(c.ops...)
 			successor, _ := newSites(t)
-			split := splitting{old: a.Vnode, next: []*Vnode{successor.Vnode}, requests: make([][][]byte, 1)}
+			split := testSplit{old: a.Vnode, next: []*Vnode{successor.Vnode}, requests: make([][][]byte, 1)}
 			_, err := split.shipper().Pass(t.Context(), 1)
 			a.must(err)
 			a.restart()
@@ -84,13 +84,13 @@ func TestOlderWriteBringsNothingBack(t *testing.T) {
 	}
 }
 
-func TestRestoreBringsBack(t *testing.T) {
-	s := newSplitting(t, 1)
+func TestRestoreRecoversDeletedRows(t *testing.T) {
+	s := newTestSplit(t, 1)
 	v, all := s.old, Delete{Table: "p", Range: Range{}.whole()}
 	monday, tuesday := pump(1, 1, 1, 2, 1, 1, 3, 1, 1), pump(2, 2, 2)
 	want := func(lines ...string) {
 		t.Helper()
-		mergeAll(t, v)
+		flushAndCompact(t, v)
 		if _, err := s.shipper().Pass(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func TestRestoreBringsBack(t *testing.T) {
 }
 
 // Hosts cache the schemas of tables, and detect a change only through ErrSchemaChanged.
-func TestShapeChangesWithWhatAPipeBrings(t *testing.T) {
+func TestSchemaHashChangesWithDeliveredSchema(t *testing.T) {
 	plain := CreateTable{Name: "p", Columns: createPumps.Columns}
 	other := CreateTable{Name: "p", Columns: tableColumns(intColumn("z"))}
 	for name, c := range map[string]struct{ before, change []Op }{
@@ -125,7 +125,7 @@ func TestShapeChangesWithWhatAPipeBrings(t *testing.T) {
 		a.run(c.before...)
 		a.must(exchange(a, b))
 		in := insertInto("p", 1, 1, 1)
-		in.Tables[0].Shape = b.Table("p").Schema().Shape()
+		in.Tables[0].SchemaHash = b.Table("p").Schema().Hash()
 		b.run(in)
 		a.run(c.change...)
 		a.must(a.ship(b))

@@ -109,21 +109,21 @@ func (d *decoder) incarnation() incarnation {
 type tableTombstone struct {
 	of hlc.Timestamp // incarnation.since of the dropped table
 	at hlc.Timestamp // when it was dropped
-	// undone is the incarnation of the last UNDROP of a child or a super table, or zero. The record
+	// undrop is the incarnation of the last UNDROP of a child or a super table, or zero. The record
 	// has to carry it, because neither is shipped once the super table is in the trash again.
-	undone incarnation
+	undrop incarnation
 }
 
 // withUndrop returns the incarnation of a table, updated by the last UNDROP of its generation.
 func (l tableTombstone) withUndrop(i incarnation) incarnation {
-	if l.undone.revives(i) {
-		return i.merge(l.undone)
+	if l.undrop.revives(i) {
+		return i.merge(l.undrop)
 	}
 	return i
 }
 
 // newest returns the time of the last DROP or UNDROP.
-func (l tableTombstone) newest() hlc.Timestamp { return max(l.at, l.undone.since) }
+func (l tableTombstone) newest() hlc.Timestamp { return max(l.at, l.undrop.since) }
 
 // covers reports whether the drop hides a table. It spares a table that got its name
 // after the drop. It also spares one whose creator had already dropped the same table:
@@ -140,10 +140,10 @@ func (l tableTombstone) admits(in, own incarnation) bool {
 }
 
 func (l tableTombstone) merge(o tableTombstone) tableTombstone {
-	if cmp.Or(cmp.Compare(o.undone.since, l.undone.since), cmp.Compare(o.undone.generation, l.undone.generation), cmp.Compare(o.undone.span, l.undone.span)) > 0 {
-		l.undone = o.undone
+	if cmp.Or(cmp.Compare(o.undrop.since, l.undrop.since), cmp.Compare(o.undrop.generation, l.undrop.generation), cmp.Compare(o.undrop.span, l.undrop.span)) > 0 {
+		l.undrop = o.undrop
 	}
-	return tableTombstone{max(l.of, o.of), max(l.at, o.at), l.undone}
+	return tableTombstone{max(l.of, o.of), max(l.at, o.at), l.undrop}
 }
 
 // next returns the incarnation of a table that is created after the drop.
@@ -153,22 +153,22 @@ func (l tableTombstone) next(now hlc.Timestamp) incarnation {
 
 // undropMarker prefixes an encoded tableTombstone that includes an UNDROP. It would decode as of=0
 // and at=1, which is invalid, so it is unambiguous.
-var undoneMarker = []byte{0, 1}
+var undropMarker = []byte{0, 1}
 
 func (l tableTombstone) append(dst []byte) []byte {
-	if l.undone != (incarnation{}) {
-		dst = l.undone.append(append(dst, undoneMarker...))
+	if l.undrop != (incarnation{}) {
+		dst = l.undrop.append(append(dst, undropMarker...))
 	}
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(l.of)), uint64(l.at))
 }
 
-func (d *decoder) lastDrop() (l tableTombstone) {
-	if rest, ok := bytes.CutPrefix(d.rest(), undoneMarker); ok {
+func (d *decoder) tableTombstone() (l tableTombstone) {
+	if rest, ok := bytes.CutPrefix(d.rest(), undropMarker); ok {
 		d.skipTo(rest)
-		l.undone = d.incarnation()
+		l.undrop = d.incarnation()
 	}
 	l.of, l.at = hlc.Timestamp(d.uvarint()), hlc.Timestamp(d.uvarint())
-	if l.of > l.at || l.of == 0 && l.at != 0 || l.undone.generation > l.undone.since {
+	if l.of > l.at || l.of == 0 && l.at != 0 || l.undrop.generation > l.undrop.since {
 		d.fail("invalid timestamps in a table tombstone")
 	}
 	return l
@@ -192,14 +192,14 @@ func (t *Table) identity() identity {
 func (s *Stable) identity() identity { return identity{name: s.Name, stable: true} }
 
 // kind describes the kind of table for an error message.
-func (who identity) kind() string {
+func (ident identity) kind() string {
 	switch {
-	case who.stable:
+	case ident.stable:
 		return "a super table"
-	case who.under == "":
+	case ident.under == "":
 		return "a plain table"
 	}
-	return "a child of " + who.under
+	return "a child of " + ident.under
 }
 
 // allDrops is the key prefix of all drop records.
@@ -208,8 +208,8 @@ var allDrops = []byte{keyTableTombstone}
 // dropsOf returns the key prefix of the drop records of a name.
 func dropsOf(name string) []byte { return appendBytes([]byte{keyTableTombstone}, name) }
 
-func (who identity) key() []byte {
-	return appendBytes(appendBool(dropsOf(who.name), who.stable), who.under)
+func (ident identity) key() []byte {
+	return appendBytes(appendBool(dropsOf(ident.name), ident.stable), ident.under)
 }
 
 // dropRecord is a tableTombstone in the store. See docs/format/pipe.md.
@@ -224,22 +224,22 @@ func (r dropRecord) value() []byte { return binary.AppendUvarint(r.append(nil), 
 // dropRecord reads a key and its value.
 func (d *decoder) dropRecord() dropRecord {
 	d.byte()
-	return dropRecord{identity{d.name(), d.byte() != 0, d.text()}, d.lastDrop(), id.Index(d.uvarint())}
+	return dropRecord{identity{d.name(), d.byte() != 0, d.text()}, d.tableTombstone(), id.Index(d.uvarint())}
 }
 
 // dropRecordOf returns the record of an identity. Its tableTombstone is zero if there is none.
-func dropRecordOf(records store.Records, who identity) dropRecord {
-	record := records.Get(who.key())
+func dropRecordOf(records store.Records, ident identity) dropRecord {
+	record := records.Get(ident.key())
 	if record == nil {
 		return dropRecord{}
 	}
 	d := newDecoder(record) // state.load has checked all records
-	return dropRecord{who, d.lastDrop(), id.Index(d.uvarint())}
+	return dropRecord{ident, d.tableTombstone(), id.Index(d.uvarint())}
 }
 
-// lastDropLocked returns the shared drops of an identity.
-func (s *state) lastDropLocked(who identity) tableTombstone {
-	if r := dropRecordOf(s.store.Records(), who); s.piping.shares(r.index) {
+// tableTombstoneLocked returns the shared drops of an identity.
+func (s *state) tableTombstoneLocked(ident identity) tableTombstone {
+	if r := dropRecordOf(s.store.Records(), ident); s.pipes.shares(r.index) {
 		return r.tableTombstone
 	}
 	return tableTombstone{}
@@ -271,24 +271,24 @@ func (p *pipeState) sharedDrops(records store.Records, prefix []byte, wanted fun
 }
 
 // mergeDrop adds a drop to the record of an identity.
-func (a *applier) mergeDrop(who identity, l tableTombstone) {
+func (a *applier) mergeDrop(ident identity, l tableTombstone) {
 	a.state.catalog.removals.Add(1) // a TableCache holds a copy of the record
-	a.state.store.Set(who.key(), dropRecord{who, a.state.lastDropLocked(who).merge(l), a.index()}.value())
+	a.state.store.Set(ident.key(), dropRecord{ident, a.state.tableTombstoneLocked(ident).merge(l), a.index()}.value())
 }
 
 // now returns the time of the current statement, and whether its removals are shared.
 // For a super table both come from the mnode, so that they are the same in all vgroups.
 func (a *applier) now() Date {
-	if a.date.Stamp != 0 {
+	if a.date.HLCTime != 0 {
 		return a.date
 	}
-	return Date{a.version.stamp, a.state.piping.on}
+	return Date{a.version.hlcTime, a.state.pipes.on}
 }
 
 // visibleSince returns when a table last got its name. UNDROP STABLE gives all children their
 // names again, without changing their records.
 func (a *applier) visibleSince(t *Table) hlc.Timestamp {
-	since := a.state.lastDropLocked(t.identity()).withUndrop(t.incarnation).since
+	since := a.state.tableTombstoneLocked(t.identity()).withUndrop(t.incarnation).since
 	if t.Stable != nil && t.Stable.Schema().incarnation.undropped {
 		return max(since, t.Stable.Schema().incarnation.since)
 	}
@@ -297,35 +297,35 @@ func (a *applier) visibleSince(t *Table) hlc.Timestamp {
 
 // recordDrop records that the current statement drops a table or super table that got its
 // name at since. It returns the time of the drop, or zero if the drop is local.
-func (a *applier) recordDrop(who identity, since hlc.Timestamp) hlc.Timestamp {
+func (a *applier) recordDrop(ident identity, since hlc.Timestamp) hlc.Timestamp {
 	now := a.now()
 	if !now.Piped {
 		return 0
 	}
-	l := tableTombstone{of: since, at: max(now.Stamp, since+1, a.state.lastDropLocked(who).newest()+1)}
-	a.mergeDrop(who, l)
+	l := tableTombstone{of: since, at: max(now.HLCTime, since+1, a.state.tableTombstoneLocked(ident).newest()+1)}
+	a.mergeDrop(ident, l)
 	return l.at
 }
 
 // newIncarnation returns the incarnation for a table that the current statement creates.
 // stable is its super table, or nil. A child is never of an earlier generation than its super
 // table, so a drop in an earlier super table of that name does not cover it.
-func (a *applier) newIncarnation(who identity, stable *Stable) incarnation {
-	last := dropRecordOf(a.state.store.Records(), who).tableTombstone // even if it is no longer shared: generations do not repeat
+func (a *applier) newIncarnation(ident identity, stable *Stable) incarnation {
+	last := dropRecordOf(a.state.store.Records(), ident).tableTombstone // even if it is no longer shared: generations do not repeat
 	if stable != nil {
 		last.at = max(last.at, stable.Schema().incarnation.generation)
 	}
-	return last.next(a.now().Stamp)
+	return last.next(a.now().HLCTime)
 }
 
-// shipLastDrops sends the successor of a split the drop records that it lacks, and whether the
+// shipTableTombstones sends the successor of a split the drop records that it lacks, and whether the
 // database has outgoing pipes.
-func (s *successor) shipLastDrops(ctx context.Context, m *splitSnapshot) error {
-	list := m.piping.sharedDrops(m.view.Records, allDrops, func(r dropRecord) bool {
+func (s *successor) shipTableTombstones(ctx context.Context, m *splitSnapshot) error {
+	list := m.pipes.sharedDrops(m.view.Records, allDrops, func(r dropRecord) bool {
 		return r.index > s.dropsUpTo && (r.stable || s.route.Of(r.name) == s.number)
 	})
-	for more := m.piping.used || len(list) > 0; more; more = len(list) > 0 {
-		request := appendBool(s.ticket(m).append([]byte{byte(opAdoptDrops)}), m.piping.on)
+	for more := m.pipes.used || len(list) > 0; more; more = len(list) > 0 {
+		request := appendBool(s.nextToken(m).append([]byte{byte(opAdoptDrops)}), m.pipes.on)
 		for ; len(list) > 0 && len(request) < splitBatchBytes; list = list[1:] {
 			request = append(append(request, list[0].key()...), list[0].value()...)
 		}
@@ -337,25 +337,25 @@ func (s *successor) shipLastDrops(ctx context.Context, m *splitSnapshot) error {
 	return nil
 }
 
-func (d *decoder) dropsShipment() (t fencingToken, piped bool, list []dropRecord) {
-	for t, piped = d.ticket(), d.byte() != 0; len(d.rest()) > 0; {
+func (d *decoder) dropBatch() (t fencingToken, piped bool, list []dropRecord) {
+	for t, piped = d.fencingToken(), d.byte() != 0; len(d.rest()) > 0; {
 		list = append(list, d.dropRecord())
 	}
 	return t, piped, list
 }
 
 func (a *applier) adoptDrops(d *decoder) (outcome, error) {
-	ticket, piped, list := d.dropsShipment()
+	token, piped, list := d.dropBatch()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
-	if !a.state.split.Load().admits(ticket) {
-		return outcome{fault: faultLateShipment}, nil
+	if !a.state.split.Load().admits(token) {
+		return outcome{fault: faultStaleBatch}, nil
 	}
 	if !piped {
 		a.setPiped(false)
 	}
-	a.state.piping.used, a.state.piping.on = true, piped // bypass setPiped: records adopted so far stay shared
+	a.state.pipes.used, a.state.pipes.on = true, piped // bypass setPiped: records adopted so far stay shared
 	for _, r := range list {
 		a.mergeDrop(r.identity, r.tableTombstone)
 	}

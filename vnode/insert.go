@@ -19,18 +19,18 @@ type inserter struct {
 	newestAllowed int64
 	window        int64 // the longest time span of a block
 	last          arrangement
-	*insertMemory
+	*insertBuffers
 }
 
 // arrangement caches the positions of a batch's columns in a schema.
 type arrangement struct {
 	of *sql.Rows
 	by *Schema
-	placed
+	sparseRows
 }
 
-// insertMemory holds the buffers that are reused between inserts.
-type insertMemory struct {
+// insertBuffers holds the buffers that are reused between inserts.
+type insertBuffers struct {
 	encoder
 	body     []byte
 	newest   map[string]int // index of the latest mention of each table name
@@ -44,19 +44,19 @@ type mention struct {
 	next    int  // index of the next mention; zero for the last
 }
 
-var insertMemories = sync.Pool{New: func() any { return &insertMemory{newest: map[string]int{}} }}
+var insertBufferPool = sync.Pool{New: func() any { return &insertBuffers{newest: map[string]int{}} }}
 
 // newInserter returns an inserter with an empty body. The caller must call release.
 func (v *Vnode) newInserter(tables []TableRows) inserter {
-	memory, _ := insertMemories.Get().(*insertMemory)
+	memory, _ := insertBufferPool.Get().(*insertBuffers)
 	memory.body = memory.body[:0]
 	return inserter{
-		v: v, tables: tables, insertMemory: memory,
+		v: v, tables: tables, insertBuffers: memory,
 		oldest: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.window(v.position()),
 	}
 }
 
-func (m *insertMemory) release() { insertMemories.Put(m) }
+func (m *insertBuffers) release() { insertBufferPool.Put(m) }
 
 // prepareInsert encodes the body of an insert. The rows are encoded only once: every replica
 // stores these block bytes unchanged.
@@ -127,15 +127,15 @@ func (in *inserter) singleMention(p *target, t *TableRows) error {
 	if to-from == 1 && !p.skipNulls {
 		return in.blocks(p, rows, []int{from, to})
 	}
-	return in.rows(p, rows.cut(from, to, &in.own))
+	return in.rows(p, rows.slice(from, to, &in.own))
 }
 
 // multipleMentions appends a table that has several mentions.
 func (in *inserter) multipleMentions(p *target, first int) error {
-	var list []placed
+	var list []sparseRows
 	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
 		t := &in.tables[i]
-		if p.own != (version{t.Stamp, t.Origin}) {
+		if p.own != (version{t.HLCTime, t.Origin}) {
 			return fmt.Errorf("appears twice in one statement with different versions: %w", ErrBadStatement)
 		}
 		if err := p.checkUsing(t); err != nil {
@@ -146,9 +146,9 @@ func (in *inserter) multipleMentions(p *target, first int) error {
 			return err
 		}
 		from, to := t.Span()
-		list = append(list, rows.cut(from, to, &sql.Rows{}))
+		list = append(list, rows.slice(from, to, &sql.Rows{}))
 	}
-	all, err := joined(list, p.schema)
+	all, err := concatRows(list, p.schema)
 	if err != nil {
 		return err
 	}
@@ -157,8 +157,8 @@ func (in *inserter) multipleMentions(p *target, first int) error {
 
 // arrange checks the rows of a mention against a schema. It returns the whole of t.Rows, including
 // the rows of other tables that share it. The result is valid until the next call.
-func (in *inserter) arrange(s *Schema, t *TableRows) (*placed, error) {
-	if !t.Shape.fits(s) {
+func (in *inserter) arrange(s *Schema, t *TableRows) (*sparseRows, error) {
+	if !t.SchemaHash.matches(s) {
 		return nil, ErrSchemaChanged
 	}
 	if in.last.of != t.Rows || in.last.by != s {
@@ -169,34 +169,34 @@ func (in *inserter) arrange(s *Schema, t *TableRows) (*placed, error) {
 		in.last = arrangement{t.Rows, s, rows}
 	}
 	from, to := t.Span()
-	return &in.last.placed, in.last.checkValues(s, from, to)
+	return &in.last.sparseRows, in.last.checkValues(s, from, to)
 }
 
 // rows sorts the rows of a table and appends them.
-func (in *inserter) rows(p *target, all placed) error {
+func (in *inserter) rows(p *target, all sparseRows) error {
 	if p.skipNulls {
-		all.unnamed = make([]sql.Bitmap, len(all.rows.Columns))
-		for i := range all.unnamed {
-			all.unnamed[i] = all.rows.Columns[i].Nulls
+		all.omitted = make([]sql.Bitmap, len(all.rows.Columns))
+		for i := range all.omitted {
+			all.omitted[i] = all.rows.Columns[i].Nulls
 		}
 	}
 	all.sortByTime()
-	return in.blocks(p, &all, splits(all.rows, len(p.schema.Live()), in.window))
+	return in.blocks(p, &all, blockBoundaries(all.rows, len(p.schema.Live()), in.window))
 }
 
 // blocks appends a table whose rows are in ascending order, with one block between each pair of
 // adjacent boundaries.
-func (in *inserter) blocks(p *target, all *placed, splits []int) error {
-	if p.blocks = len(splits) - 1; p.blocks > 0 {
-		first, last := all.rows.Timestamps[splits[0]], all.rows.Timestamps[splits[p.blocks]-1]
+func (in *inserter) blocks(p *target, all *sparseRows, boundaries []int) error {
+	if p.blocks = len(boundaries) - 1; p.blocks > 0 {
+		first, last := all.rows.Timestamps[boundaries[0]], all.rows.Timestamps[boundaries[p.blocks]-1]
 		if first < in.oldest || last > in.newestAllowed {
 			return in.outOfRange(first, last)
 		}
 	}
 	in.body = appendInsertTable(in.body, &p.insertTable)
 	for i := range p.blocks {
-		from, to := splits[i], splits[i+1]
-		in.block = in.appendPlaced(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, all.stamps(from, to))
+		from, to := boundaries[i], boundaries[i+1]
+		in.block = in.appendSparseRows(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, all.absentVersions(from, to))
 		if len(in.block) > maxBlockBytes {
 			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), ErrTooLarge)
 		}
@@ -218,7 +218,7 @@ const maxAhead = time.Hour
 // findTarget sets p to the table that receives the rows. If the table does not exist, p describes
 // the child table to create.
 func (v *Vnode) findTarget(p *target, in *TableRows) error {
-	p.name, p.own, p.foreign = in.Table, version{in.Stamp, in.Origin}, in.Origin != 0
+	p.name, p.own, p.foreign = in.Table, version{in.HLCTime, in.Origin}, in.Origin != 0
 	p.skipNulls = in.skipNulls
 	if t := v.Table(in.Table); t != nil {
 		if p.id, p.schema = t.id, t.Schema(); t.Stable != nil {
@@ -232,7 +232,7 @@ func (v *Vnode) findTarget(p *target, in *TableRows) error {
 	if err := checkName(in.Table); err != nil {
 		return err
 	}
-	return v.findParent(p, in.Using, in.Shape)
+	return v.findParent(p, in.Using, in.SchemaHash)
 }
 
 // checkUsing refuses rows whose USING clause names a super table other than the target's.

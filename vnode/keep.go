@@ -103,7 +103,7 @@ func (d *decoder) horizon() (h horizon) {
 	if d.err() == nil && (h.keep < 0 || h.retain < h.keep || h.oldest < h.retained) {
 		d.fail("bad KEEP")
 	}
-	expired, err := parseErasures(d.take(len(d.rest())))
+	expired, err := parseRangeTombstones(d.take(len(d.rest())))
 	d.stop(err)
 	h.expired = expired
 	return h
@@ -145,7 +145,7 @@ func (v *Vnode) Oldest(in time.Duration) int64 {
 func (a *applier) noteRow(ts int64) {
 	h := &a.at.horizon
 	if !h.written { // no row can expire yet, so it is safe to accept a forward clock jump
-		h.written, h.first, a.at.aged = true, ts, max(a.at.aged, a.version.stamp)
+		h.written, h.first, a.at.retentionTime = true, ts, max(a.at.retentionTime, a.version.hlcTime)
 	}
 	h.first = min(h.first, ts)
 }
@@ -159,10 +159,10 @@ func (a *applier) setKeep(op SetKeep) outcome {
 	case op.Grace == 0:
 		retain = op.Keep
 	case op.Keep < before:
-		h.graceEnd = max(h.graceEnd, max(op.wall, a.at.aged)+hlc.Timestamp(op.Grace)) // the leader's clock may be behind
+		h.graceEnd = max(h.graceEnd, max(op.wall, a.at.retentionTime)+hlc.Timestamp(op.Grace)) // the leader's clock may be behind
 	}
 	// Use the earlier of the log's and the leader's time, so one wrong clock cannot expire rows.
-	now := min(cmp.Or(a.at.aged, op.wall), op.wall)
+	now := min(cmp.Or(a.at.retentionTime, op.wall), op.wall)
 	if cfg.Precision.Of(now.Time().Add(-retain)) < a.at.retained().From {
 		a.reopen()
 	}
@@ -176,7 +176,7 @@ func (a *applier) setKeep(op SetKeep) outcome {
 // every version up to now in that range. Later writes have larger versions and are not affected.
 func (a *applier) reopen() {
 	h := &a.at.horizon
-	upTo := version{stamp: max(a.at.stamp, a.version.stamp), origin: math.MaxUint64}
+	upTo := version{hlcTime: max(a.at.hlcTime, a.version.hlcTime), origin: math.MaxUint64}
 	h.expired = h.expired.with(rangeTombstone{Range{math.MinInt64, h.retained}, upTo, a.index()})
 	h.first, h.retained = max(h.first, h.retained), math.MinInt64
 	a.forceResync() // pipes refill the range
@@ -199,16 +199,16 @@ func (a *applier) age(d *decoder) (outcome, error) {
 		return outcome{}, err
 	}
 	keep, retain := a.state.cfg.keep(a.at), a.state.cfg.retain(a.at)
-	h, gap := &a.at.horizon, now-min(now, a.at.aged)
-	if gap > hlc.Timestamp(hlc.MaxJump) && h.graceEnd > a.at.aged { // a leader logs the time more often than that
-		h.graceEnd = max(h.graceEnd, now+min(h.graceEnd-a.at.aged, hlc.Timestamp(MinGrace)))
+	h, gap := &a.at.horizon, now-min(now, a.at.retentionTime)
+	if gap > hlc.Timestamp(hlc.MaxJump) && h.graceEnd > a.at.retentionTime { // a leader logs the time more often than that
+		h.graceEnd = max(h.graceEnd, now+min(h.graceEnd-a.at.retentionTime, hlc.Timestamp(MinGrace)))
 	}
 	if mode == ageJump {
 		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
 		// deleted when steadyClock would have accepted it.
 		retain = max(retain, retain+time.Duration(gap)) // the sum may overflow
 		h.graceEnd = max(h.graceEnd, now+gap/catchUpFactor)
-	} else if h.graceEnds(now, mode == ageDiskShort) {
+	} else if h.graceEnds(now, mode == ageLowDisk) {
 		retain = keep
 		a.state.store.MarkGarbage()
 	}
@@ -217,8 +217,8 @@ func (a *applier) age(d *decoder) (outcome, error) {
 }
 
 // graceEnds reports whether a grace period is running and has to end.
-func (h horizon) graceEnds(now hlc.Timestamp, diskShort bool) bool {
-	return h.retain > h.keep && (diskShort || now >= h.graceEnd)
+func (h horizon) graceEnds(now hlc.Timestamp, lowDisk bool) bool {
+	return h.retain > h.keep && (lowDisk || now >= h.graceEnd)
 }
 
 // moveHorizon sets both retention periods and recomputes the bounds for the time now.
@@ -231,15 +231,15 @@ func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Timestamp) {
 		return floor
 	}
 	h.keep, h.retain, h.oldest, h.retained = keep, retain, bound(keep), bound(retain)
-	a.at.aged = max(a.at.aged, now)
+	a.at.retentionTime = max(a.at.retentionTime, now)
 }
 
 // lowDiskDelay is how long disk space must stay low before a grace period ends early. It is long
 // enough to ignore a temporary file.
 const lowDiskDelay = 5 * time.Second
 
-// rowsRefused reports whether the disk of this host or of another replica is full.
-func (v *Vnode) rowsRefused() bool {
+// diskFull reports whether the disk of this host or of another replica is full.
+func (v *Vnode) diskFull() bool {
 	return v.cfg.CheckWriteSpace != nil && v.cfg.CheckWriteSpace() != nil
 }
 
@@ -247,28 +247,28 @@ func (v *Vnode) rowsRefused() bool {
 // The leader proposes a new time if the log's time is behind, a grace period is over, or a clock
 // that was ahead has hidden rows. Age must not be called concurrently.
 func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
-	term, at := v.Leads(), v.position()
-	if term == 0 || at.aged == 0 || v.Sealed() != 0 {
+	term, at := v.LeaderTerm(), v.position()
+	if term == 0 || at.retentionTime == 0 || v.Sealed() != 0 {
 		return nil
 	}
 	c := &v.steady
 	if c.term != term {
 		*c, elapsed = steadyClock{term: term}, 0
 	}
-	if c.short += elapsed; !v.cfg.Disk.LowSpace() && !v.rowsRefused() {
-		c.short = 0
+	if c.lowDiskFor += elapsed; !v.cfg.Disk.LowSpace() && !v.diskFull() {
+		c.lowDiskFor = 0
 	}
 	wall, mode := hlc.At(v.trustedTime()), ageSteady
-	now := c.step(wall, at.aged, elapsed)
+	now := c.step(wall, at.retentionTime, elapsed)
 	if now+hlc.Timestamp(ageStep(at.horizon.keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
 		now, mode = wall, ageJump
-	} else if c.short >= lowDiskDelay {
-		mode = ageDiskShort
+	} else if c.lowDiskFor >= lowDiskDelay {
+		mode = ageLowDisk
 	}
 	c.proposed = min(cmp.Or(c.proposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
 	hidesTooMuch := at.horizon.oldest > max(at.horizon.retained, v.cfg.Precision.Of(now.Time().Add(-at.horizon.keep)))
-	if at.horizon.keep != 0 && now < c.due(at) && !hidesTooMuch && !at.horizon.graceEnds(now, mode == ageDiskShort) {
+	if at.horizon.keep != 0 && now < c.due(at) && !hidesTooMuch && !at.horizon.graceEnds(now, mode == ageLowDisk) {
 		return nil
 	}
 	c.proposed = now
@@ -278,9 +278,9 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 
 // The modes of opAge.
 const (
-	ageSteady    byte = iota
-	ageDiskShort      // ends a grace period
-	ageJump           // the operator has confirmed a time that is ahead of steadyClock
+	ageSteady  byte = iota
+	ageLowDisk      // ends a grace period
+	ageJump         // the operator has confirmed a time that is ahead of steadyClock
 )
 
 func appendAge(now hlc.Timestamp, mode byte) []byte {
@@ -301,16 +301,16 @@ func ageStep(keep time.Duration) time.Duration {
 // weeks after a year. Only the operator can skip that wait (ageJump): node's clock
 // guard also accepts two wrong clocks that agree.
 type steadyClock struct {
-	term     id.Term // the term in which this host leads
-	now      hlc.Timestamp
-	aheadFor time.Duration
-	proposed hlc.Timestamp // the time of the last proposal; the log's time may be far ahead of it
-	short    time.Duration // how long disk space has been low
+	term       id.Term // the term in which this host leads
+	now        hlc.Timestamp
+	aheadFor   time.Duration
+	proposed   hlc.Timestamp // the time of the last proposal; the log's time may be far ahead of it
+	lowDiskFor time.Duration // how long disk space has been low
 }
 
 // due returns when the time must be written to the log again.
 func (c *steadyClock) due(at position) hlc.Timestamp {
-	return min(at.aged, c.proposed) + hlc.Timestamp(ageStep(at.horizon.keep))
+	return min(at.retentionTime, c.proposed) + hlc.Timestamp(ageStep(at.horizon.keep))
 }
 
 // catchUpFactor is the ratio of a gap to the time that steadyClock waits before it closes the gap.
@@ -331,9 +331,9 @@ func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hl
 func (v *Vnode) newestAllowed() int64 {
 	p := v.cfg.Precision
 	if v.cfg.MaxFuture == 0 {
-		return latest[p]
+		return maxTimestamps[p]
 	}
-	return min(latest[p], p.Of(v.now().Add(v.cfg.MaxFuture)))
+	return min(maxTimestamps[p], p.Of(v.now().Add(v.cfg.MaxFuture)))
 }
 
 // outOfRange returns the error for rows from first to last, of which some are too old or too new.
@@ -344,7 +344,7 @@ func (in *inserter) outOfRange(first, last int64) error {
 		return fmt.Errorf("%w: %d (%s) is older than KEEP allows; the oldest accepted time is %s", ErrOutOfRange, first, date(first), date(in.oldest))
 	}
 	limit := "the database supports"
-	if in.newestAllowed < latest[cfg.Precision] {
+	if in.newestAllowed < maxTimestamps[cfg.Precision] {
 		limit = "maxFutureTime allows"
 	}
 	return fmt.Errorf("%w: %d (%s) is later than %s; the latest accepted time is %s", ErrOutOfRange, last, date(last), limit, date(in.newestAllowed))

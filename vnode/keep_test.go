@@ -13,32 +13,32 @@ import (
 
 // agingLeader is a leader whose clock the test controls. newAgingLeader gives it one row for each
 // of the last 60 minutes.
-type aging struct {
+type agingLeader struct {
 	*Vnode
 	t    *testing.T
 	log  *testLog
 	wall time.Time
 }
 
-func keptAnHour(t *testing.T) Config {
+func hourKeepConfig(t *testing.T) Config {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = time.Hour
 	return cfg
 }
 
-func newAging(t *testing.T, cfg Config) *aging {
-	a := &aging{t: t, wall: testNow}
+func newAgingLeader(t *testing.T, cfg Config) *agingLeader {
+	a := &agingLeader{t: t, wall: testNow}
 	a.Vnode, a.log = leader(t, cfg)
 	a.now = func() time.Time { return a.wall }
 	write(t, a.Vnode, createSensor("x"))
 	for minute := range 60 {
 		write(t, a.Vnode, insertInto("x", float64(-30_000-60_000*minute), 1, 1))
 	}
-	a.pass(time.Second)
+	a.advance(time.Second)
 	return a
 }
 
-func (a *aging) pass(d time.Duration) {
+func (a *agingLeader) advance(d time.Duration) {
 	a.t.Helper()
 	for range d / time.Second {
 		a.wall = a.wall.Add(time.Second)
@@ -55,7 +55,7 @@ func ageTo(t *testing.T, v *Vnode, now time.Time) {
 	must(t, err)
 }
 
-func wantKept(t *testing.T, v *Vnode, want int) {
+func wantRowCount(t *testing.T, v *Vnode, want int) {
 	t.Helper()
 	if got := len(scanText(t, v, ScanRequest{Table: "x"})); got != want {
 		t.Fatalf("got %d rows, want %d", got, want)
@@ -77,13 +77,13 @@ func wantHorizon(t *testing.T, v *Vnode, want horizon) {
 	}
 }
 
-func TestRowsGrowOldWithoutWrites(t *testing.T) {
-	a := newAging(t, keptAnHour(t))
-	a.pass(3 * time.Minute)
-	wantKept(t, a.Vnode, 57)
+func TestRowsExpireWithoutWrites(t *testing.T) {
+	a := newAgingLeader(t, hourKeepConfig(t))
+	a.advance(3 * time.Minute)
+	wantRowCount(t, a.Vnode, 57)
 	write(t, a.Vnode, SetKeep{Keep: DefaultKeep})
 	before := a.Applied()
-	if a.pass(time.Hour); a.Applied()-before != 6 {
+	if a.advance(time.Hour); a.Applied()-before != 6 {
 		t.Errorf("got %d entries in an hour, want 6", a.Applied()-before)
 	}
 }
@@ -91,17 +91,17 @@ func TestRowsGrowOldWithoutWrites(t *testing.T) {
 // For one minute the leader's clock is years ahead. Rows age by only that minute. They continue to
 // expire afterwards, although the HLC timestamps stay years ahead.
 func TestLeaderYearsAhead(t *testing.T) {
-	const leap = 3 * 365 * 24 * time.Hour
-	a := newAging(t, keptAnHour(t))
-	a.wall = a.wall.Add(leap)
+	const jump = 3 * 365 * 24 * time.Hour
+	a := newAgingLeader(t, hourKeepConfig(t))
+	a.wall = a.wall.Add(jump)
 	write(t, a.Vnode, createSensor("y"))
 	write(t, a.Vnode, SetKeep{Keep: time.Hour})
-	a.pass(time.Minute)
-	wantKept(t, a.Vnode, 59)
-	a.wall = a.wall.Add(-leap)
+	a.advance(time.Minute)
+	wantRowCount(t, a.Vnode, 59)
+	a.wall = a.wall.Add(-jump)
 	write(t, a.Vnode, insertInto("x", 0, 1, 1))
-	a.pass(2 * time.Minute)
-	wantKept(t, a.Vnode, 58)
+	a.advance(2 * time.Minute)
+	wantRowCount(t, a.Vnode, 58)
 }
 
 func TestSteadyClock(t *testing.T) {
@@ -129,24 +129,24 @@ func TestSteadyClock(t *testing.T) {
 // Rows that expired under a shorter KEEP do not return under a longer one, also after a restart and
 // in the successor of a split. A repeated numbered statement has no effect.
 func TestKeepChanges(t *testing.T) {
-	cfg := keptAnHour(t)
-	a := newAging(t, cfg)
+	cfg := hourKeepConfig(t)
+	a := newAgingLeader(t, cfg)
 	shorter := SetKeep{Keep: 10 * time.Minute, Numbered: Numbered{Number: 1}}
 	write(t, a.Vnode, shorter)
-	wantKept(t, a.Vnode, 10)
+	wantRowCount(t, a.Vnode, 10)
 	write(t, a.Vnode, SetKeep{Keep: DefaultKeep, Numbered: Numbered{Number: 2}})
 	write(t, a.Vnode, shorter)
-	a.pass(2 * time.Hour)
+	a.advance(2 * time.Hour)
 	write(t, a.Vnode, insertInto("x", -11*60_000, 1, 1))
-	next, _ := leader(t, keptAnHour(t))
-	s := &splitting{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
+	next, _ := leader(t, hourKeepConfig(t))
+	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
 	s.finish(t, s.shipper(), 1)
 	want := a.position().horizon
 	if err := a.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for _, v := range []*Vnode{next, openTest(t, cfg, a.log)} {
-		wantKept(t, v, 11)
+		wantRowCount(t, v, 11)
 		wantHorizon(t, v, want)
 	}
 }
@@ -154,19 +154,19 @@ func TestKeepChanges(t *testing.T) {
 // A longer KEEP restores the rows that a shorter one has hidden, but not those that were deleted
 // before or meanwhile. The hidden rows and their tombstones survive a flush, a restart and a split.
 func TestShorterKeepIsUndone(t *testing.T) {
-	cfg := keptAnHour(t)
-	a := newAging(t, cfg)
+	cfg := hourKeepConfig(t)
+	a := newAgingLeader(t, cfg)
 	minutes := func(from, to time.Duration) Delete {
 		return Delete{Table: "x", Range: Range{testNow.Add(-from * time.Minute).UnixMilli(), testNow.Add(-to * time.Minute).UnixMilli()}}
 	}
 	write(t, a.Vnode, minutes(40, 35))
 	write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: time.Hour})
-	wantKept(t, a.Vnode, 10)
+	wantRowCount(t, a.Vnode, 10)
 	write(t, a.Vnode, minutes(12, 9))
-	a.pass(time.Minute)
-	next, _ := leader(t, keptAnHour(t))
-	s := &splitting{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
-	mergeAll(t, a.Vnode)
+	a.advance(time.Minute)
+	next, _ := leader(t, hourKeepConfig(t))
+	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
+	flushAndCompact(t, a.Vnode)
 	want := a.position().horizon
 	must(t, a.Close())
 	s.old = openTest(t, cfg, a.log)
@@ -174,18 +174,18 @@ func TestShorterKeepIsUndone(t *testing.T) {
 	lead(t, s.old)
 	wantHorizon(t, s.old, want)
 	s.finish(t, s.shipper(), 1)
-	mergeAll(t, next)
-	wantKept(t, next, 9)
+	flushAndCompact(t, next)
+	wantRowCount(t, next, 9)
 	write(t, next, SetKeep{Keep: 2 * time.Hour, Grace: time.Hour})
-	wantKept(t, next, 60-1-5-3) // one has expired under the first KEEP
+	wantRowCount(t, next, 60-1-5-3) // one has expired under the first KEEP
 }
 
 func TestKeepGraceEnds(t *testing.T) {
 	for _, c := range []struct {
-		name        string
-		pass        time.Duration
-		tight, full bool
-		want        int
+		name           string
+		pass           time.Duration
+		lowSpace, full bool
+		want           int
 	}{
 		{"not yet", 15 * time.Second, false, false, 60},
 		{"after the grace period", 25 * time.Second, false, false, 10},
@@ -195,42 +195,42 @@ func TestKeepGraceEnds(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var full error
-			cfg := keptAnHour(t)
+			cfg := hourKeepConfig(t)
 			cfg.CheckWriteSpace = func() error { return full }
-			a := newAging(t, cfg)
-			if a.cfg.Disk.SetLowSpace(c.tight); c.full {
+			a := newAgingLeader(t, cfg)
+			if a.cfg.Disk.SetLowSpace(c.lowSpace); c.full {
 				full = ErrDiskSpace
 			}
 			write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: 20 * time.Second})
-			a.pass(c.pass)
-			mergeAll(t, a.Vnode)
+			a.advance(c.pass)
+			flushAndCompact(t, a.Vnode)
 			write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: 20 * time.Second})
-			wantKept(t, a.Vnode, c.want)
+			wantRowCount(t, a.Vnode, c.want)
 		})
 	}
 }
 
 func TestLongerKeepAcceptsOlderRows(t *testing.T) {
-	a := newAging(t, keptAnHour(t))
-	a.pass(10 * time.Second)
+	a := newAgingLeader(t, hourKeepConfig(t))
+	a.advance(10 * time.Second)
 	write(t, a.Vnode, SetKeep{Keep: DefaultKeep})
 	write(t, a.Vnode, insertInto("x", -1000*60_000, 1, 1))
-	a.pass(time.Hour)
-	wantKept(t, a.Vnode, 61)
+	a.advance(time.Hour)
+	wantRowCount(t, a.Vnode, 61)
 }
 
 // After rows have expired, a longer KEEP accepts new rows in their range. No expired or deleted
 // value returns, whether or not a replica has removed it from its files.
 func TestLongerKeepAfterExpiry(t *testing.T) {
-	a := newAging(t, keptAnHour(t))
+	a := newAgingLeader(t, hourKeepConfig(t))
 	flushNow(t, a.Vnode) // the leader keeps the expired rows in its files
-	eager := openTest(t, keptAnHour(t), nil)
+	eager := openTest(t, hourKeepConfig(t), nil)
 	eager.cfg.Disk.SetLowSpace(true)
 	run := func(ops ...Op) {
 		for _, op := range ops {
 			write(t, a.Vnode, op)
 			catchUp(t, eager, a.log)
-			mergeAll(t, eager)
+			flushAndCompact(t, eager)
 			wantSame(t, eager, a.Vnode)
 		}
 	}
@@ -239,19 +239,19 @@ func TestLongerKeepAfterExpiry(t *testing.T) {
 	run(Delete{Table: "x", Range: Range{before(40), before(35)}}, SetKeep{Keep: 10 * time.Minute})
 	run(Delete{Table: "x", Range: Range{before(1), before(0)}}) // discards the first tombstone
 	run(SetKeep{Keep: 2 * time.Hour})
-	wantKept(t, a.Vnode, 9)
+	wantRowCount(t, a.Vnode, 9)
 
-	run(Insert{Tables: []TableRows{{Table: "x", Rows: only(1, numbers(-1_230_000, 0, 7))}}}, insertInto("x", -6_000_000, 8, 8))
+	run(Insert{Tables: []TableRows{{Table: "x", Rows: onlyColumn(1, numbers(-1_230_000, 0, 7))}}}, insertInto("x", -6_000_000, 8, 8))
 	restore(t, a.Vnode, insertInto("x", -1_830_000, 9, 9))
 	wantLines(t, scanText(t, a.Vnode, old), "x -6000000 8 8", "x -1830000 9 9", "x -1230000 NULL 7")
 
 	// The second tombstone covers a shorter range than the first.
 	run(SetKeep{Keep: 25 * time.Minute}, SetKeep{Keep: 3 * time.Hour}, insertInto("x", -9_000_000, 6, 6))
 	wantLines(t, scanText(t, a.Vnode, old), "x -9000000 6 6", "x -1230000 NULL 7")
-	wantKept(t, a.Vnode, 11)
+	wantRowCount(t, a.Vnode, 11)
 
 	// Compaction removes the expired rows.
-	mergeAll(t, a.Vnode)
+	flushAndCompact(t, a.Vnode)
 	wantSame(t, a.Vnode, eager)
 	view := a.current.Load().view()
 	defer view.Close()
@@ -266,9 +266,9 @@ func TestLongerKeepAfterExpiry(t *testing.T) {
 // A successor keeps the older rows that it is sent after KEEP has grown, and hides the expired
 // rows that it was sent before.
 func TestLongerKeepDuringSplit(t *testing.T) {
-	a := newAging(t, keptAnHour(t))
-	next, _ := leader(t, keptAnHour(t))
-	s := &splitting{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
+	a := newAgingLeader(t, hourKeepConfig(t))
+	next, _ := leader(t, hourKeepConfig(t))
+	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
 	x := s.shipper()
 	pass := func(ops ...Op) {
 		for _, op := range ops {
@@ -281,7 +281,7 @@ func TestLongerKeepDuringSplit(t *testing.T) {
 	pass(SetKeep{Keep: 30 * time.Minute})
 	pass(SetKeep{Keep: 10 * time.Minute}, SetKeep{Keep: DefaultKeep}, insertInto("x", -6_000_000, 1, 1))
 	s.finish(t, x, 1)
-	wantKept(t, next, 11)
+	wantRowCount(t, next, 11)
 }
 
 // After a longer KEEP, a pipe refills the range that has expired. Until then a restore must not
@@ -300,8 +300,8 @@ func TestLongerKeepAtSink(t *testing.T) {
 	a.run(pump(-3_400_000, 4, 4))
 	a.must(exchange(a, b))
 	restore(t, b.Vnode, backup)
-	mergeAll(t, b.Vnode)
-	split := newSplitting(t, 1)
+	flushAndCompact(t, b.Vnode)
+	split := newTestSplit(t, 1)
 	split.old = b.Vnode
 	split.finish(t, split.shipper(), 1)
 	for _, v := range []*Vnode{a.Vnode, b.Vnode, split.next[0]} {
@@ -312,25 +312,25 @@ func TestLongerKeepAtSink(t *testing.T) {
 // The clock is a year wrong while a database is created, and is corrected before its first row.
 func TestKeepAfterCreationWithWrongClock(t *testing.T) {
 	for _, years := range []int{-1, 1} {
-		a := &aging{t: t, wall: testNow.AddDate(years, 0, 0)}
-		a.Vnode, a.log = leader(t, keptAnHour(t))
+		a := &agingLeader{t: t, wall: testNow.AddDate(years, 0, 0)}
+		a.Vnode, a.log = leader(t, hourKeepConfig(t))
 		a.now = func() time.Time { return a.wall }
 		write(t, a.Vnode, createSensor("x"))
-		a.pass(time.Minute)
+		a.advance(time.Minute)
 		a.wall = testNow
 		for minute := range 60 {
 			write(t, a.Vnode, insertInto("x", float64(-30_000-60_000*minute), 1, 1))
 		}
-		a.pass(2 * time.Minute)
-		wantKept(t, a.Vnode, 58)
+		a.advance(2 * time.Minute)
+		wantRowCount(t, a.Vnode, 58)
 		write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute})
-		wantKept(t, a.Vnode, 8)
+		wantRowCount(t, a.Vnode, 8)
 	}
 }
 
 // A full disk refuses new rows. It accepts a duplicate of an earlier insert, and statements that
 // free disk space.
-func TestNoRoomForRows(t *testing.T) {
+func TestWritesOnFullDisk(t *testing.T) {
 	var full error
 	cfg := testConfig(t.TempDir())
 	cfg.CheckWriteSpace = func() error { return full }
@@ -357,7 +357,7 @@ func TestShorterKeepAfterAWrongStart(t *testing.T) {
 	v.now = func() time.Time { return testNow }
 	write(t, v, insertInto("x", 0, 1, 1))
 	write(t, v, SetKeep{Keep: time.Hour})
-	wantKept(t, v, 1)
+	wantRowCount(t, v, 1)
 }
 
 func TestMaxFuture(t *testing.T) {
@@ -383,65 +383,65 @@ func TestMaxFuture(t *testing.T) {
 func TestKeepGraceSurvivesWrongClock(t *testing.T) {
 	const grace = 20 * time.Minute
 	t.Run("behind when KEEP is set", func(t *testing.T) {
-		a := newAging(t, keptAnHour(t))
+		a := newAgingLeader(t, hourKeepConfig(t))
 		a.wall = a.wall.Add(-grace)
 		write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
 		a.wall = a.wall.Add(grace)
-		a.pass(20 * time.Second)
+		a.advance(20 * time.Second)
 		write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: grace})
-		wantKept(t, a.Vnode, 60)
+		wantRowCount(t, a.Vnode, 60)
 	})
-	for name, catchUp := range map[string]func(*aging){"by itself": func(*aging) {}, "confirmed": (*aging).confirmClock} {
+	for name, catchUp := range map[string]func(*agingLeader){"by itself": func(*agingLeader) {}, "confirmed": (*agingLeader).confirmClock} {
 		t.Run("behind by an outage, then corrected "+name, func(t *testing.T) {
-			a := newAging(t, keptAnHour(t))
+			a := newAgingLeader(t, hourKeepConfig(t))
 			write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
 			a.wall = a.wall.Add(2 * grace)
 			catchUp(a)
-			a.pass(grace - time.Minute)
+			a.advance(grace - time.Minute)
 			if h := a.position().horizon; h.retain == h.keep {
 				t.Error("the grace period ended early")
 			}
-			a.pass(10 * time.Minute)
+			a.advance(10 * time.Minute)
 			if h := a.position().horizon; h.retain != h.keep {
 				t.Error("the grace period did not end")
 			}
 		})
 	}
 	t.Run("ahead without confirmation", func(t *testing.T) {
-		a := newAging(t, keptAnHour(t))
+		a := newAgingLeader(t, hourKeepConfig(t))
 		write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
 		a.cfg.TrustedTime = func() time.Time { return a.wall }
 		a.now = func() time.Time { return a.wall.Add(2 * grace) }
-		a.pass(5 * time.Minute)
+		a.advance(5 * time.Minute)
 		write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: grace})
-		wantKept(t, a.Vnode, 55)
+		wantRowCount(t, a.Vnode, 55)
 	})
 }
 
 // confirmClock simulates two seconds during which the operator has just confirmed the clock.
-func (a *aging) confirmClock() {
+func (a *agingLeader) confirmClock() {
 	a.cfg.ClockConfirmed = func() bool { return true }
-	a.pass(2 * time.Second)
+	a.advance(2 * time.Second)
 	a.cfg.ClockConfirmed = nil
 }
 
 // The first row is written while the clock is a year behind. KEEP works again once the corrected
 // clock is confirmed, and the hidden rows are deleted after a tenth of the jump.
 func TestKeepAfterFirstRowWithClockBehind(t *testing.T) {
-	a := &aging{t: t, wall: testNow.AddDate(-1, 0, 0)}
-	a.Vnode, a.log = leader(t, keptAnHour(t))
+	a := &agingLeader{t: t, wall: testNow.AddDate(-1, 0, 0)}
+	a.Vnode, a.log = leader(t, hourKeepConfig(t))
 	a.now = func() time.Time { return a.wall }
 	write(t, a.Vnode, createSensor("x"))
 	write(t, a.Vnode, insertInto("x", float64(a.wall.Sub(testNow).Milliseconds()), 1, 1))
-	a.pass(time.Minute)
+	a.advance(time.Minute)
 	a.wall = testNow
 	for minute := range 60 {
 		write(t, a.Vnode, insertInto("x", float64(-30_000-60_000*minute), 1, 1))
 	}
 	a.confirmClock()
-	wantKept(t, a.Vnode, 60)
-	a.pass(2 * time.Minute)
-	wantKept(t, a.Vnode, 58)
+	wantRowCount(t, a.Vnode, 60)
+	a.advance(2 * time.Minute)
+	wantRowCount(t, a.Vnode, 58)
 	for passed := time.Hour; passed <= 37*24*time.Hour; passed += hlc.MaxJump {
 		ageTo(t, a.Vnode, testNow.Add(passed))
 	}
@@ -452,39 +452,39 @@ func TestKeepAfterFirstRowWithClockBehind(t *testing.T) {
 
 // A wrong clock that the operator confirms hides rows, but does not delete them.
 func TestConfirmedWrongClockDeletesNothing(t *testing.T) {
-	const leap = 365 * 24 * time.Hour
-	a := newAging(t, keptAnHour(t))
-	a.wall = a.wall.Add(leap)
+	const jump = 365 * 24 * time.Hour
+	a := newAgingLeader(t, hourKeepConfig(t))
+	a.wall = a.wall.Add(jump)
 	a.confirmClock()
-	wantKept(t, a.Vnode, 0)
+	wantRowCount(t, a.Vnode, 0)
 	write(t, a.Vnode, SetKeep{Keep: 50 * time.Minute, Grace: time.Second}) // must not shorten the delay
-	a.pass(time.Minute)
-	mergeAll(t, a.Vnode)
-	a.wall = a.wall.Add(-leap)
-	a.pass(10 * time.Second)
-	wantKept(t, a.Vnode, 49)
+	a.advance(time.Minute)
+	flushAndCompact(t, a.Vnode)
+	a.wall = a.wall.Add(-jump)
+	a.advance(10 * time.Second)
+	wantRowCount(t, a.Vnode, 49)
 }
 
 // The rows that a confirmed wrong clock has hidden return as soon as the clock is corrected, even
 // with a KEEP for which the time is logged only every ten minutes.
 func TestCorrectedClockShowsRowsAtOnce(t *testing.T) {
-	const leap = 365 * 24 * time.Hour
+	const jump = 365 * 24 * time.Hour
 	for _, newLeader := range []bool{false, true} {
 		t.Run(fmt.Sprintf("newLeader=%t", newLeader), func(t *testing.T) {
-			a := newAging(t, keptAnHour(t))
+			a := newAgingLeader(t, hourKeepConfig(t))
 			write(t, a.Vnode, SetKeep{Keep: 30 * 24 * time.Hour})
-			a.wall = a.wall.Add(leap)
+			a.wall = a.wall.Add(jump)
 			a.confirmClock()
-			wantKept(t, a.Vnode, 0)
-			a.wall = a.wall.Add(-leap)
+			wantRowCount(t, a.Vnode, 0)
+			a.wall = a.wall.Add(-jump)
 			if newLeader {
 				a.steady = steadyClock{}
 			}
 			before := a.Applied()
-			a.pass(time.Second)
-			wantKept(t, a.Vnode, 60)
+			a.advance(time.Second)
+			wantRowCount(t, a.Vnode, 60)
 			write(t, a.Vnode, insertInto("x", 0, 1, 1))
-			if a.pass(time.Minute); a.Applied()-before != 2 {
+			if a.advance(time.Minute); a.Applied()-before != 2 {
 				t.Errorf("got %d entries, want one for the time and one for the row", a.Applied()-before)
 			}
 		})
@@ -493,12 +493,12 @@ func TestCorrectedClockShowsRowsAtOnce(t *testing.T) {
 
 // A clock that is behind cannot bring deleted rows back, so it causes no extra log entries.
 func TestClockBehindDeletedRowsLogsNothing(t *testing.T) {
-	a := newAging(t, keptAnHour(t))
-	a.pass(3 * time.Minute)
+	a := newAgingLeader(t, hourKeepConfig(t))
+	a.advance(3 * time.Minute)
 	a.wall = a.wall.Add(-time.Hour)
 	before := a.Applied()
-	if a.pass(3 * time.Second); a.Applied() != before {
+	if a.advance(3 * time.Second); a.Applied() != before {
 		t.Errorf("got %d entries, want none", a.Applied()-before)
 	}
-	wantKept(t, a.Vnode, 57)
+	wantRowCount(t, a.Vnode, 57)
 }

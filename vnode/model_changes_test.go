@@ -17,13 +17,13 @@ import (
 
 // modelDetails holds the state of a table other than its rows.
 type modelDetails struct {
-	tags   map[string]sql.Value
-	erased []rangeTombstone // every DELETE
+	tags       map[string]sql.Value
+	tombstones []rangeTombstone // every DELETE
 }
 
-func (d *modelDetails) erasedAt(ts int64) (newest version) {
-	for _, e := range d.erased {
-		if e.From <= ts && ts < e.To && e.upTo.above(newest) {
+func (d *modelDetails) deletedUpTo(ts int64) (newest version) {
+	for _, e := range d.tombstones {
+		if e.From <= ts && ts < e.To && e.upTo.newerThan(newest) {
 			newest = e.upTo
 		}
 	}
@@ -98,12 +98,12 @@ func (g *generator) delete() {
 	e := rangeTombstone{Range: op.Range, upTo: rows[at].v}
 	if g.rng.IntN(3) > 0 {
 		write(g.t, g.v, op)
-		e.upTo = version{g.v.position().stamp, testCluster}
+		e.upTo = version{g.v.position().hlcTime, testCluster}
 	} else {
-		g.deliverErasure(tables, e)
+		g.deliverTombstone(tables, e)
 	}
 	for _, t := range tables {
-		counted -= g.erase(t, e)
+		counted -= g.deleteRange(t, e)
 	}
 	if counted != 0 || err != nil {
 		g.t.Fatalf("%+v: the count is off by %d: %v", op, counted, err)
@@ -111,30 +111,30 @@ func (g *generator) delete() {
 }
 
 // deliverTombstone simulates a pipe that delivers an older DELETE of some tables.
-func (g *generator) deliverErasure(tables []string, e rangeTombstone) {
-	x := g.v.current.Load().newDispatch(Sink{Applied: []id.Index{0}})
+func (g *generator) deliverTombstone(tables []string, e rangeTombstone) {
+	x := g.v.current.Load().newBatchBuilder(Sink{Applied: []id.Index{0}})
 	for _, name := range tables {
 		x.describe(0, withCurrentSchema(g.v.Table(name)), math.MaxUint64)
 	}
 	var p pipeBatchWriter
-	for _, t := range new(newDecoder(x.writerFor(0).append(nil))).parcel().tables {
-		t.erased = rangeTombstones{e}
+	for _, t := range new(newDecoder(x.writerFor(0).append(nil))).pipeBatch().tables {
+		t.tombstones = rangeTombstones{e}
 		p.add(&t)
 	}
-	if _, err := g.v.propose(g.t.Context(), opUniteTables, p.append(appendGrace(nil, Grace{}))); err != nil {
+	if _, err := g.v.propose(g.t.Context(), opMergeTables, p.append(appendGrace(nil, Grace{}))); err != nil {
 		g.t.Fatal(err)
 	}
 }
 
 // deleteRange applies a range tombstone to the model, and returns how many rows the range had.
-func (m *model) erase(table string, e rangeTombstone) (rows int64) {
-	m.details[table].erased = append(m.details[table].erased, e)
+func (m *model) deleteRange(table string, e rangeTombstone) (rows int64) {
+	m.details[table].tombstones = append(m.details[table].tombstones, e)
 	for ts, row := range m.tables[table] {
 		if ts < e.From || ts >= e.To {
 			continue
 		}
-		maps.DeleteFunc(row.values, func(c string, _ sql.Value) bool { return !row.cells[c].above(e.upTo) })
-		if rows++; !row.v.above(e.upTo) {
+		maps.DeleteFunc(row.values, func(c string, _ sql.Value) bool { return !row.cells[c].newerThan(e.upTo) })
+		if rows++; !row.v.newerThan(e.upTo) {
 			delete(m.tables[table], ts)
 		}
 	}
@@ -162,7 +162,7 @@ func (g *generator) alter() {
 		x.Column.Name = fresh
 		list = append(list, x.Column)
 	case sql.AlterDrop:
-		refused, want, list = len(list) == 1, ErrMustStay, slices.Delete(list, i, i+1)
+		refused, want, list = len(list) == 1, ErrCannotDrop, slices.Delete(list, i, i+1)
 	case sql.AlterModify:
 		x.Column.Length++
 		refused, want, list[i] = x.Column.Type != sql.TypeVarchar, ErrNotWider, x.Column

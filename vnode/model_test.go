@@ -48,11 +48,11 @@ func (r modelRow) with(o modelRow) modelRow {
 	if r.values == nil {
 		return o
 	}
-	if o.v.above(r.v) {
+	if o.v.newerThan(r.v) {
 		r.v = o.v
 	}
 	for name, value := range o.values {
-		if _, has := r.values[name]; !has || !r.cells[name].above(o.cells[name]) {
+		if _, has := r.values[name]; !has || !r.cells[name].newerThan(o.cells[name]) {
 			r.values[name], r.cells[name] = value, o.cells[name]
 		}
 	}
@@ -197,7 +197,7 @@ func (g *generator) insert() {
 	}
 	details := g.details[in.Table]
 	if g.rng.IntN(5) == 0 {
-		in.Stamp, in.Origin = hlc.At(testNow)+hlc.Timestamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
+		in.HLCTime, in.Origin = hlc.At(testNow)+hlc.Timestamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
 	}
 	var op Insert
 	for range 1 + g.rng.IntN(4)/3 { // sometimes twice, with other columns
@@ -216,14 +216,14 @@ func (g *generator) insert() {
 		}
 	}
 	write(g.t, g.v, op)
-	v := version{in.Stamp, in.Origin}
+	v := version{in.HLCTime, in.Origin}
 	if in.Origin == 0 {
-		v = version{g.v.position().stamp, testCluster}
+		v = version{g.v.position().hlcTime, testCluster}
 	}
 	table := g.tables[in.Table]
 	for _, in := range op.Tables {
 		for i, ts := range in.Rows.Timestamps {
-			if !v.above(details.erasedAt(ts)) {
+			if !v.newerThan(details.deletedUpTo(ts)) {
 				continue
 			}
 			row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]version{}}
@@ -248,11 +248,11 @@ func (g *generator) insertUsingOtherStable(in TableRows) {
 
 // restore restores rows, which fills the cells that the model lacks.
 func (g *generator) restore(in TableRows) {
-	sorted := placed{rows: in.Rows}
+	sorted := sparseRows{rows: in.Rows}
 	sorted.sortByTime()
 	in.Rows = sorted.rows
 	var v version
-	interposed(g.v, func() { v = version{g.v.position().stamp, testCluster} })
+	beforeSecondWrite(g.v, func() { v = version{g.v.position().hlcTime, testCluster} })
 	restore(g.t, g.v, Insert{Tables: []TableRows{in}})
 	g.v.cfg.CheckWriteSpace = nil
 	table := g.tables[in.Table]
@@ -374,7 +374,7 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 		g.t.Fatal(err)
 	}
 	if request.GroupRows != nil {
-		groups = g.together(groups)
+		groups = g.mergeRowGroups(groups)
 	}
 	want := map[int64]*Window{}
 	for _, ts := range slices.Sorted(maps.Keys(g.tables[name])) {
@@ -421,7 +421,7 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 }
 
 // mergeRowGroups checks that each group has only rows whose ts%3 is its key, and merges the groups.
-func (g *generator) together(groups []Group) []Group {
+func (g *generator) mergeRowGroups(groups []Group) []Group {
 	g.t.Helper()
 	all := map[int64]*Window{}
 	for _, group := range groups {
@@ -447,7 +447,7 @@ func (g *generator) together(groups []Group) []Group {
 }
 
 // flushAndCompact flushes v and runs all pending compactions.
-func mergeAll(t testing.TB, v *Vnode) {
+func flushAndCompact(t testing.TB, v *Vnode) {
 	t.Helper()
 	s := v.current.Load().store
 	must(t, s.Flush(context.Background()))
@@ -481,17 +481,17 @@ func TestModel(t *testing.T) {
 					g.age()
 				}
 				if g.rng.IntN(40) == 0 {
-					mergeAll(t, v)
+					flushAndCompact(t, v)
 				}
 			}
 			g.check(v)
-			mergeAll(t, v)
+			flushAndCompact(t, v)
 			g.check(v)
 			want := mustDigest(t, v)
 
 			cfg := g.config()
 			follower := openTest(t, cfg, nil)
-			feed(t, g.rng, follower, l.entries)
+			applyInBatches(t, g.rng, follower, l.entries)
 			if got := mustDigest(t, follower); got != want {
 				t.Errorf("a follower has %+v, want %+v", got, want)
 			}
@@ -500,7 +500,7 @@ func TestModel(t *testing.T) {
 			}
 			follower = openTest(t, cfg, nil)
 			from := g.rng.IntN(len(l.entries))
-			feed(t, g.rng, follower, l.entries[from:])
+			applyInBatches(t, g.rng, follower, l.entries[from:])
 			if got := mustDigest(t, follower); got != want {
 				t.Errorf("replayed from %d: %+v, want %+v", from, got, want)
 			}
@@ -508,13 +508,13 @@ func TestModel(t *testing.T) {
 			for range 2 {
 				testKill(t, g, l.entries, want)
 			}
-			testCopy(t, g, l.entries, want)
+			testSnapshotTransfer(t, g, l.entries, want)
 		})
 	}
 }
 
 // applyInBatches applies entries in batches of random size, with random compactions in between.
-func feed(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.Entry) {
+func applyInBatches(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.Entry) {
 	t.Helper()
 	for len(entries) > 0 {
 		n := min(len(entries), 1+rng.IntN(30))
@@ -523,7 +523,7 @@ func feed(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.Entry) {
 		}
 		entries = entries[n:]
 		if rng.IntN(2) == 0 {
-			mergeAll(t, v)
+			flushAndCompact(t, v)
 		}
 	}
 }
@@ -533,15 +533,15 @@ func feed(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.Entry) {
 func testKill(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
 	t.Helper()
 	v := openTest(t, g.config(), nil)
-	feed(t, g.rng, v, entries[:g.rng.IntN(len(entries))])
+	applyInBatches(t, g.rng, v, entries[:g.rng.IntN(len(entries))])
 	durable, err := v.Checkpoint(t.Context())
 	must(t, err)
-	die(t, v, durable, func(left *Vnode) {
-		feed(t, g.rng, left, entries[g.rng.IntN(int(durable)+1):])
-		if got := mustDigest(t, left); got != want {
+	withCrashCopy(t, v, durable, func(recovered *Vnode) {
+		applyInBatches(t, g.rng, recovered, entries[g.rng.IntN(int(durable)+1):])
+		if got := mustDigest(t, recovered); got != want {
 			t.Errorf("killed at %d, durable up to %d: %+v, want %+v", v.Applied(), durable, got, want)
 		}
-		g.check(left)
+		g.check(recovered)
 	})
 }
 

@@ -40,8 +40,8 @@ type field struct {
 	incarnation
 }
 
-// like reports whether two fields differ at most in their incarnation and their text length.
-func (f field) like(o field) bool {
+// sameDefinition reports whether two fields differ at most in their incarnation and their text length.
+func (f field) sameDefinition(o field) bool {
 	return f.Name == o.Name && f.role == o.role && f.Type == o.Type && f.Scale == o.Scale && (f.Type != sql.TypeDecimal || f.Length == o.Length)
 }
 
@@ -53,7 +53,7 @@ type retirement struct {
 }
 
 func (r retirement) covers(f field) bool {
-	return r.like(f) && tableTombstone{of: r.since, at: r.next.since}.covers(f.incarnation)
+	return r.sameDefinition(f) && tableTombstone{of: r.since, at: r.next.since}.covers(f.incarnation)
 }
 
 // retirements is a list sorted by time.
@@ -109,7 +109,7 @@ func (s *Schema) namingAfter(x sql.Alteration, when Date) naming {
 	if x.Action == sql.AlterAdd {
 		newName = x.Column.Name
 	}
-	next := incarnation{since: max(when.Stamp, s.naming.newest()+1)}
+	next := incarnation{since: max(when.HLCTime, s.naming.newest()+1)}
 	for _, r := range n.retired {
 		if r.Name == newName {
 			next.generation = r.next.since
@@ -168,17 +168,17 @@ func (list retirements) resolve(fields []field) []field {
 	fields, next := slices.Clone(fields), slices.Clone(fields)
 	for round, total, again := 0, 0, len(list) > 0; again; round++ {
 		again = false
-		bearers := map[string]int{}
+		nameCounts := map[string]int{}
 		for i, f := range fields {
 			var steps int
 			next[i], steps = list.follow(f, byName)
 			if total += steps; round == maxRounds || total > maxSteps {
 				return list.withholdAll(fields)
 			}
-			bearers[next[i].Name]++
+			nameCounts[next[i].Name]++
 		}
 		for i, f := range next {
-			if f.Name != "" && f.Name != fields[i].Name && bearers[f.Name] > 1 {
+			if f.Name != "" && f.Name != fields[i].Name && nameCounts[f.Name] > 1 {
 				fields[i].since, again = f.since, true
 			}
 		}
@@ -197,15 +197,15 @@ func (list retirements) withholdAll(fields []field) []field {
 // onlyDropsFollow reports whether another cluster's list continues this one with DROPs that
 // leave no field of their name in kept, and has no RENAME. Such a DROP removes the same values
 // in every cluster, whatever rows were in transit.
-func (list retirements) onlyDropsFollow(theirs retirements, kept []field) bool {
+func (list retirements) onlyDropsFollow(remote retirements, kept []field) bool {
 	isRename := func(r retirement) bool { return r.to != "" }
-	places := placesOf(kept)
+	places := indexByName(kept)
 	survives := func(r retirement) bool {
 		i, ok := places[r.Name]
-		return ok && r.like(kept[i])
+		return ok && r.sameDefinition(kept[i])
 	}
-	return len(theirs) > len(list) && slices.Equal(list, theirs[:len(list)]) &&
-		!slices.ContainsFunc(theirs, isRename) && !slices.ContainsFunc(theirs[len(list):], survives)
+	return len(remote) > len(list) && slices.Equal(list, remote[:len(list)]) &&
+		!slices.ContainsFunc(remote, isRename) && !slices.ContainsFunc(remote[len(list):], survives)
 }
 
 // withheld reports whether resolve has withheld a RENAME of a field, here or in another cluster.

@@ -31,7 +31,7 @@ type history struct {
 }
 
 func appendVersion(dst []byte, v version) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(v.stamp)), uint64(v.origin))
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(v.hlcTime)), uint64(v.origin))
 }
 
 func (d *decoder) version() version {
@@ -49,8 +49,8 @@ func appendSchema(dst []byte, s *Schema) []byte {
 		dst = binary.AppendUvarint(dst, uint64(c.Added))
 		dst = binary.AppendUvarint(dst, uint64(c.Dropped))
 	}
-	dst = binary.AppendUvarint(appendColumns(dst, s.tags), uint64(len(s.vacant)))
-	for _, slot := range s.vacant {
+	dst = binary.AppendUvarint(appendColumns(dst, s.tags), uint64(len(s.droppedSlots)))
+	for _, slot := range s.droppedSlots {
 		dst = binary.AppendUvarint(dst, uint64(slot))
 	}
 	return appendNaming(s.incarnation.append(dst), s)
@@ -67,7 +67,7 @@ func (d *decoder) schema() *Schema {
 	}
 	s.tags = d.columns(MaxTags)
 	for range d.countUpTo(maxTagSlots, 1) {
-		s.vacant = append(s.vacant, int(d.uvarint()%maxTagSlots))
+		s.droppedSlots = append(s.droppedSlots, int(d.uvarint()%maxTagSlots))
 	}
 	s.incarnation = d.incarnation()
 	d.naming(s.complete())
@@ -138,7 +138,7 @@ func parseObject(src []byte) (object, error) {
 		d.fail("unknown table kind")
 	}
 	if v == trashedVersion {
-		o.trashed = &Trashed{Name: o.name, place: objectID(d.uvarint()), Grace: d.grace(), shared: hlc.Timestamp(d.uvarint())}
+		o.trashed = &Trashed{Name: o.name, pos: objectID(d.uvarint()), Grace: d.grace(), shared: hlc.Timestamp(d.uvarint())}
 	}
 	return o, d.end()
 }
@@ -223,8 +223,8 @@ const (
 	// Records of replication between clusters.
 	keyTableTombstone        = 'h' // identity: its table tombstone
 	keyStreamCheckpoint      = 'i' // stream: its checkpoint
-	keyPiping                = 'p' // the outgoing pipes of the database
-	keyHoldNote              = 'q' // pipe: the note of its retention pin
+	keyPipeState             = 'p' // the outgoing pipes of the database
+	keyPinNote               = 'q' // pipe: the note of its retention pin
 	keyUnstored              = 'v' // entry and statement: its rows were not stored
 	keySharedRangeTombstones = 'y' // id: the shared range tombstones of a table
 )

@@ -11,9 +11,9 @@ import (
 )
 
 // conflictLines returns the conflicts that the site has saved, one per line.
-func (s *site) lost() (lines []string) {
+func (s *site) conflictLines() (lines []string) {
 	s.t.Helper()
-	for _, r := range s.overruled {
+	for _, r := range s.conflicts {
 		line := fmt.Sprint(r.Table, " ", r.Values[0].Int-testNow.UnixMilli())
 		for i, v := range r.Values[1:] {
 			line += " " + r.Columns[1+i] + "=" + valueText(v)
@@ -27,7 +27,7 @@ func (s *site) lost() (lines []string) {
 }
 
 // While the sites are disconnected, A writes rows and then B runs statements.
-func TestWhatLosesIsCountedOnce(t *testing.T) {
+func TestConflictsAreCountedOnce(t *testing.T) {
 	onlyV := pump(2, 7, 7)
 	onlyV.Tables[0].Rows.Columns = onlyV.Tables[0].Rows.Columns[:1]
 	one, three := pump(2, 5, 5), pump(2, 5, 5, 3, 5, 5, 4, 5, 5)
@@ -59,20 +59,20 @@ func TestWhatLosesIsCountedOnce(t *testing.T) {
 				case "B first":
 					a.must(b.ship(a))
 				case "from files":
-					mergeAll(t, b.Vnode)
+					flushAndCompact(t, b.Vnode)
 					b.restart()
 				case "by a comparison":
 					a.must(a.SetPipes(t.Context(), []uint64{2})) // releases the log, which forces a resync
 				}
 				a.must(exchange(a, b))
-				wantLines(t, b.lost(), c.want...)
-				wantLines(t, a.lost())
+				wantLines(t, b.conflictLines(), c.want...)
+				wantLines(t, a.conflictLines())
 			})
 		}
 	}
 }
 
-func TestToOverwriteWhatHasArrivedOverrulesNothing(t *testing.T) {
+func TestOverwritingDeliveredRowIsNoConflict(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, pump(1, 1, 1))
 	a.must(exchange(a, b))
@@ -80,7 +80,7 @@ func TestToOverwriteWhatHasArrivedOverrulesNothing(t *testing.T) {
 	a.must(exchange(a, b))
 	a.run(pump(1, 3, 3), pump(1, 4, 4))
 	a.must(exchange(a, b))
-	wantLines(t, append(a.lost(), b.lost()...))
+	wantLines(t, append(a.conflictLines(), b.conflictLines()...))
 }
 
 // Conflict detection is cheap because a delivery reads no table that the sink has not written since.
@@ -96,7 +96,7 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	to := a.sink(b)
 	batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	x := &translation{deliveryState: &deliveryState{state: b.current.Load(), pipeBatch: new(newDecoder(batch.Parcels[0][0].Bytes)).parcel()}}
+	x := &translation{deliveryState: &deliveryState{state: b.current.Load(), pipeBatch: new(newDecoder(batch.Payloads[0][0].Bytes)).pipeBatch()}}
 	view, err := x.findTables()
 	b.must(err)
 	defer view.Close()
@@ -107,7 +107,7 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	}
 }
 
-func TestFullSinkKeepsNoLosersYet(t *testing.T) {
+func TestFullSinkDefersSavingConflicts(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, pump(1, 1, 1))
 	a.must(exchange(a, b))
@@ -119,11 +119,11 @@ func TestFullSinkKeepsNoLosersYet(t *testing.T) {
 	}
 	b.cfg.CheckWriteSpace = nil
 	a.must(a.ship(b))
-	wantLines(t, b.lost(), "p 2 v=5 n=5")
+	wantLines(t, b.conflictLines(), "p 2 v=5 n=5")
 }
 
 // Names are printed in statements that an operator runs, so they must be safe to quote.
-func TestParcelWithANameThatCannotBeQuoted(t *testing.T) {
+func TestBatchWithUnquotableNameIsRejected(t *testing.T) {
 	for _, name := range []string{"table", "super", "column", "renamed"} {
 		a, b := newSites(t)
 		a.must(exchange(a, b))
@@ -132,8 +132,8 @@ func TestParcelWithANameThatCannotBeQuoted(t *testing.T) {
 		to := a.sink(b)
 		batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
 		a.must(err)
-		parcel := &batch.Parcels[0][0].Bytes
-		(*parcel)[bytes.LastIndex(*parcel, []byte(name))] = '`'
+		payload := &batch.Payloads[0][0].Bytes
+		(*payload)[bytes.LastIndex(*payload, []byte(name))] = '`'
 		if _, err := a.send(b, batch, 0); err == nil || len(b.Tables())+len(b.Stables()) > 0 {
 			t.Errorf("a back quote in %q: got %v", name, err)
 		}

@@ -26,12 +26,12 @@ const (
 
 // appendInts appends values as packed integers. values must not be empty.
 func appendInts(dst []byte, values []int64) []byte {
-	low, high := extent(values)
+	low, high := minMax(values)
 	return appendPackedInts(dst, values, low, uint64(high-low))
 }
 
-// extent returns the minimum and the maximum of values.
-func extent(values []int64) (low, high int64) {
+// minMax returns the minimum and the maximum of values.
+func minMax(values []int64) (low, high int64) {
 	low, high = values[0], values[0]
 	for _, v := range values[1:] {
 		low, high = min(low, v), max(high, v)
@@ -41,10 +41,10 @@ func extent(values []int64) (low, high int64) {
 
 // appendPackedInts appends values that lie between base and base+spread.
 func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []byte {
-	most := bits.Len64(spread)
-	width, exceptions := most, 0
-	if most > 1 && len(values) > 4 {
-		width, exceptions = bestWidth(values, base, most)
+	maxWidth := bits.Len64(spread)
+	width, exceptions := maxWidth, 0
+	if maxWidth > 1 && len(values) > 4 {
+		width, exceptions = bestWidth(values, base, maxWidth)
 	}
 	if width > maxPackedWidth {
 		width, exceptions = 64, 0
@@ -73,17 +73,17 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 
 // bestWidth returns the bit width with the shortest encoding, and the number of exceptions at
 // that width. maxWidth is the width of the largest difference.
-func bestWidth(values []int64, base int64, most int) (width, exceptions int) {
+func bestWidth(values []int64, base int64, maxWidth int) (width, exceptions int) {
 	var byLength [65]int
 	for _, v := range values {
 		byLength[bits.Len64(uint64(v-base))]++
 	}
-	width = most
-	best := packedBytes(len(values), most)
+	width = maxWidth
+	best := packedBytes(len(values), maxWidth)
 	above := 0
-	for w := most - 1; w >= 0; w-- {
+	for w := maxWidth - 1; w >= 0; w-- {
 		above += byLength[w+1]
-		high := 1 + (most-w)/7 // bytes of the high bits
+		high := 1 + (maxWidth-w)/7 // bytes of the high bits
 		size := packedBytes(len(values), w) + above*(exceptionBytes-1+high) + 2
 		if w <= maxPackedWidth && size < best {
 			best, width, exceptions = size, w, above
@@ -121,46 +121,46 @@ func (d *decoder) ints(dst []int64) {
 	}
 }
 
-// appendSteps appends the packed differences between neighbouring values. It suits values that
+// appendDeltas appends the packed differences between neighbouring values. It suits values that
 // rise evenly, such as timestamps. The caller stores the first value.
-func (e *encoder) appendSteps(dst []byte, values []int64) []byte {
+func (e *encoder) appendDeltas(dst []byte, values []int64) []byte {
 	if len(values) == 1 {
 		return dst
 	}
-	return appendInts(dst, e.stepsOf(values))
+	return appendInts(dst, e.deltasOf(values))
 }
 
-// stepsOf returns the differences between neighbouring values. The result uses a buffer of e.
-func (e *encoder) stepsOf(values []int64) []int64 {
-	steps := e.steps[:0]
+// deltasOf returns the differences between neighbouring values. The result uses a buffer of e.
+func (e *encoder) deltasOf(values []int64) []int64 {
+	deltas := e.deltas[:0]
 	for i, v := range values[1:] {
-		steps = append(steps, v-values[i])
+		deltas = append(deltas, v-values[i])
 	}
-	e.steps = steps
-	return steps
+	e.deltas = deltas
+	return deltas
 }
 
-// steps fills dst, which is not empty, with first and the values that appendSteps has encoded.
-func (d *decoder) steps(dst []int64, first int64) {
+// deltas fills dst, which is not empty, with first and the values that appendDeltas has encoded.
+func (d *decoder) deltas(dst []int64, first int64) {
 	dst[0] = first
 	if len(dst) == 1 {
 		return
 	}
 	d.ints(dst[1:])
 	at := first
-	for i, step := range dst[1:] {
-		at += step
+	for i, delta := range dst[1:] {
+		at += delta
 		dst[i+1] = at
 	}
 }
 
-// powers are the exact powers of ten that scale decimals.
-var powers = [...]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15}
+// powersOfTen are the exact powers of ten that scale decimals.
+var powersOfTen = [...]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15}
 
 // scale returns v multiplied by 10^digits, and reports whether dividing that integer restores v
 // bit for bit.
 func scale(v float64, digits int) (int64, bool) {
-	p := powers[digits]
+	p := powersOfTen[digits]
 	x := v * p
 	if !(x > -1<<53 && x < 1<<53) { // also true for NaN
 		return 0, false
@@ -171,7 +171,7 @@ func scale(v float64, digits int) (int64, bool) {
 
 // scaleSingle is like scale for a FLOAT: the round trip only has to be exact in 32 bits.
 func scaleSingle(v float64, digits int) (int64, bool) {
-	p := powers[digits]
+	p := powersOfTen[digits]
 	x := v * p
 	if !(x > -1<<31 && x < 1<<31) {
 		return 0, false
@@ -185,7 +185,7 @@ const rawNumber = 0x7f
 
 // appendNumber appends one double. A short decimal takes only a few bytes.
 func appendNumber(dst []byte, v float64) []byte {
-	for digits := range powers {
+	for digits := range powersOfTen {
 		if n, ok := scale(v, digits); ok {
 			dst = append(dst, byte(digits))
 			return binary.AppendVarint(dst, n)
@@ -201,11 +201,11 @@ func (d *decoder) number() float64 {
 	switch {
 	case digits == rawNumber:
 		return math.Float64frombits(d.uint64())
-	case digits >= len(powers):
+	case digits >= len(powersOfTen):
 		d.fail("bad decimal")
 		return 0
 	}
-	return float64(d.varint()) / powers[digits]
+	return float64(d.varint()) / powersOfTen[digits]
 }
 
 // maxPackedWidth is the widest value that is packed. An unaligned load of 8

@@ -12,14 +12,14 @@ import (
 // builder combines runs, given in ascending time order, into large blocks. Every value keeps its
 // version.
 type builder struct {
-	width  int64 // the longest time span of a block
-	schema *Schema
-	emit   func(*store.Block) error
-	block  store.Block
-	rows   *sql.Rows
-	stamps rowVersions
-	enc    encoder
-	dec    blockDecoder // measures the blocks
+	width    int64 // the longest time span of a block
+	schema   *Schema
+	emit     func(*store.Block) error
+	block    store.Block
+	rows     *sql.Rows
+	versions rowVersions
+	enc      encoder
+	dec      blockDecoder // measures the blocks
 }
 
 // begin starts a series. Its runs must have all live columns of the schema.
@@ -35,7 +35,7 @@ func (b *builder) add(r run) error {
 	for r.lo < r.hi {
 		hi := min(r.hi, r.lo+blockRows-b.rows.Len())
 		b.rows.Append(r.block.rows, r.lo, hi)
-		b.stamps.append(&r.block.stamps, r.lo, hi)
+		b.versions.append(&r.block.versions, r.lo, hi)
 		if err := b.flushIfFull(); err != nil {
 			return err
 		}
@@ -75,11 +75,11 @@ func (b *builder) flush() error {
 		return nil
 	}
 	defer b.rows.Reset()
-	defer b.stamps.reset()
-	at := splits(b.rows, len(b.rows.Columns), b.width)
+	defer b.versions.reset()
+	at := blockBoundaries(b.rows, len(b.rows.Columns), b.width)
 	for i, hi := range at[1:] {
 		lo := at[i]
-		own, oldest := b.stamps.slice(lo, hi)
+		own, oldest := b.versions.slice(lo, hi)
 		b.enc.block = b.enc.appendBlock(b.enc.block[:0], b.rows, lo, hi, b.schema.Version, &own)
 		var err error
 		if hi-lo == 1 && len(b.enc.block) > maxBlockBytes {
@@ -98,7 +98,7 @@ func (b *builder) flush() error {
 func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Timestamp) error {
 	b.block = store.Block{
 		Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
-		Stamp: newest.stamp, Origin: newest.origin, Oldest: oldest, Size: len(b.enc.block), Data: b.enc.block,
+		HLCTime: newest.hlcTime, Origin: newest.origin, Oldest: oldest, Size: len(b.enc.block), Data: b.enc.block,
 		Decoded: b.dec.sizeOf(b.enc.block, b.schema),
 	}
 	return b.emit(&b.block)
@@ -108,13 +108,13 @@ func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Timestamp) er
 // and one for each value.
 func (b *builder) emitSplitRow(row int) error {
 	emit := func(columns []sql.Values, place int, v version) error {
-		p := placed{rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, places: []int{place}}
+		p := sparseRows{rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, indexes: []int{place}}
 		b.enc.block = appendOneRow(b.enc.block[:0], &p, len(b.rows.Columns), row, b.schema.Version)
-		return b.emitBlock(row, row+1, v, v.stamp)
+		return b.emitBlock(row, row+1, v, v.hlcTime)
 	}
-	err := emit(nil, 0, b.stamps.at(row))
+	err := emit(nil, 0, b.versions.at(row))
 	for j := range b.rows.Columns {
-		if v := b.stamps.cell(j, row); v != absent && err == nil {
+		if v := b.versions.cell(j, row); v != absent && err == nil {
 			err = emit(b.rows.Columns[j:j+1], j, v)
 		}
 	}
@@ -133,7 +133,7 @@ func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*st
 	p.b.begin(from.of, schema, emit)
 	single, origin := from.source.SingleRows(from.of)
 	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
-		len(from.erased.overlapping(single[0].Time, single[n-1].Time)) == 0 && p.b.addSingle(single, origin) {
+		len(from.tombstones.overlapping(single[0].Time, single[n-1].Time)) == 0 && p.b.addSingle(single, origin) {
 		return p.b.flush()
 	}
 	if err := p.r.readSeries(from, span, p.add); err != nil {
@@ -155,9 +155,9 @@ func (p *packer) add(r run) error {
 			return err
 		}
 		return p.b.emit(&c.Block)
-	case c.head.oneRow && !c.head.partial && !c.from.lacking: // decode directly into the builder
-		p.b.stamps.add(versionOf(&c.Block))
-		if err := decodeOneRow(p.b.rows, nil, &c.head, c.from.columns, c.from.want); err != nil {
+	case c.header.oneRow && !c.header.partial && !c.from.missingColumns: // decode directly into the builder
+		p.b.versions.add(versionOf(&c.Block))
+		if err := decodeOneRow(p.b.rows, nil, &c.header, c.from.columns, c.from.want); err != nil {
 			return c.failed(err)
 		}
 		return p.b.flushIfFull()
@@ -169,16 +169,16 @@ func (p *packer) add(r run) error {
 // which may be ahead of the state that a restart would recover.
 type storeCatalog struct {
 	packer
-	records store.Records
-	kept    Range
-	expired rangeTombstones // see horizon
-	owners  seriesOwners
-	stables map[objectID]*Schema // cache of super table schemas
+	records  store.Records
+	retained Range
+	expired  rangeTombstones // see horizon
+	owners   seriesOwners
+	stables  map[objectID]*Schema // cache of super table schemas
 
 	// The current series:
-	of     store.Series
-	schema *Schema // nil if the table was dropped
-	erased rangeTombstones
+	of         store.Series
+	schema     *Schema // nil if the table was dropped
+	tombstones rangeTombstones
 }
 
 func (c *Config) storeCatalog(records store.Records) (store.Catalog, error) {
@@ -186,14 +186,14 @@ func (c *Config) storeCatalog(records store.Records) (store.Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &storeCatalog{records: records, kept: at.retained(), expired: at.horizon.expired, stables: map[objectID]*Schema{}}
+	s := &storeCatalog{records: records, retained: at.retained(), expired: at.horizon.expired, stables: map[objectID]*Schema{}}
 	s.b.width = c.window(at)
 	s.owners, err = readSeriesOwners(records)
 	return s, err
 }
 
 // Retention implements store.Catalog.
-func (s *storeCatalog) Retention() (oldest, window int64) { return s.kept.From, s.b.width }
+func (s *storeCatalog) Retention() (oldest, window int64) { return s.retained.From, s.b.width }
 
 // setSeries sets the current series, and loads its schema and range tombstones.
 func (s *storeCatalog) setSeries(of store.Series) (err error) {
@@ -201,7 +201,7 @@ func (s *storeCatalog) setSeries(of store.Series) (err error) {
 		if s.schema, err = s.schemaOf(s.owners.table(of)); err != nil {
 			return fmt.Errorf("read table %d: %w", of, err)
 		}
-		s.of, s.erased = of, erasuresOf(s.records, of).union(s.expired.of(of))
+		s.of, s.tombstones = of, rangeTombstonesOf(s.records, of).union(s.expired.of(of))
 	}
 	return nil
 }
@@ -227,9 +227,9 @@ func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err e
 	if err := s.setSeries(b.Series); err != nil || s.schema == nil {
 		return b.Size, err
 	}
-	for _, e := range s.erased.overlapping(b.First, b.Last) {
-		if e.index > after && e.upTo.stamp >= b.Oldest {
-			bytes += b.Share(store.Span(e.Range))
+	for _, e := range s.tombstones.overlapping(b.First, b.Last) {
+		if e.index > after && e.upTo.hlcTime >= b.Oldest {
+			bytes += b.BytesIn(store.Span(e.Range))
 		}
 	}
 	return bytes, nil
@@ -240,5 +240,5 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 	if err := s.setSeries(of); err != nil || s.schema == nil {
 		return err
 	}
-	return s.pack(seriesFeed{source: r, of: of, erased: s.erased}, s.schema, s.kept, emit)
+	return s.pack(seriesFeed{source: r, of: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
 }

@@ -23,7 +23,7 @@ func checkpoint(v *Vnode) (id.Index, error) {
 // countBlocks flushes and compacts a replica, and returns the number of blocks in its files.
 func countBlocks(t testing.TB, v *Vnode) (n int) {
 	t.Helper()
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	dump := v.current.Load().view().Dump()
 	defer dump.Close()
 	must(t, dump.Walk(t.Context(), nil, func(key, _ []byte) error {
@@ -65,14 +65,14 @@ func TestLongBlocks(t *testing.T) {
 		t.Errorf("got %d blocks, want 1", n)
 	}
 	write(t, v, Trash{Name: "x"})
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	if n := countBlocks(t, v); n != 0 {
 		t.Errorf("%d blocks are left of a dropped table", n)
 	}
 }
 
 // The store does not keep every version of a large block that is overwritten repeatedly.
-func TestWrittenAgain(t *testing.T) {
+func TestOverwrittenBlocksAreCompacted(t *testing.T) {
 	texts := make([]string, 512)
 	for i := range texts {
 		texts[i] = fmt.Sprintf("text number %d", i)
@@ -87,7 +87,7 @@ func TestWrittenAgain(t *testing.T) {
 			const times = 32
 			for range times {
 				write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: rows}}})
-				mergeAll(t, v)
+				flushAndCompact(t, v)
 			}
 			if n := countBlocks(t, v); n == 0 || n > times/4 {
 				t.Errorf("%d of %d blocks are left", n, times)
@@ -120,7 +120,7 @@ func TestLongestRow(t *testing.T) {
 		}
 		size--
 	}
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	if got := scanText(t, v, ScanRequest{Table: "x"}); len(got) != 1 || len(got[0]) != len("x 0 ")+size {
 		t.Errorf("got %.20q, want a row of %d bytes", got, size)
 	}

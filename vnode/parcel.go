@@ -56,10 +56,10 @@ type tableState struct {
 	tableTombstone
 	// described is true if the following fields are set. They are omitted for a child that only
 	// receives rows.
-	described bool
-	created   version
-	tags      []tagState      // in the order of the schema
-	erased    rangeTombstones // a subset of the shared range tombstones
+	described  bool
+	created    version
+	tags       []tagState      // in the order of the schema
+	tombstones rangeTombstones // a subset of the shared range tombstones
 }
 
 func (t *tableState) identity() identity { return identity{name: t.name, under: t.def.name} }
@@ -70,9 +70,9 @@ type tagState struct {
 	set version
 }
 
-// above reports whether t wins over o. As in rows, the values break a tie between versions.
-func (t tagState) above(o tagState) bool {
-	return t.set.above(o.set) || t.set == o.set && t.Value != o.Value && bytes.Compare(appendValue(nil, t.Value), appendValue(nil, o.Value)) > 0
+// newerThan reports whether t wins over o. As in rows, the values break a tie between versions.
+func (t tagState) newerThan(o tagState) bool {
+	return t.set.newerThan(o.set) || t.set == o.set && t.Value != o.Value && bytes.Compare(appendValue(nil, t.Value), appendValue(nil, o.Value)) > 0
 }
 
 // rangeChecksum is the row checksum of a time range of a table.
@@ -92,7 +92,7 @@ func (f *definition) append(dst []byte) []byte {
 }
 
 func (d *decoder) definition() *definition {
-	f := &definition{name: d.text(), tableTombstone: d.lastDrop()}
+	f := &definition{name: d.text(), tableTombstone: d.tableTombstone()}
 	if d.byte() != 0 {
 		f.schema = d.schema()
 	}
@@ -109,8 +109,8 @@ func (s *Schema) valid() bool {
 			return false
 		}
 	}
-	for i, slot := range s.vacant {
-		if slot >= s.slots() || i > 0 && slot <= s.vacant[i-1] {
+	for i, slot := range s.droppedSlots {
+		if slot >= s.slots() || i > 0 && slot <= s.droppedSlots[i-1] {
 			return false
 		}
 	}
@@ -126,11 +126,11 @@ func (t *tableState) append(dst []byte) []byte {
 	for _, tag := range t.tags {
 		dst = appendVersion(appendValue(dst, tag.Value), tag.set)
 	}
-	return appendBytes(dst, t.erased.append(nil))
+	return appendBytes(dst, t.tombstones.append(nil))
 }
 
 func (d *decoder) tableState(def *definition) tableState {
-	t := tableState{name: d.name(), def: def, incarnation: d.incarnation(), tableTombstone: d.lastDrop(), described: d.byte() != 0}
+	t := tableState{name: d.name(), def: def, incarnation: d.incarnation(), tableTombstone: d.tableTombstone(), described: d.byte() != 0}
 	if !t.described {
 		return t
 	}
@@ -143,14 +143,14 @@ func (d *decoder) tableState(def *definition) tableState {
 		}
 	}
 	var err error
-	t.erased, err = parseErasures(d.bytes())
+	t.tombstones, err = parseRangeTombstones(d.bytes())
 	d.stop(err)
 	return t
 }
 
-// parcel decodes a batch from the rest of the input. It validates everything except the contents
+// pipeBatch decodes a batch from the rest of the input. It validates everything except the contents
 // of the blocks.
-func (d *decoder) parcel() *pipeBatch {
+func (d *decoder) pipeBatch() *pipeBatch {
 	p := &pipeBatch{}
 	if v := d.byte(); d.err() == nil {
 		d.stop(checkVersion("batch", v, pipeBatchVersion))
@@ -189,7 +189,7 @@ func (d *decoder) parcel() *pipeBatch {
 	p.blocks, p.oldest = d.rest(), math.MaxUint64
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
 		if withRows(uint64(b.table)); d.err() == nil {
-			p.newestRow, p.oldest = max(p.newestRow, b.newest.stamp), min(p.oldest, b.earliest())
+			p.newestRow, p.oldest = max(p.newestRow, b.newest.hlcTime), min(p.oldest, b.earliest())
 		}
 	}
 	return p
@@ -205,9 +205,9 @@ func (p *pipeBatch) newest() hlc.Timestamp {
 	}
 	for i := range p.tables {
 		t := &p.tables[i]
-		newest = max(newest, t.tableTombstone.newest(), t.since, t.generation, t.created.stamp, t.erased.newest().stamp)
+		newest = max(newest, t.tableTombstone.newest(), t.since, t.generation, t.created.hlcTime, t.tombstones.newest().hlcTime)
 		for _, tag := range t.tags {
-			newest = max(newest, tag.set.stamp)
+			newest = max(newest, tag.set.hlcTime)
 		}
 	}
 	return newest
@@ -218,8 +218,8 @@ func (p *pipeBatch) newest() hlc.Timestamp {
 func (s *state) stateLocked(t *Table, def *definition) tableState {
 	records := s.store.Records()
 	return tableState{
-		name: t.Name, def: def, incarnation: t.incarnation, described: true, tableTombstone: s.lastDropLocked(t.identity()),
-		created: s.creation(t), tags: s.tagStates(t, def.schema), erased: s.piping.sharedErasures(records, t.id),
+		name: t.Name, def: def, incarnation: t.incarnation, described: true, tableTombstone: s.tableTombstoneLocked(t.identity()),
+		created: s.creation(t), tags: s.tagStates(t, def.schema), tombstones: s.pipes.sharedRangeTombstones(records, t.id),
 	}
 }
 
@@ -240,10 +240,10 @@ func (s *state) tagStates(t *Table, schema *Schema) (tags []tagState) {
 
 // pipeBatchWriter encodes a pipeBatch. The zero value is an empty batch.
 type pipeBatchWriter struct {
-	definitions, tables, stretches, blocks section
+	definitions, tables, checksums, blocks section
 
 	numbers      map[*definition]int
-	asked        []RowRange
+	ranges       []RowRange
 	last         blockChain
 	decodedBytes int // as counted by the sink's validator
 
@@ -254,11 +254,11 @@ type pipeBatchWriter struct {
 	}
 }
 
-// parcelWriters pools empty writers for their buffers.
-var parcelWriters = sync.Pool{New: func() any { return &pipeBatchWriter{} }}
+// pipeBatchWriterPool pools empty writers for their buffers.
+var pipeBatchWriterPool = sync.Pool{New: func() any { return &pipeBatchWriter{} }}
 
-func newParcelWriter(serial uint64) *pipeBatchWriter {
-	p := parcelWriters.Get().(*pipeBatchWriter)
+func newPipeBatchWriter(serial uint64) *pipeBatchWriter {
+	p := pipeBatchWriterPool.Get().(*pipeBatchWriter)
 	p.serial = serial
 	return p
 }
@@ -266,7 +266,7 @@ func newParcelWriter(serial uint64) *pipeBatchWriter {
 // release returns p to the pool. The caller must not use p afterwards.
 func (p *pipeBatchWriter) release() {
 	*p = pipeBatchWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
-	parcelWriters.Put(p)
+	pipeBatchWriterPool.Put(p)
 }
 
 // section is one encoded list of a pipeBatch.
@@ -292,12 +292,12 @@ func (s *section) added(bytes []byte) int {
 }
 
 func (p *pipeBatchWriter) size() int {
-	return len(p.definitions.bytes) + len(p.tables.bytes) + len(p.stretches.bytes) + len(p.blocks.bytes)
+	return len(p.definitions.bytes) + len(p.tables.bytes) + len(p.checksums.bytes) + len(p.blocks.bytes)
 }
 
 func (p *pipeBatchWriter) full() bool {
 	return p.size() >= fullPipeBatchBytes || p.decodedBytes >= fullDecodedBytes || p.blocks.count >= maxPipeBatchBlocks ||
-		max(p.definitions.count, p.tables.count, p.stretches.count) >= maxPipeBatchItems
+		max(p.definitions.count, p.tables.count, p.checksums.count) >= maxPipeBatchItems
 }
 
 // define adds a definition if it is new, and returns its index.
@@ -322,14 +322,14 @@ func (p *pipeBatchWriter) add(t *tableState) int {
 
 // addName is like add for a child table that is not described. See tableState.described.
 func (p *pipeBatchWriter) addName(definition int, child *cachedTable) int {
-	t := tableState{name: child.name, incarnation: child.incarnation, tableTombstone: child.lastDrop}
+	t := tableState{name: child.name, incarnation: child.incarnation, tableTombstone: child.tombstone}
 	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.name)), uint64(definition))))
 }
 
 func (p *pipeBatchWriter) addChecksum(table int, s RowRange, sum rowSum) {
-	dst := binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(p.stretches.bytes, uint64(table)), s.From), s.To)
-	p.stretches.added(binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, sum.rows), sum.sum))
-	p.asked = append(p.asked, s)
+	dst := binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(p.checksums.bytes, uint64(table)), s.From), s.To)
+	p.checksums.added(binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, sum.rows), sum.sum))
+	p.ranges = append(p.ranges, s)
 }
 
 func (p *pipeBatchWriter) addBlock(table int, b *pipedBlock) {
@@ -339,7 +339,7 @@ func (p *pipeBatchWriter) addBlock(table int, b *pipedBlock) {
 // append appends the encoded batch to dst.
 func (p *pipeBatchWriter) append(dst []byte) []byte {
 	dst = append(slices.Grow(dst, p.size()+3*binary.MaxVarintLen32), pipeBatchVersion)
-	for _, s := range []section{p.definitions, p.tables, p.stretches} {
+	for _, s := range []section{p.definitions, p.tables, p.checksums} {
 		dst = append(binary.AppendUvarint(dst, uint64(s.count)), s.bytes...)
 	}
 	return append(dst, p.blocks.bytes...)

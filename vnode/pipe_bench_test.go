@@ -31,7 +31,7 @@ func benchmarkPipe(b *testing.B, both bool) {
 	write(from, 0)
 	from.must(exchange(from, to))
 	var source, sink time.Duration
-	var roster TableCache
+	var cache TableCache
 	for b.Loop() {
 		after := len(from.log.entries)
 		for n := range statements {
@@ -40,9 +40,9 @@ func benchmarkPipe(b *testing.B, both bool) {
 		if both {
 			write(to, float64(2*after+1))
 		}
-		way, began := from.sink(to), time.Now()
-		way.Describe, way.Roster = false, &roster
-		batch, err := from.Extract(id.Index(after), from.log.entries[after:], way)
+		target, began := from.sink(to), time.Now()
+		target.Describe, target.Cache = false, &cache
+		batch, err := from.Extract(id.Index(after), from.log.entries[after:], target)
 		from.must(err)
 		extracted := time.Now()
 		_, err = from.send(to, batch, 0)

@@ -25,7 +25,7 @@ type site struct {
 	log   *testLog
 	clock *time.Time
 
-	overruled []Conflict // the conflicts passed to SaveConflicts
+	conflicts []Conflict // the conflicts passed to SaveConflicts
 	counted   int64      // the conflicts that deliveries have reported
 }
 
@@ -71,17 +71,17 @@ func (s *site) must(err error) {
 
 func ownsAll(string) bool { return true }
 
-func (s *site) take(d Delivery) (Delivered, error) {
+func (s *site) deliver(d Delivery) (DeliveryResult, error) {
 	grace := Grace{s.clock.UnixMilli(), s.clock.UnixMilli() + 1}
 	keep := func(rows []Conflict) error {
-		s.overruled = append(s.overruled, rows...)
+		s.conflicts = append(s.conflicts, rows...)
 		return nil
 	}
 	done, err := s.Deliver(s.t.Context(), d, DeliverOptions{Grace: grace, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
 		_, err := s.Write(ctx, Statement{Op: MergeStable{Definition: definition, Grace: grace}})
 		return err
 	}})
-	s.counted += done.Overruled
+	s.counted += done.Conflicts
 	return done, err
 }
 
@@ -92,17 +92,17 @@ func (s *site) sink(to *site) Sink {
 
 func (s *site) send(to *site, b *Batch, cut hlc.Timestamp) (differ []RowRange, _ error) {
 	stream := s.sink(to).Stream
-	for _, p := range append(b.Parcels[0], Payload{}) {
-		d := Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), Cut: cut, Parcel: p.Bytes}
+	for _, p := range append(b.Payloads[0], Payload{}) {
+		d := Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), Cut: cut, Payload: p.Bytes}
 		if p.Bytes == nil {
 			d.Position = cmp.Or(b.Upto, d.Position)
 		}
-		done, err := to.take(d)
+		done, err := to.deliver(d)
 		if err != nil {
 			return nil, err
 		}
 		for _, n := range done.Differ {
-			differ = append(differ, p.Stretches[n])
+			differ = append(differ, p.Ranges[n])
 		}
 	}
 	return differ, nil
@@ -116,17 +116,17 @@ func (s *site) ship(to *site) error {
 		_, err = s.send(to, b, 0)
 		return err
 	}
-	hold, err := s.StartResync(ctx, 1, false)
+	pin, err := s.StartResync(ctx, 1, false)
 	s.must(err)
-	_, err = s.send(to, &Batch{Parcels: make([][]Payload, 1), Upto: hold.At}, 0)
+	_, err = s.send(to, &Batch{Payloads: make([][]Payload, 1), Upto: pin.At}, 0)
 	for at := (Cursor{}); !at.End && err == nil; {
-		b, _, err = s.ResyncStep(ctx, &at, hold.At, 1, s.sink(to))
+		b, _, err = s.ResyncStep(ctx, &at, pin.At, 1, s.sink(to))
 		s.must(err)
 		var differ []RowRange
-		if differ, err = s.send(to, b, hold.At.Stamp); err == nil {
-			b, err = s.Fetch(ctx, differ, hold.At, s.sink(to))
+		if differ, err = s.send(to, b, pin.At.HLCTime); err == nil {
+			b, err = s.Fetch(ctx, differ, pin.At, s.sink(to))
 			s.must(err)
-			_, err = s.send(to, b, hold.At.Stamp)
+			_, err = s.send(to, b, pin.At.HLCTime)
 		}
 	}
 	return err
@@ -172,10 +172,10 @@ func renamePumps(from, to string) Op {
 
 // Both sites start with the same row. While they are disconnected, A runs statements, then B, and
 // then A again.
-func TestSitesBecomeEqual(t *testing.T) {
+func TestSitesConverge(t *testing.T) {
 	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
 	all, two := Delete{Table: "st", Stable: true, Range: Range{}.whole()}, []Op{pump(2, 2, 2)}
-	anew := []Op{alterPumps(sql.AlterDrop, false, "v"), addColumn("st", true, sensorColumns[0])}
+	recreate := []Op{alterPumps(sql.AlterDrop, false, "v"), addColumn("st", true, sensorColumns[0])}
 	const tags = "[x=1 y=2]"
 	for _, c := range []struct {
 		name       string
@@ -190,7 +190,7 @@ func TestSitesBecomeEqual(t *testing.T) {
 		{"a row after DROP", []Op{trash}, two, nil, ""},
 		{"both recreate the table", []Op{trash, pump(3, 3, 3)}, []Op{trash, pump(2, 2, 2)}, []Op{pump(4, 4, 4)}, "[n v] " + tags + " [p 2 2 2 p 3 3 3 p 4 4 4]"},
 		{"both recreate the super table", []Op{trashAll, createPumps, pump(3, 3, 3)}, []Op{trashAll, createPumps, pump(2, 2, 2)}, nil, "[n v] " + tags + " [p 2 2 2 p 3 3 3]"},
-		{"both recreate a column", anew, append(anew, pump(2, 2, 2)), []Op{pump(3, 3, 3)}, "[n v] " + tags + " [p 1 1 null p 2 2 2 p 3 3 3]"},
+		{"both recreate a column", recreate, append(recreate, pump(2, 2, 2)), []Op{pump(3, 3, 3)}, "[n v] " + tags + " [p 1 1 null p 2 2 2 p 3 3 3]"},
 		{"DELETE, DROP, UNDROP", []Op{all, trash, Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
 		{"DELETE, and DROP and UNDROP elsewhere", []Op{all}, []Op{trash, Undrop{Name: "p", Dropped: 1}}, nil, "[n v] " + tags + " []"},
 		{"DELETE, DROP STABLE, UNDROP", []Op{all, trashAll, Undrop{Name: "st", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
@@ -227,13 +227,13 @@ func TestSitesBecomeEqual(t *testing.T) {
 }
 
 func TestJoiningRemovesNothing(t *testing.T) {
-	for _, trial := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		want := a.text()
-		b.run(createPumps, pump(), trial)
+		b.run(createPumps, pump(), removal)
 		if a.must(exchange(b, a)); a.text() != want || b.text() != want {
-			t.Errorf("after %+v: got %s and %s, want %s", trial, a.text(), b.text(), want)
+			t.Errorf("after %+v: got %s and %s, want %s", removal, a.text(), b.text(), want)
 		}
 	}
 }
@@ -244,7 +244,7 @@ func TestDeletePickedBeforeFirstPipe(t *testing.T) {
 	a, b := newSites(t)
 	op := Delete{Table: "st", Stable: true, Range: Range{}.whole(), Tables: func(*Table) bool { return true }}
 	a.run(createPumps, pump(1, 1, 1), op, pump(2, 2, 2))
-	op, err := a.Pick(t.Context(), op)
+	op, err := a.SelectTables(t.Context(), op)
 	a.must(err)
 	a.must(exchange(a, b))
 	if n, err := a.Count(t.Context(), op); n != 1 || err != nil {
@@ -264,13 +264,13 @@ func TestUndropAfterTheDropHasArrived(t *testing.T) {
 	a.run(Trash{Name: "p", Grace: Grace{1, 2}})
 	b.run(pump(2, 2, 2))
 	a.must(exchange(a, b))
-	mergeAll(t, b.Vnode)
+	flushAndCompact(t, b.Vnode)
 	a.run(Undrop{Name: "p", Dropped: 1})
 	a.must(exchange(a, b))
 	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2")
 }
 
-func TestConflictEndsByItsAdvice(t *testing.T) {
+func TestRenameResolvesSchemaConflict(t *testing.T) {
 	a, b := newSites(t)
 	a.must(exchange(a, b))
 	a.run(createPumps, pump(1, 1, 1))
@@ -292,16 +292,16 @@ func firstDelivery(t testing.TB) (a, b *site, d Delivery) {
 	to := a.sink(b)
 	batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	return a, b, Delivery{Stream: to.Stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Upto}, Parcel: batch.Parcels[0][0].Bytes}
+	return a, b, Delivery{Stream: to.Stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Upto}, Payload: batch.Payloads[0][0].Bytes}
 }
 
-func TestDeliveryHasEffectOnce(t *testing.T) {
+func TestDeliveryTakesEffectOnce(t *testing.T) {
 	_, b, d := firstDelivery(t)
-	if done, err := b.take(d); err != nil || done.Stored != 3 {
+	if done, err := b.deliver(d); err != nil || done.Stored != 3 {
 		t.Fatalf("got %+v, %v", done, err)
 	}
 	b.restart()
-	if _, err := b.take(d); !errors.Is(err, ErrStaleDelivery) {
+	if _, err := b.deliver(d); !errors.Is(err, ErrStaleDelivery) {
 		t.Errorf("a second time: got %v", err)
 	}
 }
@@ -310,9 +310,9 @@ func TestDeliveryHasEffectOnce(t *testing.T) {
 // valid in all later versions.
 func TestPipeGolden(t *testing.T) {
 	a, b, d := firstDelivery(t)
-	d.Parcel = golden.Promise(t, "parcel.golden", d.Parcel)
+	d.Payload = golden.CheckFormat(t, "parcel.golden", d.Payload)
 	before := len(b.log.entries)
-	if _, err := b.take(d); err != nil || a.text() != b.text() {
+	if _, err := b.deliver(d); err != nil || a.text() != b.text() {
 		t.Errorf("got %s, %v, want %s", b.text(), err, a.text())
 	}
 	list := fmt.Appendf(nil, "summary: %+v\n", b.summary())
@@ -323,20 +323,20 @@ func TestPipeGolden(t *testing.T) {
 		list = fmt.Appendf(list, "record %c %x: %x\n", key[0], key[1:], value)
 		return nil
 	}))
-	golden.Promise(t, "piped.golden", list)
+	golden.CheckFormat(t, "piped.golden", list)
 }
 
-func TestStampsFarAheadWait(t *testing.T) {
+func TestDeliveryFarAheadIsRefused(t *testing.T) {
 	_, b, d := firstDelivery(t)
 	*b.clock = b.clock.Add(-2 * maxAhead)
-	if _, err := b.take(d); !errors.Is(err, ErrAhead) || len(b.Stables()) > 0 {
+	if _, err := b.deliver(d); !errors.Is(err, ErrAhead) || len(b.Stables()) > 0 {
 		t.Errorf("got %v", err)
 	}
 }
 
-func TestIdleGroupHoldsNoLog(t *testing.T) {
+func TestIdleGroupPinsNoLog(t *testing.T) {
 	a, _, d := firstDelivery(t)
-	a.must(a.Advance(t.Context(), 1, d.Position, nil))
+	a.must(a.AdvancePin(t.Context(), 1, d.Position, nil))
 	a.run(SetKeep{Keep: time.Hour})
 	idle := a.Applied()
 	a.run(insertInto("d", 4, 4, 4), SetKeep{Keep: time.Hour})
@@ -349,17 +349,17 @@ func TestIdleGroupHoldsNoLog(t *testing.T) {
 // and reopened.
 func FuzzDeliver(f *testing.F) {
 	_, _, d := firstDelivery(f)
-	f.Add(d.Parcel, false)
-	f.Add(d.Parcel, true)
-	f.Fuzz(func(t *testing.T, parcel []byte, comparing bool) {
+	f.Add(d.Payload, false)
+	f.Add(d.Payload, true)
+	f.Fuzz(func(t *testing.T, payload []byte, isResync bool) {
 		_, b := newSites(t)
-		d := Delivery{Parcel: parcel}
-		if comparing {
+		d := Delivery{Payload: payload}
+		if isResync {
 			d.Cut = math.MaxUint64
 		}
 		applied := 0
 		b.log.after = func(n int) error { applied = n; return nil }
-		if _, err := b.take(d); applied != len(b.log.entries) {
+		if _, err := b.deliver(d); applied != len(b.log.entries) {
 			t.Fatalf("an entry has stopped the replica: %v", err)
 		} else if err != nil && applied == 0 {
 			return
@@ -385,7 +385,7 @@ func TestUndropShowsEachClustersOwnCopy(t *testing.T) {
 		if b.text() != "" {
 			t.Errorf("after %+v: got %s, want no table", drop, b.text())
 		}
-		mergeAll(t, b.Vnode)
+		flushAndCompact(t, b.Vnode)
 		b.restart()
 		a.run(Undrop{Name: drop.Name, Dropped: 1})
 		if err := a.ship(b); errors.Is(err, ErrStaleDelivery) { // the UNDROP has made b request a resync
@@ -411,35 +411,35 @@ func TestUndropStableLeavesDroppedChildInTrash(t *testing.T) {
 }
 
 // A resync refills a one-way sink after a local removal. Rows that the source deleted stay deleted.
-func TestComparisonRefillsASink(t *testing.T) {
-	for _, harm := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+func TestResyncRefillsSink(t *testing.T) {
+	for _, removal := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1, 2, 2, 2))
 		a.must(a.ship(b))
 		a.run(Delete{Table: "p", Range: Range{0, testNow.UnixMilli() + 2}})
 		a.must(a.ship(b))
 		for range 2 {
-			b.run(harm)
+			b.run(removal)
 			a.must(a.SetPipes(t.Context(), []uint64{2})) // releases the log, which forces a resync
 			a.must(a.ship(b))
-			mergeAll(t, b.Vnode)
+			flushAndCompact(t, b.Vnode)
 			if b.restart(); b.text() != a.text() || b.summary() != a.summary() {
-				t.Errorf("after %+v: got %s, want %s", harm, b.text(), a.text())
+				t.Errorf("after %+v: got %s, want %s", removal, b.text(), a.text())
 			}
 		}
 	}
 }
 
 func TestRemovalsFromBeforeAPipeStayLocal(t *testing.T) {
-	for _, trial := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		a.must(exchange(a, b))
 		want := a.text()
-		b.run(trial)
+		b.run(removal)
 		b.must(b.SetPipes(t.Context(), nil))
 		if a.must(exchange(b, a)); a.text() != want || b.text() != want {
-			t.Errorf("after %+v: got %s and %s, want %s", trial, a.text(), b.text(), want)
+			t.Errorf("after %+v: got %s and %s, want %s", removal, a.text(), b.text(), want)
 		}
 	}
 }
@@ -458,7 +458,7 @@ func TestInventedStreams(t *testing.T) {
 	deliver := func() {
 		pipe++
 		stream := StreamID{testCluster, b.cfg.Cluster, 2, pipe}
-		_, err := b.take(Delivery{Stream: stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
+		_, err := b.deliver(Delivery{Stream: stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
 		b.must(err)
 	}
 	first := testing.AllocsPerRun(100, deliver)
@@ -497,7 +497,7 @@ func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
 		sink := a.sink(b)
 		batch, err := a.Extract(sink.Applied[0], a.log.entries[sink.Applied[0]:], sink)
 		a.must(err)
-		done, err := b.take(Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Parcel: batch.Parcels[0][0].Bytes})
+		done, err := b.deliver(Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Payload: batch.Payloads[0][0].Bytes})
 		if err != nil || done.RowCounts != c.want {
 			t.Errorf("%s: got %+v, %v, want %+v", c.name, done.RowCounts, err, c.want)
 		}

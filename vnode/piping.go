@@ -18,11 +18,11 @@ import (
 // The statements of pipes are described in docs/format/pipe.md.
 const (
 	opDated       opKind = 27
-	opUniteStable opKind = 28
+	opMergeStable opKind = 28
 	// These kinds are internal; they have no Op type.
 	opSetPipes    opKind = 29
-	opHold        opKind = 30
-	opUniteTables opKind = 31
+	opPin         opKind = 30
+	opMergeTables opKind = 31
 	opDeliver     opKind = 32
 	opAdoptDrops  opKind = 33
 	opNewSeries   opKind = 34
@@ -41,86 +41,86 @@ type pipeState struct {
 
 	changed      id.Index       // the last entry that may have data for a pipe
 	resyncBefore id.Index       // streams behind this index need a full resync
-	voids        int            // number of keyUnstored records
-	holds        []RetentionPin // retention pins, without their notes
-	// receiptsFrom is the initial delivery count of a new stream. Values are never reused.
-	receiptsFrom uint64
+	unstored     int            // number of keyUnstored records
+	pins         []RetentionPin // retention pins, without their notes
+	// initialCount is the initial delivery count of a new stream. Values are never reused.
+	initialCount uint64
 	lost         hlc.Timestamp // see LostBefore
 }
 
 // shares reports whether a removal that was shared at the given entry is still shared.
 func (p *pipeState) shares(entry id.Index) bool { return entry >= p.since }
 
-const pipingVersion = 2
+const pipeStateVersion = 2
 
 func (p *pipeState) append(dst []byte) []byte {
-	dst = appendBool(append(dst, pipingVersion), p.on)
-	for _, n := range [...]uint64{uint64(p.since), uint64(p.changed), uint64(p.resyncBefore), uint64(p.voids), p.receiptsFrom, uint64(p.lost)} {
+	dst = appendBool(append(dst, pipeStateVersion), p.on)
+	for _, n := range [...]uint64{uint64(p.since), uint64(p.changed), uint64(p.resyncBefore), uint64(p.unstored), p.initialCount, uint64(p.lost)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
-	for _, h := range p.holds {
+	for _, h := range p.pins {
 		dst = binary.AppendUvarint(h.At.append(h.ResyncStart.append(binary.AppendUvarint(dst, h.Pipe))), uint64(h.After))
 	}
 	return dst
 }
 
-func parsePiping(src []byte) (pipeState, error) {
+func parsePipeState(src []byte) (pipeState, error) {
 	if len(src) == 0 {
 		return pipeState{}, nil
 	}
 	d := newDecoder(src)
-	d.stop(checkVersion("pipe state record", d.byte(), pipingVersion))
+	d.stop(checkVersion("pipe state record", d.byte(), pipeStateVersion))
 	p := pipeState{used: true, on: d.byte() != 0, since: id.Index(d.uvarint()), changed: id.Index(d.uvarint()), resyncBefore: id.Index(d.uvarint())}
-	p.voids, p.receiptsFrom, p.lost = int(d.uvarint()), d.uvarint(), hlc.Timestamp(d.uvarint())
+	p.unstored, p.initialCount, p.lost = int(d.uvarint()), d.uvarint(), hlc.Timestamp(d.uvarint())
 	for len(d.rest()) > 0 {
-		p.holds = append(p.holds, RetentionPin{Pipe: d.uvarint(), ResyncStart: d.position(), At: d.position(), After: id.Index(d.uvarint())})
+		p.pins = append(p.pins, RetentionPin{Pipe: d.uvarint(), ResyncStart: d.position(), At: d.position(), After: id.Index(d.uvarint())})
 	}
 	return p, d.end()
 }
 
-// loadPiping loads the state of pipes, and checks the stream checkpoints and table tombstones.
-func (s *state) loadPiping(records store.Records) (err error) {
-	s.piping, err = parsePiping(records.Get([]byte{keyPiping}))
-	s.publishPiping()
-	_, unread := readReceipts(records)
+// loadPipeState loads the state of pipes, and checks the stream checkpoints and table tombstones.
+func (s *state) loadPipeState(records store.Records) (err error) {
+	s.pipes, err = parsePipeState(records.Get([]byte{keyPipeState}))
+	s.publishPipeState()
+	_, unread := readStreamCheckpoints(records)
 	return errors.Join(err, unread, walkDrops(records, allDrops, allDrops, func(dropRecord) error { return nil }))
 }
 
 // pipeStateView is an immutable copy of a pipeState, for readers that do not hold the store's lock.
-type pipingView struct {
+type pipeStateView struct {
 	pipeState
 	outdated chan struct{} // closed when a newer snapshot is published
 }
 
-func (s *state) publishPiping() {
-	next := &pipingView{s.piping, make(chan struct{})}
-	next.holds = slices.Clone(next.holds)
-	if old := s.piped.Swap(next); old != nil {
+func (s *state) publishPipeState() {
+	next := &pipeStateView{s.pipes, make(chan struct{})}
+	next.pins = slices.Clone(next.pins)
+	if old := s.pipesView.Swap(next); old != nil {
 		close(old.outdated)
 	}
 }
 
-// Latest returns the index of the last entry that may have data for a pipe. The channel is closed
+// LastPipeEntry returns the index of the last entry that may have data for a pipe. The channel is closed
 // when that index may have changed.
-func (v *Vnode) Latest() (id.Index, <-chan struct{}) {
-	p := v.current.Load().piped.Load()
+func (v *Vnode) LastPipeEntry() (id.Index, <-chan struct{}) {
+	p := v.current.Load().pipesView.Load()
 	return p.changed, p.outdated
 }
 
 // Piped reports whether the database has outgoing pipes according to the log, and returns the
 // pipes that have a retention pin.
-func (v *Vnode) Piped() (on bool, holders []uint64) {
-	p := v.current.Load().piped.Load()
-	for _, h := range p.holds {
-		holders = append(holders, h.Pipe)
+func (v *Vnode) Piped() (on bool, pipes []uint64) {
+	p := v.current.Load().pipesView.Load()
+	for _, h := range p.pins {
+		pipes = append(pipes, h.Pipe)
 	}
-	return p.on, holders
+	return p.on, pipes
 }
 
 // SetPipes records the outgoing pipes of the database, and releases the retention pins of all
 // other pipes. The caller's View must be the newest.
 func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
-	body := []byte{pipesAre}
+	body := []byte{pipesSet}
 	for _, n := range pipes {
 		body = binary.AppendUvarint(body, n)
 	}
@@ -132,16 +132,16 @@ func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 // an outgoing pipe. A new leader may get a removal before SetPipes has been called on it.
 func (v *Vnode) ShareRemovals(ctx context.Context, piped bool) (err error) {
 	if on, _ := v.Piped(); piped && !on {
-		_, err = v.propose(ctx, opSetPipes, []byte{pipesLeave})
+		_, err = v.propose(ctx, opSetPipes, []byte{pipesExist})
 	}
 	return err
 }
 
 // The first byte of opSetPipes.
 const (
-	pipesAre    = 1 // the numbers of all outgoing pipes follow
-	pipesLeave  = 2 // there is at least one outgoing pipe
-	pipesResync = 3 // like pipesLeave, and the outgoing streams resync
+	pipesSet    = 1 // the numbers of all outgoing pipes follow
+	pipesExist  = 2 // there is at least one outgoing pipe
+	pipesResync = 3 // like pipesExist, and the outgoing streams resync
 )
 
 func (a *applier) setPipes(d *decoder) (outcome, error) {
@@ -153,12 +153,12 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
-	if what == pipesAre {
-		a.release(pipes)
+	if what == pipesSet {
+		a.releasePins(pipes)
 	}
-	a.setPiped(what != pipesAre || len(pipes) > 0)
+	a.setPiped(what != pipesSet || len(pipes) > 0)
 	if what == pipesResync {
-		a.state.piping.resyncBefore = a.index()
+		a.state.pipes.resyncBefore = a.index()
 	}
 	return outcome{}, nil
 }
@@ -167,26 +167,26 @@ func (a *applier) setPipes(d *decoder) (outcome, error) {
 // local. The incoming streams of this vgroup then resync, and so deliver their own shared
 // removals again.
 func (a *applier) setPiped(on bool) {
-	p, c := &a.state.piping, a.state.catalog
+	p, c := &a.state.pipes, a.state.catalog
 	if p.used = true; p.on == on {
 		return
 	}
 	p.on, p.since = on, a.index()
 	a.forceResync()
 	for _, s := range c.stablesByID() {
-		if forgetRetirements(&s.schema) {
+		if clearRetirements(&s.schema) {
 			a.putChanged(s.id, appendStable(nil, s))
 		}
 	}
 	for t := range c.storedLocked { // only Apply changes the catalog
-		if forgetRetirements(&t.schema) {
+		if clearRetirements(&t.schema) {
 			a.putChanged(t.id, appendTable(nil, t))
 		}
 	}
 }
 
-// forgetRetirements removes the retirements of a schema, and reports whether it had any.
-func forgetRetirements(of *atomic.Pointer[Schema]) bool {
+// clearRetirements removes the retirements of a schema, and reports whether it had any.
+func clearRetirements(of *atomic.Pointer[Schema]) bool {
 	s := of.Load()
 	if s == nil || len(s.naming.retired) == 0 {
 		return false
@@ -199,20 +199,20 @@ func forgetRetirements(of *atomic.Pointer[Schema]) bool {
 
 // forceResync forces a full resync of all incoming and outgoing streams of this vgroup.
 func (a *applier) forceResync() {
-	if p := &a.state.piping; p.used {
+	if p := &a.state.pipes; p.used {
 		p.resyncBefore = a.index()
-		a.resetReceipts(0)
+		a.resetStreamCheckpoints(0)
 	}
 }
 
 // hasPipeData reports whether a statement may have data for a pipe.
 func hasPipeData(kind opKind, body []byte) bool {
 	switch kind {
-	case opSetPipes, opHold, opAge, opSetKeep, opSeal, opPurge, opNewSeries:
+	case opSetPipes, opPin, opAge, opSetKeep, opSeal, opPurge, opNewSeries:
 		return false
 	case opDeliver:
 		d := newDecoder(body)
-		d.deliveryHead()
+		d.deliveryHeader()
 		return len(d.rest()) > 0
 	}
 	return true
@@ -220,46 +220,46 @@ func hasPipeData(kind opKind, body []byte) bool {
 
 // advancePins is called after each entry. If the entry has nothing to ship, it advances the retention
 // pins of the pipes that have caught up, so that an idle group retains no log.
-func (p *pipeState) advancePins(index id.Index, concerned bool) {
-	if concerned = concerned || p.resyncBefore == index; !p.on {
+func (p *pipeState) advancePins(index id.Index, hasData bool) {
+	if hasData = hasData || p.resyncBefore == index; !p.on {
 		return
 	}
-	for i := range p.holds {
-		if h := &p.holds[i]; h.At.Index >= p.changed {
-			if h.After = index; concerned {
+	for i := range p.pins {
+		if h := &p.pins[i]; h.At.Index >= p.changed {
+			if h.After = index; hasData {
 				h.After = max(h.At.Index, index-1)
 			}
 		}
 	}
-	if concerned {
+	if hasData {
 		p.changed = index
 	}
 }
 
-// maxVoids limits the keyUnstored records to about 3 MB.
-const maxVoids = 1 << 16
+// maxUnstored limits the keyUnstored records to about 3 MB.
+const maxUnstored = 1 << 16
 
-// voidKey returns the key for a statement, given its entry and its index in that entry.
-func voidKey(index id.Index, statement int) []byte {
+// unstoredKey returns the key for a statement, given its entry and its index in that entry.
+func unstoredKey(index id.Index, statement int) []byte {
 	return objectKey(keyUnstored, objectID(index)<<positionBits|objectID(statement))
 }
 
 // markUnstored records that the rows of a statement in the current entry were not stored, because it was
 // rejected or a duplicate. The log does not show that, and pipes must not ship those rows.
 func (a *applier) markUnstored(kind opKind, statement int) {
-	p := &a.state.piping
-	if len(p.holds) == 0 || kind != opInsert && kind != opDeliver {
+	p := &a.state.pipes
+	if len(p.pins) == 0 || kind != opInsert && kind != opDeliver {
 		return
 	}
-	a.state.store.Set(voidKey(a.index(), statement), []byte{1})
-	if p.voids++; p.voids > maxVoids {
-		a.forgetVoids(a.index())
+	a.state.store.Set(unstoredKey(a.index(), statement), []byte{1})
+	if p.unstored++; p.unstored > maxUnstored {
+		a.deleteUnstored(a.index())
 		p.resyncBefore = a.index()
 	}
 }
 
-// forgetVoids deletes the keyUnstored records of the entries up to and including upTo.
-func (a *applier) forgetVoids(upTo id.Index) {
+// deleteUnstored deletes the keyUnstored records of the entries up to and including upTo.
+func (a *applier) deleteUnstored(upTo id.Index) {
 	var gone []objectID
 	_ = walkObjects(a.state.store.Records(), []byte{keyUnstored}, func(at objectID, _ []byte) error { // errStop only stops the walk
 		if dedup.Position(at).Index() > upTo {
@@ -271,27 +271,27 @@ func (a *applier) forgetVoids(upTo id.Index) {
 	for _, at := range gone {
 		a.state.store.Delete(objectKey(keyUnstored, at))
 	}
-	a.state.piping.voids -= len(gone)
+	a.state.pipes.unstored -= len(gone)
 }
 
 // Position identifies a log entry. Its HLC timestamp distinguishes it from an entry that had the
 // same index before the log lost its tail. The zero Position identifies no entry.
 type Position struct {
-	Index id.Index
-	Stamp hlc.Timestamp
+	Index   id.Index
+	HLCTime hlc.Timestamp `json:"Stamp"`
 }
 
 // PositionOf returns the position of an entry, or zero if the entry has no statements.
 func PositionOf(e consensus.Entry) Position {
 	d := newDecoder(e.Data)
-	if head := d.entryHead(); d.err() == nil {
+	if head := d.entryHeader(); d.err() == nil {
 		return Position{e.Index, head.first}
 	}
 	return Position{}
 }
 
 func (p Position) append(dst []byte) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.Index)), uint64(p.Stamp))
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.Index)), uint64(p.HLCTime))
 }
 
 func (d *decoder) position() Position {
@@ -314,18 +314,18 @@ func (v *Vnode) RetentionPin(pipe uint64) RetentionPin {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
-	h := s.piping.holdOf(pipe)
+	h := s.pipes.pinOf(pipe)
 	if h == nil {
 		return RetentionPin{}
 	}
-	held := *h
-	held.Note = s.store.Records().Get(objectKey(keyHoldNote, objectID(pipe)))
-	return held
+	pinned := *h
+	pinned.Note = s.store.Records().Get(objectKey(keyPinNote, objectID(pipe)))
+	return pinned
 }
 
-func (p *pipeState) holdOf(pipe uint64) *RetentionPin {
-	if i := slices.IndexFunc(p.holds, func(h RetentionPin) bool { return h.Pipe == pipe }); i >= 0 {
-		return &p.holds[i]
+func (p *pipeState) pinOf(pipe uint64) *RetentionPin {
+	if i := slices.IndexFunc(p.pins, func(h RetentionPin) bool { return h.Pipe == pipe }); i >= 0 {
+		return &p.pins[i]
 	}
 	return nil
 }
@@ -334,14 +334,14 @@ var _ consensus.Retainer = (*Vnode)(nil)
 
 // Retained reports whether any pipe pins the log, and returns the index after which entries must
 // be kept. It never blocks.
-func (v *Vnode) Retained() (after id.Index, held bool) {
-	p := v.current.Load().piped.Load()
-	return p.retained(), len(p.holds) > 0
+func (v *Vnode) Retained() (after id.Index, pinned bool) {
+	p := v.current.Load().pipesView.Load()
+	return p.retained(), len(p.pins) > 0
 }
 
 func (p *pipeState) retained() id.Index {
 	after := id.Index(math.MaxUint64)
-	for _, h := range p.holds {
+	for _, h := range p.pins {
 		after = min(after, h.After)
 	}
 	return after
@@ -349,59 +349,59 @@ func (p *pipeState) retained() id.Index {
 
 // StartResync proposes a new entry and pins the log for a pipe from that entry on. Set mayHaveLost
 // if this vgroup may have lost entries; its incoming streams then resync too.
-func (v *Vnode) StartResync(ctx context.Context, pipe uint64, doubt bool) (RetentionPin, error) {
-	_, err := v.propose(ctx, opHold, appendHold(pipe, Position{}, doubt, nil))
+func (v *Vnode) StartResync(ctx context.Context, pipe uint64, mayHaveLost bool) (RetentionPin, error) {
+	_, err := v.propose(ctx, opPin, appendPin(pipe, Position{}, mayHaveLost, nil))
 	return v.RetentionPin(pipe), err
 }
 
 // LostBefore returns the HLC timestamp of the last StartResync with mayHaveLost set. Rows that were
 // written in this vgroup before that time may be missing from it.
-func (v *Vnode) Lost() hlc.Timestamp { return v.current.Load().piped.Load().lost }
+func (v *Vnode) LostBefore() hlc.Timestamp { return v.current.Load().pipesView.Load().lost }
 
-// Advance moves the retention pin of a pipe forward and stores note with it. It has no effect if
+// AdvancePin moves the retention pin of a pipe forward and stores note with it. It has no effect if
 // the pipe has no pin or the pin is already past to.
-func (v *Vnode) Advance(ctx context.Context, pipe uint64, to Position, note []byte) error {
-	_, err := v.propose(ctx, opHold, appendHold(pipe, to, false, note))
+func (v *Vnode) AdvancePin(ctx context.Context, pipe uint64, to Position, note []byte) error {
+	_, err := v.propose(ctx, opPin, appendPin(pipe, to, false, note))
 	return err
 }
 
-func appendHold(pipe uint64, at Position, doubt bool, note []byte) []byte {
-	return appendBytes(appendBool(at.append(binary.AppendUvarint(nil, pipe)), doubt), note)
+func appendPin(pipe uint64, at Position, mayHaveLost bool, note []byte) []byte {
+	return appendBytes(appendBool(at.append(binary.AppendUvarint(nil, pipe)), mayHaveLost), note)
 }
 
 // pin applies StartResync and AdvancePin. It is a barrier, so its HLC timestamp is larger than that
 // of every earlier statement.
-func (a *applier) hold(d *decoder) (outcome, error) {
-	pipe, at, doubt, note := d.uvarint(), d.position(), d.byte() != 0, d.bytes()
+func (a *applier) pin(d *decoder) (outcome, error) {
+	pipe, at, mayHaveLost, note := d.uvarint(), d.position(), d.byte() != 0, d.bytes()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
-	p := &a.state.piping
+	p := &a.state.pipes
 	if at.Index == 0 {
-		at = Position{a.index(), a.version.stamp}
-		if a.setPiped(true); doubt {
-			a.resetReceipts(0)
-			p.lost, p.receiptsFrom = a.version.stamp, uint64(a.version.stamp) // a stream without a checkpoint also repeats its handshake
+		at = Position{a.index(), a.version.hlcTime}
+		if a.setPiped(true); mayHaveLost {
+			a.resetStreamCheckpoints(0)
+			p.lost, p.initialCount = a.version.hlcTime, uint64(a.version.hlcTime) // a stream without a checkpoint also repeats its handshake
 		}
-		p.holds = append(slices.DeleteFunc(p.holds, func(h RetentionPin) bool { return h.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
+		p.pins = append(slices.DeleteFunc(p.pins, func(h RetentionPin) bool { return h.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
 	}
-	if h := p.holdOf(pipe); h != nil && at.Index >= h.At.Index {
+	if h := p.pinOf(pipe); h != nil && at.Index >= h.At.Index {
 		h.At, h.After = at, max(h.After, at.Index)
-		a.state.store.Set(objectKey(keyHoldNote, objectID(pipe)), note)
-		a.forgetVoids(p.retained())
+		a.state.store.Set(objectKey(keyPinNote, objectID(pipe)), note)
+		a.deleteUnstored(p.retained())
 	}
 	return outcome{}, nil
 }
 
 // releasePins removes the retention pins of all pipes that are not in keep.
-func (a *applier) release(but []uint64) {
-	p := &a.state.piping
-	p.holds = slices.DeleteFunc(p.holds, func(h RetentionPin) bool {
-		gone := !slices.Contains(but, h.Pipe)
+func (a *applier) releasePins(keep []uint64) {
+	p := &a.state.pipes
+	p.pins = slices.DeleteFunc(p.pins, func(h RetentionPin) bool {
+		gone := !slices.Contains(keep, h.Pipe)
 		if gone {
-			a.state.store.Delete(objectKey(keyHoldNote, objectID(h.Pipe)))
+			a.state.store.Delete(objectKey(keyPinNote, objectID(h.Pipe)))
 		}
 		return gone
 	})
-	a.forgetVoids(p.retained())
+	a.deleteUnstored(p.retained())
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // randomSparseRows returns count rows with a random subset of a schema's columns, in random order.
-func some(r *rand.Rand, s *Schema, from int64, count int) *sql.Rows {
+func randomSparseRows(r *rand.Rand, s *Schema, from int64, count int) *sql.Rows {
 	rows := &sql.Rows{}
 	for i := range count {
 		rows.Timestamps = append(rows.Timestamps, from+int64(i))
@@ -32,7 +32,7 @@ func some(r *rand.Rand, s *Schema, from int64, count int) *sql.Rows {
 }
 
 // appendWithNulls appends rows to dst, which has all columns. Missing columns are filled with NULL.
-func spelt(dst, rows *sql.Rows) {
+func appendWithNulls(dst, rows *sql.Rows) {
 	dst.Timestamps = append(dst.Timestamps, rows.Timestamps...)
 	for i := range dst.Columns {
 		to := &dst.Columns[i]
@@ -47,7 +47,7 @@ func spelt(dst, rows *sql.Rows) {
 
 // Rows that name only some columns decode to the same values as rows that spell
 // out NULL for the others, also if a statement names the table twice.
-func TestPlacedRowsKeepTheirValues(t *testing.T) {
+func TestSparseRowsKeepTheirValues(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}
 	for i := range 19 {
@@ -56,43 +56,43 @@ func TestPlacedRowsKeepTheirValues(t *testing.T) {
 	}
 	s := newSchema(columns, nil, 1, 0)
 	for range 2000 {
-		first := some(r, s, 0, 1+r.IntN(20))
+		first := randomSparseRows(r, s, 0, 1+r.IntN(20))
 		p, err := arrangeRows(s, first)
 		if err != nil {
 			t.Fatal(err)
 		}
 		full := sql.NewRows(s.Live(), 0)
-		spelt(full, first)
+		appendWithNulls(full, first)
 		if r.IntN(2) == 0 {
-			second := some(r, s, 1000, 1+r.IntN(20))
+			second := randomSparseRows(r, s, 1000, 1+r.IntN(20))
 			o, err := arrangeRows(s, second)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if p, err = joined([]placed{p, o}, s); err != nil {
+			if p, err = concatRows([]sparseRows{p, o}, s); err != nil {
 				t.Fatal(err)
 			}
-			spelt(full, second)
+			appendWithNulls(full, second)
 		}
-		got, _, err := decodeAll(new(encoder).appendPlaced(nil, &p, len(s.Live()), 0, p.rows.Len(), 1, nil), s.Live())
+		got, _, err := decodeAll(new(encoder).appendSparseRows(nil, &p, len(s.Live()), 0, p.rows.Len(), 1, nil), s.Live())
 		if err == nil {
 			err = sameRows(got, full)
 		}
 		if err != nil {
-			t.Fatalf("%d rows with places %v: %v", p.rows.Len(), p.places, err)
+			t.Fatalf("%d rows with places %v: %v", p.rows.Len(), p.indexes, err)
 		}
 	}
 }
 
 // A statement that names another column of a wide table in each row is refused, because every row
 // would be padded to all columns.
-func TestManyNamesOfAWideTable(t *testing.T) {
+func TestNullPaddingIsBounded(t *testing.T) {
 	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}
 	for i := range 4000 {
 		columns = append(columns, sql.Column{Name: fmt.Sprint("c", i), Type: sql.TypeBigInt})
 	}
 	s := newSchema(columns, nil, 1, 0)
-	var all []placed
+	var all []sparseRows
 	for i := range 4000 {
 		rows := &sql.Rows{Timestamps: []int64{int64(i)}, Columns: []sql.Values{{Column: s.Live()[i], Ints: []int64{1}}}}
 		p, err := arrangeRows(s, rows)
@@ -101,10 +101,10 @@ func TestManyNamesOfAWideTable(t *testing.T) {
 		}
 		all = append(all, p)
 	}
-	if _, err := joined(all, s); !errors.Is(err, ErrTooLarge) {
+	if _, err := concatRows(all, s); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("16 million NULLs for 4,000 values: got %v, want ErrTooLarge", err)
 	}
-	if _, err := joined(all[:200], s); err != nil {
+	if _, err := concatRows(all[:200], s); err != nil {
 		t.Errorf("200 rows: %v", err)
 	}
 }

@@ -18,11 +18,11 @@ import (
 
 // storeTasks lists the kinds of work that change the files of a store. Each function prepares a
 // replica that has one row file, and returns the number of row files after the work.
-var chores = map[string]func(*testing.T, *Vnode) (files int){
-	"flush": func(t *testing.T, v *Vnode) int { fill(t, v, 10); return 2 },
+var storeTasks = map[string]func(*testing.T, *Vnode) (files int){
+	"flush": func(t *testing.T, v *Vnode) int { fillBlocks(t, v, 10); return 2 },
 	"merge": func(t *testing.T, v *Vnode) int {
 		for range 5 {
-			fill(t, v, 1)
+			fillBlocks(t, v, 1)
 			flushNow(t, v)
 		}
 		return 1
@@ -43,27 +43,27 @@ var chores = map[string]func(*testing.T, *Vnode) (files int){
 }
 
 // storeTask runs one of storeTasks on a volume.
-type chore struct {
+type storeTask struct {
 	*testing.T
-	volume *powercut.Volume
-	cfg    Config
-	sound  *testLog // the log of a replica without faults
-	spoilt bool
-	files  int
+	volume    *powercut.Volume
+	cfg       Config
+	healthy   *testLog // the log of a replica without faults
+	corrupted bool
+	files     int
 }
 
 // atEachStep calls try with n = 0, 1, ... for each task, until n is past the task's last step.
-func atEachStep(t *testing.T, try func(c *chore, n int) (step string)) {
+func atEachStep(t *testing.T, try func(c *storeTask, n int) (step string)) {
 	powercut.Trace()
-	for name, prepare := range chores {
+	for name, prepare := range storeTasks {
 		t.Run(name, func(t *testing.T) {
-			c := &chore{T: t, volume: powercut.NewVolume(t, 16), spoilt: name == "repair"}
+			c := &storeTask{T: t, volume: powercut.NewVolume(t, 16), corrupted: name == "repair"}
 			v, log := leader(t, testConfig(t.TempDir()))
 			write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-			fill(t, v, 10)
+			fillBlocks(t, v, 10)
 			flushNow(t, v)
-			c.sound, c.files, c.cfg = log, prepare(t, v), testConfig(filepath.Join(c.volume.Dir(), "v"))
-			if c.spoilt { // in the other tasks, a peer could hide a loss of rows
+			c.healthy, c.files, c.cfg = log, prepare(t, v), testConfig(filepath.Join(c.volume.Dir(), "v"))
+			if c.corrupted { // in the other tasks, a peer could hide a loss of rows
 				c.cfg.Peers = func() []Peer { return []Peer{peerOf(v)} }
 			}
 			var steps []string
@@ -79,12 +79,12 @@ func atEachStep(t *testing.T, try func(c *chore, n int) (step string)) {
 }
 
 // run runs the task on a fresh copy of the files, injects a fault at step n, and kills the replica.
-func (c *chore) run(n int, strike powercut.Strike) (step string, durable id.Index, err error) {
+func (c *storeTask) run(n int, strike powercut.Strike) (step string, durable id.Index, err error) {
 	must(c, os.RemoveAll(c.cfg.Dir))
-	must(c, os.CopyFS(c.cfg.Dir, os.DirFS(c.sound.v.cfg.Dir)))
+	must(c, os.CopyFS(c.cfg.Dir, os.DirFS(c.healthy.v.cfg.Dir)))
 	v := c.start(0)
-	if c.spoilt {
-		change(c, rowFiles(c, v)[0], flipAt(100))
+	if c.corrupted {
+		modifyFile(c, rowFiles(c, v)[0], flipAt(100))
 		mustDigest(c, v)
 	}
 	c.volume.Sync()
@@ -98,19 +98,19 @@ func (c *chore) run(n int, strike powercut.Strike) (step string, durable id.Inde
 
 // start opens the replica, checks that it has the entries up to durable, replays the rest of the
 // log, and checks that it has all rows.
-func (c *chore) start(durable id.Index) *Vnode {
+func (c *storeTask) start(durable id.Index) *Vnode {
 	v := openTest(c, c.cfg, nil)
 	if v.Applied() < durable {
 		c.Fatalf("entry %d was durable, but the applied index is %d", durable, v.Applied())
 	}
-	catchUp(c, v, c.sound)
-	wantSame(c, v, c.sound.v)
+	catchUp(c, v, c.healthy)
+	wantSame(c, v, c.healthy.v)
 	return v
 }
 
 // finish completes the task, and checks that no extra row files are left.
-func (c *chore) finish(v *Vnode) {
-	wantSound(c, v, c.sound.v)
+func (c *storeTask) finish(v *Vnode) {
+	wantHealthy(c, v, c.healthy.v)
 	if got := rowFiles(c, v); len(got) != c.files {
 		c.Fatalf("files %v, want %d", got, c.files)
 	}
@@ -120,9 +120,9 @@ func (c *chore) finish(v *Vnode) {
 // The replica starts and has every row, whichever system call is the last before the power cut, and
 // whether or not the file system's journal is ahead of the data.
 func TestPowerCutAtEachStep(t *testing.T) {
-	for _, how := range []powercut.How{powercut.NoLogFlush, powercut.LogFlush} {
+	for _, how := range []powercut.Mode{powercut.NoLogFlush, powercut.LogFlush} {
 		t.Run(how.String(), func(t *testing.T) {
-			atEachStep(t, func(c *chore, n int) string {
+			atEachStep(t, func(c *storeTask, n int) string {
 				step, durable, _ := c.run(n, powercut.Strike{How: how})
 				c.volume.Restore()
 				c.finish(c.start(durable))
@@ -135,7 +135,7 @@ func TestPowerCutAtEachStep(t *testing.T) {
 // Another program fills the disk at each step, regardless of reservations. The replica starts on
 // the full disk, has every row, and resumes its work once space is freed.
 func TestPowerCutVolumeFullAtEachStep(t *testing.T) {
-	atEachStep(t, func(c *chore, n int) string {
+	atEachStep(t, func(c *storeTask, n int) string {
 		step, durable, err := c.run(n, powercut.Strike{Fill: true})
 		if (err != nil || n == 0) && !store.IsShortage(err) {
 			c.Fatalf("full before step %d, %s: got %v, want a shortage", n, step, err)
@@ -157,18 +157,18 @@ func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	volume := powercut.NewVolume(t, 16)
 	v, _ := leader(t, testConfig(filepath.Join(volume.Dir(), "v")))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	fill(t, v, 1)
+	fillBlocks(t, v, 1)
 	flushNow(t, v)
 	want := mustDigest(t, v)
 	f, err := os.Open(rowFiles(t, v)[0])
 	must(t, err)
 	cached, err := unix.Mmap(int(f.Fd()), 0, 4096, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED) // keeps the page in the cache
 	must(t, errors.Join(err, f.Close()))
-	volume.Spoil(cached[2048:2100])
-	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().Problem == "" {
+	volume.Corrupt(cached[2048:2100])
+	if must(t, v.Scrub(t.Context(), noThrottle)); v.Damage().Problem == "" {
 		t.Error("the scrub has found nothing")
 	}
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	must(t, errors.Join(v.Close(), unix.Munmap(cached)))
 	volume.Restore()
 	if got := mustDigest(t, openTest(t, v.cfg, nil)); got != want {
@@ -181,7 +181,7 @@ func TestPowerCutUnderAReader(t *testing.T) {
 	volume := powercut.NewVolume(t, 16)
 	v, _ := leader(t, testConfig(filepath.Join(volume.Dir(), "v")))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	fill(t, v, 1)
+	fillBlocks(t, v, 1)
 	flushNow(t, v)
 	volume.Cut(powercut.NoLogFlush)
 	v.Abandon()

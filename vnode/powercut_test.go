@@ -30,7 +30,7 @@ const cutTables = 50
 // cutEntry returns the entry at index of a deterministic log. The log has DDL, followed by large
 // blocks and single rows, some of which overwrite others.
 func cutEntry(index id.Index) consensus.Entry {
-	h := entryHead{first: hlc.At(testNow) + hlc.Timestamp(index)<<stampShift, origin: testCluster, count: 1}
+	h := entryHeader{first: hlc.At(testNow) + hlc.Timestamp(index)<<hlcShift, origin: testCluster, count: 1}
 	var data []byte
 	add := func(kind opKind, body []byte) {
 		data = appendStatement(data, kind, StatementID{Boot: 3, Seq: uint64(index)<<16 | uint64(len(data))}, body)
@@ -60,7 +60,7 @@ func cutEntry(index id.Index) consensus.Entry {
 			add(opInsert, appendBytes(body, new(encoder).appendBlock(nil, batch, 0, rows, 1, nil)))
 		}
 	}
-	return consensus.Entry{Index: index, Term: 1, Data: append(appendEntryHead(nil, h), data...)}
+	return consensus.Entry{Index: index, Term: 1, Data: append(appendEntryHeader(nil, h), data...)}
 }
 
 // runUntilCut applies entries while the store's background work runs, and prints each checkpoint
@@ -101,7 +101,7 @@ func TestPowerCut(t *testing.T) {
 	}
 	volume := powercut.NewVolume(t, 1024)
 	reference := openTest(t, testConfig(t.TempDir()), nil)
-	for cycle, how := range []powercut.How{powercut.NoLogFlush, powercut.LogFlush, powercut.NoLogFlush} {
+	for cycle, how := range []powercut.Mode{powercut.NoLogFlush, powercut.LogFlush, powercut.NoLogFlush} {
 		at := cutPower(t, volume, 3+4*cycle, how)
 		volume.Restore()
 		replayAfterCut(t, volume, at, reference)
@@ -110,7 +110,7 @@ func TestPowerCut(t *testing.T) {
 
 // cutPower runs a replica in a fresh directory until it has reached some
 // checkpoints, and returns the last one that it reported before the cut.
-func cutPower(t *testing.T, volume *powercut.Volume, checkpoints int, how powercut.How) id.Index {
+func cutPower(t *testing.T, volume *powercut.Volume, checkpoints int, how powercut.Mode) id.Index {
 	t.Helper()
 	dir := filepath.Join(volume.Dir(), "v")
 	if err := os.RemoveAll(dir); err != nil {

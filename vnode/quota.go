@@ -90,7 +90,7 @@ func AlterationBytes(x sql.Alteration) int64 {
 // record, so the sum over all records covers every way in which the catalog can grow.
 func recordMemory(key, value []byte) int64 {
 	switch key[0] {
-	case keyApplied, keyDedup, keyExecuted, keyHoldNote, keyPiping, keyStreamCheckpoint, keySplit, keyUnstored:
+	case keyApplied, keyDedup, keyExecuted, keyPinNote, keyPipeState, keyStreamCheckpoint, keySplit, keyUnstored:
 		return 0 // these have bounds of their own
 	case keyObject:
 		if o, err := parseObject(value); err == nil && o.schema != nil {
@@ -173,9 +173,9 @@ func (v *Vnode) tagGrowth(op SetTags) int64 {
 	return bytes
 }
 
-// answerAtLimit answers a statement whose reservation was refused. A duplicate gets its original
+// resultAtCatalogLimit answers a statement whose reservation was refused. A duplicate gets its original
 // result, and a CREATE of an existing table gets the answer that Apply would give.
-func (v *Vnode) answerAtLimit(ctx context.Context, s Statement, refusal error) (outcome, error) {
+func (v *Vnode) resultAtCatalogLimit(ctx context.Context, s Statement, refusal error) (outcome, error) {
 	if out, err := v.dedupResult(ctx, s.ID, refusal); !errors.Is(err, ErrCatalogFull) {
 		return out, err
 	}
@@ -214,11 +214,11 @@ func (v *Vnode) CheckDelete(op Delete) error {
 	if release(); refusal == nil {
 		return nil
 	}
-	view, newest := s.view(), rangeTombstone{Range: op.Range, upTo: version{stamp: v.Newest() + 1}}
+	view, newest := s.view(), rangeTombstone{Range: op.Range, upTo: version{hlcTime: v.Newest() + 1}}
 	defer view.Close()
 	for _, t := range tables {
 		// The first series of a table has all of its tombstones.
-		if old := erasuresOf(view.Records, store.Series(t.id)); len(old) >= freeTombstones && len(old.with(newest)) > len(old) {
+		if old := rangeTombstonesOf(view.Records, store.Series(t.id)); len(old) >= freeTombstones && len(old.with(newest)) > len(old) {
 			return fmt.Errorf("%w; or delete one range that covers the earlier ones, because a table already has %d separate deleted ranges", refusal, len(old))
 		}
 	}
@@ -231,7 +231,7 @@ func (p tablePlan) growth(in *tableState, stable *Stable) (bytes int64) {
 	switch {
 	case p.step == stepNone: // the local table is up to date
 	case p.step == stepMerge:
-		if bytes = int64(len(p.erased)) * tombstoneBytes; p.next != nil {
+		if bytes = int64(len(p.tombstones)) * tombstoneBytes; p.next != nil {
 			bytes += max(0, p.next.bytes()-p.own.Schema().bytes())
 		}
 		if p.tags != nil {
@@ -242,9 +242,9 @@ func (p tablePlan) growth(in *tableState, stable *Stable) (bytes int64) {
 		bytes = recordOverhead + textBytes(len(in.name)+len(in.def.name))
 	case in.def.schema == nil: // the drop of a table that is already counted
 	case stable == nil:
-		bytes = tableBytes(in.name) + in.def.schema.bytes() + int64(len(in.erased))*tombstoneBytes
+		bytes = tableBytes(in.name) + in.def.schema.bytes() + int64(len(in.tombstones))*tombstoneBytes
 	default:
-		bytes = tableBytes(in.name) + tagStateBytes(stable.Schema().slots(), in.tags) + int64(len(in.erased))*tombstoneBytes
+		bytes = tableBytes(in.name) + tagStateBytes(stable.Schema().slots(), in.tags) + int64(len(in.tombstones))*tombstoneBytes
 	}
 	return bytes
 }
@@ -275,7 +275,7 @@ func (p stablePlan) growth(in *definition) int64 {
 // Each log entry deletes orphansPerEntry of them. An idle or full vgroup gets no entries, so
 // DeleteOrphans proposes empty ones until no orphan is left or ctx ends.
 func (v *Vnode) DeleteOrphans(ctx context.Context) error {
-	for v.Leads() != 0 && v.Sealed() == 0 && v.current.Load().hasOrphans() {
+	for v.LeaderTerm() != 0 && v.Sealed() == 0 && v.current.Load().hasOrphans() {
 		if _, err := v.propose(ctx, opNewSeries, nil); err != nil { // without tables it has no effect
 			return err
 		}

@@ -18,10 +18,10 @@ import (
 // A reader is not safe for concurrent use.
 type reader struct {
 	selection
-	view    *store.View     // nil if only readSeries is used
-	plain   bool            // the view has no range tombstones and no table with several series
-	expired rangeTombstones // see horizon
-	sources []*store.Reader // readers of the view, one for each feed
+	view         *store.View     // nil if only readSeries is used
+	noTombstones bool            // the view has no range tombstones and no table with several series
+	expired      rangeTombstones // see horizon
+	sources      []*store.Reader // readers of the view, one for each feed
 
 	// The current table:
 	span   Range
@@ -47,10 +47,10 @@ type selection struct {
 
 // seriesFeed iterates over the blocks of one series of a table.
 type seriesFeed struct {
-	source *store.Reader
-	of     store.Series
-	erased rangeTombstones
-	next   *store.Block // nil at the end
+	source     *store.Reader
+	of         store.Series
+	tombstones rangeTombstones
+	next       *store.Block // nil at the end
 }
 
 // run is rows [lo, hi) of a block. All of them are live, and no other block has a row between
@@ -63,7 +63,7 @@ type run struct {
 
 func newReader(view *store.View) *reader {
 	at, _ := readPosition(view.Records) // state.load has read it, or Apply has written it
-	return &reader{view: view, expired: at.horizon.expired, plain: !hasAny(view.Records, keyRangeTombstones) && !hasAny(view.Records, keySeries)}
+	return &reader{view: view, expired: at.horizon.expired, noTombstones: !hasAny(view.Records, keyRangeTombstones) && !hasAny(view.Records, keySeries)}
 }
 
 func (r *reader) close() {
@@ -124,17 +124,17 @@ func (r *reader) readFeeds(ctx context.Context, span Range, take func(run) error
 
 func (r *reader) feedFrom(t *Table) {
 	series := []store.Series{store.Series(t.id)}
-	if r.feeds = r.feeds[:0]; !r.plain {
+	if r.feeds = r.feeds[:0]; !r.noTombstones {
 		series = appendSeries(nil, r.view.Records, t.id)
 	}
 	for i, of := range series {
 		if i == len(r.sources) {
 			r.sources = append(r.sources, r.view.Reader())
 		}
-		if r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of}); !r.plain {
-			r.feeds[i].erased = erasuresOf(r.view.Records, of)
+		if r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of}); !r.noTombstones {
+			r.feeds[i].tombstones = rangeTombstonesOf(r.view.Records, of)
 		}
-		r.feeds[i].erased = r.feeds[i].erased.union(r.expired.of(of))
+		r.feeds[i].tombstones = r.feeds[i].tombstones.union(r.expired.of(of))
 	}
 }
 
@@ -181,10 +181,10 @@ func (r *reader) advance() (err error) {
 		if f == nil {
 			return nil
 		}
-		if erased := f.erased.overlapping(f.next.First, f.next.Last); !erased.cover(f.next) {
+		if tombstones := f.tombstones.overlapping(f.next.First, f.next.Last); !tombstones.cover(f.next) {
 			r.ahead = r.acquire()
-			if r.ahead.Block, r.ahead.source = *f.next, f.source; erased.mayCover(f.next) {
-				r.ahead.erased = erased
+			if r.ahead.Block, r.ahead.source = *f.next, f.source; tombstones.mayCover(f.next) {
+				r.ahead.tombstones = tombstones
 			}
 		}
 		f.next, err = f.source.Next()
@@ -201,7 +201,7 @@ func (r *reader) next() (_ run, ok bool, err error) {
 		if err := r.advance(); err != nil {
 			return run{}, false, err
 		}
-		if c.erased == nil && c.First >= r.span.From && c.Last < r.limit() {
+		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.limit() {
 			c.at, c.end, r.taken = 0, 0, append(r.taken, c)
 			return run{block: c, hi: c.Rows, whole: true}, true, nil
 		}
@@ -234,7 +234,7 @@ func (r *reader) begin(c *cursor) error {
 		return err
 	}
 	c.from = nil // a plan can be much larger than a narrow cursor
-	if c.erased != nil {
+	if c.tombstones != nil {
 		r.applyTombstones(c)
 	}
 	c.at, _ = slices.BinarySearch(c.rows.Timestamps, r.span.From)
@@ -275,7 +275,7 @@ func (r *reader) fold() {
 		for len(r.active) > 0 {
 			x := r.earliest(width)
 			all.rows.Append(x.block.rows, x.lo, x.hi)
-			all.stamps.append(&x.block.stamps, x.lo, x.hi)
+			all.versions.append(&x.block.versions, x.lo, x.hi)
 			r.requeueTaken()
 		}
 		all.at, all.end, r.credit = 0, all.rows.Len(), r.credit+r.values(all)
@@ -307,7 +307,7 @@ func (r *reader) earliest(width int) run {
 	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
 		c := r.active[0]
 		heap.Pop(&r.active)
-		if r.taken = append(r.taken, c); c.version(c.at).above(newest.version(newest.at)) {
+		if r.taken = append(r.taken, c); c.version(c.at).newerThan(newest.version(newest.at)) {
 			newest = c
 		}
 	}
@@ -320,7 +320,7 @@ func (r *reader) earliest(width int) run {
 	mayAdd := func(c *cursor) bool {
 		return c.width() > newest.width() || c != newest && c.version(c.at) == newest.version(newest.at)
 	}
-	if !newest.stamps.complete(newest.at) || slices.ContainsFunc(r.taken, mayAdd) {
+	if !newest.versions.complete(newest.at) || slices.ContainsFunc(r.taken, mayAdd) {
 		c := r.scratch(width)
 		r.combine(c, newest, r.taken, absent)
 		c.Block, c.at, c.end = newest.Block, 0, 1
@@ -357,25 +357,25 @@ type querySnapshot struct {
 
 // read opens a table, or the children of a super table for which pick returns true. Nil columns
 // selects all columns. The caller closes the view.
-func (s *state) read(name string, shape SchemaHash, pick func(*Table) bool, columns []string, span Range) (*querySnapshot, error) {
+func (s *state) read(name string, schemaHash SchemaHash, pick func(*Table) bool, columns []string, span Range) (*querySnapshot, error) {
 	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
 	// meantime, all children are opened and pick runs again.
-	r, before := &querySnapshot{}, s.redefined.Load()
+	r, before := &querySnapshot{}, s.catalogChanges.Load()
 	r.tables, r.schema = s.catalog.targets(name)
-	r.keep(pick)
+	r.filterTables(pick)
 	s.store.Lock()
-	again := s.redefined.Load() != before
+	again := s.catalogChanges.Load() != before
 	if again {
 		r.tables, r.schema = s.catalog.targets(name)
 	}
-	r.span = s.cfg.kept(s.position(), span)
+	r.span = s.cfg.visibleRange(s.position(), span)
 	r.view = s.store.View(seriesOf(s.store.Records(), r.tables), store.Span(r.span))
 	s.store.Unlock()
 	if again {
-		r.keep(pick)
+		r.filterTables(pick)
 	}
 	slices.SortFunc(r.tables, byObject) // the order in the files
-	if err := r.choose(name, shape, columns); err != nil {
+	if err := r.selectColumns(name, schemaHash, columns); err != nil {
 		r.view.Close()
 		return nil, err
 	}
@@ -396,17 +396,17 @@ func (c *catalog) targets(name string) ([]*Table, *Schema) {
 	return nil, nil
 }
 
-func (r *querySnapshot) keep(pick func(*Table) bool) {
+func (r *querySnapshot) filterTables(pick func(*Table) bool) {
 	if pick != nil {
 		r.tables = slices.DeleteFunc(r.tables, func(t *Table) bool { return !pick(t) })
 	}
 }
 
-func (r *querySnapshot) choose(name string, shape SchemaHash, columns []string) error {
+func (r *querySnapshot) selectColumns(name string, schemaHash SchemaHash, columns []string) error {
 	if r.schema == nil {
 		return fmt.Errorf("%w: %s", ErrNoTable, name)
 	}
-	if !shape.fits(r.schema) {
+	if !schemaHash.matches(r.schema) {
 		return fmt.Errorf("table %s: %w", name, ErrSchemaChanged)
 	}
 	if columns == nil {

@@ -119,7 +119,7 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 				t.Errorf("columns %v: the %d rows differ from the %d of the model", names[:n], len(got), len(want))
 			}
 		}
-		mergeAll(t, v)
+		flushAndCompact(t, v)
 	}
 }
 

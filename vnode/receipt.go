@@ -33,8 +33,8 @@ type StreamCheckpoint struct {
 	// position before this vgroup requested a resync.
 	Horizon Position `json:",omitzero"`
 	// Omitted lists the origins whose rows the source left out because they have their own pipes.
-	Omitted []id.Cluster  `json:",omitempty"`
-	Heard   hlc.Timestamp // time of the last delivery
+	Omitted      []id.Cluster  `json:",omitempty"`
+	LastDelivery hlc.Timestamp `json:"Heard"` // time of the last delivery
 }
 
 // Furthest returns the last entry of the source's log that the deliveries depend on. If the
@@ -64,17 +64,17 @@ func (s StreamID) key() []byte {
 }
 
 func (r *StreamCheckpoint) append(dst []byte) []byte {
-	return binary.AppendUvarint(appendClusters(r.Horizon.append(r.Position.append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.Heard))
+	return binary.AppendUvarint(appendClusters(r.Horizon.append(r.Position.append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.LastDelivery))
 }
 
-// deliveryHead decodes a stream's key followed by its checkpoint. Both a stored record and the
+// deliveryHeader decodes a stream's key followed by its checkpoint. Both a stored record and the
 // start of opDeliver have this form.
-func (d *decoder) deliveryHead() (StreamID, StreamCheckpoint) {
+func (d *decoder) deliveryHeader() (StreamID, StreamCheckpoint) {
 	d.byte()
-	return StreamID{id.Cluster(d.uvarint()), id.Cluster(d.uvarint()), id.Group(d.uvarint()), d.uvarint()}, d.receipt()
+	return StreamID{id.Cluster(d.uvarint()), id.Cluster(d.uvarint()), id.Group(d.uvarint()), d.uvarint()}, d.streamCheckpoint()
 }
 
-func (d *decoder) receipt() StreamCheckpoint {
+func (d *decoder) streamCheckpoint() StreamCheckpoint {
 	return StreamCheckpoint{d.uvarint(), d.position(), d.position(), d.clusters(), hlc.Timestamp(d.uvarint())}
 }
 
@@ -98,11 +98,11 @@ func (d *decoder) clusters() (list []id.Cluster) {
 	return list
 }
 
-func readReceipts(records store.Records) (map[StreamID]StreamCheckpoint, error) {
+func readStreamCheckpoints(records store.Records) (map[StreamID]StreamCheckpoint, error) {
 	all := map[StreamID]StreamCheckpoint{}
 	return all, records.Walk([]byte{keyStreamCheckpoint}, func(key, value []byte) error {
 		d := newDecoder(slices.Concat(key, value))
-		stream, r := d.deliveryHead()
+		stream, r := d.deliveryHeader()
 		all[stream] = r
 		return d.end()
 	})
@@ -113,7 +113,7 @@ func (v *Vnode) StreamCheckpoints() map[StreamID]StreamCheckpoint {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
-	all, _ := readReceipts(s.store.Records()) // state.load has validated them
+	all, _ := readStreamCheckpoints(s.store.Records()) // state.load has validated them
 	return all
 }
 
@@ -122,42 +122,42 @@ func (v *Vnode) StreamCheckpoint(of StreamID) StreamCheckpoint {
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
-	return s.receiptLocked(of)
+	return s.streamCheckpointLocked(of)
 }
 
-func (s *state) receiptLocked(of StreamID) StreamCheckpoint {
+func (s *state) streamCheckpointLocked(of StreamID) StreamCheckpoint {
 	if record := s.store.Records().Get(of.key()); record != nil {
 		d := newDecoder(record)
-		return d.receipt() // state.load has validated it
+		return d.streamCheckpoint() // state.load has validated it
 	}
-	return StreamCheckpoint{Count: s.piping.receiptsFrom}
+	return StreamCheckpoint{Count: s.pipes.initialCount}
 }
 
 // resetStreamCheckpoints forces a full resync of the incoming streams of this vgroup. It leaves out
 // those from the cluster except, which may be zero.
-func (a *applier) resetReceipts(spared id.Cluster) {
-	s, sparedPrefix := a.state.store, binary.AppendUvarint([]byte{keyStreamCheckpoint}, uint64(spared))
+func (a *applier) resetStreamCheckpoints(except id.Cluster) {
+	s, exceptPrefix := a.state.store, binary.AppendUvarint([]byte{keyStreamCheckpoint}, uint64(except))
 	var keys [][]byte
 	_ = s.Records().Walk([]byte{keyStreamCheckpoint}, func(key, _ []byte) error { keys = append(keys, key); return nil }) // only the callback can fail
 	for _, key := range keys {
 		switch {
 		case len(keys) >= maxStreamCheckpoints:
 			s.Delete(key)
-		case bytes.HasPrefix(key, sparedPrefix):
+		case bytes.HasPrefix(key, exceptPrefix):
 			continue
 		default:
 			d := newDecoder(s.Records().Get(key)) // state.load has validated it
-			reset := StreamCheckpoint{Count: uint64(a.version.stamp), Horizon: d.receipt().Furthest()}
+			reset := StreamCheckpoint{Count: uint64(a.version.hlcTime), Horizon: d.streamCheckpoint().Furthest()}
 			s.Set(key, reset.append(nil))
 		}
-		a.state.piping.receiptsFrom = uint64(a.version.stamp)
+		a.state.pipes.initialCount = uint64(a.version.hlcTime)
 	}
 }
 
 // deliver atomically stores the rows of a delivery and the stream's new checkpoint.
 func (a *applier) deliver(d *decoder) (outcome, error) {
-	stream, next := d.deliveryHead()
-	blocks, last := *d, a.state.receiptLocked(stream)
+	stream, next := d.deliveryHeader()
+	blocks, last := *d, a.state.streamCheckpointLocked(stream)
 	stale := next.Count != last.Count+1
 	var tables []*Table // one for each block
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
@@ -180,17 +180,17 @@ func (a *applier) deliver(d *decoder) (outcome, error) {
 	// Other clusters omit the rows of an origin that has its own stream. A new stream may lack rows
 	// that its source has shipped to them and removed since, so they must compare theirs.
 	if a.state.store.Records().Get(stream.key()) == nil {
-		a.resetReceipts(stream.Source)
+		a.resetStreamCheckpoints(stream.Source)
 	}
-	a.state.piping.used = true
+	a.state.pipes.used = true
 	a.state.store.Set(stream.key(), next.append(nil))
 	return outcome{}, nil
 }
 
 func (a *applier) putPiped(t *Table, b *pipedBlock) error {
-	a.at.stamp = max(a.at.stamp, b.newest.stamp)
-	a.state.changes.note(b.table, Range{From: b.head.first, To: b.head.last + 1}, b.oldest())
-	return a.putRows(t, b.newest, b.oldest(), b.block, &b.head)
+	a.at.hlcTime = max(a.at.hlcTime, b.newest.hlcTime)
+	a.state.changes.note(b.table, Range{From: b.header.first, To: b.header.last + 1}, b.oldest())
+	return a.putRows(t, b.newest, b.oldest(), b.block, &b.header)
 }
 
 // pipedBlock is a block that is sent between clusters. In a pipeBatch, its table is an index into
@@ -205,10 +205,10 @@ type pipedBlock struct {
 // earliest returns a lower bound of the HLC timestamps in the block. It does not need b.header.
 func (b *pipedBlock) earliest() hlc.Timestamp {
 	flags, merged := b.block[0], b.path[0] >= resyncPathFlag
-	if flags&flagStamps != 0 || merged && flags&versionMask == partialVersion {
+	if flags&flagRowVersions != 0 || merged && flags&versionMask == partialVersion {
 		return 0
 	}
-	return b.newest.stamp
+	return b.newest.hlcTime
 }
 
 // resyncPathFlag is larger than every origin. The path of a block that a resync sends starts with resyncPathFlag
@@ -238,7 +238,7 @@ func (d *decoder) pipedBlock(b *pipedBlock) bool {
 	if !d.pipedBytes(b) {
 		return false
 	}
-	d.stop(b.head.parse(b.block))
+	d.stop(b.header.parse(b.block))
 	return d.err() == nil
 }
 

@@ -22,13 +22,13 @@ func recordedStore(t *testing.T) *Vnode {
 		insert(fmt.Sprint("d", i), numbers(1, float64(i), 1))
 	}
 	insert("d0", numbers(-3e9, 0.5, 5, 2, 2, 2, 3, 3, 3))
-	insert("d0", only(1, numbers(2, 0, 22, 4, 0, 44)))
-	mergeAll(t, v)
-	eraseNow(t, v, "d0", Range{testNow.UnixMilli() + 3, testNow.UnixMilli() + 4}, version{v.Newest(), testCluster})
+	insert("d0", onlyColumn(1, numbers(2, 0, 22, 4, 0, 44)))
+	flushAndCompact(t, v)
+	deleteUpTo(t, v, "d0", Range{testNow.UnixMilli() + 3, testNow.UnixMilli() + 4}, version{v.Newest(), testCluster})
 	_, err := v.propose(t.Context(), opNewSeries, binary.AppendUvarint(nil, uint64(v.Table("d0").id)))
 	must(t, err)
-	insert("d0", only(0, numbers(4, 4.5, 0)))
-	mergeAll(t, v)
+	insert("d0", onlyColumn(0, numbers(4, 4.5, 0)))
+	flushAndCompact(t, v)
 	return v
 }
 
@@ -50,5 +50,5 @@ func TestRecordedStore(t *testing.T) {
 
 // A block with one partial row is normally only in the log, so testdata/store does not cover it.
 func TestPartialRowGolden(t *testing.T) {
-	golden.Promise(t, "block-part.golden", appendOneRow(nil, &placed{rows: only(1, numbers(1, 0, 7)), places: []int{1}}, 2, 0, 1))
+	golden.CheckFormat(t, "block-part.golden", appendOneRow(nil, &sparseRows{rows: onlyColumn(1, numbers(1, 0, 7)), indexes: []int{1}}, 2, 0, 1))
 }

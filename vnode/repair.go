@@ -41,11 +41,11 @@ func (l LostRows) String() string {
 // Damage returns the current damage of the replica, or the zero Damage if there is none.
 func (v *Vnode) Damage() (d Damage) {
 	s := v.current.Load()
-	why := s.repairs.stuck.Load()
+	reason := s.repairs.failure.Load()
 	for _, file := range slices.Backward(s.store.Damage()) {
-		if len(file.Gaps) > 0 && why != nil {
-			d = Damage{Problem: file.Reason, Reason: *why, First: s.describe(file.Gaps[0]), Ranges: d.Ranges + len(file.Gaps)}
-			d.SnapshotBlocked = s.repairs.copyWanted.Load()
+		if len(file.Ranges) > 0 && reason != nil {
+			d = Damage{Problem: file.Reason, Reason: *reason, First: s.describe(file.Ranges[0]), Ranges: d.Ranges + len(file.Ranges)}
+			d.SnapshotBlocked = s.repairs.snapshotBlocked.Load()
 		} else if d.Ranges == 0 {
 			d.Problem = file.Reason
 		}
@@ -72,17 +72,17 @@ func (s *state) records() store.Records {
 	return view.Records
 }
 
-// complete returns an error if rows are known to be missing.
-func (s *state) complete() error {
+// checkComplete returns an error if rows are known to be missing.
+func (s *state) checkComplete() error {
 	view := s.viewOf([]store.Series{}, store.Always)
 	defer view.Close()
 	return view.Complete()
 }
 
-// assess converts the corruption that readers have found into damaged ranges, and drops the ranges
+// assessDamage converts the corruption that readers have found into damaged ranges, and drops the ranges
 // whose rows were deleted or have expired. It returns the files that still have damaged ranges.
 // The caller holds repairs.sem.
-func (s *state) assess() (open []store.Damage, err error) {
+func (s *state) assessDamage() (open []store.Damage, err error) {
 	damage := s.store.Damage()
 	if len(damage) == 0 {
 		return nil, nil
@@ -98,21 +98,21 @@ func (s *state) assess() (open []store.Damage, err error) {
 	}
 	for _, d := range damage {
 		if d.More {
-			s.store.RegisterDamage(d, series, at.stamp)
-			s.repairs.advanced = time.Now()
+			s.store.RegisterDamage(d, series, at.hlcTime)
+			s.repairs.lastProgress = time.Now()
 		}
 	}
 	for _, d := range s.store.Damage() {
 		var left []store.DamagedRange
-		for _, g := range d.Gaps {
+		for _, g := range d.Ranges {
 			if _, exists := slices.BinarySearch(series, g.Series); exists && g.To > at.retained().From {
-				left = erasuresOf(records, g.Series).union(at.horizon.expired.of(g.Series)).appendLeft(left, g)
+				left = rangeTombstonesOf(records, g.Series).union(at.horizon.expired.of(g.Series)).appendUncovered(left, g)
 			}
 		}
 		if _, err := s.store.Fill(&d, nil, left); err != nil {
 			return nil, err
 		}
-		if len(d.Gaps) > 0 {
+		if len(d.Ranges) > 0 {
 			open = append(open, d)
 		}
 	}
@@ -132,11 +132,11 @@ func allSeries(records store.Records) (list []store.Series, err error) {
 	return list, err
 }
 
-// appendLeft appends the parts of the damaged range g that still need repair. It omits the parts
+// appendUncovered appends the parts of the damaged range g that still need repair. It omits the parts
 // where a range tombstone covers every value that may be lost.
-func (list rangeTombstones) appendLeft(left []store.DamagedRange, g store.DamagedRange) []store.DamagedRange {
+func (list rangeTombstones) appendUncovered(left []store.DamagedRange, g store.DamagedRange) []store.DamagedRange {
 	for _, e := range list.overlapping(g.From, g.To-1) {
-		if e.upTo.stamp <= g.Stamp { // with equal HLC timestamps, a lost value may be newer than the tombstone
+		if e.upTo.hlcTime <= g.HLCTime { // with equal HLC timestamps, a lost value may be newer than the tombstone
 			continue
 		}
 		if before := g; g.From < e.From {
@@ -156,20 +156,20 @@ func (list rangeTombstones) appendLeft(left []store.DamagedRange, g store.Damage
 // replaced or deleted it. This replica must in turn catch up with the other before it stores the
 // repair data, so that the data changes nothing except the lost rows.
 
-// Peer calls Vnode.Patch on another replica of the group.
+// Peer calls Vnode.RepairData on another replica of the group.
 type Peer func(ctx context.Context, request []byte) ([]byte, error)
 
 const (
-	// repairTimeout is how long a repair without progress is retried, with repairPause between
+	// repairTimeout is how long a repair without progress is retried, with repairRetryInterval between
 	// attempts. The other replica may lag briefly, or find damage of its own.
-	repairTimeout = 3 * time.Second
-	repairPause   = 50 * time.Millisecond
+	repairTimeout       = 3 * time.Second
+	repairRetryInterval = 50 * time.Millisecond
 	// repairBackoff is the backoff after a repair has given up. Statements that need the lost rows
 	// fail immediately during it.
 	repairBackoff = 2 * time.Second
-	// rereadEvery is the interval between attempts to reread data that no replica can supply. A
+	// rereadInterval is the interval between attempts to reread data that no replica can supply. A
 	// bad sector can block the whole disk for seconds.
-	rereadEvery = time.Minute
+	rereadInterval = time.Minute
 	// repairRequestTimeout is the timeout of one request.
 	repairRequestTimeout = 5 * time.Second
 	// maxRangesPerRequest is the maximum number of damaged ranges in a request.
@@ -183,15 +183,15 @@ var (
 
 // repairs tracks the repair progress of a state.
 type repairs struct {
-	stuck atomic.Pointer[string] // why the repair gave up; nil if it has not
-	sem   chan struct{}          // semaphore; holds a token during a repair
+	failure atomic.Pointer[string] // why the repair gave up; nil if it has not
+	sem     chan struct{}          // semaphore; holds a token during a repair
 
-	copyWanted atomic.Bool // a snapshot was refused because of the current damage
+	snapshotBlocked atomic.Bool // a snapshot was refused because of the current damage
 
 	// Guarded by sem:
-	advanced time.Time // when damaged ranges were last found or filled
-	gaveUp   time.Time
-	reread   time.Time
+	lastProgress time.Time // when damaged ranges were last found or filled
+	lastFailure  time.Time
+	lastReread   time.Time
 }
 
 // runRepairs repairs the damage that compactions, snapshots and scrubs find, until ctx ends.
@@ -205,27 +205,27 @@ func (s *state) runRepairs(ctx context.Context) {
 // read must open a new view on each call.
 func (s *state) retryAfterRepair(ctx context.Context, read func() error) error {
 	for {
-		if again, err := s.repaired(ctx, read()); !again {
+		if again, err := s.tryRepair(ctx, read()); !again {
 			return err
 		}
 	}
 }
 
-// repaired attempts a repair if err is an ErrDamaged, and reports whether the caller should retry.
+// tryRepair attempts a repair if err is an ErrDamaged, and reports whether the caller should retry.
 // If rows remain lost, the returned error identifies them.
-func (s *state) repaired(ctx context.Context, err error) (bool, error) {
+func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
 	if !errors.Is(err, ErrDamaged) {
 		return false, err
 	}
 	what := "some rows"
-	if met, ok := errors.AsType[*store.DamageError](err); ok {
+	if damage, ok := errors.AsType[*store.DamageError](err); ok {
 		if s.repair(ctx); ctx.Err() != nil {
 			return false, context.Cause(ctx)
 		}
-		if s.store.Outdated(met) {
+		if s.store.Outdated(damage) {
 			return true, err
 		}
-		what = s.describe(met.Gap).String()
+		what = s.describe(damage.Range).String()
 	}
 	if !s.store.Reachable() {
 		return false, ErrDiskFailure
@@ -243,8 +243,8 @@ func (s *state) repair(ctx context.Context) {
 		return
 	}
 	for {
-		open, err := s.assess()
-		if len(open) > 0 && !r.advanced.After(r.gaveUp) && time.Since(r.gaveUp) < repairBackoff {
+		open, err := s.assessDamage()
+		if len(open) > 0 && !r.lastProgress.After(r.lastFailure) && time.Since(r.lastFailure) < repairBackoff {
 			return
 		}
 		for _, d := range open {
@@ -255,33 +255,33 @@ func (s *state) repair(ctx context.Context) {
 		}
 		switch {
 		case err == nil:
-			r.stuck.Store(nil)
-			r.copyWanted.Store(false)
+			r.failure.Store(nil)
+			r.snapshotBlocked.Store(false)
 			return
 		case ctx.Err() != nil:
 			return
-		case time.Since(r.advanced) >= repairTimeout, errors.Is(err, errNoPeer):
-			why := err.Error()
-			if r.gaveUp = time.Now(); r.stuck.Swap(&why) == nil {
+		case time.Since(r.lastProgress) >= repairTimeout, errors.Is(err, errNoPeer):
+			reason := err.Error()
+			if r.lastFailure = time.Now(); r.failure.Swap(&reason) == nil {
 				s.log.Error("fetching damaged rows from another host failed: see SHOW ALARMS", "err", err)
 			}
 			return
 		}
-		_ = loop.Pause(ctx, repairPause) // the next iteration checks ctx
+		_ = loop.Pause(ctx, repairRetryInterval) // the next iteration checks ctx
 	}
 }
 
-// reread reads the damaged files again, at most once per rereadEvery. It reports whether any of
+// reread reads the damaged files again, at most once per rereadInterval. It reports whether any of
 // them has become readable.
-func (s *state) reread() (back bool) {
-	if time.Since(s.repairs.reread) < rereadEvery {
+func (s *state) reread() (readable bool) {
+	if time.Since(s.repairs.lastReread) < rereadInterval {
 		return false
 	}
 	for _, d := range s.store.Damage() {
-		back = len(d.Gaps) > 0 && s.store.Reread(d) || back
+		readable = len(d.Ranges) > 0 && s.store.Reread(d) || readable
 	}
-	s.repairs.reread = time.Now()
-	return back
+	s.repairs.lastReread = time.Now()
+	return readable
 }
 
 // fetch fills the damaged ranges of a file, trying each other replica in turn.
@@ -298,8 +298,8 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 
 func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error {
 	var lost []store.DamagedRange
-	for todo := d.Gaps; len(todo) > 0; {
-		p, err := s.requestRepairData(ctx, peer, store.Request{Applied: min(d.MinApplied, s.lastEntry()), Gaps: todo[:min(len(todo), maxRangesPerRequest)]})
+	for todo := d.Ranges; len(todo) > 0; {
+		p, err := s.requestRepairData(ctx, peer, store.RepairRequest{Applied: min(d.MinApplied, s.lastEntry()), Ranges: todo[:min(len(todo), maxRangesPerRequest)]})
 		if err != nil {
 			return err
 		}
@@ -307,7 +307,7 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 		if smaller, err := s.store.Fill(d, p.Blocks, slices.Concat(lost, todo)); err != nil {
 			return err
 		} else if smaller {
-			s.repairs.advanced = time.Now()
+			s.repairs.lastProgress = time.Now()
 		}
 	}
 	if len(lost) > 0 {
@@ -317,14 +317,14 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 }
 
 // requestRepairData requests repair data, and waits until this replica has caught up with the sender.
-func (s *state) requestRepairData(ctx context.Context, peer Peer, q store.Request) (*store.RepairData, error) {
+func (s *state) requestRepairData(ctx context.Context, peer Peer, q store.RepairRequest) (*store.RepairData, error) {
 	ctx, cancel := context.WithTimeout(ctx, repairRequestTimeout)
 	defer cancel()
-	answer, err := peer(ctx, q.Encode())
+	response, err := peer(ctx, q.Encode())
 	if err != nil {
 		return nil, err
 	}
-	p, err := q.ParsePatch(answer)
+	p, err := q.ParseResponse(response)
 	for err == nil && s.position().index < p.Applied {
 		if loop.Pause(ctx, time.Millisecond) != nil {
 			err = fmt.Errorf("this replica has not yet applied entry %d", p.Applied)
@@ -341,10 +341,10 @@ func (s *state) lastEntry() id.Index {
 	return at.index
 }
 
-// Patch returns the repair data that another replica has requested for its lost rows. It does not
+// RepairData returns the repair data that another replica has requested for its lost rows. It does not
 // wait for a local repair, which may itself be waiting for that replica.
-func (v *Vnode) Patch(request []byte) ([]byte, error) {
-	q, err := store.ParseRequest(request)
+func (v *Vnode) RepairData(request []byte) ([]byte, error) {
+	q, err := store.ParseRepairRequest(request)
 	if err != nil {
 		return nil, err
 	}
@@ -353,8 +353,8 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer s.leave()
-	series := make([]store.Series, len(q.Gaps))
-	for i, g := range q.Gaps {
+	series := make([]store.Series, len(q.Ranges))
+	for i, g := range q.Ranges {
 		series[i] = g.Series
 	}
 	view := s.viewOf(slices.Compact(series), store.Always)
@@ -366,7 +366,7 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 	if at.index < q.Applied {
 		return nil, fmt.Errorf("the other replica is behind: it has applied entry %d, but entry %d is required", at.index, q.Applied)
 	}
-	p, err := view.Patch(q.Gaps)
+	p, err := view.ReadRepairData(q.Ranges)
 	if err != nil {
 		return nil, err
 	}
@@ -383,9 +383,9 @@ func (v *Vnode) Patch(request []byte) ([]byte, error) {
 // Corruption is not returned as an error: Run repairs it, and Damage reports it until then. An
 // error means that the scrub is incomplete. It is the cause of ctx, ErrClosed, ErrReplaced, or
 // the error that prevented reading.
-func (v *Vnode) Scrub(ctx context.Context, rest func(ctx context.Context, bytes int) error) error {
+func (v *Vnode) Scrub(ctx context.Context, throttle func(ctx context.Context, bytes int) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
-		err := s.store.Scrub(func(bytes int) error { return cmp.Or(rest(ctx, bytes), context.Cause(ctx)) })
+		err := s.store.Scrub(func(bytes int) error { return cmp.Or(throttle(ctx, bytes), context.Cause(ctx)) })
 		return cmp.Or(context.Cause(ctx), err)
 	})
 }

@@ -17,7 +17,7 @@ import (
 )
 
 func peerOf(v *Vnode) Peer {
-	return func(_ context.Context, request []byte) ([]byte, error) { return v.Patch(request) }
+	return func(_ context.Context, request []byte) ([]byte, error) { return v.RepairData(request) }
 }
 
 func flushNow(t testing.TB, v *Vnode) { must(t, v.current.Load().store.Flush(t.Context())) }
@@ -42,42 +42,42 @@ func flipLastPage(b []byte) []byte {
 	return flipAt(-9 - int(binary.LittleEndian.Uint32(b[len(b)-8:])))(b)
 }
 
-func wantSame(t testing.TB, v, like *Vnode) {
+func wantSame(t testing.TB, v, reference *Vnode) {
 	t.Helper()
-	if got, want := mustDigest(t, v), mustDigest(t, like); got != want {
+	if got, want := mustDigest(t, v), mustDigest(t, reference); got != want {
 		t.Fatalf("got %+v, want %+v", got, want)
 	}
 }
 
 // wantHealthy runs all pending compactions and repairs. It then checks that the files of v are
 // undamaged, and that v has the same rows as reference.
-func wantSound(t testing.TB, v, like *Vnode) {
+func wantHealthy(t testing.TB, v, reference *Vnode) {
 	t.Helper()
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	v.current.Load().repair(t.Context()) // repair the damage that compaction has found
-	mergeAll(t, v)
-	if must(t, v.Scrub(t.Context(), noRest)); v.Damage().Problem != "" {
+	flushAndCompact(t, v)
+	if must(t, v.Scrub(t.Context(), noThrottle)); v.Damage().Problem != "" {
 		t.Fatalf("still damaged: %+v", v.Damage())
 	}
-	wantSame(t, v, like)
+	wantSame(t, v, reference)
 }
 
 // replicaPair is two replicas with the child tables t0, t1, ... of st. a is the leader, and has
 // them in one file of two pages. b has them in two files, with different blocks.
-type twins struct {
+type replicaPair struct {
 	*testing.T
-	a, b  *Vnode
-	log   *testLog
-	apart bool // a cannot reach b
+	a, b        *Vnode
+	log         *testLog
+	partitioned bool // a cannot reach b
 }
 
-const twinTables, twinRows = 70, 40_000 // t0 has pairRows rows, more than one repair response holds; the others have 20
+const pairTables, pairRows = 70, 40_000 // t0 has pairRows rows, more than one repair response holds; the others have 20
 
-func withTwins(t *testing.T, test func(*twins)) {
+func withReplicaPair(t *testing.T, test func(*replicaPair)) {
 	synctest.Test(t, func(t *testing.T) {
-		p, cfg := &twins{T: t}, testConfig(t.TempDir())
+		p, cfg := &replicaPair{T: t}, testConfig(t.TempDir())
 		cfg.Peers = func() []Peer {
-			if p.apart {
+			if p.partitioned {
 				return nil
 			}
 			return []Peer{peerOf(p.b)}
@@ -87,8 +87,8 @@ func withTwins(t *testing.T, test func(*twins)) {
 		p.b = openTest(t, cfg, nil)
 		write(t, p.a, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 		for half := range 2 {
-			p.insert(0, half*twinRows/2, twinRows/2)
-			for i := 1; i < twinTables; i++ {
+			p.insert(0, half*pairRows/2, pairRows/2)
+			for i := 1; i < pairTables; i++ {
 				p.insert(i, half*10, 10)
 			}
 			catchUp(t, p.b, p.log)
@@ -99,7 +99,7 @@ func withTwins(t *testing.T, test func(*twins)) {
 	})
 }
 
-func (p *twins) insert(table, from, n int) {
+func (p *replicaPair) insert(table, from, n int) {
 	rows, using := noisyRows(n), &Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt}}}
 	for i := range rows.Timestamps {
 		rows.Timestamps[i] = testNow.UnixMilli() + int64(from+i)
@@ -108,7 +108,7 @@ func (p *twins) insert(table, from, n int) {
 }
 
 // kill restarts a without a flush, and replays the log.
-func (p *twins) kill() {
+func (p *replicaPair) kill() {
 	p.a.Abandon()
 	must(p, p.a.Close())
 	p.a = openTest(p, p.a.cfg, p.log)
@@ -117,11 +117,11 @@ func (p *twins) kill() {
 	lead(p, p.a)
 }
 
-func (p *twins) read(table string, span Range) error {
+func (p *replicaPair) read(table string, span Range) error {
 	return p.a.Scan(p.Context(), ScanRequest{Table: table, Range: span}, func(*Table, *sql.Rows) error { return nil })
 }
 
-var spoilers = map[string]func([]byte) []byte{
+var corruptions = map[string]func([]byte) []byte{
 	"block":   flipAt(150_000),
 	"page":    flipLastPage,
 	"list":    flipAt(-10),
@@ -130,29 +130,29 @@ var spoilers = map[string]func([]byte) []byte{
 	"file":    nil,
 }
 
-func (p *twins) spoil(what string) {
-	if path := rowFiles(p, p.a)[0]; spoilers[what] == nil {
+func (p *replicaPair) corrupt(what string) {
+	if path := rowFiles(p, p.a)[0]; corruptions[what] == nil {
 		must(p, os.Remove(path))
 	} else {
-		change(p, path, spoilers[what])
+		modifyFile(p, path, corruptions[what])
 	}
 }
 
 // Lost rows are fetched with their versions, so a later partial write and a DELETE still apply.
-func TestWhateverIsLostIsFetched(t *testing.T) {
-	for what := range spoilers {
+func TestLostRowsAreFetched(t *testing.T) {
+	for what := range corruptions {
 		t.Run(what, func(t *testing.T) {
-			withTwins(t, func(p *twins) {
-				write(p, p.a, Insert{Tables: []TableRows{{Table: "t69", Rows: only(1, numbers(3, 0, 77))}}})
+			withReplicaPair(t, func(p *replicaPair) {
+				write(p, p.a, Insert{Tables: []TableRows{{Table: "t69", Rows: onlyColumn(1, numbers(3, 0, 77))}}})
 				write(p, p.a, Delete{Table: "st", Stable: true, Range: Range{From: 1, To: testNow.UnixMilli() + 2}})
-				p.spoil(what)
+				p.corrupt(what)
 				must(p, p.read("st", Range{}))
 				if catchUp(p, p.b, p.log); p.a.Damage().Problem == "" {
 					p.Error("no damage is reported")
 				}
 				wantSame(p, p.a, p.b)
-				p.apart = true
-				wantSound(p, p.a, p.b)
+				p.partitioned = true
+				wantHealthy(p, p.a, p.b)
 				if p.kill(); p.a.cfg.Disk.Repaired() != 1 {
 					p.Errorf("%d files were repaired, want 1", p.a.cfg.Disk.Repaired())
 				}
@@ -163,19 +163,19 @@ func TestWhateverIsLostIsFetched(t *testing.T) {
 }
 
 // A scan that resumes after a repair neither repeats nor omits a row.
-func TestReadersGoOnBehindARepair(t *testing.T) {
-	for _, req := range []ScanRequest{{}, {Descending: true}, {Limit: twinRows - 7}} {
-		withTwins(t, func(p *twins) {
-			p.spoil("block")
-			p.spoil("page")
+func TestReadersResumeAfterRepair(t *testing.T) {
+	for _, req := range []ScanRequest{{}, {Descending: true}, {Limit: pairRows - 7}} {
+		withReplicaPair(t, func(p *replicaPair) {
+			p.corrupt("block")
+			p.corrupt("page")
 			req.Table, req.Columns = "st", []string{}
 			if got, want := scanText(p, p.a, req), scanText(p, p.b, req); !slices.Equal(got, want) {
 				p.Errorf("%+v: got %d rows, want %d, and the same", req, len(got), len(want))
 			}
 		})
 	}
-	withTwins(t, func(p *twins) {
-		p.spoil("page")
+	withReplicaPair(t, func(p *replicaPair) {
+		p.corrupt("page")
 		if n, err := p.a.Count(p.Context(), Delete{Table: "st", Range: Range{}.whole()}); err != nil || n != mustDigest(p, p.b).Rows {
 			p.Errorf("counted %d rows, %v", n, err)
 		}
@@ -184,8 +184,8 @@ func TestReadersGoOnBehindARepair(t *testing.T) {
 
 // The second export succeeds, however many blocks of a file are lost.
 func TestSecondExportIsRepaired(t *testing.T) {
-	withTwins(t, func(p *twins) {
-		p.spoil("sectors")
+	withReplicaPair(t, func(p *replicaPair) {
+		p.corrupt("sectors")
 		for _, want := range []error{ErrDamaged, nil} {
 			if _, err := p.a.digest(p.Context()); !errors.Is(err, want) {
 				p.Errorf("got %v, want %v", err, want)
@@ -196,14 +196,14 @@ func TestSecondExportIsRepaired(t *testing.T) {
 
 // Two damaged replicas repair each other. Only a scrub detects the damage.
 func TestBothAreDamaged(t *testing.T) {
-	withTwins(t, func(p *twins) {
+	withReplicaPair(t, func(p *replicaPair) {
 		want := mustDigest(p, p.a)
-		p.spoil("block")
-		p.spoil("page")
-		change(p, rowFiles(p, p.b)[0], flipAt(100))
+		p.corrupt("block")
+		p.corrupt("page")
+		modifyFile(p, rowFiles(p, p.b)[0], flipAt(100))
 		for _, v := range []*Vnode{p.a, p.b} {
 			go v.runStore(p.Context())
-			must(p, v.Scrub(p.Context(), noRest))
+			must(p, v.Scrub(p.Context(), noThrottle))
 		}
 		time.Sleep(5 * time.Second)
 		for _, v := range []*Vnode{p.a, p.b} {
@@ -215,45 +215,45 @@ func TestBothAreDamaged(t *testing.T) {
 }
 
 // One replica loses a whole file, and the other one block of it. Only that block's rows are lost.
-func TestOnlyWhatBothHaveLostIsLost(t *testing.T) {
-	withTwins(t, func(p *twins) {
-		p.spoil("file")
-		change(p, rowFiles(p, p.b)[0], flipAt(100))
+func TestOnlyRowsDamagedOnBothAreLost(t *testing.T) {
+	withReplicaPair(t, func(p *replicaPair) {
+		p.corrupt("file")
+		modifyFile(p, rowFiles(p, p.b)[0], flipAt(100))
 		go p.b.runStore(p.Context())
 		if err := p.read("st", Range{}); !errors.Is(err, ErrDamaged) || p.a.Damage().Ranges != 1 {
 			p.Fatalf("got %v, %+v; want one range lost", err, p.a.Damage())
 		}
 		write(p, p.a, Delete{Table: "t0", Range: Range{From: 1, To: testNow.UnixMilli() + blockRows}})
 		catchUp(p, p.b, p.log)
-		wantSound(p, p.a, p.b)
+		wantHealthy(p, p.a, p.b)
 	})
 }
 
 // A replica takes no repair data from a peer that lacks entries of the damaged file, or from a peer
 // that is ahead.
-func TestRepairMindsTheLog(t *testing.T) {
-	withTwins(t, func(p *twins) {
+func TestRepairChecksAppliedIndex(t *testing.T) {
+	withReplicaPair(t, func(p *replicaPair) {
 		p.insert(1, 100, 10)
 		flushNow(p, p.a)
-		change(p, rowFiles(p, p.a)[1], flipAt(10))
+		modifyFile(p, rowFiles(p, p.a)[1], flipAt(10))
 		if err := p.read("t1", Range{}); !errors.Is(err, ErrDamaged) || !strings.Contains(p.a.Damage().Reason, "behind") {
 			p.Errorf("from one that is behind: got %v, %+v", err, p.a.Damage())
 		}
-		change(p, rowFiles(p, p.b)[0], flipAt(100))
+		modifyFile(p, rowFiles(p, p.b)[0], flipAt(100))
 		if _, err := p.b.Digest(p.Context()); !errors.Is(err, ErrDamaged) || !strings.Contains(p.b.Damage().Reason, "has not yet applied") {
 			p.Errorf("from one that is ahead: got %v, %+v", err, p.b.Damage())
 		}
 		catchUp(p, p.b, p.log)
 		time.Sleep(repairBackoff)
-		wantSound(p, p.a, p.b)
+		wantHealthy(p, p.a, p.b)
 	})
 }
 
 // A damaged file is kept until the fetched rows are flushed. After an earlier crash, they are
 // fetched again.
 func TestFileStaysUntilItsRowsAreFlushed(t *testing.T) {
-	withTwins(t, func(p *twins) {
-		p.spoil("block")
+	withReplicaPair(t, func(p *replicaPair) {
+		p.corrupt("block")
 		must(p, p.read("t0", Range{}))
 		for range 2 {
 			p.a.current.Load().repair(p.Context())
@@ -262,21 +262,21 @@ func TestFileStaysUntilItsRowsAreFlushed(t *testing.T) {
 		if p.kill(); p.a.Damage().Problem == "" {
 			p.Error("the damage is not reported after a restart")
 		}
-		wantSound(p, p.a, p.b)
+		wantHealthy(p, p.a, p.b)
 	})
 }
 
 // The damaged ranges of a lost file cover blocks of another file. The repair must not duplicate
 // those blocks.
-func TestNoBlockIsKeptTwice(t *testing.T) {
-	withTwins(t, func(p *twins) {
+func TestRepairDuplicatesNoBlock(t *testing.T) {
+	withReplicaPair(t, func(p *replicaPair) {
 		p.insert(1, 100, 1)
-		p.insert(1, twinRows, 1)
+		p.insert(1, pairRows, 1)
 		catchUp(p, p.b, p.log)
 		want := countBlocks(p, p.a)
 		must(p, os.Remove(rowFiles(p, p.a)[1]))
 		must(p, p.read("t1", Range{}))
-		if wantSound(p, p.a, p.b); countBlocks(p, p.a) != want {
+		if wantHealthy(p, p.a, p.b); countBlocks(p, p.a) != want {
 			p.Errorf("got %d blocks, want %d", countBlocks(p, p.a), want)
 		}
 	})
@@ -284,13 +284,13 @@ func TestNoBlockIsKeptTwice(t *testing.T) {
 
 // Without a reachable peer, the error names the lost rows, the other rows are served, and snapshots
 // are refused. Each remedy clears the damage.
-func TestNoOtherCopy(t *testing.T) {
+func TestDamageWithoutPeer(t *testing.T) {
 	first := Range{From: testNow.UnixMilli(), To: testNow.UnixMilli() + blockRows}
-	for name, wayOut := range map[string]func(*twins){
-		"the other host is back": func(p *twins) { p.apart = false },
-		"the disk is back":       func(p *twins) { change(p, rowFiles(p, p.a)[0], flipAt(100)) },
-		"DROP":                   func(p *twins) { write(p, p.a, Trash{Name: "t0"}) },
-		"DELETE": func(p *twins) {
+	for name, remedy := range map[string]func(*replicaPair){
+		"the other host is back": func(p *replicaPair) { p.partitioned = false },
+		"the disk is back":       func(p *replicaPair) { modifyFile(p, rowFiles(p, p.a)[0], flipAt(100)) },
+		"DROP":                   func(p *replicaPair) { write(p, p.a, Trash{Name: "t0"}) },
+		"DELETE": func(p *replicaPair) {
 			op := Delete{Table: "t0", Range: first}
 			_, err := p.a.Count(p.Context(), op)
 			must(p, err)
@@ -298,41 +298,41 @@ func TestNoOtherCopy(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withTwins(t, func(p *twins) {
-				p.apart = true
-				change(p, rowFiles(p, p.a)[0], flipAt(100))
+			withReplicaPair(t, func(p *replicaPair) {
+				p.partitioned = true
+				modifyFile(p, rowFiles(p, p.a)[0], flipAt(100))
 				for range 2 {
 					err := p.read("st", Range{})
 					if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "table t0 from 2026-11-21T10:00:00Z to 2026-11-21T10:00:0") {
 						p.Fatalf("got %v, want table and time", err)
 					}
-					mergeAll(p, p.a)
+					flushAndCompact(p, p.a)
 				}
 				must(p, errors.Join(p.read("t1", Range{}), p.read("t0", Range{From: first.To, To: 2 * first.To})))
 				if _, err := p.a.Snapshot(); !errors.Is(err, ErrDamaged) {
 					p.Errorf("snapshot: got %v, want ErrDamaged", err)
 				}
-				wayOut(p)
+				remedy(p)
 				catchUp(p, p.b, p.log)
-				time.Sleep(rereadEvery)
-				wantSound(p, p.a, p.b)
+				time.Sleep(rereadInterval)
+				wantHealthy(p, p.a, p.b)
 			})
 		})
 	}
 }
 
 // If a compaction is the first to read a corrupt block, it fails and does not copy the block.
-func TestMergeCopiesNoBadByte(t *testing.T) {
-	withTwins(t, func(p *twins) {
+func TestCompactionDetectsDamage(t *testing.T) {
+	withReplicaPair(t, func(p *replicaPair) {
 		for i := range 6 {
 			p.insert(1, 100+i, 1)
 			flushNow(p, p.a)
 		}
-		p.spoil("block")
+		p.corrupt("block")
 		if err := p.a.current.Load().store.Compact(p.Context()); !errors.Is(err, ErrDamaged) {
 			p.Errorf("got %v, want ErrDamaged", err)
 		}
 		catchUp(p, p.b, p.log)
-		wantSound(p, p.a, p.b)
+		wantHealthy(p, p.a, p.b)
 	})
 }

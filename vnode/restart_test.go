@@ -23,7 +23,7 @@ func applyCuts(t testing.TB, v *Vnode, first, last id.Index) {
 func TestHalfABatchIsNeverFlushed(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 4)
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	want := mustDigest(t, v)
 	applyCuts(t, v, 5, 5)
 	if _, err := v.Apply([]consensus.Entry{cutEntry(6), {Index: 7, Term: 1, Data: []byte{0xff}}}); err == nil {
@@ -37,7 +37,7 @@ func TestHalfABatchIsNeverFlushed(t *testing.T) {
 
 // An insert that refers to a table by id is applied just after the table was dropped. Its outcome
 // must be faultNoTable.
-func TestInsertBehindADrop(t *testing.T) {
+func TestInsertAfterDrop(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	create := CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)}
 	insert := appendInsertTable([]byte{1}, &insertTable{id: 1 << positionBits, blocks: 1})
@@ -55,8 +55,8 @@ func TestInsertBehindADrop(t *testing.T) {
 	}
 	for i, s := range statements {
 		index := id.Index(i + 1)
-		head := entryHead{first: hlc.At(testNow) + hlc.Timestamp(index)<<stampShift, origin: testCluster, count: 1}
-		data := appendStatement(appendEntryHead(nil, head), s.kind, StatementID{}, s.body)
+		head := entryHeader{first: hlc.At(testNow) + hlc.Timestamp(index)<<hlcShift, origin: testCluster, count: 1}
+		data := appendStatement(appendEntryHeader(nil, head), s.kind, StatementID{}, s.body)
 		results, err := v.Apply([]consensus.Entry{{Index: index, Term: 1, Data: data}})
 		if err != nil {
 			t.Fatal(err)
@@ -68,7 +68,7 @@ func TestInsertBehindADrop(t *testing.T) {
 }
 
 // Digests that are taken while a long batch is applied reflect only whole entries.
-func TestDigestBesideApply(t *testing.T) {
+func TestDigestConcurrentWithApply(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 60)
 	wants := map[id.Index]Digest{60: mustDigest(t, v)}
@@ -101,7 +101,7 @@ func TestDigestBesideApply(t *testing.T) {
 
 // One of two tables is dropped while an insert is in flight. The rows of the other table are not
 // stored either, so the insert can be retried.
-func TestInsertWholeOrNotAtAll(t *testing.T) {
+func TestInsertIsAtomic(t *testing.T) {
 	var v *Vnode
 	l := &testLog{}
 	v = openTest(t, testConfig(t.TempDir()), l)
@@ -114,8 +114,8 @@ func TestInsertWholeOrNotAtAll(t *testing.T) {
 	l.fail = func(n int) error { // commit the drop just before the insert's entry
 		l.fail = nil
 		op := Trash{Name: "a"}
-		head := entryHead{first: v.position().stamp + 1, origin: testCluster, count: 1}
-		data := appendStatement(appendEntryHead(nil, head), op.kind(), StatementID{}, appendOp(nil, op))
+		head := entryHeader{first: v.position().hlcTime + 1, origin: testCluster, count: 1}
+		data := appendStatement(appendEntryHeader(nil, head), op.kind(), StatementID{}, appendOp(nil, op))
 		e := consensus.Entry{Index: id.Index(n), Term: 1, Data: data}
 		l.entries = append(l.entries, e)
 		_, err := v.Apply([]consensus.Entry{e})

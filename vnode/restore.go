@@ -40,7 +40,7 @@ func (v *Vnode) Restore(ctx context.Context, tables []TableRows) error {
 func (v *Vnode) fill(ctx context.Context, tables []TableRows, at version) error {
 	var op Insert
 	for _, t := range tables {
-		rows, shape, err := v.absentCells(ctx, t.Table, t.Rows)
+		rows, schemaHash, err := v.absentCells(ctx, t.Table, t.Rows)
 		if err != nil {
 			return fmt.Errorf("table %s: %w", t.Table, err)
 		}
@@ -49,7 +49,7 @@ func (v *Vnode) fill(ctx context.Context, tables []TableRows, at version) error 
 			if piped, _ := v.Piped(); piped && len(v.position().horizon.expired.overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
 				return fmt.Errorf("table %s: %w", t.Table, ErrExpiredHere)
 			}
-			op.Tables = append(op.Tables, TableRows{Table: t.Table, Rows: rows, Shape: shape, Stamp: at.stamp, Origin: at.origin, skipNulls: true})
+			op.Tables = append(op.Tables, TableRows{Table: t.Table, Rows: rows, SchemaHash: schemaHash, HLCTime: at.hlcTime, Origin: at.origin, skipNulls: true})
 		}
 	}
 	if len(op.Tables) == 0 {
@@ -61,29 +61,29 @@ func (v *Vnode) fill(ctx context.Context, tables []TableRows, at version) error 
 
 // absentCells returns rows with NULL in place of every cell that the table has, and without
 // the existing rows that would gain nothing. The result is valid for the returned schema hash.
-func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (out *sql.Rows, shape SchemaHash, err error) {
+func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (out *sql.Rows, schemaHash SchemaHash, err error) {
 	times := rows.Timestamps
 	if len(times) == 0 {
-		return rows, shape, nil
+		return rows, schemaHash, nil
 	}
 	if !slices.IsSorted(times) {
-		return nil, shape, fmt.Errorf("%w: rows are not sorted by timestamp", ErrBadStatement)
+		return nil, schemaHash, fmt.Errorf("%w: rows are not sorted by timestamp", ErrBadStatement)
 	}
 	var names []string
 	for j := range rows.Columns {
 		names = append(names, rows.Columns[j].Name)
 	}
-	err = v.reading(ctx, func(ctx context.Context, on *state) error {
-		in, err := on.read(table, 0, nil, names, Range{From: times[0], To: times[len(times)-1] + 1})
+	err = v.readWithRepair(ctx, func(ctx context.Context, st *state) error {
+		in, err := st.read(table, 0, nil, names, Range{From: times[0], To: times[len(times)-1] + 1})
 		if err != nil {
 			return err
 		}
 		defer in.view.Close()
-		shape = in.schema.Shape()
+		schemaHash = in.schema.Hash()
 		out, err = in.subtractFrom(ctx, rows)
 		return err
 	})
-	return out, shape, err
+	return out, schemaHash, err
 }
 
 // subtractFrom returns rows without the cells that are already stored.
@@ -99,7 +99,7 @@ func (in *querySnapshot) subtractFrom(ctx context.Context, rows *sql.Rows) (*sql
 		for at := live.lo; at < live.hi; at++ {
 			if n, found := slices.BinarySearch(rows.Timestamps[next:], live.block.rows.Timestamps[at]); found {
 				out.Append(rows, next, next+n)
-				appendAbsentCells(out, rows, next+n, func(j int) bool { return live.block.stamps.cell(j, at) == absent })
+				appendAbsentCells(out, rows, next+n, func(j int) bool { return live.block.versions.cell(j, at) == absent })
 				next += n + 1
 			}
 		}

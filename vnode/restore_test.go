@@ -25,7 +25,7 @@ func firstColumn(in Insert) Insert {
 func wantOnBoth(t *testing.T, a, b *site, want string) {
 	t.Helper()
 	a.must(exchange(a, b))
-	mergeAll(t, b.Vnode)
+	flushAndCompact(t, b.Vnode)
 	if got := strings.Join(a.rows(), ", "); !strings.EqualFold(got, want) || a.text() != b.text() || a.summary() != b.summary() {
 		t.Errorf("got %s, and %s on the other site; want %s", got, b.rows(), want)
 	}
@@ -75,7 +75,7 @@ func TestRestoredNullKeepsUnshippedValue(t *testing.T) {
 }
 
 // beforeSecondWrite calls do once, before the second statement that the vnode prepares.
-func interposed(v *Vnode, do func()) {
+func beforeSecondWrite(v *Vnode, do func()) {
 	calls := 0
 	v.cfg.CheckWriteSpace = func() error {
 		if calls++; calls == 2 {
@@ -91,7 +91,7 @@ func TestRestoreLosesToConcurrentWrites(t *testing.T) {
 	a.run(createPumps)
 	a.must(exchange(a, b))
 	third := pump(3, 3, 3).Tables[0].Rows.Timestamps[0]
-	interposed(a.Vnode, func() {
+	beforeSecondWrite(a.Vnode, func() {
 		a.run(firstColumn(pump(1, 7, 7)), withNull(pump(2, 8, 8), 0), Delete{Table: "p", Range: Range{third, third + 1}})
 		a.must(exchange(a, b))
 	})

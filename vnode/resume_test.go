@@ -6,7 +6,7 @@ import (
 )
 
 // A transfer is interrupted many times. Each loader resumes after the files of the previous one.
-func TestCopyBrokenOffOften(t *testing.T) {
+func TestSnapshotResumesRepeatedly(t *testing.T) {
 	const index, breaks = 120, 18
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
@@ -16,14 +16,14 @@ func TestCopyBrokenOffOften(t *testing.T) {
 		if i > 0 && c.After() == nil {
 			t.Fatalf("the transfer restarted after interruption %d", i)
 		}
-		if pieces(t, n, c, 1) {
+		if sendChunks(t, n, c, 1) {
 			t.Fatalf("the snapshot is complete after only %d chunks", i)
 		}
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	finish(t, n, mustReceive(t, v, 1, index))
+	finishTransfer(t, n, mustReceive(t, v, 1, index))
 	if err := v.Install(index); err != nil {
 		t.Fatal(err)
 	}
@@ -35,31 +35,31 @@ func TestCopyBrokenOffOften(t *testing.T) {
 }
 
 // Files that were synced, but not recorded in the progress file before a crash, are fetched again.
-func TestCopyWrittenTwice(t *testing.T) {
+func TestSnapshotRefetchesUnrecordedFiles(t *testing.T) {
 	const index = 120
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
 	v, n := openTest(t, testConfig(t.TempDir()), nil), mustSnapshot(t, from)
 	c := mustReceive(t, v, 1, index)
 	in := c.(*snapshotReceiver)
-	pieces(t, n, c, 3)
+	sendChunks(t, n, c, 3)
 	must(t, in.sync())
-	pieces(t, n, c, 1)
-	kept := fmt.Sprintf("%x", in.kept)
+	sendChunks(t, n, c, 1)
+	kept := fmt.Sprintf("%x", in.syncedKey)
 	// Sync the files without updating the progress file.
-	if _, err := in.load.Cut(); err != nil {
+	if _, err := in.load.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	die(t, v, 0, func(left *Vnode) {
-		c := mustReceive(t, left, 1, index)
+	withCrashCopy(t, v, 0, func(recovered *Vnode) {
+		c := mustReceive(t, recovered, 1, index)
 		if got := fmt.Sprintf("%x", c.After()); got != kept {
 			t.Errorf("the transfer resumes after %s, want %s", got, kept)
 		}
-		finish(t, n, c)
-		if err := left.Install(index); err != nil {
+		finishTransfer(t, n, c)
+		if err := recovered.Install(index); err != nil {
 			t.Fatal(err)
 		}
-		if got, want := mustDigest(t, left), mustDigest(t, from); got != want {
+		if got, want := mustDigest(t, recovered), mustDigest(t, from); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	})

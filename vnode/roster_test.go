@@ -11,12 +11,12 @@ import (
 )
 
 // The reference batch uses no shared TableCache, and sets Skips to disable the fast path.
-func TestRosterChangesNoBatch(t *testing.T) {
+func TestTableCacheDoesNotChangeBatches(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, CreateTable{Name: "d", Columns: createPumps.Columns})
 	a.must(exchange(a, b))
 	random := rand.New(rand.NewPCG(1, 1))
-	var roster TableCache
+	var cache TableCache
 	for round := range 200 {
 		after := id.Index(len(a.log.entries))
 		for range 3 {
@@ -40,11 +40,11 @@ func TestRosterChangesNoBatch(t *testing.T) {
 		to := a.sink(b)
 		to.Applied, to.Describe = []id.Index{after + id.Index(random.IntN(2)), after, after}[:1+round/10%3], random.IntN(8) == 0
 		to.VgroupOf = func(name string) int { return int(name[len(name)-1]) % len(to.Applied) }
-		long := to
-		to.Roster, long.Skips = &roster, func(string, id.Index) bool { return false }
+		uncached := to
+		to.Cache, uncached.Skips = &cache, func(string, id.Index) bool { return false }
 		got, err := a.Extract(after, a.log.entries[after:], to)
 		a.must(err)
-		if want, err := a.Extract(after, a.log.entries[after:], long); err != nil || !reflect.DeepEqual(got, want) {
+		if want, err := a.Extract(after, a.log.entries[after:], uncached); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("round %d: got %v, want %v, %v", round, got, want, err)
 		}
 	}
@@ -57,8 +57,8 @@ func FuzzSingleRow(f *testing.F) {
 		f.Add(append([]byte{plainRow, 1, 9, 7, 1, 5}, text...))
 	}
 	f.Fuzz(func(t *testing.T, block []byte) {
-		head := blockHeader{stamped: true, timesBytes: 1} // left over from an earlier block
-		want, wrong := parseHead(block)
+		head := blockHeader{hasRowVersions: true, timesBytes: 1} // left over from an earlier block
+		want, wrong := parseBlockHeader(block)
 		if err := head.parse(block); (err == nil) != (wrong == nil) || !reflect.DeepEqual(head, want) {
 			t.Fatalf("got %+v, %v, want %+v, %v", head, err, want, wrong)
 		}
@@ -73,7 +73,7 @@ func FuzzSingleRow(f *testing.F) {
 		for i := 0; i < len(columns) && err == nil; i++ {
 			_, err = columns[i].CheckValues(&rows.Columns[i], 0, 1)
 		}
-		if got := fits(head.body, columns); got != (err == nil) {
+		if got := validPlainRow(head.body, columns); got != (err == nil) {
 			t.Errorf("fits: got %v of %+v, %v", got, rows, err)
 		}
 	})

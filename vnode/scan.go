@@ -17,20 +17,20 @@ var errStop = errors.New("enough rows")
 // Read first for a linearizable read. Its memory use does not grow with the number of rows.
 func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
 	s := &scan{req: &req, yield: yield}
-	return v.reading(ctx, s.run)
+	return v.readWithRepair(ctx, s.run)
 }
 
 // run opens a view and yields its rows. When it is called again after a repair, it resumes after
 // the last row that it yielded.
-func (s *scan) run(ctx context.Context, on *state) error {
+func (s *scan) run(ctx context.Context, st *state) error {
 	req := s.req
-	in, err := on.read(req.Table, req.Shape, req.Tables, req.Columns, req.Range)
+	in, err := st.read(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
 	if err != nil {
 		return err
 	}
 	defer in.view.Close()
 	slices.SortFunc(in.tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
-	s.r, req.Shape = in.reader(), in.schema.Shape()
+	s.r, req.SchemaHash = in.reader(), in.schema.Hash()
 	defer s.r.close()
 	s.out = sql.NewRows(s.r.wanted, 0)
 	s.batch = batchRows(s.r.wanted)
@@ -79,7 +79,7 @@ func batchRows(columns []sql.Column) int {
 	for _, c := range columns {
 		width += 8
 		if c.Type.Storage() == sql.StoreBytes {
-			width += min(bytesOf(c), 64<<10)
+			width += min(maxTextSize(c), 64<<10)
 		}
 	}
 	return min(max(batchBytes/width, 16), BatchRows)
@@ -156,13 +156,13 @@ func (s *scan) emit(rows *sql.Rows) error {
 	return errStop
 }
 
-// manyBatches limits the rows in one window of a backward scan, in batches. A window with more
+// maxWindowBatches limits the rows in one window of a backward scan, in batches. A window with more
 // rows is abandoned and a shorter one is tried, which bounds memory. After a window with less
 // than a quarter of a batch, the next one is longer.
-const manyBatches = 4
+const maxWindowBatches = 4
 
-// errTooMany ends a window of a backward scan that has too many rows.
-var errTooMany = errors.New("too many rows in the window")
+// errWindowTooLarge ends a window of a backward scan that has too many rows.
+var errWindowTooLarge = errors.New("too many rows in the window")
 
 // backward reads a table in descending time order. It works in windows from the end of the range,
 // reading each forwards and reversing it. A window starts at or before the start of a block, so
@@ -183,7 +183,7 @@ func (s *scan) backward(ctx context.Context, t *Table) error {
 			from = max(s.span.From, min(from, first))
 		}
 		err = s.readWindow(ctx, t, Range{From: from, To: to})
-		if errors.Is(err, errTooMany) {
+		if errors.Is(err, errWindowTooLarge) {
 			window, shrunk = max(1, (uint64(to)-uint64(from))/16), true
 			continue
 		}
@@ -206,8 +206,8 @@ func (s *scan) readWindow(ctx context.Context, t *Table, span Range) error {
 	s.window.Init(s.r.wanted)
 	return s.r.readDecoded(ctx, t, span, func(r run) error {
 		s.window.Append(r.block.rows, r.lo, r.hi)
-		if s.window.Len() > manyBatches*s.batch {
-			return errTooMany
+		if s.window.Len() > maxWindowBatches*s.batch {
+			return errWindowTooLarge
 		}
 		return nil
 	})
@@ -301,9 +301,9 @@ type ScanRequest struct {
 	// Table names a table or a super table. The rows of a super table are returned one child
 	// table at a time, in order of name.
 	Table string
-	// Shape identifies the schema that the request was planned with. If the table has another
+	// SchemaHash identifies the schema that the request was planned with. If the table has another
 	// schema, the request fails with ErrSchemaChanged.
-	Shape SchemaHash
+	SchemaHash SchemaHash
 	// Tables, if set, selects child tables of a super table.
 	Tables func(*Table) bool
 	Range  Range
@@ -329,11 +329,11 @@ const BatchRows = 4096
 // AggregateRequest requests the count, min, max, sum, first and last of columns. Table, SchemaHash,
 // Tables and Range are as in ScanRequest.
 type AggregateRequest struct {
-	Table   string
-	Shape   SchemaHash
-	Tables  func(*Table) bool
-	Range   Range
-	Columns []string // the columns to aggregate; if nil, only rows are counted
+	Table      string
+	SchemaHash SchemaHash
+	Tables     func(*Table) bool
+	Range      Range
+	Columns    []string // the columns to aggregate; if nil, only rows are counted
 	// Filter is as in ScanRequest, and sees the columns in Columns. Setting it forces every block
 	// to be read. Filter and Group are called concurrently, each goroutine with different tables.
 	Filter func(t *Table, rows *sql.Rows, keep []bool)
@@ -349,7 +349,7 @@ type AggregateRequest struct {
 	// Filter, it sees the columns in Columns and forces every block to be read.
 	GroupRows func(t *Table, rows *sql.Rows, keys []string)
 
-	ignoreGaps bool // omit rows that are permanently lost
+	ignoreDamage bool // omit rows that are permanently lost
 }
 
 // Group holds the non-empty windows of one group, in ascending time order.

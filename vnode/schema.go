@@ -24,7 +24,7 @@ import (
 type objectID uint64
 
 // positionBits is the number of bits of an objectID that hold the position within an entry.
-const positionBits = dedup.PlaceBits
+const positionBits = dedup.PositionBits
 
 // Column is one column of a table other than the timestamp.
 type Column struct {
@@ -46,12 +46,12 @@ type Schema struct {
 	Time    sql.Column // the timestamp column
 	Columns []Column   // in order of ID, including dropped columns
 
-	changed objectID     // the statement that created this version
-	all     []sql.Column // see All
-	layout  uint64       // hash of all and tags; see Hash
-	tags    []sql.Column // super tables only
-	vacant  []int        // the slots of dropped tags, in ascending order; see maxTagSlots
-	naming  naming
+	changed      objectID     // the statement that created this version
+	all          []sql.Column // see All
+	layout       uint64       // hash of all and tags; see Hash
+	tags         []sql.Column // super tables only
+	droppedSlots []int        // the slots of dropped tags, in ascending order; see maxTagSlots
+	naming       naming
 	// incarnation is set only for a super table. Other tables keep theirs in Table.history.
 	incarnation incarnation
 	// revision is the Numbered.Number of the last statement that changed, dropped or undropped
@@ -68,10 +68,10 @@ type Schema struct {
 type SchemaHash uint64
 
 // Hash returns the SchemaHash of the newest version.
-func (s *Schema) Shape() SchemaHash { return SchemaHash(s.layout ^ uint64(s.changed)) }
+func (s *Schema) Hash() SchemaHash { return SchemaHash(s.layout ^ uint64(s.changed)) }
 
 // matches reports whether data that was laid out for the schema with hash h is valid for s.
-func (h SchemaHash) fits(s *Schema) bool { return h == 0 || h == s.Shape() }
+func (h SchemaHash) matches(s *Schema) bool { return h == 0 || h == s.Hash() }
 
 // All returns the timestamp column followed by the columns of the newest version. The caller must
 // not modify the result.
@@ -116,8 +116,8 @@ func (s *Schema) liveIndex(name string) int {
 }
 
 // newSchema returns version 1 of a table's schema. columns starts with the timestamp.
-func newSchema(columns, tags []sql.Column, made objectID, born hlc.Timestamp) *Schema {
-	s := &Schema{Version: 1, Time: columns[0], tags: tags, changed: made, naming: naming{created: born}}
+func newSchema(columns, tags []sql.Column, changed objectID, created hlc.Timestamp) *Schema {
+	s := &Schema{Version: 1, Time: columns[0], tags: tags, changed: changed, naming: naming{created: created}}
 	for i, c := range columns[1:] {
 		s.Columns = append(s.Columns, Column{Column: c, ID: uint16(i + 1), Added: 1})
 	}
@@ -206,11 +206,11 @@ type tagValues struct {
 // Tags returns the tags of a super table and its children. The caller must not modify the result.
 func (s *Schema) Tags() []sql.Column { return s.tags }
 
-func (s *Schema) slots() int { return len(s.tags) + len(s.vacant) }
+func (s *Schema) slots() int { return len(s.tags) + len(s.droppedSlots) }
 
 // slot returns the slot of Tags()[i].
 func (s *Schema) slot(i int) int {
-	for _, vacant := range s.vacant {
+	for _, vacant := range s.droppedSlots {
 		if vacant <= i {
 			i++
 		}
@@ -284,7 +284,7 @@ func (a *applier) setTags(op SetTags) outcome {
 		if at < 0 || checkTag(s.tags[at], op.Tags[i]) != nil { // the super table was altered after prepare
 			return outcome{fault: faultNoTag}
 		}
-		if slot := s.slot(at); a.version.above(cmp.Or(next.versions[slot], a.state.creation(t))) {
+		if slot := s.slot(at); a.version.newerThan(cmp.Or(next.versions[slot], a.state.creation(t))) {
 			next.values[slot], next.versions[slot] = op.Tags[i], a.version
 		}
 	}

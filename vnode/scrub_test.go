@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-func noRest(context.Context, int) error { return nil }
+func noThrottle(context.Context, int) error { return nil }
 
 // closedReplica creates a replica with several blocks and closes it. It returns the configuration
 // and the path of the only row file.
-func filled(t testing.TB) (cfg Config, path string) {
+func closedReplica(t testing.TB) (cfg Config, path string) {
 	t.Helper()
 	cfg = testConfig(t.TempDir())
 	l := &testLog{}
@@ -43,7 +43,7 @@ func filled(t testing.TB) (cfg Config, path string) {
 	return cfg, files[0]
 }
 
-func change(t testing.TB, path string, how func(content []byte) []byte) {
+func modifyFile(t testing.TB, path string, how func(content []byte) []byte) {
 	t.Helper()
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -56,7 +56,7 @@ func change(t testing.TB, path string, how func(content []byte) []byte) {
 
 // Open returns ErrDamaged if the records file is damaged.
 func TestOpenDamaged(t *testing.T) {
-	cfg, path := filled(t)
+	cfg, path := closedReplica(t)
 	path = filepath.Join(filepath.Dir(path), "00000002.records")
 	content, err := os.ReadFile(path)
 	must(t, err)
@@ -75,7 +75,7 @@ func TestOpenDamaged(t *testing.T) {
 		"its checksum changed": flip(whole - 6),
 		"its index changed":    flip(whole - 100),
 	} {
-		change(t, path, func([]byte) []byte { return damage(append([]byte(nil), content...)) })
+		modifyFile(t, path, func([]byte) []byte { return damage(append([]byte(nil), content...)) })
 		v, err := Open(cfg, 0, nil, time.Now, slog.New(slog.DiscardHandler))
 		if !errors.Is(err, ErrDamaged) {
 			t.Errorf("%s: got %v, want ErrDamaged", name, err)
@@ -84,7 +84,7 @@ func TestOpenDamaged(t *testing.T) {
 			v.Close()
 		}
 	}
-	change(t, path, func([]byte) []byte { return content })
+	modifyFile(t, path, func([]byte) []byte { return content })
 	if rows := mustDigest(t, openTest(t, cfg, nil)).Rows; rows != 20*300 {
 		t.Errorf("got %d rows", rows)
 	}
@@ -93,9 +93,9 @@ func TestOpenDamaged(t *testing.T) {
 // A scrub reads every byte once and continues after it finds damage. Damaged manifests and records
 // are rewritten. (FuzzFile in package store changes each byte of a file.)
 func TestScrub(t *testing.T) {
-	withTwins(t, func(p *twins) {
+	withReplicaPair(t, func(p *replicaPair) {
 		v := p.b
-		mergeAll(p, v)
+		flushAndCompact(p, v)
 		find := func(pattern string) []string {
 			paths, err := filepath.Glob(filepath.Join(v.current.Load().dir, pattern))
 			must(p, err)
@@ -103,7 +103,7 @@ func TestScrub(t *testing.T) {
 		}
 		var size, read int
 		for _, path := range find("*") {
-			change(p, path, func(b []byte) []byte { size += len(b); return b })
+			modifyFile(p, path, func(b []byte) []byte { size += len(b); return b })
 		}
 		err := v.Scrub(p.Context(), func(_ context.Context, bytes int) error { read += bytes; return nil })
 		if err != nil || read != size || v.Damage().Problem != "" {
@@ -111,10 +111,10 @@ func TestScrub(t *testing.T) {
 		}
 		for _, pattern := range []string{"*.rows", "*.records", "*.manifest"} {
 			for _, path := range find(pattern) {
-				change(p, path, flipAt(-10))
+				modifyFile(p, path, flipAt(-10))
 			}
-			must(p, v.Scrub(p.Context(), noRest))
-			wantSound(p, v, p.a)
+			must(p, v.Scrub(p.Context(), noThrottle))
+			wantHealthy(p, v, p.a)
 		}
 		if must(p, v.Close()); v.cfg.Disk.Repaired() != 4 || len(find("*.damaged")) > 0 {
 			p.Errorf("%d files were repaired, want 4; left: %v", v.cfg.Disk.Repaired(), find("*"))
@@ -124,12 +124,12 @@ func TestScrub(t *testing.T) {
 }
 
 // A scrub releases a file that a concurrent compaction has made obsolete.
-func TestScrubHoldsNoRoom(t *testing.T) {
-	withTwins(t, func(p *twins) {
+func TestScrubPinsNoDiskSpace(t *testing.T) {
+	withReplicaPair(t, func(p *replicaPair) {
 		write(p, p.a, Trash{Stable: true, Name: "st"})
 		read := 0
 		must(p, p.a.Scrub(p.Context(), func(_ context.Context, bytes int) error {
-			if mergeAll(p, p.a); len(rowFiles(p, p.a)) > 0 {
+			if flushAndCompact(p, p.a); len(rowFiles(p, p.a)) > 0 {
 				p.Error("the obsolete file was not removed")
 			}
 			read += bytes
@@ -142,8 +142,8 @@ func TestScrubHoldsNoRoom(t *testing.T) {
 }
 
 // A scrub that is canceled, or whose replica is closed, returns that cause and not ErrDamaged.
-func TestScrubEnds(t *testing.T) {
-	cfg, _ := filled(t)
+func TestScrubCancellation(t *testing.T) {
+	cfg, _ := closedReplica(t)
 	v := openTest(t, cfg, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	err := v.Scrub(ctx, func(ctx context.Context, _ int) error { cancel(); return ctx.Err() })
@@ -163,7 +163,7 @@ func TestScrubEnds(t *testing.T) {
 }
 
 // A file that is compacted while a scrub reads it is not reported as damaged.
-func TestScrubBesideMerges(t *testing.T) {
+func TestScrubConcurrentWithCompaction(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
 	done := make(chan struct{})
@@ -176,7 +176,7 @@ func TestScrubBesideMerges(t *testing.T) {
 				return
 			default:
 			}
-			if err := v.Scrub(t.Context(), noRest); err != nil || v.Damage().Problem != "" || v.cfg.Disk.Repaired() > 0 {
+			if err := v.Scrub(t.Context(), noThrottle); err != nil || v.Damage().Problem != "" || v.cfg.Disk.Repaired() > 0 {
 				t.Errorf("scrub %d: %v, %+v", scrubs, err, v.Damage())
 				return
 			}
@@ -188,7 +188,7 @@ func TestScrubBesideMerges(t *testing.T) {
 			tables = append(tables, TableRows{Table: "x", Rows: noisyRows(2000 + i)})
 		}
 		write(t, v, Insert{Tables: tables})
-		mergeAll(t, v)
+		flushAndCompact(t, v)
 	}
 	close(done)
 	scrubbing.Wait()

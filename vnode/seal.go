@@ -34,7 +34,7 @@ type splitState struct {
 
 	// As a successor:
 	last   fencingToken // fencing token of the last catalog change
-	place  objectID     // log position of that change
+	pos    objectID     // log position of that change
 	closed uint64       // batches of this and earlier rounds are rejected
 }
 
@@ -43,7 +43,7 @@ const splitVersion = 1
 // append encodes the record. See docs/format/vnode.md.
 func (s *splitState) append(dst []byte) []byte {
 	dst = appendBool(binary.AppendUvarint(append(dst, splitVersion), s.round), s.sealed)
-	return binary.AppendUvarint(binary.AppendUvarint(s.last.append(dst), uint64(s.place)), s.closed)
+	return binary.AppendUvarint(binary.AppendUvarint(s.last.append(dst), uint64(s.pos)), s.closed)
 }
 
 func loadSplit(records store.Records) (*splitState, error) {
@@ -51,7 +51,7 @@ func loadSplit(records store.Records) (*splitState, error) {
 	return s, records.Walk([]byte{keySplit}, func(_, record []byte) error {
 		d := newDecoder(record)
 		d.stop(checkVersion("split record", d.byte(), splitVersion))
-		*s = splitState{round: d.uvarint(), sealed: d.byte() != 0, last: d.ticket(), place: objectID(d.uvarint()), closed: d.uvarint()}
+		*s = splitState{round: d.uvarint(), sealed: d.byte() != 0, last: d.fencingToken(), pos: objectID(d.uvarint()), closed: d.uvarint()}
 		return d.end()
 	})
 }
@@ -101,8 +101,8 @@ func (v *Vnode) Sealed() uint64 {
 // Supersede records, in memory, that the successors of the group have taken over.
 func (v *Vnode) Supersede() { v.superseded.Store(true) }
 
-// Leads returns the term in which this replica leads its group, or zero if it is not the leader.
-func (v *Vnode) Leads() id.Term { return id.Term(v.leads.Load()) }
+// LeaderTerm returns the term in which this replica leads its group, or zero if it is not the leader.
+func (v *Vnode) LeaderTerm() id.Term { return id.Term(v.leaderTerm.Load()) }
 
 // Read is the barrier for linearizable reads. It returns once this replica has applied every write
 // that was acknowledged before the call. Scan, Aggregate and the catalog then reflect those writes.
@@ -129,9 +129,9 @@ type changes map[objectID]*changed
 
 // changed describes a superset of the changed rows of one table.
 type changed struct {
-	spans  []Range       // sorted and disjoint
-	oldest hlc.Timestamp // lower bound of the rows' HLC timestamps
-	erased bool          // the table has new range tombstones to ship
+	spans         []Range       // sorted and disjoint
+	oldest        hlc.Timestamp // lower bound of the rows' HLC timestamps
+	hasTombstones bool          // the table has new range tombstones to ship
 }
 
 // maxSpans limits changed.spans. With a single span, one late row would make a pass read the
@@ -140,16 +140,16 @@ const maxSpans = 4
 
 // note records that rows in span were written with an HLC timestamp of at least hlcTime. If there
 // are too many spans, it merges the two closest.
-func (c changes) note(table objectID, span Range, stamp hlc.Timestamp) {
+func (c changes) note(table objectID, span Range, hlcTime hlc.Timestamp) {
 	if c == nil {
 		return
 	}
 	x := c[table]
 	if x == nil {
-		x = &changed{oldest: stamp}
+		x = &changed{oldest: hlcTime}
 		c[table] = x
 	}
-	x.oldest = min(x.oldest, stamp)
+	x.oldest = min(x.oldest, hlcTime)
 	at, _ := slices.BinarySearchFunc(x.spans, span, func(a, b Range) int { return cmp.Compare(a.From, b.From) })
 	x.spans = slices.Insert(x.spans, at, span)
 	for len(x.spans) > 1 {
@@ -167,15 +167,15 @@ func (c changes) note(table objectID, span Range, stamp hlc.Timestamp) {
 	}
 }
 
-// noteErasure records that a table has a new range tombstone.
-func (c changes) noteErasure(table objectID) {
+// noteTombstone records that a table has a new range tombstone.
+func (c changes) noteTombstone(table objectID) {
 	if c == nil {
 		return
 	}
 	if c[table] == nil {
 		c[table] = &changed{oldest: math.MaxUint64}
 	}
-	c[table].erased = true
+	c[table].hasTombstones = true
 }
 
 // gap returns the distance between span i and the next, or zero if they touch or overlap.
@@ -196,16 +196,16 @@ func (s *splitState) admits(t fencingToken) bool { return t.round > s.closed && 
 // adoptTables applies a catalogBatch. It is a barrier: the added objects take the ids that
 // follow its own log position, which it returns in the outcome.
 func (a *applier) adoptTables(d *decoder) (outcome, error) {
-	in, added := d.tablesShipment()
+	in, added := d.catalogBatch()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
 	s := *a.state.split.Load()
 	switch {
 	case in.fencingToken == s.last: // a duplicate
-		return outcome{place: s.place}, nil
+		return outcome{pos: s.pos}, nil
 	case !s.admits(in.fencingToken):
-		return outcome{fault: faultLateShipment}, nil
+		return outcome{fault: faultStaleBatch}, nil
 	}
 	for _, of := range in.remove {
 		a.removeAdopted(of)
@@ -219,7 +219,7 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 		a.adopt(a.pos+1+objectID(i), o, stables[o.stable])
 	}
 	// Later writes must win over all of the sender's data, and rows must expire as they do there.
-	a.at.stamp, a.at.aged = max(a.at.stamp, in.stamp), cmp.Or(in.aged, a.at.aged)
+	a.at.hlcTime, a.at.retentionTime = max(a.at.hlcTime, in.hlcTime), cmp.Or(in.retentionTime, a.at.retentionTime)
 	for i, e := range in.horizon.expired { // the sender's index means nothing in this log
 		in.horizon.expired[i].index = a.index()
 		if j := slices.IndexFunc(a.at.horizon.expired, func(known rangeTombstone) bool { return known.upTo == e.upTo }); j >= 0 {
@@ -227,11 +227,11 @@ func (a *applier) adoptTables(d *decoder) (outcome, error) {
 		}
 	}
 	a.at.horizon = in.horizon
-	if s.last, s.place = in.fencingToken, a.pos; in.closes {
+	if s.last, s.pos = in.fencingToken, a.pos; in.closes {
 		s.closed = in.round
 	}
 	a.putSplit(s)
-	return outcome{place: a.pos}, nil
+	return outcome{pos: a.pos}, nil
 }
 
 // removeAdopted permanently removes an object that is live or in the trash.
@@ -253,7 +253,7 @@ func (a *applier) adopt(as objectID, o *object, under *Stable) {
 		o.schema.changed = as
 	}
 	if o.trashed != nil {
-		o.trashed.place = as
+		o.trashed.pos = as
 	}
 	switch s, t := a.state.catalog.addObject(as, o, under); {
 	case o.trashed != nil:
@@ -283,21 +283,21 @@ func (c *catalog) stablesByID() map[objectID]*Stable {
 
 // adoptRows stores shipped blocks. The rows keep their versions, so it is idempotent.
 func (a *applier) adoptRows(d *decoder) (out outcome, err error) {
-	ticket, blocks := d.rowsShipment()
+	token, blocks := d.rowBatch()
 	if err := d.end(); err != nil {
 		return out, err
 	}
-	if !a.state.split.Load().admits(ticket) {
-		return outcome{fault: faultLateShipment}, nil
+	if !a.state.split.Load().admits(token) {
+		return outcome{fault: faultStaleBatch}, nil
 	}
 	for i := range blocks {
 		b := &blocks[i]
 		t := a.state.catalog.stored(b.table)
-		if t == nil || b.head.schema > t.Schema().Version {
+		if t == nil || b.header.schema > t.Schema().Version {
 			out.fault = faultNoTable // on replay, a client may have dropped the table since
 			continue
 		}
-		if err := a.putRows(t, b.newest, b.oldest(), b.block, &b.head); err != nil {
+		if err := a.putRows(t, b.newest, b.oldest(), b.block, &b.header); err != nil {
 			return out, err
 		}
 	}

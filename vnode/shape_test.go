@@ -9,16 +9,16 @@ import (
 
 // Rows that were laid out for an outdated schema are refused, unless the statement is a duplicate
 // of one that was stored under that schema.
-func TestShape(t *testing.T) {
+func TestSchemaHash(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)})
 	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	write(t, v, CreateChild{Name: "c", Using: Using{Stable: "st", Tags: []sql.Value{{}}}})
-	old, super := v.Table("t").Schema().Shape(), v.Stable("st").Schema().Shape()
-	if child := v.Table("c").Schema().Shape(); old == super || child != super {
+	old, super := v.Table("t").Schema().Hash(), v.Stable("st").Schema().Hash()
+	if child := v.Table("c").Schema().Hash(); old == super || child != super {
 		t.Errorf("schema hashes of a table, a super table and its child: %d, %d, %d", old, super, child)
 	}
-	insert := Statement{ID: StatementID{1, 1}, Op: Insert{Tables: []TableRows{{Table: "t", Rows: numbers(1, 2, 3), Shape: old}}}}
+	insert := Statement{ID: StatementID{1, 1}, Op: Insert{Tables: []TableRows{{Table: "t", Rows: numbers(1, 2, 3), SchemaHash: old}}}}
 	if _, err := v.Write(t.Context(), insert); err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestShape(t *testing.T) {
 
 // A pipe alters several tables at one log position. Hosts reuse a cached schema for
 // every table with the same schema hash, so the hashes must still differ.
-func TestTablesAlteredTogetherHaveDistinctShapes(t *testing.T) {
+func TestTablesAlteredTogetherHaveDistinctHashes(t *testing.T) {
 	a, b := newSites(t)
 	a.run(
 		CreateTable{Name: "p1", Columns: tableColumns(intColumn("volts"), intColumn("amps"))},
@@ -48,7 +48,7 @@ func TestTablesAlteredTogetherHaveDistinctShapes(t *testing.T) {
 	if len(p1.Live()) != 3 || len(p2.Live()) != 3 {
 		t.Fatalf("the new column did not arrive: %v, %v", p1.Live(), p2.Live())
 	}
-	if p1.Shape() == p2.Shape() {
-		t.Errorf("%v and %v both have schema hash %d", p1.Live(), p2.Live(), p1.Shape())
+	if p1.Hash() == p2.Hash() {
+		t.Errorf("%v and %v both have schema hash %d", p1.Live(), p2.Live(), p1.Hash())
 	}
 }

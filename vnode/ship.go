@@ -15,37 +15,37 @@ import (
 type successor struct {
 	*Shipper
 	number    int
-	has       map[item]objectID // its items and their ids there; nil before the first pass
+	ids       map[item]objectID // its items and their ids there; nil before the first pass
 	retained  int64             // the lower bound of retained rows that it was last sent
 	dropsUpTo id.Index          // table tombstones up to this entry were sent
 }
 
 // pass brings the successor up to date with its share of the snapshot m.
 func (s *successor) pass(ctx context.Context, m *splitSnapshot, stables, tables []item) (err error) {
-	rows := s.newCargo(m)
+	rows := s.newRowSender(m)
 	defer rows.from.close()
 	due, all := m.changes, slices.Concat(stables, tables)
 	var surplus []objectID
-	if s.has != nil {
-		surplus = s.forget(all)
+	if s.ids != nil {
+		surplus = s.retainOnly(all)
 	} else if surplus, err = s.handshake(ctx, m, all); err != nil {
 		return err
-	} else if err = s.erase(ctx, m, tables); err != nil {
+	} else if err = s.shipTombstones(ctx, m, tables); err != nil {
 		return err
 	} else if due, err = rows.findMissingRows(ctx, tables); err != nil {
 		return err
 	}
 	if m.retained().From < s.retained { // KEEP is longer now; the successor must not discard older rows
-		if _, err := s.change(ctx, m, catalogBatch{}); err != nil {
+		if _, err := s.sendCatalogBatch(ctx, m, catalogBatch{}); err != nil {
 			return err
 		}
 	}
-	for some := range slices.Chunk(surplus, splitBatchItems) {
-		if _, err := s.change(ctx, m, catalogBatch{remove: some}); err != nil {
+	for chunk := range slices.Chunk(surplus, splitBatchItems) {
+		if _, err := s.sendCatalogBatch(ctx, m, catalogBatch{remove: chunk}); err != nil {
 			return err
 		}
 	}
-	work := s.workOn(tables, due)
+	work := s.pendingWork(tables, due)
 	s.done.Add(int64(len(tables) - len(work)))
 	tables = slices.Collect(maps.Keys(work))
 	sortItems(tables)
@@ -54,10 +54,10 @@ func (s *successor) pass(ctx context.Context, m *splitSnapshot, stables, tables 
 			return err
 		}
 	}
-	if err := s.shipLastDrops(ctx, m); err != nil {
+	if err := s.shipTableTombstones(ctx, m); err != nil {
 		return err
 	}
-	if err := s.erase(ctx, m, slices.DeleteFunc(slices.Clone(tables), func(it item) bool { return !work[it].erased })); err != nil {
+	if err := s.shipTombstones(ctx, m, slices.DeleteFunc(slices.Clone(tables), func(it item) bool { return !work[it].hasTombstones })); err != nil {
 		return err
 	}
 	for _, it := range tables {
@@ -67,17 +67,17 @@ func (s *successor) pass(ctx context.Context, m *splitSnapshot, stables, tables 
 		s.done.Add(1)
 	}
 	if err = rows.send(ctx); err == nil && m.final {
-		_, err = s.change(ctx, m, catalogBatch{closes: true})
+		_, err = s.sendCatalogBatch(ctx, m, catalogBatch{closes: true})
 	}
 	return err
 }
 
-// workOn returns the rows to ship for each table: everything for a table that the successor lacks,
+// pendingWork returns the rows to ship for each table: everything for a table that the successor lacks,
 // and the changes in due for the others.
-func (s *successor) workOn(tables []item, due changes) map[item]*changed {
-	work, everything := map[item]*changed{}, &changed{spans: []Range{Range{}.whole()}, erased: true}
+func (s *successor) pendingWork(tables []item, due changes) map[item]*changed {
+	work, everything := map[item]*changed{}, &changed{spans: []Range{Range{}.whole()}, hasTombstones: true}
 	for _, it := range tables {
-		if s.has[it] == 0 {
+		if s.ids[it] == 0 {
 			work[it] = everything
 		} else if x := due[it.id()]; x != nil {
 			work[it] = x
@@ -89,38 +89,38 @@ func (s *successor) workOn(tables []item, due changes) map[item]*changed {
 // handshake fences off former Shippers, and sets s.ids to the items that the successor already has.
 // It returns the ids of the successor's other objects, which must be removed.
 func (s *successor) handshake(ctx context.Context, m *splitSnapshot, items []item) ([]objectID, error) {
-	if _, err := s.change(ctx, m, catalogBatch{}); err != nil {
+	if _, err := s.sendCatalogBatch(ctx, m, catalogBatch{}); err != nil {
 		return nil, err
 	}
-	there := map[fingerprint]objectID{}
+	remote := map[fingerprint]objectID{}
 	for last, more := objectID(0), true; more; {
-		answer, err := s.route.Send(ctx, s.number, binary.AppendUvarint([]byte{askObjects}, uint64(last)))
+		response, err := s.route.Send(ctx, s.number, binary.AppendUvarint([]byte{queryObjects}, uint64(last)))
 		if err != nil {
 			return nil, err
 		}
-		for d := newDecoder(answer); len(d.rest()) > 0; {
+		for d := newDecoder(response); len(d.rest()) > 0; {
 			last = objectID(d.uvarint())
 			sum := d.take(len(fingerprint{}))
 			if d.err() != nil {
 				return nil, d.err()
 			}
-			there[fingerprint(sum)] = last
+			remote[fingerprint(sum)] = last
 		}
-		more = len(answer) > 0
+		more = len(response) > 0
 	}
-	s.has = make(map[item]objectID, len(items))
+	s.ids = make(map[item]objectID, len(items))
 	for _, it := range items {
-		if sum := it.fingerprint(); there[sum] != 0 {
-			s.has[it] = there[sum]
-			delete(there, sum)
+		if sum := it.fingerprint(); remote[sum] != 0 {
+			s.ids[it] = remote[sum]
+			delete(remote, sum)
 		}
 	}
-	return slices.Sorted(maps.Values(there)), nil
+	return slices.Sorted(maps.Values(remote)), nil
 }
 
 // retainOnly removes everything except items from s.ids, and returns the removed ids.
-func (s *successor) forget(items []item) []objectID {
-	was, kept := s.has, 0
+func (s *successor) retainOnly(items []item) []objectID {
+	was, kept := s.ids, 0
 	for _, it := range items {
 		if was[it] != 0 {
 			kept++
@@ -129,10 +129,10 @@ func (s *successor) forget(items []item) []objectID {
 	if kept == len(was) { // fast path for the usual case; clients may be blocked by the seal
 		return nil
 	}
-	s.has = make(map[item]objectID, len(items))
+	s.ids = make(map[item]objectID, len(items))
 	for _, it := range items {
 		if as, ok := was[it]; ok {
-			s.has[it] = as
+			s.ids[it] = as
 			delete(was, it)
 		}
 	}
@@ -141,48 +141,48 @@ func (s *successor) forget(items []item) []objectID {
 
 // add ships the items that the successor lacks, without their rows.
 func (s *successor) add(ctx context.Context, m *splitSnapshot, items []item) error {
-	items = slices.DeleteFunc(slices.Clone(items), func(it item) bool { return s.has[it] != 0 })
+	items = slices.DeleteFunc(slices.Clone(items), func(it item) bool { return s.ids[it] != 0 })
 	sortItems(items)
 	for len(items) > 0 {
 		var records [][]byte
 		for size := 0; len(records) < min(len(items), splitBatchItems) && size < splitBatchBytes; {
 			it := items[len(records)]
-			record := it.record(s.has[it.parent()])
+			record := it.record(s.ids[it.parent()])
 			records, size = append(records, record), size+len(record)
 		}
-		place, err := s.change(ctx, m, catalogBatch{add: records})
+		place, err := s.sendCatalogBatch(ctx, m, catalogBatch{add: records})
 		if err != nil {
 			return err
 		}
 		for i := range records {
-			s.has[items[i]] = place + 1 + objectID(i)
+			s.ids[items[i]] = place + 1 + objectID(i)
 		}
 		items = items[len(records):]
 	}
 	return nil
 }
 
-// change sends a batch of catalog changes, and returns its position in the successor's log.
-func (s *successor) change(ctx context.Context, m *splitSnapshot, out catalogBatch) (objectID, error) {
-	out.fencingToken, out.stamp, out.aged, out.horizon = s.ticket(m), m.stamp, m.aged, m.horizon
+// sendCatalogBatch sends a batch of catalog changes, and returns its position in the successor's log.
+func (s *successor) sendCatalogBatch(ctx context.Context, m *splitSnapshot, out catalogBatch) (objectID, error) {
+	out.fencingToken, out.hlcTime, out.retentionTime, out.horizon = s.nextToken(m), m.hlcTime, m.retentionTime, m.horizon
 	s.retained = m.retained().From
-	answer, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptTables)}))
+	response, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptTables)}))
 	if err != nil {
 		return 0, err
 	}
-	d := newDecoder(answer)
+	d := newDecoder(response)
 	return objectID(d.uvarint()), d.end()
 }
 
-// ticket returns a new fencing token.
-func (s *successor) ticket(m *splitSnapshot) fencingToken {
-	return fencingToken{round: m.round, term: s.term, sequence: s.v.shipments.Add(1)}
+// nextToken returns a new fencing token.
+func (s *successor) nextToken(m *splitSnapshot) fencingToken {
+	return fencingToken{round: m.round, term: s.term, sequence: s.v.splitSequence.Add(1)}
 }
 
 // rowSender batches and sends the rows of one pass to one successor.
 type rowSender struct {
 	to           *successor
-	moment       *splitSnapshot
+	snapshot     *splitSnapshot
 	from         *Export
 	batch        builder
 	blocks       []byte // the encoded blocks of the next batch
@@ -192,8 +192,8 @@ type rowSender struct {
 }
 
 const (
-	// pauseBytes is the work between two calls of Route.Throttle. It takes about a millisecond.
-	pauseBytes = 32 << 10
+	// throttleBytes is the work between two calls of Route.Throttle. It takes about a millisecond.
+	throttleBytes = 32 << 10
 	// shippedCost is the cost of shipping a byte, relative to reading it. A shipped byte is
 	// encoded again and passes through a log.
 	shippedCost = 2
@@ -202,15 +202,15 @@ const (
 	checksumRows = blockRows
 )
 
-func (s *successor) newCargo(m *splitSnapshot) *rowSender {
+func (s *successor) newRowSender(m *splitSnapshot) *rowSender {
 	from := &Export{r: newReader(m.view), span: m.retained()}
-	return &rowSender{to: s, moment: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
+	return &rowSender{to: s, snapshot: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
 }
 
-// throttle counts bytes of work, and applies the rate limit after every pauseBytes so that client
+// throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client
 // writes are not starved.
 func (c *rowSender) throttle(ctx context.Context, bytes int) error {
-	if c.work += bytes; c.work < pauseBytes {
+	if c.work += bytes; c.work < throttleBytes {
 		return nil
 	}
 	bytes, c.work = c.work, 0
@@ -220,13 +220,13 @@ func (c *rowSender) throttle(ctx context.Context, bytes int) error {
 // load ships the rows of a table that x covers.
 func (c *rowSender) load(ctx context.Context, it item, x *changed) error {
 	t := it.frozen()
-	c.batch.begin(store.Series(c.to.has[it]), it.schema, func(b *store.Block) error { return c.pack(ctx, b) })
+	c.batch.begin(store.Series(c.to.ids[it]), it.schema, func(b *store.Block) error { return c.pack(ctx, b) })
 	for _, span := range x.spans {
 		if span.From = max(span.From, c.from.span.From); span.From >= span.To {
 			continue
 		}
 		err := c.from.runs(ctx, t, span, func(r run) error {
-			isChanged := func(row int) bool { return r.block.version(row).stamp >= x.oldest }
+			isChanged := func(row int) bool { return r.block.version(row).hlcTime >= x.oldest }
 			if err := c.batch.addIf(r, isChanged); err != nil {
 				return err
 			}
@@ -254,7 +254,7 @@ func (c *rowSender) send(ctx context.Context) error {
 	if c.count == 0 {
 		return nil
 	}
-	request := append(c.to.ticket(c.moment).append([]byte{byte(opAdoptRows)}), c.blocks...)
+	request := append(c.to.nextToken(c.snapshot).append([]byte{byte(opAdoptRows)}), c.blocks...)
 	c.blocks, c.count, c.decodedBytes = c.blocks[:0], 0, 0
 	if _, err := c.to.route.Send(ctx, c.to.number, request); err != nil {
 		return err
@@ -266,7 +266,7 @@ func (c *rowSender) send(ctx context.Context) error {
 // comparison is the state of one call of findMissingRows.
 type comparison struct {
 	to      *successor
-	lacking changes
+	missing changes
 
 	// The next request:
 	body   []byte
@@ -279,13 +279,13 @@ type comparison struct {
 // successor cannot have extra rows: a table loses rows only through KEEP and range tombstones, and
 // both were already sent.
 func (c *rowSender) findMissingRows(ctx context.Context, tables []item) (changes, error) {
-	x := &comparison{to: c.to, lacking: changes{}}
+	x := &comparison{to: c.to, missing: changes{}}
 	sortItems(tables) // the order in the store
 	for _, it := range tables {
-		if c.to.has[it] == 0 {
+		if c.to.ids[it] == 0 {
 			continue
 		}
-		s, span := newSummer(it.table.Name, it.schema, allVersions), Range{}
+		s, span := newRowHasher(it.table.Name, it.schema, allVersions), Range{}
 		err := c.from.runs(ctx, it.frozen(), c.from.span, func(r run) error {
 			if s.rows >= checksumRows {
 				if err := x.add(ctx, it, span, s); err != nil {
@@ -306,23 +306,23 @@ func (c *rowSender) findMissingRows(ctx context.Context, tables []item) (changes
 			return nil, fmt.Errorf("compare rows: %w", err)
 		}
 	}
-	return x.lacking, x.ask(ctx)
+	return x.missing, x.send(ctx)
 }
 
 // add appends the checksum of a range to the next request, and resets s.
 func (x *comparison) add(ctx context.Context, it item, span Range, s *rowHasher) error {
 	x.tables, x.spans, x.rows = append(x.tables, it.id()), append(x.spans, span), x.rows+int(s.rows)
-	x.body = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(x.body, uint64(x.to.has[it])), span.From), span.To)
+	x.body = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(x.body, uint64(x.to.ids[it])), span.From), span.To)
 	x.body, s.rowSum = s.rowSum.append(x.body), rowSum{}
-	if len(x.spans) < splitBatchItems && x.rows < surveyRows {
+	if len(x.spans) < splitBatchItems && x.rows < maxComparedRows {
 		return nil
 	}
-	return x.ask(ctx)
+	return x.send(ctx)
 }
 
 // send sends the pending checksums, and records the ranges that differ in x.missing.
-func (x *comparison) ask(ctx context.Context) error {
-	same, err := x.to.route.Send(ctx, x.to.number, append([]byte{askRows}, x.body...))
+func (x *comparison) send(ctx context.Context) error {
+	same, err := x.to.route.Send(ctx, x.to.number, append([]byte{queryRows}, x.body...))
 	if err != nil {
 		return err
 	}
@@ -331,24 +331,24 @@ func (x *comparison) ask(ctx context.Context) error {
 	}
 	for i, span := range x.spans {
 		if same[i] == 0 {
-			x.lacking.note(x.tables[i], span, 0)
+			x.missing.note(x.tables[i], span, 0)
 		}
 	}
-	*x = comparison{to: x.to, lacking: x.lacking}
+	*x = comparison{to: x.to, missing: x.missing}
 	return nil
 }
 
 // Range tombstones only accumulate, and applying one is idempotent. So the first pass of a Shipper
 // sends all of them, and later passes send those of the tables that have changed.
 
-// tombstoneBatch is a batch of range tombstones, the body of opAdoptErasures. See
+// tombstoneBatch is a batch of range tombstones, the body of opAdoptTombstones. See
 // docs/format/split.md.
 type tombstoneBatch struct {
 	fencingToken
-	erased []shippedErasure
+	tombstones []shippedTombstone
 }
 
-type shippedErasure struct {
+type shippedTombstone struct {
 	table objectID // the id in the successor
 	Range
 	upTo   version
@@ -357,37 +357,37 @@ type shippedErasure struct {
 
 func (s *tombstoneBatch) append(dst []byte) []byte {
 	dst = s.fencingToken.append(dst)
-	for _, e := range s.erased {
+	for _, e := range s.tombstones {
 		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(e.table)), e.From), e.To)
 		dst = appendBool(appendVersion(dst, e.upTo), e.shared)
 	}
 	return dst
 }
 
-func (d *decoder) erasuresShipment() tombstoneBatch {
-	s := tombstoneBatch{fencingToken: d.ticket()}
+func (d *decoder) tombstoneBatch() tombstoneBatch {
+	s := tombstoneBatch{fencingToken: d.fencingToken()}
 	for len(d.rest()) > 0 {
-		s.erased = append(s.erased, shippedErasure{objectID(d.uvarint()), Range{d.varint(), d.varint()}, d.version(), d.byte() != 0})
+		s.tombstones = append(s.tombstones, shippedTombstone{objectID(d.uvarint()), Range{d.varint(), d.varint()}, d.version(), d.byte() != 0})
 	}
 	return s
 }
 
-// erase ships the range tombstones of those tables that the successor already has. The
+// shipTombstones ships the range tombstones of those tables that the successor already has. The
 // successor keeps all rows of a table in one series, so it gets those of the newest series.
-func (s *successor) erase(ctx context.Context, m *splitSnapshot, tables []item) error {
-	var out []shippedErasure
+func (s *successor) shipTombstones(ctx context.Context, m *splitSnapshot, tables []item) error {
+	var out []shippedTombstone
 	for _, it := range tables {
-		if s.has[it] == 0 {
+		if s.ids[it] == 0 {
 			continue
 		}
-		for _, e := range erasuresOf(m.view.Records, it.table.series) {
-			out = append(out, shippedErasure{s.has[it], e.Range, e.upTo, false})
+		for _, e := range rangeTombstonesOf(m.view.Records, it.table.series) {
+			out = append(out, shippedTombstone{s.ids[it], e.Range, e.upTo, false})
 		}
-		for _, e := range m.piping.sharedErasures(m.view.Records, it.id()) {
-			out = append(out, shippedErasure{s.has[it], e.Range, e.upTo, true})
+		for _, e := range m.pipes.sharedRangeTombstones(m.view.Records, it.id()) {
+			out = append(out, shippedTombstone{s.ids[it], e.Range, e.upTo, true})
 		}
 		for ; len(out) >= splitBatchItems; out = out[splitBatchItems:] {
-			if err := s.sendErasures(ctx, m, tombstoneBatch{erased: out[:splitBatchItems]}); err != nil {
+			if err := s.sendTombstones(ctx, m, tombstoneBatch{tombstones: out[:splitBatchItems]}); err != nil {
 				return err
 			}
 		}
@@ -395,30 +395,30 @@ func (s *successor) erase(ctx context.Context, m *splitSnapshot, tables []item) 
 	if len(out) == 0 {
 		return nil
 	}
-	return s.sendErasures(ctx, m, tombstoneBatch{erased: out})
+	return s.sendTombstones(ctx, m, tombstoneBatch{tombstones: out})
 }
 
-func (s *successor) sendErasures(ctx context.Context, m *splitSnapshot, out tombstoneBatch) error {
-	out.fencingToken = s.ticket(m)
-	_, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptErasures)}))
+func (s *successor) sendTombstones(ctx context.Context, m *splitSnapshot, out tombstoneBatch) error {
+	out.fencingToken = s.nextToken(m)
+	_, err := s.route.Send(ctx, s.number, out.append([]byte{byte(opAdoptTombstones)}))
 	return err
 }
 
-func (a *applier) adoptErasures(d *decoder) (outcome, error) {
-	in := d.erasuresShipment()
+func (a *applier) adoptTombstones(d *decoder) (outcome, error) {
+	in := d.tombstoneBatch()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
 	if !a.state.split.Load().admits(in.fencingToken) {
-		return outcome{fault: faultLateShipment}, nil
+		return outcome{fault: faultStaleBatch}, nil
 	}
-	for _, e := range in.erased {
+	for _, e := range in.tombstones {
 		t := a.state.catalog.stored(e.table)
 		if t == nil {
 			return outcome{fault: faultNoTable}, nil
 		}
 		if e.From < e.To {
-			a.erase(t, rangeTombstones{{Range: e.Range, upTo: e.upTo}}, e.shared)
+			a.addRangeTombstones(t, rangeTombstones{{Range: e.Range, upTo: e.upTo}}, e.shared)
 		}
 	}
 	return outcome{}, nil

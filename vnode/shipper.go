@@ -45,7 +45,7 @@ type Shipper struct {
 
 // NewShipper returns a Shipper for the current term. The caller must close it.
 func (v *Vnode) NewShipper(route Route) *Shipper {
-	s := &Shipper{v: v, state: v.current.Load(), term: v.Leads(), route: route}
+	s := &Shipper{v: v, state: v.current.Load(), term: v.LeaderTerm(), route: route}
 	for i := range route.Successors {
 		s.successors = append(s.successors, successor{Shipper: s, number: i})
 	}
@@ -71,19 +71,19 @@ type splitSnapshot struct {
 	view    *store.View
 	items   []item
 	changes changes // since the previous snapshot
-	piping  pipeState
+	pipes   pipeState
 	round   uint64
 	final   bool // the group is sealed for round
 }
 
-// moment takes a snapshot and restarts the tracking of changes. The caller closes the view.
-func (s *state) moment(round uint64) *splitSnapshot {
+// splitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes the view.
+func (s *state) splitSnapshot(round uint64) *splitSnapshot {
 	s.store.Lock()
 	defer s.store.Unlock()
 	split := s.split.Load()
 	m := &splitSnapshot{
 		position: s.position(), view: s.store.View(nil, store.Always), items: s.catalog.items(), changes: s.changes,
-		piping: s.piping, round: round, final: split.sealed && split.round == round,
+		pipes: s.pipes, round: round, final: split.sealed && split.round == round,
 	}
 	s.changes = changes{}
 	return m
@@ -98,13 +98,13 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	if err := s.v.ReadIgnoringSeal(ctx); err != nil {
 		return false, err
 	}
-	if s.term == 0 || s.v.Leads() != s.term || !s.state.enter() {
+	if s.term == 0 || s.v.LeaderTerm() != s.term || !s.state.enter() {
 		return false, &consensus.NotLeaderError{Group: s.v.cfg.Group}
 	}
 	defer s.state.leave()
 	ctx, done := s.state.withLifetime(ctx)
 	defer done()
-	m := s.state.moment(round)
+	m := s.state.splitSnapshot(round)
 	defer m.view.Close()
 	stables, tables := s.partition(m.items)
 
@@ -185,7 +185,7 @@ func (it item) trashed() *Trashed {
 func sortItems(list []item) {
 	place := func(it item) objectID {
 		if t := it.trashed(); t != nil {
-			return t.place
+			return t.pos
 		}
 		return it.id()
 	}
@@ -197,7 +197,7 @@ func sortItems(list []item) {
 func (it item) record(parent objectID) []byte {
 	schema := *it.schema
 	schema.changed = 0
-	t := Trashed{place: 1}
+	t := Trashed{pos: 1}
 	if it.table == nil {
 		t.Stable = &Stable{Name: it.stable.Name, Created: it.stable.Created, serial: it.stable.serial}
 		t.Stable.schema.Store(&schema)
@@ -233,16 +233,16 @@ func (it item) fingerprint() fingerprint {
 }
 
 // frozen returns the item's table for a reader, with the schema of the snapshot.
-func (it item) frozen() *Table { return tableAs{it.table, it.schema}.frozen() }
+func (it item) frozen() *Table { return tableWithSchema{it.table, it.schema}.frozen() }
 
 // Adopt handles a request from a Shipper on the successor's leader. It is idempotent.
 func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
 	d := newDecoder(request)
 	kind := opKind(d.byte())
 	switch kind {
-	case askObjects, askRows:
-		return v.answer(ctx, kind, &d)
-	case opAdoptTables, opAdoptRows, opAdoptErasures, opAdoptDrops:
+	case queryObjects, queryRows:
+		return v.handleSplitQuery(ctx, kind, &d)
+	case opAdoptTables, opAdoptRows, opAdoptTombstones, opAdoptDrops:
 	default:
 		return nil, corruptf("unknown split request")
 	}
@@ -250,10 +250,10 @@ func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	out, err := v.propose(ctx, kind, d.rest())
-	return binary.AppendUvarint(nil, uint64(out.place)), err
+	return binary.AppendUvarint(nil, uint64(out.pos)), err
 }
 
-func (v *Vnode) answer(ctx context.Context, question opKind, d *decoder) ([]byte, error) {
+func (v *Vnode) handleSplitQuery(ctx context.Context, query opKind, d *decoder) ([]byte, error) {
 	if err := v.ReadIgnoringSeal(ctx); err != nil {
 		return nil, err
 	}
@@ -262,32 +262,32 @@ func (v *Vnode) answer(ctx context.Context, question opKind, d *decoder) ([]byte
 		return nil, err
 	}
 	defer s.leave()
-	if question == askObjects {
+	if query == queryObjects {
 		return s.listItems(objectID(d.uvarint())), d.end()
 	}
 	return s.compareRows(ctx, d)
 }
 
-// listedItems limits one response to askObjects to about 1.5 MB.
-const listedItems = 1 << 16
+// maxListedItems limits one response to queryObjects to about 1.5 MB.
+const maxListedItems = 1 << 16
 
 // listItems returns the IDs and fingerprints of the items whose ID is greater than after.
-func (s *state) listItems(after objectID) (answer []byte) {
+func (s *state) listItems(after objectID) (response []byte) {
 	s.store.Lock()
 	list := s.catalog.items()
 	s.store.Unlock()
 	list = slices.DeleteFunc(list, func(it item) bool { return it.id() <= after })
 	slices.SortFunc(list, func(a, b item) int { return cmp.Compare(a.id(), b.id()) })
-	for _, it := range list[:min(len(list), listedItems)] {
+	for _, it := range list[:min(len(list), maxListedItems)] {
 		sum := it.fingerprint()
-		answer = append(binary.AppendUvarint(answer, uint64(it.id())), sum[:]...)
+		response = append(binary.AppendUvarint(response, uint64(it.id())), sum[:]...)
 	}
-	return answer
+	return response
 }
 
 // compareRows returns one byte for each range in the request: 1 if this replica has the same
 // row checksum for it.
-func (s *state) compareRows(ctx context.Context, d *decoder) (answer []byte, err error) {
+func (s *state) compareRows(ctx context.Context, d *decoder) (response []byte, err error) {
 	view := s.view()
 	defer view.Close()
 	e := &Export{r: newReader(view)}
@@ -301,24 +301,24 @@ func (s *state) compareRows(ctx context.Context, d *decoder) (answer []byte, err
 		if err != nil {
 			return nil, err
 		}
-		answer = appendBool(answer, got == want)
+		response = appendBool(response, got == want)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // A split's request to a successor is one byte followed by a body; see docs/format/split.md. The
 // byte is one of these queries, or the kind of statement that the body becomes in the successor's
-// log: opAdoptTables, opAdoptRows, opAdoptErasures or opAdoptDrops.
+// log: opAdoptTables, opAdoptRows, opAdoptTombstones or opAdoptDrops.
 const (
-	askObjects = 1 // list the tables and super tables
-	askRows    = 2 // compare the checksums of row ranges
+	queryObjects = 1 // list the tables and super tables
+	queryRows    = 2 // compare the checksums of row ranges
 )
 
 // The limits of one request. It is full once it reaches any of them.
 const (
 	splitBatchBytes = 128 << 10
 	splitBatchItems = 2048    // tables, blocks, range tombstones or row ranges
-	surveyRows      = 1 << 18 // rows in all ranges
+	maxComparedRows = 1 << 18 // rows in all ranges
 )
 
 // fencingToken orders the batches of all leaders of a group. A successor rejects batches with a
@@ -337,23 +337,23 @@ func (t fencingToken) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, t.round), uint64(t.term)), t.sequence)
 }
 
-func (d *decoder) ticket() fencingToken {
+func (d *decoder) fencingToken() fencingToken {
 	return fencingToken{round: d.uvarint(), term: id.Term(d.uvarint()), sequence: d.uvarint()}
 }
 
 // catalogBatch is a batch of changes to a successor's catalog. All ids in it are the successor's.
 type catalogBatch struct {
 	fencingToken
-	stamp, aged hlc.Timestamp // from the sender's position
-	horizon     horizon       // from the sender's position
-	closes      bool          // this is the last batch of its round
-	remove      []objectID
-	add         [][]byte // encoded object records
+	hlcTime, retentionTime hlc.Timestamp // from the sender's position
+	horizon                horizon       // from the sender's position
+	closes                 bool          // this is the last batch of its round
+	remove                 []objectID
+	add                    [][]byte // encoded object records
 }
 
 func (s *catalogBatch) append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(s.fencingToken.append(dst), uint64(s.stamp))
-	dst = appendBool(binary.BigEndian.AppendUint64(dst, uint64(s.aged)), s.closes)
+	dst = binary.BigEndian.AppendUint64(s.fencingToken.append(dst), uint64(s.hlcTime))
+	dst = appendBool(binary.BigEndian.AppendUint64(dst, uint64(s.retentionTime)), s.closes)
 	dst = binary.AppendUvarint(dst, uint64(len(s.remove)))
 	for _, of := range s.remove {
 		dst = binary.AppendUvarint(dst, uint64(of))
@@ -365,9 +365,9 @@ func (s *catalogBatch) append(dst []byte) []byte {
 	return s.horizon.append(dst)
 }
 
-// tablesShipment decodes a batch of catalog changes, and the objects that it adds.
-func (d *decoder) tablesShipment() (s catalogBatch, added []object) {
-	s = catalogBatch{fencingToken: d.ticket(), stamp: hlc.Timestamp(d.uint64()), aged: hlc.Timestamp(d.uint64()), closes: d.byte() != 0}
+// catalogBatch decodes a batch of catalog changes, and the objects that it adds.
+func (d *decoder) catalogBatch() (s catalogBatch, added []object) {
+	s = catalogBatch{fencingToken: d.fencingToken(), hlcTime: hlc.Timestamp(d.uint64()), retentionTime: hlc.Timestamp(d.uint64()), closes: d.byte() != 0}
 	for range d.count(1) {
 		s.remove = append(s.remove, objectID(d.uvarint()))
 	}
@@ -385,18 +385,18 @@ type shippedBlock struct {
 	table  objectID
 	newest version // newest version; applies to all rows unless they have their own
 	block  []byte
-	head   blockHeader
+	header blockHeader
 }
 
 func (b *shippedBlock) append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, uint64(b.table)), uint64(b.newest.stamp))
+	dst = binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, uint64(b.table)), uint64(b.newest.hlcTime))
 	return appendBytes(binary.BigEndian.AppendUint64(dst, uint64(b.newest.origin)), b.block)
 }
 
-func (d *decoder) rowsShipment() (t fencingToken, blocks []shippedBlock) {
-	for t = d.ticket(); len(d.rest()) > 0 && d.err() == nil; {
+func (d *decoder) rowBatch() (t fencingToken, blocks []shippedBlock) {
+	for t = d.fencingToken(); len(d.rest()) > 0 && d.err() == nil; {
 		b := shippedBlock{table: objectID(d.uvarint()), newest: version{hlc.Timestamp(d.uint64()), id.Cluster(d.uint64())}, block: d.bytes()}
-		d.stop(b.head.parse(b.block))
+		d.stop(b.header.parse(b.block))
 		blocks = append(blocks, b)
 	}
 	return t, blocks
@@ -404,8 +404,8 @@ func (d *decoder) rowsShipment() (t fencingToken, blocks []shippedBlock) {
 
 // oldest returns a lower bound of the HLC timestamps in the block.
 func (b *shippedBlock) oldest() hlc.Timestamp {
-	if b.head.stamped || b.head.partial {
+	if b.header.hasRowVersions || b.header.partial {
 		return 0
 	}
-	return b.newest.stamp
+	return b.newest.hlcTime
 }

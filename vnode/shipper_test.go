@@ -16,21 +16,21 @@ import (
 )
 
 // testSplit is a vgroup and its successors, connected by a network that delivers each request twice.
-type splitting struct {
+type testSplit struct {
 	old  *Vnode
 	log  *testLog
 	next []*Vnode
 	logs []*testLog
 
-	mu       sync.Mutex
-	requests [][][]byte // by successor, including lost requests
-	breaks   int        // decremented by each request; the one that makes it zero is lost
+	mu        sync.Mutex
+	requests  [][][]byte // by successor, including lost requests
+	failAfter int        // decremented by each request; the one that makes it zero is lost
 }
 
-var errWire = errors.New("wire is broken")
+var errNetwork = errors.New("wire is broken")
 
-func newSplitting(t testing.TB, successors int) *splitting {
-	s := &splitting{requests: make([][][]byte, successors)}
+func newTestSplit(t testing.TB, successors int) *testSplit {
+	s := &testSplit{requests: make([][][]byte, successors)}
 	s.old, s.log = leader(t, testConfig(t.TempDir()))
 	for range successors {
 		v, l := leader(t, testConfig(t.TempDir()))
@@ -39,18 +39,18 @@ func newSplitting(t testing.TB, successors int) *splitting {
 	return s
 }
 
-func (s *splitting) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
+func (s *testSplit) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
 
-func (s *splitting) shipper() *Shipper {
+func (s *testSplit) shipper() *Shipper {
 	return s.old.NewShipper(Route{Successors: len(s.next), Of: s.of, Send: s.send, Throttle: func(context.Context, int) error { return nil }})
 }
 
-func (s *splitting) send(ctx context.Context, to int, request []byte) ([]byte, error) {
+func (s *testSplit) send(ctx context.Context, to int, request []byte) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests[to] = append(s.requests[to], request)
-	if s.breaks--; s.breaks == 0 {
-		return nil, errWire
+	if s.failAfter--; s.failAfter == 0 {
+		return nil, errNetwork
 	}
 	ctx = context.WithoutCancel(ctx)
 	if _, err := s.next[to].Adopt(ctx, request); err != nil {
@@ -60,7 +60,7 @@ func (s *splitting) send(ctx context.Context, to int, request []byte) ([]byte, e
 }
 
 // redeliver sends a random earlier request to each successor again.
-func (s *splitting) echo(ctx context.Context, rng *rand.Rand) {
+func (s *testSplit) redeliver(ctx context.Context, rng *rand.Rand) {
 	for to, list := range s.requests {
 		if len(list) > 0 {
 			_, _ = s.next[to].Adopt(ctx, list[rng.IntN(len(list))])
@@ -68,7 +68,7 @@ func (s *splitting) echo(ctx context.Context, rng *rand.Rand) {
 	}
 }
 
-func (s *splitting) finish(t testing.TB, x *Shipper, round uint64) {
+func (s *testSplit) finish(t testing.TB, x *Shipper, round uint64) {
 	t.Helper()
 	if err := s.old.Seal(t.Context(), round); err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func (s *splitting) finish(t testing.TB, x *Shipper, round uint64) {
 
 // contents returns the rows and versions of all tables of the replicas, including the trash. The
 // keys are the encoded table records.
-func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
+func contents(t *testing.T, replicas ...*Vnode) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	for _, v := range replicas {
@@ -96,7 +96,7 @@ func holdings(t *testing.T, replicas ...*Vnode) map[string]string {
 						rows = fmt.Append(rows, r.block.rows.Timestamps[i], r.block.version(i))
 						for c := range r.block.rows.Columns {
 							rows = append(rows, valueText(r.block.rows.Columns[c].Value(i))...)
-							rows = fmt.Append(rows, r.block.stamps.cell(c, i).stamp%1000)
+							rows = fmt.Append(rows, r.block.versions.cell(c, i).hlcTime%1000)
 						}
 					}
 					return nil
@@ -119,30 +119,30 @@ func TestShippingModel(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds/3; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
-			s := newSplitting(t, 1+int(seed%2))
+			s := newTestSplit(t, 1+int(seed%2))
 			g, x := newGenerator(t, seed, s.old), s.shipper()
 			step := g.stepTrash
 			if seed%4 >= 2 {
 				step = g.step
 			}
 			for range 12 {
-				s.breaks = g.rng.IntN(16)
-				if _, err := x.Pass(t.Context(), 1); errors.Is(err, errWire) {
+				s.failAfter = g.rng.IntN(16)
+				if _, err := x.Pass(t.Context(), 1); errors.Is(err, errNetwork) {
 					x.Close()
-					s.old.LeaderChanged(s.old.Leads()+id.Term(g.rng.IntN(2)), id.UUID{1}, true)
+					s.old.LeaderChanged(s.old.LeaderTerm()+id.Term(g.rng.IntN(2)), id.UUID{1}, true)
 					x = s.shipper()
-				} else if err != nil || !maps.Equal(holdings(t, s.next...), holdings(t, s.old)) {
+				} else if err != nil || !maps.Equal(contents(t, s.next...), contents(t, s.old)) {
 					t.Fatalf("after a pass the successors differ: %v", err)
 				}
 				for range 20 {
 					step()
 				}
-				mergeAll(t, s.old)
-				s.echo(t.Context(), g.rng)
+				flushAndCompact(t, s.old)
+				s.redeliver(t.Context(), g.rng)
 			}
-			s.breaks = 0
+			s.failAfter = 0
 			s.finish(t, x, 2)
-			if !maps.Equal(holdings(t, s.next...), holdings(t, s.old)) {
+			if !maps.Equal(contents(t, s.next...), contents(t, s.old)) {
 				t.Fatal("in the end the successors differ")
 			}
 			if len(s.next) > 1 {
@@ -152,7 +152,7 @@ func TestShippingModel(t *testing.T) {
 			for range 60 {
 				step()
 			}
-			s.echo(t.Context(), g.rng)
+			s.redeliver(t.Context(), g.rng)
 			g.check(g.v)
 			testKill(t, g, s.logs[0].entries, mustDigest(t, g.v))
 		})
@@ -168,8 +168,8 @@ func createSensor(name string) Op {
 }
 
 // A new Shipper sends only the missing rows, and the pass under the seal reads only the new ones.
-func TestShippingGoesOn(t *testing.T) {
-	s, rng := newSplitting(t, 1), rand.New(rand.NewPCG(1, 1))
+func TestShippingResumes(t *testing.T) {
+	s, rng := newTestSplit(t, 1), rand.New(rand.NewPCG(1, 1))
 	write(t, s.old, createSensor("t"))
 	for block := range 25 {
 		var triples []float64
@@ -179,8 +179,8 @@ func TestShippingGoesOn(t *testing.T) {
 		write(t, s.old, insertInto("t", triples...))
 	}
 	first, second := s.shipper(), s.shipper()
-	s.breaks = 9
-	if _, err := first.Pass(t.Context(), 1); !errors.Is(err, errWire) {
+	s.failAfter = 9
+	if _, err := first.Pass(t.Context(), 1); !errors.Is(err, errNetwork) {
 		t.Fatal(err)
 	}
 	first.Close()
@@ -202,9 +202,9 @@ func TestShippingGoesOn(t *testing.T) {
 // Writes to a successor win over shipped rows, even if the old leader's clock was ahead or a stale
 // Shipper is still running.
 func TestSuccessorTakesOver(t *testing.T) {
-	s := newSplitting(t, 1)
+	s := newTestSplit(t, 1)
 	next, ahead := s.next[0], insertInto("t", 1, 1, 1)
-	ahead.Tables[0].Stamp, ahead.Tables[0].Origin = hlc.At(testNow.Add(maxAhead/2)), 9
+	ahead.Tables[0].HLCTime, ahead.Tables[0].Origin = hlc.At(testNow.Add(maxAhead/2)), 9
 	for _, op := range []Op{
 		createSensor("t"), ahead, insertInto("t", 2, 2, 2), Trash{Name: "t", Grace: Grace{1, 2}},
 		createSensor("t"), insertInto("t", 1, 3, 3), insertInto("t", 4, 4, 4),
@@ -212,7 +212,7 @@ func TestSuccessorTakesOver(t *testing.T) {
 		write(t, s.old, op)
 	}
 	s.finish(t, s.shipper(), 1)
-	golden.Promise(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().split.Load().append(nil)))
+	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().split.Load().append(nil)))
 	wantLines(t, scanText(t, next, ScanRequest{Table: "t"}), "t 1 3 3", "t 4 4 4")
 	writeEach(t, next, Trash{Name: "t"}, Undrop{Name: "t", Dropped: 1})
 	write(t, next, insertInto("t", 1, 5, 5))
@@ -252,7 +252,7 @@ func TestSeal(t *testing.T) {
 	want("another statement", create(2), ErrSuperseded)
 }
 
-func TestChangesCoverWhatWasNoted(t *testing.T) {
+func TestChangesCoverNotedRanges(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 200 {
 		c, noted := changes{}, make([]Range, 12)
@@ -271,7 +271,7 @@ func TestChangesCoverWhatWasNoted(t *testing.T) {
 
 // FuzzAdopt checks that no request makes Apply fail on the successor.
 func FuzzAdopt(f *testing.F) {
-	s := newSplitting(f, 1)
+	s := newTestSplit(f, 1)
 	write(f, s.old, createSensor("t"))
 	write(f, s.old, insertInto("t", 1, 1, 1, 2, 2, 2))
 	for range 2 {
@@ -292,7 +292,7 @@ func FuzzAdopt(f *testing.F) {
 // BenchmarkSealedPass measures how long clients wait for the final pass of a vgroup with 100,000
 // tables, 1,000 of which have a new row.
 func BenchmarkSealedPass(b *testing.B) {
-	s := newSplitting(b, 2)
+	s := newTestSplit(b, 2)
 	write(b, s.old, CreateStable{Name: "s", Columns: tableColumns(sensorColumns...)})
 	thousand := func(n int, at float64) {
 		var in Insert

@@ -9,7 +9,7 @@ import (
 
 // A fully received snapshot cannot be finished because the process has no free file descriptor. A
 // later attempt finishes it from the data that was already received.
-func TestCopyOutlivesAShortage(t *testing.T) {
+func TestSnapshotSurvivesDescriptorShortage(t *testing.T) {
 	const index = 60
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
@@ -17,7 +17,7 @@ func TestCopyOutlivesAShortage(t *testing.T) {
 	digest, err := n.Digest(t.Context())
 	must(t, err)
 	c := mustReceive(t, to, 1, index)
-	pieces(t, n, c, -1)
+	sendChunks(t, n, c, -1)
 	must(t, c.(*snapshotReceiver).sync())
 	err = withDescriptors(t, 0, func() error { return c.Finish(t.Context(), digest) })
 	if err == nil {
@@ -28,7 +28,7 @@ func TestCopyOutlivesAShortage(t *testing.T) {
 	if c.After() == nil {
 		t.Errorf("the transfer restarted after: %v", err)
 	}
-	finish(t, n, c)
+	finishTransfer(t, n, c)
 	must(t, to.Install(index))
 	if got, want := mustDigest(t, to), mustDigest(t, from); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -36,7 +36,7 @@ func TestCopyOutlivesAShortage(t *testing.T) {
 }
 
 // A received snapshot that cannot be opened is discarded, and the transfer restarts.
-func TestUnreadableCopyBeginsAgain(t *testing.T) {
+func TestUnreadableSnapshotRestarts(t *testing.T) {
 	const index = 60
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
@@ -44,9 +44,9 @@ func TestUnreadableCopyBeginsAgain(t *testing.T) {
 	digest, err := n.Digest(t.Context())
 	must(t, err)
 	c := mustReceive(t, to, 1, index)
-	pieces(t, n, c, -1)
+	sendChunks(t, n, c, -1)
 	must(t, c.Close())
-	name := filepath.Join(to.dirs.copy(), "00000001.rows")
+	name := filepath.Join(to.dirs.partialDir(), "00000001.rows")
 	content, err := os.ReadFile(name)
 	must(t, err)
 	content[len(content)/2] ^= 1
@@ -57,10 +57,10 @@ func TestUnreadableCopyBeginsAgain(t *testing.T) {
 			if try != 2 {
 				t.Errorf("the transfer restarted at attempt %d, want %d", try, 2)
 			}
-			finish(t, n, c)
+			finishTransfer(t, n, c)
 			break
 		}
-		pieces(t, n, c, -1)
+		sendChunks(t, n, c, -1)
 		if err := c.Finish(t.Context(), digest); err == nil {
 			t.Fatal("a snapshot with a damaged file was accepted")
 		}

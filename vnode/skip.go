@@ -92,10 +92,10 @@ func (a *applier) skip(index id.Index) {
 	s.log.Warn("log entry skipped", "index", index, "file", savedEntryPath(s.cfg.Dir, skippedPrefix, index))
 	a.at.index, a.at.skips = max(a.at.index, index), mix(a.at.skips+uint64(index))
 	s.store.Set([]byte{keySkips}, binary.BigEndian.AppendUint64(nil, a.at.skips))
-	if s.piping.used {
-		s.piping.resyncBefore = index
+	if s.pipes.used {
+		s.pipes.resyncBefore = index
 	}
-	s.piping.advancePins(index, true)
+	s.pipes.advancePins(index, true)
 }
 
 // readSkips returns the checksum of the skipped entries, or zero if there are none.

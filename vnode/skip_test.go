@@ -15,7 +15,7 @@ import (
 func appendBadEntry(s *site) consensus.Entry {
 	good, err := s.prepare(insertInto("d", 9, 9, 9))
 	s.must(err)
-	data := appendEntryHead(nil, entryHead{first: s.position().stamp + 1, origin: s.cfg.Cluster, count: 2})
+	data := appendEntryHeader(nil, entryHeader{first: s.position().hlcTime + 1, origin: s.cfg.Cluster, count: 2})
 	data = appendStatement(appendStatement(data, opInsert, StatementID{}, good), opTrash, StatementID{}, nil)
 	e := consensus.Entry{Index: id.Index(len(s.log.entries) + 1), Term: 1, Data: data}
 	s.log.entries = append(s.log.entries, e)

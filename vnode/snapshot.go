@@ -39,8 +39,8 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 		return nil, err
 	}
 	defer s.leave()
-	if err := s.complete(); err != nil {
-		s.repairs.copyWanted.Store(true)
+	if err := s.checkComplete(); err != nil {
+		s.repairs.snapshotBlocked.Store(true)
 		return nil, err
 	}
 	n := &snapshot{state: s, index: s.position().index, size: s.store.Size(), dump: s.view().Dump(), sum: runningDigest{hash: sha256.New()}}
@@ -53,7 +53,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 // enter takes a reference to the state. The caller must call n.state.leave.
 func (n *snapshot) enter() error {
 	if !n.state.enter() {
-		return fmt.Errorf("read snapshot: %w", context.Cause(n.state.life))
+		return fmt.Errorf("read snapshot: %w", context.Cause(n.state.lifetime))
 	}
 	return nil
 }
@@ -73,42 +73,42 @@ func (n *snapshot) Bytes() uint64 {
 // PinsSpace implements consensus.SpacePinner. It reports whether the store has shrunk, which means
 // that the snapshot keeps obsolete files on disk.
 func (n *snapshot) PinsSpace() bool {
-	const trifle = 1 << 20
-	return n.state.store.Size()+trifle < n.size
+	const slack = 1 << 20
+	return n.state.store.Size()+slack < n.size
 }
 
 // Read implements consensus.Snapshot. A position is the key of the last record
 // before it.
-func (n *snapshot) Read(after []byte) (piece, next []byte, err error) {
+func (n *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 	if err := n.enter(); err != nil {
 		return nil, nil, err
 	}
 	defer n.state.leave()
-	piece, next = make([]byte, 0, chunkBytes), bytes.Clone(after)
-	err = n.dump.Walk(n.state.life, after, func(key, value []byte) error {
-		at := len(piece)
+	chunk, next = make([]byte, 0, chunkBytes), bytes.Clone(after)
+	err = n.dump.Walk(n.state.lifetime, after, func(key, value []byte) error {
+		at := len(chunk)
 		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > chunkBytes {
 			return errStop
 		}
-		piece = appendRecord(piece, key, value)
-		n.sum.add(next, key, piece[at:])
+		chunk = appendRecord(chunk, key, value)
+		n.sum.add(next, key, chunk[at:])
 		next = append(next[:0], key...)
 		return nil
 	})
 	switch {
 	case err != nil && !errors.Is(err, errStop):
 		return nil, nil, fmt.Errorf("read snapshot: %w", err)
-	case len(piece) == 0:
-		n.sum.whole = n.sum.whole || bytes.Equal(after, n.sum.after)
+	case len(chunk) == 0:
+		n.sum.complete = n.sum.complete || bytes.Equal(after, n.sum.after)
 		return nil, nil, io.EOF
 	}
-	return piece, next, nil
+	return chunk, next, nil
 }
 
 // Digest implements consensus.Snapshot. It returns the SHA-256 of all encoded records, which does
 // not depend on the chunk boundaries.
 func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
-	for !n.sum.whole {
+	for !n.sum.complete {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -121,9 +121,9 @@ func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
 
 // runningDigest hashes the records that were read in order.
 type runningDigest struct {
-	hash  hash.Hash
-	after []byte // the key of the last hashed record
-	whole bool   // all records were hashed
+	hash     hash.Hash
+	after    []byte // the key of the last hashed record
+	complete bool   // all records were hashed
 }
 
 // add hashes a record if it directly follows the last hashed one. after is the preceding key.
@@ -158,9 +158,9 @@ func appendRecord(dst, key, value []byte) []byte {
 
 // eachRecord calls do with every pair of a chunk and its encoded bytes. Keys must be greater than
 // after, and strictly ascending.
-func eachRecord(piece, after []byte, do func(key, value, whole []byte) error) error {
-	for len(piece) > 0 {
-		d := newDecoder(piece)
+func eachRecord(chunk, after []byte, do func(key, value, whole []byte) error) error {
+	for len(chunk) > 0 {
+		d := newDecoder(chunk)
 		key, value := d.bytes(), d.bytes()
 		switch {
 		case d.err() != nil:
@@ -168,10 +168,10 @@ func eachRecord(piece, after []byte, do func(key, value, whole []byte) error) er
 		case bytes.Compare(key, after) <= 0:
 			return corruptf("snapshot keys out of order: %.40x follows %.40x", key, after)
 		}
-		if err := do(key, value, piece[:len(piece)-len(d.rest())]); err != nil {
+		if err := do(key, value, chunk[:len(chunk)-len(d.rest())]); err != nil {
 			return err
 		}
-		piece, after = d.rest(), key
+		chunk, after = d.rest(), key
 	}
 	return nil
 }
@@ -193,7 +193,7 @@ func (v *Vnode) Install(index id.Index) error {
 	v.mu.Unlock()
 	v.current.Store(next)
 	old.end(ErrReplaced)
-	v.dirs.discarded.Ring()
+	v.dirs.discarded.Wake()
 	return nil
 }
 
@@ -223,7 +223,7 @@ func (v *Vnode) removeOldStates(ctx context.Context) {
 				v.log.Warn("removing old replica state failed, will retry at the next start", "dir", s.dir, "err", err)
 			}
 		}
-		if err := v.dirs.clear(ctx); err != nil && ctx.Err() == nil {
+		if err := v.dirs.removeDiscarded(ctx); err != nil && ctx.Err() == nil {
 			v.log.Warn("removing discarded directories failed, will retry at the next start", "dir", v.cfg.Dir, "err", err)
 		}
 	}

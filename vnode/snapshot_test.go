@@ -49,8 +49,8 @@ func mustSnapshot(t testing.TB, v *Vnode) consensus.Snapshot {
 }
 
 // imageOf returns the consensus metadata of a snapshot at index.
-func imageOf(index id.Index) consensus.Image {
-	return consensus.Image{Index: index, Term: 3, Record: []byte("members")}
+func imageOf(index id.Index) consensus.SnapshotMeta {
+	return consensus.SnapshotMeta{Index: index, Term: 3, Record: []byte("members")}
 }
 
 func mustReceive(t testing.TB, v *Vnode, of byte, index id.Index) consensus.IncomingSnapshot {
@@ -64,15 +64,15 @@ func mustReceive(t testing.TB, v *Vnode, of byte, index id.Index) consensus.Inco
 
 // sendChunks transfers up to n chunks, or all if n is negative. It reports whether it has reached
 // the end of the snapshot.
-func pieces(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot, n int) (all bool) {
+func sendChunks(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot, n int) (all bool) {
 	t.Helper()
 	for ; n != 0; n-- {
-		piece, next, err := from.Read(to.After())
+		chunk, next, err := from.Read(to.After())
 		if errors.Is(err, io.EOF) {
 			return true
 		}
 		if err == nil {
-			err = to.Write(piece, next)
+			err = to.Write(chunk, next)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -82,9 +82,9 @@ func pieces(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot
 }
 
 // finishTransfer sends the remaining chunks, and finishes and closes the incoming snapshot.
-func finish(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot) {
+func finishTransfer(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot) {
 	t.Helper()
-	pieces(t, from, to, -1)
+	sendChunks(t, from, to, -1)
 	digest, err := from.Digest(t.Context())
 	if err == nil {
 		err = to.Finish(t.Context(), digest)
@@ -97,28 +97,28 @@ func finish(t testing.TB, from consensus.Snapshot, to consensus.IncomingSnapshot
 // testSnapshotTransfer sends a snapshot, taken after some entries, to a replica that has applied no
 // more than those. The transfer is interrupted and the receiver restarts, while the sender applies
 // further entries. The receiver then applies the rest of the log.
-func testCopy(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
+func testSnapshotTransfer(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
 	t.Helper()
 	has, sent := g.rng.IntN(len(entries)), 1+g.rng.IntN(len(entries)-1)
 	has = min(has, sent)
 	sender := openTest(t, g.config(), nil)
-	feed(t, g.rng, sender, entries[:sent])
+	applyInBatches(t, g.rng, sender, entries[:sent])
 	from := mustSnapshot(t, sender)
 	cfg := g.config()
 	receiver := openTest(t, cfg, nil)
-	feed(t, g.rng, receiver, entries[:has])
+	applyInBatches(t, g.rng, receiver, entries[:has])
 	index := id.Index(min(sent+g.rng.IntN(3), len(entries))) // entries without data for Apply
 	later := entries[sent:]
 	for done := false; !done; {
 		to := mustReceive(t, receiver, 7, index)
-		done = pieces(t, from, to, 1+g.rng.IntN(8))
+		done = sendChunks(t, from, to, 1+g.rng.IntN(8))
 		if done {
-			finish(t, from, to)
+			finishTransfer(t, from, to)
 		} else if err := to.Close(); err != nil {
 			t.Fatal(err)
 		}
 		if n := min(len(later), g.rng.IntN(20)); n > 0 {
-			feed(t, g.rng, sender, later[:n])
+			applyInBatches(t, g.rng, sender, later[:n])
 			later = later[n:]
 		}
 		if !done && g.rng.IntN(4) == 0 {
@@ -144,8 +144,8 @@ func testCopy(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 	if got := receiver.Applied(); got != index {
 		t.Errorf("after installing the snapshot at %d the state is at %d", index, got)
 	}
-	feed(t, g.rng, receiver, entries[sent:])
-	feed(t, g.rng, sender, later)
+	applyInBatches(t, g.rng, receiver, entries[sent:])
+	applyInBatches(t, g.rng, sender, later)
 	for name, v := range map[string]*Vnode{"receiver": receiver, "sender": sender} {
 		if got := mustDigest(t, v); got != want {
 			t.Errorf("%d entries, copied at %d: %s has %+v, want %+v", has, sent, name, got, want)
@@ -155,7 +155,7 @@ func testCopy(t *testing.T, g *generator, entries []consensus.Entry, want Digest
 }
 
 // A statement that was executed before the snapshot is deduplicated on the receiver (R46).
-func TestCopyRemembers(t *testing.T) {
+func TestSnapshotIncludesDedupWindow(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	once := Statement{ID: StatementID{Boot: 4, Seq: 1}, Op: Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 1, 1)}}}}
@@ -163,7 +163,7 @@ func TestCopyRemembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	to := openTest(t, testConfig(t.TempDir()), nil)
-	finish(t, mustSnapshot(t, v), mustReceive(t, to, 1, 2))
+	finishTransfer(t, mustSnapshot(t, v), mustReceive(t, to, 1, 2))
 	if err := to.Install(2); err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func TestCopyRemembers(t *testing.T) {
 	if _, err := v.Write(t.Context(), once); err != nil { // the client repeats it
 		t.Fatal(err)
 	}
-	feed(t, rand.New(rand.NewPCG(1, 1)), to, l.entries[2:])
+	applyInBatches(t, rand.New(rand.NewPCG(1, 1)), to, l.entries[2:])
 	wantLines(t, scanText(t, to, ScanRequest{Table: "d"}), "d 1 2 2")
 	if _, known := to.Outcome(once.ID); !known {
 		t.Error("the statement is not in the receiver's dedup window")
@@ -179,9 +179,9 @@ func TestCopyRemembers(t *testing.T) {
 }
 
 // TestEmptySnapshot transfers the snapshot of a replica that has applied nothing yet.
-func TestCopyOfNothing(t *testing.T) {
+func TestEmptySnapshot(t *testing.T) {
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
-	finish(t, mustSnapshot(t, from), mustReceive(t, to, 1, 3))
+	finishTransfer(t, mustSnapshot(t, from), mustReceive(t, to, 1, 3))
 	if err := to.Install(3); err != nil {
 		t.Fatal(err)
 	}
@@ -192,27 +192,27 @@ func TestCopyOfNothing(t *testing.T) {
 
 // Chunks have a bounded size, and the same position returns the same chunk. The digest does not
 // depend on the chunk boundaries.
-func TestSnapshotPieces(t *testing.T) {
+func TestSnapshotChunks(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 66)
-	mergeAll(t, v) // Bytes cannot estimate how many unflushed rows were overwritten
+	flushAndCompact(t, v) // Bytes cannot estimate how many unflushed rows were overwritten
 	applyCuts(t, v, 67, 70)
 	n := mustSnapshot(t, v)
 	var after, all []byte
 	total := 0
 	for {
-		piece, next, err := n.Read(after)
+		chunk, next, err := n.Read(after)
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		again, _, _ := n.Read(after)
-		if err != nil || len(next) == 0 || !bytes.Equal(piece, again) {
-			t.Fatalf("at %x: %d bytes, then %d, next %x, %v", after, len(piece), len(again), next, err)
+		if err != nil || len(next) == 0 || !bytes.Equal(chunk, again) {
+			t.Fatalf("at %x: %d bytes, then %d, next %x, %v", after, len(chunk), len(again), next, err)
 		}
-		if len(piece) > chunkBytes {
-			t.Errorf("at %x: a chunk of %d bytes", after, len(piece))
+		if len(chunk) > chunkBytes {
+			t.Errorf("at %x: a chunk of %d bytes", after, len(chunk))
 		}
-		all, after = append(all, piece...), next
+		all, after = append(all, chunk...), next
 		total++
 		applyCuts(t, v, id.Index(70+total), id.Index(70+total)) // must not change the snapshot
 	}
@@ -235,7 +235,7 @@ func TestSnapshotPieces(t *testing.T) {
 
 // A snapshot that differs from what was sent is refused. The replica continues to work, and the
 // next transfer succeeds.
-func TestBrokenCopy(t *testing.T) {
+func TestCorruptSnapshot(t *testing.T) {
 	from, to := openTest(t, testConfig(t.TempDir()), nil), openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, 60)
 	applyCuts(t, to, 1, 3)
@@ -244,12 +244,12 @@ func TestBrokenCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	piece, next, err := n.Read(nil)
+	chunk, next, err := n.Read(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	short := mustReceive(t, to, 1, 60)
-	if err := short.Write(piece, next); err != nil {
+	if err := short.Write(chunk, next); err != nil {
 		t.Fatal(err)
 	}
 	if err := short.Finish(t.Context(), digest); !errors.Is(err, ErrCorrupt) {
@@ -259,7 +259,7 @@ func TestBrokenCopy(t *testing.T) {
 		t.Error(err)
 	}
 	for name, bad := range map[string][]byte{
-		"cut":       piece[:len(piece)-1],
+		"cut":       chunk[:len(chunk)-1],
 		"backwards": append(appendRecord(nil, []byte("b"), nil), appendRecord(nil, []byte("a"), nil)...),
 		"no block":  appendRecord(appendRecord(nil, []byte{1}, []byte{1}), []byte{2, 0, 0, 0, 0, 0, 0, 0, 0}, nil),
 	} {
@@ -267,7 +267,7 @@ func TestBrokenCopy(t *testing.T) {
 		if err := c.Write(bad, next); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v", name, err)
 		}
-		if err := c.Write(piece, next); !errors.Is(err, ErrCorrupt) {
+		if err := c.Write(chunk, next); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: Write after a failure: got %v, want ErrCorrupt", name, err)
 		}
 		if err := c.Close(); err != nil {
@@ -275,7 +275,7 @@ func TestBrokenCopy(t *testing.T) {
 		}
 	}
 	if early := mustReceive(t, to, 3, 59); true { // the snapshot contains entry 60
-		pieces(t, n, early, -1)
+		sendChunks(t, n, early, -1)
 		if err := early.Finish(t.Context(), digest); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("snapshot with entries beyond its index: got %v", err)
 		}
@@ -285,7 +285,7 @@ func TestBrokenCopy(t *testing.T) {
 		t.Error("Install succeeded without a snapshot")
 	}
 	applyCuts(t, to, 4, 4)
-	finish(t, n, mustReceive(t, to, 4, 60))
+	finishTransfer(t, n, mustReceive(t, to, 4, 60))
 	if err := to.Install(60); err != nil {
 		t.Fatal(err)
 	}
@@ -315,9 +315,9 @@ func TestFullDisk(t *testing.T) {
 	c := mustReceive(t, to, 1, 200)
 	var err error
 	for err == nil {
-		var piece, next []byte
-		if piece, next, err = n.Read(c.After()); err == nil {
-			err = c.Write(piece, next)
+		var chunk, next []byte
+		if chunk, next, err = n.Read(c.After()); err == nil {
+			err = c.Write(chunk, next)
 		}
 	}
 	if !errors.Is(err, full) {
@@ -330,7 +330,7 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	left = 1 << 20
-	finish(t, n, mustReceive(t, to, 1, 200))
+	finishTransfer(t, n, mustReceive(t, to, 1, 200))
 	if err := to.Install(200); err != nil {
 		t.Fatal(err)
 	}
@@ -341,14 +341,14 @@ func TestFullDisk(t *testing.T) {
 
 // A finished snapshot is discarded before the checkpoint passes its index, so a restart never
 // selects it. A snapshot that finishes after the checkpoint has passed it is refused.
-func TestOvertaken(t *testing.T) {
+func TestObsoleteSnapshot(t *testing.T) {
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, 60)
 	n := mustSnapshot(t, from)
 	cfg := testConfig(t.TempDir())
 	to := openTest(t, cfg, nil)
 	applyCuts(t, to, 1, 50)
-	finish(t, n, mustReceive(t, to, 1, 60))
+	finishTransfer(t, n, mustReceive(t, to, 1, 60))
 	applyCuts(t, to, 51, 80)
 	dir := to.dirs.dir
 	to.dirs.dir = filepath.Join(dir, "nowhere") // discarding the finished snapshot now fails
@@ -364,7 +364,7 @@ func TestOvertaken(t *testing.T) {
 		t.Errorf("the snapshot at %d was not discarded", image.Index)
 	}
 	late := mustReceive(t, to, 2, 90)
-	pieces(t, n, late, -1)
+	sendChunks(t, n, late, -1)
 	applyCuts(t, to, 81, 100)
 	if at, err = checkpoint(to); err != nil || at != 100 {
 		t.Fatalf("got checkpoint %d, %v", at, err)
@@ -395,7 +395,7 @@ func wantStates(t testing.TB, v *Vnode, want ...id.Index) {
 	}
 	var got []string
 	for _, name := range names {
-		if !strings.HasPrefix(name.Name(), gonePrefix) {
+		if !strings.HasPrefix(name.Name(), discardedPrefix) {
 			got = append(got, name.Name())
 		}
 	}
@@ -418,7 +418,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 	running := make(chan error, 1)
 	go func() { running <- to.Run(t.Context()) }()
 	applyCuts(t, to, 1, 60)
-	finish(t, mustSnapshot(t, from), mustReceive(t, to, 1, 120))
+	finishTransfer(t, mustSnapshot(t, from), mustReceive(t, to, 1, 120))
 	old := mustSnapshot(t, to)
 	was := mustDigest(t, to)
 	scan := func(first func()) (rows int64, err error) {
@@ -450,7 +450,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 		return err == nil && len(names) == 1
 	})
 	wantStates(t, to, 120)
-	if rows, err = scan(func() { go func() { _ = to.Close() }(); <-to.stopped.Done(); <-to.current.Load().life.Done() }); !errors.Is(err, ErrClosed) {
+	if rows, err = scan(func() { go func() { _ = to.Close() }(); <-to.stopped.Done(); <-to.current.Load().lifetime.Done() }); !errors.Is(err, ErrClosed) {
 		t.Errorf("a scan of a replica that closes: got %d rows, %v", rows, err)
 	}
 	if err := <-running; !errors.Is(err, context.Canceled) {

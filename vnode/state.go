@@ -27,28 +27,28 @@ type state struct {
 	// the same entry.
 	store *store.Store
 
-	catalog   *catalog                   // written by Apply
-	redefined atomic.Uint64              // counts the calls of Apply that have changed the catalog
-	dedup     *dedupWindow               // written by Apply
-	executed  []executed                 // owned by Apply
-	tails     packer                     // owned by Apply
-	single    []singleRow                // scratch buffer; owned by Apply
-	changes   changes                    // guarded by the store's lock
-	split     atomic.Pointer[splitState] // written by Apply
-	applied   atomic.Pointer[position]   // written by Apply
+	catalog        *catalog                   // written by Apply
+	catalogChanges atomic.Uint64              // counts the calls of Apply that have changed the catalog
+	dedup          *dedupWindow               // written by Apply
+	executed       []executed                 // owned by Apply
+	tails          packer                     // owned by Apply
+	single         []singleRow                // scratch buffer; owned by Apply
+	changes        changes                    // guarded by the store's lock
+	split          atomic.Pointer[splitState] // written by Apply
+	applied        atomic.Pointer[position]   // written by Apply
 
-	piping pipeState // guarded by the store's lock
-	owners seriesOwners
-	piped  atomic.Pointer[pipingView] // written by Apply
+	pipes     pipeState // guarded by the store's lock
+	owners    seriesOwners
+	pipesView atomic.Pointer[pipeStateView] // written by Apply
 
 	openedAt id.Index // last entry that the store held when it was opened; Apply skips entries up to it
 
 	repairs repairs
 
-	life   context.Context // cancelled by end, with the reason as its cause
-	finish context.CancelCauseFunc
-	idle   chan struct{} // closed once the state has ended and has no users
-	use    struct {
+	lifetime context.Context // cancelled by end, with the reason as its cause
+	cancel   context.CancelCauseFunc
+	idle     chan struct{} // closed once the state has ended and has no users
+	use      struct {
 		sync.Mutex
 		users     int
 		ended     bool
@@ -69,7 +69,7 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 		s.close()
 		return nil, fmt.Errorf("open state in %s: %w", dir, err)
 	}
-	s.life, s.finish = context.WithCancelCause(context.Background())
+	s.lifetime, s.cancel = context.WithCancelCause(context.Background())
 	return s, nil
 }
 
@@ -97,18 +97,18 @@ func (s *state) load(records store.Records) error {
 	if s.catalog, err = loadCatalog(records); err != nil {
 		return err
 	}
-	s.catalog.writtenUpTo(p.stamp)
+	s.catalog.writtenUpTo(p.hlcTime)
 	if s.executed, err = loadExecuted(records); err != nil {
 		return err
 	}
-	checkErasures := func(_ objectID, record []byte) error {
-		_, err := parseErasures(record)
+	checkTombstones := func(_ objectID, record []byte) error {
+		_, err := parseRangeTombstones(record)
 		return err
 	}
 	s.owners, err = readSeriesOwners(records)
-	return errors.Join(err, s.loadPiping(records),
-		walkObjects(records, []byte{keyRangeTombstones}, checkErasures),
-		walkObjects(records, []byte{keySharedRangeTombstones}, checkErasures),
+	return errors.Join(err, s.loadPipeState(records),
+		walkObjects(records, []byte{keyRangeTombstones}, checkTombstones),
+		walkObjects(records, []byte{keySharedRangeTombstones}, checkTombstones),
 		walkObjects(records, []byte{keyDedup}, func(index objectID, record []byte) error {
 			return loadOutcomes(s.dedup, id.Index(index), record)
 		}))
@@ -141,8 +141,8 @@ func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state)
 	return use(ctx, s)
 }
 
-// reading is like withState, but if read encounters damage, it repairs it and calls read again.
-func (v *Vnode) reading(ctx context.Context, read func(context.Context, *state) error) error {
+// readWithRepair is like withState, but if read encounters damage, it repairs it and calls read again.
+func (v *Vnode) readWithRepair(ctx context.Context, read func(context.Context, *state) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
 		return s.retryAfterRepair(ctx, func() error { return read(ctx, s) })
 	})
@@ -167,8 +167,8 @@ func (s *state) leave() {
 }
 
 // end rejects new users, and cancels the contexts of the current users with reason as the cause.
-func (s *state) end(why error) {
-	s.finish(why)
+func (s *state) end(reason error) {
+	s.cancel(reason)
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.ended = true
@@ -184,10 +184,10 @@ func (s *state) signalIdleLocked() {
 
 // withLifetime returns a child of ctx that is also cancelled when the state ends. The caller must call
 // done to release it.
-func (s *state) withLifetime(ctx context.Context) (during context.Context, done func()) {
-	during, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(s.life, func() { cancel(context.Cause(s.life)) })
-	return during, func() {
+func (s *state) withLifetime(ctx context.Context) (stateCtx context.Context, done func()) {
+	stateCtx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(s.lifetime, func() { cancel(context.Cause(s.lifetime)) })
+	return stateCtx, func() {
 		stop()
 		cancel(nil)
 	}

@@ -21,9 +21,9 @@ import (
 
 // The names in the directory of a replica. See docs/format/vnode.md.
 const (
-	statePrefix = "state-" // a complete state; followed by the index of its snapshot, or 0
-	copyName    = "copy"   // a snapshot that is being received
-	gonePrefix  = "gone-"  // a discarded directory that awaits deletion
+	statePrefix     = "state-" // a complete state; followed by the index of its snapshot, or 0
+	partialName     = "copy"   // a snapshot that is being received
+	discardedPrefix = "gone-"  // a discarded directory that awaits deletion
 )
 
 // stateDirs manages the directory of a replica. One of its states is current. The others are
@@ -37,13 +37,13 @@ type stateDirs struct {
 	// sem is a semaphore that serializes changes to the set of states. It holds a token while it
 	// is free. It is not a mutex because its holder waits for the disk.
 	sem       chan struct{}
-	discarded loop.Bell // signals that there may be directories to delete
+	discarded loop.Waker // signals that there may be directories to delete
 
 	// Guarded by sem:
-	reached      id.Index        // the highest checkpoint that the log may have
-	finished     consensus.Image // the finished snapshot that is not known to be installed; zero if none
-	partialIndex id.Index        // index of the partial snapshot, open or not; zero if none
-	open         bool            // the partial snapshot is being written
+	maxCheckpoint id.Index               // the highest checkpoint that the log may have
+	finished      consensus.SnapshotMeta // the finished snapshot that is not known to be installed; zero if none
+	partialIndex  id.Index               // index of the partial snapshot, open or not; zero if none
+	open          bool                   // the partial snapshot is being written
 }
 
 // openStateDirs creates dir if necessary, and selects the current state by the log's checkpoint. It
@@ -53,9 +53,9 @@ func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, 0, err
 	}
-	d = &stateDirs{dir: dir, sem: make(chan struct{}, 1), discarded: loop.NewBell(), reached: checkpointed}
+	d = &stateDirs{dir: dir, sem: make(chan struct{}, 1), discarded: loop.NewWaker(), maxCheckpoint: checkpointed}
 	d.sem <- struct{}{}
-	d.discarded.Ring() // delete the leftovers of the previous run
+	d.discarded.Wake() // delete the leftovers of the previous run
 	states, err := d.states()
 	if err != nil {
 		return nil, 0, err
@@ -75,7 +75,7 @@ func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.
 		case index < current:
 			err = d.discard(d.state(index))
 		case index > current:
-			err = d.find(index)
+			err = d.adoptFinished(index)
 		}
 		if err != nil {
 			return nil, 0, err
@@ -86,7 +86,7 @@ func openStateDirs(dir string, checkpointed id.Index) (d *stateDirs, current id.
 			return nil, 0, err
 		}
 	}
-	if p, err := readProgress(d.copy()); err == nil {
+	if p, err := readProgress(d.partialDir()); err == nil {
 		d.partialIndex = p.image.Index
 	}
 	if err := d.discardStale(); err != nil {
@@ -100,7 +100,7 @@ func (d *stateDirs) state(index id.Index) string {
 	return filepath.Join(d.dir, fmt.Sprintf("%s%020d", statePrefix, index))
 }
 
-func (d *stateDirs) copy() string { return filepath.Join(d.dir, copyName) }
+func (d *stateDirs) partialDir() string { return filepath.Join(d.dir, partialName) }
 
 // states returns the indexes of all states in ascending order.
 func (d *stateDirs) states() ([]id.Index, error) {
@@ -125,7 +125,7 @@ func (d *stateDirs) states() ([]id.Index, error) {
 }
 
 // lock acquires d.sem, and returns the function that releases it.
-func (d *stateDirs) lock() (give func()) {
+func (d *stateDirs) lock() (unlock func()) {
 	<-d.sem
 	return func() { d.sem <- struct{}{} }
 }
@@ -133,8 +133,8 @@ func (d *stateDirs) lock() (give func()) {
 // errSnapshotObsolete means that a snapshot is obsolete, because the checkpoint has reached its index.
 var errSnapshotObsolete = errors.New("snapshot is obsolete: the replica has already caught up from the log")
 
-// finishedCopy returns the image of the finished snapshot, and whether there is one.
-func (d *stateDirs) finishedCopy() (consensus.Image, bool) {
+// finishedSnapshot returns the image of the finished snapshot, and whether there is one.
+func (d *stateDirs) finishedSnapshot() (consensus.SnapshotMeta, bool) {
 	defer d.lock()()
 	return d.finished, d.finished.Index > 0
 }
@@ -146,7 +146,7 @@ func (d *stateDirs) receive(index id.Index) error {
 	switch {
 	case d.open:
 		return errors.New("another snapshot is being received")
-	case index <= d.reached:
+	case index <= d.maxCheckpoint:
 		return errSnapshotObsolete
 	}
 	if err := d.discardFinished(); err != nil {
@@ -156,16 +156,16 @@ func (d *stateDirs) receive(index id.Index) error {
 	return nil
 }
 
-// closeCopy marks the partial snapshot as closed, and discards it if it is obsolete.
-func (d *stateDirs) closeCopy() error {
+// closePartial marks the partial snapshot as closed, and discards it if it is obsolete.
+func (d *stateDirs) closePartial() error {
 	defer d.lock()()
 	d.open = false
 	return d.discardStale()
 }
 
-// discardCopy discards the partial snapshot, if there is one.
-func (d *stateDirs) discardCopy() error {
-	err := d.discard(d.copy())
+// discardPartial discards the partial snapshot, if there is one.
+func (d *stateDirs) discardPartial() error {
+	err := d.discard(d.partialDir())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -174,24 +174,24 @@ func (d *stateDirs) discardCopy() error {
 
 // discardStale discards the partial snapshot if it is closed and obsolete. The caller holds d.sem.
 func (d *stateDirs) discardStale() error {
-	if d.open || d.partialIndex > d.reached {
+	if d.open || d.partialIndex > d.maxCheckpoint {
 		return nil
 	}
 	d.partialIndex = 0
-	return d.discardCopy()
+	return d.discardPartial()
 }
 
-// keep promotes the received snapshot, which must be complete and synced, to the finished one.
-func (d *stateDirs) keep(image consensus.Image) error {
+// markFinished promotes the received snapshot, which must be complete and synced, to the finished one.
+func (d *stateDirs) markFinished(image consensus.SnapshotMeta) error {
 	defer d.lock()()
-	if image.Index <= d.reached {
+	if image.Index <= d.maxCheckpoint {
 		return errSnapshotObsolete
 	}
-	if err := os.Rename(d.copy(), d.state(image.Index)); err != nil {
+	if err := os.Rename(d.partialDir(), d.state(image.Index)); err != nil {
 		return err
 	}
 	if err := checkfile.SyncDir(d.dir); err != nil { // not durable, so the log must not install it
-		return errors.Join(err, os.Rename(d.state(image.Index), d.copy()))
+		return errors.Join(err, os.Rename(d.state(image.Index), d.partialDir()))
 	}
 	d.partialIndex, d.finished = 0, image
 	return nil
@@ -201,7 +201,7 @@ func (d *stateDirs) keep(image consensus.Image) error {
 // its checkpoint to index only after discardObsolete has succeeded.
 func (d *stateDirs) discardObsolete(index id.Index) error {
 	defer d.lock()()
-	d.reached = max(d.reached, index)
+	d.maxCheckpoint = max(d.maxCheckpoint, index)
 	if d.finished.Index <= index {
 		if err := d.discardFinished(); err != nil {
 			return err
@@ -217,8 +217,8 @@ func (d *stateDirs) install(index id.Index) error {
 	if d.finished.Index != index {
 		return errors.New("snapshot not found")
 	}
-	d.finished = consensus.Image{}
-	d.reached = max(d.reached, index)
+	d.finished = consensus.SnapshotMeta{}
+	d.maxCheckpoint = max(d.maxCheckpoint, index)
 	return d.discardStale()
 }
 
@@ -237,13 +237,13 @@ func (d *stateDirs) discardFinished() error {
 	if err != nil {
 		return err
 	}
-	d.finished = consensus.Image{}
+	d.finished = consensus.SnapshotMeta{}
 	return nil
 }
 
-// find adopts the state at index, which is above the log's checkpoint, as the finished snapshot,
+// adoptFinished adopts the state at index, which is above the log's checkpoint, as the finished snapshot,
 // in place of an older one. It discards the state if that has no record of a matching image.
-func (d *stateDirs) find(index id.Index) error {
+func (d *stateDirs) adoptFinished(index id.Index) error {
 	if err := d.discardFinished(); err != nil {
 		return err
 	}
@@ -259,21 +259,21 @@ func (d *stateDirs) find(index id.Index) error {
 // a state after a crash. It uses a single rename: with two steps, removeDiscarded could run between
 // them.
 func (d *stateDirs) discard(dir string) error {
-	if err := os.Rename(dir, filepath.Join(d.dir, gonePrefix+rand.Text())); err != nil {
+	if err := os.Rename(dir, filepath.Join(d.dir, discardedPrefix+rand.Text())); err != nil {
 		return err
 	}
-	d.discarded.Ring()
+	d.discarded.Wake()
 	return nil
 }
 
-// clear deletes the discarded directories, with throttling, until ctx ends.
-func (d *stateDirs) clear(ctx context.Context) error {
+// removeDiscarded deletes the discarded directories, with throttling, until ctx ends.
+func (d *stateDirs) removeDiscarded(ctx context.Context) error {
 	names, err := os.ReadDir(d.dir)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
-		if strings.HasPrefix(name.Name(), gonePrefix) {
+		if strings.HasPrefix(name.Name(), discardedPrefix) {
 			err = errors.Join(err, removeThrottled(ctx, filepath.Join(d.dir, name.Name())))
 		}
 	}
@@ -292,11 +292,11 @@ func removeThrottled(ctx context.Context, dir string) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		begun := time.Now()
+		start := time.Now()
 		if err := os.Remove(path); err != nil {
 			return err
 		}
-		return loop.Pause(ctx, unlinkPauseFactor*time.Since(begun))
+		return loop.Pause(ctx, unlinkPauseFactor*time.Since(start))
 	})
 	if err != nil {
 		return err

@@ -23,7 +23,7 @@ func TestDiscardWhileOthersAreRemoved(t *testing.T) {
 			case <-done:
 				return
 			default:
-				if err := d.clear(t.Context()); err != nil {
+				if err := d.removeDiscarded(t.Context()); err != nil {
 					t.Error(err)
 					return
 				}

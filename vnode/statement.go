@@ -26,7 +26,7 @@ const (
 )
 
 // StatementID identifies a statement by the boot of its gateway host and a sequence number. A
-// statement that is proposed twice with the same id within DedupFor takes effect once (R46). The
+// statement that is proposed twice with the same id within DedupTTL takes effect once (R46). The
 // zero value means no id.
 type StatementID struct {
 	Boot uint64
@@ -67,8 +67,8 @@ type (
 		Name        string
 		Using       Using
 		IfNotExists bool
-		// Shape identifies the super table schema that the tags were parsed for. Zero matches any.
-		Shape SchemaHash
+		// SchemaHash identifies the super table schema that the tags were parsed for. Zero matches any.
+		SchemaHash SchemaHash
 
 		under objectID // the id of the super table; set by prepare
 	}
@@ -124,13 +124,13 @@ type TableRows struct {
 	Rows  *sql.Rows
 	// From and To select this table's rows if several tables share Rows. A zero To selects all.
 	From, To int
-	// Shape identifies the schema that Rows and the tags were laid out for. If the table has
+	// SchemaHash identifies the schema that Rows and the tags were laid out for. If the table has
 	// another schema, the statement fails with ErrSchemaChanged.
-	Shape SchemaHash
+	SchemaHash SchemaHash `json:"Shape"`
 	// HLCTime and Origin are the version of the rows. Restore sets them to a version that it
 	// has reserved. Zero means the version of the statement.
-	Stamp  hlc.Timestamp
-	Origin id.Cluster
+	HLCTime hlc.Timestamp `json:"Stamp"`
+	Origin  id.Cluster
 
 	skipNulls bool // a NULL leaves its cell unchanged
 }
@@ -162,13 +162,13 @@ const (
 	opUndrop       opKind = 12
 	opPurge        opKind = 13
 	// The next four are internal statements of a split; they have no Op type.
-	opSeal          opKind = 14
-	opAdoptTables   opKind = 15
-	opAdoptRows     opKind = 16
-	opAdoptErasures opKind = 20
-	opAlter         opKind = 17
-	opDelete        opKind = 18
-	opAlignStable   opKind = 35
+	opSeal            opKind = 14
+	opAdoptTables     opKind = 15
+	opAdoptRows       opKind = 16
+	opAdoptTombstones opKind = 20
+	opAlter           opKind = 17
+	opDelete          opKind = 18
+	opAlignStable     opKind = 35
 )
 
 func (CreateStable) kind() opKind { return opCreateStable }
@@ -187,7 +187,7 @@ func (Purge) kind() opKind        { return opPurge }
 // barrier reports whether statements of this kind are barriers.
 func (k opKind) barrier() bool {
 	return k == opTrash || k == opUndrop || k == opPurge || k == opSeal || k == opAdoptTables ||
-		k == opDated || k == opSetPipes || k == opHold || k == opUniteTables || k == opNewSeries
+		k == opDated || k == opSetPipes || k == opPin || k == opMergeTables || k == opNewSeries
 }
 
 // isBarrier reports whether an encoded statement is a barrier.
@@ -211,8 +211,8 @@ const (
 	hasID        = 0x80
 )
 
-// entryHead is the header of a log entry. It applies to all statements in the entry.
-type entryHead struct {
+// entryHeader is the header of a log entry. It applies to all statements in the entry.
+type entryHeader struct {
 	first     hlc.Timestamp
 	origin    id.Cluster
 	dedupFrom id.Index
@@ -224,10 +224,10 @@ type entryHead struct {
 const (
 	maxEntryBytes      = 512 << 10 // no statement is added beyond this size
 	maxEntryStatements = 1<<16 - 1
-	entryHeadBytes     = 1 + 3*8 + 2*binary.MaxVarintLen64
+	entryHeaderBytes   = 1 + 3*8 + 2*binary.MaxVarintLen64
 )
 
-func appendEntryHead(dst []byte, h entryHead) []byte {
+func appendEntryHeader(dst []byte, h entryHeader) []byte {
 	if h.skips == 0 {
 		dst = append(dst, entryVersion)
 	} else {
@@ -239,15 +239,15 @@ func appendEntryHead(dst []byte, h entryHead) []byte {
 	return binary.AppendUvarint(dst, uint64(h.count))
 }
 
-// entryHead decodes the header of an entry, and leaves d at the first statement.
-func (d *decoder) entryHead() entryHead {
+// entryHeader decodes the header of an entry, and leaves d at the first statement.
+func (d *decoder) entryHeader() entryHeader {
 	var skips uint64
 	if v := d.byte(); v == entryVersion|hasSkips {
 		skips = d.uint64()
 	} else if d.err() == nil {
 		d.stop(checkVersion("entry", v, entryVersion))
 	}
-	h := entryHead{skips: skips, first: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64()), dedupFrom: id.Index(d.uvarint())}
+	h := entryHeader{skips: skips, first: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64()), dedupFrom: id.Index(d.uvarint())}
 	h.count = d.count(2)
 	if d.err() == nil && (h.count == 0 || h.count > maxEntryStatements || h.first > math.MaxUint64-maxEntryStatements) {
 		d.fail("entry has no statements, or too many")
@@ -256,22 +256,22 @@ func (d *decoder) entryHead() entryHead {
 }
 
 // statement reads one statement of an entry, without decoding its body.
-func (d *decoder) statement() (kind opKind, who StatementID, body []byte) {
+func (d *decoder) statement() (kind opKind, stmtID StatementID, body []byte) {
 	flags := d.byte()
 	if flags&hasID != 0 {
-		who = StatementID{Boot: d.uint64(), Seq: d.uvarint()}
+		stmtID = StatementID{Boot: d.uint64(), Seq: d.uvarint()}
 	}
-	return opKind(flags &^ hasID), who, d.bytes()
+	return opKind(flags &^ hasID), stmtID, d.bytes()
 }
 
 // appendStatement appends the header and the body of a statement.
-func appendStatement(dst []byte, kind opKind, who StatementID, body []byte) []byte {
-	if who.IsZero() {
+func appendStatement(dst []byte, kind opKind, stmtID StatementID, body []byte) []byte {
+	if stmtID.IsZero() {
 		dst = append(dst, byte(kind))
 	} else {
 		dst = append(dst, byte(kind)|hasID)
-		dst = binary.BigEndian.AppendUint64(dst, who.Boot)
-		dst = binary.AppendUvarint(dst, who.Seq)
+		dst = binary.BigEndian.AppendUint64(dst, stmtID.Boot)
+		dst = binary.AppendUvarint(dst, stmtID.Seq)
 	}
 	return appendBytes(dst, body)
 }
@@ -314,7 +314,7 @@ func appendInsertTable(dst []byte, t *insertTable) []byte {
 		dst = appendValues(dst, t.tags)
 	}
 	if t.foreign {
-		dst = binary.BigEndian.AppendUint64(dst, uint64(t.own.stamp))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.own.hlcTime))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.own.origin))
 	}
 	return binary.AppendUvarint(dst, uint64(t.blocks))
@@ -335,7 +335,7 @@ func (d *decoder) insertTable() insertTable {
 	}
 	if ref&refForeign != 0 {
 		t.foreign = true
-		t.own = version{stamp: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64())}
+		t.own = version{hlcTime: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64())}
 	}
 	t.blocks = d.count(2)
 	return t
@@ -419,8 +419,8 @@ func (d *decoder) op(kind opKind) Op {
 		return d.delete()
 	case opDated:
 		return d.dated()
-	case opUniteStable:
-		return d.uniteStable()
+	case opMergeStable:
+		return d.mergeStable()
 	case opAlignStable:
 		return AlignStable{d.bytes(), d.grace(), d.numbered()}
 	case opSetTags:

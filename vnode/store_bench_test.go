@@ -17,7 +17,7 @@ func wideEntry(index id.Index, tables []*Table, block []byte) []consensus.Entry 
 	for _, t := range tables {
 		body = appendBytes(appendInsertTable(body, &insertTable{id: t.id, blocks: 1}), block)
 	}
-	data := appendEntryHead(nil, entryHead{first: hlc.At(testNow) + hlc.Timestamp(index)<<stampShift, origin: testCluster, count: 1})
+	data := appendEntryHeader(nil, entryHeader{first: hlc.At(testNow) + hlc.Timestamp(index)<<hlcShift, origin: testCluster, count: 1})
 	return []consensus.Entry{{Index: index, Term: 1, Data: appendStatement(data, opInsert, StatementID{}, body)}}
 }
 
@@ -31,7 +31,7 @@ func BenchmarkWide(b *testing.B) {
 			_, err := v.Apply(wideEntry(v.Applied()+1, tables, e.appendBlock(nil, rows, i, i+1, 1, nil)))
 			must(b, err)
 		}
-		mergeAll(b, v)
+		flushAndCompact(b, v)
 	}
 	all := float64(b.N * rows.Len() * len(tables))
 	stored, _ := v.Size()
@@ -63,7 +63,7 @@ func BenchmarkMerges(b *testing.B) {
 				must(b, err)
 				if left, head = left-len(entry[0].Data), head+len(entry[0].Data); head >= 64<<20/c.scale || left <= 0 {
 					head = 0
-					mergeAll(b, v)
+					flushAndCompact(b, v)
 				}
 			}
 			stored, _ := v.Size()

@@ -9,9 +9,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// stampedInsert inserts rows into table t with a fixed version.
-func stampedInsert(rows *sql.Rows, age time.Duration) Insert {
-	return Insert{Tables: []TableRows{{Table: "t", Rows: rows, Stamp: hlc.At(testNow.Add(-age)), Origin: testCluster}}}
+// versionedInsert inserts rows into table t with a fixed version.
+func versionedInsert(rows *sql.Rows, age time.Duration) Insert {
+	return Insert{Tables: []TableRows{{Table: "t", Rows: rows, HLCTime: hlc.At(testNow.Add(-age)), Origin: testCluster}}}
 }
 
 func TestDigestCoversRowsAndDefinitions(t *testing.T) {
@@ -23,7 +23,7 @@ func TestDigestCoversRowsAndDefinitions(t *testing.T) {
 		}
 		return mustDigest(t, v).Sum
 	}
-	rows := func(triples ...float64) Op { return stampedInsert(numbers(triples...), time.Hour) }
+	rows := func(triples ...float64) Op { return versionedInsert(numbers(triples...), time.Hour) }
 	base := rows(1, 1, 1, 2, 2, 2)
 	want := digest(base)
 	if digest(rows(2, 2, 2), rows(1, 1, 1)) != want {
@@ -34,7 +34,7 @@ func TestDigestCoversRowsAndDefinitions(t *testing.T) {
 		"an integer":     {rows(1, 1, 1, 2, 2, 3)},
 		"swapped values": {rows(1, 2, 2, 2, 1, 1)},
 		"a timestamp":    {rows(1, 1, 1, 3, 2, 2)},
-		"a version":      {stampedInsert(numbers(1, 1, 1, 2, 2, 2), time.Minute)},
+		"a version":      {versionedInsert(numbers(1, 1, 1, 2, 2, 2), time.Minute)},
 		"an empty table": {base, createSensor("u")},
 		"a column":       {base, Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: sql.Column{Name: "z", Type: sql.TypeInt}}}},
 	} {
@@ -47,14 +47,14 @@ func TestDigestCoversRowsAndDefinitions(t *testing.T) {
 // A resumed split sends a range again if the successor has another value with the same version.
 func TestSplitComparesValues(t *testing.T) {
 	for _, value := range []float64{1, 2} {
-		s := newSplitting(t, 1)
+		s := newTestSplit(t, 1)
 		write(t, s.old, createSensor("t"))
 		first := s.shipper()
 		_, err := first.Pass(t.Context(), 1)
 		must(t, err)
 		first.Close()
-		write(t, s.old, stampedInsert(numbers(1, 1, 1), time.Hour))
-		write(t, s.next[0], stampedInsert(numbers(1, value, 1), time.Hour))
+		write(t, s.old, versionedInsert(numbers(1, 1, 1), time.Hour))
+		write(t, s.next[0], versionedInsert(numbers(1, value, 1), time.Hour))
 		second := s.shipper()
 		s.finish(t, second, 1)
 		if _, _, sent := second.Progress(); (sent > 0) != (value != 1) {
@@ -65,7 +65,7 @@ func TestSplitComparesValues(t *testing.T) {
 
 // BenchmarkChecksum reads a million rows in 100 tables.
 func BenchmarkChecksum(b *testing.B) {
-	s := newSplitting(b, 1)
+	s := newTestSplit(b, 1)
 	var triples []float64
 	for row := range 10_000 {
 		triples = append(triples, float64(row), float64(row%977)/10, float64(row%50))

@@ -23,15 +23,15 @@ type translation struct {
 	statements [][]byte // the encoded blocks of each statement; never empty
 	differ     []int
 
-	targets []destination // indexed like pipeBatch.tables
-	own     *Export       // local rows, for a resync or for conflict detection
-	losers  conflictBuffer
-	kept    Range
-	build   builder
-	last    blockChain
-	count   int // number of blocks in the last statement
-	decoded int // values decoded since freeReaders
-	dec     blockDecoder
+	targets   []destination // indexed like pipeBatch.tables
+	local     *Export       // local rows, for a resync or for conflict detection
+	conflicts conflictBuffer
+	accepted  Range
+	build     builder
+	last      blockChain
+	count     int // number of blocks in the last statement
+	decoded   int // values decoded since freeReaders
+	dec       blockDecoder
 	// lastDecodedBytes is the decoded size of the last statement, and bytes the length of all.
 	lastDecodedBytes, bytes int
 	take                    []bool // which rows of the current block to store
@@ -39,7 +39,7 @@ type translation struct {
 
 const (
 	// maxBlockValues is twice the number of values that blockBoundaries allows in a block.
-	maxBlockValues = roughBlockBytes
+	maxBlockValues = targetBlockBytes
 	// maxTranslatedBytes bounds the size of a delivery after its blocks are encoded again.
 	maxTranslatedBytes = 32 * MaxStatementBytes
 )
@@ -49,21 +49,21 @@ type destination struct {
 	table  *Table // nil if the table was dropped
 	schema *Schema
 	from   *conversion
-	// unaware is true if the source has not seen the last drop of the table or its super table.
-	unaware bool
+	// dropUnseen is true if the source has not seen the last drop of the table or its super table.
+	dropUnseen bool
 	// written is Table.written if local rows may conflict with rows of the batch, or else zero.
 	written hlc.Timestamp
 }
 
 // conversion decodes blocks of another cluster's schema into the columns of a local schema.
 type conversion struct {
-	theirs, own *Schema
-	reader      *reader // nil until it is needed, and after freeReaders
-	partial     bool    // local has dropped a column that remote still has; set with reader
+	remote, local *Schema
+	reader        *reader // nil until it is needed, and after freeReaders
+	partial       bool    // local has dropped a column that remote still has; set with reader
 }
 
 func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
-	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.blocks)*5/4)}, kept: Range{in.v.Oldest(0), latest[in.v.cfg.Precision] + 1}}
+	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.blocks)*5/4)}, accepted: Range{in.v.Oldest(0), maxTimestamps[in.v.cfg.Precision] + 1}}
 	x.build.width = in.v.cfg.window(in.v.position())
 	view, err := x.findTables()
 	if err != nil {
@@ -71,12 +71,12 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 	}
 	if view != nil {
 		defer view.Close()
-		x.own = &Export{r: newReader(view), cut: in.Cut}
-		defer x.own.close()
+		x.local = &Export{r: newReader(view), cut: in.Cut}
+		defer x.local.close()
 		if err := x.compare(ctx); err != nil {
 			return nil, err
 		}
-		x.own.cut = 0 // a newer local row makes an older delivered row unnecessary
+		x.local.cut = 0 // a newer local row makes an older delivered row unnecessary
 	}
 	d := newDecoder(in.blocks)
 	for b := (pipedBlock{}); d.pipedBlock(&b); {
@@ -99,7 +99,7 @@ func (x *translation) findTables() (*store.View, error) {
 	x.targets = make([]destination, len(x.tables))
 	var found []*Table
 	anyDrops := hasAny(s.store.Records(), keyTableTombstone)
-	readers, unaware := map[*definition]*conversion{}, map[*definition]bool{}
+	readers, dropUnseen := map[*definition]*conversion{}, map[*definition]bool{}
 	for _, f := range x.definitions {
 		if f.name == "" {
 			continue
@@ -108,9 +108,9 @@ func (x *translation) findTables() (*store.View, error) {
 			return nil, ErrStaleDelivery
 		}
 		if s.hasStableLocked(f) {
-			readers[f] = &conversion{theirs: f.schema, own: s.catalog.stable(f.name).Schema()}
-			if f.tableTombstone != s.lastDropLocked(f.identity()) {
-				unaware[f] = true
+			readers[f] = &conversion{remote: f.schema, local: s.catalog.stable(f.name).Schema()}
+			if f.tableTombstone != s.tableTombstoneLocked(f.identity()) {
+				dropUnseen[f] = true
 			}
 		}
 	}
@@ -125,7 +125,7 @@ func (x *translation) findTables() (*store.View, error) {
 		}
 		var last tableTombstone
 		if anyDrops {
-			last = s.lastDropLocked(in.identity())
+			last = s.tableTombstoneLocked(in.identity())
 		}
 		if t == nil || t.incarnation != in.incarnation {
 			if !s.liveLocked(in, last, t) {
@@ -139,11 +139,11 @@ func (x *translation) findTables() (*store.View, error) {
 			if p, err := s.planTableLocked(in, s.position()); err != nil || p.step != stepNone {
 				return nil, ErrStaleDelivery
 			}
-			from = &conversion{theirs: in.def.schema, own: t.Schema()}
+			from = &conversion{remote: in.def.schema, local: t.Schema()}
 		}
 		to := &x.targets[i]
-		*to = destination{table: t, schema: t.Schema(), from: from, unaware: unaware[in.def] || last.merge(in.tableTombstone) != in.tableTombstone}
-		if written := cmp.Or(t.written, math.MaxUint64); written >= x.oldest && !x.Again {
+		*to = destination{table: t, schema: t.Schema(), from: from, dropUnseen: dropUnseen[in.def] || last.merge(in.tableTombstone) != in.tableTombstone}
+		if written := cmp.Or(t.written, math.MaxUint64); written >= x.oldest && !x.LaterPass {
 			to.written = written
 		}
 		if to.written != 0 || x.Cut != 0 {
@@ -157,15 +157,15 @@ func (x *translation) findTables() (*store.View, error) {
 }
 
 // readerOf returns a reader that decodes blocks of the remote schema into the columns of own.
-func readerOf(theirs, own *Schema) *reader {
-	columns, brought := own.liveColumns(), theirs.liveColumns()
-	for i, from := range own.sources(theirs)[1:len(own.all)] {
+func readerOf(remote, own *Schema) *reader {
+	columns, incoming := own.liveColumns(), remote.liveColumns()
+	for i, from := range own.sources(remote)[1:len(own.all)] {
 		if columns[i].ID = 0; from > 0 {
-			columns[i].ID = brought[from-1].ID
+			columns[i].ID = incoming[from-1].ID
 		}
 	}
 	r := &reader{}
-	r.want(theirs, columns)
+	r.want(remote, columns)
 	return r
 }
 
@@ -175,26 +175,26 @@ func (x *translation) reader(c *conversion) *reader {
 		x.freeReaders()
 	}
 	if c.reader == nil {
-		c.reader = readerOf(c.theirs, c.own)
+		c.reader = readerOf(c.remote, c.local)
 		dropped := func(f field) bool { return f.role == roleColumn && f.Name == "" }
-		c.partial = len(c.own.naming.retired) > 0 && slices.ContainsFunc(c.own.naming.retired.resolve(c.theirs.fields()), dropped)
-		x.decoded += 16 * len(c.own.all) // a reader's memory for a column, in values
+		c.partial = len(c.local.naming.retired) > 0 && slices.ContainsFunc(c.local.naming.retired.resolve(c.remote.fields()), dropped)
+		x.decoded += 16 * len(c.local.all) // a reader's memory for a column, in values
 	}
 	return c.reader
 }
 
-func (d *destination) frozen() *Table { return tableAs{d.table, d.schema}.frozen() }
+func (d *destination) frozen() *Table { return tableWithSchema{d.table, d.schema}.frozen() }
 
 // compare sets x.differ to the indexes of the row ranges whose local checksum differs.
 func (x *translation) compare(ctx context.Context) error {
-	for i, theirs := range x.checksums {
-		to := &x.targets[theirs.table]
+	for i, remote := range x.checksums {
+		to := &x.targets[remote.table]
 		if to.table == nil {
 			continue
 		}
-		own := newSummer(to.table.Name, to.schema, x.Cut)
-		err := x.own.runs(ctx, to.frozen(), theirs.Range, func(r run) error {
-			if own.add(r); own.rows > theirs.rows {
+		own := newRowHasher(to.table.Name, to.schema, x.Cut)
+		err := x.local.runs(ctx, to.frozen(), remote.Range, func(r run) error {
+			if own.add(r); own.rows > remote.rows {
 				return errStop
 			}
 			return nil
@@ -202,7 +202,7 @@ func (x *translation) compare(ctx context.Context) error {
 		if err != nil && !errors.Is(err, errStop) {
 			return err
 		}
-		if own.rowSum != theirs.rowSum {
+		if own.rowSum != remote.rowSum {
 			x.differ = append(x.differ, i)
 		}
 	}
@@ -213,23 +213,23 @@ func (x *translation) compare(ctx context.Context) error {
 func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 	to := &x.targets[b.table]
 	if to.table == nil {
-		x.Dropped += int64(b.head.rows)
+		x.Dropped += int64(b.header.rows)
 		return nil
 	}
 	if x.bytes > maxTranslatedBytes {
 		return fmt.Errorf("%w: the rows of one delivery exceed %d MiB when converted to the sink's schema", ErrTooLarge, maxTranslatedBytes>>20)
 	}
-	if most := maxBlockValues / len(to.schema.all); b.head.rows > most {
-		return x.inChunks(ctx, b, to.from.theirs, most/2)
+	if limit := maxBlockValues / len(to.schema.all); b.header.rows > limit {
+		return x.inChunks(ctx, b, to.from.remote, limit/2)
 	}
 	path := b.path
 	// The source has kept these rows in a table or column of the same name, but a drop that it has
 	// not seen may remove them from the cluster where they were written.
-	if to.unaware || len(to.schema.naming.retired) > len(to.from.theirs.naming.retired) {
-		path = mayBeLost(path)
+	if to.dropUnseen || len(to.schema.naming.retired) > len(to.from.remote.naming.retired) {
+		path = withEarliestSendTime(path)
 	}
-	contested := to.written != 0 && b.earliest() <= to.written
-	if !contested && x.singleRow(b, to) {
+	mayConflict := to.written != 0 && b.earliest() <= to.written
+	if !mayConflict && x.singleRow(b, to) {
 		x.emit(to, path, b.newest, withSchema(b.block, to.schema.Version), 1)
 		return nil
 	}
@@ -240,46 +240,46 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 		return err
 	}
 	x.decoded += r.values(c) + (r.dec.unpacked+len(b.block))/8 + 16*len(c.from.columns)
-	if err := checkBlock(c, to.schema, x.kept.To-1); err != nil {
+	if err := checkBlock(c, to.schema, x.accepted.To-1); err != nil {
 		return err
 	}
-	return x.store(ctx, b, c, path, contested)
+	return x.store(ctx, b, c, path, mayConflict)
 }
 
 // inChunks translates a block in chunks of the given number of rows. The local table has more
 // columns, and the whole block would need too much memory with them.
-func (x *translation) inChunks(ctx context.Context, b *pipedBlock, theirs *Schema, rows int) error {
+func (x *translation) inChunks(ctx context.Context, b *pipedBlock, remote *Schema, rows int) error {
 	var r reader
-	r.want(theirs, slices.Collect(theirs.of(b.head.schema)))
+	r.want(remote, slices.Collect(remote.of(b.header.schema)))
 	c, err := r.decodeReceived(&b.shippedBlock)
 	if err == nil {
-		err = checkRows(c, x.kept.To-1)
+		err = checkRows(c, x.accepted.To-1)
 	}
 	var enc encoder
-	for lo := 0; lo < b.head.rows && err == nil; lo += rows {
+	for lo := 0; lo < b.header.rows && err == nil; lo += rows {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		hi, piece := min(lo+rows, b.head.rows), *b
-		stamps, _ := c.stamps.slice(lo, hi)
-		piece.newest, piece.block = stamps.all, enc.appendBlock(nil, c.rows, lo, hi, b.head.schema, &stamps)
-		if err = piece.head.parse(piece.block); err == nil {
-			err = x.block(ctx, &piece)
+		hi, chunk := min(lo+rows, b.header.rows), *b
+		versions, _ := c.versions.slice(lo, hi)
+		chunk.newest, chunk.block = versions.all, enc.appendBlock(nil, c.rows, lo, hi, b.header.schema, &versions)
+		if err = chunk.header.parse(chunk.block); err == nil {
+			err = x.block(ctx, &chunk)
 		}
 	}
 	return err
 }
 
 // store emits the rows of a checked block that are within KEEP and, in a resync, missing here.
-func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path []id.Cluster, contested bool) error {
+func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path []id.Cluster, mayConflict bool) error {
 	to := &x.targets[b.table]
 	x.take = x.take[:0]
 	for _, ts := range c.rows.Timestamps {
-		if x.take = append(x.take, ts >= x.kept.From); ts < x.kept.From {
+		if x.take = append(x.take, ts >= x.accepted.From); ts < x.accepted.From {
 			x.TooOld++
 		}
 	}
-	if contested {
+	if mayConflict {
 		if err := x.countConflicts(ctx, c, to); err != nil {
 			return err
 		}
@@ -289,20 +289,20 @@ func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path 
 			return err
 		}
 	}
-	if slices.Contains(x.take, false) || !c.from.plain() || b.head.last-b.head.first > x.build.width {
+	if slices.Contains(x.take, false) || !c.from.plain() || b.header.last-b.header.first > x.build.width {
 		return x.rebuild(c, to, path)
 	}
-	x.emit(to, path, b.newest, withSchema(b.block, to.schema.Version), b.head.rows)
+	x.emit(to, path, b.newest, withSchema(b.block, to.schema.Version), b.header.rows)
 	return nil
 }
 
 // singleRow is a fast path. It reports whether a block is one plain row that needs no conversion.
 func (x *translation) singleRow(b *pipedBlock, to *destination) bool {
-	if b.block[0] != plainRow || x.Cut != 0 || b.head.first < x.kept.From || b.head.first >= x.kept.To {
+	if b.block[0] != plainRow || x.Cut != 0 || b.header.first < x.accepted.From || b.header.first >= x.accepted.To {
 		return false
 	}
-	from, err := x.reader(to.from).planOf(b.head.schema)
-	return err == nil && from.plain() && fits(b.head.body, to.schema.Live())
+	from, err := x.reader(to.from).planOf(b.header.schema)
+	return err == nil && from.plain() && validPlainRow(b.header.body, to.schema.Live())
 }
 
 // freeReaders drops all readers to free their buffers.
@@ -317,7 +317,7 @@ func (x *translation) freeReaders() {
 
 // plain reports whether a block has the wanted columns, in their order, and no others.
 func (p *plan) plain() bool {
-	return !p.lacking && len(p.columns) == len(p.want.from) && slices.IsSorted(p.want.from)
+	return !p.missingColumns && len(p.columns) == len(p.want.from) && slices.IsSorted(p.want.from)
 }
 
 // schemaOf returns the schema version in a block's header, and the offset after it.
@@ -338,25 +338,25 @@ func withSchema(block []byte, version uint32) []byte {
 // skipKnownRows clears x.take for the rows that add nothing. A row is kept only if it has a version at
 // or before the cut that wins over the local value and the local range tombstones.
 func (x *translation) skipKnownRows(ctx context.Context, c *cursor, to *destination) error {
-	times, erased := c.rows.Timestamps, erasuresOf(x.own.r.view.Records, to.table.series)
-	judge := func(row int, own *cursor, at int) {
-		floor := erased.overlapping(times[row], times[row]).newest()
-		lacks := func(v, here version) bool { return v.stamp <= x.Cut && v.above(here.max(floor)) }
-		news := lacks(c.version(row), own.version(at))
+	times, tombstones := c.rows.Timestamps, rangeTombstonesOf(x.local.r.view.Records, to.table.series)
+	checkRow := func(row int, own *cursor, at int) {
+		floor := tombstones.overlapping(times[row], times[row]).newest()
+		lacks := func(v, here version) bool { return v.hlcTime <= x.Cut && v.newerThan(here.max(floor)) }
+		isNew := lacks(c.version(row), own.version(at))
 		for j := range c.rows.Columns {
-			v, here := c.stamps.cell(j, row), own.stamps.cell(j, at)
-			news = news || lacks(v, here) || v == here && lacks(v, absent) && c.value(j, row) > own.value(j, at)
+			v, here := c.versions.cell(j, row), own.versions.cell(j, at)
+			isNew = isNew || lacks(v, here) || v == here && lacks(v, absent) && c.value(j, row) > own.value(j, at)
 		}
-		x.take[row] = x.take[row] && news
+		x.take[row] = x.take[row] && isNew
 	}
-	nothing := &cursor{}
+	empty := &cursor{}
 	for row := range times {
-		judge(row, nothing, 0)
+		checkRow(row, empty, 0)
 	}
-	return x.own.runs(ctx, to.frozen(), Range{c.head.first, c.head.last + 1}, func(r run) error {
+	return x.local.runs(ctx, to.frozen(), Range{c.header.first, c.header.last + 1}, func(r run) error {
 		for at := r.lo; at < r.hi; at++ {
 			if row, both := slices.BinarySearch(times, r.block.rows.Timestamps[at]); both {
-				judge(row, r.block, at)
+				checkRow(row, r.block, at)
 			}
 		}
 		return nil
@@ -378,8 +378,8 @@ func (x *translation) rebuild(c *cursor, to *destination, path []id.Cluster) err
 
 // emit appends a block to the last statement, or starts a new statement if that one is full.
 func (x *translation) emit(to *destination, path []id.Cluster, newest version, block []byte, rows int) {
-	const heads = 16 << 10 // space for the statement and block headers, with their cluster lists
-	if len(x.statements[len(x.statements)-1])+len(block)+heads > MaxStatementBytes || x.count == maxPipeBatchBlocks || x.lastDecodedBytes >= fullDecodedBytes {
+	const headerBytes = 16 << 10 // space for the statement and block headers, with their cluster lists
+	if len(x.statements[len(x.statements)-1])+len(block)+headerBytes > MaxStatementBytes || x.count == maxPipeBatchBlocks || x.lastDecodedBytes >= fullDecodedBytes {
 		x.statements, x.last, x.count, x.lastDecodedBytes = append(x.statements, nil), blockChain{}, 0, 0
 	}
 	last := &x.statements[len(x.statements)-1]

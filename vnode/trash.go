@@ -42,7 +42,7 @@ type Trashed struct {
 	Stable *Stable
 	Grace
 
-	place  objectID      // log position of the drop
+	pos    objectID      // log position of the drop
 	shared hlc.Timestamp // the time of the drop if it is shared; zero if it is local
 }
 
@@ -69,7 +69,7 @@ func (t *Trashed) record() (record []byte) {
 		record = appendTable(nil, t.Table)
 	}
 	record[0] = trashedVersion
-	return binary.AppendUvarint(appendGrace(binary.AppendUvarint(record, uint64(t.place)), t.Grace), uint64(t.shared))
+	return binary.AppendUvarint(appendGrace(binary.AppendUvarint(record, uint64(t.pos)), t.Grace), uint64(t.shared))
 }
 
 // Trashed lists the trash in the order of the drops.
@@ -87,7 +87,7 @@ func (c *catalog) trashed() []*Trashed {
 }
 
 func byDrop(a, b *Trashed) int {
-	return cmp.Or(cmp.Compare(a.place, b.place), cmp.Compare(a.id(), b.id()))
+	return cmp.Or(cmp.Compare(a.pos, b.pos), cmp.Compare(a.id(), b.id()))
 }
 
 // findTrashed returns the trash entry with the given name and drop time, or nil.
@@ -97,18 +97,18 @@ func (c *catalog) findTrashed(name string, dropped int64) *Trashed {
 
 // revivedBy returns this cluster's copy of a table or super table that another cluster has
 // undropped, or nil. under is the super table of a child.
-func (c *catalog) revivedBy(who identity, under *Stable, i incarnation) *Trashed {
+func (c *catalog) revivedBy(ident identity, under *Stable, i incarnation) *Trashed {
 	if !i.undropped {
 		return nil
 	}
 	return c.lastTrashed(func(t *Trashed) bool {
 		switch {
-		case t.Name != who.name || t.shared == 0:
+		case t.Name != ident.name || t.shared == 0:
 			return false
 		case t.Stable != nil:
-			return who.stable && i.revives(t.Stable.Schema().incarnation)
+			return ident.stable && i.revives(t.Stable.Schema().incarnation)
 		}
-		return !who.stable && t.Table.Stable == under && i.revives(t.Table.incarnation)
+		return !ident.stable && t.Table.Stable == under && i.revives(t.Table.incarnation)
 	})
 }
 
@@ -188,8 +188,8 @@ type TrashedRows struct {
 // child table. A batch has at most BatchRows rows and about 2 MiB. Like Scan, it reads the state
 // that this replica has applied. It returns ErrNotInTrash or ErrStableInTrash as Undrop does.
 func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
-	err = v.reading(ctx, func(ctx context.Context, on *state) error {
-		in, err := on.openTrashed(name, dropped, Range{From: from, To: math.MaxInt64})
+	err = v.readWithRepair(ctx, func(ctx context.Context, st *state) error {
+		in, err := st.openTrashed(name, dropped, Range{From: from, To: math.MaxInt64})
 		if err != nil {
 			return err
 		}
@@ -223,7 +223,7 @@ func (s *state) openTrashed(name string, dropped int64, span Range) (*querySnaps
 	if of := t.Table.Stable; of != nil && s.catalog.stable(of.Name) != of {
 		return nil, ErrStableInTrash
 	}
-	r := &querySnapshot{tables: []*Table{t.Table}, schema: t.Table.Schema(), span: s.cfg.kept(s.position(), span)}
+	r := &querySnapshot{tables: []*Table{t.Table}, schema: t.Table.Schema(), span: s.cfg.visibleRange(s.position(), span)}
 	r.columns = r.schema.liveColumns()
 	r.view = s.store.View(seriesOf(s.store.Records(), r.tables), store.Span(r.span))
 	return r, nil
@@ -235,24 +235,24 @@ func (t *Trashed) DropTime() time.Time { return t.shared.Time() }
 // HidesNewerRows reports whether t has rows that were written more than margin after its DROP.
 // That happens if the DROP came from another cluster and arrived late. It reads block indexes only.
 func (v *Vnode) HidesNewerRows(t *Trashed, margin time.Duration) (bool, error) {
-	on, err := v.enter()
+	st, err := v.enter()
 	if err != nil {
 		return false, err
 	}
-	defer on.leave()
+	defer st.leave()
 	if t.shared == 0 {
 		return false, nil
 	}
 	limit := t.shared + hlc.Timestamp(margin)
-	view, series := on.viewWrittenAfter(t, limit)
+	view, series := st.viewWrittenAfter(t, limit)
 	defer view.Close()
-	view.IgnoreGaps()
+	view.SkipDamage()
 	r := view.Reader()
 	defer r.Close()
 	for _, of := range series {
 		r.Begin(of, store.Always)
 		for b, err := r.Next(); b != nil || err != nil; b, err = r.Next() {
-			if err != nil || b.Stamp > limit {
+			if err != nil || b.HLCTime > limit {
 				return err == nil, err
 			}
 		}

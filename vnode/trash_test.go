@@ -29,7 +29,7 @@ func (g *generator) stepTrash() {
 	case n < 6:
 		g.trashOne()
 	case n < 13:
-		g.takeOne(n == 6)
+		g.purgeOrUndrop(n == 6)
 	case n < 17:
 		g.createStable()
 	case n < 18:
@@ -84,7 +84,7 @@ func (g *generator) trashOne() {
 }
 
 // purgeOrUndrop purges or undrops a random table or super table in the trash.
-func (g *generator) takeOne(purge bool) {
+func (g *generator) purgeOrUndrop(purge bool) {
 	if len(g.trash) == 0 {
 		return
 	}
@@ -154,7 +154,7 @@ func (g *generator) checkTrash(v *Vnode) {
 
 // droppedAndRecreated returns a leader whose trash has a super table with the children a, b and c.
 // The super table was recreated with a child a, and a plain table now has the name c.
-func droppedAndMadeAnew(t *testing.T) (*Vnode, *testLog) {
+func droppedAndRecreated(t *testing.T) (*Vnode, *testLog) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	create := CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
 	insert := func(table string, rows int) {
@@ -175,7 +175,7 @@ func droppedAndMadeAnew(t *testing.T) (*Vnode, *testLog) {
 // replay must produce the same tables and rows.
 func TestUndropInterrupted(t *testing.T) {
 	t.Parallel()
-	v, l := droppedAndMadeAnew(t)
+	v, l := droppedAndRecreated(t)
 	write(t, v, Trash{Stable: true, Name: "s"})
 	write(t, v, Undrop{Name: "s", Dropped: 1})
 	write(t, v, Trash{Name: "c"})
@@ -188,20 +188,20 @@ func TestUndropInterrupted(t *testing.T) {
 	for at := range l.entries {
 		_, err := follower.Apply(l.entries[at : at+1])
 		must(t, err)
-		mergeAll(t, follower)
-		die(t, follower, 0, func(left *Vnode) {
-			_, err := left.Apply(l.entries)
+		flushAndCompact(t, follower)
+		withCrashCopy(t, follower, 0, func(recovered *Vnode) {
+			_, err := recovered.Apply(l.entries)
 			must(t, err)
-			mergeAll(t, left)
-			if got := mustDigest(t, left); got != want || len(left.Trashed()) > 0 {
-				t.Errorf("killed after entry %d: got %+v and %d in the trash, want %+v and none", at+1, got, len(left.Trashed()), want)
+			flushAndCompact(t, recovered)
+			if got := mustDigest(t, recovered); got != want || len(recovered.Trashed()) > 0 {
+				t.Errorf("killed after entry %d: got %+v and %d in the trash, want %+v and none", at+1, got, len(recovered.Trashed()), want)
 			}
 		})
 	}
 }
 
 func TestPurgeRemovesBlocks(t *testing.T) {
-	v, _ := droppedAndMadeAnew(t)
+	v, _ := droppedAndRecreated(t)
 	write(t, v, Trash{Stable: true, Name: "s"})
 	if got := countBlocks(t, v); got != 3 {
 		t.Errorf("the trash keeps %d blocks, want 3", got)
@@ -213,7 +213,7 @@ func TestPurgeRemovesBlocks(t *testing.T) {
 }
 
 func TestUndropOntoNameInUse(t *testing.T) {
-	v, _ := droppedAndMadeAnew(t)
+	v, _ := droppedAndRecreated(t)
 	write(t, v, Trash{Name: "c", Grace: Grace{Dropped: 1}})
 	write(t, v, CreateTable{Name: "c", Columns: tableColumns(sensorColumns...)})
 	want := mustDigest(t, v)
@@ -268,14 +268,14 @@ func TestTrashFormats(t *testing.T) {
 		"undrop": Undrop{Name: "s", Dropped: grace.Dropped, Numbered: number},
 		"purge":  Purge{Name: "t", Dropped: grace.Dropped},
 	} {
-		d := newDecoder(golden.Promise(t, name+".golden", appendOp([]byte{byte(op.kind())}, op)))
+		d := newDecoder(golden.CheckFormat(t, name+".golden", appendOp([]byte{byte(op.kind())}, op)))
 		if got := d.op(opKind(d.byte())); got != op || d.end() != nil {
 			t.Errorf("got %+v, %v, want %+v", got, d.err(), op)
 		}
 	}
 	table := newTable(7, &object{name: "t", schema: newSchema(tableColumns(sensorColumns...), nil, 7, 0)}, nil)
-	o, err := parseObject(golden.Promise(t, "trashed.golden", (&Trashed{Table: table, Grace: grace, place: 9, shared: 5}).record()))
-	if err != nil || o.name != "t" || o.trashed.place != 9 || o.trashed.Grace != grace || o.trashed.shared != 5 {
+	o, err := parseObject(golden.CheckFormat(t, "trashed.golden", (&Trashed{Table: table, Grace: grace, pos: 9, shared: 5}).record()))
+	if err != nil || o.name != "t" || o.trashed.pos != 9 || o.trashed.Grace != grace || o.trashed.shared != 5 {
 		t.Errorf("got %+v, %v", o, err)
 	}
 }

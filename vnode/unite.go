@@ -14,16 +14,16 @@ import (
 // ConflictError reports that two clusters have definitions of one name that cannot be merged.
 type ConflictError struct {
 	Table        string // or super table
-	Why          string // the cause and the remedy
+	Reason       string // the cause and the remedy
 	Source, Sink string // the definitions
 }
 
 func (e *ConflictError) Error() string {
-	return fmt.Sprintf("%s is %s at the source and %s at the sink: %s", e.Table, e.Source, e.Sink, e.Why)
+	return fmt.Sprintf("%s is %s at the source and %s at the sink: %s", e.Table, e.Source, e.Sink, e.Reason)
 }
 
-// text formats the columns and tags as in a CREATE statement.
-func (s *Schema) text() string {
+// createText formats the columns and tags as in a CREATE statement.
+func (s *Schema) createText() string {
 	list := func(columns []sql.Column) string {
 		words := make([]string, len(columns))
 		for i, c := range columns {
@@ -37,8 +37,8 @@ func (s *Schema) text() string {
 	return list(s.all) + " TAGS " + list(s.tags)
 }
 
-// union is the result of merging two definitions of a table.
-type union struct {
+// schemaMerge is the result of merging two definitions of a table.
+type schemaMerge struct {
 	next *Schema // nil if the local schema does not change
 	// resync is set if clusters may have stored earlier rows under different columns. The
 	// pipes then need a full resync.
@@ -49,42 +49,42 @@ type union struct {
 //
 // Invariant: the set of fields does not depend on the order in which schemas are merged. Only
 // their positions in the table do.
-func (s *Schema) merge(table string, theirs *Schema) (union, error) {
-	own, retired := s.fields(), s.naming.retired.with(theirs.naming.retired)
-	kept, brought := retired.resolve(own), retired.resolve(theirs.fields())
-	all, why := mergeFields(kept, brought)
+func (s *Schema) merge(table string, remote *Schema) (schemaMerge, error) {
+	own, retired := s.fields(), s.naming.retired.with(remote.naming.retired)
+	kept, incoming := retired.resolve(own), retired.resolve(remote.fields())
+	all, reason := mergeFields(kept, incoming)
 	newlyRetired := len(retired) > len(s.naming.retired)
-	merged := s.incarnation.merge(theirs.incarnation)
-	if why == "" && slices.Equal(all, own) && !newlyRetired && merged == s.incarnation {
-		return union{}, nil
+	merged := s.incarnation.merge(remote.incarnation)
+	if reason == "" && slices.Equal(all, own) && !newlyRetired && merged == s.incarnation {
+		return schemaMerge{}, nil
 	}
 	next := s.withFields(all)
 	next.incarnation, next.naming.retired = merged, retired
 	switch {
-	case why != "":
+	case reason != "":
 	case len(next.Live()) == 0, len(next.tags) == 0 && len(s.tags) > 0:
-		why = "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
+		reason = "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
 	case !next.withinLimits():
-		why = "the merged schema exceeds the table limits; " + ErrTableLimit.Error()
+		reason = "the merged schema exceeds the table limits; " + ErrTableLimit.Error()
 	default:
-		resync := newlyRetired && !s.naming.retired.onlyDropsFollow(theirs.naming.retired, kept)
-		return union{next, resync || slices.ContainsFunc(brought, retired.withheld)}, nil
+		resync := newlyRetired && !s.naming.retired.onlyDropsFollow(remote.naming.retired, kept)
+		return schemaMerge{next, resync || slices.ContainsFunc(incoming, retired.withheld)}, nil
 	}
-	return union{}, &ConflictError{Table: table, Why: why, Source: theirs.text(), Sink: s.text()}
+	return schemaMerge{}, &ConflictError{Table: table, Reason: reason, Source: remote.createText(), Sink: s.createText()}
 }
 
 // mergeFields returns the local fields, followed by the remote ones with new names. If the two
 // lists conflict, it returns own and the reason.
-func mergeFields(own, brought []field) (all []field, why string) {
-	all, places := slices.Clone(own), placesOf(own)
-	for _, f := range brought {
+func mergeFields(own, incoming []field) (all []field, reason string) {
+	all, places := slices.Clone(own), indexByName(own)
+	for _, f := range incoming {
 		switch i, known := places[f.Name]; {
 		case f.Name == "":
 		case !known && f.role == roleTime:
 			return own, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
 		case !known:
 			all = append(all, f)
-		case !all[i].like(f):
+		case !all[i].sameDefinition(f):
 			return own, f.Name + " has conflicting types; RENAME it on one side (the schema owner) to keep both"
 		default:
 			all[i].incarnation = all[i].merge(f.incarnation)
@@ -97,7 +97,7 @@ func mergeFields(own, brought []field) (all []field, why string) {
 	return all, ""
 }
 
-func placesOf(fields []field) map[string]int {
+func indexByName(fields []field) map[string]int {
 	places := make(map[string]int, len(fields))
 	for i, f := range fields {
 		places[f.Name] = i
@@ -109,7 +109,7 @@ func placesOf(fields []field) map[string]int {
 // fields, in order, and one without a name drops its field. The rest are added.
 func (s *Schema) withFields(fields []field) *Schema {
 	next := *s
-	next.Time, next.Columns, next.tags, next.vacant = fields[0].Column, slices.Clone(s.Columns), nil, slices.Clone(s.vacant)
+	next.Time, next.Columns, next.tags, next.droppedSlots = fields[0].Column, slices.Clone(s.Columns), nil, slices.Clone(s.droppedSlots)
 	next.naming.later = nil
 	live := s.liveColumns()
 	for i, f := range fields {
@@ -117,7 +117,7 @@ func (s *Schema) withFields(fields []field) *Schema {
 		switch {
 		case f.role == roleTime:
 		case f.role == roleTag && f.Name == "":
-			next.vacant = append(next.vacant, s.slot(i-len(s.all)))
+			next.droppedSlots = append(next.droppedSlots, s.slot(i-len(s.all)))
 		case f.role == roleTag:
 			next.tags = append(next.tags, f.Column)
 		case i >= len(s.all):
@@ -130,18 +130,18 @@ func (s *Schema) withFields(fields []field) *Schema {
 			next.Columns[live[i-1].ID-1].Column = f.Column
 		}
 	}
-	slices.Sort(next.vacant)
+	slices.Sort(next.droppedSlots)
 	return next.complete()
 }
 
 // sources returns, for each field of s, the index of the same field in another cluster's
 // schema, or -1 if that schema lacks it.
-func (s *Schema) sources(theirs *Schema) []int {
-	brought := s.naming.retired.resolve(theirs.fields())
-	own, places := s.fields(), placesOf(brought)
+func (s *Schema) sources(remote *Schema) []int {
+	incoming := s.naming.retired.resolve(remote.fields())
+	own, places := s.fields(), indexByName(incoming)
 	from := slices.Repeat([]int{-1}, len(own))
 	for i, f := range own {
-		if j, known := places[f.Name]; known && f.like(brought[j]) {
+		if j, known := places[f.Name]; known && f.sameDefinition(incoming[j]) {
 			from[i] = j
 		}
 	}
@@ -174,16 +174,16 @@ type tablePlan struct {
 	work int
 
 	// For stepMerge:
-	union
-	tags   []tagState      // nil if they do not change
-	erased rangeTombstones // the new range tombstones
+	schemaMerge
+	tags       []tagState      // nil if they do not change
+	tombstones rangeTombstones // the new range tombstones
 }
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
 // returns true for the definition of a plain table.
 func (s *state) hasStableLocked(f *definition) bool {
 	own := s.catalog.stable(f.name)
-	return f.name == "" || own != nil && f.live(s.lastDropLocked(f.identity()), own)
+	return f.name == "" || own != nil && f.live(s.tableTombstoneLocked(f.identity()), own)
 }
 
 // liveLocked reports whether a delivered table should be visible here: it exists at the source,
@@ -199,10 +199,10 @@ func (s *state) liveLocked(in *tableState, last tableTombstone, own *Table) bool
 // planTableLocked returns the next step for merging in. It returns a *ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
 func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) {
-	known, namesake := s.lastDropLocked(in.identity()), s.catalog.table(in.name)
+	known, sameName := s.tableTombstoneLocked(in.identity()), s.catalog.table(in.name)
 	p := tablePlan{last: known.merge(in.tableTombstone), work: in.decodedBytes()}
-	if namesake != nil && namesake.identity() == in.identity() {
-		p.own = namesake
+	if sameName != nil && sameName.identity() == in.identity() {
+		p.own = sameName
 	}
 	if parent := s.catalog.stable(in.def.name); parent != nil && in.def.sourcesOf != parent.Schema() {
 		p.work += parent.Schema().decodedBytes() + in.def.schema.decodedBytes() // see setTags
@@ -214,9 +214,9 @@ func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) 
 		p.step = stepDrop
 	case !s.liveLocked(in, p.last, p.own):
 	case p.own != nil:
-		return s.planUnionLocked(p, in, at)
-	case namesake != nil:
-		return p, kindConflict(in.identity(), namesake.identity().kind())
+		return s.planMergeLocked(p, in, at)
+	case sameName != nil:
+		return p, kindConflict(in.identity(), sameName.identity().kind())
 	case stable != nil:
 		return p, kindConflict(in.identity(), stable.identity().kind())
 	default:
@@ -225,24 +225,24 @@ func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) 
 	return p, nil
 }
 
-func (s *state) planUnionLocked(p tablePlan, in *tableState, at position) (_ tablePlan, err error) {
+func (s *state) planMergeLocked(p tablePlan, in *tableState, at position) (_ tablePlan, err error) {
 	if schema := p.own.Schema(); p.own.Stable == nil {
-		if p.union, err = schema.merge(in.name, in.def.schema); err != nil {
+		if p.schemaMerge, err = schema.merge(in.name, in.def.schema); err != nil {
 			return p, err
 		}
 	} else if tags := s.tagStates(p.own, schema); in.setTags(schema, tags) {
 		p.tags = tags
 	}
-	erased := s.piping.sharedErasures(s.store.Records(), p.own.id)
-	for _, e := range in.erased {
-		if erased.missing(e, at.retained().From) {
-			p.erased = append(p.erased, e)
+	tombstones := s.pipes.sharedRangeTombstones(s.store.Records(), p.own.id)
+	for _, e := range in.tombstones {
+		if tombstones.missing(e, at.retained().From) {
+			p.tombstones = append(p.tombstones, e)
 		}
 	}
-	if p.work += valueBytes * len(erased); p.erased != nil && len(erased)+len(p.erased) > maxDeliveredErasures {
-		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", ErrTooLarge, in.name, maxDeliveredErasures)
+	if p.work += valueBytes * len(tombstones); p.tombstones != nil && len(tombstones)+len(p.tombstones) > maxDeliveredTombstones {
+		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", ErrTooLarge, in.name, maxDeliveredTombstones)
 	}
-	if p.next != nil || p.tags != nil || p.erased != nil || p.own.incarnation.merge(in.incarnation) != p.own.incarnation {
+	if p.next != nil || p.tags != nil || p.tombstones != nil || p.own.incarnation.merge(in.incarnation) != p.own.incarnation {
 		p.step = stepMerge
 	}
 	return p, nil
@@ -258,7 +258,7 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 		if from < 0 {
 			continue
 		}
-		if tag := t.tags[from-len(t.def.schema.all)]; tag.above(tags[i]) && checkTag(schema.tags[i], tag.Value) == nil {
+		if tag := t.tags[from-len(t.def.schema.all)]; tag.newerThan(tags[i]) && checkTag(schema.tags[i], tag.Value) == nil {
 			tags[i], changed = tag, true
 		}
 	}
@@ -269,22 +269,22 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 // log entry, because the tables that it creates use the object ids after its own.
 // It stops after maxMergeBytes of work; the leader proposes the rest again.
 func (a *applier) mergeTables(d *decoder) (outcome, error) {
-	grace, in := d.grace(), d.parcel()
+	grace, in := d.grace(), d.pipeBatch()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
-	a.state.piping.used, a.at.stamp = true, max(a.at.stamp, in.newest())
+	a.state.pipes.used, a.at.hlcTime = true, max(a.at.hlcTime, in.newest())
 	for i, work := 0, 0; i < len(in.tables) && work < maxMergeBytes; i++ {
 		if in.tables[i].described {
-			work += a.uniteTable(&in.tables[i], grace)
+			work += a.mergeTable(&in.tables[i], grace)
 		}
 	}
 	return outcome{}, nil
 }
 
-// uniteTable runs each merge step at most once, in order. It ignores conflicts: the leader detects
+// mergeTable runs each merge step at most once, in order. It ignores conflicts: the leader detects
 // them, and any remaining work, when it plans again. It returns the work of the largest step.
-func (a *applier) uniteTable(in *tableState, grace Grace) (work int) {
+func (a *applier) mergeTable(in *tableState, grace Grace) (work int) {
 	for done := stepNone; done < stepMerge; {
 		p, err := a.state.planTableLocked(in, a.at)
 		if work = max(work, p.work); err != nil || p.step <= done {
@@ -292,18 +292,18 @@ func (a *applier) uniteTable(in *tableState, grace Grace) (work int) {
 		}
 		switch done = p.step; done {
 		case stepDrop:
-			a.takeDrop(in, p, grace)
+			a.applyRemoteDrop(in, p, grace)
 		case stepCreate:
-			a.createPiped(in)
+			a.createRemoteTable(in)
 		default:
-			a.takeUnion(in, p)
+			a.applyMerge(in, p)
 		}
 	}
 	return work
 }
 
-// takeDrop records a drop of another cluster, and hides the table that it covers.
-func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
+// applyRemoteDrop records a drop of another cluster, and hides the table that it covers.
+func (a *applier) applyRemoteDrop(in *tableState, p tablePlan, grace Grace) {
 	a.mergeDrop(in.identity(), p.last)
 	switch {
 	case p.own == nil:
@@ -317,10 +317,10 @@ func (a *applier) takeDrop(in *tableState, p tablePlan, grace Grace) {
 	}
 }
 
-// createPiped creates a table of another cluster. If that cluster has undropped the table,
+// createRemoteTable creates a table of another cluster. If that cluster has undropped the table,
 // this cluster's own copy leaves the trash instead.
-func (a *applier) createPiped(in *tableState) {
-	stable, as := a.stable(in.def.name), a.state.lastDropLocked(in.identity()).withUndrop(in.incarnation)
+func (a *applier) createRemoteTable(in *tableState) {
+	stable, as := a.stable(in.def.name), a.state.tableTombstoneLocked(in.identity()).withUndrop(in.incarnation)
 	if old := a.state.catalog.revivedBy(in.identity(), stable, as); old != nil {
 		a.showTable(old.Table, as)
 		return
@@ -328,7 +328,7 @@ func (a *applier) createPiped(in *tableState) {
 	a.pos++
 	schema := *in.def.schema
 	schema.changed = a.pos
-	o := object{name: in.name, created: in.created.stamp, schema: &schema, history: history{origin: in.created.origin, incarnation: in.incarnation}}
+	o := object{name: in.name, created: in.created.hlcTime, schema: &schema, history: history{origin: in.created.origin, incarnation: in.incarnation}}
 	t := newTable(a.pos, &o, stable)
 	if stable != nil {
 		tags := make([]tagState, len(stable.Schema().tags))
@@ -348,8 +348,8 @@ func (a *applier) storeTags(t *Table, tags []tagState) {
 	t.tags.Store(next)
 }
 
-// takeUnion applies a plan with stepMerge.
-func (a *applier) takeUnion(in *tableState, p tablePlan) {
+// applyMerge applies a plan with stepMerge.
+func (a *applier) applyMerge(in *tableState, p tablePlan) {
 	t := p.own
 	if merged := t.incarnation.merge(in.incarnation); merged != t.incarnation || p.next != nil || p.tags != nil {
 		t = t.clone()
@@ -362,8 +362,8 @@ func (a *applier) takeUnion(in *tableState, p tablePlan) {
 		}
 		a.putTable(t)
 	}
-	if p.erased != nil {
-		a.erase(t, p.erased, true)
+	if p.tombstones != nil {
+		a.addRangeTombstones(t, p.tombstones, true)
 	}
 	if p.resync {
 		a.forceResync()
@@ -376,8 +376,8 @@ func (a *applier) takeUnion(in *tableState, p tablePlan) {
 
 // Date is the time at which the mnode accepted a statement about a super table.
 type Date struct {
-	Stamp hlc.Timestamp
-	Piped bool // the database had an outgoing pipe then
+	HLCTime hlc.Timestamp `json:"Stamp"`
+	Piped   bool          // the database had an outgoing pipe then
 }
 
 // Dated is a CreateStable, Alter, Trash, Undrop, MergeStable or AlignStable with its date.
@@ -389,7 +389,7 @@ type Dated struct {
 func (Dated) kind() opKind { return opDated }
 
 func (op Dated) append(dst []byte) []byte {
-	return appendOp(append(appendBool(binary.AppendUvarint(dst, uint64(op.Stamp)), op.Piped), byte(op.Op.kind())), op.Op)
+	return appendOp(append(appendBool(binary.AppendUvarint(dst, uint64(op.HLCTime)), op.Piped), byte(op.Op.kind())), op.Op)
 }
 
 func (d *decoder) dated() Dated {
@@ -403,12 +403,12 @@ func (d *decoder) dated() Dated {
 }
 
 func (k opKind) datable() bool {
-	return k == opCreateStable || k == opAlter || k == opTrash || k == opUndrop || k == opUniteStable || k == opAlignStable
+	return k == opCreateStable || k == opAlter || k == opTrash || k == opUndrop || k == opMergeStable || k == opAlignStable
 }
 
 // On returns op with the date. It returns op unchanged if d is zero or op takes no date.
 func (d Date) On(op Op) Op {
-	if d.Stamp == 0 || !op.kind().datable() {
+	if d.HLCTime == 0 || !op.kind().datable() {
 		return op
 	}
 	return Dated{d, op}
@@ -417,8 +417,8 @@ func (d Date) On(op Op) Op {
 // followDate updates pipeState.on if the date of the current statement disagrees with it. All vgroups
 // must make that change between the same two statements about a super table.
 func (a *applier) followDate() {
-	if a.date.Stamp != 0 && a.date.Piped != a.state.piping.on {
-		a.release(nil)
+	if a.date.HLCTime != 0 && a.date.Piped != a.state.pipes.on {
+		a.releasePins(nil)
 		a.setPiped(a.date.Piped)
 	}
 }
@@ -430,13 +430,13 @@ type MergeStable struct {
 	Numbered
 }
 
-func (MergeStable) kind() opKind { return opUniteStable }
+func (MergeStable) kind() opKind { return opMergeStable }
 
 func (op MergeStable) append(dst []byte) []byte {
 	return appendNumbered(appendGrace(appendBytes(dst, op.Definition), op.Grace), op.Numbered)
 }
 
-func (d *decoder) uniteStable() MergeStable {
+func (d *decoder) mergeStable() MergeStable {
 	op := MergeStable{d.bytes(), d.grace(), d.numbered()}
 	_, err := op.definition()
 	d.stop(err)
@@ -451,10 +451,10 @@ func (op MergeStable) definition() (*definition, error) {
 
 // stablePlan is the next step in merging another cluster's state of a super table.
 type stablePlan struct {
-	step  mergeStep
-	own   *Stable        // the local super table, or nil
-	last  tableTombstone // the merged table tombstone
-	union                // for stepMerge
+	step        mergeStep
+	own         *Stable        // the local super table, or nil
+	last        tableTombstone // the merged table tombstone
+	schemaMerge                // for stepMerge
 }
 
 // live reports whether a delivered super table should be visible here: it exists at the source,
@@ -470,7 +470,7 @@ func (f *definition) live(last tableTombstone, own *Stable) bool {
 // planStableLocked returns the next step for merging in. It returns a *ConflictError if the name
 // belongs to a table or the schemas conflict.
 func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
-	known := s.lastDropLocked(in.identity())
+	known := s.tableTombstoneLocked(in.identity())
 	p.own, p.last = s.catalog.stable(in.name), known.merge(in.tableTombstone)
 	switch t := s.catalog.table(in.name); {
 	case t != nil && in.live(p.last, p.own): // check first: only one vgroup sees the table, and it must refuse all steps
@@ -481,7 +481,7 @@ func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
 	case p.own == nil:
 		p.step = stepCreate
 	default:
-		if p.union, err = p.own.Schema().merge(in.name, in.schema); p.next != nil {
+		if p.schemaMerge, err = p.own.Schema().merge(in.name, in.schema); p.next != nil {
 			p.step = stepMerge
 		}
 	}
@@ -491,13 +491,13 @@ func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
 func kindConflict(source identity, sink string) error {
 	return &ConflictError{
 		Table: source.name, Source: source.kind(), Sink: sink,
-		Why: "only one of them can keep the name; save the rows of the other, then DROP it on its side",
+		Reason: "only one of them can keep the name; save the rows of the other, then DROP it on its side",
 	}
 }
 
-// uniteStable runs each merge step at most once. The leader reports a conflict when the delivery
+// mergeStable runs each merge step at most once. The leader reports a conflict when the delivery
 // is repeated.
-func (a *applier) uniteStable(op MergeStable) outcome {
+func (a *applier) mergeStable(op MergeStable) outcome {
 	in, _ := op.definition() // the decoder has checked it
 	for done := stepNone; ; {
 		p, err := a.state.planStableLocked(in)
@@ -511,9 +511,9 @@ func (a *applier) uniteStable(op MergeStable) outcome {
 		}
 		switch done = p.step; done {
 		case stepDrop:
-			a.takeStableDrop(in, p, op.Grace)
+			a.applyRemoteStableDrop(in, p, op.Grace)
 		case stepCreate:
-			a.createPipedStable(in, op.Grace)
+			a.createRemoteStable(in, op.Grace)
 		default:
 			p.next.changed = a.pos
 			if a.putStable(p.own, p.next); p.resync {
@@ -523,8 +523,8 @@ func (a *applier) uniteStable(op MergeStable) outcome {
 	}
 }
 
-// takeStableDrop is takeDrop for a super table.
-func (a *applier) takeStableDrop(in *definition, p stablePlan, grace Grace) {
+// applyRemoteStableDrop is applyRemoteDrop for a super table.
+func (a *applier) applyRemoteStableDrop(in *definition, p stablePlan, grace Grace) {
 	a.mergeDrop(in.identity(), p.last)
 	switch {
 	case p.own == nil:
@@ -537,9 +537,9 @@ func (a *applier) takeStableDrop(in *definition, p stablePlan, grace Grace) {
 	}
 }
 
-// createPipedStable is createPiped for a super table.
-func (a *applier) createPipedStable(in *definition, grace Grace) {
-	as := a.state.lastDropLocked(in.identity()).withUndrop(in.schema.incarnation)
+// createRemoteStable is createRemoteTable for a super table.
+func (a *applier) createRemoteStable(in *definition, grace Grace) {
+	as := a.state.tableTombstoneLocked(in.identity()).withUndrop(in.schema.incarnation)
 	old := a.state.catalog.revivedBy(in.identity(), nil, as)
 	if old == nil {
 		schema := *in.schema
@@ -551,8 +551,8 @@ func (a *applier) createPipedStable(in *definition, grace Grace) {
 		a.hideTable(child, old.Grace, old.shared)
 	}
 	drops := a.dropsUnder(old.Stable)
-	for _, child := range a.coveredChildren(old.Stable, drops) {
-		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.lastDropLocked(child.identity()).at)
+	for _, child := range a.childrenCoveredByDrops(old.Stable, drops) {
+		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.tableTombstoneLocked(child.identity()).at)
 	}
 	a.showUndroppedChildren(drops)
 }

@@ -39,9 +39,9 @@ const (
 	// maxMergeBytes bounds the work of merging a delivery's tables in one entry. See
 	// tablePlan.work.
 	maxMergeBytes = 4 << 20
-	// maxDeliveredErasures is the number of range tombstones beyond which a table accepts no more
+	// maxDeliveredTombstones is the number of range tombstones beyond which a table accepts no more
 	// from pipes.
-	maxDeliveredErasures = 1 << 20
+	maxDeliveredTombstones = 1 << 20
 )
 
 // newWaiter validates a statement and encodes it for the batcher.
@@ -55,7 +55,7 @@ func (v *Vnode) newWaiter(ctx context.Context, kind opKind, id StatementID, body
 	if err := x.statement(kind, body); err != nil {
 		return nil, err
 	}
-	return &waiter{statement: statement, decodedBytes: x.decodedBytes, ctx: ctx, done: make(chan answer, 1)}, nil
+	return &waiter{statement: statement, decodedBytes: x.decodedBytes, ctx: ctx, done: make(chan writeResult, 1)}, nil
 }
 
 // validator checks one statement or delivery. Validators are pooled for their decoder's buffers.
@@ -63,24 +63,24 @@ func (v *Vnode) newWaiter(ctx context.Context, kind opKind, id StatementID, body
 type validator struct {
 	catalog      *catalog
 	split        *splitState
-	latest       int64 // the largest timestamp that is accepted
+	maxTimestamp int64 // the largest timestamp that is accepted
 	decodedBytes int   // so far
 	dec          blockDecoder
 }
 
-var validators = sync.Pool{New: func() any { return &validator{} }}
+var validatorPool = sync.Pool{New: func() any { return &validator{} }}
 
 func (v *Vnode) newValidator() *validator {
-	x, _ := validators.Get().(*validator)
+	x, _ := validatorPool.Get().(*validator)
 	s := v.current.Load()
-	x.catalog, x.split, x.latest, x.decodedBytes = s.catalog, s.split.Load(), latest[v.cfg.Precision], 0
+	x.catalog, x.split, x.maxTimestamp, x.decodedBytes = s.catalog, s.split.Load(), maxTimestamps[v.cfg.Precision], 0
 	return x
 }
 
 // release returns x to the pool. The caller must not use x afterwards.
 func (x *validator) release() {
 	x.catalog = nil
-	validators.Put(x)
+	validatorPool.Put(x)
 }
 
 // add counts decoded bytes against the limit.
@@ -106,24 +106,24 @@ func (x *validator) addBlock(h *blockHeader, s *Schema) error {
 func (x *validator) statement(kind opKind, body []byte) error {
 	d := new(newDecoder(body))
 	switch kind {
-	case opSeal, opAge, opSetPipes, opHold, opNewSeries:
+	case opSeal, opAge, opSetPipes, opPin, opNewSeries:
 		return nil // numbers that this package has encoded
 	case opInsert:
 		x.insert(d)
 	case opDeliver:
 		x.delivery(d)
-	case opUniteTables:
+	case opMergeTables:
 		d.grace()
-		x.parcel(d)
+		x.pipeBatch(d)
 		return d.err()
 	case opAdoptTables:
 		x.shippedTables(d)
 	case opAdoptRows:
 		x.shippedRows(d)
-	case opAdoptErasures:
-		d.erasuresShipment()
+	case opAdoptTombstones:
+		d.tombstoneBatch()
 	case opAdoptDrops:
-		d.dropsShipment()
+		d.dropBatch()
 	default:
 		op := d.op(kind)
 		if err := d.end(); err != nil {
@@ -137,7 +137,7 @@ func (x *validator) statement(kind opKind, body []byte) error {
 // insert sums the decoded sizes of the blocks that the inserter has encoded.
 func (x *validator) insert(d *decoder) {
 	for n := d.count(3); n > 0 && d.err() == nil; n-- {
-		if _, block, rest := cutSingle(d.rest()); block != nil && block[0]&flagOneRow != 0 {
+		if _, block, rest := cutSingleBlock(d.rest()); block != nil && block[0]&flagOneRow != 0 {
 			d.skipTo(rest)
 			continue
 		}
@@ -158,7 +158,7 @@ func (x *validator) insert(d *decoder) {
 
 // delivery sums the decoded sizes of the blocks that a translation has checked.
 func (x *validator) delivery(d *decoder) {
-	d.deliveryHead()
+	d.deliveryHeader()
 	for b := (pipedBlock{}); d.pipedBytes(&b); {
 		if b.block[0]&flagOneRow != 0 {
 			continue
@@ -169,15 +169,15 @@ func (x *validator) delivery(d *decoder) {
 	}
 }
 
-// parcel decodes a batch from another cluster, and bounds its decoded size.
-func (x *validator) parcel(d *decoder) *pipeBatch {
-	p := d.parcel()
+// pipeBatch decodes a batch from another cluster, and bounds its decoded size.
+func (x *validator) pipeBatch(d *decoder) *pipeBatch {
+	p := d.pipeBatch()
 	d.stop(x.add(p.decodedBytes))
 	blocks := newDecoder(p.blocks)
 	for b := (pipedBlock{}); d.err() == nil && blocks.pipedBytes(&b); {
 		if b.block[0]&flagOneRow == 0 {
-			if d.stop(b.head.parse(b.block)); d.err() == nil {
-				d.stop(x.addBlock(&b.head, p.tables[b.table].def.schema))
+			if d.stop(b.header.parse(b.block)); d.err() == nil {
+				d.stop(x.addBlock(&b.header, p.tables[b.table].def.schema))
 			}
 		}
 	}
@@ -198,7 +198,7 @@ func (s *Schema) decodedBytes() int {
 // decodedBytes estimates the memory of a table. Plain tables may share a definition on the
 // wire, but each gets its own record.
 func (t *tableState) decodedBytes() int {
-	bytes := valueBytes * (len(t.tags) + len(t.erased))
+	bytes := valueBytes * (len(t.tags) + len(t.tombstones))
 	if t.def.name == "" {
 		bytes += t.def.schema.decodedBytes()
 	}
@@ -207,7 +207,7 @@ func (t *tableState) decodedBytes() int {
 
 // shippedTables checks the tables that a split adds to a successor.
 func (x *validator) shippedTables(d *decoder) {
-	_, added := d.tablesShipment()
+	_, added := d.catalogBatch()
 	stables, visible := x.catalog.stablesByID(), map[string]bool{}
 	for i := 0; i < len(added) && d.err() == nil; i++ {
 		o := &added[i]
@@ -242,8 +242,8 @@ func checkObject(o *object, parent *Stable) error {
 
 // shippedRows decodes and checks the blocks that a split adds to a successor.
 func (x *validator) shippedRows(d *decoder) {
-	ticket, blocks := d.rowsShipment()
-	if !x.split.admits(ticket) {
+	token, blocks := d.rowBatch()
+	if !x.split.admits(token) {
 		d.stop(errStaleBatch)
 	}
 	var r reader
@@ -254,11 +254,11 @@ func (x *validator) shippedRows(d *decoder) {
 
 func (x *validator) shippedBlock(r *reader, b *shippedBlock) error {
 	t := x.catalog.stored(b.table)
-	if t == nil || b.head.schema != t.Schema().Version { // a Shipper encodes all rows again
+	if t == nil || b.header.schema != t.Schema().Version { // a Shipper encodes all rows again
 		return ErrNoTable
 	}
 	s := t.Schema()
-	if err := x.addBlock(&b.head, s); err != nil {
+	if err := x.addBlock(&b.header, s); err != nil {
 		return err
 	}
 	r.wantAll(s)
@@ -267,44 +267,44 @@ func (x *validator) shippedBlock(r *reader, b *shippedBlock) error {
 	if err != nil {
 		return err
 	}
-	return checkBlock(c, s, x.latest)
+	return checkBlock(c, s, x.maxTimestamp)
 }
 
 // checkBlock checks a block from another process, which is decoded into the columns of s.
 // maxTimestamp is the largest timestamp that it may have.
-func checkBlock(c *cursor, s *Schema, latest int64) error {
-	if err := checkRows(c, latest); err != nil {
+func checkBlock(c *cursor, s *Schema, maxTimestamp int64) error {
+	if err := checkRows(c, maxTimestamp); err != nil {
 		return err
 	}
-	return (&placed{rows: c.rows}).checkValues(s, 0, c.rows.Len())
+	return (&sparseRows{rows: c.rows}).checkValues(s, 0, c.rows.Len())
 }
 
 // checkRows checks the timestamps and versions of a decoded block.
-func checkRows(c *cursor, latest int64) error {
+func checkRows(c *cursor, maxTimestamp int64) error {
 	times, newest := c.rows.Timestamps, versionOf(&c.Block)
 	for row, ts := range times {
-		if ts > latest || row > 0 && ts <= times[row-1] || c.version(row).above(newest) {
+		if ts > maxTimestamp || row > 0 && ts <= times[row-1] || c.version(row).newerThan(newest) {
 			return corruptf("row with timestamp %d is out of order, out of range, or newer than its block", ts)
 		}
 	}
-	for _, cells := range c.stamps.cells {
+	for _, cells := range c.versions.cells {
 		for row, v := range cells {
-			if v.above(c.version(row)) {
+			if v.newerThan(c.version(row)) {
 				return corruptf("value is newer than its row")
 			}
 		}
 	}
-	if times[len(times)-1] != c.head.last {
+	if times[len(times)-1] != c.header.last {
 		return corruptf("last timestamp does not match the block header")
 	}
 	return nil
 }
 
 // checkValues refuses values in rows [from, to) that do not fit their columns.
-func (p *placed) checkValues(s *Schema, from, to int) error {
+func (p *sparseRows) checkValues(s *Schema, from, to int) error {
 	live := s.Live()
 	for i := range p.rows.Columns {
-		c := &live[p.place(i)]
+		c := &live[p.schemaIndex(i)]
 		if row, err := c.CheckValues(&p.rows.Columns[i], from, to); err != nil {
 			return fmt.Errorf("column %s, row %d: %w", c.Name, row-from+1, valueError(err))
 		}

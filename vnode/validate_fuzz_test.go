@@ -16,7 +16,7 @@ import (
 // The sources of the input of FuzzValidator.
 const (
 	fromPipe uint8 = iota
-	fromComparison
+	fromResync
 	fromSplit
 	fromRestore
 	fromOverwrite
@@ -52,7 +52,7 @@ func fuzzTarget(t testing.TB) *site {
 // restoreSeed returns the payload of a frame of a backup. It is not compressed, so that mutations reach the tables.
 func restoreSeed(t testing.TB) []byte {
 	table := func(name string, rows *sql.Rows) backup.Table {
-		return backup.Table{Name: name, Time: timeColumn, Rows: rows, Stamps: make([]hlc.Timestamp, rows.Len()), Origins: make([]id.Cluster, rows.Len())}
+		return backup.Table{Name: name, Time: timeColumn, Rows: rows, HLCTimes: make([]hlc.Timestamp, rows.Len()), Origins: make([]id.Cluster, rows.Len())}
 	}
 	child := table("p", numbers(1, 1, 1, 2, 2, 2))
 	child.Stable, child.Tags, child.Values = "st", createPumps.Tags, ints(1, 2)
@@ -94,12 +94,12 @@ func restoreFrame(s *site, payload []byte, overwrite bool) error {
 	return err
 }
 
-func (s *site) takeFrom(source uint8, input []byte) (err error) {
+func (s *site) deliverFrom(source uint8, input []byte) (err error) {
 	switch source % fuzzSources {
 	case fromPipe:
-		_, err = s.take(Delivery{Parcel: input})
-	case fromComparison:
-		_, err = s.take(Delivery{Parcel: input, Cut: math.MaxUint64})
+		_, err = s.deliver(Delivery{Payload: input})
+	case fromResync:
+		_, err = s.deliver(Delivery{Payload: input, Cut: math.MaxUint64})
 	case fromSplit:
 		_, err = s.Adopt(s.t.Context(), input)
 	default:
@@ -112,16 +112,16 @@ func (s *site) takeFrom(source uint8, input []byte) (err error) {
 // and read again, within bounded memory.
 func FuzzValidator(f *testing.F) {
 	add := func(source uint8, input []byte) {
-		must(f, fuzzTarget(f).takeFrom(source, input)) // a seed that is refused would test nothing
+		must(f, fuzzTarget(f).deliverFrom(source, input)) // a seed that is refused would test nothing
 		f.Add(source, input)
 	}
 	_, _, recorded := firstDelivery(f)
 	blocks := [][]byte{blockOf(mixedRows(40), 3), blockOf(mixedRows(1), 3), blockOf(repeated(mixedColumns[0], sql.Value{}, 20, 0, 3), 3)}
-	for _, source := range []uint8{fromPipe, fromComparison} {
-		add(source, recorded.Parcel)
-		add(source, craftedDelivery(tableColumns(mixedColumns...), []string{"t"}, blocks...).Parcel)
+	for _, source := range []uint8{fromPipe, fromResync} {
+		add(source, recorded.Payload)
+		add(source, craftedDelivery(tableColumns(mixedColumns...), []string{"t"}, blocks...).Payload)
 	}
-	add(fromSplit, craftedShipment(fuzzTarget(f).Vnode, blocks...))
+	add(fromSplit, craftedSplitRequest(fuzzTarget(f).Vnode, blocks...))
 	add(fromRestore, restoreSeed(f))
 	add(fromOverwrite, restoreSeed(f))
 
@@ -130,13 +130,13 @@ func FuzzValidator(f *testing.F) {
 		defer func() { s.Abandon() }()
 		prepared := len(s.log.entries)
 		total := allocated(func() {
-			if err := s.takeFrom(source, input); int(s.Applied()) != len(s.log.entries) {
+			if err := s.deliverFrom(source, input); int(s.Applied()) != len(s.log.entries) {
 				t.Fatalf("an entry is in the log and cannot be applied: %v", err)
 			} else if len(s.log.entries) == prepared {
 				return
 			}
 			want := mustDigest(t, s.Vnode)
-			mergeAll(t, s.Vnode)
+			flushAndCompact(t, s.Vnode)
 			if s.restart(); mustDigest(t, s.Vnode) != want {
 				t.Error("a flush and a restart have changed the rows")
 			}

@@ -61,25 +61,25 @@ func widestColumns() []sql.Column {
 // blockOf encodes rows as the first columns of a schema with the given number of columns. It
 // ignores the size limits of a block.
 func blockOf(rows *sql.Rows, columns int) []byte {
-	return new(encoder).appendPlaced(nil, &placed{rows: rows}, columns, 0, rows.Len(), 1, nil)
+	return new(encoder).appendSparseRows(nil, &sparseRows{rows: rows}, columns, 0, rows.Len(), 1, nil)
 }
 
 // craftedDelivery returns a delivery of plain tables that share their columns. The first gets the blocks.
 func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) Delivery {
 	written := version{hlc.At(testNow), testCluster + 5}
 	var p pipeBatchWriter
-	def := &definition{schema: newSchema(columns, nil, 0, written.stamp)}
+	def := &definition{schema: newSchema(columns, nil, 0, written.hlcTime)}
 	for _, name := range tables {
-		p.add(&tableState{name: name, def: def, incarnation: incarnation{since: written.stamp}, described: true, created: written})
+		p.add(&tableState{name: name, def: def, incarnation: incarnation{since: written.hlcTime}, described: true, created: written})
 	}
 	for _, block := range blocks {
 		p.addBlock(0, &pipedBlock{shippedBlock{newest: written, block: block}, []id.Cluster{written.origin}})
 	}
-	return Delivery{Parcel: p.append(nil)}
+	return Delivery{Payload: p.append(nil)}
 }
 
 // craftedSplitRequest returns a split request with blocks for table t.
-func craftedShipment(v *Vnode, blocks ...[]byte) []byte {
+func craftedSplitRequest(v *Vnode, blocks ...[]byte) []byte {
 	request := fencingToken{round: 1}.append([]byte{byte(opAdoptRows)})
 	for _, block := range blocks {
 		request = (&shippedBlock{table: v.Table("t").id, newest: version{hlc.At(testNow), testCluster}, block: block}).append(request)
@@ -109,16 +109,16 @@ func wantRefused(t *testing.T, s *site, source string, send func() error) {
 func wantBlocksRefused(t *testing.T, columns []sql.Column, blocks ...[]byte) (sink *site) {
 	t.Helper()
 	_, sink = newSites(t)
-	_, err := sink.take(craftedDelivery(columns, []string{"t"}))
+	_, err := sink.deliver(craftedDelivery(columns, []string{"t"}))
 	must(t, err)
 	wantRefused(t, sink, "pipe", func() error {
 		d := craftedDelivery(columns, []string{"t"}, blocks...)
 		d.Count = 1
-		_, err := sink.take(d)
+		_, err := sink.deliver(d)
 		return err
 	})
 	wantRefused(t, sink, "split", func() error {
-		_, err := sink.Adopt(t.Context(), craftedShipment(sink.Vnode, blocks...))
+		_, err := sink.Adopt(t.Context(), craftedSplitRequest(sink.Vnode, blocks...))
 		return err
 	})
 	return sink
@@ -182,7 +182,7 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 			_, err := s.Write(t.Context(), Statement{Op: CreateTable{Name: name, Columns: columns}})
 			return err
 		})
-		wantRefused(t, s, name+": pipe", func() error { _, err := s.take(craftedDelivery(columns, []string{name})); return err })
+		wantRefused(t, s, name+": pipe", func() error { _, err := s.deliver(craftedDelivery(columns, []string{name})); return err })
 		wantRefused(t, s, name+": split", func() error {
 			record := appendTable(nil, newTable(1, &object{name: name, schema: newSchema(columns, nil, 0, 1)}, nil))
 			_, err := s.Adopt(t.Context(), (&catalogBatch{fencingToken: fencingToken{round: 1}, add: [][]byte{record}}).append([]byte{byte(opAdoptTables)}))
@@ -193,7 +193,7 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 
 func TestStatementsThatApplyCannotDecodeAreRefused(t *testing.T) {
 	_, s := newSites(t)
-	for _, op := range []Op{Trash{}, Undrop{Name: strings.Repeat("a", 200)}, SetKeep{}, Dated{Date{Stamp: 1}, createSensor("t")}} {
+	for _, op := range []Op{Trash{}, Undrop{Name: strings.Repeat("a", 200)}, SetKeep{}, Dated{Date{HLCTime: 1}, createSensor("t")}} {
 		wantRefused(t, s, fmt.Sprint(op), func() error { _, err := s.Write(t.Context(), Statement{Op: op}); return err })
 	}
 }
@@ -223,7 +223,7 @@ func TestMalformedBlocksAreRefused(t *testing.T) {
 	good := blockOf(repeated(c, sql.Value{}, 3, 0, 1), 1)
 	for name, block := range map[string][]byte{
 		"unsorted":  blockOf(unsorted, 1),
-		"year 3000": blockOf(repeated(c, sql.Value{}, 1, latest[sql.Millisecond], 1), 1),
+		"year 3000": blockOf(repeated(c, sql.Value{}, 1, maxTimestamps[sql.Millisecond], 1), 1),
 		"wrong sum": wrongSum,
 		"truncated": good[:len(good)-1],
 	} {
@@ -253,7 +253,7 @@ func TestDecodedSizeIsBoundedBeforeDecoding(t *testing.T) {
 	for i := range 200 {
 		names = append(names, fmt.Sprint("t", i))
 	}
-	wantRefused(t, s, "shared definition", func() error { _, err := s.take(craftedDelivery(wide, names)); return err })
+	wantRefused(t, s, "shared definition", func() error { _, err := s.deliver(craftedDelivery(wide, names)); return err })
 }
 
 // Each entry is within the limits, but a flush decodes all blocks that overlap at once. So the
@@ -298,17 +298,17 @@ func TestSendersStayWithinTheDecodedLimit(t *testing.T) {
 	}
 	a.must(a.ship(b))
 	check("log", b.Vnode)
-	s := newSplitting(t, 1)
+	s := newTestSplit(t, 1)
 	s.old = a.Vnode
 	s.finish(t, s.shipper(), 1)
 	check("split", s.next[0])
 }
 
-func TestLongBlockIsCutForAWiderSink(t *testing.T) {
+func TestLongBlockIsSplitForWiderSink(t *testing.T) {
 	_, s := newSites(t)
 	wide := widestColumns()
 	s.run(CreateTable{Name: "t", Columns: wide})
-	done, err := s.take(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], sql.Value{Int: 7}, 400, 0, 1), 1)))
+	done, err := s.deliver(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], sql.Value{Int: 7}, 400, 0, 1), 1)))
 	if got := scanText(t, s.Vnode, ScanRequest{Table: "t", Columns: []string{"c1"}}); err != nil || done.Stored != 400 || len(got) != 400 || got[399] != "t 399 7" {
 		t.Errorf("got %+v, %v and %d rows, want 400", done, err, len(got))
 	}
@@ -345,7 +345,7 @@ func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
 		_, sink := newSites(t)
 		bytes := allocated(func() {
 			wantRefused(t, sink, name, func() error {
-				_, err := sink.take(Delivery{Parcel: batch})
+				_, err := sink.deliver(Delivery{Payload: batch})
 				return err
 			})
 		})
@@ -359,7 +359,7 @@ func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
 func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	_, sink := newSites(t)
 	const mentions = 40
-	_, err := sink.take(Delivery{Parcel: describedAs(retiredSchema(widestColumns()[:MaxColumns-2*mentions], maxRetirements))})
+	_, err := sink.deliver(Delivery{Payload: describedAs(retiredSchema(widestColumns()[:MaxColumns-2*mentions], maxRetirements))})
 	must(t, err)
 	var narrow []*Schema
 	for i := range mentions {
@@ -368,11 +368,11 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	width := func() int { return len(sink.Table("t").Schema().Columns) }
 	before := width()
 
-	_, err = sink.propose(t.Context(), opUniteTables, append(appendGrace(nil, Grace{}), describedAs(narrow...)...))
+	_, err = sink.propose(t.Context(), opMergeTables, append(appendGrace(nil, Grace{}), describedAs(narrow...)...))
 	if merged := width() - before; err != nil || merged == 0 || merged > mentions/4 {
 		t.Errorf("one entry merged %d of %d definitions: %v", merged, mentions, err)
 	}
-	_, err = sink.take(Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Parcel: describedAs(narrow...)})
+	_, err = sink.deliver(Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Payload: describedAs(narrow...)})
 	if merged := width() - before; err != nil || merged != mentions {
 		t.Errorf("the delivery merged %d of %d definitions: %v", merged, mentions, err)
 	}
@@ -383,14 +383,14 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 	var p pipeBatchWriter
 	now := version{hlc.At(testNow), testCluster + 5}
 	p.add(&tableState{
-		name: "t", def: &definition{schema: retiredSchema(widestColumns()[:2], 0)}, incarnation: incarnation{since: now.stamp}, described: true,
-		erased: rangeTombstones{{Range: Range{From: 0, To: testNow.UnixMilli()}, upTo: now}},
+		name: "t", def: &definition{schema: retiredSchema(widestColumns()[:2], 0)}, incarnation: incarnation{since: now.hlcTime}, described: true,
+		tombstones: rangeTombstones{{Range: Range{From: 0, To: testNow.UnixMilli()}, upTo: now}},
 	})
 	var actions []string
 	audit := func(action string, tables []string) { actions = append(actions, fmt.Sprint(action, tables)) }
-	_, err := sink.take(craftedDelivery(widestColumns()[:2], []string{"t"}))
+	_, err := sink.deliver(craftedDelivery(widestColumns()[:2], []string{"t"}))
 	must(t, err)
-	_, err = sink.Deliver(t.Context(), Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Parcel: p.append(nil)}, DeliverOptions{Owns: ownsAll, Audit: audit})
+	_, err = sink.Deliver(t.Context(), Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Payload: p.append(nil)}, DeliverOptions{Owns: ownsAll, Audit: audit})
 	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
 		t.Errorf("got %q, %v, want the DELETE", actions, err)
 	}
@@ -402,7 +402,7 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 	}
 	_, sink := newSites(t)
 	now, columns := version{hlc.At(testNow), testCluster + 5}, widestColumns()[:2]
-	_, err := sink.take(craftedDelivery(columns, []string{"t"}))
+	_, err := sink.deliver(craftedDelivery(columns, []string{"t"}))
 	must(t, err)
 	var deliveries uint64
 	deliver := func(first, n int64) error { // every second millisecond, so that no two ranges merge
@@ -412,18 +412,18 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 			list[i] = rangeTombstone{Range: Range{From: from, To: from + 1}, upTo: now}
 		}
 		var p pipeBatchWriter
-		p.add(&tableState{name: "t", def: &definition{schema: retiredSchema(columns, 0)}, incarnation: incarnation{since: now.stamp}, described: true, erased: list})
+		p.add(&tableState{name: "t", def: &definition{schema: retiredSchema(columns, 0)}, incarnation: incarnation{since: now.hlcTime}, described: true, tombstones: list})
 		deliveries++
-		_, err := sink.take(Delivery{StreamCheckpoint: StreamCheckpoint{Count: deliveries}, Parcel: p.append(nil)})
+		_, err := sink.deliver(Delivery{StreamCheckpoint: StreamCheckpoint{Count: deliveries}, Payload: p.append(nil)})
 		return err
 	}
-	const step = maxDeliveredErasures / 16
-	for first := int64(0); first < maxDeliveredErasures; first += step {
+	const step = maxDeliveredTombstones / 16
+	for first := int64(0); first < maxDeliveredTombstones; first += step {
 		must(t, deliver(first, step))
 	}
 	must(t, deliver(0, 1)) // a tombstone that the table has does not count
 	wantRefused(t, sink, "pipe", func() error {
-		err := deliver(maxDeliveredErasures, 1)
+		err := deliver(maxDeliveredTombstones, 1)
 		if !errors.Is(err, ErrTooLarge) {
 			t.Errorf("got %v, want %v", err, ErrTooLarge)
 		}

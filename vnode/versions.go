@@ -15,20 +15,20 @@ import (
 // timestamp and column, the larger version wins. So a row does not depend on the order in which
 // its writes arrive or are merged.
 type version struct {
-	stamp  hlc.Timestamp
-	origin id.Cluster
+	hlcTime hlc.Timestamp
+	origin  id.Cluster
 }
 
 // absent is the version of a value that was never written. It reads as NULL, and hides nothing.
 var absent version
 
-func (v version) above(o version) bool {
-	return v.stamp > o.stamp || v.stamp == o.stamp && v.origin > o.origin
+func (v version) newerThan(o version) bool {
+	return v.hlcTime > o.hlcTime || v.hlcTime == o.hlcTime && v.origin > o.origin
 }
 
 // max returns the newer version.
 func (v version) max(o version) version {
-	if o.above(v) {
+	if o.newerThan(v) {
 		return o
 	}
 	return v
@@ -36,28 +36,28 @@ func (v version) max(o version) version {
 
 // versionOf returns the newest version in a block. It applies to every row, unless the block
 // stores a version for each row.
-func versionOf(b *store.Block) version { return version{b.Stamp, b.Origin} }
+func versionOf(b *store.Block) version { return version{b.HLCTime, b.Origin} }
 
 // rowVersions holds the versions of a batch of rows. A row has the version of its newest write.
 type rowVersions struct {
-	all     version // the version of every row, if hlcTimes is empty
-	stamps  []int64 // hlc.Timestamp
-	origins []int64 // id.Cluster
+	all      version // the version of every row, if hlcTimes is empty
+	hlcTimes []int64 // hlc.Timestamp
+	origins  []int64 // id.Cluster
 	// cells[j] holds the version of each value of column j. It is empty or missing if every
 	// value of the column has the version of its row.
 	cells [][]version
 }
 
 func (s *rowVersions) reset() {
-	s.stamps, s.origins, s.cells = s.stamps[:0], s.origins[:0], s.cells[:0]
+	s.hlcTimes, s.origins, s.cells = s.hlcTimes[:0], s.origins[:0], s.cells[:0]
 }
 
 // at returns the version of a row.
 func (s *rowVersions) at(row int) version {
-	if len(s.stamps) == 0 {
+	if len(s.hlcTimes) == 0 {
 		return s.all
 	}
-	return version{stamp: hlc.Timestamp(s.stamps[row]), origin: id.Cluster(s.origins[row])}
+	return version{hlcTime: hlc.Timestamp(s.hlcTimes[row]), origin: id.Cluster(s.origins[row])}
 }
 
 // column returns cells[j], or nil if it is missing.
@@ -86,9 +86,9 @@ func (s *rowVersions) complete(row int) bool {
 	return true
 }
 
-// own extends cells[j] to the given number of rows and returns it. Each new element gets the
+// ensureCells extends cells[j] to the given number of rows and returns it. Each new element gets the
 // version of its row.
-func (s *rowVersions) own(j, rows int) []version {
+func (s *rowVersions) ensureCells(j, rows int) []version {
 	for len(s.cells) <= j {
 		s.cells = slices.Grow(s.cells, 1)[:len(s.cells)+1]
 		s.cells[len(s.cells)-1] = s.cells[len(s.cells)-1][:0] // reuse its memory
@@ -101,7 +101,7 @@ func (s *rowVersions) own(j, rows int) []version {
 
 // add appends a row that was written as a whole.
 func (s *rowVersions) add(v version) {
-	s.stamps, s.origins = append(s.stamps, int64(v.stamp)), append(s.origins, int64(v.origin))
+	s.hlcTimes, s.origins = append(s.hlcTimes, int64(v.hlcTime)), append(s.origins, int64(v.origin))
 	for j, own := range s.cells {
 		if len(own) > 0 {
 			s.cells[j] = append(own, v)
@@ -111,9 +111,9 @@ func (s *rowVersions) add(v version) {
 
 // append appends rows [lo, hi) of src.
 func (s *rowVersions) append(src *rowVersions, lo, hi int) {
-	at := len(s.stamps)
-	if len(src.stamps) > 0 && len(s.cells) == 0 {
-		s.stamps, s.origins = append(s.stamps, src.stamps[lo:hi]...), append(s.origins, src.origins[lo:hi]...)
+	at := len(s.hlcTimes)
+	if len(src.hlcTimes) > 0 && len(s.cells) == 0 {
+		s.hlcTimes, s.origins = append(s.hlcTimes, src.hlcTimes[lo:hi]...), append(s.origins, src.origins[lo:hi]...)
 	} else {
 		for row := lo; row < hi; row++ {
 			s.add(src.at(row))
@@ -121,7 +121,7 @@ func (s *rowVersions) append(src *rowVersions, lo, hi int) {
 	}
 	for j, own := range src.cells {
 		if len(own) > 0 {
-			copy(s.own(j, len(s.stamps))[at:], own[lo:hi])
+			copy(s.ensureCells(j, len(s.hlcTimes))[at:], own[lo:hi])
 		}
 	}
 }
@@ -129,10 +129,10 @@ func (s *rowVersions) append(src *rowVersions, lo, hi int) {
 // slice returns the versions of rows [lo, hi) in their most compact form. part.all is the newest
 // of them, and oldest is a lower bound of the values' HLC timestamps.
 func (s *rowVersions) slice(lo, hi int) (part rowVersions, oldest hlc.Timestamp) {
-	part.all, oldest = s.at(lo), s.at(lo).stamp
+	part.all, oldest = s.at(lo), s.at(lo).hlcTime
 	for row := lo + 1; row < hi; row++ {
 		if v := s.at(row); v != part.all {
-			part.stamps, part.origins, oldest = s.stamps[lo:hi], s.origins[lo:hi], min(oldest, v.stamp)
+			part.hlcTimes, part.origins, oldest = s.hlcTimes[lo:hi], s.origins[lo:hi], min(oldest, v.hlcTime)
 			part.all = part.all.max(v)
 		}
 	}
@@ -145,7 +145,7 @@ func (s *rowVersions) slice(lo, hi int) (part rowVersions, oldest hlc.Timestamp)
 				part.cells = make([][]version, len(s.cells))
 			}
 			if part.cells[j] = own[lo:hi]; own[row] != absent {
-				oldest = min(oldest, own[row].stamp)
+				oldest = min(oldest, own[row].hlcTime)
 			}
 		}
 	}
@@ -161,8 +161,8 @@ func (e *encoder) appendCells(dst []byte, s *rowVersions, j int) []byte {
 	ages, counts, origins := thirds(e.ints)
 	for row, v := range own {
 		if of := s.at(row); v != absent {
-			ages[row] = 1 + int64(of.stamp>>stampShift-v.stamp>>stampShift)
-			counts[row] = int64((v.stamp ^ of.stamp) & (1<<stampShift - 1))
+			ages[row] = 1 + int64(of.hlcTime>>hlcShift-v.hlcTime>>hlcShift)
+			counts[row] = int64((v.hlcTime ^ of.hlcTime) & (1<<hlcShift - 1))
 			origins[row] = int64(v.origin ^ of.origin)
 		}
 	}
@@ -179,8 +179,8 @@ func (b *blockDecoder) cells(d *decoder, own []version) {
 	d.ints(origins)
 	for row, of := range own {
 		if own[row] = absent; ages[row] != 0 {
-			stamp := of.stamp - hlc.Timestamp(ages[row]-1)<<stampShift
-			own[row] = version{stamp ^ hlc.Timestamp(counts[row]), of.origin ^ id.Cluster(origins[row])}
+			hlcTime := of.hlcTime - hlc.Timestamp(ages[row]-1)<<hlcShift
+			own[row] = version{hlcTime ^ hlc.Timestamp(counts[row]), of.origin ^ id.Cluster(origins[row])}
 		}
 	}
 }
@@ -190,41 +190,41 @@ func thirds(s []int64) (a, b, c []int64) {
 	return s[:n], s[n : 2*n], s[2*n:]
 }
 
-// placed is a batch of rows with a subset of a schema's columns, in schema order. The other
+// sparseRows is a batch of rows with a subset of a schema's columns, in schema order. The other
 // columns use no memory, so the cost of a statement does not depend on the width of the table. A
 // column that a row does not name is absent, not NULL: an older value of it stays visible.
-type placed struct {
-	rows   *sql.Rows
-	places []int // ascending schema index of each column of rows; nil if all are present
-	// unnamed marks, for each column, the rows that omit it. It is nil if no row omits one.
-	unnamed []sql.Bitmap
+type sparseRows struct {
+	rows    *sql.Rows
+	indexes []int // ascending schema index of each column of rows; nil if all are present
+	// omitted marks, for each column, the rows that omit it. It is nil if no row omits one.
+	omitted []sql.Bitmap
 }
 
 // arrangeRows sorts the columns of rows into schema order, and checks their types and lengths. If
 // rows already has all columns in order, it is used unchanged.
-func arrangeRows(s *Schema, rows *sql.Rows) (placed, error) {
+func arrangeRows(s *Schema, rows *sql.Rows) (sparseRows, error) {
 	want := s.Live()
 	same := len(want) == len(rows.Columns)
 	for i := range rows.Columns {
 		same = same && rows.Columns[i].Name == want[i].Name && rows.Columns[i].Len() == rows.Len()
 	}
-	p := placed{rows: rows}
+	p := sparseRows{rows: rows}
 	if !same {
 		var err error
-		if p, err = pick(want, rows); err != nil {
+		if p, err = selectColumns(want, rows); err != nil {
 			return p, err
 		}
 	}
 	for i := range p.rows.Columns {
-		if err := checkColumnValues(want[p.place(i)], &p.rows.Columns[i], rows.Len()); err != nil {
+		if err := checkColumnValues(want[p.schemaIndex(i)], &p.rows.Columns[i], rows.Len()); err != nil {
 			return p, err
 		}
 	}
 	return p, nil
 }
 
-// pick finds the schema index of each column that has values.
-func pick(want []sql.Column, rows *sql.Rows) (placed, error) {
+// selectColumns finds the schema index of each column that has values.
+func selectColumns(want []sql.Column, rows *sql.Rows) (sparseRows, error) {
 	type found struct{ place, column int }
 	all := make([]found, 0, len(rows.Columns))
 	next, seen := 0, sql.Bitmap(nil) // columns usually arrive in schema order
@@ -235,10 +235,10 @@ func pick(want []sql.Column, rows *sql.Rows) (placed, error) {
 		if at >= 0 {
 			at += next
 		} else if at = slices.IndexFunc(want[:next], named); at < 0 {
-			return placed{}, fmt.Errorf("%w: %s", ErrNoColumn, c.Name)
+			return sparseRows{}, fmt.Errorf("%w: %s", ErrNoColumn, c.Name)
 		}
 		if next = at + 1; seen.Get(at) {
-			return placed{}, fmt.Errorf("column %s is specified twice: %w", c.Name, ErrBadStatement)
+			return sparseRows{}, fmt.Errorf("column %s is specified twice: %w", c.Name, ErrBadStatement)
 		}
 		seen.Set(at)
 		if c.Len() > 0 {
@@ -246,29 +246,29 @@ func pick(want []sql.Column, rows *sql.Rows) (placed, error) {
 		}
 	}
 	slices.SortFunc(all, func(a, b found) int { return a.place - b.place })
-	p := placed{
-		rows:   &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, len(all))},
-		places: make([]int, len(all)),
+	p := sparseRows{
+		rows:    &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, len(all))},
+		indexes: make([]int, len(all)),
 	}
 	for i, f := range all {
-		p.places[i], p.rows.Columns[i] = f.place, rows.Columns[f.column]
+		p.indexes[i], p.rows.Columns[i] = f.place, rows.Columns[f.column]
 	}
 	return p, nil
 }
 
-// place returns the schema index of column i of p.rows.
-func (p *placed) place(i int) int {
-	if p.places == nil {
+// schemaIndex returns the schema index of column i of p.rows.
+func (p *sparseRows) schemaIndex(i int) int {
+	if p.indexes == nil {
 		return i
 	}
-	return p.places[i]
+	return p.indexes[i]
 }
 
 // column returns the values of the column with a schema index, or nil if p lacks it.
-func (p *placed) column(place int) *sql.Values {
+func (p *sparseRows) column(place int) *sql.Values {
 	i, ok := place, true
-	if p.places != nil {
-		i, ok = slices.BinarySearch(p.places, place)
+	if p.indexes != nil {
+		i, ok = slices.BinarySearch(p.indexes, place)
 	}
 	if !ok {
 		return nil
@@ -276,9 +276,9 @@ func (p *placed) column(place int) *sql.Values {
 	return &p.rows.Columns[i]
 }
 
-// cut returns rows [from, to) of p, whose rows must all name the same columns. It copies them into
+// slice returns rows [from, to) of p, whose rows must all name the same columns. It copies them into
 // the buffer memory, unless the range covers all of p.
-func (p *placed) cut(from, to int, memory *sql.Rows) placed {
+func (p *sparseRows) slice(from, to int, memory *sql.Rows) sparseRows {
 	if to-from == p.rows.Len() {
 		return *p
 	}
@@ -288,26 +288,26 @@ func (p *placed) cut(from, to int, memory *sql.Rows) placed {
 	}
 	memory.Reset()
 	memory.Append(p.rows, from, to)
-	return placed{rows: memory, places: p.places}
+	return sparseRows{rows: memory, indexes: p.indexes}
 }
 
-// lacks reports whether p has fewer than the given number of columns.
-func (p *placed) lacks(columns int) bool { return len(p.rows.Columns) < columns }
+// isPartial reports whether p has fewer than the given number of columns.
+func (p *sparseRows) isPartial(columns int) bool { return len(p.rows.Columns) < columns }
 
 // isAbsent reports whether a row omits column i of p.rows.
-func (p *placed) isAbsent(i, row int) bool {
-	return p.unnamed != nil && p.unnamed[i].Get(row)
+func (p *sparseRows) isAbsent(i, row int) bool {
+	return p.omitted != nil && p.omitted[i].Get(row)
 }
 
 // appendUnless appends a bitmap with one bit for each of the schema's columns. A bit is clear if p
 // has the column and is returns true for it, and set otherwise.
-func (p *placed) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
+func (p *sparseRows) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
 	at := len(dst)
 	for i := 0; i < columns; i += 8 {
 		dst = append(dst, byte(1<<min(8, columns-i)-1))
 	}
 	for i := range p.rows.Columns {
-		if place := p.place(i); is(&p.rows.Columns[i]) {
+		if place := p.schemaIndex(i); is(&p.rows.Columns[i]) {
 			dst[at+place/8] &^= 1 << (place & 7)
 		}
 	}
@@ -316,15 +316,15 @@ func (p *placed) appendUnless(dst []byte, columns int, is func(*sql.Values) bool
 
 // absentVersions returns versions that mark the absent values of rows [from, to). It returns nil if
 // p.omitted is nil.
-func (p *placed) stamps(from, to int) *rowVersions {
-	if p.unnamed == nil {
+func (p *sparseRows) absentVersions(from, to int) *rowVersions {
+	if p.omitted == nil {
 		return nil
 	}
-	s := &rowVersions{all: version{stamp: 1}} // arbitrary: a block stores only the differences from it
-	for i := range p.unnamed {
+	s := &rowVersions{all: version{hlcTime: 1}} // arbitrary: a block stores only the differences from it
+	for i := range p.omitted {
 		for row := from; row < to; row++ {
 			if p.isAbsent(i, row) {
-				s.own(i, to-from)[row-from] = absent
+				s.ensureCells(i, to-from)[row-from] = absent
 			}
 		}
 	}
@@ -333,7 +333,7 @@ func (p *placed) stamps(from, to int) *rowVersions {
 
 // sortByTime sorts the rows into strictly ascending time order. It merges rows with equal timestamps:
 // for each column, the last row that names it wins.
-func (p *placed) sortByTime() {
+func (p *sparseRows) sortByTime() {
 	times, ordered := p.rows.Timestamps, true
 	for i := 1; i < len(times); i++ {
 		ordered = ordered && times[i-1] < times[i]
@@ -350,7 +350,7 @@ func (p *placed) sortByTime() {
 	for j := range sorted.Columns {
 		c, from := &sorted.Columns[j], &p.rows.Columns[j]
 		c.Column = from.Column
-		var unnamed sql.Bitmap
+		var omitted sql.Bitmap
 		for lo, hi := 0, 0; lo < len(order); lo = hi {
 			row := order[lo]
 			for ; hi < len(order) && times[order[hi]] == times[row]; hi++ {
@@ -359,12 +359,12 @@ func (p *placed) sortByTime() {
 				}
 			}
 			if p.isAbsent(j, row) {
-				unnamed.Set(c.Len())
+				omitted.Set(c.Len())
 			}
 			c.Append(from, row, row+1)
 		}
-		if p.unnamed != nil {
-			p.unnamed[j] = unnamed
+		if p.omitted != nil {
+			p.omitted[j] = omitted
 		}
 	}
 	p.rows = sorted
@@ -377,9 +377,9 @@ const (
 	nullsPerValue = 16
 )
 
-// joined concatenates the rows of list, using the union of their columns. It returns ErrTooLarge
+// concatRows concatenates the rows of list, using the union of their columns. It returns ErrTooLarge
 // if that needs too many NULLs.
-func joined(list []placed, s *Schema) (placed, error) {
+func concatRows(list []sparseRows, s *Schema) (sparseRows, error) {
 	if len(list) == 1 {
 		return list[0], nil
 	}
@@ -387,7 +387,7 @@ func joined(list []placed, s *Schema) (placed, error) {
 	rows, values := 0, 0
 	for i := range list {
 		for c := range list[i].rows.Columns {
-			named[list[i].place(c)] = true
+			named[list[i].schemaIndex(c)] = true
 		}
 		rows += list[i].rows.Len()
 		values += list[i].rows.Len() * len(list[i].rows.Columns)
@@ -400,9 +400,9 @@ func joined(list []placed, s *Schema) (placed, error) {
 		}
 	}
 	if nulls := rows*len(places) - values; nulls > freeNulls+nullsPerValue*values {
-		return placed{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", ErrTooLarge, rows, len(places))
+		return sparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", ErrTooLarge, rows, len(places))
 	}
-	all, unnamed := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
+	all, omitted := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
 	for p := range list {
 		from := &list[p]
 		n := from.rows.Len()
@@ -414,9 +414,9 @@ func joined(list []placed, s *Schema) (placed, error) {
 			}
 			all.Columns[i].AppendNulls(n)
 			for row := all.Len() - n; row < all.Len(); row++ {
-				unnamed[i].Set(row)
+				omitted[i].Set(row)
 			}
 		}
 	}
-	return placed{rows: all, places: places, unnamed: unnamed}, nil
+	return sparseRows{rows: all, indexes: places, omitted: omitted}, nil
 }

@@ -17,18 +17,18 @@ import (
 )
 
 // deleteUpTo adds a range tombstone with the given version to a table, as a log entry would.
-func eraseNow(t *testing.T, v *Vnode, table string, span Range, upTo version) {
+func deleteUpTo(t *testing.T, v *Vnode, table string, span Range, upTo version) {
 	write(t, v, noChange)
 	s := v.current.Load()
 	s.store.Lock()
 	defer s.store.Unlock()
 	a := applier{state: s, at: s.position(), pos: objectID(v.Applied()) << positionBits}
-	a.erase(v.Table(table), rangeTombstones{{Range: span.whole(), upTo: upTo}}, false)
+	a.addRangeTombstones(v.Table(table), rangeTombstones{{Range: span.whole(), upTo: upTo}}, false)
 	a.commit(entryWeight)
 }
 
 // onlyColumn returns rows with only the given column.
-func only(column int, rows *sql.Rows) *sql.Rows {
+func onlyColumn(column int, rows *sql.Rows) *sql.Rows {
 	return &sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[column : column+1]}
 }
 
@@ -37,11 +37,11 @@ func TestNullIsNotAbsent(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 1, 1, 2, 2, 2)}}})
-	part := only(0, numbers(1, 5, 0, 2, 0, 0))
+	part := onlyColumn(0, numbers(1, 5, 0, 2, 0, 0))
 	part.Columns[0].Nulls.Set(1)
 	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: part}}})
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
 }
 
@@ -74,7 +74,7 @@ func randomChanges(rng *rand.Rand) (list []versionedChange, want []string) {
 		case kind == 0:
 			c.rows = numbers(triples...)
 		case kind <= 5:
-			c.rows = only(kind%2, numbers(triples...))
+			c.rows = onlyColumn(kind%2, numbers(triples...))
 		}
 		list = append(list, c)
 	}
@@ -96,12 +96,12 @@ func TestAnyOrderOfArrival(t *testing.T) {
 		write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 		for _, i := range rng.Perm(len(list)) {
 			if c := list[i]; c.rows == nil {
-				eraseNow(t, v, "d", c.span, c.v)
+				deleteUpTo(t, v, "d", c.span, c.v)
 			} else {
-				write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: c.rows, Stamp: c.v.stamp, Origin: c.v.origin}}})
+				write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: c.rows, HLCTime: c.v.hlcTime, Origin: c.v.origin}}})
 			}
 			if rng.IntN(20) == 0 {
-				mergeAll(t, v)
+				flushAndCompact(t, v)
 			}
 		}
 		if got := scanText(t, v, ScanRequest{Table: "d"}); !slices.Equal(got, want) {
@@ -123,7 +123,7 @@ func TestRowLongerThanABlock(t *testing.T) {
 		must(t, insertUnchecked(t, v, "x", rows))
 	}
 	want := mustDigest(t, v)
-	if mergeAll(t, v); mustDigest(t, v) != want {
+	if flushAndCompact(t, v); mustDigest(t, v) != want {
 		t.Error("a flush has changed the row")
 	}
 	dump := v.current.Load().view().Dump()

@@ -107,11 +107,11 @@ type Vnode struct {
 	current      atomic.Pointer[state] // replaced by Install
 	appliedBytes atomic.Uint64         // written by Apply
 
-	leads      atomic.Uint64 // the term in which it leads, or zero
-	shipments  atomic.Uint64 // sequence number for the batches of all Shippers
-	superseded atomic.Bool
-	steady     steadyClock // owned by the caller of Age
-	abandoned  atomic.Bool
+	leaderTerm    atomic.Uint64 // the term in which it leads, or zero
+	splitSequence atomic.Uint64 // sequence number for the batches of all Shippers
+	superseded    atomic.Bool
+	steady        steadyClock // owned by the caller of Age
+	abandoned     atomic.Bool
 
 	stop    context.CancelFunc // cancels stopped, which ends Run
 	stopped context.Context
@@ -214,11 +214,11 @@ func (v *Vnode) runStore(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		during, done := s.withLifetime(ctx)
-		var beside sync.WaitGroup
-		beside.Go(func() { s.runRepairs(during) })
-		s.store.Run(during)
-		beside.Wait()
+		stateCtx, done := s.withLifetime(ctx)
+		var repairer sync.WaitGroup
+		repairer.Go(func() { s.runRepairs(stateCtx) })
+		s.store.Run(stateCtx)
+		repairer.Wait()
 		done()
 		s.leave()
 	}
@@ -238,7 +238,7 @@ func (v *Vnode) ReadIgnoringSeal(ctx context.Context) error {
 func (v *Vnode) Checkpoint(context.Context) (id.Index, error) {
 	index, err := v.current.Load().store.Durable()
 	if err == nil {
-		err = v.overtake(index)
+		err = v.discardObsoleteSnapshots(index)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("checkpoint of group %d: %w", v.cfg.Group, err)
@@ -255,9 +255,9 @@ func (v *Vnode) FlushIf(tooMuch func(after id.Index) bool) {
 	}
 }
 
-// overtake discards the received snapshots that a checkpoint at index makes obsolete. Otherwise a
+// discardObsoleteSnapshots discards the received snapshots that a checkpoint at index makes obsolete. Otherwise a
 // restart could mistake a finished one for the current state.
-func (v *Vnode) overtake(index id.Index) error {
+func (v *Vnode) discardObsoleteSnapshots(index id.Index) error {
 	err := v.dirs.discardObsolete(index)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w: %w", consensus.ErrDiskFull, err) // the next checkpoint tries again
@@ -270,7 +270,7 @@ func (v *Vnode) LeaderChanged(term id.Term, leader id.UUID, self bool) {
 	if !self {
 		term = 0
 	}
-	v.leads.Store(uint64(term))
+	v.leaderTerm.Store(uint64(term))
 	v.batcher.leaderChanged(leader, self)
 }
 
@@ -307,8 +307,8 @@ func (v *Vnode) Close() error {
 // Abandon marks the replica as about to be removed, so that Close skips the flush.
 func (v *Vnode) Abandon() { v.abandoned.Store(true) }
 
-// kept returns r without the timestamps that have expired at a log position.
-func (c *Config) kept(at position, r Range) Range {
+// visibleRange returns r without the timestamps that have expired at a log position.
+func (c *Config) visibleRange(at position, r Range) Range {
 	r = r.whole()
 	r.From = max(r.From, c.oldest(at))
 	return r

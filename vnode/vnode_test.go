@@ -262,7 +262,7 @@ func TestForeignRows(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	foreign := func(ahead time.Duration, x float64) Op {
-		return Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, x, 0), Origin: 9, Stamp: hlc.At(testNow.Add(ahead))}}}
+		return Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, x, 0), Origin: 9, HLCTime: hlc.At(testNow.Add(ahead))}}}
 	}
 	write(t, v, foreign(time.Minute, 1))
 	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 2, 0)}}})
@@ -272,12 +272,12 @@ func TestForeignRows(t *testing.T) {
 }
 
 // Rows that carry their own version may be written again in different blocks. No row is lost.
-func TestRowsPutBackTwice(t *testing.T) {
+func TestVersionedRowsWrittenTwice(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	for _, origin := range []id.Cluster{9, testCluster} {
 		for _, rows := range []*sql.Rows{numbers(1, 1, 1, 2, 2, 2, 3, 3, 3), numbers(1, 1, 1)} {
-			write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows, Origin: origin, Stamp: hlc.At(testNow)}}})
+			write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows, Origin: origin, HLCTime: hlc.At(testNow)}}})
 			wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
 		}
 	}
@@ -333,7 +333,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 2 0")
 	const more = 32
 	for seq := range uint64(more) { // a single clock jump would not expire any id
-		now = now.Add(DedupFor / (more - 2))
+		now = now.Add(DedupTTL / (more - 2))
 		if _, err := v.Write(t.Context(), insert(10+seq, 7)); err != nil {
 			t.Fatal(err)
 		}
@@ -450,7 +450,7 @@ func TestKeep(t *testing.T) {
 	v.now = func() time.Time { return now }
 	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(0, 1, 1)}}})
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	now = now.Add(time.Hour + time.Minute)
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 0 1 1")
 	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(3_600_000, 2, 2)}}})
@@ -460,7 +460,7 @@ func TestKeep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	after, err := v.Digest(t.Context())
 	if err != nil || before != after {
 		t.Errorf("got %+v, %v after compaction, want %+v", after, err, before)
@@ -482,7 +482,7 @@ func countKeys(t testing.TB, v *Vnode, prefix byte) int {
 }
 
 // The blocks and records of dropped tables are removed.
-func TestDroppedTablesGo(t *testing.T) {
+func TestDroppedTablesAreRemoved(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v, l := leader(t, cfg)
 	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
@@ -490,14 +490,14 @@ func TestDroppedTablesGo(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} {
 		write(t, v, Insert{Tables: []TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}}})
 	}
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	write(t, v, Trash{Name: "a"})
 	write(t, v, Trash{Stable: true, Name: "st"})
 	if err := v.Close(); err != nil { // the remaining garbage must be found after a restart
 		t.Fatal(err)
 	}
 	v = openTest(t, cfg, l)
-	mergeAll(t, v)
+	flushAndCompact(t, v)
 	if n := countBlocks(t, v) + countKeys(t, v, keyObject); n != 0 {
 		t.Errorf("got %d blocks and tables, want none", n)
 	}

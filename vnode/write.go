@@ -36,7 +36,7 @@ func (v *Vnode) write(ctx context.Context, s Statement) (out outcome, err error)
 	if v.Sealed() != 0 {
 		return out, ErrSealed
 	}
-	body, err := v.pickAndPrepare(ctx, s.Op)
+	body, err := v.selectAndPrepare(ctx, s.Op)
 	if errors.Is(err, ErrSchemaChanged) || errors.Is(err, ErrOtherStable) || errors.Is(err, ErrDiskSpace) {
 		return v.dedupResult(ctx, s.ID, err)
 	}
@@ -45,7 +45,7 @@ func (v *Vnode) write(ctx context.Context, s Statement) (out outcome, err error)
 	}
 	release, err := v.reserve(v.growth(s.Op), false)
 	if err != nil {
-		return v.answerAtLimit(ctx, s, err)
+		return v.resultAtCatalogLimit(ctx, s, err)
 	}
 	defer release()
 	return v.submit(ctx, s.Op.kind(), s.ID, body)
@@ -81,21 +81,21 @@ func (v *Vnode) checkSpace(op Op) error {
 // dedupResult returns the original result if a rejected statement is a duplicate, and err otherwise.
 // Since the first attempt, the table may have been altered, the disk may have filled up, or the
 // group may have been superseded.
-func (v *Vnode) dedupResult(ctx context.Context, who StatementID, err error) (outcome, error) {
-	if who.IsZero() {
+func (v *Vnode) dedupResult(ctx context.Context, stmtID StatementID, err error) (outcome, error) {
+	if stmtID.IsZero() {
 		return outcome{}, err
 	}
-	if behind := v.ReadIgnoringSeal(ctx); behind != nil {
-		return outcome{}, behind
+	if readErr := v.ReadIgnoringSeal(ctx); readErr != nil {
+		return outcome{}, readErr
 	}
-	if first, ok := v.Outcome(who); ok {
+	if first, ok := v.Outcome(stmtID); ok {
 		return outcome{result: first}, nil
 	}
 	return outcome{}, err
 }
 
-// pickAndPrepare is like prepare, but also accepts a Delete whose tables are not selected yet.
-func (v *Vnode) pickAndPrepare(ctx context.Context, op Op) (body []byte, err error) {
+// selectAndPrepare is like prepare, but also accepts a Delete whose tables are not selected yet.
+func (v *Vnode) selectAndPrepare(ctx context.Context, op Op) (body []byte, err error) {
 	if d, ok := op.(Delete); ok {
 		if op, err = v.deleteInParts(ctx, d); err != nil {
 			return nil, err
@@ -115,7 +115,7 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 		return v.prepareInsert(op)
 	case CreateChild:
 		var child target
-		if err := v.findParent(&child, &op.Using, op.Shape); err != nil {
+		if err := v.findParent(&child, &op.Using, op.SchemaHash); err != nil {
 			return nil, err
 		}
 		op.under, op.Using.Tags = child.under, child.tags
@@ -123,7 +123,7 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	case Alter:
 		return appendOp(nil, op), op.check()
 	case SetKeep:
-		if op.wall = hlc.At(v.trustedTime()); v.rowsRefused() {
+		if op.wall = hlc.At(v.trustedTime()); v.diskFull() {
 			op.Grace = 0
 		}
 		return appendOp(nil, op), nil
@@ -139,8 +139,8 @@ func (v *Vnode) prepare(op Op) ([]byte, error) {
 	return appendOp(nil, op), nil
 }
 
-// bytesOf returns the maximum size in bytes of a value of a text column.
-func bytesOf(c sql.Column) int {
+// maxTextSize returns the maximum size in bytes of a value of a text column.
+func maxTextSize(c sql.Column) int {
 	switch {
 	case c.Length == 0:
 		return math.MaxInt
@@ -164,13 +164,13 @@ func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
 
 // findParent fills in the super table, the schema and the tag values of a child table that is
 // to be created. schemaHash identifies the schema for which the tags were parsed.
-func (v *Vnode) findParent(child *target, using *Using, shape SchemaHash) (err error) {
+func (v *Vnode) findParent(child *target, using *Using, schemaHash SchemaHash) (err error) {
 	stable := v.Stable(using.Stable)
 	if stable == nil {
 		return fmt.Errorf("%w: %s", ErrNoStable, using.Stable)
 	}
 	child.schema, child.stable, child.under = stable.Schema(), stable.Name, stable.id
-	if !shape.fits(child.schema) { // check this first: the tags would look wrong
+	if !schemaHash.matches(child.schema) { // check this first: the tags would look wrong
 		return fmt.Errorf("super table %s: %w", stable.Name, ErrSchemaChanged)
 	}
 	child.tags, err = arrangeTags(child.schema, using)
@@ -188,28 +188,28 @@ func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
 	return nil
 }
 
-// latest holds the largest accepted timestamp for each precision.
-var latest = [...]int64{
+// maxTimestamps holds the largest accepted timestamp for each precision.
+var maxTimestamps = [...]int64{
 	sql.Millisecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e3,
 	sql.Microsecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e6,
 	sql.Nanosecond:  math.MaxInt64 - int64(24*time.Hour), // the year 2262
 }
 
-// roughBlockBytes is the target size of the raw values in one block. The encoded block is rarely
+// targetBlockBytes is the target size of the raw values in one block. The encoded block is rarely
 // larger.
-const roughBlockBytes = maxBlockBytes / 2
+const targetBlockBytes = maxBlockBytes / 2
 
-// splits returns the boundaries at which rows are divided into blocks. The first is 0 and the last
+// blockBoundaries returns the boundaries at which rows are divided into blocks. The first is 0 and the last
 // is the number of rows. No block spans more time than maxSpan.
 //
 // columns is the number of columns of the table, which may be more than rows has. Missing columns
 // count toward the size: they take little space in a block, but need memory once it is decoded.
-func splits(rows *sql.Rows, columns int, maxSpan int64) []int {
-	splits := make([]int, 1, 2)
+func blockBoundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
+	boundaries := make([]int, 1, 2)
 	if rows.Len() == 0 {
-		return splits
+		return boundaries
 	}
-	fixed := leastRowBytes(columns - len(rows.Columns))
+	fixed := minRowBytes(columns - len(rows.Columns))
 	var texts []*sql.Values
 	for i := range rows.Columns {
 		if c := &rows.Columns[i]; c.Type.Storage() == sql.StoreBytes {
@@ -218,8 +218,8 @@ func splits(rows *sql.Rows, columns int, maxSpan int64) []int {
 			fixed += 9
 		}
 	}
-	if n := rows.Len(); len(texts) == 0 && n <= blockRows && n*fixed <= roughBlockBytes && rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
-		return append(splits, n) // the usual case: all rows fit into one block
+	if n := rows.Len(); len(texts) == 0 && n <= blockRows && n*fixed <= targetBlockBytes && rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
+		return append(boundaries, n) // the usual case: all rows fit into one block
 	}
 	start, size := 0, 0
 	for i, ts := range rows.Timestamps {
@@ -227,13 +227,13 @@ func splits(rows *sql.Rows, columns int, maxSpan int64) []int {
 		for _, c := range texts {
 			more += len(c.Bytes(i)) + 4
 		}
-		if i > start && (i-start == blockRows || ts-rows.Timestamps[start] > maxSpan || size+more > roughBlockBytes) {
-			splits = append(splits, i)
+		if i > start && (i-start == blockRows || ts-rows.Timestamps[start] > maxSpan || size+more > targetBlockBytes) {
+			boundaries = append(boundaries, i)
 			start, size = i, 0
 		}
 		size += more
 	}
-	return append(splits, rows.Len())
+	return append(boundaries, rows.Len())
 }
 
 // WriteMany is like Write for independent statements, which can then share a log entry. It executes

@@ -158,9 +158,9 @@ func parse(c *cli.Context) (config, error) {
 
 // openLog returns a non-blocking logger that writes to the systemd journal or to standard error.
 // The process keeps running if the reader of the log exits. Call flush before exiting.
-func openLog(details bool) (log *slog.Logger, flush func()) {
+func openLog(debugLog bool) (log *slog.Logger, flush func()) {
 	level := slog.LevelInfo
-	if details {
+	if debugLog {
 		level = slog.LevelDebug
 	}
 	if service := journal.Open(level); service != nil {
@@ -191,7 +191,7 @@ func keyCommand(usage cli.OnUsageErrorFunc) *cli.Command {
 			if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 				return fmt.Errorf("generate key: %w", err)
 			}
-			if err := keyfile.Make(file); err != nil {
+			if err := keyfile.Create(file); err != nil {
 				return err
 			}
 			text, err := os.ReadFile(file)

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 }
 
 // runCommand runs tarbitrator with args and returns its exit code and output.
-func tool(t *testing.T, args ...string) (int, string) {
+func runCommand(t *testing.T, args ...string) (int, string) {
 	t.Helper()
 	return programs.Run(t, "", "tarbitrator", args...)
 }
@@ -36,13 +36,13 @@ func tool(t *testing.T, args ...string) (int, string) {
 func port(p *programs.Process) string { return strings.TrimPrefix(p.Peer, "127.0.0.1:") }
 
 // lookupUUID requests the identity of the arbitrator at an address, as a host does.
-func witness(t *testing.T, at string) id.UUID {
+func lookupUUID(t *testing.T, at string) id.UUID {
 	t.Helper()
-	guest := peer.NewNet(peer.Config{Key: peer.Key{8: 7}}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	unauthenticated := peer.NewNet(peer.Config{Key: peer.Key{8: 7}}, peer.Identity{}, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	for ctx.Err() == nil {
-		body, err := guest.CallAddr(ctx, at, peer.Secret{}, "cluster.lookup", []byte(`{"end_point":"a:6030"}`))
+		body, err := unauthenticated.CallAddr(ctx, at, peer.Secret{}, "cluster.lookup", []byte(`{"end_point":"a:6030"}`))
 		if err != nil {
 			time.Sleep(20 * time.Millisecond)
 			continue
@@ -59,9 +59,9 @@ func witness(t *testing.T, at string) id.UUID {
 }
 
 // requestVote enrols replica 3 of group 7, requests its vote, and reports whether it was granted.
-func vote(t *testing.T, at string, from uint64, term uint64) bool {
+func requestVote(t *testing.T, at string, from uint64, term uint64) bool {
 	t.Helper()
-	w := witness(t, at)
+	w := lookupUUID(t, at)
 	answers, up := make(chan peer.Message, 10), make(chan struct{}, 10)
 	host := peer.NewNet(peer.Config{
 		Key: peer.Key{8: byte(from)}, Addr: "a:6030", Lineage: peer.Lineage{Start: peer.Start{Boot: 1, Nonce: from}}, // every call for a host presents the same start
@@ -119,35 +119,35 @@ func vote(t *testing.T, at string, from uint64, term uint64) bool {
 // A vote survives kill -9, and a regular shutdown is clean.
 func TestVoteOutlivesKill(t *testing.T) {
 	p := programs.NewArbitrator(t)
-	p.Option("--data-dir", filepath.Join(p.Dir, "deep", "votes"))
+	p.SetFlag("--data-dir", filepath.Join(p.Dir, "deep", "votes"))
 	p.Start()
-	if !vote(t, p.Peer, 1, 2) {
+	if !requestVote(t, p.Peer, 1, 2) {
 		t.Fatal("the first vote of a term was refused")
 	}
-	if code, out := tool(t, "status", "-p", port(p)); code != 0 || !strings.Contains(out, "cluster 5: 1 replicas") || !strings.Contains(out, "a:6030") {
+	if code, out := runCommand(t, "status", "-p", port(p)); code != 0 || !strings.Contains(out, "cluster 5: 1 replicas") || !strings.Contains(out, "a:6030") {
 		t.Errorf("status: %d\n%s", code, out)
 	}
-	p.End(syscall.SIGKILL)
+	p.StopWith(syscall.SIGKILL)
 	p.Start()
-	if vote(t, p.Peer, 2, 2) {
+	if requestVote(t, p.Peer, 2, 2) {
 		t.Error("a second vote was given in one term, after kill -9")
 	}
-	if !vote(t, p.Peer, 2, 3) {
+	if !requestVote(t, p.Peer, 2, 3) {
 		t.Error("a vote of the next term was refused")
 	}
 	p.Stop()
 	for _, want := range []string{"records=1", "arbitrator stopped"} {
-		if p.Says(want) != 1 {
-			t.Errorf("the log has %q %d times, want 1", want, p.Says(want))
+		if p.CountLog(want) != 1 {
+			t.Errorf("the log has %q %d times, want 1", want, p.CountLog(want))
 		}
 	}
 }
 
 // TestExitCodesAndMessages checks that an unavailable resource or invalid argument is reported
 // with its remedy and the right exit code.
-func TestRefusals(t *testing.T) {
+func TestExitCodesAndMessages(t *testing.T) {
 	p := programs.NewArbitrator(t).Start()
-	witness(t, p.Peer)
+	lookupUUID(t, p.Peer)
 	taken, dir := port(p), filepath.Join(p.Dir, "data")
 	other := fmt.Sprint(programs.FreePort(t))
 	file := filepath.Join(t.TempDir(), "a-file")
@@ -174,7 +174,7 @@ func TestRefusals(t *testing.T) {
 		{"help", []string{"--help"}, 0, "--data-dir"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			if code, out := tool(t, tc.args...); code != tc.code || !strings.Contains(out, tc.want) {
+			if code, out := runCommand(t, tc.args...); code != tc.code || !strings.Contains(out, tc.want) {
 				t.Errorf("exit code %d, want %d with %q:\n%s", code, tc.code, tc.want, out)
 			}
 		})

@@ -39,7 +39,7 @@ func serve(ctx context.Context, flags config, log *slog.Logger) error {
 	debug.SetMemoryLimit(memoryLimit)
 	for {
 		err := serveDirectory(ctx, flags, log)
-		if !errors.Is(err, arbitrator.ErrRenewed) {
+		if !errors.Is(err, arbitrator.ErrReinitialized) {
 			return err
 		}
 		log.Warn("stale data directory reinitialized; clusters enrol it again when both of their data hosts are online", "dir", flags.dataDir)
@@ -48,18 +48,18 @@ func serve(ctx context.Context, flags config, log *slog.Logger) error {
 
 // serveDirectory runs an arbitrator until processCtx ends or the data directory gets a new
 // identity.
-func serveDirectory(life context.Context, flags config, log *slog.Logger) error {
+func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) error {
 	l, err := listen(flags.listen)
 	if err != nil {
 		return err
 	}
-	as, err := owner.Become(flags.dataDir)
+	ownerName, err := owner.Become(flags.dataDir)
 	if err != nil {
 		l.Close()
 		return err
 	}
-	if as != "" {
-		log.Warn("started as root; switched to the owner of the data directory", "owner", as, "dir", flags.dataDir)
+	if ownerName != "" {
+		log.Warn("started as root; switched to the owner of the data directory", "owner", ownerName, "dir", flags.dataDir)
 	}
 	store, err := openStore(flags.dataDir)
 	if err != nil {
@@ -74,13 +74,13 @@ func serveDirectory(life context.Context, flags config, log *slog.Logger) error 
 	records := store.Records()
 	server := arbitrator.NewServer(store, records, l.Addr().String(), flags.enrolKey, log)
 
-	ctx, stop := context.WithCancel(life)
+	ctx, stop := context.WithCancel(processCtx)
 	defer stop()
 	var wg sync.WaitGroup
 	if httpListener != nil {
 		wg.Go(func() { serveHTTP(ctx, httpListener, server.Handler(), log) })
 	}
-	wg.Go(func() { watch(ctx, life, server, log) })
+	wg.Go(func() { notifySystemd(ctx, processCtx, server, log) })
 	log.Info("arbitrator started", "addr", l.Addr().String(), "data_dir", flags.dataDir, "uuid", store.UUID().String(),
 		"records", len(records), "generation", store.Generation(), "version", version.Build())
 	err = server.Run(ctx, l)
@@ -162,14 +162,14 @@ const notifyInterval = 3 * time.Second
 // notifySystemd sends readiness and watchdog notifications, if systemd started this process. It
 // notifies the watchdog only while the server's event loop responds. It sends the stopping
 // notification once processCtx has ended.
-func watch(ctx, life context.Context, server *arbitrator.Server, log *slog.Logger) {
+func notifySystemd(ctx, processCtx context.Context, server *arbitrator.Server, log *slog.Logger) {
 	notify := func(state string) {
 		if _, err := daemon.SdNotify(false, state); err != nil {
 			log.Warn("systemd notification failed", "state", state, "err", err)
 		}
 	}
 	defer func() {
-		if life.Err() != nil {
+		if processCtx.Err() != nil {
 			notify(daemon.SdNotifyStopping)
 		}
 	}()
@@ -199,13 +199,13 @@ func statusLine(s arbitrator.Status) string {
 	return line
 }
 
-// activated returns the sockets passed by systemd. It keeps them for the life of the process,
+// systemdSockets returns the sockets passed by systemd. It keeps them for the life of the process,
 // because the garbage collector closes unreferenced files.
-var activated = sync.OnceValue(func() []*os.File { return activation.Files(false) })
+var systemdSockets = sync.OnceValue(func() []*os.File { return activation.Files(false) })
 
 // listen opens the port, or takes the one that systemd has opened (tarbitratord.socket).
 func listen(addr string) (net.Listener, error) {
-	if given := activated(); len(given) > 0 {
+	if given := systemdSockets(); len(given) > 0 {
 		return net.FileListener(given[0]) // duplicates the socket, so a renewed directory can reuse it
 	}
 	l, err := net.Listen("tcp", addr)

@@ -11,7 +11,7 @@ import (
 
 // After a stale data directory is reinitialized, the arbitrator listens again, possibly long after
 // its start. The socket passed by systemd must still be open then.
-func TestSocketOfSystemdIsKept(t *testing.T) {
+func TestSystemdSocketStaysOpen(t *testing.T) {
 	if os.Getenv("LISTEN_FDS") != "" { // this is the child process started below
 		for range 5 {
 			l, err := listen("no address")

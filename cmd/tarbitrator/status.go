@@ -21,7 +21,7 @@ import (
 
 // status prints the status of the arbitrator whose HTTP address is addr.
 func status(ctx context.Context, w io.Writer, addr string) error {
-	st, err := fetch(ctx, addr)
+	st, err := fetchStatus(ctx, addr)
 	if err != nil {
 		return err
 	}
@@ -29,8 +29,8 @@ func status(ctx context.Context, w io.Writer, addr string) error {
 	return err
 }
 
-// fetch requests the status of the arbitrator whose HTTP address is addr.
-func fetch(ctx context.Context, addr string) (st arbitrator.Status, err error) {
+// fetchStatus requests the status of the arbitrator whose HTTP address is addr.
+func fetchStatus(ctx context.Context, addr string) (st arbitrator.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/status", nil)
@@ -51,8 +51,8 @@ func fetch(ctx context.Context, addr string) (st arbitrator.Status, err error) {
 	return st, nil
 }
 
-// shownClusters is the maximum number of clusters listed. Clusters with problems come first.
-const shownClusters = 20
+// maxShownClusters is the maximum number of clusters listed. Clusters with problems come first.
+const maxShownClusters = 20
 
 // statusScreen draws the status on one screen. It is a pure function.
 func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) string {
@@ -61,7 +61,7 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	if st.Disk.State != arbitrator.DiskOK {
 		disk = paint.Bad(st.Disk.String())
 	}
-	p.Printf("arbitrator  %s, up for %s\n", st.Address, screen.Span(now.Sub(st.Started)))
+	p.Printf("arbitrator  %s, up for %s\n", st.Address, screen.FormatDuration(now.Sub(st.Started)))
 	p.Printf("directory   %s\n", st.Identity)
 	p.Printf("disk        %s\n", disk)
 	if st.Open {
@@ -71,17 +71,17 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	}
 	p.Printf("clusters    %d, with %d records (%d retired, %d tainted)\n",
 		st.Counts.Clusters, st.Counts.Replicas, st.Counts.Retired, st.Counts.Tainted)
-	if used := 100 * st.Room.Common / max(1, st.Room.Limit); used >= 50 {
+	if used := 100 * st.Budget.Common / max(1, st.Budget.Limit); used >= 50 {
 		p.Printf("capacity    %d %% of the shared record capacity is in use\n", used)
 	}
 	if len(st.Clusters) == 0 {
 		p.Printf("\nNo cluster has enrolled yet: set 'arbitrator HOST:PORT' in the hosts'\nconfiguration.\n")
 	}
 	slices.SortStableFunc(st.Clusters, func(a, b arbitrator.ClusterStatus) int { return problemCount(b) - problemCount(a) })
-	for _, c := range st.Clusters[:min(len(st.Clusters), shownClusters)] {
+	for _, c := range st.Clusters[:min(len(st.Clusters), maxShownClusters)] {
 		printCluster(p, c, now)
 	}
-	if more := len(st.Clusters) - shownClusters; more > 0 {
+	if more := len(st.Clusters) - maxShownClusters; more > 0 {
 		p.Printf("\nand %d more clusters, see /status\n", more)
 	}
 	printFindings(p, st.Findings())
@@ -95,20 +95,20 @@ func problemCount(c arbitrator.ClusterStatus) int {
 }
 
 func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
-	heard := "not seen since this arbitrator started"
-	if c.Heard != nil {
-		heard = fmt.Sprintf("last seen %s ago", screen.Span(now.Sub(*c.Heard)))
+	lastSeen := "not seen since this arbitrator started"
+	if c.LastContact != nil {
+		lastSeen = fmt.Sprintf("last seen %s ago", screen.FormatDuration(now.Sub(*c.LastContact)))
 	}
 	if c.Replicas == 0 {
 		p.Printf("\ncluster %d: moved to another arbitrator (%d retired replicas)\n", c.Cluster, c.Retired)
 		return
 	}
-	p.Printf("\ncluster %d: %d replicas, %s", c.Cluster, c.Replicas, heard)
+	p.Printf("\ncluster %d: %d replicas, %s", c.Cluster, c.Replicas, lastSeen)
 	rows := [][]string{}
 	for _, h := range c.Hosts {
 		state := "connected"
 		switch {
-		case h.OldCopy:
+		case h.Stale:
 			state = "stale data directory"
 		case h.Refuses:
 			state = "rejects this arbitrator"
@@ -181,9 +181,9 @@ func bestHost(hosts []arbitrator.HostStatus) string {
 	return best.EndPoint
 }
 
-// shownFindings is the maximum number of alarms printed. A larger number of alarms probably has a
+// maxShownFindings is the maximum number of alarms printed. A larger number of alarms probably has a
 // common cause.
-const shownFindings = 8
+const maxShownFindings = 8
 
 func printFindings(p *screen.Page, found []alarm.Finding) {
 	if len(found) == 0 {
@@ -191,12 +191,12 @@ func printFindings(p *screen.Page, found []alarm.Finding) {
 		return
 	}
 	p.Printf("\nalarms      %d\n", len(found))
-	for _, f := range found[:min(len(found), shownFindings)] {
+	for _, f := range found[:min(len(found), maxShownFindings)] {
 		p.Printf("\n%s %s\n", p.Paint.Bad(string(f.Code)), f.Object)
 		p.Wrapped("  ", f.What)
 		p.Wrapped("  next: ", f.Next)
 	}
-	if more := len(found) - shownFindings; more > 0 {
+	if more := len(found) - maxShownFindings; more > 0 {
 		p.Printf("\nand %d more\n", more)
 	}
 }
@@ -216,7 +216,7 @@ func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Co
 		Flags:        append(flags, &cli.BoolFlag{Name: "json", Usage: "print the output as JSON", DisableDefaultText: true}),
 		OnUsageError: onUsageError,
 		Action: withTarget(func(c *cli.Context, conf config) error {
-			code, err := examine(c.Context, c.App.Writer, conf, c.Bool("json"))
+			code, err := runDoctor(c.Context, c.App.Writer, conf, c.Bool("json"))
 			if err != nil || code == 0 {
 				return err
 			}
@@ -225,11 +225,11 @@ func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Co
 	}
 }
 
-// examine checks whether this machine is fit to run an arbitrator and prints the findings. It
+// runDoctor checks whether this machine is fit to run an arbitrator and prints the findings. It
 // returns a monitoring plugin exit code.
-func examine(ctx context.Context, w io.Writer, conf config, json bool) (int, error) {
+func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, error) {
 	var list []doctor.Finding
-	switch st, err := fetch(ctx, conf.http); {
+	switch st, err := fetchStatus(ctx, conf.http); {
 	case err != nil: // not running, or another program has the port
 		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator is not running on this machine", Next: "systemctl enable --now tarbitratord"})
 	default:

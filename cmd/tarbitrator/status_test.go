@@ -17,7 +17,7 @@ func TestStatusScreen(t *testing.T) {
 		Identity: "792740a396f798609f23d243ad59b146", Address: "w.example.com:6042", Started: now.Add(-76 * time.Hour), Disk: arbitrator.Disk{State: arbitrator.DiskOK},
 		Counts: arbitrator.Counts{Clusters: 2, Replicas: 5, Tainted: 1},
 		Clusters: []arbitrator.ClusterStatus{
-			{Cluster: 5, Replicas: 3, Heard: &heard, Data: arbitrator.DataStatus{Groups: 3, Sync: 3}, Hosts: []arbitrator.HostStatus{
+			{Cluster: 5, Replicas: 3, LastContact: &heard, Data: arbitrator.DataStatus{Groups: 3, Sync: 3}, Hosts: []arbitrator.HostStatus{
 				{Host: 1, EndPoint: "a.example.com:6030", Connected: true, Leads: 3}, {Host: 2, EndPoint: "b.example.com:6030", Connected: true},
 			}},
 			{Cluster: 6, Replicas: 2, Tainted: 1, Data: arbitrator.DataStatus{Groups: 2}, Hosts: []arbitrator.HostStatus{
@@ -65,9 +65,9 @@ HOST_OFFLINE dnode 2 of cluster 6
 // The status of a cluster shows its replication state and the best host to query for details.
 func TestStatusOfData(t *testing.T) {
 	for _, c := range []struct {
-		data arbitrator.DataStatus
-		away bool // applies to the host that leads no group
-		want string
+		data            arbitrator.DataStatus
+		followerOffline bool // applies to the host that leads no group
+		want            string
 	}{
 		{arbitrator.DataStatus{Groups: 3, Sync: 3}, false, "  data     sync\n"},
 		{arbitrator.DataStatus{Groups: 3, Async: 3}, true, `  data     async, new rows may be on one data host only
@@ -85,7 +85,7 @@ func TestStatusOfData(t *testing.T) {
 	} {
 		p := &screen.Page{}
 		printCluster(p, arbitrator.ClusterStatus{Cluster: 5, Replicas: 3, Data: c.data, Hosts: []arbitrator.HostStatus{
-			{Host: 1, EndPoint: "a.example.com:6030", Connected: !c.away}, {Host: 2, EndPoint: "b.example.com:6030", Connected: true, Leads: 2},
+			{Host: 1, EndPoint: "a.example.com:6030", Connected: !c.followerOffline}, {Host: 2, EndPoint: "b.example.com:6030", Connected: true, Leads: 2},
 		}}, time.Now())
 		if !strings.HasSuffix(p.String(), c.want) {
 			t.Errorf("%+v: got\n%s\nwant at its end\n%s", c.data, p, c.want)

@@ -19,22 +19,22 @@ import (
 )
 
 // fakeHost is a member of a simulated cluster.
-type host struct {
+type fakeHost struct {
 	*peer.Net
-	at      id.UUID
-	answers chan peer.Message
-	up      chan struct{}
+	arbitratorID id.UUID
+	responses    chan peer.Message
+	up           chan struct{}
 }
 
 // connectHost connects a host of a simulated cluster to the arbitrator at an address.
-func join(t *testing.T, at string, w id.UUID, c id.Cluster) *host {
+func connectHost(t *testing.T, at string, w id.UUID, c id.Cluster) *fakeHost {
 	t.Helper()
-	h := &host{at: w, answers: make(chan peer.Message, 4096), up: make(chan struct{}, 10)}
+	h := &fakeHost{arbitratorID: w, responses: make(chan peer.Message, 4096), up: make(chan struct{}, 10)}
 	h.Net = peer.NewNet(peer.Config{
 		Key: peer.Key{8: byte(c), byte(c >> 8), 1}, Addr: fmt.Sprintf("10.0.0.%d:6030", c%250), Lineage: peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 1}},
 		OnFrame: func(_ peer.Remote, _ peer.Class, msgs []peer.Message) {
 			for _, m := range msgs {
-				h.answers <- m
+				h.responses <- m
 			}
 		},
 		OnLink: func(_ peer.Remote, s peer.LinkState) {
@@ -65,18 +65,18 @@ func join(t *testing.T, at string, w id.UUID, c id.Cluster) *host {
 
 // sendForGroups sends one message for each of n groups, starting at first, and returns the number
 // that were rejected.
-func (h *host) ask(t *testing.T, kind peer.Kind, first, n int) (refused int) {
+func (h *fakeHost) sendForGroups(t *testing.T, kind peer.Kind, first, n int) (refused int) {
 	t.Helper()
 	const frame = 1000
 	for at := first; at < first+n; at += frame {
 		msgs := make([]peer.Message, 0, frame)
 		for g := at; g < min(at+frame, first+n); g++ {
-			msgs = append(msgs, peer.Message{Kind: kind, Group: id.Group(g), To: 3, Enroll: &peer.Enroll{Witness: h.at}})
+			msgs = append(msgs, peer.Message{Kind: kind, Group: id.Group(g), To: 3, Enroll: &peer.Enroll{Witness: h.arbitratorID}})
 		}
-		h.Send(h.at, peer.Beats, msgs)
+		h.Send(h.arbitratorID, peer.Beats, msgs)
 		for range msgs {
 			select {
-			case m := <-h.answers:
+			case m := <-h.responses:
 				if m.Refusal != 0 {
 					refused++
 				}
@@ -89,7 +89,7 @@ func (h *host) ask(t *testing.T, kind peer.Kind, first, n int) (refused int) {
 }
 
 // residentMiB returns the resident memory of a process.
-func resident(t *testing.T, p *programs.Process) uint64 {
+func residentMiB(t *testing.T, p *programs.Process) uint64 {
 	t.Helper()
 	bytes, _, err := rig.Memory(p.Cmd.Process.Pid)
 	if err != nil {
@@ -108,40 +108,40 @@ func counts(t *testing.T, p *programs.Process) any {
 }
 
 // maxResidentMiB is the memory that an arbitrator may use under any load.
-const memoryBound = 128
+const maxResidentMiB = 128
 
 // Untrusted clusters create as many records as they can. Existing and new clusters must still get
 // their share, and memory must stay bounded, also after a restart.
-func TestStrangersFillNothing(t *testing.T) {
+func TestUntrustedClustersCannotExhaustCapacity(t *testing.T) {
 	p := programs.NewArbitrator(t).Start()
-	w := witness(t, p.Peer)
-	honest := join(t, p.Peer, w, 1)
-	if n := honest.ask(t, peer.KindEnroll, 1, 10); n > 0 {
+	w := lookupUUID(t, p.Peer)
+	honest := connectHost(t, p.Peer, w, 1)
+	if n := honest.sendForGroups(t, peer.KindEnroll, 1, 10); n > 0 {
 		t.Fatalf("%d of the first records were refused", n)
 	}
 	for c := range id.Cluster(25) {
-		stranger := join(t, p.Peer, w, 100+c)
-		stranger.ask(t, peer.KindRetire, 1, 30000)
-		stranger.ask(t, peer.KindEnroll, 30001, 30000)
+		attacker := connectHost(t, p.Peer, w, 100+c)
+		attacker.sendForGroups(t, peer.KindRetire, 1, 30000)
+		attacker.sendForGroups(t, peer.KindEnroll, 30001, 30000)
 	}
-	if n := honest.ask(t, peer.KindEnroll, 11, 8); n > 0 {
+	if n := honest.sendForGroups(t, peer.KindEnroll, 11, 8); n > 0 {
 		t.Errorf("%d records within an existing cluster's share were rejected", n)
 	}
-	if n := join(t, p.Peer, w, 2).ask(t, peer.KindEnroll, 1, 18); n > 0 {
+	if n := connectHost(t, p.Peer, w, 2).sendForGroups(t, peer.KindEnroll, 1, 18); n > 0 {
 		t.Errorf("%d records within a new cluster's share were rejected", n)
 	}
-	if mib := resident(t, p); mib > memoryBound {
+	if mib := residentMiB(t, p); mib > maxResidentMiB {
 		t.Errorf("the arbitrator uses %d MiB", mib)
 	} else {
 		t.Logf("%d MiB, %+v", mib, counts(t, p))
 	}
-	if _, out := tool(t, "status", "-p", port(p)); !strings.Contains(out, "ARBITRATOR_FULL") {
+	if _, out := runCommand(t, "status", "-p", port(p)); !strings.Contains(out, "ARBITRATOR_FULL") {
 		t.Errorf("status does not report ARBITRATOR_FULL:\n%s", out)
 	}
-	p.End(syscall.SIGKILL)
+	p.StopWith(syscall.SIGKILL)
 	p.Start()
-	witness(t, p.Peer)
-	if mib := resident(t, p); mib > memoryBound {
+	lookupUUID(t, p.Peer)
+	if mib := residentMiB(t, p); mib > maxResidentMiB {
 		t.Errorf("after a restart the arbitrator uses %d MiB", mib)
 	} else {
 		t.Logf("started again: %d MiB, %+v", mib, counts(t, p))
@@ -151,17 +151,17 @@ func TestStrangersFillNothing(t *testing.T) {
 // Memory must stay bounded when many untrusted clusters send requests as fast as they can.
 func TestFloodIsBounded(t *testing.T) {
 	p := programs.NewArbitrator(t).Start()
-	w := witness(t, p.Peer)
-	over := make(chan struct{})
-	t.Cleanup(func() { close(over) }) // runs after the cleanups of the hosts
-	var all []*host
+	w := lookupUUID(t, p.Peer)
+	done := make(chan struct{})
+	t.Cleanup(func() { close(done) }) // runs after the cleanups of the hosts
+	var all []*fakeHost
 	for c := range id.Cluster(100) {
-		h := join(t, p.Peer, w, 1000+c)
+		h := connectHost(t, p.Peer, w, 1000+c)
 		go func() {
 			for {
 				select {
-				case <-h.answers:
-				case <-over:
+				case <-h.responses:
+				case <-done:
 					return
 				}
 			}
@@ -174,16 +174,16 @@ func TestFloodIsBounded(t *testing.T) {
 			Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(3)), Term: new(uint64(2)), Index: new(uint64(1)), LogTerm: new(uint64(1)),
 		}}
 	}
-	most := uint64(0)
+	peak := uint64(0)
 	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); {
 		for _, h := range all {
 			h.Send(w, peer.Beats, votes)
 		}
-		most = max(most, resident(t, p))
+		peak = max(peak, residentMiB(t, p))
 	}
-	if most > memoryBound {
-		t.Errorf("the arbitrator used %d MiB", most)
+	if peak > maxResidentMiB {
+		t.Errorf("the arbitrator used %d MiB", peak)
 	} else {
-		t.Logf("%d MiB at most", most)
+		t.Logf("%d MiB at most", peak)
 	}
 }

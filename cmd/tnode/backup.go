@@ -157,7 +157,7 @@ const retryTimeout = time.Minute
 // dial returns a client configured by hostFlags. It first checks that a host responds, so that a
 // wrong address fails quickly.
 func dial(c *cli.Context) (*client.Client, error) {
-	config, err := connection(c)
+	config, err := connectionConfig(c)
 	if err != nil {
 		return nil, err
 	}

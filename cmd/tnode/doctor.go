@@ -36,9 +36,9 @@ func doctorCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			who, err := host.ReadIdentity(config.DataDir)
+			identity, err := host.ReadIdentity(config.DataDir)
 			list := doctor.Host{
-				Config: config, Cluster: who.Cluster, PID: pid,
+				Config: config, Cluster: identity.Cluster, PID: pid,
 				Status: func(ctx context.Context) (*client.Status, error) { return localStatus(ctx, config) },
 			}.Examine(c.Context)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -74,23 +74,23 @@ func servingPID(ctx context.Context, dataDir string) (pid int, err error) {
 		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
 	var peer *unix.Ucred
-	var refused error
-	err = raw.Control(func(fd uintptr) { peer, refused = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	if err := errors.Join(err, refused); err != nil {
+	var sockoptErr error
+	err = raw.Control(func(fd uintptr) { peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	if err := errors.Join(err, sockoptErr); err != nil {
 		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
 	return int(peer.Pid), nil
 }
 
 // localStatus requests the status of the local host over its Unix socket, which needs no password.
-func localStatus(ctx context.Context, own conf.Config) (*client.Status, error) {
+func localStatus(ctx context.Context, hostConfig conf.Config) (*client.Status, error) {
 	config := client.DefaultConfig()
-	config.User, config.EndPoints = "", []string{own.EndPoint()}
-	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, own.DataDir) }
+	config.User, config.EndPoints = "", []string{hostConfig.EndPoint()}
+	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, hostConfig.DataDir) }
 	c, err := client.New(config)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	return c.Status(ctx, own.EndPoint())
+	return c.Status(ctx, hostConfig.EndPoint())
 }

@@ -174,7 +174,7 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 	for _, w := range warnings {
 		fmt.Fprintf(c.App.ErrWriter, "%s: %s\n", path, w)
 	}
-	if err := replace(path, text, config.HasSecret()); err != nil {
+	if err := replaceFile(path, text, config.HasSecret()); err != nil {
 		return fmt.Errorf("write configuration: %w", err)
 	}
 	for _, s := range settings {
@@ -188,9 +188,9 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 	return nil
 }
 
-// replace rewrites a file atomically. It keeps the owner and the mode, unless the text
+// replaceFile rewrites a file atomically. It keeps the owner and the mode, unless the text
 // holds a secret and every user could read it.
-func replace(path, text string, secret bool) error {
+func replaceFile(path, text string, secret bool) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}

@@ -71,7 +71,7 @@ func TestInitSetsReplicaOnlyForAPairWithoutOne(t *testing.T) {
 }
 
 // On a terminal, init prompts for the hosts if the command line names none.
-func TestInitAsks(t *testing.T) {
+func TestInitPrompts(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tnode.cfg")
 	user, program := tty.Open(t)
 	if _, err := user.WriteString("203.0.113.1 127.0.0.1\n203.0.113.3\n"); err != nil {

@@ -148,29 +148,29 @@ func start(c *cli.Context) error {
 		fmt.Fprint(c.App.Writer, config)
 		return nil
 	}
-	secrets, err := keyfile.Configured(config)
+	secrets, err := keyfile.ReadSecrets(config)
 	if err != nil {
 		return &exitError{exitUsage, err}
 	}
-	as, err := owner.Become(config.DataDir)
+	ownerName, err := owner.Become(config.DataDir)
 	if err != nil {
 		return err
 	}
-	if n := threads(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")); n != runtime.GOMAXPROCS(0) {
+	if n := chooseMaxProcs(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")); n != runtime.GOMAXPROCS(0) {
 		runtime.GOMAXPROCS(n) // call only on a change: it stops the runtime from tracking the cgroup limit
 	}
 	node.LimitHeap()
 	defer runtime.KeepAlive(ballast())
 	log, flush, err := openLog(config)
-	if err != nil && as != "" {
-		return fmt.Errorf("%w (started as root, now running as %s, the owner of %s)", err, as, config.DataDir)
+	if err != nil && ownerName != "" {
+		return fmt.Errorf("%w (started as root, now running as %s, the owner of %s)", err, ownerName, config.DataDir)
 	}
 	if err != nil {
 		return err
 	}
 	defer flush()
-	if as != "" {
-		log.Warn("started as root; switched to the owner of the data directory", "owner", as, "dir", config.DataDir)
+	if ownerName != "" {
+		log.Warn("started as root; switched to the owner of the data directory", "owner", ownerName, "dir", config.DataDir)
 	}
 	for _, w := range warnings {
 		log.Warn("configuration warning", "detail", w)
@@ -186,9 +186,9 @@ func start(c *cli.Context) error {
 	defer context.AfterFunc(c.Context, func() { notify(daemon.SdNotifyStopping) })()
 	return node.Run(c.Context, node.Config{
 		Config: config, Secrets: secrets, NewCluster: c.Bool("new-cluster"), TrustDirectory: c.Bool("trust-directory"),
-		Ready: func() { notify(daemon.SdNotifyReady) },
-		Alive: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
-		Flush: flush,
+		Ready:     func() { notify(daemon.SdNotifyReady) },
+		Heartbeat: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
+		Flush:     flush,
 	}, log)
 }
 
@@ -198,8 +198,8 @@ func start(c *cli.Context) error {
 // The minimum is two. With one thread, a long computation such as a snapshot blocks all other
 // goroutines until Go preempts it, for 10 ms or more at a time. With two threads, the kernel shares
 // a single processor fairly.
-func threads(now int, said string) int {
-	if said != "" {
+func chooseMaxProcs(now int, envValue string) int {
+	if envValue != "" {
 		return now
 	}
 	return max(now, 2)
@@ -272,7 +272,7 @@ func readConfig(path string) (conf.Config, []string, error) {
 // or standard error. A slow destination blocks neither the host nor the other destination. The
 // process keeps running if the reader of standard error exits. Call flush before exiting.
 func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
-	f, late, err := node.OpenLog(config.LogDir)
+	f, timedOut, err := node.OpenLog(config.LogDir)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, nil, fmt.Errorf("%w: set logDir", err)
 	}
@@ -289,7 +289,7 @@ func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
 		log = slog.New(slog.NewTextHandler(io.MultiWriter(stderr, file), options))
 		flush = func() { logqueue.Close(stderr, file) }
 	}
-	if late {
+	if timedOut {
 		log.Warn("logDir disk is unresponsive; starting without the log file", "dir", config.LogDir)
 	}
 	return log, flush, nil

@@ -41,7 +41,7 @@ func recoverCommand() *cli.Command {
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			secrets, err := keyfile.Configured(config)
+			secrets, err := keyfile.ReadSecrets(config)
 			if err != nil {
 				return err
 			}
@@ -57,7 +57,7 @@ func recoverCommand() *cli.Command {
 			if err == nil {
 				err = recoverHost(ctx, r, confirmations{
 					loss: c.Bool("yes-i-accept-the-loss"), in: bufio.NewReader(os.Stdin),
-					vouched: recovery.Overrides{ArbitratorLost: c.Bool("arbitrator-is-lost")}, otherSurvivor: c.Bool("other-survivor-is-lost"),
+					overrides: recovery.Overrides{ArbitratorLost: c.Bool("arbitrator-is-lost")}, otherSurvivor: c.Bool("other-survivor-is-lost"),
 				}, printable.NewWriter(os.Stdout))
 			}
 			cancel()
@@ -72,7 +72,7 @@ func recoverCommand() *cli.Command {
 // confirmations holds the confirmations given as flags, and the reader for interactive ones.
 type confirmations struct {
 	loss          bool
-	vouched       recovery.Overrides
+	overrides     recovery.Overrides
 	otherSurvivor bool // any other survivor is confirmed lost
 	in            *bufio.Reader
 }
@@ -109,7 +109,7 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, a confirmations, 
 	}
 	lost := strings.Join(names, ", ")
 	losses, err := r.Losses(ctx)
-	if errors.Is(err, recovery.ErrNoArbitrator) && !a.vouched.ArbitratorLost {
+	if errors.Is(err, recovery.ErrNoArbitrator) && !a.overrides.ArbitratorLost {
 		return noArbitrator(err, lost)
 	} else if err != nil && !errors.Is(err, recovery.ErrNoArbitrator) {
 		return err
@@ -140,17 +140,17 @@ The arbitrator rejoins automatically once there are two data hosts.
 // this one, the operator must explicitly confirm that it is lost too.
 func fence(ctx context.Context, r *recovery.StoppedHost, a confirmations, lost string, out io.Writer) error {
 	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue alone. It checks for other hosts for a few seconds.")
-	err := r.Fence(ctx, a.vouched)
-	switch outlived := errors.Is(err, recovery.ErrSuperseded); {
-	case outlived && !a.otherSurvivor:
+	err := r.Fence(ctx, a.overrides)
+	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
+	case superseded && !a.otherSurvivor:
 		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, start tnode, and run RESTORE DNODE %d on the surviving cluster. Only if that is also permanently lost, add --other-survivor-is-lost", err, r.Dnode())
-	case outlived:
+	case superseded:
 		fmt.Fprintf(out, "\n%v.\nIf this host continues, all data written to that host since then is lost, and that host must never start again.\n", err)
 		if err := a.confirm(ctx, "the other survivor is lost", out); err != nil {
 			return err
 		}
-		a.vouched.OthersLost = true
-		err = r.Fence(ctx, a.vouched)
+		a.overrides.OthersLost = true
+		err = r.Fence(ctx, a.overrides)
 	}
 	if errors.Is(err, recovery.ErrNoArbitrator) {
 		return noArbitrator(err, lost)
@@ -184,12 +184,12 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 			lost = "POSSIBLY ALL ITS ROWS: they were still being copied to this host"
 		case !l.Counted:
 			uncounted = true
-			lost = "unknown: " + l.Why
-		case l.Most == 0:
-		case l.Least == l.Most:
-			lost = fmt.Sprintf("%d entries", l.Most)
+			lost = "unknown: " + l.Reason
+		case l.MaxLost == 0:
+		case l.MinLost == l.MaxLost:
+			lost = fmt.Sprintf("%d entries", l.MaxLost)
 		default:
-			lost = fmt.Sprintf("%d to %d entries", l.Least, l.Most)
+			lost = fmt.Sprintf("%d to %d entries", l.MinLost, l.MaxLost)
 		}
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\n", l.Group, name, l.Kept, lost)
 	}

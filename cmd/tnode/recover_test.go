@@ -19,11 +19,11 @@ func TestConfirm(t *testing.T) {
 			t.Errorf("typed %q: %v", c.typed, err)
 		}
 	}
-	nobody, _ := io.Pipe()
+	blocked, _ := io.Pipe()
 	interrupted, stop := context.WithCancel(t.Context())
 	stop()
-	if err := (confirmations{in: bufio.NewReader(nobody)}).confirm(interrupted, "abandon dnode 2", io.Discard); err == nil {
+	if err := (confirmations{in: bufio.NewReader(blocked)}).confirm(interrupted, "abandon dnode 2", io.Discard); err == nil {
 		t.Error("an interrupted question counts as consent")
 	}
-	nobody.Close()
+	blocked.Close()
 }

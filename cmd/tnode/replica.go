@@ -33,7 +33,7 @@ func replicaCommand() *cli.Command {
 			return cli.ShowSubcommandHelp(c)
 		},
 		Subcommands: []*cli.Command{
-			replicaVerb(startReplica, &cli.Command{
+			replicaSubcommand(startReplica, &cli.Command{
 				Name: "start", Usage: "start replication and wait for the initial sync; running it again only adds to the pipe", ArgsUsage: "[DATABASE...]",
 				Description: "Without DATABASE, a new pipe replicates all current and future databases except log and audit.\nAs root on the sink, the command creates a dedicated account for the pipe; --sink-user root renews it.\nWith any other --sink-user, the pipe stores that account and its password.",
 				Flags: both(toFlag(),
@@ -42,16 +42,16 @@ func replicaCommand() *cli.Command {
 					&cli.BoolFlag{Name: "users", Usage: "also replicate users and their privileges"},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the initial sync"}),
 			}),
-			replicaVerb(func(c *cli.Context, t *replica.Tool, args []string) error { return t.Status(c.Context, args) },
+			replicaSubcommand(func(c *cli.Context, t *replica.Tool, args []string) error { return t.Status(c.Context, args) },
 				&cli.Command{Name: "status", Usage: "show whether each database is being replicated and, if not, why", ArgsUsage: "[ID...]", Flags: both()}),
-			replicaVerb(onDatabases((*replica.Tool).Diff),
-				&cli.Command{Name: "diff", Usage: "show how many entries of each WAL remain to be replicated", ArgsUsage: someOrAll, Flags: both()}),
-			replicaVerb(onDatabases((*replica.Tool).Stop),
-				&cli.Command{Name: "stop", Usage: "pause one pipe or all pipes; no data is lost", ArgsUsage: someOrAll, Flags: both()}),
-			replicaVerb(onDatabases((*replica.Tool).Restart),
-				&cli.Command{Name: "restart", Usage: "resume one pipe or all pipes", ArgsUsage: someOrAll, Flags: both()}),
-			replicaVerb(checkReplica, &cli.Command{
-				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: someOrAll,
+			replicaSubcommand(onDatabases((*replica.Tool).Diff),
+				&cli.Command{Name: "diff", Usage: "show how many entries of each WAL remain to be replicated", ArgsUsage: pipeArgsUsage, Flags: both()}),
+			replicaSubcommand(onDatabases((*replica.Tool).Stop),
+				&cli.Command{Name: "stop", Usage: "pause one pipe or all pipes; no data is lost", ArgsUsage: pipeArgsUsage, Flags: both()}),
+			replicaSubcommand(onDatabases((*replica.Tool).Restart),
+				&cli.Command{Name: "restart", Usage: "resume one pipe or all pipes", ArgsUsage: pipeArgsUsage, Flags: both()}),
+			replicaSubcommand(checkReplica, &cli.Command{
+				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: pipeArgsUsage,
 				Description: "Exit code: 0 equal, 1 different or a request was rejected, 3 a cluster is unreachable, 4 undecided because rows are changing.",
 				Flags: append([]cli.Flag{
 					toFlag(),
@@ -59,8 +59,8 @@ func replicaCommand() *cli.Command {
 					&cli.BoolFlag{Name: "any-order", Usage: "report a different column order only as a note; use it if clients name their columns"},
 				}, sinkFlags()...),
 			}),
-			replicaVerb(skipTask, &cli.Command{Name: "skip", Usage: "skip a task that the sink rejects", ArgsUsage: "ID TASK"}),
-			replicaVerb(removeReplica, &cli.Command{
+			replicaSubcommand(skipTask, &cli.Command{Name: "skip", Usage: "skip a task that the sink rejects", ArgsUsage: "ID TASK"}),
+			replicaSubcommand(removeReplica, &cli.Command{
 				Name: "remove", Usage: "remove a pipe; both clusters keep their rows", ArgsUsage: "ID",
 				Flags: both(&cli.BoolFlag{Name: "force", Usage: "remove the pipe even if it is not paused"}),
 			}),
@@ -68,12 +68,12 @@ func replicaCommand() *cli.Command {
 	}
 }
 
-const someOrAll = "[ID [DATABASE...]]"
+const pipeArgsUsage = "[ID [DATABASE...]]"
 
 type replicaAction func(c *cli.Context, t *replica.Tool, args []string) error
 
-// replicaVerb adds the flags and setup that all tnode replica subcommands share to command.
-func replicaVerb(act replicaAction, command *cli.Command) *cli.Command {
+// replicaSubcommand adds the flags and setup that all tnode replica subcommands share to command.
+func replicaSubcommand(act replicaAction, command *cli.Command) *cli.Command {
 	from := &cli.StringFlag{Name: "from", Aliases: []string{"f"}, Usage: "comma-separated `HOSTS` of the source: a:6030, a:6041 or https://a:6041"}
 	asJSON := &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}
 	command.Flags = slices.Concat([]cli.Flag{from}, command.Flags, []cli.Flag{asJSON}, hostFlags())
@@ -103,7 +103,7 @@ func replicaVerb(act replicaAction, command *cli.Command) *cli.Command {
 	return command
 }
 
-// onDatabases returns the action of a command whose arguments have the form someOrAll.
+// onDatabases returns the action of a command whose arguments have the form pipeArgsUsage.
 func onDatabases(act func(t *replica.Tool, ctx context.Context, ids, databases []string) error) replicaAction {
 	return func(c *cli.Context, t *replica.Tool, args []string) error {
 		n := min(len(args), 1)
@@ -176,7 +176,7 @@ func sourceAccess(c *cli.Context) (a replica.Access, err error) {
 			return a, err
 		}
 	}
-	if a.Config, err = connection(c); err != nil {
+	if a.Config, err = connectionConfig(c); err != nil {
 		return a, err
 	}
 	a.CA, err = readCAFile(c.String("ca"))
@@ -198,7 +198,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 	secret := source.Password != client.DefaultConfig().Password
 	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && (secret || c.Bool("sink-password")) { // the sink may have a different owner
 		a.Config.Password = ""
-		a.Ask = func(hosts string) (string, error) {
+		a.PromptPassword = func(hosts string) (string, error) {
 			password, err := askPassword(c.Context, "Password at the sink "+hosts+": ")
 			if err != nil {
 				return "", fmt.Errorf("sink %s needs its own password; the source password is not sent to it: %w (scripts use --sink-password-file)", hosts, err)
@@ -207,7 +207,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 		}
 		return a, nil
 	}
-	a.Config.Password, err = passwordOf(c, "sink-password", "Password at the sink: ", source.Password)
+	a.Config.Password, err = readPassword(c, "sink-password", "Password at the sink: ", source.Password)
 	return a, err
 }
 
@@ -228,13 +228,13 @@ func argumentsAmongFlags(c *cli.Context) (args []string, _ error) {
 			args = append(args, rest[0])
 			continue
 		}
-		name, value, valued := strings.Cut(strings.TrimLeft(rest[0], "-"), "=")
+		name, value, hasValue := strings.Cut(strings.TrimLeft(rest[0], "-"), "=")
 		i := slices.IndexFunc(c.Command.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
 		if i < 0 {
 			return nil, fmt.Errorf("flag provided but not defined: -%s", name)
 		}
 		switch _, isSwitch := c.Command.Flags[i].(*cli.BoolFlag); {
-		case valued:
+		case hasValue:
 		case isSwitch:
 			value = "true"
 		case len(rest) == 1:

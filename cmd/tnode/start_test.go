@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 }
 
 // A second signal kills a host that cannot shut down, here because it is blocked opening a FIFO.
-func TestSecondSignalEnds(t *testing.T) {
+func TestSecondSignalKills(t *testing.T) {
 	fifo := filepath.Join(t.TempDir(), "tnode.cfg")
 	if err := syscall.Mkfifo(fifo, 0o600); err != nil {
 		t.Fatal(err)
@@ -52,13 +52,13 @@ func TestSecondSignalEnds(t *testing.T) {
 }
 
 // TestChooseMaxProcs checks that a host uses at least two threads, unless GOMAXPROCS is set.
-func TestThreads(t *testing.T) {
+func TestChooseMaxProcs(t *testing.T) {
 	for _, test := range []struct {
 		now  int
 		said string
 		want int
 	}{{1, "", 2}, {2, "", 2}, {8, "", 8}, {1, "1", 1}} {
-		if got := threads(test.now, test.said); got != test.want {
+		if got := chooseMaxProcs(test.now, test.said); got != test.want {
 			t.Errorf("with %d and GOMAXPROCS=%q: got %d, want %d", test.now, test.said, got, test.want)
 		}
 	}

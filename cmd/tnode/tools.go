@@ -38,19 +38,19 @@ func hostFlags() []cli.Flag {
 	}
 }
 
-// errPasswordGiven rejects -p SECRET and -pSECRET, which other shells accept. The password would
+// errPasswordArgument rejects -p SECRET and -pSECRET, which other shells accept. The password would
 // be visible in the process list and in the shell history.
-var errPasswordGiven = errors.New("-p prompts for the password and takes no value; in scripts, use --password-file")
+var errPasswordArgument = errors.New("-p prompts for the password and takes no value; in scripts, use --password-file")
 
 // hostUsage is like usage, for commands with hostFlags. It recognizes the syntax of TDengine's
 // shell (-uroot -pSECRET) and never echoes a password.
 func hostUsage(c *cli.Context, err error, sub bool) error {
 	text := err.Error()
 	flag, unknown := strings.CutPrefix(text, "flag provided but not defined: -")
-	valued := strings.HasSuffix(text, " for -p: parse error") || strings.HasSuffix(text, "-password: parse error")
+	hasValue := strings.HasSuffix(text, " for -p: parse error") || strings.HasSuffix(text, "-password: parse error")
 	switch {
-	case valued, unknown && strings.HasPrefix(flag, "p"):
-		err = errPasswordGiven
+	case hasValue, unknown && strings.HasPrefix(flag, "p"):
+		err = errPasswordArgument
 	case unknown && len(flag) > 1 && strings.Contains("huP", flag[:1]):
 		err = fmt.Errorf("%w: put a space before the value: -%s %s", err, flag[:1], flag[1:])
 	}
@@ -128,8 +128,8 @@ func statusCommand() *cli.Command {
 }
 
 // withCheckCode gives err the monitoring exit code status.Unknown if checkMode is true.
-func withCheckCode(asked bool, err error) error {
-	if asked {
+func withCheckCode(checkMode bool, err error) error {
+	if checkMode {
 		return &exitError{int(status.Unknown), err}
 	}
 	return err
@@ -163,15 +163,15 @@ func clientConfig(c *cli.Context) (client.Config, error) {
 	switch {
 	case c.Args().Present() && c.Bool("password"):
 		// Do not echo the argument: it may be the password.
-		return client.Config{}, usage(c, errPasswordGiven, false)
+		return client.Config{}, usage(c, errPasswordArgument, false)
 	case c.Args().Present():
 		return client.Config{}, usage(c, fmt.Errorf("unexpected argument %q", c.Args().First()), false)
 	}
-	return connection(c)
+	return connectionConfig(c)
 }
 
-// connection is clientConfig for commands that have arguments.
-func connection(c *cli.Context) (client.Config, error) {
+// connectionConfig is clientConfig for commands that have arguments.
+func connectionConfig(c *cli.Context) (client.Config, error) {
 	config := client.DefaultConfig()
 	config.EndPoints, config.Unreachable = client.EndPoints(c.String("host"), fmt.Sprint(c.Uint("port"))), time.Second
 	if c.Bool("tls") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key") {
@@ -189,13 +189,13 @@ func connection(c *cli.Context) (client.Config, error) {
 		return config, usage(c, errors.New("-c selects the host on this machine and cannot be combined with -h or -P"), false)
 	}
 	var err error
-	config.Password, err = passwordOf(c, "password", "Password: ", config.Password)
+	config.Password, err = readPassword(c, "password", "Password: ", config.Password)
 	return config, err
 }
 
 // readPassword returns the password from the file given by --NAME-file, or prompts for it if --NAME
 // is set. With neither flag, it returns fallback.
-func passwordOf(c *cli.Context, name, prompt, otherwise string) (string, error) {
+func readPassword(c *cli.Context, name, prompt, fallback string) (string, error) {
 	switch {
 	case c.IsSet(name + "-file"):
 		b, err := os.ReadFile(c.String(name + "-file"))
@@ -211,34 +211,34 @@ func passwordOf(c *cli.Context, name, prompt, otherwise string) (string, error) 
 		}
 		return password, nil
 	}
-	return otherwise, nil
+	return fallback, nil
 }
 
 // useLocalHost points config at the local host, if one is configured. It uses the Unix socket in the
 // data directory if the caller can open it, and the HTTP port otherwise.
 func useLocalHost(c *cli.Context, config *client.Config) error {
-	own, _, err := readConfig(c.String("config"))
+	hostConfig, _, err := readConfig(c.String("config"))
 	if err != nil {
 		if c.IsSet("config") {
 			return &exitError{exitUsage, err}
 		}
 		return nil // a machine without a host has no configuration
 	}
-	config.EndPoints = []string{net.JoinHostPort(cmp.Or(own.Bind, c.String("host")), fmt.Sprint(own.HTTPPort))}
-	if own.TLSCert != "" && config.TLS == nil {
+	config.EndPoints = []string{net.JoinHostPort(cmp.Or(hostConfig.Bind, c.String("host")), fmt.Sprint(hostConfig.HTTPPort))}
+	if hostConfig.TLSCert != "" && config.TLS == nil {
 		// The certificate may contain only the host's FQDN.
-		if config.TLS, err = client.TLS(own.TLSCert, "", ""); err != nil {
+		if config.TLS, err = client.TLS(hostConfig.TLSCert, "", ""); err != nil {
 			return err
 		}
-		config.TLS.ServerName = own.FQDN
+		config.TLS.ServerName = hostConfig.FQDN
 	}
-	conn, err := api.DialSocket(c.Context, own.DataDir)
+	conn, err := api.DialSocket(c.Context, hostConfig.DataDir)
 	if err != nil {
 		return nil //nolint:nilerr // fall back to the port, where only a password may be missing
 	}
 	conn.Close()
 	config.TLS = nil // the Unix socket needs no encryption
-	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, own.DataDir) }
+	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, hostConfig.DataDir) }
 	if !c.IsSet("user") && !c.Bool("password") && !c.IsSet("password-file") {
 		config.User = ""
 	}
@@ -311,7 +311,7 @@ func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 		if c.NArg() != 1 {
 			return usage(c, errors.New("expected one machine: a dnode number, a host name, or arbitrator; flags must come first"), false)
 		}
-		config, err := connection(c)
+		config, err := connectionConfig(c)
 		if err != nil {
 			return err
 		}

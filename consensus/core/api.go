@@ -185,27 +185,27 @@ type Cause uint8
 
 // The causes. Their numbers are stored in the metadata and must never be reused.
 const (
-	CauseUnknown  Cause = 0
-	CauseSilent   Cause = 1  // the old leader stopped sending, for an unknown reason
-	CauseKilled   Cause = 2  // its process exited without notice
-	CauseStopped  Cause = 3  // it shut down cleanly and sent a goodbye
-	CauseFrozen   Cause = 4  // its process was paused
-	CauseCut      Cause = 5  // it was healthy but could not reach the others
-	CauseDiskHung Cause = 6  // its disk hung (R43)
-	CauseDiskFull Cause = 7  // its disk was full
-	CauseMoved    Cause = 8  // moved back to the host that leads the mnode (R44)
-	CauseAsked    Cause = 9  // a transfer was requested
-	CauseMembers  Cause = 10 // it was being removed from the group (R21)
-	CauseStart    Cause = 11 // the new leader had just started and had seen no leader
-	CauseNoQuorum Cause = 12 // the same host was re-elected after losing its quorum
-	causes              = 13
+	CauseUnknown     Cause = 0
+	CauseSilent      Cause = 1  // the old leader stopped sending, for an unknown reason
+	CauseKilled      Cause = 2  // its process exited without notice
+	CauseStopped     Cause = 3  // it shut down cleanly and sent a goodbye
+	CauseFrozen      Cause = 4  // its process was paused
+	CausePartitioned Cause = 5  // it was healthy but could not reach the others
+	CauseDiskHung    Cause = 6  // its disk hung (R43)
+	CauseDiskFull    Cause = 7  // its disk was full
+	CauseMoved       Cause = 8  // moved back to the host that leads the mnode (R44)
+	CauseRequested   Cause = 9  // a transfer was requested
+	CauseMembers     Cause = 10 // it was being removed from the group (R21)
+	CauseStart       Cause = 11 // the new leader had just started and had seen no leader
+	CauseNoQuorum    Cause = 12 // the same host was re-elected after losing its quorum
+	numCauses              = 13
 )
 
 func (c Cause) String() string {
-	if c >= causes {
+	if c >= numCauses {
 		return "unknown"
 	}
-	return [causes]string{
+	return [numCauses]string{
 		"unknown", "silent", "killed", "stopped", "frozen", "cut off", "disk hung", "disk full", "moved back", "asked for",
 		"members changed", "start", "no quorum",
 	}[c]

@@ -13,14 +13,14 @@ import (
 // The WAL's commit index is written lazily, so a state machine may be ahead of it. Those entries
 // are committed, and are replayed without contacting another replica. No snapshot is served until
 // the replay is complete, because the state may have holes.
-func TestWhatTheStateHoldsWasCommitted(t *testing.T) {
+func TestAttachTreatsAppliedAsCommitted(t *testing.T) {
 	l := &lagging{leader: id.UUID{'l'}, log: waltest.NewMemoryLog()}
 	l.m = NewMachine(DefaultConfig(), id.UUID{'f'}, l.log)
-	founders := record{self: 2, formed: true, conf: newConfiguration(1, l.members()...)}
-	founders.conf.set(confOf(1, 2))
+	initial := record{self: 2, formed: true, conf: newConfiguration(1, l.members()...)}
+	initial.conf.set(confOf(1, 2))
 	op := wal.Op{
 		Group: 1, Start: &wal.Position{Index: 1, Term: 1}, Checkpoint: 1, Hard: &wal.HardState{Term: 2, Commit: 2},
-		Meta: founders.encode(),
+		Meta: initial.encode(),
 	}
 	for i := id.Index(2); i <= 6; i++ { // each entry is large enough to need its own batch
 		op.Entries = append(op.Entries, wal.Entry{Index: i, Term: 2, Type: uint8(raftpb.EntryNormal), Data: make([]byte, 5<<20)})
@@ -40,8 +40,8 @@ func TestWhatTheStateHoldsWasCommitted(t *testing.T) {
 	var at id.Index
 	for applies := only[Apply](effects); len(applies) > 0; applies = only[Apply](effects) {
 		at = applies[len(applies)-1].Index
-		if image, ok := g.image(); ok != (at >= holds) {
-			t.Errorf("after replay up to %d: snapshot available: %t, at index %d", at, ok, image.Index)
+		if meta, ok := g.snapshotMeta(); ok != (at >= holds) {
+			t.Errorf("after replay up to %d: snapshot available: %t, at index %d", at, ok, meta.Index)
 		}
 		effects = l.step(Applied{Group: 1, Index: at})
 	}

@@ -30,7 +30,7 @@ func (cl *cluster) write(a *host, count, size int) {
 
 // A lagging replica is sent a limited number of bytes at a time. Data that is queued on the network
 // or for its disk delays all other messages and syncs between the two hosts.
-func TestLittleIsOnItsWay(t *testing.T) {
+func TestInflightBytesAreBounded(t *testing.T) {
 	cl, a, b := newPair(t)
 	held := b.log.Bytes(2)
 	cl.hung["b"] = true // it acknowledges nothing
@@ -49,7 +49,7 @@ func TestLittleIsOnItsWay(t *testing.T) {
 // Each entry is sent once, even if the Bulk connection is slower than the Beats connection.
 func TestNothingIsSentTwice(t *testing.T) {
 	cl, a, b := newPair(t)
-	cl.jam, cl.sent = true, 0
+	cl.slowBulk, cl.sent = true, 0
 	const size, count = 256 << 10, 128
 	cl.write(a, count, size)
 	cl.run(30 * time.Second)

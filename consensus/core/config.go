@@ -4,16 +4,16 @@ import "time"
 
 // Config holds the Raft timeouts and limits of one host. It is fixed after NewMachine.
 type Config struct {
-	Tick         time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
-	ElectionTick int           // ticks without a leader before an election; default 10 (R1)
-	SilentAfter  time.Duration // D_open: replica silence that engages the arbitrator; default 250 ms (R18)
-	StallAfter   time.Duration // D_stall: commit delay that engages it; default 500 ms (R18)
-	HealthyFor   time.Duration // H: healthy time before it is released; default 250 ms (R18)
-	OpenAtLeast  time.Duration // minimum time that it stays engaged; default 500 ms (R18)
-	CloseWithin  time.Duration // a slower release engages it again; default 150 ms (R17)
-	PulseEvery   time.Duration // commit index updates to an idle arbitrator; default 5 s (R19)
-	HungAfter    time.Duration // D_hang: age of an unsynced write on a hung disk; default 500 ms (R43)
-	CalmFor      time.Duration // stable time before leadership is moved; default 5 s (R44)
+	Tick           time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
+	ElectionTick   int           // ticks without a leader before an election; default 10 (R1)
+	SilentAfter    time.Duration // D_open: replica silence that engages the arbitrator; default 250 ms (R18)
+	StallAfter     time.Duration // D_stall: commit delay that engages it; default 500 ms (R18)
+	HealthyFor     time.Duration // H: healthy time before it is released; default 250 ms (R18)
+	MinEngaged     time.Duration // minimum time that it stays engaged; default 500 ms (R18)
+	ReleaseTimeout time.Duration // a slower release engages it again; default 150 ms (R17)
+	PulseInterval  time.Duration // commit index updates to an idle arbitrator; default 5 s (R19)
+	HungAfter      time.Duration // D_hang: age of an unsynced write on a hung disk; default 500 ms (R43)
+	StableFor      time.Duration // stable time before leadership is moved; default 5 s (R44)
 
 	MaxUncommittedBytes     uint64 // per group; default 32 MiB
 	MaxHostUncommittedBytes uint64 // all groups together; default 64 MiB (R11b)
@@ -21,13 +21,13 @@ type Config struct {
 	// KeepForReplicaBytes is how much of a group's log is retained for a lagging replica.
 	// A replica that lags further receives a snapshot. Default 1 GiB.
 	KeepForReplicaBytes uint64
-	// ReturnWithin is how long the log is retained beyond KeepForReplicaBytes for a member that
+	// CatchUpTimeout is how long the log is retained beyond KeepForReplicaBytes for a member that
 	// is catching up after a snapshot but makes no progress. A new leader retains the log equally
 	// long for members that have not responded yet. Default 1 min.
-	ReturnWithin time.Duration
-	// CopyBytesPerSecond limits the total rate at which this host sends snapshots. The host
+	CatchUpTimeout time.Duration
+	// SnapshotBytesPerSecond limits the total rate at which this host sends snapshots. The host
 	// throttles further while snapshots slow down writes. Default 30 MB/s.
-	CopyBytesPerSecond uint64
+	SnapshotBytesPerSecond uint64
 }
 
 // DefaultConfig returns the values that were simulated (docs/quorum.md, R1 and R18).
@@ -35,28 +35,28 @@ func DefaultConfig() Config {
 	return Config{
 		Tick: 50 * time.Millisecond, ElectionTick: 10,
 		SilentAfter: 250 * time.Millisecond, StallAfter: 500 * time.Millisecond,
-		HealthyFor: 250 * time.Millisecond, OpenAtLeast: 500 * time.Millisecond,
-		CloseWithin: 150 * time.Millisecond, PulseEvery: 5 * time.Second,
-		HungAfter: 500 * time.Millisecond, CalmFor: 5 * time.Second,
+		HealthyFor: 250 * time.Millisecond, MinEngaged: 500 * time.Millisecond,
+		ReleaseTimeout: 150 * time.Millisecond, PulseInterval: 5 * time.Second,
+		HungAfter: 500 * time.Millisecond, StableFor: 5 * time.Second,
 		MaxUncommittedBytes: 32 << 20, MaxHostUncommittedBytes: 64 << 20,
-		KeepForReplicaBytes: 1 << 30, ReturnWithin: time.Minute, CopyBytesPerSecond: 30_000_000,
+		KeepForReplicaBytes: 1 << 30, CatchUpTimeout: time.Minute, SnapshotBytesPerSecond: 30_000_000,
 	}
 }
 
 const (
-	// longestTick is the maximum heartbeat interval, regardless of the election timeout.
+	// maxTick is the maximum heartbeat interval, regardless of the election timeout.
 	// All other timeouts in this package span several ticks.
-	longestTick = 50 * time.Millisecond
+	maxTick = 50 * time.Millisecond
 	// electionTicks and silentTicks are the minimum numbers of ticks before a leader or a
 	// replica, respectively, is considered down. They allow for a late tick.
 	electionTicks = 10
 	silentTicks   = 5
 )
 
-// Timed returns c with the given election timeout and replica timeout (silence), after which the
+// WithTimeouts returns c with the given election timeout and replica timeout (silence), after which the
 // leader proceeds without an unresponsive replica. All values that depend on them are derived here.
-func (c Config) Timed(election, silence time.Duration) Config {
-	c.Tick = min(longestTick, election/electionTicks, silence/silentTicks)
+func (c Config) WithTimeouts(election, silence time.Duration) Config {
+	c.Tick = min(maxTick, election/electionTicks, silence/silentTicks)
 	c.ElectionTick = int((election + c.Tick - 1) / c.Tick)
 	c.SilentAfter = silence
 	return c

@@ -43,7 +43,7 @@ func (c *configuration) bind(members []Member) {
 }
 
 // set adopts the voters and learners of cs, and returns the members that it removed.
-func (c *configuration) set(cs *raftpb.ConfState) (gone []id.Replica) {
+func (c *configuration) set(cs *raftpb.ConfState) (removed []id.Replica) {
 	c.state = cs
 	c.voters = [2][]id.Replica{replicas(cs.Voters), replicas(cs.VotersOutgoing)}
 	c.learners = replicas(cs.Learners)
@@ -57,10 +57,10 @@ func (c *configuration) set(cs *raftpb.ConfState) (gone []id.Replica) {
 		c.members[r] = mem
 		if !mem.Learner && !in(c.voters[0], r) && !in(c.voters[1], r) {
 			delete(c.members, r)
-			gone = append(gone, r)
+			removed = append(removed, r)
 		}
 	}
-	return gone
+	return removed
 }
 
 func replicas(ids []uint64) []id.Replica {
@@ -156,8 +156,8 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	case in(e.Change.Remove, g.self):
 		return ErrRemovesLeader
 	}
-	if g.already(e.Change) {
-		m.out.answers = append(m.out.answers, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.applied, Term: g.term})
+	if g.satisfies(e.Change) {
+		m.out.responses = append(m.out.responses, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.applied, Term: g.term})
 		return nil
 	}
 	if was := e.Change.Voters; len(was) > 0 && !slices.Equal(slices.Sorted(slices.Values(was)), slices.Sorted(slices.Values(g.conf.voters[0]))) {
@@ -185,25 +185,25 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	g.lastIndex++
 	g.conf.proposed = g.lastIndex
 	m.touch(g)
-	m.out.answers = append(m.out.answers, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.lastIndex, Term: g.term})
+	m.out.responses = append(m.out.responses, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.lastIndex, Term: g.term})
 	return nil
 }
 
-// already reports whether the configuration already satisfies c. This makes changes idempotent, so
+// satisfies reports whether the configuration already satisfies c. This makes changes idempotent, so
 // callers can retry without knowing the outcome.
-func (g *group) already(c Change) bool {
+func (g *group) satisfies(c Change) bool {
 	for _, mem := range c.AddVoter {
 		if !in(g.conf.voters[0], mem.Replica) {
 			return false
 		}
 	}
 	for _, mem := range c.AddLearner {
-		if _, there := g.conf.members[mem.Replica]; !there {
+		if _, ok := g.conf.members[mem.Replica]; !ok {
 			return false
 		}
 	}
 	for _, r := range c.Remove {
-		if _, there := g.conf.members[r]; there {
+		if _, ok := g.conf.members[r]; ok {
 			return false
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // During a joint change, a commit needs a majority of both the old and the new voters. The data
 // quorum counts as lost as soon as either half lacks one, and the arbitrators of both halves get
 // a feeder.
-func TestBothHalvesOfAChangeAreAsked(t *testing.T) {
+func TestJointChangeNeedsBothQuorums(t *testing.T) {
 	const self, leaves, joins, oldWitness, newWitness = 1, 2, 3, 8, 9
 	members := []Member{
 		{Replica: self, UUID: id.UUID{'a'}}, {Replica: leaves, UUID: id.UUID{'b'}}, {Replica: joins, UUID: id.UUID{'c'}},

@@ -16,9 +16,9 @@ type disk struct {
 	writes []pendingWrite // emitted and not yet durable, oldest first
 	hung   bool
 	// probeAt is the time of the next probe write to an idle disk.
-	probeAt   time.Duration
-	saidHung  time.Duration
-	hungSince time.Duration
+	probeAt        time.Duration
+	hungReportedAt time.Duration
+	hungSince      time.Duration
 }
 
 // pendingWrite is a Write that is not yet durable, with the Raft messages to deliver once it is.
@@ -35,8 +35,8 @@ type response struct {
 }
 
 const (
-	probeEvery   = time.Second            // R43: an idle disk gets one probe write a second
-	sayHungEvery = 100 * time.Millisecond // R43(2)
+	probeInterval      = time.Second            // R43: an idle disk gets one probe write a second
+	hungReportInterval = 100 * time.Millisecond // R43(2)
 )
 
 // begin notes the Write of this Step.
@@ -44,8 +44,8 @@ func (d *disk) begin(seq uint64, now time.Duration, groups []*group) {
 	d.at(seq, now).groups = groups
 }
 
-// when arranges for msgs to be delivered once Write seq is durable.
-func (d *disk) when(seq uint64, now time.Duration, g *group, msgs []*raftpb.Message) {
+// deliverAfter arranges for msgs to be delivered once Write seq is durable.
+func (d *disk) deliverAfter(seq uint64, now time.Duration, g *group, msgs []*raftpb.Message) {
 	w := d.at(seq, now)
 	w.responses = append(w.responses, response{group: g, msgs: msgs})
 }
@@ -66,10 +66,10 @@ func (d *disk) pending(seq, last uint64) bool {
 	return seq > last || (len(d.writes) > 0 && seq >= d.writes[0].seq)
 }
 
-// slept excludes a process pause from the age of pending writes.
-func (d *disk) slept(still time.Duration) {
+// discountPause excludes a process pause from the age of pending writes.
+func (d *disk) discountPause(pause time.Duration) {
 	for i := range d.writes {
-		d.writes[i].since += still
+		d.writes[i].since += pause
 	}
 }
 
@@ -81,7 +81,7 @@ func (m *Machine) written(seq uint64) {
 	}
 	done := m.disk.writes[:n:n]
 	m.disk.writes = append([]pendingWrite(nil), m.disk.writes[n:]...)
-	m.disk.probeAt = m.now + probeEvery
+	m.disk.probeAt = m.now + probeInterval
 	for _, w := range done {
 		for _, g := range w.groups {
 			if g.fault == nil {
@@ -132,7 +132,7 @@ func (m *Machine) deliver(g *group, msgs []*raftpb.Message) {
 // D_hang. An idle disk is probed with an empty Write (R43).
 func (m *Machine) watchDisk() {
 	if len(m.disk.writes) == 0 && m.now >= m.disk.probeAt {
-		m.disk.probeAt = m.now + probeEvery
+		m.disk.probeAt = m.now + probeInterval
 		m.out.mustSync = true
 	}
 	hung := len(m.disk.writes) > 0 && m.now-m.disk.writes[0].since >= m.conf.HungAfter
@@ -160,10 +160,10 @@ func (m *Machine) DiskHung() time.Duration {
 // reportHung asks other replicas to take over this host's groups while its disk hangs (R43(2)). The
 // host remains the leader until one of them is elected.
 func (m *Machine) reportHung() {
-	if !m.disk.hung || m.now-m.disk.saidHung < sayHungEvery {
+	if !m.disk.hung || m.now-m.disk.hungReportedAt < hungReportInterval {
 		return
 	}
-	m.disk.saidHung = m.now
+	m.disk.hungReportedAt = m.now
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.leading() {
 			continue

@@ -20,7 +20,7 @@ type rttSamples struct {
 	n    int // number of samples so far
 }
 
-func (d *rttSamples) measured(took time.Duration) {
+func (d *rttSamples) add(took time.Duration) {
 	d.last[d.n%len(d.last)] = took
 	d.n++
 }
@@ -44,13 +44,13 @@ const maxWitnessRTT = 1500 * time.Millisecond
 
 // witnessRTT returns the round-trip time of g's slowest arbitrator, capped at maxWitnessRTT.
 func (m *Machine) witnessRTT(g *group) time.Duration {
-	way := time.Duration(0)
+	rtt := time.Duration(0)
 	for _, mem := range g.conf.members {
 		if mem.Witness {
-			way = max(way, m.peer(mem.UUID).distance.min())
+			rtt = max(rtt, m.peer(mem.UUID).rtt.min())
 		}
 	}
-	return min(way, maxWitnessRTT)
+	return min(rtt, maxWitnessRTT)
 }
 
 // WitnessTooFar reports whether an arbitrator of one of this host's groups responds too slowly to
@@ -58,7 +58,7 @@ func (m *Machine) witnessRTT(g *group) time.Duration {
 func (m *Machine) WitnessTooFar() bool {
 	for _, g := range m.groups {
 		for _, mem := range g.conf.members {
-			if mem.Witness && m.peer(mem.UUID).distance.min() > maxWitnessRTT {
+			if mem.Witness && m.peer(mem.UUID).rtt.min() > maxWitnessRTT {
 				return true
 			}
 		}

@@ -55,16 +55,16 @@ func (g *group) campaignAlone() {
 	}
 }
 
-// campaignBesideMnode makes a new group's replica campaign if this host leads the mnode (R44).
-func (m *Machine) campaignBesideMnode(g *group) {
+// campaignIfMnodeLeader makes a new group's replica campaign if this host leads the mnode (R44).
+func (m *Machine) campaignIfMnodeLeader(g *group) {
 	if mn := m.groups[id.Mnode]; mn != nil && mn.leading() {
 		g.campaign()
 	}
 }
 
-// campaignAfterCopy campaigns if there is no leader. Campaigns were suppressed while the snapshot
+// campaignAfterSnapshot campaigns if there is no leader. Campaigns were suppressed while the snapshot
 // was being installed.
-func (g *group) campaignAfterCopy() {
+func (g *group) campaignAfterSnapshot() {
 	if g.leader == 0 {
 		g.campaign()
 	}
@@ -76,7 +76,7 @@ func (g *group) campaignAfterCopy() {
 // share frames and one sync, so they need no limit.
 func (m *Machine) peerExited(u id.UUID, cause Cause) {
 	l := m.peer(u)
-	l.refused, l.goodbye = true, l.goodbye || cause == CauseStopped
+	l.exited, l.goodbye = true, l.goodbye || cause == CauseStopped
 	m.recordCause(u, cause)
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
@@ -99,7 +99,7 @@ func (m *Machine) peerExited(u id.UUID, cause Cause) {
 // firstAlive returns the data voter with the lowest id whose process is not known to have exited.
 func (g *group) firstAlive(m *Machine) id.Replica {
 	for _, r := range g.conf.dataVoters() {
-		if r == g.self || !m.peer(g.conf.members[r].UUID).refused {
+		if r == g.self || !m.peer(g.conf.members[r].UUID).exited {
 			return r
 		}
 	}
@@ -112,11 +112,11 @@ type tie struct {
 	at   time.Duration
 }
 
-// tied handles a vote request for a term in which this replica is also a candidate. If the third
+// noteSplitVote handles a vote request for a term in which this replica is also a candidate. If the third
 // member is down, neither gets a majority, and both would wait for another election timeout,
 // possibly an equal one. Instead, the candidate with the longer log retries early. If the logs are
 // equal, the lower id does (R32).
-func (m *Machine) tied(g *group, r *raftpb.Message) {
+func (m *Machine) noteSplitVote(g *group, r *raftpb.Message) {
 	own, last := g.node.BasicStatus(), g.log.last
 	if own.RaftState != raft.StateCandidate || own.GetTerm() != r.GetTerm() {
 		return
@@ -145,8 +145,8 @@ type takeover struct {
 	until time.Duration
 }
 
-// peerHangs handles KindHung: the leader asks this host to take over (R43(3)).
-func (m *Machine) peerHangs(g *group, msg *peer.Message) {
+// handleHung handles KindHung: the leader asks this host to take over (R43(3)).
+func (m *Machine) handleHung(g *group, msg *peer.Message) {
 	from, ok := g.conf.members[msg.From]
 	if !ok || m.disk.hung || g.leader != msg.From || g.term != msg.Term {
 		return
@@ -162,7 +162,7 @@ func (m *Machine) peerHangs(g *group, msg *peer.Message) {
 // clearHung clears the hung flag of a leader that still sends heartbeats and has not reported a
 // hung disk recently. A follower must instead acknowledge an append (see answeredInTerm).
 func (m *Machine) clearHung(u id.UUID) {
-	if l := m.peer(u); l.hung && m.now-l.hungAt > 3*sayHungEvery {
+	if l := m.peer(u); l.hung && m.now-l.hungAt > 3*hungReportInterval {
 		l.hung = false
 	}
 }
@@ -180,8 +180,8 @@ func (g *group) ignores(from id.Replica, now time.Duration) bool {
 // arbitrator. The extended timeout covers detecting a silent replica and then querying the
 // arbitrator, even at twice its usual round-trip time.
 func (m *Machine) electionExtension(g *group) time.Duration {
-	if way := m.witnessRTT(g); way > 0 {
-		return max(0, m.conf.SilentAfter+2*m.conf.Tick+2*way-m.conf.election())
+	if rtt := m.witnessRTT(g); rtt > 0 {
+		return max(0, m.conf.SilentAfter+2*m.conf.Tick+2*rtt-m.conf.election())
 	}
 	return 0
 }
@@ -193,7 +193,7 @@ func (m *Machine) tickRaft(g *group) {
 		election := m.conf.election()
 		whole := election + m.electionExtension(g)
 		if g.election.partOfTick += election; g.election.partOfTick < whole {
-			m.beat(g)
+			m.sendHeartbeats(g)
 			return
 		}
 		g.election.partOfTick -= whole
@@ -201,10 +201,10 @@ func (m *Machine) tickRaft(g *group) {
 	g.node.Tick()
 }
 
-// beat sends the heartbeats of a tick that tickRaft skipped. It checks the library's term because
+// sendHeartbeats sends the heartbeats of a tick that tickRaft skipped. It checks the library's term because
 // g.role and g.term date from the last drain, and an earlier message in this Step may have ended
 // the leadership.
-func (m *Machine) beat(g *group) {
+func (m *Machine) sendHeartbeats(g *group) {
 	if !g.leading() || g.hardTerm() != g.term {
 		return
 	}

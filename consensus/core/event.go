@@ -162,7 +162,7 @@ type (
 	Fetched struct {
 		Group   id.Group
 		Attempt uint64
-		Image   SnapshotMeta
+		Meta    SnapshotMeta
 		Err     error
 	}
 
@@ -247,7 +247,7 @@ type (
 		Group  id.Group
 		Ticket uint64
 		For    id.UUID
-		Image  SnapshotMeta
+		Meta   SnapshotMeta
 	}
 
 	// Dismiss closes the snapshot at Index that For reads. A nil Err means that For replicates
@@ -275,7 +275,7 @@ type (
 		From    id.UUID
 		// A snapshot is useless if its index is not above Above (it has nothing new) or is
 		// below LogStart (the leader's log does not continue from it).
-		Above, Begins id.Index
+		Above, LogStart id.Index
 	}
 
 	// AbortFetch aborts the Fetch of Group, because the leader's log no longer continues from the

@@ -46,15 +46,15 @@ type Deposition struct {
 	Cause Cause
 	// StalledFor is how long this host's process had been paused, or its disk had hung, when it
 	// lost leadership. It is zero for other causes.
-	Stood time.Duration
+	StalledFor time.Duration `json:"Stood"`
 }
 
 const (
-	// gatherFor is the minimum window in which groups are combined into one change. It is also
+	// coalesceWindow is the minimum window in which groups are combined into one change. It is also
 	// the delay before the change is first reported.
-	gatherFor = time.Second
-	// awaitWrite is how long a change waits for its first write.
-	awaitWrite = 30 * time.Second
+	coalesceWindow = time.Second
+	// firstWriteTimeout is how long a change waits for its first write.
+	firstWriteTimeout = 30 * time.Second
 	// maxEnded limits the groups listed in a change. Both hosts list the lowest group ids, so
 	// that their lists overlap.
 	maxEnded = 16
@@ -80,19 +80,19 @@ func (Deposed) effect()    {}
 
 // previousLeader describes the previous leader as seen by this replica.
 type previousLeader struct {
-	leader     id.UUID // zero: none since this host has started
-	term       id.Term
-	cause      Cause
-	heardAt    time.Duration // the leader's last message
-	campaignAt time.Duration // first campaign since; zero: none yet
-	told       Cause         // cause sent with a leader transfer in toldTerm
-	toldTerm   id.Term
+	leader        id.UUID // zero: none since this host has started
+	term          id.Term
+	cause         Cause
+	heardAt       time.Duration // the leader's last message
+	campaignAt    time.Duration // first campaign since; zero: none yet
+	transferCause Cause         // cause sent with a leader transfer in transferTerm
+	transferTerm  id.Term
 }
 
 // transfer records the cause and start time of a leader transfer.
 type transfer struct {
-	why Cause
-	at  time.Duration
+	cause Cause
+	at    time.Duration
 }
 
 // change is a Failover whose details are still being collected.
@@ -100,8 +100,8 @@ type change struct {
 	Failover
 	heardAt, campaignAt, electedAt time.Duration
 	data                           bool // includes a group other than the mnode
-	told                           bool // reported at least once as FailedOver
-	news                           bool // changed since it was last reported
+	reported                       bool // reported at least once as FailedOver
+	dirty                          bool // changed since it was last reported
 }
 
 // changes holds the state for reporting leader changes and their causes.
@@ -111,7 +111,7 @@ type changes struct {
 	lostAt    time.Duration
 	tickedAt  time.Duration
 	lastPause time.Duration // length of the last process pause
-	stoodTill time.Duration
+	pauseEnd  time.Duration
 }
 
 // ---- follower ----
@@ -121,7 +121,7 @@ type changes struct {
 func (m *Machine) recordEnd(g *group, lead id.Replica, role raft.StateType) {
 	if g.leader != 0 && lead != g.leader {
 		u := g.conf.members[g.leader].UUID
-		p := previousLeader{leader: u, term: g.term, heardAt: m.peer(u).heardAt, cause: m.whyEnded(g, u)}
+		p := previousLeader{leader: u, term: g.term, heardAt: m.peer(u).heardAt, cause: m.endCause(g, u)}
 		if u == m.self {
 			p.heardAt = m.now
 		}
@@ -132,20 +132,20 @@ func (m *Machine) recordEnd(g *group, lead id.Replica, role raft.StateType) {
 	}
 }
 
-// whyEnded infers why u is no longer the leader of g.
-func (m *Machine) whyEnded(g *group, u id.UUID) Cause {
+// endCause infers why u is no longer the leader of g.
+func (m *Machine) endCause(g *group, u id.UUID) Cause {
 	l := m.peer(u)
 	switch {
 	case u == m.self:
-		if cause, _ := m.whyLost(g); cause == CauseFrozen {
+		if cause, _ := m.lossCause(g); cause == CauseFrozen {
 			return CauseFrozen
 		}
 		return CauseNoQuorum
-	case g.election.previous.told != CauseUnknown && g.election.previous.toldTerm == g.term:
-		return g.election.previous.told
-	case l.refused && l.goodbye:
+	case g.election.previous.transferCause != CauseUnknown && g.election.previous.transferTerm == g.term:
+		return g.election.previous.transferCause
+	case l.exited && l.goodbye:
 		return CauseStopped
-	case l.refused:
+	case l.exited:
 		return CauseKilled
 	case l.hung:
 		return CauseDiskHung
@@ -153,11 +153,11 @@ func (m *Machine) whyEnded(g *group, u id.UUID) Cause {
 	return CauseSilent
 }
 
-// recordHandOver records the cause carried by the leader's MsgTimeoutNow.
-func (g *group) recordHandOver(r *raftpb.Message) {
-	g.election.previous.told, g.election.previous.toldTerm = CauseAsked, id.Term(r.GetTerm())
-	if c := r.GetContext(); len(c) == 1 && Cause(c[0]) < causes {
-		g.election.previous.told = Cause(c[0])
+// recordTransfer records the cause carried by the leader's MsgTimeoutNow.
+func (g *group) recordTransfer(r *raftpb.Message) {
+	g.election.previous.transferCause, g.election.previous.transferTerm = CauseRequested, id.Term(r.GetTerm())
+	if c := r.GetContext(); len(c) == 1 && Cause(c[0]) < numCauses {
+		g.election.previous.transferCause = Cause(c[0])
 	}
 }
 
@@ -165,7 +165,7 @@ func (g *group) recordHandOver(r *raftpb.Message) {
 func (m *Machine) recordCause(u id.UUID, cause Cause) {
 	for _, c := range m.changes.recent {
 		if c.From == u && c.Cause == CauseSilent {
-			c.Cause, c.news = cause, true
+			c.Cause, c.dirty = cause, true
 		}
 	}
 }
@@ -185,7 +185,7 @@ func (m *Machine) recordElection(g *group) {
 	if p.campaignAt == 0 {
 		p.campaignAt = m.now
 	}
-	c := m.gathering(p.leader)
+	c := m.openChange(p.leader)
 	if c == nil {
 		c = &change{
 			Failover:  Failover{Leadership: Leadership{g.id, g.term}, From: p.leader, Cause: p.cause},
@@ -198,30 +198,30 @@ func (m *Machine) recordElection(g *group) {
 		c.Cause = p.cause
 	}
 	c.Groups++
-	c.Ended = with(c.Ended, Leadership{g.id, p.term})
+	c.Ended = insertLeadership(c.Ended, Leadership{g.id, p.term})
 	c.campaignAt = min(c.campaignAt, p.campaignAt)
 	c.Detection, c.Vote = max(c.campaignAt-c.heardAt, 0), m.now-c.campaignAt
 	c.data = c.data || g.id != id.Mnode
-	c.news = true
+	c.dirty = true
 	g.change = c
 }
 
-// gathered returns the window in which elections are combined into one change. Elections caused by
+// changeWindow returns the window in which elections are combined into one change. Elections caused by
 // the same failure fall within it.
-func (m *Machine) gathered() time.Duration { return max(gatherFor, 2*m.conf.election()) }
+func (m *Machine) changeWindow() time.Duration { return max(coalesceWindow, 2*m.conf.election()) }
 
-// gathering returns the change away from the given host that still accepts groups, or nil.
-func (m *Machine) gathering(from id.UUID) *change {
+// openChange returns the change away from the given host that still accepts groups, or nil.
+func (m *Machine) openChange(from id.UUID) *change {
 	for _, c := range m.changes.recent {
-		if c.From == from && m.now-c.electedAt < m.gathered() {
+		if c.From == from && m.now-c.electedAt < m.changeWindow() {
 			return c
 		}
 	}
 	return nil
 }
 
-// with inserts l into a list sorted by group and keeps the first maxEnded elements.
-func with(list []Leadership, l Leadership) []Leadership {
+// insertLeadership inserts l into a list sorted by group and keeps the first maxEnded elements.
+func insertLeadership(list []Leadership, l Leadership) []Leadership {
 	at, _ := slices.BinarySearchFunc(list, l, func(a, b Leadership) int { return int(a.Group) - int(b.Group) })
 	list = slices.Insert(list, at, l)
 	return list[:min(len(list), maxEnded)]
@@ -230,7 +230,7 @@ func with(list []Leadership, l Leadership) []Leadership {
 // recordWrite records a write that g has committed after a leader change.
 func (m *Machine) recordWrite(g *group) {
 	if c := g.change; c.FirstWrite == 0 && g.id != id.Mnode {
-		c.FirstWrite, c.Mode, c.news = max(m.now-c.heardAt, 1), m.mode(g), true
+		c.FirstWrite, c.Mode, c.dirty = max(m.now-c.heardAt, 1), m.mode(g), true
 	}
 	if g.change.FirstWrite > 0 {
 		g.change = nil
@@ -242,7 +242,7 @@ func (m *Machine) recordWrite(g *group) {
 // withCause returns a copy of a MsgTimeoutNow that carries the cause of the transfer.
 func (g *group) withCause(msg *raftpb.Message) *raftpb.Message {
 	return &raftpb.Message{
-		Type: msg.Type, To: msg.To, From: msg.From, Term: msg.Term, Context: []byte{byte(g.transfer.why)},
+		Type: msg.Type, To: msg.To, From: msg.From, Term: msg.Term, Context: []byte{byte(g.transfer.cause)},
 	}
 }
 
@@ -251,16 +251,16 @@ func (m *Machine) recordLoss(g *group) {
 	all := &m.changes
 	if all.lost == nil {
 		all.lost, all.lostAt = &Deposition{}, m.now
-		all.lost.Cause, all.lost.Stood = m.whyLost(g)
+		all.lost.Cause, all.lost.StalledFor = m.lossCause(g)
 	}
-	all.lost.Ended = with(all.lost.Ended, Leadership{g.id, g.election.previous.term})
+	all.lost.Ended = insertLeadership(all.lost.Ended, Leadership{g.id, g.election.previous.term})
 }
 
-// whyLost infers why this host has lost leadership of g.
-func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
+// lossCause infers why this host has lost leadership of g.
+func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 	election := m.conf.election()
-	if g.transfer.why != CauseUnknown && m.now-g.transfer.at <= 2*election {
-		return g.transfer.why, 0
+	if g.transfer.cause != CauseUnknown && m.now-g.transfer.at <= 2*election {
+		return g.transfer.cause, 0
 	}
 	if m.disk.hung {
 		return CauseDiskHung, m.now - m.disk.writes[0].since
@@ -268,14 +268,14 @@ func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
 	// A pause slightly shorter than the election timeout is enough to cause an election,
 	// because the heartbeat interval and the network latency add to it.
 	all := &m.changes
-	enough := election * 4 / 5
-	if still := m.now - all.tickedAt; still >= enough { // just resumed, no tick yet
-		return CauseFrozen, still
+	minPause := election * 4 / 5
+	if pause := m.now - all.tickedAt; pause >= minPause { // just resumed, no tick yet
+		return CauseFrozen, pause
 	}
-	if all.lastPause >= enough && m.now-all.stoodTill <= 2*election {
+	if all.lastPause >= minPause && m.now-all.pauseEnd <= 2*election {
 		return CauseFrozen, all.lastPause
 	}
-	return CauseCut, 0
+	return CausePartitioned, 0
 }
 
 // ---- both ----
@@ -285,28 +285,28 @@ func (m *Machine) whyLost(g *group) (why Cause, stood time.Duration) {
 func (m *Machine) reportLeaderChanges() {
 	all := &m.changes
 	if gap := m.now - all.tickedAt; gap > 2*m.conf.Tick && all.tickedAt > 0 {
-		all.lastPause, all.stoodTill = gap, m.now
+		all.lastPause, all.pauseEnd = gap, m.now
 	}
 	all.tickedAt = m.now
-	if all.lost != nil && m.now-all.lostAt >= m.gathered() {
+	if all.lost != nil && m.now-all.lostAt >= m.changeWindow() {
 		m.out.reports = append(m.out.reports, Deposed{*all.lost})
 		all.lost = nil
 	}
 	all.recent = slices.DeleteFunc(all.recent, func(c *change) bool {
 		age := m.now - c.electedAt
-		if age < gatherFor {
+		if age < coalesceWindow {
 			return false
 		}
 		if c.FirstWrite == 0 {
-			m.lookAtMode(c)
+			m.updateMode(c)
 		}
-		if c.news {
+		if c.dirty {
 			known := c.Failover
 			known.Ended = slices.Clone(c.Ended)
 			m.out.reports = append(m.out.reports, FailedOver{Failover: known, ElectedAt: c.electedAt, HeardAt: c.heardAt})
-			c.told, c.news = true, false
+			c.reported, c.dirty = true, false
 		}
-		over := age >= m.gathered() && (c.FirstWrite > 0 || !c.data || age >= awaitWrite)
+		over := age >= m.changeWindow() && (c.FirstWrite > 0 || !c.data || age >= firstWriteTimeout)
 		if over {
 			m.reportChange(c)
 		}
@@ -314,8 +314,8 @@ func (m *Machine) reportLeaderChanges() {
 	})
 }
 
-// lookAtMode sets c.Mode to the worst mode among c's groups, unless c was already reported.
-func (m *Machine) lookAtMode(c *change) {
+// updateMode sets c.Mode to the worst mode among c's groups, unless c was already reported.
+func (m *Machine) updateMode(c *change) {
 	worst := ModeUnknown
 	for _, g := range m.sorted() {
 		if g.change == c && g.leading() {
@@ -324,7 +324,7 @@ func (m *Machine) lookAtMode(c *change) {
 			}
 		}
 	}
-	if worst != ModeUnknown && !c.told {
+	if worst != ModeUnknown && !c.reported {
 		c.Mode = worst
 	}
 }

@@ -40,15 +40,15 @@ type feed struct {
 	// responded and kept up. It is negative if the quorum is unhealthy.
 	healthyFrom time.Duration
 	// hold is H, the healthy time required before the arbitrator is released. It doubles
-	// with every engagement within reopenWindow of the previous one, up to maxHold (R18).
-	hold     time.Duration
-	openedAt time.Duration // last engagement; negative before the first
-	opened   int           // engagements in this term, for status
+	// with every engagement within flapWindow of the previous one, up to maxHold (R18).
+	hold        time.Duration
+	engagedAt   time.Duration // last engagement; negative before the first
+	engagements int           // engagements in this term, for status
 }
 
 const (
-	reopenWindow = 10 * time.Minute // R18
-	maxHold      = 30 * time.Second // R18
+	flapWindow = 10 * time.Minute // R18
+	maxHold    = 30 * time.Second // R18
 )
 
 // quorumView is the input of feed.step: the leader's current view of its data replicas.
@@ -83,7 +83,7 @@ func (f *feed) recheck(now time.Duration) bool {
 
 // newFeed returns the feed of a leader elected at now.
 func newFeed(conf Config, now time.Duration) feed {
-	return feed{state: ArbitratorReleasing, since: now, healthyFrom: -1, hold: conf.HealthyFor, openedAt: -1}
+	return feed{state: ArbitratorReleasing, since: now, healthyFrom: -1, hold: conf.HealthyFor, engagedAt: -1}
 }
 
 // step updates the state from s and returns the new state.
@@ -100,25 +100,25 @@ func (f *feed) step(conf Config, s quorumView) FeedState {
 		next = ArbitratorEngaged
 	case f.state == ArbitratorEngaged:
 		healthy := f.healthyFrom >= 0 && s.now-f.healthyFrom >= f.hold
-		if healthy && s.caughtUp && s.now-f.since >= conf.OpenAtLeast {
+		if healthy && s.caughtUp && s.now-f.since >= conf.MinEngaged {
 			next = ArbitratorReleasing
 		}
 	case f.state == ArbitratorReleasing && s.drained:
 		next = ArbitratorIdle
-	case f.state == ArbitratorReleasing && s.now-f.since >= conf.CloseWithin:
+	case f.state == ArbitratorReleasing && s.now-f.since >= conf.ReleaseTimeout:
 		next = ArbitratorEngaged
 	}
 	if next == f.state {
 		return next
 	}
 	if f.state == ArbitratorIdle { // a failed release does not count as a new engagement
-		if f.openedAt >= 0 && s.now-f.openedAt < reopenWindow {
+		if f.engagedAt >= 0 && s.now-f.engagedAt < flapWindow {
 			f.hold = min(2*f.hold, maxHold)
 		} else {
 			f.hold = conf.HealthyFor
 		}
-		f.openedAt = s.now
-		f.opened++
+		f.engagedAt = s.now
+		f.engagements++
 	}
 	f.state, f.since = next, s.now
 	return next
@@ -138,12 +138,12 @@ type feeder struct {
 	// rebase is set after a rejection: the next feed starts at the commit index (R13).
 	rebase bool
 
-	seq      uint64           // of the newest feed
-	inflight bool             // the newest feed is unanswered
-	asked    time.Duration    // start of the wait for a response, while inflight
-	sentAt   [8]time.Duration // of the newest feeds, at seq modulo 8
-	answer   time.Duration    // smoothed response time
-	repeats  int              // resends since the last response
+	seq          uint64           // of the newest feed
+	inflight     bool             // the newest feed is unanswered
+	waitingSince time.Duration    // start of the wait for a response, while inflight
+	sentAt       [8]time.Duration // of the newest feeds, at seq modulo 8
+	responseTime time.Duration    // smoothed response time
+	resends      int              // resends since the last response
 
 	refusal peer.Refusal // why the arbitrator refuses feeds; zero if it accepts them
 }
@@ -151,11 +151,11 @@ type feeder struct {
 // resendAfter returns the timeout for an unanswered feed (R12). It doubles with every resend, so
 // that a slow arbitrator is not flooded before its first response updates the response time.
 func (f *feeder) resendAfter() time.Duration {
-	first := 20*time.Millisecond + 2*f.answer
-	return min(first<<min(f.repeats, 6), max(first, longestResend))
+	first := 20*time.Millisecond + 2*f.responseTime
+	return min(first<<min(f.resends, 6), max(first, maxResendDelay))
 }
 
-const longestResend = time.Second // exceeded only if responses are that slow
+const maxResendDelay = time.Second // exceeded only if responses are that slow
 
 // unanswered returns how long the leader has been waiting for the arbitrator to respond to a feed,
 // including the round-trip time. A refusal counts as a response.
@@ -163,24 +163,24 @@ func (f *feeder) unanswered(now time.Duration) time.Duration {
 	if !f.inflight || f.refusal != 0 || f.match >= f.sent {
 		return 0
 	}
-	return now - f.asked
+	return now - f.waitingSince
 }
 
-// slept excludes a process pause from the response time. Otherwise the next lost feed would be
+// discountPause excludes a process pause from the response time. Otherwise the next lost feed would be
 // resent only after twice the inflated time.
-func (f *feeder) slept(still time.Duration) {
-	f.asked += still
+func (f *feeder) discountPause(pause time.Duration) {
+	f.waitingSince += pause
 	for i := range f.sentAt {
-		f.sentAt[i] += still
+		f.sentAt[i] += pause
 	}
 }
 
-// measured updates the response time from the response to feed seq. It also accepts superseded
+// observeResponse updates the response time from the response to feed seq. It also accepts superseded
 // feeds, because a slow arbitrator responds to those first.
-func (f *feeder) measured(seq uint64, now time.Duration) {
+func (f *feeder) observeResponse(seq uint64, now time.Duration) {
 	if seq <= f.seq && f.seq-seq < uint64(len(f.sentAt)) {
-		f.answer += (now - f.sentAt[seq%uint64(len(f.sentAt))] - f.answer) / 4
-		f.repeats = 0
+		f.responseTime += (now - f.sentAt[seq%uint64(len(f.sentAt))] - f.responseTime) / 4
+		f.resends = 0
 	}
 }
 
@@ -191,10 +191,10 @@ func (m *Machine) syncFeeders(g *group) {
 	var fresh []*feeder
 	for _, half := range g.conf.voters {
 		for _, r := range half {
-			if mem := g.conf.members[r]; mem.Witness && find(fresh, r) == nil {
-				f := find(g.feeders, r)
+			if mem := g.conf.members[r]; mem.Witness && findFeeder(fresh, r) == nil {
+				f := findFeeder(g.feeders, r)
 				if f == nil {
-					f = &feeder{to: mem, sent: g.lastIndex, answer: m.peer(mem.UUID).distance.min()}
+					f = &feeder{to: mem, sent: g.lastIndex, responseTime: m.peer(mem.UUID).rtt.min()}
 				}
 				fresh = append(fresh, f)
 			}
@@ -203,7 +203,7 @@ func (m *Machine) syncFeeders(g *group) {
 	g.feeders = fresh
 }
 
-func find(fs []*feeder, r id.Replica) *feeder {
+func findFeeder(fs []*feeder, r id.Replica) *feeder {
 	for _, f := range fs {
 		if f.to.Replica == r {
 			return f
@@ -280,9 +280,9 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 		return
 	}
 	if f.inflight {
-		f.repeats++
+		f.resends++
 	} else {
-		f.asked = m.now
+		f.waitingSince = m.now
 	}
 	f.seq++
 	f.sentAt[f.seq%uint64(len(f.sentAt))] = m.now
@@ -313,19 +313,19 @@ func (g *group) runs(base id.Index, baseTerm id.Term, last id.Index) ([]peer.Run
 	return runs, nil
 }
 
-// answered handles the witness's answer to a feed (R12, R13).
-func (m *Machine) answered(g *group, from Member, a *peer.Answer) {
+// handleFeedAnswer handles the witness's answer to a feed (R12, R13).
+func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 	if a.Term > g.hardTerm() {
 		m.stepAppResp(g, from.Replica, a.Term, 0)
 		return
 	}
-	f := find(g.feeders, from.Replica)
+	f := findFeeder(g.feeders, from.Replica)
 	if f == nil || !g.leading() || a.Term != g.term {
 		return
 	}
-	f.refusal, f.asked = 0, m.now // a late response also shows that the arbitrator works
+	f.refusal, f.waitingSince = 0, m.now // a late response also shows that the arbitrator works
 	newest := a.Seq == f.seq
-	f.measured(a.Seq, m.now)
+	f.observeResponse(a.Seq, m.now)
 	f.inflight = f.inflight && !newest
 	switch {
 	case a.Reject && newest:
@@ -350,7 +350,7 @@ func (m *Machine) stepAppResp(g *group, from id.Replica, term id.Term, index id.
 func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	switch msg.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		if u := g.election.previous.leader; !u.IsZero() && m.peer(u).refused && len(msg.GetContext()) == 0 {
+		if u := g.election.previous.leader; !u.IsZero() && m.peer(u).exited && len(msg.GetContext()) == 0 {
 			msg.Context = peer.LeaderGone(u)
 		}
 	case raftpb.MsgHeartbeat:
@@ -372,7 +372,7 @@ func (m *Machine) pulse() {
 	if m.now < m.pulseAt {
 		return
 	}
-	m.pulseAt = m.now + m.conf.PulseEvery
+	m.pulseAt = m.now + m.conf.PulseInterval
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.leading() || g.feed.state != ArbitratorIdle {
 			continue

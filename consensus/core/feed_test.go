@@ -92,11 +92,11 @@ func FuzzFeedState(f *testing.F) {
 
 // A leader that resumes after a pause finds the arbitrator's response already waiting. The pause
 // must not count as response time, or the next lost feed would be resent late.
-func TestSleepIsNoTimeOfAnAnswer(t *testing.T) {
+func TestPauseExcludedFromResponseTime(t *testing.T) {
 	f := &feeder{seq: 1, inflight: true}
 	f.sentAt[1] = time.Second
-	f.slept(2 * time.Second)
-	f.measured(1, 3*time.Second+4*time.Millisecond)
+	f.discountPause(2 * time.Second)
+	f.observeResponse(1, 3*time.Second+4*time.Millisecond)
 	if got := f.resendAfter(); got > 30*time.Millisecond {
 		t.Errorf("the next feed is repeated after %v, want soon", got)
 	}

@@ -70,9 +70,9 @@ type batch struct {
 
 // announcement is the content of the last LeaderChange sent to the state machine.
 type announcement struct {
-	term   id.Term
-	who    id.Replica
-	leader bool
+	term    id.Term
+	replica id.Replica
+	leader  bool
 }
 
 func (g *group) leading() bool { return g.role == raft.StateLeader }
@@ -135,7 +135,7 @@ func (m *Machine) attach(e Attach) {
 		m.fail(g, fmt.Errorf("read the record of group %d: %w", gid, err))
 		return
 	}
-	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index, hold: retentionPin{after: e.Retained}}
+	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index, pin: retentionPin{after: e.Retained}}
 	g.applying = applying{applied: g.retention.checkpoint, replayTo: e.Applied}
 	// The stored commit index may be too low, because it is written lazily. Applied entries and
 	// the last configuration change are known to be committed (R4). It may also be too high: it
@@ -157,7 +157,7 @@ func (m *Machine) attach(e Attach) {
 func (m *Machine) open(g *group) {
 	m.add(g)
 	g.leaderSince = m.now
-	g.log.image = g.snapshotMetadata
+	g.log.snapshot = g.snapshotMetadata
 	m.guard(g, func() {
 		node, err := raft.NewRawNode(m.raftConfig(g))
 		if err != nil {
@@ -197,7 +197,7 @@ func (m *Machine) form(g *group) {
 	}
 	g.formed = true
 	m.write(g, wal.Op{Meta: g.record()})
-	m.campaignBesideMnode(g)
+	m.campaignIfMnodeLeader(g)
 }
 
 // drop stops a replica and deletes its log. It also accepts a group that was never attached, so

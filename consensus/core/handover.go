@@ -14,14 +14,14 @@ import (
 // moved records when collocate last moved a group, and how long leadership must be stable before
 // the next move (R44).
 type moved struct {
-	at   time.Duration
-	calm time.Duration
+	at        time.Duration
+	stableFor time.Duration
 }
 
 const (
 	movesPerSecond = 50               // R44
-	maxCalm        = 60 * time.Second // R44
-	hungLately     = 30 * time.Second // R43(5)
+	maxStableFor   = 60 * time.Second // R44
+	hungCooldown   = 30 * time.Second // R43(5)
 )
 
 // collocate transfers leadership of g to the host that leads the mnode. With two data hosts, a
@@ -37,15 +37,15 @@ func (m *Machine) collocate(g *group) {
 	if m.spread || len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
 		return
 	}
-	to, calm := voters[at], max(g.election.moved.calm, m.conf.CalmFor)
-	safe := m.sync(g) && g.match(to) == g.lastIndex && m.now-m.peer(host).hungAt >= hungLately
-	if !safe || m.now-max(g.leaderSince, mn.leaderSince) < calm {
+	to, stableFor := voters[at], max(g.election.moved.stableFor, m.conf.StableFor)
+	safe := m.inSync(g) && g.match(to) == g.lastIndex && m.now-m.peer(host).hungAt >= hungCooldown
+	if !safe || m.now-max(g.leaderSince, mn.leaderSince) < stableFor {
 		return
 	}
-	if g.election.moved.at > 0 && m.now-g.election.moved.at < reopenWindow {
-		g.election.moved.calm = min(2*calm, maxCalm)
+	if g.election.moved.at > 0 && m.now-g.election.moved.at < flapWindow {
+		g.election.moved.stableFor = min(2*stableFor, maxStableFor)
 	} else {
-		g.election.moved.calm = m.conf.CalmFor
+		g.election.moved.stableFor = m.conf.StableFor
 	}
 	g.election.moved.at = m.now
 	m.moves++
@@ -58,7 +58,7 @@ func (m *Machine) collocate(g *group) {
 func (m *Machine) transferTarget(g *group) id.Replica {
 	var best id.Replica
 	for _, r := range g.conf.voters[0] {
-		if r == g.self || g.conf.members[r].Witness || !m.responsive(g, r) || g.progress[r].State == tracker.StateSnapshot || m.refusedLately(g, r) {
+		if r == g.self || g.conf.members[r].Witness || !m.responsive(g, r) || g.progress[r].State == tracker.StateSnapshot || m.refusedRecently(g, r) {
 			continue
 		}
 		if best == 0 || g.match(r) > g.match(best) {
@@ -79,15 +79,15 @@ func (m *Machine) diskSpace(full bool) {
 	}
 }
 
-// yieldEvery limits how often two full hosts pass their groups back and forth. Each transfer
+// yieldInterval limits how often two full hosts pass their groups back and forth. Each transfer
 // interrupts reads for an election.
-const yieldEvery = 30 * time.Second
+const yieldInterval = 30 * time.Second
 
 // yield transfers the groups that a full host leads to responsive replicas. It skips groups that
 // could not commit without this host, because a full host accepts no entries as a follower.
 func (m *Machine) yield() {
 	if !m.stopping && m.now >= m.yieldAt && m.transferAll(m.othersCommit, CauseDiskFull) {
-		m.yieldAt = m.now + yieldEvery
+		m.yieldAt = m.now + yieldInterval
 	}
 }
 
@@ -97,7 +97,7 @@ func (m *Machine) othersCommit(g *group) bool {
 	return g.conf.quorum(func(mem Member) bool {
 		if mem.Witness {
 			l := m.peer(mem.UUID)
-			return l.heard && !l.refused && m.now-l.heardAt < 2*m.conf.PulseEvery
+			return l.heard && !l.exited && m.now-l.heardAt < 2*m.conf.PulseInterval
 		}
 		return mem.Replica != g.self && m.responsive(g, mem.Replica)
 	})
@@ -125,7 +125,7 @@ func (m *Machine) transferAll(may func(*group) bool, why Cause) (moved bool) {
 
 // transfer starts a leader transfer and records its cause.
 func (m *Machine) transfer(g *group, to id.Replica, why Cause) {
-	g.transfer = transfer{why: why, at: m.now}
+	g.transfer = transfer{cause: why, at: m.now}
 	g.node.TransferLeader(uint64(to))
 	m.touch(g)
 }
@@ -136,7 +136,7 @@ const transferTimeout = 500 * time.Millisecond
 
 // expireTransfer cancels a leader transfer that has timed out.
 func (m *Machine) expireTransfer(g *group) {
-	if g.leading() && g.transfer.why != CauseUnknown && m.now-g.transfer.at >= transferTimeout && g.transferring() {
+	if g.leading() && g.transfer.cause != CauseUnknown && m.now-g.transfer.at >= transferTimeout && g.transferring() {
 		g.node.TransferLeader(uint64(g.self))
 	}
 }
@@ -156,22 +156,22 @@ func (g *group) servesSoon() bool {
 // transferRetryDelay is the delay before retrying a transfer to a replica that was not ready.
 const transferRetryDelay = 200 * time.Millisecond
 
-// unready cancels a leader transfer whose target has responded that it could not serve at once.
+// handleUnready cancels a leader transfer whose target has responded that it could not serve at once.
 // The library then accepts proposals again.
-func (m *Machine) unready(g *group, msg *peer.Message) {
+func (m *Machine) handleUnready(g *group, msg *peer.Message) {
 	if !g.leading() || msg.Term != g.term || g.node.BasicStatus().LeadTransferee != uint64(msg.From) {
 		return
 	}
 	g.node.TransferLeader(uint64(g.self)) // a transfer to the leader itself cancels the pending one
 	g.notReady[msg.From] = m.now
-	if g.transfer.why == CauseDiskFull {
+	if g.transfer.cause == CauseDiskFull {
 		m.yieldAt = m.now + transferRetryDelay
 	}
 	g.transfer = transfer{}
 	m.out.report(g.id, false, "leader transfer refused: the target replica is not ready", "to", g.conf.members[msg.From].UUID.Short())
 }
 
-func (m *Machine) refusedLately(g *group, r id.Replica) bool {
+func (m *Machine) refusedRecently(g *group, r id.Replica) bool {
 	at, refused := g.notReady[r]
 	return refused && m.now-at < transferRetryDelay
 }

@@ -37,11 +37,11 @@ import (
 type inbound struct {
 	state    inboundState
 	attempt  uint64       // of the Fetch
-	image    SnapshotMeta // while fetching, at most Index is set; complete once fetched
+	meta     SnapshotMeta // while fetching, at most Index is set; complete once fetched
 	conf     configuration
 	offer    *raftpb.Message // the newest offer, or nil
 	offerBy  id.UUID
-	unfit    id.Index // snapshots up to this index are unusable
+	rejected id.Index // snapshots up to this index are unusable
 	failures int      // consecutive failures
 	retryAt  time.Duration
 }
@@ -52,7 +52,7 @@ const (
 	inboundNone inboundState = iota
 	inboundFetching
 	inboundFetched
-	inboundNamed
+	inboundRecorded
 	inboundInstalling
 )
 
@@ -63,8 +63,8 @@ const MaxFetches = 2
 const (
 	maxPins = 4 // snapshots served concurrently; further requesters must retry
 
-	retryFetch     = time.Second      // initial backoff; doubles with each consecutive failure
-	retryFetchMost = 30 * time.Second // shorter than the time that the sender keeps a snapshot open
+	minFetchBackoff = time.Second      // initial backoff; doubles with each consecutive failure
+	maxFetchBackoff = 30 * time.Second // shorter than the time that the sender keeps a snapshot open
 )
 
 // A SnapshotMeta identifies a snapshot: a log position and the configuration in force there. It
@@ -98,10 +98,10 @@ func (g *group) withLogStart(msg *raftpb.Message) *raftpb.Message {
 	}
 }
 
-// image describes the state machine's state once all entries passed to it are applied. It returns
+// snapshotMeta describes the state machine's state once all entries passed to it are applied. It returns
 // false during a snapshot installation, and while replay has not yet reached the configuration's
 // index or the state machine's index at startup.
-func (g *group) image() (SnapshotMeta, bool) {
+func (g *group) snapshotMeta() (SnapshotMeta, bool) {
 	handed := g.applied
 	if n := len(g.batches); n > 0 {
 		handed = g.batches[n-1].last
@@ -119,54 +119,54 @@ func (g *group) image() (SnapshotMeta, bool) {
 // snapshotMetadata implements raft.Storage.Snapshot. It returns a position and a configuration,
 // never data (R3).
 func (g *group) snapshotMetadata() (*raftpb.Snapshot, error) {
-	image, ok := g.image()
+	meta, ok := g.snapshotMeta()
 	if !ok {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
-	index, term := uint64(image.Index), uint64(image.Term)
+	index, term := uint64(meta.Index), uint64(meta.Term)
 	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: g.conf.state}}, nil
 }
 
-// offered handles a leader's offer of a snapshot.
-func (m *Machine) offered(g *group, from id.UUID, msg *raftpb.Message) {
+// handleOffer handles a leader's offer of a snapshot.
+func (m *Machine) handleOffer(g *group, from id.UUID, msg *raftpb.Message) {
 	m.drain(g) // bring g.log up to date with the library
-	begins := wal.Position{Index: id.Index(msg.GetIndex()), Term: id.Term(msg.GetLogTerm())}
+	logStart := wal.Position{Index: id.Index(msg.GetIndex()), Term: id.Term(msg.GetLogTerm())}
 	g.inbound.offer, g.inbound.offerBy = msg, from
-	if m.outdated(g, msg, begins) {
+	if m.abortIfOutdated(g, msg, logStart) {
 		return
 	}
 	if in := &g.inbound; in.state == inboundFetched {
 		switch {
-		case in.image.Index <= g.commit():
-			m.out.report(g.id, false, "snapshot not needed: replica caught up from the WAL", "index", in.image.Index)
+		case in.meta.Index <= g.commit():
+			m.out.report(g.id, false, "snapshot not needed: replica caught up from the WAL", "index", in.meta.Index)
 			*in = inbound{}
 		case len(g.batches) == 0:
-			m.takeImage(g, msg)
+			m.acceptSnapshot(g, msg)
 			return
 		}
 	}
-	if g.holds(begins) {
-		m.stepSnapshot(g, msg, begins, g.conf.state)
+	if g.holds(logStart) {
+		m.stepSnapshot(g, msg, logStart, g.conf.state)
 		return
 	}
 	if g.role == raft.StateFollower && g.leader == id.Replica(msg.GetFrom()) && uint64(g.hardTerm()) == msg.GetTerm() {
-		m.fetch(g, from, begins.Index)
+		m.fetch(g, from, logStart.Index)
 	}
 }
 
-// outdated aborts the inbound snapshot if it ends before the leader's log begins, and reports
+// abortIfOutdated aborts the inbound snapshot if it ends before the leader's log begins, and reports
 // whether it did. Such a snapshot would have to be followed by another immediately. This happens
 // after a leader change, or when the leader was low on disk space.
-func (m *Machine) outdated(g *group, offer *raftpb.Message, begins wal.Position) bool {
+func (m *Machine) abortIfOutdated(g *group, offer *raftpb.Message, logStart wal.Position) bool {
 	in := &g.inbound
-	if in.image.Index == 0 || in.image.Index >= begins.Index || offer.GetTerm() < uint64(g.hardTerm()) {
+	if in.meta.Index == 0 || in.meta.Index >= logStart.Index || offer.GetTerm() < uint64(g.hardTerm()) {
 		return false
 	}
 	switch in.state {
 	case inboundFetching:
-		m.out.answers = append(m.out.answers, AbortFetch{Group: g.id})
+		m.out.responses = append(m.out.responses, AbortFetch{Group: g.id})
 	case inboundFetched:
-		m.out.report(g.id, false, "snapshot discarded", "index", in.image.Index, "err", ErrCompacted)
+		m.out.report(g.id, false, "snapshot discarded", "index", in.meta.Index, "err", ErrCompacted)
 		m.abortWithBackoff(in)
 	default:
 		return false
@@ -198,7 +198,7 @@ func (m *Machine) stepSnapshot(g *group, msg *raftpb.Message, at wal.Position, c
 // fetch starts fetching a snapshot from a host whose log starts after logStart, unless MaxFetches
 // are running. The mnode is exempt from the limit: its state is small, and the cluster could
 // otherwise wait hours for its metadata behind the vgroups.
-func (m *Machine) fetch(g *group, from id.UUID, begins id.Index) {
+func (m *Machine) fetch(g *group, from id.UUID, logStart id.Index) {
 	if g.inbound.state != inboundNone || m.full || m.stopping || m.now < g.inbound.retryAt {
 		return
 	}
@@ -207,7 +207,7 @@ func (m *Machine) fetch(g *group, from id.UUID, begins id.Index) {
 	}
 	m.attempts++
 	g.inbound.state, g.inbound.attempt = inboundFetching, m.attempts
-	m.out.answers = append(m.out.answers, Fetch{Group: g.id, Attempt: m.attempts, From: from, Above: max(g.commit(), g.inbound.unfit), Begins: begins})
+	m.out.responses = append(m.out.responses, Fetch{Group: g.id, Attempt: m.attempts, From: from, Above: max(g.commit(), g.inbound.rejected), LogStart: logStart})
 }
 
 func (m *Machine) shardFetches() (n int) {
@@ -222,7 +222,7 @@ func (m *Machine) shardFetches() (n int) {
 // opened records the index of the snapshot being fetched.
 func (m *Machine) opened(g *group, e Opened) {
 	if in := &g.inbound; in.state == inboundFetching && in.attempt == e.Attempt {
-		in.image.Index = e.Index
+		in.meta.Index = e.Index
 	}
 }
 
@@ -236,57 +236,57 @@ func (m *Machine) fetched(g *group, e Fetched) {
 		m.abortWithBackoff(in)
 		return
 	}
-	conf, err := decodeConf(e.Image.Record)
+	conf, err := decodeConf(e.Meta.Record)
 	if err == nil {
 		err = conf.admits(g.self, m.self)
 	}
 	if err != nil {
-		m.unfit(g, e.Image, err)
+		m.rejectSnapshot(g, e.Meta, err)
 		return
 	}
 	in.conf = conf
-	in.state, in.image = inboundFetched, e.Image
+	in.state, in.meta = inboundFetched, e.Meta
 	// An offer from an older term is not replayed; the next offer decides whether the
 	// snapshot is still needed.
 	if in.offer != nil && in.offer.GetTerm() == uint64(g.hardTerm()) {
-		m.offered(g, in.offerBy, in.offer)
+		m.handleOffer(g, in.offerBy, in.offer)
 	}
 }
 
 // abortWithBackoff aborts the inbound snapshot. The first offer after a backoff starts another.
 func (m *Machine) abortWithBackoff(in *inbound) {
-	wait := min(retryFetch<<min(in.failures, 6), retryFetchMost)
-	*in = inbound{unfit: in.unfit, failures: in.failures + 1, retryAt: m.now + wait}
+	wait := min(minFetchBackoff<<min(in.failures, 6), maxFetchBackoff)
+	*in = inbound{rejected: in.rejected, failures: in.failures + 1, retryAt: m.now + wait}
 }
 
-// unfit aborts an unusable snapshot and makes the next Fetch request a newer one.
-func (m *Machine) unfit(g *group, image SnapshotMeta, err error) {
+// rejectSnapshot aborts an unusable snapshot and makes the next Fetch request a newer one.
+func (m *Machine) rejectSnapshot(g *group, meta SnapshotMeta, err error) {
 	m.out.report(g.id, true, "snapshot rejected", "err", err)
-	g.inbound.unfit = image.Index
+	g.inbound.rejected = meta.Index
 	m.abortWithBackoff(&g.inbound)
 }
 
-// takeImage passes the fetched snapshot to the library in place of the one that the leader offered.
+// acceptSnapshot passes the fetched snapshot to the library in place of the one that the leader offered.
 // The positions may differ: any committed and applied state is valid.
-func (m *Machine) takeImage(g *group, msg *raftpb.Message) {
+func (m *Machine) acceptSnapshot(g *group, msg *raftpb.Message) {
 	in := &g.inbound
-	m.stepSnapshot(g, msg, wal.Position{Index: in.image.Index, Term: in.image.Term}, in.conf.state)
+	m.stepSnapshot(g, msg, wal.Position{Index: in.meta.Index, Term: in.meta.Term}, in.conf.state)
 	if in.state == inboundFetched && uint64(g.hardTerm()) == msg.GetTerm() {
-		m.unfit(g, in.image, errUnfit)
+		m.rejectSnapshot(g, in.meta, errSnapshotMismatch)
 	}
 }
 
-var errUnfit = errors.New("the snapshot does not match this replica's WAL")
+var errSnapshotMismatch = errors.New("the snapshot does not match this replica's WAL")
 
 // restartLogAtSnapshot restarts the log after the fetched snapshot, in one Write.
 func (m *Machine) restartLogAtSnapshot(g *group, hard wal.HardState, s *raftpb.Snapshot) {
 	in := &g.inbound
 	at := wal.Position{Index: id.Index(s.GetMetadata().GetIndex()), Term: id.Term(s.GetMetadata().GetTerm())}
-	if in.state != inboundFetched || at.Index != in.image.Index || at.Index <= g.applied {
+	if in.state != inboundFetched || at.Index != in.meta.Index || at.Index <= g.applied {
 		panic(fmt.Sprintf("Raft snapshot at entry %d, downloaded snapshot at %d (state %d), applied %d",
-			at.Index, in.image.Index, in.state, g.applied))
+			at.Index, in.meta.Index, in.state, g.applied))
 	}
-	in.state = inboundNamed
+	in.state = inboundRecorded
 	g.reconfigure(in.conf.index, in.conf.list(), in.conf.state)
 	m.noteWitnesses(g)
 	m.write(g, wal.Op{Start: &at, Hard: &hard, Meta: g.record(), Checkpoint: at.Index})
@@ -302,20 +302,20 @@ func (m *Machine) restartLogAtSnapshot(g *group, hard wal.HardState, s *raftpb.S
 func (m *Machine) install(g *group) {
 	in := &g.inbound
 	in.state = inboundInstalling
-	g.batches = append(g.batches, batch{last: in.image.Index})
-	m.out.applies = append(m.out.applies, Install{Group: g.id, Index: in.image.Index})
+	g.batches = append(g.batches, batch{last: in.meta.Index})
+	m.out.applies = append(m.out.applies, Install{Group: g.id, Index: in.meta.Index})
 }
 
 // installingSnapshot reports whether a snapshot is being installed. The replica cannot serve during
 // that time, so it does not request votes.
-func (g *group) installingSnapshot() bool { return g.inbound.state >= inboundNamed }
+func (g *group) installingSnapshot() bool { return g.inbound.state >= inboundRecorded }
 
 // installed finishes the installation once the state machine has reached the snapshot's index.
 func (m *Machine) installed(g *group, i id.Index) {
-	if in := &g.inbound; in.state == inboundInstalling && i >= in.image.Index {
-		m.out.report(g.id, false, "snapshot installed", "index", in.image.Index)
+	if in := &g.inbound; in.state == inboundInstalling && i >= in.meta.Index {
+		m.out.report(g.id, false, "snapshot installed", "index", in.meta.Index)
 		*in = inbound{}
-		g.campaignAfterCopy()
+		g.campaignAfterSnapshot()
 	}
 }
 

@@ -66,12 +66,12 @@ func (l *lagging) offer(g id.Group) Event {
 }
 
 // heartbeat returns a heartbeat, which tells the replica its leader.
-func (l *lagging) beat(g id.Group) Event {
+func (l *lagging) heartbeat(g id.Group) Event {
 	r := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: proto.Uint64(1), To: proto.Uint64(2), Term: proto.Uint64(5)}
 	return Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
 }
 
-func (l *lagging) image(members []Member) SnapshotMeta {
+func (l *lagging) snapshotMeta(members []Member) SnapshotMeta {
 	c := newConfiguration(7, members...)
 	c.state = confOf(1, 2)
 	return SnapshotMeta{Index: 110, Term: 5, Record: c.encode(nil)}
@@ -93,7 +93,7 @@ func TestFetchesAreBounded(t *testing.T) {
 	fetching := func() (groups []id.Group) {
 		t.Helper()
 		for g := id.Group(2); g <= 4; g++ {
-			effects := l.step(l.beat(g), l.offer(g))
+			effects := l.step(l.heartbeat(g), l.offer(g))
 			for _, f := range only[Fetch](effects) {
 				if f.From != l.leader || f.Above != 1 {
 					t.Errorf("got %+v", f)
@@ -106,7 +106,7 @@ func TestFetchesAreBounded(t *testing.T) {
 	if got := fetching(); len(got) != MaxFetches {
 		t.Fatalf("started fetches for groups %v, want %d", got, MaxFetches)
 	}
-	if got := only[Fetch](l.step(l.beat(id.Mnode), l.offer(id.Mnode))); len(got) != 1 {
+	if got := only[Fetch](l.step(l.heartbeat(id.Mnode), l.offer(id.Mnode))); len(got) != 1 {
 		t.Fatalf("started %d fetches for the mnode, want one", len(got))
 	}
 	if got := fetching(); got != nil {
@@ -121,12 +121,12 @@ func TestFetchesAreBounded(t *testing.T) {
 		t.Fatalf("started fetches for %v, want group 4: group 2 has just failed", got)
 	}
 	l.step(Fetched{Group: 4, Attempt: 4, Err: errors.New("disk full")})
-	l.now += retryFetch
+	l.now += minFetchBackoff
 	if got := fetching(); len(got) != 1 || got[0] != 2 {
 		t.Fatalf("started fetches for %v, want group 2", got)
 	}
 	l.step(Fetched{Group: 2, Attempt: 5, Err: errors.New("disk full")}, DiskSpace{Full: true})
-	l.now += retryFetchMost
+	l.now += maxFetchBackoff
 	if got := fetching(); got != nil {
 		t.Fatalf("started fetches for %v on a full disk", got)
 	}
@@ -134,7 +134,7 @@ func TestFetchesAreBounded(t *testing.T) {
 
 // A snapshot is accepted only if its configuration has this directory as a data member and binds
 // every member to a directory.
-func TestForeignCopyIsRefused(t *testing.T) {
+func TestForeignSnapshotIsRejected(t *testing.T) {
 	own := newLagging(t, 0).members()
 	for name, list := range map[string][]Member{
 		"other directory": {own[0], {Replica: 2, UUID: id.UUID{'x'}}},
@@ -144,17 +144,17 @@ func TestForeignCopyIsRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLagging(t, 1)
-			if fs := only[Fetch](l.step(l.beat(1), l.offer(1))); len(fs) != 1 {
+			if fs := only[Fetch](l.step(l.heartbeat(1), l.offer(1))); len(fs) != 1 {
 				t.Fatalf("started %d fetches, want one", len(fs))
 			}
-			l.step(Fetched{Group: 1, Attempt: 1, Image: l.image(list)})
+			l.step(Fetched{Group: 1, Attempt: 1, Meta: l.snapshotMeta(list)})
 			if got := only[Install](l.step(l.offer(1))); got != nil {
 				t.Errorf("it is installed: %+v", got)
 			}
 			if s := l.log.Group(1); s.Start.Index != 1 {
 				t.Errorf("the log begins after %d", s.Start.Index)
 			}
-			l.now += retryFetch
+			l.now += minFetchBackoff
 			if fs := only[Fetch](l.step(l.offer(1))); len(fs) != 1 || fs[0].Above != 110 {
 				t.Errorf("got %+v, want a fetch above the rejected snapshot", fs)
 			}
@@ -164,10 +164,10 @@ func TestForeignCopyIsRefused(t *testing.T) {
 
 // A single Write records the snapshot and preserves the hard state. Nothing is acknowledged or
 // installed before that Write is durable.
-func TestCopyIsNamedAtOnce(t *testing.T) {
+func TestSnapshotIsRecordedInOneWrite(t *testing.T) {
 	l := newLagging(t, 1)
-	l.step(l.beat(1), l.offer(1))
-	effects := l.m.Step(l.now, []Event{Fetched{Group: 1, Attempt: 1, Image: l.image(l.members())}})
+	l.step(l.heartbeat(1), l.offer(1))
+	effects := l.m.Step(l.now, []Event{Fetched{Group: 1, Attempt: 1, Meta: l.snapshotMeta(l.members())}})
 	ws := only[Write](effects)
 	if len(ws) != 1 || len(effects) != 1 {
 		t.Fatalf("got %+v, want one Write", effects)
@@ -209,16 +209,16 @@ func TestCopyIsNamedAtOnce(t *testing.T) {
 
 // A snapshot that arrives in a later term than its offer waits for an offer from that term. The
 // current leader decides whether it is still needed.
-func TestCopyOfAnOlderTermWaits(t *testing.T) {
+func TestSnapshotWaitsForCurrentOffer(t *testing.T) {
 	l := newLagging(t, 1)
-	l.step(l.beat(1), l.offer(1))
+	l.step(l.heartbeat(1), l.offer(1))
 	inTerm6 := func(e Event) Event {
 		r, _ := e.(Received)
 		r.Messages[0].Raft.Term = proto.Uint64(6)
 		return r
 	}
-	l.step(inTerm6(l.beat(1)))
-	if got := only[Install](l.step(Fetched{Group: 1, Attempt: 1, Image: l.image(l.members())})); got != nil {
+	l.step(inTerm6(l.heartbeat(1)))
+	if got := only[Install](l.step(Fetched{Group: 1, Attempt: 1, Meta: l.snapshotMeta(l.members())})); got != nil {
 		t.Fatalf("got %+v before the new leader has offered one", got)
 	}
 	if got := only[Install](l.step(inTerm6(l.offer(1)))); len(got) != 1 || got[0].Index != 110 {
@@ -228,14 +228,14 @@ func TestCopyOfAnOlderTermWaits(t *testing.T) {
 
 // A snapshot from which the leader's log no longer continues is aborted at once, whether it is
 // being fetched or is complete. Installing it would only require another one.
-func TestCopyBehindACutLogIsGivenUp(t *testing.T) {
-	from := func(begins uint64, e Event) Event {
+func TestOutdatedSnapshotIsAborted(t *testing.T) {
+	from := func(logStart uint64, e Event) Event {
 		r, _ := e.(Received)
-		r.Messages[0].Raft.Index = &begins
+		r.Messages[0].Raft.Index = &logStart
 		return r
 	}
 	l := newLagging(t, 1)
-	l.step(l.beat(1), l.offer(1))
+	l.step(l.heartbeat(1), l.offer(1))
 	l.step(Opened{Group: 1, Attempt: 1, Index: 110})
 	if got := only[AbortFetch](l.step(from(110, l.offer(1)))); got != nil {
 		t.Errorf("got %+v for a snapshot from which the log continues", got)
@@ -246,27 +246,27 @@ func TestCopyBehindACutLogIsGivenUp(t *testing.T) {
 	l.step(Fetched{Group: 1, Attempt: 1, Err: ErrCompacted})
 
 	l = newLagging(t, 1)
-	l.step(l.beat(1), l.offer(1))
-	beat := l.beat(1).(Received)
+	l.step(l.heartbeat(1), l.offer(1))
+	beat := l.heartbeat(1).(Received)
 	beat.Messages[0].Raft.Term = proto.Uint64(6)
 	l.step(beat)
-	l.step(Fetched{Group: 1, Attempt: 1, Image: l.image(l.members())})
+	l.step(Fetched{Group: 1, Attempt: 1, Meta: l.snapshotMeta(l.members())})
 	offer := from(111, l.offer(1)).(Received)
 	offer.Messages[0].Raft.Term = proto.Uint64(6)
 	if got := only[Install](l.step(offer)); got != nil {
 		t.Errorf("%+v, and the log begins after 111", got)
 	}
-	l.now += retryFetch
-	if got := only[Fetch](l.step(offer)); len(got) != 1 || got[0].Begins != 111 {
+	l.now += minFetchBackoff
+	if got := only[Fetch](l.step(offer)); len(got) != 1 || got[0].LogStart != 111 {
 		t.Errorf("got %+v, want another fetch", got)
 	}
 }
 
 // The replica keeps appending entries while the state machine installs a snapshot.
-func TestEntriesFollowWhileACopyIsInstalled(t *testing.T) {
+func TestAppendDuringSnapshotInstall(t *testing.T) {
 	l := newLagging(t, 1)
-	l.step(l.beat(1), l.offer(1))
-	if got := only[Install](l.step(Fetched{Group: 1, Attempt: 1, Image: l.image(l.members())})); len(got) != 1 {
+	l.step(l.heartbeat(1), l.offer(1))
+	if got := only[Install](l.step(Fetched{Group: 1, Attempt: 1, Meta: l.snapshotMeta(l.members())})); len(got) != 1 {
 		t.Fatalf("got %+v", got)
 	}
 	from := func(r *raftpb.Message) Event {
@@ -294,20 +294,20 @@ func TestEntriesFollowWhileACopyIsInstalled(t *testing.T) {
 	}
 }
 
-func TestNoImageOfTheMiddleOfAReplay(t *testing.T) {
+func TestNoSnapshotDuringReplay(t *testing.T) {
 	l := newLagging(t, 1)
 	g := l.m.groups[1]
-	if _, ok := g.image(); !ok {
+	if _, ok := g.snapshotMeta(); !ok {
 		t.Error("a healthy replica offers no snapshot")
 	}
 	g.conf.index = 5
-	if image, ok := g.image(); ok {
-		t.Errorf("got a snapshot at entry %d with the configuration of entry 5", image.Index)
+	if meta, ok := g.snapshotMeta(); ok {
+		t.Errorf("got a snapshot at entry %d with the configuration of entry 5", meta.Index)
 	}
 }
 
 // A host serves a limited number of snapshots at once.
-func TestCopiesGivenAreBounded(t *testing.T) {
+func TestOutgoingSnapshotsAreBounded(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	s := newCluster(t)
 	s.form(2, []string{"a", "b"})
@@ -330,7 +330,7 @@ func TestCopiesGivenAreBounded(t *testing.T) {
 	}
 }
 
-func TestPinsGiveWayToAFullDisk(t *testing.T) {
+func TestFullDiskIgnoresPins(t *testing.T) {
 	l := newLagging(t, 2)
 	g := l.m.groups[1]
 	l.m.pins = []pin{{group: g, index: 10}, {group: l.m.groups[2], index: 3}}
@@ -344,7 +344,7 @@ func TestPinsGiveWayToAFullDisk(t *testing.T) {
 }
 
 // A replica that is receiving a snapshot is not a target for a leader transfer.
-func TestNoHeirInTheMiddleOfACopy(t *testing.T) {
+func TestNoTransferToSnapshotReceiver(t *testing.T) {
 	m := NewMachine(DefaultConfig(), id.UUID{'a'}, waltest.NewMemoryLog())
 	g := &group{
 		self: 1,

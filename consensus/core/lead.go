@@ -16,19 +16,19 @@ import (
 // leadership is the leader-only state of a replica. It is reset at each election, so that no state
 // carries over from an older term.
 type leadership struct {
-	feed      feed
-	feeders   []*feeder                    // one per arbitrator in either half, by replica id
-	heard     map[id.Replica]time.Duration // last response in this term (R15)
-	progress  map[id.Replica]tracker.Progress
-	termStart id.Index       // the leader's own first entry (R39)
-	lastIndex id.Index       // last entry of the library's log
-	waiting   []waitingEntry // durable here, not committed, oldest first
-	proposed  []proposedBytes
-	leaveAt   id.Index                     // the proposed end of a joint change; zero: none
-	transfer  transfer                     // the last leader transfer
-	notReady  map[id.Replica]time.Duration // when each replica last refused a transfer
-	returning map[id.Replica]catchUp       // members that were offered a snapshot
-	change    *change                      // the failover that elected this leader, until its first write
+	feed       feed
+	feeders    []*feeder                    // one per arbitrator in either half, by replica id
+	heard      map[id.Replica]time.Duration // last response in this term (R15)
+	progress   map[id.Replica]tracker.Progress
+	termStart  id.Index       // the leader's own first entry (R39)
+	lastIndex  id.Index       // last entry of the library's log
+	waiting    []waitingEntry // durable here, not committed, oldest first
+	proposed   []proposedBytes
+	leaveAt    id.Index                     // the proposed end of a joint change; zero: none
+	transfer   transfer                     // the last leader transfer
+	notReady   map[id.Replica]time.Duration // when each replica last refused a transfer
+	catchingUp map[id.Replica]catchUp       // members that were offered a snapshot
+	change     *change                      // the failover that elected this leader, until its first write
 }
 
 // waitingEntry records when the entries up to last became durable on this host.
@@ -69,7 +69,7 @@ func (m *Machine) lead(g *group) {
 
 // quorumView computes the input for feed.step.
 func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
-	told := g.maxFeedSent()
+	sent := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)
 	caughtUp := answering && held >= commit
 	return quorumView{
@@ -78,7 +78,7 @@ func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 		stalled:   len(g.waiting) > 0 && m.now-g.waiting[0].since >= m.conf.StallAfter-m.conf.Tick,
 		keepsUp:   caughtUp || answering && held >= g.commitBefore,
 		caughtUp:  caughtUp,
-		drained:   caughtUp && commit >= told && held >= told,
+		drained:   caughtUp && commit >= sent && held >= sent,
 	}
 }
 
@@ -91,8 +91,8 @@ func (m *Machine) heldByQuorum(g *group) (held id.Index, answering bool) {
 		if len(half) == 0 {
 			continue
 		}
-		var room [8]id.Index
-		ends := room[:0]
+		var buf [8]id.Index
+		ends := buf[:0]
 		for _, r := range half {
 			if !g.conf.members[r].Witness && m.responsive(g, r) {
 				ends = append(ends, g.match(r))
@@ -116,11 +116,11 @@ func (m *Machine) responsive(g *group, r id.Replica) bool {
 		return true
 	}
 	l := m.peer(g.conf.members[r].UUID)
-	return !l.refused && !l.hung && m.now-g.heard[r] <= m.conf.SilentAfter-m.conf.Tick
+	return !l.exited && !l.hung && m.now-g.heard[r] <= m.conf.SilentAfter-m.conf.Tick
 }
 
-// sync reports whether every acknowledged write of g is on all data voters.
-func (m *Machine) sync(g *group) bool {
+// inSync reports whether every acknowledged write of g is on all data voters.
+func (m *Machine) inSync(g *group) bool {
 	if len(g.feeders) > 0 {
 		return g.feed.state == ArbitratorIdle
 	}
@@ -141,10 +141,10 @@ func (m *Machine) goodbye() {
 				continue
 			}
 			to := g.conf.members[r].UUID
-			said := slices.ContainsFunc(m.out.sends, func(s Send) bool {
+			sent := slices.ContainsFunc(m.out.sends, func(s Send) bool {
 				return s.To == to && s.Messages[len(s.Messages)-1].Kind == peer.KindGoodbye
 			})
-			if !said {
+			if !sent {
 				m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindGoodbye})
 			}
 		}
@@ -156,7 +156,7 @@ func (m *Machine) linkChanged(e Link) {
 	switch e.State {
 	case peer.LinkUp:
 		l := m.peer(e.Peer)
-		l.refused, l.goodbye, l.greeted = false, false, false
+		l.exited, l.goodbye, l.ponged = false, false, false
 		m.resumeEnrolments(e.Peer)
 	case peer.LinkRefused:
 		m.peerExited(e.Peer, CauseKilled)
@@ -171,18 +171,18 @@ func (m *Machine) sample(g *group) {
 		return
 	}
 	g.commitSeen = g.commit()
-	m.offerAgain(g)
+	m.repeatOffers(g)
 	m.unpinDone(g)
-	spare := m.compactLimit(g)
-	if spare <= g.retention.allowed {
+	limit := m.compactLimit(g)
+	if limit <= g.retention.allowed {
 		return
 	}
-	g.retention.allowed = spare
+	g.retention.allowed = limit
 	m.compact(g)
 	for _, r := range g.conf.dataMembers() {
 		if r != g.self {
 			m.out.send(g.conf.members[r].UUID, peer.Beats, peer.Message{
-				Kind: peer.KindCompact, Group: g.id, From: g.self, To: r, Index: spare,
+				Kind: peer.KindCompact, Group: g.id, From: g.self, To: r, Index: limit,
 			})
 		}
 	}

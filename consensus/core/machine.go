@@ -36,30 +36,30 @@ type Machine struct {
 
 	yieldAt time.Duration // when a full host next offers its leaderships
 
-	uncommitted uint64 // bytes proposed here and not committed yet, all groups
-	pulseAt     time.Duration
-	secondAt    time.Duration // next once-a-second work
-	stopping    bool
-	moves       int  // leader transfers for R44 in this second
-	spread      bool // more than two data hosts: R44 does not apply
-	enrolments  []enrolment
-	rollCalls   []*rollCall
-	attempts    uint64 // number of Fetch effects emitted
-	pins        []pin  // snapshot pins of all groups
-	changes     changes
+	uncommitted  uint64 // bytes proposed here and not committed yet, all groups
+	pulseAt      time.Duration
+	secondAt     time.Duration // next once-a-second work
+	stopping     bool
+	moves        int  // leader transfers for R44 in this second
+	spread       bool // more than two data hosts: R44 does not apply
+	enrolments   []enrolment
+	healthChecks []*pendingCheck
+	attempts     uint64 // number of Fetch effects emitted
+	pins         []pin  // snapshot pins of all groups
+	changes      changes
 }
 
 // link is the machine's view of one remote directory: a data host or an arbitrator.
 type link struct {
-	refused   bool          // its process is known to be gone (R15, R32)
+	exited    bool          // its process is known to be gone (R15, R32)
 	heard     bool          // at least one frame has arrived
 	heardAt   time.Duration // last arrival
 	hung      bool          // it reported a hung disk and has not synced since (R43)
 	hungAt    time.Duration
 	pingedAt  time.Duration
 	isWitness bool
-	greeted   bool       // it has answered a ping since it was connected
-	distance  rttSamples // round-trip time; arbitrators only
+	ponged    bool       // it has answered a ping since it was connected
+	rtt       rttSamples // round-trip time; arbitrators only
 	goodbye   bool       // it sent a goodbye and has not reconnected since
 }
 
@@ -71,21 +71,21 @@ func NewMachine(conf Config, self id.UUID, reader LogReader) *Machine {
 	}
 	// Derive the pulse's phase from the UUID. This staggers the hosts (R19) and is
 	// deterministic.
-	m.pulseAt = conf.PulseEvery * time.Duration(self[0]) / 256
+	m.pulseAt = conf.PulseInterval * time.Duration(self[0]) / 256
 	return m
 }
 
 // discountPause excludes a pause of this process from the measured latencies of the disk and the
 // arbitrators, which may have responded during the pause. The machine is stepped every tick, so
 // Step treats any interval beyond two ticks as a pause.
-func (m *Machine) discountPause(still time.Duration) {
-	if still <= 0 {
+func (m *Machine) discountPause(pause time.Duration) {
+	if pause <= 0 {
 		return
 	}
-	m.disk.slept(still)
+	m.disk.discountPause(pause)
 	for _, g := range m.groups {
 		for _, f := range g.feeders {
-			f.slept(still)
+			f.discountPause(pause)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	m.discountPause(now - m.now - 2*m.conf.Tick)
 	m.now = now
 	for _, e := range events {
-		m.take(e)
+		m.handle(e)
 	}
 	for len(m.dirty) > 0 {
 		touched := m.dirty
@@ -108,7 +108,7 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 		clear(touched)
 		m.clean = touched
 	}
-	m.stepRollCalls()
+	m.stepHealthChecks()
 	return m.flush()
 }
 
@@ -120,9 +120,9 @@ func (m *Machine) touch(g *group) {
 	}
 }
 
-// take handles one event. Groups that it touches are drained at the latest at
+// handle handles one event. Groups that it touches are drained at the latest at
 // the end of the Step.
-func (m *Machine) take(e Event) {
+func (m *Machine) handle(e Event) {
 	switch e := e.(type) {
 	case Tick:
 		m.tick()
@@ -137,9 +137,9 @@ func (m *Machine) take(e Event) {
 	case Checkpointed:
 		m.with(e.Group, func(g *group) { m.checkpointed(g, e.Index) })
 	case Retain:
-		m.with(e.Group, func(g *group) { g.retention.hold.after = e.After; m.compact(g) })
+		m.with(e.Group, func(g *group) { g.retention.pin.after = e.After; m.compact(g) })
 	case RetainAtMost:
-		m.with(e.Group, func(g *group) { g.retention.hold.budgetBytes = e.Bytes; m.compact(g) })
+		m.with(e.Group, func(g *group) { g.retention.pin.budgetBytes = e.Bytes; m.compact(g) })
 	case Propose:
 		m.propose(e)
 	case Read:
@@ -155,11 +155,11 @@ func (m *Machine) take(e Event) {
 	case ChangeMembers:
 		m.changeMembers(e)
 	case Transfer:
-		m.with(e.Group, func(g *group) { m.transfer(g, e.To, CauseAsked) })
+		m.with(e.Group, func(g *group) { m.transfer(g, e.To, CauseRequested) })
 	case EnrollWitness:
 		m.enrol(e)
 	case HealthCheck:
-		m.beginRollCall(e.Ticket)
+		m.beginHealthCheck(e.Ticket)
 	case Forget:
 		m.forget(e.Ticket)
 	case DiskSpace:
@@ -169,7 +169,7 @@ func (m *Machine) take(e Event) {
 	case DataHosts:
 		m.spread = e.Count > 2
 	case RequestSnapshot:
-		m.askCopy(e)
+		m.requestSnapshot(e)
 	case Release:
 		m.with(e.Group, func(g *group) { m.released(g, e) })
 	case Opened:
@@ -218,7 +218,7 @@ func (m *Machine) fail(g *group, err error) {
 	m.release(g)
 	m.unpinAll(g)
 	m.refuseAll(g, fmt.Errorf("%w: %w", ErrStopped, err))
-	m.out.answers = append(m.out.answers, Halt{Group: g.id, Err: err})
+	m.out.responses = append(m.out.responses, Halt{Group: g.id, Err: err})
 	m.out.report(g.id, true, "group stopped after a fault", "err", err)
 	if g.announced.leader {
 		g.announced = announcement{}
@@ -258,7 +258,7 @@ func (m *Machine) everySecond() {
 	m.moves = 0
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			m.guard(g, func() { m.sample(g); m.shed(g); m.collocate(g) })
+			m.guard(g, func() { m.sample(g); m.compactForSpace(g); m.collocate(g) })
 		}
 	}
 	if m.full {

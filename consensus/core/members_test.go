@@ -20,7 +20,7 @@ func exampleRecord() record {
 	return r
 }
 
-func TestGroupRecordSurvivesTheRoundTrip(t *testing.T) {
+func TestGroupRecordRoundTrip(t *testing.T) {
 	r := exampleRecord()
 	got, err := decodeRecord(r.encode())
 	if err != nil {
@@ -39,7 +39,7 @@ func TestGroupRecordSurvivesTheRoundTrip(t *testing.T) {
 func TestRecordGolden(t *testing.T) {
 	c := newConfiguration(3, Member{Replica: 1, UUID: id.UUID{1}}, Member{Replica: 2, UUID: id.UUID{2}, Witness: true})
 	c.set(confOf(1, 2))
-	golden.Promise(t, "record.golden", fmt.Appendf(nil, "%x\n", c.encode(nil)))
+	golden.CheckFormat(t, "record.golden", fmt.Appendf(nil, "%x\n", c.encode(nil)))
 }
 
 func confOf(voters ...uint64) *raftpb.ConfState { return &raftpb.ConfState{Voters: voters} }
@@ -86,7 +86,7 @@ func FuzzGroupRecord(f *testing.F) {
 	})
 }
 
-func TestGroupRecordRefusesEveryCut(t *testing.T) {
+func TestTruncatedGroupRecord(t *testing.T) {
 	r := exampleRecord()
 	whole := r.encode()
 	for n := range whole {

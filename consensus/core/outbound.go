@@ -33,21 +33,21 @@ var (
 	ErrCompacted = errors.New("the WAL entries after the snapshot were compacted")
 )
 
-// askCopy handles a snapshot request: it pins the log and emits Capture, or refuses.
-func (m *Machine) askCopy(e RequestSnapshot) {
+// requestSnapshot handles a snapshot request: it pins the log and emits Capture, or refuses.
+func (m *Machine) requestSnapshot(e RequestSnapshot) {
 	g := m.groups[e.Group]
-	var image SnapshotMeta
+	var meta SnapshotMeta
 	err := ErrNoGroup // also the result if checkSnapshotRequest panics
 	if g != nil {
-		m.guard(g, func() { image, err = m.checkSnapshotRequest(g, e) })
+		m.guard(g, func() { meta, err = m.checkSnapshotRequest(g, e) })
 	}
 	if err != nil {
 		m.out.refuse(e.Ticket, err)
 		return
 	}
 	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool { return p.group == g && p.by == e.For })
-	m.pins = append(m.pins, pin{group: g, by: e.For, index: image.Index})
-	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Image: image})
+	m.pins = append(m.pins, pin{group: g, by: e.For, index: meta.Index})
+	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Meta: meta})
 }
 
 // checkSnapshotRequest returns the snapshot that e.For may read. The leader need not have committed
@@ -63,8 +63,8 @@ func (m *Machine) checkSnapshotRequest(g *group, e RequestSnapshot) (SnapshotMet
 	}
 	m.touch(g)
 	m.drain(g)
-	image, ok := g.image()
-	if !ok || image.Index <= e.Above {
+	meta, ok := g.snapshotMeta()
+	if !ok || meta.Index <= e.Above {
 		return SnapshotMeta{}, ErrNoSnapshot
 	}
 	others := 0
@@ -76,7 +76,7 @@ func (m *Machine) checkSnapshotRequest(g *group, e RequestSnapshot) (SnapshotMet
 	if others >= maxPins {
 		return SnapshotMeta{}, fmt.Errorf("%w: %d other snapshots are in progress", ErrNoSnapshot, others)
 	}
-	return image, nil
+	return meta, nil
 }
 
 // replicaAt reports whether directory u has a data member of g.
@@ -102,7 +102,7 @@ func (m *Machine) unpinDone(g *group) {
 			return g.conf.members[r].UUID == p.by && g.match(r) >= p.index
 		})
 		if done {
-			m.out.answers = append(m.out.answers, Dismiss{Group: g.id, For: p.by, Index: p.index})
+			m.out.responses = append(m.out.responses, Dismiss{Group: g.id, For: p.by, Index: p.index})
 		}
 		return done
 	})
@@ -113,7 +113,7 @@ func (m *Machine) unpinCompacted(g *group) {
 	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool {
 		gone := p.group == g && p.index < g.log.start.Index
 		if gone {
-			m.out.answers = append(m.out.answers, Dismiss{Group: g.id, For: p.by, Index: p.index, Err: ErrCompacted})
+			m.out.responses = append(m.out.responses, Dismiss{Group: g.id, For: p.by, Index: p.index, Err: ErrCompacted})
 		}
 		return gone
 	})
@@ -133,10 +133,10 @@ func (m *Machine) pinned(g *group, to id.Index) id.Index {
 	return to
 }
 
-// offerAgain makes the library probe the members that were offered a snapshot. It would otherwise
+// repeatOffers makes the library probe the members that were offered a snapshot. It would otherwise
 // wait for an acknowledgement indefinitely, although the offer, its outcome or the acknowledgement
 // may have been lost (R3).
-func (m *Machine) offerAgain(g *group) {
+func (m *Machine) repeatOffers(g *group) {
 	for _, r := range g.conf.dataMembers() {
 		if g.progress[r].State == tracker.StateSnapshot {
 			g.node.ReportSnapshot(uint64(r), raft.SnapshotFailure)
@@ -147,14 +147,14 @@ func (m *Machine) offerAgain(g *group) {
 
 // effects collects the effects of one Step, grouped by kind so that flush can order them.
 type effects struct {
-	sends    []Send // one per directory and class
-	applies  []Effect
-	answers  []Effect
-	leaders  []Effect
-	reports  []Effect
-	ops      []wal.Op // this Step's Write
-	writers  []*group // whose operations are in ops
-	mustSync bool     // this Step must emit a Write
+	sends     []Send // one per directory and class
+	applies   []Effect
+	responses []Effect
+	leaders   []Effect
+	reports   []Effect
+	ops       []wal.Op // this Step's Write
+	writers   []*group // whose operations are in ops
+	mustSync  bool     // this Step must emit a Write
 }
 
 func (o *effects) send(to id.UUID, class peer.Class, msg peer.Message) {
@@ -170,7 +170,7 @@ func (o *effects) send(to id.UUID, class peer.Class, msg peer.Message) {
 // reset empties o for the next Step. ops and writers are not reused, because the Write and its
 // pendingWrite now own them. The other slices have been copied.
 func (o *effects) reset() {
-	for _, list := range [...]*[]Effect{&o.applies, &o.answers, &o.leaders, &o.reports} {
+	for _, list := range [...]*[]Effect{&o.applies, &o.responses, &o.leaders, &o.reports} {
 		clear(*list)
 		*list = (*list)[:0]
 	}
@@ -180,11 +180,11 @@ func (o *effects) reset() {
 }
 
 func (o *effects) refuse(ticket uint64, err error) {
-	o.answers = append(o.answers, Refused{Ticket: ticket, Err: err})
+	o.responses = append(o.responses, Refused{Ticket: ticket, Err: err})
 }
 
-func (o *effects) report(g id.Group, bad bool, what string, args ...any) {
-	o.reports = append(o.reports, Report{Group: g, Message: what, Args: args, Bad: bad})
+func (o *effects) report(g id.Group, bad bool, msg string, args ...any) {
+	o.reports = append(o.reports, Report{Group: g, Message: msg, Args: args, Bad: bad})
 }
 
 // flush finishes this Step's Write and returns all effects in order.
@@ -202,7 +202,7 @@ func (m *Machine) flush() []Effect {
 		list = append(list, s)
 	}
 	list = append(list, o.applies...)
-	list = append(list, o.answers...)
+	list = append(list, o.responses...)
 	list = append(list, o.leaders...)
 	list = append(list, o.reports...)
 	m.list = list
@@ -214,8 +214,8 @@ func (m *Machine) flush() []Effect {
 func (m *Machine) route(g *group, msg *raftpb.Message) {
 	to, known := g.conf.members[id.Replica(msg.GetTo())]
 	if !known {
-		u, met := g.conf.unknown[id.Replica(msg.GetTo())]
-		if !met {
+		u, ok := g.conf.unknown[id.Replica(msg.GetTo())]
+		if !ok {
 			return // the recipient has left the group
 		}
 		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
@@ -235,7 +235,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	}
 	if msg.GetType() == raftpb.MsgSnap {
 		msg = g.withLogStart(msg)
-		g.awaits(to.Replica)
+		g.trackCatchUp(to.Replica)
 	}
 	if msg.GetType() == raftpb.MsgTimeoutNow {
 		msg = g.withCause(msg)

@@ -78,7 +78,7 @@ func (m *Machine) proposeTo(g *group, e Propose) error {
 	g.proposed = append(g.proposed, proposedBytes{last: g.lastIndex, bytes: bytes})
 	m.uncommitted += bytes
 	for i, t := range e.Tickets {
-		m.out.answers = append(m.out.answers, Accepted{
+		m.out.responses = append(m.out.responses, Accepted{
 			Group: g.id, Ticket: t, Index: first + id.Index(i), Term: g.term,
 		})
 	}
@@ -112,15 +112,15 @@ func (m *Machine) refuseAll(g *group, err error) {
 // reads holds a leader's pending linearizable reads. One heartbeat round runs at a time and serves
 // all reads that arrived before it started.
 type reads struct {
-	waiting []uint64 // tickets for the next round
-	asked   []uint64 // tickets of the round under way
-	round   uint64   // its number, the context of ReadIndex
+	waiting  []uint64 // tickets for the next round
+	inflight []uint64 // tickets of the round under way
+	round    uint64   // its number, the context of ReadIndex
 }
 
 // take empties r and returns its tickets.
 func (r *reads) take() []uint64 {
-	all := append(r.asked, r.waiting...)
-	r.asked, r.waiting = nil, nil
+	all := append(r.inflight, r.waiting...)
+	r.inflight, r.waiting = nil, nil
 	return all
 }
 
@@ -143,10 +143,10 @@ func (m *Machine) read(e Read) {
 // nothing until this leader has applied an entry of its own term, because in a single-voter group
 // the library responds immediately, before its commit index is current (R39).
 func (m *Machine) startReads(g *group) {
-	if len(g.reads.waiting) == 0 || len(g.reads.asked) > 0 || !g.ready() {
+	if len(g.reads.waiting) == 0 || len(g.reads.inflight) > 0 || !g.ready() {
 		return
 	}
-	g.reads.asked, g.reads.waiting = g.reads.waiting, nil
+	g.reads.inflight, g.reads.waiting = g.reads.waiting, nil
 	g.reads.round++
 	g.node.ReadIndex(binary.LittleEndian.AppendUint64(nil, g.reads.round))
 }
@@ -157,10 +157,10 @@ func (m *Machine) readsConfirmed(g *group, states []raft.ReadState) {
 		if len(s.RequestCtx) != 8 || binary.LittleEndian.Uint64(s.RequestCtx) != g.reads.round {
 			continue // of an earlier leadership
 		}
-		for _, t := range g.reads.asked {
-			m.out.answers = append(m.out.answers, ReadReady{Group: g.id, Ticket: t, Index: id.Index(s.Index)})
+		for _, t := range g.reads.inflight {
+			m.out.responses = append(m.out.responses, ReadReady{Group: g.id, Ticket: t, Index: id.Index(s.Index)})
 		}
-		g.reads.asked = nil
+		g.reads.inflight = nil
 		if len(g.reads.waiting) > 0 {
 			m.startReads(g)
 		}
@@ -171,7 +171,7 @@ func (m *Machine) readsConfirmed(g *group, states []raft.ReadState) {
 func (m *Machine) forget(ticket uint64) {
 	for _, g := range m.sorted() {
 		g.reads.waiting = without(g.reads.waiting, ticket)
-		g.reads.asked = without(g.reads.asked, ticket)
+		g.reads.inflight = without(g.reads.inflight, ticket)
 	}
 	for i := range m.enrolments {
 		if m.enrolments[i].Ticket == ticket {

@@ -27,8 +27,8 @@ var kindScenarios = map[peer.Kind]scenario{
 	peer.KindFeed:     commitsAlone,
 	peer.KindAnswer:   commitsAlone,
 	peer.KindRefusal:  wipedArbitratorRefuses(peer.UnknownGroup),
-	peer.KindPing:     greetsArbitrator,
-	peer.KindPong:     greetsArbitrator,
+	peer.KindPing:     pingsArbitrator,
+	peer.KindPong:     pingsArbitrator,
 	peer.KindEnroll:   enrols,
 	peer.KindEnrolled: enrols,
 	peer.KindRetire:   retires,
@@ -42,7 +42,7 @@ var kindScenarios = map[peer.Kind]scenario{
 	peer.KindGoodbye: func(cl *cluster, a, b *host) bool {
 		a.inbox = append(a.inbox, Leaving{})
 		cl.settle()
-		cl.away["a"] = true
+		cl.offline["a"] = true
 		cl.run(4 * cl.conf.Tick) // less than an election timeout
 		return b.m.groups[2].leading()
 	},
@@ -58,7 +58,7 @@ var kindScenarios = map[peer.Kind]scenario{
 		cl.write(a, maxBehind+2, 1)
 		a.inbox = append(a.inbox, Transfer{Group: 2, To: 2})
 		cl.settle()
-		return a.m.refusedLately(a.m.groups[2], 2)
+		return a.m.refusedRecently(a.m.groups[2], 2)
 	},
 	// The host's side of these three kinds is in node/recovery, which this package cannot import.
 	peer.KindPosition: func(cl *cluster, a, _ *host) bool {
@@ -141,7 +141,7 @@ func TestEveryRefusalReachesTheHost(t *testing.T) {
 // A refusal of an earlier enrolment must not fail the retirement of the same record.
 func TestLateRefusalDoesNotEndARetirement(t *testing.T) {
 	cl, a, _ := newPair(t)
-	cl.away["arbitrator"] = true
+	cl.offline["arbitrator"] = true
 	a.inbox = append(a.inbox, EnrollWitness{Group: 7, To: 3, Witness: arbUUID, Retire: true, Ticket: 1},
 		Received{From: arbUUID, Messages: []peer.Message{{Kind: peer.KindRefusal, Group: 7, From: 3, Refusal: peer.Full}}})
 	cl.settle()
@@ -194,14 +194,14 @@ func commits(cl *cluster, a *host) bool {
 }
 
 func commitsAlone(cl *cluster, a, _ *host) bool {
-	cl.away["b"] = true
+	cl.offline["b"] = true
 	return commits(cl, a)
 }
 
-func greetsArbitrator(cl *cluster, a, _ *host) bool {
-	a.m.peer(arbUUID).greeted = false
-	cl.run(2 * pingHurried)
-	return a.m.peer(arbUUID).greeted
+func pingsArbitrator(cl *cluster, a, _ *host) bool {
+	a.m.peer(arbUUID).ponged = false
+	cl.run(2 * fastPingInterval)
+	return a.m.peer(arbUUID).ponged
 }
 
 var errUnanswered = errors.New("no answer")

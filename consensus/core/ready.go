@@ -23,7 +23,7 @@ func (m *Machine) drain(g *group) {
 		if rd.SoftState != nil {
 			m.softChanged(g, *rd.SoftState)
 		}
-		var asks []*raftpb.Message
+		var voteRequests []*raftpb.Message
 		for _, msg := range rd.Messages {
 			switch {
 			case msg.GetTo() == raft.LocalAppendThread:
@@ -31,12 +31,12 @@ func (m *Machine) drain(g *group) {
 			case msg.GetTo() == raft.LocalApplyThread:
 				m.apply(g, msg)
 			case msg.GetType() == raftpb.MsgVote:
-				asks = append(asks, msg)
+				voteRequests = append(voteRequests, msg)
 			default:
 				m.route(g, msg)
 			}
 		}
-		m.onceDurable(g, asks)
+		m.onceDurable(g, voteRequests)
 		m.readsConfirmed(g, rd.ReadStates)
 	}
 }
@@ -46,7 +46,7 @@ func (m *Machine) onceDurable(g *group, msgs []*raftpb.Message) {
 	switch {
 	case len(msgs) == 0:
 	case m.disk.pending(g.writes.seq, m.seq):
-		m.disk.when(g.writes.seq, m.now, g, msgs)
+		m.disk.deliverAfter(g.writes.seq, m.now, g, msgs)
 	default:
 		m.deliver(g, msgs)
 	}
@@ -191,7 +191,7 @@ func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		feed: newFeed(m.conf, m.now), lastIndex: g.log.last.Index,
 		heard: map[id.Replica]time.Duration{}, notReady: map[id.Replica]time.Duration{}, progress: map[id.Replica]tracker.Progress{},
-		returning: map[id.Replica]catchUp{},
+		catchingUp: map[id.Replica]catchUp{},
 	}
 	for r, mem := range g.conf.members {
 		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= m.conf.SilentAfter {
@@ -216,15 +216,15 @@ func (m *Machine) deposed(g *group) {
 
 // announce emits a LeaderChange if the term, the leader or its readiness has changed.
 func (m *Machine) announce(g *group) {
-	now := announcement{term: g.term, who: g.leader, leader: g.ready()}
+	now := announcement{term: g.term, replica: g.leader, leader: g.ready()}
 	if g.leader == g.self && !now.leader {
-		now.who = 0 // elected, but not ready to serve yet
+		now.replica = 0 // elected, but not ready to serve yet
 	}
 	if now == g.announced {
 		return
 	}
 	g.announced = now
 	m.out.leaders = append(m.out.leaders, LeaderChange{
-		Group: g.id, Term: now.term, Leader: g.conf.members[now.who].UUID, Self: now.leader,
+		Group: g.id, Term: now.term, Leader: g.conf.members[now.replica].UUID, Self: now.leader,
 	})
 }

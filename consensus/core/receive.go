@@ -63,16 +63,16 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 			m.receiveRaft(g, from, msg)
 		case peer.KindAnswer:
 			if known && sender.Witness && msg.Answer != nil {
-				m.answered(g, sender, msg.Answer)
+				m.handleFeedAnswer(g, sender, msg.Answer)
 			}
 		case peer.KindRefusal:
-			m.refused(g, sender, msg)
+			m.handleRefusal(g, sender, msg)
 		case peer.KindHung:
-			m.peerHangs(g, msg)
+			m.handleHung(g, msg)
 		case peer.KindUnready:
-			m.unready(g, msg)
+			m.handleUnready(g, msg)
 		case peer.KindPing:
-			m.answerRollCall(g, from, msg)
+			m.answerHealthCheck(g, from, msg)
 		case peer.KindCompact:
 			g.retention.allowed = max(g.retention.allowed, min(msg.Index, g.commit()))
 			m.compact(g)
@@ -87,7 +87,7 @@ const maxUnknown = 16
 // replica may lag far behind, and its leader may have joined later. Responses go to u until the
 // configuration includes r.
 func (g *group) noteUnknownSender(r id.Replica, u id.UUID) {
-	if _, met := g.conf.unknown[r]; !met && len(g.conf.unknown) >= maxUnknown {
+	if _, ok := g.conf.unknown[r]; !ok && len(g.conf.unknown) >= maxUnknown {
 		clear(g.conf.unknown)
 	}
 	g.conf.unknown[r] = u
@@ -128,10 +128,10 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		}
 	case raftpb.MsgSnap:
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetSnapshot().GetMetadata().GetIndex()))
-		m.offered(g, from, r)
+		m.handleOffer(g, from, r)
 		return
 	case raftpb.MsgVote:
-		m.tied(g, r)
+		m.noteSplitVote(g, r)
 	case raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 	case raftpb.MsgTimeoutNow:
 		if !g.servesSoon() {
@@ -140,7 +140,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 			})
 			return
 		}
-		g.recordHandOver(r)
+		g.recordTransfer(r)
 	default:
 		return // hosts exchange no other message types
 	}
@@ -159,9 +159,9 @@ func (m *Machine) answeredInTerm(g *group, from id.UUID, r *raftpb.Message) {
 	}
 }
 
-// refused records and logs an arbitrator's refusal.
-func (m *Machine) refused(g *group, from Member, msg *peer.Message) {
-	f := find(g.feeders, from.Replica)
+// handleRefusal records and logs an arbitrator's refusal.
+func (m *Machine) handleRefusal(g *group, from Member, msg *peer.Message) {
+	f := findFeeder(g.feeders, from.Replica)
 	if f == nil || f.refusal == msg.Refusal {
 		return
 	}
@@ -185,8 +185,8 @@ func (e *enrolment) answeredBy(msg *peer.Message) bool {
 	return e.Retire == (msg.Kind == peer.KindRetired)
 }
 
-// repeatEnrolment is the resend interval for unanswered enrolments.
-const repeatEnrolment = time.Second
+// enrolmentResendInterval is the resend interval for unanswered enrolments.
+const enrolmentResendInterval = time.Second
 
 func (m *Machine) enrol(e EnrollWitness) {
 	m.enrolments = append(m.enrolments, enrolment{EnrollWitness: e})
@@ -215,7 +215,7 @@ func (m *Machine) resumeEnrolments(witness id.UUID) {
 
 func (m *Machine) repeatEnrolments() {
 	for i := range m.enrolments {
-		if e := &m.enrolments[i]; m.now-e.sentAt >= repeatEnrolment {
+		if e := &m.enrolments[i]; m.now-e.sentAt >= enrolmentResendInterval {
 			m.sendEnrolment(e)
 		}
 	}
@@ -230,7 +230,7 @@ func (m *Machine) enrolled(from id.UUID, msg *peer.Message) {
 		}
 		switch msg.Refusal {
 		case 0:
-			m.out.answers = append(m.out.answers, Enrolled{Ticket: e.Ticket})
+			m.out.responses = append(m.out.responses, Enrolled{Ticket: e.Ticket})
 		case peer.Retired:
 			m.out.refuse(e.Ticket, fmt.Errorf("%w: %w", ErrWitnessRefused, ErrRetired))
 		case peer.Full:
@@ -274,28 +274,28 @@ func (m *Machine) pingWitnesses() {
 	slices.SortFunc(witnesses, func(a, b id.UUID) int { return slices.Compare(a[:], b[:]) })
 	for _, u := range witnesses {
 		l := m.peer(u)
-		every := 3 * m.conf.PulseEvery // responses to pulses already show that it is alive
+		interval := 3 * m.conf.PulseInterval // responses to pulses already show that it is alive
 		switch {
-		case silent || !l.greeted || !l.distance.near(m.conf.Tick):
-			every = pingHurried
-		case m.now-l.heardAt >= m.conf.PulseEvery:
-			every = m.conf.PulseEvery
+		case silent || !l.ponged || !l.rtt.near(m.conf.Tick):
+			interval = fastPingInterval
+		case m.now-l.heardAt >= m.conf.PulseInterval:
+			interval = m.conf.PulseInterval
 		}
-		if m.now-l.pingedAt >= every {
+		if m.now-l.pingedAt >= interval {
 			l.pingedAt = m.now
 			m.out.send(u, peer.Beats, peer.Message{Kind: peer.KindPing, Ping: peer.Ping{At: m.now, Election: m.conf.election()}})
 		}
 	}
 }
 
-// pingHurried is the ping interval while a data host is silent or an arbitrator is not known to be
+// fastPingInterval is the ping interval while a data host is silent or an arbitrator is not known to be
 // near.
-const pingHurried = time.Second
+const fastPingInterval = time.Second
 
 // pong records an arbitrator's round-trip time.
 func (m *Machine) pong(l *link, p peer.Ping) {
 	if took := m.now - p.At; took >= 0 && l.isWitness {
-		l.greeted = true
-		l.distance.measured(took)
+		l.ponged = true
+		l.rtt.add(took)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // Messages from a replica are accepted only from the directory that its id is bound to (R31). An
 // acknowledgement from any other directory commits nothing.
-func TestOnlyItsDirectorySpeaksForAReplica(t *testing.T) {
+func TestAckFromWrongDirectoryIsIgnored(t *testing.T) {
 	s, a, b := newPair(t)
 	s.hung["b"] = true // it acknowledges nothing itself
 	g := a.m.groups[2]
@@ -35,7 +35,7 @@ func TestOnlyItsDirectorySpeaksForAReplica(t *testing.T) {
 }
 
 // A pending enrolment is resent as soon as the arbitrator connects, but not after it was answered.
-func TestEnrolmentGoesOnWithTheConnection(t *testing.T) {
+func TestEnrolmentResentOnConnect(t *testing.T) {
 	a := newCluster(t).host("a")
 	asked := func(at time.Duration, e Event) int {
 		n := 0
@@ -68,9 +68,9 @@ func TestEnrolmentGoesOnWithTheConnection(t *testing.T) {
 
 // A leader with a distant arbitrator sends its own heartbeats between the library's ticks. If it
 // sees a newer term in the same Step, it must not send a heartbeat in that term (I1).
-func TestDeposedLeaderDoesNotBeat(t *testing.T) {
+func TestDeposedLeaderSendsNoHeartbeat(t *testing.T) {
 	s, a, b := newPair(t)
-	s.far = 800 * time.Millisecond
+	s.arbitratorDelay = 800 * time.Millisecond
 	s.run(time.Minute)
 	g := a.m.groups[2]
 	if !g.leading() || a.m.electionExtension(g) == 0 {

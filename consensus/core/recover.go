@@ -48,8 +48,8 @@ type RecoveryState struct {
 	conf *raftpb.ConfState // as of the last entry
 }
 
-// ReadRemains lists the groups that a log holds, ordered by group.
-func ReadRemains(log LogReader) ([]RecoveryState, error) {
+// ReadRecoveryStates lists the groups that a log holds, ordered by group.
+func ReadRecoveryStates(log LogReader) ([]RecoveryState, error) {
 	var list []RecoveryState
 	for _, s := range log.Groups() {
 		rec, err := decodeRecord(s.Meta)

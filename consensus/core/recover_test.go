@@ -40,7 +40,7 @@ func TestMissing(t *testing.T) {
 
 // A log may end with membership changes that were never applied. After ForceSingleMember, a replay
 // from the initial record must still end with exactly one member.
-func TestOnlyEndsEveryChange(t *testing.T) {
+func TestForceSingleMemberEndsPendingChanges(t *testing.T) {
 	change := func(cc *raftpb.ConfChangeV2) []byte {
 		b, err := proto.Marshal(cc)
 		if err != nil {
@@ -61,23 +61,23 @@ func TestOnlyEndsEveryChange(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := waltest.NewMemoryLog()
-			founders := record{self: 2, formed: true, conf: newConfiguration(1)}
+			initial := record{self: 2, formed: true, conf: newConfiguration(1)}
 			for r := range id.Replica(3) {
-				founders.conf.bind([]Member{{Replica: r + 1, UUID: id.UUID{byte(r)}}})
+				initial.conf.bind([]Member{{Replica: r + 1, UUID: id.UUID{byte(r)}}})
 			}
-			founders.conf.set(confOf(1, 2, 3))
-			op := wal.Op{Group: 7, Start: &wal.Position{Index: 1, Term: 1}, Meta: founders.encode(), Checkpoint: 1, Hard: &wal.HardState{Term: 2, Commit: 1}}
+			initial.conf.set(confOf(1, 2, 3))
+			op := wal.Op{Group: 7, Start: &wal.Position{Index: 1, Term: 1}, Meta: initial.encode(), Checkpoint: 1, Hard: &wal.HardState{Term: 2, Commit: 1}}
 			for i, data := range tail {
 				op.Entries = append(op.Entries, wal.Entry{Index: id.Index(i + 2), Term: 2, Type: uint8(raftpb.EntryConfChangeV2), Data: data})
 			}
 			log.Do([]wal.Op{op})
-			all, err := ReadRemains(log)
+			all, err := ReadRecoveryStates(log)
 			if err != nil {
 				t.Fatal(err)
 			}
 			log.Do([]wal.Op{all[0].ForceSingleMember(1000, id.UUID{9}, []byte("x"))})
 
-			replayed, err := confAt(log, 7, founders, 1, log.Groups()[0].Last.Index)
+			replayed, err := confAt(log, 7, initial, 1, log.Groups()[0].Last.Index)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -85,7 +85,7 @@ func TestOnlyEndsEveryChange(t *testing.T) {
 			if !slices.Equal(replayed.Voters, []uint64{1000}) || len(others) > 0 {
 				t.Errorf("replay ends with configuration %v", replayed)
 			}
-			again, err := ReadRemains(log)
+			again, err := ReadRecoveryStates(log)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -17,7 +17,7 @@ import (
 type retention struct {
 	checkpoint id.Index // the state is durable up to this index; may be ahead of a replay
 	allowed    id.Index // the leader allows compaction up to this index (KindCompact)
-	hold       retentionPin
+	pin        retentionPin
 }
 
 // checkpointed records that the state machine is durable up to i. The index is written immediately,
@@ -53,9 +53,9 @@ func (m *Machine) compactTo(g *group, allowed id.Index) {
 // lowOnDisk reports whether freeing disk space takes priority over lagging readers.
 func (m *Machine) lowOnDisk() bool { return m.full || m.tight.KeepBytes > 0 }
 
-// shed compacts the log to DiskTight.KeepBytes when disk space is low, on leaders and followers
+// compactForSpace compacts the log to DiskTight.KeepBytes when disk space is low, on leaders and followers
 // alike. A replica that needed the dropped entries receives a snapshot.
-func (m *Machine) shed(g *group) {
+func (m *Machine) compactForSpace(g *group) {
 	if m.tight.KeepBytes > 0 {
 		m.compactTo(g, m.reader.CompactableIndex(g.id, m.tight.KeepBytes))
 	}
@@ -68,20 +68,20 @@ func (m *Machine) compactLimit(g *group) id.Index {
 	for _, r := range g.conf.dataMembers() {
 		to = min(to, g.match(r))
 	}
-	spare := m.reader.CompactableIndex(g.id, m.conf.KeepForReplicaBytes)
-	return m.pinned(g, min(max(to, spare), g.commitSeen, m.catchUpLimit(g, spare)))
+	compactable := m.reader.CompactableIndex(g.id, m.conf.KeepForReplicaBytes)
+	return m.pinned(g, min(max(to, compactable), g.commitSeen, m.catchUpLimit(g, compactable)))
 }
 
 // catchUp tracks a member that catches up after a snapshot.
 type catchUp struct {
-	lacks id.Index      // its smallest lag so far, in entries
+	lag   id.Index      // its smallest lag so far, in entries
 	since time.Duration // when it reached that lag
 }
 
-// awaits records that r was offered a snapshot.
-func (g *group) awaits(r id.Replica) {
-	if _, known := g.returning[r]; g.leading() && !known {
-		g.returning[r] = catchUp{lacks: math.MaxUint64}
+// trackCatchUp records that r was offered a snapshot.
+func (g *group) trackCatchUp(r id.Replica) {
+	if _, known := g.catchingUp[r]; g.leading() && !known {
+		g.catchingUp[r] = catchUp{lag: math.MaxUint64}
 	}
 }
 
@@ -91,23 +91,23 @@ func (g *group) awaits(r id.Replica) {
 //
 // A new leader has no record of snapshots served by its predecessor. At first it therefore retains
 // all entries that such a snapshot may need.
-func (m *Machine) catchUpLimit(g *group, spare id.Index) id.Index {
+func (m *Machine) catchUpLimit(g *group, compactable id.Index) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
-		b, known := g.returning[r]
+		b, known := g.catchingUp[r]
 		match := min(g.match(r), g.commitSeen)
-		if match == 0 && !m.lowOnDisk() && m.now-g.leaderSince < m.conf.ReturnWithin { // no acknowledgement yet
+		if match == 0 && !m.lowOnDisk() && m.now-g.leaderSince < m.conf.CatchUpTimeout { // no acknowledgement yet
 			to = min(to, g.log.start.Index)
 		}
 		if !known || match < g.log.start.Index { // a snapshot served by this host has a pin
 			continue
 		}
-		if lacks := g.commitSeen - match; lacks < b.lacks {
-			b = catchUp{lacks: lacks, since: m.now}
-			g.returning[r] = b
+		if lag := g.commitSeen - match; lag < b.lag {
+			b = catchUp{lag: lag, since: m.now}
+			g.catchingUp[r] = b
 		}
-		if match >= max(spare, g.commitBefore) || m.lowOnDisk() || m.now-b.since >= m.conf.ReturnWithin {
-			delete(g.returning, r)
+		if match >= max(compactable, g.commitBefore) || m.lowOnDisk() || m.now-b.since >= m.conf.CatchUpTimeout {
+			delete(g.catchingUp, r)
 			continue
 		}
 		to = min(to, match)
@@ -127,7 +127,7 @@ type retentionPin struct {
 
 // pinLimit lowers the compaction index to as far as the retention pin of g requires.
 func (m *Machine) pinLimit(g *group, to id.Index) id.Index {
-	h := g.retention.hold
+	h := g.retention.pin
 	from := max(h.after, g.log.start.Index)
 	if h.after == 0 || to <= from {
 		return to

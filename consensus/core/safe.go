@@ -22,16 +22,16 @@ type Obstacle uint8
 
 // The obstacles. The zero value is pessimistic. Host and Peer are fields of Verdict.
 const (
-	ObstacleNoLeader Obstacle = iota
-	ObstacleChanging          // its voters or its leader are being changed
-	ObstacleOnlyCopy          // it has no other voter
-	ObstacleMinority          // its other voters are no majority
-	ObstacleSilent            // Host did not respond
-	ObstacleUnfit             // Host is unhealthy; see HealthReport.Unfit
-	ObstacleStopped           // the replica on Host is not running
-	ObstacleBehind            // Host has to catch up
-	ObstacleCut               // Host got no response from Peer
-	ObstacleSlow              // as leader, Host would step down before Peer responds
+	ObstacleNoLeader    Obstacle = iota
+	ObstacleChanging             // its voters or its leader are being changed
+	ObstacleOnlyVoter            // it has no other voter
+	ObstacleMinority             // its other voters are no majority
+	ObstacleSilent               // Host did not respond
+	ObstacleUnfit                // Host is unhealthy; see HealthReport.Unfit
+	ObstacleStopped              // the replica on Host is not running
+	ObstacleBehind               // Host has to catch up
+	ObstacleUnreachable          // Host got no response from Peer
+	ObstacleSlow                 // as leader, Host would step down before Peer responds
 	ObstacleNone
 )
 
@@ -46,8 +46,8 @@ type Verdict struct {
 // Without returns the verdict for group g if machine is lost (R48). The group tolerates the loss if
 // all its other voters together form a majority, are healthy, have all acknowledged entries and
 // reach each other. Five voters could tolerate two losses, but that margin is reserved for faults.
-func (rolls HealthReports) Without(machine id.UUID, g id.Group) Verdict {
-	lead, led := rolls.leader(g)
+func (reports HealthReports) Without(machine id.UUID, g id.Group) Verdict {
+	lead, led := reports.leader(g)
 	if !led {
 		return Verdict{Obstacle: ObstacleNoLeader}
 	}
@@ -59,11 +59,11 @@ func (rolls HealthReports) Without(machine id.UUID, g id.Group) Verdict {
 		v.Obstacle = ObstacleChanging
 	case len(rest) == len(voters):
 	case len(rest) == 0:
-		v.Obstacle = ObstacleOnlyCopy
+		v.Obstacle = ObstacleOnlyVoter
 	case len(rest) <= len(voters)/2:
 		v.Obstacle = ObstacleMinority
 	default:
-		v = rolls.checkRemaining(rest, lead, lead.Leader == machine)
+		v = reports.checkRemaining(rest, lead, lead.Leader == machine)
 	}
 	v.Leads = lead.Leader == machine
 	return v
@@ -71,9 +71,9 @@ func (rolls HealthReports) Without(machine id.UUID, g id.Group) Verdict {
 
 // leader returns the leader of g. led is false if there is none, or if a host has seen a later
 // term.
-func (rolls HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
+func (reports HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 	var newest id.Term
-	for _, r := range rolls {
+	for _, r := range reports {
 		own := r.Groups[g]
 		newest = max(newest, own.Term)
 		if own.Role == RoleMaster && own.Term > lead.Term {
@@ -84,7 +84,7 @@ func (rolls HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 }
 
 // checkRemaining checks the remaining voters, rest. elect is true if they must elect a new leader.
-func (rolls HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth, elect bool) Verdict {
+func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth, elect bool) Verdict {
 	data := slices.DeleteFunc(slices.Clone(rest), func(m MemberStatus) bool { return m.Witness })
 	arbitrated := len(data) < len(rest)
 	// Unless the arbitrator is idle, acknowledged entries are only guaranteed to be on the
@@ -92,14 +92,14 @@ func (rolls HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth,
 	lacking := lead.Feed > ArbitratorIdle && (elect || !arbitrated)
 	t := timing{resend: lead.Resend}
 	for _, m := range data {
-		if o := rolls.obstacle(m, lead, lacking); o != ObstacleNone {
+		if o := reports.obstacle(m, lead, lacking); o != ObstacleNone {
 			return Verdict{Obstacle: o, Host: m.UUID}
 		}
-		t.election, t.silence = max(t.election, rolls[m.UUID].Election), max(t.silence, rolls[m.UUID].Silence)
+		t.election, t.silence = max(t.election, reports[m.UUID].Election), max(t.silence, reports[m.UUID].Silence)
 	}
 	for _, m := range data {
-		roll := rolls[m.UUID]
-		own := roll.Groups[lead.Group]
+		report := reports[m.UUID]
+		own := report.Groups[lead.Group]
 		for _, other := range lead.Members {
 			if other.Replica == m.Replica || other.Replica != lead.Self && !slices.Contains(rest, other) {
 				// The leader must be reachable even if it is the machine to be stopped, because it
@@ -108,9 +108,9 @@ func (rolls HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth,
 			}
 			took, answered := own.Answers[other.Replica]
 			if !answered {
-				return Verdict{Obstacle: ObstacleCut, Host: m.UUID, Peer: other.UUID}
+				return Verdict{Obstacle: ObstacleUnreachable, Host: m.UUID, Peer: other.UUID}
 			}
-			if roll.Silence+took > roll.Election+own.Patience {
+			if report.Silence+took > report.Election+own.ElectionExtension {
 				return Verdict{Obstacle: ObstacleSlow, Host: m.UUID, Peer: other.UUID}
 			}
 			t.exchange = max(t.exchange, took)
@@ -120,13 +120,13 @@ func (rolls HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth,
 }
 
 // obstacle returns the reason why data voter m, as reported by its leader, cannot be relied on.
-func (rolls HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking bool) Obstacle {
-	roll, answered := rolls[m.UUID]
-	own := roll.Groups[lead.Group]
+func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking bool) Obstacle {
+	report, answered := reports[m.UUID]
+	own := report.Groups[lead.Group]
 	switch {
 	case !answered:
 		return ObstacleSilent
-	case roll.Unfit != "":
+	case report.Unfit != "":
 		return ObstacleUnfit
 	case own.Self != m.Replica:
 		return ObstacleStopped
@@ -149,7 +149,7 @@ type timing struct {
 
 const (
 	// stallMargin allows for a late tick and a slow sync.
-	stallMargin = 2 * longestTick
+	stallMargin = 2 * maxTick
 	// writeExchanges is the number of round trips for a write: it waits for the previous write,
 	// and may then need the arbitrator.
 	writeExchanges = 3
@@ -180,9 +180,9 @@ func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
 // The arbitrator responds only for a record that can vote, and only after syncing its own disk. A
 // response therefore exercises the same path as a vote.
 
-// RollCallWithin is the timeout of a health check. Any arbitrator that is near enough to be useful
+// HealthCheckTimeout is the timeout of a health check. Any arbitrator that is near enough to be useful
 // responds within it.
-const RollCallWithin = maxWitnessRTT
+const HealthCheckTimeout = maxWitnessRTT
 
 type (
 	// HealthCheck starts a health check. The ticket gets HealthChecked.
@@ -191,7 +191,7 @@ type (
 	// HealthChecked reports the result of a health check.
 	HealthChecked struct {
 		Ticket uint64
-		Roll   HealthReport
+		Report HealthReport
 	}
 )
 
@@ -216,13 +216,13 @@ type GroupHealth struct {
 	Changing bool `json:",omitempty"` // its voters or its leader are being changed
 	Behind   bool `json:",omitempty"` // it could not serve at once if it led
 	// ElectionExtension is added to the election timeout for a distant arbitrator (R47).
-	Patience time.Duration `json:",omitempty"`
+	ElectionExtension time.Duration `json:"Patience,omitempty"`
 	// Resend is the time until an unanswered feed is resent (R12).
 	Resend time.Duration `json:",omitempty"`
 }
 
-// rollCall is a health check in progress.
-type rollCall struct {
+// pendingCheck is a health check in progress.
+type pendingCheck struct {
 	ticket   uint64
 	began    time.Duration
 	seq      uint64 // the Write that shows that the disk works
@@ -237,29 +237,29 @@ type voter struct {
 	replica id.Replica
 }
 
-func (m *Machine) beginRollCall(ticket uint64) {
+func (m *Machine) beginHealthCheck(ticket uint64) {
 	m.out.mustSync = true
-	m.rollCalls = append(m.rollCalls, &rollCall{
+	m.healthChecks = append(m.healthChecks, &pendingCheck{
 		ticket: ticket, began: m.now, seq: m.seq + 1,
 		awaited: map[voter]id.UUID{}, answers: map[id.Group]map[id.Replica]time.Duration{},
 	})
 }
 
-// stepRollCalls advances the health checks and reports those that have finished or timed out.
-func (m *Machine) stepRollCalls() {
-	m.rollCalls = slices.DeleteFunc(m.rollCalls, func(c *rollCall) bool {
+// stepHealthChecks advances the health checks and reports those that have finished or timed out.
+func (m *Machine) stepHealthChecks() {
+	m.healthChecks = slices.DeleteFunc(m.healthChecks, func(c *pendingCheck) bool {
 		if !c.synced && !m.disk.pending(c.seq, m.seq) {
 			m.pingVoters(c)
 		}
-		over := c.synced && len(c.awaited) == 0 || m.now-c.began >= RollCallWithin
+		over := c.synced && len(c.awaited) == 0 || m.now-c.began >= HealthCheckTimeout
 		if over {
-			m.out.answers = append(m.out.answers, HealthChecked{Ticket: c.ticket, Roll: m.roll(c)})
+			m.out.responses = append(m.out.responses, HealthChecked{Ticket: c.ticket, Report: m.healthReport(c)})
 		}
 		return over
 	})
 }
 
-func (m *Machine) pingVoters(c *rollCall) {
+func (m *Machine) pingVoters(c *pendingCheck) {
 	c.synced, c.pingedAt = true, m.now
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
@@ -267,7 +267,7 @@ func (m *Machine) pingVoters(c *rollCall) {
 		}
 		c.answers[g.id] = map[id.Replica]time.Duration{}
 		for _, to := range g.conf.list() {
-			if to.Replica == g.self || to.Learner || m.peer(to.UUID).refused {
+			if to.Replica == g.self || to.Learner || m.peer(to.UUID).exited {
 				continue
 			}
 			c.awaited[voter{g.id, to.Replica}] = to.UUID
@@ -278,23 +278,23 @@ func (m *Machine) pingVoters(c *rollCall) {
 	}
 }
 
-// answerRollCall responds to another host's health check ping.
-func (m *Machine) answerRollCall(g *group, to id.UUID, ping *peer.Message) {
+// answerHealthCheck responds to another host's health check ping.
+func (m *Machine) answerHealthCheck(g *group, to id.UUID, ping *peer.Message) {
 	m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindPong, Group: g.id, From: g.self, To: ping.From, Ping: ping.Ping})
 }
 
 // recordPong records a pong. It ignores pongs that belong to an earlier health check.
 func (m *Machine) recordPong(from id.UUID, pong *peer.Message) {
-	who := voter{pong.Group, pong.From}
-	for _, c := range m.rollCalls {
-		if u, awaited := c.awaited[who]; awaited && u == from && pong.Ping.At == c.pingedAt {
-			delete(c.awaited, who)
-			c.answers[who.group][who.replica] = m.now - c.began
+	key := voter{pong.Group, pong.From}
+	for _, c := range m.healthChecks {
+		if u, awaited := c.awaited[key]; awaited && u == from && pong.Ping.At == c.pingedAt {
+			delete(c.awaited, key)
+			c.answers[key.group][key.replica] = m.now - c.began
 		}
 	}
 }
 
-func (m *Machine) roll(c *rollCall) HealthReport {
+func (m *Machine) healthReport(c *pendingCheck) HealthReport {
 	r := HealthReport{Election: m.conf.election(), Silence: m.conf.SilentAfter, Groups: map[id.Group]GroupHealth{}}
 	switch {
 	case !c.synced || m.disk.hung:
@@ -307,7 +307,7 @@ func (m *Machine) roll(c *rollCall) HealthReport {
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
 			r.Groups[g.id] = GroupHealth{
-				Status: m.status(g), Answers: c.answers[g.id], Behind: !g.servesSoon(), Patience: m.electionExtension(g), Resend: m.untilResend(g),
+				Status: m.status(g), Answers: c.answers[g.id], Behind: !g.servesSoon(), ElectionExtension: m.electionExtension(g), Resend: m.untilResend(g),
 				Changing: g.conf.joint() || g.leading() && (g.conf.proposed > g.applied || g.transferring()),
 			}
 		}

@@ -63,7 +63,7 @@ func (m *Machine) status(g *group) Status {
 		s.Mode = m.mode(g)
 		for _, f := range g.feeders { // two while one replaces another
 			s.Refusal = max(s.Refusal, f.refusal)
-			s.Unanswered = max(s.Unanswered, f.unanswered(m.now)-m.peer(f.to.UUID).distance.min())
+			s.Unanswered = max(s.Unanswered, f.unanswered(m.now)-m.peer(f.to.UUID).rtt.min())
 		}
 	}
 	s.Members = make([]MemberStatus, 0, len(g.conf.members))
@@ -76,7 +76,7 @@ func (m *Machine) status(g *group) Status {
 
 // mode returns the Mode of a group that this host leads (R20).
 func (m *Machine) mode(g *group) Mode {
-	if m.sync(g) {
+	if m.inSync(g) {
 		return ModeSync
 	}
 	answering := true
@@ -99,7 +99,7 @@ func (g *group) roleOf(m *Machine, r id.Replica) Role {
 	case r == g.leader && (r != g.self || g.ready()):
 		return RoleMaster
 	case mem.Witness:
-		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= 2*m.conf.PulseEvery {
+		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= 2*m.conf.PulseInterval {
 			return RoleSlave
 		}
 		return RoleOffline

@@ -9,7 +9,7 @@ import (
 
 // A leader's status shows when the arbitrator refuses to vote in its group, and DiskHung shows when
 // its disk hangs.
-func TestStatusShowsWhatIsWrong(t *testing.T) {
+func TestStatusShowsRefusalAndHungDisk(t *testing.T) {
 	s := newCluster(t)
 	s.form(2, []string{"a", "b"})
 	s.run(5 * time.Second)
@@ -43,7 +43,7 @@ func TestStatusShowsWhatIsWrong(t *testing.T) {
 }
 
 // The status shows how long a response from the arbitrator is overdue, until it responds.
-func TestStatusShowsAMuteArbitrator(t *testing.T) {
+func TestStatusShowsUnresponsiveArbitrator(t *testing.T) {
 	s := newCluster(t)
 	s.form(2, []string{"a", "b"})
 	s.run(5 * time.Second)
@@ -60,22 +60,22 @@ func TestStatusShowsAMuteArbitrator(t *testing.T) {
 				a.inbox = append(a.inbox, Propose{Group: 2, Tickets: []uint64{s.next}, Data: [][]byte{[]byte("x")}})
 			}
 		}
-		s.run(2 * DefaultConfig().PulseEvery)
+		s.run(2 * DefaultConfig().PulseInterval)
 	}
 	if write(); unanswered() != 0 {
 		t.Errorf("a healthy arbitrator is overdue by %v", unanswered())
 	}
-	s.away["arbitrator"] = true
+	s.offline["arbitrator"] = true
 	write()
 	first := unanswered()
-	if first < DefaultConfig().PulseEvery {
+	if first < DefaultConfig().PulseInterval {
 		t.Errorf("an offline arbitrator is overdue by only %v", first)
 	}
 	s.run(time.Minute)
 	if got := unanswered(); got != first+time.Minute {
 		t.Errorf("a minute later it is overdue by %v, want %v", got, first+time.Minute)
 	}
-	delete(s.away, "arbitrator")
+	delete(s.offline, "arbitrator")
 	if write(); unanswered() != 0 {
 		t.Errorf("it responds again, but is still overdue by %v", unanswered())
 	}

@@ -41,12 +41,12 @@ type groupLog struct {
 	group  id.Group
 	reader LogReader
 
-	start   wal.Position // the log starts after it
-	last    wal.Position
-	durable id.Index
-	hard    wal.HardState // as last handed to the log
-	initial *raftpb.ConfState
-	image   func() (*raftpb.Snapshot, error) // implements Snapshot
+	start    wal.Position // the log starts after it
+	last     wal.Position
+	durable  id.Index
+	hard     wal.HardState // as last handed to the log
+	initial  *raftpb.ConfState
+	snapshot func() (*raftpb.Snapshot, error) // implements Snapshot
 
 	recent      []*raftpb.Entry
 	recentBytes uint64
@@ -73,7 +73,7 @@ func (l *groupLog) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) 
 
 func (l *groupLog) FirstIndex() (uint64, error)         { return uint64(l.start.Index) + 1, nil }
 func (l *groupLog) LastIndex() (uint64, error)          { return uint64(l.last.Index), nil }
-func (l *groupLog) Snapshot() (*raftpb.Snapshot, error) { return l.image() }
+func (l *groupLog) Snapshot() (*raftpb.Snapshot, error) { return l.snapshot() }
 
 // oldest is the index of the first entry in memory, last+1 if there is none.
 func (l *groupLog) oldest() id.Index { return l.last.Index + 1 - id.Index(len(l.recent)) }

@@ -21,10 +21,10 @@ import (
 // list is the state machine of the scripts: it appends each entry. Its checkpoints and finished
 // snapshots survive a restart.
 type list struct {
-	applied []string
-	at      id.Index
-	saved   map[id.Index][]string // checkpoints
-	copied  map[id.Index][]string // finished snapshots
+	applied   []string
+	at        id.Index
+	saved     map[id.Index][]string // checkpoints
+	snapshots map[id.Index][]string // finished snapshots
 }
 
 func (l *list) save(to *map[id.Index][]string, at id.Index, state []string) {
@@ -36,29 +36,29 @@ func (l *list) save(to *map[id.Index][]string, at id.Index, state []string) {
 
 // reopen restores the state at the WAL's checkpoint, as a state machine does at startup.
 func (l *list) reopen(checkpoint id.Index) {
-	state, ok := l.copied[checkpoint]
+	state, ok := l.snapshots[checkpoint]
 	if !ok {
 		state = l.saved[checkpoint] // nil if there is none, so replay starts at the beginning
 	}
 	l.applied, l.at = slices.Clone(state), checkpoint
-	maps.DeleteFunc(l.copied, func(at id.Index, _ []string) bool { return at != checkpoint })
+	maps.DeleteFunc(l.snapshots, func(at id.Index, _ []string) bool { return at != checkpoint })
 }
 
 // copies simulates snapshot transfers between hosts and the faults that affect them.
 type copies struct {
-	held    bool             // snapshots arrive only on the deliver command
-	lostFor map[string]int   // number of further offers to drop, by receiving host
-	unheard map[string]int   // number of further frames with acknowledgements to drop, by sender
-	slow    map[string]bool  // hosts whose state machines confirm nothing
-	late    []func()         // the confirmations that slow hosts have withheld
-	asked   map[uint64]asker // by ticket
-	on      []func()         // snapshots in transit
-	victim  string           // the host to crash; after counts its remaining steps
-	after   int
+	held           bool                    // snapshots arrive only on the deliver command
+	dropOffers     map[string]int          // number of further offers to drop, by receiving host
+	dropAcks       map[string]int          // number of further frames with acknowledgements to drop, by sender
+	slow           map[string]bool         // hosts whose state machines confirm nothing
+	pendingApplies []func()                // the confirmations that slow hosts have withheld
+	fetches        map[uint64]pendingFetch // by ticket
+	inflight       []func()                // snapshots in transit
+	victim         string                  // the host to crash; after counts its remaining steps
+	after          int
 }
 
 // pendingFetch is a Fetch that waits for the source's response.
-type asker struct {
+type pendingFetch struct {
 	a    *host
 	m    *Machine // a's machine at the time; differs from a.m after a restart
 	from *host
@@ -66,7 +66,7 @@ type asker struct {
 }
 
 // end delivers the result of the Fetch, unless the receiver has restarted.
-func (q *asker) end(e Fetched) {
+func (q *pendingFetch) end(e Fetched) {
 	if q.a.m == q.m {
 		e.Group, e.Attempt = q.f.Group, q.f.Attempt
 		q.a.inbox = append(q.a.inbox, e)
@@ -74,59 +74,59 @@ func (q *asker) end(e Fetched) {
 }
 
 // abortFetchesFrom fails all fetches from a host.
-func (cl *cluster) died(from *host) {
-	for _, ticket := range slices.Sorted(maps.Keys(cl.asked)) {
-		if q := cl.asked[ticket]; q.from == from {
-			delete(cl.asked, ticket)
+func (cl *cluster) abortFetchesFrom(from *host) {
+	for _, ticket := range slices.Sorted(maps.Keys(cl.fetches)) {
+		if q := cl.fetches[ticket]; q.from == from {
+			delete(cl.fetches, ticket)
 			q.end(Fetched{Err: errors.New("connection lost")})
 		}
 	}
 }
 
 func newCopies() copies {
-	return copies{asked: map[uint64]asker{}, lostFor: map[string]int{}, unheard: map[string]int{}, slow: map[string]bool{}}
+	return copies{fetches: map[uint64]pendingFetch{}, dropOffers: map[string]int{}, dropAcks: map[string]int{}, slow: map[string]bool{}}
 }
 
-func (cl *cluster) copying(a *host, e Effect) {
+func (cl *cluster) performSnapshotEffect(a *host, e Effect) {
 	switch e := e.(type) {
 	case Fetch:
 		fmt.Fprintf(&cl.log, "%s fetches what is above %d from %s\n", a.name, e.Above, cl.nameOf(e.From))
 		cl.next++
 		from := cl.host(cl.nameOf(e.From))
-		cl.asked[cl.next] = asker{a, a.m, from, e}
+		cl.fetches[cl.next] = pendingFetch{a, a.m, from, e}
 		from.inbox = append(from.inbox, RequestSnapshot{Group: e.Group, For: a.uuid, Above: e.Above, Ticket: cl.next})
 	case Capture:
-		q, known := cl.asked[e.Ticket]
+		q, known := cl.fetches[e.Ticket]
 		if !known { // requested by the ask command
-			fmt.Fprintf(&cl.log, "%s gives a copy of %d\n", a.name, e.Image.Index)
+			fmt.Fprintf(&cl.log, "%s gives a copy of %d\n", a.name, e.Meta.Index)
 			return
 		}
 		state := slices.Clone(a.applied)
-		cl.on = append(cl.on, func() {
-			if _, waits := cl.asked[e.Ticket]; !waits {
+		cl.inflight = append(cl.inflight, func() {
+			if _, waits := cl.fetches[e.Ticket]; !waits {
 				return
 			}
-			delete(cl.asked, e.Ticket)
+			delete(cl.fetches, e.Ticket)
 			if q.a.m == q.m {
-				q.a.save(&q.a.copied, e.Image.Index, state)
+				q.a.save(&q.a.snapshots, e.Meta.Index, state)
 			}
-			q.end(Fetched{Image: e.Image})
+			q.end(Fetched{Meta: e.Meta})
 		})
 		if !cl.held {
 			cl.deliver()
 		}
 	case Install:
 		fmt.Fprintf(&cl.log, "%s installs the copy of %d\n", a.name, e.Index)
-		a.applied, a.at = slices.Clone(a.copied[e.Index]), e.Index
+		a.applied, a.at = slices.Clone(a.snapshots[e.Index]), e.Index
 		cl.finish(a, Applied(e))
 	}
 }
 
 // handleSnapshotRefusal fails the Fetch that e refers to, and reports whether there was one.
-func (cl *cluster) notCopied(e Refused) bool {
-	q, ok := cl.asked[e.Ticket]
+func (cl *cluster) handleSnapshotRefusal(e Refused) bool {
+	q, ok := cl.fetches[e.Ticket]
 	if ok {
-		delete(cl.asked, e.Ticket)
+		delete(cl.fetches, e.Ticket)
 		fmt.Fprintf(&cl.log, "%s gets no copy: %v\n", q.a.name, e.Err)
 		q.end(Fetched{Err: e.Err})
 	}
@@ -136,7 +136,7 @@ func (cl *cluster) notCopied(e Refused) bool {
 // finish delivers an Applied event, or defers it if the host is slow.
 func (cl *cluster) finish(a *host, e Applied) {
 	if cl.slow[a.name] {
-		cl.late = append(cl.late, func() { a.inbox = append(a.inbox, e) })
+		cl.pendingApplies = append(cl.pendingApplies, func() { a.inbox = append(a.inbox, e) })
 		return
 	}
 	a.inbox = append(a.inbox, e)
@@ -147,10 +147,10 @@ func (cl *cluster) losesAck(from string, e Send) bool {
 	acks := slices.ContainsFunc(e.Messages, func(m peer.Message) bool {
 		return m.Raft != nil && m.Raft.GetType() == raftpb.MsgAppResp
 	})
-	if !acks || cl.unheard[from] == 0 {
+	if !acks || cl.dropAcks[from] == 0 {
 		return false
 	}
-	cl.unheard[from]--
+	cl.dropAcks[from]--
 	return true
 }
 
@@ -159,24 +159,24 @@ func (cl *cluster) losesOffer(to string, e Send) bool {
 	offers := slices.ContainsFunc(e.Messages, func(m peer.Message) bool {
 		return m.Raft != nil && m.Raft.GetType() == raftpb.MsgSnap
 	})
-	if !offers || cl.lostFor[to] == 0 {
+	if !offers || cl.dropOffers[to] == 0 {
 		return false
 	}
-	cl.lostFor[to]--
+	cl.dropOffers[to]--
 	return true
 }
 
 func (cl *cluster) deliver() {
-	on := cl.on
-	cl.on = nil
-	for _, f := range on {
+	inflight := cl.inflight
+	cl.inflight = nil
+	for _, f := range inflight {
 		f()
 	}
 }
 
 // crashIfDue restarts a if it is due to crash at this step, and reports whether it did. The caller
 // then discards the step's effects.
-func (cl *cluster) dies(a *host) bool {
+func (cl *cluster) crashIfDue(a *host) bool {
 	if cl.victim != a.name {
 		return false
 	}
@@ -203,7 +203,7 @@ func (cl *cluster) fill(a *host, n int) {
 	}
 }
 
-func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
+func (cl *cluster) snapshotCommand(t *testing.T, d *datadriven.TestData) {
 	name := func() string { return d.CmdArgs[0].Key }
 	number := func(i int) int {
 		n, err := strconv.Atoi(d.CmdArgs[i].Key)
@@ -225,21 +225,21 @@ func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
 		cl.deliver()
 		cl.settle()
 	case "lose": // lose a n: drop the next n offers to a
-		cl.lostFor[name()] = number(1)
+		cl.dropOffers[name()] = number(1)
 	case "release": // release a b i: b's snapshot of a at index i has timed out
 		a := cl.host(name())
 		a.inbox = append(a.inbox, Release{Group: 2, For: cl.host(d.CmdArgs[1].Key).uuid, Index: id.Index(number(2))})
 		cl.settle()
 	case "lose-acks": // lose-acks a n: drop the next n acknowledgements from a
-		cl.unheard[name()] = number(1)
+		cl.dropAcks[name()] = number(1)
 	case "slow":
 		cl.slow[name()] = true
 	case "fast":
 		delete(cl.slow, name())
-		for _, f := range cl.late {
+		for _, f := range cl.pendingApplies {
 			f()
 		}
-		cl.late = nil
+		cl.pendingApplies = nil
 		cl.settle()
 	case "ask": // ask a b i: b requests a snapshot above index i from a
 		cl.next++
@@ -255,7 +255,7 @@ func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
 		cl.run(2 * time.Second)
 		cl.change(a, Change{AddVoter: []Member{fresh}, Remove: []id.Replica{2}})
 		cl.run(time.Second)
-		cl.away[gone.name] = true
+		cl.offline[gone.name] = true
 	case "logs":
 		for _, n := range cl.names() {
 			for _, g := range cl.hosts[n].log.Groups() {
@@ -263,19 +263,19 @@ func (cl *cluster) copyCommand(t *testing.T, d *datadriven.TestData) {
 			}
 		}
 	case "same":
-		cl.same(t)
+		cl.wantSameState(t)
 	default:
 		d.Fatalf(t, "unknown command %q", d.Cmd)
 	}
 }
 
 // wantSameState checks that all online hosts have applied the same values.
-func (cl *cluster) same(t *testing.T) {
+func (cl *cluster) wantSameState(t *testing.T) {
 	t.Helper()
 	var first *host
 	for _, n := range cl.names() {
 		switch a := cl.hosts[n]; {
-		case cl.away[n]:
+		case cl.offline[n]:
 		case first == nil:
 			first = a
 		case !slices.Equal(a.applied, first.applied):
@@ -287,7 +287,7 @@ func (cl *cluster) same(t *testing.T) {
 
 // TestSnapshotCrashAtEveryStep crashes the receiver or the sender after each step of a snapshot
 // transfer. No host may be left with a partial state, and both must converge.
-func TestCopyCutAtEveryStep(t *testing.T) {
+func TestSnapshotCrashAtEveryStep(t *testing.T) {
 	for _, victim := range []string{"a", "b"} {
 		for steps, done := 0, false; !done; steps++ {
 			t.Run(fmt.Sprintf("%s after %d steps", victim, steps), func(t *testing.T) {
@@ -296,7 +296,7 @@ func TestCopyCutAtEveryStep(t *testing.T) {
 				cl.conf.KeepForReplicaBytes = 500
 				cl.form(2, []string{"a", "b"})
 				cl.run(time.Second)
-				cl.away["b"] = true
+				cl.offline["b"] = true
 				cl.run(time.Second)
 				cl.fill(cl.host("a"), 50)
 				cl.checkpoint(cl.host("a"))
@@ -304,7 +304,7 @@ func TestCopyCutAtEveryStep(t *testing.T) {
 				if start := cl.host("a").log.Group(2).Start.Index; start < 30 {
 					t.Fatalf("a's log starts after %d, so b needs no snapshot", start)
 				}
-				delete(cl.away, "b")
+				delete(cl.offline, "b")
 				cl.host("b").inbox = nil
 				cl.after, cl.victim = steps, victim
 				cl.run(2 * time.Second)
@@ -314,7 +314,7 @@ func TestCopyCutAtEveryStep(t *testing.T) {
 				cl.fill(cl.host("a"), 1)
 				cl.fill(cl.host("b"), 1)
 				cl.run(time.Second)
-				cl.same(t)
+				cl.wantSameState(t)
 				for n, h := range cl.hosts {
 					if g := h.log.Group(2); g.Hard.Commit < g.Start.Index || g.Hard.Term == 0 {
 						t.Errorf("the log of %s begins after %d with %+v", n, g.Start.Index, g.Hard)

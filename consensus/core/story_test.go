@@ -23,20 +23,20 @@ import (
 // disks, so that a script can show the effect of a single failure. Timing under faults is tested
 // by the simulation (test/sim).
 type cluster struct {
-	t     *testing.T
-	now   time.Duration
-	hosts map[string]*host
-	arb   *arbitrator.Machine
-	away  map[string]bool // hosts that are not stepped and receive nothing
-	hung  map[string]bool // hosts whose disks complete no write
-	deaf  map[string]bool // hosts that run but are disconnected from the network
-	far   time.Duration   // latency of the arbitrator's responses
-	jam   bool            // a host receives one Bulk frame per tick; Beats are not delayed
-	sent  int             // bytes of entries that hosts have sent to each other
-	said  map[string]int  // messages to the arbitrator, by kind
-	log   strings.Builder
-	next  uint64
-	conf  Config
+	t               *testing.T
+	now             time.Duration
+	hosts           map[string]*host
+	arb             *arbitrator.Machine
+	offline         map[string]bool // hosts that are not stepped and receive nothing
+	hung            map[string]bool // hosts whose disks complete no write
+	unplugged       map[string]bool // hosts that run but are disconnected from the network
+	arbitratorDelay time.Duration   // latency of the arbitrator's responses
+	slowBulk        bool            // a host receives one Bulk frame per tick; Beats are not delayed
+	sent            int             // bytes of entries that hosts have sent to each other
+	arbitratorMsgs  map[string]int  // messages to the arbitrator, by kind
+	log             strings.Builder
+	next            uint64
+	conf            Config
 	// wire, if set, sees every frame and returns the messages that arrive.
 	wire func([]peer.Message) []peer.Message
 	// answers holds the result of each enrolment and each refused request, by ticket.
@@ -45,20 +45,20 @@ type cluster struct {
 }
 
 type host struct {
-	name    string
-	uuid    id.UUID
-	m       *Machine
-	log     *waltest.MemoryLog
-	inbox   []Event
-	pending []Event // Written events withheld while the disk hangs
-	coming  []Event // frames queued while slowBulk is set
-	late    []late  // responses from a distant arbitrator
+	name      string
+	uuid      id.UUID
+	m         *Machine
+	log       *waltest.MemoryLog
+	inbox     []Event
+	pending   []Event        // Written events withheld while the disk hangs
+	bulkQueue []Event        // frames queued while slowBulk is set
+	delayed   []delayedEvent // responses from a distant arbitrator
 	list
 	history []string // the leader changes that this host reported
 }
 
 // delayedEvent is an event that is delivered at a given time.
-type late struct {
+type delayedEvent struct {
 	at time.Duration
 	Event
 }
@@ -69,7 +69,7 @@ const clusterID = id.Cluster(7)
 
 func newCluster(t *testing.T) *cluster {
 	return &cluster{
-		t: t, hosts: map[string]*host{}, away: map[string]bool{}, hung: map[string]bool{}, deaf: map[string]bool{}, said: map[string]int{},
+		t: t, hosts: map[string]*host{}, offline: map[string]bool{}, hung: map[string]bool{}, unplugged: map[string]bool{}, arbitratorMsgs: map[string]int{},
 		arb: newArbitrator(), conf: DefaultConfig(), copies: newCopies(), answers: map[uint64]error{},
 	}
 }
@@ -115,12 +115,12 @@ func (cl *cluster) run(d time.Duration) {
 	for end := cl.now + d; cl.now < end; {
 		cl.now += DefaultConfig().Tick
 		for _, n := range cl.names() {
-			if a := cl.hosts[n]; !cl.away[n] {
-				k := min(len(a.coming), 1)
-				a.inbox = append(a.inbox, a.coming[:k]...)
-				a.coming = a.coming[k:]
-				for len(a.late) > 0 && a.late[0].at <= cl.now {
-					a.inbox, a.late = append(a.inbox, a.late[0].Event), a.late[1:]
+			if a := cl.hosts[n]; !cl.offline[n] {
+				k := min(len(a.bulkQueue), 1)
+				a.inbox = append(a.inbox, a.bulkQueue[:k]...)
+				a.bulkQueue = a.bulkQueue[k:]
+				for len(a.delayed) > 0 && a.delayed[0].at <= cl.now {
+					a.inbox, a.delayed = append(a.inbox, a.delayed[0].Event), a.delayed[1:]
 				}
 				a.inbox = append(a.inbox, Tick{})
 			}
@@ -135,20 +135,20 @@ func (cl *cluster) settle() {
 		busy = false
 		for _, n := range cl.names() {
 			a := cl.hosts[n]
-			if cl.away[n] || len(a.inbox) == 0 {
+			if cl.offline[n] || len(a.inbox) == 0 {
 				continue
 			}
 			busy = true
 			events := a.inbox
 			a.inbox = nil
-			if effects := a.m.Step(cl.now, events); !cl.dies(a) {
-				cl.act(a, effects)
+			if effects := a.m.Step(cl.now, events); !cl.crashIfDue(a) {
+				cl.perform(a, effects)
 			}
 		}
 	}
 }
 
-func (cl *cluster) act(a *host, effects []Effect) {
+func (cl *cluster) perform(a *host, effects []Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case Write:
@@ -163,12 +163,12 @@ func (cl *cluster) act(a *host, effects []Effect) {
 			a.at = e.Index
 			cl.finish(a, Applied{Group: e.Group, Index: e.Index})
 		case Capture, Install, Fetch:
-			cl.copying(a, e)
+			cl.performSnapshotEffect(a, e)
 		case Enrolled:
 			cl.answers[e.Ticket] = nil
 		case Refused:
 			cl.answers[e.Ticket] = e.Err
-			if cl.notCopied(e) {
+			if cl.handleSnapshotRefusal(e) {
 				continue
 			}
 			fmt.Fprintf(&cl.log, "%s refuses: %v\n", a.name, e.Err)
@@ -182,7 +182,7 @@ func (cl *cluster) act(a *host, effects []Effect) {
 			a.history = append(a.history, fmt.Sprintf("%s leads %d groups, before %s: %v; detection %v, vote %v, first write %v, %v", a.name,
 				e.Groups, cl.nameOf(e.From), e.Cause, e.Detection, e.Vote, e.FirstWrite, e.Mode))
 		case Deposed:
-			a.history = append(a.history, fmt.Sprintf("%s led %v: %v %v", a.name, e.Ended, e.Cause, e.Stood))
+			a.history = append(a.history, fmt.Sprintf("%s led %v: %v %v", a.name, e.Ended, e.Cause, e.StalledFor))
 		case FeedChange:
 			fmt.Fprintf(&cl.log, "%s: feed changed from=%v to=%v\n", a.name, e.From, e.To)
 		case Report:
@@ -223,7 +223,7 @@ func (cl *cluster) transmit(msgs []peer.Message) []peer.Message {
 }
 
 func (cl *cluster) send(a *host, e Send) {
-	if cl.deaf[a.name] || cl.losesAck(a.name, e) {
+	if cl.unplugged[a.name] || cl.losesAck(a.name, e) {
 		return
 	}
 	if e.To == arbUUID {
@@ -236,10 +236,10 @@ func (cl *cluster) send(a *host, e Send) {
 		}
 	}
 	for _, n := range cl.names() {
-		if b := cl.hosts[n]; b.uuid == e.To && !cl.away[n] && !cl.deaf[n] && !cl.losesOffer(n, e) {
+		if b := cl.hosts[n]; b.uuid == e.To && !cl.offline[n] && !cl.unplugged[n] && !cl.losesOffer(n, e) {
 			to := &b.inbox
-			if cl.jam && e.Class == peer.Bulk {
-				to = &b.coming
+			if cl.slowBulk && e.Class == peer.Bulk {
+				to = &b.bulkQueue
 			}
 			*to = append(*to, Received{From: a.uuid, Messages: cl.transmit(e.Messages)})
 		}
@@ -248,12 +248,12 @@ func (cl *cluster) send(a *host, e Send) {
 
 func (cl *cluster) toArb(a *host, msgs []peer.Message) {
 	for _, m := range msgs {
-		cl.said[fmt.Sprint(m.Kind)]++
+		cl.arbitratorMsgs[fmt.Sprint(m.Kind)]++
 		if m.Kind == peer.KindFeed {
-			cl.said["feeds"]++
+			cl.arbitratorMsgs["feeds"]++
 		}
 	}
-	if cl.away["arbitrator"] {
+	if cl.offline["arbitrator"] {
 		return
 	}
 	effects := cl.arb.Step(cl.now, []arbitrator.Event{arbitrator.Received{Cluster: clusterID, From: a.uuid, To: arbUUID, Messages: cl.transmit(msgs)}})
@@ -264,8 +264,8 @@ func (cl *cluster) toArb(a *host, msgs []peer.Message) {
 			case arbitrator.Write:
 				after = append(after, arbitrator.Synced{Seq: e.Seq})
 			case arbitrator.Send:
-				if answer := (Received{From: arbUUID, Messages: cl.transmit(e.Messages)}); cl.far > 0 {
-					a.late = append(a.late, late{cl.now + cl.far, answer})
+				if answer := (Received{From: arbUUID, Messages: cl.transmit(e.Messages)}); cl.arbitratorDelay > 0 {
+					a.delayed = append(a.delayed, delayedEvent{cl.now + cl.arbitratorDelay, answer})
 				} else {
 					a.inbox = append(a.inbox, answer)
 				}
@@ -285,7 +285,7 @@ func (cl *cluster) change(a *host, c Change) {
 
 // addVoter adds host a and the arbitrator as voters to a group with a single voter. Host a catches
 // up from the log.
-func (cl *cluster) newcomer(a, master *host, group id.Group) {
+func (cl *cluster) addVoter(a, master *host, group id.Group) {
 	spec := GroupSpec{Group: group, Replica: 2001, Formed: true}
 	for i, u := range []id.UUID{{'a'}, {'b'}, arbUUID} {
 		spec.Members = append(spec.Members, Member{Replica: id.Replica(i + 1), UUID: u, Witness: u == arbUUID})
@@ -299,7 +299,7 @@ func (cl *cluster) newcomer(a, master *host, group id.Group) {
 
 // recover rewrites a host's log as tnode recover does (R35).
 func (cl *cluster) recover(a *host, group id.Group) {
-	all, err := ReadRemains(a.log)
+	all, err := ReadRecoveryStates(a.log)
 	if err != nil {
 		cl.t.Fatal(err)
 	}
@@ -322,18 +322,18 @@ func (cl *cluster) recover(a *host, group id.Group) {
 func (cl *cluster) restart(name string) {
 	a := cl.host(name)
 	a.inbox, a.pending = nil, nil
-	cl.died(a)
+	cl.abortFetchesFrom(a)
 	a.m = NewMachine(cl.conf, a.uuid, a.log)
 	for _, g := range a.log.Groups() {
 		a.list.reopen(g.Checkpoint)
 		a.inbox = append(a.inbox, Attach{Group: g.Group, Applied: a.list.at})
 	}
-	delete(cl.away, name)
+	delete(cl.offline, name)
 }
 
 func (cl *cluster) status(g id.Group) {
 	for _, n := range cl.names() {
-		if cl.away[n] {
+		if cl.offline[n] {
 			fmt.Fprintf(&cl.log, "%s away\n", n)
 			continue
 		}
@@ -384,7 +384,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		if err != nil {
 			d.Fatalf(t, "%v", err)
 		}
-		cl.far = dur
+		cl.arbitratorDelay = dur
 	case "propose":
 		cl.next++
 		a := cl.host(name())
@@ -396,17 +396,17 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		a.inbox = append(a.inbox, Read{Group: group, Ticket: cl.next})
 		cl.settle()
 	case "kill": // the other hosts get LinkRefused
-		cl.away[name()] = true
+		cl.offline[name()] = true
 		for _, n := range cl.names() {
 			cl.hosts[n].inbox = append(cl.hosts[n].inbox, Link{Peer: cl.host(name()).uuid, State: peer.LinkRefused})
 		}
 		cl.settle()
 	case "cut":
-		cl.away[name()] = true
+		cl.offline[name()] = true
 	case "unplug":
-		cl.deaf[name()] = true
+		cl.unplugged[name()] = true
 	case "plug":
-		delete(cl.deaf, name())
+		delete(cl.unplugged, name())
 	case "full":
 		a := cl.host(name())
 		a.inbox = append(a.inbox, DiskSpace{Full: true})
@@ -415,7 +415,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		a := cl.host(name())
 		a.inbox = append(a.inbox, Leaving{})
 		cl.settle()
-		cl.away[name()] = true
+		cl.offline[name()] = true
 	case "campaign": // the named hosts campaign simultaneously
 		for _, n := range d.CmdArgs {
 			a := cl.host(n.Key)
@@ -438,7 +438,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 			cl.hosts[n].history = nil
 		}
 	case "heal":
-		delete(cl.away, name())
+		delete(cl.offline, name())
 		if a := cl.hosts[name()]; a != nil { // nil for the arbitrator
 			a.inbox = nil
 		}
@@ -458,7 +458,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		cl.toArb(first, []peer.Message{{Kind: peer.KindEnroll, Group: group, To: w, Enroll: &peer.Enroll{Witness: arbUUID}}})
 		cl.change(first, Change{AddVoter: []Member{{Replica: 2, UUID: a.uuid}, {Replica: w, UUID: arbUUID, Witness: true}}})
 	case "newcomer": // newcomer c b: c starts from the initial record, and b adds it
-		cl.newcomer(cl.host(name()), cl.host(d.CmdArgs[1].Key), group)
+		cl.addVoter(cl.host(name()), cl.host(d.CmdArgs[1].Key), group)
 	case "recover": // make a stopped host the only member, and retire the arbitrator's record
 		cl.recover(cl.host(name()), group)
 	case "hand-over":
@@ -480,14 +480,14 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 	case "distance": // print each host's round-trip time to the arbitrator and how overdue it is
 		for _, n := range cl.names() {
 			m := cl.hosts[n].m
-			fmt.Fprintf(&cl.log, "%s: %v, too far: %t, late: %v\n", n, m.peer(arbUUID).distance.min(), m.WitnessTooFar(), m.Status()[0].Unanswered)
+			fmt.Fprintf(&cl.log, "%s: %v, too far: %t, late: %v\n", n, m.peer(arbUUID).rtt.min(), m.WitnessTooFar(), m.Status()[0].Unanswered)
 		}
 	case "said": // print the number of feeds since the last said command
-		keys := slices.Collect(maps.Keys(cl.said))
+		keys := slices.Collect(maps.Keys(cl.arbitratorMsgs))
 		sort.Strings(keys)
-		fmt.Fprintf(&cl.log, "feeds=%d\n", cl.said["feeds"])
-		cl.said = map[string]int{}
+		fmt.Fprintf(&cl.log, "feeds=%d\n", cl.arbitratorMsgs["feeds"])
+		cl.arbitratorMsgs = map[string]int{}
 	default:
-		cl.copyCommand(t, d)
+		cl.snapshotCommand(t, d)
 	}
 }

@@ -16,13 +16,13 @@ import (
 )
 
 // peerRecords holds a member's records of its peers, and the rejections that it has received.
-type memory struct {
+type peerRecords struct {
 	mu      sync.Mutex
 	seen    map[id.UUID]LastSeen
 	refused []string // the reasons why peers rejected this member
 }
 
-func (m *memory) config(lineage Lineage) func(*Config) {
+func (m *peerRecords) config(lineage Lineage) func(*Config) {
 	m.seen = make(map[id.UUID]LastSeen)
 	return func(c *Config) {
 		c.Lineage = lineage
@@ -44,19 +44,19 @@ func (m *memory) config(lineage Lineage) func(*Config) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			s := m.seen[from.UUID]
-			s.Heard(from.Start, sequence)
+			s.ObserveSequence(from.Start, sequence)
 			m.seen[from.UUID] = s
 		}
 	}
 }
 
-func (m *memory) of(u id.UUID) LastSeen {
+func (m *peerRecords) of(u id.UUID) LastSeen {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.seen[u]
 }
 
-func (m *memory) told() []string {
+func (m *peerRecords) rejections() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.refused
@@ -64,29 +64,29 @@ func (m *memory) told() []string {
 
 // A stale directory is rejected and receives the reason, whichever side dials. The current
 // directory is admitted again afterwards.
-func TestOldCopyStaysOutside(t *testing.T) {
+func TestStaleDirectoryIsRejected(t *testing.T) {
 	for _, dials := range []string{"the copy", "the other"} {
 		t.Run(dials+" dials", func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { oldCopyStaysOutside(t, dials == "the copy") })
+			synctest.Test(t, func(t *testing.T) { testStaleRejected(t, dials == "the copy") })
 		})
 	}
 }
 
-func oldCopyStaysOutside(t *testing.T, copyDials bool) {
+func testStaleRejected(t *testing.T, staleDials bool) {
 	n := newFakeNet()
 	self := Identity{Cluster: testCluster, Secret: testSecret}
-	var ofA memory
+	var ofA peerRecords
 	a := n.join(t, 1, self, ofA.config(Lineage{Start: Start{1, 11, 0}}))
-	join := func(lineage Lineage) (*member, *memory) {
-		m := new(memory)
+	join := func(lineage Lineage) (*member, *peerRecords) {
+		m := new(peerRecords)
 		b := n.join(t, 2, self, m.config(lineage))
-		if copyDials {
+		if staleDials {
 			a.SetPeers(nil)
 			b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
 		} else {
 			a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{b.addr}}})
 		}
-		time.Sleep(2 * redialCopy)
+		time.Sleep(2 * staleRedialDelay)
 		return b, m
 	}
 	first := Lineage{Start: Start{1, 21, 10}}
@@ -105,40 +105,40 @@ func oldCopyStaysOutside(t *testing.T, copyDials bool) {
 		t.Errorf("host 3 announced 7 before it connected, but host 1 recorded %d", got)
 	}
 	late.stop()
-	copied, m := join(first.Next(22, 19))
-	if got := m.told(); len(got) != 1 || !strings.HasPrefix(got[0], "1: stale data directory: start 1 had written up to 20") {
+	stale, m := join(first.Next(22, 19))
+	if got := m.rejections(); len(got) != 1 || !strings.HasPrefix(got[0], "1: stale data directory: start 1 had written up to 20") {
 		t.Errorf("the stale directory got rejections %q", got)
 	}
-	for _, x := range []*member{a, copied} {
+	for _, x := range []*member{a, stale} {
 		for _, l := range x.Links() {
-			if l.State == LinkUp || copyDials != (x == copied) && !strings.Contains(l.Err, "stale") && l.Err != "" {
+			if l.State == LinkUp || staleDials != (x == stale) && !strings.Contains(l.Err, "stale") && l.Err != "" {
 				t.Errorf("link of %d: %+v", x.uuid[0], l)
 			}
 		}
 	}
-	copied.stop()
+	stale.stop()
 	b, m = join(first.Next(23, 20))
-	if got := ofA.of(uuidOf(2)); got.Boot != 2 || got.Nonce != 23 || len(m.told()) > 0 || !b.Send(uuidOf(1), Beats, beat(7)) {
-		t.Errorf("the current directory: recorded as %+v, rejections %q", got, m.told())
+	if got := ofA.of(uuidOf(2)); got.Boot != 2 || got.Nonce != 23 || len(m.rejections()) > 0 || !b.Send(uuidOf(1), Beats, beat(7)) {
+		t.Errorf("the current directory: recorded as %+v, rejections %q", got, m.rejections())
 	}
 	b.stop()
 	a.stop()
 }
 
 // If both directories are stale, each side learns it from the same handshake.
-func TestTwoOldCopies(t *testing.T) {
+func TestBothSidesStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		self := Identity{Cluster: testCluster, Secret: testSecret}
-		var ofA, ofB memory
+		var ofA, ofB peerRecords
 		a := n.join(t, 1, self, ofA.config(Lineage{Start: Start{1, 11, 0}}))
 		b := n.join(t, 2, self, ofB.config(Lineage{Start: Start{1, 21, 0}}))
 		ofA.seen[uuidOf(2)] = LastSeen{Start{2, 22, 0}, 0}
 		ofB.seen[uuidOf(1)] = LastSeen{Start{2, 12, 0}, 0}
 		a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{b.addr}}})
 		time.Sleep(time.Second)
-		for _, m := range []*memory{&ofA, &ofB} {
-			if got := m.told(); len(got) != 1 || !strings.Contains(got[0], "start 2 was already seen, but this is start 1") {
+		for _, m := range []*peerRecords{&ofA, &ofB} {
+			if got := m.rejections(); len(got) != 1 || !strings.Contains(got[0], "start 2 was already seen, but this is start 1") {
 				t.Errorf("got rejections %q", got)
 			}
 		}
@@ -146,21 +146,21 @@ func TestTwoOldCopies(t *testing.T) {
 }
 
 // After MarkStale, the process loses its connections and is rejected when it reconnects.
-func TestMarkOldCopy(t *testing.T) {
+func TestMarkStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		self := Identity{Cluster: testCluster, Secret: testSecret}
-		var ofA, ofB memory
+		var ofA, ofB peerRecords
 		a := n.join(t, 1, self, ofA.config(Lineage{Start: Start{1, 11, 0}}))
 		b := n.join(t, 2, self, ofB.config(Lineage{Start: Start{1, 21, 0}}))
 		a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{b.addr}}})
 		b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
 		time.Sleep(time.Second)
-		wantTold(t, a, "2 up")
+		wantEvents(t, a, "2 up")
 		b.MarkStale()
 		time.Sleep(time.Minute)
-		wantTold(t, a, "2 down")
-		if got := ofB.told(); len(got) != 1 || !strings.Contains(got[0], "already marked as stale") {
+		wantEvents(t, a, "2 down")
+		if got := ofB.rejections(); len(got) != 1 || !strings.Contains(got[0], "already marked as stale") {
 			t.Errorf("got rejections %q", got)
 		}
 	})
@@ -168,10 +168,10 @@ func TestMarkOldCopy(t *testing.T) {
 
 // A rejection text that is too long is truncated, not treated as an error.
 func TestLongVerdict(t *testing.T) {
-	d, a := shaken(t)
-	long := errors.New(strings.Repeat("x", 2*maxWhy))
+	d, a := memberSessions(t)
+	long := errors.New(strings.Repeat("x", 2*maxVerdictBytes))
 	got, err := readVerdict(strings.NewReader(string(appendVerdict(nil, d.seal, long))), &a)
-	if err != nil || got != strings.Repeat("x", maxWhy) {
+	if err != nil || got != strings.Repeat("x", maxVerdictBytes) {
 		t.Errorf("got %d bytes, %v", len(got), err)
 	}
 }
@@ -179,20 +179,20 @@ func TestLongVerdict(t *testing.T) {
 // The encoding of a lineage matches the golden file.
 func TestLineageGolden(t *testing.T) {
 	o := Lineage{Start{300, 0x0102030405060708, 70000}, true, []Start{{298, 1, 5}, {299, 2, 69999}}}
-	golden.Promise(t, "lineage.golden", []byte(hex.EncodeToString(AppendLineage(nil, &o))+"\n"))
+	golden.CheckFormat(t, "lineage.golden", []byte(hex.EncodeToString(AppendLineage(nil, &o))+"\n"))
 }
 
 // During an introduction the peer has not proved the cluster's secret, so its rejection must not
 // trigger OnRejectedAsStale.
 func TestRefusalWithoutProof(t *testing.T) {
-	told := 0
-	n := NewNet(Config{Key: keyOf(1), OnRejectedAsStale: func(Remote, string) { told++ }}, Identity{}, quiet())
+	calls := 0
+	n := NewNet(Config{Key: keyOf(1), OnRejectedAsStale: func(Remote, string) { calls++ }}, Identity{}, quiet())
 	for _, introduced := range []bool{true, false} {
-		n.refused(fmt.Errorf("shake hands: %w", &staleError{by: Remote{Introduced: introduced}, us: true, why: "old"}))
+		n.notifyIfStale(fmt.Errorf("shake hands: %w", &staleError{remote: Remote{Introduced: introduced}, rejectedByPeer: true, reason: "old"}))
 	}
-	n.refused(&staleError{them: errors.New("old")})
-	n.refused(errSecret)
-	if told != 1 {
-		t.Errorf("OnRejectedAsStale was called %d times, want once", told)
+	n.notifyIfStale(&staleError{peerErr: errors.New("old")})
+	n.notifyIfStale(errSecret)
+	if calls != 1 {
+		t.Errorf("OnRejectedAsStale was called %d times, want once", calls)
 	}
 }

@@ -63,7 +63,7 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// MaxConns limits the accepted connections; the default is 4,096. A few hosts of each known
 	// cluster are admitted beyond the limit. Connections in the handshake and unauthenticated
-	// connections have separate limits (maxUnproved and maxGuests).
+	// connections have separate limits (maxHandshakes and maxUnauthConns).
 	MaxConns int
 }
 

@@ -13,21 +13,21 @@ import (
 
 // Limits for the calls on one connection.
 const (
-	maxRunning  = 256       // concurrent incoming calls; more are refused
-	maxPending  = 4096      // outgoing calls awaiting a response; more are refused
-	maxArriving = 256 << 20 // bytes of partly received bodies; more close the connection
-	maxUnread   = 4096      // responses that the peer has not read; it awaits at most maxPending
-	maxMethod   = 64
+	maxRunning      = 256       // concurrent incoming calls; more are refused
+	maxPending      = 4096      // outgoing calls awaiting a response; more are refused
+	maxPartialBytes = 256 << 20 // bytes of partly received bodies; more close the connection
+	maxUnread       = 4096      // responses that the peer has not read; it awaits at most maxPending
+	maxMethod       = 64
 )
 
 // The corresponding limits for an unauthenticated peer.
 const (
-	maxGuestRunning  = 1
-	maxGuestBody     = 64 << 10
-	maxGuestArriving = maxGuestBody
-	maxGuestUnread   = 16
-	maxGuestError    = 1 << 10            // bytes of error text accepted from an unauthenticated peer
-	maxGuestFrame    = chunkBytes + 1<<10 // one chunk of a body with its header
+	maxUnauthRunning      = 1
+	maxUnauthBody         = 64 << 10
+	maxUnauthPartialBytes = maxUnauthBody
+	maxUnauthUnread       = 16
+	maxUnauthError        = 1 << 10            // bytes of error text accepted from an unauthenticated peer
+	maxUnauthFrame        = chunkBytes + 1<<10 // one chunk of a body with its header
 )
 
 // failure is the reason why a call failed. The values are part of the wire format.
@@ -60,8 +60,8 @@ type outgoing struct {
 	begun  bool
 }
 
-// arriving is a partly received body. It is owned by the reader.
-type arriving struct {
+// partialBody is a partly received body. It is owned by the reader.
+type partialBody struct {
 	method string
 	fail   failure
 	code   uint16
@@ -78,13 +78,13 @@ type outcome struct {
 // calls is the state of the calls on one connection.
 type calls struct {
 	// ---- owned by the reader ----
-	requests map[uint64]*arriving
-	replies  map[uint64]*arriving
+	requests map[uint64]*partialBody
+	replies  map[uint64]*partialBody
 	bytes    int // total announced size of requests and replies
 
 	running sync.WaitGroup // handlers
 	next    chan request   // passes requests to idle handler goroutines
-	over    chan struct{}  // closed by end
+	done    chan struct{}  // closed by end
 
 	mu struct {
 		sync.Mutex
@@ -105,8 +105,8 @@ type request struct {
 }
 
 func (s *calls) init() {
-	s.next, s.over = make(chan request), make(chan struct{})
-	s.requests, s.replies = make(map[uint64]*arriving), make(map[uint64]*arriving)
+	s.next, s.done = make(chan request), make(chan struct{})
+	s.requests, s.replies = make(map[uint64]*partialBody), make(map[uint64]*partialBody)
 	s.mu.pending = make(map[uint64]chan outcome)
 	s.mu.cancels = make(map[uint64]context.CancelCauseFunc)
 }
@@ -120,8 +120,8 @@ func (s *calls) end() {
 		cancel(ErrBroken)
 	}
 	s.mu.Unlock()
-	if s.over != nil { // set only on a connection for calls
-		close(s.over)
+	if s.done != nil { // set only on a connection for calls
+		close(s.done)
 	}
 	for _, answer := range pending {
 		answer <- outcome{err: ErrBroken}
@@ -175,26 +175,26 @@ func (c *conn) queueBody(o *outgoing) {
 	c.mu.Lock()
 	c.mu.chunks = append(c.mu.chunks, o)
 	c.mu.Unlock()
-	c.wake.Ring()
+	c.wake.Wake()
 }
 
 func (c *conn) queueControl(s control) {
 	c.mu.Lock()
-	c.mu.small = append(c.mu.small, s)
+	c.mu.controls = append(c.mu.controls, s)
 	c.mu.Unlock()
-	c.wake.Ring()
+	c.wake.Wake()
 }
 
 // appendChunk appends a frame with the next chunk of o.
 func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 	buf, start := begin(buf, o.kind)
 	buf = binary.AppendUvarint(buf, o.id)
-	piece := o.body[o.sent:min(len(o.body), o.sent+chunkBytes)]
+	chunk := o.body[o.sent:min(len(o.body), o.sent+chunkBytes)]
 	flags := byte(0)
 	if !o.begun {
 		flags |= chunkFirst
 	}
-	if o.sent+len(piece) == len(o.body) {
+	if o.sent+len(chunk) == len(o.body) {
 		flags |= chunkLast
 	}
 	buf = append(buf, flags)
@@ -210,8 +210,8 @@ func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 		}
 		buf = binary.AppendUvarint(buf, uint64(len(o.body)))
 	}
-	buf = append(buf, piece...)
-	o.begun, o.sent = true, o.sent+len(piece)
+	buf = append(buf, chunk...)
+	o.begun, o.sent = true, o.sent+len(chunk)
 	return c.seal.end(buf, start)
 }
 
@@ -219,7 +219,7 @@ func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 func (c *conn) unread() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.mu.small) + len(c.mu.chunks)
+	return len(c.mu.controls) + len(c.mu.chunks)
 }
 
 // callFrame handles a frame of a call.
@@ -246,7 +246,7 @@ func (c *conn) callFrame(kind frameType, payload []byte) error {
 	delete(bodies, number)
 	c.calls.bytes -= a.want
 	if kind == frameReply {
-		c.settle(number, a)
+		c.deliverReply(number, a)
 	} else {
 		c.start(number, a)
 	}
@@ -254,14 +254,14 @@ func (c *conn) callFrame(kind frameType, payload []byte) error {
 }
 
 // addChunk adds a received chunk to its body, and reports whether it was the last one.
-func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*arriving, number uint64) (a *arriving, last bool, err error) {
+func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*partialBody, number uint64) (a *partialBody, last bool, err error) {
 	flags := d.Flags(2)
 	a = bodies[number]
 	if (flags&chunkFirst != 0) != (a == nil) {
 		return nil, false, fmt.Errorf("chunk of call %d is out of order", number)
 	}
 	if a == nil {
-		a = new(arriving)
+		a = new(partialBody)
 		if kind == frameRequest {
 			a.method = string(d.Bytes(min(uint64(d.Byte()), maxMethod)))
 		} else if a.fail = failure(d.Byte()); a.fail == failHandler {
@@ -273,7 +273,7 @@ func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*arr
 			return nil, false, fmt.Errorf("body of %d bytes: at most %d", want, bounds.body)
 		}
 		a.want = int(want)
-		if c.calls.bytes += a.want; c.calls.bytes > bounds.arriving || len(bodies) >= bounds.pending {
+		if c.calls.bytes += a.want; c.calls.bytes > bounds.partialBytes || len(bodies) >= bounds.pending {
 			return nil, false, fmt.Errorf("%d bytes in %d partly received bodies exceed the limit", c.calls.bytes, len(bodies))
 		}
 		bodies[number] = a
@@ -289,7 +289,7 @@ func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*arr
 		a.body = d.Rest() // a single chunk needs no copy
 	} else {
 		if a.body == nil {
-			a.body = make([]byte, 0, a.want) // within bounds.arriving
+			a.body = make([]byte, 0, a.want) // within bounds.partialBytes
 		}
 		a.body = append(a.body, d.Rest()...)
 	}
@@ -298,24 +298,24 @@ func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*arr
 
 // bounds limits the memory that the peer can make this side hold.
 type bounds struct {
-	body     uint64 // bytes in one body
-	arriving int    // bytes in all partly received bodies
-	pending  int    // number of partly received bodies
-	unread   int    // number of unsent responses
+	body         uint64 // bytes in one body
+	partialBytes int    // bytes in all partly received bodies
+	pending      int    // number of partly received bodies
+	unread       int    // number of unsent responses
 }
 
 func (c *conn) bounds() bounds {
 	if c.unauthenticated() {
-		return bounds{maxGuestBody, maxGuestArriving, maxGuestRunning, maxGuestUnread}
+		return bounds{maxUnauthBody, maxUnauthPartialBytes, maxUnauthRunning, maxUnauthUnread}
 	}
-	return bounds{MaxBody, maxArriving, maxPending, maxUnread}
+	return bounds{MaxBody, maxPartialBytes, maxPending, maxUnread}
 }
 
 // unauthenticated reports whether c was accepted from an unauthenticated peer.
 func (c *conn) unauthenticated() bool { return c.remote.Cluster == 0 && c.addr == "" }
 
-// settle delivers a response to its caller, if the caller is still waiting.
-func (c *conn) settle(number uint64, a *arriving) {
+// deliverReply delivers a response to its caller, if the caller is still waiting.
+func (c *conn) deliverReply(number uint64, a *partialBody) {
 	s := &c.calls
 	s.mu.Lock()
 	answer := s.mu.pending[number]
@@ -331,7 +331,7 @@ func (c *conn) settle(number uint64, a *arriving) {
 	case failHandler:
 		text := string(a.body)
 		if c.remote.Cluster == 0 { // the peer is not an authenticated member
-			text = printable.Line(text, maxGuestError)
+			text = printable.Line(text, maxUnauthError)
 		}
 		o.err = &CallError{Code: a.code, Text: text}
 	case failBusy:
@@ -348,13 +348,13 @@ func (c *conn) settle(number uint64, a *arriving) {
 
 // start runs the handler for a received call in another goroutine. The connection waits for that
 // goroutine before it ends.
-func (c *conn) start(number uint64, a *arriving) {
+func (c *conn) start(number uint64, a *partialBody) {
 	h, ok := c.host.methods[a.method]
-	limit, guest := maxRunning, c.remote.Cluster == 0 // whichever side dialled
-	if guest {
-		limit = maxGuestRunning
+	limit, unauthenticated := maxRunning, c.remote.Cluster == 0 // whichever side dialled
+	if unauthenticated {
+		limit = maxUnauthRunning
 	}
-	if !ok || guest && h.all == nil {
+	if !ok || unauthenticated && h.all == nil {
 		c.queueControl(control{frameReply, number, failNoMethod})
 		return
 	}
@@ -387,7 +387,7 @@ func (c *conn) handle(first request) {
 		select {
 		case r := <-c.calls.next:
 			c.answer(r)
-		case <-c.calls.over:
+		case <-c.calls.done:
 			return
 		}
 	}

@@ -20,7 +20,7 @@ const (
 	// maxBeats limits the messages in a Beats frame, which carries no entries. It protects an
 	// arbitrator's memory from untrusted clusters. A correct sender never exceeds it, because
 	// estimate counts at least 32 bytes per message.
-	maxBeats = cutBeats / 32
+	maxBeats = splitBeatsBytes / 32
 )
 
 // AppendMessages appends the wire form of msgs to dst (docs/format/wire.md).
@@ -44,9 +44,9 @@ func decodeFrame(b []byte, class Class) ([]Message, error) {
 	return DecodeMessages(b)
 }
 
-func decodeMessages(b []byte, most uint64, entries int) ([]Message, error) {
+func decodeMessages(b []byte, limit uint64, entries int) ([]Message, error) {
 	d := decoder{unpack.From(b), entries}
-	n := d.Count(most, minMessage)
+	n := d.Count(limit, minMessage)
 	msgs := make([]Message, n)
 	for i := range msgs {
 		d.message(&msgs[i])

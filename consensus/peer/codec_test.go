@@ -119,7 +119,7 @@ func equalRaft(a, b *raftpb.Message) bool {
 	return proto.Equal(full(a), full(b))
 }
 
-func TestEveryMessageComesBack(t *testing.T) {
+func TestMessagesRoundTrip(t *testing.T) {
 	names, msgs := samples()
 	got, err := DecodeMessages(AppendMessages(nil, msgs))
 	if err != nil || len(got) != len(msgs) {
@@ -138,7 +138,7 @@ func TestWireFormat(t *testing.T) {
 		one := appendMessage(nil, &msgs[i])
 		fmt.Fprintf(&b, "%s (%d bytes)\n%s", names[i], len(one), hex.Dump(one))
 	}
-	golden.Promise(t, "messages.golden", []byte(b.String()))
+	golden.CheckFormat(t, "messages.golden", []byte(b.String()))
 }
 
 // Every truncation of a frame is rejected, and so is a trailing byte.
@@ -243,7 +243,7 @@ func TestBeatsAreSmall(t *testing.T) {
 		pings[i].Kind = KindPing
 	}
 	c := &conn{session: session{class: Beats}}
-	for _, f := range c.cut(pings) {
+	for _, f := range c.splitFrames(pings) {
 		if _, err := decodeFrame(AppendMessages(nil, f.msgs), Beats); err != nil {
 			t.Fatalf("a frame of %d: %v", len(f.msgs), err)
 		}

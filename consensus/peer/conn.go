@@ -21,18 +21,18 @@ import (
 // Size limits for writes. Frames are split well below the receiver's limits. Frames that are
 // queued during a write are sent together in the next one.
 const (
-	cutMessages     = 8 << 10   // messages in a frame
-	cutBeats        = 8 << 10   // bytes after which a Beats frame is closed
-	cutBulk         = 256 << 10 // the same for a Bulk frame
-	chunkBytes      = 64 << 10  // body bytes per frame, so that calls interleave
-	batchBytes      = 256 << 10 // approximate bytes encoded per batch
-	writeSliceBytes = 64 << 10  // bytes that the peer must accept within one write deadline
-	keepBuffer      = 1 << 20   // a larger write buffer is released
-	keepSmall       = 16 << 10  // the same between an arbitrator and a host
-	queueBeats      = 1 << 20   // bytes that may be queued for writing
-	queueBulk       = 64 << 20
-	queueAnswers    = 2 << 20 // total for an arbitrator, plus one frame per connection
-	silentRounds    = 4       // keep-alive intervals without input until a connection is closed
+	splitMessages           = 8 << 10   // messages in a frame
+	splitBeatsBytes         = 8 << 10   // bytes after which a Beats frame is closed
+	splitBulkBytes          = 256 << 10 // the same for a Bulk frame
+	chunkBytes              = 64 << 10  // body bytes per frame, so that calls interleave
+	batchBytes              = 256 << 10 // approximate bytes encoded per batch
+	writeSliceBytes         = 64 << 10  // bytes that the peer must accept within one write deadline
+	maxKeptBuffer           = 1 << 20   // a larger write buffer is released
+	maxKeptArbitratorBuffer = 16 << 10  // the same between an arbitrator and a host
+	maxBeatsQueueBytes      = 1 << 20   // bytes that may be queued for writing
+	maxBulkQueueBytes       = 64 << 20
+	maxArbitratorQueueBytes = 2 << 20 // total for an arbitrator, plus one frame per connection
+	maxSilentIntervals      = 4       // keep-alive intervals without input until a connection is closed
 )
 
 // Keep-alive intervals for idle connections. The arbitrator's is longer because it has thousands
@@ -45,7 +45,7 @@ const (
 // tcpUserTimeout is how long sent data may remain unacknowledged by the peer's kernel. It is shorter
 // than the arbitrator's keep-alive timeout: a host that needs the arbitrator after the other host
 // has failed must not wait that long on a dead connection.
-const tcpUserTimeout = silentRounds * keepAlive
+const tcpUserTimeout = maxSilentIntervals * keepAlive
 
 var (
 	errSilent   = errors.New("timed out waiting for data from the peer")
@@ -61,30 +61,30 @@ type conn struct {
 	host *Net
 	addr string // the dialled address; empty if accepted
 	// arbitrator is set if either side is an arbitrator.
-	arbitrator bool
-	buf        *bufio.Reader
-	round      time.Duration // keep-alive interval
-	sent       atomic.Uint64 // bytes
-	got        atomic.Uint64
-	calls      calls
-	done       chan struct{} // closed when the reader and the writer have exited
-	closing    chan struct{} // closed by fail
+	arbitrator        bool
+	buf               *bufio.Reader
+	keepAliveInterval time.Duration // keep-alive interval
+	sent              atomic.Uint64 // bytes
+	received          atomic.Uint64
+	calls             calls
+	done              chan struct{} // closed when the reader and the writer have exited
+	closing           chan struct{} // closed by fail
 
 	finishing chan struct{} // closed by finish
 	finish    func()        // closes the connection once the queue is written
 
 	mu struct {
 		sync.Mutex
-		queue  []queued
-		bytes  int         // estimated size of queue
-		chunks []*outgoing // call bodies, sent round-robin
-		small  []control
-		err    error // why the connection ended
-		// questions holds the pending liveness probes, by number.
-		questions map[uint64]chan struct{}
-		asked     uint64 // number of the last probe
+		queue    []queued
+		bytes    int         // estimated size of queue
+		chunks   []*outgoing // call bodies, sent round-robin
+		controls []control
+		err      error // why the connection ended
+		// probes holds the pending liveness probes, by number.
+		probes    map[uint64]chan struct{}
+		lastProbe uint64 // number of the last probe
 	}
-	wake loop.Bell // signals queued data
+	wake loop.Waker // signals queued data
 
 	deadline time.Time // the current write deadline; owned by the writer
 }
@@ -104,17 +104,17 @@ type control struct {
 
 func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn {
 	c := &conn{
-		Conn: nc, session: s, host: n, addr: addr, arbitrator: arbitrator, round: keepAlive,
-		done: make(chan struct{}), closing: make(chan struct{}), finishing: make(chan struct{}), wake: loop.NewBell(),
+		Conn: nc, session: s, host: n, addr: addr, arbitrator: arbitrator, keepAliveInterval: keepAlive,
+		done: make(chan struct{}), closing: make(chan struct{}), finishing: make(chan struct{}), wake: loop.NewWaker(),
 	}
 	if arbitrator && s.remote.Cluster != 0 {
-		c.round = keepAliveArbitrator
+		c.keepAliveInterval = keepAliveArbitrator
 	}
 	size := 2 << 10 // small, because an arbitrator has thousands of connections
 	if s.class != Beats {
 		size = 16 << 10 // larger reads bypass the buffer
 	}
-	c.buf = bufio.NewReaderSize(countingReader{nc, &c.got}, size)
+	c.buf = bufio.NewReaderSize(countingReader{nc, &c.received}, size)
 	c.finish = sync.OnceFunc(func() { close(c.finishing) })
 	if s.class == classCalls {
 		c.calls.init()
@@ -159,16 +159,16 @@ func (c *conn) serve() error {
 // push queues msgs. It returns false if the queue is full or the connection has ended. A full
 // queue drops the new messages, because the older ones will be useful sooner.
 func (c *conn) push(msgs []Message) bool {
-	frames, limit := c.cut(msgs), queueBulk
+	frames, limit := c.splitFrames(msgs), maxBulkQueueBytes
 	if c.class == Beats {
-		limit = queueBeats
+		limit = maxBeatsQueueBytes
 	}
 	size := 0
 	for _, f := range frames {
 		size += f.bytes
 	}
 	c.mu.Lock()
-	congested := c.host.cfg.Keys != nil && c.host.queued.Load() > queueAnswers
+	congested := c.host.cfg.Keys != nil && c.host.queued.Load() > maxArbitratorQueueBytes
 	ok := c.mu.err == nil && (c.mu.bytes+size <= limit && !congested || c.mu.bytes == 0)
 	if ok {
 		c.mu.queue = append(c.mu.queue, frames...)
@@ -177,20 +177,20 @@ func (c *conn) push(msgs []Message) bool {
 	}
 	c.mu.Unlock()
 	if ok {
-		c.wake.Ring()
+		c.wake.Wake()
 	}
 	return ok
 }
 
-// cut splits msgs into frames that stay within the receiver's limits.
-func (c *conn) cut(msgs []Message) (frames []queued) {
-	limit := cutBulk
+// splitFrames splits msgs into frames that stay within the receiver's limits.
+func (c *conn) splitFrames(msgs []Message) (frames []queued) {
+	limit := splitBulkBytes
 	if c.class == Beats {
-		limit = cutBeats
+		limit = splitBeatsBytes
 	}
 	for len(msgs) > 0 {
 		n, size := 1, estimate(msgs[:1])
-		for n < len(msgs) && n < cutMessages {
+		for n < len(msgs) && n < splitMessages {
 			more := estimate(msgs[n : n+1])
 			if size+more > limit {
 				break
@@ -226,7 +226,7 @@ func estimate(msgs []Message) int {
 func (c *conn) read() error {
 	limit := frameLimit(c.class)
 	if c.unauthenticated() {
-		limit = maxGuestFrame
+		limit = maxUnauthFrame
 	}
 	for {
 		kind, payload, err := c.open.readFrame(c.buf, limit)
@@ -250,11 +250,11 @@ func (c *conn) read() error {
 			if err := c.sequence(payload); err != nil {
 				return fmt.Errorf("decode sequence: %w", err)
 			}
-		case frameAlive, frameLives:
+		case frameProbe, frameProbeReply:
 			if c.remote.Cluster == 0 {
 				return errors.New("read: liveness frame from an unauthenticated peer")
 			}
-			if err := c.aliveFrame(kind, payload); err != nil {
+			if err := c.handleProbe(kind, payload); err != nil {
 				return fmt.Errorf("decode frame %d: %w", kind, err)
 			}
 		case frameRequest, frameReply, frameCancel:
@@ -301,14 +301,14 @@ func (r countingReader) Read(b []byte) (int, error) {
 // write sends queued frames in batches until the connection ends. On an idle connection it sends
 // keep-alives, and fails if the peer stays silent.
 func (c *conn) write() error {
-	tick := time.NewTicker(c.round)
+	tick := time.NewTicker(c.keepAliveInterval)
 	defer tick.Stop()
 	var buf []byte
-	keep := keepBuffer
+	keep := maxKeptBuffer
 	if c.arbitrator {
-		keep = keepSmall
+		keep = maxKeptArbitratorBuffer
 	}
-	silent, heard := 0, uint64(0)
+	silent, lastReceived := 0, uint64(0)
 	for {
 		var err error
 		if buf, err = c.fill(buf[:0]); err != nil {
@@ -329,16 +329,16 @@ func (c *conn) write() error {
 				return errClosed
 			case <-tick.C:
 			}
-			if got := c.got.Load(); got != heard {
-				silent, heard = 0, got
-			} else if silent++; silent >= silentRounds {
+			if got := c.received.Load(); got != lastReceived {
+				silent, lastReceived = 0, got
+			} else if silent++; silent >= maxSilentIntervals {
 				return errSilent
 			}
 			buf, _ = begin(buf, frameNop)
 			buf = c.seal.end(buf, 0)
 		}
-		for piece := range slices.Chunk(buf, writeSliceBytes) {
-			if err := c.writeWithDeadline(piece); err != nil {
+		for chunk := range slices.Chunk(buf, writeSliceBytes) {
+			if err := c.writeWithDeadline(chunk); err != nil {
 				return fmt.Errorf("write: %w", err)
 			}
 		}
@@ -351,15 +351,15 @@ func (c *conn) write() error {
 // writeWithDeadline writes up to writeSliceBytes with a deadline, so that a peer that stops reading
 // is dropped like one that stops writing. The deadline does not cover a whole frame, which may take
 // much longer on a slow link.
-func (c *conn) writeWithDeadline(piece []byte) error {
+func (c *conn) writeWithDeadline(chunk []byte) error {
 	// Setting a deadline has a cost, so it is done once per keep-alive interval.
-	if now := time.Now(); c.deadline.Sub(now) < (silentRounds-1)*c.round {
-		c.deadline = now.Add(silentRounds * c.round)
+	if now := time.Now(); c.deadline.Sub(now) < (maxSilentIntervals-1)*c.keepAliveInterval {
+		c.deadline = now.Add(maxSilentIntervals * c.keepAliveInterval)
 		if err := c.SetWriteDeadline(c.deadline); err != nil {
 			return err
 		}
 	}
-	n, err := c.Write(piece)
+	n, err := c.Write(chunk)
 	c.sent.Add(uint64(n))
 	return err
 }
@@ -367,8 +367,8 @@ func (c *conn) writeWithDeadline(piece []byte) error {
 // fill appends about one batch of queued frames to buf. Call bodies are added round-robin, one
 // chunk at a time.
 func (c *conn) fill(buf []byte) ([]byte, error) {
-	queue, small, chunks := c.takeBatch()
-	for _, s := range small {
+	queue, controls, chunks := c.takeBatch()
+	for _, s := range controls {
 		buf = c.appendControl(buf, s)
 	}
 	for _, q := range queue {
@@ -395,7 +395,7 @@ func (c *conn) fill(buf []byte) ([]byte, error) {
 
 // takeBatch dequeues about batchBytes of message frames and all control frames. It also returns
 // the pending call bodies, which stay queued.
-func (c *conn) takeBatch() (queue []queued, small []control, chunks []*outgoing) {
+func (c *conn) takeBatch() (queue []queued, controls []control, chunks []*outgoing) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n, size := 0, 0
@@ -409,8 +409,8 @@ func (c *conn) takeBatch() (queue []queued, small []control, chunks []*outgoing)
 	}
 	c.mu.bytes -= size
 	c.host.queued.Add(-int64(size))
-	small, c.mu.small = c.mu.small, nil
-	return queue, small, c.mu.chunks
+	controls, c.mu.controls = c.mu.controls, nil
+	return queue, controls, c.mu.chunks
 }
 
 // forgetFinished removes the fully sent bodies and keeps the order of the others, including any
@@ -452,16 +452,16 @@ func (c *conn) appendControl(buf []byte, s control) []byte {
 type frameType uint8
 
 const (
-	frameNop      frameType = 1 // keep-alive
-	frameMessages frameType = 2 // AppendMessages
-	frameRequest  frameType = 3 // a chunk of a request
-	frameReply    frameType = 4 // a chunk of a response
-	frameCancel   frameType = 5 // the caller cancelled a call
-	frameLineage  frameType = 6 // AppendLineage, in the handshake only
-	frameVerdict  frameType = 7 // result of verifying the peer's lineage, in the handshake only
-	frameSequence frameType = 8 // the sender's WAL sequence number
-	frameAlive    frameType = 9 // liveness probe; frameLives is the response
-	frameLives    frameType = 10
+	frameNop        frameType = 1 // keep-alive
+	frameMessages   frameType = 2 // AppendMessages
+	frameRequest    frameType = 3 // a chunk of a request
+	frameReply      frameType = 4 // a chunk of a response
+	frameCancel     frameType = 5 // the caller cancelled a call
+	frameLineage    frameType = 6 // AppendLineage, in the handshake only
+	frameVerdict    frameType = 7 // result of verifying the peer's lineage, in the handshake only
+	frameSequence   frameType = 8 // the sender's WAL sequence number
+	frameProbe      frameType = 9 // liveness probe; frameProbeReply is the response
+	frameProbeReply frameType = 10
 )
 
 // A frame header holds the type, three zero bytes and the payload length (little endian). It is

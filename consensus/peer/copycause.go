@@ -14,16 +14,16 @@ const (
 
 // Prefixes of the rejection texts for Abandoned and Cloned.
 const (
-	GivenUp       = "given up by tnode recover"
-	RunsElsewhere = "this data directory runs on another machine, too: "
+	AbandonedPrefix = "given up by tnode recover"
+	ClonedPrefix    = "this data directory runs on another machine, too: "
 )
 
 // CauseOf returns the cause in a rejection text, which may be preceded by the name of its sender.
 func CauseOf(why string) StaleCause {
 	switch {
-	case strings.Contains(why, GivenUp):
+	case strings.Contains(why, AbandonedPrefix):
 		return Abandoned
-	case strings.Contains(why, RunsElsewhere):
+	case strings.Contains(why, ClonedPrefix):
 		return Cloned
 	}
 	return Outdated

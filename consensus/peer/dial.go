@@ -20,11 +20,11 @@ import (
 // dial connects to addr and performs the handshake as self. If p.UUID is zero, it accepts any
 // directory. The caller must serve the connection.
 func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity, p Peer) (*conn, error) {
-	within := handshakeWithin
+	timeout := handshakeTimeout
 	if !p.UUID.IsZero() && !p.Arbitrator {
-		within = dialWithin
+		timeout = dialTimeout
 	}
-	dialCtx, cancel := context.WithTimeout(ctx, within)
+	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	nc, err := n.cfg.Dial(dialCtx, addr)
 	if err != nil {
@@ -32,7 +32,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer stop()
-	if err := nc.SetDeadline(time.Now().Add(handshakeWithin)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
@@ -40,23 +40,23 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 	if p.Arbitrator {
 		hello.votes = self.VotesKeys()
 	}
-	s, err := dialHandshake(nc, hello, caller{n.key, self, p.AdmissionKey}, n.admission())
+	s, err := dialHandshake(nc, hello, credentials{n.key, self, p.AdmissionKey}, n.admission())
 	if err != nil {
 		nc.Close()
-		n.refused(err)
-		return nil, fmt.Errorf("handshake with %s: %w", addr, noPeer(ctx, err))
+		n.notifyIfStale(err)
+		return nil, fmt.Errorf("handshake with %s: %w", addr, explainHandshakeError(ctx, err))
 	}
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
 	c := newConn(n, nc, s, addr, p.Arbitrator)
-	tune(nc, silentRounds*c.round)
+	setSocketOptions(nc, maxSilentIntervals*c.keepAliveInterval)
 	return c, nil
 }
 
-// noPeer rewrites a handshake error for operators if the peer did not respond in this protocol.
-func noPeer(ctx context.Context, err error) error {
+// explainHandshakeError rewrites a handshake error for operators if the peer did not respond in this protocol.
+func explainHandshakeError(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, errNotPeer):
 		return errors.New("the server at this address is neither a tnode nor a tarbitrator")
@@ -81,9 +81,9 @@ func (e *refusedError) Is(target error) bool {
 	return false
 }
 
-func (n *Net) hello(class Class, self Identity, meant id.UUID) hello {
+func (n *Net) hello(class Class, self Identity, expected id.UUID) hello {
 	return hello{
-		class: class, cluster: self.Cluster, host: self.Host, number: self.Number, meant: meant, addr: n.cfg.Addr, level: level.Newest,
+		class: class, cluster: self.Cluster, host: self.Host, number: self.Number, expected: expected, addr: n.cfg.Addr, level: level.Newest,
 		directory: [32]byte(n.key.PublicKey().Bytes()),
 	}
 }
@@ -94,7 +94,7 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 		nc, err := l.Accept()
 		if err == nil {
 			// Register before starting the goroutine, because eviction depends on arrival order.
-			if slot := n.enter(nc); slot != nil {
+			if slot := n.acquireSlot(nc); slot != nil {
 				n.wg.Go(func() { n.handleConn(nc, slot) })
 			} else {
 				nc.Close()
@@ -112,22 +112,22 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 
 // handleConn performs the handshake on an accepted connection and then serves it.
 func (n *Net) handleConn(nc net.Conn, slot *connlimit.Slot) {
-	c, err := n.prove(nc, slot)
+	c, err := n.handshakeAccepted(nc, slot)
 	n.releaseSlot(nc, slot)
 	if err != nil {
 		nc.Close()
 		var refused *refusedError
-		var copied *staleError
+		var stale *staleError
 		var clone *cloneError
 		switch {
 		case errors.As(err, &clone):
-			n.refused(err)
+			n.notifyIfStale(err)
 			n.warnLimited("cloned data directory refused: the original is running", "copy_at", nc.RemoteAddr().String(), "runs_at", clone.first,
 				"action", "stop tnode on the machine with the copy")
 		case errors.Is(err, io.EOF): // a probe of whether the port is open
 		case errors.Is(err, ErrSelf): // the dialler logs it
-		case errors.As(err, &copied): // reported through Verify or OnRejectedAsStale
-			n.refused(err)
+		case errors.As(err, &stale): // reported through Verify or OnRejectedAsStale
+			n.notifyIfStale(err)
 		case errors.As(err, &refused):
 			n.warnLimited("connection refused", "remote", nc.RemoteAddr().String(), "reason", refused.Error())
 		default:
@@ -142,20 +142,20 @@ func (n *Net) handleConn(nc net.Conn, slot *connlimit.Slot) {
 	n.serve(c)
 }
 
-// greeted is the connlimit rank of a connection that has sent its hello. Silent connections are
+// rankHelloReceived is the connlimit rank of a connection that has sent its hello. Silent connections are
 // evicted before it.
-const greeted = 1
+const rankHelloReceived = 1
 
-// prove performs the acceptor's side of the handshake on nc.
-func (n *Net) prove(nc net.Conn, slot *connlimit.Slot) (*conn, error) {
-	if err := nc.SetDeadline(time.Now().Add(handshakeWithin)); err != nil {
+// handshakeAccepted performs the acceptor's side of the handshake on nc.
+func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error) {
+	if err := nc.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
 	n.mu.Lock()
 	self := n.mu.self
 	n.mu.Unlock()
-	decide := func(h *hello) ruling {
-		slot.Wait(greeted)
+	decide := func(h *hello) decision {
+		slot.Wait(rankHelloReceived)
 		return n.decide(h, self)
 	}
 	s, err := acceptHandshake(nc, n.hello(0, self, id.UUID{}), n.key, decide, n.admission())
@@ -168,7 +168,7 @@ func (n *Net) prove(nc net.Conn, slot *connlimit.Slot) (*conn, error) {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
 	c := newConn(n, nc, s, "", n.cfg.Keys != nil)
-	tune(nc, silentRounds*c.round)
+	setSocketOptions(nc, maxSilentIntervals*c.keepAliveInterval)
 	return c, nil
 }
 
@@ -179,19 +179,19 @@ func ipOf(a net.Addr) netip.Addr {
 }
 
 // decide returns the acceptor's decision on a hello.
-func (n *Net) decide(h *hello, self Identity) ruling {
-	refuse := func(v verdict) ruling { return ruling{verdict: v} }
+func (n *Net) decide(h *hello, self Identity) decision {
+	refuse := func(v verdict) decision { return decision{verdict: v} }
 	switch uuid := h.uuid(); {
 	case uuid == n.uuid:
 		return refuse(verdictSelf)
 	case h.class > classCalls:
 		return refuse(verdictVersion)
-	case !h.meant.IsZero() && h.meant != n.uuid:
+	case !h.expected.IsZero() && h.expected != n.uuid:
 		return refuse(verdictOtherUUID)
 	case n.full(h):
 		return refuse(verdictFull)
 	case h.cluster == 0 && h.class == classCalls:
-		return n.admit(h, ruling{verdict: verdictUnauthenticated})
+		return n.admit(h, decision{verdict: verdictUnauthenticated})
 	case h.cluster == 0:
 		return refuse(verdictNoCluster)
 	case n.cfg.Keys != nil:
@@ -203,47 +203,47 @@ func (n *Net) decide(h *hello, self Identity) ruling {
 	}
 	number := min(h.number, self.Number)
 	n.mu.Lock()
-	opens := n.secretAdmitsLocked(&self, number, h.uuid())
+	admitted := n.secretAdmitsLocked(&self, number, h.uuid())
 	n.mu.Unlock()
-	if !opens {
+	if !admitted {
 		return refuse(verdictOldSecret)
 	}
 	secret, _ := self.secret(number)
-	return ruling{verdict: verdictMember, secret: secret, number: number}
+	return decision{verdict: verdictMember, secret: secret, number: number}
 }
 
 // decideCluster returns an arbitrator's decision on a host's hello.
-func (n *Net) decideCluster(h *hello) ruling {
+func (n *Net) decideCluster(h *hello) decision {
 	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
 	if !ok && h.votes.Newest != (VotesKey{}) {
-		return n.admit(h, ruling{verdict: verdictIntroduce, number: h.number, votes: h.votes.Newest})
+		return n.admit(h, decision{verdict: verdictIntroduce, number: h.number, votes: h.votes.Newest})
 	}
 	key, former := h.votes.common(known)
 	switch {
 	case key == VotesKey{}:
-		return ruling{verdict: verdictOtherSecret}
+		return decision{verdict: verdictOtherSecret}
 	case former:
-		return ruling{verdict: verdictMember, number: h.number - 1, votes: key}
+		return decision{verdict: verdictMember, number: h.number - 1, votes: key}
 	}
-	return ruling{verdict: verdictMember, number: h.number, votes: key}
+	return decision{verdict: verdictMember, number: h.number, votes: key}
 }
 
 // admit adds the admission key to the decision for a non-member if both sides have one. An
 // arbitrator that has a key rejects a peer without one.
-func (n *Net) admit(h *hello, r ruling) ruling {
+func (n *Net) admit(h *hello, r decision) decision {
 	switch {
 	case n.cfg.AdmissionKey == Secret{}:
 	case h.keyed:
 		r.secret, r.keyed = n.cfg.AdmissionKey, true
 	case n.cfg.Keys != nil:
-		return ruling{verdict: verdictNeedsKey}
+		return decision{verdict: verdictNeedsKey}
 	}
 	return r
 }
 
 // full reports whether a connection limit prevents admitting the sender of h.
 func (n *Net) full(h *hello) bool {
-	if n.unknownCluster(h.cluster) && n.strangers() >= n.cfg.MaxConns/strangersPart {
+	if n.unknownCluster(h.cluster) && n.unknownClusterConns() >= n.cfg.MaxConns/unknownClusterShare {
 		return true
 	}
 	n.mu.Lock()
@@ -260,7 +260,7 @@ func (n *Net) full(h *hello) bool {
 			hosts++
 		}
 	}
-	return hosts >= maxHosts || hosts >= sureHosts && n.mu.accepted >= n.cfg.MaxConns
+	return hosts >= maxHosts || hosts >= reservedHosts && n.mu.accepted >= n.cfg.MaxConns
 }
 
 // unknownCluster reports whether this is an arbitrator that does not know cluster c. Any client can
@@ -273,8 +273,8 @@ func (n *Net) unknownCluster(c id.Cluster) bool {
 	return !known
 }
 
-// strangers returns the number of connections from unknown clusters.
-func (n *Net) strangers() (count int) {
+// unknownClusterConns returns the number of connections from unknown clusters.
+func (n *Net) unknownClusterConns() (count int) {
 	conns := map[id.Cluster]int{}
 	n.mu.Lock()
 	for key, l := range n.mu.links {
@@ -289,19 +289,19 @@ func (n *Net) strangers() (count int) {
 	return count
 }
 
-// enter registers a connection before its handshake. It returns nil if the Net has stopped. At the
+// acquireSlot registers a connection before its handshake. It returns nil if the Net has stopped. At the
 // limit it evicts another connection; a legitimate handshake needs only a few round trips.
-func (n *Net) enter(nc net.Conn) *connlimit.Slot {
+func (n *Net) acquireSlot(nc net.Conn) *connlimit.Slot {
 	n.mu.Lock()
 	stopped := n.mu.stopped
 	if !stopped {
-		n.mu.unproved[nc] = struct{}{}
+		n.mu.handshaking[nc] = struct{}{}
 	}
 	n.mu.Unlock()
 	if stopped {
 		return nil
 	}
-	slot, evicted := n.unproved.Admit(nc) // always succeeds, because no slot is ever busy
+	slot, evicted := n.handshaking.Admit(nc) // always succeeds, because no slot is ever busy
 	if evicted != nil {
 		evicted.Close()
 	}
@@ -312,7 +312,7 @@ func (n *Net) releaseSlot(nc net.Conn, slot *connlimit.Slot) {
 	slot.Release()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.mu.unproved, nc)
+	delete(n.mu.handshaking, nc)
 }
 
 // serve registers c and serves it until it ends.
@@ -328,7 +328,7 @@ func (n *Net) serve(c *conn) {
 // serveUnauthenticated serves the calls of an unauthenticated peer for at most unauthLifetime. It
 // creates no link.
 func (n *Net) serveUnauthenticated(c *conn) {
-	slot, evicted := n.guests.Admit(c)
+	slot, evicted := n.unauth.Admit(c)
 	defer slot.Release()
 	if evicted != nil {
 		evicted.Close()
@@ -336,16 +336,16 @@ func (n *Net) serveUnauthenticated(c *conn) {
 	n.mu.Lock()
 	ok := !n.mu.stopped
 	if ok {
-		n.mu.guests[c] = struct{}{}
+		n.mu.unauth[c] = struct{}{}
 	}
 	n.mu.Unlock()
-	if !ok || c.SetReadDeadline(time.Now().Add(guestLife)) != nil {
+	if !ok || c.SetReadDeadline(time.Now().Add(unauthLifetime)) != nil {
 		c.Close()
 	} else {
 		_ = c.serve() // a disconnect is not worth logging
 	}
 	n.mu.Lock()
-	delete(n.mu.guests, c)
+	delete(n.mu.unauth, c)
 	n.mu.Unlock()
 }
 
@@ -381,7 +381,7 @@ func (n *Net) register(c *conn) bool {
 	} else if old := l.conns[c.class]; old != nil {
 		closing = append(closing, old)
 	} else if c.class == Beats && l.renew {
-		l.lost, l.lostWhy = nil, nil // the arbitrator closed the connection that c replaces; the link was not lost
+		l.lost, l.lostErr = nil, nil // the arbitrator closed the connection that c replaces; the link was not lost
 	}
 	l.conns[c.class], l.remote = c, c.remote
 	if c.class == Beats {
@@ -391,13 +391,13 @@ func (n *Net) register(c *conn) bool {
 	if c.addr == "" {
 		n.mu.accepted++
 	}
-	l.notice.Ring()
+	l.notice.Wake()
 	sequence := n.mu.sequence
 	n.mu.Unlock()
 	if c.class == Beats && sequence > 0 {
 		c.queueControl(control{kind: frameSequence, id: sequence})
 	}
-	n.kick.Ring()
+	n.kick.Wake()
 	for _, old := range closing {
 		old.fail(errReplaced)
 	}
@@ -412,27 +412,27 @@ func (n *Net) unregister(c *conn, err error) {
 	l := n.mu.links[key]
 	delete(l.served, c)
 	l.sent += c.sent.Load()
-	l.got += c.got.Load()
+	l.received += c.received.Load()
 	if c.addr == "" {
 		n.mu.accepted--
 	}
 	if l.conns[c.class] == c {
 		l.conns[c.class] = nil
 		if c.class == Beats {
-			l.lost, l.lostWhy = c, err
+			l.lost, l.lostErr = c, err
 		}
 	}
 	if !l.started && len(l.served) == 0 && l.peer == nil {
 		delete(n.mu.links, key)
 	}
-	l.notice.Ring()
+	l.notice.Wake()
 }
 
-// warnLimited logs a warning that unauthenticated peers can cause, at most once per noiseEvery.
-func (n *Net) warnLimited(what string, args ...any) {
+// warnLimited logs a warning that unauthenticated peers can cause, at most once per warnInterval.
+func (n *Net) warnLimited(msg string, args ...any) {
 	n.mu.Lock()
 	now := time.Now()
-	quiet := now.Sub(n.mu.warnLimited.last) < noiseEvery
+	quiet := now.Sub(n.mu.warnLimited.last) < warnInterval
 	skipped := n.mu.warnLimited.skipped
 	if quiet {
 		n.mu.warnLimited.skipped++
@@ -441,6 +441,6 @@ func (n *Net) warnLimited(what string, args ...any) {
 	}
 	n.mu.Unlock()
 	if !quiet {
-		n.log.Warn(what, append(args, "skipped", skipped)...)
+		n.log.Warn(msg, append(args, "skipped", skipped)...)
 	}
 }

@@ -160,9 +160,9 @@ var testSecret = Secret{1, 2, 3}
 const testCluster = id.Cluster(77)
 
 // keyOf returns the key of directory n, whose UUID starts with the byte n.
-func keyOf(n byte) Key { return keysOf()[n] }
+func keyOf(n byte) Key { return testKeys()[n] }
 
-var keysOf = sync.OnceValue(func() (all [256]Key) {
+var testKeys = sync.OnceValue(func() (all [256]Key) {
 	for i, left := uint32(1), len(all); left > 0; i++ {
 		var k Key
 		binary.LittleEndian.PutUint32(k[8:], i)
@@ -184,7 +184,7 @@ type member struct {
 
 	mu     sync.Mutex
 	got    []Message
-	states []string
+	events []string
 	lines  []string // logged
 }
 
@@ -210,7 +210,7 @@ func (n *fakeNet) join(t *testing.T, number byte, self Identity, change func(*Co
 		OnLink: func(r Remote, s LinkState) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			m.states = append(m.states, fmt.Sprintf("%d %v", r.UUID[0], s))
+			m.events = append(m.events, fmt.Sprintf("%d %v", r.UUID[0], s))
 		},
 	}
 	if change != nil {
@@ -234,7 +234,7 @@ func (n *fakeNet) join(t *testing.T, number byte, self Identity, change func(*Co
 	m.Handle("wait", func(ctx context.Context, _ id.UUID, _ []byte) ([]byte, error) {
 		<-ctx.Done()
 		m.mu.Lock()
-		m.states = append(m.states, "handler: "+context.Cause(ctx).Error())
+		m.events = append(m.events, "handler: "+context.Cause(ctx).Error())
 		m.mu.Unlock()
 		return nil, context.Cause(ctx)
 	})
@@ -246,12 +246,12 @@ func (n *fakeNet) join(t *testing.T, number byte, self Identity, change func(*Co
 	return m
 }
 
-func (m *member) told() []string {
+func (m *member) takeEvents() []string {
 	synctest.Wait()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	out := m.states
-	m.states = nil
+	out := m.events
+	m.events = nil
 	return out
 }
 

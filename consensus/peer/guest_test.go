@@ -8,13 +8,13 @@ import (
 )
 
 // rawClient is an unauthenticated peer that follows the wire format but ignores all limits.
-type stranger struct {
+type rawClient struct {
 	net.Conn
 	session
 	calls uint64
 }
 
-func (n *fakeNet) stranger(t *testing.T, addr string) *stranger {
+func (n *fakeNet) dialRaw(t *testing.T, addr string) *rawClient {
 	t.Helper()
 	nc, err := n.dial(t.Context(), addr)
 	if err != nil {
@@ -24,12 +24,12 @@ func (n *fakeNet) stranger(t *testing.T, addr string) *stranger {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &stranger{Conn: nc, session: s}
+	return &rawClient{Conn: nc, session: s}
 }
 
 // sendCall starts a call with a body of want bytes, and sends chunks until at least sent bytes are
 // written.
-func (s *stranger) ask(method string, want, sent int) error {
+func (s *rawClient) sendCall(method string, want, sent int) error {
 	s.calls++
 	o := outgoing{kind: frameRequest, id: s.calls, method: method, body: make([]byte, want)}
 	c := conn{session: s.session}
@@ -43,8 +43,8 @@ func (s *stranger) ask(method string, want, sent int) error {
 
 // An unauthenticated peer can make this side hold only a little memory, whether through unread
 // responses, incomplete bodies or oversized frames.
-func TestGuestHoldsLittle(t *testing.T) {
-	frame := func(s *stranger) error {
+func TestUnauthenticatedMemoryIsBounded(t *testing.T) {
+	frame := func(s *rawClient) error {
 		if s.calls++; s.calls > 1 {
 			_, err := s.Write(make([]byte, 1<<10))
 			return err
@@ -54,20 +54,20 @@ func TestGuestHoldsLittle(t *testing.T) {
 		_, err := s.Write(header)
 		return err
 	}
-	for name, again := range map[string]func(*stranger) error{
-		"unread responses":  func(s *stranger) error { return s.ask("no such call", 0, 0) },
-		"incomplete bodies": func(s *stranger) error { return s.ask("hello", maxGuestBody, maxGuestBody/2) },
+	for name, attack := range map[string]func(*rawClient) error{
+		"unread responses":  func(s *rawClient) error { return s.sendCall("no such call", 0, 0) },
+		"incomplete bodies": func(s *rawClient) error { return s.sendCall("hello", maxUnauthBody, maxUnauthBody/2) },
 		"long frames":       frame,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newFakeNet()
 				a := n.join(t, 1, Identity{Cluster: testCluster, Secret: testSecret}, nil)
-				s := n.stranger(t, a.addr)
+				s := n.dialRaw(t, a.addr)
 				defer s.Close()
 				times := 0
 				for ; times < 1000; times++ {
-					if again(s) != nil {
+					if attack(s) != nil {
 						break
 					}
 				}

@@ -61,7 +61,7 @@ type pair struct {
 
 // deriveKeys derives the keys and proofs from the key agreements in pairs, which are in the
 // dialler's order, from secret, which may be zero, and from the transcript in messages.
-func deriveKeys(pairs []pair, secret Secret, said ...[]byte) (k keys, err error) {
+func deriveKeys(pairs []pair, secret Secret, messages ...[]byte) (k keys, err error) {
 	shared := make([]byte, 0, 4*32)
 	for _, p := range pairs {
 		public, err := ecdh.X25519().NewPublicKey(p.theirs[:])
@@ -75,7 +75,7 @@ func deriveKeys(pairs []pair, secret Secret, said ...[]byte) (k keys, err error)
 		shared = append(shared, s...)
 	}
 	transcript := sha256.New()
-	for _, s := range said {
+	for _, s := range messages {
 		transcript.Write(s)
 	}
 	info := "tarbitrator wire 2 " + string(transcript.Sum(nil))
@@ -124,20 +124,20 @@ var (
 )
 
 // credentials holds the keys and secrets that the dialler can prove.
-type caller struct {
+type credentials struct {
 	directory    *ecdh.PrivateKey
 	self         Identity
 	admissionKey Secret // proved by both sides between non-members; zero means none
 }
 
 // shared returns the secret and the additional key agreement that the acceptor's verdict requires.
-func (c *caller) shared(own, theirs *hello) (secret Secret, further []pair, err error) {
+func (c *credentials) shared(own, theirs *hello) (secret Secret, further []pair, err error) {
 	refuse := &refusedError{theirs.verdict, theirs.uuid()}
 	toArbitrator := own.votes.Newest != VotesKey{}
 	switch v := theirs.verdict; {
 	case v >= verdictVersion:
 		return secret, nil, refuse
-	case own.meant != (id.UUID{}) && theirs.uuid() != own.meant:
+	case own.expected != (id.UUID{}) && theirs.uuid() != own.expected:
 		return secret, nil, &refusedError{verdictOtherUUID, theirs.uuid()}
 	case v == verdictUnauthenticated && own.cluster == 0:
 	case v == verdictMember && own.cluster != 0 && !toArbitrator:
@@ -169,12 +169,12 @@ func (c *caller) shared(own, theirs *hello) (secret Secret, further []pair, err 
 }
 
 // dialHandshake runs the dialler's side of the handshake.
-func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s session, err error) {
-	fresh, err := ecdh.X25519().GenerateKey(rand.Reader)
+func dialHandshake(rw io.ReadWriter, own hello, c credentials, a admission) (s session, err error) {
+	ephemeral, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return s, fmt.Errorf("generate key: %w", err)
 	}
-	copy(own.key[:], fresh.PublicKey().Bytes())
+	copy(own.key[:], ephemeral.PublicKey().Bytes())
 	own.keyed = c.admissionKey != (Secret{})
 	first := own.append(nil)
 	if _, err := rw.Write(first); err != nil {
@@ -188,7 +188,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s sessio
 	if err != nil {
 		return s, err
 	}
-	pairs := append([]pair{{fresh, h.key}, {fresh, h.directory}, {c.directory, h.key}}, further...)
+	pairs := append([]pair{{ephemeral, h.key}, {ephemeral, h.directory}, {c.directory, h.key}}, further...)
 	k, err := deriveKeys(pairs, secret, first, raw)
 	if err != nil {
 		return s, err
@@ -219,7 +219,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c caller, a admission) (s sessio
 }
 
 // decision is the acceptor's response to a hello: the verdict and the credentials to be proved.
-type ruling struct {
+type decision struct {
 	verdict verdict
 	secret  Secret   // zero means none
 	number  uint32   // version of secret, or of the secret that votes is derived from
@@ -228,9 +228,9 @@ type ruling struct {
 }
 
 // acceptHandshake runs the acceptor's side of the handshake.
-func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) ruling, a admission) (s session, err error) {
+func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) decision, a admission) (s session, err error) {
 	h, first, err := readHello(rw)
-	var r ruling
+	var r decision
 	switch {
 	case err == nil:
 		r = decide(&h)
@@ -239,11 +239,11 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	default:
 		return s, err
 	}
-	fresh, err := ecdh.X25519().GenerateKey(rand.Reader)
+	ephemeral, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return s, fmt.Errorf("generate key: %w", err)
 	}
-	copy(own.key[:], fresh.PublicKey().Bytes())
+	copy(own.key[:], ephemeral.PublicKey().Bytes())
 	own.verdict, own.number, own.keyed = r.verdict, r.number, r.keyed
 	answer := own.append(nil)
 	if r.verdict >= verdictVersion {
@@ -252,9 +252,9 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 		}
 		return s, &refusedError{r.verdict, h.uuid()}
 	}
-	pairs := []pair{{fresh, h.key}, {directory, h.key}, {fresh, h.directory}}
+	pairs := []pair{{ephemeral, h.key}, {directory, h.key}, {ephemeral, h.directory}}
 	if r.votes != (VotesKey{}) {
-		pairs = append(pairs, pair{fresh, r.votes})
+		pairs = append(pairs, pair{ephemeral, r.votes})
 	}
 	k, err := deriveKeys(pairs, r.secret, first, answer)
 	if err != nil {
@@ -263,9 +263,9 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	if s.seal, s.open, err = k.session(false); err != nil {
 		return s, err
 	}
-	guest := r.verdict == verdictUnauthenticated
+	unauthenticated := r.verdict == verdictUnauthenticated
 	answer = append(answer, k.acceptorProof...)
-	if !guest {
+	if !unauthenticated {
 		answer = a.appendLineage(answer, s.seal)
 	}
 	if _, err := rw.Write(answer); err != nil {
@@ -283,7 +283,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 		Cluster: h.cluster, UUID: h.uuid(), Host: h.host, Addr: h.addr, Level: h.level, Votes: h.votes, Proved: r.votes,
 		Introduced: r.verdict == verdictIntroduce, Keyed: r.keyed,
 	}
-	if guest {
+	if unauthenticated {
 		return s, nil
 	}
 	return s, a.accept(rw, &s)
@@ -361,7 +361,7 @@ type hello struct {
 	keyed     bool
 	level     level.Level // the program's feature level
 	cluster   id.Cluster
-	meant     id.UUID // the expected peer, or zero for any; dialler only
+	expected  id.UUID // the expected peer, or zero for any; dialler only
 	host      id.Host
 	number    uint32    // secret version: the dialler's newest, or the one that the acceptor chose
 	directory [32]byte  // public half of the directory's Key
@@ -371,7 +371,7 @@ type hello struct {
 }
 
 // uuid returns the directory that h claims to come from.
-func (h *hello) uuid() id.UUID { return nameOf(h.directory) }
+func (h *hello) uuid() id.UUID { return directoryUUID(h.directory) }
 
 // helloFixed is the length of a body without the address.
 const helloFixed = 1 + 1 + 1 + 8 + 16 + 4 + 4 + 32 + 32 + 32 + 32
@@ -381,7 +381,7 @@ func (h *hello) append(dst []byte) []byte {
 	body := make([]byte, 0, helloFixed+len(h.addr))
 	body = append(body, byte(h.verdict), byte(h.class), bits(h.keyed)|byte(h.level)<<1)
 	body = binary.LittleEndian.AppendUint64(body, uint64(h.cluster))
-	body = append(body, h.meant[:]...)
+	body = append(body, h.expected[:]...)
 	body = binary.LittleEndian.AppendUint32(body, uint32(h.host))
 	body = binary.LittleEndian.AppendUint32(body, h.number)
 	body = append(append(body, h.directory[:]...), h.key[:]...)
@@ -428,7 +428,7 @@ func parseHello(b []byte) (h hello) {
 	h.verdict, h.class, h.keyed = verdict(b[0]), Class(b[1]), b[2]&1 != 0
 	h.level = level.Level(b[2] >> 1)
 	h.cluster = id.Cluster(binary.LittleEndian.Uint64(b[3:]))
-	copy(h.meant[:], b[11:])
+	copy(h.expected[:], b[11:])
 	h.host = id.Host(binary.LittleEndian.Uint32(b[27:]))
 	h.number = binary.LittleEndian.Uint32(b[31:])
 	copy(h.directory[:], b[35:])

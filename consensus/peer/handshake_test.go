@@ -20,14 +20,16 @@ func helloOf(n byte, h hello) hello {
 }
 
 // callerOf returns the credentials of directory n.
-func callerOf(n byte, self Identity) caller { return caller{directory: keyOf(n).private(), self: self} }
+func callerOf(n byte, self Identity) credentials {
+	return credentials{directory: keyOf(n).private(), self: self}
+}
 
 // host1 is the dialler's identity in these tests.
 var host1 = Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
 
 // runHandshake runs a handshake over a pipe. Directory 1 dials with credentials c and sends own.
 // Directory 2 accepts with decision r.
-func shake(t *testing.T, own hello, c caller, r ruling) (d, a session, dialErr, acceptErr error) {
+func runHandshake(t *testing.T, own hello, c credentials, r decision) (d, a session, dialErr, acceptErr error) {
 	t.Helper()
 	x, y := net.Pipe()
 	defer x.Close()
@@ -35,19 +37,19 @@ func shake(t *testing.T, own hello, c caller, r ruling) (d, a session, dialErr, 
 	go func() {
 		defer close(done)
 		defer y.Close()
-		a, acceptErr = acceptHandshake(y, helloOf(2, hello{}), keyOf(2).private(), func(*hello) ruling { return r }, offered(22))
+		a, acceptErr = acceptHandshake(y, helloOf(2, hello{}), keyOf(2).private(), func(*hello) decision { return r }, acceptAll(22))
 	}()
 	own.class, own.cluster, own.host, own.addr, own.level = Bulk, c.self.Cluster, c.self.Host, "a:1", level.Max
-	d, dialErr = dialHandshake(x, helloOf(1, own), c, offered(11))
+	d, dialErr = dialHandshake(x, helloOf(1, own), c, acceptAll(11))
 	x.Close()
 	<-done
 	return d, a, dialErr, acceptErr
 }
 
 // memberSessions returns both sides of a connection between members.
-func shaken(t *testing.T) (d, a session) {
+func memberSessions(t *testing.T) (d, a session) {
 	t.Helper()
-	d, a, err1, err2 := shake(t, hello{meant: uuidOf(2)}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret})
+	d, a, err1, err2 := runHandshake(t, hello{expected: uuidOf(2)}, callerOf(1, host1), decision{verdict: verdictMember, secret: testSecret})
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}
@@ -55,12 +57,12 @@ func shaken(t *testing.T) (d, a session) {
 }
 
 // acceptAll returns an admission that presents a first start and accepts every lineage.
-func offered(nonce uint64) admission {
+func acceptAll(nonce uint64) admission {
 	return admission{own: Lineage{Start: Start{Boot: 1, Nonce: nonce}}}
 }
 
 func TestHandshake(t *testing.T) {
-	d, a := shaken(t)
+	d, a := memberSessions(t)
 	if want := (Remote{Cluster: testCluster, UUID: uuidOf(1), Host: 1, Addr: "a:1", Level: level.Max, Start: Start{Boot: 1, Nonce: 11}}); a.remote != want || a.class != Bulk {
 		t.Errorf("the acceptor sees %+v, want %+v", a.remote, want)
 	}
@@ -73,7 +75,7 @@ func TestHandshake(t *testing.T) {
 var errRefused = errors.New("refused")
 
 // A handshake succeeds only if each side proves the credentials that the other requires.
-func TestHandshakeProves(t *testing.T) {
+func TestHandshakeCredentials(t *testing.T) {
 	keys := host1.VotesKeys()
 	changed := host1
 	changed.Number, changed.Secret, changed.Former = 1, Secret{7}, testSecret
@@ -81,41 +83,41 @@ func TestHandshakeProves(t *testing.T) {
 	impostor.directory = keyOf(3).private() // its hello still claims to be directory 1
 	keyed := callerOf(1, host1)
 	keyed.admissionKey = Secret{5}
-	guest := callerOf(1, Identity{})
-	keyedGuest := guest
-	keyedGuest.admissionKey = Secret{5}
+	unauthenticated := callerOf(1, Identity{})
+	keyedUnauth := unauthenticated
+	keyedUnauth.admissionKey = Secret{5}
 	for name, c := range map[string]struct {
 		own    hello
-		caller caller
-		ruling ruling
+		caller credentials
+		ruling decision
 		want   error // the dialler's error
 	}{
-		"another secret":         {hello{}, callerOf(1, host1), ruling{verdict: verdictMember, secret: Secret{9}}, errSecret},
-		"impersonated directory": {hello{}, impostor, ruling{verdict: verdictMember, secret: testSecret}, errSecret},
-		"unexpected directory":   {hello{meant: uuidOf(3)}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret}, errRefused},
-		"the former secret":      {hello{number: 1}, callerOf(1, changed), ruling{verdict: verdictMember, secret: testSecret, number: 0}, nil},
-		"the newer secret":       {hello{number: 1}, callerOf(1, changed), ruling{verdict: verdictMember, secret: Secret{7}, number: 1}, nil},
-		"unknown secret version": {hello{number: 1}, callerOf(1, host1), ruling{verdict: verdictMember, secret: testSecret, number: 3}, errRefused},
+		"another secret":         {hello{}, callerOf(1, host1), decision{verdict: verdictMember, secret: Secret{9}}, errSecret},
+		"impersonated directory": {hello{}, impostor, decision{verdict: verdictMember, secret: testSecret}, errSecret},
+		"unexpected directory":   {hello{expected: uuidOf(3)}, callerOf(1, host1), decision{verdict: verdictMember, secret: testSecret}, errRefused},
+		"the former secret":      {hello{number: 1}, callerOf(1, changed), decision{verdict: verdictMember, secret: testSecret, number: 0}, nil},
+		"the newer secret":       {hello{number: 1}, callerOf(1, changed), decision{verdict: verdictMember, secret: Secret{7}, number: 1}, nil},
+		"unknown secret version": {hello{number: 1}, callerOf(1, host1), decision{verdict: verdictMember, secret: testSecret, number: 3}, errRefused},
 
-		"an arbitrator":                      {hello{votes: keys}, callerOf(1, host1), ruling{verdict: verdictMember, votes: keys.Newest}, nil},
-		"an arbitrator, other secret":        {hello{votes: keys}, callerOf(1, Identity{Secret: Secret{9}}), ruling{verdict: verdictMember, votes: keys.Newest}, errSecret},
-		"an arbitrator, former secret":       {hello{number: 1, votes: changed.VotesKeys()}, callerOf(1, changed), ruling{verdict: verdictMember, number: 0, votes: keys.Newest}, nil},
-		"an arbitrator, newer secret":        {hello{number: 1, votes: changed.VotesKeys()}, callerOf(1, changed), ruling{verdict: verdictMember, number: 1, votes: changed.VotesKeys().Newest}, nil},
-		"a new arbitrator":                   {hello{votes: keys}, callerOf(1, host1), ruling{verdict: verdictIntroduce, votes: keys.Newest}, nil},
-		"a new arbitrator, keyed":            {hello{votes: keys}, keyed, ruling{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{5}, keyed: true}, nil},
-		"a new arbitrator, another key":      {hello{votes: keys}, keyed, ruling{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{6}, keyed: true}, errOtherAdmission},
-		"a new arbitrator without our key":   {hello{votes: keys}, keyed, ruling{verdict: verdictIntroduce, votes: keys.Newest}, errNoAdmission},
-		"an arbitrator that knows us, keyed": {hello{votes: keys}, keyed, ruling{verdict: verdictMember, votes: keys.Newest}, nil},
-		"a host that asks to be introduced":  {hello{}, callerOf(1, host1), ruling{verdict: verdictIntroduce}, errRefused},
+		"an arbitrator":                      {hello{votes: keys}, callerOf(1, host1), decision{verdict: verdictMember, votes: keys.Newest}, nil},
+		"an arbitrator, other secret":        {hello{votes: keys}, callerOf(1, Identity{Secret: Secret{9}}), decision{verdict: verdictMember, votes: keys.Newest}, errSecret},
+		"an arbitrator, former secret":       {hello{number: 1, votes: changed.VotesKeys()}, callerOf(1, changed), decision{verdict: verdictMember, number: 0, votes: keys.Newest}, nil},
+		"an arbitrator, newer secret":        {hello{number: 1, votes: changed.VotesKeys()}, callerOf(1, changed), decision{verdict: verdictMember, number: 1, votes: changed.VotesKeys().Newest}, nil},
+		"a new arbitrator":                   {hello{votes: keys}, callerOf(1, host1), decision{verdict: verdictIntroduce, votes: keys.Newest}, nil},
+		"a new arbitrator, keyed":            {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{5}, keyed: true}, nil},
+		"a new arbitrator, another key":      {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{6}, keyed: true}, errOtherAdmission},
+		"a new arbitrator without our key":   {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest}, errNoAdmission},
+		"an arbitrator that knows us, keyed": {hello{votes: keys}, keyed, decision{verdict: verdictMember, votes: keys.Newest}, nil},
+		"a host that asks to be introduced":  {hello{}, callerOf(1, host1), decision{verdict: verdictIntroduce}, errRefused},
 
-		"member treated as unauthenticated": {hello{}, callerOf(1, host1), ruling{verdict: verdictUnauthenticated}, errRefused},
-		"unauthenticated":                   {hello{}, guest, ruling{verdict: verdictUnauthenticated}, nil},
-		"unauthenticated, same key":         {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, nil},
-		"unauthenticated, different key":    {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated, secret: Secret{6}, keyed: true}, errOtherAdmission},
-		"unauthenticated, host has no key":  {hello{}, keyedGuest, ruling{verdict: verdictUnauthenticated}, errNoAdmission},
-		"unauthenticated, key required":     {hello{}, guest, ruling{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, errSecret},
+		"member treated as unauthenticated": {hello{}, callerOf(1, host1), decision{verdict: verdictUnauthenticated}, errRefused},
+		"unauthenticated":                   {hello{}, unauthenticated, decision{verdict: verdictUnauthenticated}, nil},
+		"unauthenticated, same key":         {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, nil},
+		"unauthenticated, different key":    {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated, secret: Secret{6}, keyed: true}, errOtherAdmission},
+		"unauthenticated, host has no key":  {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated}, errNoAdmission},
+		"unauthenticated, key required":     {hello{}, unauthenticated, decision{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, errSecret},
 	} {
-		d, a, err, acceptErr := shake(t, c.own, c.caller, c.ruling)
+		d, a, err, acceptErr := runHandshake(t, c.own, c.caller, c.ruling)
 		if errors.As(err, new(*refusedError)) {
 			err = errRefused
 		}
@@ -134,7 +136,7 @@ func TestHandshakeProves(t *testing.T) {
 
 // Frames are encrypted, and can be decrypted only in order and unmodified.
 func TestFramesAreSealed(t *testing.T) {
-	d, a := shaken(t)
+	d, a := memberSessions(t)
 	frame := func(text string) []byte {
 		b, start := begin(nil, frameMessages)
 		return d.seal.end(append(b, text...), start)
@@ -171,15 +173,15 @@ func FuzzAccept(f *testing.F) {
 	known := helloOf(1, hello{class: Beats, cluster: testCluster})
 	f.Add(known.append(nil))
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
-	f.Fuzz(func(t *testing.T, said []byte) {
+	f.Fuzz(func(t *testing.T, input []byte) {
 		rw := struct {
 			io.Reader
 			io.Writer
-		}{bytes.NewReader(said), io.Discard}
+		}{bytes.NewReader(input), io.Discard}
 		n := NewNet(Config{Key: keyOf(2)}, Identity{}, quiet())
 		self := Identity{Cluster: testCluster, Secret: testSecret}
-		if s, err := acceptHandshake(rw, helloOf(2, hello{}), keyOf(2).private(), func(h *hello) ruling { return n.decide(h, self) }, offered(2)); err == nil {
-			t.Errorf("%x became %+v", said, s.remote)
+		if s, err := acceptHandshake(rw, helloOf(2, hello{}), keyOf(2).private(), func(h *hello) decision { return n.decide(h, self) }, acceptAll(2)); err == nil {
+			t.Errorf("%x became %+v", input, s.remote)
 		}
 	})
 }
@@ -214,7 +216,7 @@ func FuzzCallFrame(f *testing.F) {
 				break
 			}
 		}
-		if c.calls.bytes > maxArriving {
+		if c.calls.bytes > maxPartialBytes {
 			t.Errorf("%d bytes are held", c.calls.bytes)
 		}
 	})
@@ -231,14 +233,14 @@ func FuzzAlive(f *testing.F) {
 		defer y.Close()
 		c := newConn(n, x, session{class: classCalls, remote: Remote{Cluster: testCluster}}, "", false)
 		defer c.fail(errClosed)
-		kind := frameAlive
+		kind := frameProbe
 		if answer {
-			kind = frameLives
+			kind = frameProbeReply
 		}
-		if err := c.aliveFrame(kind, payload); err == nil && (len(payload) == 0 || len(payload) > binary.MaxVarintLen64) {
+		if err := c.handleProbe(kind, payload); err == nil && (len(payload) == 0 || len(payload) > binary.MaxVarintLen64) {
 			t.Errorf("%x was accepted as a number", payload)
 		}
-		if len(c.mu.questions) > 0 {
+		if len(c.mu.probes) > 0 {
 			t.Errorf("%x registered a pending probe", payload)
 		}
 	})

@@ -25,12 +25,12 @@ func NewKey() Key {
 }
 
 // UUID returns the UUID of the directory that owns k.
-func (k Key) UUID() id.UUID { return nameOf([32]byte(k.private().PublicKey().Bytes())) }
+func (k Key) UUID() id.UUID { return directoryUUID([32]byte(k.private().PublicKey().Bytes())) }
 
 func (k Key) private() *ecdh.PrivateKey { return privateKey(k[:]) }
 
-// nameOf returns the UUID of the directory with the given public key.
-func nameOf(public [32]byte) id.UUID {
+// directoryUUID returns the UUID of the directory with the given public key.
+func directoryUUID(public [32]byte) id.UUID {
 	sum := sha256.Sum256(append([]byte("tarbitrator directory 1 "), public[:]...))
 	return id.UUID(sum[:16])
 }

@@ -12,7 +12,7 @@ import (
 
 // A cluster's secret is rotated while it runs. The members keep their links, the arbitrator learns
 // the new keys, and a dropped host is disconnected at once.
-func TestChangeOfSecret(t *testing.T) {
+func TestSecretRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		old := Identity{Cluster: testCluster, Secret: testSecret}
@@ -39,13 +39,13 @@ func TestChangeOfSecret(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		for _, m := range all {
-			m.told()
+			m.takeEvents()
 		}
 		change := func(to Identity) {
 			t.Helper()
 			for _, m := range []*member{a, b} {
 				m.SetIdentity(as(m.uuid[0], to))
-				time.Sleep(2*redialMost + redialMost/2) // longer than the minimum interval between reconnects
+				time.Sleep(2*maxRedialDelay + maxRedialDelay/2) // longer than the minimum interval between reconnects
 				m.Send(uuidOf(9), Beats, beat(1))
 				synctest.Wait()
 				if heard != to.VotesKeys() {
@@ -58,15 +58,15 @@ func TestChangeOfSecret(t *testing.T) {
 		}
 		next := Identity{Cluster: testCluster, Secret: Secret{8}, Number: 1, Former: testSecret}
 		change(next)
-		wantTold(t, a, "3 down")
-		wantTold(t, b, "3 down")
-		if got := fmt.Sprint(dropped.told()); !strings.Contains(got, "1 down") || !strings.Contains(got, "2 down") {
+		wantEvents(t, a, "3 down")
+		wantEvents(t, b, "3 down")
+		if got := fmt.Sprint(dropped.takeEvents()); !strings.Contains(got, "1 down") || !strings.Contains(got, "2 down") {
 			t.Errorf("the dropped host got events %v", got)
 		}
 		next.Former = Secret{}
 		change(next)
 		for _, m := range all {
-			wantTold(t, m)
+			wantEvents(t, m)
 		}
 		dropped.Close(Remote{Cluster: testCluster, UUID: uuidOf(9)}) // the arbitrator's link
 		time.Sleep(5 * time.Second)

@@ -31,7 +31,7 @@ type Start struct {
 // start; sequence numbers do not decrease.
 type Lineage struct {
 	Start
-	OldCopy bool    // the directory is known to be stale; peers reject it and do not record this start
+	Stale   bool    `json:"OldCopy"` // the directory is known to be stale; peers reject it and do not record this start
 	History []Start // the last MaxHistory starts before this one, oldest first
 }
 
@@ -58,7 +58,7 @@ func (l *Lineage) Check() error {
 // Next returns the lineage for the start after l, with at most MaxHistory earlier starts. It
 // preserves Stale. The zero Lineage stands for a directory that was never started.
 func (l *Lineage) Next(nonce, sequence uint64) Lineage {
-	next := Lineage{Start: Start{Boot: l.Boot + 1, Nonce: nonce, Sequence: sequence}, OldCopy: l.OldCopy}
+	next := Lineage{Start: Start{Boot: l.Boot + 1, Nonce: nonce, Sequence: sequence}, Stale: l.Stale}
 	if l.Boot == 0 {
 		return next
 	}
@@ -109,7 +109,7 @@ func (e *StaleDirError) Error() string {
 // numbers only grow, so one that is too low still proves staleness. A high one proves nothing,
 // and is accepted.
 func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
-	if l.OldCopy {
+	if l.Stale {
 		return s, &StaleDirError{Seen: s, Offered: l.Start, Known: true}
 	}
 	if s.Boot == 0 {
@@ -140,9 +140,9 @@ func (s LastSeen) contradicts(x Start) error {
 	return nil
 }
 
-// Heard records a WAL sequence number announced by start x, and reports whether s changed. It
+// ObserveSequence records a WAL sequence number announced by start x, and reports whether s changed. It
 // ignores all starts except the last one seen.
-func (s *LastSeen) Heard(x Start, sequence uint64) bool {
+func (s *LastSeen) ObserveSequence(x Start, sequence uint64) bool {
 	if s.Boot != x.Boot || s.Nonce != x.Nonce || sequence <= s.Highest {
 		return false
 	}
@@ -156,7 +156,7 @@ func (s *LastSeen) Heard(x Start, sequence uint64) bool {
 // it to store its own lineage.
 func AppendLineage(dst []byte, l *Lineage) []byte {
 	dst = binary.AppendUvarint(dst, l.Boot)
-	dst = append(dst, byte(len(l.History))|bits(l.OldCopy)<<7)
+	dst = append(dst, byte(len(l.History))|bits(l.Stale)<<7)
 	before := uint64(0)
 	for i := range len(l.History) + 1 {
 		x := l.Start
@@ -177,7 +177,7 @@ func DecodeLineage(b []byte) (Lineage, error) {
 	l.Boot = d.Uvarint()
 	head := d.Byte()
 	earlier := uint64(head & 0x7f)
-	l.OldCopy = head>>7 != 0
+	l.Stale = head>>7 != 0
 	if d.Err() == nil && (l.Boot == 0 || earlier > MaxHistory || earlier >= l.Boot) {
 		return Lineage{}, fmt.Errorf("decode lineage: start %d with %d earlier ones", l.Boot, earlier)
 	}
@@ -213,14 +213,14 @@ func DecodeLineage(b []byte) (Lineage, error) {
 // still responds. In that case the second process is rejected before its lineage is verified, so
 // that the first one is not mistaken for a stale copy.
 
-// aliveWithin is the timeout for a liveness probe. A frozen or unreachable process counts as gone.
-const aliveWithin = time.Second
+// livenessTimeout is the timeout for a liveness probe. A frozen or unreachable process counts as gone.
+const livenessTimeout = time.Second
 
 // cloneError rejects a second process that uses the same directory. first is the address of the
 // first process.
 type cloneError struct{ first string }
 
-func (e *cloneError) Error() string { return RunsElsewhere + e.first }
+func (e *cloneError) Error() string { return ClonedPrefix + e.first }
 
 // verifyLineage checks a peer during admission: first for a clone, then with Config.Verify.
 func (n *Net) verifyLineage(r Remote, l Lineage) error {
@@ -238,7 +238,7 @@ func (n *Net) checkClone(r Remote) error {
 	n.mu.Lock()
 	first := n.connLocked(linkKey{r.Cluster, r.UUID}, Beats)
 	n.mu.Unlock()
-	if first == nil || first.remote.Start == r.Start || !first.alive(aliveWithin) {
+	if first == nil || first.remote.Start == r.Start || !first.alive(livenessTimeout) {
 		return nil
 	}
 	at := first.remote.Addr
@@ -249,46 +249,46 @@ func (n *Net) checkClone(r Remote) error {
 }
 
 // alive probes the peer's process and reports whether it responds in time.
-func (c *conn) alive(within time.Duration) bool {
+func (c *conn) alive(timeout time.Duration) bool {
 	answer := make(chan struct{})
 	c.mu.Lock()
-	c.mu.asked++
-	number := c.mu.asked
-	if c.mu.questions == nil {
-		c.mu.questions = map[uint64]chan struct{}{}
+	c.mu.lastProbe++
+	number := c.mu.lastProbe
+	if c.mu.probes == nil {
+		c.mu.probes = map[uint64]chan struct{}{}
 	}
-	c.mu.questions[number] = answer // bounded by the number of concurrent handshakes
+	c.mu.probes[number] = answer // bounded by the number of concurrent handshakes
 	c.mu.Unlock()
-	c.queueControl(control{kind: frameAlive, id: number})
+	c.queueControl(control{kind: frameProbe, id: number})
 	select {
 	case <-answer:
 		return true
 	case <-c.closing:
-	case <-time.After(within):
+	case <-time.After(timeout):
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.mu.questions, number)
+	delete(c.mu.probes, number)
 	return false
 }
 
-// aliveFrame handles a liveness probe or the response to one.
-func (c *conn) aliveFrame(kind frameType, payload []byte) error {
+// handleProbe handles a liveness probe or the response to one.
+func (c *conn) handleProbe(kind frameType, payload []byte) error {
 	number, n := binary.Uvarint(payload)
 	switch {
 	case n != len(payload) || n == 0:
 		return errNotPeer
-	case kind == frameAlive && c.unread() > maxUnread:
+	case kind == frameProbe && c.unread() > maxUnread:
 		return errUnread
-	case kind == frameAlive:
-		c.queueControl(control{kind: frameLives, id: number})
+	case kind == frameProbe:
+		c.queueControl(control{kind: frameProbeReply, id: number})
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if answer := c.mu.questions[number]; answer != nil {
+	if answer := c.mu.probes[number]; answer != nil {
 		close(answer)
-		delete(c.mu.questions, number)
+		delete(c.mu.probes, number)
 	}
 	return nil
 }

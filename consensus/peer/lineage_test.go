@@ -8,34 +8,34 @@ import (
 )
 
 // fakeDir simulates a data directory that is started, written to and copied.
-type life struct {
+type fakeDir struct {
 	lineage  Lineage
 	sequence uint64
 	nonce    *uint64 // shared by all copies, so that nonces are unique
 }
 
-func newLife() *life { return &life{nonce: new(uint64)} }
+func newFakeDir() *fakeDir { return &fakeDir{nonce: new(uint64)} }
 
-func (l *life) start() Lineage {
+func (l *fakeDir) start() Lineage {
 	*l.nonce++
 	l.lineage = l.lineage.Next(*l.nonce, l.sequence)
 	return l.lineage
 }
 
-func (l *life) write(batches uint64) { l.sequence += batches }
+func (l *fakeDir) write(batches uint64) { l.sequence += batches }
 
-func (l *life) copy() *life {
+func (l *fakeDir) copy() *fakeDir {
 	c := *l
 	return &c
 }
 
 // observer is a peer that keeps a LastSeen record of a directory.
-type peerOf struct {
+type observer struct {
 	t    *testing.T
 	seen LastSeen
 }
 
-func (p *peerOf) meets(o Lineage) {
+func (p *observer) wantAccepted(o Lineage) {
 	p.t.Helper()
 	if err := o.Check(); err != nil {
 		p.t.Fatal(err)
@@ -47,9 +47,9 @@ func (p *peerOf) meets(o Lineage) {
 	p.seen = seen
 }
 
-func (p *peerOf) hears(l *life) { p.seen.Heard(l.lineage.Start, l.sequence) }
+func (p *observer) observe(l *fakeDir) { p.seen.ObserveSequence(l.lineage.Start, l.sequence) }
 
-func (p *peerOf) refuses(o Lineage, why string) {
+func (p *observer) wantRejected(o Lineage, why string) {
 	p.t.Helper()
 	seen, err := p.seen.Verify(o)
 	var old *StaleDirError
@@ -65,147 +65,147 @@ func (p *peerOf) refuses(o Lineage, why string) {
 func TestVerify(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		tell func(l *life, p *peerOf)
+		run  func(l *fakeDir, p *observer)
 	}{
-		{"regular restarts", func(l *life, p *peerOf) {
+		{"regular restarts", func(l *fakeDir, p *observer) {
 			for range 100 {
-				p.meets(l.start())
+				p.wantAccepted(l.start())
 				l.write(10)
-				p.hears(l)
-				p.meets(l.lineage) // a reconnect
+				p.observe(l)
+				p.wantAccepted(l.lineage) // a reconnect
 			}
 		}},
-		{"unobserved starts", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"unobserved starts", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			l.write(10)
-			p.hears(l)
+			p.observe(l)
 			for range 40 {
 				l.start()
 				l.write(1)
 			}
-			p.meets(l.lineage)
+			p.wantAccepted(l.lineage)
 		}},
-		{"a start that wrote nothing", func(l *life, p *peerOf) {
-			p.meets(l.start())
-			p.meets(l.start())
+		{"a start that wrote nothing", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
+			p.wantAccepted(l.start())
 		}},
-		{"a copy between two starts", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"a copy between two starts", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			l.write(10)
 			old := l.copy()
-			p.meets(l.start())
-			p.refuses(old.start(), "seen from a different process")
+			p.wantAccepted(l.start())
+			p.wantRejected(old.start(), "seen from a different process")
 		}},
-		{"a copy of a running directory claims the next start", func(l *life, p *peerOf) {
-			p.meets(l.start())
-			l.write(10)
-			old := l.copy()
-			l.write(10)
-			p.hears(l)
-			p.refuses(old.start(), "found only 10")
-		}},
-		{"a copy stays stale however much it writes", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"a copy of a running directory claims the next start", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			l.write(10)
 			old := l.copy()
 			l.write(10)
-			p.hears(l)
+			p.observe(l)
+			p.wantRejected(old.start(), "found only 10")
+		}},
+		{"a copy stays stale however much it writes", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
+			l.write(10)
+			old := l.copy()
+			l.write(10)
+			p.observe(l)
 			old.start()
 			old.write(1000)
-			p.refuses(old.lineage, "found only 10") // the sequence number at startup is compared
-			p.refuses(old.start(), "found only 10")
+			p.wantRejected(old.lineage, "found only 10") // the sequence number at startup is compared
+			p.wantRejected(old.start(), "found only 10")
 			old.write(1000)
-			p.refuses(old.start(), "found only 10") // the first start after the last one seen is compared
+			p.wantRejected(old.start(), "found only 10") // the first start after the last one seen is compared
 		}},
-		{"a copy that restarts before it connects", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"a copy that restarts before it connects", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			old := l.copy()
-			p.meets(l.start())
+			p.wantAccepted(l.start())
 			old.write(1000)
 			old.start()
-			p.refuses(old.start(), "seen from a different process")
+			p.wantRejected(old.start(), "seen from a different process")
 		}},
-		{"an older start than the one seen", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"an older start than the one seen", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			old := l.copy()
 			l.start()
-			p.meets(l.start())
-			p.refuses(old.lineage, "this is start 1")
-			p.refuses(old.start(), "this is start 2")
+			p.wantAccepted(l.start())
+			p.wantRejected(old.lineage, "this is start 1")
+			p.wantRejected(old.start(), "this is start 2")
 		}},
-		{"the original returns after its copy was rejected", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"the original returns after its copy was rejected", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			old := l.copy()
 			l.write(10)
-			p.hears(l)
-			p.refuses(old.start(), "found only 0")
-			p.meets(l.start())
+			p.observe(l)
+			p.wantRejected(old.start(), "found only 0")
+			p.wantAccepted(l.start())
 		}},
-		{"a directory marked as stale", func(l *life, p *peerOf) {
-			p.meets(l.start())
-			l.lineage.OldCopy = true
-			p.refuses(l.lineage, "already marked as stale")
-			p.refuses(l.start(), "already marked as stale")
+		{"a directory marked as stale", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
+			l.lineage.Stale = true
+			p.wantRejected(l.lineage, "already marked as stale")
+			p.wantRejected(l.start(), "already marked as stale")
 			p.seen = LastSeen{}
-			p.refuses(l.lineage, "already marked as stale")
+			p.wantRejected(l.lineage, "already marked as stale")
 		}},
 		// The limits of detection: some of these copies cannot be told from the original.
-		{"a copy newer than the last announcement is accepted", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"a copy newer than the last announcement is accepted", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			l.write(10)
-			p.hears(l)
+			p.observe(l)
 			old := l.copy()
 			l.write(10) // not announced
-			p.meets(old.start())
+			p.wantAccepted(old.start())
 		}},
-		{"more starts than the history holds, original", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"more starts than the history holds, original", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			l.write(10)
-			p.hears(l)
+			p.observe(l)
 			for range MaxHistory + 10 {
 				l.start()
 			}
-			p.meets(l.start())
+			p.wantAccepted(l.start())
 		}},
-		{"more starts than the history holds, copy", func(l *life, p *peerOf) {
-			p.meets(l.start())
+		{"more starts than the history holds, copy", func(l *fakeDir, p *observer) {
+			p.wantAccepted(l.start())
 			old := l.copy()
 			l.write(10)
-			p.hears(l)
+			p.observe(l)
 			for range MaxHistory + 10 {
 				old.start()
 			}
-			p.refuses(old.start(), "found only 0") // the oldest start in History proves it
+			p.wantRejected(old.start(), "found only 0") // the oldest start in History proves it
 			old.write(10)
 			for range MaxHistory {
 				old.start()
 			}
-			p.refuses(old.lineage, "found only 0")
-			p.meets(old.start()) // no start in History contradicts the record any more
+			p.wantRejected(old.lineage, "found only 0")
+			p.wantAccepted(old.start()) // no start in History contradicts the record any more
 		}},
-		{"nothing was seen", func(l *life, p *peerOf) {
+		{"nothing was seen", func(l *fakeDir, p *observer) {
 			l.start()
 			l.write(10)
-			p.meets(l.start())
+			p.wantAccepted(l.start())
 		}},
 	} {
-		t.Run(c.name, func(t *testing.T) { c.tell(newLife(), &peerOf{t: t}) })
+		t.Run(c.name, func(t *testing.T) { c.run(newFakeDir(), &observer{t: t}) })
 	}
 }
 
 // A sequence number from any start but the last one seen is ignored.
-func TestHeardOfAnotherStart(t *testing.T) {
-	l, p := newLife(), peerOf{t: t}
-	p.meets(l.start())
+func TestSequenceOfOtherStartIsIgnored(t *testing.T) {
+	l, p := newFakeDir(), observer{t: t}
+	p.wantAccepted(l.start())
 	first := l.lineage.Start
 	l.write(10)
-	p.meets(l.start())
+	p.wantAccepted(l.start())
 	for _, x := range []Start{first, {Boot: l.lineage.Boot, Nonce: 99}, {}} {
-		if p.seen.Heard(x, 1000) || p.seen.Highest != 10 {
+		if p.seen.ObserveSequence(x, 1000) || p.seen.Highest != 10 {
 			t.Errorf("%+v changed the record to %+v", x, p.seen)
 		}
 	}
-	if !p.seen.Heard(l.lineage.Start, 11) || p.seen.Heard(l.lineage.Start, 11) || p.seen.Highest != 11 {
+	if !p.seen.ObserveSequence(l.lineage.Start, 11) || p.seen.ObserveSequence(l.lineage.Start, 11) || p.seen.Highest != 11 {
 		t.Errorf("observed 11, recorded %+v", p.seen)
 	}
 }
@@ -231,13 +231,13 @@ func TestLineageCheck(t *testing.T) {
 
 // FuzzDecodeLineage checks that a decoded lineage passes Check and survives a round trip.
 func FuzzDecodeLineage(f *testing.F) {
-	l := newLife()
+	l := newFakeDir()
 	f.Add([]byte{})
 	for range MaxHistory + 2 {
 		l.write(1000)
 		o := l.start()
 		f.Add(AppendLineage(nil, &o))
-		o.OldCopy = true
+		o.Stale = true
 		f.Add(AppendLineage(nil, &o))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -260,9 +260,9 @@ func FuzzDecodeLineage(f *testing.F) {
 func FuzzVerify(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 0, 3, 1, 2, 0, 4, 5, 0})
 	f.Fuzz(func(t *testing.T, acts []byte) {
-		l, p := newLife(), peerOf{t: t}
-		p.meets(l.start())
-		var old *life
+		l, p := newFakeDir(), observer{t: t}
+		p.wantAccepted(l.start())
+		var old *fakeDir
 		starts := 0 // of l since the copy was made
 		for _, a := range acts[:min(len(acts), 500)] {
 			switch a % 4 {
@@ -272,22 +272,22 @@ func FuzzVerify(f *testing.F) {
 			case 1:
 				l.write(uint64(a))
 			case 2:
-				p.meets(l.lineage)
-				p.hears(l)
+				p.wantAccepted(l.lineage)
+				p.observe(l)
 			case 3:
 				old, starts = l.copy(), 0
 			}
 		}
-		p.meets(l.lineage)
-		p.hears(l)
+		p.wantAccepted(l.lineage)
+		p.observe(l)
 		if old == nil {
 			return
 		}
 		o := old.start()
 		if starts > 0 || o.Sequence < p.seen.Highest {
-			p.refuses(o, "stale data directory")
+			p.wantRejected(o, "stale data directory")
 		} else {
-			p.meets(o)
+			p.wantAccepted(o)
 		}
 	})
 }

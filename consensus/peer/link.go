@@ -16,15 +16,15 @@ import (
 
 // Timing of a link.
 const (
-	redialFirst = 50 * time.Millisecond // jittered, doubled up to redialMost
-	redialMost  = time.Second
-	redialCopy  = 10 * time.Second       // after a rejection as stale, which persists; a repaired directory dials by itself
-	otherSide   = 300 * time.Millisecond // how long the larger UUID waits for the smaller one to dial
-	probeWithin = 200 * time.Millisecond
-	lookEvery   = 10 * time.Millisecond // probe interval while it is unknown whether a process has exited
-	lookWithin  = 50 * time.Millisecond
+	minRedialDelay    = 50 * time.Millisecond // jittered, doubled up to maxRedialDelay
+	maxRedialDelay    = time.Second
+	staleRedialDelay  = 10 * time.Second       // after a rejection as stale, which persists; a repaired directory dials by itself
+	peerDialDelay     = 300 * time.Millisecond // how long the larger UUID waits for the smaller one to dial
+	probeTimeout      = 200 * time.Millisecond
+	exitProbeInterval = 10 * time.Millisecond // probe interval while it is unknown whether a process has exited
+	exitProbeTimeout  = 50 * time.Millisecond
 
-	maxComplaints = 16 // addresses per directory whose logged errors are remembered
+	maxLoggedErrors = 16 // addresses per directory whose logged errors are remembered
 )
 
 // link holds a Net's state for one directory and the connections to it. On a host, each link has
@@ -39,22 +39,22 @@ const (
 type link struct {
 	net    *Net
 	key    linkKey
-	notice loop.Bell // signals a change of the fields below
+	notice loop.Waker // signals a change of the fields below
 
 	// Guarded by Net.mu.
-	peer      *Peer              // nil if this side does not dial
-	remote    Remote             // from the last handshake
-	conns     [3]*conn           // by class
-	served    map[*conn]struct{} // all open connections
-	lost      *conn              // the Beats connection that ended, until run has seen it
-	lostWhy   error
-	fault     error   // error of the last attempt, or nil
-	answered  id.UUID // the unexpected directory that answered
-	state     LinkState
-	sent, got uint64 // bytes on connections that have ended
-	started   bool   // run has been started
-	hint      bool   // Hint was called since the last view
-	renew     bool   // replace the Beats connection, to send an arbitrator the newest VotesKey
+	peer           *Peer              // nil if this side does not dial
+	remote         Remote             // from the last handshake
+	conns          [3]*conn           // by class
+	served         map[*conn]struct{} // all open connections
+	lost           *conn              // the Beats connection that ended, until run has seen it
+	lostErr        error
+	fault          error   // error of the last attempt, or nil
+	answered       id.UUID // the unexpected directory that answered
+	state          LinkState
+	sent, received uint64 // bytes on connections that have ended
+	started        bool   // run has been started
+	hint           bool   // Hint was called since the last view
+	renew          bool   // replace the Beats connection, to send an arbitrator the newest VotesKey
 }
 
 // all returns the open connections. The caller holds Net.mu.
@@ -63,7 +63,7 @@ func (l *link) all() []*conn {
 }
 
 func (l *link) statusLocked() Link {
-	s := Link{Remote: l.remote, State: l.state, Cause: l.fault, Answered: l.answered, Sent: l.sent, Received: l.got}
+	s := Link{Remote: l.remote, State: l.state, Cause: l.fault, Answered: l.answered, Sent: l.sent, Received: l.received}
 	if l.fault != nil {
 		s.Err = l.fault.Error()
 	}
@@ -76,7 +76,7 @@ func (l *link) statusLocked() Link {
 	}
 	for c := range l.served {
 		s.Sent += c.sent.Load()
-		s.Received += c.got.Load()
+		s.Received += c.received.Load()
 	}
 	if l.net.cfg.Keys != nil && l.conns[Beats] != nil {
 		s.State = LinkUp
@@ -91,7 +91,7 @@ type view struct {
 	remote  Remote
 	up      bool
 	lost    *conn
-	lostWhy error
+	lostErr error
 	missing []Class
 	hint    bool
 }
@@ -102,10 +102,10 @@ func (l *link) view() view {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	v := view{
-		peer: l.peer, self: n.mu.self, remote: l.remote, up: l.conns[Beats] != nil, lost: l.lost, lostWhy: l.lostWhy,
+		peer: l.peer, self: n.mu.self, remote: l.remote, up: l.conns[Beats] != nil, lost: l.lost, lostErr: l.lostErr,
 		hint: l.hint,
 	}
-	l.lost, l.lostWhy, l.hint = nil, nil, false
+	l.lost, l.lostErr, l.hint = nil, nil, false
 	if l.peer == nil || l.key.cluster != n.mu.self.Cluster || l.key.cluster == 0 {
 		v.peer = nil
 		return v
@@ -121,15 +121,15 @@ func (l *link) view() view {
 // dialler is the state of a link's goroutine.
 type dialler struct {
 	*link
-	told         Remote            // the peer as last passed to OnLink
-	ever         bool              // the link has been up
+	reported     Remote            // the peer as last passed to OnLink
+	wasUp        bool              // the link has been up
 	due          time.Time         // time of the next attempt
 	backoff      time.Duration     // delay after a round in which no address answered
 	next         int               // index of the next address to try
 	loggedErrors map[string]string // the logged errors, by address
 	lostAt       string            // peer address of the last lost connection
-	doubt        time.Time         // until when to probe whether the process has exited
-	lookAt       time.Time         // time of the next probe
+	probeUntil   time.Time         // until when to probe whether the process has exited
+	nextProbe    time.Time         // time of the next probe
 }
 
 // run maintains the link's connections until ctx ends or the link is no longer needed.
@@ -138,7 +138,7 @@ func (l *link) run(ctx context.Context) {
 	v := l.view()
 	d.yield(v)
 	for ; ctx.Err() == nil; v = l.view() {
-		d.follow(ctx, v)
+		d.reportChanges(ctx, v)
 		if v.peer == nil && l.finish() {
 			return
 		}
@@ -170,8 +170,8 @@ func (d *dialler) plan(v view) (act func(context.Context, view), at time.Time) {
 	if len(v.missing) > 0 {
 		act, at = d.attempt, d.due
 	}
-	if d.doubts(v) && (act == nil || d.lookAt.Before(at)) {
-		act, at = d.probeExit, d.lookAt
+	if d.shouldProbe(v) && (act == nil || d.nextProbe.Before(at)) {
+		act, at = d.probeExit, d.nextProbe
 	}
 	return act, at
 }
@@ -187,30 +187,30 @@ func (l *link) finish() bool {
 	return true
 }
 
-// follow reports changes of the Beats connection to OnLink.
-func (d *dialler) follow(ctx context.Context, v view) {
+// reportChanges reports changes of the Beats connection to OnLink.
+func (d *dialler) reportChanges(ctx context.Context, v view) {
 	if v.lost != nil && d.link.state == LinkUp {
-		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostWhy)
+		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostErr)
 		state := LinkDown
 		if d.lostAt = v.lost.addr; d.lostAt == "" {
 			d.lostAt = v.lost.remote.Addr
 		}
-		if !v.up && d.gone(ctx, probeWithin) {
+		if !v.up && d.exited(ctx, probeTimeout) {
 			state = LinkRefused
 			d.drain()
 		}
-		d.setState(d.told, state)
+		d.setState(d.reported, state)
 		d.yield(v)
-		d.doubt, d.lookAt = time.Now().Add(otherSide), time.Now().Add(lookEvery)
+		d.probeUntil, d.nextProbe = time.Now().Add(peerDialDelay), time.Now().Add(exitProbeInterval)
 	}
 	if !v.up {
 		return
 	}
-	if d.state == LinkUp && d.told.Start != v.remote.Start {
-		d.setState(d.told, LinkDown) // the peer restarted between two views
+	if d.state == LinkUp && d.reported.Start != v.remote.Start {
+		d.setState(d.reported, LinkDown) // the peer restarted between two views
 	}
 	if d.state != LinkUp {
-		d.ever, d.told = true, v.remote
+		d.wasUp, d.reported = true, v.remote
 		d.setState(v.remote, LinkUp)
 		addr := v.remote.Addr
 		if d.net.cfg.Keys != nil { // an arbitrator's clients can advertise any endpoint
@@ -225,7 +225,7 @@ func (d *dialler) follow(ctx context.Context, v view) {
 func (d *dialler) yield(v view) {
 	larger := bytes.Compare(d.net.uuid[:], d.key.uuid[:]) > 0
 	if larger && (v.peer == nil || !v.peer.Arbitrator) {
-		d.due = time.Now().Add(otherSide)
+		d.due = time.Now().Add(peerDialDelay)
 	}
 }
 
@@ -255,10 +255,10 @@ func (d *dialler) setState(r Remote, s LinkState) {
 	}
 }
 
-// gone reports whether the peer process of a lost connection has exited, which is the case if its
+// exited reports whether the peer process of a lost connection has exited, which is the case if its
 // endpoint refuses a connection (R32). A timeout or a successful connection proves nothing.
-func (d *dialler) gone(ctx context.Context, within time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (d *dialler) exited(ctx context.Context, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	nc, err := d.net.cfg.Dial(ctx, d.lostAt)
 	if err == nil {
@@ -267,20 +267,20 @@ func (d *dialler) gone(ctx context.Context, within time.Duration) bool {
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// doubts reports whether the connection was lost recently and it is still unknown whether the
+// shouldProbe reports whether the connection was lost recently and it is still unknown whether the
 // process has exited.
-func (d *dialler) doubts(v view) bool {
-	return !v.up && d.state == LinkDown && time.Now().Before(d.doubt)
+func (d *dialler) shouldProbe(v view) bool {
+	return !v.up && d.state == LinkDown && time.Now().Before(d.probeUntil)
 }
 
 // probeExit repeats the probe. The kernel closes the sockets of a dead process one by one, and the
 // listening socket may be the last.
 func (d *dialler) probeExit(ctx context.Context, _ view) {
-	if d.gone(ctx, lookWithin) {
+	if d.exited(ctx, exitProbeTimeout) {
 		d.drain()
-		d.setState(d.told, LinkRefused)
+		d.setState(d.reported, LinkRefused)
 	}
-	d.lookAt = time.Now().Add(lookEvery)
+	d.nextProbe = time.Now().Add(exitProbeInterval)
 }
 
 // drain closes the remaining connections of an exited process, and waits until none of its frames
@@ -290,7 +290,7 @@ func (d *dialler) drain() {
 	n.mu.Lock()
 	var old []*conn
 	for c := range d.served {
-		if c.remote.Start == d.told.Start {
+		if c.remote.Start == d.reported.Start {
 			old = append(old, c)
 		}
 	}
@@ -307,7 +307,7 @@ func (d *dialler) drain() {
 func (d *dialler) attempt(ctx context.Context, v view) {
 	addrs := v.addrs()
 	if len(addrs) == 0 {
-		d.due = time.Now().Add(redialMost)
+		d.due = time.Now().Add(maxRedialDelay)
 		return
 	}
 	if d.next >= len(addrs) {
@@ -322,23 +322,23 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 			c.Close()
 		}
 		if c.arbitrator {
-			d.due = time.Now().Add(redialMost) // in case it must be renewed again
+			d.due = time.Now().Add(maxRedialDelay) // in case it must be renewed again
 		}
 		return
 	}
 	if ctx.Err() != nil {
 		return
 	}
-	if d.ever && d.state == LinkDown && addr == d.told.Addr && errors.Is(err, syscall.ECONNREFUSED) {
-		d.setState(d.told, LinkRefused)
+	if d.wasUp && d.state == LinkDown && addr == d.reported.Addr && errors.Is(err, syscall.ECONNREFUSED) {
+		d.setState(d.reported, LinkRefused)
 	}
 	d.failed(addr, err)
 	if errors.As(err, new(*staleError)) {
-		d.due = time.Now().Add(redialCopy)
+		d.due = time.Now().Add(staleRedialDelay)
 		return
 	}
 	if d.next++; d.next >= len(addrs) {
-		d.backoff = min(max(2*d.backoff, redialFirst), redialMost)
+		d.backoff = min(max(2*d.backoff, minRedialDelay), maxRedialDelay)
 		d.due = time.Now().Add(d.backoff/2 + rand.N(d.backoff/2))
 	}
 }
@@ -358,10 +358,10 @@ func (v *view) addrs() []string {
 func (d *dialler) failed(addr string, err error) {
 	kind := "not reachable"
 	var refused *refusedError
-	var copied *staleError
+	var stale *staleError
 	switch {
-	case errors.As(err, &copied):
-		kind = copied.kind()
+	case errors.As(err, &stale):
+		kind = stale.kind()
 	case errors.As(err, &refused):
 		kind = refused.verdict.String()
 	case errors.Is(err, ErrOtherKey):
@@ -378,7 +378,7 @@ func (d *dialler) failed(addr string, err error) {
 	}
 	n.mu.Unlock()
 	if d.loggedErrors[addr] != kind {
-		if len(d.loggedErrors) > maxComplaints {
+		if len(d.loggedErrors) > maxLoggedErrors {
 			clear(d.loggedErrors) // the peer has changed its address often
 		}
 		d.loggedErrors[addr] = kind

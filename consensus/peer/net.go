@@ -25,16 +25,16 @@ import (
 
 // Limits and timeouts of a Net.
 const (
-	handshakeWithin = 5 * time.Second
-	dialWithin      = time.Second            // for a data host, which may have other addresses; an arbitrator may be distant and gets longer
-	maxUnproved     = 256                    // accepted connections in the handshake; a new one evicts another
-	maxGuests       = 64                     // unauthenticated connections; a new one evicts another
-	guestLife       = 60 * time.Second       // lifetime of an unauthenticated connection
-	strangersPart   = 4                      // unknown clusters may use 1/strangersPart of an arbitrator's connections
-	maxHosts        = 64                     // connected directories per cluster
-	sureHosts       = 4                      // directories per cluster that are admitted even beyond MaxConns
-	noiseEvery      = 10 * time.Second       // minimum interval between log lines about failed incoming connections
-	flushTimeout    = 100 * time.Millisecond // time to flush queued messages, such as KindGoodbye, at shutdown
+	handshakeTimeout    = 5 * time.Second
+	dialTimeout         = time.Second            // for a data host, which may have other addresses; an arbitrator may be distant and gets longer
+	maxHandshakes       = 256                    // accepted connections in the handshake; a new one evicts another
+	maxUnauthConns      = 64                     // unauthenticated connections; a new one evicts another
+	unauthLifetime      = 60 * time.Second       // lifetime of an unauthenticated connection
+	unknownClusterShare = 4                      // unknown clusters may use 1/unknownClusterShare of an arbitrator's connections
+	maxHosts            = 64                     // connected directories per cluster
+	reservedHosts       = 4                      // directories per cluster that are admitted even beyond MaxConns
+	warnInterval        = 10 * time.Second       // minimum interval between log lines about failed incoming connections
+	flushTimeout        = 100 * time.Millisecond // time to flush queued messages, such as KindGoodbye, at shutdown
 )
 
 // classCalls is the class of the connection for calls. It is internal to the transport and carries
@@ -55,11 +55,11 @@ type Net struct {
 	log     *slog.Logger
 	methods map[string]method // fixed before Run
 	queued  atomic.Int64      // estimated bytes queued on all connections
-	kick    loop.Bell         // signals that a link needs its goroutine
+	kick    loop.Waker        // signals that a link needs its goroutine
 	// handshaking limits the connections in the handshake, and unauth those of unauthenticated
 	// peers. Connections from the busiest address, and silent ones, are evicted first.
-	unproved, guests *connlimit.Limiter
-	wg               sync.WaitGroup // all goroutines started by Run
+	handshaking, unauth *connlimit.Limiter
+	wg                  sync.WaitGroup // all goroutines started by Run
 
 	// Never call a callback or do I/O with mu held.
 	mu struct {
@@ -69,9 +69,9 @@ type Net struct {
 		sequence    uint64 // from the last AnnounceSequence, or zero
 		peers       []Peer // from the last SetPeers
 		links       map[linkKey]*link
-		unproved    map[net.Conn]struct{}
+		handshaking map[net.Conn]struct{}
 		accepted    int
-		guests      map[*conn]struct{}
+		unauth      map[*conn]struct{}
 		stopped     bool
 		warnLimited struct {
 			last    time.Time
@@ -100,16 +100,16 @@ func NewNet(cfg Config, self Identity, log *slog.Logger) *Net {
 			return d.DialContext(ctx, "tcp", addr)
 		}
 	}
-	n := &Net{cfg: cfg, key: cfg.Key.private(), uuid: cfg.Key.UUID(), log: log, methods: make(map[string]method), kick: loop.NewBell()}
-	n.unproved, n.guests = connlimit.New(maxUnproved), connlimit.New(maxGuests)
-	n.mu.unproved = make(map[net.Conn]struct{})
+	n := &Net{cfg: cfg, key: cfg.Key.private(), uuid: cfg.Key.UUID(), log: log, methods: make(map[string]method), kick: loop.NewWaker()}
+	n.handshaking, n.unauth = connlimit.New(maxHandshakes), connlimit.New(maxUnauthConns)
+	n.mu.handshaking = make(map[net.Conn]struct{})
 	n.mu.lineage = cfg.Lineage
 	if cfg.Lineage.Boot == 0 {
 		var nonce [8]byte
 		rand.Read(nonce[:]) // never fails (crypto/rand, Go 1.24)
 		n.mu.lineage = cfg.Lineage.Next(binary.LittleEndian.Uint64(nonce[:]), 0)
 	}
-	n.mu.self, n.mu.links, n.mu.guests = self, make(map[linkKey]*link), make(map[*conn]struct{})
+	n.mu.self, n.mu.links, n.mu.unauth = self, make(map[linkKey]*link), make(map[*conn]struct{})
 	return n
 }
 
@@ -119,7 +119,7 @@ func (n *Net) Run(ctx context.Context, l net.Listener) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	n.wg.Go(func() { stop(n.accept(ctx, l)) })
-	n.kick.Ring()
+	n.kick.Wake()
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -138,18 +138,18 @@ func (n *Net) Run(ctx context.Context, l net.Listener) error {
 func (n *Net) stop() {
 	n.mu.Lock()
 	n.mu.stopped = true
-	unproved := slices.Collect(maps.Keys(n.mu.unproved))
+	handshaking := slices.Collect(maps.Keys(n.mu.handshaking))
 	var serving []*conn
 	for _, l := range n.mu.links {
 		serving = append(serving, l.all()...)
 	}
-	serving = slices.AppendSeq(serving, maps.Keys(n.mu.guests))
+	serving = slices.AppendSeq(serving, maps.Keys(n.mu.unauth))
 	n.mu.Unlock()
-	for _, nc := range unproved {
+	for _, nc := range handshaking {
 		nc.Close()
 	}
-	lastWords := time.NewTimer(flushTimeout)
-	defer lastWords.Stop()
+	flushTimer := time.NewTimer(flushTimeout)
+	defer flushTimer.Stop()
 	for _, c := range serving {
 		c.finish()
 	}
@@ -157,8 +157,8 @@ func (n *Net) stop() {
 		select {
 		case <-c.done:
 			continue
-		case <-lastWords.C:
-			lastWords.Reset(0) // the deadline has passed for the remaining connections too
+		case <-flushTimer.C:
+			flushTimer.Reset(0) // the deadline has passed for the remaining connections too
 		}
 		c.fail(errClosed)
 	}
@@ -195,13 +195,13 @@ func (n *Net) SetIdentity(self Identity) {
 			}
 			if same && l.peer != nil && l.peer.Arbitrator {
 				l.renew = true // the arbitrator learns the current keys only from a handshake
-				l.notice.Ring()
+				l.notice.Wake()
 			}
 		}
 		n.wantLocked()
 	}
 	n.mu.Unlock()
-	n.kick.Ring()
+	n.kick.Wake()
 	for _, c := range closing {
 		c.fail(errClosed)
 	}
@@ -213,7 +213,7 @@ func (n *Net) SetPeers(peers []Peer) {
 	n.mu.peers = slices.Clone(peers)
 	closing := n.wantLocked()
 	n.mu.Unlock()
-	n.kick.Ring()
+	n.kick.Wake()
 	for _, c := range closing {
 		c.fail(errClosed)
 	}
@@ -226,7 +226,7 @@ func (n *Net) Hint(u id.UUID) {
 	defer n.mu.Unlock()
 	if l := n.mu.links[linkKey{n.mu.self.Cluster, u}]; l != nil && l.peer != nil {
 		l.hint = true
-		l.notice.Ring()
+		l.notice.Wake()
 	}
 }
 
@@ -246,13 +246,13 @@ func (n *Net) wantLocked() (closing []*conn) {
 		p.Addrs = slices.Clone(p.Addrs)
 		l := n.linkLocked(key)
 		l.peer = &p
-		l.notice.Ring()
+		l.notice.Wake()
 	}
 	for key, l := range n.mu.links {
 		if !wanted[key] {
 			l.peer = nil
 			closing = append(closing, l.all()...)
-			l.notice.Ring()
+			l.notice.Wake()
 		}
 	}
 	return closing
@@ -262,7 +262,7 @@ func (n *Net) wantLocked() (closing []*conn) {
 func (n *Net) linkLocked(key linkKey) *link {
 	l := n.mu.links[key]
 	if l == nil {
-		l = &link{net: n, key: key, notice: loop.NewBell(), served: make(map[*conn]struct{})}
+		l = &link{net: n, key: key, notice: loop.NewWaker(), served: make(map[*conn]struct{})}
 		n.mu.links[key] = l
 	}
 	return l
@@ -297,7 +297,7 @@ func (n *Net) connLocked(key linkKey, class Class) *conn {
 // closes the existing connections.
 func (n *Net) MarkStale() {
 	n.mu.Lock()
-	n.mu.lineage.OldCopy = true
+	n.mu.lineage.Stale = true
 	var closing []*conn
 	for _, l := range n.mu.links {
 		closing = append(closing, l.all()...)
@@ -412,37 +412,37 @@ type admission struct {
 
 // Size limits in bytes for the lineage and the verdict that a peer sends.
 const (
-	maxLineage = 10 + 1 + (MaxHistory+1)*(8+10)
-	maxWhy     = 512
+	maxLineage      = 10 + 1 + (MaxHistory+1)*(8+10)
+	maxVerdictBytes = 512
 )
 
 // staleError reports that a handshake failed because at least one side has a stale data directory.
 type staleError struct {
-	by   Remote // the peer
-	us   bool   // the peer rejected this side
-	why  string // the peer's reason; empty unless rejectedByPeer is set
-	them error  // why this side rejected the peer, or nil
+	remote         Remote // the peer
+	rejectedByPeer bool   // the peer rejected this side
+	reason         string // the peer's reason; empty unless rejectedByPeer is set
+	peerErr        error  // why this side rejected the peer, or nil
 }
 
 func (e *staleError) Error() string {
 	switch {
-	case e.them == nil:
-		return fmt.Sprintf("%s refuses this data directory: %s", e.by.UUID.Short(), e.why)
-	case e.us:
-		return fmt.Sprintf("%v; and it refuses this data directory: %s", e.them, e.why)
+	case e.peerErr == nil:
+		return fmt.Sprintf("%s refuses this data directory: %s", e.remote.UUID.Short(), e.reason)
+	case e.rejectedByPeer:
+		return fmt.Sprintf("%v; and it refuses this data directory: %s", e.peerErr, e.reason)
 	}
-	return e.them.Error()
+	return e.peerErr.Error()
 }
 
-func (e *staleError) Unwrap() error { return e.them }
+func (e *staleError) Unwrap() error { return e.peerErr }
 
 // kind returns a description of e that is stable across attempts.
 func (e *staleError) kind() string {
 	var clone *cloneError
 	switch {
-	case e.them == nil:
+	case e.peerErr == nil:
 		return "the peer refuses this data directory as stale"
-	case errors.As(e.them, &clone):
+	case errors.As(e.peerErr, &clone):
 		return "a clone of the peer's data directory is running at this address"
 	}
 	return "the peer's data directory is stale"
@@ -459,26 +459,26 @@ func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
 	b, start := begin(b, frameVerdict)
 	if refusal != nil {
 		text := refusal.Error()
-		b = append(b, text[:min(len(text), maxWhy)]...)
+		b = append(b, text[:min(len(text), maxVerdictBytes)]...)
 	}
 	return seal.end(b, start)
 }
 
 // dial runs the dialler's side. unsent holds earlier handshake bytes, which are written first.
-func (a admission) dial(rw io.ReadWriter, s *session, said []byte) error {
+func (a admission) dial(rw io.ReadWriter, s *session, unsent []byte) error {
 	refusal, err := a.verifyNext(rw, s)
 	if err != nil {
 		return err
 	}
-	said = appendVerdict(said, s.seal, refusal)
-	if _, err := rw.Write(a.appendLineage(said, s.seal)); err != nil {
+	unsent = appendVerdict(unsent, s.seal, refusal)
+	if _, err := rw.Write(a.appendLineage(unsent, s.seal)); err != nil {
 		return err
 	}
 	verdict, err := readVerdict(rw, s)
 	if err != nil {
-		return errors.Join(refused(s, refusal, ""), err)
+		return errors.Join(verdictError(s, refusal, ""), err)
 	}
-	return refused(s, refusal, verdict)
+	return verdictError(s, refusal, verdict)
 }
 
 // accept runs the acceptor's side, after the acceptor has sent its lineage.
@@ -489,12 +489,12 @@ func (a admission) accept(rw io.ReadWriter, s *session) error {
 	}
 	refusal, err := a.verifyNext(rw, s)
 	if err != nil {
-		return errors.Join(refused(s, nil, verdict), err)
+		return errors.Join(verdictError(s, nil, verdict), err)
 	}
 	if _, err := rw.Write(appendVerdict(nil, s.seal, refusal)); err != nil {
-		return errors.Join(refused(s, refusal, verdict), err)
+		return errors.Join(verdictError(s, refusal, verdict), err)
 	}
-	return refused(s, refusal, verdict)
+	return verdictError(s, refusal, verdict)
 }
 
 // verifyNext reads the other side's lineage and verifies it.
@@ -518,7 +518,7 @@ func (a admission) verifyNext(r io.Reader, s *session) (refusal, err error) {
 }
 
 func readVerdict(r io.Reader, s *session) (string, error) {
-	kind, payload, err := s.open.readFrame(r, maxWhy)
+	kind, payload, err := s.open.readFrame(r, maxVerdictBytes)
 	if err != nil {
 		return "", err
 	}
@@ -528,18 +528,18 @@ func readVerdict(r io.Reader, s *session) (string, error) {
 	return printable.Replace(string(payload), ' '), nil
 }
 
-// refused combines both verdicts into one error. It returns nil if both sides were accepted.
-func refused(s *session, them error, verdict string) error {
-	if them == nil && verdict == "" {
+// verdictError combines both verdicts into one error. It returns nil if both sides were accepted.
+func verdictError(s *session, peerErr error, verdict string) error {
+	if peerErr == nil && verdict == "" {
 		return nil
 	}
-	return &staleError{by: s.remote, us: verdict != "", why: verdict, them: them}
+	return &staleError{remote: s.remote, rejectedByPeer: verdict != "", reason: verdict, peerErr: peerErr}
 }
 
-// refused calls OnRejectedAsStale if err shows that the peer rejected this directory as stale. It
+// notifyIfStale calls OnRejectedAsStale if err shows that the peer rejected this directory as stale. It
 // ignores a peer that has not proved the secret, as is the case in an introduction.
-func (n *Net) refused(err error) {
-	if copied, ok := errors.AsType[*staleError](err); ok && copied.us && !copied.by.Introduced && n.cfg.OnRejectedAsStale != nil {
-		n.cfg.OnRejectedAsStale(copied.by, copied.why)
+func (n *Net) notifyIfStale(err error) {
+	if stale, ok := errors.AsType[*staleError](err); ok && stale.rejectedByPeer && !stale.remote.Introduced && n.cfg.OnRejectedAsStale != nil {
+		n.cfg.OnRejectedAsStale(stale.remote, stale.reason)
 	}
 }

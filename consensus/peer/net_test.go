@@ -14,9 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-func wantTold(t *testing.T, m *member, want ...string) {
+func wantEvents(t *testing.T, m *member, want ...string) {
 	t.Helper()
-	if got := m.told(); !slices.Equal(got, want) {
+	if got := m.takeEvents(); !slices.Equal(got, want) {
 		t.Errorf("host %d got events %q, want %q", m.uuid[0], got, want)
 	}
 }
@@ -26,12 +26,12 @@ func beat(g id.Group) []Message {
 }
 
 // Error text from an unauthenticated peer is untrusted, so it is sanitized and truncated.
-func TestErrorForAGuestIsPrintableAndBounded(t *testing.T) {
+func TestUnauthenticatedErrorIsSanitized(t *testing.T) {
 	c := &conn{}
 	answer := make(chan outcome, 1)
 	c.calls.mu.pending = map[uint64]chan outcome{1: answer}
-	c.settle(1, &arriving{fail: failHandler, body: bytes.Repeat([]byte("x\x1b"), 1<<16)})
-	if got := (<-answer).err.Error(); len(got) > maxGuestError || got[:4] != "x x " {
+	c.deliverReply(1, &partialBody{fail: failHandler, body: bytes.Repeat([]byte("x\x1b"), 1<<16)})
+	if got := (<-answer).err.Error(); len(got) > maxUnauthError || got[:4] != "x x " {
 		t.Errorf("got %d bytes: %.20q", len(got), got)
 	}
 }
@@ -41,8 +41,8 @@ func TestTwoHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := linked(t, newFakeNet())
 		time.Sleep(time.Second)
-		wantTold(t, a, "2 up")
-		wantTold(t, b, "1 up")
+		wantEvents(t, a, "2 up")
+		wantEvents(t, b, "1 up")
 		for class := range Bulk + 1 {
 			if !a.Send(uuidOf(2), class, beat(7)) || !b.Send(uuidOf(1), class, beat(8)) {
 				t.Errorf("send on class %d refused", class)
@@ -58,9 +58,9 @@ func TestTwoHosts(t *testing.T) {
 			t.Errorf("links of host 1: %+v", links)
 		}
 		time.Sleep(time.Minute) // keep-alives hold the link open
-		wantTold(t, a)
+		wantEvents(t, a)
 		b.stop()
-		wantTold(t, a, "2 refused")
+		wantEvents(t, a, "2 refused")
 	})
 }
 
@@ -76,13 +76,13 @@ func TestDyingProcess(t *testing.T) {
 					stays, gone = gone, stays
 				}
 				time.Sleep(time.Second)
-				wantTold(t, stays, dies+" up")
+				wantEvents(t, stays, dies+" up")
 				n.mu.Lock()
 				n.dying[gone.addr] = 3
 				n.mu.Unlock()
 				gone.stop()
 				time.Sleep(100 * time.Millisecond)
-				wantTold(t, stays, dies+" down", dies+" refused")
+				wantEvents(t, stays, dies+" down", dies+" refused")
 			})
 		})
 	}
@@ -94,25 +94,25 @@ func TestRestart(t *testing.T) {
 		n := newFakeNet()
 		a, b := linked(t, n)
 		time.Sleep(time.Second)
-		wantTold(t, a, "2 up")
+		wantEvents(t, a, "2 up")
 		b.stop()
-		wantTold(t, a, "2 refused")
+		wantEvents(t, a, "2 refused")
 		b = n.join(t, 2, Identity{Cluster: testCluster, Host: 2, Secret: testSecret}, nil)
 		b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
 		time.Sleep(1500 * time.Millisecond)
-		wantTold(t, a, "2 up")
-		wantTold(t, b, "1 up")
+		wantEvents(t, a, "2 up")
+		wantEvents(t, b, "1 up")
 	})
 }
 
 // A host loses power and restarts at another address. The connections to the previous process are
 // closed as soon as the new one connects, without waiting for a timeout.
-func TestNextStartEndsTheOneBefore(t *testing.T) {
+func TestRestartClosesOldConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		a, b := linked(t, n)
 		time.Sleep(time.Second)
-		wantTold(t, a, "2 up")
+		wantEvents(t, a, "2 up")
 		broken := make(chan error, 1)
 		go func() { broken <- callErr(a, 2, "wait") }()
 		synctest.Wait()
@@ -131,28 +131,28 @@ func TestNextStartEndsTheOneBefore(t *testing.T) {
 		if !errors.Is(err, ErrBroken) {
 			t.Errorf("call to the previous process: %v, want %v", err, ErrBroken)
 		}
-		wantTold(t, a, "2 down", "2 up")
+		wantEvents(t, a, "2 down", "2 up")
 	})
 }
 
 // Both sides detect a network partition, and reconnect when it heals.
-func TestCut(t *testing.T) {
+func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		a, b := linked(t, n)
 		time.Sleep(time.Second)
-		a.told()
-		b.told()
+		a.takeEvents()
+		b.takeEvents()
 		n.setCut(a.addr, true)
 		n.setCut(b.addr, true)
 		time.Sleep(8 * time.Second)
-		wantTold(t, a, "2 down")
-		wantTold(t, b, "1 down")
+		wantEvents(t, a, "2 down")
+		wantEvents(t, b, "1 down")
 		n.setCut(a.addr, false)
 		n.setCut(b.addr, false)
 		time.Sleep(3 * time.Second)
-		wantTold(t, a, "2 up")
-		wantTold(t, b, "1 up")
+		wantEvents(t, a, "2 up")
+		wantEvents(t, b, "1 up")
 	})
 }
 
@@ -165,26 +165,26 @@ func TestOneWayToDial(t *testing.T) {
 		a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{"nowhere:1"}}})
 		b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{"nowhere:1", a.addr}}})
 		time.Sleep(5 * time.Second)
-		wantTold(t, a, "2 up")
-		wantTold(t, b, "1 up")
+		wantEvents(t, a, "2 up")
+		wantEvents(t, b, "1 up")
 	})
 }
 
 // The process at an address must be the expected directory and must prove the cluster's secret.
-func TestStrangers(t *testing.T) {
+func TestWrongPeersAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		a := n.join(t, 1, Identity{Cluster: testCluster, Secret: testSecret}, nil)
 		other := n.join(t, 2, Identity{Cluster: testCluster + 1, Secret: testSecret}, nil)
 		thief := n.join(t, 3, Identity{Cluster: testCluster, Secret: Secret{9}}, nil)
-		guest := n.join(t, 4, Identity{}, nil)
+		unauthenticated := n.join(t, 4, Identity{}, nil)
 		wiped := n.join(t, 5, Identity{Cluster: testCluster, Secret: testSecret}, nil)
 		a.SetPeers([]Peer{
 			{UUID: uuidOf(2), Addrs: []string{other.addr}}, {UUID: uuidOf(3), Addrs: []string{thief.addr}},
-			{UUID: uuidOf(4), Addrs: []string{guest.addr}}, {UUID: uuidOf(6), Addrs: []string{wiped.addr}},
+			{UUID: uuidOf(4), Addrs: []string{unauthenticated.addr}}, {UUID: uuidOf(6), Addrs: []string{wiped.addr}},
 		})
 		time.Sleep(5 * time.Second)
-		wantTold(t, a)
+		wantEvents(t, a)
 		want := map[id.UUID]string{
 			uuidOf(2): "belongs to another cluster", uuidOf(3): "does not have the cluster's secret",
 			uuidOf(4): "belongs to no cluster yet", uuidOf(6): "another data directory answers",
@@ -198,10 +198,10 @@ func TestStrangers(t *testing.T) {
 			}
 		}
 		// The unauthenticated host joins the cluster.
-		guest.SetIdentity(Identity{Cluster: testCluster, Host: 4, Secret: testSecret})
+		unauthenticated.SetIdentity(Identity{Cluster: testCluster, Host: 4, Secret: testSecret})
 		time.Sleep(2 * time.Second)
-		wantTold(t, a, "4 up")
-		for _, m := range []*member{a, other, thief, guest, wiped} {
+		wantEvents(t, a, "4 up")
+		for _, m := range []*member{a, other, thief, unauthenticated, wiped} {
 			m.stop()
 		}
 	})
@@ -215,10 +215,10 @@ func TestPeersBeforeIdentity(t *testing.T) {
 		b := n.join(t, 2, Identity{Cluster: testCluster, Secret: testSecret}, nil)
 		a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{b.addr}}})
 		time.Sleep(time.Second)
-		wantTold(t, a)
+		wantEvents(t, a)
 		a.SetIdentity(Identity{Cluster: testCluster, Host: 1, Secret: testSecret})
 		time.Sleep(time.Second)
-		wantTold(t, a, "2 up")
+		wantEvents(t, a, "2 up")
 	})
 }
 
@@ -247,7 +247,7 @@ func TestIntroduction(t *testing.T) {
 		p := Peer{UUID: uuidOf(9), Addrs: []string{w.addr}, Arbitrator: true}
 		a.SetPeers([]Peer{p})
 		time.Sleep(2 * time.Second)
-		wantTold(t, a, "9 up")
+		wantEvents(t, a, "9 up")
 		a.Send(uuidOf(9), Beats, ping)
 		synctest.Wait()
 		if len(from) != 1 || !from[0].Introduced || from[0].Votes != self.VotesKeys() || from[0].Cluster != testCluster || from[0].Addr != a.addr {
@@ -261,8 +261,8 @@ func TestIntroduction(t *testing.T) {
 		b.SetPeers([]Peer{p})
 		thief.SetPeers([]Peer{p})
 		time.Sleep(2 * time.Second)
-		wantTold(t, b, "9 up")
-		wantTold(t, thief)
+		wantEvents(t, b, "9 up")
+		wantEvents(t, thief)
 		if l := thief.Links(); !strings.Contains(l[0].Err, verdictOtherSecret.String()) {
 			t.Errorf("the host with the wrong secret got error %q", l[0].Err)
 		}
@@ -312,15 +312,15 @@ func TestCalls(t *testing.T) {
 		if _, err := a.Call(t.Context(), uuidOf(2), "echo", make([]byte, MaxBody+1)); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("too large: %v", err)
 		}
-		a.told()
-		b.told()
+		a.takeEvents()
+		b.takeEvents()
 		// Cancelling the call cancels the handler's context.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := a.Call(ctx, uuidOf(2), "wait", nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("wait: %v", err)
 		}
-		wantTold(t, b, "handler: context canceled")
+		wantEvents(t, b, "handler: context canceled")
 	})
 }
 
@@ -329,7 +329,7 @@ func TestBrokenCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := linked(t, newFakeNet())
 		time.Sleep(time.Second)
-		b.told()
+		b.takeEvents()
 		broken := make(chan error)
 		go func() { broken <- callErr(a, 2, "wait") }()
 		synctest.Wait()
@@ -337,7 +337,7 @@ func TestBrokenCall(t *testing.T) {
 		if err := <-broken; !errors.Is(err, ErrBroken) {
 			t.Errorf("call on a broken connection: %v", err)
 		}
-		if got := b.told(); !slices.Contains(got, "handler: "+ErrBroken.Error()) {
+		if got := b.takeEvents(); !slices.Contains(got, "handler: "+ErrBroken.Error()) {
 			t.Errorf("host 2 got events %q", got)
 		}
 	})
@@ -365,7 +365,7 @@ func TestBusy(t *testing.T) {
 }
 
 // An unauthenticated peer may call only the methods registered with HandleAll.
-func TestGuest(t *testing.T) {
+func TestUnauthenticatedCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		a := n.join(t, 1, Identity{Cluster: testCluster, Secret: testSecret}, nil)
@@ -387,7 +387,7 @@ func TestGuest(t *testing.T) {
 		if _, err := a.CallAddr(t.Context(), a.addr, Secret{}, "hello", nil); !errors.Is(err, ErrSelf) {
 			t.Errorf("its own address: %v, want ErrSelf", err)
 		}
-		if _, err := g.CallAddr(t.Context(), a.addr, Secret{}, "hello", make([]byte, maxGuestBody+1)); err == nil {
+		if _, err := g.CallAddr(t.Context(), a.addr, Secret{}, "hello", make([]byte, maxUnauthBody+1)); err == nil {
 			t.Error("an oversized unauthenticated request was accepted")
 		}
 	})
@@ -416,8 +416,8 @@ func TestFullQueue(t *testing.T) {
 				t.Fatal("the queue is unbounded")
 			}
 		}
-		if got := sent * estimate(batch); got < queueBeats/2 || got > 2*queueBeats {
-			t.Errorf("%d bytes were queued, the bound is %d", got, queueBeats)
+		if got := sent * estimate(batch); got < maxBeatsQueueBytes/2 || got > 2*maxBeatsQueueBytes {
+			t.Errorf("%d bytes were queued, the bound is %d", got, maxBeatsQueueBytes)
 		}
 		close(hold)
 	})
@@ -469,19 +469,19 @@ func TestHint(t *testing.T) {
 		for range 5 { // repeat, because one time in a hundred a retry is due anyway
 			b.stop()
 			time.Sleep(time.Minute)
-			a.told()
+			a.takeEvents()
 			b = n.join(t, 2, Identity{Cluster: testCluster, Host: 2, Secret: testSecret}, nil)
 			a.Hint(uuidOf(2))
 			a.Hint(uuidOf(9))
 			time.Sleep(10 * time.Millisecond)
-			wantTold(t, a, "2 up")
+			wantEvents(t, a, "2 up")
 		}
 	})
 }
 
 // If each of a peer's addresses fails for a different reason, each failure is logged once rather
 // than on every attempt.
-func TestComplaintsAreNotRepeated(t *testing.T) {
+func TestDialErrorsAreLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		self := Identity{Cluster: testCluster, Secret: testSecret}

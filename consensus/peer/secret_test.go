@@ -8,8 +8,8 @@ import (
 )
 
 func TestSecretIsNotPrinted(t *testing.T) {
-	if said := fmt.Sprint(Secret{1}) + slog.AnyValue(Secret{1}).String(); strings.Contains(said, "1") {
-		t.Errorf("a secret is printed: %s", said)
+	if printed := fmt.Sprint(Secret{1}) + slog.AnyValue(Secret{1}).String(); strings.Contains(printed, "1") {
+		t.Errorf("a secret is printed: %s", printed)
 	}
 }
 

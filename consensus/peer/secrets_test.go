@@ -10,7 +10,7 @@ import (
 
 // During a rotation, the previous secret admits only current peers. A dropped host also has that
 // secret, and could otherwise learn or choose the new one.
-func TestFormerSecretOpensToPeers(t *testing.T) {
+func TestFormerSecretAdmitsOnlyPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		old := Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
@@ -24,13 +24,13 @@ func TestFormerSecretOpensToPeers(t *testing.T) {
 			m.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
 		}
 		time.Sleep(2 * time.Second)
-		wantTold(t, b, "1 up")
-		wantTold(t, dropped, "1 up")
+		wantEvents(t, b, "1 up")
+		wantEvents(t, dropped, "1 up")
 		a.SetIdentity(Identity{Cluster: testCluster, Host: 1, Secret: Secret{7}, Number: 1, Former: testSecret})
 		time.Sleep(10 * time.Second)
-		wantTold(t, b)
-		if told := dropped.told(); !slices.Contains(told, "1 down") || slices.Contains(told, "1 up") {
-			t.Errorf("the dropped host got events %q", told)
+		wantEvents(t, b)
+		if events := dropped.takeEvents(); !slices.Contains(events, "1 down") || slices.Contains(events, "1 up") {
+			t.Errorf("the dropped host got events %q", events)
 		}
 		if l := dropped.Links(); !strings.Contains(l[0].Err, verdictOldSecret.String()) {
 			t.Errorf("the dropped host was rejected with %q", l[0].Err)
@@ -41,6 +41,6 @@ func TestFormerSecretOpensToPeers(t *testing.T) {
 		b = n.join(t, 2, old, nil)
 		b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
 		time.Sleep(2 * time.Second)
-		wantTold(t, b, "1 up")
+		wantEvents(t, b, "1 up")
 	})
 }

@@ -9,19 +9,19 @@ import (
 )
 
 // delayedConn is a connection with added latency.
-type far struct {
+type delayedConn struct {
 	net.Conn
-	way time.Duration // in each direction
+	delay time.Duration // in each direction
 }
 
-func (f far) Read(b []byte) (int, error) {
+func (f delayedConn) Read(b []byte) (int, error) {
 	n, err := f.Conn.Read(b)
-	time.Sleep(f.way)
+	time.Sleep(f.delay)
 	return n, err
 }
 
-func (f far) Write(b []byte) (int, error) {
-	time.Sleep(f.way)
+func (f delayedConn) Write(b []byte) (int, error) {
+	time.Sleep(f.delay)
 	return f.Conn.Write(b)
 }
 
@@ -50,14 +50,14 @@ func TestSilentConnections(t *testing.T) {
 				if err != nil {
 					return nil, err
 				}
-				return far{nc, 20 * time.Millisecond}, nil
+				return delayedConn{nc, 20 * time.Millisecond}, nil
 			}
 		})
 		b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
 		time.Sleep(time.Second)
-		wantTold(t, a, "2 up")
-		for range 2 * maxGuests {
-			defer n.stranger(t, a.addr).Close()
+		wantEvents(t, a, "2 up")
+		for range 2 * maxUnauthConns {
+			defer n.dialRaw(t, a.addr).Close()
 		}
 		if _, err := b.CallAddr(t.Context(), a.addr, Secret{}, "hello", []byte("x")); err != nil {
 			t.Errorf("unauthenticated call during the flood: %v", err)

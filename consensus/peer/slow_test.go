@@ -65,7 +65,7 @@ func TestStopsReading(t *testing.T) {
 			t.Errorf("the connection was closed while the peer was reading: %v", err)
 		}
 		n.setSlow(1)
-		time.Sleep(silentRounds*keepAlive + 100*time.Millisecond)
+		time.Sleep(maxSilentIntervals*keepAlive + 100*time.Millisecond)
 		if bulk.err() == nil {
 			t.Error("the connection was not closed")
 		}
@@ -75,7 +75,7 @@ func TestStopsReading(t *testing.T) {
 
 // A large send is encoded one batch at a time. Encoding all of it at once would double its memory
 // use.
-func TestLittleIsMadeReady(t *testing.T) {
+func TestWriteBufferIsBounded(t *testing.T) {
 	seal, err := newSealer(make([]byte, 16))
 	if err != nil {
 		t.Fatal(err)

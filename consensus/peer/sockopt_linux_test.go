@@ -11,7 +11,7 @@ import (
 
 // TCP_USER_TIMEOUT is set so that unacknowledged data closes a connection within seconds, even a
 // connection to an arbitrator, whose keep-alive interval is long.
-func TestUnconfirmedDataEndsTheConnection(t *testing.T) {
+func TestTCPUserTimeout(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -23,7 +23,7 @@ func TestUnconfirmedDataEndsTheConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer nc.Close()
-		tune(nc, silentRounds*round)
+		setSocketOptions(nc, maxSilentIntervals*round)
 		raw, err := nc.(*net.TCPConn).SyscallConn()
 		if err != nil {
 			t.Fatal(err)
@@ -34,7 +34,7 @@ func TestUnconfirmedDataEndsTheConnection(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if want := min(silentRounds*round, 4*time.Second); err != nil || time.Duration(got)*time.Millisecond != want {
+		if want := min(maxSilentIntervals*round, 4*time.Second); err != nil || time.Duration(got)*time.Millisecond != want {
 			t.Errorf("keep-alives every %v: %d ms, %v; want %v", round, got, err, want)
 		}
 	}

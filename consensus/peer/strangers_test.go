@@ -10,15 +10,15 @@ import (
 
 // A client that makes up clusters cannot use all of an arbitrator's connections. Known clusters can
 // still connect.
-func TestInventedClustersLeaveRoom(t *testing.T) {
+func TestUnknownClustersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const room = 16
+		const maxConns = 16
 		n := newFakeNet()
 		w := n.join(t, 1, Identity{}, func(c *Config) {
-			c.Keys, c.MaxConns = keyring{testCluster: (&Identity{Secret: testSecret}).VotesKeys()}, room
+			c.Keys, c.MaxConns = keyring{testCluster: (&Identity{Secret: testSecret}).VotesKeys()}, maxConns
 		})
-		let := 0
-		for i := range 2 * room {
+		admitted := 0
+		for i := range 2 * maxConns {
 			nc, err := n.dial(t.Context(), w.addr)
 			if err != nil {
 				t.Fatal(err)
@@ -27,31 +27,31 @@ func TestInventedClustersLeaveRoom(t *testing.T) {
 			self := Identity{Cluster: id.Cluster(1000 + i), Host: 1, Secret: Secret{5}}
 			made := helloOf(byte(100+i), hello{class: Beats, cluster: self.Cluster, host: 1, votes: self.VotesKeys()})
 			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), admission{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err == nil {
-				let++
+				admitted++
 				synctest.Wait()
 			}
 		}
-		if let != room/strangersPart {
-			t.Errorf("%d unknown clusters were admitted with a limit of %d connections, want %d", let, room, room/strangersPart)
+		if admitted != maxConns/unknownClusterShare {
+			t.Errorf("%d unknown clusters were admitted with a limit of %d connections, want %d", admitted, maxConns, maxConns/unknownClusterShare)
 		}
 		a := n.join(t, 2, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
 		a.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{w.addr}, Arbitrator: true}})
 		time.Sleep(2 * time.Second)
-		wantTold(t, a, "1 up")
+		wantEvents(t, a, "1 up")
 	})
 }
 
 // Any client can become a known cluster, so a known cluster must not be able to lock out another.
-func TestKnownClustersKeepTheirRoom(t *testing.T) {
+func TestKnownClustersHaveReservedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const room = 8
+		const maxConns = 8
 		n := newFakeNet()
 		greedy := Identity{Cluster: 666, Secret: Secret{5}}
 		w := n.join(t, 1, Identity{}, func(c *Config) {
-			c.Keys, c.MaxConns = keyring{testCluster: (&Identity{Secret: testSecret}).VotesKeys(), 666: greedy.VotesKeys()}, room
+			c.Keys, c.MaxConns = keyring{testCluster: (&Identity{Secret: testSecret}).VotesKeys(), 666: greedy.VotesKeys()}, maxConns
 		})
-		let := 0
-		for i := range 2 * room {
+		admitted := 0
+		for i := range 2 * maxConns {
 			nc, err := n.dial(t.Context(), w.addr)
 			if err != nil {
 				t.Fatal(err)
@@ -61,16 +61,16 @@ func TestKnownClustersKeepTheirRoom(t *testing.T) {
 			self.Host = id.Host(1 + i)
 			made := helloOf(byte(100+i), hello{class: Beats, cluster: self.Cluster, host: self.Host, votes: self.VotesKeys()})
 			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), admission{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err == nil {
-				let++
+				admitted++
 				synctest.Wait()
 			}
 		}
-		if let != room {
-			t.Errorf("%d connections of one cluster were admitted, want %d", let, room)
+		if admitted != maxConns {
+			t.Errorf("%d connections of one cluster were admitted, want %d", admitted, maxConns)
 		}
 		a := n.join(t, 2, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
 		a.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{w.addr}, Arbitrator: true}})
 		time.Sleep(2 * time.Second)
-		wantTold(t, a, "1 up")
+		wantEvents(t, a, "1 up")
 	})
 }

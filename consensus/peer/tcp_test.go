@@ -145,29 +145,29 @@ func TestGarbage(t *testing.T) {
 		c.Close()
 	}
 	var silent []net.Conn // these send nothing
-	for range 3 * maxUnproved {
+	for range 3 * maxHandshakes {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		silent = append(silent, c)
 	}
-	guest := NewNet(Config{Key: keyOf(2)}, Identity{}, quiet())
-	if got, err := guest.CallAddr(t.Context(), addr, Secret{}, "echo", []byte("x")); err != nil || string(got) != "x" {
+	unauthenticated := NewNet(Config{Key: keyOf(2)}, Identity{}, quiet())
+	if got, err := unauthenticated.CallAddr(t.Context(), addr, Secret{}, "echo", []byte("x")); err != nil || string(got) != "x" {
 		t.Errorf("legitimate call among silent connections: %q, %v", got, err)
 	}
 	n.mu.Lock()
-	unproved := len(n.mu.unproved)
+	handshaking := len(n.mu.handshaking)
 	n.mu.Unlock()
-	if unproved > maxUnproved {
-		t.Errorf("%d connections are in the handshake", unproved)
+	if handshaking > maxHandshakes {
+		t.Errorf("%d connections are in the handshake", handshaking)
 	}
 	for _, c := range silent {
 		c.Close()
 	}
 	logged.mu.Lock()
 	defer logged.mu.Unlock()
-	if n := len(logged.lines); n == 0 || n > 1+int(time.Since(start)/noiseEvery) {
+	if n := len(logged.lines); n == 0 || n > 1+int(time.Since(start)/warnInterval) {
 		t.Errorf("%d log lines about failed connections:\n%s", len(logged.lines), strings.Join(logged.lines, ""))
 	}
 }
@@ -175,8 +175,8 @@ func TestGarbage(t *testing.T) {
 // Dialling the address of some other server is a common mistake, and must give a clear error.
 func TestDialToSomethingElse(t *testing.T) {
 	for name, c := range map[string]struct {
-		say  string // sent by the server, which then keeps the connection open
-		want string
+		reply string // sent by the server, which then keeps the connection open
+		want  string
 	}{
 		"another protocol": {"HTTP/1.1 400 Bad Request\r\n\r\n", "neither a tnode nor a tarbitrator"},
 		"silence":          {"", "connected but got no response"},
@@ -189,15 +189,15 @@ func TestDialToSomethingElse(t *testing.T) {
 			defer l.Close()
 			go func() {
 				if nc, err := l.Accept(); err == nil {
-					_, _ = io.WriteString(nc, c.say)
+					_, _ = io.WriteString(nc, c.reply)
 					_, _ = io.Copy(io.Discard, nc)
 					nc.Close()
 				}
 			}()
-			guest := NewNet(Config{Key: keyOf(9)}, Identity{}, quiet())
+			unauthenticated := NewNet(Config{Key: keyOf(9)}, Identity{}, quiet())
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			defer cancel()
-			_, err = guest.CallAddr(ctx, l.Addr().String(), Secret{}, "hello", nil)
+			_, err = unauthenticated.CallAddr(ctx, l.Addr().String(), Secret{}, "hello", nil)
 			if !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want ErrUnreachable with %q", err, c.want)
 			}

@@ -234,8 +234,8 @@ type Permission uint8
 // The responses to Survive.
 const (
 	Permitted      Permission = 1 // the sender, and no other host, may continue alone
-	AskAgain       Permission = 2 // retry; the arbitrator is still checking for another host
-	OtherLives     Permission = 3 // Directory is connected to the arbitrator
+	RetryLater     Permission = 2 // retry; the arbitrator is still checking for another host
+	OtherAlive     Permission = 3 // Directory is connected to the arbitrator
 	OtherContinued Permission = 4 // Directory has continued alone
 	LeftBehind     Permission = 5 // Message.Group has changed its members without this host
 )

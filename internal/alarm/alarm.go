@@ -22,9 +22,9 @@ type Code string
 // alarm. Scripts and alert rules match the names. Alarms of one level are listed in
 // this order, so a cause comes before its effects.
 var (
-	NoMaster              = define("NO_MASTER", Critical, passing)
-	CutOff                = define("CUT_OFF", Critical, passing)
-	OldCopy               = define("STALE_DIRECTORY", Critical, 0)
+	NoMaster              = define("NO_MASTER", Critical, failoverDelay)
+	CutOff                = define("CUT_OFF", Critical, failoverDelay)
+	StaleDirectory        = define("STALE_DIRECTORY", Critical, 0)
 	TwoClusters           = define("TWO_CLUSTERS", Critical, 0)
 	Faulty                = define("FAULTY", Critical, 0)
 	DiskFull              = define("DISK_FULL", Critical, 0)
@@ -32,23 +32,23 @@ var (
 	DiskDamaged           = define("DISK_DAMAGED", Critical, 0)
 	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
 	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0)
-	HostOffline           = define("HOST_OFFLINE", Warning, passing)
-	Async                 = define("ASYNC", Warning, passing)
-	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, lasting)
-	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, lasting)
-	Tainted               = define("TAINTED", Warning, selfHealed)
-	WrongWitness          = define("WRONG_ARBITRATOR", Warning, selfHealed)
-	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, lasting)
-	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, passing)
+	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay)
+	Async                 = define("ASYNC", Warning, failoverDelay)
+	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, sustainedDelay)
+	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay)
+	Tainted               = define("TAINTED", Warning, reenrolDelay)
+	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay)
+	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, sustainedDelay)
+	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, failoverDelay)
 	HostRemoved           = define("HOST_REMOVED", Warning, 0)
 	RemovalBlocked        = define("REMOVAL_BLOCKED", Warning, 0)
 	SettingsDiffer        = define("SETTINGS_DIFFER", Warning, 0)
-	CertificateBroken     = define("CERTIFICATE_BROKEN", Warning, lasting)
+	CertificateBroken     = define("CERTIFICATE_BROKEN", Warning, sustainedDelay)
 	CertificateExpires    = define("CERTIFICATE_EXPIRES", Warning, 0)
-	ClockApart            = define("CLOCK_SKEW", Warning, lasting)
-	ClockJump             = define("CLOCK_JUMP", Warning, lasting)
-	StreamInterrupted     = define("STREAM_INTERRUPTED", Warning, restarted)
-	RunwayLow             = define("RUNWAY_LOW", Warning, passing)
+	ClockSkew             = define("CLOCK_SKEW", Warning, sustainedDelay)
+	ClockJump             = define("CLOCK_JUMP", Warning, sustainedDelay)
+	StreamInterrupted     = define("STREAM_INTERRUPTED", Warning, restartDelay)
+	RunwayLow             = define("RUNWAY_LOW", Warning, failoverDelay)
 	DiskNearlyFull        = define("DISK_NEARLY_FULL", Warning, 0)
 	CatalogNearlyFull     = define("CATALOG_NEARLY_FULL", Warning, 0)
 	VnodesNearlyFull      = define("VNODES_NEARLY_FULL", Warning, 0)
@@ -57,7 +57,7 @@ var (
 	DefaultPassword       = define("DEFAULT_PASSWORD", Warning, 0)
 	AlertFails            = define("ALERT_FAILS", Warning, 0)
 	BackupOverdue         = define("BACKUP_OVERDUE", Warning, 0)
-	SyncRecover           = define("SYNC_RECOVER", Notice, lasting)
+	SyncRecover           = define("SYNC_RECOVER", Notice, sustainedDelay)
 	UnverifiedClaim       = define("UNVERIFIED_CLAIM", Notice, 0)
 )
 
@@ -90,14 +90,14 @@ type kind struct {
 	level Level
 	// delay is how long a finding must persist to raise an alarm. It filters out conditions that
 	// an election or a restart resolves.
-	after time.Duration
+	delay time.Duration
 }
 
 const (
-	passing    = 3 * time.Second  // longer than a typical election (Board.Election) or host restart
-	selfHealed = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
-	lasting    = 10 * time.Second // R36; two pulses of the feed
-	restarted  = time.Minute      // longer than another cluster takes to restart
+	failoverDelay  = 3 * time.Second  // longer than a typical election (Board.Election) or host restart
+	reenrolDelay   = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
+	sustainedDelay = 10 * time.Second // R36; two pulses of the feed
+	restartDelay   = time.Minute      // longer than another cluster takes to restart
 )
 
 // kinds lists all codes in the order of their declaration. It does not change
@@ -105,8 +105,8 @@ const (
 var kinds []kind
 
 // define adds a code to kinds and returns it.
-func define(code Code, level Level, after time.Duration) Code {
-	kinds = append(kinds, kind{code, level, after})
+func define(code Code, level Level, delay time.Duration) Code {
+	kinds = append(kinds, kind{code, level, delay})
 	return code
 }
 
@@ -157,8 +157,8 @@ type Alarm struct {
 	Since time.Time // when it was first seen
 }
 
-// DiskFails reports whether the finding is a disk that is full, hangs or is damaged.
-func (f Finding) DiskFails() bool {
+// IsDiskFailure reports whether the finding is a disk that is full, hangs or is damaged.
+func (f Finding) IsDiskFailure() bool {
 	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskDamaged
 }
 
@@ -175,16 +175,16 @@ type Board struct {
 	// raises no alarm.
 	Election time.Duration
 
-	seen map[name]*seen
+	tracked map[alarmKey]*trackedFinding
 }
 
 // alarmKey identifies an alarm.
-type name struct {
+type alarmKey struct {
 	code   Code
 	object string
 }
 
-type seen struct {
+type trackedFinding struct {
 	finding Finding
 	since   time.Time
 	raised  bool
@@ -202,28 +202,28 @@ type Change struct {
 // Findings may quote users and other machines. Every alarm is created here, so Step
 // removes their control characters and bounds their length.
 func (b *Board) Step(now time.Time, found []Finding) []Change {
-	was := b.seen
-	b.seen = make(map[name]*seen, len(found))
+	previous := b.tracked
+	b.tracked = make(map[alarmKey]*trackedFinding, len(found))
 	var changes []Change
 	for _, f := range found {
 		f = f.sanitized()
-		n := name{f.Code, f.Object}
-		if b.seen[n] != nil {
+		n := alarmKey{f.Code, f.Object}
+		if b.tracked[n] != nil {
 			continue
 		}
-		s := was[n]
+		s := previous[n]
 		if s == nil {
-			s = &seen{since: now}
+			s = &trackedFinding{since: now}
 		}
 		s.finding = f
-		b.seen[n] = s
-		if !s.raised && now.Sub(s.since) >= b.after(f.Code) {
+		b.tracked[n] = s
+		if !s.raised && now.Sub(s.since) >= b.raiseDelay(f.Code) {
 			s.raised = true
 			changes = append(changes, Change{s.alarm(), true})
 		}
 	}
-	for n, s := range was {
-		if s.raised && b.seen[n] == nil {
+	for n, s := range previous {
+		if s.raised && b.tracked[n] == nil {
 			changes = append(changes, Change{s.alarm(), false})
 		}
 	}
@@ -231,18 +231,18 @@ func (b *Board) Step(now time.Time, found []Finding) []Change {
 	return changes
 }
 
-// after returns how long a finding with code c must persist to raise an alarm.
-func (b *Board) after(c Code) time.Duration {
+// raiseDelay returns how long a finding with code c must persist to raise an alarm.
+func (b *Board) raiseDelay(c Code) time.Duration {
 	if c == NoMaster || c == CutOff {
-		return max(c.kind().after, b.Election)
+		return max(c.kind().delay, b.Election)
 	}
-	return c.kind().after
+	return c.kind().delay
 }
 
 // Raised returns the active alarms, the most urgent first.
 func (b *Board) Raised() []Alarm {
-	list := make([]Alarm, 0, len(b.seen))
-	for _, s := range b.seen {
+	list := make([]Alarm, 0, len(b.tracked))
+	for _, s := range b.tracked {
 		if s.raised {
 			list = append(list, s.alarm())
 		}
@@ -251,7 +251,7 @@ func (b *Board) Raised() []Alarm {
 	return list
 }
 
-func (s *seen) alarm() Alarm { return Alarm{s.finding, s.finding.Code.kind().level, s.since} }
+func (s *trackedFinding) alarm() Alarm { return Alarm{s.finding, s.finding.Code.kind().level, s.since} }
 
 func compare(a, b Alarm) int {
 	return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(a.Code.rank(), b.Code.rank()), a.Since.Compare(b.Since), cmp.Compare(a.Object, b.Object))

@@ -12,40 +12,40 @@ import (
 // A Board reports each alarm twice: when it has persisted long enough to be raised, and when it
 // clears.
 func TestBoard(t *testing.T) {
-	away := Finding{Code: ArbitratorUnreachable, Object: "arbitrator"}
+	unreachable := Finding{Code: ArbitratorUnreachable, Object: "arbitrator"}
 	full := Finding{Code: DiskFull, Object: "dnode 1"}
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	var b Board
-	for _, look := range []struct {
+	for _, step := range []struct {
 		second int
 		found  []Finding
 		want   string
 		raised int
 	}{
 		{0, nil, "", 0},
-		{1, []Finding{away}, "", 0},
-		{10, []Finding{away}, "", 0},
-		{11, []Finding{away}, "raised ARBITRATOR_UNREACHABLE since 1", 1},
-		{12, []Finding{away, away}, "", 1},
-		{13, []Finding{away, full}, "raised DISK_FULL since 13", 2},
+		{1, []Finding{unreachable}, "", 0},
+		{10, []Finding{unreachable}, "", 0},
+		{11, []Finding{unreachable}, "raised ARBITRATOR_UNREACHABLE since 1", 1},
+		{12, []Finding{unreachable, unreachable}, "", 1},
+		{13, []Finding{unreachable, full}, "raised DISK_FULL since 13", 2},
 		{14, []Finding{full}, "cleared ARBITRATOR_UNREACHABLE since 1", 1},
-		{15, []Finding{away, full}, "", 1},
+		{15, []Finding{unreachable, full}, "", 1},
 		{16, nil, "cleared DISK_FULL since 13", 0}, // the other finding was never raised
-		{26, []Finding{away}, "", 0},               // and its delay starts again
+		{26, []Finding{unreachable}, "", 0},        // and its delay starts again
 	} {
-		var said []string
-		for _, c := range b.Step(start.Add(time.Duration(look.second)*time.Second), look.found) {
+		var changes []string
+		for _, c := range b.Step(start.Add(time.Duration(step.second)*time.Second), step.found) {
 			word := "cleared"
 			if c.Raised {
 				word = "raised"
 			}
-			said = append(said, fmt.Sprintf("%s %s since %.0f", word, c.Code, c.Since.Sub(start).Seconds()))
+			changes = append(changes, fmt.Sprintf("%s %s since %.0f", word, c.Code, c.Since.Sub(start).Seconds()))
 		}
-		if got := strings.Join(said, ", "); got != look.want {
-			t.Errorf("second %d: got %q, want %q", look.second, got, look.want)
+		if got := strings.Join(changes, ", "); got != step.want {
+			t.Errorf("second %d: got %q, want %q", step.second, got, step.want)
 		}
-		if got := b.Raised(); len(got) != look.raised {
-			t.Errorf("second %d: %d alarms are raised, want %d: %v", look.second, len(got), look.raised, got)
+		if got := b.Raised(); len(got) != step.raised {
+			t.Errorf("second %d: %d alarms are raised, want %d: %v", step.second, len(got), step.raised, got)
 		}
 	}
 }
@@ -59,7 +59,7 @@ func TestOrder(t *testing.T) {
 		{Code: NoArbitrator, Object: "cluster"}, {Code: DefaultPassword, Object: "user root"},
 		{Code: DiskFull, Object: "dnode 2"}, {Code: DiskFull, Object: "dnode 1"}, {Code: Async, Object: "database d"},
 	})
-	b.Step(now.Add(passing+time.Second), []Finding{
+	b.Step(now.Add(failoverDelay+time.Second), []Finding{
 		{Code: NoArbitrator, Object: "cluster"}, {Code: DefaultPassword, Object: "user root"},
 		{Code: DiskFull, Object: "dnode 2"}, {Code: DiskFull, Object: "dnode 1"}, {Code: Async, Object: "database d"},
 	})

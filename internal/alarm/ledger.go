@@ -19,16 +19,16 @@ type Ledger struct {
 	// Election is the longest expected duration of an election; see Board.
 	Election time.Duration
 
-	lines map[name]*line
+	entries map[alarmKey]*ledgerEntry
 }
 
-// line is the notification state of one alarm.
-type line struct {
-	Alarm // What and Next are cleared after the notification
-	told  bool
-	gone  time.Time // when the alarm cleared; zero while it is active
-	due   time.Time // earliest time for the next attempt
-	pause time.Duration
+// ledgerEntry is the notification state of one alarm.
+type ledgerEntry struct {
+	Alarm     // What and Next are cleared after the notification
+	notified  bool
+	clearedAt time.Time // when the alarm cleared; zero while it is active
+	due       time.Time // earliest time for the next attempt
+	backoff   time.Duration
 }
 
 // Notified is an alarm that has been notified. It is passed from one master to the next.
@@ -40,25 +40,25 @@ type Notified struct {
 
 // The initial and the maximum backoff after a failed notification.
 const (
-	firstPause = 10 * time.Second
-	longPause  = 5 * time.Minute
+	minBackoff = 10 * time.Second
+	maxBackoff = 5 * time.Minute
 )
 
 // clearDelay returns how long an alarm must stay cleared before that is notified. It is longer than a
 // new Board needs to raise the alarm again.
-func (l *Ledger) clearDelay() time.Duration { return 2*lasting + l.Election }
+func (l *Ledger) clearDelay() time.Duration { return 2*sustainedDelay + l.Election }
 
 // Next returns the changes for the next notification, or none if nothing is due. Changes with the
 // same code and texts are returned together. raised holds the active alarms that need attention,
 // the most urgent first. Alarms of level Notice are ignored.
 func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
-	l.see(now, raised)
+	l.update(now, raised)
 	var list []Change
-	for _, x := range l.lines {
-		if x.told == x.gone.IsZero() || x.told && now.Sub(x.gone) < l.clearDelay() || now.Before(x.due) {
+	for _, x := range l.entries {
+		if x.notified == x.clearedAt.IsZero() || x.notified && now.Sub(x.clearedAt) < l.clearDelay() || now.Before(x.due) {
 			continue
 		}
-		list = append(list, Change{x.Alarm, !x.told})
+		list = append(list, Change{x.Alarm, !x.notified})
 	}
 	slices.SortFunc(list, func(a, b Change) int {
 		if a.Raised != b.Raised {
@@ -74,36 +74,36 @@ func sameText(a, b Change) bool {
 }
 
 // update brings the entries in line with the active alarms.
-func (l *Ledger) see(now time.Time, raised []Alarm) {
-	if l.lines == nil {
-		l.lines = map[name]*line{}
+func (l *Ledger) update(now time.Time, raised []Alarm) {
+	if l.entries == nil {
+		l.entries = map[alarmKey]*ledgerEntry{}
 	}
-	holds := map[name]bool{}
+	active := map[alarmKey]bool{}
 	for _, a := range raised {
 		if a.Level == Notice {
 			continue
 		}
-		n := name{a.Code, a.Object}
-		holds[n] = true
-		x := l.lines[n]
+		n := alarmKey{a.Code, a.Object}
+		active[n] = true
+		x := l.entries[n]
 		if x == nil {
-			x = &line{}
-			l.lines[n] = x
+			x = &ledgerEntry{}
+			l.entries[n] = x
 		}
-		if !x.gone.IsZero() { // raised again, so cancel the pending notification that it cleared
-			x.gone, x.due, x.pause = time.Time{}, time.Time{}, 0
+		if !x.clearedAt.IsZero() { // raised again, so cancel the pending notification that it cleared
+			x.clearedAt, x.due, x.backoff = time.Time{}, time.Time{}, 0
 		}
-		if !x.told {
+		if !x.notified {
 			x.Alarm = a
 		}
 	}
-	for n, x := range l.lines {
+	for n, x := range l.entries {
 		switch {
-		case holds[n]:
-		case !x.told:
-			delete(l.lines, n)
-		case x.gone.IsZero():
-			x.gone, x.due, x.pause = now, time.Time{}, 0
+		case active[n]:
+		case !x.notified:
+			delete(l.entries, n)
+		case x.clearedAt.IsZero():
+			x.clearedAt, x.due, x.backoff = now, time.Time{}, 0
 		}
 	}
 }
@@ -111,8 +111,8 @@ func (l *Ledger) see(now time.Time, raised []Alarm) {
 // Done records that changes were notified.
 func (l *Ledger) Done(changes []Change) {
 	for _, c := range changes {
-		if x := l.lines[name{c.Code, c.Object}]; x != nil {
-			x.told, x.due, x.pause = c.Raised, time.Time{}, 0
+		if x := l.entries[alarmKey{c.Code, c.Object}]; x != nil {
+			x.notified, x.due, x.backoff = c.Raised, time.Time{}, 0
 			x.What, x.Next = "", ""
 		}
 	}
@@ -121,17 +121,17 @@ func (l *Ledger) Done(changes []Change) {
 // Failed records that the notification of changes failed, and schedules a retry.
 func (l *Ledger) Failed(now time.Time, changes []Change) {
 	for _, c := range changes {
-		if x := l.lines[name{c.Code, c.Object}]; x != nil {
-			x.pause = min(max(2*x.pause, firstPause), longPause)
-			x.due = now.Add(x.pause)
+		if x := l.entries[alarmKey{c.Code, c.Object}]; x != nil {
+			x.backoff = min(max(2*x.backoff, minBackoff), maxBackoff)
+			x.due = now.Add(x.backoff)
 		}
 	}
 }
 
 // RetryPending reports whether a failed notification is waiting for a retry.
 func (l *Ledger) RetryPending() bool {
-	for _, x := range l.lines {
-		if x.pause > 0 {
+	for _, x := range l.entries {
+		if x.backoff > 0 {
 			return true
 		}
 	}
@@ -141,8 +141,8 @@ func (l *Ledger) RetryPending() bool {
 // Notified returns the notified alarms, for the next master. The result is never nil.
 func (l *Ledger) Notified() []Notified {
 	list := []Notified{}
-	for _, x := range l.lines {
-		if x.told {
+	for _, x := range l.entries {
+		if x.notified {
 			list = append(list, Notified{x.Code, x.Object, x.Since})
 		}
 	}
@@ -150,10 +150,10 @@ func (l *Ledger) Notified() []Notified {
 }
 
 // Adopt replaces the state of l with the alarms that another master has notified.
-func (l *Ledger) Adopt(told []Notified) {
-	l.lines = make(map[name]*line, len(told))
-	for _, t := range told {
+func (l *Ledger) Adopt(notified []Notified) {
+	l.entries = make(map[alarmKey]*ledgerEntry, len(notified))
+	for _, t := range notified {
 		a := Alarm{Finding{Code: t.Code, Object: t.Object}, t.Code.kind().level, t.Since}
-		l.lines[name{t.Code, t.Object}] = &line{Alarm: a, told: true}
+		l.entries[alarmKey{t.Code, t.Object}] = &ledgerEntry{Alarm: a, notified: true}
 	}
 }

@@ -28,7 +28,7 @@ func TestWriteThenRead(t *testing.T) {
 }
 
 // A crash before the rename leaves the temporary file; the old content stays.
-func TestHalfWrittenFileIsNotSeen(t *testing.T) {
+func TestPartialTempFileIsIgnored(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if err := Write(path, testMagic, []byte("old")); err != nil {
 		t.Fatal(err)

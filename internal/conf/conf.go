@@ -136,14 +136,14 @@ func (c Config) Check() error {
 // checkWaitReplicaTimeout returns an error if WaitReplicaTimeout is too short for heartbeats, or too close to
 // ElectionTimeout for the arbitrator to respond.
 func (c Config) checkWaitReplicaTimeout() error {
-	silence, below := c.waitReplica(), c.ElectionTimeout-c.ElectionTimeout/arbitratorMarginDivisor
+	timeout, limit := c.waitReplica(), c.ElectionTimeout-c.ElectionTimeout/arbitratorMarginDivisor
 	switch {
-	case silence < minWaitReplicaTimeout:
+	case timeout < minWaitReplicaTimeout:
 		return fmt.Errorf("waitReplicaTimeout %s: a healthy host would appear unresponsive; the minimum is %s, and 0 derives it from electionTimeout",
-			formatDuration(silence), formatDuration(minWaitReplicaTimeout))
-	case silence >= below:
+			formatDuration(timeout), formatDuration(minWaitReplicaTimeout))
+	case timeout >= limit:
 		return fmt.Errorf("waitReplicaTimeout %s and electionTimeout %s: a leader would step down before the arbitrator could respond; set waitReplicaTimeout below %s, or omit it",
-			formatDuration(silence), formatDuration(c.ElectionTimeout), formatDuration(below))
+			formatDuration(timeout), formatDuration(c.ElectionTimeout), formatDuration(limit))
 	}
 	return nil
 }

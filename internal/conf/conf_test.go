@@ -98,7 +98,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-func TestFileFromAnEditorOfWindows(t *testing.T) {
+func TestParseBOMAndCRLF(t *testing.T) {
 	c, _, err := Parse("f", strings.NewReader("\ufeffhttpPort 7041\r\n\r\nrestfulRowLimit 5\r\n"))
 	if err != nil || c.HTTPPort != 7041 || c.RestfulRowLimit != 5 {
 		t.Errorf("got %+v, error %v", c, err)
@@ -211,15 +211,15 @@ func manual() string {
 	b.WriteString("| key | default | range | meaning |\n| --- | --- | --- | --- |\n")
 	def := Default()
 	for _, k := range keysOf(&def) {
-		preset := k.get()
-		if preset == "" {
-			preset = "empty"
+		defaultValue := k.get()
+		if defaultValue == "" {
+			defaultValue = "empty"
 		}
 		doc := k.doc
 		if k.shared {
 			doc += "; must be equal on all hosts"
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", k.name, preset, k.limits(), doc)
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", k.name, defaultValue, k.limits(), doc)
 	}
 	return b.String()
 }

@@ -90,8 +90,8 @@ func (p *parser) read(line string) {
 	}
 	k := findKey(&p.config, folded)
 	switch {
-	case k == nil && nearest(folded) != "":
-		p.fail("unknown key %q: did you mean %s?", clip(fields[0]), nearest(folded))
+	case k == nil && nearestKey(folded) != "":
+		p.fail("unknown key %q: did you mean %s?", clip(fields[0]), nearestKey(folded))
 		return
 	case k == nil:
 		p.fail("unknown key %q", clip(fields[0]))
@@ -147,25 +147,25 @@ func quote(s string) string {
 
 // clip truncates s for use in an error message.
 func clip(s string) string {
-	const most = 40
-	return s[:min(len(s), most)]
+	const maxLen = 40
+	return s[:min(len(s), maxLen)]
 }
 
-// nearest returns the supported key most similar to folded, an unknown key in lower case. It returns
+// nearestKey returns the supported key most similar to folded, an unknown key in lower case. It returns
 // the empty string if no key is close enough.
-func nearest(folded string) string {
+func nearestKey(folded string) string {
 	best, bestDistance := "", 1+max(1, min(3, len(folded)/3))
 	for _, k := range keysOf(new(Config)) {
-		if d := distance(folded, strings.ToLower(k.name)); d < bestDistance {
+		if d := editDistance(folded, strings.ToLower(k.name)); d < bestDistance {
 			best, bestDistance = k.name, d
 		}
 	}
 	return best
 }
 
-// distance returns the edit distance between a and b, counting insertions, deletions, substitutions
+// editDistance returns the edit distance between a and b, counting insertions, deletions, substitutions
 // and transpositions of adjacent letters. If a is longer than any key, it returns a large constant.
-func distance(a, b string) int {
+func editDistance(a, b string) int {
 	const longest = 64
 	if len(a) > longest {
 		return longest

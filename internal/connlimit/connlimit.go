@@ -49,7 +49,7 @@ type source struct {
 	count      int
 	waiting    [Ranks]list.List // *Slot by rank, longest wait first
 	waitingSum int              // total length of the waiting lists
-	at         int              // index in the eviction heap; -1 if no connection is waiting
+	heapIndex  int              // index in the eviction heap; -1 if no connection is waiting
 }
 
 // New returns a Limiter for at most limit connections.
@@ -73,7 +73,7 @@ func (l *Limiter) Admit(nc net.Conn) (slot *Slot, evicted net.Conn) {
 	addr := AddressOf(nc)
 	src := l.byAddr[addr]
 	if src == nil {
-		src = &source{addr: addr, at: -1}
+		src = &source{addr: addr, heapIndex: -1}
 		l.byAddr[addr] = src
 	}
 	src.count++
@@ -188,12 +188,12 @@ func (l *Limiter) removeLocked(s *Slot) {
 // sortLocked moves a source that has changed to its place in the eviction order.
 func (l *Limiter) sortLocked(src *source) {
 	switch {
-	case src.at < 0 && src.waitingSum > 0:
+	case src.heapIndex < 0 && src.waitingSum > 0:
 		heap.Push(&l.eviction, src)
-	case src.at >= 0 && src.waitingSum == 0:
-		heap.Remove(&l.eviction, src.at)
-	case src.at >= 0:
-		heap.Fix(&l.eviction, src.at)
+	case src.heapIndex >= 0 && src.waitingSum == 0:
+		heap.Remove(&l.eviction, src.heapIndex)
+	case src.heapIndex >= 0:
+		heap.Fix(&l.eviction, src.heapIndex)
 	}
 }
 
@@ -225,12 +225,12 @@ func (h evictionOrder) Less(i, j int) bool {
 
 func (h evictionOrder) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].at, h[j].at = i, j
+	h[i].heapIndex, h[j].heapIndex = i, j
 }
 
 // Push implements heap.Interface.
 func (h *evictionOrder) Push(src any) {
-	src.(*source).at = len(*h)
+	src.(*source).heapIndex = len(*h)
 	*h = append(*h, src.(*source))
 }
 
@@ -240,6 +240,6 @@ func (h *evictionOrder) Pop() any {
 	src := (*h)[last]
 	(*h)[last] = nil
 	*h = (*h)[:last]
-	src.at = -1
+	src.heapIndex = -1
 	return src
 }

@@ -23,7 +23,7 @@ func (c conn) RemoteAddr() net.Addr {
 // connection as busy, and a digit is the rank that it waits with. The case then admits one more
 // connection and checks which one is evicted.
 func TestEviction(t *testing.T) {
-	for _, c := range []struct{ name, there, comes, evicted string }{
+	for _, c := range []struct{ name, there, incoming, evicted string }{
 		{"address with the most connections", "a b b", "c", "b0"},
 		{"same address as the new connection", "a b b", "b", "b0"},
 		{"busy connections are kept", "a bw bw", "c", "a0"},
@@ -34,10 +34,10 @@ func TestEviction(t *testing.T) {
 		{"an IPv6 network is one address", "a v6/1 v6/2", "c", "v6/10"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			there := strings.Fields(c.there)
-			limiter := New(len(there))
+			admitted := strings.Fields(c.there)
+			limiter := New(len(admitted))
 			names := map[net.Conn]string{}
-			for _, s := range there {
+			for _, s := range admitted {
 				addr := strings.TrimRight(s, "w")
 				rank := 0
 				if s[0] != 'v' {
@@ -58,12 +58,12 @@ func TestEviction(t *testing.T) {
 					slot.Wait(rank)
 				}
 			}
-			slot, evicted := limiter.Admit(&conn{from: address(c.comes)})
+			slot, evicted := limiter.Admit(&conn{from: address(c.incoming)})
 			if got := names[evicted]; got != c.evicted || (slot != nil) != (c.evicted != "") {
 				t.Errorf("evicted %q, want %q", got, c.evicted)
 			}
-			if limiter.Len() != len(there) {
-				t.Errorf("%d connections, want %d", limiter.Len(), len(there))
+			if limiter.Len() != len(admitted) {
+				t.Errorf("%d connections, want %d", limiter.Len(), len(admitted))
 			}
 		})
 	}
@@ -81,11 +81,11 @@ func TestInvariants(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	const limit = 20
 	l := New(limit)
-	there := map[net.Conn]*Slot{}
+	admitted := map[net.Conn]*Slot{}
 	var busy int
 	for range 100_000 {
-		var some *Slot
-		for _, some = range there {
+		var picked *Slot
+		for _, picked = range admitted {
 			break
 		}
 		switch act := r.IntN(8); {
@@ -93,32 +93,32 @@ func TestInvariants(t *testing.T) {
 			nc := &conn{from: address(string(rune('a' + r.IntN(5))))}
 			slot, evicted := l.Admit(nc)
 			if evicted != nil {
-				if there[evicted].waiting != nil || there[evicted].source != nil {
+				if admitted[evicted].waiting != nil || admitted[evicted].source != nil {
 					t.Fatal("an evicted connection still has a slot")
 				}
-				delete(there, evicted)
+				delete(admitted, evicted)
 			}
 			if slot == nil && busy < limit {
 				t.Fatal("connection rejected although another one is waiting")
 			}
 			if slot != nil {
-				there[nc] = slot
+				admitted[nc] = slot
 			}
-		case some == nil:
+		case picked == nil:
 		case act == 3:
-			some.Release()
-			delete(there, some.conn)
+			picked.Release()
+			delete(admitted, picked.conn)
 		case act == 4:
-			some.Wait(r.IntN(Ranks))
+			picked.Wait(r.IntN(Ranks))
 		case act == 5:
-			if was := some.waiting == nil; some.Pause(0) != was {
+			if wasBusy := picked.waiting == nil; picked.Pause(0) != wasBusy {
 				t.Fatal("Pause did not report whether the connection was busy")
 			}
 		default:
-			some.Busy()
+			picked.Busy()
 		}
 		busy = 0
-		for _, slot := range there {
+		for _, slot := range admitted {
 			if slot.waiting == nil {
 				busy++
 			}
@@ -126,12 +126,12 @@ func TestInvariants(t *testing.T) {
 		waiting := 0
 		for i, src := range l.eviction {
 			waiting += src.waitingSum
-			if src.at != i || i > 0 && l.eviction.Less(i, (i-1)/2) {
+			if src.heapIndex != i || i > 0 && l.eviction.Less(i, (i-1)/2) {
 				t.Fatal("eviction heap is out of order")
 			}
 		}
-		if l.Len() != len(there) || waiting != len(there)-busy || len(there) > limit {
-			t.Fatalf("limiter counts %d of %d connections as waiting, want %d of %d", waiting, l.Len(), len(there)-busy, len(there))
+		if l.Len() != len(admitted) || waiting != len(admitted)-busy || len(admitted) > limit {
+			t.Fatalf("limiter counts %d of %d connections as waiting, want %d of %d", waiting, l.Len(), len(admitted)-busy, len(admitted))
 		}
 	}
 }

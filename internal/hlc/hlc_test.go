@@ -35,7 +35,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-func TestNextAtTheEndOfTime(t *testing.T) {
+func TestNextPanicsOnOverflow(t *testing.T) {
 	defer func() {
 		if recover() == nil {
 			t.Error("Next after the largest timestamp did not panic")
@@ -44,7 +44,7 @@ func TestNextAtTheEndOfTime(t *testing.T) {
 	new(Clock).Next(0, math.MaxUint64)
 }
 
-func TestStampIsItsInstant(t *testing.T) {
+func TestTimestampConversions(t *testing.T) {
 	for _, at := range []time.Time{
 		time.Unix(0, 1),
 		time.Date(2024, 5, 1, 8, 0, 0, 123456789, time.UTC),

@@ -9,7 +9,7 @@ import (
 func TestMedian(t *testing.T) {
 	const year, ms = 365 * 24 * time.Hour, time.Millisecond
 	for name, c := range map[string]struct {
-		looks     [][]Offset
+		samples   [][]Offset
 		own, want Offset
 	}{
 		"a clock that agrees is left alone":      {[][]Offset{{300 * ms, 0, 0}}, 300 * ms, 300 * ms},
@@ -29,12 +29,12 @@ func TestMedian(t *testing.T) {
 		"alone, a jump back is trusted at once":  {[][]Offset{{year}, {0}}, 0, 0},
 	} {
 		var m Median
-		for _, look := range c.looks {
+		for _, sample := range c.samples {
 			var others []Reading
-			for _, s := range look[1:] {
+			for _, s := range sample[1:] {
 				others = append(others, Reading{s, s})
 			}
-			m = m.Step(look[0], others, 30*time.Second)
+			m = m.Step(sample[0], others, 30*time.Second)
 		}
 		if got := c.own + m.Correction(c.own); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)

@@ -19,8 +19,8 @@ import (
 // maxQueued bounds the records that wait for the journal.
 const maxQueued = 4096
 
-// closeWithin bounds Close.
-const closeWithin = time.Second
+// closeTimeout bounds Close.
+const closeTimeout = time.Second
 
 // Handler is a slog.Handler. Handlers derived with WithAttrs and WithGroup share its queue.
 type Handler struct {
@@ -35,7 +35,7 @@ type queue struct {
 	records chan record
 	lost    atomic.Int64  // records dropped because the queue was full
 	done    chan struct{} // closed when run has returned
-	end     chan struct{} // closed by Close
+	closing chan struct{} // closed by Close
 	send    func(message string, p journal.Priority, fields map[string]string) error
 }
 
@@ -55,7 +55,7 @@ func Open(level slog.Leveler) *Handler {
 }
 
 func open(level slog.Leveler, send func(string, journal.Priority, map[string]string) error) *Handler {
-	q := &queue{records: make(chan record, maxQueued), done: make(chan struct{}), end: make(chan struct{}), send: send}
+	q := &queue{records: make(chan record, maxQueued), done: make(chan struct{}), closing: make(chan struct{}), send: send}
 	go q.run()
 	return &Handler{level: level, queue: q}
 }
@@ -63,10 +63,10 @@ func open(level slog.Leveler, send func(string, journal.Priority, map[string]str
 // Close waits at most a second for the queued records to be written. It must be called only once,
 // before the process exits.
 func (h *Handler) Close() {
-	close(h.queue.end)
+	close(h.queue.closing)
 	select {
 	case <-h.queue.done:
-	case <-time.After(closeWithin):
+	case <-time.After(closeTimeout):
 	}
 }
 
@@ -123,7 +123,7 @@ func (q *queue) run() {
 		select {
 		case r := <-q.records:
 			q.write(r)
-		case <-q.end:
+		case <-q.closing:
 			if len(q.records) == 0 {
 				return
 			}

@@ -34,7 +34,7 @@ func TestHandler(t *testing.T) {
 }
 
 // A stalled journal does not block logging, and a warning reports the dropped records afterwards.
-func TestHandlerFull(t *testing.T) {
+func TestHandlerDropsWhenQueueIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang, messages := make(chan struct{}), map[string]int{}
 		h := open(slog.LevelInfo, func(message string, _ journal.Priority, _ map[string]string) error {

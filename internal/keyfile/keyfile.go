@@ -18,16 +18,16 @@ import (
 // Bytes is the length of a secret.
 const Bytes = 32
 
-// maxFile limits the bytes read from a key file. A key is one short line.
-const maxFile = 4 << 10
+// maxFileBytes limits the bytes read from a key file. A key is one short line.
+const maxFileBytes = 4 << 10
 
 // Read returns the key in a file, which holds 32 bytes in base64 or hexadecimal. It rejects a file
 // that is accessible to users other than its owner. If permission is denied, as for a file that
 // only root may read, it falls back to the copy that systemd provides as a service credential.
 func Read(path string) (key [Bytes]byte, err error) {
 	f, err := os.Open(path)
-	if given := credential(path); errors.Is(err, fs.ErrPermission) && given != "" {
-		if b, err := os.ReadFile(given); err == nil {
+	if credPath := credentialPath(path); errors.Is(err, fs.ErrPermission) && credPath != "" {
+		if b, err := os.ReadFile(credPath); err == nil {
 			return parse(path, b)
 		}
 	}
@@ -42,7 +42,7 @@ func Read(path string) (key [Bytes]byte, err error) {
 	if open := info.Mode().Perm() & 0o077; open != 0 {
 		return key, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 %s; if another user may have read it, create a new key", path, info.Mode().Perm(), path)
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxFile))
+	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
 	if err != nil {
 		return key, fmt.Errorf("read key file: %w", err)
 	}
@@ -62,9 +62,9 @@ type Secrets struct{ Join, Enrol [Bytes]byte }
 // String hides the keys.
 func (Secrets) String() string { return "(secrets)" }
 
-// Configured reads the key files named in c. They may be readable only by root, so it must be
+// ReadSecrets reads the key files named in c. They may be readable only by root, so it must be
 // called before the process drops root privileges.
-func Configured(c conf.Config) (s Secrets, err error) {
+func ReadSecrets(c conf.Config) (s Secrets, err error) {
 	for _, k := range []struct {
 		name, path string
 		secret     *[Bytes]byte
@@ -79,9 +79,9 @@ func Configured(c conf.Config) (s Secrets, err error) {
 	return s, nil
 }
 
-// credential returns the path of the systemd credential for a configuration file, as created by
+// credentialPath returns the path of the systemd credential for a configuration file, as created by
 // "LoadCredential=etc:/etc/tnode" in the unit. It returns "" if the process has no credentials.
-func credential(path string) string {
+func credentialPath(path string) string {
 	dir := os.Getenv("CREDENTIALS_DIRECTORY")
 	if dir == "" {
 		return ""
@@ -89,8 +89,8 @@ func credential(path string) string {
 	return filepath.Join(dir, "etc_"+filepath.Base(path))
 }
 
-// Make creates a file with a new random key. It fails if the file exists.
-func Make(path string) error {
+// Create creates a file with a new random key. It fails if the file exists.
+func Create(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	switch {
 	case errors.Is(err, fs.ErrExist):

@@ -9,16 +9,16 @@ import (
 	"testing"
 )
 
-func TestMakeAndRead(t *testing.T) {
+func TestCreateAndRead(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "key")
-	if err := Make(path); err != nil {
+	if err := Create(path); err != nil {
 		t.Fatal(err)
 	}
 	key, err := Read(path)
 	if err != nil || key == [Bytes]byte{} {
 		t.Fatalf("read %v, %v", key, err)
 	}
-	if err := Make(path); err == nil || !strings.Contains(err.Error(), "already exists and was not changed") {
+	if err := Create(path); err == nil || !strings.Contains(err.Error(), "already exists and was not changed") {
 		t.Errorf("second creation: got %v, want an error that the file exists", err)
 	}
 	if again, err := Read(path); err != nil || again != key {
@@ -26,12 +26,12 @@ func TestMakeAndRead(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestReadRejectsInvalidFiles(t *testing.T) {
 	hex := strings.Repeat("0f", Bytes)
 	for name, c := range map[string]struct {
-		text string
-		mode os.FileMode
-		says string // empty if Read must succeed
+		text    string
+		mode    os.FileMode
+		wantErr string // empty if Read must succeed
 	}{
 		"hexadecimal":       {hex + "\n", 0o600, ""},
 		"readable by all":   {hex, 0o644, "chmod 600"},
@@ -44,8 +44,8 @@ func TestRefusals(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := Read(path)
-		if c.says == "" && err != nil || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
+		if c.wantErr == "" && err != nil || c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("%s: %v, want %q", name, err, c.wantErr)
 		}
 	}
 	if _, err := Read(filepath.Join(t.TempDir(), "none")); err == nil {

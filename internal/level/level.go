@@ -36,31 +36,31 @@ func (l Level) Has(feature Level) bool { return l >= feature }
 // declares its level with a struct tag such as `level:"1"`.
 func Of(v any) Level { return of(reflect.ValueOf(v)) }
 
-func of(v reflect.Value) (needs Level) {
+func of(v reflect.Value) (required Level) {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:
 		if !v.IsNil() {
 			return of(v.Elem())
 		}
 	case reflect.Slice, reflect.Array:
-		if leaf(v.Type().Elem()) {
+		if isLeaf(v.Type().Elem()) {
 			return None
 		}
 		for i := range v.Len() {
-			needs = max(needs, of(v.Index(i)))
+			required = max(required, of(v.Index(i)))
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if f := v.Field(i); !f.IsZero() {
-				needs = max(needs, OfField(v.Type().Field(i)), of(f))
+				required = max(required, OfField(v.Type().Field(i)), of(f))
 			}
 		}
 	}
-	return needs
+	return required
 }
 
-// leaf reports whether values of a type have no fields.
-func leaf(t reflect.Type) bool { return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String }
+// isLeaf reports whether values of a type have no fields.
+func isLeaf(t reflect.Type) bool { return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String }
 
 // OfField returns the level in the tag of f, or None. It panics if the tag is malformed.
 func OfField(f reflect.StructField) Level {

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-type part struct {
+type inner struct {
 	Old string
 	New int `level:"2"`
 }
 
-type whole struct {
+type outer struct {
 	At    time.Time
-	Parts []part
-	One   *part
+	Parts []inner
+	One   *inner
 	Late  []byte `level:"3"`
 }
 
@@ -24,10 +24,10 @@ func TestOf(t *testing.T) {
 		v    any
 		want Level
 	}{
-		{"nothing new", whole{At: time.Now(), Parts: []part{{Old: "a"}}, One: &part{Old: "b"}}, None},
-		{"in a list", whole{Parts: []part{{Old: "a"}, {New: 1}}}, 2},
-		{"behind a pointer", &whole{One: &part{New: 1}}, 2},
-		{"the highest counts", whole{One: &part{New: 1}, Late: []byte{1}}, 3},
+		{"nothing new", outer{At: time.Now(), Parts: []inner{{Old: "a"}}, One: &inner{Old: "b"}}, None},
+		{"in a list", outer{Parts: []inner{{Old: "a"}, {New: 1}}}, 2},
+		{"behind a pointer", &outer{One: &inner{New: 1}}, 2},
+		{"the highest counts", outer{One: &inner{New: 1}, Late: []byte{1}}, 3},
 		{"no struct", 7, None},
 	} {
 		if got := Of(c.v); got != c.want {

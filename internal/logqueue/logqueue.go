@@ -24,12 +24,12 @@ const (
 	maxLines = 4096
 )
 
-// keepBytes is the capacity of the largest buffer that is reused.
-const keepBytes = 64 << 10
+// maxReusedBytes is the capacity of the largest buffer that is reused.
+const maxReusedBytes = 64 << 10
 
-// closeWithin bounds Close. If the destination blocks for longer, the program exits without its
+// closeTimeout bounds Close. If the destination blocks for longer, the program exits without its
 // last messages.
-const closeWithin = time.Second
+const closeTimeout = time.Second
 
 // A Writer queues lines and writes them to one destination from its own goroutine, without delay
 // if it is idle. Write never blocks or fails. When the queue is full, new lines are dropped until
@@ -39,7 +39,7 @@ const closeWithin = time.Second
 // most the lines of the last moment.
 type Writer struct {
 	dst  io.Writer
-	wake loop.Bell     // signals queued lines or Close
+	wake loop.Waker    // signals queued lines or Close
 	done chan struct{} // closed once the goroutine has returned
 
 	mu struct {
@@ -59,7 +59,7 @@ type Writer struct {
 // Start returns a Writer whose goroutine runs until Close. The Writer must be the only user of
 // dst, which therefore needs no lock.
 func Start(dst io.Writer) *Writer {
-	w := &Writer{dst: dst, wake: loop.NewBell(), done: make(chan struct{})}
+	w := &Writer{dst: dst, wake: loop.NewWaker(), done: make(chan struct{})}
 	go w.run()
 	return w
 }
@@ -77,7 +77,7 @@ func (w *Writer) Write(line []byte) (int, error) {
 		w.mu.queue = append(w.mu.queue, line...)
 		w.mu.lines += n
 	}
-	w.wake.Ring()
+	w.wake.Wake()
 	return len(line), nil
 }
 
@@ -85,27 +85,27 @@ func (w *Writer) Write(line []byte) (int, error) {
 // abandons a Writer whose destination is still blocked. Close is idempotent and safe for concurrent
 // use.
 func Close(writers ...*Writer) {
-	late := time.NewTimer(closeWithin)
-	defer late.Stop()
+	timeout := time.NewTimer(closeTimeout)
+	defer timeout.Stop()
 	for _, w := range writers {
 		w.mu.Lock()
 		w.mu.closed = true
 		w.mu.Unlock()
-		w.wake.Ring()
+		w.wake.Wake()
 	}
 	for _, w := range writers {
 		select {
 		case <-w.done:
-		case <-late.C:
+		case <-timeout.C:
 			return
 		}
 	}
 }
 
 // WriteFinal writes a program's final message to dst. Like Close, it waits at most a second.
-func WriteFinal(dst io.Writer, words string) {
+func WriteFinal(dst io.Writer, message string) {
 	w := Start(dst)
-	fmt.Fprintln(w, printable.Escape(words)) // an error may quote a server
+	fmt.Fprintln(w, printable.Escape(message)) // an error may quote a server
 	Close(w)
 }
 
@@ -137,7 +137,7 @@ func (w *Writer) run() {
 
 // take returns the queued lines, and reuses empty as the new queue.
 func (w *Writer) take(empty []byte) (batch []byte, lost int, closed bool) {
-	if cap(empty) > keepBytes {
+	if cap(empty) > maxReusedBytes {
 		empty = nil
 	}
 	w.mu.Lock()

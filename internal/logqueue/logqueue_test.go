@@ -14,17 +14,17 @@ import (
 )
 
 // fakeOutput is a destination that can block or be full.
-type sink struct {
-	mu    sync.Mutex
-	text  bytes.Buffer
-	hangs chan struct{} // writes wait until it is closed; nil if writes do not block
-	full  bool
-	takes int // bytes of each write that succeed while full is set
+type fakeOutput struct {
+	mu        sync.Mutex
+	text      bytes.Buffer
+	blocked   chan struct{} // writes wait until it is closed; nil if writes do not block
+	full      bool
+	freeBytes int // bytes of each write that succeed while full is set
 }
 
-func (s *sink) Write(b []byte) (int, error) {
+func (s *fakeOutput) Write(b []byte) (int, error) {
 	s.mu.Lock()
-	hangs := s.hangs
+	hangs := s.blocked
 	s.mu.Unlock()
 	if hangs != nil {
 		<-hangs
@@ -32,7 +32,7 @@ func (s *sink) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.full {
-		n := min(s.takes, len(b))
+		n := min(s.freeBytes, len(b))
 		s.text.Write(b[:n])
 		return n, errors.New("no space left")
 	}
@@ -40,17 +40,17 @@ func (s *sink) Write(b []byte) (int, error) {
 }
 
 // set calls change with the lock held.
-func (s *sink) set(change func()) {
+func (s *fakeOutput) set(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
 }
 
-func (s *sink) hang() { s.set(func() { s.hangs = make(chan struct{}) }) }
+func (s *fakeOutput) block() { s.set(func() { s.blocked = make(chan struct{}) }) }
 
-func (s *sink) work() { s.set(func() { close(s.hangs); s.hangs = nil }) }
+func (s *fakeOutput) unblock() { s.set(func() { close(s.blocked); s.blocked = nil }) }
 
-func (s *sink) String() string {
+func (s *fakeOutput) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.text.String()
@@ -68,7 +68,7 @@ func withoutTime(text string) string {
 	return b.String()
 }
 
-func missing(lines int, more string) string {
+func dropWarning(lines int, more string) string {
 	return fmt.Sprintf("level=WARN msg=\"log messages dropped: they could not be written\" lines=%d%s\n", lines, more)
 }
 
@@ -86,9 +86,9 @@ func TestDestinationHangs(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &sink{}
+				s := &fakeOutput{}
 				w := Start(s)
-				s.hang()
+				s.block()
 				fmt.Fprint(w, "first\n")
 				want := "first\n"
 				synctest.Wait() // the Writer is now blocked in the destination
@@ -100,11 +100,11 @@ func TestDestinationHangs(t *testing.T) {
 					fmt.Fprint(w, c.line(i))
 				}
 				fmt.Fprint(w, "small, and no longer in order\n")
-				s.work()
+				s.unblock()
 				synctest.Wait()
 				fmt.Fprint(w, "last\n")
 				Close(w)
-				want += missing(4, "") + "last\n"
+				want += dropWarning(4, "") + "last\n"
 				if got := withoutTime(s.String()); got != want {
 					t.Errorf("got %d bytes, want %d; the end is\n%s", len(got), len(want), got[max(0, len(got)-300):])
 				}
@@ -117,11 +117,11 @@ var tooLong = strings.Repeat("x", maxBytes) + "\n"
 
 // A line that is larger than the queue is dropped and counted like any other.
 func TestLineThatIsTooLong(t *testing.T) {
-	s := &sink{}
+	s := &fakeOutput{}
 	w := Start(s)
 	fmt.Fprint(w, tooLong)
 	Close(w)
-	if got := withoutTime(s.String()); got != missing(1, "") {
+	if got := withoutTime(s.String()); got != dropWarning(1, "") {
 		t.Errorf("got %.300q", got)
 	}
 }
@@ -141,11 +141,11 @@ func TestDestinationFull(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &sink{full: true, takes: c.takes}
+				s := &fakeOutput{full: true, freeBytes: c.takes}
 				w := Start(s)
 				fmt.Fprint(w, "one\ntwo\n")
 				synctest.Wait()
-				s.set(func() { s.takes = 0 })
+				s.set(func() { s.freeBytes = 0 })
 				fmt.Fprint(w, "three\n")
 				synctest.Wait()
 				s.set(func() { s.full = false })
@@ -153,7 +153,7 @@ func TestDestinationFull(t *testing.T) {
 				synctest.Wait()
 				fmt.Fprint(w, tooLong) // dropped for another reason
 				Close(w)
-				want := c.left + missing(c.lost, ` err="no space left"`) + "four\n" + missing(1, "")
+				want := c.left + dropWarning(c.lost, ` err="no space left"`) + "four\n" + dropWarning(1, "")
 				if got := withoutTime(s.String()); got != want {
 					t.Errorf("got\n%s\nwant\n%s", got, want)
 				}
@@ -163,15 +163,15 @@ func TestDestinationFull(t *testing.T) {
 }
 
 // Close reports dropped lines if no later line has done so.
-func TestLostAtTheEnd(t *testing.T) {
+func TestCloseReportsDroppedLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &sink{full: true}
+		s := &fakeOutput{full: true}
 		w := Start(s)
 		fmt.Fprint(w, "line\n")
 		synctest.Wait()
 		s.set(func() { s.full = false })
 		Close(w)
-		if got, want := withoutTime(s.String()), missing(1, ` err="no space left"`); got != want {
+		if got, want := withoutTime(s.String()), dropWarning(1, ` err="no space left"`); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
@@ -181,27 +181,27 @@ func TestLostAtTheEnd(t *testing.T) {
 // together.
 func TestClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		well, stuck, hangs := &sink{}, &sink{}, &sink{}
-		a, b, c := Start(well), Start(stuck), Start(hangs)
-		stuck.hang()
-		hangs.hang()
+		healthy, stuck, hangs := &fakeOutput{}, &fakeOutput{}, &fakeOutput{}
+		a, b, c := Start(healthy), Start(stuck), Start(hangs)
+		stuck.block()
+		hangs.block()
 		for _, w := range []io.Writer{a, b, c} {
 			fmt.Fprint(w, "last\n")
 		}
 		began := time.Now()
 		Close(b, a, c)
-		if took := time.Since(began); took != closeWithin {
-			t.Errorf("Close took %v, want %v", took, closeWithin)
+		if took := time.Since(began); took != closeTimeout {
+			t.Errorf("Close took %v, want %v", took, closeTimeout)
 		}
 		for _, w := range []io.Writer{a, b, c} {
 			fmt.Fprint(w, "after the end\n")
 		}
 		Close(a)
-		if got := well.String(); got != "last\n" {
+		if got := healthy.String(); got != "last\n" {
 			t.Errorf("the healthy destination got %q", got)
 		}
-		stuck.work()
-		hangs.work()
+		stuck.unblock()
+		hangs.unblock()
 		Close(b, c)
 		if stuck.String() != "last\n" || hangs.String() != "last\n" {
 			t.Error("an unblocked destination did not receive its queued lines")
@@ -210,8 +210,8 @@ func TestClose(t *testing.T) {
 }
 
 // The message is completely written when WriteFinal returns.
-func TestSay(t *testing.T) {
-	s := &sink{}
+func TestWriteFinal(t *testing.T) {
+	s := &fakeOutput{}
 	WriteFinal(s, "tnode: no")
 	if got := s.String(); got != "tnode: no\n" {
 		t.Errorf("got %q", got)
@@ -220,7 +220,7 @@ func TestSay(t *testing.T) {
 
 // Lines from concurrent loggers arrive intact, exactly once, and in order for each logger.
 func TestManyWriters(t *testing.T) {
-	s := &sink{}
+	s := &fakeOutput{}
 	w := Start(s)
 	log := slog.New(slog.NewTextHandler(w, nil))
 	const loggers, lines = 8, 200

@@ -23,13 +23,13 @@ func Go(ctx context.Context, run func(context.Context)) (stop func()) {
 
 // A Waker wakes one loop, which receives from it. Multiple calls of Wake coalesce into one wake-up,
 // so the loop must then check for all pending work.
-type Bell chan struct{}
+type Waker chan struct{}
 
 // NewWaker returns a Waker with no pending wake-up.
-func NewBell() Bell { return make(Bell, 1) }
+func NewWaker() Waker { return make(Waker, 1) }
 
 // Wake wakes the loop, either now or at its next receive. It never blocks.
-func (b Bell) Ring() {
+func (b Waker) Wake() {
 	select {
 	case b <- struct{}{}:
 	default:

@@ -11,23 +11,23 @@ import (
 )
 
 // Wake-ups that precede the receive are delivered, and coalesce into one.
-func TestBell(t *testing.T) {
-	b := NewBell()
-	b.Ring()
-	b.Ring()
+func TestWaker(t *testing.T) {
+	b := NewWaker()
+	b.Wake()
+	b.Wake()
 	<-b
 	select {
 	case <-b:
 		t.Error("received two wake-ups, want one")
 	default:
 	}
-	b.Ring()
+	b.Wake()
 	<-b
 }
 
 func TestPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		enough := errors.New("enough")
+		cause := errors.New("enough")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		begun := time.Now()
 		if err := Pause(ctx, time.Minute); err != nil || time.Since(begun) != time.Minute {
@@ -36,11 +36,11 @@ func TestPause(t *testing.T) {
 		if err := Pause(ctx, -1); err != nil {
 			t.Error(err)
 		}
-		time.AfterFunc(time.Second, func() { cancel(enough) })
-		if err := Pause(ctx, time.Minute); !errors.Is(err, enough) || time.Since(begun) != time.Minute+time.Second {
+		time.AfterFunc(time.Second, func() { cancel(cause) })
+		if err := Pause(ctx, time.Minute); !errors.Is(err, cause) || time.Since(begun) != time.Minute+time.Second {
 			t.Errorf("%v after %v", err, time.Since(begun))
 		}
-		if err := Pause(ctx, 0); !errors.Is(err, enough) {
+		if err := Pause(ctx, 0); !errors.Is(err, cause) {
 			t.Errorf("zero pause with a cancelled context: got %v, want its cause", err)
 		}
 	})

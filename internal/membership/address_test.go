@@ -12,7 +12,7 @@ import (
 
 // A host that starts before its name server waits for its own name to resolve, logs that once, and
 // logs again when it has an address.
-func TestNameServerComesLater(t *testing.T) {
+func TestWaitsForOwnNameToResolve(t *testing.T) {
 	ports, err := Listen(":0")
 	if err != nil {
 		t.Fatal(err)
@@ -24,9 +24,9 @@ func TestNameServerComesLater(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked, want := 0, netip.MustParseAddr("192.0.2.1")
+	lookups, want := 0, netip.MustParseAddr("192.0.2.1")
 	g.lookup = func(context.Context, string, string) ([]netip.Addr, error) {
-		if asked++; asked <= 5 {
+		if lookups++; lookups <= 5 {
 			return nil, errors.New("no such host")
 		}
 		return []netip.Addr{want}, nil
@@ -44,9 +44,9 @@ func TestNameServerComesLater(t *testing.T) {
 		t.Errorf("the start of gossip was not logged:\n%s", log)
 	}
 
-	asked = -1_000_000
+	lookups = -1_000_000
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), lookupWithin*10)
+		ctx, cancel := context.WithTimeout(t.Context(), lookupTimeout*10)
 		defer cancel()
 		if at := g.awaitAddress(ctx); at.IsValid() {
 			t.Errorf("cancelled while waiting: got %v, want no address", at)

@@ -8,15 +8,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-func TestBook(t *testing.T) {
+func TestHostTable(t *testing.T) {
 	at := func(n byte, start uint64, s State, endPoint string) Host {
 		return Host{UUID: uuid(n), Dnode: id.Host(n), Start: start, State: s, EndPoint: endPoint}
 	}
-	b := newBook(uuid(1))
+	b := newHostTable(uuid(1))
 	for _, step := range []struct {
-		what string
-		news Host
-		is   bool
+		what        string
+		news        Host
+		wantChanged bool
 	}{
 		{"the local host is ignored", at(1, 1, Alive, "a:1"), false},
 		{"silent before it was ever seen", at(2, 1, Silent, "b:1"), false},
@@ -30,17 +30,17 @@ func TestBook(t *testing.T) {
 		{"left", at(2, 3, Left, "b:2"), true},
 	} {
 		before := b.hosts[step.news.UUID]
-		if got := b.note(step.news); got != step.is {
-			t.Errorf("%s: changed is %v, want %v", step.what, got, step.is)
+		if got := b.update(step.news); got != step.wantChanged {
+			t.Errorf("%s: changed is %v, want %v", step.what, got, step.wantChanged)
 		}
-		if want := step.news; step.is && b.hosts[want.UUID] != want {
+		if want := step.news; step.wantChanged && b.hosts[want.UUID] != want {
 			t.Errorf("%s: the table has %+v", step.what, b.hosts[want.UUID])
-		} else if !step.is && b.hosts[want.UUID] != before {
+		} else if !step.wantChanged && b.hosts[want.UUID] != before {
 			t.Errorf("%s: the table changed to %+v", step.what, b.hosts[want.UUID])
 		}
 	}
 	for n := range 2 * maxHosts {
-		b.note(at(byte(n), 1, Alive, "x:1"))
+		b.update(at(byte(n), 1, Alive, "x:1"))
 	}
 	if len(b.hosts) > maxHosts {
 		t.Errorf("%d hosts in the table, want at most %d", len(b.hosts), maxHosts)
@@ -50,39 +50,39 @@ func TestBook(t *testing.T) {
 func TestSeeker(t *testing.T) {
 	s, now := newSeeker(), time.Unix(1, 0)
 	alive := map[id.UUID]bool{}
-	look := func() []string { return s.look(now, func(u id.UUID) bool { return alive[u] }) }
+	addrsToJoin := func() []string { return s.addrsToJoin(now, func(u id.UUID) bool { return alive[u] }) }
 	expect := func(what string, want ...string) {
 		t.Helper()
-		if got := look(); !slices.Equal(got, want) {
+		if got := addrsToJoin(); !slices.Equal(got, want) {
 			t.Errorf("%s: got addresses %q, want %q", what, got, want)
 		}
 	}
 	expect("no hosts are expected")
 	list := []ExpectedHost{{UUID: uuid(2), Addrs: []string{"b:1", "f:1"}}, {UUID: uuid(3), Addrs: []string{"c:1", "f:1"}}}
-	s.seek(now, list)
+	s.setExpected(now, list)
 	expect("at once, each address once", "b:1", "f:1", "c:1")
 	expect("too early")
 	var waits []time.Duration
 	for range 8 {
-		wait := s.again(now)
+		wait := s.nextDelay(now)
 		waits = append(waits, wait)
 		now = now.Add(wait)
-		if len(look()) == 0 {
+		if len(addrsToJoin()) == 0 {
 			t.Fatalf("no retry after %v", wait)
 		}
 	}
-	if waits[0] != seekFirst || waits[7] != seekMost || !slices.IsSorted(waits) {
-		t.Errorf("waits %v, want %v growing to %v", waits, seekFirst, seekMost)
+	if waits[0] != minJoinBackoff || waits[7] != maxJoinBackoff || !slices.IsSorted(waits) {
+		t.Errorf("waits %v, want %v growing to %v", waits, minJoinBackoff, maxJoinBackoff)
 	}
 	alive[uuid(2)] = true
-	s.seek(now, []ExpectedHost{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
+	s.setExpected(now, []ExpectedHost{list[0], {UUID: uuid(3), Connected: true, Addrs: []string{"c:1"}}})
 	expect("expected hosts changed: only the missing one, at once", "c:1")
-	s.seek(now, []ExpectedHost{list[0], {UUID: uuid(3), Linked: true, Addrs: []string{"c:1"}}})
+	s.setExpected(now, []ExpectedHost{list[0], {UUID: uuid(3), Connected: true, Addrs: []string{"c:1"}}})
 	expect("same hosts again: the backoff is not reset")
 	alive[uuid(3)] = true
 	expect("all hosts are alive")
-	if got := s.again(now); got != idle {
-		t.Errorf("next check after %v although all hosts are alive, want %v", got, idle)
+	if got := s.nextDelay(now); got != idleInterval {
+		t.Errorf("next check after %v although all hosts are alive, want %v", got, idleInterval)
 	}
 	alive[uuid(2)] = false
 	expect("one is lost: at once", "b:1", "f:1")
@@ -91,32 +91,32 @@ func TestSeeker(t *testing.T) {
 // A connected host that is missing from gossip is reported once, and so is its recovery.
 func TestBlocked(t *testing.T) {
 	s, now := newSeeker(), time.Unix(1, 0)
-	heard := false
-	news := func() []blockage { return s.blocked(now, func(id.UUID) bool { return heard }) }
+	alive := false
+	changes := func() []blockage { return s.blocked(now, func(id.UUID) bool { return alive }) }
 	host := ExpectedHost{UUID: uuid(2), Dnode: 2}
-	s.seek(now, []ExpectedHost{host})
+	s.setExpected(now, []ExpectedHost{host})
 	now = now.Add(time.Hour)
-	if got := news(); len(got) > 0 {
+	if got := changes(); len(got) > 0 {
 		t.Errorf("a host that is down: %v", got)
 	}
-	host.Linked = true
-	s.seek(now, []ExpectedHost{host})
-	if got := news(); len(got) > 0 {
+	host.Connected = true
+	s.setExpected(now, []ExpectedHost{host})
+	if got := changes(); len(got) > 0 {
 		t.Errorf("only just connected: %v", got)
 	}
-	now = now.Add(s.again(now))
-	if got := news(); len(got) != 1 || got[0].over {
+	now = now.Add(s.nextDelay(now))
+	if got := changes(); len(got) != 1 || got[0].recovered {
 		t.Errorf("after %v: %v, want one blockage", blockedAfter, got)
 	}
 	now = now.Add(time.Hour)
-	if got := news(); len(got) > 0 {
+	if got := changes(); len(got) > 0 {
 		t.Errorf("blockage reported twice: %v", got)
 	}
-	heard = true
-	if got := news(); len(got) != 1 || !got[0].over {
+	alive = true
+	if got := changes(); len(got) != 1 || !got[0].recovered {
 		t.Errorf("host is alive again: got %v, want one recovery", got)
 	}
-	if got := news(); len(got) > 0 {
+	if got := changes(); len(got) > 0 {
 		t.Errorf("recovery reported twice: %v", got)
 	}
 }

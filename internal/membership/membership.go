@@ -54,7 +54,7 @@ func (c Config) Check() error {
 	if c.Cluster == 0 || c.Dnode == 0 || c.UUID.IsZero() {
 		errs = append(errs, errors.New("gossip: this host has not joined a cluster yet"))
 	}
-	if _, _, err := net.SplitHostPort(c.EndPoint); err != nil || len(c.EndPoint) > maxEndPoint {
+	if _, _, err := net.SplitHostPort(c.EndPoint); err != nil || len(c.EndPoint) > maxEndPointBytes {
 		errs = append(errs, fmt.Errorf("gossip: endpoint %q is not host:port", c.EndPoint))
 	}
 	if c.Key == (Key{}) {
@@ -74,13 +74,13 @@ func DeriveKey(secret [32]byte) Key { return Key(mac(secret, "tarbitrator gossip
 
 // Fingerprint returns a fingerprint of k, with which hosts can compare keys without revealing them.
 func (k Key) Fingerprint() string {
-	print := mac(k, "tarbitrator gossip key print 1")
-	return hex.EncodeToString(print[:8])
+	sum := mac(k, "tarbitrator gossip key print 1")
+	return hex.EncodeToString(sum[:8])
 }
 
-func mac(key [32]byte, what string) [32]byte {
+func mac(key [32]byte, label string) [32]byte {
 	h := hmac.New(sha256.New, key[:])
-	h.Write([]byte(what))
+	h.Write([]byte(label))
 	return [32]byte(h.Sum(nil))
 }
 
@@ -88,16 +88,16 @@ func mac(key [32]byte, what string) [32]byte {
 // it misses a probe, misses the fallback probe, and is suspected for three intervals. A frozen or
 // busy host that was declared dead refutes that when it resumes.
 const (
-	probeEvery    = 250 * time.Millisecond
-	probeWithin   = 125 * time.Millisecond
-	suspectRounds = 3
-	streamWithin  = time.Second // timeout for one exchange over TCP
-	exchangeEvery = 15 * time.Second
-	forgetAfter   = 30 * time.Second // retention of a member that has failed or left
+	probeInterval    = 250 * time.Millisecond
+	probeTimeout     = 125 * time.Millisecond
+	suspectRounds    = 3
+	streamTimeout    = time.Second // timeout for one exchange over TCP
+	pushPullInterval = 15 * time.Second
+	memberRetention  = 30 * time.Second // retention of a member that has failed or left
 	// An update is sent four times, once per gossipInterval. A leaving host waits for all four, so that
 	// a lost packet or a busy machine does not make a clean shutdown look like a crash.
 	gossipInterval = 50 * time.Millisecond
-	leaveWithin    = 500 * time.Millisecond // timeout for each step of leaving
+	leaveTimeout   = 500 * time.Millisecond // timeout for each step of leaving
 )
 
 // Gossip is this host's member of the gossip pool. Create it with New and start it with Run.
@@ -109,12 +109,12 @@ type Gossip struct {
 
 	lookup func(ctx context.Context, network, name string) ([]netip.Addr, error) // resolves host names
 
-	hosts  atomic.Pointer[map[id.UUID]Host] // copy-on-write
-	sought atomic.Pointer[[]ExpectedHost]   // the argument of the last SetExpected
-	wake   loop.Bell                        // SetExpected was called
+	hosts    atomic.Pointer[map[id.UUID]Host] // copy-on-write
+	expected atomic.Pointer[[]ExpectedHost]   // the argument of the last SetExpected
+	wake     loop.Waker                       // SetExpected was called
 
 	// ---- owned by Run ----
-	book   hostTable
+	table  hostTable
 	seeker seeker
 }
 
@@ -127,8 +127,8 @@ func New(cfg Config, ports *Ports, log *slog.Logger) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
-	g := &Gossip{cfg: cfg, keys: keys, ports: ports, log: log, lookup: net.DefaultResolver.LookupNetIP, wake: loop.NewBell()}
-	g.book = newBook(cfg.UUID)
+	g := &Gossip{cfg: cfg, keys: keys, ports: ports, log: log, lookup: net.DefaultResolver.LookupNetIP, wake: loop.NewWaker()}
+	g.table = newHostTable(cfg.UUID)
 	g.seeker = newSeeker()
 	g.publish()
 	return g, nil
@@ -183,23 +183,23 @@ func (s State) String() string { return [...]string{"unknown", "alive", "silent"
 func (g *Gossip) Host(u id.UUID) Host { return (*g.hosts.Load())[u] }
 
 func (g *Gossip) publish() {
-	hosts := maps.Clone(g.book.hosts)
+	hosts := maps.Clone(g.table.hosts)
 	g.hosts.Store(&hosts)
 }
 
 // ExpectedHost is a host that is expected to take part in gossip.
 type ExpectedHost struct {
-	UUID   id.UUID
-	Dnode  id.Host
-	Linked bool // the transport is connected to it, so silence indicates a gossip problem
+	UUID      id.UUID
+	Dnode     id.Host
+	Connected bool // the transport is connected to it, so silence indicates a gossip problem
 	// Addrs lists its possible gossip addresses as host:port, the most likely first.
 	Addrs []string
 }
 
-// Seek replaces the list of expected hosts.
-func (g *Gossip) Seek(list []ExpectedHost) {
-	g.sought.Store(&list)
-	g.wake.Ring()
+// SetExpected replaces the list of expected hosts.
+func (g *Gossip) SetExpected(list []ExpectedHost) {
+	g.expected.Store(&list)
+	g.wake.Wake()
 }
 
 // Run gossips until ctx ends, and then announces that this host is leaving. It first waits until
@@ -213,8 +213,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 		return nil
 	}
 	// Dials outlive ctx, so that a join in progress can find the hosts to notify of the leave.
-	dials, hangUp := context.WithCancel(context.WithoutCancel(ctx))
-	defer hangUp()
+	dials, cancelDials := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancelDials()
 	t := newTransport(dials, g.ports, at)
 	defer t.close()
 	events := make(chan serf.Event, 64) // serf blocks while it is full
@@ -225,13 +225,13 @@ func (g *Gossip) Run(ctx context.Context) error {
 	t.serve()
 	g.log.Debug("gossip started", "addr", at)
 	var joins sync.WaitGroup
-	g.follow(ctx, s, events, &joins)
+	g.eventLoop(ctx, s, events, &joins)
 
 	left := make(chan error, 1)
 	go func() {
-		patience := time.AfterFunc(leaveWithin, hangUp)
+		timeout := time.AfterFunc(leaveTimeout, cancelDials)
 		joins.Wait()
-		patience.Stop()
+		timeout.Stop()
 		left <- errors.Join(s.Leave(), s.Shutdown())
 	}()
 	for {
@@ -252,22 +252,22 @@ func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *s
 	m := memberlist.DefaultLANConfig()
 	m.Transport, m.Keyring = t, g.keys
 	m.Label = fmt.Sprintf("tarbitrator/%d", g.cfg.Cluster)
-	m.ProbeInterval, m.ProbeTimeout, m.SuspicionMult = probeEvery, probeWithin, suspectRounds
+	m.ProbeInterval, m.ProbeTimeout, m.SuspicionMult = probeInterval, probeTimeout, suspectRounds
 	m.SuspicionMaxTimeoutMult = 1 // there are too few hosts to confirm a suspicion
 	m.GossipInterval = gossipInterval
-	m.TCPTimeout, m.PushPullInterval, m.GossipToTheDeadTime = streamWithin, exchangeEvery, forgetAfter
+	m.TCPTimeout, m.PushPullInterval, m.GossipToTheDeadTime = streamTimeout, pushPullInterval, memberRetention
 	m.EnableCompression = false // messages are only tens of bytes long
 
 	c := serf.DefaultConfig()
 	c.NodeName = fmt.Sprintf("%d-%s-%016x", g.cfg.Dnode, g.cfg.UUID.Short(), g.cfg.Nonce)
 	c.Tags = encodeTags(g.cfg)
 	c.EventCh, c.MemberlistConfig = events, m
-	c.Merge = &merge{cluster: g.cfg.Cluster}
+	c.Merge = &mergeDelegate{cluster: g.cfg.Cluster}
 	c.Logger = libraryLog(g.log)
 	m.Logger = c.Logger
-	c.BroadcastTimeout, c.LeavePropagateDelay = leaveWithin, 0
+	c.BroadcastTimeout, c.LeavePropagateDelay = leaveTimeout, 0
 	// Reconnection is left to the seeker, which has the current addresses.
-	c.ReconnectInterval, c.ReconnectTimeout, c.TombstoneTimeout = time.Hour, forgetAfter, forgetAfter
+	c.ReconnectInterval, c.ReconnectTimeout, c.TombstoneTimeout = time.Hour, memberRetention, memberRetention
 	c.EventBuffer, c.QueryBuffer = 1, 1 // user events and queries are not used
 	c.DisableCoordinates, c.EnableNameConflictResolution = true, false
 	return c
@@ -275,7 +275,7 @@ func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *s
 
 // eventLoop records events in the host table and looks for missing hosts until ctx ends. A join may
 // still be in progress when it returns; the caller waits for joins.
-func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Event, joins *sync.WaitGroup) {
+func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf.Event, joins *sync.WaitGroup) {
 	joined := make(chan struct{}, 1)
 	joining := false
 	timer := time.NewTimer(0)
@@ -285,9 +285,9 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 		case <-ctx.Done():
 			return
 		case e := <-events:
-			g.note(e)
+			g.handleEvent(e)
 		case <-g.wake:
-			g.seeker.seek(time.Now(), *g.sought.Load())
+			g.seeker.setExpected(time.Now(), *g.expected.Load())
 		case <-joined:
 			joining = false
 		case <-timer.C:
@@ -295,7 +295,7 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 		now := time.Now()
 		g.logBlockages(now)
 		if !joining {
-			if addrs := g.seeker.look(now, g.book.alive); len(addrs) > 0 {
+			if addrs := g.seeker.addrsToJoin(now, g.table.alive); len(addrs) > 0 {
 				joining = true
 				joins.Go(func() {
 					join(ctx, s, addrs)
@@ -303,20 +303,20 @@ func (g *Gossip) follow(ctx context.Context, s *serf.Serf, events <-chan serf.Ev
 				})
 			}
 		}
-		timer.Reset(g.seeker.again(now))
+		timer.Reset(g.seeker.nextDelay(now))
 	}
 }
 
 // handleEvent records a member event in the host table and publishes any change.
-func (g *Gossip) note(e serf.Event) {
+func (g *Gossip) handleEvent(e serf.Event) {
 	m, ok := e.(serf.MemberEvent)
 	if !ok {
 		return
 	}
 	changed := false
 	for i := range m.Members {
-		host, ok := g.read(&m.Members[i], m.Type)
-		if !ok || !g.book.note(host) {
+		host, ok := g.hostFromMember(&m.Members[i], m.Type)
+		if !ok || !g.table.update(host) {
 			continue
 		}
 		changed = true
@@ -330,8 +330,8 @@ func (g *Gossip) note(e serf.Event) {
 	}
 }
 
-// read converts a member in an event to a Host. It returns false if the event should be ignored.
-func (g *Gossip) read(m *serf.Member, event serf.EventType) (Host, bool) {
+// hostFromMember converts a member in an event to a Host. It returns false if the event should be ignored.
+func (g *Gossip) hostFromMember(m *serf.Member, event serf.EventType) (Host, bool) {
 	host, err := parseTags(m.Tags, g.cfg.Cluster)
 	if err != nil {
 		return Host{}, false // mergeDelegate has already rejected it with an error
@@ -352,8 +352,8 @@ func (g *Gossip) read(m *serf.Member, event serf.EventType) (Host, bool) {
 
 // logBlockages logs once when gossip with a connected host stays blocked, and once when it recovers.
 func (g *Gossip) logBlockages(now time.Time) {
-	for _, b := range g.seeker.blocked(now, g.book.alive) {
-		if b.over {
+	for _, b := range g.seeker.blocked(now, g.table.alive) {
+		if b.recovered {
 			g.log.Info("gossip with host restored", "host", b.host.Dnode)
 			continue
 		}
@@ -370,20 +370,20 @@ func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 		return bound
 	}
 	name, _, _ := net.SplitHostPort(g.cfg.EndPoint) // New has checked it
-	for said := false; ; {
+	for logged := false; ; {
 		ip, err := g.ownAddress(ctx, name)
 		if err == nil {
-			if said {
+			if logged {
 				g.log.Info("gossip starting: this host's name now resolves", "name", name, "addr", ip)
 			}
 			return netip.AddrPortFrom(ip, bound.Port())
 		}
-		if !said && ctx.Err() == nil {
-			said = true
+		if !logged && ctx.Err() == nil {
+			logged = true
 			g.log.Warn("gossip delayed: this host's name does not resolve, so other hosts cannot find it by name; check fqdn and the DNS server",
 				"name", name, "err", err)
 		}
-		if loop.Pause(ctx, lookupWithin) != nil {
+		if loop.Pause(ctx, lookupTimeout) != nil {
 			return netip.AddrPort{}
 		}
 	}
@@ -391,7 +391,7 @@ func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 
 // ownAddress resolves this host's name, preferring an address that is not loopback.
 func (g *Gossip) ownAddress(ctx context.Context, name string) (netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookupWithin)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	ips, err := g.lookup(ctx, "ip", name)
 	if err != nil {
@@ -406,15 +406,15 @@ func (g *Gossip) ownAddress(ctx context.Context, name string) (netip.Addr, error
 	if best.IsLoopback() && name != "localhost" && net.ParseIP(name) == nil {
 		// A machine often resolves its own name to a loopback address, which other hosts cannot
 		// use.
-		if ip, ok := firstOutward(); ok {
+		if ip, ok := firstGlobalUnicast(); ok {
 			best = ip
 		}
 	}
 	return best, nil
 }
 
-// firstOutward returns the first global unicast address of this machine.
-func firstOutward() (netip.Addr, bool) {
+// firstGlobalUnicast returns the first global unicast address of this machine.
+func firstGlobalUnicast() (netip.Addr, bool) {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
 		return netip.Addr{}, false
@@ -432,14 +432,14 @@ func firstOutward() (netip.Addr, bool) {
 // AddrsFor returns the possible gossip addresses of the host at endPoint. If knownPort is not zero,
 // only that port is used. Otherwise the candidates are the endpoint's port plus one, and own, this
 // host's gossip port.
-func AddrsFor(endPoint string, heard, own uint16) []string {
+func AddrsFor(endPoint string, knownPort, own uint16) []string {
 	host, port, err := net.SplitHostPort(endPoint)
 	if err != nil {
 		return nil
 	}
 	at := func(p uint16) string { return net.JoinHostPort(host, strconv.Itoa(int(p))) }
-	if heard != 0 {
-		return []string{at(heard)}
+	if knownPort != 0 {
+		return []string{at(knownPort)}
 	}
 	var list []string
 	if p, err := strconv.ParseUint(port, 10, 16); err == nil && p < 65535 {
@@ -459,17 +459,17 @@ func libraryLog(to *slog.Logger) *log.Logger {
 	if !to.Enabled(context.Background(), slog.LevelDebug) {
 		return log.New(io.Discard, "", 0)
 	}
-	return log.New(lines{loglimit.New(to)}, "", 0)
+	return log.New(logWriter{loglimit.New(to)}, "", 0)
 }
 
 // maxLineBytes bounds a line, which may quote an unauthenticated packet.
 const maxLineBytes = 512
 
-// lines is an io.Writer that logs each line as a debug record.
-type lines struct{ to *slog.Logger }
+// logWriter is an io.Writer that logs each line as a debug record.
+type logWriter struct{ to *slog.Logger }
 
 // Write logs b, which log.Logger passes as one line.
-func (l lines) Write(b []byte) (int, error) {
+func (l logWriter) Write(b []byte) (int, error) {
 	l.to.Debug("gossip library", "text", printable.Line(strings.TrimSpace(string(b)), maxLineBytes))
 	return len(b), nil
 }

@@ -24,7 +24,7 @@ type cluster struct {
 // testHost is one start of one host.
 type testHost struct {
 	*Gossip
-	at      string // the gossip address
+	addr    string // the gossip address
 	ports   *Ports
 	changed chan struct{}
 	log     *syncBuffer
@@ -57,7 +57,7 @@ func (cl *cluster) start(n byte, start uint64, edit ...func(*Config)) *testHost 
 	if err != nil {
 		cl.t.Fatal(err)
 	}
-	r := &testHost{at: ports.Addr().String(), ports: ports, changed: make(chan struct{}, 1), log: &syncBuffer{}}
+	r := &testHost{addr: ports.Addr().String(), ports: ports, changed: make(chan struct{}, 1), log: &syncBuffer{}}
 	var nonce [1]byte
 	rand.Read(nonce[:])
 	c := Config{
@@ -89,65 +89,65 @@ func (cl *cluster) start(n byte, start uint64, edit ...func(*Config)) *testHost 
 }
 
 // awaitHost waits until r's state of host n satisfies cond.
-func (r *testHost) sees(t *testing.T, n byte, what string, so func(Host) bool) {
+func (r *testHost) awaitHost(t *testing.T, n byte, what string, cond func(Host) bool) {
 	t.Helper()
-	patience := time.After(20 * time.Second)
+	timeout := time.After(20 * time.Second)
 	for {
-		if so(r.Host(uuid(n))) {
+		if cond(r.Host(uuid(n))) {
 			return
 		}
 		select {
 		case <-r.changed:
-		case <-patience:
+		case <-timeout:
 			t.Fatalf("host %d is seen as %+v, want it %s", n, r.Host(uuid(n)), what)
 		}
 	}
 }
 
-func in(s State, start uint64) func(Host) bool {
+func inState(s State, start uint64) func(Host) bool {
 	return func(h Host) bool { return h.State == s && h.Start == start }
 }
 
-func (r *testHost) seek(n byte, at ...string) {
-	r.Seek([]ExpectedHost{{UUID: uuid(n), Dnode: id.Host(n), Addrs: at}})
+func (r *testHost) expect(n byte, at ...string) {
+	r.SetExpected([]ExpectedHost{{UUID: uuid(n), Dnode: id.Host(n), Addrs: at}})
 }
 
 // A host is discovered, dies, restarts at another address, and leaves.
-func TestLifeOfAHost(t *testing.T) {
+func TestHostLifeCycle(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)
-	a.seek(2, "127.0.0.1:1", "no.such.host.invalid:1", b.at) // invalid addresses are skipped
-	a.sees(t, 2, "alive", in(Alive, 1))
-	b.sees(t, 1, "alive", in(Alive, 1))
+	a.expect(2, "127.0.0.1:1", "no.such.host.invalid:1", b.addr) // invalid addresses are skipped
+	a.awaitHost(t, 2, "alive", inState(Alive, 1))
+	b.awaitHost(t, 1, "alive", inState(Alive, 1))
 
 	b.ports.Close() // like a crash: no leave message is sent
-	a.sees(t, 2, "silent", in(Silent, 1))
+	a.awaitHost(t, 2, "silent", inState(Silent, 1))
 
 	again := cl.start(2, 2, func(c *Config) { c.EndPoint = "127.0.0.9:6030" })
-	again.seek(1, a.at)
-	a.sees(t, 2, "alive at its new address", func(h Host) bool { return in(Alive, 2)(h) && h.EndPoint == "127.0.0.9:6030" })
+	again.expect(1, a.addr)
+	a.awaitHost(t, 2, "alive at its new address", func(h Host) bool { return inState(Alive, 2)(h) && h.EndPoint == "127.0.0.9:6030" })
 	again.stop()
-	a.sees(t, 2, "left", in(Left, 2))
+	a.awaitHost(t, 2, "left", inState(Left, 2))
 	// A busy machine may miss a probe and then recover, which logs extra changes. Only consecutive
 	// duplicates are errors.
 	var last string
 	for line := range strings.Lines(a.log.String()) {
-		_, says, _ := strings.Cut(line, "msg=")
-		if says == last {
+		_, message, _ := strings.Cut(line, "msg=")
+		if message == last {
 			t.Errorf("a state was logged twice:\n%s", a.log)
 		}
-		last = says
+		last = message
 	}
 }
 
 // Hosts that are given the address of only one other host discover all hosts.
-func TestThirdTellsSecond(t *testing.T) {
+func TestHostsDiscoverEachOtherIndirectly(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a, b, c := cl.start(1, 1), cl.start(2, 1), cl.start(3, 1)
-	b.seek(1, a.at)
-	c.seek(1, a.at)
-	b.sees(t, 3, "alive", in(Alive, 1))
-	c.sees(t, 2, "alive", in(Alive, 1))
+	b.expect(1, a.addr)
+	c.expect(1, a.addr)
+	b.awaitHost(t, 3, "alive", inState(Alive, 1))
+	c.awaitHost(t, 2, "alive", inState(Alive, 1))
 }
 
 // Hosts of another cluster or with another key are ignored, whichever side initiates the join, and
@@ -160,11 +160,11 @@ func TestStrangers(t *testing.T) {
 		"another key":     func(c *Config) { c.Key = Key{2} },
 	} {
 		x := cl.start(9, 1, edit)
-		x.seek(1, a.at)
-		a.Seek([]ExpectedHost{{UUID: uuid(9), Addrs: []string{x.at}}})
+		x.expect(1, a.addr)
+		a.SetExpected([]ExpectedHost{{UUID: uuid(9), Addrs: []string{x.addr}}})
 		b := cl.start(2, 1)
-		b.seek(1, a.at)
-		a.sees(t, 2, "alive", in(Alive, 1))
+		b.expect(1, a.addr)
+		a.awaitHost(t, 2, "alive", inState(Alive, 1))
 		if h := a.Host(uuid(9)); h.State != Unknown {
 			t.Errorf("%s: the foreign host is seen as %+v", name, h)
 		}
@@ -172,18 +172,18 @@ func TestStrangers(t *testing.T) {
 			t.Errorf("%s: the foreign host sees %+v", name, h)
 		}
 		b.stop()
-		a.sees(t, 2, "gone", in(Left, 1))
+		a.awaitHost(t, 2, "gone", inState(Left, 1))
 	}
 }
 
 // Garbage and idle connections on the gossip port do not block gossip, and use a bounded number of
 // goroutines.
-func TestGarbage(t *testing.T) {
+func TestGarbageTrafficIsBounded(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a := cl.start(1, 1)
 	junk := make([]byte, 4<<10)
 	rand.Read(junk)
-	udp, err := net.Dial("udp", a.at)
+	udp, err := net.Dial("udp", a.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestGarbage(t *testing.T) {
 	}
 	before := runtime.NumGoroutine()
 	for i := range 4 * maxStreams {
-		c, err := net.Dial("tcp", a.at)
+		c, err := net.Dial("tcp", a.addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -208,8 +208,8 @@ func TestGarbage(t *testing.T) {
 		t.Errorf("%d goroutines more, want at most one for each of %d streams", now-before, maxStreams)
 	}
 	b := cl.start(2, 1)
-	b.seek(1, a.at)
-	a.sees(t, 2, "alive", in(Alive, 1))
+	b.expect(1, a.addr)
+	a.awaitHost(t, 2, "alive", inState(Alive, 1))
 	for _, x := range []*testHost{a, b} {
 		if strings.Contains(x.log.String(), "level=ERROR") || strings.Contains(x.log.String(), "level=WARN") {
 			t.Errorf("garbage was logged:\n%s", x.log)
@@ -218,12 +218,12 @@ func TestGarbage(t *testing.T) {
 }
 
 // All goroutines exit soon after Run returns.
-func TestEndsWithItsGoroutines(t *testing.T) {
+func TestRunLeaksNoGoroutines(t *testing.T) {
 	before := runtime.NumGoroutine()
 	cl := &cluster{t, Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)
-	a.seek(2, b.at)
-	a.sees(t, 2, "alive", in(Alive, 1))
+	a.expect(2, b.addr)
+	a.awaitHost(t, 2, "alive", inState(Alive, 1))
 	a.stop()
 	b.stop()
 	for end := time.Now().Add(20 * time.Second); runtime.NumGoroutine() > before; time.Sleep(20 * time.Millisecond) {
@@ -297,8 +297,8 @@ func TestAddrsFor(t *testing.T) {
 func TestUseKeys(t *testing.T) {
 	cl := &cluster{t, Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)
-	a.seek(2, b.at)
-	a.sees(t, 2, "alive", in(Alive, 1))
+	a.expect(2, b.addr)
+	a.awaitHost(t, 2, "alive", inState(Alive, 1))
 	for _, keys := range [][]Key{{{2}, {1}}, {{2}}} {
 		for _, r := range []*testHost{a, b} {
 			if err := r.UseKeys(keys[0], keys[1:]...); err != nil {
@@ -307,10 +307,10 @@ func TestUseKeys(t *testing.T) {
 		}
 	}
 	late, old := cl.start(3, 1, func(c *Config) { c.Key = Key{2} }), cl.start(4, 1)
-	old.seek(1, a.at)
-	late.seek(1, a.at)
-	a.sees(t, 3, "alive", in(Alive, 1))
-	b.sees(t, 3, "alive", in(Alive, 1))
+	old.expect(1, a.addr)
+	late.expect(1, a.addr)
+	a.awaitHost(t, 3, "alive", inState(Alive, 1))
+	b.awaitHost(t, 3, "alive", inState(Alive, 1))
 	if h := a.Host(uuid(4)); h.State != Unknown {
 		t.Errorf("a host with the old key is seen as %+v", h)
 	}

@@ -28,19 +28,19 @@ type hostTable struct {
 	hosts map[id.UUID]Host
 }
 
-func newBook(self id.UUID) hostTable { return hostTable{self: self, hosts: map[id.UUID]Host{}} }
+func newHostTable(self id.UUID) hostTable { return hostTable{self: self, hosts: map[id.UUID]Host{}} }
 
 // update records the state of a host, and reports whether the table changed.
-func (b *hostTable) note(h Host) bool {
-	was, known := b.hosts[h.UUID]
+func (b *hostTable) update(h Host) bool {
+	prev, known := b.hosts[h.UUID]
 	switch {
-	case h.UUID == b.self, h.Start < was.Start, !known && len(b.hosts) >= maxHosts:
+	case h.UUID == b.self, h.Start < prev.Start, !known && len(b.hosts) >= maxHosts:
 		return false
 	case !known && h.State != Alive: // it was gone before this host started listening
 		return false
-	case h.Start == was.Start && h.State == was.State && h.EndPoint == was.EndPoint && h.Dnode == was.Dnode:
+	case h.Start == prev.Start && h.State == prev.State && h.EndPoint == prev.EndPoint && h.Dnode == prev.Dnode:
 		return false
-	case h.Start > was.Start && h.State != Alive:
+	case h.Start > prev.Start && h.State != Alive:
 		return false // this start was never seen alive
 	}
 	b.hosts[h.UUID] = h
@@ -51,48 +51,48 @@ func (b *hostTable) alive(u id.UUID) bool { return b.hosts[u].State == Alive }
 
 // Timing of the search for missing hosts.
 const (
-	seekFirst    = 500 * time.Millisecond // doubled up to seekMost
-	seekMost     = 15 * time.Second
-	lookupWithin = 2 * time.Second
+	minJoinBackoff = 500 * time.Millisecond // doubled up to maxJoinBackoff
+	maxJoinBackoff = 15 * time.Second
+	lookupTimeout  = 2 * time.Second
 	// blockedAfter is how long a connected host may be missing from gossip before a warning is
 	// logged. It covers several join attempts.
 	blockedAfter = 20 * time.Second
-	// idle is the wake-up interval when nothing is scheduled.
-	idle = time.Minute
+	// idleInterval is the wake-up interval when nothing is scheduled.
+	idleInterval = time.Minute
 )
 
 // seeker decides when and where to look for hosts that are missing from gossip. It performs no
 // I/O; its owner passes in the time and acts on the results.
 type seeker struct {
-	sought []ExpectedHost
-	due    time.Time
-	wait   time.Duration // backoff after the next attempt
-	silent map[id.UUID]silence
+	expected []ExpectedHost
+	due      time.Time
+	backoff  time.Duration // backoff after the next attempt
+	silent   map[id.UUID]silence
 }
 
 // silence tracks a host that is connected but missing from gossip.
 type silence struct {
-	since time.Time
-	said  bool
+	since  time.Time
+	logged bool
 }
 
 // blockage reports that gossip with a connected host is blocked, or that it has recovered.
 type blockage struct {
-	host ExpectedHost
-	over bool
+	host      ExpectedHost
+	recovered bool
 }
 
-func newSeeker() seeker { return seeker{wait: seekFirst, silent: map[id.UUID]silence{}} }
+func newSeeker() seeker { return seeker{backoff: minJoinBackoff, silent: map[id.UUID]silence{}} }
 
-// seek sets the expected hosts. Any change resets the backoff.
-func (s *seeker) seek(now time.Time, list []ExpectedHost) {
-	same := slices.EqualFunc(s.sought, list, func(a, b ExpectedHost) bool {
-		return a.UUID == b.UUID && a.Linked == b.Linked && slices.Equal(a.Addrs, b.Addrs)
+// setExpected sets the expected hosts. Any change resets the backoff.
+func (s *seeker) setExpected(now time.Time, list []ExpectedHost) {
+	same := slices.EqualFunc(s.expected, list, func(a, b ExpectedHost) bool {
+		return a.UUID == b.UUID && a.Connected == b.Connected && slices.Equal(a.Addrs, b.Addrs)
 	})
 	if same {
 		return
 	}
-	s.sought, s.due, s.wait = list, now, seekFirst
+	s.expected, s.due, s.backoff = list, now, minJoinBackoff
 	for u := range s.silent {
 		if !slices.ContainsFunc(list, func(x ExpectedHost) bool { return x.UUID == u }) {
 			delete(s.silent, u)
@@ -100,11 +100,11 @@ func (s *seeker) seek(now time.Time, list []ExpectedHost) {
 	}
 }
 
-// look returns the addresses to join now. The result is empty if no host is missing or the backoff
+// addrsToJoin returns the addresses to join now. The result is empty if no host is missing or the backoff
 // has not expired.
-func (s *seeker) look(now time.Time, alive func(id.UUID) bool) []string {
+func (s *seeker) addrsToJoin(now time.Time, alive func(id.UUID) bool) []string {
 	var addrs []string
-	for _, x := range s.sought {
+	for _, x := range s.expected {
 		if alive(x.UUID) {
 			continue
 		}
@@ -115,25 +115,25 @@ func (s *seeker) look(now time.Time, alive func(id.UUID) bool) []string {
 		}
 	}
 	if len(addrs) == 0 {
-		s.due, s.wait = now, seekFirst // search at once for the next host that is lost
+		s.due, s.backoff = now, minJoinBackoff // search at once for the next host that is lost
 		return nil
 	}
 	if now.Before(s.due) {
 		return nil
 	}
-	s.due = now.Add(s.wait)
-	s.wait = min(2*s.wait, seekMost)
+	s.due = now.Add(s.backoff)
+	s.backoff = min(2*s.backoff, maxJoinBackoff)
 	return addrs
 }
 
-// again returns the delay until the next scheduled check.
-func (s *seeker) again(now time.Time) time.Duration {
-	next := idle
+// nextDelay returns the delay until the next scheduled check.
+func (s *seeker) nextDelay(now time.Time) time.Duration {
+	next := idleInterval
 	if s.due.After(now) {
 		next = s.due.Sub(now)
 	}
 	for _, x := range s.silent {
-		if !x.said {
+		if !x.logged {
 			next = min(next, max(x.since.Add(blockedAfter).Sub(now), time.Millisecond))
 		}
 	}
@@ -141,23 +141,23 @@ func (s *seeker) again(now time.Time) time.Duration {
 }
 
 // blocked returns the blockages and recoveries that are due to be logged.
-func (s *seeker) blocked(now time.Time, alive func(id.UUID) bool) (news []blockage) {
-	for _, x := range s.sought {
-		was, silent := s.silent[x.UUID]
+func (s *seeker) blocked(now time.Time, alive func(id.UUID) bool) (changes []blockage) {
+	for _, x := range s.expected {
+		prev, silent := s.silent[x.UUID]
 		switch {
-		case !x.Linked || alive(x.UUID):
+		case !x.Connected || alive(x.UUID):
 			delete(s.silent, x.UUID)
-			if was.said && alive(x.UUID) {
-				news = append(news, blockage{x, true})
+			if prev.logged && alive(x.UUID) {
+				changes = append(changes, blockage{x, true})
 			}
 		case !silent:
 			s.silent[x.UUID] = silence{since: now}
-		case !was.said && now.Sub(was.since) >= blockedAfter:
-			s.silent[x.UUID] = silence{since: was.since, said: true}
-			news = append(news, blockage{x, false})
+		case !prev.logged && now.Sub(prev.since) >= blockedAfter:
+			s.silent[x.UUID] = silence{since: prev.since, logged: true}
+			changes = append(changes, blockage{x, false})
 		}
 	}
-	return news
+	return changes
 }
 
 // join tries to join the gossip at each address. It ignores failures, because the seeker retries.
@@ -175,12 +175,12 @@ func join(ctx context.Context, s *serf.Serf, addrs []string) {
 // resolve returns at most three addresses for host:port. The library's own resolver is avoided,
 // because it queries name servers that this machine may not use.
 func resolve(ctx context.Context, addr string) []netip.AddrPort {
-	const most = 3
+	const maxAddrs = 3
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupWithin)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	number, err := net.DefaultResolver.LookupPort(ctx, "tcp", port)
 	if err != nil {
@@ -191,7 +191,7 @@ func resolve(ctx context.Context, addr string) []netip.AddrPort {
 		return nil
 	}
 	var list []netip.AddrPort
-	for _, ip := range ips[:min(len(ips), most)] {
+	for _, ip := range ips[:min(len(ips), maxAddrs)] {
 		list = append(list, netip.AddrPortFrom(ip.Unmap(), uint16(number)))
 	}
 	return list
@@ -207,8 +207,8 @@ const (
 	tagStart    = "s"
 )
 
-// maxEndPoint is the maximum length of an endpoint, the same as in consensus/peer.
-const maxEndPoint = 255
+// maxEndPointBytes is the maximum length of an endpoint, the same as in consensus/peer.
+const maxEndPointBytes = 255
 
 func encodeTags(c Config) map[string]string {
 	return map[string]string{
@@ -243,7 +243,7 @@ func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	if err != nil {
 		return Host{}, fmt.Errorf("parse endpoint: %w", err)
 	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" || len(endPoint) > maxEndPoint {
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" || len(endPoint) > maxEndPointBytes {
 		return Host{}, errors.New("invalid endpoint")
 	}
 	if u.IsZero() || dnode == 0 {
@@ -252,11 +252,11 @@ func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	return Host{UUID: u, Dnode: id.Host(dnode), EndPoint: endPoint, Start: start}, nil
 }
 
-// merge is a serf.MergeDelegate that admits only hosts of the local cluster.
-type merge struct{ cluster id.Cluster }
+// mergeDelegate is a serf.MergeDelegate that admits only hosts of the local cluster.
+type mergeDelegate struct{ cluster id.Cluster }
 
 // NotifyMerge rejects the whole merge if any member has invalid tags or is from another cluster.
-func (m *merge) NotifyMerge(members []*serf.Member) error {
+func (m *mergeDelegate) NotifyMerge(members []*serf.Member) error {
 	for _, x := range members {
 		if _, err := parseTags(x.Tags, m.cluster); err != nil {
 			return fmt.Errorf("refuse %s: %w", x.Name, err)

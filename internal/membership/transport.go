@@ -19,10 +19,10 @@ import (
 
 // Limits on the resources that unauthenticated peers can use.
 const (
-	maxPacket      = 2 << 10  // larger packets are dropped
-	maxStreams     = 16       // accepted streams; a new one evicts the oldest of the busiest address (an exchange takes milliseconds)
-	maxStreamBytes = 64 << 10 // bytes read per stream; enough for the states of a hundred hosts
-	retryAccept    = 100 * time.Millisecond
+	maxPacketBytes   = 2 << 10  // larger packets are dropped
+	maxStreams       = 16       // accepted streams; a new one evicts the oldest of the busiest address (an exchange takes milliseconds)
+	maxStreamBytes   = 64 << 10 // bytes read per stream; enough for the states of a hundred hosts
+	acceptRetryDelay = 100 * time.Millisecond
 )
 
 // Ports holds the TCP and UDP sockets for gossip, which use the same port number.
@@ -60,7 +60,7 @@ func (p *Ports) Close() { _ = errors.Join(p.tcp.Close(), p.udp.Close()) } // no 
 type transport struct {
 	ports     *Ports
 	advertise netip.AddrPort
-	dial      func(addr string, within time.Duration) (net.Conn, error)
+	dial      func(addr string, timeout time.Duration) (net.Conn, error)
 	packets   chan *memberlist.Packet // unbuffered; the socket buffer is the queue, and the kernel drops the excess
 	streams   chan net.Conn
 	limiter   *connlimit.Limiter // limits accepted streams; none is ever busy, so Admit always succeeds
@@ -78,8 +78,8 @@ func newTransport(ctx context.Context, ports *Ports, advertise netip.AddrPort) *
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), limiter: connlimit.New(maxStreams),
 	}
 	t.running, t.stop = context.WithCancel(context.Background())
-	t.dial = func(addr string, within time.Duration) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, within)
+	t.dial = func(addr string, timeout time.Duration) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		var d net.Dialer
 		return d.DialContext(ctx, "tcp", addr)
@@ -119,13 +119,13 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
 // DialTimeout implements memberlist.Transport.
-func (t *transport) DialTimeout(addr string, within time.Duration) (net.Conn, error) {
-	return t.dial(addr, within)
+func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	return t.dial(addr, timeout)
 }
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
-func (t *transport) DialAddressTimeout(a memberlist.Address, within time.Duration) (net.Conn, error) {
-	return t.dial(a.Addr, within)
+func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	return t.dial(a.Addr, timeout)
 }
 
 // StreamCh implements memberlist.Transport.
@@ -147,13 +147,13 @@ func (t *transport) close() {
 
 // readPackets passes packets to memberlist until the socket is closed.
 func (t *transport) readPackets() {
-	buffer := make([]byte, maxPacket+1)
+	buffer := make([]byte, maxPacketBytes+1)
 	for {
 		n, from, err := t.ports.udp.ReadFrom(buffer)
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
-		case err != nil || n == 0 || n > maxPacket:
+		case err != nil || n == 0 || n > maxPacketBytes:
 			continue // an error refers to an earlier packet that could not be delivered
 		}
 		p := &memberlist.Packet{Buf: slices.Clone(buffer[:n]), From: from, Timestamp: time.Now()}
@@ -173,7 +173,7 @@ func (t *transport) acceptStreams() {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil: // probably out of file descriptors; retry when some have been closed
-			if loop.Pause(t.running, retryAccept) != nil {
+			if loop.Pause(t.running, acceptRetryDelay) != nil {
 				return
 			}
 			continue

@@ -26,27 +26,27 @@ func Missing(dir string) string {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
 	}
-	table, err := os.ReadFile("/etc/fstab")
+	fstab, err := os.ReadFile("/etc/fstab")
 	if err != nil {
 		return ""
 	}
-	now, err := os.ReadFile("/proc/self/mountinfo")
+	mountinfo, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return ""
 	}
-	return missing(dir, string(table), string(now))
+	return missing(dir, string(fstab), string(mountinfo))
 }
 
 // missing implements Missing. fstab has the format of fstab(5), and mountinfo that of
 // proc_pid_mountinfo(5).
-func missing(dir, table, now string) (at string) {
+func missing(dir, fstab, mountinfo string) (at string) {
 	mounted := map[string]bool{}
-	for line := range strings.Lines(now) {
+	for line := range strings.Lines(mountinfo) {
 		if f := strings.Fields(line); len(f) > 4 {
 			mounted[unescape(f[4])] = true
 		}
 	}
-	for line := range strings.Lines(table) {
+	for line := range strings.Lines(fstab) {
 		f := strings.Fields(line)
 		if len(f) < 3 || strings.HasPrefix(f[0], "#") {
 			continue

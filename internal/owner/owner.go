@@ -32,7 +32,7 @@ func Become(dir string) (name string, err error) {
 	if !ok || stat.Uid == 0 {
 		return "", nil
 	}
-	name, group, groups := known(stat)
+	name, group, groups := lookupOwner(stat)
 	err = syscall.Setgroups(groups)
 	if err == nil {
 		err = syscall.Setgid(group)
@@ -46,9 +46,9 @@ func Become(dir string) (name string, err error) {
 	return name, nil
 }
 
-// known looks up the owner's name, primary group and supplementary groups. An owner without an
+// lookupOwner looks up the owner's name, primary group and supplementary groups. An owner without an
 // account gets the group of the directory.
-func known(stat *syscall.Stat_t) (name string, group int, groups []int) {
+func lookupOwner(stat *syscall.Stat_t) (name string, group int, groups []int) {
 	name, group = strconv.Itoa(int(stat.Uid)), int(stat.Gid)
 	u, err := user.LookupId(name)
 	if err != nil {

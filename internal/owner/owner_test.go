@@ -31,14 +31,14 @@ func TestBecome(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can switch to another user")
 	}
-	const nobodys = 54321 // belongs to no account
+	const unusedID = 54321 // belongs to no account
 	for _, c := range []struct {
 		name     string
 		uid, gid int
 		want     string
 	}{
-		{"another user's", nobodys, nobodys + 1, `"user 54321" <nil> 54321:54322 [54322]`},
-		{"root's", 0, nobodys, `"" <nil> 0:0 `},
+		{"another user's", unusedID, unusedID + 1, `"user 54321" <nil> 54321:54322 [54322]`},
+		{"root's", 0, unusedID, `"" <nil> 0:0 `},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()

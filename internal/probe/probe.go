@@ -25,8 +25,8 @@ import (
 // Method is the name of the call. It takes a Request and returns an Answer, both as JSON.
 const Method = "host.probe"
 
-// dialWithin is the timeout for connecting back to the caller. It allows for one lost packet.
-const dialWithin = 2 * time.Second
+// dialTimeout is the timeout for connecting back to the caller. It allows for one lost packet.
+const dialTimeout = 2 * time.Second
 
 // A Request describes the calling host. None of its fields is authenticated.
 type Request struct {
@@ -43,8 +43,8 @@ type Answer struct {
 	GossipPort uint16     `json:"gossip_port"`
 	HTTPPort   uint16     `json:"http_port"`
 	// The following fields are set only if the caller is the host's firstEp or secondEp.
-	Differ []string `json:"differ,omitempty"` // configuration keys whose values differ
-	Back   []Dial   `json:"back,omitempty"`
+	DifferingKeys []string `json:"differ,omitempty"` // configuration keys whose values differ
+	DialBacks     []Dial   `json:"back,omitempty"`
 }
 
 // A Dial is the result of connecting back to one port of the caller.
@@ -86,7 +86,7 @@ func (h Host) Answer(ctx context.Context, _ peer.Remote, body []byte) ([]byte, e
 	c := h.Config
 	a := Answer{Cluster: h.Cluster(), Bootstraps: c.FirstEp == c.EndPoint(), GossipPort: c.GossipPort, HTTPPort: c.HTTPPort}
 	if addresses := h.addressesOf(q); len(addresses) > 0 {
-		a.Differ, a.Back = differ(settings(c), q.Settings), dial(ctx, addresses)
+		a.DifferingKeys, a.DialBacks = differingKeys(settings(c), q.Settings), dial(ctx, addresses)
 	}
 	a.Time = h.Now() // last, so that it is only half a round trip old when it arrives
 	return json.Marshal(a)
@@ -107,10 +107,10 @@ func (h Host) addressesOf(q Request) []string {
 	return nil
 }
 
-// differ returns the sorted keys whose values differ. It ignores keys that only one version has.
-func differ(here, there map[string]string) (keys []string) {
-	for key, value := range here {
-		if other, known := there[key]; known && !conf.SameValue(key, other, value) {
+// differingKeys returns the sorted keys whose values differ. It ignores keys that only one version has.
+func differingKeys(local, remote map[string]string) (keys []string) {
+	for key, value := range local {
+		if other, known := remote[key]; known && !conf.SameValue(key, other, value) {
 			keys = append(keys, key)
 		}
 	}
@@ -124,7 +124,7 @@ func dial(ctx context.Context, addresses []string) []Dial {
 	for i, address := range addresses {
 		all.Go(func() {
 			list[i].Address = address
-			conn, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", address)
+			conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", address)
 			if err != nil {
 				list[i].Error = err.Error()
 				return

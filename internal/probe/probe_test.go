@@ -32,7 +32,7 @@ func FuzzAnswer(f *testing.F) {
 		if err := json.Unmarshal(body, &a); err != nil {
 			t.Fatal(err)
 		}
-		for _, d := range a.Back {
+		for _, d := range a.DialBacks {
 			if d.Address != "127.0.0.2:6030" && d.Address != "127.0.0.2:6031" {
 				t.Errorf("%s made it dial %s", request, d.Address)
 			}

@@ -28,8 +28,8 @@ func (a *Account) settings() []accountSetting {
 }
 
 type accountSetting struct {
-	name string
-	at   **bool
+	name  string
+	field **bool
 }
 
 // account parses ENABLE, SYSINFO, CREATEDB and IMPORTUSERS, each followed by 0 or 1, in any order.
@@ -37,9 +37,9 @@ func (p *parser) account(a *Account) {
 	for found := true; found; {
 		found = false
 		for _, s := range a.settings() {
-			if *s.at == nil && p.accept(s.name) {
+			if *s.field == nil && p.accept(s.name) {
 				on := p.uint(1) == 1
-				*s.at, found = &on, true
+				*s.field, found = &on, true
 			}
 		}
 	}
@@ -47,17 +47,17 @@ func (p *parser) account(a *Account) {
 
 // privilege parses {READ | WRITE | ALL | REPLICATE}, ... ON db.table {TO | FROM} user.
 func (p *parser) privilege(preposition string) *Grant {
-	var what Privilege
+	var privileges Privilege
 	for {
 		switch {
 		case p.accept("read"):
-			what |= Read
+			privileges |= Read
 		case p.accept("write"):
-			what |= Write
+			privileges |= Write
 		case p.accept("replicate"):
-			what |= Replication
+			privileges |= Replication
 		case p.accept("all"):
-			what |= All
+			privileges |= All
 		default:
 			p.unexpected()
 		}
@@ -67,11 +67,11 @@ func (p *parser) privilege(preposition string) *Grant {
 	}
 	p.expect("on")
 	on := p.scope()
-	if what&Replication != 0 && on.Table != "" {
+	if privileges&Replication != 0 && on.Table != "" {
 		p.fail(errorf(CodeInvalid, "Invalid parameters: REPLICATE applies to whole databases: use ON %s", Scope{Database: on.Database}))
 	}
 	p.expect(preposition)
-	return &Grant{Privilege: what, On: on, User: p.userName()}
+	return &Grant{Privilege: privileges, On: on, User: p.userName()}
 }
 
 // scope parses *.*, db.* or db.table.
@@ -134,8 +134,8 @@ func (s *AlterUser) String() string {
 func (a Account) String() string {
 	var b strings.Builder
 	for _, s := range a.settings() {
-		if *s.at != nil {
-			b.WriteString(" " + strings.ToUpper(s.name) + when(**s.at, " 1") + when(!**s.at, " 0"))
+		if *s.field != nil {
+			b.WriteString(" " + strings.ToUpper(s.name) + when(**s.field, " 1") + when(!**s.field, " 0"))
 		}
 	}
 	return b.String()
@@ -212,54 +212,54 @@ type Permission struct {
 // InformationSchema is the name of the database whose tables expose the catalog.
 const InformationSchema = "information_schema"
 
-var super = []Permission{{Right: RightSuper}}
+var superUserOnly = []Permission{{Right: RightSuper}}
 
 // Permissions implements Statement.
-func (*CreateDnode) Permissions() []Permission { return super }
+func (*CreateDnode) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*DropDnode) Permissions() []Permission { return super }
+func (*DropDnode) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*RestoreDnode) Permissions() []Permission { return super }
+func (*RestoreDnode) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*AlterArbitrator) Permissions() []Permission { return super }
+func (*AlterArbitrator) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*AlterSecret) Permissions() []Permission { return super }
+func (*AlterSecret) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*TrustClock) Permissions() []Permission { return super }
+func (*TrustClock) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*CreateMnode) Permissions() []Permission { return super }
+func (*CreateMnode) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*DropMnode) Permissions() []Permission { return super }
+func (*DropMnode) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*AlterDatabase) Permissions() []Permission { return super }
+func (*AlterDatabase) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*DropDatabase) Permissions() []Permission { return super }
+func (*DropDatabase) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*CreateUser) Permissions() []Permission { return super }
+func (*CreateUser) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*DropUser) Permissions() []Permission { return super }
+func (*DropUser) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*Grant) Permissions() []Permission { return super }
+func (*Grant) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*Revoke) Permissions() []Permission { return super }
+func (*Revoke) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement: every account may change its own password.
 func (s *AlterUser) Permissions() []Permission {
 	if s.Account != (Account{}) {
-		return super
+		return superUserOnly
 	}
 	return []Permission{{Right: RightAccount, User: s.Name}}
 }
@@ -279,20 +279,20 @@ func (s *CreateTable) Permissions() []Permission {
 
 // Permissions implements Statement.
 func (s *CreateChildTables) Permissions() []Permission {
-	needs := make([]Permission, 0, len(s.Tables))
+	perms := make([]Permission, 0, len(s.Tables))
 	for _, t := range s.Tables {
-		needs = append(needs, Permission{Right: RightWrite, On: t.Table, Stable: t.Using.Table.Name})
+		perms = append(perms, Permission{Right: RightWrite, On: t.Table, Stable: t.Using.Table.Name})
 	}
-	return needs
+	return perms
 }
 
 // Permissions implements Statement. An account that may write rows of one table may not drop it.
 func (s *DropTable) Permissions() []Permission {
-	needs := make([]Permission, 0, len(s.Tables))
+	perms := make([]Permission, 0, len(s.Tables))
 	for _, t := range s.Tables {
-		needs = append(needs, t.Table.databasePermission(RightWrite))
+		perms = append(perms, t.Table.databasePermission(RightWrite))
 	}
-	return needs
+	return perms
 }
 
 // databasePermission returns a Permission for right r on the entire database of t.
@@ -316,7 +316,7 @@ func (s *Show) Permissions() []Permission {
 			return []Permission{{Right: k.right, On: on}}
 		}
 	}
-	return super
+	return superUserOnly
 }
 
 // Permissions implements Statement.
@@ -337,11 +337,11 @@ func (s *Insert) Permissions() []Permission {
 	if s.tables == 0 {
 		return nil
 	}
-	return []Permission{s.target.Need()}
+	return []Permission{s.target.Permission()}
 }
 
-// Need returns the permission required to write rows to the target.
-func (t *Target) Need() Permission {
+// Permission returns the permission required to write rows to the target.
+func (t *Target) Permission() Permission {
 	n := Permission{Right: RightWrite, On: t.Table}
 	if t.Using != nil {
 		n.Stable = t.Using.Table.Name

@@ -166,8 +166,8 @@ func (s *Delete) Target() TableName { return s.Table }
 
 // Dropped identifies a dropped database or table that is still in the trash.
 type Dropped struct {
-	Of TableName // an empty Name refers to the database itself
-	ID int64     // the ID in SHOW DROPPED; zero if omitted, in which case the name must be unique
+	Object TableName // an empty Name refers to the database itself
+	ID     int64     // the ID in SHOW DROPPED; zero if omitted, in which case the name must be unique
 
 	Stable bool // the statement uses STABLE; either keyword matches either kind of table
 }
@@ -185,11 +185,11 @@ func (p *parser) undrop() Statement {
 	s := &UndropOrPurge{Dropped: p.dropped()}
 	switch {
 	case !p.accept("as"):
-	case s.Of.Name == "":
+	case s.Object.Name == "":
 		s.As = p.ident(MaxDatabaseName)
 	default:
 		as := p.tableName()
-		if s.As = as.Name; as.Database != "" && as.Database != s.Of.Database {
+		if s.As = as.Name; as.Database != "" && as.Database != s.Object.Database {
 			p.fail(errorf(CodeInvalid, "Invalid parameters: UNDROP cannot move a table to another database: write AS %s", quoteName(as.Name)))
 		}
 	}
@@ -199,11 +199,11 @@ func (p *parser) undrop() Statement {
 func (p *parser) dropped() (d Dropped) {
 	switch {
 	case p.accept("database"):
-		d.Of.Database = p.ident(MaxDatabaseName)
+		d.Object.Database = p.ident(MaxDatabaseName)
 	case p.accept("table"):
-		d.Of = p.tableName()
+		d.Object = p.tableName()
 	case p.accept("stable"):
-		d.Of, d.Stable = p.tableName(), true
+		d.Object, d.Stable = p.tableName(), true
 	default:
 		p.unexpected()
 	}
@@ -215,10 +215,10 @@ func (p *parser) dropped() (d Dropped) {
 
 func (d Dropped) String() string {
 	id := when(d.ID != 0, fmt.Sprintf(" ID %d", d.ID))
-	if d.Of.Name == "" {
-		return "DATABASE " + quoteName(d.Of.Database) + id
+	if d.Object.Name == "" {
+		return "DATABASE " + quoteName(d.Object.Database) + id
 	}
-	return when(d.Stable, "S") + "TABLE " + d.Of.String() + id
+	return when(d.Stable, "S") + "TABLE " + d.Object.String() + id
 }
 
 func (s *UndropOrPurge) String() string {
@@ -234,8 +234,8 @@ func (s *UndropOrPurge) String() string {
 // Permissions implements Statement. Only a super user may purge. UNDROP of a table also needs
 // READ on the database, or a grant on a new table of that name would expose the old rows.
 func (s *UndropOrPurge) Permissions() []Permission {
-	if s.Purge || s.Of.Name == "" {
-		return super
+	if s.Purge || s.Object.Name == "" {
+		return superUserOnly
 	}
-	return []Permission{s.Of.databasePermission(RightWrite), s.Of.databasePermission(RightRead)}
+	return []Permission{s.Object.databasePermission(RightWrite), s.Object.databasePermission(RightRead)}
 }

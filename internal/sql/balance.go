@@ -133,19 +133,19 @@ func (s *AlterBalance) String() string {
 }
 
 // Permissions implements Statement.
-func (*Balance) Permissions() []Permission { return super }
+func (*Balance) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*Redistribute) Permissions() []Permission { return super }
+func (*Redistribute) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*KillTransaction) Permissions() []Permission { return super }
+func (*KillTransaction) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*AlterLabels) Permissions() []Permission { return super }
+func (*AlterLabels) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*AlterBalance) Permissions() []Permission { return super }
+func (*AlterBalance) Permissions() []Permission { return superUserOnly }
 
 // Drain is ALTER DNODE n {DRAIN | UNDRAIN} or ALTER ARBITRATOR {DRAIN | UNDRAIN}.
 type Drain struct {
@@ -170,4 +170,4 @@ func (s *Drain) String() string {
 }
 
 // Permissions implements Statement.
-func (*Drain) Permissions() []Permission { return super }
+func (*Drain) Permissions() []Permission { return superUserOnly }

@@ -355,7 +355,7 @@ func (p *parser) columnType(name string) Column {
 	if c.Type >= TypeTinyInt && c.Type <= TypeBigInt && p.accept("unsigned") {
 		c.Type += TypeUTinyInt - TypeTinyInt
 	}
-	_, c.Length = c.Type.lengths()
+	_, c.Length = c.Type.lengthRange()
 	switch c.Type {
 	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
 		c.Length = p.length(uint64(c.Length))

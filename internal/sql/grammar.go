@@ -306,8 +306,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 func optionTable() [][]string {
 	rows := [][]string{{"option", "values", "default"}}
 	for _, o := range options {
-		_, preset, _ := strings.Cut(o.defaultSetting().String(), " ")
-		rows = append(rows, []string{strings.ToUpper(strings.ReplaceAll(o.names, " ", ", ")), o.values(), preset})
+		_, defaultValue, _ := strings.Cut(o.defaultSetting().String(), " ")
+		rows = append(rows, []string{strings.ToUpper(strings.ReplaceAll(o.names, " ", ", ")), o.values(), defaultValue})
 	}
 	return rows
 }
@@ -320,8 +320,8 @@ func (o *option) values() string {
 	case o.form == formText:
 		return "a text"
 	case o.form == formSpan:
-		return minutesText(o.min) + " to " + minutesText(o.max)
-	case o.max >= anyInt:
+		return formatMinutes(o.min) + " to " + formatMinutes(o.max)
+	case o.max >= maxIntOption:
 		return fmt.Sprint(o.min, " or more")
 	}
 	return fmt.Sprint(o.min, " to ", o.max)

@@ -13,7 +13,7 @@ import (
 )
 
 // findInSource returns the first submatch of each match of pattern in this package's non-test code.
-func inSource(t *testing.T, pattern string) (found []string) {
+func findInSource(t *testing.T, pattern string) (found []string) {
 	t.Helper()
 	names, _ := filepath.Glob("*.go") // the pattern is valid
 	for _, name := range slices.DeleteFunc(names, func(n string) bool { return strings.HasSuffix(n, "_test.go") }) {
@@ -45,7 +45,7 @@ func TestGrammarHasEveryStatement(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range inSource(t, `\*(\w+)\) Needs\(\)`) {
+	for _, name := range findInSource(t, `\*(\w+)\) Needs\(\)`) {
 		if !statements["*sql."+name] {
 			t.Errorf("Grammar has no example of %s", name)
 		}
@@ -58,8 +58,8 @@ func TestGrammarHasEveryStatement(t *testing.T) {
 }
 
 // The manual mentions every keyword, option and type that the parser accepts.
-func TestGrammarHasEveryWord(t *testing.T) {
-	words := inSource(t, `\bp\.(?:accept|expect|is|limit|privilege)\(("[^)]+")\)`)
+func TestGrammarHasEveryKeyword(t *testing.T) {
+	words := findInSource(t, `\bp\.(?:accept|expect|is|limit|privilege)\(("[^)]+")\)`)
 	for name := range optionsByName {
 		words = append(words, name)
 	}
@@ -83,7 +83,9 @@ func TestGrammarHasEveryWord(t *testing.T) {
 	}
 }
 
-func TestManualIsTheGrammar(t *testing.T) { golden.Check(t, "../../../docs/sql.md", []byte(manual())) }
+func TestManualMatchesGrammar(t *testing.T) {
+	golden.Check(t, "../../../docs/sql.md", []byte(manual()))
+}
 
 // manual returns the expected content of docs/sql.md.
 func manual() string {

@@ -20,10 +20,10 @@ import (
 type Insert struct {
 	p        parser
 	target   Target
-	tables   int       // number of targets found so far
-	unread   bool      // the values of target have not been read yet
-	head     head      // the source text of target
-	literals []Literal // reusable buffer for the tag values of target
+	tables   int         // number of targets found so far
+	unread   bool        // the values of target have not been read yet
+	header   tableHeader // the source text of target
+	literals []Literal   // reusable buffer for the tag values of target
 }
 
 // Target is one table of an Insert.
@@ -57,8 +57,8 @@ func (s *Insert) Next() bool {
 		p.finish()
 		return false
 	}
-	if s.tables++; s.tables == 1 || !s.sameHead() {
-		s.newHead()
+	if s.tables++; s.tables == 1 || !s.reuseHeader() {
+		s.parseHeader()
 	}
 	s.unread = p.err == nil
 	return s.unread
@@ -73,12 +73,12 @@ func (s *Insert) Next() bool {
 // of the batches are undefined.
 func (s *Insert) Read(table []Column, m TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
-	b, wrong := into.batchFor(table, s.target.Columns)
-	if wrong != nil {
-		s.p.fail(wrong)
+	b, planErr := into.batchFor(table, s.target.Columns)
+	if planErr != nil {
+		s.p.fail(planErr)
 		return nil, 0, s.Err()
 	}
-	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), moment: m, precision: p}
+	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), timeCtx: m, precision: p}
 	r.groups()
 	return r.rows, r.first, s.Err()
 }
@@ -91,7 +91,7 @@ type reader struct {
 	plan      []slot
 	rows      *Rows
 	first     int // index in rows of this table's first row
-	moment    TimeContext
+	timeCtx   TimeContext
 	precision Precision
 }
 
@@ -134,7 +134,7 @@ func (r *reader) group(s string, i int) int {
 		for i < len(s) && s[i] == ' ' {
 			i++
 		}
-		switch c.form {
+		switch c.storage {
 		case StoreInts:
 			n, j := fastInt(s, i)
 			if j > i && j < len(s) && s[j] == c.delim && n >= c.min && n <= c.max {
@@ -145,7 +145,7 @@ func (r *reader) group(s string, i int) int {
 		case StoreFloats:
 			f, j := fastFloat(s, i)
 			if j > i && j < len(s) && s[j] == c.delim {
-				if c.single {
+				if c.isFloat32 {
 					f = float64(float32(f))
 				}
 				c.values.Floats = append(c.values.Floats, f)
@@ -203,14 +203,14 @@ func (r *reader) value(c *slot, i int) int {
 		}
 		return -1
 	}
-	v, err := r.moment.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, c.column, r.precision)
+	v, err := r.timeCtx.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, c.column, r.precision)
 	if err == nil && c.values == nil && v.IsNull() {
 		err = errorf(CodeValueType, "Invalid value type: the timestamp cannot be NULL")
 	}
 	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
 		minus := p.isSymbol("-")
 		p.advance()
-		v.Int, err = r.moment.Add(v.Int, p.duration(), minus, r.precision)
+		v.Int, err = r.timeCtx.Add(v.Int, p.duration(), minus, r.precision)
 		if p.err != nil {
 			return -1
 		}
@@ -232,8 +232,8 @@ func (r *reader) value(c *slot, i int) int {
 }
 
 // isNull reports whether s begins with NULL, in any case, directly followed by delim.
-func isNull(s string, stop byte) bool {
-	return len(s) > 4 && s[4] == stop && s[0]|0x20 == 'n' && strings.EqualFold(s[:4], "null")
+func isNull(s string, delim byte) bool {
+	return len(s) > 4 && s[4] == delim && s[0]|0x20 == 'n' && strings.EqualFold(s[:4], "null")
 }
 
 // annotate adds the current row number and the column name to err.
@@ -301,13 +301,13 @@ func (r *reader) wordConstant() Value {
 	case p.accept("false"):
 		return Bool(false)
 	case p.accept("timestamp"):
-		ts, err := ParseTime(p.stringLit(), r.moment.Zone, r.precision)
+		ts, err := ParseTime(p.stringLit(), r.timeCtx.Zone, r.precision)
 		p.check(err)
 		return Value{Type: TypeTimestamp, Int: ts}
 	case p.is("now"), p.is("today"):
-		at := r.moment.Now
+		at := r.timeCtx.Now
 		if p.is("today") {
-			at = r.moment.today()
+			at = r.timeCtx.today()
 		}
 		p.advance()
 		if p.acceptSymbol("(") {
@@ -321,7 +321,7 @@ func (r *reader) wordConstant() Value {
 	return Value{}
 }
 
-// head is the source text of a table's clause in an INSERT, without the table name and tag values:
+// tableHeader is the source text of a table's clause in an INSERT, without the table name and tag values:
 //
 //	db.t17 USING db.st TAGS (17, 'quay') (ts, v) VALUES
 //	└─┘   └────────────────┘            └─────────────┘
@@ -329,10 +329,10 @@ func (r *reader) wordConstant() Value {
 //
 // Generated statements use the same form for every table. Text that is identical to the previous
 // table's has the same meaning and is not parsed again.
-type head struct{ before, toTags, toValues string }
+type tableHeader struct{ before, toTags, toValues string }
 
-// newHead parses a table's clause up to the keyword VALUES.
-func (s *Insert) newHead() {
+// parseHeader parses a table's clause up to the keyword VALUES.
+func (s *Insert) parseHeader() {
 	p := &s.p
 	start := p.tok.pos
 	s.target = Target{Table: p.tableName()}
@@ -344,31 +344,31 @@ func (s *Insert) newHead() {
 	if p.src[rest-1] == '`' {
 		name -= len("``")
 	}
-	s.head = head{before: p.src[start:name]}
+	s.header = tableHeader{before: p.src[start:name]}
 	for p.err == nil && !p.is("values") {
 		switch {
 		case p.isSymbol("(") && s.target.Columns == nil:
 			s.target.Columns = p.idents(maxColumnName)
 		case p.is("using") && s.target.Using == nil:
 			u, values := p.usingAt()
-			s.target.Using, s.head.toTags, rest = &u, p.src[rest:values], p.last
+			s.target.Using, s.header.toTags, rest = &u, p.src[rest:values], p.last
 		default:
 			p.unsupported("INSERT ... ", []string{"select", "file"})
 			p.unexpected()
 		}
 	}
-	s.head.toValues = p.src[rest:p.pos]
+	s.header.toValues = p.src[rest:p.pos]
 }
 
 // reuseHeader is an allocation-free fast path of parseHeader for a clause that matches s.header. If
 // the clause differs or is invalid, it restores the parser's state and returns false.
-func (s *Insert) sameHead() bool {
+func (s *Insert) reuseHeader() bool {
 	p := &s.p
 	before := *p
-	if p.pos = p.tok.pos; p.skipText(s.head.before) {
+	if p.pos = p.tok.pos; p.skipText(s.header.before) {
 		p.advance()
-		s.target.Table.Name = p.identHere(maxTableName)
-		if s.sameUsing() && p.skipText(s.head.toValues) && p.skipWord(p.pos) == p.pos {
+		s.target.Table.Name = p.peekIdent(maxTableName)
+		if s.reuseUsing() && p.skipText(s.header.toValues) && p.skipWord(p.pos) == p.pos {
 			return true
 		}
 	}
@@ -376,28 +376,28 @@ func (s *Insert) sameHead() bool {
 	return false
 }
 
-// sameUsing parses the new tag values if the previous table had a USING clause. It reports whether
+// reuseUsing parses the new tag values if the previous table had a USING clause. It reports whether
 // the text matched.
-func (s *Insert) sameUsing() bool {
+func (s *Insert) reuseUsing() bool {
 	p, u := &s.p, s.target.Using
 	if u == nil {
 		return true
 	}
-	if !p.skipText(s.head.toTags) {
+	if !p.skipText(s.header.toTags) {
 		return false
 	}
 	s.literals = slices.Grow(s.literals[:0], len(u.Values))[:len(u.Values)]
 	for i := range u.Values {
-		stop := ","
+		delim := ","
 		if i == len(u.Values)-1 {
-			stop = ")"
+			delim = ")"
 		}
-		if p.plainConstant(&s.literals[i], stop) {
+		if p.plainConstant(&s.literals[i], delim) {
 			u.Values[i] = &s.literals[i]
 			continue
 		}
 		p.advance()
-		if u.Values[i] = p.expr(); !p.isSymbol(stop) {
+		if u.Values[i] = p.expr(); !p.isSymbol(delim) {
 			return false
 		}
 	}
@@ -406,21 +406,21 @@ func (s *Insert) sameUsing() bool {
 
 // plainConstant parses a simple number or string into l if delim follows it directly, and consumes
 // both. It reports whether it did so.
-func (p *parser) plainConstant(l *Literal, stop string) bool {
+func (p *parser) plainConstant(l *Literal, delim string) bool {
 	s, i := p.src, p.pos
 	for i < len(s) && s[i] == ' ' {
 		i++
 	}
-	stops := func(j int) bool { return j > i && j < len(s) && s[j] == stop[0] }
-	if n, j := fastInt(s, i); stops(j) {
+	endsAt := func(j int) bool { return j > i && j < len(s) && s[j] == delim[0] }
+	if n, j := fastInt(s, i); endsAt(j) {
 		*l, p.pos = Literal{Value{Type: TypeBigInt, Int: n}, s[i:j]}, j+1
 		return true
 	}
-	if f, j := fastFloat(s, i); stops(j) {
+	if f, j := fastFloat(s, i); endsAt(j) {
 		*l, p.pos = Literal{Value{Type: TypeDouble, Float: f}, s[i:j]}, j+1
 		return true
 	}
-	if j := plainString(s, i); stops(j) {
+	if j := plainString(s, i); endsAt(j) {
 		*l, p.pos = Literal{Value: Value{Type: TypeVarchar, Text: s[i+1 : j-1]}}, j+1
 		return true
 	}

@@ -30,7 +30,7 @@ var everyType = []Column{
 	{Name: "t2", Type: TypeTimestamp, Length: 8},
 }
 
-var testMoment = TimeContext{
+var testTimeContext = TimeContext{
 	Now:  time.Date(2024, 5, 1, 8, 30, 0, 123456789, time.UTC),
 	Zone: time.FixedZone("", 2*3600),
 }
@@ -44,7 +44,7 @@ func readAll(statement string) (targets []string, batches []*Rows, err error) {
 	}
 	insert := s.(*Insert)
 	for insert.Next() {
-		rows, _, err := insert.Read(everyType, testMoment, Millisecond, &Batches{})
+		rows, _, err := insert.Read(everyType, testTimeContext, Millisecond, &Batches{})
 		if err != nil {
 			return nil, nil, err
 		}
@@ -67,7 +67,7 @@ func cell(r *Rows, i, c int) string {
 	return Value{}.SQL()
 }
 
-func TestInsertTextGivesItsValuesBack(t *testing.T) {
+func TestInsertTextRoundTrip(t *testing.T) {
 	values := []Value{
 		{Int: -5}, {Int: 1}, {Int: -128}, {Int: 7}, {Int: -1 << 63}, {Int: 255}, {Int: -1}, {Float: float64(float32(0.1))}, {Float: -1e-300},
 		{Text: "\\x';--\n\\%\xff"}, {Text: "größ"}, {Text: `\x41`}, {Int: 1714550400000},
@@ -303,7 +303,7 @@ func printTarget(t *Target) string {
 
 // Rows have only the columns that the statement names, in the statement's order, however wide the
 // table is.
-func TestInsertCostsWhatItNames(t *testing.T) {
+func TestInsertStoresOnlyNamedColumns(t *testing.T) {
 	wide := []Column{{Name: "ts", Type: TypeTimestamp}}
 	for i := range MaxColumns - 1 {
 		wide = append(wide, Column{Name: fmt.Sprint("c", i), Type: TypeBigInt})
@@ -326,7 +326,7 @@ func TestInsertCostsWhatItNames(t *testing.T) {
 		}
 		insert := s.(*Insert)
 		insert.Next()
-		rows, _, err := insert.Read(wide, testMoment, Millisecond, &Batches{})
+		rows, _, err := insert.Read(wide, testTimeContext, Millisecond, &Batches{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -355,7 +355,7 @@ func TestInsertReusesRows(t *testing.T) {
 			insert := s.(*Insert)
 			insert.Next()
 			batches.Reset()
-			rows, _, err := insert.Read(everyType, testMoment, Millisecond, &batches)
+			rows, _, err := insert.Read(everyType, testTimeContext, Millisecond, &batches)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -382,7 +382,7 @@ func TestInsertAllocatesNothingPerRow(t *testing.T) {
 			}
 			insert := s.(*Insert)
 			for insert.Next() {
-				if _, _, err := insert.Read(sensorTable, testMoment, Millisecond, into); err != nil {
+				if _, _, err := insert.Read(sensorTable, testTimeContext, Millisecond, into); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -414,7 +414,7 @@ func TestTagValues(t *testing.T) {
 			t.Errorf("%s: %v", tt.using, err)
 			continue
 		}
-		values, err := testMoment.TagValues(s.(*CreateChildTables).Tables[0].Using, tags, Millisecond)
+		values, err := testTimeContext.TagValues(s.(*CreateChildTables).Tables[0].Using, tags, Millisecond)
 		var parts []string
 		for _, v := range values {
 			parts = append(parts, v.SQL())

@@ -17,7 +17,7 @@ func tablesInsert(n int, clauses string) string {
 
 // describeInsert parses an INSERT and returns its targets, values and error as text. If noReuse is
 // set, each table is parsed without any state from the previous one.
-func describeInsert(tables string, apart bool) string {
+func describeInsert(tables string, noReuse bool) string {
 	s, err := Parse("INSERT INTO " + tables)
 	if err != nil {
 		return err.Error()
@@ -26,14 +26,14 @@ func describeInsert(tables string, apart bool) string {
 	insert, batches := s.(*Insert), &Batches{}
 	for insert.Next() {
 		fmt.Fprintln(&out, printTarget(insert.Target()))
-		rows, first, err := insert.Read(everyType, testMoment, Millisecond, batches)
+		rows, first, err := insert.Read(everyType, testTimeContext, Millisecond, batches)
 		for i := first; err == nil && i < rows.Len(); i++ {
 			for c := range everyType {
 				fmt.Fprint(&out, cell(rows, i, c), " ")
 			}
 		}
-		if apart {
-			insert.head, batches = head{before: "\x00" + tables}, &Batches{}
+		if noReuse {
+			insert.header, batches = tableHeader{before: "\x00" + tables}, &Batches{}
 		}
 	}
 	return fmt.Sprint(out.String(), insert.Err())

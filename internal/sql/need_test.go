@@ -10,7 +10,7 @@ import (
 
 // The permissions of a statement cover every table that it names, or that table's database. The
 // test finds the tables by reflection, so it also covers fields that are added later.
-func TestNeedsNameEveryTable(t *testing.T) {
+func TestPermissionsCoverEveryTable(t *testing.T) {
 	files, err := filepath.Glob("testdata/statements/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
@@ -31,7 +31,7 @@ func TestNeedsNameEveryTable(t *testing.T) {
 			}
 			parsed++
 			for _, name := range tablesIn(reflect.ValueOf(s), nil) {
-				if !needed(s.Permissions(), name) {
+				if !isCovered(s.Permissions(), name) {
 					t.Errorf("%s names %s, but requires only %+v", line, name, s.Permissions())
 				}
 			}
@@ -42,8 +42,8 @@ func TestNeedsNameEveryTable(t *testing.T) {
 	}
 }
 
-func needed(needs []Permission, name TableName) bool {
-	for _, n := range needs {
+func isCovered(perms []Permission, name TableName) bool {
+	for _, n := range perms {
 		whole := n.On == TableName{Database: name.Database} && n.Right != RightNone
 		if n.Right == RightSuper || whole || n.On == name || n.Stable == name.Name {
 			return true
@@ -79,7 +79,7 @@ func tablesIn(v reflect.Value, found []TableName) []TableName {
 
 // Each kind of SHOW up to ShowCreateStable has an entry in shows with a right other than
 // RightSuper.
-func TestEveryShowHasItsRight(t *testing.T) {
+func TestEveryShowKindHasARight(t *testing.T) {
 	for kind := ShowDatabases; kind <= ShowCreateStable; kind++ {
 		s := &Show{Kind: kind}
 		if n := s.Permissions(); len(n) != 1 || n[0].Right == RightSuper {

@@ -74,7 +74,7 @@ type option struct {
 	fixed       bool   // cannot be changed after CREATE DATABASE
 }
 
-const anyInt = math.MaxInt32
+const maxIntOption = math.MaxInt32
 
 // options lists the options of CREATE DATABASE, in display order.
 var options = []option{
@@ -86,25 +86,25 @@ var options = []option{
 	{names: "precision", form: formText, fixed: true, choices: "ms us ns", defaultText: "ms"},
 	{names: "wal_level wal", max: 2, defaultInt: 1},
 	{names: "wal_fsync_period fsync", max: 180_000, defaultInt: 3000},
-	{names: "wal_retention_period", min: -1, max: anyInt, defaultInt: 3600},
+	{names: "wal_retention_period", min: -1, max: maxIntOption, defaultInt: 3600},
 	{names: "wal_retention_size", min: -1, max: math.MaxInt64},
 	{names: "vgroups", min: 1, max: 1024, defaultInt: 2},
-	{names: "cache", max: anyInt, defaultInt: 16},
-	{names: "blocks", max: anyInt, defaultInt: 6},
-	{names: "buffer", max: anyInt, defaultInt: 256},
-	{names: "pages", max: anyInt, defaultInt: 256},
-	{names: "pagesize", max: anyInt, defaultInt: 4},
+	{names: "cache", max: maxIntOption, defaultInt: 16},
+	{names: "blocks", max: maxIntOption, defaultInt: 6},
+	{names: "buffer", max: maxIntOption, defaultInt: 256},
+	{names: "pages", max: maxIntOption, defaultInt: 256},
+	{names: "pagesize", max: maxIntOption, defaultInt: 4},
 	{names: "cachemodel", form: formText, choices: "none last_row last_value both", defaultText: "none"},
-	{names: "cachesize", max: anyInt, defaultInt: 1},
+	{names: "cachesize", max: maxIntOption, defaultInt: 1},
 	{names: "cachelast", max: 3},
 	{names: "comp", max: 2, defaultInt: 2},
-	{names: "minrows", max: anyInt, defaultInt: 100},
-	{names: "maxrows", max: anyInt, defaultInt: 4096},
-	{names: "stt_trigger", max: anyInt, defaultInt: 2},
+	{names: "minrows", max: maxIntOption, defaultInt: 100},
+	{names: "maxrows", max: maxIntOption, defaultInt: 4096},
+	{names: "stt_trigger", max: maxIntOption, defaultInt: 2},
 	{names: "single_stable", max: 1},
 	{names: "table_prefix", min: -191, max: 191},
 	{names: "table_suffix", min: -191, max: 191},
-	{names: "tsdb_pagesize", max: anyInt, defaultInt: 4},
+	{names: "tsdb_pagesize", max: maxIntOption, defaultInt: 4},
 	{names: "schemaless", max: 1},
 	{names: "comment", form: formText},
 }
@@ -241,13 +241,13 @@ func (p *parser) minutes(o *option, written string) int64 {
 		return 0
 	}
 	if p.err == nil && (n < o.min || n > o.max) {
-		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: must be %s to %s", written, clip(value), minutesText(o.min), minutesText(o.max)))
+		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: must be %s to %s", written, clip(value), formatMinutes(o.min), formatMinutes(o.max)))
 	}
 	return n
 }
 
-// minutesText formats n minutes as an option value, in days if possible.
-func minutesText(n int64) string {
+// formatMinutes formats n minutes as an option value, in days if possible.
+func formatMinutes(n int64) string {
 	if n%day == 0 {
 		return fmt.Sprintf("%dd", n/day)
 	}
@@ -273,13 +273,13 @@ func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	}
 	keep := base.KeepMinutes
 	if keep[1] < keep[0] || keep[2] < keep[1] {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one", keepText(keep))
+		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one", formatKeep(keep))
 	}
 	if !hasOption(given, "duration") {
 		base.DurationMinutes = min(base.DurationMinutes, keep[0])
 	}
 	if keep[0] < base.DurationMinutes {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: must be at least duration %s", keepText(keep), minutesText(base.DurationMinutes))
+		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: must be at least duration %s", formatKeep(keep), formatMinutes(base.DurationMinutes))
 	}
 	// Without REPLICA, the count comes from the server's configuration, so the server checks again.
 	if hasOption(given, "replica") && base.Quorum > base.Replica {
@@ -295,8 +295,8 @@ func hasOption(given []Setting, option string) bool {
 	return slices.ContainsFunc(given, func(s Setting) bool { return s.Option == option })
 }
 
-func keepText(keep [3]int64) string {
-	return minutesText(keep[0]) + "," + minutesText(keep[1]) + "," + minutesText(keep[2])
+func formatKeep(keep [3]int64) string {
+	return formatMinutes(keep[0]) + "," + formatMinutes(keep[1]) + "," + formatMinutes(keep[2])
 }
 
 // String returns the setting in CREATE DATABASE syntax.
@@ -309,7 +309,7 @@ func (s Setting) String() string {
 	case formSpan:
 		parts := make([]string, len(s.Ints))
 		for i, n := range s.Ints {
-			parts[i] = minutesText(n)
+			parts[i] = formatMinutes(n)
 		}
 		return name + " " + strings.Join(parts, ",")
 	}

@@ -284,13 +284,13 @@ func isReserved(s string) bool { return s != "" && !isDigit(s[len(s)-1]) && rese
 // ident parses an identifier of at most limit bytes. It converts the name to lower case unless it
 // is in backquotes.
 func (p *parser) ident(limit int) string {
-	name := p.identHere(limit)
+	name := p.peekIdent(limit)
 	p.advance()
 	return name
 }
 
-// identHere is like ident but does not advance to the next token.
-func (p *parser) identHere(limit int) string {
+// peekIdent is like ident but does not advance to the next token.
+func (p *parser) peekIdent(limit int) string {
 	name := p.tok.text
 	switch p.tok.kind {
 	case word:

@@ -53,14 +53,14 @@ func checkReparses(t *testing.T, s Statement) {
 		t.Errorf("%s: printed form does not parse: %v", s, err)
 		return
 	}
-	if got, want := comparable(again), comparable(s); !reflect.DeepEqual(got, want) {
+	if got, want := normalize(again), normalize(s); !reflect.DeepEqual(got, want) {
 		t.Errorf("%s\nparsed again: %s\ngot  %#v\nwant %#v", s, again, got, want)
 	}
 }
 
 // normalize clears the parts of s that printing does not preserve: the source text of select
 // items, passwords, and the parser state of an Insert.
-func comparable(s Statement) Statement {
+func normalize(s Statement) Statement {
 	switch s := s.(type) {
 	case *Select:
 		clearTexts(s)

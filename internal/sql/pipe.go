@@ -189,31 +189,31 @@ func (s *SetSchemaOwner) String() string {
 }
 
 // Permissions implements Statement.
-func (*CreatePipe) Permissions() []Permission { return super }
+func (*CreatePipe) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*AlterPipe) Permissions() []Permission { return super }
+func (*AlterPipe) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*SwitchPipe) Permissions() []Permission { return super }
+func (*SwitchPipe) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*DropPipe) Permissions() []Permission { return super }
+func (*DropPipe) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*RepairPipe) Permissions() []Permission { return super }
+func (*RepairPipe) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*SkipPipe) Permissions() []Permission { return super }
+func (*SkipPipe) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*Replicate) Permissions() []Permission { return super }
+func (*Replicate) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*SetSchemaOwner) Permissions() []Permission { return super }
+func (*SetSchemaOwner) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*ReadOnly) Permissions() []Permission { return super }
+func (*ReadOnly) Permissions() []Permission { return superUserOnly }
 
 var pipeAccount = regexp.MustCompile(`^pipe_[0-9a-f]{12}_[0-9a-f]{4}$`)
 

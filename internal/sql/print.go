@@ -60,8 +60,8 @@ func (i *In) String() string      { return string(i.print(nil)) }
 func (i *IsNull) String() string  { return string(i.print(nil)) }
 
 // appendOperand appends the operand e to b, in parentheses if its precedence is below minLevel.
-func appendOperand(b []byte, e Expr, least int) []byte {
-	if level(e) >= least {
+func appendOperand(b []byte, e Expr, minLevel int) []byte {
+	if level(e) >= minLevel {
 		return e.print(b)
 	}
 	return append(e.print(append(b, '(')), ')')
@@ -423,8 +423,8 @@ func (f Fill) String() string {
 }
 
 // when returns s if cond is true, and the empty string otherwise.
-func when(is bool, s string) string {
-	if is {
+func when(cond bool, s string) string {
+	if cond {
 		return s
 	}
 	return ""

@@ -255,15 +255,15 @@ func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 
 // slot is the destination of the values at one position in the value groups of an INSERT.
 type slot struct {
-	column *Column
-	values *Values  // nil for the timestamp column
-	ints   *[]int64 // destination of integer values
-	form   Storage
-	delim  byte  // the delimiter after the value: a comma or the closing parenthesis
-	single bool  // round to 32 bits
-	limit  int   // maximum length of a VARCHAR in bytes; -1 for other types
-	min    int64 // min and max bound integer values
-	max    int64
+	column    *Column
+	values    *Values  // nil for the timestamp column
+	ints      *[]int64 // destination of integer values
+	storage   Storage
+	delim     byte  // the delimiter after the value: a comma or the closing parenthesis
+	isFloat32 bool  // round to 32 bits
+	limit     int   // maximum length of a VARCHAR in bytes; -1 for other types
+	min       int64 // min and max bound integer values
+	max       int64
 }
 
 // makePlan initializes b.rows and builds one slot for each position in a value group.
@@ -289,19 +289,19 @@ func (b *batch) makePlan() error {
 // planNamed builds the slots for an INSERT that has a column list.
 func (b *batch) planNamed() error {
 	table, rows := b.table, &b.rows
-	places, err := columnIndexes(table, b.names)
+	indexes, err := columnIndexes(table, b.names)
 	if err != nil {
 		return err
 	}
 	b.named = b.named[:0]
-	for _, i := range places {
+	for _, i := range indexes {
 		if i > 0 {
 			b.named = append(b.named, table[i])
 		}
 	}
 	rows.Init(b.named)
 	at := 0
-	for _, i := range places {
+	for _, i := range indexes {
 		if i == 0 {
 			b.plan = append(b.plan, newSlot(&table[0], -1, rows))
 			continue
@@ -332,7 +332,7 @@ func columnIndexes(table []Column, names []string) ([]int, error) {
 			return -1
 		}
 	}
-	places := make([]int, len(names))
+	indexes := make([]int, len(names))
 	seen := make(Bitmap, (len(table)+63)/64)
 	for k, name := range names {
 		i := find(name)
@@ -346,19 +346,19 @@ func columnIndexes(table []Column, names []string) ([]int, error) {
 			return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", name)
 		}
 		seen.Set(i)
-		places[k] = i
+		indexes[k] = i
 	}
 	if !seen.Get(0) {
 		return nil, errorf(CodeColumnName, "Invalid column name: %s, the timestamp, must be among the columns", table[0].Name)
 	}
-	return places, nil
+	return indexes, nil
 }
 
 // newSlot returns a slot that stores the values of c in column i of rows, or in the timestamps if
 // i is negative.
 func newSlot(c *Column, i int, rows *Rows) slot {
 	info := &types[c.Type]
-	sl := slot{column: c, form: info.storage, min: info.min, max: info.max, single: c.Type == TypeFloat, limit: -1}
+	sl := slot{column: c, storage: info.storage, min: info.min, max: info.max, isFloat32: c.Type == TypeFloat, limit: -1}
 	if c.Type == TypeUBigInt {
 		sl.max = math.MaxInt64 // larger values take the slow path
 	}

@@ -48,7 +48,7 @@ var firstNano, lastNano = time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt6
 
 // parseTime parses the date and time formats of ParseTime without allocating.
 func parseTime(s string, zone *time.Location) (time.Time, bool) {
-	var f fields
+	var f timeScanner
 	f.s = s
 	year, month, day := f.number(4, 4, '-'), f.number(1, 2, '-'), f.number(1, 2, 0)
 	var hour, minute, second, nanos int
@@ -97,21 +97,21 @@ func FirstInstant(wall time.Time, zone *time.Location) time.Time {
 	return t
 }
 
-// fields scans the fields of a time string from left to right.
-type fields struct {
+// timeScanner scans the fields of a time string from left to right.
+type timeScanner struct {
 	s   string // the remaining input
 	bad bool
 }
 
 // number consumes between minDigits and maxDigits digits, followed by the byte after unless after
 // is zero. It sets f.bad if the input does not match.
-func (f *fields) number(least, most int, after byte) int {
+func (f *timeScanner) number(minDigits, maxDigits int, after byte) int {
 	v, n := 0, 0
-	for n < most && n < len(f.s) && isDigit(f.s[n]) {
+	for n < maxDigits && n < len(f.s) && isDigit(f.s[n]) {
 		v = v*10 + int(f.s[n]-'0')
 		n++
 	}
-	if f.bad || n < least || after != 0 && (n == len(f.s) || f.s[n] != after) {
+	if f.bad || n < minDigits || after != 0 && (n == len(f.s) || f.s[n] != after) {
 		f.bad = true
 		return 0
 	}
@@ -123,7 +123,7 @@ func (f *fields) number(least, most int, after byte) int {
 }
 
 // fraction consumes an optional decimal point with up to nine digits, and returns nanoseconds.
-func (f *fields) fraction() (nanos int) {
+func (f *timeScanner) fraction() (nanos int) {
 	if f.bad || len(f.s) == 0 || f.s[0] != '.' {
 		return 0
 	}
@@ -137,7 +137,7 @@ func (f *fields) fraction() (nanos int) {
 }
 
 // zone consumes an optional UTC offset and returns its zone, or local if there is no offset.
-func (f *fields) zone(local *time.Location) *time.Location {
+func (f *timeScanner) zone(local *time.Location) *time.Location {
 	if f.bad || len(f.s) == 0 {
 		return local
 	}
@@ -167,12 +167,12 @@ func (f *fields) zone(local *time.Location) *time.Location {
 func fixedZone(offset int) *time.Location {
 	const quarter = 15 * 60
 	if offset%quarter == 0 {
-		return quarters[offset/quarter+4*15]
+		return quarterHourZones[offset/quarter+4*15]
 	}
 	return time.FixedZone("", offset)
 }
 
-var quarters = func() (zones [2*4*15 + 1]*time.Location) {
+var quarterHourZones = func() (zones [2*4*15 + 1]*time.Location) {
 	for i := range zones {
 		zones[i] = time.FixedZone("", (i-4*15)*15*60)
 	}
@@ -224,13 +224,13 @@ func (m TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int64
 	if minus {
 		signed.N = -d.N
 	}
-	steps, _ := signed.Ticks(p)
+	ticks, _ := signed.Ticks(p)
 	if months, ok := signed.Months(); ok {
 		from := p.Time(base).In(m.Zone)
-		steps = (addMonths(from, int(months)).Unix() - from.Unix()) * int64(time.Second/p.Unit())
+		ticks = (addMonths(from, int(months)).Unix() - from.Unix()) * int64(time.Second/p.Unit())
 	}
-	sum := base + steps
-	if (sum > base) != (steps > 0) && steps != 0 {
+	sum := base + ticks
+	if (sum > base) != (ticks > 0) && ticks != 0 {
 		return 0, errorf(CodeOutOfRange, "Value out of range: timestamp %d shifted by %s", base, d)
 	}
 	return sum, nil

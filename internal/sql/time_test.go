@@ -76,7 +76,7 @@ func TestParseTime(t *testing.T) {
 	}
 }
 
-func TestMomentTime(t *testing.T) {
+func TestTimeContextTime(t *testing.T) {
 	tests := []struct {
 		sql  string
 		p    Precision
@@ -110,7 +110,7 @@ func TestMomentTime(t *testing.T) {
 			t.Errorf("%s: %v", tt.sql, err)
 			continue
 		}
-		got, err := testMoment.Time(s.(*Select).Items[0].Expr, tt.p)
+		got, err := testTimeContext.Time(s.(*Select).Items[0].Expr, tt.p)
 		if e := (*Error)(nil); errors.As(err, &e) != (tt.code != 0) || e != nil && e.Code != tt.code {
 			t.Errorf("%s: got error %v, want code 0x%04X", tt.sql, err, uint16(tt.code))
 		} else if tt.code == 0 && got != tt.want {

@@ -208,8 +208,8 @@ func checkName(name string, limit int) error {
 	return nil
 }
 
-// lengths returns the range of Column.Length for a type. A fixed width may be omitted.
-func (t Type) lengths() (least, most int) {
+// lengthRange returns the range of Column.Length for a type. A fixed width may be omitted.
+func (t Type) lengthRange() (minLength, maxLength int) {
 	switch t {
 	case TypeVarchar, TypeVarBinary, TypeGeometry:
 		return 1, maxVarcharBytes
@@ -229,7 +229,7 @@ func (c Column) CheckType() error {
 	if !c.Type.Valid() || c.Type.Storage() == StoreNone {
 		return errorf(CodeNotSupported, "columns of type %s are not supported in this version", c.Type)
 	}
-	if least, most := c.Type.lengths(); c.Length < least || c.Length > most || c.Scale != 0 {
+	if minLength, maxLength := c.Type.lengthRange(); c.Length < minLength || c.Length > maxLength || c.Scale != 0 {
 		return errorf(CodeOutOfRange, "Value out of range: %s with length %d and scale %d", c.Type, c.Length, c.Scale)
 	}
 	return nil

@@ -25,7 +25,7 @@ func readSample(r *Reader) (ok bool) {
 }
 
 // Input that is truncated at any offset causes an error.
-func TestEveryCut(t *testing.T) {
+func TestTruncatedInputFails(t *testing.T) {
 	all := sample()
 	r := From(all)
 	if !readSample(&r) || r.End() != nil {
@@ -44,7 +44,7 @@ func TestEveryCut(t *testing.T) {
 }
 
 // The first error is kept, and all later reads return zero values.
-func TestFirstErrorStays(t *testing.T) {
+func TestFirstErrorIsSticky(t *testing.T) {
 	first := errors.New("first")
 	r := From([]byte{1, 2, 3})
 	r.Fail(nil)
@@ -55,7 +55,7 @@ func TestFirstErrorStays(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidInputFails(t *testing.T) {
 	for name, read := range map[string]func(*Reader){
 		"unknown flag":                func(r *Reader) { r.Flags(2) },
 		"count above the limit":       func(r *Reader) { r.Count(3, 1) },

@@ -17,13 +17,13 @@ func Build() string {
 	if !ok {
 		return "devel"
 	}
-	return noted(info.Settings)
+	return fromBuildSettings(info.Settings)
 }
 
 // revisionDigits is the length of a revision prefix that is unambiguous in this repository.
 const revisionDigits = 12
 
-func noted(settings []debug.BuildSetting) string {
+func fromBuildSettings(settings []debug.BuildSetting) string {
 	name, changed := "devel", ""
 	for _, s := range settings {
 		switch {

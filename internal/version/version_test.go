@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestNoted(t *testing.T) {
+func TestFromBuildSettings(t *testing.T) {
 	revision := debug.BuildSetting{Key: "vcs.revision", Value: "d521a9a4c0de0123456789"}
 	changed := debug.BuildSetting{Key: "vcs.modified", Value: "true"}
 	for _, c := range []struct {
@@ -20,7 +20,7 @@ func TestNoted(t *testing.T) {
 		{"a revision that is too short", []debug.BuildSetting{{Key: "vcs.revision", Value: "d521"}}, "devel"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := noted(c.settings); got != c.want {
+			if got := fromBuildSettings(c.settings); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})

@@ -24,8 +24,8 @@ func TestCrash(t *testing.T) {
 	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
 		c := newCrashRun(t, seed)
 		for range 6 {
-			c.live()
-			c.die()
+			c.runUntilCrash()
+			c.restart()
 		}
 		if t.Failed() {
 			t.Fatalf("replay with: go test ./internal/wal -run TestCrash -wal.seed=%d -wal.seeds=1", seed)
@@ -102,14 +102,14 @@ func (c *crashRun) revive() {
 	}
 }
 
-func (c *crashRun) die() {
+func (c *crashRun) restart() {
 	c.t.Helper()
 	c.revive()
 	c.open()
 }
 
 // runUntilCrash appends, flushes, syncs and maintains for 300 steps or until the process crashes.
-func (c *crashRun) live() {
+func (c *crashRun) runUntilCrash() {
 	c.t.Helper()
 	groups := 1 + c.r.IntN(8)
 	c.disk.DieAfter(1 + c.r.IntN(400))

@@ -46,7 +46,7 @@ func TestGolden(t *testing.T) {
 	}
 	old := waltest.NewDisk(2)
 	for _, f := range files {
-		load(t, old, f.Name, golden.Promise(t, f.Name, disk.Content(f.Name)))
+		load(t, old, f.Name, golden.CheckFormat(t, f.Name, disk.Content(f.Name)))
 	}
 	l := open(t, old, wal.Options{SegmentBytes: 4 << 10})
 	if got, want := read(t, l).digest(), read(t, open(t, disk, wal.Options{SegmentBytes: 4 << 10})).digest(); got != want {

@@ -89,8 +89,8 @@ func OptionsFor(dir string) Options {
 	if syscall.Statfs(dir, &fs) != nil || fs.Blocks == 0 {
 		return o
 	}
-	const shortest = 4 << 20
-	for o.SegmentBytes > shortest && uint64(o.SegmentBytes) >= fs.Blocks*uint64(fs.Bsize)/32 {
+	const minSize = 4 << 20
+	for o.SegmentBytes > minSize && uint64(o.SegmentBytes) >= fs.Blocks*uint64(fs.Bsize)/32 {
 		o.SegmentBytes /= 2
 	}
 	return o

@@ -52,9 +52,9 @@ func (x *entryIndex) charge(seg *segment, bytes int64) {
 	x.bytes += bytes
 }
 
-// spare returns the last entry that can be discarded while keeping keep bytes of entries, or zero.
+// compactableIndex returns the last entry that can be discarded while keeping keep bytes of entries, or zero.
 // Its cost is proportional to the number of discardable extents.
-func (x *entryIndex) spare(keep int64) id.Index {
+func (x *entryIndex) compactableIndex(keep int64) id.Index {
 	var last id.Index
 	left := x.bytes
 	for i := range x.runs {

@@ -46,8 +46,8 @@ var (
 	ErrFull = errors.New("no disk space left for the WAL")
 	// ErrCompacted means that the requested entries are no longer in the log.
 	ErrCompacted = errors.New("entries have been compacted")
-	// ErrBeyond means that the requested entries are not in the log yet.
-	ErrBeyond = errors.New("entries are beyond the end of the WAL")
+	// ErrBeyondEnd means that the requested entries are not in the log yet.
+	ErrBeyondEnd = errors.New("entries are beyond the end of the WAL")
 	// ErrNoGroup means that the group is not in the log.
 	ErrNoGroup = errors.New("group is not in the WAL")
 	// ErrClosed means that the log has been closed.
@@ -124,7 +124,7 @@ func (l *Log) appendOpLocked(op *Op) {
 		}
 		g.completeCompact(&c)
 		size := recordSize(c.size())
-		b, p := l.placeLocked(size, entries)
+		b, p := l.allocLocked(size, entries)
 		b = c.append(b)
 		sealRecord(b, p.seg.salt, p.off, kindChange, c.flags, op.Group)
 		l.applyLocked(g, &c, p)

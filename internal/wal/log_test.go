@@ -165,7 +165,7 @@ func TestEntriesBounds(t *testing.T) {
 		{4, 11, 300, 3, nil},
 		{5, 7, 1000, 2, nil},
 		{3, 5, 1000, 0, wal.ErrCompacted},
-		{4, 12, 1000, 0, wal.ErrBeyond},
+		{4, 12, 1000, 0, wal.ErrBeyondEnd},
 		{7, 7, 1000, 0, nil},
 	}
 	for _, test := range tests {
@@ -174,7 +174,7 @@ func TestEntriesBounds(t *testing.T) {
 			t.Errorf("entries %d to %d in %d bytes: got %d, %v; want %d, %v", test.lo, test.hi-1, test.max, len(got), err, test.want, test.err)
 		}
 	}
-	for index, want := range map[id.Index]error{2: wal.ErrCompacted, 3: nil, 10: nil, 11: wal.ErrBeyond} {
+	for index, want := range map[id.Index]error{2: wal.ErrCompacted, 3: nil, 10: nil, 11: wal.ErrBeyondEnd} {
 		if _, err := l.Term(1, index); !errors.Is(err, want) {
 			t.Errorf("term of entry %d: got %v, want %v", index, err, want)
 		}
@@ -182,7 +182,7 @@ func TestEntriesBounds(t *testing.T) {
 }
 
 // TestInvalidOpPanics checks that an invalid op panics and leaves the log unchanged.
-func TestBrokenPromise(t *testing.T) {
+func TestInvalidOpPanics(t *testing.T) {
 	for name, op := range map[string]wal.Op{
 		"no group":                {Checkpoint: 1},
 		"gap before entries":      {Group: 1, Entries: run(7, 1, 1, 1)},

@@ -193,7 +193,7 @@ func (l *Log) makeSpare() (bool, error) {
 	if !isNoSpace(err) {
 		return false, l.poison(fmt.Errorf("create segment: %w", err))
 	}
-	if err := l.dropMaking(); err != nil {
+	if err := l.discardNewSpare(); err != nil {
 		return false, l.poison(fmt.Errorf("remove incomplete segment after running out of disk space: %w", err))
 	}
 	l.noteNoSpace()
@@ -217,13 +217,13 @@ func (l *Log) hasSpaceForSpare() bool {
 	if !ok {
 		return true
 	}
-	room, err := fs.FreeBytes()
-	return err != nil || room >= uint64(l.opt.SegmentBytes)+minFreeBytes
+	free, err := fs.FreeBytes()
+	return err != nil || free >= uint64(l.opt.SegmentBytes)+minFreeBytes
 }
 
 func (l *Log) fillStep() error {
 	if l.newSpare == nil {
-		f, err := l.fs.Create(makingName)
+		f, err := l.fs.Create(newSpareName)
 		if err != nil {
 			return err
 		}
@@ -246,7 +246,7 @@ func (l *Log) finishSpare() error {
 	if err := s.file.Sync(); err != nil {
 		return err
 	}
-	if err := l.fs.Rename(makingName, s.name()); err != nil {
+	if err := l.fs.Rename(newSpareName, s.name()); err != nil {
 		return err
 	}
 	l.newSpare = nil
@@ -257,7 +257,7 @@ func (l *Log) finishSpare() error {
 	return nil
 }
 
-func (l *Log) dropMaking() error {
+func (l *Log) discardNewSpare() error {
 	s := l.newSpare
 	if s == nil {
 		return nil
@@ -266,7 +266,7 @@ func (l *Log) dropMaking() error {
 	if err := s.file.Close(); err != nil {
 		return err
 	}
-	return l.fs.Remove(makingName)
+	return l.fs.Remove(newSpareName)
 }
 
 // activeNumber returns the number of the active segment.
@@ -314,7 +314,7 @@ func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 	pinned := map[*segment]int64{} // copied entries can create several runs in one segment
 	for _, r := range state.index.runs[first:] {
 		extents := r.extents[skip:]
-		if skip = 0; r.seg.live > l.opt.SegmentBytes/nearlyEmpty {
+		if skip = 0; r.seg.live > l.opt.SegmentBytes/nearlyEmptyDivisor {
 			pinned[r.seg] = max(pinned[r.seg], r.seg.end-extents[0].offset())
 			continue
 		}

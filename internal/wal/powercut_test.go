@@ -97,7 +97,7 @@ func openDir(t testing.TB, dir string) *wal.Log {
 
 // cutVictim starts a victim, cuts its power after a random number of ops, and returns how many ops
 // it reported as durable.
-func cutVictim(t *testing.T, volume *powercut.Volume, seed uint64, how powercut.How) uint64 {
+func cutVictim(t *testing.T, volume *powercut.Volume, seed uint64, how powercut.Mode) uint64 {
 	t.Helper()
 	victim := exec.Command(os.Args[0])
 	victim.Env = append(os.Environ(), victimDir+"="+volume.Dir(), fmt.Sprintf("%s=%d", victimSeed, seed))
@@ -153,13 +153,13 @@ func runVictim(dir string) error {
 	if err != nil {
 		return err
 	}
-	room := make(chan struct{}, 1)
+	progress := make(chan struct{}, 1)
 	var durable atomic.Uint64
 	w := wal.NewWriter(l, wal.WriterConfig{Done: func(seq uint64) {
 		os.Stdout.Write(binary.LittleEndian.AppendUint64(nil, seq))
 		durable.Store(seq)
 		select {
-		case room <- struct{}{}:
+		case progress <- struct{}{}:
 		default:
 		}
 	}})
@@ -174,7 +174,7 @@ func runVictim(dir string) error {
 		w.Append(seq, []wal.Op{op})
 		for seq-durable.Load() > 50 {
 			select {
-			case <-room:
+			case <-progress:
 			case err := <-stopped:
 				return err
 			}

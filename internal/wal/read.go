@@ -22,7 +22,7 @@ func (l *Log) Term(g id.Group, index id.Index) (id.Term, error) {
 	case index < state.start.Index:
 		return 0, ErrCompacted
 	case index > state.last.Index:
-		return 0, ErrBeyond
+		return 0, ErrBeyondEnd
 	}
 	return state.term(index), nil
 }
@@ -36,7 +36,7 @@ func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	if state == nil || keepBytes > math.MaxInt64 {
 		return 0
 	}
-	return state.index.spare(int64(keepBytes))
+	return state.index.compactableIndex(int64(keepBytes))
 }
 
 // Entries returns a group's entries in [lo, hi), limited to maxBytes bytes of data. It returns the
@@ -102,7 +102,7 @@ func (l *Log) findErrorLocked(g id.Group, lo, hi id.Index) error {
 	case lo <= state.start.Index:
 		return ErrCompacted
 	case hi > state.last.Index+1:
-		return ErrBeyond
+		return ErrBeyondEnd
 	}
 	return nil
 }

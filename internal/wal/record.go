@@ -256,12 +256,12 @@ const (
 	version     = 1
 )
 
-// File names. A segment is named after its number. makingName is the file being zero-filled; Open
+// File names. A segment is named after its number. newSpareName is the file being zero-filled; Open
 // removes it.
 const (
 	// SegmentSuffix is the suffix of segment files. It identifies a directory as a log directory.
 	SegmentSuffix = ".wal"
-	makingName    = "segment.new"
+	newSpareName  = "segment.new"
 )
 
 func segmentName(number uint64) string { return fmt.Sprintf("%016x%s", number, SegmentSuffix) }

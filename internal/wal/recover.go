@@ -95,7 +95,7 @@ func (r *recovery) openSegments() ([]*segment, error) {
 		return nil, fmt.Errorf("list WAL directory: %w", err)
 	}
 	for _, f := range files {
-		if f.Name == makingName {
+		if f.Name == newSpareName {
 			if err := r.fs.Remove(f.Name); err != nil {
 				return nil, fmt.Errorf("remove an unfinished segment: %w", err)
 			}
@@ -160,7 +160,7 @@ func (r *recovery) findNewest(segments []*segment) error {
 			r.newest, r.summary = s, found
 			r.removeRest(s)
 		case sc.err == nil:
-			err = r.checkBegun(sc, segments[:i], err)
+			err = r.checkMissingSummary(sc, segments[:i], err)
 		}
 		r.done(sc)
 		if err != nil || r.newest != nil {
@@ -170,10 +170,10 @@ func (r *recovery) findNewest(segments []*segment) error {
 	return nil
 }
 
-// checkBegun returns a *DamageError if the segment of sc has a corrupt summary, and nil if it is
+// checkMissingSummary returns a *DamageError if the segment of sc has a corrupt summary, and nil if it is
 // unused or was never synced. reason is the error that stopped sc, and below lists the preceding
 // segments.
-func (r *recovery) checkBegun(sc *scanner, below []*segment, reason error) error {
+func (r *recovery) checkMissingSummary(sc *scanner, below []*segment, reason error) error {
 	if n := len(below); n > 0 {
 		// Only the first segment without a summary can have been in use.
 		before := r.scan(below[n-1], below[n-1].size)
@@ -200,7 +200,7 @@ func (r *recovery) removeRest(s *segment) {
 
 // loadGroups rebuilds the groups from the summary and indexes their entries in older segments.
 func (r *recovery) loadGroups() error {
-	locals := map[uint64]*localIndex{r.newest.number: &r.summary.carried}
+	locals := map[uint64]*localIndex{r.newest.number: &r.summary.copied}
 	segments := map[uint64]*segment{r.newest.number: r.newest}
 	for _, want := range r.summary.segments {
 		s, local, err := r.loadOlder(want)
@@ -424,7 +424,7 @@ func (r *recovery) startFreshSegment(seq uint64) error {
 	r.mu.pool.retireSeq = seq
 	if old != nil {
 		after := r.durableEnd
-		if old.live <= r.opt.SegmentBytes/nearlyEmpty {
+		if old.live <= r.opt.SegmentBytes/nearlyEmptyDivisor {
 			after = 0
 		}
 		if err := r.copyForward(old, r.extentsInLocked(old, after), true); err != nil {

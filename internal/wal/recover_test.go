@@ -93,7 +93,7 @@ func TestDamage(t *testing.T) {
 
 // TestDamageInLastSyncedBatch corrupts a synced batch that is followed by an unsynced one. The
 // second batch proves that the first was durable, so Open must report damage.
-func TestDamageBehindLastSync(t *testing.T) {
+func TestDamageInLastSyncedBatch(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 8 << 10}
 	l := open(t, disk, opt)

@@ -16,7 +16,7 @@ func TestIdleGroups(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	l := open(t, disk, wal.Options{SegmentBytes: segmentBytes})
 	const busy, idle = 1, 1000
-	written, most := 0, 0
+	written, peak := 0, 0
 	next := make(map[id.Group]id.Index)
 	for at := id.Index(1); written < 100*segmentBytes; at += 100 {
 		op := wal.Op{Group: busy, Entries: run(at, 100, 1, 4000)}
@@ -33,10 +33,10 @@ func TestIdleGroups(t *testing.T) {
 		maintain(t, l)
 		written += 100 * 4000
 		live, _ := l.Segments()
-		most = max(most, live)
+		peak = max(peak, live)
 	}
-	if most >= 4 {
-		t.Errorf("%d segments were kept, want fewer than 4", most)
+	if peak >= 4 {
+		t.Errorf("%d segments were kept, want fewer than 4", peak)
 	}
 	if used := disk.Used(); used > 8*segmentBytes {
 		t.Errorf("the log takes %d bytes, want at most 8 segments of %d", used, segmentBytes)
@@ -144,17 +144,17 @@ func TestFullDisk(t *testing.T) {
 }
 
 // freeSpaceDisk reports a settable amount of free space, but does not enforce it.
-type roomyDisk struct {
+type freeSpaceDisk struct {
 	*waltest.Disk
-	room uint64
+	free uint64
 }
 
-func (d *roomyDisk) FreeBytes() (uint64, error) { return d.room, nil }
+func (d *freeSpaceDisk) FreeBytes() (uint64, error) { return d.free, nil }
 
 // TestNoPreallocationWithoutSpace checks that the log detects a full disk from the reported free
 // space, without filling the disk.
-func TestNoSegmentIsBegunWithoutRoom(t *testing.T) {
-	disk := &roomyDisk{Disk: waltest.NewDisk(1)}
+func TestNoPreallocationWithoutSpace(t *testing.T) {
+	disk := &freeSpaceDisk{Disk: waltest.NewDisk(1)}
 	l, err := wal.Open(disk, wal.Options{SegmentBytes: 64 << 10})
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestNoSegmentIsBegunWithoutRoom(t *testing.T) {
 	if now := disk.Used(); now != used || !l.Full() {
 		t.Errorf("without free space: %d bytes were written, full: %v, want none and true", now-used, l.Full())
 	}
-	disk.room = 1 << 30
+	disk.free = 1 << 30
 	maintain(t, l)
 	if now := disk.Used(); now == used || l.Full() {
 		t.Errorf("with free space: %d bytes were written, full: %v, want some and false", now-used, l.Full())
@@ -197,7 +197,7 @@ func TestFullAtWrite(t *testing.T) {
 
 // TestCreateOnFullDisk checks that creating a log on a full disk returns ErrFull and leaves no
 // data behind.
-func TestNoRoomToOpen(t *testing.T) {
+func TestCreateOnFullDisk(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	disk.SetCapacity(10 << 10)
 	if _, err := wal.Open(disk, wal.Options{SegmentBytes: 64 << 10}); !errors.Is(err, wal.ErrFull) {

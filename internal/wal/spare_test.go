@@ -11,7 +11,7 @@ import (
 
 // TestCompactableIndex checks that compacting up to CompactableIndex keeps about the requested
 // number of bytes, also after entries were replaced, compacted, copied forward and recovered.
-func TestSpare(t *testing.T) {
+func TestCompactableIndex(t *testing.T) {
 	const entryBytes, near = 500, 32 << 10
 	disk := waltest.NewDisk(1)
 	opt := wal.Options{SegmentBytes: 64 << 10}
@@ -19,10 +19,10 @@ func TestSpare(t *testing.T) {
 	check := func(when string, start, last id.Index) {
 		t.Helper()
 		for keep := 0; keep < int(last-start)*entryBytes; keep += 7000 {
-			spare := l.CompactableIndex(1, uint64(keep))
-			left := (int(last) - int(max(spare, start))) * entryBytes
-			if spare != 0 && (spare <= start || spare > last) {
-				t.Fatalf("%s: CompactableIndex = %d, outside the entries %d to %d", when, spare, start+1, last)
+			compactable := l.CompactableIndex(1, uint64(keep))
+			left := (int(last) - int(max(compactable, start))) * entryBytes
+			if compactable != 0 && (compactable <= start || compactable > last) {
+				t.Fatalf("%s: CompactableIndex = %d, outside the entries %d to %d", when, compactable, start+1, last)
 			}
 			if left < keep-keep/5 || left > keep+near {
 				t.Errorf("%s: %d bytes are left, want %d", when, left, keep)

@@ -9,20 +9,20 @@ import (
 
 // TestStartSequenceCoversDurableBatches checks that StartSequence covers every batch that was
 // durable before a close, kill or power cut, and excludes the batches that Open writes.
-func TestStartIsNeverBelowWhatWasDurable(t *testing.T) {
+func TestStartSequenceCoversDurableBatches(t *testing.T) {
 	for seed := range uint64(20) {
 		d := waltest.NewDisk(seed)
-		told := uint64(0)
+		lastDurable := uint64(0)
 		for start := range 12 {
 			l := open(t, d, wal.Options{SegmentBytes: 8 << 10})
-			if l.StartSequence() < told || start == 0 && l.StartSequence() != 0 || l.Sequence() <= l.StartSequence() {
-				t.Fatalf("seed %d, start %d: StartSequence = %d after %d was durable, Sequence = %d", seed, start, l.StartSequence(), told, l.Sequence())
+			if l.StartSequence() < lastDurable || start == 0 && l.StartSequence() != 0 || l.Sequence() <= l.StartSequence() {
+				t.Fatalf("seed %d, start %d: StartSequence = %d after %d was durable, Sequence = %d", seed, start, l.StartSequence(), lastDurable, l.Sequence())
 			}
 			for i := range 10 {
 				put(t, l, wal.Op{Group: 1, Meta: make([]byte, 100*i)})
 				maintain(t, l)
 			}
-			told = l.Sequence()
+			lastDurable = l.Sequence()
 			if err := l.Append([]wal.Op{{Group: 2, Meta: []byte("not synced")}}); err != nil {
 				t.Fatal(err)
 			}
@@ -31,7 +31,7 @@ func TestStartIsNeverBelowWhatWasDurable(t *testing.T) {
 				if err := l.Close(); err != nil {
 					t.Fatal(err)
 				}
-				told = max(told, l.Sequence())
+				lastDurable = max(lastDurable, l.Sequence())
 			case 1:
 				if err := l.Flush(); err != nil {
 					t.Fatal(err)
@@ -48,7 +48,7 @@ func TestStartIsNeverBelowWhatWasDurable(t *testing.T) {
 }
 
 // TestChangedIgnoresEmptyBatches checks that empty batches advance Sequence but not Changed.
-func TestChangedStandsStillInAnIdleLog(t *testing.T) {
+func TestChangedIgnoresEmptyBatches(t *testing.T) {
 	l := open(t, waltest.NewDisk(1), wal.Options{})
 	put(t, l, wal.Op{Group: 1, Meta: []byte("x")})
 	changed := l.Changed()

@@ -158,7 +158,7 @@ type summary struct {
 	groups   []groupSummary
 	ready    readyMark
 	end      int64
-	carried  localIndex // entries copied into the segment before the summary
+	copied   localIndex // entries copied into the segment before the summary
 }
 
 // readSummary reads the summary at the start of a segment. It leaves sc after the last valid record.
@@ -195,16 +195,16 @@ func (c *summary) note(rec record, p location) (err error) {
 			err = fmt.Errorf("summary declares %d groups, found %d", c.ready.groups, len(c.groups))
 		}
 	case kindCopied:
-		err = c.carried.note(rec, p)
+		err = c.copied.note(rec, p)
 	default:
 		err = fmt.Errorf("record of kind %d within a summary", rec.kind)
 	}
 	return err
 }
 
-// nearlyEmpty is a divisor: the entries of a segment are copied forward if they take at most
-// 1/nearlyEmpty of it. This bounds the bytes copied per byte freed.
-const nearlyEmpty = 8
+// nearlyEmptyDivisor is a divisor: the entries of a segment are copied forward if they take at most
+// 1/nearlyEmptyDivisor of it. This bounds the bytes copied per byte freed.
+const nearlyEmptyDivisor = 8
 
 // copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not
 // pin segments. It does nothing while there are fewer than two older segments.
@@ -213,7 +213,7 @@ func (l *Log) copyOldForward() (bool, error) {
 	var from *segment
 	if len(l.mu.older) >= 2 {
 		for _, s := range l.mu.older {
-			if s.live > 0 && s.live <= l.opt.SegmentBytes/nearlyEmpty && (from == nil || s.live < from.live) {
+			if s.live > 0 && s.live <= l.opt.SegmentBytes/nearlyEmptyDivisor && (from == nil || s.live < from.live) {
 				from = s
 			}
 		}
@@ -295,7 +295,7 @@ func (l *Log) copyForwardLocked(from *segment, w *wantedExtent, entries []Entry)
 	entries = entries[e.first-w.extent.first:][:e.count] // the extent can only have shrunk
 	b := entryBlock{first: e.first, term: e.term, count: e.count, list: entries}
 	c := change{flags: hasEntries, entries: b}
-	dst, p := l.takeLocked(recordSize(c.size()))
+	dst, p := l.allocInActiveLocked(recordSize(c.size()))
 	sealRecord(c.append(dst), p.seg.salt, p.off, kindCopied, c.flags, g.id)
 	l.mu.tail.open = true
 	g.index.relocate(p.seg, &b, p.off, p.bytes)

@@ -33,19 +33,19 @@ type tail struct {
 	dirty   *segment // segment written since its last sync, or nil
 }
 
-// placeLocked allocates a record of size bytes. The returned slice has the length of the header;
-// the caller appends the body. placeLocked switches to the next segment if the active one is full.
-func (l *Log) placeLocked(size int, entries bool) ([]byte, location) {
+// allocLocked allocates a record of size bytes. The returned slice has the length of the header;
+// the caller appends the body. allocLocked switches to the next segment if the active one is full.
+func (l *Log) allocLocked(size int, entries bool) ([]byte, location) {
 	fresh := l.mu.active.end == l.mu.tail.ready // a record that does not fit in a fresh segment fits in none
 	if !fresh && !l.fitsLocked(int64(size)+commitSize) && l.mayRollLocked(entries) {
 		l.rollLocked()
 	}
 	l.mu.tail.open = true
-	return l.takeLocked(size)
+	return l.allocInActiveLocked(size)
 }
 
-// takeLocked is like placeLocked but never leaves the active segment.
-func (l *Log) takeLocked(size int) ([]byte, location) {
+// allocInActiveLocked is like allocLocked but never leaves the active segment.
+func (l *Log) allocInActiveLocked(size int) ([]byte, location) {
 	a, t := l.mu.active, &l.mu.tail
 	var s *slab
 	if n := len(t.slabs); n > 0 {
@@ -65,7 +65,7 @@ func (l *Log) takeLocked(size int) ([]byte, location) {
 // commitLocked ends the current batch with a commit mark.
 func (l *Log) commitLocked() {
 	t := &l.mu.tail
-	b, p := l.takeLocked(commitSize)
+	b, p := l.allocInActiveLocked(commitSize)
 	b = appendCommit(b, commitMark{seq: t.seq, durable: t.durable, first: t.first})
 	sealRecord(b, p.seg.salt, p.off, kindCommit, 0, 0)
 	if t.open {
@@ -133,14 +133,14 @@ func (l *Log) summarizeLocked() {
 	for _, s := range l.mu.older {
 		list = append(list, segmentEnd{number: s.number, end: s.end})
 	}
-	b, p := l.takeLocked(recordSize(segmentsSize(len(list))))
+	b, p := l.allocInActiveLocked(recordSize(segmentsSize(len(list))))
 	sealRecord(appendSegments(b, list), a.salt, p.off, kindSegments, 0, 0)
 	groups := l.groupsLocked()
 	for _, g := range groups {
-		b, p = l.takeLocked(recordSize(groupSize(len(g.index.runs), g.meta)))
+		b, p = l.allocInActiveLocked(recordSize(groupSize(len(g.index.runs), g.meta)))
 		sealRecord(appendGroup(b, g), a.salt, p.off, kindGroup, 0, g.id)
 	}
-	b, p = l.takeLocked(recordSize(readyBody))
+	b, p = l.allocInActiveLocked(recordSize(readyBody))
 	b = appendReady(b, readyMark{first: t.first, groups: uint64(len(groups))})
 	sealRecord(b, a.salt, p.off, kindReady, 0, 0)
 	t.open = true

@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// retryEvery is the retry interval while the disk is full.
-const retryEvery = time.Second
+// retryInterval is the retry interval while the disk is full.
+const retryInterval = time.Second
 
 // WriterConfig holds the callbacks of a Writer. Run calls them one at a time. They must not block.
 type WriterConfig struct {
@@ -28,10 +28,10 @@ type WriterConfig struct {
 //
 // Lock order: Writer.mu, then Log.mu. Neither is held during I/O.
 type Writer struct {
-	log    *Log
-	cfg    WriterConfig
-	work   loop.Bell // there may be something to write
-	upkeep loop.Bell // there may be something to maintain
+	log         *Log
+	cfg         WriterConfig
+	work        loop.Waker // there may be something to write
+	maintainDue loop.Waker // there may be something to maintain
 
 	mu struct {
 		sync.Mutex
@@ -56,7 +56,7 @@ func NewWriter(log *Log, cfg WriterConfig) *Writer {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Writer{log: log, cfg: cfg, work: loop.NewBell(), upkeep: loop.NewBell()}
+	return &Writer{log: log, cfg: cfg, work: loop.NewWaker(), maintainDue: loop.NewWaker()}
 }
 
 // Append adds ops to the log under the number seq, which must be larger than all earlier ones. The
@@ -76,7 +76,7 @@ func (w *Writer) Append(seq uint64, ops []Op) {
 		w.mu.seq = seq
 	}
 	w.mu.Unlock()
-	w.work.Ring()
+	w.work.Wake()
 }
 
 // Run writes batches until ctx is done, then makes the appended data durable and returns nil. An
@@ -99,7 +99,7 @@ func (w *Writer) Run(ctx context.Context) error {
 
 // write is the loop of Run.
 func (w *Writer) write(ctx context.Context) error {
-	retry := time.NewTicker(retryEvery)
+	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
 	for {
 		select {
@@ -117,7 +117,7 @@ func (w *Writer) write(ctx context.Context) error {
 		w.reportFull()
 		if n := w.log.activeNumber(); n != w.active {
 			w.active = n
-			w.upkeep.Ring()
+			w.maintainDue.Wake()
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (w *Writer) reportFull() {
 // maintain runs Log.Maintain after each segment rollover, and periodically because compaction also
 // frees segments.
 func (w *Writer) maintain(ctx context.Context) error {
-	retry := time.NewTicker(retryEvery)
+	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
 	for {
 		for ctx.Err() == nil {
@@ -188,11 +188,11 @@ func (w *Writer) maintain(ctx context.Context) error {
 				break
 			}
 		}
-		w.work.Ring() // Maintain may have appended records or found the disk full
+		w.work.Wake() // Maintain may have appended records or found the disk full
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-w.upkeep:
+		case <-w.maintainDue:
 		case <-retry.C:
 		}
 	}

@@ -56,9 +56,9 @@ type Users interface {
 }
 
 const (
-	verifiedFor = 60 * time.Second // a correct credential is cached for this long after its last use
-	refusedFor  = 5 * time.Minute  // likewise a wrong one: a pipe retries once a minute
-	tokenLife   = 24 * time.Hour
+	verifiedTTL   = 60 * time.Second // a correct credential is cached for this long after its last use
+	refusedTTL    = 5 * time.Minute  // likewise a wrong one: a pipe retries once a minute
+	tokenLifetime = 24 * time.Hour
 
 	// A full cache evicts a random entry.
 	maxVerified = 4096
@@ -94,17 +94,17 @@ type Authenticator struct {
 	macs     sync.Pool     // *fingerprinter values that use key
 	secret   func() []byte // cluster secret; makes tokens valid on every host
 
-	known, unknown sync.Mutex // held while a password of a known or an unknown client is hashed
+	knownMu, unknownMu sync.Mutex // held while a password of a known or an unknown client is hashed
 
 	// Lock order: mu, then throttle.mu.
 	mu struct {
 		sync.Mutex
-		logins   map[login]bool            // the known clients
-		verified map[fingerprint]time.Time // expiry times
-		refused  map[fingerprint]time.Time // expiry times
-		counted  map[login]time.Time       // until when a refusal is not counted or logged again
-		compared map[fingerprint]*comparison
-		unknown  int // comparisons for unknown clients
+		logins    map[login]bool            // the known clients
+		verified  map[fingerprint]time.Time // expiry times
+		refused   map[fingerprint]time.Time // expiry times
+		counted   map[login]time.Time       // until when a refusal is not counted or logged again
+		compared  map[fingerprint]*comparison
+		unknownMu int // comparisons for unknown clients
 	}
 }
 
@@ -119,9 +119,9 @@ type login struct {
 
 // comparison is a running check of a password. All requests with that credential wait for it.
 type comparison struct {
-	known bool
-	done  chan struct{}
-	right bool // valid once done is closed
+	known   bool
+	done    chan struct{}
+	correct bool // valid once done is closed
 }
 
 // NewAuthenticator returns an Authenticator. Tokens are signed with the cluster secret, so
@@ -189,8 +189,8 @@ func (a *Authenticator) Check(ctx context.Context, user, password string) error 
 
 // checkDefaultPassword rejects the default password unless the client is on this machine.
 func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) error {
-	if a.users.HasDefaultPassword(user) && !local(ctx) {
-		a.log.Warn(msgLoginRefused, "user", user, "from", nameOf(origin(ctx)), "reason", "default password from another machine")
+	if a.users.HasDefaultPassword(user) && !isLocalRequest(ctx) {
+		a.log.Warn(msgLoginRefused, "user", user, "from", formatAddress(clientAddress(ctx)), "reason", "default password from another machine")
 		return fmt.Errorf("%w; on that host, run: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, user)
 	}
 	return nil
@@ -199,34 +199,34 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) e
 // compare checks a password against the stored hash, using a cached result if there is one.
 func (a *Authenticator) compare(ctx context.Context, user, password string) error {
 	hash, enabled := a.users.PasswordHash(user)
-	id, from := a.fingerprint(user, password, hash), origin(ctx)
-	c, mine, err := a.lookup(login{id, from}, user)
+	id, from := a.fingerprint(user, password, hash), clientAddress(ctx)
+	c, isOwner, err := a.lookup(login{id, from}, user)
 	if c == nil {
 		return err
 	}
-	if mine {
-		lane := &a.unknown
+	if isOwner {
+		hashMu := &a.unknownMu
 		if c.known {
-			lane = &a.known
+			hashMu = &a.knownMu
 		}
-		lane.Lock()
-		right := a.users.VerifyPassword(user, password)
-		lane.Unlock()
+		hashMu.Lock()
+		correct := a.users.VerifyPassword(user, password)
+		hashMu.Unlock()
 		switch {
 		case c.known: // a known client does not clear the wrong guesses of others at its address
-		case right:
+		case correct:
 			a.throttle.succeeded(user, from)
 		default:
 			a.throttle.failed(user, from, enabled)
 		}
-		a.finish(login{id, from}, c, right)
+		a.finish(login{id, from}, c, correct)
 	}
 	select {
 	case <-c.done:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !c.right {
+	if !c.correct {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		return a.refuseLocked(login{id, from}, user)
@@ -248,7 +248,7 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 
 // lookup returns the cached result for a credential, or the comparison to wait for.
 // If isOwner is true, the caller must run that comparison and call finish.
-func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, err error) {
+func (a *Authenticator) lookup(l login, user string) (c *comparison, isOwner bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now, known := time.Now(), a.mu.logins[l]
@@ -257,7 +257,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, 
 		if err := a.throttle.throttled(user, l.from); err != nil {
 			return nil, false, err
 		}
-		if a.mu.unknown >= maxUnknown {
+		if a.mu.unknownMu >= maxUnknown {
 			return nil, false, ErrOverloaded
 		}
 	}
@@ -266,13 +266,13 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, 
 		a.rememberLocked(l)
 		return nil, false, nil
 	case now.Before(a.mu.refused[l.id]):
-		a.mu.refused[l.id] = now.Add(refusedFor) // a repetition is not a new guess
+		a.mu.refused[l.id] = now.Add(refusedTTL) // a repetition is not a new guess
 		return nil, false, a.refuseLocked(l, user)
 	case c != nil:
 		return c, false, nil
 	case !known:
 		a.throttle.count(user, l.from)
-		a.mu.unknown++
+		a.mu.unknownMu++
 	}
 	c = &comparison{known: known, done: make(chan struct{})}
 	a.mu.compared[l.id] = c
@@ -280,26 +280,26 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, mine bool, 
 }
 
 // finish caches the result of a comparison, and wakes the requests that wait for it.
-func (a *Authenticator) finish(l login, c *comparison, right bool) {
+func (a *Authenticator) finish(l login, c *comparison, correct bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.mu.compared, l.id)
 	if !c.known {
-		a.mu.unknown--
+		a.mu.unknownMu--
 	}
-	if right {
+	if correct {
 		a.rememberLocked(l)
 	} else {
-		putBounded(a.mu.refused, maxRefused, l.id, time.Now().Add(refusedFor))
+		putBounded(a.mu.refused, maxRefused, l.id, time.Now().Add(refusedTTL))
 		putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
 	}
-	c.right = right
+	c.correct = correct
 	close(c.done)
 }
 
 // rememberLocked records a successful login.
 func (a *Authenticator) rememberLocked(l login) {
-	putBounded(a.mu.verified, maxVerified, l.id, time.Now().Add(verifiedFor))
+	putBounded(a.mu.verified, maxVerified, l.id, time.Now().Add(verifiedTTL))
 	putBounded(a.mu.logins, maxLogins, l, true)
 }
 
@@ -350,8 +350,8 @@ func (a *Authenticator) Token(ctx context.Context, user string) (string, error) 
 	if !ok {
 		return "", ErrAuthFailed
 	}
-	a.log.Info("token issued", "user", user, "from", nameOf(origin(ctx)))
-	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(tokenLife).Unix()))
+	a.log.Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)))
+	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(tokenLifetime).Unix()))
 	var nonce [8]byte
 	rand.Read(nonce[:])
 	b = append(append(b, nonce[:]...), user...)
@@ -395,12 +395,12 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.S
 }
 
 func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string) {
-	a.log.Warn("token refused", "user", user, "from", nameOf(origin(ctx)), "reason", reason)
+	a.log.Warn("token refused", "user", user, "from", formatAddress(clientAddress(ctx)), "reason", reason)
 }
 
-// oldTokenKey is the published DES key of TDengine's tokens. Such a token is only an
+// tdengineTokenKey is the published DES key of TDengine's tokens. Such a token is only an
 // obfuscated password, so it is accepted but never issued.
-var oldTokenKey = []byte{64, 182, 122, 48, 86, 115, 253, 68}
+var tdengineTokenKey = []byte{64, 182, 122, 48, 86, 115, 253, 68}
 
 // decodeTDengineToken decodes a TDengine token, which existing scripts may have stored. It is the
 // base64 of the DES-ECB encryption of the user, padded to 24 bytes, and the password,
@@ -410,7 +410,7 @@ func decodeTDengineToken(token string) (user, password string, ok bool) {
 	if err != nil || len(b) < 48 || len(b)%8 != 0 || len(b) > 24+256 {
 		return "", "", false
 	}
-	block, err := des.NewCipher(oldTokenKey)
+	block, err := des.NewCipher(tdengineTokenKey)
 	if err != nil {
 		return "", "", false
 	}
@@ -431,11 +431,11 @@ const (
 	freeFailuresPerAccount = 5   // for one account
 	freeFailuresPerAddress = 100 // for all accounts together; one address may be a site with many devices
 
-	firstWait    = time.Second // doubles with each further wrong password
-	longestWait  = time.Minute
-	resetAfter   = 10 * time.Minute // without a counted attempt, a count starts again at zero
-	maxCounts    = 1 << 16          // one more evicts a random count
-	maxNameBytes = 64               // a user name is untrusted, and is cut to this length
+	initialBackoff = time.Second // doubles with each further wrong password
+	maxBackoff     = time.Minute
+	resetAfter     = 10 * time.Minute // without a counted attempt, a count starts again at zero
+	maxCounts      = 1 << 16          // one more evicts a random count
+	maxNameBytes   = 64               // a user name is untrusted, and is cut to this length
 )
 
 // loginThrottle makes an address wait after too many wrong passwords. Every count belongs to
@@ -455,10 +455,10 @@ const (
 type loginThrottle struct {
 	log *slog.Logger
 
-	mu     sync.Mutex
-	counts map[throttleKey]*failureCount
-	wrong  uint64 // calls of failed since the process started
-	slowed uint64 // attempts that throttled has refused since then
+	mu              sync.Mutex
+	counts          map[throttleKey]*failureCount
+	failures        uint64 // calls of failed since the process started
+	throttledLogins uint64 // attempts that throttled has refused since then
 }
 
 // throttleKey is an address and the account that it tries. An empty user stands for all accounts.
@@ -486,13 +486,13 @@ type TooManyGuessesError struct {
 
 func (e *TooManyGuessesError) Error() string {
 	wait := (e.Wait + time.Second - 1).Truncate(time.Second) // rounded up
-	return fmt.Sprintf("%v: too many wrong passwords from %s; try again in %v", ErrAuthFailed, nameOf(e.From), wait)
+	return fmt.Sprintf("%v: too many wrong passwords from %s; try again in %v", ErrAuthFailed, formatAddress(e.From), wait)
 }
 
 func (e *TooManyGuessesError) Unwrap() error { return ErrAuthFailed }
 
-// nameOf formats an address for logs and errors.
-func nameOf(from netip.Prefix) string {
+// formatAddress formats an address for logs and errors.
+func formatAddress(from netip.Prefix) string {
 	if !from.IsValid() {
 		return "this machine"
 	}
@@ -505,7 +505,7 @@ func (t *loginThrottle) throttled(user string, from netip.Prefix) error {
 	defer t.mu.Unlock()
 	for _, key := range []throttleKey{throttleKeyOf(user, from), {from: from}} {
 		if c := t.counts[key]; c != nil && time.Now().Before(c.next) {
-			t.slowed++
+			t.throttledLogins++
 			return &TooManyGuessesError{from, time.Until(c.next)}
 		}
 	}
@@ -529,9 +529,9 @@ func (t *loginThrottle) countLocked(key throttleKey, free int) {
 	c.tries++
 	c.last = now
 	if over := c.tries - free; over >= 0 {
-		c.next = now.Add(min(longestWait, firstWait<<min(over, 10)))
+		c.next = now.Add(min(maxBackoff, initialBackoff<<min(over, 10)))
 		if over == 0 {
-			t.log.Warn("too many wrong passwords, address rate limited", "user", key.user, "from", nameOf(key.from))
+			t.log.Warn("too many wrong passwords, address rate limited", "user", key.user, "from", formatAddress(key.from))
 		}
 	}
 }
@@ -542,10 +542,10 @@ func (t *loginThrottle) failed(user string, from netip.Prefix, enabled bool) {
 	if !enabled {
 		reason = "account is disabled or does not exist"
 	}
-	t.log.Warn(msgLoginRefused, "user", throttleKeyOf(user, from).user, "from", nameOf(from), "reason", reason)
+	t.log.Warn(msgLoginRefused, "user", throttleKeyOf(user, from).user, "from", formatAddress(from), "reason", reason)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.wrong++
+	t.failures++
 }
 
 // succeeded undoes the count of a correct password, and resets the count of the account at that address.
@@ -562,13 +562,13 @@ func (t *loginThrottle) collect(text *MetricText) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	text.Family("tnode_wrong_passwords_total", "counter", "Client passwords that were checked and found wrong.")
-	text.Sample(float64(t.wrong))
+	text.Sample(float64(t.failures))
 	text.Family("tnode_rate_limited_logins_total", "counter", "Logins refused without a password check after too many wrong passwords.")
-	text.Sample(float64(t.slowed))
+	text.Sample(float64(t.throttledLogins))
 }
 
-// origin returns the address of a request, or the zero Prefix if it did not come over a network.
-func origin(ctx context.Context) netip.Prefix {
+// clientAddress returns the address of a request, or the zero Prefix if it did not come over a network.
+func clientAddress(ctx context.Context) netip.Prefix {
 	conn, _ := ctx.Value(connKey{}).(*clientConn)
 	if conn == nil {
 		return netip.Prefix{}
@@ -576,8 +576,8 @@ func origin(ctx context.Context) netip.Prefix {
 	return conn.from
 }
 
-// local reports whether a request comes from this machine.
-func local(ctx context.Context) bool {
+// isLocalRequest reports whether a request comes from this machine.
+func isLocalRequest(ctx context.Context) bool {
 	conn, _ := ctx.Value(connKey{}).(*clientConn)
 	return conn == nil || conn.local // conn is nil if no client sent the request
 }

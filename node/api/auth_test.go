@@ -15,38 +15,38 @@ import (
 )
 
 // fakeUsers implements Users with trivial hashes, and counts the password comparisons.
-type book struct {
+type fakeUsers struct {
 	mu       sync.Mutex
 	users    map[string]string
 	compared atomic.Int64
 }
 
-func (b *book) PasswordHash(user string) (string, bool) {
+func (b *fakeUsers) PasswordHash(user string) (string, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	hash, ok := b.users[user]
 	return hash, ok
 }
 
-func (b *book) HasDefaultPassword(user string) bool {
+func (b *fakeUsers) HasDefaultPassword(user string) bool {
 	hash, _ := b.PasswordHash(user)
 	return hash == "hash of taosdata"
 }
 
-func (b *book) VerifyPassword(user, password string) bool {
+func (b *fakeUsers) VerifyPassword(user, password string) bool {
 	b.compared.Add(1)
 	hash, ok := b.PasswordHash(user)
 	return ok && hash == "hash of "+password
 }
 
-func (b *book) set(user, password string) {
+func (b *fakeUsers) set(user, password string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.users[user] = "hash of " + password
 }
 
-func newBook() *book {
-	b := &book{users: map[string]string{}}
+func newFakeUsers() *fakeUsers {
+	b := &fakeUsers{users: map[string]string{}}
 	b.set("root", "taosdata")
 	return b
 }
@@ -56,7 +56,7 @@ func secret() []byte { return []byte("secret") }
 func basic(pair string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(pair)) }
 
 func TestAuthenticate(t *testing.T) {
-	a := NewAuthenticator(newBook(), secret, quiet)
+	a := NewAuthenticator(newFakeUsers(), secret, discardLog)
 	token, err := a.Token(t.Context(), "root")
 	if err != nil {
 		t.Fatal(err)
@@ -91,8 +91,8 @@ func TestAuthenticate(t *testing.T) {
 
 func TestPasswordInUseIsComparedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBook()
-		a := NewAuthenticator(b, secret, quiet)
+		b := newFakeUsers()
+		a := NewAuthenticator(b, secret, discardLog)
 		check := func(password string) error { return a.Check(t.Context(), "root", password) }
 
 		var all sync.WaitGroup
@@ -109,13 +109,13 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 		}
 		before := b.compared.Load()
 		for range 10 { // each use extends the cache entry
-			time.Sleep(verifiedFor - time.Second)
+			time.Sleep(verifiedTTL - time.Second)
 			check("taosdata")
 		}
 		if n := b.compared.Load() - before; n != 0 {
 			t.Errorf("%d comparisons for an active client, want 0", n)
 		}
-		time.Sleep(verifiedFor)
+		time.Sleep(verifiedTTL)
 		check("taosdata")
 		if n := b.compared.Load() - before; n != 1 {
 			t.Errorf("%d comparisons after a minute without use, want 1", n)
@@ -129,20 +129,20 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 }
 
 // stuckUsers blocks forever in every password comparison except root's.
-type stuck struct{ *book }
+type stuckUsers struct{ *fakeUsers }
 
-func (s stuck) VerifyPassword(user, password string) bool {
+func (s stuckUsers) VerifyPassword(user, password string) bool {
 	if user != "root" {
 		select {}
 	}
-	return s.book.VerifyPassword(user, password)
+	return s.fakeUsers.VerifyPassword(user, password)
 }
 
 // The queue of unknown clients is bounded, and a known client logs in immediately even when the
 // queue is full.
-func TestKnownClientBesideWrongPasswords(t *testing.T) {
-	b := newBook()
-	a := NewAuthenticator(stuck{b}, secret, quiet)
+func TestKnownClientBypassesFullQueue(t *testing.T) {
+	b := newFakeUsers()
+	a := NewAuthenticator(stuckUsers{b}, secret, discardLog)
 	if err := a.Check(t.Context(), "root", "taosdata"); err != nil {
 		t.Fatal(err)
 	}
@@ -172,8 +172,8 @@ func TestKnownClientBesideWrongPasswords(t *testing.T) {
 // as soon as the account's password is changed to that password.
 func TestWrongPasswordIsComparedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBook()
-		a := NewAuthenticator(b, secret, quiet)
+		b := newFakeUsers()
+		a := NewAuthenticator(b, secret, discardLog)
 		for range 100 {
 			if err := a.Check(t.Context(), "root", "new"); !errors.Is(err, ErrAuthFailed) {
 				t.Fatalf("got %v, want %v", err, ErrAuthFailed)
@@ -189,11 +189,11 @@ func TestWrongPasswordIsComparedOnce(t *testing.T) {
 	})
 }
 
-func TestTokenEndsWithItsDayAndWithItsPassword(t *testing.T) {
+func TestTokenExpiryAndRevocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBook()
-		a := NewAuthenticator(b, secret, quiet)
-		other := NewAuthenticator(b, secret, quiet)
+		b := newFakeUsers()
+		a := NewAuthenticator(b, secret, discardLog)
+		other := NewAuthenticator(b, secret, discardLog)
 		token, err := a.Token(t.Context(), "root")
 		if err != nil {
 			t.Fatal(err)
@@ -201,7 +201,7 @@ func TestTokenEndsWithItsDayAndWithItsPassword(t *testing.T) {
 		if _, err := other.authenticate(t.Context(), "Taosd "+token); err != nil {
 			t.Errorf("another host refuses the token: %v", err)
 		}
-		time.Sleep(tokenLife)
+		time.Sleep(tokenLifetime)
 		if _, err := a.authenticate(t.Context(), "Taosd "+token); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("expired token: got %v, want %v", err, ErrAuthFailed)
 		}
@@ -213,31 +213,31 @@ func TestTokenEndsWithItsDayAndWithItsPassword(t *testing.T) {
 	})
 }
 
-// logged returns an Authenticator and its log.
-func logged(users Users) (*Authenticator, *strings.Builder) {
+// newLoggedAuthenticator returns an Authenticator and its log.
+func newLoggedAuthenticator(users Users) (*Authenticator, *strings.Builder) {
 	log := &strings.Builder{}
 	return NewAuthenticator(users, secret, slog.New(slog.NewTextHandler(log, nil))), log
 }
 
 // pausedUsers blocks password comparisons until resume is closed.
-type paused struct {
-	*book
+type pausedUsers struct {
+	*fakeUsers
 	resume chan struct{}
 }
 
-func (p paused) VerifyPassword(user, password string) bool {
+func (p pausedUsers) VerifyPassword(user, password string) bool {
 	<-p.resume
-	return p.book.VerifyPassword(user, password)
+	return p.fakeUsers.VerifyPassword(user, password)
 }
 
 // The second address shares a running comparison, and the third finds all results in the cache.
 func TestWrongPasswordCountsForEachAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		users := paused{newBook(), make(chan struct{})}
-		a, log := logged(users)
+		users := pausedUsers{newFakeUsers(), make(chan struct{})}
+		a, log := newLoggedAuthenticator(users)
 		addresses := []string{"10.0.0.7", "10.0.0.8", "10.0.0.9"}
 		for _, from := range addresses[:2] {
-			go a.Check(by(t, from), "root", "0") // the log shows the result
+			go a.Check(contextFrom(t, from), "root", "0") // the log shows the result
 			synctest.Wait()
 		}
 		close(users.resume)
@@ -248,7 +248,7 @@ func TestWrongPasswordCountsForEachAddress(t *testing.T) {
 		for _, from := range addresses {
 			var last error
 			for n := range 2 * freeFailuresPerAccount {
-				last = a.Check(by(t, from), "root", fmt.Sprint(n/2)) // each password twice
+				last = a.Check(contextFrom(t, from), "root", fmt.Sprint(n/2)) // each password twice
 			}
 			lines := strings.Count(log.String(), `msg="login refused" user=root from=`+from)
 			if _, throttled := errors.AsType[*TooManyGuessesError](last); !throttled || lines != freeFailuresPerAccount {
@@ -267,8 +267,8 @@ func TestRefusedLoginGivesReason(t *testing.T) {
 		"joe:right":     `user=joe from=10.0.0.7 reason="account is disabled or does not exist"`,
 		"root:taosdata": `user=root from=10.0.0.7 reason="default password from another machine"`,
 	} {
-		a, log := logged(newBook())
-		if _, err := a.authenticate(by(t, "10.0.0.7"), basic(pair)); err == nil || !strings.Contains(log.String(), `msg="login refused" `+want) {
+		a, log := newLoggedAuthenticator(newFakeUsers())
+		if _, err := a.authenticate(contextFrom(t, "10.0.0.7"), basic(pair)); err == nil || !strings.Contains(log.String(), `msg="login refused" `+want) {
 			t.Errorf("%s: got %v and the log %q, want %s", pair, err, log, want)
 		}
 	}
@@ -276,8 +276,8 @@ func TestRefusedLoginGivesReason(t *testing.T) {
 
 func TestTokensAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, ctx := newBook(), by(t, "10.0.0.7")
-		a, log := logged(b)
+		b, ctx := newFakeUsers(), contextFrom(t, "10.0.0.7")
+		a, log := newLoggedAuthenticator(b)
 		token, err := a.Token(ctx, "root")
 		if got := log.String(); err != nil || !strings.Contains(got, `msg="token issued" user=root from=10.0.0.7`) || strings.Contains(got, token) {
 			t.Errorf("got %v and the log %q", err, got)
@@ -289,7 +289,7 @@ func TestTokensAreLogged(t *testing.T) {
 				t.Errorf("got %v and the log %q, want %s", err, log, want)
 			}
 		}
-		time.Sleep(tokenLife)
+		time.Sleep(tokenLifetime)
 		refuse(token, `msg="token refused" user=root from=10.0.0.7 reason=expired`)
 		b.set("root", "new")
 		refuse(token, `msg="token refused" user=root from=10.0.0.7 reason="invalid or revoked"`)

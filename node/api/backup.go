@@ -26,7 +26,7 @@ type Archiver interface {
 	AdmitList(ctx context.Context, s query.Session) (leave func(), err error)
 	RestoreUser(ctx context.Context, s query.Session, u backup.User) error
 	NoteBackup(ctx context.Context, s query.Session, databases []string) error
-	Backup(ctx context.Context, s query.Session, g id.Group, known backup.Known, to io.Writer, cut func()) error
+	Backup(ctx context.Context, s query.Session, g id.Group, known backup.DigestSet, to io.Writer, interrupt func()) error
 	Restore(ctx context.Context, s query.Session, r query.RestoreRequest) (rows int64, err error)
 }
 
@@ -47,9 +47,9 @@ type backupHandler struct {
 func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func() backup.Disk) {
 	k := &backupHandler{server, archiver, disk}
 	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, k.shards))
-	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, k.acknowledged(k.done)))
-	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, k.part))
-	server.Handle("/api/v1/restore-user", auth.guard(http.MethodPost, k.acknowledged(k.restoreUser)))
+	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, k.withAck(k.recordBackup)))
+	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, k.exportVgroup))
+	server.Handle("/api/v1/restore-user", auth.guard(http.MethodPost, k.withAck(k.restoreUser)))
 	server.Handle("/api/v1/restore/", auth.guard(http.MethodPost, k.restore))
 }
 
@@ -90,8 +90,8 @@ func (k *backupHandler) shards(w http.ResponseWriter, r *http.Request, s query.S
 	return nil
 }
 
-// acknowledged serves a request that has a body and no result.
-func (k *backupHandler) acknowledged(do func(context.Context, query.Session, []byte) error) func(http.ResponseWriter, *http.Request, query.Session) error {
+// withAck serves a request that has a body and no result.
+func (k *backupHandler) withAck(do func(context.Context, query.Session, []byte) error) func(http.ResponseWriter, *http.Request, query.Session) error {
 	return func(w http.ResponseWriter, r *http.Request, s query.Session) error {
 		body, err := k.server.ReadBody(r, s.User)
 		if err != nil {
@@ -112,7 +112,7 @@ func (k *backupHandler) acknowledged(do func(context.Context, query.Session, []b
 	}
 }
 
-func (k *backupHandler) done(ctx context.Context, s query.Session, body []byte) error {
+func (k *backupHandler) recordBackup(ctx context.Context, s query.Session, body []byte) error {
 	return k.archiver.NoteBackup(ctx, s, strings.Split(string(body), "\n"))
 }
 
@@ -127,11 +127,11 @@ func (k *backupHandler) restoreUser(ctx context.Context, s query.Session, body [
 // flushWriter is a ResponseWriter that flushes every write and records that the response has begun.
 type flushWriter struct {
 	http.ResponseWriter
-	begun bool
+	started bool
 }
 
 func (a *flushWriter) Write(b []byte) (int, error) {
-	a.begun = true
+	a.started = true
 	n, err := a.ResponseWriter.Write(b)
 	if err != nil {
 		return n, err
@@ -139,8 +139,8 @@ func (a *flushWriter) Write(b []byte) (int, error) {
 	return n, http.NewResponseController(a.ResponseWriter).Flush()
 }
 
-// number parses an unsigned integer from a path or query parameter.
-func number(text string, bits int) (uint64, error) {
+// parseUint parses an unsigned integer from a path or query parameter.
+func parseUint(text string, bits int) (uint64, error) {
 	n, err := strconv.ParseUint(text, 10, bits)
 	if err != nil {
 		return 0, &outcome.CodedError{Code: CodeUnreadable, Text: "invalid number in backup request: " + strconv.Quote(text)}
@@ -148,8 +148,8 @@ func number(text string, bits int) (uint64, error) {
 	return n, nil
 }
 
-func (k *backupHandler) part(w http.ResponseWriter, r *http.Request, s query.Session) error {
-	g, err := number(strings.TrimPrefix(r.URL.Path, "/api/v1/backup/"), 32)
+func (k *backupHandler) exportVgroup(w http.ResponseWriter, r *http.Request, s query.Session) error {
+	g, err := parseUint(strings.TrimPrefix(r.URL.Path, "/api/v1/backup/"), 32)
 	if err != nil {
 		return err
 	}
@@ -158,16 +158,16 @@ func (k *backupHandler) part(w http.ResponseWriter, r *http.Request, s query.Ses
 		return err
 	}
 	defer body.Release() // held until the end to account for the memory of known
-	known, err := backup.DecodeKnown(body.Bytes())
+	known, err := backup.DecodeDigestSet(body.Bytes())
 	if err != nil {
 		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	to, control := &flushWriter{ResponseWriter: w}, http.NewResponseController(w)
 	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
-	cut := func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) }
-	if err := k.archiver.Backup(r.Context(), s, id.Group(g), known, to, cut); err != nil {
-		if to.begun {
+	interrupt := func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) }
+	if err := k.archiver.Backup(r.Context(), s, id.Group(g), known, to, interrupt); err != nil {
+		if to.started {
 			panic(http.ErrAbortHandler) // the client discards the truncated part and retries
 		}
 		return err
@@ -212,15 +212,15 @@ func Summaries(server *Server, auth *Authenticator, source Summarizer) {
 		if err != nil {
 			return err
 		}
-		answer := map[string]any{"code": 0, "tables": page.Tables, "definitions": page.Definitions, "rows": page.Rows, "sum": page.Sum}
+		response := map[string]any{"code": 0, "tables": page.Tables, "definitions": page.Definitions, "rows": page.Rows, "sum": page.Sum}
 		if page.Next.Group != 0 {
 			next, err := json.Marshal(page.Next)
 			if err != nil {
 				return err
 			}
-			answer["next"] = base64.RawURLEncoding.EncodeToString(next)
+			response["next"] = base64.RawURLEncoding.EncodeToString(next)
 		}
-		writeJSON(w, answer)
+		writeJSON(w, response)
 		return nil
 	}))
 }

@@ -20,22 +20,22 @@ var (
 	ErrOverloaded = errors.New("too many requests in progress, try again")
 )
 
-// A body's buffer starts at firstBuffer bytes and grows only when it is full. It doubles, or grows
+// A body's buffer starts at initialBufferBytes bytes and grows only when it is full. It doubles, or grows
 // by up to maxGrowth towards the announced length, which saves reads and copies. A client therefore
-// holds at most firstBuffer, or maxGrowth times the bytes that it has sent, after decompression.
+// holds at most initialBufferBytes, or maxGrowth times the bytes that it has sent, after decompression.
 const (
-	firstBuffer = 4 << 10
-	maxGrowth   = 16
-	gzipBytes   = 48 << 10 // the state of a gzip.Reader
-	maxDrained  = 16 << 20 // read and discarded from a rejected body
+	initialBufferBytes = 4 << 10
+	maxGrowth          = 16
+	gzipBytes          = 48 << 10 // the state of a gzip.Reader
+	maxDrainBytes      = 16 << 20 // read and discarded from a rejected body
 )
 
-// buffers holds unused buffers. Those in buffers[i] have a capacity of firstBuffer<<i, up to 256 KiB.
+// buffers holds unused buffers. Those in buffers[i] have a capacity of initialBufferBytes<<i, up to 256 KiB.
 var buffers [7]sync.Pool
 
 // poolOf returns the pool for buffers of a capacity, or nil if they are not pooled.
 func poolOf(capacity int) *sync.Pool {
-	if i := bits.Len(uint(capacity/firstBuffer)) - 1; i >= 0 && i < len(buffers) && capacity == firstBuffer<<i {
+	if i := bits.Len(uint(capacity/initialBufferBytes)) - 1; i >= 0 && i < len(buffers) && capacity == initialBufferBytes<<i {
 		return &buffers[i]
 	}
 	return nil
@@ -81,7 +81,7 @@ func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Bo
 // drain discards the rest of a refused body. A client that writes everything before it
 // reads would otherwise find its connection reset, and no answer.
 func drain(r *http.Request) {
-	_, _ = io.CopyN(io.Discard, r.Body, maxDrained) // the response already reports the rejection
+	_, _ = io.CopyN(io.Discard, r.Body, maxDrainBytes) // the response already reports the rejection
 }
 
 func (b *Body) read(r *http.Request, limit int) error {
@@ -105,8 +105,8 @@ func (b *Body) read(r *http.Request, limit int) error {
 
 // fill reads all of r, which may have at most limit bytes. announced is its length, or zero if unknown.
 func (b *Body) fill(r io.Reader, announced, limit int) error {
-	enough := 1 << bits.Len(uint(announced)) // a power of two, like the pooled buffers
-	for capacity := firstBuffer; ; capacity = max(2*capacity, min(maxGrowth*capacity, enough)) {
+	targetCapacity := 1 << bits.Len(uint(announced)) // a power of two, like the pooled buffers
+	for capacity := initialBufferBytes; ; capacity = max(2*capacity, min(maxGrowth*capacity, targetCapacity)) {
 		if !b.grow(min(capacity, limit+1)) {
 			return ErrOverloaded
 		}

@@ -15,8 +15,8 @@ func post(body []byte) *http.Request {
 	return httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(body))
 }
 
-// hoard reads bodies for an account until one is refused, and returns the others.
-func hoard(t *testing.T, s *Server, account string, size int) (held []*Body) {
+// exhaustBudget reads bodies for an account until one is refused, and returns the others.
+func exhaustBudget(t *testing.T, s *Server, account string, size int) (held []*Body) {
 	t.Helper()
 	for {
 		b, err := s.ReadBody(post(make([]byte, size)), account)
@@ -31,8 +31,8 @@ func hoard(t *testing.T, s *Server, account string, size int) (held []*Body) {
 
 func TestBodyOfAnyLength(t *testing.T) {
 	const limit = 300_000
-	s := open(t, func(c *Config) { c.MaxBodyBytes = limit })
-	for _, size := range []int{0, 1, firstBuffer - 1, firstBuffer, firstBuffer + 1, 64 * firstBuffer, limit, limit + 1} {
+	s := newTestServer(t, func(c *Config) { c.MaxBodyBytes = limit })
+	for _, size := range []int{0, 1, initialBufferBytes - 1, initialBufferBytes, initialBufferBytes + 1, 64 * initialBufferBytes, limit, limit + 1} {
 		want := bytes.Repeat([]byte("0123456"), size)[:size]
 		var packed bytes.Buffer
 		z := gzip.NewWriter(&packed)
@@ -56,22 +56,22 @@ func TestBodyOfAnyLength(t *testing.T) {
 	}
 }
 
-func TestAccountLeavesBodyMemoryToOthers(t *testing.T) {
+func TestBodyMemoryIsLimitedPerAccount(t *testing.T) {
 	const total, size = 16 << 20, 60 << 10
-	s := open(t, func(c *Config) { c.MaxQueuedBytes = total })
-	first := hoard(t, s, "first", size)
+	s := newTestServer(t, func(c *Config) { c.MaxQueuedBytes = total })
+	first := exhaustBudget(t, s, "first", size)
 	if bytes := len(first) * size; bytes > total/2 || bytes < total/3 {
 		t.Errorf("one account holds %d of %d bytes, want about half", bytes, total)
 	}
-	if second := hoard(t, s, "second", size); len(second) < len(first)/3 {
+	if second := exhaustBudget(t, s, "second", size); len(second) < len(first)/3 {
 		t.Errorf("the second account got %d bodies, the first %d", len(second), len(first))
 	}
 }
 
 // Clients that announce long bodies and send nothing hold only one initial buffer each.
-func TestSilentBodiesHoldLittle(t *testing.T) {
+func TestUnsentBodyHoldsInitialBuffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := open(t, nil)
+		s := newTestServer(t, nil)
 		silent, client := io.Pipe()
 		defer client.Close()
 		const clients = 500
@@ -85,15 +85,15 @@ func TestSilentBodiesHoldLittle(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		if held := s.portBodies.held["joe"]; held != clients*firstBuffer {
-			t.Errorf("the clients hold %d bytes, want %d", held, clients*firstBuffer)
+		if held := s.portBodies.held["joe"]; held != clients*initialBufferBytes {
+			t.Errorf("the clients hold %d bytes, want %d", held, clients*initialBufferBytes)
 		}
 	})
 }
 
 func TestPartialBodyHoldsInProportion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := open(t, nil)
+		s := newTestServer(t, nil)
 		body, client := io.Pipe()
 		defer client.Close()
 		r := httptest.NewRequest(http.MethodPost, "/", body)
@@ -103,8 +103,8 @@ func TestPartialBodyHoldsInProportion(t *testing.T) {
 				b.Release()
 			}
 		}()
-		for sent := int64(firstBuffer); sent < r.ContentLength; sent += firstBuffer {
-			client.Write(make([]byte, firstBuffer))
+		for sent := int64(initialBufferBytes); sent < r.ContentLength; sent += initialBufferBytes {
+			client.Write(make([]byte, initialBufferBytes))
 			synctest.Wait()
 			if held := s.portBodies.held["joe"]; held > maxGrowth*sent {
 				t.Fatalf("after %d bytes the client holds %d", sent, held)
@@ -116,7 +116,7 @@ func TestPartialBodyHoldsInProportion(t *testing.T) {
 // Empty gzip members decompress to nothing, so the limit must also apply before decompression.
 func TestCompressedBodyOfUnknownLengthIsBounded(t *testing.T) {
 	const limit = 1000
-	s := open(t, func(c *Config) { c.MaxBodyBytes = limit })
+	s := newTestServer(t, func(c *Config) { c.MaxBodyBytes = limit })
 	var empty bytes.Buffer
 	gzip.NewWriter(&empty).Close()
 	for members, accepted := range map[int]bool{limit / empty.Len(): true, limit/empty.Len() + 1: false, limit: false} {

@@ -21,8 +21,8 @@ type Certificates struct {
 	files certificateFiles
 	log   *slog.Logger
 
-	current atomic.Pointer[certificate]
-	broken  atomic.Pointer[string] // error from the last reload; nil if the files are valid
+	current     atomic.Pointer[certificate]
+	reloadError atomic.Pointer[string] // error from the last reload; nil if the files are valid
 }
 
 // certificateFiles holds the paths tlsCert, tlsKey and tlsClientCA.
@@ -30,25 +30,25 @@ type certificateFiles struct{ cert, key, clientCA string }
 
 // certificate is the result of one successful load of the files.
 type certificate struct {
-	config *tls.Config
-	until  time.Time // expiry time
-	state  string    // certificateFiles.state at load time
+	config  *tls.Config
+	expires time.Time // expiry time
+	state   string    // certificateFiles.state at load time
 }
 
 const (
-	certPollInterval = 5 * time.Second // how often the files are checked for changes
-	expiresIn        = 30 * 24 * time.Hour
+	certPollInterval    = 5 * time.Second // how often the files are checked for changes
+	expiryWarningPeriod = 30 * 24 * time.Hour
 )
 
 // OpenCertificates loads a certificate and its key. If clientCA is not empty, clients must
 // present a certificate signed by a CA in that file.
 func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificates, error) {
 	c := &Certificates{files: certificateFiles{cert, key, clientCA}, log: log}
-	read, err := c.files.read()
+	loaded, err := c.files.read()
 	if err != nil {
 		return nil, err
 	}
-	c.current.Store(read)
+	c.current.Store(loaded)
 	return c, nil
 }
 
@@ -67,16 +67,16 @@ func (f certificateFiles) read() (*certificate, error) {
 		NextProtos: []string{"http/1.1"}, // the server's limits assume one request at a time per connection
 	}
 	if f.clientCA != "" {
-		if config.ClientCAs, err = readAuthorities(f.clientCA); err != nil {
+		if config.ClientCAs, err = readCAPool(f.clientCA); err != nil {
 			return nil, fmt.Errorf("read tlsClientCA: %w", err)
 		}
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 		config.SessionTicketsDisabled = true // a ticket would stay valid after its CA is removed
 	}
-	return &certificate{config: config, until: pair.Leaf.NotAfter, state: state}, nil
+	return &certificate{config: config, expires: pair.Leaf.NotAfter, state: state}, nil
 }
 
-func readAuthorities(file string) (*x509.CertPool, error) {
+func readCAPool(file string) (*x509.CertPool, error) {
 	pem, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
@@ -118,34 +118,34 @@ func (c *Certificates) run(ctx context.Context) {
 // reload reads the files again if they have changed since the last successful load.
 func (c *Certificates) reload() {
 	if c.files.state() == c.current.Load().state {
-		c.broken.Store(nil)
+		c.reloadError.Store(nil)
 		return
 	}
-	read, err := c.files.read()
+	loaded, err := c.files.read()
 	if err != nil {
-		why := err.Error()
-		if was := c.broken.Swap(&why); was == nil {
+		reason := err.Error()
+		if previous := c.reloadError.Swap(&reason); previous == nil {
 			c.log.Warn("certificate reload failed, keeping the previous certificate", "err", err)
 		}
 		return
 	}
-	c.current.Store(read)
-	c.broken.Store(nil)
-	c.log.Info("certificate reloaded", "file", c.files.cert, "expires", read.until)
+	c.current.Store(loaded)
+	c.reloadError.Store(nil)
+	c.log.Info("certificate reloaded", "file", c.files.cert, "expires", loaded.expires)
 }
 
 // Findings returns alarms for invalid files and for a certificate that has expired or
 // expires within 30 days. host is the object named in the alarms.
 func (c *Certificates) Findings(host string) []alarm.Finding {
 	var found []alarm.Finding
-	if why := c.broken.Load(); why != nil {
+	if reason := c.reloadError.Load(); reason != nil {
 		found = append(found, alarm.Finding{
-			Code: alarm.CertificateBroken, Object: host, What: "the certificate files cannot be loaded, and the previous certificate is still in use: " + *why,
+			Code: alarm.CertificateBroken, Object: host, What: "the certificate files cannot be loaded, and the previous certificate is still in use: " + *reason,
 			Next: "install valid files, which are reloaded automatically; the host cannot start with the current ones",
 		})
 	}
-	until := c.current.Load().until
-	if left := time.Until(until); left < expiresIn {
+	until := c.current.Load().expires
+	if left := time.Until(until); left < expiryWarningPeriod {
 		what := "its certificate expires on " + until.UTC().Format(time.DateOnly) + ": clients will then reject it"
 		if left < 0 {
 			what = "its certificate expired on " + until.UTC().Format(time.DateOnly) + ": clients reject it"

@@ -25,10 +25,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLog = slog.New(slog.DiscardHandler)
 
 // writeCertificate writes a self-signed certificate for localhost and its key.
-func certify(t *testing.T, dir string, serial int64, valid time.Duration) (cert, key string) {
+func writeCertificate(t *testing.T, dir string, serial int64, valid time.Duration) (cert, key string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -63,7 +63,7 @@ func write(t *testing.T, file string, b []byte) {
 // serveTLS runs a server with the certificates c that serves /-/ping, and returns its address.
 func serveTLS(t *testing.T, c *Certificates) (addr string) {
 	t.Helper()
-	s := open(t, func(config *Config) { config.Certificates = c })
+	s := newTestServer(t, func(config *Config) { config.Certificates = c })
 	s.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "here") }))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -93,15 +93,15 @@ func serial(t *testing.T, addr string, config *tls.Config) int64 {
 }
 
 // A renewed certificate takes effect without a restart. Invalid files only raise an alarm.
-func TestCertificatesAreReadAgain(t *testing.T) {
+func TestCertificateReload(t *testing.T) {
 	dir := t.TempDir()
-	cert, key := certify(t, dir, 1, 90*24*time.Hour)
-	c, err := OpenCertificates(cert, key, "", quiet)
+	cert, key := writeCertificate(t, dir, 1, 90*24*time.Hour)
+	c, err := OpenCertificates(cert, key, "", discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
 	addr := serveTLS(t, c)
-	anyone := &tls.Config{InsecureSkipVerify: true}
+	insecure := &tls.Config{InsecureSkipVerify: true}
 	codes := func() string {
 		var list []string
 		for _, f := range c.Findings("dnode 1") {
@@ -109,47 +109,47 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 		}
 		return strings.Join(list, " ")
 	}
-	if got := serial(t, addr, anyone); got != 1 || codes() != "" {
+	if got := serial(t, addr, insecure); got != 1 || codes() != "" {
 		t.Errorf("certificate %d, alarms %q, want 1 and none", got, codes())
 	}
 	write(t, key, []byte("half a key"))
 	c.reload()
-	if got := serial(t, addr, anyone); got != 1 || codes() != string(alarm.CertificateBroken) {
+	if got := serial(t, addr, insecure); got != 1 || codes() != string(alarm.CertificateBroken) {
 		t.Errorf("certificate %d, alarms %q; want 1 and the alarm for invalid files", got, codes())
 	}
-	certify(t, dir, 2, 10*24*time.Hour)
+	writeCertificate(t, dir, 2, 10*24*time.Hour)
 	c.reload()
-	if got := serial(t, addr, anyone); got != 2 || codes() != string(alarm.CertificateExpires) {
+	if got := serial(t, addr, insecure); got != 2 || codes() != string(alarm.CertificateExpires) {
 		t.Errorf("certificate %d, alarms %q; want 2 and the expiry alarm", got, codes())
 	}
-	if _, err := OpenCertificates(cert, filepath.Join(dir, "none"), "", quiet); err == nil {
+	if _, err := OpenCertificates(cert, filepath.Join(dir, "none"), "", discardLog); err == nil {
 		t.Error("OpenCertificates succeeded without the key file")
 	}
 }
 
 // A client gets a TLS error that names the cause if only one side uses TLS, if it does not trust
 // the server's CA, or if it lacks a required client certificate.
-func TestWhoIsTrusted(t *testing.T) {
+func TestTLSVerification(t *testing.T) {
 	dir, clients := t.TempDir(), t.TempDir()
-	cert, key := certify(t, dir, 1, time.Hour)
-	clientCert, clientKey := certify(t, clients, 2, time.Hour)
-	open, err := OpenCertificates(cert, key, "", quiet)
+	cert, key := writeCertificate(t, dir, 1, time.Hour)
+	clientCert, clientKey := writeCertificate(t, clients, 2, time.Hour)
+	open, err := OpenCertificates(cert, key, "", discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
-	closed, err := OpenCertificates(cert, key, clientCert, quiet)
+	closed, err := OpenCertificates(cert, key, clientCert, discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ping := func(addr string, config *tls.Config) error {
 		c := client.DefaultConfig()
 		c.EndPoints, c.TLS = []string{addr}, config
-		asks, err := client.New(c)
+		pinger, err := client.New(c)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer asks.Close()
-		return asks.Ping(t.Context(), addr)
+		defer pinger.Close()
+		return pinger.Ping(t.Context(), addr)
 	}
 	config := func(ca, cert, key string) *tls.Config {
 		c, err := client.TLS(ca, cert, key)
@@ -191,18 +191,18 @@ func TestWhoIsTrusted(t *testing.T) {
 
 func TestWorldReadableKeyIsRefused(t *testing.T) {
 	dir := t.TempDir()
-	cert, key := certify(t, dir, 1, 90*24*time.Hour)
+	cert, key := writeCertificate(t, dir, 1, 90*24*time.Hour)
 	chmod := func(mode os.FileMode) {
 		if err := os.Chmod(key, mode); err != nil {
 			t.Fatal(err)
 		}
 	}
 	chmod(0o644)
-	if _, err := OpenCertificates(cert, key, "", quiet); err == nil || !strings.Contains(err.Error(), "chmod o-rwx "+key) {
+	if _, err := OpenCertificates(cert, key, "", discardLog); err == nil || !strings.Contains(err.Error(), "chmod o-rwx "+key) {
 		t.Errorf("mode 0644: got %v, want an error with the chmod command", err)
 	}
 	chmod(0o640)
-	c, err := OpenCertificates(cert, key, "", quiet)
+	c, err := OpenCertificates(cert, key, "", discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +217,7 @@ func TestWorldReadableKeyIsRefused(t *testing.T) {
 	}
 	chmod(0o644)
 	want("chmod of the key in use", 1, true)
-	certify(t, dir, 2, 90*24*time.Hour)
+	writeCertificate(t, dir, 2, 90*24*time.Hour)
 	want("renewal", 1, true)
 	chmod(0o600)
 	want("repair", 2, false)

@@ -26,16 +26,16 @@ const (
 	CodeUncoded      = outcome.Uncoded
 )
 
-// partial is implemented by the errors of statements that were partly stored. Describe
+// partialError is implemented by the errors of statements that were partly stored. Describe
 // always includes Stored in the text.
-type partial interface {
+type partialError interface {
 	error
 	Stored() string
 }
 
-// refusals lists the errors that reject a request before it is parsed. Statement errors
+// requestErrors lists the errors that reject a request before it is parsed. Statement errors
 // are in the table in node/outcome.
-var refusals = []struct {
+var requestErrors = []struct {
 	err    error
 	code   uint16
 	text   string // empty: the error's own
@@ -54,13 +54,13 @@ var refusals = []struct {
 // Describe maps err to the code, text and HTTP status that a client receives. An error
 // without a code gets 0xFFFF and keeps its text.
 func Describe(err error) Failure {
-	for _, r := range refusals {
+	for _, r := range requestErrors {
 		if errors.Is(err, r.err) {
 			return Failure{Code: r.code, Text: cmp.Or(r.text, err.Error()), Status: cmp.Or(r.status, http.StatusOK), StrictStatus: strictStatus(r.code)}
 		}
 	}
 	code, text := outcome.Describe(err)
-	if partly, ok := errors.AsType[partial](err); ok && !strings.Contains(text, partly.Stored()) {
+	if partly, ok := errors.AsType[partialError](err); ok && !strings.Contains(text, partly.Stored()) {
 		text += "; " + partly.Stored()
 	}
 	return Failure{Code: code, Text: text, Status: http.StatusOK, StrictStatus: strictStatus(code)}

@@ -12,7 +12,7 @@ import (
 )
 
 // Whatever the cause of a partial INSERT, the error text lists the stored tables exactly once.
-func TestPartialInsertSaysWhatIsStored(t *testing.T) {
+func TestDescribePartialInsert(t *testing.T) {
 	for _, reason := range []error{
 		fmt.Errorf("%w: the host died", consensus.ErrUnknownOutcome),
 		&outcome.NoMasterError{Group: 3, Err: &consensus.NotLeaderError{Group: 3}},

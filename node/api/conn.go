@@ -27,9 +27,9 @@ import (
 //	                                ▲                                               │
 //	                                └───────────────────────────────────────────────┘
 const (
-	fresh = iota // waiting for its first request
-	idle         // waiting for the next request
-	slow         // waiting for the client to send or read
+	connNew  = iota // waiting for its first request
+	connIdle        // waiting for the next request
+	connSlow        // waiting for the client to send or read
 )
 
 // writeTimeout applies to each writeChunkBytes of a response. There is no timeout for the whole
@@ -50,7 +50,7 @@ type clientConn struct {
 	account  string  // account charged for the current request; used only by its handler
 
 	serverDeadline atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
-	limit          atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal
+	writeDeadline  atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal
 }
 
 func newClientConn(nc net.Conn, slot *connlimit.Slot) *clientConn {
@@ -70,11 +70,11 @@ func isLocalConn(nc net.Conn) bool {
 
 // Write implements net.Conn. It times out if the client stops reading.
 func (c *clientConn) Write(b []byte) (written int, err error) {
-	if c.Pause(slow) {
+	if c.Pause(connSlow) {
 		defer c.Busy()
 	}
 	for len(b) > 0 && err == nil {
-		if err := c.renew(time.Now()); err != nil {
+		if err := c.extendWriteDeadline(time.Now()); err != nil {
 			return written, err
 		}
 		var n int
@@ -87,17 +87,17 @@ func (c *clientConn) Write(b []byte) (written int, err error) {
 
 // extendWriteDeadline moves the deadline to writeTimeout after now. It does nothing if it did so
 // within the last second, because setting a deadline costs as much as writing a small response.
-func (c *clientConn) renew(now time.Time) error {
-	const nearly = writeTimeout - time.Second
-	limit := c.limit.Load()
-	if limit-now.UnixNano() > int64(nearly) {
+func (c *clientConn) extendWriteDeadline(now time.Time) error {
+	const minRemaining = writeTimeout - time.Second
+	limit := c.writeDeadline.Load()
+	if limit-now.UnixNano() > int64(minRemaining) {
 		return nil
 	}
 	until := now.Add(writeTimeout)
-	if wish := c.serverDeadline.Load(); wish != nil && !wish.IsZero() && wish.Before(until) {
-		return c.Conn.SetWriteDeadline(*wish)
+	if requested := c.serverDeadline.Load(); requested != nil && !requested.IsZero() && requested.Before(until) {
+		return c.Conn.SetWriteDeadline(*requested)
 	}
-	c.limit.Store(until.UnixNano())
+	c.writeDeadline.Store(until.UnixNano())
 	return c.Conn.SetWriteDeadline(until)
 }
 
@@ -108,7 +108,7 @@ func (c *clientConn) SetWriteDeadline(t time.Time) error {
 		return nil
 	}
 	c.serverDeadline.Store(&t)
-	c.limit.Store(0)
+	c.writeDeadline.Store(0)
 	return c.Conn.SetWriteDeadline(t)
 }
 
@@ -135,9 +135,9 @@ func clientConnOf(c net.Conn) *clientConn {
 
 // markWaiting marks the request's connection as slow, and thus evictable, until done is called.
 // It is used while a request waits for its client or for the host to become ready.
-func markWaiting(ctx context.Context) (over func()) {
+func markWaiting(ctx context.Context) (done func()) {
 	c, _ := ctx.Value(connKey{}).(*clientConn)
-	if c == nil || !c.Pause(slow) {
+	if c == nil || !c.Pause(connSlow) {
 		return func() {}
 	}
 	return c.Busy
@@ -277,6 +277,6 @@ func overSocket(ctx context.Context) bool {
 	if conn == nil {
 		return false
 	}
-	_, own := conn.Conn.(*net.UnixConn)
-	return own
+	_, isUnix := conn.Conn.(*net.UnixConn)
+	return isUnix
 }

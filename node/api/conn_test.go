@@ -18,9 +18,9 @@ import (
 )
 
 // startServer runs a server with a connection limit, and returns it and its address.
-func serving(t *testing.T, most int, slow http.HandlerFunc) (s *Server, addr string) {
+func startServer(t *testing.T, maxConns int, slow http.HandlerFunc) (s *Server, addr string) {
 	t.Helper()
-	s = open(t, func(c *Config) { c.MaxConnections = most })
+	s = newTestServer(t, func(c *Config) { c.MaxConnections = maxConns })
 	s.Handle("/slow", slow)
 	s.Handle("/hello", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") }))
 	return s, run(t, s)
@@ -46,7 +46,7 @@ func run(t *testing.T, s *Server) (addr string) {
 }
 
 // dialAndSend connects to addr and writes data, which need not be a complete request.
-func dialled(t *testing.T, addr, say string) net.Conn {
+func dialAndSend(t *testing.T, addr, data string) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -56,7 +56,7 @@ func dialled(t *testing.T, addr, say string) net.Conn {
 	if err := c.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	io.WriteString(c, say) // the server may have closed the connection already
+	io.WriteString(c, data) // the server may have closed the connection already
 	return c
 }
 
@@ -78,18 +78,18 @@ func get(c net.Conn, path string) (string, error) {
 // a new request must be served, and a request that was already running must finish.
 func TestIdleConnectionsAreEvicted(t *testing.T) {
 	begun, finish := make(chan struct{}), make(chan struct{})
-	s, addr := serving(t, 8, func(w http.ResponseWriter, _ *http.Request) {
+	s, addr := startServer(t, 8, func(w http.ResponseWriter, _ *http.Request) {
 		close(begun)
 		<-finish
 		io.WriteString(w, "done")
 	})
-	worker := dialled(t, addr, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
+	worker := dialAndSend(t, addr, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
 	<-begun
-	for i, say := range []string{"", "GET /hel", "POST /none HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\nabc"} {
+	for i, data := range []string{"", "GET /hel", "POST /none HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\nabc"} {
 		for range 20 {
-			dialled(t, addr, say)
+			dialAndSend(t, addr, data)
 		}
-		if got, err := get(dialled(t, addr, ""), "/hello"); got != "hello" {
+		if got, err := get(dialAndSend(t, addr, ""), "/hello"); got != "hello" {
 			t.Errorf("flood %d: a valid request got %q, %v", i, got, err)
 		}
 		if n := s.Connections(); n > 8 {
@@ -105,7 +105,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 }
 
 // dialFrom connects to addr from the local address ip.
-func from(t *testing.T, ip, addr string) net.Conn {
+func dialFrom(t *testing.T, ip, addr string) net.Conn {
 	t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}
 	c, err := d.Dial("tcp", addr)
@@ -121,61 +121,61 @@ func from(t *testing.T, ip, addr string) net.Conn {
 
 // A client that requests a large response and never reads it must not lock others out, even on
 // a path that needs no password.
-func TestUnreadAnswersKeepNobodyOut(t *testing.T) {
-	const most = 4
+func TestSlowReadersAreEvicted(t *testing.T) {
+	const maxConns = 4
 	var begun atomic.Int64
 	unwanted := make([]byte, 32<<20) // more than the buffers of a connection hold
-	s, addr := serving(t, most, func(w http.ResponseWriter, _ *http.Request) {
+	s, addr := startServer(t, maxConns, func(w http.ResponseWriter, _ *http.Request) {
 		begun.Add(1)
 		w.Write(unwanted)
 	})
-	honest := from(t, "127.0.0.2", addr)
-	if got, err := get(honest, "/hello"); got != "hello" {
+	established := dialFrom(t, "127.0.0.2", addr)
+	if got, err := get(established, "/hello"); got != "hello" {
 		t.Fatalf("got %q, %v", got, err)
 	}
-	for i := range 5 * most {
-		dialled(t, addr, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
-		for begun.Load() <= int64(i) || s.limiter.Waiting(slow) < min(i+1, most-1) {
+	for i := range 5 * maxConns {
+		dialAndSend(t, addr, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
+		for begun.Load() <= int64(i) || s.limiter.Waiting(connSlow) < min(i+1, maxConns-1) {
 			runtime.Gosched()
 		}
 	}
 	for _, ip := range []string{"127.0.0.1", "127.0.0.3"} {
-		if got, err := get(from(t, ip, addr), "/hello"); got != "hello" {
+		if got, err := get(dialFrom(t, ip, addr), "/hello"); got != "hello" {
 			t.Errorf("new client from %s got %q, %v", ip, got, err)
 		}
 	}
 	// Connections were evicted from the address that had the most, not from this one.
-	if got, err := get(honest, "/hello"); got != "hello" {
+	if got, err := get(established, "/hello"); got != "hello" {
 		t.Errorf("established client got %q, %v", got, err)
 	}
-	if n := s.Connections(); n > most {
-		t.Errorf("%d connections, want at most %d", n, most)
+	if n := s.Connections(); n > maxConns {
+		t.Errorf("%d connections, want at most %d", n, maxConns)
 	}
 }
 
 // A write fails if the client reads nothing for writeTimeout. A client that keeps reading gets
 // the whole response, however long that takes.
-func TestPatience(t *testing.T) {
+func TestWriteTimeout(t *testing.T) {
 	for name, reads := range map[string]bool{"reads slowly": true, "reads nothing": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				here, there := net.Pipe()
-				defer here.Close()
-				member, _ := connlimit.New(1).Admit(there)
-				v := newClientConn(there, member)
-				const pieces = 10
+				client, server := net.Pipe()
+				defer client.Close()
+				slot, _ := connlimit.New(1).Admit(server)
+				v := newClientConn(server, slot)
+				const chunks = 10
 				wrote := make(chan error, 1)
 				go func() {
-					_, err := v.Write(make([]byte, pieces*writeChunkBytes))
+					_, err := v.Write(make([]byte, chunks*writeChunkBytes))
 					wrote <- err
 				}()
-				piece := make([]byte, writeChunkBytes)
-				for range pieces {
+				chunk := make([]byte, writeChunkBytes)
+				for range chunks {
 					time.Sleep(writeTimeout - time.Second)
 					if !reads {
 						continue
 					}
-					if _, err := io.ReadFull(here, piece); err != nil {
+					if _, err := io.ReadFull(client, chunk); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -188,17 +188,17 @@ func TestPatience(t *testing.T) {
 }
 
 // A new connection is rejected when all connections are serving requests.
-func TestFullOfWork(t *testing.T) {
+func TestRejectsWhenAllConnectionsAreBusy(t *testing.T) {
 	begun, finish := make(chan struct{}), make(chan struct{})
-	_, addr := serving(t, 2, func(http.ResponseWriter, *http.Request) {
+	_, addr := startServer(t, 2, func(http.ResponseWriter, *http.Request) {
 		begun <- struct{}{}
 		<-finish
 	})
 	for range 2 {
-		dialled(t, addr, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
+		dialAndSend(t, addr, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
 		<-begun
 	}
-	if got, err := get(dialled(t, addr, ""), "/hello"); err == nil {
+	if got, err := get(dialAndSend(t, addr, ""), "/hello"); err == nil {
 		t.Errorf("a third connection got %q", got)
 	}
 	close(finish)
@@ -208,11 +208,11 @@ func TestFullOfWork(t *testing.T) {
 // leave connections to the others.
 func TestOneAccountCannotOccupyAllConnections(t *testing.T) {
 	const limit, share = 16, 14
-	users := newBook()
+	users := newFakeUsers()
 	users.set("app", "secret")
-	auth := NewAuthenticator(users, secret, quiet)
+	auth := NewAuthenticator(users, secret, discardLog)
 	begun, finish := make(chan struct{}, limit), make(chan struct{})
-	s := open(t, func(c *Config) { c.MaxConnections = limit })
+	s := newTestServer(t, func(c *Config) { c.MaxConnections = limit })
 	s.Handle("/", auth.guard(http.MethodGet, func(_ http.ResponseWriter, r *http.Request, _ query.Session) error {
 		if r.URL.Path == "/slow" {
 			begun <- struct{}{}
@@ -222,7 +222,7 @@ func TestOneAccountCannotOccupyAllConnections(t *testing.T) {
 	}))
 	addr := run(t, s)
 	send := func(path, credential string) net.Conn {
-		return dialled(t, addr, "GET "+path+" HTTP/1.1\r\nHost: x\r\nAuthorization: "+basic(credential)+"\r\n\r\n")
+		return dialAndSend(t, addr, "GET "+path+" HTTP/1.1\r\nHost: x\r\nAuthorization: "+basic(credential)+"\r\n\r\n")
 	}
 	expect := func(c net.Conn, want int) {
 		t.Helper()

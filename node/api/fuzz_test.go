@@ -16,9 +16,9 @@ func FuzzAuthorization(f *testing.F) {
 	f.Add("Taosd AAAAAAAAAAAAAAAAAAAAAHJvb3QAAAAAAAAAAAAAAAAAAAAA")
 	f.Add("Taosd QLZ6MFZz/URAtnowVnP9REC2ejBWc/1EQLZ6MFZz/URAtnowVnP9REC2ejBWc/1E")
 	f.Fuzz(func(t *testing.T, header string) {
-		users := newBook()
+		users := newFakeUsers()
 		users.set("root", rand.Text())
-		k := NewAuthenticator(users, func() []byte { return []byte(rand.Text()) }, quiet)
+		k := NewAuthenticator(users, func() []byte { return []byte(rand.Text()) }, discardLog)
 		if user, err := k.authenticate(t.Context(), header); err == nil {
 			t.Errorf("%q authenticated as %s", header, user.User)
 		}
@@ -32,7 +32,7 @@ func FuzzBody(f *testing.F) {
 	f.Add(strings.Repeat("x", 200), "identity")
 	config := DefaultConfig()
 	config.MaxBodyBytes = 100
-	s, err := New(config, quiet)
+	s, err := New(config, discardLog)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -60,7 +60,7 @@ func FuzzNumber(f *testing.F) {
 	f.Add("-1")
 	f.Add("99999999999")
 	f.Fuzz(func(t *testing.T, text string) {
-		if n, err := number(text, 32); err == nil && n > 1<<32-1 {
+		if n, err := parseUint(text, 32); err == nil && n > 1<<32-1 {
 			t.Errorf("%q is %d", text, n)
 		}
 	})

@@ -12,66 +12,66 @@ import (
 )
 
 // fakeConn is a connection that provides only its two addresses.
-type wire struct {
+type fakeConn struct {
 	net.Conn
 	from, to string
 }
 
-func (w wire) RemoteAddr() net.Addr { return address(w.from) }
-func (w wire) LocalAddr() net.Addr  { return address(w.to) }
+func (w fakeConn) RemoteAddr() net.Addr { return address(w.from) }
+func (w fakeConn) LocalAddr() net.Addr  { return address(w.to) }
 
 func address(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 6041} }
 
 // contextFrom returns the context of a request from the given address.
-func by(t *testing.T, from string) context.Context {
-	return context.WithValue(t.Context(), connKey{}, newClientConn(wire{from: from, to: "10.0.0.1"}, nil))
+func contextFrom(t *testing.T, from string) context.Context {
+	return context.WithValue(t.Context(), connKey{}, newClientConn(fakeConn{from: from, to: "10.0.0.1"}, nil))
 }
 
 // An address that guesses passwords must wait longer after each guess. Root can still log in from
 // another address, and from the same address if it has logged in there before.
 func TestGuessing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBook()
+		b := newFakeUsers()
 		b.set("root", "my own")
-		a := NewAuthenticator(b, secret, quiet)
-		if err := a.Check(by(t, "10.0.0.7"), "root", "my own"); err != nil {
+		a := NewAuthenticator(b, secret, discardLog)
+		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
 			t.Fatal(err)
 		}
-		looked, n := b.compared.Load(), 0
+		before, n := b.compared.Load(), 0
 		guess := func() error {
 			n++
-			return a.Check(by(t, "10.0.0.7"), "root", fmt.Sprint("guess ", n))
+			return a.Check(contextFrom(t, "10.0.0.7"), "root", fmt.Sprint("guess ", n))
 		}
 		for range 1000 {
 			if err := guess(); !errors.Is(err, ErrAuthFailed) {
 				t.Fatalf("got %v, want %v", err, ErrAuthFailed)
 			}
 		}
-		if got := b.compared.Load() - looked; got != freeFailuresPerAccount {
+		if got := b.compared.Load() - before; got != freeFailuresPerAccount {
 			t.Errorf("%d of 1000 immediate guesses were compared, want %d", got, freeFailuresPerAccount)
 		}
 		for range 60 * 60 {
 			time.Sleep(time.Second)
 			_ = guess() // refused, as above
 		}
-		if got := b.compared.Load() - looked; got > 80 {
+		if got := b.compared.Load() - before; got > 80 {
 			t.Errorf("%d guesses were compared in an hour, want about one a minute", got)
 		}
 		for _, from := range []string{"10.0.0.7", "10.0.0.8"} {
-			if err := a.Check(by(t, from), "root", "my own"); err != nil {
+			if err := a.Check(contextFrom(t, from), "root", "my own"); err != nil {
 				t.Errorf("root from %s: %v", from, err)
 			}
 		}
-		var slowed *TooManyGuessesError
-		if err := a.Check(by(t, "10.0.0.7"), "root", "another"); !errors.As(err, &slowed) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
+		var throttled *TooManyGuessesError
+		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "another"); !errors.As(err, &throttled) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
 			t.Errorf("got %v, want a wait", err)
 		}
 		time.Sleep(resetAfter)
-		looked = b.compared.Load()
+		before = b.compared.Load()
 		for range freeFailuresPerAccount {
 			_ = guess() // refused, as above
 		}
-		if got := b.compared.Load() - looked; got != freeFailuresPerAccount {
+		if got := b.compared.Load() - before; got != freeFailuresPerAccount {
 			t.Errorf("%d guesses were compared after the count was reset, want %d", got, freeFailuresPerAccount)
 		}
 	})
@@ -80,46 +80,46 @@ func TestGuessing(t *testing.T) {
 // An address that tries one wrong password on many accounts is throttled. A site whose many
 // devices log in correctly is not.
 func TestGuessingNames(t *testing.T) {
-	b := newBook()
-	a := NewAuthenticator(b, secret, quiet)
+	b := newFakeUsers()
+	a := NewAuthenticator(b, secret, discardLog)
 	for i := range 2 * freeFailuresPerAddress {
 		name := fmt.Sprint("device", i)
 		b.set(name, "right")
-		if err := a.Check(by(t, "10.0.0.7"), name, "right"); err != nil {
+		if err := a.Check(contextFrom(t, "10.0.0.7"), name, "right"); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 	}
-	looked := b.compared.Load()
+	before := b.compared.Load()
 	for i := range 1000 {
-		if err := a.Check(by(t, "10.0.0.9"), fmt.Sprint("nobody", i), "password"); !errors.Is(err, ErrAuthFailed) {
+		if err := a.Check(contextFrom(t, "10.0.0.9"), fmt.Sprint("nobody", i), "password"); !errors.Is(err, ErrAuthFailed) {
 			t.Fatal(err)
 		}
 	}
-	if got := b.compared.Load() - looked; got != freeFailuresPerAddress {
+	if got := b.compared.Load() - before; got != freeFailuresPerAddress {
 		t.Errorf("%d of 1000 names were tried, want %d", got, freeFailuresPerAddress)
 	}
 }
 
 // The default password is accepted only from the host's own machine.
-func TestFirstPassword(t *testing.T) {
-	b := newBook()
-	a := NewAuthenticator(b, secret, quiet)
+func TestDefaultPasswordIsLocalOnly(t *testing.T) {
+	b := newFakeUsers()
+	a := NewAuthenticator(b, secret, discardLog)
 	token, err := a.Token(t.Context(), "root")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for from, want := range map[string]error{"127.0.0.1": nil, "127.3.2.1": nil, "::1": nil, "10.0.0.1": nil, "10.0.0.2": ErrDefaultPassword, "2001:db8::7": ErrDefaultPassword} {
 		for _, header := range []string{basic("root:taosdata"), "Taosd " + token} {
-			if _, err := a.authenticate(by(t, from), header); !errors.Is(err, want) {
+			if _, err := a.authenticate(contextFrom(t, from), header); !errors.Is(err, want) {
 				t.Errorf("from %s with %.5s: got %v, want %v", from, header, err, want)
 			}
 		}
 	}
-	if _, err := a.authenticate(by(t, "10.0.0.2"), basic("root:wrong")); errors.Is(err, ErrDefaultPassword) {
+	if _, err := a.authenticate(contextFrom(t, "10.0.0.2"), basic("root:wrong")); errors.Is(err, ErrDefaultPassword) {
 		t.Error("the error for a wrong password reveals that the default password is set")
 	}
 	b.set("root", "my own")
-	if _, err := a.authenticate(by(t, "10.0.0.2"), basic("root:my own")); err != nil {
+	if _, err := a.authenticate(contextFrom(t, "10.0.0.2"), basic("root:my own")); err != nil {
 		t.Errorf("root with a changed password: %v", err)
 	}
 }
@@ -127,13 +127,13 @@ func TestFirstPassword(t *testing.T) {
 // A throttled address gets the same answer to a correct password that is in the cache as to a wrong one.
 func TestThrottleComesBeforeCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBook()
+		b := newFakeUsers()
 		b.set("root", "my own")
-		a := NewAuthenticator(b, secret, quiet)
-		if err := a.Check(by(t, "10.0.0.7"), "root", "my own"); err != nil {
+		a := NewAuthenticator(b, secret, discardLog)
+		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
 			t.Fatal(err)
 		}
-		attacker := by(t, "10.0.0.9")
+		attacker := contextFrom(t, "10.0.0.9")
 		for n := range freeFailuresPerAccount {
 			_ = a.Check(attacker, "root", fmt.Sprint("guess ", n)) // TestGuessing checks these
 		}
@@ -143,7 +143,7 @@ func TestThrottleComesBeforeCache(t *testing.T) {
 				t.Errorf("%q: got %v, want %v", password, got, want)
 			}
 		}
-		time.Sleep(verifiedFor + longestWait)
+		time.Sleep(verifiedTTL + maxBackoff)
 		_ = a.Check(attacker, "root", "yet another") // throttled again
 		if err := a.Check(attacker, "root", "my own"); err == nil {
 			t.Error("a password that has expired from the cache bypassed the throttle")
@@ -153,13 +153,13 @@ func TestThrottleComesBeforeCache(t *testing.T) {
 
 // A full queue counts no attempts, so it must not reveal a cached password either.
 func TestFullQueueComesBeforeCache(t *testing.T) {
-	a := NewAuthenticator(newBook(), secret, quiet)
-	if err := a.Check(by(t, "127.0.0.1"), "root", "taosdata"); err != nil {
+	a := NewAuthenticator(newFakeUsers(), secret, discardLog)
+	if err := a.Check(contextFrom(t, "127.0.0.1"), "root", "taosdata"); err != nil {
 		t.Fatal(err)
 	}
-	a.mu.unknown = maxUnknown
+	a.mu.unknownMu = maxUnknown
 	for _, password := range []string{"wrong", "taosdata"} {
-		if err := a.Check(by(t, "127.0.0.9"), "root", password); !errors.Is(err, ErrOverloaded) {
+		if err := a.Check(contextFrom(t, "127.0.0.9"), "root", password); !errors.Is(err, ErrOverloaded) {
 			t.Errorf("%q: got %v, want %v", password, err, ErrOverloaded)
 		}
 	}
@@ -188,18 +188,18 @@ func TestWaitIsRoundedUp(t *testing.T) {
 // and must not lock out the operator who renews them from the same address.
 func TestRepeatedWrongPasswordDoesNotThrottle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBook()
+		b := newFakeUsers()
 		b.set("root", "my own")
-		a := NewAuthenticator(b, secret, quiet)
+		a := NewAuthenticator(b, secret, discardLog)
 		for range 24 * 60 {
 			for _, pipe := range []string{"one", "two"} {
 				time.Sleep(31 * time.Second)
-				if err := a.Check(by(t, "10.0.0.7"), pipe, "old"); !errors.Is(err, ErrAuthFailed) {
+				if err := a.Check(contextFrom(t, "10.0.0.7"), pipe, "old"); !errors.Is(err, ErrAuthFailed) {
 					t.Fatalf("got %v, want %v", err, ErrAuthFailed)
 				}
 			}
 		}
-		if err := a.Check(by(t, "10.0.0.7"), "root", "my own"); err != nil {
+		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
 			t.Errorf("root: %v", err)
 		}
 	})

@@ -13,7 +13,7 @@ import (
 // serveWith runs a server with the readiness check ready, and returns the URL of handler.
 func serveWith(t *testing.T, edit func(*Config), ready func(context.Context) error, handler http.HandlerFunc) (url string) {
 	t.Helper()
-	s := open(t, edit)
+	s := newTestServer(t, edit)
 	s.SetReady(ready)
 	s.Handle("/sql", handler)
 	return "http://" + run(t, s) + "/sql"
@@ -21,7 +21,7 @@ func serveWith(t *testing.T, edit func(*Config), ready func(context.Context) err
 
 // readinessCheck returns a check that succeeds once ready is closed. It sends on waits when a
 // request starts to wait, and on cancelled when that request is cancelled.
-func waiting(waits, gone chan<- struct{}, ready <-chan struct{}) func(context.Context) error {
+func readinessCheck(waits, cancelled chan<- struct{}, ready <-chan struct{}) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {
 		case <-ready:
@@ -36,7 +36,7 @@ func waiting(waits, gone chan<- struct{}, ready <-chan struct{}) func(context.Co
 		case <-ready:
 			return nil
 		case <-ctx.Done():
-			gone <- struct{}{}
+			cancelled <- struct{}{}
 			return ctx.Err()
 		}
 	}
@@ -45,14 +45,14 @@ func waiting(waits, gone chan<- struct{}, ready <-chan struct{}) func(context.Co
 // A statement whose client disconnects while the host is starting must not run later, because
 // the client may already have reported it as not executed.
 func TestClientLeavesBeforeReady(t *testing.T) {
-	waits, gone := make(chan struct{}, 1), make(chan struct{}, 1)
-	url := serveWith(t, nil, waiting(waits, gone, nil), func(http.ResponseWriter, *http.Request) {
+	waits, cancelled := make(chan struct{}, 1), make(chan struct{}, 1)
+	url := serveWith(t, nil, readinessCheck(waits, cancelled, nil), func(http.ResponseWriter, *http.Request) {
 		t.Error("the statement ran without its client")
 	})
-	ctx, giveUp := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		<-waits
-		giveUp()
+		cancel()
 	}()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("CREATE DATABASE d"))
 	if err != nil {
@@ -66,7 +66,7 @@ func TestClientLeavesBeforeReady(t *testing.T) {
 		t.Fatalf("got %v, want context.Canceled", err)
 	}
 	select {
-	case <-gone:
+	case <-cancelled:
 	case <-time.After(10 * time.Second):
 		t.Fatal("the request still waits after its client has disconnected")
 	}
@@ -75,7 +75,7 @@ func TestClientLeavesBeforeReady(t *testing.T) {
 // The handler receives a body that was read while the host was not ready.
 func TestBodyReadBeforeReady(t *testing.T) {
 	waits, ready := make(chan struct{}, 1), make(chan struct{})
-	url := serveWith(t, func(c *Config) { c.MaxBodyBytes = 20 }, waiting(waits, nil, ready), func(w http.ResponseWriter, r *http.Request) {
+	url := serveWith(t, func(c *Config) { c.MaxBodyBytes = 20 }, readinessCheck(waits, nil, ready), func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(w, r.Body)
 	})
 	go func() {
@@ -104,7 +104,7 @@ func TestBodyReadBeforeReady(t *testing.T) {
 // An oversized body is rejected with the right error even while the host is not ready.
 func TestLongBodyBeforeReady(t *testing.T) {
 	waits := make(chan struct{}, 1)
-	url := serveWith(t, func(c *Config) { c.MaxBodyBytes = 10 }, waiting(waits, make(chan struct{}, 1), nil), func(http.ResponseWriter, *http.Request) {
+	url := serveWith(t, func(c *Config) { c.MaxBodyBytes = 10 }, readinessCheck(waits, make(chan struct{}, 1), nil), func(http.ResponseWriter, *http.Request) {
 		t.Error("the handler ran")
 	})
 	resp, err := http.Post(url, "text/plain", strings.NewReader("longer than ten bytes"))

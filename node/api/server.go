@@ -104,7 +104,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 			switch {
 			case conn == nil:
 			case state == http.StateIdle:
-				conn.Wait(idle)
+				conn.Wait(connIdle)
 			case state == http.StateClosed:
 				conn.Release()
 			}
@@ -174,7 +174,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if conn, _ := r.Context().Value(connKey{}).(*clientConn); conn != nil {
 		conn.Busy()
 		defer conn.endRequest()
-		defer conn.Wait(slow) // the client may still be reading the response or sending an unused body
+		defer conn.Wait(connSlow) // the client may still be reading the response or sending an unused body
 	}
 	if s.ready != nil && r.URL.Path != "/metrics" {
 		body, ok := s.waitReady(w, r)
@@ -210,8 +210,8 @@ func (s *Server) paths() []string {
 // already done, it must return the current state. SetReady must be called before Run.
 func (s *Server) SetReady(ready func(context.Context) error) { s.ready = ready }
 
-// coded is implemented by errors that carry an SQL error code.
-type coded interface {
+// codedError is implemented by errors that carry an SQL error code.
+type codedError interface {
 	error
 	SQLCode() uint16
 }
@@ -240,15 +240,15 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 			writeFailure(w, Describe(err))
 			return nil, false
 		}
-		over := markWaiting(r.Context())
+		done := markWaiting(r.Context())
 		err = cmp.Or(s.ready(r.Context()), r.Context().Err())
-		over()
+		done()
 		if err == nil {
 			return body, true
 		}
 	}
 	notReady := Failure{Code: CodeOutOfService, Text: err.Error(), Status: http.StatusServiceUnavailable}
-	if own, ok := errors.AsType[coded](err); ok {
+	if own, ok := errors.AsType[codedError](err); ok {
 		notReady.Code = own.SQLCode()
 	}
 	writeFailure(w, notReady)

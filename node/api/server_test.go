@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-func open(t *testing.T, edit func(*Config)) *Server {
+func newTestServer(t *testing.T, edit func(*Config)) *Server {
 	t.Helper()
 	config := DefaultConfig()
 	if edit != nil {
@@ -32,7 +32,7 @@ func open(t *testing.T, edit func(*Config)) *Server {
 // An oversized body is drained up to a limit, because a client may read the response only after
 // it has written the whole request.
 func TestLongBodyIsDrained(t *testing.T) {
-	s := open(t, func(c *Config) { c.MaxBodyBytes = 10 })
+	s := newTestServer(t, func(c *Config) { c.MaxBodyBytes = 10 })
 	for name, c := range map[string]struct {
 		send, left int // bytes
 		length     int64
@@ -40,7 +40,7 @@ func TestLongBodyIsDrained(t *testing.T) {
 	}{
 		"a little too long":      {send: 1 << 20, length: 1 << 20},
 		"of unknown length":      {send: 1 << 20, length: -1},
-		"beyond the drain limit": {send: maxDrained + 5, left: 5, length: maxDrained + 5},
+		"beyond the drain limit": {send: maxDrainBytes + 5, left: 5, length: maxDrainBytes + 5},
 		"after 100 Continue":     {send: 1 << 20, length: -1, expect: "100-continue"},
 		"not sent yet":           {send: 100, left: 100, length: 100, expect: "100-continue"},
 	} {
@@ -55,8 +55,8 @@ func TestLongBodyIsDrained(t *testing.T) {
 }
 
 // TestGracefulShutdown checks that a request in progress gets its response when the host stops.
-func TestRunFinishesWhatItBegan(t *testing.T) {
-	s := open(t, nil)
+func TestGracefulShutdown(t *testing.T) {
+	s := newTestServer(t, nil)
 	begun, stopped := make(chan struct{}), make(chan struct{})
 	s.Handle("/slow", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		close(begun)
@@ -128,7 +128,7 @@ func TestNotReady(t *testing.T) {
 		{errors.New("not \"yet\"\x01 \u2028"), `{"code":32,"desc":"not \"yet\"\u0001 \u2028"}`},
 		{&outcome.CodedError{Code: 0x0331, Text: "outside"}, `{"code":817,"desc":"outside"}`},
 	} {
-		s := open(t, nil)
+		s := newTestServer(t, nil)
 		s.SetReady(func(context.Context) error { return c.err })
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/rest/sql", nil))

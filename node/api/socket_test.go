@@ -13,18 +13,18 @@ import (
 
 // A client on the socket in the data directory is root without a password. Listening works over
 // a stale socket from a killed process, and with a directory path too long for sockaddr_un.
-func TestOwnSocket(t *testing.T) {
+func TestUnixSocket(t *testing.T) {
 	for _, c := range []struct{ name, below string }{{"short", "d"}, {"long", strings.Repeat("long/", 40)}} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), c.below)
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				t.Fatal(err)
 			}
-			left, err := ListenSocket(dir)
+			stale, err := ListenSocket(dir)
 			if err != nil {
 				t.Fatal(err)
 			}
-			left.Close()
+			stale.Close()
 			if conn, err := DialSocket(t.Context(), dir); err == nil {
 				t.Error("a stale socket accepted a connection")
 				conn.Close()
@@ -41,7 +41,7 @@ func TestOwnSocket(t *testing.T) {
 				"":                  "root",
 				basic("root:wrong"): "error: " + ErrAuthFailed.Error(), // a client that names a user must prove it
 			} {
-				if got := askSocket(t, dir, header); got != want {
+				if got := getOverSocket(t, dir, header); got != want {
 					t.Errorf("with header %q: got %q, want %q", header, got, want)
 				}
 			}
@@ -53,7 +53,7 @@ func TestOwnSocket(t *testing.T) {
 // TCP port still requires credentials.
 func serveSocket(t *testing.T, dir string) {
 	t.Helper()
-	own, err := ListenSocket(dir)
+	socket, err := ListenSocket(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,9 +61,9 @@ func serveSocket(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := open(t, nil)
+	s := newTestServer(t, nil)
 	s.portBodies.free = 0 // the socket has its own reserve
-	auth := NewAuthenticator(newBook(), secret, quiet)
+	auth := NewAuthenticator(newFakeUsers(), secret, discardLog)
 	s.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		session, err := auth.Authenticate(r)
 		user := session.User
@@ -80,7 +80,7 @@ func serveSocket(t *testing.T, dir string) {
 	}))
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- s.Run(ctx, port, own) }()
+	go func() { ended <- s.Run(ctx, port, socket) }()
 	t.Cleanup(func() {
 		stop()
 		if err := <-ended; err != nil {
@@ -97,7 +97,7 @@ func serveSocket(t *testing.T, dir string) {
 	}
 }
 
-func askSocket(t *testing.T, dir, header string) string {
+func getOverSocket(t *testing.T, dir, header string) string {
 	t.Helper()
 	c := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,

@@ -31,7 +31,7 @@ type StatusSource interface {
 
 // Rights authorizes requests. *query.Engine implements it.
 type Rights interface {
-	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Permission) error
+	Allow(ctx context.Context, s query.Session, description fmt.Stringer, needs ...sql.Permission) error
 }
 
 // statusRequest describes a status request in a permission error.
@@ -65,13 +65,13 @@ const statusPath = "/api/v1/status"
 
 // Status registers the endpoints that are served from local state: /-/ping, /metrics,
 // /api/v1/vnodes and /api/v1/status.
-func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics, vnodes Vnodes, overall StatusSource, dnode func() uint32) {
+func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics, vnodes Vnodes, source StatusSource, dnode func() uint32) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 	}))
 	server.Handle("/metrics", metrics)
 	server.Handle(statusPath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
-		writeJSON(w, overall.Cluster(user))
+		writeJSON(w, source.Cluster(user))
 	}))
 	// Computing digests reads all data, so only one such request runs at a time.
 	busy := make(chan struct{}, 1)
@@ -111,7 +111,7 @@ type SafetyChecker interface {
 const maxSafetyChecks = 2
 
 // Safe registers /api/v1/safe?host=NAME on server.
-func Safe(server *Server, auth *Authenticator, rights Rights, judge SafetyChecker) {
+func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChecker) {
 	busy := make(chan struct{}, maxSafetyChecks)
 	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 		select {
@@ -120,7 +120,7 @@ func Safe(server *Server, auth *Authenticator, rights Rights, judge SafetyChecke
 		case <-r.Context().Done():
 			return
 		}
-		v, err := judge.Safe(r.Context(), user, r.URL.Query().Get("host"))
+		v, err := checker.Safe(r.Context(), user, r.URL.Query().Get("host"))
 		if err != nil {
 			writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
 			return

@@ -14,14 +14,14 @@ import (
 )
 
 // hasFinding reports whether h has a finding with the given code whose text or advice contains words.
-func finds(h *testHost, code alarm.Code, words string) bool {
+func hasFinding(h *testHost, code alarm.Code, words string) bool {
 	return slices.ContainsFunc(h.Overview().Findings(), func(f alarm.Finding) bool {
 		return f.Code == code && strings.Contains(f.What+"\n"+f.Next, words)
 	})
 }
 
 // startTrio starts a cluster of three hosts, each with a replica of the metadata.
-func trio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c *testHost) {
+func startTrio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c *testHost) {
 	tc = newTestCluster(t)
 	a, b, c = tc.addHost(addrA, 1), tc.addHost(addrB, 2), tc.addHost(addrC, 3)
 	for _, h := range []*testHost{a, b, c} {
@@ -32,23 +32,23 @@ func trio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c *test
 				t.Fatal(err)
 			}
 		}
-		tc.until("the host serves", func() bool { return h.Readiness().State == Serving })
+		tc.waitFor("the host serves", func() bool { return h.Readiness().State == Serving })
 	}
-	tc.until("metadata on all three", func() bool {
+	tc.waitFor("metadata on all three", func() bool {
 		return len(dnodes(a, id.Mnode)) == 3 && settled(a) && !a.View().NeedsArbitrator()
 	})
 	return tc, a, b, c
 }
 
 // A host that falls silent shows as offline within three status intervals (A26).
-func TestSilenceIsNoticed(t *testing.T) {
+func TestSilentHostGoesOffline(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, _ := pair(t)
-		tc.until("ready", func() bool { return a.Overview().Dnodes[1].Status == DnodeReady })
+		tc, a, _ := startPair(t)
+		tc.waitFor("ready", func() bool { return a.Overview().Dnodes[1].Status == DnodeReady })
 		tc.mu.Lock()
 		tc.cut[[2]string{addrA, addrB}] = true
 		tc.mu.Unlock()
-		if took := tc.until("offline", func() bool { return a.Overview().Dnodes[1].Status == DnodeOffline }); took > 3*time.Second {
+		if took := tc.waitFor("offline", func() bool { return a.Overview().Dnodes[1].Status == DnodeOffline }); took > 3*time.Second {
 			t.Errorf("offline after %v, want at most 3s", took)
 		}
 	})
@@ -56,23 +56,23 @@ func TestSilenceIsNoticed(t *testing.T) {
 
 // The offlineThreshold timer and the removal alarm (A27) both survive a leader change. The removed
 // host learns why it was removed (A28).
-func TestRemovalOutlivesMasters(t *testing.T) {
+func TestRemovalSurvivesLeaderChange(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const threshold = 30 * time.Second
-		tc, a, b, c := trio(t, threshold)
+		tc, a, b, c := startTrio(t, threshold)
 		restart := func() {
 			a.kill()
 			b.kill()
 			a.start()
 			b.start()
-			tc.until("a master", func() bool { return a.Overview().Master != 0 && b.Overview().Master != 0 })
+			tc.waitFor("a master", func() bool { return a.Overview().Master != 0 && b.Overview().Master != 0 })
 		}
-		alarmed := func(h *testHost) bool { return finds(h, alarm.HostRemoved, "DROP DNODE 3") }
+		alarmed := func(h *testHost) bool { return hasFinding(h, alarm.HostRemoved, "DROP DNODE 3") }
 		c.kill()
 		left := time.Now()
-		tc.until("the host is recorded as offline", func() bool { d, _ := a.View().Dnode(3); return !d.OfflineSince.IsZero() })
+		tc.waitFor("the host is recorded as offline", func() bool { d, _ := a.View().Dnode(3); return !d.OfflineSince.IsZero() })
 		restart()
-		tc.until("both raise the alarm", func() bool { return alarmed(a) && alarmed(b) })
+		tc.waitFor("both raise the alarm", func() bool { return alarmed(a) && alarmed(b) })
 		if took := time.Since(left); (took - threshold).Abs() > 8*time.Second {
 			t.Errorf("removed after %v, want %v", took, threshold)
 		}
@@ -83,9 +83,9 @@ func TestRemovalOutlivesMasters(t *testing.T) {
 		if err := b.DropDnode(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the alarm ends", func() bool { return !alarmed(a) && !alarmed(b) })
+		tc.waitFor("the alarm ends", func() bool { return !alarmed(a) && !alarmed(b) })
 		c.start()
-		tc.until("the removed host reports the reason", func() bool { return strings.Contains(c.Readiness().What, "longer than offlineThreshold") })
+		tc.waitFor("the removed host reports the reason", func() bool { return strings.Contains(c.Readiness().What, "longer than offlineThreshold") })
 	})
 }
 
@@ -93,7 +93,7 @@ func TestRemovalOutlivesMasters(t *testing.T) {
 // host's removal.
 func TestRemovalBlockedByAMissingReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b, c := trio(t, 20*time.Second)
+		tc, a, b, c := startTrio(t, 20*time.Second)
 		c.kill()
 		time.Sleep(5 * time.Second)
 		o := twoReplicas(1)
@@ -101,15 +101,15 @@ func TestRemovalBlockedByAMissingReplica(t *testing.T) {
 		if err := a.CreateDatabase(t.Context(), "demo", o, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("both report REMOVAL_BLOCKED", func() bool {
-			return finds(a, alarm.RemovalBlocked, "too few") && finds(b, alarm.RemovalBlocked, "too few")
+		tc.waitFor("both report REMOVAL_BLOCKED", func() bool {
+			return hasFinding(a, alarm.RemovalBlocked, "too few") && hasFinding(b, alarm.RemovalBlocked, "too few")
 		})
 	})
 }
 
 // unreachable is a network whose one link is down.
 type unreachable struct {
-	nobody
+	fakeNet
 	link peer.Link
 }
 
@@ -117,7 +117,7 @@ func (u unreachable) Links() []peer.Link { return []peer.Link{u.link} }
 
 func TestArbitratorWhoseNameDoesNotResolve(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
-	h, _ := alone(&mnode.View{Arbitrator: arb, Groups: []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Witness: true, UUID: arb.UUID}}}}})
+	h, _ := isolatedHost(&mnode.View{Arbitrator: arb, Groups: []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Witness: true, UUID: arb.UUID}}}}})
 	h.net = unreachable{link: peer.Link{Remote: peer.Remote{UUID: arb.UUID}, Cause: &net.OpError{Err: &net.DNSError{Name: "w"}}}}
 	if got, want := h.arbitratorRow(time.Now(), h.View(), nil).Reason, "the name w does not resolve"; got != want {
 		t.Errorf("got %q, want %q", got, want)

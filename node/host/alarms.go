@@ -14,9 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// clocksApart is the clock skew between hosts that raises an alarm. Ordering and elections do not
+// maxClockSkew is the clock skew between hosts that raises an alarm. Ordering and elections do not
 // need synchronized clocks (HLC), but rows that are stored with NOW do.
-const clocksApart = 5 * time.Second
+const maxClockSkew = 5 * time.Second
 
 // Findings returns the cluster's problems as seen from this host (R36), each with a remedy. It is
 // a pure function of the Overview.
@@ -44,16 +44,16 @@ func (o Overview) Findings() []alarm.Finding {
 	return out
 }
 
-// finder is a callback that collects one finding.
-type finder func(code alarm.Code, object, what, next string)
+// addFinding is a callback that collects one finding.
+type addFinding func(code alarm.Code, object, what, next string)
 
 // findHosts checks each data host.
-func (o Overview) findHosts(add finder) {
+func (o Overview) findHosts(add addFinding) {
 	for _, d := range o.Dnodes {
 		object, here := fmt.Sprintf("dnode %d", d.ID), d.ID == o.Self
 		switch {
-		case d.Copy:
-			add(alarm.OldCopy, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
+		case d.Stale:
+			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
 				fmt.Sprintf("stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of its dataDir aside, start tnode and run RESTORE DNODE %d", d.ID))
 		case d.Cause == mnode.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it is not ready",
@@ -63,19 +63,19 @@ func (o Overview) findHosts(add finder) {
 				fmt.Sprintf("bring it back; only if its data directory is permanently lost, start it with an empty one and run RESTORE DNODE %d", d.ID))
 		case d.Status == DnodeOffline && !here:
 			add(alarm.HostOffline, object, fmt.Sprintf("%s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
-		case max(d.Ahead, -d.Ahead) > clocksApart:
-			way := "behind"
-			if d.Ahead > 0 {
-				way = "ahead of"
+		case max(d.ClockOffset, -d.ClockOffset) > maxClockSkew:
+			direction := "behind"
+			if d.ClockOffset > 0 {
+				direction = "ahead of"
 			}
-			add(alarm.ClockApart, object, fmt.Sprintf("its clock is more than %v %s that of dnode %d", clocksApart, way, o.Self),
+			add(alarm.ClockSkew, object, fmt.Sprintf("its clock is more than %v %s that of dnode %d", maxClockSkew, direction, o.Self),
 				"check time synchronization (NTP) on both hosts: NOW returns a different time on each")
 		}
 	}
 }
 
 // findUnknownHosts looks for hosts that should be in this cluster and are in another.
-func (o Overview) findUnknownHosts(add finder) {
+func (o Overview) findUnknownHosts(add addFinding) {
 	for _, s := range o.UnknownHosts {
 		what := fmt.Sprintf("firstEp or secondEp is %s, which is in another cluster (%d)", s.EndPoint, s.Cluster)
 		add(alarm.TwoClusters, s.EndPoint, what+": clients that use both hosts write to two different clusters",
@@ -94,7 +94,7 @@ func (o Overview) findUnknownHosts(add finder) {
 }
 
 // findArbitrator checks the arbitrator, or that none is needed.
-func (o Overview) findArbitrator(add finder) {
+func (o Overview) findArbitrator(add addFinding) {
 	const object = "arbitrator"
 	if o.View.Arbitrator.EndPoint == "" {
 		even := o.objects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
@@ -104,21 +104,21 @@ func (o Overview) findArbitrator(add finder) {
 		}
 		return
 	}
-	const enrols = "keep both data hosts up: it is re-enrolled automatically; if this persists, check its log"
+	const reenrolAdvice = "keep both data hosts up: it is re-enrolled automatically; if this persists, check its log"
 	at := o.View.Arbitrator.EndPoint
 	switch arb := o.Arbitrator; {
 	case arb == nil:
-	case arb.Copy:
-		add(alarm.OldCopy, object, at+" has a stale data directory: the hosts ignore it",
+	case arb.Stale:
+		add(alarm.StaleDirectory, object, at+" has a stale data directory: the hosts ignore it",
 			"keep both data hosts up: it resets and is re-enrolled automatically; if this persists, other clusters have votes there: stop it, move the contents of its data directory aside and start it")
-	case arb.Refuses != nil:
-		o.findRefusal(add)
+	case arb.Rejection != nil:
+		o.findRejection(add)
 	case arb.Emptied && o.View.NeedsArbitrator():
-		next := enrols
-		if away := o.awayData(); len(away) > 0 {
-			next = "bring back " + strings.Join(away, " and ") + ": the arbitrator is re-enrolled automatically once all data hosts are up; or restore its data directory, if that was not lost"
+		next := reenrolAdvice
+		if offline := o.offlineHosts(); len(offline) > 0 {
+			next = "bring back " + strings.Join(offline, " and ") + ": the arbitrator is re-enrolled automatically once all data hosts are up; or restore its data directory, if that was not lost"
 		}
-		add(alarm.WrongWitness, object, at+" runs with a different data directory than the enrolled one: it cannot vote", next)
+		add(alarm.WrongArbitrator, object, at+" runs with a different data directory than the enrolled one: it cannot vote", next)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
 		what := at + " is unreachable: no effect now, but the next failure stops service"
 		if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.Status == DnodeOffline }) {
@@ -135,35 +135,35 @@ func (o Overview) findArbitrator(add finder) {
 	}
 	if arb := o.Arbitrator; arb != nil && arb.Status == DnodeReady && o.View.NeedsArbitrator() {
 		for _, d := range o.Dnodes {
-			if d.Status == DnodeReady && !d.Arbitrated {
+			if d.Status == DnodeReady && !d.ReachesArbitrator {
 				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID), "it cannot reach the arbitrator at "+at+": it cannot take over if the other data host fails",
 					"check that host's log and the network path from it to the arbitrator's port")
 			}
 		}
 	}
-	if slices.ContainsFunc(o.Tasks, func(t mnode.Task) bool { return t.NoRoom }) {
+	if slices.ContainsFunc(o.Tasks, func(t mnode.Task) bool { return t.ArbitratorFull }) {
 		add(alarm.ArbitratorFull, object, at+" has no capacity for more votes: new vgroups get none, and become unavailable if a data host fails",
 			"run tarbitrator status there; or start another arbitrator and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
 	}
-	if groups := o.refused(peer.Tainted); groups != "" {
-		add(alarm.Tainted, object, "it has lost acknowledged state for "+groups+" and no longer votes there", enrols)
+	if groups := o.rejectedGroups(peer.Tainted); groups != "" {
+		add(alarm.Tainted, object, "it has lost acknowledged state for "+groups+" and no longer votes there", reenrolAdvice)
 	}
-	if groups := o.refused(peer.WrongWitness, peer.UnknownGroup, peer.Retired); groups != "" {
-		add(alarm.WrongWitness, object, "its data directory is not the one that was enrolled for "+groups, enrols)
+	if groups := o.rejectedGroups(peer.WrongWitness, peer.UnknownGroup, peer.Retired); groups != "" {
+		add(alarm.WrongArbitrator, object, "its data directory is not the one that was enrolled for "+groups, reenrolAdvice)
 	}
 }
 
-// muteAfter is how long a connected arbitrator may fail to respond before it counts as
+// arbitratorSilenceLimit is how long a connected arbitrator may fail to respond before it counts as
 // unreachable. It is longer than a slow disk write, and longer than the retry interval.
-const muteAfter = 2 * time.Second
+const arbitratorSilenceLimit = 2 * time.Second
 
-// arbitratorSilent reports whether any leader has waited at least muteAfter for the arbitrator's response.
+// arbitratorSilent reports whether any leader has waited at least arbitratorSilenceLimit for the arbitrator's response.
 func (o Overview) arbitratorSilent() bool {
-	return slices.ContainsFunc(o.all(), func(g GroupRow) bool { return g.Unanswered >= muteAfter })
+	return slices.ContainsFunc(o.all(), func(g GroupRow) bool { return g.Unanswered >= arbitratorSilenceLimit })
 }
 
-// refused returns the names of the groups that the arbitrator rejects for one of the given reasons.
-func (o Overview) refused(why ...peer.Refusal) string {
+// rejectedGroups returns the names of the groups that the arbitrator rejects for one of the given reasons.
+func (o Overview) rejectedGroups(why ...peer.Refusal) string {
 	var groups []string
 	for _, g := range o.all() {
 		if slices.Contains(why, g.Refusal) {
@@ -174,23 +174,23 @@ func (o Overview) refused(why ...peer.Refusal) string {
 }
 
 // findMasters checks for groups without a leader.
-func (o Overview) findMasters(add finder) {
-	masterless := func(g GroupRow) bool { return g.Status == mnode.Formed && !g.led() }
+func (o Overview) findMasters(add addFinding) {
+	masterless := func(g GroupRow) bool { return g.Status == mnode.Formed && !g.hasLeader() }
 	objects := o.objects(masterless)
 	if len(objects) == 0 {
 		return
 	}
-	away := append(o.missedLeavers(), o.away()...)
-	next := "two of three are enough: bring back " + strings.Join(away, " or ")
-	if len(away) == 1 {
-		next = "bring back " + away[0]
+	offline := append(o.neededDroppingHosts(), o.offlineMachines()...)
+	next := "two of three are enough: bring back " + strings.Join(offline, " or ")
+	if len(offline) == 1 {
+		next = "bring back " + offline[0]
 	}
 	switch {
-	case o.alone():
+	case o.isCutOff():
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
-			"check the network of this machine, then "+strings.Join(away, " and "))
+			"check the network of this machine, then "+strings.Join(offline, " and "))
 		return
-	case len(away) == 0:
+	case len(offline) == 0:
 		next = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
 	}
 	if !slices.ContainsFunc(o.all(), func(g GroupRow) bool { return !masterless(g) }) {
@@ -201,12 +201,12 @@ func (o Overview) findMasters(add finder) {
 	}
 }
 
-// missedLeavers returns the names of the offline hosts that are being dropped and have a replica
+// neededDroppingHosts returns the names of the offline hosts that are being dropped and have a replica
 // of a group without a leader.
-func (o Overview) missedLeavers() (names []string) {
+func (o Overview) neededDroppingHosts() (names []string) {
 	for _, d := range o.Dnodes {
 		misses := func(g GroupRow) bool {
-			return !g.led() && slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID })
+			return !g.hasLeader() && slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID })
 		}
 		if d.Status == DnodeDropping && d.Reason != "" && slices.ContainsFunc(o.all(), misses) {
 			names = append(names, fmt.Sprintf("dnode %d (%s) with its data directory, although it is being dropped", d.ID, d.EndPoint))
@@ -215,8 +215,8 @@ func (o Overview) missedLeavers() (names []string) {
 	return names
 }
 
-// alone reports whether there are other hosts, and neither they nor the arbitrator are reachable.
-func (o Overview) alone() bool {
+// isCutOff reports whether there are other hosts, and neither they nor the arbitrator are reachable.
+func (o Overview) isCutOff() bool {
 	others := false
 	for _, d := range o.Dnodes {
 		if d.ID == o.Self {
@@ -228,13 +228,13 @@ func (o Overview) alone() bool {
 		others = true
 	}
 	if o.Arbitrator != nil {
-		return o.Arbitrator.Status != DnodeReady && !o.Arbitrator.Emptied && o.Arbitrator.Refuses == nil && others
+		return o.Arbitrator.Status != DnodeReady && !o.Arbitrator.Emptied && o.Arbitrator.Rejection == nil && others
 	}
 	return others
 }
 
-// away returns the names of the offline hosts, and of the arbitrator if it is not ready.
-func (o Overview) away() []string {
+// offlineMachines returns the names of the offline hosts, and of the arbitrator if it is not ready.
+func (o Overview) offlineMachines() []string {
 	var names []string
 	for _, d := range o.Dnodes {
 		if d.Status == DnodeOffline {
@@ -242,13 +242,13 @@ func (o Overview) away() []string {
 		}
 	}
 	if a := o.Arbitrator; a != nil && a.Status != DnodeReady {
-		names = append(names, arbitratorNamed(a.EndPoint, a.Emptied))
+		names = append(names, arbitratorName(a.EndPoint, a.Emptied))
 	}
 	return names
 }
 
 // findReplicas checks for faulty replicas and for databases that are not fully replicated.
-func (o Overview) findReplicas(add finder) {
+func (o Overview) findReplicas(add addFinding) {
 	modes, lacks := map[string]consensus.Mode{}, map[string]bool{}
 	var objects []string
 	for _, g := range o.all() {
@@ -270,9 +270,9 @@ func (o Overview) findReplicas(add finder) {
 		}
 		lacks[object] = lacks[object] || g.Missing > g.Joining
 	}
-	away := o.awayData()
-	if len(away) == 0 {
-		away = []string{"the data host that the master cannot reach"}
+	offline := o.offlineHosts()
+	if len(offline) == 0 {
+		offline = []string{"the data host that the master cannot reach"}
 	}
 	for _, object := range objects {
 		switch mode := modes[object]; {
@@ -281,7 +281,7 @@ func (o Overview) findReplicas(add finder) {
 				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or add another with CREATE DNODE")
 		case mode == consensus.ModeAsync:
 			add(alarm.Async, object, "new writes are not stored on every replica: some replicas are offline",
-				"bring back "+strings.Join(away, " and ")+"; it catches up automatically")
+				"bring back "+strings.Join(offline, " and ")+"; it catches up automatically")
 		case mode == consensus.ModeSyncRecover:
 			add(alarm.SyncRecover, object, "a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
 				"wait, and keep the other host up until the replica has caught up")
@@ -294,7 +294,7 @@ func adviseFaulty(g GroupRow, m MemberRow) string {
 	switch {
 	case m.FailedEntry == 0:
 		return "check the log of that host; leave its directory as it is until another replica of this vgroup is master (SHOW VGROUPS), then replace the disk or the host"
-	case g.led():
+	case g.hasLeader():
 		return "the cause is a log entry, not the disk, and this vgroup has a master: follow docs/operate/skip-entry.md"
 	}
 	return fmt.Sprintf("the cause is a log entry, not the disk: if every replica stops at it, run tnode skip-entry --vgroup %d --entry %d on their hosts and restart them; see docs/operate/skip-entry.md",
@@ -303,7 +303,7 @@ func adviseFaulty(g GroupRow, m MemberRow) string {
 
 // findSingleReplicas reports the databases that have one replica by default
 // although the cluster has hosts for more.
-func (o Overview) findSingleReplicas(add finder) {
+func (o Overview) findSingleReplicas(add addFinding) {
 	if o.View.DataHosts() < 2 {
 		return
 	}
@@ -315,10 +315,10 @@ func (o Overview) findSingleReplicas(add finder) {
 	}
 }
 
-// awayData returns the names of the offline data hosts.
-func (o Overview) awayData() []string {
+// offlineHosts returns the names of the offline data hosts.
+func (o Overview) offlineHosts() []string {
 	o.Arbitrator = nil
-	return o.away()
+	return o.offlineMachines()
 }
 
 // all returns all groups, starting with the metadata group.
@@ -350,8 +350,8 @@ func objectOf(g GroupRow) string {
 	return "database " + g.Database
 }
 
-// led reports whether the group has a leader.
-func (g GroupRow) led() bool {
+// hasLeader reports whether the group has a leader.
+func (g GroupRow) hasLeader() bool {
 	return slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Role == consensus.RoleMaster })
 }
 
@@ -359,16 +359,16 @@ func (g GroupRow) led() bool {
 // but is not connected to any data host.
 var errNotConnected = errors.New("no data host is connected to it")
 
-// noteArbitrator records the result of a lookup call if addr is the current arbitrator.
-func (h *Host) noteArbitrator(addr string, err error) {
+// recordArbitratorLookup records the result of a lookup call if addr is the current arbitrator.
+func (h *Host) recordArbitratorLookup(addr string, err error) {
 	if addr == h.View().Arbitrator.EndPoint {
-		h.asked.Store(&err)
+		h.arbitratorErr.Store(&err)
 	}
 }
 
-// refusal returns the key or secret mismatch that err wraps, or nil if there is none. These are
+// authError returns the key or secret mismatch that err wraps, or nil if there is none. These are
 // the errors that an operator can fix.
-func refusal(err error) error {
+func authError(err error) error {
 	for _, why := range []error{peer.ErrNeedsKey, peer.ErrOtherKey, peer.ErrOtherSecret} {
 		if errors.Is(err, why) {
 			return why
@@ -377,8 +377,8 @@ func refusal(err error) error {
 	return nil
 }
 
-// remedy returns why the arbitrator rejects this cluster, and how to fix that.
-func remedy(why error) (what, next string) {
+// explainRejection returns why the arbitrator rejects this cluster, and how to fix that.
+func explainRejection(why error) (what, next string) {
 	switch {
 	case errors.Is(why, peer.ErrNeedsKey):
 		return "requires an enrolment key, and this host has none",
@@ -394,17 +394,17 @@ func remedy(why error) (what, next string) {
 		"run tarbitrator status there, and check the log of this host for the connection error"
 }
 
-// arbitratorRefuses returns why arbitrator u does not serve this cluster, or nil if no reason is
+// arbitratorRejection returns why arbitrator u does not serve this cluster, or nil if no reason is
 // known. answers means that it has recently answered an unauthenticated lookup.
-func (h *Host) arbitratorRefuses(u id.UUID, answers bool) error {
-	if err := h.asked.Load(); err != nil {
-		if why := refusal(*err); why != nil {
+func (h *Host) arbitratorRejection(u id.UUID, answers bool) error {
+	if err := h.arbitratorErr.Load(); err != nil {
+		if why := authError(*err); why != nil {
 			return why
 		}
 	}
 	if !u.IsZero() {
 		for _, l := range h.net.Links() {
-			if why := refusal(l.Cause); why != nil && l.Remote.UUID == u {
+			if why := authError(l.Cause); why != nil && l.Remote.UUID == u {
 				return why
 			}
 		}
@@ -415,27 +415,27 @@ func (h *Host) arbitratorRefuses(u id.UUID, answers bool) error {
 	return nil
 }
 
-// findRefusal adds the finding for an arbitrator that rejects this cluster.
-func (o Overview) findRefusal(add finder) {
-	what, next := remedy(o.Arbitrator.Refuses)
+// findRejection adds the finding for an arbitrator that rejects this cluster.
+func (o Overview) findRejection(add addFinding) {
+	what, next := explainRejection(o.Arbitrator.Rejection)
 	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+what+"; no effect now, but the next failure stops service", next)
 }
 
-// A Duty determines which host sends alert notifications: the mnode leader, or every host if
+// An AlertDuty determines which host sends alert notifications: the mnode leader, or every host if
 // there is no leader.
-type Duty struct {
+type AlertDuty struct {
 	Master id.Host // the mnode leader; zero if none is known
 	Self   id.Host
-	// Told lists the notified alarms in the last response from another leader. It may be nil.
-	Told   []alarm.Notified
-	ToldAt time.Time // time of that response
+	// Notified lists the notified alarms in the last response from another leader. It may be nil.
+	Notified   []alarm.Notified
+	NotifiedAt time.Time // time of that response
 }
 
-// Duty returns the current notification duty. It does not block.
-func (h *Host) Duty() Duty {
-	d := Duty{Master: h.masterOf(time.Now(), h.View()), Self: h.Dnode()}
-	if t := h.toldByOther.Load(); t != nil {
-		d.Told, d.ToldAt = t.answer.Told, t.at
+// AlertDuty returns the current notification duty. It does not block.
+func (h *Host) AlertDuty() AlertDuty {
+	d := AlertDuty{Master: h.masterOf(time.Now(), h.View()), Self: h.Dnode()}
+	if t := h.lastRemoteReply.Load(); t != nil {
+		d.Notified, d.NotifiedAt = t.response.Notified, t.at
 	}
 	return d
 }

@@ -32,11 +32,11 @@ func healthy() *Overview {
 			},
 		},
 		Dnodes: []DnodeRow{
-			{ID: 1, EndPoint: "a:6030", Status: DnodeReady, Arbitrated: true}, {ID: 2, EndPoint: "b:6030", Status: DnodeReady, Arbitrated: true},
+			{ID: 1, EndPoint: "a:6030", Status: DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: DnodeReady, ReachesArbitrator: true},
 		},
 		Arbitrator: &DnodeRow{EndPoint: "w:6042", Status: DnodeReady, Role: "arb"},
-		Metadata:   GroupRow{Group: id.Mnode, Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Feed: consensus.FeedShut},
-		Groups:     []GroupRow{{Group: 2, Database: "plant", Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Feed: consensus.FeedShut}},
+		Metadata:   GroupRow{Group: id.Mnode, Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Feed: consensus.ArbitratorIdle},
+		Groups:     []GroupRow{{Group: 2, Database: "plant", Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Feed: consensus.ArbitratorIdle}},
 	}
 }
 
@@ -51,7 +51,7 @@ func (o *Overview) groups(change func(*GroupRow)) {
 func (o *Overview) otherDies() {
 	o.Dnodes[1].Status, o.Dnodes[1].Reason = DnodeOffline, "status msg timeout"
 	o.groups(func(g *GroupRow) {
-		g.Members[1].Role, g.Mode, g.Feed, g.Onlines = consensus.RoleOffline, consensus.ModeAsync, consensus.FeedOpen, 1
+		g.Members[1].Role, g.Mode, g.Feed, g.Onlines = consensus.RoleOffline, consensus.ModeAsync, consensus.ArbitratorEngaged, 1
 	})
 }
 
@@ -65,10 +65,10 @@ func (o *Overview) noMaster() {
 
 func TestFindings(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		story func(*Overview)
-		want  string // the code and object of each finding, in order
-		next  string // a substring of the first finding's remedy
+		name   string
+		mutate func(*Overview)
+		want   string // the code and object of each finding, in order
+		next   string // a substring of the first finding's remedy
 	}{
 		{"healthy", func(*Overview) {}, "", ""},
 		{"the other host dies", (*Overview).otherDies,
@@ -78,21 +78,21 @@ func TestFindings(t *testing.T) {
 		}, "SYNC_RECOVER metadata, SYNC_RECOVER database plant", "wait"},
 		{"the arbitrator dies", func(o *Overview) { o.Arbitrator.Status = DnodeOffline },
 			"ARBITRATOR_UNREACHABLE arbitrator", "start tarbitrator there"},
-		{"the arbitrator serves others only", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Refuses = DnodeOffline, errNotConnected },
+		{"the arbitrator serves others only", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, errNotConnected },
 			"ARBITRATOR_REFUSES arbitrator", "tarbitrator status"},
-		{"the arbitrator wants a key", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Refuses = DnodeOffline, peer.ErrNeedsKey },
+		{"the arbitrator wants a key", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, peer.ErrNeedsKey },
 			"ARBITRATOR_REFUSES arbitrator", "set enrolKey to its path"},
-		{"the arbitrator has another key", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Refuses = DnodeOffline, peer.ErrOtherKey },
+		{"the arbitrator has another key", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, peer.ErrOtherKey },
 			"ARBITRATOR_REFUSES arbitrator", "the same key file"},
-		{"another party has enrolled this cluster ID", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Refuses = DnodeOffline, peer.ErrOtherSecret },
+		{"another party has enrolled this cluster ID", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, peer.ErrOtherSecret },
 			"ARBITRATOR_REFUSES arbitrator", "aside and start it with --enrol-key"},
-		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].Arbitrated = false },
+		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].ReachesArbitrator = false },
 			"ARBITRATOR_UNREACHABLE dnode 2", "network path from it"},
-		{"the arbitrator is full", func(o *Overview) { o.Tasks = []mnode.Task{{Group: 3, NoRoom: true}} },
+		{"the arbitrator is full", func(o *Overview) { o.Tasks = []mnode.Task{{Group: 3, ArbitratorFull: true}} },
 			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER ARBITRATOR"},
-		{"the arbitrator's disk hangs", func(o *Overview) { o.Groups[0].Unanswered = muteAfter },
+		{"the arbitrator's disk hangs", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit },
 			"ARBITRATOR_UNREACHABLE arbitrator", "tarbitrator status"},
-		{"the arbitrator's disk is slow", func(o *Overview) { o.Groups[0].Unanswered = muteAfter - 1 }, "", ""},
+		{"the arbitrator's disk is slow", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit - 1 }, "", ""},
 		{"an arbitrator that no group has as a member", func(o *Overview) {
 			o.Arbitrator.Status = DnodeOffline
 			for i := range o.View.Groups {
@@ -126,14 +126,14 @@ func TestFindings(t *testing.T) {
 		}, "HOST_OFFLINE dnode 2, WRONG_ARBITRATOR arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator serves others only, and the other host is down", func(o *Overview) {
 			o.otherDies()
-			o.Arbitrator.Refuses, o.Arbitrator.Status = peer.ErrOtherSecret, DnodeOffline
+			o.Arbitrator.Rejection, o.Arbitrator.Status = peer.ErrOtherSecret, DnodeOffline
 			o.noMaster()
 		}, "HOST_OFFLINE dnode 2, ARBITRATOR_REFUSES arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator has lost state", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted },
 			"TAINTED arbitrator", "keep both data hosts up"},
-		{"the arbitrator is stale", func(o *Overview) { o.Arbitrator.Copy, o.Arbitrator.Status = true, DnodeOffline },
+		{"the arbitrator is stale", func(o *Overview) { o.Arbitrator.Stale, o.Arbitrator.Status = true, DnodeOffline },
 			"STALE_DIRECTORY arbitrator", "it resets"},
-		{"the other host is stale", func(o *Overview) { o.Dnodes[1].Copy, o.Dnodes[1].Status = true, DnodeOffline },
+		{"the other host is stale", func(o *Overview) { o.Dnodes[1].Stale, o.Dnodes[1].Status = true, DnodeOffline },
 			"STALE_DIRECTORY dnode 2", "restore its current data directory"},
 		{"the other host has lost its directory", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, mnode.NewDirectory
@@ -144,9 +144,9 @@ func TestFindings(t *testing.T) {
 		{"the other host's settings differ", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, mnode.SettingsDiffer, "timezone"
 		}, "SETTINGS_DIFFER dnode 2", "you change: timezone"},
-		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].Ahead = time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
-		{"its clock is behind", func(o *Overview) { o.Dnodes[1].Ahead = -time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
-		{"its clock is nearly right", func(o *Overview) { o.Dnodes[1].Ahead = clocksApart }, "", ""},
+		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].ClockOffset = time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
+		{"its clock is behind", func(o *Overview) { o.Dnodes[1].ClockOffset = -time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
+		{"its clock is nearly right", func(o *Overview) { o.Dnodes[1].ClockOffset = maxClockSkew }, "", ""},
 		{"a replica has failed", func(o *Overview) { o.Groups[0].Members[1].Fault = "open: bad block" },
 			"FAULTY vgroup 2 on dnode 2", "check the log"},
 		{"a replica cannot apply an entry", func(o *Overview) { o.Groups[0].Members[1].Fault, o.Groups[0].Members[1].FailedEntry = "apply", 41 },
@@ -159,7 +159,7 @@ func TestFindings(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := healthy()
-			c.story(o)
+			c.mutate(o)
 			found := o.Findings()
 			var got []string
 			for _, f := range found {
@@ -179,7 +179,7 @@ func TestFindings(t *testing.T) {
 }
 
 // The remedy for a group without a leader names only the machine that the group is waiting for.
-func TestWhoIsWaitedFor(t *testing.T) {
+func TestNoMasterAdviceNamesOfflineHost(t *testing.T) {
 	o := healthy()
 	o.otherDies()
 	o.noMaster()
@@ -191,19 +191,19 @@ func TestWhoIsWaitedFor(t *testing.T) {
 
 func TestLosses(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		story func(*Overview)
-		mode  consensus.Mode
-		want  string // each online machine, and what its loss would stop
+		name   string
+		mutate func(*Overview)
+		mode   consensus.Mode
+		want   string // each online machine, and what its loss would stop
 	}{
 		{"healthy", func(*Overview) {}, consensus.ModeSync, "dnode 1: [], dnode 2: [], arbitrator: []"},
 		{"the other host is offline", (*Overview).otherDies, consensus.ModeAsync,
 			"dnode 1: [metadata database plant], arbitrator: [metadata database plant]"},
 		{"the arbitrator is offline", func(o *Overview) { o.Arbitrator.Status = DnodeOffline }, consensus.ModeSync,
 			"dnode 1: [metadata database plant], dnode 2: [metadata database plant]"},
-		{"the arbitrator does not respond", func(o *Overview) { o.Groups[0].Unanswered = muteAfter }, consensus.ModeSync,
+		{"the arbitrator does not respond", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit }, consensus.ModeSync,
 			"dnode 1: [metadata database plant], dnode 2: [metadata database plant]"},
-		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].Arbitrated = false }, consensus.ModeSync,
+		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].ReachesArbitrator = false }, consensus.ModeSync,
 			"dnode 1: [metadata database plant], dnode 2: [], arbitrator: []"},
 		{"the other host catches up", func(o *Overview) {
 			o.groups(func(g *GroupRow) { g.Members[1].Role, g.Mode = consensus.RoleUnsynced, consensus.ModeSyncRecover })
@@ -233,7 +233,7 @@ func TestLosses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := healthy()
-			c.story(o)
+			c.mutate(o)
 			var got []string
 			for _, l := range o.Losses() {
 				got = append(got, fmt.Sprintf("%s: %v", l.Name(), l.Stops))
@@ -250,9 +250,9 @@ func TestLosses(t *testing.T) {
 
 // A host shows the findings that the other host reports about itself. Equal clocks show no skew,
 // regardless of the age of the report.
-func TestWhatReportsTell(t *testing.T) {
+func TestReportsCarryFindingsAndClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		b.kill()
 		full := alarm.Finding{Code: alarm.DiskFull, Object: "dnode 2", What: "its disk is full", Next: "free space"}
 		var isFull atomic.Bool
@@ -265,7 +265,7 @@ func TestWhatReportsTell(t *testing.T) {
 		}
 		b.start()
 		shown := func() bool { return slices.Contains(a.Overview().Findings(), full) }
-		tc.until("b is back", func() bool {
+		tc.waitFor("b is back", func() bool {
 			o := a.Overview()
 			return o.Dnodes[1].Status == DnodeReady && o.Mode() == consensus.ModeSync
 		})
@@ -273,15 +273,15 @@ func TestWhatReportsTell(t *testing.T) {
 			t.Error("a shows a finding that b has not reported")
 		}
 		isFull.Store(true)
-		tc.until("a shows that b's disk is full", shown)
+		tc.waitFor("a shows that b's disk is full", shown)
 		isFull.Store(false)
-		tc.until("a no longer shows the finding", func() bool { return !shown() })
+		tc.waitFor("a no longer shows the finding", func() bool { return !shown() })
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
 			for _, h := range []*testHost{a, b} {
 				for _, d := range h.Overview().Dnodes {
-					if max(d.Ahead, -d.Ahead) > 20*time.Millisecond {
-						t.Errorf("dnode %d's clock is shown as %v ahead, but the clocks are equal", d.ID, d.Ahead)
+					if max(d.ClockOffset, -d.ClockOffset) > 20*time.Millisecond {
+						t.Errorf("dnode %d's clock is shown as %v ahead, but the clocks are equal", d.ID, d.ClockOffset)
 					}
 				}
 			}

@@ -19,11 +19,13 @@ type shardAt struct {
 func (s shardAt) Applied() id.Index { return s.applied }
 
 // A replica that fails to open because the host is shutting down is not marked as faulty.
-func TestStoppingIsNoFault(t *testing.T) {
+func TestShutdownIsNotReplicaFault(t *testing.T) {
 	var log strings.Builder
 	h := &Host{log: slog.New(slog.NewTextHandler(&log, nil))}
 	ctx, stop := context.WithCancel(t.Context())
-	stored := func(g id.Group) replica { return atStart(replicaRecord{Group: g, Replica: 1, Phase: phaseMade}, true) }
+	stored := func(g id.Group) replica {
+		return initialReplica(replicaRecord{Group: g, Replica: 1, Phase: phaseCreated}, true)
+	}
 	h.fail(ctx, stored(2), "open: no such file")
 	if r := h.replicas.get(2); r.fault == "" {
 		t.Error("the fault was not recorded")
@@ -39,7 +41,7 @@ func TestStoppingIsNoFault(t *testing.T) {
 }
 
 // A replica whose directory is lost must not start as if it had all its data.
-func TestLostStateIsFound(t *testing.T) {
+func TestCheckApplied(t *testing.T) {
 	for _, c := range []struct {
 		applied, checkpointed id.Index
 		ok                    bool

@@ -22,10 +22,10 @@ import (
 // beginBootstrap checks that no existing cluster has this endpoint, and then records this host
 // as the first member of a new cluster. If secondEp is in a cluster, it instead returns the
 // endpoints to send join requests to.
-func (h *Host) beginBootstrap(ctx context.Context) (helpers []string, err error) {
+func (h *Host) beginBootstrap(ctx context.Context) (seeds []string, err error) {
 	for waited := true; waited; { // secondEp may have come up during the wait
-		if helpers, err = h.askSecondEP(ctx); err != nil || len(helpers) > 0 {
-			return helpers, err
+		if seeds, err = h.askSecondEP(ctx); err != nil || len(seeds) > 0 {
+			return seeds, err
 		}
 		if waited, err = h.awaitArbitrator(ctx); err != nil {
 			return nil, err
@@ -35,20 +35,20 @@ func (h *Host) beginBootstrap(ctx context.Context) (helpers []string, err error)
 	rand.Read(secret[:]) // never fails (crypto/rand, Go 1.24)
 	cluster := id.Cluster(randomUint64()>>1 | 1)
 	h.log.Info("bootstrapping a new cluster", "cluster", cluster, "end_point", h.cfg.EndPoint)
-	return nil, h.record.change(func(c *contents) {
+	return nil, h.record.update(func(c *recordData) {
 		c.Identity.Cluster, c.Identity.Dnode, c.Identity.Secret, c.Identity.Bootstrapping = cluster, 1, secret, true
 	})
 }
 
 // askSecondEP returns secondEp if that host is in a cluster. It blocks while that host is also
 // configured to bootstrap a cluster.
-func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
+func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 	if h.cfg.SecondEP == "" || h.cfg.SecondEP == h.cfg.EndPoint {
 		return nil, nil
 	}
-	for said := false; ; said = true {
+	for logged := false; ; logged = true {
 		a, err := h.lookup(ctx, h.cfg.SecondEP)
-		switch text := h.rival(a); {
+		switch text := h.bootstrapConflict(a); {
 		case err != nil:
 			return nil, nil //nolint:nilerr // secondEp is unreachable
 		case a.Known:
@@ -58,11 +58,11 @@ func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 			return []string{h.cfg.SecondEP}, nil
 		case text == "" || h.cfg.NewCluster:
 			return nil, nil
-		case !said:
-			h.waits(Unadmitted, text)
+		case !logged:
+			h.setWaiting(Unadmitted, text)
 			h.log.Error("not bootstrapping a cluster: another host is also configured to bootstrap one", "text", text)
 		}
-		if err := loop.Pause(ctx, askEvery); err != nil {
+		if err := loop.Pause(ctx, bootstrapRetryInterval); err != nil {
 			return nil, err
 		}
 	}
@@ -70,12 +70,12 @@ func (h *Host) askSecondEP(ctx context.Context) (helpers []string, err error) {
 
 // logLostDirectory logs the statement that restores a first host which is already a member but has lost
 // its directory. --new-cluster has no effect while another member of that cluster answers.
-func (h *Host) logLostDirectory(a lookupAnswer, helper string) {
-	text := mnode.GoneText(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), helper)
+func (h *Host) logLostDirectory(a lookupResponse, seed string) {
+	text := mnode.MissingDirectoryMessage(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), seed)
 	if a.Taken {
-		text = mnode.TakenText(a.Dnode, h.cfg.EndPoint)
+		text = mnode.EndPointTakenMessage(a.Dnode, h.cfg.EndPoint)
 	}
-	h.waits(Unadmitted, text)
+	h.setWaiting(Unadmitted, text)
 	h.log.Error("not bootstrapping a second cluster: this host is already a member of one, but its data directory is missing", "text", text)
 }
 
@@ -91,21 +91,21 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 			first.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
 		}
 	}
-	for said := ""; ; {
+	for logged := ""; ; {
 		changed := h.groups.Changed()
 		err := mnode.Bootstrap(ctx, h.groups, first)
 		if err == nil {
-			return h.record.change(func(c *contents) { c.Identity.Bootstrapping = false })
+			return h.record.update(func(c *recordData) { c.Identity.Bootstrapping = false })
 		}
-		if text := err.Error(); !errors.As(err, new(*consensus.NotLeaderError)) && text != said {
-			said = text
+		if text := err.Error(); !errors.As(err, new(*consensus.NotLeaderError)) && text != logged {
+			logged = text
 			h.log.Warn("committing the new cluster's first entry failed; retrying", "err", err)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-time.After(askEvery):
+		case <-time.After(bootstrapRetryInterval):
 		}
 	}
 }
@@ -122,7 +122,7 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 // must check secondEp again.
 func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 	log := loglimit.New(h.log)
-	said, owner, since := "", lookupAnswer{}, time.Time{}
+	logged, owner, since := "", lookupResponse{}, time.Time{}
 	for ; h.cfg.Arbitrator != ""; waited = true {
 		a, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator)
 		if err == nil && (a.Cluster != owner.Cluster || a.Dnode != owner.Dnode) {
@@ -134,24 +134,24 @@ func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 		case h.cfg.NewCluster:
 			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", h.cfg.Arbitrator, "known", a.Known, "err", err)
 			return false, nil
-		case err == nil && a.livesElsewhere(time.Since(since)):
+		case err == nil && a.isOtherMachine(time.Since(since)):
 			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site", "end_point", h.cfg.EndPoint, "cluster", a.Cluster)
 			return false, nil
 		}
-		state, text := h.notYet(a, err)
-		h.waits(state, text)
+		state, text := h.explainBootstrapWait(a, err)
+		h.setWaiting(state, text)
 		about := text
 		if state == Outside {
 			about = "silence" // the error text varies between attempts
 		}
-		if about != said {
-			said = about
+		if about != logged {
+			logged = about
 			log.Warn("waiting for the arbitrator before bootstrapping a cluster", "text", text)
 		}
 		if h.secondIsMember(ctx) {
 			return true, nil
 		}
-		if err := loop.Pause(ctx, askEvery); err != nil {
+		if err := loop.Pause(ctx, bootstrapRetryInterval); err != nil {
 			return false, err
 		}
 	}
@@ -167,24 +167,24 @@ func (h *Host) secondIsMember(ctx context.Context) bool {
 	return err == nil && a.Cluster != 0
 }
 
-// heardAfter is longer than a message from a dead host can be in flight to the arbitrator.
-const heardAfter = 2 * time.Second
+// maxInFlightDelay is longer than a message from a dead host can be in flight to the arbitrator.
+const maxInFlightDelay = 2 * time.Second
 
 // isOtherMachine reports whether the arbitrator heard from the endpoint's registered host well
 // after this host began to ask. If so, that host is another running machine. elapsed is the time
 // since the first request.
-func (a *lookupAnswer) livesElsewhere(asking time.Duration) bool {
-	return a.Lives > 0 && a.Lives+heardAfter < asking
+func (a *lookupResponse) isOtherMachine(elapsed time.Duration) bool {
+	return a.LastContact > 0 && a.LastContact+maxInFlightDelay < elapsed
 }
 
-// maxOthersBytes bounds the end points that notYet repeats from the arbitrator.
+// maxOthersBytes bounds the end points that explainBootstrapWait repeats from the arbitrator.
 const maxOthersBytes = 512
 
-// notYet returns the state and a message that explains why no cluster is bootstrapped, with
+// explainBootstrapWait returns the state and a message that explains why no cluster is bootstrapped, with
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
-func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
-	if why := refusal(err); why != nil {
-		what, next := remedy(why)
+func (h *Host) explainBootstrapWait(a lookupResponse, err error) (s ReadyState, text string) {
+	if why := authError(err); why != nil {
+		what, next := explainRejection(why)
 		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", h.cfg.Arbitrator, what, next)
 		return Unadmitted, text
 	}
@@ -201,7 +201,7 @@ func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
 	if other == h.cfg.EndPoint || other == "" {
 		other = "another host"
 	}
-	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, mnode.GoneText(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), other))
+	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, mnode.MissingDirectoryMessage(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), other))
 	if h.cfg.SecondEP == "" {
 		text += ", and set secondEp here to that host"
 	}
@@ -217,28 +217,28 @@ func (h *Host) notYet(a lookupAnswer, err error) (s ReadyState, text string) {
 // endpoint is accepted, because not every network routes a machine's address back to itself.
 func (h *Host) awaitOwnName(ctx context.Context) error {
 	log := loglimit.New(h.log)
-	for said := ""; ; {
+	for logged := ""; ; {
 		a, err := h.lookup(ctx, h.cfg.EndPoint)
 		switch {
-		case errors.Is(err, peer.ErrSelf), err != nil && said == "":
+		case errors.Is(err, peer.ErrSelf), err != nil && logged == "":
 			return nil
 		case err == nil:
 			text := fmt.Sprintf("this host's endpoint %s (fqdn and serverPort) leads to another machine, which runs %s: set fqdn here to this machine's own name, and restart tnode",
-				h.cfg.EndPoint, a.who())
-			if text != said {
-				said = text
-				h.waits(Unadmitted, text)
+				h.cfg.EndPoint, a.describe())
+			if text != logged {
+				logged = text
+				h.setWaiting(Unadmitted, text)
 				log.Error("not joining a cluster: this host is configured with another machine's name", "text", text)
 			}
 		} // else the other machine is down, but still owns the name
-		if err := loop.Pause(ctx, askEvery); err != nil {
+		if err := loop.Pause(ctx, bootstrapRetryInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// who describes the process that sent a.
-func (a lookupAnswer) who() string {
+// describe describes the process that sent a.
+func (a lookupResponse) describe() string {
 	switch {
 	case a.Witness != "":
 		return "a tarbitrator"

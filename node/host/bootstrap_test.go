@@ -16,28 +16,28 @@ import (
 // A first host that has lost its directory never bootstraps a second cluster. It waits for RESTORE
 // DNODE, whether it learned of the existing cluster from secondEp or from the arbitrator. It joins
 // only a host that the operator has configured, never one that the arbitrator names.
-func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
-	for _, told := range []string{"by secondEp", "by the arbitrator"} {
+func TestWipedFirstHostDoesNotBootstrap(t *testing.T) {
+	for _, source := range []string{"by secondEp", "by the arbitrator"} {
 		bubble(t, func(t *testing.T) {
-			tc, a, b := pair(t)
+			tc, a, b := startPair(t)
 			cluster := a.View().Cluster.ID
 			second := func(ep string) { a.edit = func(c *Config) { c.SecondEP, c.EnrolKey = ep, peer.Secret{1} } }
-			if told == "by the arbitrator" {
+			if source == "by the arbitrator" {
 				second("")
 			}
 			a.wipe(5)
-			tc.until("the host shows the statement to run", func() bool {
+			tc.waitFor("the host shows the statement to run", func() bool {
 				return errors.Is(a.Readiness().Err(), &mnode.Error{Code: mnode.CodeNoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
 					strings.Contains(a.Readiness().Err().Error(), "RESTORE DNODE 1 PROOF '"+mnode.Proof(a.Self())+"' on b:6030")
 			})
 			time.Sleep(5 * time.Second)
 			if got := a.Dnode(); got != 0 {
-				t.Fatalf("%s: wiped first host is dnode %d", told, got)
+				t.Fatalf("%s: wiped first host is dnode %d", source, got)
 			}
 			if err := b.RestoreDnode(t.Context(), 1, ""); err != nil {
 				t.Fatal(err)
 			}
-			if told == "by the arbitrator" {
+			if source == "by the arbitrator" {
 				time.Sleep(5 * time.Second)
 				if got := a.Dnode(); got != 0 {
 					t.Fatalf("joined as dnode %d based only on the arbitrator's response", got)
@@ -46,13 +46,13 @@ func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 				second(addrB)
 				a.start()
 			}
-			took := tc.until("it is dnode 1 again", func() bool { return a.Dnode() == 1 })
+			took := tc.waitFor("it is dnode 1 again", func() bool { return a.Dnode() == 1 })
 			if took > time.Second {
-				t.Errorf("%s: admitted %v after RESTORE DNODE, want within 1s", told, took)
+				t.Errorf("%s: admitted %v after RESTORE DNODE, want within 1s", source, took)
 			}
-			tc.until("its replica votes again", func() bool { return votes(b, id.Mnode) == 3 && votes(a, id.Mnode) == 3 && settled(b) })
+			tc.waitFor("its replica votes again", func() bool { return countVoters(b, id.Mnode) == 3 && countVoters(a, id.Mnode) == 3 && settled(b) })
 			if got := a.View().Cluster.ID; got != cluster {
-				t.Errorf("%s: cluster %d, want %d", told, got, cluster)
+				t.Errorf("%s: cluster %d, want %d", source, got, cluster)
 			}
 		})
 	}
@@ -64,10 +64,10 @@ func TestFirstHostAsksBeforeItBootstraps(t *testing.T) {
 func TestOtherSiteWithTheSameAddresses(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
-		tc.arb.site = lookupAnswer{Known: true, Cluster: 77, Dnode: 1, Others: []string{addrB}}
+		tc.arb.site = lookupResponse{Known: true, Cluster: 77, Dnode: 1, Others: []string{addrB}}
 		a := tc.addHost(addrA, 1)
 		a.start()
-		tc.until("the host shows instructions", func() bool {
+		tc.waitFor("the host shows instructions", func() bool {
 			return a.Readiness().Err() != nil && strings.Contains(a.Readiness().Err().Error(), "another site with the same addresses, or a permanently abandoned cluster: tnode start --new-cluster")
 		})
 		time.Sleep(time.Minute)
@@ -75,17 +75,17 @@ func TestOtherSiteWithTheSameAddresses(t *testing.T) {
 			t.Fatal("bootstrapped while the other site may be this one")
 		}
 		tc.mu.Lock()
-		tc.arb.site.Lives = time.Second
+		tc.arb.site.LastContact = time.Second
 		tc.mu.Unlock()
-		tc.until("a cluster of its own", func() bool { id := a.View().Cluster.ID; return id != 0 && id != 77 })
+		tc.waitFor("a cluster of its own", func() bool { id := a.View().Cluster.ID; return id != 0 && id != 77 })
 	})
 }
 
 // If only the arbitrator is reachable, a wiped first host waits for the other hosts, unless an
 // operator abandons the old cluster with --new-cluster.
-func TestNewClusterInSpiteOfTheArbitrator(t *testing.T) {
+func TestNewClusterOverridesArbitrator(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		cluster := a.View().Cluster.ID
 		b.kill()
 		a.wipe(6)
@@ -95,7 +95,7 @@ func TestNewClusterInSpiteOfTheArbitrator(t *testing.T) {
 		}
 		a.edit = func(c *Config) { c.NewCluster = true }
 		a.wipe(7)
-		tc.until("another cluster", func() bool { id := a.View().Cluster.ID; return id != 0 && id != cluster })
+		tc.waitFor("another cluster", func() bool { id := a.View().Cluster.ID; return id != 0 && id != cluster })
 	})
 }
 
@@ -127,12 +127,12 @@ func TestSilentArbitratorDelaysTheBootstrap(t *testing.T) {
 		tc.mu.Lock()
 		tc.arb.up = true
 		tc.mu.Unlock()
-		tc.until("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
+		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
 	})
 }
 
 // A transient disk failure while the first replica is created does not prevent the bootstrap.
-func TestBootstrapIsTriedAgain(t *testing.T) {
+func TestBootstrapRetries(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
 		a := tc.addHost(addrA, 1)
@@ -144,6 +144,6 @@ func TestBootstrapIsTriedAgain(t *testing.T) {
 			time.AfterFunc(5*time.Second, func() { os.Remove(inTheWay) })
 		}
 		a.start()
-		tc.until("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
+		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
 	})
 }

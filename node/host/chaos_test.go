@@ -30,11 +30,11 @@ type chaos struct {
 
 // TestChaos injects faults while databases are created and dropped. Afterwards every acknowledged
 // database exists, every dropped one is gone from all hosts, and none is partly created.
-func TestNothingHangsHalfMade(t *testing.T) {
+func TestChaos(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				tc, a, b := pair(t)
+				tc, a, b := startPair(t)
 				c := &chaos{testCluster: tc, rng: rand.New(rand.NewPCG(uint64(seed), 7)), alive: map[string]bool{}, gone: map[string]bool{}}
 				stop := make(chan struct{})
 				ended := make(chan struct{})
@@ -51,7 +51,7 @@ func TestNothingHangsHalfMade(t *testing.T) {
 	}
 }
 
-func (c *chaos) pause(most time.Duration) { time.Sleep(time.Duration(c.rng.Int64N(int64(most)))) }
+func (c *chaos) pause(limit time.Duration) { time.Sleep(time.Duration(c.rng.Int64N(int64(limit)))) }
 
 // fault injects or repairs one fault, and then pauses briefly.
 func (c *chaos) fault(a, b *testHost) {
@@ -77,8 +77,8 @@ func (c *chaos) fault(a, b *testHost) {
 		c.mu.Unlock()
 	case 5:
 		c.mu.Lock()
-		way := [][2]string{{addrA, addrB}, {addrA, addrW}, {addrB, addrW}}[c.rng.IntN(3)]
-		c.cut[way] = !c.cut[way]
+		link := [][2]string{{addrA, addrB}, {addrA, addrW}, {addrB, addrW}}[c.rng.IntN(3)]
+		c.cut[link] = !c.cut[link]
 		c.mu.Unlock()
 	}
 	c.pause(1500 * time.Millisecond)
@@ -137,7 +137,7 @@ func (c *chaos) check(a, b *testHost) {
 			c.t.Logf("a: %+v\n%+v\nb: %+v\n%+v", a.Overview(), a.record.replicas(), b.Overview(), b.record.replicas())
 		}
 	}()
-	c.until("the cluster converges", func() bool { return c.atRest(a) && c.atRest(b) && a.View().Index == b.View().Index })
+	c.waitFor("the cluster converges", func() bool { return c.converged(a) && c.converged(b) && a.View().Index == b.View().Index })
 	for name := range c.alive {
 		if _, ok := a.View().Database(name); !ok {
 			c.t.Errorf("%s was acknowledged and is gone", name)
@@ -152,7 +152,7 @@ func (c *chaos) check(a, b *testHost) {
 
 // converged reports whether h's replicas match the metadata, and all of them have a leader and have
 // caught up.
-func (c *chaos) atRest(h *testHost) bool {
+func (c *chaos) converged(h *testHost) bool {
 	v, o := h.View(), h.Overview()
 	if len(v.Groups) != len(o.Groups)+1 || len(h.record.replicas()) != len(v.Groups) || o.Alive != 1 {
 		return false

@@ -47,7 +47,7 @@ type testArbitrator struct {
 	machine *arbitrator.Machine
 	start   time.Time
 	known   map[string]peer.Identity // end points of hosts that have connected
-	site    lookupAnswer             // if Known, the response to every lookup: another site with the same addresses
+	site    lookupResponse           // if Known, the response to every lookup: another site with the same addresses
 }
 
 // testHost is a simulated machine: a directory, a disk, a network, and the Host that runs there.
@@ -62,14 +62,14 @@ type testHost struct {
 
 	openShard func(Spec) (Shard, error) // for the next start
 
-	mu       sync.Mutex
-	unheard  string // the method whose next response is dropped
-	up       bool
-	uuid     id.UUID
-	identity peer.Identity
-	peers    []peer.Peer
-	dialled  time.Time // when the arbitrator was added to peers
-	handlers map[string]registered
+	mu        sync.Mutex
+	dropReply string // the method whose next response is dropped
+	up        bool
+	uuid      id.UUID
+	identity  peer.Identity
+	peers     []peer.Peer
+	dialled   time.Time // when the arbitrator was added to peers
+	handlers  map[string]registered
 	*Host
 	groups *consensus.Host
 	stop   context.CancelFunc
@@ -78,7 +78,7 @@ type testHost struct {
 }
 
 type registered struct {
-	guests bool
+	public bool
 	run    peer.OpenHandler
 }
 
@@ -86,7 +86,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	tc := &testCluster{t: t, all: map[string]*testHost{}, cut: map[[2]string]bool{}}
 	tc.buildArbitrator(id.UUID{0xee})
 	t.TempDir() // registers the directory cleanup first, so that it runs after the hosts stop
-	t.Cleanup(tc.end)
+	t.Cleanup(tc.stopAll)
 	return tc
 }
 
@@ -99,7 +99,7 @@ func (tc *testCluster) buildArbitrator(u id.UUID) {
 
 // addHost adds a machine to the cluster without starting it.
 func (tc *testCluster) addHost(addr string, seed uint64) *testHost {
-	h := &testHost{cluster: tc, addr: addr, dir: tc.t.TempDir(), disk: waltest.NewDisk(seed), first: addrA, openShard: openToy}
+	h := &testHost{cluster: tc, addr: addr, dir: tc.t.TempDir(), disk: waltest.NewDisk(seed), first: addrA, openShard: openFakeShard}
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
 	tc.all[addr] = h
@@ -151,16 +151,16 @@ func (h *testHost) start() {
 	h.up = true
 	h.Host, h.groups, h.stop, h.ended = host, groups, stop, make(chan struct{})
 	h.mu.Unlock()
-	var parts sync.WaitGroup
-	parts.Go(func() { _ = writer.Run(ctx) })
-	parts.Go(func() { _ = groups.Run(ctx) })
-	parts.Go(func() { h.err = host.Run(ctx); stop() })
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = writer.Run(ctx) })
+	wg.Go(func() { _ = groups.Run(ctx) })
+	wg.Go(func() { h.err = host.Run(ctx); stop() })
 	for _, other := range h.cluster.neighbours(h.addr) {
-		other.tell(h.uuid, peer.LinkUp)
+		other.notifyLink(h.uuid, peer.LinkUp)
 	}
 	ended := h.ended
 	go func() {
-		parts.Wait()
+		wg.Wait()
 		_ = file.Abandon()
 		_ = record.Close()
 		close(ended)
@@ -176,7 +176,7 @@ func (h *testHost) kill() {
 	h.stop()
 	<-h.ended
 	for _, other := range h.cluster.neighbours(h.addr) {
-		other.tell(h.uuid, peer.LinkRefused)
+		other.notifyLink(h.uuid, peer.LinkRefused)
 	}
 }
 
@@ -206,9 +206,9 @@ func (h *testHost) current() (*Host, *consensus.Host) {
 }
 
 // notifyLink reports the state of the connection to u to h's groups.
-func (h *testHost) tell(u id.UUID, state peer.LinkState) {
+func (h *testHost) notifyLink(u id.UUID, state peer.LinkState) {
 	_, groups := h.current()
-	groups.Linked(u, state)
+	groups.LinkChanged(u, state)
 }
 
 func (h *testHost) receive(from id.UUID, class peer.Class, msgs []peer.Message) {
@@ -216,14 +216,14 @@ func (h *testHost) receive(from id.UUID, class peer.Class, msgs []peer.Message) 
 	groups.Receive(from, class, msgs)
 }
 
-func (h *testHost) holds(u id.UUID) bool {
+func (h *testHost) hasUUID(u id.UUID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.uuid == u
 }
 
 // stopAll stops all hosts, so that the bubble can end.
-func (tc *testCluster) end() {
+func (tc *testCluster) stopAll() {
 	for _, h := range tc.all {
 		if h.alive() {
 			h.kill()
@@ -314,7 +314,7 @@ func (h *testHost) Handle(method string, run peer.Handler) {
 func (h *testHost) HandleAll(method string, run peer.OpenHandler) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.handlers[method] = registered{guests: true, run: run}
+	h.handlers[method] = registered{public: true, run: run}
 }
 
 func (h *testHost) Links() []peer.Link {
@@ -379,7 +379,7 @@ func (tc *testCluster) lookup(req []byte) ([]byte, error) {
 		return json.Marshal(tc.arb.site)
 	}
 	i, known := tc.arb.known[q.EndPoint]
-	a := lookupAnswer{Known: known, Cluster: i.Cluster, Dnode: i.Host, Witness: tc.arb.uuid.String()}
+	a := lookupResponse{Known: known, Cluster: i.Cluster, Dnode: i.Host, Witness: tc.arb.uuid.String()}
 	for addr := range tc.arb.known {
 		if known && addr != q.EndPoint {
 			a.Others = append(a.Others, addr)
@@ -398,7 +398,7 @@ func (h *testHost) call(ctx context.Context, other *testHost, method string, req
 	r, ok := other.handlers[method]
 	theirs := other.ended
 	other.mu.Unlock()
-	if !ok || from.Cluster == 0 && !r.guests {
+	if !ok || from.Cluster == 0 && !r.public {
 		return nil, peer.ErrNoMethod
 	}
 	type answer struct {
@@ -415,9 +415,9 @@ func (h *testHost) call(ctx context.Context, other *testHost, method string, req
 	select {
 	case a := <-got:
 		h.mu.Lock()
-		lost := h.unheard == method
+		lost := h.dropReply == method
 		if lost {
-			h.unheard = ""
+			h.dropReply = ""
 		}
 		h.mu.Unlock()
 		if lost {
@@ -439,7 +439,7 @@ func (h *testHost) call(ctx context.Context, other *testHost, method string, req
 // Send implements consensus.Transport.
 func (h *testHost) Send(to id.UUID, class peer.Class, msgs []peer.Message) bool {
 	if h.reachesArbitrator(to) {
-		return h.ask(msgs)
+		return h.sendToArbitrator(msgs)
 	}
 	other := h.member(to)
 	if other == nil {
@@ -457,7 +457,7 @@ func (h *testHost) Send(to id.UUID, class peer.Class, msgs []peer.Message) bool 
 }
 
 // sendToArbitrator delivers a frame to the arbitrator.
-func (h *testHost) ask(msgs []peer.Message) bool {
+func (h *testHost) sendToArbitrator(msgs []peer.Message) bool {
 	tc := h.cluster
 	h.mu.Lock()
 	self, u := h.identity, h.uuid
@@ -474,17 +474,17 @@ func (h *testHost) ask(msgs []peer.Message) bool {
 			case arbitrator.Write:
 				events = append(events, arbitrator.Synced{Seq: e.Seq})
 			case arbitrator.Send:
-				tc.answer(e)
+				tc.deliverFromArbitrator(e)
 			}
 		}
 	}
 	return true
 }
 
-func (tc *testCluster) answer(e arbitrator.Send) {
+func (tc *testCluster) deliverFromArbitrator(e arbitrator.Send) {
 	from := tc.arb.uuid
 	for _, h := range tc.all {
-		if h.holds(e.To) {
+		if h.hasUUID(e.To) {
 			time.AfterFunc(frameTime, func() {
 				if h.alive() && h.reachesArbitrator(from) {
 					h.receive(from, peer.Beats, e.Messages)
@@ -495,7 +495,7 @@ func (tc *testCluster) answer(e arbitrator.Send) {
 }
 
 // fakeShard is a Shard that records the entries that it applies.
-type toy struct {
+type fakeShard struct {
 	consensus.Snapshotter // never called: the logs are too short to be compacted
 
 	mu      sync.Mutex
@@ -505,14 +505,14 @@ type toy struct {
 	closed  chan struct{}
 }
 
-func openToy(s Spec) (Shard, error) {
+func openFakeShard(s Spec) (Shard, error) {
 	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	return &toy{path: filepath.Join(s.Dir, "toy"), closed: make(chan struct{})}, nil
+	return &fakeShard{path: filepath.Join(s.Dir, "toy"), closed: make(chan struct{})}, nil
 }
 
-func (s *toy) Apply(entries []consensus.Entry) ([]any, error) {
+func (s *fakeShard) Apply(entries []consensus.Entry) ([]any, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	results := make([]any, len(entries))
@@ -524,15 +524,15 @@ func (s *toy) Apply(entries []consensus.Entry) ([]any, error) {
 	return results, nil
 }
 
-func (s *toy) Applied() id.Index                            { return 0 }
-func (s *toy) Checkpoint(context.Context) (id.Index, error) { return 0, nil }
-func (s *toy) LeaderChanged(id.Term, id.UUID, bool)         {}
-func (s *toy) Counts() (tables, stables int)                { return 1, 0 }
-func (s *toy) Abandon()                                     {}
+func (s *fakeShard) Applied() id.Index                            { return 0 }
+func (s *fakeShard) Checkpoint(context.Context) (id.Index, error) { return 0, nil }
+func (s *fakeShard) LeaderChanged(id.Term, id.UUID, bool)         {}
+func (s *fakeShard) Counts() (tables, stables int)                { return 1, 0 }
+func (s *fakeShard) Abandon()                                     {}
 
-func (s *toy) Size() (stored, applied uint64) { return 0, 0 }
-func (s *toy) Close() error                   { close(s.closed); return nil }
-func (s *toy) Run(ctx context.Context) error {
+func (s *fakeShard) Size() (stored, applied uint64) { return 0, 0 }
+func (s *fakeShard) Close() error                   { close(s.closed); return nil }
+func (s *fakeShard) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-s.closed:
@@ -540,14 +540,14 @@ func (s *toy) Run(ctx context.Context) error {
 	return nil
 }
 
-func (s *toy) list() []string {
+func (s *fakeShard) list() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]string(nil), s.applied...)
 }
 
 // waitFor waits in fake time until ok returns true, and returns how long that took.
-func (tc *testCluster) until(what string, ok func() bool) time.Duration {
+func (tc *testCluster) waitFor(what string, ok func() bool) time.Duration {
 	tc.t.Helper()
 	start := time.Now()
 	for !ok() {
@@ -560,24 +560,24 @@ func (tc *testCluster) until(what string, ok func() bool) time.Duration {
 }
 
 // startPair starts a cluster of two hosts and an arbitrator, with the metadata on both hosts.
-func pair(t *testing.T) (tc *testCluster, a, b *testHost) {
+func startPair(t *testing.T) (tc *testCluster, a, b *testHost) {
 	tc = newTestCluster(t)
 	a, b = tc.addHost(addrA, 1), tc.addHost(addrB, 2)
 	a.start()
-	tc.until("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
+	tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
 	if _, err := a.CreateDnode(t.Context(), addrB, ""); err != nil {
 		t.Fatal(err)
 	}
 	b.start()
 	// Wait for the metadata too: b depends on a until the joint configuration has ended.
-	tc.until("mnode on both", func() bool {
-		return votes(a, id.Mnode) == 3 && votes(b, id.Mnode) == 3 && settled(a) && settled(b)
+	tc.waitFor("mnode on both", func() bool {
+		return countVoters(a, id.Mnode) == 3 && countVoters(b, id.Mnode) == 3 && settled(a) && settled(b)
 	})
 	return tc, a, b
 }
 
 // countVoters returns the number of voters in the configuration of g that h has applied.
-func votes(h *testHost, g id.Group) int {
+func countVoters(h *testHost, g id.Group) int {
 	s, _ := h.groups.Status(g)
 	n := 0
 	for _, m := range s.Members {
@@ -604,7 +604,7 @@ func twoReplicas(vgroups int) mnode.Options {
 	return o
 }
 
-func bubble(t *testing.T, story func(t *testing.T)) {
+func bubble(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
-	synctest.Test(t, story)
+	synctest.Test(t, test)
 }

@@ -10,10 +10,10 @@ import (
 // The mnode leader transfers leadership while it creates a database, and keeps running. The caller
 // must get its response as soon as the next leader has finished, although the old leader receives
 // no more reports.
-func TestDatabaseIsFinishedByTheNextMaster(t *testing.T) {
+func TestCreateDatabaseSurvivesLeaderTransfer(t *testing.T) {
 	for n := range 8 {
 		bubble(t, func(t *testing.T) {
-			_, a, b := pair(t)
+			_, a, b := startPair(t)
 			began, done := time.Now(), make(chan error, 1)
 			go func() { done <- a.CreateDatabase(t.Context(), "demo", twoReplicas(3), "") }()
 			time.Sleep(time.Duration(n) * 700 * time.Microsecond)

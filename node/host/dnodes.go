@@ -17,105 +17,105 @@ import (
 
 // hostStatus is this host's combined information about one data host.
 type hostStatus struct {
-	report mnode.Report
-	has    bool
-	online bool          // it is online, so its report is current
-	why    mnode.Unready // why it is not ready; may be set even if it is online
-	copy   bool          // its directory is rejected as stale
-	ahead  time.Duration
-	remark mnode.Remark // from the mnode leader
-	seen   time.Duration
+	report    mnode.Report
+	hasReport bool
+	online    bool          // it is online, so its report is current
+	unready   mnode.Unready // unready it is not ready; may be set even if it is online
+	stale     bool          // its directory is rejected as stale
+	ahead     time.Duration
+	remark    mnode.DnodeProblem // from the mnode leader
+	age       time.Duration
 }
 
 // ready reports whether the host is online and compatible with the cluster.
-func (k hostStatus) ready() bool { return k.online && k.why == mnode.Unready{} }
+func (k hostStatus) ready() bool { return k.online && k.unready == mnode.Unready{} }
 
-// arbitrated reports whether the host is online and connected to the arbitrator.
-func (k hostStatus) arbitrated(arb mnode.Arbitrator) bool {
+// reachesArbitrator reports whether the host is online and connected to the arbitrator.
+func (k hostStatus) reachesArbitrator(arb mnode.Arbitrator) bool {
 	return k.online && !arb.UUID.IsZero() && k.report.Arbitrator == arb.UUID
 }
 
 // evidence holds the inputs from which assess derives another host's status.
 type evidence struct {
-	reported bool          // the mnode leader has a report from it
-	ago      time.Duration // age of that report
-	linked   bool          // it is connected to this host
-	noMaster bool          // this host's own reports go unanswered
-	copy     bool          // its directory is rejected as stale
-	gone     string        // why a hint considers it gone since its report; empty if none does
-	unfit    mnode.Unready // the leader's objection to its report
-	remark   mnode.Unready // additional information from the leader
-	found    mnode.Unready // the result of probing its endpoint
+	reported  bool          // the mnode leader has a report from it
+	age       time.Duration // age of that report
+	linked    bool          // it is connected to this host
+	noMaster  bool          // this host's own reports go unanswered
+	stale     bool          // its directory is rejected as stale
+	gone      string        // why a hint considers it gone since its report; empty if none does
+	objection mnode.Unready // the leader's objection to its report
+	remark    mnode.Unready // additional information from the leader
+	probed    mnode.Unready // the result of probing its endpoint
 }
 
 // assess returns whether the other host is online, which makes its report current, and why it
 // is not ready. why is zero if it is ready.
-func (s evidence) assess(interval time.Duration) (there bool, why mnode.Unready) {
+func (s evidence) assess(interval time.Duration) (online bool, why mnode.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
-	there = s.linked && (s.reported || s.noMaster) || s.reported && s.ago <= interval
-	there = there && s.gone == "" && !s.copy
+	online = s.linked && (s.reported || s.noMaster) || s.reported && s.age <= interval
+	online = online && s.gone == "" && !s.stale
 	switch {
-	case s.copy:
-		return there, mnode.Unready{Reason: "stale data directory, see SHOW ALARMS"}
-	case there:
-		return there, s.unfit
-	case s.found.Reason != "" && s.remark.Cause == mnode.OtherCause,
-		s.found.Cause == mnode.NewDirectory && s.remark.Cause == mnode.RemovalBlocked:
-		return there, s.found
+	case s.stale:
+		return online, mnode.Unready{Reason: "stale data directory, see SHOW ALARMS"}
+	case online:
+		return online, s.objection
+	case s.probed.Reason != "" && s.remark.Cause == mnode.OtherCause,
+		s.probed.Cause == mnode.NewDirectory && s.remark.Cause == mnode.RemovalBlocked:
+		return online, s.probed
 	case s.remark.Reason != "": // the remark includes the remedy
-		return there, s.remark
+		return online, s.remark
 	case s.gone != "":
-		return there, mnode.Unready{Reason: s.gone}
+		return online, mnode.Unready{Reason: s.gone}
 	case !s.reported:
-		return there, mnode.Unready{Reason: "status not received"}
+		return online, mnode.Unready{Reason: "status not received"}
 	}
-	return there, mnode.Unready{Reason: "status msg timeout"}
+	return online, mnode.Unready{Reason: "status msg timeout"}
 }
 
-// reported returns the last report of each host. The reports come from the mnode leader's
+// lastReports returns the last report of each host. The reports come from the mnode leader's
 // memory, directly if this host leads, or else from the leader's last response.
-func (h *Host) reported(now time.Time) map[id.Host]hostStatus {
+func (h *Host) lastReports(now time.Time) map[id.Host]hostStatus {
 	out := map[id.Host]hostStatus{}
-	if t := h.told.Load(); t != nil {
-		for _, x := range t.answer.Others {
-			out[x.Report.Dnode] = hostStatus{report: x.Report, has: true, why: x.Unready, seen: now.Sub(t.at) + x.Ago}
+	if t := h.lastReply.Load(); t != nil {
+		for _, x := range t.response.Others {
+			out[x.Report.Dnode] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: now.Sub(t.at) + x.Ago}
 		}
 	}
 	if m := h.leadingMetadata(); m != nil {
 		for n, x := range m.Facts().Hosts {
-			out[n] = hostStatus{report: x.Report, has: true, why: x.Unready, seen: now.Sub(x.At)}
+			out[n] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: now.Sub(x.At)}
 		}
 	}
 	return out
 }
 
-// known returns the status of all hosts. This host's own report is generated on the spot.
-func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]hostStatus {
-	out, self := h.reported(now), h.Dnode()
+// hostStatuses returns the status of all hosts. This host's own report is generated on the spot.
+func (h *Host) hostStatuses(now time.Time, v *mnode.View) map[id.Host]hostStatus {
+	out, self := h.lastReports(now), h.Dnode()
 	var own mnode.Unready // the leader's objection to this host
-	if t := h.told.Load(); t != nil {
-		own = t.answer.Unready
+	if t := h.lastReply.Load(); t != nil {
+		own = t.response.Unready
 	}
 	remarks, _ := h.remarks()
-	links, noMaster := h.linked(), h.noMaster(now)
+	links, noMaster := h.linkStates(), h.noMaster(now)
 	for _, d := range v.Live() {
 		k := out[d.ID]
 		k.remark = remarks[d.ID]
-		s := evidence{reported: k.has, ago: k.seen, linked: links.to(d.UUID), noMaster: noMaster, unfit: k.why, remark: k.remark.Unready}
-		s.found = h.foundAt(d)
-		s.copy = !s.linked && h.isCopy(d.UUID) // a connected directory has passed verification
+		s := evidence{reported: k.hasReport, age: k.age, linked: links.connected(d.UUID), noMaster: noMaster, objection: k.unready, remark: k.remark.Unready}
+		s.probed = h.probeResult(d)
+		s.stale = !s.linked && h.isStale(d.UUID) // a connected directory has passed verification
 
 		if s.reported && (!s.linked || !s.noMaster) { // otherwise no new report could refute the hint
-			s.gone = h.vanished(d.UUID, now.Add(-k.seen))
+			s.gone = h.goneReason(d.UUID, now.Add(-k.age))
 		}
-		k.online, k.why = s.assess(h.cfg.Interval)
-		k.copy = s.copy
+		k.online, k.unready = s.assess(h.cfg.Interval)
+		k.stale = s.stale
 		if clock := k.report.Clock; k.ready() && !clock.IsZero() {
-			k.ahead = clock.Add(k.seen).Sub(now)
+			k.ahead = clock.Add(k.age).Sub(now)
 		}
 		if d.ID == self {
-			k = hostStatus{report: h.Report(), has: true, online: true, why: own}
+			k = hostStatus{report: h.Report(), hasReport: true, online: true, unready: own}
 		}
 		out[d.ID] = k
 	}
@@ -124,34 +124,34 @@ func (h *Host) known(now time.Time, v *mnode.View) map[id.Host]hostStatus {
 
 // remarks returns the mnode leader's remarks on hosts and its pending tasks, directly if this
 // host leads, or else from the leader's last response.
-func (h *Host) remarks() (map[id.Host]mnode.Remark, []mnode.Task) {
-	var list []mnode.Remark
+func (h *Host) remarks() (map[id.Host]mnode.DnodeProblem, []mnode.Task) {
+	var list []mnode.DnodeProblem
 	var tasks []mnode.Task
 	if m := h.leadingMetadata(); m != nil {
-		list, tasks = m.Remarks(), m.Tasks()
-	} else if t := h.told.Load(); t != nil && !h.noMaster(time.Now()) {
-		list, tasks = t.answer.Remarks, t.answer.Tasks
+		list, tasks = m.DnodeProblems(), m.Tasks()
+	} else if t := h.lastReply.Load(); t != nil && !h.noMaster(time.Now()) {
+		list, tasks = t.response.DnodeProblems, t.response.Tasks
 	}
-	out := map[id.Host]mnode.Remark{}
+	out := map[id.Host]mnode.DnodeProblem{}
 	for _, r := range list {
 		out[r.Dnode] = r
 	}
 	return out, tasks
 }
 
-// isCopy reports whether this host rejects directory u as stale.
-func (h *Host) isCopy(u id.UUID) bool { return h.cfg.Stale != nil && h.cfg.Stale(u) != nil }
+// isStale reports whether this host rejects directory u as stale.
+func (h *Host) isStale(u id.UUID) bool { return h.cfg.Stale != nil && h.cfg.Stale(u) != nil }
 
 // noMaster reports whether this host's reports have gone unanswered for three intervals.
 func (h *Host) noMaster(now time.Time) bool {
-	t := h.told.Load()
+	t := h.lastReply.Load()
 	return t == nil || now.Sub(t.at) > 3*h.cfg.Interval
 }
 
 func dnodeRow(d mnode.Dnode, k hostStatus) DnodeRow {
 	row := DnodeRow{
 		ID: d.ID, EndPoint: d.EndPoint, Cores: k.report.Cores, Status: DnodeOffline, Role: "any",
-		Created: d.Created, Labels: d.Labels, Unready: k.why, Version: k.report.Version, Copy: k.copy, Ahead: k.ahead, Seen: k.seen,
+		Created: d.Created, Labels: d.Labels, Unready: k.unready, Version: k.report.Version, Stale: k.stale, ClockOffset: k.ahead, Age: k.age,
 	}
 	for _, g := range k.report.Groups {
 		if g.Group != id.Mnode {
@@ -159,8 +159,8 @@ func dnodeRow(d mnode.Dnode, k hostStatus) DnodeRow {
 		}
 	}
 	row.RemovalBlocked = k.remark.RemovalBlocked
-	if !k.has {
-		row.Seen = -1
+	if !k.hasReport {
+		row.Age = -1
 	}
 	switch {
 	case d.Dropping:
@@ -183,29 +183,29 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hos
 	if arb.EndPoint == "" {
 		return nil
 	}
-	row := &DnodeRow{EndPoint: arb.EndPoint, Status: DnodeOffline, Role: "arb", Created: arb.Since, Seen: -1}
-	if t := h.told.Load(); t != nil && t.answer.AnswersAgo >= 0 {
-		row.Seen = now.Sub(t.at) + t.answer.AnswersAgo
+	row := &DnodeRow{EndPoint: arb.EndPoint, Status: DnodeOffline, Role: "arb", Created: arb.Since, Age: -1}
+	if t := h.lastReply.Load(); t != nil && t.response.ArbitratorSilence >= 0 {
+		row.Age = now.Sub(t.at) + t.response.ArbitratorSilence
 	}
 	if m := h.leadingMetadata(); m != nil {
 		if at := m.Facts().Arbitrator.At; !at.IsZero() {
-			row.Seen = now.Sub(at)
+			row.Age = now.Sub(at)
 		}
 	}
-	var there reach
+	var online reachability
 	if !arb.UUID.IsZero() {
-		there = h.linked()[arb.UUID]
+		online = h.linkStates()[arb.UUID]
 	}
-	answers, serves := row.Seen >= 0 && row.Seen <= 3*h.cfg.Interval, false
+	answers, serves := row.Age >= 0 && row.Age <= 3*h.cfg.Interval, false
 	for _, k := range hosts {
-		if k.arbitrated(arb) {
-			serves, row.Seen = true, min(max(row.Seen, 0), k.seen)
+		if k.reachesArbitrator(arb) {
+			serves, row.Age = true, min(max(row.Age, 0), k.age)
 		}
 	}
 	switch {
-	case h.isCopy(arb.UUID):
-		row.Copy, row.Reason = true, "stale data directory: it resets itself, or must be emptied"
-	case there == anotherThere:
+	case h.isStale(arb.UUID):
+		row.Stale, row.Reason = true, "stale data directory: it resets itself, or must be emptied"
+	case online == reachOtherDirectory:
 		row.Emptied, row.Reason = true, "different data directory: it cannot vote yet"
 	case serves:
 		row.Status = DnodeReady
@@ -217,11 +217,11 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hos
 	default:
 		row.Unready = h.unresolvedArbitrator(arb.UUID)
 	}
-	if row.Status == DnodeOffline && !row.Copy {
-		row.Refuses = h.arbitratorRefuses(arb.UUID, answers && !row.Emptied && v.NeedsArbitrator())
+	if row.Status == DnodeOffline && !row.Stale {
+		row.Rejection = h.arbitratorRejection(arb.UUID, answers && !row.Emptied && v.NeedsArbitrator())
 	}
-	if row.Refuses != nil {
-		row.Reason = "it does not serve this cluster: " + row.Refuses.Error()
+	if row.Rejection != nil {
+		row.Reason = "it does not serve this cluster: " + row.Rejection.Error()
 	}
 	return row
 }
@@ -229,9 +229,9 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hos
 // A dnode that sends no reports cannot explain its absence, so each host probes the endpoints of
 // the dnodes that it is not connected to. The results are for display only.
 
-// probeEvery is below the time after which HOST_OFFLINE is raised, so that the first message
+// probeInterval is below the time after which HOST_OFFLINE is raised, so that the first message
 // usually has the cause.
-const probeEvery = 2 * time.Second
+const probeInterval = 2 * time.Second
 
 // probeTarget is the state of a dnode that the result of a probe depends on. The result
 // no longer applies once that state changes.
@@ -243,14 +243,14 @@ type probeTarget struct {
 
 func targetOf(d mnode.Dnode) probeTarget { return probeTarget{d.EndPoint, d.UUID, d.Restoring} }
 
-// probeAbsent periodically probes the disconnected dnodes and stores the results in h.probed.
-func (h *Host) probeAbsent(ctx context.Context) error {
-	for loop.Pause(ctx, probeEvery) == nil {
-		dnodes, links := h.View().Live(), h.linked()
+// probeDisconnected periodically probes the disconnected dnodes and stores the results in h.probed.
+func (h *Host) probeDisconnected(ctx context.Context) error {
+	for loop.Pause(ctx, probeInterval) == nil {
+		dnodes, links := h.View().Live(), h.linkStates()
 		causes := make([]mnode.Unready, len(dnodes))
 		var probes sync.WaitGroup
 		for i, d := range dnodes {
-			if d.UUID != h.Self() && !links.to(d.UUID) {
+			if d.UUID != h.Self() && !links.connected(d.UUID) {
 				probes.Go(func() { causes[i] = h.probe(ctx, d) })
 			}
 		}
@@ -272,20 +272,20 @@ func (h *Host) probeAbsent(ctx context.Context) error {
 func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	var a lookupAnswer
+	var a lookupResponse
 	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
 	switch {
 	case err != nil || a.Witness != "":
 		return unresolved(err)
 	case a.Cluster != 0 && a.Cluster != h.record.Identity().Cluster:
-		return inOtherCluster(a.Cluster, a.First == d.EndPoint)
+		return otherClusterReason(a.Cluster, a.First == d.EndPoint)
 	case a.Cluster == 0 && !d.UUID.IsZero() && !d.Restoring && a.Host != d.UUID.String():
 		return mnode.FoundNewDirectory()
 	}
 	return mnode.Unready{}
 }
 
-func inOtherCluster(c id.Cluster, founder bool) mnode.Unready {
+func otherClusterReason(c id.Cluster, founder bool) mnode.Unready {
 	what := "it is in another cluster"
 	if founder {
 		what = "it has bootstrapped its own cluster"
@@ -302,8 +302,8 @@ func unresolved(err error) mnode.Unready {
 	return mnode.Unready{Cause: mnode.Unresolved, Detail: dns.Name, Reason: "the name " + dns.Name + " does not resolve"}
 }
 
-// foundAt returns the result of the last probe of d. It is zero if the probe found no cause.
-func (h *Host) foundAt(d mnode.Dnode) mnode.Unready {
+// probeResult returns the result of the last probe of d. It is zero if the probe found no cause.
+func (h *Host) probeResult(d mnode.Dnode) mnode.Unready {
 	if found := h.probed.Load(); found != nil {
 		return (*found)[targetOf(d)]
 	}
@@ -318,7 +318,7 @@ func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
 			return unresolved(l.Cause)
 		}
 	}
-	if err := h.asked.Load(); err != nil {
+	if err := h.arbitratorErr.Load(); err != nil {
 		return unresolved(*err)
 	}
 	return mnode.Unready{}
@@ -351,7 +351,7 @@ func adviseName(name string) string {
 }
 
 // findRemoved checks for dnodes that the cluster has dropped automatically (A27).
-func (o Overview) findRemoved(add finder) {
+func (o Overview) findRemoved(add addFinding) {
 	for _, d := range o.View.Dnodes {
 		if d.Removal != mnode.RemovalUnacknowledged {
 			continue

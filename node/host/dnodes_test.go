@@ -12,27 +12,27 @@ func TestOtherHostIsAssessed(t *testing.T) {
 	const interval = time.Second
 	misfit := mnode.Unready{Reason: "another timezone", Cause: mnode.SettingsDiffer}
 	emptied := mnode.Unready{Reason: "new directory", Cause: mnode.NewDirectory}
-	says := func(text string) mnode.Unready { return mnode.Unready{Reason: text} }
+	reason := func(text string) mnode.Unready { return mnode.Unready{Reason: text} }
 	for _, c := range []struct {
-		name  string
-		sight evidence
-		there bool
-		why   mnode.Unready
+		name     string
+		evidence evidence
+		online   bool
+		why      mnode.Unready
 	}{
 		{"it reports", evidence{linked: true, reported: true}, true, mnode.Unready{}},
-		{"it reports late", evidence{linked: true, reported: true, ago: 2 * interval}, true, mnode.Unready{}},
-		{"it reports late, and is not connected", evidence{reported: true, ago: 2 * interval}, false, says("status msg timeout")},
-		{"it reports, and only the master is connected with it", evidence{reported: true, ago: interval}, true, mnode.Unready{}},
-		{"it has never reported", evidence{linked: true}, false, says("status not received")},
+		{"it reports late", evidence{linked: true, reported: true, age: 2 * interval}, true, mnode.Unready{}},
+		{"it reports late, and is not connected", evidence{reported: true, age: 2 * interval}, false, reason("status msg timeout")},
+		{"it reports, and only the master is connected with it", evidence{reported: true, age: interval}, true, mnode.Unready{}},
+		{"it has never reported", evidence{linked: true}, false, reason("status not received")},
 		{"never reported, and there is no leader", evidence{linked: true, noMaster: true}, true, mnode.Unready{}},
-		{"it is incompatible with the cluster", evidence{linked: true, reported: true, unfit: misfit}, true, misfit},
-		{"it was emptied", evidence{reported: true, ago: time.Minute, remark: emptied}, false, emptied},
-		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, says("stopped")},
+		{"it is incompatible with the cluster", evidence{linked: true, reported: true, objection: misfit}, true, misfit},
+		{"it was emptied", evidence{reported: true, age: time.Minute, remark: emptied}, false, emptied},
+		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, reason("stopped")},
 		{"it has stopped, and the leader has a remark", evidence{reported: true, gone: "stopped", remark: emptied}, false, emptied},
-		{"its directory is stale", evidence{reported: true, copy: true}, false, says("stale data directory, see SHOW ALARMS")},
+		{"its directory is stale", evidence{reported: true, stale: true}, false, reason("stale data directory, see SHOW ALARMS")},
 	} {
-		if there, why := c.sight.assess(interval); there != c.there || why != c.why {
-			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, there, why, c.there, c.why)
+		if online, why := c.evidence.assess(interval); online != c.online || why != c.why {
+			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, online, why, c.online, c.why)
 		}
 	}
 }

@@ -27,21 +27,21 @@ func restartWithoutView(t *testing.T, h *testHost, fault func(path string) error
 	if secret, _ := h.Secrets(); secret != before.Cluster.Secret || secret == (peer.Secret{}) {
 		t.Error("the host does not use the cluster's secret before it has a View")
 	}
-	took := h.cluster.until("the host serves with a cached View", func() bool {
+	took := h.cluster.waitFor("the host serves with a cached View", func() bool {
 		cached, _ := loadView(h.dir)
 		return h.Readiness().State == Serving && !before.After(cached)
 	})
 	if took > 3*time.Second {
 		t.Errorf("the host served after %v, want at most 3s", took)
 	}
-	h.cluster.until("the master answers its report", func() bool { return h.told.Load() != nil })
+	h.cluster.waitFor("the master answers its report", func() bool { return h.lastReply.Load() != nil })
 	if got := len(h.record.replicas()); got != replicas {
 		t.Errorf("the host has %d replicas, want %d", got, replicas)
 	}
 }
 
-// withoutMnode starts three hosts. Only the first has a replica of the mnode.
-func withoutMnode(t *testing.T) (tc *testCluster, a, b, c *testHost) {
+// startSingleMnode starts three hosts. Only the first has a replica of the mnode.
+func startSingleMnode(t *testing.T) (tc *testCluster, a, b, c *testHost) {
 	tc = newTestCluster(t)
 	a, b, c = tc.addHost(addrA, 1), tc.addHost(addrB, 2), tc.addHost(addrC, 3)
 	for _, h := range []*testHost{a, b, c} {
@@ -52,7 +52,7 @@ func withoutMnode(t *testing.T) (tc *testCluster, a, b, c *testHost) {
 			}
 		}
 		h.start()
-		tc.until("the host serves", func() bool { return h.Readiness().State == Serving && h.told.Load() != nil })
+		tc.waitFor("the host serves", func() bool { return h.Readiness().State == Serving && h.lastReply.Load() != nil })
 	}
 	time.Sleep(10 * time.Second) // in fake time; the leader finishes pushing Views
 	return tc, a, b, c
@@ -62,14 +62,14 @@ func TestMemberFetchesLostView(t *testing.T) {
 	for name, fault := range cacheFaults {
 		t.Run(name+"/no replicas", func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				_, _, _, c := withoutMnode(t)
+				_, _, _, c := startSingleMnode(t)
 				c.kill()
 				restartWithoutView(t, c, fault)
 			})
 		})
 		t.Run(name+"/vgroups only", func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				_, a, _, c := withoutMnode(t)
+				_, a, _, c := startSingleMnode(t)
 				createDemo(t, a, 3)
 				time.Sleep(10 * time.Second)
 				c.kill()
@@ -78,7 +78,7 @@ func TestMemberFetchesLostView(t *testing.T) {
 		})
 		t.Run(name+"/firstEp and secondEp are gone", func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				_, _, _, c := withoutMnode(t)
+				_, _, _, c := startSingleMnode(t)
 				c.kill()
 				c.edit = func(c *Config) { c.NumOfMnodes, c.FirstEP, c.SecondEP = 1, "gone:6030", "" }
 				restartWithoutView(t, c, fault)
@@ -86,7 +86,7 @@ func TestMemberFetchesLostView(t *testing.T) {
 		})
 		t.Run(name+"/new address", func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				tc, _, _, c := withoutMnode(t)
+				tc, _, _, c := startSingleMnode(t)
 				c.kill()
 				moved := tc.addHost("d:6030", 4)
 				moved.dir, moved.disk, moved.edit, moved.Host = c.dir, c.disk, c.edit, c.Host
@@ -95,7 +95,7 @@ func TestMemberFetchesLostView(t *testing.T) {
 		})
 		t.Run(name+"/pair", func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				_, a, b := pair(t)
+				_, a, b := startPair(t)
 				createDemo(t, a, 2)
 				for _, h := range []*testHost{b, a} {
 					time.Sleep(10 * time.Second)
@@ -108,20 +108,20 @@ func TestMemberFetchesLostView(t *testing.T) {
 }
 
 // No host dials a dropped host, so it must discover its removal itself.
-func TestDroppedHostWithoutViewIsTold(t *testing.T) {
+func TestDroppedHostWithoutViewLearnsOfRemoval(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, _, c := withoutMnode(t)
+		tc, a, _, c := startSingleMnode(t)
 		n := c.Dnode()
 		if err := a.DropDnode(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("dropped", func() bool { d, _ := a.View().Dnode(n); return d.Dropped })
+		tc.waitFor("dropped", func() bool { d, _ := a.View().Dnode(n); return d.Dropped })
 		c.kill()
 		if err := os.Remove(filepath.Join(c.dir, viewName)); err != nil {
 			t.Fatal(err)
 		}
 		c.start()
-		tc.until("the host knows that it was dropped", func() bool { return c.Readiness().State == Dropped })
+		tc.waitFor("the host knows that it was dropped", func() bool { return c.Readiness().State == Dropped })
 		if c.View().Cluster.ID != 0 {
 			t.Error("a dropped host was given the View")
 		}

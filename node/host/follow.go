@@ -18,7 +18,7 @@ func (h *Host) followLevel(v *mnode.View) bool {
 	if v.Level <= h.record.level() {
 		return true
 	}
-	if err := h.record.change(func(c *contents) { c.Level = max(c.Level, v.Level) }); err != nil {
+	if err := h.record.update(func(c *recordData) { c.Level = max(c.Level, v.Level) }); err != nil {
 		h.log.Error("saving the cluster feature level failed", "level", v.Level, "err", err)
 		return false
 	}
@@ -53,7 +53,7 @@ func (h *Host) followHistory(v *mnode.View) bool {
 	if v.History.Number <= h.record.get().History.Number {
 		return true
 	}
-	err := h.record.change(func(c *contents) {
+	err := h.record.update(func(c *recordData) {
 		c.Level = max(c.Level, v.Level)
 		c.History = v.History
 	})
@@ -71,9 +71,9 @@ func (h *Host) ChangeSecret(ctx context.Context) error {
 	return h.Exec(ctx, mnode.ChangeSecret{Secret: secret})
 }
 
-// takeSecrets copies the cluster secrets from v.
-func (i *Identity) takeSecrets(v *mnode.View) {
-	i.Secret, i.Number, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
+// copySecrets copies the cluster secrets from v.
+func (i *Identity) copySecrets(v *mnode.View) {
+	i.Secret, i.SecretNumber, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
 }
 
 // Secrets returns the cluster's newest secret that this host knows, and the previous one
@@ -81,8 +81,8 @@ func (i *Identity) takeSecrets(v *mnode.View) {
 // old one. Both are zero until the host is a member.
 func (h *Host) Secrets() (newest, former peer.Secret) {
 	self := h.record.Identity()
-	if v := h.View(); v.Cluster.ID == self.Cluster && v.Cluster.SecretNumber >= self.Number {
-		self.takeSecrets(v) // followSecret may not have recorded them yet
+	if v := h.View(); v.Cluster.ID == self.Cluster && v.Cluster.SecretNumber >= self.SecretNumber {
+		self.copySecrets(v) // followSecret may not have recorded them yet
 	}
 	return self.Secret, self.Former
 }
@@ -93,16 +93,16 @@ func (h *Host) Secrets() (newest, former peer.Secret) {
 func (h *Host) followSecret(v *mnode.View) bool {
 	self := h.record.Identity()
 	next := self
-	next.takeSecrets(v)
-	if v.Cluster.ID != self.Cluster || next == self || next.Number < self.Number {
+	next.copySecrets(v)
+	if v.Cluster.ID != self.Cluster || next == self || next.SecretNumber < self.SecretNumber {
 		return true // an old View, from before the last start
 	}
-	if err := h.record.change(func(c *contents) { c.Identity.takeSecrets(v) }); err != nil {
+	if err := h.record.update(func(c *recordData) { c.Identity.copySecrets(v) }); err != nil {
 		h.log.Error("saving the new cluster secret failed; this host would be locked out once the old one is retired", "err", err)
 		return false
 	}
 	h.net.SetIdentity(next.Peer())
-	h.log.Info("cluster secret changed", "number", next.Number, "former_valid", next.Former != peer.Secret{})
+	h.log.Info("cluster secret changed", "number", next.SecretNumber, "former_valid", next.Former != peer.Secret{})
 	return true
 }
 

@@ -25,11 +25,11 @@ type Handler func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([
 
 const (
 	callPrefix = "group." // + method: [group u32 LE][body] -> reply
-	// tryTime is the timeout of one attempt. CREATE DATABASE may take 20 s. A broken connection
+	// attemptTimeout is the timeout of one attempt. CREATE DATABASE may take 20 s. A broken connection
 	// or a leader change ends an attempt much earlier.
-	tryTime    = 30 * time.Second
-	firstPause = 10 * time.Millisecond // initial backoff between rounds that found no leader
-	lastPause  = 200 * time.Millisecond
+	attemptTimeout    = 30 * time.Second
+	minForwardBackoff = 10 * time.Millisecond // initial backoff between rounds that found no leader
+	maxForwardBackoff = 200 * time.Millisecond
 )
 
 // handlers maps methods to their Handlers. It does not change once Run has started.
@@ -109,8 +109,8 @@ func (f *inflightCalls) remove(x *call) {
 	delete(f.all, x)
 }
 
-// abandon cancels the calls whose target differs from the given leader of their group.
-func (f *inflightCalls) abandon(leaders map[id.Group]id.UUID) {
+// cancelStale cancels the calls whose target differs from the given leader of their group.
+func (f *inflightCalls) cancelStale(leaders map[id.Group]id.UUID) {
 	f.mu.Lock()
 	var stale []*call
 	for x := range maps.Keys(f.all) {
@@ -124,13 +124,13 @@ func (f *inflightCalls) abandon(leaders map[id.Group]id.UUID) {
 	}
 }
 
-// slow returns the groups with a call that has taken at least slowCall, and the call's target.
+// slow returns the groups with a call that has taken at least slowCallThreshold, and the call's target.
 func (f *inflightCalls) slow() map[id.Group]id.UUID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	targets := map[id.Group]id.UUID{}
 	for x := range f.all {
-		if time.Since(x.began) >= slowCall {
+		if time.Since(x.began) >= slowCallThreshold {
 			targets[x.group] = x.target
 		}
 	}
@@ -145,7 +145,7 @@ func (f *inflightCalls) watch(ctx context.Context, groups Groups) error {
 		for _, s := range groups.Statuses() {
 			leaders[s.Group] = s.Leader
 		}
-		f.abandon(leaders)
+		f.cancelStale(leaders)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -159,7 +159,7 @@ func (f *inflightCalls) watch(ctx context.Context, groups Groups) error {
 // body of a write must therefore contain an ID by which the leader detects duplicates (R46).
 func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	s := leaderSearch{h: h, group: g}
-	wait := firstPause
+	wait := minForwardBackoff
 	for {
 		changed := h.groups.Changed()
 		if s.dropped() {
@@ -172,24 +172,24 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 			}
 			reply, err := h.try(ctx, target, g, method, body)
 			if err == nil {
-				h.flights.leaders.set(g, target)
+				h.inflight.leaders.set(g, target)
 				return reply, nil
 			}
 			if ctx.Err() != nil {
 				s.retry(err)
-				return nil, s.noMaster(ctx)
+				return nil, s.noMasterError(ctx)
 			}
 			if !s.retry(err) {
-				return nil, s.refusal(method, err)
+				return nil, s.finalError(method, err)
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return nil, s.noMaster(ctx)
+			return nil, s.noMasterError(ctx)
 		case <-changed:
 		case <-time.After(wait):
 		}
-		wait = min(2*wait, lastPause)
+		wait = min(2*wait, maxForwardBackoff)
 	}
 }
 
@@ -211,11 +211,11 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 		}
 		return fn(ctx, target, g, body)
 	}
-	tried, cancel := context.WithTimeout(ctx, tryTime)
+	tried, cancel := context.WithTimeout(ctx, attemptTimeout)
 	x := &call{group: g, target: target, began: time.Now(), cancel: cancel}
-	h.flights.add(x)
+	h.inflight.add(x)
 	defer func() {
-		h.flights.remove(x)
+		h.inflight.remove(x)
 		cancel()
 	}()
 	req := binary.LittleEndian.AppendUint32(make([]byte, 0, 4+len(body)), uint32(g))
@@ -223,7 +223,7 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 	switch {
 	case err == nil:
 		return outcome.Decode(g, reply)
-	case errors.Is(err, outcome.ErrWaited): // timed out, but the call may still be running
+	case errors.Is(err, outcome.ErrWaitTimeout): // timed out, but the call may still be running
 		return nil, fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil, err
@@ -231,13 +231,13 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 
 // leaderSearch finds the leader of one group for one request.
 type leaderSearch struct {
-	h          *Host
-	group      id.Group
-	hint       id.UUID // the leader named by the last NotLeaderError
-	recalled   id.UUID // the cached leader that has already been tried
-	asked      int     // number of round-robin attempts
-	mayHaveRun bool    // an attempt had an unknown outcome
-	last       error
+	h           *Host
+	group       id.Group
+	hint        id.UUID // the leader named by the last NotLeaderError
+	triedCached id.UUID // the cached leader that has already been tried
+	attempts    int     // number of round-robin attempts
+	mayHaveRun  bool    // an attempt had an unknown outcome
+	last        error
 }
 
 // members returns the directories of the group's data members. If the View has no mnode members
@@ -281,16 +281,16 @@ func (s *leaderSearch) next() (id.UUID, bool) {
 	if s, ok := s.h.groups.Status(s.group); ok && !s.Leader.IsZero() {
 		return s.Leader, true
 	}
-	if u := s.h.flights.leaders.get(s.group); !u.IsZero() && u != s.recalled {
-		s.recalled = u
+	if u := s.h.inflight.leaders.get(s.group); !u.IsZero() && u != s.triedCached {
+		s.triedCached = u
 		return u, true
 	}
 	members := s.members()
 	if len(members) == 0 {
 		return id.UUID{}, false
 	}
-	u := members[s.asked%len(members)]
-	s.asked++
+	u := members[s.attempts%len(members)]
+	s.attempts++
 	return u, true
 }
 
@@ -314,10 +314,10 @@ func (s *leaderSearch) retry(err error) bool {
 	return true
 }
 
-// refusal returns the caller's error for an attempt that is not retried. A rejection by checkMember
+// finalError returns the caller's error for an attempt that is not retried. A rejection by checkMember
 // means that this host was dropped and has not noticed yet. The statement itself is not at fault,
 // so the error directs the client to another host.
-func (s *leaderSearch) refusal(method string, err error) error {
+func (s *leaderSearch) finalError(method string, err error) error {
 	switch {
 	case method == methodReport, method == callJoin, !errors.Is(err, &outcome.CodedError{Code: mnode.CodeRefused}):
 		return err
@@ -327,10 +327,10 @@ func (s *leaderSearch) refusal(method string, err error) error {
 	return Readiness{State: Dropped, What: err.Error(), Next: "connect to another host"}.Err()
 }
 
-// noMaster returns the error for a search that ended with ctx.
-func (s *leaderSearch) noMaster(ctx context.Context) error {
+// noMasterError returns the error for a search that ended with ctx.
+func (s *leaderSearch) noMasterError(ctx context.Context) error {
 	g, _ := s.h.View().Group(s.group)
-	e := &outcome.NoMasterError{Group: s.group, CutOff: s.h.cutOff(), Waits: s.h.waitsFor(g), Err: s.last}
+	e := &outcome.NoMasterError{Group: s.group, CutOff: s.h.cutOff(), WaitingFor: s.h.waitsFor(g), Err: s.last}
 	switch {
 	case s.mayHaveRun:
 		e.Err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, s.last)
@@ -375,11 +375,11 @@ func (l *leaderCache) prune(v *mnode.View) {
 }
 
 const (
-	// slowCall is how long a call runs before the other members are asked whether they lead. It
+	// slowCallThreshold is how long a call runs before the other members are asked whether they lead. It
 	// is also the polling interval, and so the most that polling adds to a failover.
-	slowCall = 50 * time.Millisecond
-	// leadsWithin is the timeout of that request, which needs no disk I/O.
-	leadsWithin = 200 * time.Millisecond
+	slowCallThreshold = 50 * time.Millisecond
+	// leaderProbeTimeout is the timeout of that request, which needs no disk I/O.
+	leaderProbeTimeout = 200 * time.Millisecond
 )
 
 // findLeaders cancels calls to former leaders of groups whose elections this host does not see;
@@ -387,20 +387,20 @@ const (
 // connection times out.
 func (h *Host) findLeaders(ctx context.Context) error {
 	var seen *mnode.View
-	for loop.Pause(ctx, slowCall) == nil {
+	for loop.Pause(ctx, slowCallThreshold) == nil {
 		if v := h.View(); v != seen {
-			h.flights.leaders.prune(v)
+			h.inflight.leaders.prune(v)
 			seen = v
 		}
 		var asking sync.WaitGroup
-		for n, target := range h.flights.slow() {
+		for n, target := range h.inflight.slow() {
 			if s, ok := h.groups.Status(n); ok && !s.Leader.IsZero() {
 				continue
 			}
 			g, _ := seen.Group(n)
 			for _, m := range g.Data() {
 				if m.UUID != target && m.UUID != h.Self() {
-					asking.Go(func() { h.askLeads(ctx, n, m.UUID) })
+					asking.Go(func() { h.probeLeader(ctx, n, m.UUID) })
 				}
 			}
 		}
@@ -409,13 +409,13 @@ func (h *Host) findLeaders(ctx context.Context) error {
 	return nil
 }
 
-// askLeads asks member whether it leads g, and if so redirects the calls for g to it.
-func (h *Host) askLeads(ctx context.Context, g id.Group, member id.UUID) {
-	ctx, cancel := context.WithTimeout(ctx, leadsWithin)
+// probeLeader asks member whether it leads g, and if so redirects the calls for g to it.
+func (h *Host) probeLeader(ctx context.Context, g id.Group, member id.UUID) {
+	ctx, cancel := context.WithTimeout(ctx, leaderProbeTimeout)
 	defer cancel()
 	if _, err := h.try(ctx, member, g, methodLeads, nil); err == nil {
-		h.flights.leaders.set(g, member)
-		h.flights.abandon(map[id.Group]id.UUID{g: member})
+		h.inflight.leaders.set(g, member)
+		h.inflight.cancelStale(map[id.Group]id.UUID{g: member})
 	}
 }
 
@@ -437,16 +437,16 @@ type Hints interface {
 }
 
 // HintsChanged notifies the host that its Hints have changed.
-func (h *Host) HintsChanged() { h.wakeReconcile.Ring() }
+func (h *Host) HintsChanged() { h.wakeReconcile.Wake() }
 
 // goneReason returns why u appears to have gone after lastContact, or "" if no hint suggests that.
 // Contact after a hint refutes the hint.
-func (h *Host) vanished(u id.UUID, heard time.Time) string {
+func (h *Host) goneReason(u id.UUID, lastContact time.Time) string {
 	if h.cfg.Hints == nil {
 		return ""
 	}
 	since, why := h.cfg.Hints.Gone(u)
-	if !since.After(heard) {
+	if !since.After(lastContact) {
 		return ""
 	}
 	return why
@@ -468,7 +468,7 @@ func (h *Host) Addrs(d mnode.Dnode) []string {
 	}
 	add(d.EndPoint)
 	elsewhere := []string{h.cfg.FirstEP, h.cfg.SecondEP}
-	if others := h.others.Load(); others != nil {
+	if others := h.memberEndPoints.Load(); others != nil {
 		elsewhere = append(elsewhere, *others...)
 	}
 	for _, ep := range elsewhere {
@@ -498,15 +498,15 @@ func (h *Host) applyPeers(v *mnode.View) {
 	if arb := v.Arbitrator; !arb.UUID.IsZero() && arb.EndPoint != "" && (survived || v.NeedsArbitrator() || v.Cluster.Former != peer.Secret{}) {
 		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 	}
-	for _, arb := range slices.Concat(v.Former, displaced(v)) { // until every group uses the new one
+	for _, arb := range slices.Concat(v.Former, displacedArbitrators(v)) { // until every group uses the new one
 		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 	}
 	h.net.SetPeers(peers)
 }
 
-// displaced returns the arbitrator directories that are still voters although another directory
+// displacedArbitrators returns the arbitrator directories that are still voters although another directory
 // has answered at the arbitrator's address. If one is restored, it may be the only way to a quorum.
-func displaced(v *mnode.View) (list []mnode.Arbitrator) {
+func displacedArbitrators(v *mnode.View) (list []mnode.Arbitrator) {
 	if v.Arbitrator.EndPoint == "" {
 		return nil
 	}

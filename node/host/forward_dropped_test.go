@@ -14,13 +14,13 @@ import (
 // to another host. If an earlier attempt may have run, the error reports an unknown outcome instead.
 func TestForwardOfDroppedHost(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		c := tc.addHost(addrC, 9)
 		c.start()
 		if _, err := a.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the host has joined", func() bool { return c.Dnode() == 3 })
+		tc.waitFor("the host has joined", func() bool { return c.Dnode() == 3 })
 		tried, ended := make(chan struct{}, 1), make(chan error, 1)
 		for _, h := range []*testHost{a, b, c} {
 			h.Host.Handle("doubt", func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
@@ -39,7 +39,7 @@ func TestForwardOfDroppedHost(t *testing.T) {
 		if err := a.DropDnode(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the statement is rejected", func() bool { return len(ended) > 0 })
+		tc.waitFor("the statement is rejected", func() bool { return len(ended) > 0 })
 		if err := <-ended; !outcome.MayBeDone(err) {
 			t.Errorf("after an attempt that may have run: got %v, want an unknown outcome", err)
 		}

@@ -28,19 +28,19 @@ func TestBusyAfterAnUnknownOutcome(t *testing.T) {
 // detects the duplicate instead of reporting that the database does not exist.
 func TestRepeatedStatementIsDoneOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		_, a, b := pair(t)
+		_, a, b := startPair(t)
 		createDemo(t, a, 1)
 		asked := a
 		if s, _ := a.groups.Status(id.Mnode); s.Leader == a.Self() {
 			asked = b
 		}
 		asked.mu.Lock()
-		asked.unheard = callPrefix + methodExec
+		asked.dropReply = callPrefix + methodExec
 		asked.mu.Unlock()
 		if err := asked.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
 			t.Errorf("drop database: got %v, want nil", err)
 		}
-		if asked.mu.Lock(); asked.unheard != "" {
+		if asked.mu.Lock(); asked.dropReply != "" {
 			t.Error("no answer was lost")
 		}
 		asked.mu.Unlock()

@@ -19,25 +19,25 @@ import (
 )
 
 // fakeNet is a network without connections that records the registered handlers.
-type nobody struct {
+type fakeNet struct {
 	Net
 	calls map[string]peer.OpenHandler
 }
 
-func (nobody) Links() []peer.Link { return nil }
+func (fakeNet) Links() []peer.Link { return nil }
 
-func (n nobody) Handle(method string, run peer.Handler) {
+func (n fakeNet) Handle(method string, run peer.Handler) {
 	n.calls[method] = func(ctx context.Context, from peer.Remote, req []byte) ([]byte, error) {
 		return run(ctx, from.UUID, req)
 	}
 }
 
-func (n nobody) HandleAll(method string, run peer.OpenHandler) { n.calls[method] = run }
+func (n fakeNet) HandleAll(method string, run peer.OpenHandler) { n.calls[method] = run }
 
 // isolatedHost returns a host that has no replicas and no connections.
-func alone(v *mnode.View) (*Host, nobody) {
-	h, net := hostWith(Config{EndPoint: "a:1"}, v), nobody{calls: map[string]peer.OpenHandler{}}
-	h.net, h.log, h.wakeReconcile = net, slog.New(slog.DiscardHandler), loop.NewBell()
+func isolatedHost(v *mnode.View) (*Host, fakeNet) {
+	h, net := hostWith(Config{EndPoint: "a:1"}, v), fakeNet{calls: map[string]peer.OpenHandler{}}
+	h.net, h.log, h.wakeReconcile = net, slog.New(slog.DiscardHandler), loop.NewWaker()
 	h.groups = consensus.New(consensus.DefaultConfig(), id.UUID{1}, consensus.Log{}, nil, h.log)
 	h.handlers.init()
 	h.registerCalls()
@@ -67,12 +67,12 @@ func FuzzCalls(f *testing.F) {
 	add(mnode.View{Index: 3})
 	members := []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		_, net := alone(&mnode.View{Dnodes: members})
+		_, net := isolatedHost(&mnode.View{Dnodes: members})
 		for method, run := range net.calls {
 			if method == callPush {
 				continue // called last, because the pushed View may remove all members
 			}
-			if method == callPrefix+methodRollCall {
+			if method == callPrefix+methodHealthCheck {
 				continue // it ignores the body, and would wait for groups that are not running
 			}
 			req, forwarded := body, strings.HasPrefix(method, callPrefix)
@@ -103,7 +103,7 @@ func FuzzHear(f *testing.F) {
 		f.Fatal(err)
 	}
 	b, err := json.Marshal(mnode.ReportResponse{
-		Master: id.UUID{2}, View: view, Unready: mnode.Unready{Reason: "timezone differs"}, Tasks: []mnode.Task{{For: time.Second}},
+		Master: id.UUID{2}, View: view, Unready: mnode.Unready{Reason: "timezone differs"}, Tasks: []mnode.Task{{Age: time.Second}},
 		Others: []mnode.Relayed{{Ago: time.Second, Report: mnode.Report{
 			Dnode: 2, UUID: id.UUID{2}, EndPoint: "b:1", Findings: []alarm.Finding{{}},
 			Groups: []mnode.GroupReport{{Status: consensus.Status{Group: id.Mnode, Self: 2, Formed: true, Role: consensus.RoleMaster, Leader: id.UUID{2}, Mode: 9}}},
@@ -118,7 +118,7 @@ func FuzzHear(f *testing.F) {
 		if json.Unmarshal(b, &a) != nil {
 			return
 		}
-		h, _ := alone(&mnode.View{Dnodes: v.Dnodes, Groups: v.Groups})
+		h, _ := isolatedHost(&mnode.View{Dnodes: v.Dnodes, Groups: v.Groups})
 		h.handleReportReply(a, time.Now())
 		o := h.Overview()
 		if len(o.Dnodes) != len(h.View().Live()) {

@@ -14,7 +14,7 @@ import (
 
 // requestJoin sends a join request for endPoint from h to the member at. keyed is whether h has
 // proved that it has the joinKey.
-func (h *testHost) knock(t *testing.T, at *testHost, endPoint string, keyed bool) (a joinAnswer, err error) {
+func (h *testHost) requestJoin(t *testing.T, at *testHost, endPoint string, keyed bool) (a joinResponse, err error) {
 	t.Helper()
 	body, err := json.Marshal(joinRequest{endPoint, level.Newest})
 	if err != nil {
@@ -28,13 +28,13 @@ func (h *testHost) knock(t *testing.T, at *testHost, endPoint string, keyed bool
 }
 
 // A member's endpoint is public, so claiming it must not give a caller the cluster secret.
-func TestSecretIsNotForUnknownHosts(t *testing.T) {
+func TestJoinWithMemberEndPointIsRejected(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		stranger := tc.addHost(addrC, 9)
 		stranger.uuid = id.UUID{9}
 		for _, member := range []*testHost{a, b} {
-			if answer, err := stranger.knock(t, a, member.addr, true); err == nil || !strings.Contains(err.Error(), "set fqdn here") {
+			if answer, err := stranger.requestJoin(t, a, member.addr, true); err == nil || !strings.Contains(err.Error(), "set fqdn here") {
 				t.Errorf("an unknown host that claims to be %s was admitted: %v, dnode %d", member.addr, err, answer.Dnode)
 			}
 		}
@@ -42,9 +42,9 @@ func TestSecretIsNotForUnknownHosts(t *testing.T) {
 }
 
 // An admitted host may miss the response if either side crashes. A repeated request must succeed.
-func TestKnocksAgain(t *testing.T) {
+func TestJoinIsIdempotent(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, _ := pair(t)
+		tc, a, _ := startPair(t)
 		c := tc.addHost(addrC, 9)
 		c.uuid = id.UUID{9}
 		n, err := a.CreateDnode(t.Context(), addrC, "")
@@ -56,7 +56,7 @@ func TestKnocksAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			answer, err := c.knock(t, a, addrC, true)
+			answer, err := c.requestJoin(t, a, addrC, true)
 			if err != nil || answer.Dnode != n || !strings.Contains(string(answer.View), string(secret)) {
 				t.Errorf("got dnode %d, %v, want %d and the secret", answer.Dnode, err, n)
 			}
@@ -65,12 +65,12 @@ func TestKnocksAgain(t *testing.T) {
 }
 
 // Only the directory whose proof the operator entered is admitted, even if another asks first.
-func TestProofOpensToOneDirectory(t *testing.T) {
+func TestProofAdmitsOneDirectory(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, _ := pair(t)
+		tc, a, _ := startPair(t)
 		stranger, c := tc.addHost(addrC, 9), tc.addHost(addrC, 10)
 		stranger.uuid, c.uuid = id.UUID{9}, id.UUID{10}
-		if _, err := c.knock(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "CREATE DNODE '"+addrC+"' PROOF '"+mnode.Proof(c.uuid)+"'") {
+		if _, err := c.requestJoin(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "CREATE DNODE '"+addrC+"' PROOF '"+mnode.Proof(c.uuid)+"'") {
 			t.Errorf("join before CREATE DNODE: got %v", err)
 		}
 		n, err := a.CreateDnode(t.Context(), addrC, mnode.Proof(c.uuid))
@@ -78,11 +78,11 @@ func TestProofOpensToOneDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, keyed := range []bool{false, true} {
-			if answer, err := stranger.knock(t, a, addrC, keyed); err == nil {
+			if answer, err := stranger.requestJoin(t, a, addrC, keyed); err == nil {
 				t.Errorf("an unknown host became dnode %d", answer.Dnode)
 			}
 		}
-		if answer, err := c.knock(t, a, addrC, false); err != nil || answer.Dnode != n {
+		if answer, err := c.requestJoin(t, a, addrC, false); err != nil || answer.Dnode != n {
 			t.Errorf("the host with the proof: dnode %d, %v", answer.Dnode, err)
 		}
 	})
@@ -90,15 +90,15 @@ func TestProofOpensToOneDirectory(t *testing.T) {
 
 // A dropped host still has the cluster secret. It must not be able to change anything, or to learn
 // the next secret.
-func TestDroppedHostMayAskNothing(t *testing.T) {
+func TestDroppedHostCallsAreRejected(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, _ := pair(t)
+		tc, a, _ := startPair(t)
 		c := tc.addHost(addrC, 9)
 		c.start()
 		if _, err := a.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the host has joined", func() bool { return c.Dnode() == 3 })
+		tc.waitFor("the host has joined", func() bool { return c.Dnode() == 3 })
 		ask := func(method string) error {
 			reply, err := c.call(t.Context(), a, callPrefix+method, make([]byte, 12), peer.Remote{Cluster: 1})
 			if err == nil {
@@ -106,11 +106,11 @@ func TestDroppedHostMayAskNothing(t *testing.T) {
 			}
 			return err
 		}
-		tc.until("its calls are accepted", func() bool { return ask(methodView) == nil })
+		tc.waitFor("its calls are accepted", func() bool { return ask(methodView) == nil })
 		if err := a.DropDnode(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the host is dropped", func() bool { d, _ := a.View().Dnode(3); return d.Dropped })
+		tc.waitFor("the host is dropped", func() bool { d, _ := a.View().Dnode(3); return d.Dropped })
 		for _, method := range []string{methodView, methodExec} {
 			if err := ask(method); err == nil || !strings.Contains(err.Error(), "was dropped") {
 				t.Errorf("%s of a dropped host: %v", method, err)

@@ -11,17 +11,17 @@ import (
 )
 
 // fakeHints implements Hints with fixed values.
-type heard struct {
+type fakeHints struct {
 	endPoint string
 	since    time.Time
 	why      string
 }
 
-func (h heard) EndPoint(id.UUID) string          { return h.endPoint }
-func (h heard) Gone(id.UUID) (time.Time, string) { return h.since, h.why }
+func (h fakeHints) EndPoint(id.UUID) string          { return h.endPoint }
+func (h fakeHints) Gone(id.UUID) (time.Time, string) { return h.since, h.why }
 func hostWith(cfg Config, v *mnode.View) *Host {
 	r := &Record{}
-	r.now.Store(&contents{Identity: Identity{UUID: id.UUID{1}, Cluster: 7, Dnode: 1}})
+	r.current.Store(&recordData{Identity: Identity{UUID: id.UUID{1}, Cluster: 7, Dnode: 1}})
 	h := &Host{cfg: cfg, record: r}
 	h.view.Store(v)
 	return h
@@ -44,13 +44,13 @@ func TestAddrs(t *testing.T) {
 		{"the two have swapped", "b:1", "a:1", "b:1", "", []string{"a:1"}},
 		{"hint has a third host's old address", "a:1", "a:1", "", "c:1", []string{"c:1", "b:1"}},
 	} {
-		h := hostWith(Config{EndPoint: c.own, FirstEP: c.first, SecondEP: c.second, Hints: heard{endPoint: c.heard}}, v)
+		h := hostWith(Config{EndPoint: c.own, FirstEP: c.first, SecondEP: c.second, Hints: fakeHints{endPoint: c.heard}}, v)
 		if got := h.Addrs(v.Dnodes[1]); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
 	h := hostWith(Config{EndPoint: "a:2", FirstEP: "a:1"}, v)
-	h.others.Store(&[]string{"b:2", "c:1"})
+	h.memberEndPoints.Store(&[]string{"b:2", "c:1"})
 	if got, want := h.Addrs(v.Dnodes[1]), []string{"b:1", "a:1", "b:2"}; !slices.Equal(got, want) {
 		t.Errorf("with endpoints from the arbitrator: %q, want %q", got, want)
 	}
@@ -60,7 +60,7 @@ func TestAddrs(t *testing.T) {
 }
 
 // A hint applies until the next contact with the host.
-func TestVanished(t *testing.T) {
+func TestGoneReason(t *testing.T) {
 	now := time.Unix(100, 0)
 	for _, c := range []struct {
 		name  string
@@ -69,35 +69,35 @@ func TestVanished(t *testing.T) {
 		want  string
 	}{
 		{"no hints at all", nil, now, ""},
-		{"nothing is known", heard{}, now, ""},
-		{"gone after its last report", heard{since: now, why: "it does not answer"}, now.Add(-time.Second), "it does not answer"},
-		{"contact after the hint", heard{since: now, why: "it does not answer"}, now.Add(time.Second), ""},
+		{"nothing is known", fakeHints{}, now, ""},
+		{"gone after its last report", fakeHints{since: now, why: "it does not answer"}, now.Add(-time.Second), "it does not answer"},
+		{"contact after the hint", fakeHints{since: now, why: "it does not answer"}, now.Add(time.Second), ""},
 	} {
-		if got := hostWith(Config{Hints: c.hints}, &mnode.View{}).vanished(id.UUID{2}, c.heard); got != c.want {
+		if got := hostWith(Config{Hints: c.hints}, &mnode.View{}).goneReason(id.UUID{2}, c.heard); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
 }
 
 // peerRecorder is a network that only records the peers that it is given.
-type wanted struct {
+type peerRecorder struct {
 	Net
 	peers []peer.Peer
 }
 
-func (w *wanted) SetPeers(peers []peer.Peer) { w.peers = peers }
+func (w *peerRecorder) SetPeers(peers []peer.Peer) { w.peers = peers }
 
 // A single host needs no vote and does not dial the arbitrator. The survivor of a recovery does, so
 // that the arbitrator permits no second recovery.
-func TestSurvivorKeepsToTheArbitrator(t *testing.T) {
+func TestSurvivorDialsArbitrator(t *testing.T) {
 	v := &mnode.View{Arbitrator: mnode.Arbitrator{EndPoint: "w:1", UUID: id.UUID{9}}, Dnodes: []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}}}
-	w := &wanted{}
+	w := &peerRecorder{}
 	h := hostWith(Config{}, v)
 	h.net = w
 	if h.applyPeers(v); len(w.peers) > 0 {
 		t.Errorf("a single host dials %+v", w.peers)
 	}
-	h.record.now.Store(&contents{Identity: h.record.Identity(), Recovery: &Recovery{Done: true}})
+	h.record.current.Store(&recordData{Identity: h.record.Identity(), Recovery: &Recovery{Done: true}})
 	if h.applyPeers(v); len(w.peers) != 1 || w.peers[0].UUID != v.Arbitrator.UUID {
 		t.Errorf("a survivor dials %+v, want the arbitrator", w.peers)
 	}
@@ -109,7 +109,7 @@ func TestDisplacedArbitratorIsDialled(t *testing.T) {
 		{UUID: id.UUID{9}}, {Witness: true, UUID: wiped}, {Witness: true, UUID: voter}, {Witness: true, UUID: former}, {Witness: true, UUID: left, Leaving: true},
 	}}
 	v := &mnode.View{Arbitrator: mnode.Arbitrator{EndPoint: "w:1", UUID: wiped}, Former: []mnode.Arbitrator{{UUID: former}}, Groups: []mnode.Group{g, g}}
-	if got, want := displaced(v), []mnode.Arbitrator{{EndPoint: "w:1", UUID: voter}}; !slices.Equal(got, want) {
+	if got, want := displacedArbitrators(v), []mnode.Arbitrator{{EndPoint: "w:1", UUID: voter}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

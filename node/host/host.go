@@ -47,10 +47,10 @@ type Config struct {
 	FillReport func(r *mnode.Report)
 	// Balance holds this host's load balancing settings.
 	Balance mnode.BalanceConfig
-	// Told returns the alarms for which notifications were sent, for the mnode leader's responses
+	// Notified returns the alarms for which notifications were sent, for the mnode leader's responses
 	// to reports. It may be nil.
-	Told  func() []alarm.Notified
-	Hints Hints // may be nil
+	Notified func() []alarm.Notified
+	Hints    Hints // may be nil
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
 	Now func() time.Time
 	// Settings are the configuration keys that must be equal on all hosts.
@@ -142,41 +142,41 @@ type Host struct {
 	log    *slog.Logger
 
 	// Local state.
-	readiness readiness
-	replicas  replicas
-	done      atomic.Uint64                      // View.Index of the last complete reconciliation
-	meters    atomic.Pointer[map[id.Group]meter] // written by measure
-	shipped   sync.Map                           // mnode.Shipped by id.Group
+	readiness       readiness
+	replicas        replicas
+	reconciledIndex atomic.Uint64                      // View.Index of the last complete reconciliation
+	meters          atomic.Pointer[map[id.Group]meter] // written by measure
+	splits          sync.Map                           // mnode.Shipped by id.Group
 
 	// The latest information from other machines.
-	view         atomic.Pointer[mnode.View]                    // the newest View that this host has
-	told         atomic.Pointer[reportReply]                   // the mnode leader's last response to a report
-	toldByOther  atomic.Pointer[reportReply]                   // the last such response from another host
-	asked        atomic.Pointer[error]                         // result of the last lookup call to the arbitrator
-	others       atomic.Pointer[[]string]                      // endpoints of other members, from the arbitrator
-	seeds        atomic.Pointer[[]peer.Peer]                   // the members at firstEp and secondEp; dialled while there is no View
-	probed       atomic.Pointer[map[probeTarget]mnode.Unready] // probe results for disconnected dnodes
-	unknownHosts recent[string, UnknownHost]                   // answers from firstEp and secondEp that named another cluster
-	claims       recent[netip.Addr, netip.Addr]                // addresses of callers that claimed to be in another cluster
+	view            atomic.Pointer[mnode.View]                    // the newest View that this host has
+	lastReply       atomic.Pointer[reportReply]                   // the mnode leader's last response to a report
+	lastRemoteReply atomic.Pointer[reportReply]                   // the last such response from another host
+	arbitratorErr   atomic.Pointer[error]                         // result of the last lookup call to the arbitrator
+	memberEndPoints atomic.Pointer[[]string]                      // endpoints of other members, from the arbitrator
+	seeds           atomic.Pointer[[]peer.Peer]                   // the members at firstEp and secondEp; dialled while there is no View
+	probed          atomic.Pointer[map[probeTarget]mnode.Unready] // probe results for disconnected dnodes
+	unknownHosts    ttlMap[string, UnknownHost]                   // answers from firstEp and secondEp that named another cluster
+	claims          ttlMap[netip.Addr, netip.Addr]                // addresses of callers that claimed to be in another cluster
 
 	// Request forwarding.
 	sequence atomic.Uint64 // numbers this host's requests to the mnode
 	handlers handlers
-	flights  inflightCalls
+	inflight inflightCalls
 
 	workers       *errgroup.Group // set by Run, which waits for them
-	wakeReconcile loop.Bell
-	wakeReport    loop.Bell
+	wakeReconcile loop.Waker
+	wakeReport    loop.Waker
 	started       chan struct{} // closed once this host is a member and its replicas run
 
-	adopting    sync.Mutex // held to compare and replace view
+	viewMu      sync.Mutex // held to compare and replace view
 	viewChanged loop.Signal
 }
 
 // reportReply is a response of the mnode leader to a status report, with the time of the request.
 type reportReply struct {
-	answer mnode.ReportResponse
-	at     time.Time
+	response mnode.ReportResponse
+	at       time.Time
 }
 
 // New returns a Host and registers its handlers with net, which must not be running yet.
@@ -190,13 +190,13 @@ func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Sh
 	}
 	h := &Host{
 		cfg: cfg, record: record, net: net, groups: groups, open: open, log: log,
-		wakeReconcile: loop.NewBell(), wakeReport: loop.NewBell(), started: make(chan struct{}),
+		wakeReconcile: loop.NewWaker(), wakeReport: loop.NewWaker(), started: make(chan struct{}),
 	}
 	h.view.Store(v)
 	h.meters.Store(new(map[id.Group]meter))
-	h.readiness.step(func(Readiness) Readiness { return h.firstReadiness() })
+	h.readiness.step(func(Readiness) Readiness { return h.initialReadiness() })
 	h.handlers.init()
-	h.flights.init()
+	h.inflight.init()
 	h.registerCalls()
 	return h, nil
 }
@@ -209,14 +209,14 @@ type worker func(ctx context.Context) error
 // inconsistent configuration. The network and the groups must be running.
 func (h *Host) Run(ctx context.Context) error {
 	h.applyPeers(h.View())
-	if err := h.enter(ctx); err != nil {
+	if err := h.ensureMember(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil
 		}
 		return err
 	}
 	h.workers, ctx = errgroup.WithContext(ctx)
-	h.begin(ctx, h.serve)
+	h.startWorker(ctx, h.serve)
 	return h.workers.Wait()
 }
 
@@ -232,8 +232,8 @@ func (h *Host) serve(ctx context.Context) error {
 		h.findLeaders,
 		h.locateLostMembers,
 		h.watchUnknownHosts,
-		h.probeAbsent,
-		func(ctx context.Context) error { return h.flights.watch(ctx, h.groups) },
+		h.probeDisconnected,
+		func(ctx context.Context) error { return h.inflight.watch(ctx, h.groups) },
 	}
 	if h.record.Identity().Bootstrapping {
 		workers = append(workers, h.finishBootstrap)
@@ -241,25 +241,25 @@ func (h *Host) serve(ctx context.Context) error {
 		workers = append(workers, h.fetchView)
 	}
 	for _, w := range workers {
-		h.begin(ctx, w)
+		h.startWorker(ctx, w)
 	}
-	h.readiness.step(func(r Readiness) Readiness { return r.runs().recorded(h.View()) })
+	h.readiness.step(func(r Readiness) Readiness { return r.replicasStarted().withView(h.View()) })
 	close(h.started)
 	return nil
 }
 
-// begin starts a worker. The caller must be Run or another worker, so that Run cannot
+// startWorker starts a worker. The caller must be Run or another worker, so that Run cannot
 // have returned, and ctx must be the context of the workers.
-func (h *Host) begin(ctx context.Context, w worker) {
+func (h *Host) startWorker(ctx context.Context, w worker) {
 	h.workers.Go(func() error { return w(ctx) })
 }
 
-// follow adopts each View that the local mnode replica produces.
-func (h *Host) follow(ctx context.Context, m *mnode.Mnode) error {
+// followMnode adopts each View that the local mnode replica produces.
+func (h *Host) followMnode(ctx context.Context, m *mnode.Mnode) error {
 	for {
 		changed := m.Watch()
 		h.adopt(m.View())
-		h.wakeReport.Ring()
+		h.wakeReport.Wake()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -273,16 +273,16 @@ func (h *Host) View() *mnode.View { return h.view.Load() }
 
 // adopt replaces the current View with v if v is newer.
 func (h *Host) adopt(v *mnode.View) {
-	h.adopting.Lock()
+	h.viewMu.Lock()
 	newer := v != nil && v.After(h.view.Load())
 	if newer {
 		h.view.Store(v)
 	}
-	h.adopting.Unlock()
+	h.viewMu.Unlock()
 	if newer {
 		h.viewChanged.Notify()
-		h.readiness.step(func(r Readiness) Readiness { return r.recorded(v) })
-		h.wakeReconcile.Ring()
+		h.readiness.step(func(r Readiness) Readiness { return r.withView(v) })
+		h.wakeReconcile.Wake()
 	}
 }
 
@@ -302,9 +302,9 @@ func (h *Host) Shard(g id.Group) (Shard, bool) {
 // UpToDate reports whether this host's replica of g has the entries that were committed up to
 // about a second ago.
 func (h *Host) UpToDate(g id.Group) bool {
-	const underWay = 1024 // allowance for entries that are about to be applied
+	const maxApplyLag = 1024 // allowance for entries that are about to be applied
 	s, ok := h.groups.Status(g)
-	return ok && (s.Role == consensus.RoleMaster || s.Role == consensus.RoleSlave) && s.Commit <= s.Applied+underWay
+	return ok && (s.Role == consensus.RoleMaster || s.Role == consensus.RoleSlave) && s.Commit <= s.Applied+maxApplyLag
 }
 
 // Shards returns all replicas of vgroups that run on this host.

@@ -17,13 +17,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-func TestHostsFoundAndJoinACluster(t *testing.T) {
+func TestBootstrapAndJoin(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
 		a, b := tc.addHost(addrA, 1), tc.addHost(addrB, 2)
 		b.start() // no host is running to admit it yet
 		a.start()
-		tc.until("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
+		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
 		time.Sleep(5*time.Second + 300*time.Millisecond) // just after a tick of the leader
 		if got := b.Dnode(); got != 0 {
 			t.Fatalf("b is dnode %d before CREATE DNODE", got)
@@ -31,14 +31,14 @@ func TestHostsFoundAndJoinACluster(t *testing.T) {
 		if n, err := a.CreateDnode(t.Context(), addrB, ""); err != nil || n != 2 {
 			t.Fatalf("create dnode: got %d, %v, want 2", n, err)
 		}
-		if took := tc.until("b has joined", func() bool { return b.Dnode() == 2 }); took > time.Second {
+		if took := tc.waitFor("b has joined", func() bool { return b.Dnode() == 2 }); took > time.Second {
 			t.Errorf("b was admitted after %v, want at most 1s", took)
 		}
-		took := tc.until("both hosts and the arbitrator vote in the mnode", func() bool { return votes(b, id.Mnode) == 3 })
+		took := tc.waitFor("both hosts and the arbitrator vote in the mnode", func() bool { return countVoters(b, id.Mnode) == 3 })
 		if took > 600*time.Millisecond {
 			t.Errorf("the mnode had three voters %v after b joined, want well under 1s", took)
 		}
-		tc.until("the View shows three voters", func() bool {
+		tc.waitFor("the View shows three voters", func() bool {
 			g, _ := b.View().Group(id.Mnode)
 			return len(g.Members) == 3 && !g.Members[1].Joining && !g.Members[2].Joining
 		})
@@ -46,7 +46,7 @@ func TestHostsFoundAndJoinACluster(t *testing.T) {
 		if len(o.Mnodes) != 2 || o.Arbitrator == nil {
 			t.Errorf("b shows mnodes %+v, arbitrator %+v", o.Mnodes, o.Arbitrator)
 		}
-		tc.until("b shows all machines as ready", func() bool {
+		tc.waitFor("b shows all machines as ready", func() bool {
 			o := b.Overview()
 			return o.Dnodes[0].Status == DnodeReady && o.Dnodes[1].Status == DnodeReady && o.Arbitrator.Status == DnodeReady &&
 				o.Mnodes[0].Role == consensus.RoleMaster && o.Mnodes[1].Role == consensus.RoleSlave && o.Alive == 1
@@ -54,9 +54,9 @@ func TestHostsFoundAndJoinACluster(t *testing.T) {
 	})
 }
 
-func TestDatabaseLivesAndDies(t *testing.T) {
+func TestCreateAndDropDatabase(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		createDemo(t, b, 2)
 		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
 			t.Errorf("created twice: got %v", err)
@@ -74,13 +74,13 @@ func TestDatabaseLivesAndDies(t *testing.T) {
 		}
 		write(t, b, db.Groups[0], "one")
 		write(t, a, db.Groups[0], "two")
-		tc.until("both have the rows", func() bool {
+		tc.waitFor("both have the rows", func() bool {
 			return strings.Join(rows(a, db.Groups[0]), " ") == "one two" && strings.Join(rows(b, db.Groups[0]), " ") == "one two"
 		})
 		if err := b.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("nothing is left", func() bool {
+		tc.waitFor("nothing is left", func() bool {
 			return len(a.View().Groups) == 1 && len(a.record.replicas()) == 1 && len(b.record.replicas()) == 1
 		})
 		for _, h := range []*testHost{a, b} {
@@ -97,7 +97,7 @@ func TestDatabaseWaitsForANewDnode(t *testing.T) {
 		tc := newTestCluster(t)
 		a, b := tc.addHost(addrA, 1), tc.addHost(addrB, 2)
 		a.start()
-		tc.until("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
+		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
 		outOfDnodes := &mnode.Error{Code: mnode.CodeOutOfDnodes}
 		start := time.Now()
 		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, outOfDnodes) || time.Since(start) > time.Second {
@@ -119,17 +119,17 @@ func TestDatabaseWaitsForANewDnode(t *testing.T) {
 
 // CREATE DATABASE does not wait for an offline machine. The database starts on the reachable ones,
 // reports reduced safety, and adds the missing members automatically.
-func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
-	for _, away := range []string{"the other host", "the arbitrator"} {
-		t.Run(away, func(t *testing.T) {
+func TestCreateDatabaseWithOfflineMachine(t *testing.T) {
+	for _, offline := range []string{"the other host", "the arbitrator"} {
+		t.Run(offline, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				tc, a, b := pair(t)
+				tc, a, b := startPair(t)
 				arbitrator := func(up bool) {
 					tc.mu.Lock()
 					defer tc.mu.Unlock()
 					tc.arb.up = up
 				}
-				if away == "the arbitrator" {
+				if offline == "the arbitrator" {
 					arbitrator(false)
 				} else {
 					b.kill()
@@ -140,8 +140,8 @@ func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
 				}
 				db, _ := a.View().Database("demo")
 				write(t, a, db.Groups[0], "one")
-				if away == "the other host" {
-					tc.until("a replica is shown as missing", func() bool {
+				if offline == "the other host" {
+					tc.waitFor("a replica is shown as missing", func() bool {
 						o := a.Overview()
 						return len(o.Groups) > 0 && o.Groups[len(o.Groups)-1].Missing == 1 && o.Mode() == consensus.ModeAsync
 					})
@@ -149,10 +149,10 @@ func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
 				} else {
 					arbitrator(true)
 				}
-				tc.until("all three vote", func() bool {
+				tc.waitFor("all three vote", func() bool {
 					g, _ := a.View().Group(db.Groups[0])
 					_, arbitrated := g.Witness()
-					return arbitrated && votes(a, g.ID) == 3 && strings.Join(rows(b, g.ID), " ") == "one"
+					return arbitrated && countVoters(a, g.ID) == 3 && strings.Join(rows(b, g.ID), " ") == "one"
 				})
 			})
 		})
@@ -163,7 +163,7 @@ func TestDatabaseBeginsOnWhoAnswers(t *testing.T) {
 // after the database was dropped and perhaps recreated.
 func TestForwardToADroppedGroup(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		_, a, b := pair(t)
+		_, a, b := startPair(t)
 		db := createDemo(t, a, 1)
 		write(t, b, db.Groups[0], "one")
 		if err := a.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
@@ -179,7 +179,7 @@ func TestForwardToADroppedGroup(t *testing.T) {
 }
 
 // registerWriteHandler registers a method on h that writes to a fakeShard, as node/query does.
-func registerToy(h *testHost) {
+func registerWriteHandler(h *testHost) {
 	h.Host.Handle("toy.write", func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		answer, err := h.groups.Propose(ctx, g, body)
 		if err != nil {
@@ -192,7 +192,7 @@ func registerToy(h *testHost) {
 func write(t *testing.T, h *testHost, g id.Group, text string) {
 	t.Helper()
 	for _, x := range h.cluster.all {
-		registerToy(x)
+		registerWriteHandler(x)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -206,12 +206,12 @@ func rows(h *testHost, g id.Group) []string {
 	if !ok {
 		return nil
 	}
-	return s.(*toy).list()
+	return s.(*fakeShard).list()
 }
 
-func TestServiceGoesOnWhenTheMasterDies(t *testing.T) {
+func TestFailover(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		db := createDemo(t, a, 1)
 		write(t, a, db.Groups[0], "before")
 		a.kill()
@@ -219,25 +219,25 @@ func TestServiceGoesOnWhenTheMasterDies(t *testing.T) {
 		if _, err := b.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("b shows that a is gone", func() bool {
+		tc.waitFor("b shows that a is gone", func() bool {
 			o := b.Overview()
 			return o.Dnodes[0].Status == DnodeOffline && o.Master == 2 && o.Mnodes[0].Role == consensus.RoleOffline && o.Alive == 2
 		})
 		a.start()
-		tc.until("a has caught up", func() bool {
+		tc.waitFor("a has caught up", func() bool {
 			_, ok := a.View().DnodeAt(addrC)
 			return ok && strings.Join(rows(a, db.Groups[0]), " ") == "before after"
 		})
-		tc.until("the cluster is healthy", func() bool {
+		tc.waitFor("the cluster is healthy", func() bool {
 			o := a.Overview()
 			return o.Dnodes[0].Status == DnodeReady && o.Dnodes[1].Status == DnodeReady && len(o.Groups) == 1 && o.Groups[0].Onlines == 2
 		})
 	})
 }
 
-func TestWithoutAMasterThereIsStillAnAnswer(t *testing.T) {
+func TestCutOffHostReportsStatus(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		a.kill()
 		tc.mu.Lock()
 		tc.arb.up = false
@@ -248,27 +248,27 @@ func TestWithoutAMasterThereIsStillAnAnswer(t *testing.T) {
 		if _, err := b.CreateDnode(ctx, addrC, ""); !errors.As(err, &none) || !none.CutOff {
 			t.Errorf("got %v, want a NoMasterError with CutOff", err)
 		}
-		tc.until("b shows the outage", func() bool {
+		tc.waitFor("b shows the outage", func() bool {
 			o := b.Overview()
 			return o.Alive == 0 && o.Master == 0 && o.Dnodes[0].Status == DnodeOffline && o.Dnodes[1].Status == DnodeReady
 		})
 	})
 }
 
-func TestDatabaseIsFinishedByAnotherMaster(t *testing.T) {
+func TestCreateDatabaseSurvivesLeaderCrash(t *testing.T) {
 	for n := range 12 {
 		bubble(t, func(t *testing.T) {
-			tc, a, b := pair(t)
+			tc, a, b := startPair(t)
 			done := make(chan error, 1)
 			go func() { done <- b.CreateDatabase(context.Background(), "demo", twoReplicas(3), "") }()
 			time.Sleep(time.Duration(n) * 700 * time.Microsecond)
 			a.kill()
-			tc.until("b leads", func() bool { return b.Overview().Master == 2 })
+			tc.waitFor("b leads", func() bool { return b.Overview().Master == 2 })
 			a.start()
 			if err := <-done; err != nil {
 				t.Errorf("killed after %d steps: %v", n, err)
 			}
-			tc.until("all groups are on both hosts", func() bool {
+			tc.waitFor("all groups are on both hosts", func() bool {
 				o := a.Overview()
 				ok := len(o.Groups) == 3
 				for _, g := range o.Groups {
@@ -281,14 +281,14 @@ func TestDatabaseIsFinishedByAnotherMaster(t *testing.T) {
 }
 
 // A replica whose WAL is lost is not recreated, because it would vote without its history (R40).
-func TestLostReplicaIsNotMadeAgain(t *testing.T) {
+func TestLostReplicaIsNotRecreated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		createDemo(t, a, 1)
 		b.kill()
 		b.disk = waltest.NewDisk(99)
 		b.start()
-		tc.until("b reports the lost replica", func() bool {
+		tc.waitFor("b reports the lost replica", func() bool {
 			for _, g := range a.Overview().Groups {
 				if len(g.Members) == 2 && strings.Contains(g.Members[0].Fault+g.Members[1].Fault, "missing from the WAL") {
 					return true
@@ -305,19 +305,19 @@ func TestLostReplicaIsNotMadeAgain(t *testing.T) {
 
 func TestWipedArbitratorIsReplaced(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		createDemo(t, a, 1)
 		tc.mu.Lock()
 		tc.buildArbitrator(id.UUID{0xef})
 		tc.mu.Unlock()
-		tc.until("every group has the new one", func() bool {
+		tc.waitFor("every group has the new one", func() bool {
 			for _, g := range b.View().Groups {
 				m, ok := g.Witness()
 				if !ok || m.UUID != (id.UUID{0xef}) || m.Joining || len(g.Members) != 3 {
 					return false
 				}
 			}
-			return votes(a, 2) == 3
+			return countVoters(a, 2) == 3
 		})
 		db, _ := a.View().Database("demo")
 		a.kill()
@@ -328,11 +328,11 @@ func TestWipedArbitratorIsReplaced(t *testing.T) {
 // A host that names another arbitrator does not count as ready (A38).
 func TestDifferentSettingsAreShown(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		b.kill()
 		b.edit = func(c *Config) { c.Settings = map[string]string{"arbitrator": "elsewhere:6042"} }
 		b.start()
-		tc.until("reason is shown", func() bool {
+		tc.waitFor("reason is shown", func() bool {
 			d := a.Overview().Dnodes[1]
 			return d.Status == DnodeOffline && d.Reason == "cfg parameters inconsistent: arbitrator 'elsewhere:6042' (master: 'w:6042')"
 		})
@@ -342,7 +342,7 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 			return o.Mode() == consensus.ModeSync && o.Metadata.Onlines == 2 && len(o.Losses()) > 1 &&
 				!slices.ContainsFunc(o.Losses(), func(l Loss) bool { return len(l.Stops) > 0 })
 		}
-		tc.until("nothing stops if one machine fails", func() bool { return safe(a) && safe(b) })
+		tc.waitFor("nothing stops if one machine fails", func() bool { return safe(a) && safe(b) })
 		for _, h := range []*testHost{a, b} {
 			for _, f := range h.Overview().Findings() {
 				if f.Code != alarm.SettingsDiffer && f.Code != alarm.DefaultPassword {
@@ -351,7 +351,7 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 			}
 		}
 		b.kill()
-		tc.until("the host is shown as offline despite its settings", func() bool { return finds(a, alarm.HostOffline, addrB) })
+		tc.waitFor("the host is shown as offline despite its settings", func() bool { return hasFinding(a, alarm.HostOffline, addrB) })
 	})
 }
 
@@ -413,15 +413,15 @@ func TestOneProcessPerDirectory(t *testing.T) {
 // that it could not forward is not run later.
 func TestCutBetweenHosts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		db := createDemo(t, a, 1)
-		for _, way := range [][2]string{{addrA, addrB}, {addrB, addrW}} {
+		for _, link := range [][2]string{{addrA, addrB}, {addrB, addrW}} {
 			tc.mu.Lock()
-			tc.cut[way] = true
+			tc.cut[link] = true
 			tc.mu.Unlock()
 		}
 		write(t, a, db.Groups[0], "kept")
-		registerToy(b)
+		registerWriteHandler(b)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		var none *outcome.NoMasterError
@@ -430,14 +430,14 @@ func TestCutBetweenHosts(t *testing.T) {
 		} else if errors.Is(err, consensus.ErrUnknownOutcome) {
 			t.Errorf("got %v, want an error with a known outcome", err)
 		}
-		tc.until("b shows a as offline", func() bool {
+		tc.waitFor("b shows a as offline", func() bool {
 			o := b.Overview()
 			return o.Dnodes[0].Status == DnodeOffline && o.Alive == 0
 		})
 		tc.mu.Lock()
 		clear(tc.cut)
 		tc.mu.Unlock()
-		tc.until("b has the acknowledged write", func() bool { return strings.Join(rows(b, db.Groups[0]), " ") == "kept" })
+		tc.waitFor("b has the acknowledged write", func() bool { return strings.Join(rows(b, db.Groups[0]), " ") == "kept" })
 		time.Sleep(5 * time.Second)
 		if got := rows(a, db.Groups[0]); len(got) != 1 {
 			t.Errorf("a has %v: a refused statement was run later", got)
@@ -448,7 +448,7 @@ func TestCutBetweenHosts(t *testing.T) {
 // A host that moves to another address stays the same member, because its directory identifies it.
 func TestMemberMoves(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		b.kill()
 		tc.mu.Lock()
 		delete(tc.all, addrB)
@@ -456,7 +456,7 @@ func TestMemberMoves(t *testing.T) {
 		tc.all[addrC] = b
 		tc.mu.Unlock()
 		b.start()
-		tc.until("a knows the new address", func() bool {
+		tc.waitFor("a knows the new address", func() bool {
 			d, ok := a.View().DnodeAt(addrC)
 			return ok && d.ID == 2 && a.Overview().Dnodes[1].Status == DnodeReady
 		})
@@ -466,13 +466,13 @@ func TestMemberMoves(t *testing.T) {
 // A dropped dnode cannot rejoin with its old directory (A28).
 func TestDroppedDnodeStaysOut(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		if err := a.DropDnode(t.Context(), 2); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("metadata on a alone", func() bool {
+		tc.waitFor("metadata on a alone", func() bool {
 			d, _ := a.View().Dnode(2)
-			return d.Dropped && votes(a, id.Mnode) == 1
+			return d.Dropped && countVoters(a, id.Mnode) == 1
 		})
 		b.kill()
 		b.start()
@@ -486,7 +486,7 @@ func TestDroppedDnodeStaysOut(t *testing.T) {
 		b.kill()
 		b.dir, b.disk = t.TempDir(), waltest.NewDisk(9)
 		b.start()
-		tc.until("b is dnode 3", func() bool { return b.Dnode() == 3 && votes(b, id.Mnode) == 3 })
+		tc.waitFor("b is dnode 3", func() bool { return b.Dnode() == 3 && countVoters(b, id.Mnode) == 3 })
 	})
 }
 
@@ -494,16 +494,16 @@ func TestDroppedDnodeStaysOut(t *testing.T) {
 // forwards requests for groups of which it has no replica.
 func TestThreeHosts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		c := tc.addHost(addrC, 3)
 		if _, err := b.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
 		c.start()
-		tc.until("metadata on all three", func() bool {
+		tc.waitFor("metadata on all three", func() bool {
 			g, _ := c.View().Group(id.Mnode)
 			_, witness := g.Witness()
-			return len(g.Members) == 3 && !witness && votes(c, id.Mnode) == 3
+			return len(g.Members) == 3 && !witness && countVoters(c, id.Mnode) == 3
 		})
 		three := twoReplicas(1)
 		three.Replica = 3
@@ -535,7 +535,7 @@ func TestThreeHosts(t *testing.T) {
 // for the frozen leader.
 func TestForwardLeavesAFormerLeader(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		db := createDemo(t, a, 1)
 		g := db.Groups[0]
 		write(t, a, g, "warm")
@@ -558,9 +558,9 @@ func TestForwardLeavesAFormerLeader(t *testing.T) {
 			done <- err
 		}()
 		time.Sleep(time.Second)
-		for _, way := range [][2]string{{addrA, addrB}, {leader.addr, addrW}} {
+		for _, link := range [][2]string{{addrA, addrB}, {leader.addr, addrW}} {
 			tc.mu.Lock()
-			tc.cut[way] = true
+			tc.cut[link] = true
 			tc.mu.Unlock()
 		}
 		if err := <-done; err != nil {

@@ -25,10 +25,10 @@ const (
 )
 
 const (
-	joinRetryInterval = 300 * time.Millisecond // join retry interval, to join within 1 s of CREATE DNODE
-	askEvery          = time.Second            // retry interval during a bootstrap
-	lookupTimeout     = 2 * time.Second        // timeout of an unauthenticated call to a data host
-	arbitratorTimeout = 8 * time.Second        // the same for an arbitrator: several trips of up to 1 s each
+	joinRetryInterval      = 300 * time.Millisecond // join retry interval, to join within 1 s of CREATE DNODE
+	bootstrapRetryInterval = time.Second            // retry interval during a bootstrap
+	lookupTimeout          = 2 * time.Second        // timeout of an unauthenticated call to a data host
+	arbitratorTimeout      = 8 * time.Second        // the same for an arbitrator: several trips of up to 1 s each
 )
 
 type lookupRequest struct {
@@ -36,7 +36,7 @@ type lookupRequest struct {
 	Cluster  id.Cluster `json:"cluster,omitempty,string"` // the caller's cluster, if any
 }
 
-type lookupAnswer struct {
+type lookupResponse struct {
 	Known   bool       `json:"known"`
 	Cluster id.Cluster `json:"cluster,string"`
 	Dnode   id.Host    `json:"dnode"`
@@ -45,8 +45,8 @@ type lookupAnswer struct {
 	First   string     `json:"first,omitempty"`   // the responding host's firstEp
 	Host    string     `json:"host,omitempty"`    // the responding host's directory
 	// Only an arbitrator sets the following fields.
-	Others []string      `json:"others,omitempty"` // end points of the cluster's other hosts
-	Lives  time.Duration `json:"lives,omitempty"`  // time since contact with the endpoint's host; zero if never
+	Others      []string      `json:"others,omitempty"` // end points of the cluster's other hosts
+	LastContact time.Duration `json:"lives,omitempty"`  // time since contact with the endpoint's host; zero if never
 }
 
 // joinRequest is the request of callJoin. The transport authenticates the sender's directory UUID.
@@ -63,26 +63,26 @@ type joinForward struct {
 	Level    level.Level `json:",omitzero"`
 }
 
-type joinAnswer struct {
+type joinResponse struct {
 	Dnode id.Host
 	View  json.RawMessage // includes the cluster secret
 }
 
-// enter makes this host a cluster member, unless it is one already. The first host bootstraps
+// ensureMember makes this host a cluster member, unless it is one already. The first host bootstraps
 // the cluster, and the others join it. A first host also joins if an existing cluster has its
 // endpoint; it has then lost its directory and waits for RESTORE DNODE.
-func (h *Host) enter(ctx context.Context) error {
+func (h *Host) ensureMember(ctx context.Context) error {
 	self := h.record.Identity()
 	if self.Cluster == 0 {
 		if err := h.awaitOwnName(ctx); err != nil {
 			return err
 		}
-		helpers, err := []string{h.cfg.FirstEP, h.cfg.SecondEP}, error(nil)
+		seeds, err := []string{h.cfg.FirstEP, h.cfg.SecondEP}, error(nil)
 		if h.cfg.EndPoint == h.cfg.FirstEP {
-			helpers, err = h.beginBootstrap(ctx)
+			seeds, err = h.beginBootstrap(ctx)
 		}
-		if err == nil && len(helpers) > 0 {
-			err = h.join(ctx, helpers)
+		if err == nil && len(seeds) > 0 {
+			err = h.join(ctx, seeds)
 		}
 		if err != nil {
 			return err
@@ -95,26 +95,26 @@ func (h *Host) enter(ctx context.Context) error {
 	return nil
 }
 
-func (h *Host) lookup(ctx context.Context, addr string) (lookupAnswer, error) {
-	return h.lookupWithin(ctx, addr, peer.Secret{}, lookupTimeout)
+func (h *Host) lookup(ctx context.Context, addr string) (lookupResponse, error) {
+	return h.lookupWithTimeout(ctx, addr, peer.Secret{}, lookupTimeout)
 }
 
-func (h *Host) lookupWithin(ctx context.Context, addr string, admission peer.Secret, d time.Duration) (lookupAnswer, error) {
+func (h *Host) lookupWithTimeout(ctx context.Context, addr string, admission peer.Secret, d time.Duration) (lookupResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	var a lookupAnswer
+	var a lookupResponse
 	err := h.callUnauthenticated(ctx, addr, admission, callLookup, lookupRequest{h.cfg.EndPoint, h.record.Identity().Cluster}, &a)
 	return a, err
 }
 
 // lookupArbitrator sends callLookup to the arbitrator at addr. It returns an error if a data host
 // answers instead, because that response would not show whether a cluster exists.
-func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupAnswer, error) {
-	a, err := h.lookupWithin(ctx, addr, h.cfg.EnrolKey, arbitratorTimeout)
+func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupResponse, error) {
+	a, err := h.lookupWithTimeout(ctx, addr, h.cfg.EnrolKey, arbitratorTimeout)
 	if err == nil && a.Witness == "" {
 		err = fmt.Errorf("%s is a data host, not a tarbitrator", addr)
 	}
-	h.noteArbitrator(addr, err)
+	h.recordArbitratorLookup(addr, err)
 	return a, err
 }
 
@@ -136,26 +136,26 @@ func (h *Host) callUnauthenticated(ctx context.Context, addr string, admission p
 
 // join sends join requests to seeds until one of them admits this host. It logs once the statement
 // that an operator must run.
-func (h *Host) join(ctx context.Context, helpers []string) error {
-	said, log := map[string]string{}, loglimit.New(h.log)
+func (h *Host) join(ctx context.Context, seeds []string) error {
+	logged, log := map[string]string{}, loglimit.New(h.log)
 	for {
-		for _, addr := range helpers {
+		for _, addr := range seeds {
 			if addr == "" || addr == h.cfg.EndPoint {
 				continue
 			}
 			ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-			var a joinAnswer
+			var a joinResponse
 			err := h.callUnauthenticated(ctx, addr, h.cfg.JoinKey, callJoin, joinRequest{h.cfg.EndPoint, level.Newest}, &a)
 			cancel()
 			switch {
 			case err == nil:
-				return h.joined(a)
+				return h.finishJoin(a)
 			case errors.Is(err, peer.ErrSelf) && addr == h.cfg.FirstEP:
 				return fmt.Errorf("firstEp %s is this host, but its endpoint is %s: make firstEp match fqdn and serverPort", addr, h.cfg.EndPoint)
 			case errors.Is(err, peer.ErrSelf):
 				continue // secondEp is an alias of this host
 			}
-			h.logNotAdmitted(log, said, addr, err)
+			h.logNotAdmitted(log, logged, addr, err)
 		}
 		if err := loop.Pause(ctx, joinRetryInterval); err != nil {
 			return err
@@ -163,44 +163,44 @@ func (h *Host) join(ctx context.Context, helpers []string) error {
 	}
 }
 
-// admission returns the CREATE DNODE statement that admits this host. It includes the proof,
+// createDnodeStatement returns the CREATE DNODE statement that admits this host. It includes the proof,
 // which is also valid if all hosts have a joinKey.
-func (h *Host) admission() string {
+func (h *Host) createDnodeStatement() string {
 	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, mnode.ProofClause(h.cfg.EndPoint, h.Self()))
 }
 
 // logNotAdmitted logs why this host has not been admitted and updates its readiness. logged holds
 // the last error from each address, to suppress repeats.
-func (h *Host) logNotAdmitted(log *slog.Logger, said map[string]string, addr string, err error) {
+func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr string, err error) {
 	text := err.Error()
-	if said[addr] == text {
+	if logged[addr] == text {
 		return
 	}
-	said[addr] = text
+	logged[addr] = text
 	var refused *peer.CallError
 	switch {
 	case errors.As(err, &refused) && refused.Code == mnode.CodeNoDnode:
-		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run %s on %s", h.cfg.EndPoint, h.admission(), addr)
-		h.waits(Unadmitted, text)
-		log.Warn("this host is not in the cluster yet", "run", h.admission(), "on", addr)
+		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run %s on %s", h.cfg.EndPoint, h.createDnodeStatement(), addr)
+		h.setWaiting(Unadmitted, text)
+		log.Warn("this host is not in the cluster yet", "run", h.createDnodeStatement(), "on", addr)
 	case errors.As(err, &refused):
 		state := Outside
 		if refused.Code != 0 {
 			state = Unadmitted
 		}
-		h.waits(state, addr+" refused the join request: "+refused.Text)
+		h.setWaiting(state, addr+" refused the join request: "+refused.Text)
 		log.Warn("join request refused", "by", addr, "reason", refused.Text)
 	default:
 		if h.Readiness().State != Unadmitted { // otherwise keep the more specific instructions
-			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run %s there", h.cfg.EndPoint, addr, err, h.admission())
-			h.waits(Outside, text)
+			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run %s there", h.cfg.EndPoint, addr, err, h.createDnodeStatement())
+			h.setWaiting(Outside, text)
 		}
 		log.Info("waiting for a host of the cluster", "end_point", addr, "err", err)
 	}
 }
 
-// joined saves the identity from a successful join and adopts its View.
-func (h *Host) joined(a joinAnswer) error {
+// finishJoin saves the identity from a successful join and adopts its View.
+func (h *Host) finishJoin(a joinResponse) error {
 	v, err := mnode.DecodeView(a.View)
 	if err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
@@ -208,9 +208,9 @@ func (h *Host) joined(a joinAnswer) error {
 	if v.Cluster.ID == 0 || a.Dnode == 0 {
 		return errors.New("join the cluster: the response has no cluster ID or dnode ID")
 	}
-	err = h.record.change(func(c *contents) {
+	err = h.record.update(func(c *recordData) {
 		c.Identity.Cluster, c.Identity.Dnode = v.Cluster.ID, a.Dnode
-		c.Identity.takeSecrets(v)
+		c.Identity.copySecrets(v)
 		c.Level = max(c.Level, v.Level)
 	})
 	if err != nil {
@@ -221,8 +221,8 @@ func (h *Host) joined(a joinAnswer) error {
 	return nil
 }
 
-// answerLookup handles callLookup. It responds whether the caller's endpoint belongs to a member.
-func (h *Host) answerLookup(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
+// handleLookup handles callLookup. It responds whether the caller's endpoint belongs to a member.
+func (h *Host) handleLookup(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q lookupRequest
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("read lookup: %w", err)
@@ -231,15 +231,15 @@ func (h *Host) answerLookup(_ context.Context, from peer.Remote, body []byte) ([
 		h.claims.put(from.Source, from.Source) // unauthenticated, so store none of its content
 	}
 	v := h.View()
-	a := lookupAnswer{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String()}
+	a := lookupResponse{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String()}
 	if d, ok := v.DnodeAt(q.EndPoint); ok && !d.UUID.IsZero() {
-		a.Known, a.Dnode, a.Taken = true, d.ID, d.UUID == h.Self() || h.linked().to(d.UUID)
+		a.Known, a.Dnode, a.Taken = true, d.ID, d.UUID == h.Self() || h.linkStates().connected(d.UUID)
 	}
 	return json.Marshal(a)
 }
 
-// answerJoin forwards a join request to the mnode leader.
-func (h *Host) answerJoin(ctx context.Context, from peer.Remote, body []byte) ([]byte, error) {
+// handleJoin forwards a join request to the mnode leader.
+func (h *Host) handleJoin(ctx context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q joinRequest
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("read join: %w", err)
@@ -284,7 +284,7 @@ func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(joinAnswer{Dnode: d.ID, View: view})
+	return json.Marshal(joinResponse{Dnode: d.ID, View: view})
 }
 
 // Two hosts that were meant to form one cluster can each bootstrap their own, if each has itself
@@ -296,10 +296,10 @@ func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 // so the host that receives it shows only a notice with the source address.
 
 const (
-	// unknownHostsEvery is the polling interval. A response remains valid for unknownHostsLast,
+	// unknownHostsInterval is the polling interval. A response remains valid for unknownHostsTTL,
 	// which covers three polls.
-	unknownHostsEvery = 10 * time.Second
-	unknownHostsLast  = 35 * time.Second
+	unknownHostsInterval = 10 * time.Second
+	unknownHostsTTL      = 35 * time.Second
 	// maxClaims bounds the source addresses that UNVERIFIED_CLAIM names.
 	maxClaims = 4
 )
@@ -310,32 +310,32 @@ type UnknownHost struct {
 	Cluster  id.Cluster
 }
 
-// recent holds the last value of each key for unknownHostsLast. It ignores new keys while it
+// ttlMap holds the last value of each key for unknownHostsTTL. It ignores new keys while it
 // has maxClaims. The zero value is empty, and it is safe for concurrent use.
-type recent[K comparable, V any] struct {
+type ttlMap[K comparable, V any] struct {
 	mu      sync.Mutex
-	entries map[K]recentEntry[V]
+	entries map[K]ttlEntry[V]
 }
 
-type recentEntry[V any] struct {
+type ttlEntry[V any] struct {
 	value V
 	at    time.Time
 }
 
-func (r *recent[K, V]) put(key K, value V) {
+func (r *ttlMap[K, V]) put(key K, value V) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expireLocked()
 	if r.entries == nil {
-		r.entries = map[K]recentEntry[V]{}
+		r.entries = map[K]ttlEntry[V]{}
 	}
 	if _, known := r.entries[key]; known || len(r.entries) < maxClaims {
-		r.entries[key] = recentEntry[V]{value, time.Now()}
+		r.entries[key] = ttlEntry[V]{value, time.Now()}
 	}
 }
 
 // values returns the values that have not expired, in no particular order.
-func (r *recent[K, V]) values() (list []V) {
+func (r *ttlMap[K, V]) values() (list []V) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expireLocked()
@@ -345,8 +345,8 @@ func (r *recent[K, V]) values() (list []V) {
 	return list
 }
 
-func (r *recent[K, V]) expireLocked() {
-	maps.DeleteFunc(r.entries, func(_ K, e recentEntry[V]) bool { return time.Since(e.at) > unknownHostsLast })
+func (r *ttlMap[K, V]) expireLocked() {
+	maps.DeleteFunc(r.entries, func(_ K, e ttlEntry[V]) bool { return time.Since(e.at) > unknownHostsTTL })
 }
 
 // watchUnknownHosts polls firstEp and secondEp, unless they are connected members. It records
@@ -356,7 +356,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 		var seeds []peer.Peer
 		for _, addr := range []string{h.cfg.FirstEP, h.cfg.SecondEP} {
 			d, _ := h.View().DnodeAt(addr)
-			if addr == "" || addr == h.cfg.EndPoint || h.linked().to(d.UUID) {
+			if addr == "" || addr == h.cfg.EndPoint || h.linkStates().connected(d.UUID) {
 				continue
 			}
 			a, err := h.lookup(ctx, addr)
@@ -373,15 +373,15 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 			h.seeds.Store(&seeds)
 			h.HintsChanged()
 		}
-		if err := loop.Pause(ctx, unknownHostsEvery); err != nil {
+		if err := loop.Pause(ctx, unknownHostsInterval); err != nil {
 			return nil
 		}
 	}
 }
 
-// rival returns a message if secondEp, which sent a, is also configured to bootstrap a cluster.
+// bootstrapConflict returns a message if secondEp, which sent a, is also configured to bootstrap a cluster.
 // Otherwise it returns "".
-func (h *Host) rival(a lookupAnswer) string {
+func (h *Host) bootstrapConflict(a lookupResponse) string {
 	if a.Cluster != 0 || a.First != h.cfg.SecondEP {
 		return ""
 	}

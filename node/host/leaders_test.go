@@ -12,14 +12,14 @@ import (
 // A host without a replica tries the cached leader first, and does not wait for a frozen one.
 func TestForwardWithoutAReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		g := createDemo(t, a, 1).Groups[0]
 		c := tc.addHost("c:6030", 3)
 		c.start()
 		if _, err := a.CreateDnode(t.Context(), c.addr, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the third host has joined", func() bool {
+		tc.waitFor("the third host has joined", func() bool {
 			g, _ := c.View().Group(id.Mnode)
 			return len(g.Data()) == 3
 		})
@@ -38,9 +38,9 @@ func TestForwardWithoutAReplica(t *testing.T) {
 			_, err := c.Forward(t.Context(), g, "toy.write", []byte("moved"))
 			done <- err
 		}()
-		tc.until("the other replica leads", func() bool { s, _ := b.groups.Status(g); return s.Leader == b.Self() })
+		tc.waitFor("the other replica leads", func() bool { s, _ := b.groups.Status(g); return s.Leader == b.Self() })
 		elected := time.Now()
-		if err := <-done; err != nil || time.Since(elected) > 2*slowCall {
+		if err := <-done; err != nil || time.Since(elected) > 2*slowCallThreshold {
 			t.Errorf("%v after the election the write ends with %v", time.Since(elected), err)
 		}
 		if write(t, c, g, "next"); swallowed.Load() != 1 {

@@ -22,7 +22,7 @@ func TestRecordRefusesOlderPrograms(t *testing.T) {
 			t.Fatalf("before level %d: %v", l, err)
 		}
 		defer r.Close()
-		if err := r.change(func(c *contents) { c.Level = l }); err != nil {
+		if err := r.update(func(c *recordData) { c.Level = l }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -54,7 +54,7 @@ func TestRecordRefusesOlderPrograms(t *testing.T) {
 
 // arbitratorAt is a network with one connected arbitrator at the given feature level.
 type arbitratorAt struct {
-	nobody
+	fakeNet
 	uuid  id.UUID
 	level level.Level
 }

@@ -22,10 +22,10 @@ var lineagesMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'E', 'E', 'N', '1'}
 
 const (
 	lineagesName = "sightings"
-	// lineagesEvery is how often a host announces its WAL sequence number and saves those of its
+	// lineageInterval is how often a host announces its WAL sequence number and saves those of its
 	// peers. It matches the pulse interval (R19). A stale directory that is less than this far behind
 	// goes undetected if this host crashes too.
-	lineagesEvery = 5 * time.Second
+	lineageInterval = 5 * time.Second
 )
 
 // Lineages records the last seen start and WAL sequence number of each peer's directory,
@@ -35,21 +35,21 @@ const (
 type Lineages struct {
 	path string
 	log  *slog.Logger
-	wake loop.Bell // triggers a save before the next tick
+	wake loop.Waker // triggers a save before the next tick
 
 	mu struct {
 		sync.Mutex
 		seen    map[id.UUID]peer.LastSeen
-		copies  map[id.UUID]error // directories that are currently rejected
+		stale   map[id.UUID]error // directories that are currently rejected
 		changed bool              // since the last save
 	}
 
 	// ---- owned by Run ----
-	unkept bool // the last save failed, and the failure was logged
+	saveFailed bool // the last save failed, and the failure was logged
 }
 
-// seenLine is one entry of the file.
-type seenLine struct {
+// lineageEntry is one entry of the file.
+type lineageEntry struct {
 	UUID id.UUID
 	peer.LastSeen
 }
@@ -57,13 +57,13 @@ type seenLine struct {
 // OpenLineages loads the lineages saved in dir. If the file is unreadable, it logs an error and
 // starts empty, since only the detection of stale directories is weakened.
 func OpenLineages(dir string, log *slog.Logger) *Lineages {
-	s := &Lineages{path: filepath.Join(dir, lineagesName), log: log, wake: loop.NewBell()}
-	s.mu.seen, s.mu.copies = map[id.UUID]peer.LastSeen{}, map[id.UUID]error{}
+	s := &Lineages{path: filepath.Join(dir, lineagesName), log: log, wake: loop.NewWaker()}
+	s.mu.seen, s.mu.stale = map[id.UUID]peer.LastSeen{}, map[id.UUID]error{}
 	b, err := checkfile.Read(s.path, lineagesMagic)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s
 	}
-	var list []seenLine
+	var list []lineageEntry
 	if err == nil {
 		list, err = decodeLineages(b)
 	}
@@ -76,8 +76,8 @@ func OpenLineages(dir string, log *slog.Logger) *Lineages {
 	return s
 }
 
-func decodeLineages(b []byte) ([]seenLine, error) {
-	var list []seenLine
+func decodeLineages(b []byte) ([]lineageEntry, error) {
+	var list []lineageEntry
 	if err := json.Unmarshal(b, &list); err != nil {
 		return nil, fmt.Errorf("read lineages: %w", err)
 	}
@@ -95,17 +95,17 @@ func (s *Lineages) Verify(_ id.Cluster, u id.UUID, l peer.Lineage) error {
 	s.mu.Lock()
 	was := s.mu.seen[u]
 	now, err := was.Verify(l)
-	before := s.mu.copies[u]
+	before := s.mu.stale[u]
 	if err == nil {
 		s.mu.seen[u] = now
 		s.mu.changed = s.mu.changed || now != was
-		delete(s.mu.copies, u)
+		delete(s.mu.stale, u)
 	} else {
-		s.mu.copies[u] = err
+		s.mu.stale[u] = err
 	}
 	s.mu.Unlock()
 	if now.Start != was.Start {
-		s.wake.Ring()
+		s.wake.Wake()
 	}
 	switch {
 	case err != nil && before == nil:
@@ -116,19 +116,19 @@ func (s *Lineages) Verify(_ id.Cluster, u id.UUID, l peer.Lineage) error {
 	return err
 }
 
-// Heard records a peer's WAL sequence number. It implements peer.Config.OnSequence.
-func (s *Lineages) Heard(from peer.Remote, sequence uint64) {
+// ObserveSequence records a peer's WAL sequence number. It implements peer.Config.OnSequence.
+func (s *Lineages) ObserveSequence(from peer.Remote, sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	x := s.mu.seen[from.UUID]
-	if x.Heard(from.Start, sequence) {
+	if x.ObserveSequence(from.Start, sequence) {
 		s.mu.seen[from.UUID] = x
 		s.mu.changed = true
 	}
 }
 
-// HeardAnswers records the arbitrator's generation, which all its responses carry (R30).
-func (s *Lineages) HeardAnswers(from peer.Remote, msgs []peer.Message) {
+// ObserveGeneration records the arbitrator's generation, which all its responses carry (R30).
+func (s *Lineages) ObserveGeneration(from peer.Remote, msgs []peer.Message) {
 	generation := uint64(0)
 	for i := range msgs {
 		if a := msgs[i].Answer; a != nil {
@@ -136,7 +136,7 @@ func (s *Lineages) HeardAnswers(from peer.Remote, msgs []peer.Message) {
 		}
 	}
 	if generation > 0 {
-		s.Heard(from, generation)
+		s.ObserveSequence(from, generation)
 	}
 }
 
@@ -144,18 +144,18 @@ func (s *Lineages) HeardAnswers(from peer.Remote, msgs []peer.Message) {
 func (s *Lineages) Stale(u id.UUID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.copies[u]
+	return s.mu.stale[u]
 }
 
 // LinkLost makes Run save at once, because the disconnected peer may return with a stale directory.
-func (s *Lineages) LinkLost() { s.wake.Ring() }
+func (s *Lineages) LinkLost() { s.wake.Wake() }
 
 // Run periodically announces this host's WAL sequence number by calling announce, and saves those
 // of the peers. When ctx ends, it does both once more and returns.
-func (s *Lineages) Run(ctx context.Context, sequence func() uint64, tell func(sequence uint64)) error {
-	tick := time.NewTicker(lineagesEvery)
+func (s *Lineages) Run(ctx context.Context, sequence func() uint64, announce func(sequence uint64)) error {
+	tick := time.NewTicker(lineageInterval)
 	defer tick.Stop()
-	told := uint64(0)
+	announced := uint64(0)
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -164,9 +164,9 @@ func (s *Lineages) Run(ctx context.Context, sequence func() uint64, tell func(se
 			s.save()
 			continue
 		}
-		if now := sequence(); now > told {
-			told = now
-			tell(now)
+		if now := sequence(); now > announced {
+			announced = now
+			announce(now)
 		}
 		s.save()
 	}
@@ -181,28 +181,28 @@ func (s *Lineages) save() {
 		return
 	}
 	s.mu.changed = false
-	list := make([]seenLine, 0, len(s.mu.seen))
+	list := make([]lineageEntry, 0, len(s.mu.seen))
 	for u, x := range s.mu.seen {
-		list = append(list, seenLine{u, x})
+		list = append(list, lineageEntry{u, x})
 	}
 	s.mu.Unlock()
-	slices.SortFunc(list, func(a, b seenLine) int { return slices.Compare(a.UUID[:], b.UUID[:]) })
+	slices.SortFunc(list, func(a, b lineageEntry) int { return slices.Compare(a.UUID[:], b.UUID[:]) })
 	b, err := json.Marshal(list)
 	if err == nil {
 		err = checkfile.Write(s.path, lineagesMagic, b)
 	}
 	if err != nil {
-		if !s.unkept {
+		if !s.saveFailed {
 			s.log.Warn("saving peer lineages failed", "err", err)
 		}
-		s.unkept = true
+		s.saveFailed = true
 		s.mu.Lock()
 		s.mu.changed = true
 		s.mu.Unlock()
 		return
 	}
-	if s.unkept {
+	if s.saveFailed {
 		s.log.Info("saving peer lineages succeeded again")
 	}
-	s.unkept = false
+	s.saveFailed = false
 }

@@ -16,62 +16,62 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLog = slog.New(slog.DiscardHandler)
 
 // Lineages are saved periodically, when a link is lost, and at shutdown. A restart loses only the
 // sequence numbers that were observed since the last save.
-func TestLineagesAreKept(t *testing.T) {
+func TestLineagesSurviveRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, other := t.TempDir(), id.UUID{2}
 		first := peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 21, Sequence: 5}}
 		from := peer.Remote{UUID: other, Start: first.Start}
-		s := OpenLineages(dir, quiet)
+		s := OpenLineages(dir, discardLog)
 		if err := s.Verify(1, other, first); err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		var own atomic.Uint64
-		var told []uint64
+		var announced []uint64
 		go func() {
 			defer close(ended)
-			_ = s.Run(ctx, own.Load, func(n uint64) { told = append(told, n) })
+			_ = s.Run(ctx, own.Load, func(n uint64) { announced = append(announced, n) })
 		}()
-		remembers := func(when string, want uint64) {
+		checkSaved := func(when string, want uint64) {
 			t.Helper()
 			synctest.Wait()
-			again := OpenLineages(dir, quiet)
+			again := OpenLineages(dir, discardLog)
 			if err := again.Verify(1, other, first.Next(22, want)); err != nil {
 				t.Errorf("%s: the current directory is rejected: %v", when, err)
 			}
-			again = OpenLineages(dir, quiet)
+			again = OpenLineages(dir, discardLog)
 			if err := again.Verify(1, other, first.Next(22, want-1)); err == nil || again.Stale(other) == nil {
 				t.Errorf("%s: a stale directory at %d is accepted", when, want-1)
 			}
 		}
-		time.Sleep(lineagesEvery)
-		remembers("after the first round", 5)
-		s.Heard(from, 6)
-		remembers("before the next round", 5)
-		time.Sleep(lineagesEvery)
-		remembers("after it", 6)
-		s.HeardAnswers(from, []peer.Message{{Kind: peer.KindPong}, {Answer: &peer.Answer{Generation: 9}}, {Answer: &peer.Answer{Generation: 8}}})
+		time.Sleep(lineageInterval)
+		checkSaved("after the first round", 5)
+		s.ObserveSequence(from, 6)
+		checkSaved("before the next round", 5)
+		time.Sleep(lineageInterval)
+		checkSaved("after it", 6)
+		s.ObserveGeneration(from, []peer.Message{{Kind: peer.KindPong}, {Answer: &peer.Answer{Generation: 9}}, {Answer: &peer.Answer{Generation: 8}}})
 		s.LinkLost()
-		remembers("after the link was lost", 9)
-		s.Heard(from, 10)
+		checkSaved("after the link was lost", 9)
+		s.ObserveSequence(from, 10)
 		own.Store(3)
 		stop()
 		<-ended
-		remembers("after the end", 10)
-		if len(told) != 1 || told[0] != 3 {
-			t.Errorf("announced %v, want only the last number", told)
+		checkSaved("after the end", 10)
+		if len(announced) != 1 || announced[0] != 3 {
+			t.Errorf("announced %v, want only the last number", announced)
 		}
 	})
 }
 
 // A peer is rejected only for as long as it presents a stale directory.
-func TestCopyIsForgotten(t *testing.T) {
-	s, other := OpenLineages(t.TempDir(), quiet), id.UUID{2}
+func TestStaleRejectionClears(t *testing.T) {
+	s, other := OpenLineages(t.TempDir(), discardLog), id.UUID{2}
 	first := peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 21, Sequence: 5}}
 	for _, c := range []struct {
 		lineage peer.Lineage
@@ -89,10 +89,10 @@ func TestDamagedLineages(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, lineagesName), []byte("TARSEEN1 and nothing that fits"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	var said strings.Builder
-	s := OpenLineages(dir, slog.New(slog.NewTextHandler(&said, nil)))
-	if !strings.Contains(said.String(), "level=ERROR") {
-		t.Errorf("said %q", said.String())
+	var logged strings.Builder
+	s := OpenLineages(dir, slog.New(slog.NewTextHandler(&logged, nil)))
+	if !strings.Contains(logged.String(), "level=ERROR") {
+		t.Errorf("said %q", logged.String())
 	}
 	if err := s.Verify(1, id.UUID{2}, peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 1}}); err != nil {
 		t.Error(err)
@@ -116,7 +116,7 @@ func FuzzDecodeLineages(f *testing.F) {
 }
 
 // A long disk failure causes two log lines, not one every 5 s.
-func TestLineagesThatCanNotBeKeptAreSaidOnce(t *testing.T) {
+func TestLineageSaveFailureIsLoggedOnce(t *testing.T) {
 	var out bytes.Buffer
 	s := OpenLineages(t.TempDir(), slog.New(slog.NewTextHandler(&out, nil)))
 	path := s.path

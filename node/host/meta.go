@@ -17,7 +17,7 @@ import (
 
 // The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
 const (
-	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execAnswer
+	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execResponse
 	methodView     = "mnode.view"     // [index of the caller's View] -> View, empty if not newer
 	methodReport   = "mnode.report"   // mnode.Report -> mnode.ReportResponse
 	methodPlan     = "mnode.plan"     // nothing -> list of mnode.PlanRow
@@ -27,8 +27,8 @@ const (
 	callPush       = "host.view"      // View, to any host
 )
 
-// execAnswer is the result of a command, with a View that includes its effect.
-type execAnswer struct {
+// execResponse is the result of a command, with a View that includes its effect.
+type execResponse struct {
 	Result mnode.Result
 	View   json.RawMessage `json:",omitempty"`
 	// Creating is set if the command succeeded but the database is not usable yet.
@@ -37,8 +37,8 @@ type execAnswer struct {
 
 // registerCalls registers the handlers for calls from members and unauthenticated peers.
 func (h *Host) registerCalls() {
-	h.net.HandleAll(callLookup, h.answerLookup)
-	h.net.HandleAll(callJoin, h.answerJoin)
+	h.net.HandleAll(callLookup, h.handleLookup)
+	h.net.HandleAll(callJoin, h.handleJoin)
 	h.net.Handle(callPush, h.servePush)
 	h.Handle(callJoin, h.serveJoin)
 	h.Handle(methodExec, h.serveExec)
@@ -49,7 +49,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodChange, h.serveChange)
 	h.Handle(methodTransfer, h.serveTransfer)
 	h.Handle(methodLeads, h.serveLeads)
-	h.Handle(methodRollCall, h.serveRollCall)
+	h.Handle(methodHealthCheck, h.serveHealthCheck)
 }
 
 // exec runs a command on the mnode leader and returns once the local View includes its effect.
@@ -65,7 +65,7 @@ func (h *Host) exec(ctx context.Context, c mnode.Command) (mnode.Result, error) 
 	if err != nil {
 		return mnode.Result{}, err
 	}
-	var a execAnswer
+	var a execResponse
 	if err := json.Unmarshal(reply, &a); err != nil {
 		return mnode.Result{}, fmt.Errorf("read the mnode's response: %w: %w", consensus.ErrUnknownOutcome, err)
 	}
@@ -91,7 +91,7 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if err != nil {
 		return nil, err
 	}
-	var a execAnswer
+	var a execResponse
 	a.Result, err = m.Exec(ctx, e.Request, e.Command)
 	if errors.As(err, &a.Creating) {
 		err = nil
@@ -258,7 +258,7 @@ func (h *Host) fetchView(ctx context.Context) error {
 		}
 		for _, l := range h.net.Links() {
 			if l.State == peer.LinkUp && h.View().Cluster.ID == 0 {
-				h.noteRemoval(h.fetchViewFrom(ctx, l.Remote.UUID))
+				h.updateReadiness(h.fetchViewFrom(ctx, l.Remote.UUID))
 			}
 		}
 	}
@@ -352,11 +352,11 @@ func (h *Host) serveTransfer(ctx context.Context, _ id.UUID, g id.Group, body []
 	return nil, h.groups.Transfer(ctx, g, id.Replica(binary.LittleEndian.Uint64(body)))
 }
 
-// MethodDefine asks a vgroup's leader to execute an mnode.Order. The response is empty, or an
+// MethodDefine asks a vgroup's leader to execute an mnode.DefinitionRequest. The response is empty, or an
 // error with a code.
 const MethodDefine = "vgroup.define"
 
-func (m masterCalls) Define(ctx context.Context, g id.Group, order mnode.Order) (*mnode.Error, error) {
+func (m masterCalls) Define(ctx context.Context, g id.Group, order mnode.DefinitionRequest) (*mnode.Error, error) {
 	body, err := json.Marshal(order)
 	if err != nil {
 		return nil, fmt.Errorf("define a super table in vgroup %d: %w", g, err)
@@ -378,7 +378,7 @@ func (m masterCalls) Push(ctx context.Context, to id.UUID, v *mnode.View) error 
 	return err
 }
 
-func (m masterCalls) AskArbitrator(ctx context.Context, endPoint string) (id.UUID, error) {
+func (m masterCalls) ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error) {
 	a, err := m.lookupArbitrator(ctx, endPoint)
 	if err != nil {
 		return id.UUID{}, err
@@ -386,4 +386,4 @@ func (m masterCalls) AskArbitrator(ctx context.Context, endPoint string) (id.UUI
 	return id.ParseUUID(a.Witness)
 }
 
-func (m masterCalls) Linked(u id.UUID) bool { return m.linked().to(u) }
+func (m masterCalls) Linked(u id.UUID) bool { return m.linkStates().connected(u) }

@@ -7,7 +7,7 @@ import (
 
 func TestMeter(t *testing.T) {
 	var m meter
-	r := reading{at: time.Unix(1, 0)}
+	r := sample{at: time.Unix(1, 0)}
 	for _, step := range []struct {
 		name        string
 		seconds     int
@@ -24,8 +24,8 @@ func TestMeter(t *testing.T) {
 		{"the rate decays", 3600, 0, true, 100, 200},
 	} {
 		for range step.seconds {
-			r = reading{at: r.at.Add(time.Second), applied: r.applied + step.perSecond, upToDate: step.upToDate}
-			m = m.read(r, 30*time.Minute)
+			r = sample{at: r.at.Add(time.Second), applied: r.applied + step.perSecond, upToDate: step.upToDate}
+			m = m.update(r, 30*time.Minute)
 		}
 		if got := m.usage().WrittenPerSecond; got < step.least || got > step.most {
 			t.Errorf("%s: got %d bytes/s, want %d to %d", step.name, got, step.least, step.most)

@@ -9,7 +9,7 @@ import (
 )
 
 // readinessContains reports whether h is not serving and its readiness error contains text.
-func (h *testHost) says(text string) bool {
+func (h *testHost) readinessContains(text string) bool {
 	err := h.Readiness().Err()
 	return err != nil && strings.Contains(err.Error(), text)
 }
@@ -18,21 +18,21 @@ func (h *testHost) says(text string) bool {
 // problem and never asks to replace the first host, even while that host is down.
 func TestCopiedConfiguration(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		c := tc.addHost(addrC, 9)
 		c.edit = func(cfg *Config) { cfg.EndPoint = addrA }
 		c.start()
-		tc.until("the host reports the name conflict", func() bool { return c.says("dnode 1 of cluster") && c.says("set fqdn here") })
+		tc.waitFor("the host reports the name conflict", func() bool { return c.readinessContains("dnode 1 of cluster") && c.readinessContains("set fqdn here") })
 		if err := b.RestoreDnode(t.Context(), 1, ""); err == nil || !strings.Contains(err.Error(), "nothing to restore") {
 			t.Errorf("restore of a healthy host: got %v", err)
 		}
 		a.kill()
 		time.Sleep(10 * time.Second)
-		if !c.says("set fqdn here") || b.Overview().Dnodes[0].Cause == mnode.NewDirectory {
+		if !c.readinessContains("set fqdn here") || b.Overview().Dnodes[0].Cause == mnode.NewDirectory {
 			t.Errorf("while the first host is down: the third reports %v, the second %q", c.Readiness().Err(), b.Overview().Dnodes[0].Reason)
 		}
 		a.start()
-		tc.until("the first host is back", func() bool { return settled(a) && votes(b, 1) == 3 })
+		tc.waitFor("the first host is back", func() bool { return settled(a) && countVoters(b, 1) == 3 })
 	})
 }
 
@@ -40,14 +40,16 @@ func TestCopiedConfiguration(t *testing.T) {
 // member reports which dnode has the name.
 func TestNameOfAMember(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, _, b := pair(t)
+		tc, _, b := startPair(t)
 		c := tc.addHost(addrC, 9)
 		c.edit = func(cfg *Config) { cfg.EndPoint = addrA }
 		tc.mu.Lock()
 		tc.cut[[2]string{addrA, addrC}], tc.cut[[2]string{addrC, addrA}] = true, true
 		tc.mu.Unlock()
 		c.start()
-		tc.until("the host reports the name conflict", func() bool { return c.says("dnode 1 runs at a:6030") && c.says("set fqdn here") })
+		tc.waitFor("the host reports the name conflict", func() bool {
+			return c.readinessContains("dnode 1 runs at a:6030") && c.readinessContains("set fqdn here")
+		})
 		time.Sleep(5 * time.Second)
 		if d := b.Overview().Dnodes[0]; d.Status != DnodeReady {
 			t.Errorf("the real host is shown as %s, %s", d.Status, d.Reason)
@@ -70,13 +72,13 @@ func TestTwoFirstHosts(t *testing.T) {
 			tc.cut[[2]string{addrA, addrB}], tc.cut[[2]string{addrB, addrA}] = cut, cut
 		}
 		a.start()
-		tc.until("a waits for the arbitrator", func() bool { return a.says("is waiting for the arbitrator") })
+		tc.waitFor("a waits for the arbitrator", func() bool { return a.readinessContains("is waiting for the arbitrator") })
 		b.start()
-		tc.until("b reports the conflict", func() bool { return b.says("same firstEp") })
+		tc.waitFor("b reports the conflict", func() bool { return b.readinessContains("same firstEp") })
 		tc.mu.Lock()
 		tc.arb.up = true
 		tc.mu.Unlock()
-		tc.until("both report the conflict", func() bool { return a.says("same firstEp") && b.says("same firstEp") })
+		tc.waitFor("both report the conflict", func() bool { return a.readinessContains("same firstEp") && b.readinessContains("same firstEp") })
 		time.Sleep(10 * time.Second)
 		if a.Dnode()+b.Dnode() != 0 {
 			t.Error("a cluster was bootstrapped")
@@ -86,13 +88,13 @@ func TestTwoFirstHosts(t *testing.T) {
 		apart(true)
 		a.start()
 		b.start()
-		tc.until("each has bootstrapped one", func() bool { return a.Dnode() == 1 && b.Dnode() == 1 })
+		tc.waitFor("each has bootstrapped one", func() bool { return a.Dnode() == 1 && b.Dnode() == 1 })
 		apart(false)
 		met := func(h *testHost) bool { return len(h.Overview().UnknownHosts) > 0 }
-		if took := tc.until("both detect the other cluster", func() bool { return met(a) && met(b) }); took > unknownHostsEvery+time.Second {
+		if took := tc.waitFor("both detect the other cluster", func() bool { return met(a) && met(b) }); took > unknownHostsInterval+time.Second {
 			t.Errorf("it took %v", took)
 		}
 		b.kill()
-		tc.until("a no longer reports the other cluster", func() bool { return !met(a) })
+		tc.waitFor("a no longer reports the other cluster", func() bool { return !met(a) })
 	})
 }

@@ -45,17 +45,17 @@ type DnodeRow struct {
 	mnode.Unready // why it is offline
 	// RemovalBlocked explains why a host that has been offline for longer than offlineThreshold
 	// is still a member. It is empty for other hosts.
-	RemovalBlocked string
-	Version        string
-	Labels         mnode.Labels
-	Copy           bool            // its directory is rejected as stale
-	Emptied        bool            // arbitrator only: another directory answers at its address
-	Refuses        error           // arbitrator only: why it answers but does not serve this cluster
-	Arbitrated     bool            // it has an authenticated connection to the arbitrator
-	Ahead          time.Duration   // its clock minus this host's, from its report; zero for this host
-	Findings       []alarm.Finding // the problems that it reports about itself
-	Scrub          mnode.Scrub
-	Seen           time.Duration // age of the information; negative if there is none
+	RemovalBlocked    string
+	Version           string
+	Labels            mnode.Labels
+	Stale             bool            // its directory is rejected as stale
+	Emptied           bool            // arbitrator only: another directory answers at its address
+	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
+	ReachesArbitrator bool            // it has an authenticated connection to the arbitrator
+	ClockOffset       time.Duration   // its clock minus this host's, from its report; zero for this host
+	Findings          []alarm.Finding // the problems that it reports about itself
+	Scrub             mnode.Scrub
+	Age               time.Duration // age of the information; negative if there is none
 }
 
 // A DnodeStatus is the availability of a machine.
@@ -76,7 +76,7 @@ type MnodeRow struct {
 	EndPoint string
 	Role     consensus.Role
 	Created  time.Time
-	Seen     time.Duration
+	Age      time.Duration
 }
 
 // GroupRow is one line of SHOW VGROUPS.
@@ -94,16 +94,16 @@ type GroupRow struct {
 	Refusal  peer.Refusal // why the arbitrator no longer votes in this group
 	// Unanswered is how long the leader has been waiting for a response from the arbitrator.
 	Unanswered time.Duration
-	Waits      string // the machines that the group is waiting for, if it has no leader
-	Seen       time.Duration
+	WaitingFor string // the machines that the group is waiting for, if it has no leader
+	Age        time.Duration
 }
 
 // MemberRow is one data replica of a group.
 type MemberRow struct {
-	Dnode id.Host
-	Role  consensus.Role
-	Fault string
-	Copy  SnapshotProgress
+	Dnode    id.Host
+	Role     consensus.Role
+	Fault    string
+	Snapshot SnapshotProgress
 	// FailedEntry is as in mnode.GroupReport.
 	FailedEntry id.Index `json:",omitzero"`
 }
@@ -117,12 +117,12 @@ func (h *Host) Overview() Overview {
 	now, v := time.Now(), h.View()
 	o := Overview{View: v, Self: h.Dnode(), UnknownHosts: h.unknownHosts.values(), Claims: h.claims.values()}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
-	hosts := h.known(now, v)
+	hosts := h.hostStatuses(now, v)
 	o.Master = h.masterOf(now, v)
 	for _, d := range v.Live() {
 		row := dnodeRow(d, hosts[d.ID])
-		row.Arbitrated = hosts[d.ID].arbitrated(v.Arbitrator)
-		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RefusesRows
+		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
+		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		o.Dnodes = append(o.Dnodes, row)
 	}
 	o.Arbitrator = h.arbitratorRow(now, v, hosts)
@@ -135,14 +135,14 @@ func (h *Host) Overview() Overview {
 			continue
 		}
 		o.Metadata = row
-		for i, m := range shown(g) {
+		for i, m := range displayedMembers(g) {
 			d, _ := v.Dnode(m.Dnode)
-			o.Mnodes = append(o.Mnodes, MnodeRow{ID: d.ID, EndPoint: d.EndPoint, Role: row.Members[i].Role, Created: m.Created, Seen: row.Seen})
+			o.Mnodes = append(o.Mnodes, MnodeRow{ID: d.ID, EndPoint: d.EndPoint, Role: row.Members[i].Role, Created: m.Created, Age: row.Age})
 		}
 	}
-	o.Alive = alive(o)
-	_, told := h.remarks()
-	o.Tasks = v.WithRecorded(now, told)
+	o.Alive = clusterAlive(o)
+	_, tasks := h.remarks()
+	o.Tasks = v.WithRecorded(now, tasks)
 	return o
 }
 
@@ -151,8 +151,8 @@ func (h *Host) masterOf(now time.Time, v *mnode.View) id.Host {
 	var master id.UUID
 	if s, ok := h.groups.Status(id.Mnode); ok {
 		master = s.Leader
-	} else if t := h.told.Load(); t != nil && now.Sub(t.at) < 3*h.cfg.Interval {
-		master = t.answer.Master
+	} else if t := h.lastReply.Load(); t != nil && now.Sub(t.at) < 3*h.cfg.Interval {
+		master = t.response.Master
 	}
 	if master.IsZero() {
 		return 0
@@ -161,9 +161,9 @@ func (h *Host) masterOf(now time.Time, v *mnode.View) id.Host {
 	return d.ID
 }
 
-// shown returns the data members of g, one for each dnode. If a lost replica is being replaced,
+// displayedMembers returns the data members of g, one for each dnode. If a lost replica is being replaced,
 // it returns the replacement.
-func shown(g mnode.Group) []mnode.Member {
+func displayedMembers(g mnode.Group) []mnode.Member {
 	data := g.Data()
 	var out []mnode.Member
 	for i, m := range data {
@@ -177,57 +177,57 @@ func shown(g mnode.Group) []mnode.Member {
 // groupRow returns the status of g. It prefers the local replica's status to reports, so that
 // a leader change shows at once.
 func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
-	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Seen: -1}
-	own, here := h.groups.Status(g.ID)
+	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Age: -1}
+	own, local := h.groups.Status(g.ID)
 	leader := own.Leader
 	var master consensus.Status // the leader's own status
-	for _, m := range shown(g) {
+	for _, m := range displayedMembers(g) {
 		k := hosts[m.Dnode]
-		line, has := k.report.Group(g.ID)
-		has = has && line.Self == m.Replica
-		member := MemberRow{Dnode: m.Dnode, Fault: line.Fault, FailedEntry: line.FailedEntry, Copy: copyOf(m.Replica, own.Members)}
+		report, has := k.report.Group(g.ID)
+		has = has && report.Self == m.Replica
+		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: snapshotProgress(m.Replica, own.Members)}
 		for _, x := range hosts {
-			if other, has := x.report.Group(g.ID); has && x.online && member.Copy.Bytes == 0 {
-				member.Copy = copyOf(m.Replica, other.Members)
+			if other, has := x.report.Group(g.ID); has && x.online && member.Snapshot.Bytes == 0 {
+				member.Snapshot = snapshotProgress(m.Replica, other.Members)
 			}
 		}
 		switch {
-		case !k.online, !has, line.Fault != "", !line.Formed:
-		case here && m.UUID == h.Self():
+		case !k.online, !has, report.Fault != "", !report.Formed:
+		case local && m.UUID == h.Self():
 			member.Role = own.Role
-		case here && !leader.IsZero():
-			member.Role = seenRole(own, m, line)
+		case local && !leader.IsZero():
+			member.Role = observedRole(own, m, report)
 		default:
-			member.Role = line.Role
+			member.Role = report.Role
 		}
 		if member.Role == consensus.RoleMaster || member.Role == consensus.RoleSlave {
 			row.Onlines++
 		}
 		if has {
-			row.Tables = max(row.Tables, line.Tables)
-			if row.Seen < 0 || k.seen < row.Seen {
-				row.Seen = k.seen
+			row.Tables = max(row.Tables, report.Tables)
+			if row.Age < 0 || k.age < row.Age {
+				row.Age = k.age
 			}
 		}
 		if member.Role == consensus.RoleMaster {
-			master = line.Status
+			master = report.Status
 		}
 		row.Members = append(row.Members, member)
 	}
-	if here && own.Role == consensus.RoleMaster {
+	if local && own.Role == consensus.RoleMaster {
 		master = own
 	}
 	row.Mode, row.Feed, row.Refusal, row.Unanswered = master.Mode, master.Feed, master.Refusal, master.Unanswered
-	row.Missing, row.Joining = missing(g, h.View())
-	if leader.IsZero() && !row.led() {
-		row.Waits = h.waitsFor(g)
+	row.Missing, row.Joining = missingReplicas(g, h.View())
+	if leader.IsZero() && !row.hasLeader() {
+		row.WaitingFor = h.waitsFor(g)
 	}
 	return row
 }
 
-// copyOf returns the progress of a snapshot transfer to replica r, given one host's member
+// snapshotProgress returns the progress of a snapshot transfer to replica r, given one host's member
 // statuses. Only the sender and the receiver have this information.
-func copyOf(r id.Replica, members []consensus.MemberStatus) SnapshotProgress {
+func snapshotProgress(r id.Replica, members []consensus.MemberStatus) SnapshotProgress {
 	for _, m := range members {
 		if m.Replica == r {
 			return SnapshotProgress{m.CopyDone, m.CopyBytes}
@@ -236,9 +236,9 @@ func copyOf(r id.Replica, members []consensus.MemberStatus) SnapshotProgress {
 	return SnapshotProgress{}
 }
 
-// seenRole returns another member's role as seen by the local replica. After a leader change,
+// observedRole returns another member's role as seen by the local replica. After a leader change,
 // that is more recent than the member's report.
-func seenRole(own consensus.Status, m mnode.Member, line mnode.GroupReport) consensus.Role {
+func observedRole(own consensus.Status, m mnode.Member, report mnode.GroupReport) consensus.Role {
 	if m.UUID == own.Leader {
 		return consensus.RoleMaster
 	}
@@ -246,10 +246,10 @@ func seenRole(own consensus.Status, m mnode.Member, line mnode.GroupReport) cons
 	if i >= 0 && own.Role == consensus.RoleMaster {
 		return own.Members[i].Role
 	}
-	if line.Role == consensus.RoleMaster {
+	if report.Role == consensus.RoleMaster {
 		return consensus.RoleUnsynced // it has just lost leadership
 	}
-	return line.Role
+	return report.Role
 }
 
 // Failovers returns the known leader changes, newest first. It does not block, and the caller
@@ -266,29 +266,29 @@ func (h *Host) Failovers() []mnode.Failover {
 // If the arbitrator is connected, the named host is certainly needed: the arbitrator would have
 // voted for this host if it had all acknowledged entries.
 func (h *Host) waitsFor(g mnode.Group) string {
-	return waits(g, h.Self(), h.linked(), func(d id.Host) string {
+	return missingMembers(g, h.Self(), h.linkStates(), func(d id.Host) string {
 		at, _ := h.View().Dnode(d)
 		return at.EndPoint
 	}, h.View().Arbitrator.EndPoint)
 }
 
-func waits(g mnode.Group, self id.UUID, linked links, endPoint func(id.Host) string, arbitrator string) string {
-	var away []string
+func missingMembers(g mnode.Group, self id.UUID, linked links, endPoint func(id.Host) string, arbitrator string) string {
+	var missing []string
 	for _, m := range g.Members {
 		switch {
-		case m.UUID == self || linked.to(m.UUID):
+		case m.UUID == self || linked.connected(m.UUID):
 		case m.Witness:
-			away = append(away, arbitratorNamed(arbitrator, linked[m.UUID] == anotherThere))
+			missing = append(missing, arbitratorName(arbitrator, linked[m.UUID] == reachOtherDirectory))
 		default:
-			away = append(away, fmt.Sprintf("dnode %d (%s)", m.Dnode, endPoint(m.Dnode)))
+			missing = append(missing, fmt.Sprintf("dnode %d (%s)", m.Dnode, endPoint(m.Dnode)))
 		}
 	}
-	return strings.Join(away, " or ")
+	return strings.Join(missing, " or ")
 }
 
-// arbitratorNamed returns the name of an arbitrator that is being waited for. If it was emptied,
+// arbitratorName returns the name of an arbitrator that is being waited for. If it was emptied,
 // its process is running but its original directory is missing (R41).
-func arbitratorNamed(endPoint string, emptied bool) string {
+func arbitratorName(endPoint string, emptied bool) string {
 	if emptied {
 		return fmt.Sprintf("the original data directory of the arbitrator (%s)", endPoint)
 	}
@@ -298,7 +298,7 @@ func arbitratorNamed(endPoint string, emptied bool) string {
 // cutOff reports whether there are other hosts, and nothing answers at their addresses or at the
 // arbitrator's.
 func (h *Host) cutOff() bool {
-	at := h.linked()
+	at := h.linkStates()
 	others := false
 	for _, d := range h.View().Live() {
 		if d.UUID.IsZero() || d.UUID == h.Self() {
@@ -315,32 +315,32 @@ func (h *Host) cutOff() bool {
 	return others
 }
 
-// reach describes the response at a member's address. Zero means that there is none.
-type reach uint8
+// reachability describes the response at a member's address. Zero means that there is none.
+type reachability uint8
 
 const (
-	linkedTo     reach = iota + 1 // the member is connected
-	anotherThere                  // a process with another directory answers; the member's is lost or moved
-	refusesUs                     // the arbitrator answers, but rejects this cluster
+	reachConnected      reachability = iota + 1 // the member is connected
+	reachOtherDirectory                         // a process with another directory answers; the member's is lost or moved
+	reachRejected                               // the arbitrator answers, but rejects this cluster
 )
 
 // links maps each peer's directory to its reachability.
-type links map[id.UUID]reach
+type links map[id.UUID]reachability
 
-// to reports whether the directory itself is connected.
-func (l links) to(u id.UUID) bool { return l[u] == linkedTo }
+// connected reports whether the directory itself is connected.
+func (l links) connected(u id.UUID) bool { return l[u] == reachConnected }
 
-// linked returns the current reachability of all peers.
-func (h *Host) linked() links {
+// linkStates returns the current reachability of all peers.
+func (h *Host) linkStates() links {
 	out := links{}
 	for _, l := range h.net.Links() {
 		switch {
 		case l.State == peer.LinkUp:
-			out[l.Remote.UUID] = linkedTo
+			out[l.Remote.UUID] = reachConnected
 		case !l.Answered.IsZero():
-			out[l.Remote.UUID] = anotherThere
-		case refusal(l.Cause) != nil:
-			out[l.Remote.UUID] = refusesUs
+			out[l.Remote.UUID] = reachOtherDirectory
+		case authError(l.Cause) != nil:
+			out[l.Remote.UUID] = reachRejected
 		}
 	}
 	return out

@@ -11,7 +11,7 @@ import (
 
 // While every group has an odd number of replicas, no host connects to the arbitrator. Its row
 // gives that reason instead of only showing it as offline.
-func TestArbitratorThatNobodyNeeds(t *testing.T) {
+func TestUnusedArbitratorStatus(t *testing.T) {
 	v := &mnode.View{
 		Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
 		Groups:     []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}}}},
@@ -20,7 +20,7 @@ func TestArbitratorThatNobodyNeeds(t *testing.T) {
 		{"every group is odd", "not in use: no group has an even number of replicas"},
 		{"a group has it as a member", ""},
 	} {
-		h, _ := alone(v)
+		h, _ := isolatedHost(v)
 		row := h.arbitratorRow(time.Now(), v, nil)
 		if row.Status != DnodeOffline || row.Reason != c.want {
 			t.Errorf("%s: %s, %q, want offline, %q", c.what, row.Status, row.Reason, c.want)
@@ -30,16 +30,16 @@ func TestArbitratorThatNobodyNeeds(t *testing.T) {
 }
 
 // The progress of a snapshot transfer is shown only for the replica that receives it.
-func TestCopyOnItsWay(t *testing.T) {
+func TestSnapshotProgress(t *testing.T) {
 	members := []consensus.MemberStatus{
 		{Member: consensus.Member{Replica: 1}},
 		{Member: consensus.Member{Replica: 9}, CopyDone: 250, CopyBytes: 1000},
 	}
-	if got := copyOf(9, members); got != (SnapshotProgress{250, 1000}) {
+	if got := snapshotProgress(9, members); got != (SnapshotProgress{250, 1000}) {
 		t.Errorf("got %+v", got)
 	}
 	for _, r := range []id.Replica{1, 2} {
-		if got := copyOf(r, members); got != (SnapshotProgress{}) {
+		if got := snapshotProgress(r, members); got != (SnapshotProgress{}) {
 			t.Errorf("replica %d receives no snapshot, got %+v", r, got)
 		}
 	}
@@ -49,7 +49,7 @@ func TestCopyOnItsWay(t *testing.T) {
 func TestAgeOfATask(t *testing.T) {
 	h := hostWith(Config{Interval: time.Second}, &mnode.View{})
 	asked := time.Now()
-	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), For: 5 * time.Second}}}, asked)
+	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), Age: 5 * time.Second}}}, asked)
 	_, tasks := h.remarks()
 	if len(tasks) != 1 || !tasks[0].Since.Equal(asked.Add(-5*time.Second)) {
 		t.Errorf("got %+v, want it to have begun 5 s ago", tasks)
@@ -61,7 +61,7 @@ func TestAliveDuringAMove(t *testing.T) {
 	g := GroupRow{Members: []MemberRow{{Role: consensus.RoleMaster}, {Role: consensus.RoleSlave}, {Role: consensus.RoleUnsynced}}, Onlines: 2, Joining: 1}
 	for missing, want := range []int{1, 2} {
 		g.Missing = missing
-		if got := alive(Overview{Master: 1, Groups: []GroupRow{g}}); got != want {
+		if got := clusterAlive(Overview{Master: 1, Groups: []GroupRow{g}}); got != want {
 			t.Errorf("%d missing: SHOW CLUSTER ALIVE is %d, want %d", missing, got, want)
 		}
 	}

@@ -42,7 +42,7 @@ const (
 	Bootstrapping                   // a member without a View: the first host of a new cluster, or one that lost its cache
 	Serving
 	Dropped // the mnode leader rejects its reports, so its metadata is no longer updated
-	OldCopy // its data directory is stale (R42)
+	Stale   // its data directory is stale (R42)
 )
 
 func (s ReadyState) String() string {
@@ -68,8 +68,8 @@ func (r Readiness) Err() error {
 // transient reports whether the state is transient, so that the host will serve shortly.
 func (r Readiness) transient() bool { return r.State == Starting || r.State == Bootstrapping }
 
-// asked returns the state after a failed attempt to enter a cluster. s is Outside or Unadmitted.
-func (r Readiness) asked(s ReadyState, what string) Readiness {
+// joinFailed returns the state after a failed attempt to enter a cluster. s is Outside or Unadmitted.
+func (r Readiness) joinFailed(s ReadyState, what string) Readiness {
 	if r.State > Unadmitted {
 		return r
 	}
@@ -84,17 +84,17 @@ func (r Readiness) admitted() Readiness {
 	return Readiness{State: Starting, What: "this host is starting"}
 }
 
-// runs returns the state after the host's replicas have started.
-func (r Readiness) runs() Readiness {
+// replicasStarted returns the state after the host's replicas have started.
+func (r Readiness) replicasStarted() Readiness {
 	if r.State != Starting {
 		return r
 	}
 	return Readiness{State: Bootstrapping, What: "this host is waiting for the cluster's metadata"}
 }
 
-// recorded moves from Bootstrapping to Serving if v contains the cluster's initial metadata. The
+// withView moves from Bootstrapping to Serving if v contains the cluster's initial metadata. The
 // host may have had v before it reached Bootstrapping.
-func (r Readiness) recorded(v *mnode.View) Readiness {
+func (r Readiness) withView(v *mnode.View) Readiness {
 	if r.State != Bootstrapping || len(v.Users) == 0 {
 		return r
 	}
@@ -105,7 +105,7 @@ func (r Readiness) recorded(v *mnode.View) Readiness {
 // empty if the leader accepted the report. A host sends reports once its replicas run.
 func (r Readiness) reported(refusal string) Readiness {
 	switch {
-	case r.State <= Unadmitted, r.State == OldCopy:
+	case r.State <= Unadmitted, r.State == Stale:
 	case refusal != "":
 		return Readiness{State: Dropped, What: refusal}
 	case r.State == Dropped:
@@ -115,33 +115,33 @@ func (r Readiness) reported(refusal string) Readiness {
 }
 
 // stale returns the final state Stale. The first reason is kept.
-func (r Readiness) outdated(what, next string) Readiness {
-	if r.State == OldCopy {
+func (r Readiness) stale(what, next string) Readiness {
+	if r.State == Stale {
 		return r
 	}
-	return Readiness{State: OldCopy, What: what, Next: next}
+	return Readiness{State: Stale, What: what, Next: next}
 }
 
 // readiness holds the current Readiness. It is safe for concurrent use.
 type readiness struct {
 	mu      sync.Mutex
-	now     atomic.Pointer[Readiness] // replaced with mu held; nil means the zero value
+	current atomic.Pointer[Readiness] // replaced with mu held; nil means the zero value
 	changed loop.Signal
 }
 
 func (x *readiness) get() Readiness {
-	if r := x.now.Load(); r != nil {
+	if r := x.current.Load(); r != nil {
 		return *r
 	}
 	return Readiness{}
 }
 
 // step applies a state transition and notifies the watchers.
-func (x *readiness) step(news func(Readiness) Readiness) {
+func (x *readiness) step(transition func(Readiness) Readiness) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	next := news(x.get())
-	x.now.Store(&next)
+	next := transition(x.get())
+	x.current.Store(&next)
 	x.changed.Notify()
 }
 
@@ -150,11 +150,11 @@ func (h *Host) Readiness() Readiness { return h.readiness.get() }
 
 // AwaitReady returns nil once this host may serve clients, and otherwise Readiness.Err. It waits
 // only in transient states, until ctx ends or timeout has passed.
-func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
+func (h *Host) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	if r := h.Readiness(); !r.transient() {
 		return r.Err()
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		changed := h.readiness.changed.Watch()
@@ -170,14 +170,14 @@ func (h *Host) AwaitReady(ctx context.Context, patience time.Duration) error {
 	}
 }
 
-// BecomeOldCopy permanently stops this host from serving clients because its data directory is
+// MarkStale permanently stops this host from serving clients because its data directory is
 // stale. The arguments set Readiness.What and Readiness.Next.
-func (h *Host) BecomeOldCopy(what, next string) {
-	h.readiness.step(func(r Readiness) Readiness { return r.outdated(what, next) })
+func (h *Host) MarkStale(what, next string) {
+	h.readiness.step(func(r Readiness) Readiness { return r.stale(what, next) })
 }
 
-// firstReadiness returns the initial state of this host.
-func (h *Host) firstReadiness() Readiness {
+// initialReadiness returns the initial state of this host.
+func (h *Host) initialReadiness() Readiness {
 	switch {
 	case h.Dnode() != 0:
 		return Readiness{}.admitted()
@@ -185,10 +185,10 @@ func (h *Host) firstReadiness() Readiness {
 		return Readiness{What: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint)}
 	}
 	return Readiness{What: fmt.Sprintf("this host (%s) is not in a cluster yet: it is contacting %s; if it is not admitted, run %s there",
-		h.cfg.EndPoint, h.cfg.FirstEP, h.admission())}
+		h.cfg.EndPoint, h.cfg.FirstEP, h.createDnodeStatement())}
 }
 
-// waits records why this host has not entered a cluster yet.
-func (h *Host) waits(s ReadyState, what string) {
-	h.readiness.step(func(r Readiness) Readiness { return r.asked(s, what) })
+// setWaiting records why this host has not entered a cluster yet.
+func (h *Host) setWaiting(s ReadyState, what string) {
+	h.readiness.step(func(r Readiness) Readiness { return r.joinFailed(s, what) })
 }

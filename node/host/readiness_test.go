@@ -16,7 +16,7 @@ import (
 
 // TestReadinessScripts runs the scripts in testdata/readiness. Each command is an event, and its
 // output is the resulting state and the error for clients.
-func TestReadinessStories(t *testing.T) {
+func TestReadinessScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/readiness", func(t *testing.T, path string) {
 		var r Readiness
 		begun := &mnode.View{Users: []mnode.User{{Name: "root"}}}
@@ -24,23 +24,23 @@ func TestReadinessStories(t *testing.T) {
 			text := strings.TrimSpace(d.Input)
 			switch d.Cmd {
 			case "not-let-in":
-				r = r.asked(Outside, text)
+				r = r.joinFailed(Outside, text)
 			case "told-to-type":
-				r = r.asked(Unadmitted, text)
+				r = r.joinFailed(Unadmitted, text)
 			case "let-in":
 				r = r.admitted()
 			case "replicas-run":
-				r = r.runs()
+				r = r.replicasStarted()
 			case "no-record":
-				r = r.recorded(&mnode.View{})
+				r = r.withView(&mnode.View{})
 			case "record":
-				r = r.recorded(begun)
+				r = r.withView(begun)
 			case "report-refused":
 				r = r.reported(text)
 			case "report-taken":
 				r = r.reported("")
 			case "old-copy":
-				r = r.outdated(text, "put the true one back")
+				r = r.stale(text, "put the true one back")
 			default:
 				d.Fatalf(t, "no such event")
 			}
@@ -56,7 +56,7 @@ func TestReadinessStories(t *testing.T) {
 func TestAwaitReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &Host{}
-		h.waits(Outside, "nobody answers")
+		h.setWaiting(Outside, "nobody answers")
 		await := func(ctx context.Context) (took time.Duration, err error) {
 			began := time.Now()
 			err = h.AwaitReady(ctx, time.Minute)
@@ -74,9 +74,9 @@ func TestAwaitReady(t *testing.T) {
 		if took, err := await(gone); took != 0 || err == nil {
 			t.Errorf("starting, and the client has gone: got %v after %v, want a refusal at once", err, took)
 		}
-		time.AfterFunc(time.Second, func() { h.readiness.step(Readiness.runs) })
+		time.AfterFunc(time.Second, func() { h.readiness.step(Readiness.replicasStarted) })
 		time.AfterFunc(2*time.Second, func() {
-			h.readiness.step(func(r Readiness) Readiness { return r.recorded(&mnode.View{Users: make([]mnode.User, 1)}) })
+			h.readiness.step(func(r Readiness) Readiness { return r.withView(&mnode.View{Users: make([]mnode.User, 1)}) })
 		})
 		if took, err := await(t.Context()); took != 2*time.Second || err != nil {
 			t.Errorf("starting, and then it serves: got %v after %v, want nil after 2 s", err, took)

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// retryReconcile is the delay before a failed reconciliation is retried.
-const retryReconcile = time.Second
+// reconcileRetryDelay is the delay before a failed reconciliation is retried.
+const reconcileRetryDelay = time.Second
 
 // attachStored starts every replica in the Record, without contacting other hosts. A replica that
 // cannot be opened is marked faulty and does not affect the others.
@@ -29,7 +29,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 	for _, x := range h.record.replicas() {
 		checkpointed, inLog := checkpoints[x.Group]
 		delete(checkpoints, x.Group)
-		switch r := atStart(x, inLog); r.state {
+		switch r := initialReplica(x, inLog); r.state {
 		case stateStored:
 			h.attach(ctx, r, checkpointed)
 		case stateFaulty:
@@ -62,7 +62,7 @@ func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
 		return
 	}
 	r.open = sm
-	h.advance(ctx, r.step(opened))
+	h.advance(ctx, r.step(eventOpened))
 }
 
 // advance stores r after a state transition, and starts its workers if it is now running.
@@ -72,11 +72,11 @@ func (h *Host) advance(ctx context.Context, r replica) {
 		return
 	}
 	if meta := r.open.meta; meta != nil {
-		h.begin(ctx, meta.Run)
-		h.begin(ctx, func(ctx context.Context) error { return h.follow(ctx, meta.mnode) })
+		h.startWorker(ctx, meta.Run)
+		h.startWorker(ctx, func(ctx context.Context) error { return h.followMnode(ctx, meta.mnode) })
 		return
 	}
-	h.begin(ctx, func(ctx context.Context) error {
+	h.startWorker(ctx, func(ctx context.Context) error {
 		if err := r.open.shard.Run(ctx); ctx.Err() == nil {
 			h.log.Info("vnode stopped", "group", r.Group, "reason", err) // it was closed with its group
 		}
@@ -98,7 +98,7 @@ func (h *Host) fail(ctx context.Context, r replica, reason string) {
 
 // reconcileLoop reconciles this host with each new View, and retries after failures.
 func (h *Host) reconcileLoop(ctx context.Context) error {
-	saved, inForce := &mnode.View{}, h.cfg.Arbitrator // the first View may not be from the cache
+	saved, activeArbitrator := &mnode.View{}, h.cfg.Arbitrator // the first View may not be from the cache
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	for {
@@ -119,17 +119,17 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		}
 		h.groups.DataHosts(v.DataHosts())
 		h.applyPeers(v) // the hints may be all that has changed
-		whole := h.followSecret(v) && h.followLevel(v)
-		inForce = h.logArbitratorMismatch(v, inForce)
+		complete := h.followSecret(v) && h.followLevel(v)
+		activeArbitrator = h.logArbitratorMismatch(v, activeArbitrator)
 		if h.followHistory(v) && h.reconcile(ctx, v) {
-			h.done.Store(uint64(v.Index))
+			h.reconciledIndex.Store(uint64(v.Index))
 		} else {
-			whole = false
+			complete = false
 		}
-		if !whole {
-			retry.Reset(retryReconcile)
+		if !complete {
+			retry.Reset(reconcileRetryDelay)
 		}
-		h.wakeReport.Ring()
+		h.wakeReport.Wake()
 	}
 }
 
@@ -149,23 +149,23 @@ func (h *Host) logArbitratorMismatch(v *mnode.View, was string) string {
 
 // reconcile removes, forms and creates local replicas to match v. It reports whether all steps
 // succeeded.
-func (h *Host) reconcile(ctx context.Context, v *mnode.View) (equal bool) {
+func (h *Host) reconcile(ctx context.Context, v *mnode.View) (ok bool) {
 	if v.Cluster.ID == 0 {
 		v = h.bootstrapView()
 	}
-	equal = true
+	ok = true
 	// Remove first, because v may assign this host a new replica of the same group.
 	for _, r := range h.replicas.due(doRemove, v, h.Self()) {
-		equal = h.remove(ctx, r) && equal
+		ok = h.remove(ctx, r) && ok
 	}
 	for _, r := range h.replicas.due(doForm, v, h.Self()) {
-		equal = h.form(ctx, r) && equal
+		ok = h.form(ctx, r) && ok
 	}
 	for _, r := range h.replicas.due(doWait, v, h.Self()) {
 		h.fail(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated (R40)")
 	}
-	equal = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && equal
-	return h.markCreated(ctx, h.replicas.due(doNote, v, h.Self())) && equal
+	ok = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && ok
+	return h.markCreated(ctx, h.replicas.due(doMarkCreated, v, h.Self())) && ok
 }
 
 // bootstrapView returns the View that the first host uses until the cluster has metadata. It
@@ -184,7 +184,7 @@ func (h *Host) bootstrapView() *mnode.View {
 func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done bool) {
 	records := make([]replicaRecord, len(list))
 	for i, r := range list {
-		list[i] = r.as(v, h.Self()).step(begun)
+		list[i] = r.assignedBy(v, h.Self()).step(eventBegun)
 		records[i] = list[i].replicaRecord
 	}
 	if err := h.record.put(records...); err != nil {
@@ -200,21 +200,21 @@ func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done 
 			done = false
 			continue
 		}
-		h.advance(ctx, r.step(opened))
+		h.advance(ctx, r.step(eventOpened))
 	}
 	return done
 }
 
 // markCreated marks the replicas as created in one write of the Record, and starts them. If the write
 // fails they stay open, because a store can be opened only once.
-func (h *Host) markCreated(ctx context.Context, made []replica) (done bool) {
-	running, records := slices.Clone(made), make([]replicaRecord, len(made))
-	for i, r := range made {
-		running[i] = r.step(noted)
+func (h *Host) markCreated(ctx context.Context, created []replica) (done bool) {
+	running, records := slices.Clone(created), make([]replicaRecord, len(created))
+	for i, r := range created {
+		running[i] = r.step(eventNoted)
 		records[i] = running[i].replicaRecord
 	}
 	if err := h.record.put(records...); err != nil {
-		for _, r := range made {
+		for _, r := range created {
 			h.fail(ctx, r, fmt.Sprintf("create: %v", err))
 		}
 		return false
@@ -251,7 +251,7 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 		if r.open.shard != nil {
 			r.open.shard.Abandon()
 		}
-		r = r.step(dropped)
+		r = r.step(eventDropped)
 		if err = h.record.put(r.replicaRecord); err == nil {
 			h.replicas.put(r)
 		}
@@ -269,7 +269,7 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 		h.log.Error("removing replica failed", "group", r.Group, "err", err)
 		return false
 	}
-	h.replicas.put(r.step(gone))
+	h.replicas.put(r.step(eventGone))
 	h.log.Info("replica removed", "group", r.Group)
 	return true
 }
@@ -277,31 +277,31 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 // Backoff for asking the arbitrator about disconnected members. A member that has only crashed
 // soon returns at the same address, so the requests become less frequent.
 const (
-	lostFirst = 2 * time.Second // doubled up to lostMost
-	lostMost  = time.Minute
+	minLocateBackoff = 2 * time.Second // doubled up to maxLocateBackoff
+	maxLocateBackoff = time.Minute
 )
 
 // locateLostMembers asks the arbitrator for the addresses of disconnected members. The arbitrator
 // has a fixed address and stores the last endpoint of each host, so two hosts that have both moved
 // can find each other through it.
 func (h *Host) locateLostMembers(ctx context.Context) error {
-	wait := lostFirst
+	wait := minLocateBackoff
 	for {
 		if err := loop.Pause(ctx, wait); err != nil {
 			return nil
 		}
 		v := h.View()
 		if !h.anyMemberLost(v) {
-			wait = lostFirst
+			wait = minLocateBackoff
 			continue
 		}
-		wait = min(2*wait, lostMost)
+		wait = min(2*wait, maxLocateBackoff)
 		a, err := h.lookupArbitrator(ctx, v.Arbitrator.EndPoint)
 		if err != nil || a.Cluster != v.Cluster.ID {
 			continue // the connection status already shows the problem
 		}
-		if was := h.others.Load(); was == nil || !slices.Equal(*was, a.Others) {
-			h.others.Store(&a.Others)
+		if was := h.memberEndPoints.Load(); was == nil || !slices.Equal(*was, a.Others) {
+			h.memberEndPoints.Store(&a.Others)
 			h.HintsChanged()
 		}
 	}
@@ -309,8 +309,8 @@ func (h *Host) locateLostMembers(ctx context.Context) error {
 
 // anyMemberLost reports whether the arbitrator is connected and a member is not.
 func (h *Host) anyMemberLost(v *mnode.View) bool {
-	links := h.linked()
-	return links.to(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d mnode.Dnode) bool {
-		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.to(d.UUID)
+	links := h.linkStates()
+	return links.connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d mnode.Dnode) bool {
+		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.connected(d.UUID)
 	})
 }

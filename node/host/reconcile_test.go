@@ -9,17 +9,17 @@ import (
 
 // moveTo redirects all later writes of the Record to path, and returns the previous path.
 func (r *Record) moveTo(path string) (was string) {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.writeMu.Lock()
+	defer r.writeMu.Unlock()
 	was, r.path = r.path, path
 	return was
 }
 
 // A new replica survives a disk that is briefly full when the Record marks it as created. Its store
 // is already open at that point, and must not be opened twice.
-func TestReplicaThatCouldNotBeNoted(t *testing.T) {
+func TestReplicaSurvivesRecordWriteFailure(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		_, a, b := pair(t)
+		_, a, b := startPair(t)
 		var opened atomic.Int64
 		open := b.Host.open
 		b.Host.open = func(s Spec) (Shard, error) {
@@ -43,26 +43,26 @@ func TestReplicaThatCouldNotBeNoted(t *testing.T) {
 
 // A host crashes before it marks a new replica as created, and fails to open it at the next start.
 // Status reports omit such a replica, so the host must recreate it on its own.
-func TestUnnotedReplicaThatCannotBeOpened(t *testing.T) {
+func TestUnrecordedReplicaIsRecreated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		b.Host.open = func(s Spec) (Shard, error) {
 			b.record.moveTo(t.TempDir() + "/gone/host")
-			return openToy(s)
+			return openFakeShard(s)
 		}
 		created := make(chan error, 1)
 		go func() { created <- a.CreateDatabase(t.Context(), "demo", twoReplicas(1), "") }()
-		tc.until("b has opened the replica", func() bool { return b.replicas.get(2).state == stateMade })
+		tc.waitFor("b has opened the replica", func() bool { return b.replicas.get(2).state == stateMade })
 		b.kill()
 		var opened atomic.Int64
 		b.openShard = func(s Spec) (Shard, error) {
 			if opened.Add(1) == 1 {
 				return nil, syscall.ENOSPC
 			}
-			return openToy(s)
+			return openFakeShard(s)
 		}
 		b.start()
-		tc.until("it runs on b", func() bool { return b.replicas.get(2).state == stateRunning })
+		tc.waitFor("it runs on b", func() bool { return b.replicas.get(2).state == stateRunning })
 		if err := <-created; err != nil {
 			t.Error(err)
 		}

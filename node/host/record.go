@@ -44,15 +44,15 @@ type Identity struct {
 	Cluster       id.Cluster
 	Dnode         id.Host
 	Secret        peer.Secret
-	Number        uint32      `json:",omitempty"` // version number of Secret
-	Former        peer.Secret `json:",omitzero"`  // the previous secret, while it is valid
-	Bootstrapping bool        `json:"Founding"`   // the first command is not yet known to be in the log
+	SecretNumber  uint32      `json:"Number,omitempty"` // version number of Secret
+	Former        peer.Secret `json:",omitzero"`        // the previous secret, while it is valid
+	Bootstrapping bool        `json:"Founding"`         // the first command is not yet known to be in the log
 }
 
 // Peer returns the identity in the form that the transport uses.
 func (i *Identity) Peer() peer.Identity {
 	return peer.Identity{
-		Cluster: i.Cluster, Host: i.Dnode, Secret: i.Secret, Number: i.Number, Former: i.Former,
+		Cluster: i.Cluster, Host: i.Dnode, Secret: i.Secret, Number: i.SecretNumber, Former: i.Former,
 	}
 }
 
@@ -61,7 +61,7 @@ type phase uint8
 
 const (
 	phaseCreating phase = 0 // being created; not reported yet
-	phaseMade     phase = 1 // created and durable; if it is missing, it is lost
+	phaseCreated  phase = 1 // created and durable; if it is missing, it is lost
 	phaseRemoving phase = 2 // being removed; parts may remain
 )
 
@@ -76,17 +76,17 @@ type replicaRecord struct {
 	Options  mnode.Options
 }
 
-// contents is the JSON payload of the Record's file.
-type contents struct {
-	Identity Identity
-	Level    level.Level     `json:",omitzero"` // cluster feature level; older binaries refuse to start
-	Starts   peer.Lineage    // this start and earlier ones (R42)
-	OldCopy  string          `json:",omitempty"` // why this directory is stale, and which peer detected it
-	Finder   id.UUID         `json:",omitzero"`  // the arbitrator that detected it; zero for a data host
-	Unheeded id.UUID         `json:",omitzero"`  // an arbitrator whose rejections are ignored
-	Replicas []replicaRecord // sorted by Group
-	Recovery *Recovery       `json:",omitempty"` // the last one (R35)
-	History  mnode.History   `json:",omitzero"`  // see Host.Origin
+// recordData is the JSON payload of the Record's file.
+type recordData struct {
+	Identity          Identity
+	Level             level.Level     `json:",omitzero"` // cluster feature level; older binaries refuse to start
+	Starts            peer.Lineage    // this start and earlier ones (R42)
+	StaleReason       string          `json:"OldCopy,omitempty"` // why this directory is stale, and which peer detected it
+	DetectedBy        id.UUID         `json:"Finder,omitzero"`   // the arbitrator that detected it; zero for a data host
+	IgnoredArbitrator id.UUID         `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
+	Replicas          []replicaRecord // sorted by Group
+	Recovery          *Recovery       `json:",omitempty"` // the last one (R35)
+	History           mnode.History   `json:",omitzero"`  // see Host.Origin
 }
 
 // A Record is the file that stores a host's identity and its list of replicas. The host must not
@@ -96,18 +96,18 @@ type Record struct {
 	boot uint64   // chosen at random for this start
 	lock *os.File // held until Close: one process per directory
 
-	// writing serializes changes. Unlike other locks it is held during file I/O, but readers do
+	// writeMu serializes changes. Unlike other locks it is held during file I/O, but readers do
 	// not take it.
-	writing sync.Mutex
-	now     atomic.Pointer[contents] // copy-on-write; nil until first read or written
+	writeMu sync.Mutex
+	current atomic.Pointer[recordData] // copy-on-write; nil until first read or written
 }
 
 // get returns the current contents, which the caller must not modify.
-func (r *Record) get() *contents {
-	if c := r.now.Load(); c != nil {
+func (r *Record) get() *recordData {
+	if c := r.current.Load(); c != nil {
 		return c
 	}
-	return &contents{}
+	return &recordData{}
 }
 
 // OpenRecord locks the data directory dir and reads its Record. In an empty directory it creates
@@ -189,7 +189,7 @@ func (r *Record) read(dir string) error {
 		if err := checkEmpty(dir); err != nil {
 			return err
 		}
-		return r.change(func(c *contents) {
+		return r.update(func(c *recordData) {
 			c.Identity.Key = peer.NewKey()
 			c.Identity.UUID = c.Identity.Key.UUID()
 		})
@@ -197,7 +197,7 @@ func (r *Record) read(dir string) error {
 		return fmt.Errorf("open host record: %w", err)
 	}
 	c, err := decodeRecord(b)
-	r.now.Store(&c)
+	r.current.Store(&c)
 	return err
 }
 
@@ -209,41 +209,41 @@ func (r *Record) Begin(sequence uint64) error {
 		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: part of the data directory is stale; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
 			sequence, last.Boot, last.Sequence)
 	}
-	return r.change(func(c *contents) { c.Starts = c.Starts.Next(r.boot, sequence) })
+	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.boot, sequence) })
 }
 
 // Lineage returns the history of this directory's starts.
 func (r *Record) Lineage() peer.Lineage { return r.get().Starts }
 
-// OldCopy returns why this directory was marked as stale, or "" if it was not. A stale directory
+// StaleReason returns why this directory was marked as stale, or "" if it was not. A stale directory
 // must not serve.
-func (r *Record) OldCopy() string { return r.get().OldCopy }
+func (r *Record) StaleReason() string { return r.get().StaleReason }
 
-// Finder returns the arbitrator that detected this directory as stale. It is zero if a data host
+// DetectedBy returns the arbitrator that detected this directory as stale. It is zero if a data host
 // did, or if the directory is not stale.
-func (r *Record) Finder() id.UUID { return r.get().Finder }
+func (r *Record) DetectedBy() id.UUID { return r.get().DetectedBy }
 
-// MarkOldCopy durably marks the directory as stale, because the peer that detected it may be
+// MarkStale durably marks the directory as stale, because the peer that detected it may be
 // down at the next start. The first reason is kept. arbitrator is that peer, or zero for a data host.
-func (r *Record) MarkOldCopy(why string, arbitrator id.UUID) error {
-	if r.OldCopy() != "" {
+func (r *Record) MarkStale(why string, arbitrator id.UUID) error {
+	if r.StaleReason() != "" {
 		return nil
 	}
-	return r.change(func(c *contents) { c.OldCopy, c.Finder = why, arbitrator })
+	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy = why, arbitrator })
 }
 
 // Trust clears the stale mark at an operator's request, if an arbitrator set it. It returns an
 // error if a data host set it, because a data host has rows to compare with.
 func (r *Record) Trust() error {
 	now := r.get()
-	why, finder := now.OldCopy, now.Finder
+	why, detectedBy := now.StaleReason, now.DetectedBy
 	switch {
 	case why == "":
 		return nil
-	case finder.IsZero():
+	case detectedBy.IsZero():
 		return fmt.Errorf("a data host found that this data directory is stale (%s): this cannot be overridden; restore the current data directory", why)
 	}
-	return r.change(func(c *contents) { c.OldCopy, c.Finder, c.Unheeded = "", id.UUID{}, finder })
+	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy, c.IgnoredArbitrator = "", id.UUID{}, detectedBy })
 }
 
 // checkEmpty rejects a directory that has data but no Record: treating it as a new host would
@@ -265,8 +265,8 @@ func checkEmpty(dir string) error {
 	return mounts.Check(dir)
 }
 
-func decodeRecord(b []byte) (contents, error) {
-	var c contents
+func decodeRecord(b []byte) (recordData, error) {
+	var c recordData
 	if err := json.Unmarshal(b, &c); err != nil {
 		return c, fmt.Errorf("read host record: %w", err)
 	}
@@ -302,11 +302,11 @@ func (r *Record) level() level.Level { return r.get().Level }
 // Boot returns the random number of this start. With a counter, it forms statement IDs (R46).
 func (r *Record) Boot() uint64 { return r.boot }
 
-// change applies edit to a copy of the contents and replaces the file atomically. On error, the
+// update applies edit to a copy of the contents and replaces the file atomically. On error, the
 // contents are unchanged.
-func (r *Record) change(edit func(c *contents)) error {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+func (r *Record) update(edit func(c *recordData)) error {
+	r.writeMu.Lock()
+	defer r.writeMu.Unlock()
 	next := *r.get()
 	next.Replicas = slices.Clone(next.Replicas)
 	edit(&next)
@@ -317,7 +317,7 @@ func (r *Record) change(edit func(c *contents)) error {
 	if err := checkfile.Write(r.path, recordMagic, b); err != nil {
 		return fmt.Errorf("write host record: %w", err)
 	}
-	r.now.Store(&next)
+	r.current.Store(&next)
 	return nil
 }
 
@@ -331,7 +331,7 @@ func (r *Record) put(list ...replicaRecord) error {
 	if len(list) == 0 {
 		return nil
 	}
-	return r.change(func(c *contents) {
+	return r.update(func(c *recordData) {
 		for _, x := range list {
 			i, found := slices.BinarySearchFunc(c.Replicas, x.Group, func(r replicaRecord, g id.Group) int { return int(r.Group) - int(g) })
 			if found {
@@ -345,7 +345,7 @@ func (r *Record) put(list ...replicaRecord) error {
 
 // forget removes the entry of a replica whose data has been deleted.
 func (r *Record) forget(g id.Group) error {
-	return r.change(func(c *contents) {
+	return r.update(func(c *recordData) {
 		c.Replicas = slices.DeleteFunc(c.Replicas, func(x replicaRecord) bool { return x.Group == g })
 	})
 }
@@ -386,22 +386,22 @@ func randomUint64() uint64 {
 // A Recovery records an operator's decision that this host continues alone and abandons the other
 // data hosts (R35). Their directories are never admitted again.
 type Recovery struct {
-	At       time.Time
-	On       string // this host's end point
-	Survivor id.Host
-	Replicas []mnode.Renumbered
-	GivenUp  []id.UUID
-	History  mnode.History `json:",omitzero"` // the history that this recovery starts
-	// Over means that another host had been recovered earlier, and an operator declared it lost.
+	At        time.Time
+	On        string // this host's end point
+	Survivor  id.Host
+	Replicas  []mnode.Renumbered
+	Abandoned []id.UUID     `json:"GivenUp"`
+	History   mnode.History `json:",omitzero"` // the history that this recovery starts
+	// Overrides means that another host had been recovered earlier, and an operator declared it lost.
 	// That host has abandoned this one too, so its rejections are ignored if it returns.
-	Over bool `json:",omitempty"`
+	Overrides bool `json:"Over,omitempty"`
 	// Done is false while the WAL is being rewritten. The host must not start from a partly
 	// recovered directory.
 	Done bool
 }
 
-// maxGivenUp limits the number of abandoned directories that are stored. The newest are kept.
-const maxGivenUp = 64
+// maxAbandoned limits the number of abandoned directories that are stored. The newest are kept.
+const maxAbandoned = 64
 
 // Recovery returns the last recovery, and whether there was one.
 func (r *Record) Recovery() (Recovery, bool) {
@@ -415,11 +415,11 @@ func (r *Record) Recovery() (Recovery, bool) {
 // BeginRecovery saves the plan for rewriting the WAL. The host cannot start again until
 // EndRecovery has returned.
 func (r *Record) BeginRecovery(plan Recovery) error {
-	return r.change(func(c *contents) {
+	return r.update(func(c *recordData) {
 		if c.Recovery != nil {
-			plan.GivenUp = append(plan.GivenUp, c.Recovery.GivenUp...)
+			plan.Abandoned = append(plan.Abandoned, c.Recovery.Abandoned...)
 		}
-		plan.GivenUp = plan.GivenUp[:min(len(plan.GivenUp), maxGivenUp)]
+		plan.Abandoned = plan.Abandoned[:min(len(plan.Abandoned), maxAbandoned)]
 		plan.Done = false
 		c.Recovery = &plan
 	})
@@ -427,12 +427,12 @@ func (r *Record) BeginRecovery(plan Recovery) error {
 
 // EndRecovery records that the WAL has been rewritten, and renumbers the replicas. Its argument
 // sets Recovery.Overrides.
-func (r *Record) EndRecovery(over bool) error {
-	return r.change(func(c *contents) {
+func (r *Record) EndRecovery(overrides bool) error {
+	return r.update(func(c *recordData) {
 		done := *c.Recovery
-		done.Done, done.Over = true, over
+		done.Done, done.Overrides = true, overrides
 		c.Recovery, c.History = &done, c.History.Later(done.History)
-		c.OldCopy = "" // MayRecover allows this mark only on an abandoned directory
+		c.StaleReason = "" // CheckRecoverable allows this mark only on an abandoned directory
 		for i, x := range c.Replicas {
 			at := slices.IndexFunc(done.Replicas, func(n mnode.Renumbered) bool { return n.Group == x.Group && n.From == x.Replica })
 			if at >= 0 {
@@ -442,10 +442,10 @@ func (r *Record) EndRecovery(over bool) error {
 	})
 }
 
-// MayRecover returns an error if the directory is stale. A directory that was only abandoned by
+// CheckRecoverable returns an error if the directory is stale. A directory that was only abandoned by
 // another recovery may be recovered with the arbitrator's permission.
-func (r *Record) MayRecover() error {
-	if why := r.OldCopy(); why != "" && peer.CauseOf(why) != peer.Abandoned {
+func (r *Record) CheckRecoverable() error {
+	if why := r.StaleReason(); why != "" && peer.CauseOf(why) != peer.Abandoned {
 		return fmt.Errorf("this data directory is stale (%s): it cannot be recovered", why)
 	}
 	return nil
@@ -463,18 +463,18 @@ func (r *Record) CheckRecovered() error {
 // arbitrator that the operator has overridden, or a directory abandoned by a recovery with
 // Overrides set.
 func (r *Record) IgnoresRejection(u id.UUID) bool {
-	if !u.IsZero() && u == r.get().Unheeded {
+	if !u.IsZero() && u == r.get().IgnoredArbitrator {
 		return true
 	}
 	plan, _ := r.Recovery()
-	return plan.Over && r.CheckAbandoned(u) != nil
+	return plan.Overrides && r.CheckAbandoned(u) != nil
 }
 
 // CheckAbandoned returns an error if a recovery on this host abandoned directory u.
 func (r *Record) CheckAbandoned(u id.UUID) error {
 	plan, was := r.Recovery()
-	if !was || !plan.Done || !slices.Contains(plan.GivenUp, u) {
+	if !was || !plan.Done || !slices.Contains(plan.Abandoned, u) {
 		return nil
 	}
-	return fmt.Errorf("%s on %s at %s", peer.GivenUp, plan.On, plan.At.UTC().Format(time.RFC3339))
+	return fmt.Errorf("%s on %s at %s", peer.AbandonedPrefix, plan.On, plan.At.UTC().Format(time.RFC3339))
 }

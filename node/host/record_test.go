@@ -13,7 +13,7 @@ func TestRecordIsReadWhileItIsWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	err = r.change(func(*contents) {
+	err = r.update(func(*recordData) {
 		read := make(chan struct{})
 		go func() {
 			defer close(read)

@@ -13,7 +13,7 @@ import (
 // permanently has the new replica IDs and the abandoned directories.
 func TestRecoveryIsAllOrNothing(t *testing.T) {
 	dir, lost := t.TempDir(), id.UUID{1}
-	again := func(r *Record) *Record {
+	reopen := func(r *Record) *Record {
 		t.Helper()
 		if r != nil {
 			if err := r.Close(); err != nil {
@@ -26,22 +26,22 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 		}
 		return r
 	}
-	r := again(nil)
-	if err := r.put(replicaRecord{Group: 1, Replica: 2, Phase: phaseMade}, replicaRecord{Group: 5, Replica: 2, Phase: phaseCreating}); err != nil {
+	r := reopen(nil)
+	if err := r.put(replicaRecord{Group: 1, Replica: 2, Phase: phaseCreated}, replicaRecord{Group: 5, Replica: 2, Phase: phaseCreating}); err != nil {
 		t.Fatal(err)
 	}
-	plan := Recovery{At: time.Unix(1e9, 0), On: "b:6030", Replicas: []mnode.Renumbered{{Group: 1, From: 2, To: 1004}}, GivenUp: []id.UUID{lost}}
+	plan := Recovery{At: time.Unix(1e9, 0), On: "b:6030", Replicas: []mnode.Renumbered{{Group: 1, From: 2, To: 1004}}, Abandoned: []id.UUID{lost}}
 	if err := r.BeginRecovery(plan); err != nil {
 		t.Fatal(err)
 	}
-	r = again(r)
+	r = reopen(r)
 	if err := r.CheckRecovered(); err == nil || r.CheckAbandoned(lost) != nil {
 		t.Errorf("interrupted recovery: CheckRecovered = %v, CheckAbandoned = %v", err, r.CheckAbandoned(lost))
 	}
 	if err := r.EndRecovery(false); err != nil {
 		t.Fatal(err)
 	}
-	r = again(r)
+	r = reopen(r)
 	defer r.Close()
 	if err := r.CheckRecovered(); err != nil {
 		t.Errorf("done: %v", err)
@@ -59,7 +59,7 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 		t.Errorf("another directory: %v", err)
 	}
 
-	if err := r.BeginRecovery(Recovery{GivenUp: []id.UUID{{3}}}); err != nil {
+	if err := r.BeginRecovery(Recovery{Abandoned: []id.UUID{{3}}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.EndRecovery(false); err != nil {
@@ -74,16 +74,16 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	if err := r.EndRecovery(true); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.MarkOldCopy("found by dnode 1 (a:6030): "+r.CheckAbandoned(lost).Error(), id.UUID{}); err != nil {
+	if err := r.MarkStale("found by dnode 1 (a:6030): "+r.CheckAbandoned(lost).Error(), id.UUID{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.MayRecover(); err != nil {
+	if err := r.CheckRecoverable(); err != nil {
 		t.Errorf("an abandoned host cannot be recovered: %v", err)
 	}
-	if err := r.EndRecovery(true); err != nil || r.OldCopy() != "" {
-		t.Errorf("still marked as stale after recovery: %q, %v", r.OldCopy(), err)
+	if err := r.EndRecovery(true); err != nil || r.StaleReason() != "" {
+		t.Errorf("still marked as stale after recovery: %q, %v", r.StaleReason(), err)
 	}
-	if err := r.MarkOldCopy("found by the arbitrator: it ends at 7", id.UUID{}); err != nil || r.MayRecover() == nil {
+	if err := r.MarkStale("found by the arbitrator: it ends at 7", id.UUID{}); err != nil || r.CheckRecoverable() == nil {
 		t.Errorf("a stale directory can be recovered: %v", err)
 	}
 	if !r.IgnoresRejection(lost) || r.IgnoresRejection(id.UUID{2}) {

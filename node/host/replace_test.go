@@ -42,7 +42,7 @@ func dnodes(h *testHost, g id.Group) []id.Host {
 // A wiped host gets its dnode ID back, and every replica gets a new ID.
 func TestRestoredHost(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		db := createDemo(t, a, 1)
 		g := db.Groups[0]
 		write(t, a, g, "one")
@@ -52,7 +52,7 @@ func TestRestoredHost(t *testing.T) {
 		}
 		was := b.Self()
 		b.wipe(77)
-		tc.until("a detects the new directory", func() bool {
+		tc.waitFor("a detects the new directory", func() bool {
 			d := a.Overview().Dnodes[1]
 			return d.Status == DnodeOffline && d.Cause == mnode.NewDirectory
 		})
@@ -63,32 +63,32 @@ func TestRestoredHost(t *testing.T) {
 		if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("every replica is restored", func() bool {
-			return b.Dnode() == 2 && b.Self() != was && settled(a) && votes(a, g) == 3 && votes(b, id.Mnode) == 3
+		tc.waitFor("every replica is restored", func() bool {
+			return b.Dnode() == 2 && b.Self() != was && settled(a) && countVoters(a, g) == 3 && countVoters(b, id.Mnode) == 3
 		})
-		tc.until("b has all rows", func() bool { return strings.Join(rows(b, g), " ") == "one two" })
+		tc.waitFor("b has all rows", func() bool { return strings.Join(rows(b, g), " ") == "one two" })
 		rec, _ := a.View().Group(g)
 		if m, _ := rec.On(b.Self()); m.Replica != 4 {
 			t.Errorf("its replica has id %d, want 4, never used before", m.Replica)
 		}
 		a.kill()
 		write(t, b, g, "three")
-		tc.until("ready alone", func() bool { return b.Overview().Groups[0].Onlines == 1 })
+		tc.waitFor("ready alone", func() bool { return b.Overview().Groups[0].Onlines == 1 })
 	})
 }
 
 // RESTORE DNODE does not silently discard the only replica of a vgroup. Its database must be
 // dropped first.
-func TestRestoreOfTheOnlyCopy(t *testing.T) {
+func TestRestoreRefusesToLoseOnlyReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		one := mnode.DefaultOptions()
 		one.Vgroups = 4
 		if err := a.CreateDatabase(t.Context(), "single", one, ""); err != nil {
 			t.Fatal(err)
 		}
 		b.wipe(78)
-		tc.until("a knows that b is empty", func() bool { return a.Overview().Dnodes[1].Cause == mnode.NewDirectory })
+		tc.waitFor("a knows that b is empty", func() bool { return a.Overview().Dnodes[1].Cause == mnode.NewDirectory })
 		if err := a.RestoreDnode(t.Context(), 2, ""); err == nil || !strings.Contains(err.Error(), "only copy of a part of database single") {
 			t.Errorf("got %v, want an error that names the data at risk", err)
 		}
@@ -98,19 +98,19 @@ func TestRestoreOfTheOnlyCopy(t *testing.T) {
 		if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("it is back", func() bool { return b.Dnode() == 2 && settled(a) && len(a.View().Databases) == 0 })
+		tc.waitFor("it is back", func() bool { return b.Dnode() == 2 && settled(a) && len(a.View().Databases) == 0 })
 	})
 }
 
 // A restore resumes after a crash of the restored host, the survivor or the arbitrator at any time.
-func TestRestoreGoesOnAfterDeaths(t *testing.T) {
+func TestRestoreResumesAfterCrashes(t *testing.T) {
 	for n := range 10 {
 		bubble(t, func(t *testing.T) {
-			tc, a, b := pair(t)
+			tc, a, b := startPair(t)
 			db := createDemo(t, a, 2)
 			write(t, a, db.Groups[0], "one")
 			b.wipe(77)
-			tc.until("a is alone", func() bool { return a.Overview().Dnodes[1].Status == DnodeOffline })
+			tc.waitFor("a is alone", func() bool { return a.Overview().Dnodes[1].Status == DnodeOffline })
 			if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {
 				t.Fatal(err)
 			}
@@ -131,8 +131,8 @@ func TestRestoreGoesOnAfterDeaths(t *testing.T) {
 				tc.arb.up = true
 				tc.mu.Unlock()
 			}
-			tc.until("every replica is restored", func() bool {
-				return b.Dnode() == 2 && settled(a) && votes(a, db.Groups[1]) == 3 && strings.Join(rows(b, db.Groups[0]), " ") == "one"
+			tc.waitFor("every replica is restored", func() bool {
+				return b.Dnode() == 2 && settled(a) && countVoters(a, db.Groups[1]) == 3 && strings.Join(rows(b, db.Groups[0]), " ") == "one"
 			})
 		})
 	}
@@ -141,13 +141,13 @@ func TestRestoreGoesOnAfterDeaths(t *testing.T) {
 // A replaced directory that reappears is no longer a member.
 func TestReplacedDirectoryStaysOut(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		dir, disk := b.dir, b.disk
 		b.wipe(77)
 		if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("restored", func() bool { return b.Dnode() == 2 && settled(a) && votes(a, id.Mnode) == 3 })
+		tc.waitFor("restored", func() bool { return b.Dnode() == 2 && settled(a) && countVoters(a, id.Mnode) == 3 })
 		now := b.Self()
 		b.kill()
 		b.dir, b.disk = dir, disk
@@ -166,13 +166,13 @@ func TestReplacedDirectoryStaysOut(t *testing.T) {
 // is lost.
 func TestAlterReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		c := tc.addHost(addrC, 3)
 		if _, err := b.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
 		c.start()
-		tc.until("metadata on all three", func() bool { return votes(c, id.Mnode) == 3 && settled(a) && c.Dnode() == 3 })
+		tc.waitFor("metadata on all three", func() bool { return countVoters(c, id.Mnode) == 3 && settled(a) && c.Dnode() == 3 })
 		db := createDemo(t, c, 3)
 		written := ""
 		for i, n := range []int{3, 2, 1, 2, 3, 1} {
@@ -183,7 +183,7 @@ func TestAlterReplica(t *testing.T) {
 			if err := c.Exec(t.Context(), mnode.AlterReplica{Name: "demo", Replica: n}); err != nil {
 				t.Fatal(err)
 			}
-			tc.until("every group has the requested replicas", func() bool {
+			tc.waitFor("every group has the requested replicas", func() bool {
 				ok := settled(a) && settled(b) && settled(c)
 				for _, g := range db.Groups {
 					rec, _ := a.View().Group(g)
@@ -193,7 +193,7 @@ func TestAlterReplica(t *testing.T) {
 				return ok
 			})
 			for _, g := range db.Groups {
-				tc.until("every replica has everything", func() bool {
+				tc.waitFor("every replica has everything", func() bool {
 					have := 0
 					for _, h := range []*testHost{a, b, c} {
 						if strings.Join(rows(h, g), " ") == written {
@@ -222,13 +222,13 @@ func TestAlterReplica(t *testing.T) {
 // The replicas of a dropped dnode are moved to other hosts first.
 func TestDropMovesReplicas(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		c := tc.addHost(addrC, 3)
 		if _, err := b.CreateDnode(t.Context(), addrC, ""); err != nil {
 			t.Fatal(err)
 		}
 		c.start()
-		tc.until("metadata on all three", func() bool { return votes(c, id.Mnode) == 3 && settled(a) })
+		tc.waitFor("metadata on all three", func() bool { return countVoters(c, id.Mnode) == 3 && settled(a) })
 		one := twoReplicas(3)
 		one.Replica = 1
 		for name, o := range map[string]mnode.Options{"two": twoReplicas(2), "one": one} {
@@ -251,7 +251,7 @@ func TestDropMovesReplicas(t *testing.T) {
 		if err := a.DropDnode(t.Context(), gone); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the dnode is dropped", func() bool { d, _ := a.View().Dnode(gone); return d.Dropped && settled(a) })
+		tc.waitFor("the dnode is dropped", func() bool { d, _ := a.View().Dnode(gone); return d.Dropped && settled(a) })
 		for _, g := range a.View().Vgroups("") {
 			if slices.Contains(dnodes(a, g.ID), gone) {
 				t.Errorf("group %d is still on dnode %d", g.ID, gone)
@@ -264,7 +264,7 @@ func TestDropMovesReplicas(t *testing.T) {
 // ALTER CLUSTER ARBITRATOR fails unless an arbitrator responds. An empty endpoint removes it.
 func TestArbitratorIsSet(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: "nobody:6042"}); err == nil || !strings.Contains(err.Error(), "no arbitrator responds at nobody:6042") {
 			t.Errorf("got %v, want an error that no arbitrator responds", err)
 		}
@@ -274,11 +274,11 @@ func TestArbitratorIsSet(t *testing.T) {
 		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: ""}); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("none is left", func() bool { return votes(a, id.Mnode) == 2 && settled(a) && len(a.View().Former) == 0 })
+		tc.waitFor("none is left", func() bool { return countVoters(a, id.Mnode) == 2 && settled(a) && len(a.View().Former) == 0 })
 		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: addrW}); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("it votes again", func() bool { return votes(a, id.Mnode) == 3 && settled(a) })
+		tc.waitFor("it votes again", func() bool { return countVoters(a, id.Mnode) == 3 && settled(a) })
 	})
 }
 
@@ -286,21 +286,21 @@ func TestArbitratorIsSet(t *testing.T) {
 // the offline host is removed (A27).
 func TestLongAbsence(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		for _, h := range []*testHost{a, b} {
 			h.kill()
 			h.edit = func(c *Config) { c.OfflineThreshold = 20 * time.Second }
 			h.start()
 		}
-		tc.until("the cluster is healthy", func() bool { return a.Overview().Alive == 1 })
+		tc.waitFor("the cluster is healthy", func() bool { return a.Overview().Alive == 1 })
 		b.kill()
-		tc.until("the removal is shown as blocked", func() bool { return a.Overview().Dnodes[1].RemovalBlocked != "" })
+		tc.waitFor("the removal is shown as blocked", func() bool { return a.Overview().Dnodes[1].RemovalBlocked != "" })
 		time.Sleep(time.Minute)
 		if d, _ := a.View().Dnode(2); d.Dropped || d.Dropping || !strings.HasPrefix(a.Overview().Dnodes[1].Reason, "REMOVAL_BLOCKED") {
 			t.Errorf("dnode 2 is %+v, %+v", d, a.Overview().Dnodes[1])
 		}
 		b.start()
-		tc.until("the offline time is cleared", func() bool { d, _ := a.View().Dnode(2); return d.OfflineSince.IsZero() })
+		tc.waitFor("the offline time is cleared", func() bool { d, _ := a.View().Dnode(2); return d.OfflineSince.IsZero() })
 
 		c := tc.addHost(addrC, 3)
 		c.edit = a.edit
@@ -308,10 +308,10 @@ func TestLongAbsence(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.start()
-		tc.until("metadata on all three", func() bool { return votes(c, id.Mnode) == 3 && settled(a) })
+		tc.waitFor("metadata on all three", func() bool { return countVoters(c, id.Mnode) == 3 && settled(a) })
 		createDemo(t, a, 3)
 		c.kill()
-		tc.until("it is removed, and its replicas are elsewhere", func() bool {
+		tc.waitFor("it is removed, and its replicas are elsewhere", func() bool {
 			d, _ := a.View().Dnode(3)
 			return d.Dropped && settled(a)
 		})

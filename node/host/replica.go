@@ -47,11 +47,11 @@ func (s replicaState) String() string {
 type replicaEvent uint8
 
 const (
-	begun   replicaEvent = iota // the Record marks it as being created
-	opened                      // its state and its log are durable and open
-	noted                       // the Record marks it as created
-	dropped                     // the Record marks it as being removed
-	gone                        // it is completely deleted
+	eventBegun   replicaEvent = iota // the Record marks it as being created
+	eventOpened                      // its state and its log are durable and open
+	eventNoted                       // the Record marks it as created
+	eventDropped                     // the Record marks it as being removed
+	eventGone                        // it is completely deleted
 )
 
 func (e replicaEvent) String() string {
@@ -67,22 +67,22 @@ type replica struct {
 	open  machine // set in stateMade and stateRunning
 }
 
-// atStart returns the initial state of a replica in the Record. inLog is whether the WAL has it.
-func atStart(x replicaRecord, inLog bool) replica {
+// initialReplica returns the initial state of a replica in the Record. inLog is whether the WAL has it.
+func initialReplica(x replicaRecord, inLog bool) replica {
 	r := replica{replicaRecord: x, state: stateCreating}
 	switch {
 	case x.Phase == phaseRemoving:
 		r.state = stateRemoving
 	case inLog:
 		r.state = stateStored
-	case x.Phase == phaseMade:
+	case x.Phase == phaseCreated:
 		r.state, r.fault = stateFaulty, "this replica is missing from the WAL: it must be replaced, not recreated (R40)"
 	}
 	return r
 }
 
-// as returns r with the ID, epoch and options that v assigns to the replica on host self.
-func (r replica) as(v *mnode.View, self id.UUID) replica {
+// assignedBy returns r with the ID, epoch and options that v assigns to the replica on host self.
+func (r replica) assignedBy(v *mnode.View, self id.UUID) replica {
 	g, _ := v.Group(r.Group)
 	m, _ := g.On(self)
 	db, _ := v.DatabaseOf(g)
@@ -93,17 +93,17 @@ func (r replica) as(v *mnode.View, self id.UUID) replica {
 // step returns r after event e. It panics if e is invalid in r's state.
 func (r replica) step(e replicaEvent) replica {
 	switch {
-	case e == begun && (r.state == stateAbsent || r.state == stateCreating):
+	case e == eventBegun && (r.state == stateAbsent || r.state == stateCreating):
 		r.state, r.Phase = stateCreating, phaseCreating
 		return r // keep the last fault until an attempt succeeds
-	case e == opened && (r.state == stateCreating || r.state == stateStored && r.Phase == phaseCreating):
+	case e == eventOpened && (r.state == stateCreating || r.state == stateStored && r.Phase == phaseCreating):
 		r.state = stateMade
-	case e == opened && r.state == stateStored, e == noted && r.state == stateMade:
-		r.state, r.Phase = stateRunning, phaseMade
-	case e == dropped && r.state != stateAbsent:
+	case e == eventOpened && r.state == stateStored, e == eventNoted && r.state == stateMade:
+		r.state, r.Phase = stateRunning, phaseCreated
+	case e == eventDropped && r.state != stateAbsent:
 		r.state, r.Phase, r.open = stateRemoving, phaseRemoving, machine{}
-	case e == gone && r.state == stateRemoving:
-		return absent(r.Group)
+	case e == eventGone && r.state == stateRemoving:
+		return absentReplica(r.Group)
 	default:
 		panic(fmt.Sprintf("replica of group %d: invalid event %v in state %v", r.Group, e, r.state))
 	}
@@ -120,19 +120,19 @@ func (r replica) failed(reason string) replica {
 	return r
 }
 
-// absent returns the state of a group that has no local replica.
-func absent(g id.Group) replica { return replica{replicaRecord: replicaRecord{Group: g}} }
+// absentReplica returns the state of a group that has no local replica.
+func absentReplica(g id.Group) replica { return replica{replicaRecord: replicaRecord{Group: g}} }
 
 // action is the next reconciliation step for a replica.
 type action uint8
 
 const (
-	doNothing action = iota
-	doRemove         // delete it permanently
-	doForm           // let it vote
-	doWait           // it is lost and is never recreated (R40); wait for the mnode to replace it
-	doCreate         // create it
-	doNote           // mark it as created in the Record, and start it
+	doNothing     action = iota
+	doRemove             // delete it permanently
+	doForm               // let it vote
+	doWait               // it is lost and is never recreated (R40); wait for the mnode to replace it
+	doCreate             // create it
+	doMarkCreated        // mark it as created in the Record, and start it
 )
 
 // next compares r, a replica on host self, with v and returns the action that is due.
@@ -162,7 +162,7 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 		case dropping, replaced:
 			return doRemove
 		case r.state == stateMade:
-			return doNote
+			return doMarkCreated
 		case r.state == stateRunning && known && g.State == mnode.Formed:
 			return doForm
 		case r.state == stateFaulty && r.Phase == phaseCreating && awaited:
@@ -189,7 +189,7 @@ func (r *replicas) get(g id.Group) replica {
 			return *x
 		}
 	}
-	return absent(g)
+	return absentReplica(g)
 }
 
 // list returns all replicas, sorted by group.
@@ -325,15 +325,15 @@ func (h *Host) createMachine(ctx context.Context, x replicaRecord, g mnode.Group
 // removeDir renames dir before deleting it, so that a crash cannot leave a partial store under
 // the original name.
 func removeDir(dir string) error {
-	doomed := dir + ".removed"
-	if err := os.RemoveAll(doomed); err != nil {
-		return fmt.Errorf("remove %s: %w", doomed, err)
+	trash := dir + ".removed"
+	if err := os.RemoveAll(trash); err != nil {
+		return fmt.Errorf("remove %s: %w", trash, err)
 	}
-	if err := os.Rename(dir, doomed); err != nil && !os.IsNotExist(err) {
+	if err := os.Rename(dir, trash); err != nil && !os.IsNotExist(err) {
 		return fmt.Errorf("remove %s: %w", dir, err)
 	}
-	if err := os.RemoveAll(doomed); err != nil {
-		return fmt.Errorf("remove %s: %w", doomed, err)
+	if err := os.RemoveAll(trash); err != nil {
+		return fmt.Errorf("remove %s: %w", trash, err)
 	}
 	return nil
 }

@@ -13,14 +13,14 @@ import (
 
 // TestReplicaScripts runs the scripts in testdata/replica. Each command changes the metadata of
 // group 2 or applies an event to the local replica. The output is its state and next action.
-func TestReplicaStories(t *testing.T) {
+func TestReplicaScripts(t *testing.T) {
 	self := id.UUID{1}
 	events := map[string]replicaEvent{}
-	for e := begun; e <= gone; e++ {
+	for e := eventBegun; e <= eventGone; e++ {
 		events[e.String()] = e
 	}
 	datadriven.Walk(t, "testdata/replica", func(t *testing.T, path string) {
-		r, v := absent(2), &mnode.View{Index: 1}
+		r, v := absentReplica(2), &mnode.View{Index: 1}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			switch d.Cmd {
 			case "record": // record <state> [replica=N] [joining]: N is this host's replica, if any
@@ -31,15 +31,15 @@ func TestReplicaStories(t *testing.T) {
 				r = r.failed(strings.TrimSpace(d.Input))
 			case "restart": // restart [log]: log means that the WAL has the replica
 				if r.state != stateAbsent {
-					r = atStart(r.replicaRecord, d.HasArg("log"))
+					r = initialReplica(r.replicaRecord, d.HasArg("log"))
 				}
 			default:
 				e, known := events[d.Cmd]
 				if !known {
 					d.Fatalf(t, "no such event")
 				}
-				if e == begun {
-					r = r.as(v, self)
+				if e == eventBegun {
+					r = r.assignedBy(v, self)
 				}
 				r = r.step(e)
 			}

@@ -24,12 +24,12 @@ func TestReplicaNext(t *testing.T) {
 		// The expected action for a replica in each state.
 		absent, creating, made, running, faulty action
 	}{
-		{"the group is unknown", nil, doNothing, doNothing, doNote, doNothing, doNothing},
-		{"it is new", group(creating, here), doCreate, doCreate, doNote, doNothing, doNothing},
-		{"it is new, and a member has no host yet", group(creating, here, unknown), doNothing, doNothing, doNote, doNothing, doNothing},
-		{"it is formed", group(formed, here), doWait, doWait, doNote, doForm, doNothing},
-		{"this replica joins it", group(formed, joining), doCreate, doCreate, doNote, doForm, doNothing},
-		{"this replica leaves it", group(formed, leaving), doNothing, doNothing, doNote, doForm, doNothing},
+		{"the group is unknown", nil, doNothing, doNothing, doMarkCreated, doNothing, doNothing},
+		{"it is new", group(creating, here), doCreate, doCreate, doMarkCreated, doNothing, doNothing},
+		{"it is new, and a member has no host yet", group(creating, here, unknown), doNothing, doNothing, doMarkCreated, doNothing, doNothing},
+		{"it is formed", group(formed, here), doWait, doWait, doMarkCreated, doForm, doNothing},
+		{"this replica joins it", group(formed, joining), doCreate, doCreate, doMarkCreated, doForm, doNothing},
+		{"this replica leaves it", group(formed, leaving), doNothing, doNothing, doMarkCreated, doForm, doNothing},
 		{"it has another replica of this host", group(formed, newer), doWait, doRemove, doRemove, doRemove, doRemove},
 		{"it has no replica of this host", group(formed), doNothing, doRemove, doRemove, doRemove, doRemove},
 		{"it is dropped", group(dropping, here), doNothing, doRemove, doRemove, doRemove, doRemove},
@@ -40,7 +40,7 @@ func TestReplicaNext(t *testing.T) {
 		} {
 			r := replica{replicaRecord: replicaRecord{Group: 2, Replica: replicaID, Epoch: 8}, state: state}
 			if state == stateRunning || state == stateFaulty {
-				r.Phase = phaseMade // testdata/replica/unnoted covers a faulty replica in phaseCreating
+				r.Phase = phaseCreated // testdata/replica/unnoted covers a faulty replica in phaseCreating
 			}
 			if got := r.next(&mnode.View{Index: 9, Groups: c.groups}, self); got != want {
 				t.Errorf("%s: next for a replica that is %v: got %v, want %v", c.name, state, got, want)

@@ -31,7 +31,7 @@ func (h *Host) reportLoop(ctx context.Context) error {
 	for {
 		changed := h.groups.Changed()
 		err := h.report(ctx)
-		h.noteRemoval(err)
+		h.updateReadiness(err)
 		if ctx.Err() == nil && failing != (err != nil) {
 			failing = err != nil
 			if failing {
@@ -41,7 +41,7 @@ func (h *Host) reportLoop(ctx context.Context) error {
 			}
 		}
 		interval := h.cfg.Interval
-		if unfinished(h.View()) {
+		if groupsChanging(h.View()) {
 			interval = min(interval, busyInterval)
 		}
 		select {
@@ -56,9 +56,9 @@ func (h *Host) reportLoop(ctx context.Context) error {
 	}
 }
 
-// noteRemoval updates the readiness from the result of a report. A host whose reports are
+// updateReadiness updates the readiness from the result of a report. A host whose reports are
 // rejected gets no more updates of users and tables, so it must not serve clients.
-func (h *Host) noteRemoval(err error) {
+func (h *Host) updateReadiness(err error) {
 	var coded interface{ SQLCode() uint16 }
 	switch {
 	case err == nil:
@@ -68,8 +68,8 @@ func (h *Host) noteRemoval(err error) {
 	}
 }
 
-// unfinished reports whether any group in v is being created, dropped or reconfigured.
-func unfinished(v *mnode.View) bool {
+// groupsChanging reports whether any group in v is being created, dropped or reconfigured.
+func groupsChanging(v *mnode.View) bool {
 	return slices.ContainsFunc(v.Groups, func(g mnode.Group) bool {
 		return g.State != mnode.Formed || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining || m.Leaving })
 	})
@@ -83,11 +83,11 @@ func (h *Host) report(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Interval)
 	defer cancel()
 	r := h.Report()
-	asked := time.Now()
+	sentAt := time.Now()
 	var answer mnode.ReportResponse
 	if m, err := h.master(); err == nil {
 		if answer, err = m.Report(r); err == nil {
-			h.handleReportReply(answer, asked)
+			h.handleReportReply(answer, sentAt)
 			return nil
 		}
 	}
@@ -102,7 +102,7 @@ func (h *Host) report(ctx context.Context) error {
 	if err := json.Unmarshal(reply, &answer); err != nil {
 		return fmt.Errorf("report: %w", err)
 	}
-	h.handleReportReply(answer, asked)
+	h.handleReportReply(answer, sentAt)
 	return nil
 }
 
@@ -112,15 +112,15 @@ func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 		h.log.Error("decoding the view from the mnode master failed", "err", err)
 	}
 	a.View = nil
-	if was := h.told.Load(); a.Reason != "" && (was == nil || was.answer.Reason != a.Reason) {
+	if was := h.lastReply.Load(); a.Reason != "" && (was == nil || was.response.Reason != a.Reason) {
 		h.log.Error("mnode master reports this host as not ready", "reason", a.Reason)
 	}
 	for i := range a.Tasks {
-		a.Tasks[i].Since = at.Add(-a.Tasks[i].For)
+		a.Tasks[i].Since = at.Add(-a.Tasks[i].Age)
 	}
-	h.told.Store(&reportReply{answer: a, at: at})
+	h.lastReply.Store(&reportReply{response: a, at: at})
 	if a.Master != h.Self() {
-		h.toldByOther.Store(h.told.Load())
+		h.lastRemoteReply.Store(h.lastReply.Load())
 	}
 	if m := h.metadata(); m != nil && a.Master != h.Self() {
 		m.SeedReports(a.Others, a.Tasks, at)
@@ -132,14 +132,14 @@ func (h *Host) Report() mnode.Report {
 	self := h.record.Identity()
 	r := mnode.Report{
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
-		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.Number,
-		History: h.View().UnrecordedHistory(self.Dnode, h.groups.History()), Done: id.Index(h.done.Load()), Seen: h.View().Index, Clock: time.Now(),
+		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.SecretNumber,
+		History: h.View().UnrecordedHistory(self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL,
 	}
 	if h.cfg.FillReport != nil {
 		h.cfg.FillReport(&r)
 	}
-	if arb := h.View().Arbitrator.UUID; h.linked().to(arb) {
+	if arb := h.View().Arbitrator.UUID; h.linkStates().connected(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
 	}
 	statuses := map[id.Group]consensus.Status{}
@@ -150,20 +150,20 @@ func (h *Host) Report() mnode.Report {
 		if x.Phase == phaseCreating {
 			continue // not reported until it is sure to survive a restart
 		}
-		line := mnode.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.shippedOf(x.Group)}
-		line.Group, line.Self = x.Group, x.Replica // the status is zero if the replica is not running
-		if line.Faulty != nil {
-			line.Fault = line.Faulty.Error()
+		group := mnode.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}
+		group.Group, group.Self = x.Group, x.Replica // the status is zero if the replica is not running
+		if group.Faulty != nil {
+			group.Fault = group.Faulty.Error()
 		}
-		if failed, ok := errors.AsType[*consensus.ApplyError](line.Faulty); ok {
-			line.FailedEntry = failed.Index
+		if failed, ok := errors.AsType[*consensus.ApplyError](group.Faulty); ok {
+			group.FailedEntry = failed.Index
 		}
 		if x.state == stateRunning && x.open.shard != nil {
 			tables, _ := x.open.shard.Counts()
-			line.Tables = int64(tables)
-			line.Usage = (*h.meters.Load())[x.Group].usage()
+			group.Tables = int64(tables)
+			group.Usage = (*h.meters.Load())[x.Group].usage()
 		}
-		r.Groups = append(r.Groups, line)
+		r.Groups = append(r.Groups, group)
 	}
 	return r
 }
@@ -192,8 +192,8 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 	if err != nil {
 		return nil, err
 	}
-	if h.cfg.Told != nil {
-		answer.Told = h.cfg.Told()
+	if h.cfg.Notified != nil {
+		answer.Notified = h.cfg.Notified()
 	}
 	return json.Marshal(answer)
 }
@@ -202,26 +202,26 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 //
 // Invariant: entries that are applied while catching up are not counted, as they were written earlier.
 type meter struct {
-	last reading
+	last sample
 	// Both sums decay at the same rate, so their ratio is unbiased from the first reading.
 	bytes, seconds float64
 	watched        time.Duration
 }
 
-// reading is one sample of a replica's size.
-type reading struct {
+// sample is one sample of a replica's size.
+type sample struct {
 	at              time.Time
 	stored, applied uint64 // as Shard.Size
 	upToDate        bool
 }
 
-// read returns m updated with r. The average is exponentially weighted, with the same mean sample
+// update returns m updated with r. The average is exponentially weighted, with the same mean sample
 // age as a simple average over window.
-func (m meter) read(r reading, window time.Duration) meter {
+func (m meter) update(r sample, window time.Duration) meter {
 	if span := r.at.Sub(m.last.at); m.last.upToDate && r.upToDate && r.applied >= m.last.applied && span > 0 {
-		kept := math.Exp(-2 * span.Seconds() / window.Seconds())
-		m.bytes = kept*m.bytes + float64(r.applied-m.last.applied)
-		m.seconds = kept*m.seconds + span.Seconds()
+		decay := math.Exp(-2 * span.Seconds() / window.Seconds())
+		m.bytes = decay*m.bytes + float64(r.applied-m.last.applied)
+		m.seconds = decay*m.seconds + span.Seconds()
 		m.watched += span
 	}
 	m.last = r
@@ -242,9 +242,9 @@ func (h *Host) measure(ctx context.Context) error {
 	for {
 		was, meters := *h.meters.Load(), map[id.Group]meter{}
 		for g, s := range h.Shards() {
-			r := reading{at: time.Now(), upToDate: h.UpToDate(g)}
+			r := sample{at: time.Now(), upToDate: h.UpToDate(g)}
 			r.stored, r.applied = s.Size()
-			meters[g] = was[g].read(r, h.cfg.Balance.Window())
+			meters[g] = was[g].update(r, h.cfg.Balance.Window())
 		}
 		h.meters.Store(&meters)
 		if loop.Pause(ctx, h.cfg.Interval) != nil {
@@ -253,31 +253,31 @@ func (h *Host) measure(ctx context.Context) error {
 	}
 }
 
-// NoteShipped sets the split progress of vgroup g for status reports. A change of round is
+// SetSplitProgress sets the split progress of vgroup g for status reports. A change of round is
 // reported at once, because clients may be waiting for it.
-func (h *Host) NoteShipped(g id.Group, s mnode.Shipped) {
-	was := h.shippedOf(g)
+func (h *Host) SetSplitProgress(g id.Group, s mnode.Shipped) {
+	was := h.splitProgress(g)
 	if s == (mnode.Shipped{}) {
-		h.shipped.Delete(g)
+		h.splits.Delete(g)
 	} else {
-		h.shipped.Store(g, s)
+		h.splits.Store(g, s)
 	}
 	if s.Round != was.Round {
-		h.wakeReport.Ring()
+		h.wakeReport.Wake()
 	}
 }
 
-func (h *Host) shippedOf(g id.Group) mnode.Shipped {
-	noted, _ := h.shipped.Load(g)
+func (h *Host) splitProgress(g id.Group) mnode.Shipped {
+	noted, _ := h.splits.Load(g)
 	s, _ := noted.(mnode.Shipped)
 	return s
 }
 
 // Others returns the other data hosts that this host is connected to.
 func (h *Host) Others() (list []id.UUID) {
-	links := h.linked()
+	links := h.linkStates()
 	for _, d := range h.View().Live() {
-		if d.UUID != h.Self() && links.to(d.UUID) {
+		if d.UUID != h.Self() && links.connected(d.UUID) {
 			list = append(list, d.UUID)
 		}
 	}
@@ -287,7 +287,7 @@ func (h *Host) Others() (list []id.UUID) {
 // URLs returns the client URL of each data host. It is empty for a host without a report.
 func (h *Host) URLs() map[id.Host]string {
 	urls := map[id.Host]string{}
-	reports := h.reported(time.Now())
+	reports := h.lastReports(time.Now())
 	for _, d := range h.View().Live() {
 		urls[d.ID] = reports[d.ID].report.URL
 	}
@@ -298,7 +298,7 @@ func (h *Host) URLs() map[id.Host]string {
 // Quotas returns the last reported limits of each host, however old the report is.
 func (h *Host) Quotas() map[id.Host]mnode.Quota {
 	quotas := map[id.Host]mnode.Quota{}
-	for n, k := range h.reported(time.Now()) {
+	for n, k := range h.lastReports(time.Now()) {
 		quotas[n] = k.report.Quota
 	}
 	return quotas

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// missing returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
-func missing(g mnode.Group, v *mnode.View) (lacks, joining int) {
+// missingReplicas returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
+func missingReplicas(g mnode.Group, v *mnode.View) (lacks, joining int) {
 	db, known := v.Database(g.Database)
 	if !known {
 		return 0, 0
@@ -78,19 +78,19 @@ func (o Overview) Losses() []Loss {
 			out = append(out, o.loss(d.ID))
 		}
 	}
-	if o.votes() {
+	if o.arbitratorVotes() {
 		out = append(out, o.loss(0))
 	}
 	return out
 }
 
-// votes reports whether the arbitrator is ready and responding.
-func (o Overview) votes() bool {
+// arbitratorVotes reports whether the arbitrator is ready and responding.
+func (o Overview) arbitratorVotes() bool {
 	return o.Arbitrator != nil && o.Arbitrator.Status == DnodeReady && !o.arbitratorSilent()
 }
 
 func (o Overview) loss(lost id.Host) Loss {
-	stops := func(g GroupRow) bool { return g.led() && !o.survives(g, lost) }
+	stops := func(g GroupRow) bool { return g.hasLeader() && !o.survives(g, lost) }
 	return Loss{Dnode: lost, Stops: o.objects(stops)}
 }
 
@@ -100,7 +100,7 @@ func (o Overview) loss(lost id.Host) Loss {
 // arbitrator's vote counts only if such a replica can reach it.
 func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	record, _ := o.View.Group(g.Group)
-	voters, alive, whole, helped := 0, 0, false, false
+	voters, alive, upToDate, hasVote := 0, 0, false, false
 	w, has := record.Witness()
 	has = has && !w.Joining
 	learners := learners(record)
@@ -114,23 +114,23 @@ func (o Overview) survives(g GroupRow, lost id.Host) bool {
 		}
 		alive++
 		if m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave && (g.Mode == consensus.ModeSync || !has) {
-			whole, helped = true, helped || o.arbitrated(m.Dnode)
+			upToDate, hasVote = true, hasVote || o.reachesArbitrator(m.Dnode)
 		}
 	}
 	if has {
 		voters++
-		if lost != 0 && helped && o.votes() && g.Refusal == 0 {
+		if lost != 0 && hasVote && o.arbitratorVotes() && g.Refusal == 0 {
 			alive++
 		}
 	}
-	return whole && alive > voters/2
+	return upToDate && alive > voters/2
 }
 
-// arbitrated reports whether a host can get the arbitrator's vote in time.
-func (o Overview) arbitrated(host id.Host) bool {
+// reachesArbitrator reports whether a host can get the arbitrator's vote in time.
+func (o Overview) reachesArbitrator(host id.Host) bool {
 	far := func(f alarm.Finding) bool { return f.Code == alarm.ArbitratorFar }
 	return slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool {
-		return d.ID == host && d.Arbitrated && !slices.ContainsFunc(d.Findings, far)
+		return d.ID == host && d.ReachesArbitrator && !slices.ContainsFunc(d.Findings, far)
 	})
 }
 
@@ -163,15 +163,15 @@ func (o Overview) Refusals() map[id.Host][]string {
 	return out
 }
 
-// alive returns the result of SHOW CLUSTER ALIVE; see Overview.Alive.
-func alive(o Overview) int {
+// clusterAlive returns the result of SHOW CLUSTER ALIVE; see Overview.Alive.
+func clusterAlive(o Overview) int {
 	masters, full := 0, len(o.Refusals()) == 0
 	for _, g := range o.Groups {
-		if g.led() {
+		if g.hasLeader() {
 			masters++
 		}
 		extra := max(g.Joining-g.Missing, 0) // replicas being added for a move are not required
-		if !g.led() || g.Onlines < len(g.Members)-extra {
+		if !g.hasLeader() || g.Onlines < len(g.Members)-extra {
 			full = false
 		}
 	}
@@ -190,12 +190,12 @@ func alive(o Overview) int {
 }
 
 // ReportSoon triggers a status report before the next interval. It does not block.
-func (h *Host) ReportSoon() { h.wakeReport.Ring() }
+func (h *Host) ReportSoon() { h.wakeReport.Wake() }
 
 // FullMembers maps each vgroup that has an in-sync replica on another host that rejects rows to
 // such a host. It is cheap if no host rejects rows.
 func (h *Host) FullMembers() map[id.Group]id.Host {
-	if !h.heardOfFull() {
+	if !h.anyDiskFull() {
 		return nil
 	}
 	o, full := h.Overview(), map[id.Group]id.Host{}
@@ -209,10 +209,10 @@ func (h *Host) FullMembers() map[id.Group]id.Host {
 	return full
 }
 
-// heardOfFull reports whether any host's last report has RefusesRows set.
-func (h *Host) heardOfFull() bool {
-	for _, k := range h.reported(time.Now()) {
-		if k.report.RefusesRows {
+// anyDiskFull reports whether any host's last report has RefusesRows set.
+func (h *Host) anyDiskFull() bool {
+	for _, k := range h.lastReports(time.Now()) {
+		if k.report.RejectsRows {
 			return true
 		}
 	}

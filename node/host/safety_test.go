@@ -12,7 +12,7 @@ import (
 
 // A database that is configured for two replicas and has one is not in sync, even if that replica
 // is healthy.
-func TestSafetyIsOverWantedReplicas(t *testing.T) {
+func TestSafetyCountsConfiguredReplicas(t *testing.T) {
 	view := &mnode.View{Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}}}}
 	one := mnode.Member{Replica: 1, Dnode: 1}
 	for _, c := range []struct {
@@ -31,7 +31,7 @@ func TestSafetyIsOverWantedReplicas(t *testing.T) {
 	} {
 		g := mnode.Group{ID: 2, Database: "d", Members: append([]mnode.Member{one}, c.other...)}
 		row := GroupRow{Mode: c.raft}
-		row.Missing, row.Joining = missing(g, view)
+		row.Missing, row.Joining = missingReplicas(g, view)
 		if got := row.Safety(); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
@@ -62,7 +62,7 @@ func TestRefusals(t *testing.T) {
 		if got := o.Refusals(); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
-		if got := alive(o); got != c.alive {
+		if got := clusterAlive(o); got != c.alive {
 			t.Errorf("%s: alive is %d, want %d", c.name, got, c.alive)
 		}
 	}

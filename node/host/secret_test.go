@@ -11,12 +11,12 @@ import (
 
 // A host that fails to save the new secret retries until it succeeds, because there may be no later
 // View change to trigger another attempt.
-func TestSecretIsNotedInTheEnd(t *testing.T) {
+func TestSavingSecretIsRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
 		a := tc.addHost(addrA, 1)
 		a.start()
-		tc.until("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 && votes(a, id.Mnode) == 1 })
+		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 && countVoters(a, id.Mnode) == 1 })
 		time.Sleep(10 * time.Second)
 		file, aside := filepath.Join(a.dir, recordName), filepath.Join(a.dir, "aside")
 		if err := os.Rename(file, aside); err != nil {
@@ -29,12 +29,12 @@ func TestSecretIsNotedInTheEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if n := a.record.Identity().Number; n != 0 {
+		if n := a.record.Identity().SecretNumber; n != 0 {
 			t.Fatalf("the record has secret %d although it cannot be written", n)
 		}
 		if err := os.RemoveAll(file); err != nil {
 			t.Fatal(err)
 		}
-		tc.until("the new secret is saved", func() bool { return a.record.Identity().Number == 1 })
+		tc.waitFor("the new secret is saved", func() bool { return a.record.Identity().SecretNumber == 1 })
 	})
 }

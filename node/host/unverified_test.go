@@ -17,26 +17,26 @@ import (
 
 // An unauthenticated peer calls every method that is open to it, claiming to be a running member, a
 // stopped member and a non-member. The only effect is one notice with source addresses.
-func TestGuestsCauseOnlyANotice(t *testing.T) {
+func TestUnauthenticatedCallsCauseOnlyNotice(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		tc, a, b := pair(t)
+		tc, a, b := startPair(t)
 		b.kill()
 		time.Sleep(time.Minute)
 		before := a.Overview()
-		guest := tc.addHost(addrC, 9)
-		guest.uuid = id.UUID{9}
+		caller := tc.addHost(addrC, 9)
+		caller.uuid = id.UUID{9}
 		for i := range 20 {
 			for _, endPoint := range []string{addrA, addrB, "URGENT \x1b[2J"} {
 				requests := map[string]any{callLookup: lookupRequest{endPoint, id.Cluster(i + 2)}, callJoin: joinRequest{endPoint, level.Newest}}
 				for method, handler := range a.handlers {
-					if !handler.guests {
+					if !handler.public {
 						continue
 					}
 					body, err := json.Marshal(requests[method])
 					if err != nil || requests[method] == nil {
 						t.Fatalf("no request for %s, which is open to unauthenticated peers (%v)", method, err)
 					}
-					_, _ = guest.call(t.Context(), a, method, body, peer.Remote{Source: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})})
+					_, _ = caller.call(t.Context(), a, method, body, peer.Remote{Source: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})})
 				}
 			}
 		}
@@ -55,7 +55,7 @@ func TestGuestsCauseOnlyANotice(t *testing.T) {
 			!strings.Contains(text, "at 192.0.2.0, 192.0.2.1, 192.0.2.2, 192.0.2.3 claims") || strings.Contains(text, "URGENT") {
 			t.Errorf("got %q, want one notice with the first four sources", text)
 		}
-		time.Sleep(unknownHostsLast + time.Second)
+		time.Sleep(unknownHostsTTL + time.Second)
 		if got := a.Overview().Claims; len(got) > 0 {
 			t.Errorf("the notice still names %v", got)
 		}
@@ -67,12 +67,12 @@ func TestGuestsCauseOnlyANotice(t *testing.T) {
 func TestOpenArbitratorNamesNoHostToJoin(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
-		tc.arb.site = lookupAnswer{Known: true, Cluster: 66, Dnode: 1, Others: []string{"evil:6030"}}
+		tc.arb.site = lookupResponse{Known: true, Cluster: 66, Dnode: 1, Others: []string{"evil:6030"}}
 		a := tc.addHost(addrA, 1)
 		a.edit = func(c *Config) { c.SecondEP = "" }
 		a.start()
-		tc.until("it waits", func() bool { return a.says("dnode 1 of cluster 66") })
-		if a.says("evil") {
+		tc.waitFor("it waits", func() bool { return a.readinessContains("dnode 1 of cluster 66") })
+		if a.readinessContains("evil") {
 			t.Error(a.Readiness().Err())
 		}
 	})

@@ -68,24 +68,24 @@ func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	}
 }
 
-// judge applies R48 to every group of which machine is a member, and adds the obstacles that only
+// checkSafety applies R48 to every group of which machine is a member, and adds the obstacles that only
 // the metadata shows. current is whether the mnode leader has confirmed v. It is a pure function.
-func judge(v *mnode.View, current bool, rolls core.HealthReports, machine mnode.Dnode) Verdict {
+func checkSafety(v *mnode.View, current bool, reports core.HealthReports, machine mnode.Dnode) Verdict {
 	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
-	because := func(reason string) {
+	addReason := func(reason string) {
 		if !slices.Contains(out.Reasons, reason) {
 			out.Reasons = append(out.Reasons, reason)
 		}
 	}
 	if !current {
-		because("this host cannot reach the mnode master: run tnode status, or try another host")
+		addReason("this host cannot reach the mnode master: run tnode status, or try another host")
 	}
 	if v.Drain != (mnode.Drain{}) && !out.Drained {
-		because(v.Drain.Refusal())
+		addReason(v.Drain.ConflictMessage())
 	}
 	for _, db := range v.Databases {
 		if db.Split.Phase == mnode.Sealed {
-			because("database " + db.Name + " is switching to its new vgroups: try again in a few seconds")
+			addReason("database " + db.Name + " is switching to its new vgroups: try again in a few seconds")
 		}
 	}
 	for _, g := range v.Groups {
@@ -93,20 +93,20 @@ func judge(v *mnode.View, current bool, rolls core.HealthReports, machine mnode.
 		if !member || g.State == mnode.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
 			continue
 		}
-		of := rolls.Without(machine.UUID, g.ID)
-		if of.Leads {
+		verdict := reports.Without(machine.UUID, g.ID)
+		if verdict.Leads {
 			out.Leads++
 		}
-		if of.Leads && len(g.Data()) < len(v.Live()) {
-			of.Stall += slowCall + lastPause // a host without a replica sees no election, and has to find the new leader
+		if verdict.Leads && len(g.Data()) < len(v.Live()) {
+			verdict.Stall += slowCallThreshold + maxForwardBackoff // a host without a replica sees no election, and has to find the new leader
 		}
-		if changePlanned(v, g, machine.UUID) && of.Obstacle != core.ObstacleMinority {
-			of.Obstacle = core.ObstacleChanging
+		if changePlanned(v, g, machine.UUID) && verdict.Obstacle != core.ObstacleMinority {
+			verdict.Obstacle = core.ObstacleChanging
 		}
-		if of.Obstacle != core.ObstacleNone {
-			because(explain(v, g, rolls, of))
+		if verdict.Obstacle != core.ObstacleNone {
+			addReason(explainObstacle(v, g, reports, verdict))
 		}
-		out.Stall = max(out.Stall, of.Stall)
+		out.Stall = max(out.Stall, verdict.Stall)
 	}
 	if len(out.Reasons) > 0 {
 		out.Stall = 0
@@ -117,7 +117,7 @@ func judge(v *mnode.View, current bool, rolls core.HealthReports, machine mnode.
 // changePlanned reports whether the metadata plans a change of g's voters. A health check covers
 // only the current voters, and the change may be proposed just after machine is switched off.
 func changePlanned(v *mnode.View, g mnode.Group, machine id.UUID) bool {
-	joins := g.Moves() || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining })
+	joins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining })
 	voters := slices.DeleteFunc(g.Data(), func(m mnode.Member) bool { return m.Joining })
 	db, known := v.DatabaseOf(g)
 	leaves := slices.ContainsFunc(g.Members, func(m mnode.Member) bool {
@@ -127,8 +127,8 @@ func changePlanned(v *mnode.View, g mnode.Group, machine id.UUID) bool {
 	return g.State == mnode.Creating || joins || leaves || known && len(voters) > db.Options.Replica
 }
 
-// explain returns a description of an obstacle, with a remedy.
-func explain(v *mnode.View, g mnode.Group, rolls core.HealthReports, of core.Verdict) string {
+// explainObstacle returns a description of an obstacle, with a remedy.
+func explainObstacle(v *mnode.View, g mnode.Group, reports core.HealthReports, verdict core.Verdict) string {
 	name := func(u id.UUID) string {
 		if m, data := g.On(u); data {
 			return mnode.MachineName(m.Dnode)
@@ -139,10 +139,10 @@ func explain(v *mnode.View, g mnode.Group, rolls core.HealthReports, of core.Ver
 	if g.ID != id.Mnode {
 		what, more = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2, which needs a second host"
 	}
-	switch of.Obstacle {
+	switch verdict.Obstacle {
 	case core.ObstacleChanging:
 		return what + " is changing its members or its master: wait; run SHOW TRANSACTIONS for details"
-	case core.ObstacleOnlyCopy:
+	case core.ObstacleOnlyVoter:
 		return fmt.Sprintf("%s has its only replica there, and is unavailable until the machine is back: to avoid that, %s", what, more)
 	case core.ObstacleMinority:
 		if v.Arbitrator.EndPoint != "" {
@@ -150,44 +150,44 @@ func explain(v *mnode.View, g mnode.Group, rolls core.HealthReports, of core.Ver
 		}
 		return what + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
 	case core.ObstacleSilent:
-		return name(of.Host) + " is unreachable: bring it back first"
+		return name(verdict.Host) + " is unreachable: bring it back first"
 	case core.ObstacleUnfit:
-		return fmt.Sprintf("%s %s: run tnode status there", name(of.Host), rolls[of.Host].Unfit)
+		return fmt.Sprintf("%s %s: run tnode status there", name(verdict.Host), reports[verdict.Host].Unfit)
 	case core.ObstacleStopped:
-		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", what, name(of.Host))
+		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", what, name(verdict.Host))
 	case core.ObstacleBehind:
-		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(of.Host))
+		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(verdict.Host))
 	case core.ObstacleSlow:
-		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(of.Host), name(of.Peer))
-	case core.ObstacleCut:
-		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(of.Host), name(of.Peer))
+		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(verdict.Host), name(verdict.Peer))
+	case core.ObstacleUnreachable:
+		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(verdict.Host), name(verdict.Peer))
 	}
 	return what + " has no master right now: if this persists, run tnode status"
 }
 
 const (
-	methodRollCall = "host.rollcall" // nothing -> core.HealthReport, to any host
-	// safeWait is the timeout of each call to another host: its health check plus network time.
-	safeWait = core.RollCallWithin + time.Second
+	methodHealthCheck = "host.rollcall" // nothing -> core.HealthReport, to any host
+	// safetyCallTimeout is the timeout of each call to another host: its health check plus network time.
+	safetyCallTimeout = core.HealthCheckTimeout + time.Second
 )
 
 // Safe checks whether the named machine can be switched off now. A positive verdict relies only on
 // information gathered during the call. Safe returns an error only if name does not identify exactly
 // one machine.
 func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
-	v, current := h.newest(ctx)
+	v, current := h.refreshView(ctx)
 	machine, err := findMachine(v, name)
 	if err != nil {
 		return Verdict{}, err
 	}
 	var verdict Verdict
 	for range core.SafeRounds {
-		rolls := h.checkHealth(ctx, v)
+		reports := h.checkHealth(ctx, v)
 		if current { // refresh afterwards, as another operator may have drained a machine meanwhile
-			v, current = h.newest(ctx)
+			v, current = h.refreshView(ctx)
 		}
 		before := verdict.Stall
-		if verdict = judge(v, current, rolls, machine); len(verdict.Reasons) > 0 {
+		if verdict = checkSafety(v, current, reports, machine); len(verdict.Reasons) > 0 {
 			break
 		}
 		verdict.Stall = max(verdict.Stall, before)
@@ -195,9 +195,9 @@ func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
 	return verdict, nil
 }
 
-// newest refreshes and returns the View, and reports whether the mnode leader has confirmed it.
-func (h *Host) newest(ctx context.Context) (*mnode.View, bool) {
-	ctx, cancel := context.WithTimeout(ctx, safeWait)
+// refreshView refreshes and returns the View, and reports whether the mnode leader has confirmed it.
+func (h *Host) refreshView(ctx context.Context) (*mnode.View, bool) {
+	ctx, cancel := context.WithTimeout(ctx, safetyCallTimeout)
 	defer cancel()
 	_, err := h.Refresh(ctx)
 	return h.View(), err == nil
@@ -205,37 +205,37 @@ func (h *Host) newest(ctx context.Context) (*mnode.View, bool) {
 
 // checkHealth runs a health check on all data hosts in parallel. Hosts that fail are omitted.
 func (h *Host) checkHealth(ctx context.Context, v *mnode.View) core.HealthReports {
-	ctx, cancel := context.WithTimeout(ctx, safeWait)
+	ctx, cancel := context.WithTimeout(ctx, safetyCallTimeout)
 	defer cancel()
-	rolls := core.HealthReports{}
+	reports := core.HealthReports{}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	for _, d := range v.Live() {
 		calls.Go(func() {
-			var roll core.HealthReport
-			if reply, err := h.try(ctx, d.UUID, 0, methodRollCall, nil); err == nil && json.Unmarshal(reply, &roll) == nil {
+			var report core.HealthReport
+			if reply, err := h.try(ctx, d.UUID, 0, methodHealthCheck, nil); err == nil && json.Unmarshal(reply, &report) == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				rolls[d.UUID] = roll
+				reports[d.UUID] = report
 			}
 		})
 	}
 	calls.Wait()
-	return rolls
+	return reports
 }
 
-// serveRollCall runs the groups' health check, and adds this host's readiness and disk damage.
-func (h *Host) serveRollCall(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
-	roll, err := h.groups.CheckHealth(ctx)
+// serveHealthCheck runs the groups' health check, and adds this host's readiness and disk damage.
+func (h *Host) serveHealthCheck(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
+	report, err := h.groups.CheckHealth(ctx)
 	if err != nil {
 		return nil, err
 	}
 	damaged := func(f alarm.Finding) bool { return f.Code == alarm.DiskDamaged }
 	switch state := h.Readiness().State; {
 	case state != Serving:
-		roll.Unfit = "is not serving (" + state.String() + ")"
+		report.Unfit = "is not serving (" + state.String() + ")"
 	case slices.ContainsFunc(h.Report().Findings, damaged):
-		roll.Unfit = "has a damaged disk"
+		report.Unfit = "has a damaged disk"
 	}
-	return json.Marshal(roll)
+	return json.Marshal(report)
 }

@@ -13,15 +13,15 @@ import (
 )
 
 // safetyInput holds all inputs of checkSafety. The first host leads and the second follows.
-type question struct {
+type safetyInput struct {
 	*mnode.View
 	stale        bool
 	lead, follow core.GroupHealth
 	unfit        string // HealthReport.Unfit of the second host
 }
 
-func wellPair() *question {
-	q := &question{View: &mnode.View{
+func healthySafetyInput() *safetyInput {
+	q := &safetyInput{View: &mnode.View{
 		Level: level.Newest, Arbitrator: mnode.Arbitrator{EndPoint: "10.0.0.9:6042", UUID: id.UUID{3}},
 		Dnodes:    []mnode.Dnode{{ID: 1, EndPoint: "a.example.com:6030", UUID: id.UUID{1}}, {ID: 2, EndPoint: "10.0.0.9:6030", UUID: id.UUID{2}}},
 		Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}, Groups: []id.Group{2}}},
@@ -42,52 +42,52 @@ func wellPair() *question {
 func TestJudge(t *testing.T) {
 	for _, c := range []struct {
 		name, machine string
-		change        func(*question)
+		change        func(*safetyInput)
 		want          string
 	}{
-		{"the master", "1", func(*question) {}, "yes 1.1s"},
-		{"the slave", "2", func(*question) {}, "yes 350ms"},
-		{"the arbitrator", "arbitrator", func(*question) {}, "yes 100ms"},
-		{"far arbitrator", "1", func(q *question) { q.follow.Answers[3], q.follow.Patience = time.Second, 2*time.Second }, "yes 7.1s"},
-		{"not known to be far", "1", func(q *question) { q.follow.Answers[3] = time.Second }, "too slowly for electionTimeout"},
-		{"an update to the arbitrator was lost", "2", func(q *question) { q.lead.Resend = time.Second }, "yes 1.1s"},
-		{"a third host forwards", "1", func(q *question) { q.Dnodes = append(q.Dnodes, mnode.Dnode{ID: 3}) }, "yes 1.35s"},
-		{"stale view", "2", func(q *question) { q.stale = true }, "cannot reach the mnode master"},
-		{"another is drained", "2", func(q *question) { q.Drain.Since = time.Now() }, "tnode undrain arbitrator"},
-		{"itself is drained", "2", func(q *question) { q.Drain.Dnode = 2 }, "yes"},
-		{"arbitrator engaged, master", "1", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
-		{"arbitrator engaged, arbitrator", "arbitrator", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
-		{"arbitrator engaged, slave", "2", func(q *question) { q.lead.Feed = core.ArbitratorEngaged }, "yes"},
-		{"much to apply", "1", func(q *question) { q.follow.Behind = true }, "not in sync on dnode 2"},
-		{"survivor is unfit", "1", func(q *question) { q.unfit = "has a full disk" }, "dnode 2 has a full disk"},
-		{"itself is unfit", "2", func(q *question) { q.unfit = "has a full disk" }, "yes"},
-		{"faulty replica", "1", func(q *question) { q.follow = core.GroupHealth{} }, "is not running on dnode 2"},
-		{"cut", "1", func(q *question) { delete(q.follow.Answers, 3) }, "dnode 2 gets no response from the arbitrator"},
-		{"election", "2", func(q *question) { q.follow.Term++ }, "has no master"},
-		{"joint", "2", func(q *question) { q.lead.Changing = true }, "is changing"},
-		{"joins", "2", func(q *question) { q.Groups[0].Members[1].Joining = true }, "is changing"},
-		{"a third host joins", "2", func(q *question) {
+		{"the master", "1", func(*safetyInput) {}, "yes 1.1s"},
+		{"the slave", "2", func(*safetyInput) {}, "yes 350ms"},
+		{"the arbitrator", "arbitrator", func(*safetyInput) {}, "yes 100ms"},
+		{"far arbitrator", "1", func(q *safetyInput) { q.follow.Answers[3], q.follow.ElectionExtension = time.Second, 2*time.Second }, "yes 7.1s"},
+		{"not known to be far", "1", func(q *safetyInput) { q.follow.Answers[3] = time.Second }, "too slowly for electionTimeout"},
+		{"an update to the arbitrator was lost", "2", func(q *safetyInput) { q.lead.Resend = time.Second }, "yes 1.1s"},
+		{"a third host forwards", "1", func(q *safetyInput) { q.Dnodes = append(q.Dnodes, mnode.Dnode{ID: 3}) }, "yes 1.35s"},
+		{"stale view", "2", func(q *safetyInput) { q.stale = true }, "cannot reach the mnode master"},
+		{"another is drained", "2", func(q *safetyInput) { q.Drain.Since = time.Now() }, "tnode undrain arbitrator"},
+		{"itself is drained", "2", func(q *safetyInput) { q.Drain.Dnode = 2 }, "yes"},
+		{"arbitrator engaged, master", "1", func(q *safetyInput) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"arbitrator engaged, arbitrator", "arbitrator", func(q *safetyInput) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"arbitrator engaged, slave", "2", func(q *safetyInput) { q.lead.Feed = core.ArbitratorEngaged }, "yes"},
+		{"much to apply", "1", func(q *safetyInput) { q.follow.Behind = true }, "not in sync on dnode 2"},
+		{"survivor is unfit", "1", func(q *safetyInput) { q.unfit = "has a full disk" }, "dnode 2 has a full disk"},
+		{"itself is unfit", "2", func(q *safetyInput) { q.unfit = "has a full disk" }, "yes"},
+		{"faulty replica", "1", func(q *safetyInput) { q.follow = core.GroupHealth{} }, "is not running on dnode 2"},
+		{"cut", "1", func(q *safetyInput) { delete(q.follow.Answers, 3) }, "dnode 2 gets no response from the arbitrator"},
+		{"election", "2", func(q *safetyInput) { q.follow.Term++ }, "has no master"},
+		{"joint", "2", func(q *safetyInput) { q.lead.Changing = true }, "is changing"},
+		{"joins", "2", func(q *safetyInput) { q.Groups[0].Members[1].Joining = true }, "is changing"},
+		{"a third host joins", "2", func(q *safetyInput) {
 			q.Groups[0].Members = append(q.Groups[0].Members, mnode.Member{Replica: 4, Dnode: 3, UUID: id.UUID{4}, Joining: true})
 		}, "is changing"},
-		{"a move has been ordered", "2", func(q *question) { q.Groups[0].Move.Number = 7 }, "is changing"},
-		{"the arbitrator has yet to join", "2", func(q *question) {
+		{"a move has been ordered", "2", func(q *safetyInput) { q.Groups[0].Move.Number = 7 }, "is changing"},
+		{"the arbitrator has yet to join", "2", func(q *safetyInput) {
 			q.lead.Members, q.Groups[0].Members[2].Joining = q.lead.Members[:2], true
 		}, "does not vote there yet"},
-		{"shrinks", "1", func(q *question) { q.Databases[0].Options.Replica = 1 }, "is changing"},
-		{"survivor is dropped", "1", func(q *question) { q.Dnodes[1].Dropping = true }, "is changing"},
-		{"two voters", "2", func(q *question) { q.lead.Members = q.lead.Members[:2] }, "no majority"},
-		{"one replica", "1", func(q *question) { q.lead.Members = q.lead.Members[:1] }, "ALTER DATABASE d REPLICA 2"},
-		{"one replica, in the trash", "1", func(q *question) {
+		{"shrinks", "1", func(q *safetyInput) { q.Databases[0].Options.Replica = 1 }, "is changing"},
+		{"survivor is dropped", "1", func(q *safetyInput) { q.Dnodes[1].Dropping = true }, "is changing"},
+		{"two voters", "2", func(q *safetyInput) { q.lead.Members = q.lead.Members[:2] }, "no majority"},
+		{"one replica", "1", func(q *safetyInput) { q.lead.Members = q.lead.Members[:1] }, "ALTER DATABASE d REPLICA 2"},
+		{"one replica, in the trash", "1", func(q *safetyInput) {
 			q.lead.Members, q.Trash, q.Databases = q.lead.Members[:1], []mnode.Trashed{{Database: q.Databases[0]}}, nil
 		}, "yes"},
 	} {
-		q := wellPair()
+		q := healthySafetyInput()
 		c.change(q)
-		roll := func(g core.GroupHealth, unfit string) core.HealthReport {
+		report := func(g core.GroupHealth, unfit string) core.HealthReport {
 			return core.HealthReport{Unfit: unfit, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupHealth{2: g}}
 		}
 		machine, _ := findMachine(q.View, c.machine)
-		v := judge(q.View, !q.stale, core.HealthReports{{1}: roll(q.lead, ""), {2}: roll(q.follow, q.unfit)}, machine)
+		v := checkSafety(q.View, !q.stale, core.HealthReports{{1}: report(q.lead, ""), {2}: report(q.follow, q.unfit)}, machine)
 		got := strings.Join(v.Reasons, "; ")
 		if got == "" {
 			got = fmt.Sprint("yes ", v.Stall)
@@ -103,7 +103,7 @@ func TestFindMachine(t *testing.T) {
 		"1": "dnode 1", "A": "dnode 1", "a.example.com": "dnode 1", "10.0.0.9:6030": "dnode 2", "10.0.0.9:6042": "the arbitrator",
 		"10.0.0.9": "2 members run on", "10": "this cluster has no machine", "": "this cluster has no machine",
 	} {
-		d, err := findMachine(wellPair().View, name)
+		d, err := findMachine(healthySafetyInput().View, name)
 		got := mnode.MachineName(d.ID)
 		if err != nil {
 			got = err.Error()

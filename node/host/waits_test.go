@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-func TestWaits(t *testing.T) {
+func TestMissingMembers(t *testing.T) {
 	a, b, w := id.UUID{1}, id.UUID{2}, id.UUID{3}
 	pair := mnode.Group{Members: []mnode.Member{{Replica: 1, UUID: a, Dnode: 1}, {Replica: 2, UUID: b, Dnode: 2}, {Replica: 3, UUID: w, Witness: true}}}
 	for _, c := range []struct {
@@ -16,13 +16,13 @@ func TestWaits(t *testing.T) {
 		linked links
 		want   string
 	}{
-		{"all connected", links{a: linkedTo, w: linkedTo}, ""},
-		{"the other host is offline", links{w: linkedTo}, "dnode 1 (h1:6030)"},
-		{"the arbitrator is offline", links{a: linkedTo}, "the arbitrator (h9:6042)"},
-		{"the arbitrator was emptied", links{w: anotherThere}, "dnode 1 (h1:6030) or the original data directory of the arbitrator (h9:6042)"},
+		{"all connected", links{a: reachConnected, w: reachConnected}, ""},
+		{"the other host is offline", links{w: reachConnected}, "dnode 1 (h1:6030)"},
+		{"the arbitrator is offline", links{a: reachConnected}, "the arbitrator (h9:6042)"},
+		{"the arbitrator was emptied", links{w: reachOtherDirectory}, "dnode 1 (h1:6030) or the original data directory of the arbitrator (h9:6042)"},
 		{"cut off", nil, "dnode 1 (h1:6030) or the arbitrator (h9:6042)"},
 	} {
-		got := waits(pair, b, c.linked, func(d id.Host) string { return fmt.Sprintf("h%d:6030", d) }, "h9:6042")
+		got := missingMembers(pair, b, c.linked, func(d id.Host) string { return fmt.Sprintf("h%d:6030", d) }, "h9:6042")
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}

@@ -38,12 +38,12 @@ import (
 type Budget struct {
 	total, headroom int64
 
-	mu     sync.Mutex
-	free   int64
-	held   map[string]int64    // by account
-	shares map[*Share]struct{} // shares that may be aborted
-	ended  time.Time           // when a query was last aborted
-	turn   *Share              // the share that may use the second half; nil if unclaimed
+	mu        sync.Mutex
+	free      int64
+	held      map[string]int64    // by account
+	shares    map[*Share]struct{} // shares that may be aborted
+	lastAbort time.Time           // when a query was last aborted
+	turn      *Share              // the share that may use the second half; nil if unclaimed
 	// FIFO queues of waiting requests, from running and from new statements.
 	growing, beginning list.List // of *request
 }
@@ -52,14 +52,14 @@ type Budget struct {
 type Share struct {
 	budget  *Budget
 	account string
-	end     context.CancelCauseFunc // aborts the statement; nil if it must not be aborted
+	abort   context.CancelCauseFunc // aborts the statement; nil if it must not be aborted
 
 	// ---- guarded by budget.mu ----
-	held  int64
-	ended bool
-	waits int       // number of its goroutines that are waiting for memory
-	ready bool      // the result is ready and only remains to be sent
-	moved time.Time // when the client last read part of the result
+	held     int64
+	aborted  bool
+	waiters  int       // number of its goroutines that are waiting for memory
+	ready    bool      // the result is ready and only remains to be sent
+	lastRead time.Time // when the client last read part of the result
 }
 
 // request is a queued request for memory.
@@ -72,8 +72,8 @@ type request struct {
 // stallTimeout is how long a request waits before a query is aborted. The wait is slowClientRounds
 // times as long while clients are reading results, since those queries will release memory.
 const (
-	stall         = 2 * time.Second
-	patientRounds = 4
+	stallTimeout     = 2 * time.Second
+	slowClientRounds = 4
 )
 
 // New returns a Budget of total bytes.
@@ -83,8 +83,8 @@ func New(total int64) *Budget {
 
 // Begin reserves the first want bytes for a statement of the given account, blocking like Grow.
 // If abort is not nil, the Budget may call it to abort the statement when others are starved.
-func (b *Budget) Begin(ctx context.Context, account string, want int64, end context.CancelCauseFunc) (*Share, error) {
-	s := &Share{budget: b, account: account, end: end}
+func (b *Budget) Begin(ctx context.Context, account string, want int64, abort context.CancelCauseFunc) (*Share, error) {
+	s := &Share{budget: b, account: account, abort: abort}
 	if err := s.Grow(ctx, want); err != nil {
 		return nil, err
 	}
@@ -95,45 +95,45 @@ func (b *Budget) Begin(ctx context.Context, account string, want int64, end cont
 const FirstShare = 256 << 10
 
 // minGrowBytes is the minimum by which a Reservation grows, so that it rarely calls Grow.
-const step = 1 << 20
+const minGrowBytes = 1 << 20
 
 // Grow reserves want more bytes, blocking until they are available or ctx ends. It returns an
 // *sql.Error if the share would exceed the whole budget or was aborted, or with CodeBusy if ctx ends
-// with outcome.ErrWaited. It is safe for concurrent use.
+// with outcome.ErrWaitTimeout. It is safe for concurrent use.
 func (s *Share) Grow(ctx context.Context, want int64) error {
 	b := s.budget
 	b.mu.Lock()
 	switch {
-	case s.ended:
+	case s.aborted:
 		b.mu.Unlock()
-		return b.tooMuch()
+		return b.abortError()
 	case s.held+want > b.total:
 		b.mu.Unlock()
-		return b.refusal(fmt.Sprintf("this one needs more than %d MiB", b.total>>20))
-	case (b.turn == s || b.lightLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.mayLocked(s, want):
+		return b.noMemoryError(fmt.Sprintf("this one needs more than %d MiB", b.total>>20))
+	case (b.turn == s || b.isLightLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.canGrowLocked(s, want):
 		b.grantLocked(s, want)
 		b.mu.Unlock()
 		return nil
 	}
 	w := &request{share: s, want: want, granted: make(chan struct{})}
-	line := &b.beginning
+	queue := &b.beginning
 	if s.held > 0 {
-		line = &b.growing
+		queue = &b.growing
 	}
-	place := line.PushBack(w)
-	s.waits++
+	elem := queue.PushBack(w)
+	s.waiters++
 	b.serveLocked() // the requests ahead may all be waiting for the turn
 	b.mu.Unlock()
-	err := b.wait(ctx, w, line, place)
-	if errors.Is(err, outcome.ErrWaited) {
-		err = b.busy()
+	err := b.wait(ctx, w, queue, elem)
+	if errors.Is(err, outcome.ErrWaitTimeout) {
+		err = b.busyError()
 	}
 	return err
 }
 
 // wait blocks until w is granted, ctx ends or the statement is aborted.
-func (b *Budget) wait(ctx context.Context, w *request, line *list.List, place *list.Element) error {
-	timer := time.NewTimer(stall)
+func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *list.Element) error {
+	timer := time.NewTimer(stallTimeout)
 	defer timer.Stop()
 	for rounds := 1; ; rounds++ {
 		var err error
@@ -143,8 +143,8 @@ func (b *Budget) wait(ctx context.Context, w *request, line *list.List, place *l
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		case <-timer.C:
-			if err = b.abortStalled(w.share, rounds < patientRounds); err == nil {
-				timer.Reset(stall)
+			if err = b.abortStalled(w.share, rounds < slowClientRounds); err == nil {
+				timer.Reset(stallTimeout)
 				continue
 			}
 		}
@@ -155,8 +155,8 @@ func (b *Budget) wait(ctx context.Context, w *request, line *list.List, place *l
 			return nil
 		default:
 		}
-		line.Remove(place)
-		w.share.waits--
+		queue.Remove(elem)
+		w.share.waiters--
 		b.serveLocked() // w may have been blocking later requests
 		return err
 	}
@@ -165,51 +165,51 @@ func (b *Budget) wait(ctx context.Context, w *request, line *list.List, place *l
 // abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
 // aborted recently and may still release memory, if the holder of the turn is not blocked, or if
 // patient is set and a client is reading a result. It returns an error if the victim is caller.
-func (b *Budget) abortStalled(asks *Share, patient bool) error {
+func (b *Budget) abortStalled(caller *Share, patient bool) error {
 	b.mu.Lock()
-	most, read := b.largestStalledLocked()
-	if time.Since(b.ended) < stall || b.turn != nil && b.turn.waits == 0 || patient && read || most == nil {
+	largest, read := b.largestStalledLocked()
+	if time.Since(b.lastAbort) < stallTimeout || b.turn != nil && b.turn.waiters == 0 || patient && read || largest == nil {
 		b.mu.Unlock()
 		return nil
 	}
-	most.ended, b.ended = true, time.Now()
+	largest.aborted, b.lastAbort = true, time.Now()
 	b.mu.Unlock()
-	if most == asks {
-		return b.tooMuch()
+	if largest == caller {
+		return b.abortError()
 	}
-	most.end(b.tooMuch())
+	largest.abort(b.abortError())
 	return nil
 }
 
 // largestStalledLocked returns the stalled query that holds the most memory, or nil, and whether any
 // client is reading a result.
-func (b *Budget) largestStalledLocked() (most *Share, read bool) {
+func (b *Budget) largestStalledLocked() (largest *Share, read bool) {
 	for s := range b.shares {
-		slow := time.Since(s.moved) >= stall
+		slow := time.Since(s.lastRead) >= stallTimeout
 		read = read || s.ready && !slow
-		if !s.ended && (s.waits > 0 || s.ready && slow) && (most == nil || s.held > most.held) {
-			most = s
+		if !s.aborted && (s.waiters > 0 || s.ready && slow) && (largest == nil || s.held > largest.held) {
+			largest = s
 		}
 	}
-	return most, read
+	return largest, read
 }
 
-// lightLocked reports whether the account of s holds little, even with want more bytes.
-func (b *Budget) lightLocked(s *Share, want int64) bool {
+// isLightLocked reports whether the account of s holds little, even with want more bytes.
+func (b *Budget) isLightLocked(s *Share, want int64) bool {
 	return b.held[s.account]+want <= b.headroom/2
 }
 
-// mayLocked reports whether s can grow by want bytes now. If that requires the turn and the turn is
+// canGrowLocked reports whether s can grow by want bytes now. If that requires the turn and the turn is
 // free, s acquires it.
-func (b *Budget) mayLocked(s *Share, want int64) bool {
+func (b *Budget) canGrowLocked(s *Share, want int64) bool {
 	switch {
 	case want > b.free:
 		return false
-	case b.lightLocked(s, want):
+	case b.isLightLocked(s, want):
 		return true
 	case b.free-want < b.headroom && b.held[s.account] > s.held:
 		return false
-	case s.end == nil || s.held+want <= FirstShare || b.free-want >= b.total/2+b.headroom || b.turn == s:
+	case s.abort == nil || s.held+want <= FirstShare || b.free-want >= b.total/2+b.headroom || b.turn == s:
 		return true
 	case b.turn == nil:
 		b.turn = s
@@ -222,20 +222,20 @@ func (b *Budget) grantLocked(s *Share, n int64) {
 	b.free -= n
 	s.held += n
 	b.held[s.account] += n
-	if s.end != nil {
+	if s.abort != nil {
 		b.shares[s] = struct{}{}
 	}
 }
 
 // serveLocked grants the queued requests that can be granted, in order.
 func (b *Budget) serveLocked() {
-	for _, line := range []*list.List{&b.growing, &b.beginning} {
-		for e := line.Front(); e != nil; {
+	for _, queue := range []*list.List{&b.growing, &b.beginning} {
+		for e := queue.Front(); e != nil; {
 			w, next := e.Value.(*request), e.Next()
 			switch {
-			case b.mayLocked(w.share, w.want):
-				line.Remove(e)
-				w.share.waits--
+			case b.canGrowLocked(w.share, w.want):
+				queue.Remove(e)
+				w.share.waiters--
 				b.grantLocked(w.share, w.want)
 				close(w.granted)
 			case w.want > b.free && (b.turn == nil || b.turn == w.share):
@@ -251,12 +251,12 @@ func (s *Share) Progress() {
 	b := s.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s.ready, s.moved = true, time.Now()
-	b.passLocked(s)
+	s.ready, s.lastRead = true, time.Now()
+	b.releaseTurnLocked(s)
 }
 
-// passLocked releases the turn if s holds it.
-func (b *Budget) passLocked(s *Share) {
+// releaseTurnLocked releases the turn if s holds it.
+func (b *Budget) releaseTurnLocked(s *Share) {
 	if b.turn == s {
 		b.turn = nil
 		b.serveLocked()
@@ -286,7 +286,7 @@ func (s *Share) shrinkLocked(n int64) {
 	}
 	if s.held == 0 {
 		delete(b.shares, s)
-		b.passLocked(s)
+		b.releaseTurnLocked(s)
 	}
 	b.serveLocked()
 }
@@ -295,10 +295,10 @@ func (s *Share) shrinkLocked(n int64) {
 func (s *Share) Aborted() error {
 	s.budget.mu.Lock()
 	defer s.budget.mu.Unlock()
-	if !s.ended {
+	if !s.aborted {
 		return nil
 	}
-	return s.budget.tooMuch()
+	return s.budget.abortError()
 }
 
 // The error codes of refusals.
@@ -308,14 +308,14 @@ const (
 	CodeBusy = 0x0917
 )
 
-func (b *Budget) refusal(why string) error {
+func (b *Budget) noMemoryError(why string) error {
 	return &sql.Error{Code: codeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, add a LIMIT, sort by time only, or run fewer statements at once", b.total>>20, why)}
 }
 
-func (b *Budget) tooMuch() error { return b.refusal("this was the largest one waiting") }
+func (b *Budget) abortError() error { return b.noMemoryError("this was the largest one waiting") }
 
-// busy returns the retryable error for a statement that timed out waiting for memory.
-func (b *Budget) busy() error {
+// busyError returns the retryable error for a statement that timed out waiting for memory.
+func (b *Budget) busyError() error {
 	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
 }
 
@@ -331,7 +331,7 @@ func (a *Reservation) Need(ctx context.Context, total int64) error {
 	if a.Share == nil || total <= a.held {
 		return nil
 	}
-	more := max(total-a.held, step)
+	more := max(total-a.held, minGrowBytes)
 	if err := a.Share.Grow(ctx, more); err != nil {
 		return err
 	}

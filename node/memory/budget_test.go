@@ -21,7 +21,7 @@ func isNoMemory(err error) bool {
 }
 
 // Statements queue for memory in order, but a running statement has priority over new ones.
-func TestMemoryInTurn(t *testing.T) {
+func TestGrowHasPriorityOverBegin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
 		first, err := b.Begin(t.Context(), "app", 60, nil)
@@ -34,26 +34,26 @@ func TestMemoryInTurn(t *testing.T) {
 		}
 		var order []string
 		var mu sync.Mutex
-		note := func(who string, err error) {
+		record := func(name string, err error) {
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				who += ": " + err.Error()
+				name += ": " + err.Error()
 			}
-			order = append(order, who)
+			order = append(order, name)
 		}
 		var running sync.WaitGroup
-		for _, who := range []string{"one more", "another"} {
+		for _, name := range []string{"one more", "another"} {
 			running.Go(func() {
 				s, err := b.Begin(t.Context(), "app", 60, nil)
-				note(who, err)
+				record(name, err)
 				s.Release()
 			})
 			synctest.Wait()
 		}
 		running.Go(func() {
 			err := second.Grow(t.Context(), 40)
-			note("who has begun", err)
+			record("who has begun", err)
 			second.Release()
 		})
 		synctest.Wait()
@@ -70,25 +70,25 @@ func TestMemoryInTurn(t *testing.T) {
 
 // Queries that wait for each other, and one whose client stops reading, do not block other
 // statements. The query that holds the most is aborted with an error that gives the reason.
-func TestLargestQueryMakesRoom(t *testing.T) {
+func TestLargestStalledQueryIsAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
-		var ended atomic.Int64
+		var aborted atomic.Int64
 		begin := func(n int64) (*Share, context.Context) {
-			ctx, end := context.WithCancelCause(t.Context())
+			ctx, abort := context.WithCancelCause(t.Context())
 			s, err := b.Begin(ctx, fmt.Sprint("account ", n), n, func(why error) {
-				ended.Add(1)
-				end(why)
+				aborted.Add(1)
+				abort(why)
 			})
 			if err != nil {
 				t.Fatal(err)
 			}
 			return s, ctx
 		}
-		idle, life := begin(45)
+		idle, idleCtx := begin(45)
 		idle.Progress() // the client reads only once
 		go func() {     // releases its memory when it is aborted
-			<-life.Done()
+			<-idleCtx.Done()
 			idle.Release()
 		}()
 		var running sync.WaitGroup
@@ -112,10 +112,10 @@ func TestLargestQueryMakesRoom(t *testing.T) {
 			s.Release()
 		}
 		running.Wait()
-		if !isNoMemory(context.Cause(life)) || ended.Load() != 1 || grown.Load() != 2 {
-			t.Errorf("%d queries were aborted, the largest with %v; %d others continued, want 2", ended.Load(), context.Cause(life), grown.Load())
+		if !isNoMemory(context.Cause(idleCtx)) || aborted.Load() != 1 || grown.Load() != 2 {
+			t.Errorf("%d queries were aborted, the largest with %v; %d others continued, want 2", aborted.Load(), context.Cause(idleCtx), grown.Load())
 		}
-		if took := time.Since(began); took > 3*stall {
+		if took := time.Since(began); took > 3*stallTimeout {
 			t.Errorf("it took %s", took)
 		}
 		if _, err := b.Begin(t.Context(), "app", 101, nil); !isNoMemory(err) {
@@ -131,8 +131,8 @@ func TestNoDeadlockOverMemory(t *testing.T) {
 		var done atomic.Int64
 		var running sync.WaitGroup
 		for i, n := range []int64{50, 50} {
-			ctx, end := context.WithCancelCause(t.Context())
-			s, err := b.Begin(ctx, fmt.Sprint("account ", i), n, end)
+			ctx, abort := context.WithCancelCause(t.Context())
+			s, err := b.Begin(ctx, fmt.Sprint("account ", i), n, abort)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -159,8 +159,8 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 		var running sync.WaitGroup
 		for range 10 {
 			running.Go(func() {
-				ctx, end := context.WithCancelCause(t.Context())
-				s, err := b.Begin(ctx, "app", FirstShare, end)
+				ctx, abort := context.WithCancelCause(t.Context())
+				s, err := b.Begin(ctx, "app", FirstShare, abort)
 				if err != nil {
 					t.Error(err)
 					return
@@ -173,7 +173,7 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 						return
 					}
 				}
-				time.Sleep(2 * stall) // simulates a sort
+				time.Sleep(2 * stallTimeout) // simulates a sort
 				s.Progress()
 			})
 		}
@@ -194,14 +194,14 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 }
 
 // An INSERT is never aborted. If no memory is free, it waits until its deadline.
-func TestInsertsAreNotEnded(t *testing.T) {
+func TestInsertsAreNotAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
 		s, err := b.Begin(t.Context(), "app", 100, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, outcome.ErrWaited)
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, outcome.ErrWaitTimeout)
 		defer cancel()
 		if _, err := b.Begin(ctx, "app", 1, nil); err == nil || !strings.Contains(err.Error(), "try again") {
 			t.Errorf("got %v, want a retryable error", err)

@@ -97,18 +97,18 @@ type coded interface {
 // A NoMasterError means that no leader accepted the request in time. It wraps
 // consensus.ErrUnknownOutcome if an attempt may have taken effect; otherwise none did.
 type NoMasterError struct {
-	Group  id.Group
-	CutOff bool   // this host cannot reach any other
-	Waits  string // the machines that the group appears to be waiting for
-	Err    error  // the error of the last attempt
+	Group      id.Group
+	CutOff     bool   // this host cannot reach any other
+	WaitingFor string // the machines that the group appears to be waiting for
+	Err        error  // the error of the last attempt
 }
 
 func (e *NoMasterError) Error() string {
 	if e.CutOff {
-		return fmt.Sprintf("group %d has no master that this host can reach; this host is cut off and is waiting for %s: %v", e.Group, e.Waits, e.Err)
+		return fmt.Sprintf("group %d has no master that this host can reach; this host is cut off and is waiting for %s: %v", e.Group, e.WaitingFor, e.Err)
 	}
-	if e.Waits != "" {
-		return fmt.Sprintf("group %d has no master and is waiting for %s: %v", e.Group, e.Waits, e.Err)
+	if e.WaitingFor != "" {
+		return fmt.Sprintf("group %d has no master and is waiting for %s: %v", e.Group, e.WaitingFor, e.Err)
 	}
 	return fmt.Sprintf("group %d has no master: %v", e.Group, e.Err)
 }

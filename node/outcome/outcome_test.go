@@ -17,7 +17,7 @@ import (
 )
 
 // allErrors returns every error in the table, with sample values for the typed errors.
-func endings() []error {
+func allErrors() []error {
 	all := []error{
 		&consensus.NotLeaderError{Group: 3, Leader: id.UUID{1}},
 		&NoMasterError{Group: 3, Err: consensus.ErrNoGroup},
@@ -38,9 +38,9 @@ func endings() []error {
 // Exactly these errors have an unknown outcome. Omitting one could run a statement twice, and adding
 // one would keep a client waiting for an outcome that is already known.
 func TestWhatMayBeDone(t *testing.T) {
-	open := []error{consensus.ErrUnknownOutcome, peer.ErrBroken, context.Canceled, context.DeadlineExceeded}
-	for _, err := range endings() {
-		if got, want := MayBeDone(fmt.Errorf("insert: %w", err)), slices.Contains(open, err); got != want {
+	unknown := []error{consensus.ErrUnknownOutcome, peer.ErrBroken, context.Canceled, context.DeadlineExceeded}
+	for _, err := range allErrors() {
+		if got, want := MayBeDone(fmt.Errorf("insert: %w", err)), slices.Contains(unknown, err); got != want {
 			t.Errorf("%v: may be done: %v, want %v", err, got, want)
 		}
 		if !MayBeDone(fmt.Errorf("%w: %w", err, consensus.ErrUnknownOutcome)) {
@@ -53,8 +53,8 @@ func TestWhatMayBeDone(t *testing.T) {
 }
 
 // An error keeps its Outcome on the calling host, or degrades to Unknown.
-func TestMeaningsArrive(t *testing.T) {
-	for _, err := range endings() {
+func TestOutcomeSurvivesEncoding(t *testing.T) {
+	for _, err := range allErrors() {
 		_, got := Decode(3, Encode(nil, fmt.Errorf("insert: %w", err)))
 		if was, is := Of(err), Of(got); is != was && is != Unknown {
 			t.Errorf("%v (%s) arrives as %v (%s)", err, was, got, is)
@@ -63,7 +63,7 @@ func TestMeaningsArrive(t *testing.T) {
 }
 
 // The Go client retries a statement for exactly the codes whose Outcome allows a retry.
-func TestClientsKnowTheMeaning(t *testing.T) {
+func TestClientRetriesMatchOutcomes(t *testing.T) {
 	for _, r := range table {
 		e := client.Error{Code: int(r.code)}
 		if repeats := ofCode(r.code) != Refused; e.Temporary() != repeats {

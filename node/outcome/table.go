@@ -18,9 +18,9 @@ import (
 var (
 	// ErrNotRun means that a host rejected a request before starting it. A retry may succeed.
 	ErrNotRun = errors.New("not run, try again")
-	// ErrWaited means that a statement has reached its maximum wait time. A call to another host
+	// ErrWaitTimeout means that a statement has reached its maximum wait time. A call to another host
 	// that is in flight at that time fails with consensus.ErrUnknownOutcome.
-	ErrWaited = fmt.Errorf("maxRetryWaitTime exceeded: %w", context.DeadlineExceeded)
+	ErrWaitTimeout = fmt.Errorf("maxRetryWaitTime exceeded: %w", context.DeadlineExceeded)
 	// ErrDropped means that a group was dropped and will never have a leader again.
 	ErrDropped = fmt.Errorf("the group was dropped: %w", consensus.ErrNoGroup)
 )
@@ -77,7 +77,7 @@ var table = []row{
 	{err: vnode.ErrStableExists, outcome: Refused, code: 0x0360},
 	{err: vnode.ErrNoColumn, outcome: Refused, code: 0x2602},
 	{err: vnode.ErrColumnExists, outcome: Refused, code: 0x263C},
-	{err: vnode.ErrMustStay, outcome: Refused, code: 0x264A},
+	{err: vnode.ErrCannotDrop, outcome: Refused, code: 0x264A},
 	{err: vnode.ErrNotWider, outcome: Refused, code: 0x264B},
 	{err: vnode.ErrTableLimit, outcome: Refused, code: 0x0118},
 	{err: vnode.ErrNoTag, outcome: Refused, code: 0x036A},
@@ -108,8 +108,8 @@ var table = []row{
 	{err: peer.ErrBroken, outcome: Unknown, reply: replyUnknown, code: 0x0903},
 	{err: peer.ErrTooLarge, outcome: Refused},
 
-	// Timeouts and client disconnects. Only ErrWaited implies that nothing was done.
-	{err: ErrWaited, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
+	// Timeouts and client disconnects. Only ErrWaitTimeout implies that nothing was done.
+	{err: ErrWaitTimeout, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
 	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
 	{err: context.Canceled, outcome: Unknown, reply: replyUnknown},
 }

@@ -34,15 +34,15 @@ const (
 )
 
 const (
-	// The timeout of a delivery is callTime plus its transfer time at bytesPerSecond. The sink may
-	// need longer to apply it, so each slow failure adds another callTime, up to maxOverruns
-	// times. The extension ends after overrunsFor without such a failure.
-	callTime       = 5 * time.Second
-	bytesPerSecond = 32 << 10
-	maxOverruns    = 24
-	overrunsFor    = 5 * time.Minute
+	// The timeout of a delivery is callTimeout plus its transfer time at minBytesPerSecond. The sink may
+	// need longer to apply it, so each slow failure adds another callTimeout, up to maxOverruns
+	// times. The extension ends after overrunResetDelay without such a failure.
+	callTimeout       = 5 * time.Second
+	minBytesPerSecond = 32 << 10
+	maxOverruns       = 24
+	overrunResetDelay = 5 * time.Minute
 
-	maxAnswerBytes = 1 << 20
+	maxResponseBytes = 1 << 20
 )
 
 // A Client implements replication.Sink over HTTP. It uses one host of the sink until that host fails.
@@ -52,29 +52,29 @@ type Client struct {
 	http *http.Client
 	// known returns the discovered hosts of the sink, and welcomed records them. By default both
 	// do nothing.
-	known    func() mnode.KnownSink
-	welcomed func(context.Context, replication.Welcome)
+	known     func() mnode.KnownSink
+	onWelcome func(context.Context, replication.Welcome)
 
-	current  atomic.Pointer[string] // URL of the host in use
-	overruns atomic.Int64
-	overran  atomic.Pointer[time.Time] // start time of the last overrun
+	current     atomic.Pointer[string] // URL of the host in use
+	overruns    atomic.Int64
+	lastOverrun atomic.Pointer[time.Time] // start time of the last overrun
 }
 
 // NewClient returns a Client for sink, which must have at least one URL. The caller must close it.
 func NewClient(sink mnode.PipeSink) *Client {
-	trust := &tls.Config{MinVersion: tls.VersionTLS12}
+	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS12}
 	if sink.CA != "" {
-		trust.RootCAs = x509.NewCertPool()
-		trust.RootCAs.AppendCertsFromPEM([]byte(sink.CA))
+		tlsConfig.RootCAs = x509.NewCertPool()
+		tlsConfig.RootCAs.AppendCertsFromPEM([]byte(sink.CA))
 	}
 	c := &Client{sink: sink, http: &http.Client{
 		Transport: &http.Transport{
-			DialContext: (&net.Dialer{Timeout: callTime}).DialContext, TLSClientConfig: trust, TLSHandshakeTimeout: 2 * callTime,
+			DialContext: (&net.Dialer{Timeout: callTimeout}).DialContext, TLSClientConfig: tlsConfig, TLSHandshakeTimeout: 2 * callTimeout,
 			MaxIdleConnsPerHost: 8, IdleConnTimeout: time.Minute, DisableCompression: true,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	c.known, c.welcomed = func() mnode.KnownSink { return mnode.KnownSink{} }, func(context.Context, replication.Welcome) {}
+	c.known, c.onWelcome = func() mnode.KnownSink { return mnode.KnownSink{} }, func(context.Context, replication.Welcome) {}
 	c.current.Store(&sink.URLs[0])
 	return c
 }
@@ -89,35 +89,35 @@ func (c *Client) Greet(ctx context.Context, h replication.Hello) (replication.We
 		return h
 	})
 	if err == nil {
-		c.welcomed(ctx, w)
+		c.onWelcome(ctx, w)
 	}
 	return w, err
 }
 
 // Deliver implements replication.Sink.
-func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.Delivered, error) {
+func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.DeliveryResult, error) {
 	body, err := r.Encode()
 	if err != nil {
-		return vnode.Delivered{}, fmt.Errorf("deliver: %w", err)
+		return vnode.DeliveryResult{}, fmt.Errorf("deliver: %w", err)
 	}
 	began, overruns := time.Now(), c.overruns.Load()
-	done, err := call[vnode.Delivered](ctx, c, c.host(), PathDeliver, body, callTime*time.Duration(1+overruns))
-	if time.Since(began) >= callTime && err != nil {
+	done, err := call[vnode.DeliveryResult](ctx, c, c.host(), PathDeliver, body, callTimeout*time.Duration(1+overruns))
+	if time.Since(began) >= callTimeout && err != nil {
 		c.overruns.Store(min(overruns+1, maxOverruns))
-		c.overran.Store(&began)
-	} else if last := c.overran.Load(); last != nil && time.Since(*last) > overrunsFor {
+		c.lastOverrun.Store(&began)
+	} else if last := c.lastOverrun.Load(); last != nil && time.Since(*last) > overrunResetDelay {
 		c.overruns.Store(0)
 	}
 	return done, err
 }
 
 // call posts body to host and decodes the response. Any error is a *replication.Failure.
-func call[T any](ctx context.Context, c *Client, host, path string, body []byte, patience time.Duration) (result T, _ error) {
-	answer, err := c.post(ctx, host+path, body, patience)
+func call[T any](ctx context.Context, c *Client, host, path string, body []byte, timeout time.Duration) (result T, _ error) {
+	data, err := c.post(ctx, host+path, body, timeout)
 	if err != nil {
 		err = &replication.Failure{Cause: replication.Unavailable, Text: fmt.Sprintf("no answer from %s: %v", host, err)}
 	} else {
-		result, err = replication.DecodeAnswer[T](answer)
+		result, err = replication.DecodeResponse[T](data)
 	}
 	if err != nil && replication.FailureOf(err).Cause != replication.UnknownTable {
 		c.failOver(host)
@@ -125,10 +125,10 @@ func call[T any](ctx context.Context, c *Client, host, path string, body []byte,
 	return result, err
 }
 
-func (c *Client) post(ctx context.Context, url string, body []byte, patience time.Duration) ([]byte, error) {
+func (c *Client) post(ctx context.Context, url string, body []byte, timeout time.Duration) ([]byte, error) {
 	body = replication.Compress(body)
-	patience += time.Duration(len(body)/bytesPerSecond) * time.Second
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("timed out after %s", patience))
+	timeout += time.Duration(len(body)/minBytesPerSecond) * time.Second
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
@@ -141,14 +141,14 @@ func (c *Client) post(ctx context.Context, url string, body []byte, patience tim
 		return nil, errors.Unwrap(err) // without the URL
 	}
 	defer response.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(response.Body, maxAnswerBytes))
+	data, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	switch {
 	case response.StatusCode == http.StatusNotFound:
 		return nil, errors.New("the server does not support pipes: it is not a tnode, or needs an upgrade")
 	case response.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("%s: %.300s", response.Status, bytes.TrimSpace(answer))
+		return nil, fmt.Errorf("%s: %.300s", response.Status, bytes.TrimSpace(data))
 	}
-	return answer, err
+	return data, err
 }
 
 // A pipe is configured with some hosts of its sink and discovers the others from each Welcome.
@@ -187,7 +187,7 @@ func callAny[T any](ctx context.Context, c *Client, path string, request func(to
 		if err != nil {
 			return result, fmt.Errorf("encode %s: %w", path, err)
 		}
-		if result, err = call[T](ctx, c, host, path, body, 2*callTime); err == nil || replication.FailureOf(err).Cause != replication.Unavailable {
+		if result, err = call[T](ctx, c, host, path, body, 2*callTimeout); err == nil || replication.FailureOf(err).Cause != replication.Unavailable {
 			return result, err
 		}
 		reasons = append(reasons, err.Error())
@@ -203,16 +203,16 @@ func callAny[T any](ctx context.Context, c *Client, path string, request func(to
 func discoverHosts(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
 	next, direct, local := mnode.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
 	var ports []string
-	for _, given := range p.Sink.URLs {
-		u := parseURL(given)
+	for _, configured := range p.Sink.URLs {
+		u := parseURL(configured)
 		ports, local = append(ports, u.Port()), local || isLoopback(u)
 	}
 	var before map[id.Host]string
 	if p.Known.Cluster == w.Cluster {
 		before, direct = p.Known.URLs, len(p.Known.URLs) > 0
 	}
-	for n, named := range w.Hosts {
-		u := parseURL(cmp.Or(named, before[n]))
+	for n, advertised := range w.Hosts {
+		u := parseURL(cmp.Or(advertised, before[n]))
 		if (u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()) && (local || !isLoopback(u)) {
 			next.URLs[n], direct = u.Scheme+"://"+u.Host, direct || slices.Contains(ports, u.Port())
 		}
@@ -236,8 +236,8 @@ func isLoopback(u *url.URL) bool {
 	return u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 }
 
-// learnWithin is how long a stream waits for an mnode update. The next handshake retries it.
-const learnWithin = time.Second
+// mnodeUpdateTimeout is how long a stream waits for an mnode update. The next handshake retries it.
+const mnodeUpdateTimeout = time.Second
 
 // clientOf returns a Client for p that stores discovered hosts in the metadata. p must be from view.
 func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
@@ -249,7 +249,7 @@ func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 	}
 	c := NewClient(view.SinkOf(p))
 	c.known = func() mnode.KnownSink { return newest().Known }
-	c.welcomed = func(ctx context.Context, w replication.Welcome) {
+	c.onWelcome = func(ctx context.Context, w replication.Welcome) {
 		known := discoverHosts(newest(), w)
 		if known.Equal(c.known()) {
 			return
@@ -258,7 +258,7 @@ func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 			return
 		}
 		defer s.learning.Delete(p.Number)
-		ctx, cancel := context.WithTimeout(ctx, learnWithin)
+		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
 		if err := s.host.Exec(ctx, mnode.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: known}); err != nil {
 			s.log.Debug("recording the sink's hosts failed, will retry", "pipe", p.Name, "err", err)
@@ -273,7 +273,7 @@ func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 type streamSink struct {
 	client  *Client
 	streams *Streams
-	duty    jobKey
+	key     jobKey
 }
 
 // Greet adds the current schema owner and restore mark to the greeting. If the sink is the
@@ -284,7 +284,7 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
 	w, err := s.client.Greet(ctx, h)
 	if err == nil && w.OneWay && w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster {
-		ctx, cancel := context.WithTimeout(ctx, learnWithin)
+		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
 		_ = host.Exec(ctx, mnode.SetSchemaOwner{Database: h.Database}) // the next greeting retries
 	}
@@ -295,20 +295,20 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 // the View, and a DELETE that immediately follows DROP PIPE must not reach the sink.
 //
 // Invariant: a batch is sent only if its stream was in the View after the batch was built.
-func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.Delivered, error) {
-	for !s.streams.wants(s.duty, r.Database) {
+func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.DeliveryResult, error) {
+	for !s.streams.hasStream(s.key, r.Database) {
 		if err := loop.Pause(ctx, pollInterval); err != nil {
-			return vnode.Delivered{}, err
+			return vnode.DeliveryResult{}, err
 		}
 	}
 	return s.client.Deliver(ctx, r)
 }
 
-// wants reports whether the View still has a stream.
-func (s *Streams) wants(d jobKey, database string) bool {
+// hasStream reports whether the View still has a stream.
+func (s *Streams) hasStream(d jobKey, database string) bool {
 	view := s.host.View()
 	return slices.ContainsFunc(view.PipesOf(database), func(p mnode.Pipe) bool {
-		return p.Runs(database) && s.dutyOf(view, database, d.v, p) == d
+		return p.Runs(database) && s.jobKeyOf(view, database, d.v, p) == d
 	})
 }
 

@@ -15,9 +15,9 @@ import (
 
 type urls = map[id.Host]string
 
-func given(url string) mnode.Pipe { return mnode.Pipe{Sink: mnode.PipeSink{URLs: []string{url}}} }
+func pipeTo(url string) mnode.Pipe { return mnode.Pipe{Sink: mnode.PipeSink{URLs: []string{url}}} }
 
-func TestWhichHostsAreLearned(t *testing.T) {
+func TestDiscoverHosts(t *testing.T) {
 	const b1, b2 = "http://b1:6041", "http://b2:7041"
 	both := urls{1: b1, 2: b2}
 	for _, c := range []struct {
@@ -34,7 +34,7 @@ func TestWhichHostsAreLearned(t *testing.T) {
 		{"the configured host was dropped", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{2: b2}, urls{2: b2}},
 		{"another cluster", b1, mnode.KnownSink{Cluster: 9, URLs: both}, urls{1: b1, 2: ""}, urls{1: b1}},
 	} {
-		p := given(c.given)
+		p := pipeTo(c.given)
 		p.Known = c.known
 		if got := discoverHosts(p, replication.Welcome{Cluster: 8, Hosts: c.named}); !maps.Equal(got.URLs, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got.URLs, c.want)
@@ -48,7 +48,7 @@ func FuzzLearned(f *testing.F) {
 	f.Add("http://b2:6041")
 	f.Add("HTTPS://u:p@b2:6041/x")
 	f.Fuzz(func(t *testing.T, named string) {
-		p, w := given("https://b1:6041"), replication.Welcome{Cluster: 8, Hosts: urls{1: "https://b1:6041", 2: named}}
+		p, w := pipeTo("https://b1:6041"), replication.Welcome{Cluster: 8, Hosts: urls{1: "https://b1:6041", 2: named}}
 		p.Known = discoverHosts(p, w)
 		if url, ok := p.Known.URLs[2]; ok && !strings.HasPrefix(url, "https://") || !discoverHosts(p, w).Equal(p.Known) {
 			t.Errorf("got %v, then %v", p.Known, discoverHosts(p, w))
@@ -58,15 +58,15 @@ func FuzzLearned(f *testing.F) {
 
 // An unreachable host must not hide the refusal of a reachable one. A request to a discovered host
 // names the expected cluster.
-func TestGreetingTriesEveryHost(t *testing.T) {
+func TestHandshakeTriesEveryHost(t *testing.T) {
 	echo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		body, _ = replication.Decompress(body)
-		body, _ = replication.EncodeAnswer(0, &replication.Failure{Cause: replication.Refused, Text: string(body)})
+		body, _ = replication.EncodeResponse(0, &replication.Failure{Cause: replication.Refused, Text: string(body)})
 		_, _ = w.Write(body)
 	}))
 	defer echo.Close()
-	c := NewClient(given("http://127.0.0.1:1").Sink)
+	c := NewClient(pipeTo("http://127.0.0.1:1").Sink)
 	defer c.Close()
 	c.known = func() mnode.KnownSink { return mnode.KnownSink{Cluster: 8, URLs: urls{2: echo.URL}} }
 	for range 3 {
@@ -82,7 +82,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	defer other.Close()
 	sink := httptest.NewServer(http.RedirectHandler(other.URL, http.StatusTemporaryRedirect))
 	defer sink.Close()
-	c := NewClient(given(sink.URL).Sink)
+	c := NewClient(pipeTo(sink.URL).Sink)
 	defer c.Close()
 	if _, err := c.Greet(t.Context(), replication.Hello{}); err == nil {
 		t.Error("got no error")

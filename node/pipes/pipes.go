@@ -38,8 +38,8 @@ type Host interface {
 	// Committed and Throttle implement the fields of the same name in replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
 	Throttle(ctx context.Context, bytes int) error
-	// Runway returns the remaining retention budget of a stream that needs g's entries above after.
-	Runway(g id.Group, after id.Index) RetentionBudget
+	// RetentionBudget returns the remaining retention budget of a stream that needs g's entries above after.
+	RetentionBudget(g id.Group, after id.Index) RetentionBudget
 	// Others returns the other hosts that are not known to be offline. Ask calls a method on one.
 	Others() []id.UUID
 	Ask(ctx context.Context, host id.UUID, g id.Group, method string, body []byte) ([]byte, error)
@@ -58,65 +58,65 @@ type Streams struct {
 	log      *slog.Logger
 	began    time.Time
 
-	senders  sync.Map // jobKey to *replication.Sender, for running streams
-	learning sync.Map // numbers of the pipes with a LearnSink command in progress
-	outlook  atomic.Pointer[CachedStatus]
-	mu       struct {
+	senders      sync.Map // jobKey to *replication.Sender, for running streams
+	learning     sync.Map // numbers of the pipes with a LearnSink command in progress
+	cachedStatus atomic.Pointer[CachedStatus]
+	mu           struct {
 		sync.Mutex
-		ledgers   map[uint64]*pipeStats // by pipe number; removed when the pipe is dropped
-		greetings map[vnode.StreamID]greeting
+		stats      map[uint64]*pipeStats // by pipe number; removed when the pipe is dropped
+		handshakes map[vnode.StreamID]handshake
 	}
 }
 
 // pipeStats holds this host's statistics for a pipe.
 type pipeStats struct {
 	meter
-	users string // why copying users failed; empty if it succeeded or runs on another host
+	usersErr string // why copying users failed; empty if it succeeded or runs on another host
 }
 
 // jobKey identifies a background job, normally a stream. Without a pipe, the job updates the
 // vgroup's set of pipes. Without a vgroup, it replicates users. The zero key runs watch.
 type jobKey struct {
 	Key
-	v      *vnode.Vnode
-	term   id.Term
-	origin id.Cluster
-	wanted string // other settings whose change restarts the job
+	v        *vnode.Vnode
+	term     id.Term
+	origin   id.Cluster
+	settings string // other settings whose change restarts the job
 }
 
 // New returns the Streams of the host at endPoint.
 func New(host Host, endPoint string, log *slog.Logger) *Streams {
 	s := &Streams{host: host, endPoint: endPoint, log: log, began: time.Now()}
-	s.mu.ledgers, s.mu.greetings = map[uint64]*pipeStats{}, map[vnode.StreamID]greeting{}
-	s.outlook.Store(&CachedStatus{})
+	s.mu.stats, s.mu.handshakes = map[uint64]*pipeStats{}, map[vnode.StreamID]handshake{}
+	s.cachedStatus.Store(&CachedStatus{})
 	return s
 }
 
 // Run starts and stops streams until ctx is done.
 func (s *Streams) Run(ctx context.Context) error {
 	var running jobs.Set[jobKey]
-	defer running.Follow(ctx, nil)
+	defer running.Reconcile(ctx, nil)
 	for loop.Pause(ctx, pollInterval) == nil {
-		view, duties := s.host.View(), map[jobKey]func(context.Context){{}: s.watch}
-		for db, v := range s.led(view) {
-			s.addJobs(view, db, v, duties)
+		view, wanted := s.host.View(), map[jobKey]func(context.Context){{}: s.watch}
+		for db, v := range s.ledVgroups(view) {
+			s.addJobs(view, db, v, wanted)
 		}
 		for _, p := range view.Pipes {
 			if p.Users && (!p.Stopped || len(p.Except) > 0) && s.host.LeadsMetadata() {
-				duties[jobKey{Key: Key{Pipe: p.Number}, wanted: fmt.Sprint(p.Sink, p.Starts)}] = func(ctx context.Context) { s.offerUsers(ctx, view, p) }
+				wanted[jobKey{Key: Key{Pipe: p.Number}, settings: fmt.Sprint(p.Sink, p.Starts)}] = func(ctx context.Context) { s.exportUsersLoop(ctx, view, p) }
 			}
 		}
-		running.Follow(ctx, duties)
+		running.Reconcile(ctx, wanted)
 	}
 	return nil
 }
 
-// led iterates over the vgroups that this host leads, with their databases.
-func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] {
+// ledVgroups iterates over the vgroups that this host leads, with their databases.
+func (s *Streams) ledVgroups(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] {
 	return func(yield func(mnode.Database, *vnode.Vnode) bool) {
 		for _, db := range view.Databases {
 			for _, g := range db.Groups {
-				if v, ok := s.host.Vnode(g); ok && db.Ready && v.Leads() != 0 && !yield(db, v) {
+				if v, ok := s.host.Vnode(g); ok && db.Ready && v.LeaderTerm() != 0 && !yield(db, v) {
 					return
 				}
 			}
@@ -125,29 +125,29 @@ func (s *Streams) led(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] 
 }
 
 // addJobs adds the jobs for a vgroup that this host leads to wanted.
-func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, duties map[jobKey]func(context.Context)) {
+func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, wanted map[jobKey]func(context.Context)) {
 	pipes := view.PipesOf(db.Name)
 	if waitsForSchemaChange(view, db.Name) {
 		return
 	}
 	if !pipesUpToDate(v, pipes) {
-		duties[jobKey{v: v}] = func(ctx context.Context) { s.updatePipesLoop(ctx, v, db.Name) }
+		wanted[jobKey{v: v}] = func(ctx context.Context) { s.updatePipesLoop(ctx, v, db.Name) }
 	}
 	for _, p := range pipes {
 		if !p.Runs(db.Name) {
 			continue
 		}
-		d := s.dutyOf(view, db.Name, v, p)
-		duties[d] = func(ctx context.Context) { s.ship(ctx, d, view, db, p) }
+		d := s.jobKeyOf(view, db.Name, v, p)
+		wanted[d] = func(ctx context.Context) { s.runStream(ctx, d, view, db, p) }
 	}
 }
 
-func (s *Streams) dutyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) jobKey {
+func (s *Streams) jobKeyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) jobKey {
 	db, _ := view.Database(database) // after inheriting a restore mark, a stream must greet again before it delivers
-	return jobKey{Key{p.Number, v.Group()}, v, v.Leads(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
+	return jobKey{Key{p.Number, v.Group()}, v, v.LeaderTerm(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
 }
 
-func numbers(pipes []mnode.Pipe) (list []uint64) {
+func pipeNumbers(pipes []mnode.Pipe) (list []uint64) {
 	for _, p := range pipes {
 		list = append(list, p.Number)
 	}
@@ -164,7 +164,7 @@ func waitsForSchemaChange(view *mnode.View, database string) bool {
 // other pipe.
 func pipesUpToDate(v *vnode.Vnode, pipes []mnode.Pipe) bool {
 	on, holders := v.Piped()
-	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers(pipes), n) })
+	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(pipeNumbers(pipes), n) })
 }
 
 // updatePipesLoop repeats updatePipes until ctx ends.
@@ -179,14 +179,14 @@ func (s *Streams) updatePipesLoop(ctx context.Context, v *vnode.Vnode, database 
 func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database string) {
 	view, err := s.host.Refresh(ctx)
 	if err == nil && !view.InTrash(v.Group()) && !waitsForSchemaChange(view, database) && !pipesUpToDate(v, view.PipesOf(database)) {
-		err = v.SetPipes(ctx, numbers(view.PipesOf(database)))
+		err = v.SetPipes(ctx, pipeNumbers(view.PipesOf(database)))
 	}
 	if err != nil { // the group's alarms report why it accepts no entries
 		s.log.Debug("updating the pipes of a vgroup failed", "group", v.Group(), "err", err)
 	}
 }
 
-func (s *Streams) ship(ctx context.Context, d jobKey, view *mnode.View, db mnode.Database, p mnode.Pipe) {
+func (s *Streams) runStream(ctx context.Context, d jobKey, view *mnode.View, db mnode.Database, p mnode.Pipe) {
 	client := s.clientOf(view, p)
 	defer client.Close()
 	sender := replication.NewSender(replication.Config{
@@ -204,7 +204,7 @@ func (s *Streams) ship(ctx context.Context, d jobKey, view *mnode.View, db mnode
 		Done: func(t replication.Task) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.ledgerLocked(p.Number).count(time.Since(s.began), db.Name, d.Group, t)
+			s.statsLocked(p.Number).record(time.Since(s.began), db.Name, d.Group, t)
 		},
 		Log: s.log.With("pipe", p.Name, "database", db.Name, "group", d.Group),
 	})
@@ -213,42 +213,42 @@ func (s *Streams) ship(ctx context.Context, d jobKey, view *mnode.View, db mnode
 	sender.Run(ctx)
 }
 
-func (s *Streams) ledgerLocked(pipe uint64) *pipeStats {
-	if s.mu.ledgers[pipe] == nil {
-		s.mu.ledgers[pipe] = &pipeStats{}
+func (s *Streams) statsLocked(pipe uint64) *pipeStats {
+	if s.mu.stats[pipe] == nil {
+		s.mu.stats[pipe] = &pipeStats{}
 	}
-	return s.mu.ledgers[pipe]
+	return s.mu.stats[pipe]
 }
 
-// usersEvery is the interval at which users and grants are sent to a sink.
-const usersEvery = 5 * time.Second
+// usersInterval is the interval at which users and grants are sent to a sink.
+const usersInterval = 5 * time.Second
 
-// Offer is the request body of PathUsers. The sink adds the users and grants that it lacks, and
+// UsersRequest is the request body of PathUsers. The sink adds the users and grants that it lacks, and
 // responds with the number of affected users.
-type Offer struct {
+type UsersRequest struct {
 	To    id.Cluster `json:",omitzero"` // see replication.Hello.To
 	Users []mnode.User
 }
 
-// offerUsers periodically sends the users to the sink until ctx is done. It runs on the mnode leader.
-func (s *Streams) offerUsers(ctx context.Context, view *mnode.View, p mnode.Pipe) {
+// exportUsersLoop periodically sends the users to the sink until ctx is done. It runs on the mnode leader.
+func (s *Streams) exportUsersLoop(ctx context.Context, view *mnode.View, p mnode.Pipe) {
 	sink := s.clientOf(view, p)
 	defer sink.Close()
-	defer s.noteUsers(p, nil)
-	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = usersEvery {
-		users := s.host.View().Offered(p.Name)
-		_, err := callAny[int](ctx, sink, PathUsers, func(to id.Cluster) any { return Offer{to, users} })
-		s.noteUsers(p, err)
+	defer s.recordUsersResult(p, nil)
+	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = usersInterval {
+		users := s.host.View().ExportedUsers(p.Name)
+		_, err := callAny[int](ctx, sink, PathUsers, func(to id.Cluster) any { return UsersRequest{to, users} })
+		s.recordUsersResult(p, err)
 	}
 }
 
-// noteUsers records the result of sending users, for the pipe's status note and alarm.
-func (s *Streams) noteUsers(p mnode.Pipe, err error) {
+// recordUsersResult records the result of sending users, for the pipe's status note and alarm.
+func (s *Streams) recordUsersResult(p mnode.Pipe, err error) {
 	why := ""
 	if err != nil {
 		why = sanitize(err.Error(), maxReason)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ledgerLocked(p.Number).users = why
+	s.statsLocked(p.Number).usersErr = why
 }

@@ -26,9 +26,9 @@ import (
 const MethodReport = "pipe.report"
 
 const (
-	// A host has confirmWithin to confirm its leadership and answerWithin to respond.
-	confirmWithin = time.Second
-	answerWithin  = 2 * time.Second
+	// A host has confirmTimeout to confirm its leadership and reportTimeout to respond.
+	confirmTimeout = time.Second
+	reportTimeout  = 2 * time.Second
 )
 
 // reportRequest selects the content of a report.
@@ -44,10 +44,10 @@ type reportRequest struct {
 
 // report is one host's pipe status.
 type report struct {
-	Streams   []stream             // outgoing streams of the vgroups that it leads, running or not
-	Pipes     map[uint64]progress  // by pipe number
-	Arrivals  []incomingCheckpoint // incoming streams of the vgroups that it leads
-	Greetings []greeting
+	Streams    []stream             // outgoing streams of the vgroups that it leads, running or not
+	Pipes      map[uint64]progress  // by pipe number
+	Incoming   []incomingCheckpoint `json:"Arrivals"` // incoming streams of the vgroups that it leads
+	Handshakes []handshake          `json:"Greetings"`
 }
 
 // stream is the status of a pipe at one vgroup, as reported by its leader. Term is zero if no leader
@@ -57,7 +57,7 @@ type stream struct {
 	Term id.Term
 	From string // the leader's endpoint
 	replication.Status
-	Runway RetentionBudget
+	Budget RetentionBudget `json:"Runway"`
 }
 
 // RetentionBudget is the remaining log retention budget of a stream. The zero value means unknown.
@@ -90,9 +90,9 @@ func decode[T reportRequest | report](b []byte) (v T, _ error) {
 }
 
 func (s *Streams) report(ctx context.Context, q reportRequest) report {
-	ctx, cancel := context.WithTimeout(ctx, confirmWithin)
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
-	r, view := s.remembered(q), s.host.View()
+	r, view := s.memoryReport(q), s.host.View()
 	if view.Index < q.View {
 		var err error
 		if view, err = s.host.Refresh(ctx); err != nil {
@@ -101,7 +101,7 @@ func (s *Streams) report(ctx context.Context, q reportRequest) report {
 	}
 	var parts []*report
 	var all sync.WaitGroup
-	for db, v := range s.led(view) {
+	for db, v := range s.ledVgroups(view) {
 		part := &report{}
 		parts = append(parts, part)
 		all.Go(func() {
@@ -109,24 +109,24 @@ func (s *Streams) report(ctx context.Context, q reportRequest) report {
 				s.updatePipes(ctx, v, db.Name)
 			}
 			if q.View == 0 || v.ReadIgnoringSeal(ctx) == nil {
-				part.Streams, part.Arrivals = s.streamsAt(view, db.Name, v), arrivalsAt(s.host.Origin(), db.Name, v)
+				part.Streams, part.Incoming = s.streamsAt(view, db.Name, v), incomingCheckpoints(s.host.Origin(), db.Name, v)
 			}
 		})
 	}
 	all.Wait()
 	for _, part := range parts {
-		r.Streams, r.Arrivals = append(r.Streams, part.Streams...), append(r.Arrivals, part.Arrivals...)
+		r.Streams, r.Incoming = append(r.Streams, part.Streams...), append(r.Incoming, part.Incoming...)
 	}
 	return r
 }
 
-// remembered returns the part of a report that is kept in this host's memory rather than in vgroups.
-func (s *Streams) remembered(q reportRequest) report {
+// memoryReport returns the part of a report that is kept in this host's memory rather than in vgroups.
+func (s *Streams) memoryReport(q reportRequest) report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := report{Pipes: map[uint64]progress{}, Greetings: slices.Collect(maps.Values(s.mu.greetings))}
-	for number, l := range s.mu.ledgers {
-		p := progress{Totals: l.last(time.Since(s.began), q.Window), Users: l.users}
+	r := report{Pipes: map[uint64]progress{}, Handshakes: slices.Collect(maps.Values(s.mu.handshakes))}
+	for number, l := range s.mu.stats {
+		p := progress{Totals: l.last(time.Since(s.began), q.Window), Users: l.usersErr}
 		if q.Tasks {
 			p.Tasks = slices.Clone(l.tasks)
 		}
@@ -137,7 +137,7 @@ func (s *Streams) remembered(q reportRequest) report {
 
 func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (list []stream) {
 	for _, p := range view.PipesOf(database) {
-		d := s.dutyOf(view, database, v, p)
+		d := s.jobKeyOf(view, database, v, p)
 		x := stream{Key: d.Key, Term: d.term, From: s.endPoint}
 		// Ignore a sender that was started before the last change of its pipe.
 		if sender, runs := s.senders.Load(d); runs && p.Runs(database) {
@@ -146,7 +146,7 @@ func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (
 			x.Status = replication.StatusOf(v, p.Number)
 		}
 		if x.Joined {
-			x.Runway = s.host.Runway(d.Group, max(x.Current, v.RetentionPin(p.Number).After))
+			x.Budget = s.host.RetentionBudget(d.Group, max(x.Current, v.RetentionPin(p.Number).After))
 		}
 		x.Failure.Text, x.Skip.Reason = sanitize(x.Failure.Text, maxReason), sanitize(x.Skip.Reason, maxReason)
 		list = append(list, x)
@@ -159,14 +159,14 @@ const maxReason = 2000
 
 // sanitize truncates text from another cluster to limit characters and makes it safe to print on
 // one line.
-func sanitize(text string, most int) string {
-	return strings.Join(strings.FieldsFunc(printable.Replace(fmt.Sprintf("%.*s", most, text), '\n'), unicode.IsControl), " ")
+func sanitize(text string, limit int) string {
+	return strings.Join(strings.FieldsFunc(printable.Replace(fmt.Sprintf("%.*s", limit, text), '\n'), unicode.IsControl), " ")
 }
 
 // gather queries all hosts concurrently. The first report is this host's. The report of a host that
 // does not respond is empty.
 func (s *Streams) gather(ctx context.Context, q reportRequest) []report {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	others := s.host.Others()
 	reports := make([]report, 1+len(others))
@@ -174,7 +174,7 @@ func (s *Streams) gather(ctx context.Context, q reportRequest) []report {
 	for i, other := range others {
 		all.Go(func() {
 			var err error
-			if reports[1+i], err = s.ask(ctx, other, q); err != nil { // its streams show as interrupted
+			if reports[1+i], err = s.fetchReport(ctx, other, q); err != nil { // its streams show as interrupted
 				s.log.Debug("fetching stream status from a host failed", "peer", other, "err", err)
 			}
 		})
@@ -184,7 +184,7 @@ func (s *Streams) gather(ctx context.Context, q reportRequest) []report {
 	return reports
 }
 
-func (s *Streams) ask(ctx context.Context, host id.UUID, q reportRequest) (report, error) {
+func (s *Streams) fetchReport(ctx context.Context, host id.UUID, q reportRequest) (report, error) {
 	body, err := json.Marshal(q)
 	if err == nil {
 		body, err = s.host.Ask(ctx, host, 0, MethodReport, body)
@@ -198,21 +198,21 @@ func (s *Streams) ask(ctx context.Context, host id.UUID, q reportRequest) (repor
 // Survey implements query.Pipes.
 func (s *Streams) Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication {
 	view := s.host.View()
-	return surveyOf(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
+	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
 }
 
 // Refused implements query.Pipes.
 func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip {
 	view := s.host.View()
-	return surveyOf(view, s.gather(ctx, reportRequest{View: view.Index})).streams[Key{pipe, g}].Skip
+	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index})).streams[Key{pipe, g}].Skip
 }
 
 const (
-	// Windows up to fineFor have a resolution of one second, and longer ones of one minute. That
+	// Windows up to maxFineWindow have a resolution of one second, and longer ones of one minute. That
 	// takes about 2,000 buckets.
-	fineFor = 10 * time.Minute
-	// keptTasks is how many batches of a pipe are listed.
-	keptTasks = 100
+	maxFineWindow = 10 * time.Minute
+	// maxTasks is how many batches of a pipe are listed.
+	maxTasks = 100
 )
 
 // Totals is the sum of the statistics of tasks.
@@ -220,22 +220,22 @@ type Totals struct {
 	Tasks, Shipped int64 // all tasks, and those shipped from the log
 	// Seconds is the total duration of all tasks. LagSeconds is the total lag of the shipped ones.
 	Seconds, LagSeconds float64
-	Mended              int64
+	Resynced            int64 `json:"Mended"`
 	replication.Counts
 }
 
 func totalsOf(task replication.Task) Totals {
 	t := Totals{Tasks: 1, Seconds: task.Took.Seconds(), Counts: task.Counts}
-	if task.Act == replication.Ship {
+	if task.Action == replication.Ship {
 		t.Shipped, t.LagSeconds = 1, task.Lag.Seconds()
 	} else {
-		t.Mended = task.Stored
+		t.Resynced = task.Stored
 	}
 	return t
 }
 
 func (t *Totals) add(o Totals) {
-	t.Tasks, t.Shipped, t.Mended = t.Tasks+o.Tasks, t.Shipped+o.Shipped, t.Mended+o.Mended
+	t.Tasks, t.Shipped, t.Resynced = t.Tasks+o.Tasks, t.Shipped+o.Shipped, t.Resynced+o.Resynced
 	t.Seconds, t.LagSeconds = t.Seconds+o.Seconds, t.LagSeconds+o.LagSeconds
 	t.Add(o.Counts)
 }
@@ -243,8 +243,8 @@ func (t *Totals) add(o Totals) {
 func (t *Totals) metrics() client.PipeMetrics {
 	return client.PipeMetrics{
 		Tasks: t.Tasks, MeanMs: milliseconds(t.Seconds / float64(max(t.Tasks, 1))), LagMs: milliseconds(t.LagSeconds / float64(max(t.Shipped, 1))),
-		Bytes: t.Bytes, Sent: t.Sent, Stored: t.Stored, Filtered: t.Filtered, Resynced: t.Mended, TooOld: t.TooOld, Dropped: t.Dropped + t.Partial,
-		Skipped: t.Skipped, Conflicts: t.Overruled,
+		Bytes: t.Bytes, Sent: t.Sent, Stored: t.Stored, Filtered: t.Filtered, Resynced: t.Resynced, TooOld: t.TooOld, Dropped: t.Dropped + t.Partial,
+		Skipped: t.Skipped, Conflicts: t.Conflicts,
 	}
 }
 
@@ -282,19 +282,19 @@ func (b buckets) with(now, width time.Duration, t Totals) buckets {
 	return b
 }
 
-func (m *meter) count(now time.Duration, database string, g id.Group, task replication.Task) {
+func (m *meter) record(now time.Duration, database string, g id.Group, task replication.Task) {
 	t := totalsOf(task)
 	m.all.add(t)
-	m.seconds = m.seconds.after(now-fineFor).with(now, time.Second, t)
+	m.seconds = m.seconds.after(now-maxFineWindow).with(now, time.Second, t)
 	m.minutes = m.minutes.after(now-sql.MaxLast).with(now, time.Minute, t)
 	row := client.PipeTask{
-		Task: taskName(g, task.First), Database: database, Vgroup: uint32(g), Kind: task.Act.String(), State: "FINISHED",
+		Task: taskName(g, task.First), Database: database, Vgroup: uint32(g), Kind: task.Action.String(), State: "FINISHED",
 		Last: uint64(task.Upto.Index), Rows: task.Sent, Ended: task.Ended, Milliseconds: milliseconds(t.Seconds),
 	}
 	if task.Skipped > 0 {
 		row.State, row.Details = "SKIPPED", fmt.Sprintf("%d rows were skipped: see SHOW REPLICATION SKIPS", task.Skipped)
 	}
-	m.tasks = append(m.tasks[max(0, len(m.tasks)+1-keptTasks):], row)
+	m.tasks = append(m.tasks[max(0, len(m.tasks)+1-maxTasks):], row)
 }
 
 // last returns the totals for the window that ends now, or for all time if window is zero.
@@ -302,7 +302,7 @@ func (m *meter) last(now, window time.Duration) (sum Totals) {
 	from := m.seconds
 	if window == 0 {
 		return m.all
-	} else if window > fineFor {
+	} else if window > maxFineWindow {
 		from = m.minutes
 	}
 	for _, b := range from.after(now - window) {

@@ -27,7 +27,7 @@ type clusterStatus struct {
 	streams map[Key]stream // if two leaders report, the higher term wins
 }
 
-func surveyOf(view *mnode.View, reports []report) clusterStatus {
+func newClusterStatus(view *mnode.View, reports []report) clusterStatus {
 	s := clusterStatus{view, reports, map[Key]stream{}}
 	for _, r := range reports {
 		for _, x := range r.Streams {
@@ -43,7 +43,7 @@ func surveyOf(view *mnode.View, reports []report) clusterStatus {
 func (s clusterStatus) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
 	return func(yield func(string, stream) bool) {
 		for _, db := range s.view.Databases {
-			if db.Unpiped || !p.Takes(db.Name) {
+			if db.NoReplicate || !p.Selects(db.Name) {
 				continue
 			}
 			for _, g := range db.Groups {
@@ -75,7 +75,7 @@ func (s clusterStatus) pipe(p mnode.Pipe) client.Pipe {
 		if p.Runs(database) && waitsForSchemaChange(s.view, database) {
 			line.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
 		}
-		row.Streams, row.Tasks, refused = append(row.Streams, line), append(row.Tasks, x.unfinished(line)...), max(refused, x.Refusals)
+		row.Streams, row.Tasks, refused = append(row.Streams, line), append(row.Tasks, x.unfinishedTasks(line)...), max(refused, x.Refusals)
 		row.SinkCluster = cmp.Or(row.SinkCluster, clusterName(x.Sink))
 	}
 	for _, k := range s.view.Skips {
@@ -84,7 +84,7 @@ func (s clusterStatus) pipe(p mnode.Pipe) client.Pipe {
 		}
 	}
 	done := s.progress(p)
-	row.PipeHealth, row.Metrics, row.Tasks = worstOf(p, row.Streams), done.Totals.metrics(), append(row.Tasks, done.Tasks...)
+	row.PipeHealth, row.Metrics, row.Tasks = worstHealth(p, row.Streams), done.Totals.metrics(), append(row.Tasks, done.Tasks...)
 	row.Refusals, row.MaxRefusals, row.Note = refused, replication.MaxRefusals, s.note(p, &row, done.Users)
 	return row
 }
@@ -97,18 +97,18 @@ func (s clusterStatus) progress(p mnode.Pipe) (all progress) {
 		all.Tasks, all.Users = append(all.Tasks, part.Tasks...), cmp.Or(all.Users, part.Users)
 	}
 	slices.SortStableFunc(all.Tasks, func(a, b client.PipeTask) int { return b.Ended.Compare(a.Ended) })
-	all.Tasks = all.Tasks[:min(len(all.Tasks), keptTasks)]
+	all.Tasks = all.Tasks[:min(len(all.Tasks), maxTasks)]
 	return all
 }
 
 // severity ranks states and statuses; higher is worse. A pipe is paused only if all its streams
 // are.
-var severity = map[string]int{client.PipeRunning: 1, client.PipeRepairing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
+var severity = map[string]int{client.PipeRunning: 1, client.PipeResyncing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
 
-func worstOf(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
+func worstHealth(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 	switch {
 	case len(streams) == 0 && p.Stopped:
-		return client.PipeHealth{State: client.PipeDisabled, Status: client.PipePaused, Note: "stopped by an operator: run " + start(p)}
+		return client.PipeHealth{State: client.PipeDisabled, Status: client.PipePaused, Note: "stopped by an operator: run " + startStatement(p)}
 	case len(streams) == 0:
 		return client.PipeHealth{State: client.PipeEnabled, Status: client.PipeRunning, Note: "no databases to replicate, so the sink is not contacted"}
 	}
@@ -142,34 +142,34 @@ func (s clusterStatus) note(p mnode.Pipe, row *client.Pipe, users string) string
 		}
 	}
 	for _, name := range p.Databases {
-		if db, exists := s.view.Database(name); !exists || db.Unpiped {
+		if db, exists := s.view.Database(name); !exists || db.NoReplicate {
 			missing = append(missing, name)
 		}
 	}
 	add(row.Note != "", row.Note)
-	add(paused != nil, "partly stopped: run "+start(p, slices.Compact(paused)...))
+	add(paused != nil, "partly stopped: run "+startStatement(p, slices.Compact(paused)...))
 	add(missing != nil, "databases that do not exist in this cluster or have REPLICATE 0: "+strings.Join(missing, ", "))
 	add(users != "" && row.Status != client.PipeInterrupted, "users are not copied: "+users)
 	add(row.Skips > 0, fmt.Sprintf("tasks SKIPPED: %d, see SHOW REPLICATION SKIPS", row.Skips))
 	return strings.Join(notes, "; ")
 }
 
-// start returns the statement that starts a pipe.
-func start(p mnode.Pipe, databases ...string) string {
+// startStatement returns the statement that starts a pipe.
+func startStatement(p mnode.Pipe, databases ...string) string {
 	return (&sql.SwitchPipe{Name: p.Name, Databases: databases}).String()
 }
 
 func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
 	row := client.PipeStream{
 		Database: database, Vgroup: uint32(x.Group), Task: taskName(x.Group, cmp.Or(x.Skip.First, x.Current+1)), Source: x.From,
-		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Repair.Mended,
+		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Resync.RepairedRows,
 	}
 	row.State, row.Status, row.Note = x.classify(p, database)
 	row.Refusals, row.MaxRefusals, row.Diff = x.Refusals, replication.MaxRefusals, uint64(x.Latest-x.Current)
-	if x.Repair.Pass > 0 {
-		row.RepairPercent = new(int64(x.Percent))
+	if x.Resync.Pass > 0 {
+		row.ResyncPercent = new(int64(x.Percent))
 	}
-	if r := x.Runway; r.Time > 0 || r.over() {
+	if r := x.Budget; r.Time > 0 || r.exhausted() {
 		row.RunwaySeconds = new(int64(r.Time.Seconds()))
 	}
 	return row
@@ -178,26 +178,26 @@ func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
 func (x *stream) classify(p mnode.Pipe, database string) (state, status, note string) {
 	switch {
 	case !p.Runs(database):
-		return client.PipeDisabled, client.PipePaused, "stopped by an operator. " + x.holding() + ": " + x.advice(p, database)
+		return client.PipeDisabled, client.PipePaused, "stopped by an operator. " + x.retentionNote() + ": " + x.advice(p, database)
 	case x.Term == 0:
 		return client.PipeEnabled, client.PipeInterrupted, "the vgroup has no reachable master: see SHOW VGROUPS"
 	case x.Stopped():
 		return client.PipeStopped, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
 	case x.Failure.Cause != "":
 		return client.PipeEnabled, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
-	case x.Repair.Pass > 0:
-		return client.PipeEnabled, client.PipeRepairing, fmt.Sprintf("resyncing, %d %% of pass %d: %s", x.Percent, x.Repair.Pass, x.Repair.Why)
+	case x.Resync.Pass > 0:
+		return client.PipeEnabled, client.PipeResyncing, fmt.Sprintf("resyncing, %d %% of pass %d: %s", x.Percent, x.Resync.Pass, x.Resync.Why)
 	case !x.Joined:
-		return client.PipeEnabled, client.PipeRepairing, "connecting to the sink for the initial sync"
+		return client.PipeEnabled, client.PipeResyncing, "connecting to the sink for the initial sync"
 	case x.Sink == 0:
 		return client.PipeEnabled, client.PipeInterrupted, "connecting to the sink"
 	}
 	return client.PipeEnabled, client.PipeRunning, ""
 }
 
-// holding describes the log retention of a paused stream.
-func (x *stream) holding() string {
-	if x.Runway.over() || x.Term != 0 && !x.Joined {
+// retentionNote describes the log retention of a paused stream.
+func (x *stream) retentionNote() string {
+	if x.Budget.exhausted() || x.Term != 0 && !x.Joined {
 		return "No WAL retention is left for it, so it may need a full resync"
 	}
 	return "The WAL is retained up to its retention limit, after which a full resync is needed"
@@ -207,19 +207,19 @@ func (x *stream) holding() string {
 func (x *stream) advice(p mnode.Pipe, database string) string {
 	switch {
 	case !p.Runs(database) && p.Stopped:
-		return "run " + start(p)
+		return "run " + startStatement(p)
 	case !p.Runs(database):
-		return "run " + start(p, database)
+		return "run " + startStatement(p, database)
 	case x.Failure.Cause == "":
 		return "if it does not catch up, check the network link and the sink's load"
 	case x.Failure.Cause == replication.Ahead:
-		return adviseClocks
+		return clockAdvice
 	case x.Failure.Cause != replication.Refused:
-		return "replication resumes automatically when the sink is available. If the sink's address has changed, run " + renewal(p, true)
+		return "replication resumes automatically when the sink is available. If the sink's address has changed, run " + reconnectCommand(p, true)
 	case x.Failure.Login:
-		return "if the sink was reinstalled, or the account was dropped or changed there, run " + renewal(p, false)
+		return "if the sink was reinstalled, or the account was dropped or changed there, run " + reconnectCommand(p, false)
 	}
-	next := "fix the cause, then run " + start(p, database) + " or wait a minute"
+	next := "fix the cause, then run " + startStatement(p, database) + " or wait a minute"
 	if x.Skip.First != 0 {
 		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}
 		return next + ". Only if the sink does not need these rows, run " + skip.String()
@@ -227,11 +227,11 @@ func (x *stream) advice(p mnode.Pipe, database string) string {
 	return next
 }
 
-const adviseClocks = "check time synchronization (NTP) on both clusters: if both write the same row, the cluster whose clock is ahead wins"
+const clockAdvice = "check time synchronization (NTP) on both clusters: if both write the same row, the cluster whose clock is ahead wins"
 
-// renewal returns the command that gives a pipe new credentials and, if its sink has moved,
+// reconnectCommand returns the command that gives a pipe new credentials and, if its sink has moved,
 // a new address. ALTER PIPE cannot do that: the password of a dedicated account is not known.
-func renewal(p mnode.Pipe, moved bool) string {
+func reconnectCommand(p mnode.Pipe, moved bool) string {
 	command, user := "tnode replica start -i "+p.Name, p.Sink.User
 	if moved && p.Sink.Secure() {
 		command += " -t https://HOST:PORT"
@@ -247,12 +247,12 @@ func renewal(p mnode.Pipe, moved bool) string {
 	return command + " --sink-user USER --sink-password" // only super users may see the account name
 }
 
-// unfinished returns the stream's pending or failed task, if it has one.
-func (x *stream) unfinished(row client.PipeStream) []client.PipeTask {
+// unfinishedTasks returns the stream's pending or failed task, if it has one.
+func (x *stream) unfinishedTasks(row client.PipeStream) []client.PipeTask {
 	t := client.PipeTask{
 		Task: row.Task, Database: row.Database, Vgroup: row.Vgroup, Kind: replication.Ship.String(), State: "PENDING", Last: row.Latest, Details: row.Note,
 	}
-	compares := x.Repair.Pass > 0 || !x.Joined
+	compares := x.Resync.Pass > 0 || !x.Joined
 	if compares {
 		t.Kind = replication.Compare.String()
 	}
@@ -268,14 +268,14 @@ func (x *stream) unfinished(row client.PipeStream) []client.PipeTask {
 // their names.
 
 const (
-	// maxGreetings limits the handshakes that a host remembers. At the limit it discards all of
+	// maxHandshakes limits the handshakes that a host remembers. At the limit it discards all of
 	// them; active streams soon repeat theirs.
-	maxGreetings = 4096
-	// connectedFor is how long a stream counts as connected after a handshake: several intervals.
-	connectedFor = 20 * time.Second
-	// waitingFor is longer than the pause of a stream that the sink keeps refusing.
-	waitingFor  = 3 * time.Minute
-	maxEndPoint = 134
+	maxHandshakes = 4096
+	// connectedTimeout is how long a stream counts as connected after a handshake: several intervals.
+	connectedTimeout = 20 * time.Second
+	// waitingTimeout is longer than the pause of a stream that the sink keeps refusing.
+	waitingTimeout = 3 * time.Minute
+	maxEndPoint    = 134
 )
 
 // incomingCheckpoint is the checkpoint of an incoming stream at one vgroup.
@@ -287,7 +287,7 @@ type incomingCheckpoint struct {
 }
 
 // handshake is the last Hello of a stream at one host.
-type greeting struct {
+type handshake struct {
 	Stream     vnode.StreamID
 	Pipe, From string
 	Cluster    id.Cluster
@@ -295,22 +295,22 @@ type greeting struct {
 	Database   string
 }
 
-// Greeted records a greeting from an authorized stream of another cluster.
-func (s *Streams) Greeted(h replication.Hello) {
+// RecordHandshake records a greeting from an authorized stream of another cluster.
+func (s *Streams) RecordHandshake(h replication.Hello) {
 	h.Stream.Sink = s.host.Origin()
-	g := greeting{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
+	g := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.mu.greetings) >= maxGreetings {
-		clear(s.mu.greetings)
+	if len(s.mu.handshakes) >= maxHandshakes {
+		clear(s.mu.handshakes)
 	}
-	s.mu.greetings[h.Stream] = g
+	s.mu.handshakes[h.Stream] = g
 }
 
-func arrivalsAt(origin id.Cluster, database string, v *vnode.Vnode) (list []incomingCheckpoint) {
+func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (list []incomingCheckpoint) {
 	for stream, r := range v.StreamCheckpoints() {
-		if stream.Sink == origin && r.Heard != 0 {
-			list = append(list, incomingCheckpoint{stream, database, r.Index, r.Heard.Time()})
+		if stream.Sink == origin && r.LastDelivery != 0 {
+			list = append(list, incomingCheckpoint{stream, database, r.Index, r.LastDelivery.Time()})
 		}
 	}
 	return list
@@ -319,29 +319,29 @@ func arrivalsAt(origin id.Cluster, database string, v *vnode.Vnode) (list []inco
 // sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
 // vgroup that received no rows in recent batches is updated later.
 func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
-	arrivals, greetings := map[vnode.StreamID]incomingCheckpoint{}, map[vnode.StreamID]greeting{}
+	checkpoints, handshakes := map[vnode.StreamID]incomingCheckpoint{}, map[vnode.StreamID]handshake{}
 	for _, r := range s.reports {
-		for _, a := range r.Arrivals {
-			if was := arrivals[a.Stream]; cmp.Or(cmp.Compare(a.Index, was.Index), a.At.Compare(was.At)) > 0 {
-				arrivals[a.Stream] = a
+		for _, a := range r.Incoming {
+			if was := checkpoints[a.Stream]; cmp.Or(cmp.Compare(a.Index, was.Index), a.At.Compare(was.At)) > 0 {
+				checkpoints[a.Stream] = a
 			}
 		}
-		for _, g := range r.Greetings {
-			if g.At.After(greetings[g.Stream].At) {
-				greetings[g.Stream] = g
+		for _, g := range r.Handshakes {
+			if g.At.After(handshakes[g.Stream].At) {
+				handshakes[g.Stream] = g
 			}
 		}
 	}
-	for stream, g := range greetings { // a stream that waits for a dropped database has no checkpoint here
-		if _, exists := s.view.Database(g.Database); !exists && arrivals[stream].Database == "" && now.Sub(g.At) < waitingFor {
-			arrivals[stream] = incomingCheckpoint{Stream: stream, Database: g.Database}
+	for stream, g := range handshakes { // a stream that waits for a dropped database has no checkpoint here
+		if _, exists := s.view.Database(g.Database); !exists && checkpoints[stream].Database == "" && now.Sub(g.At) < waitingTimeout {
+			checkpoints[stream] = incomingCheckpoint{Stream: stream, Database: g.Database}
 		}
 	}
-	for stream, a := range arrivals {
-		g := greetings[stream]
+	for stream, a := range checkpoints {
+		g := handshakes[stream]
 		list = append(list, client.PipeSource{
 			Pipe: g.Pipe, Cluster: clusterName(g.Cluster), From: g.From, Database: a.Database, Vgroup: uint32(stream.Group),
-			Current: uint64(a.Index), Delivered: a.At, Connected: now.Sub(g.At) < connectedFor,
+			Current: uint64(a.Index), Delivered: a.At, Connected: now.Sub(g.At) < connectedTimeout,
 		})
 	}
 	slices.SortFunc(list, func(a, b client.PipeSource) int {

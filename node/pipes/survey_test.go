@@ -27,51 +27,51 @@ func inSync(g id.Group) stream {
 	return stream{Key: Key{1, g}, Term: 2, From: "a1:6030", Status: replication.Status{Current: 937, Latest: 937, Joined: true, Sink: 8}}
 }
 
-func (x *stream) fails(cause replication.Cause, text string, refusals int) {
+func (x *stream) setFailure(cause replication.Cause, text string, refusals int) {
 	x.Latest, x.Failure, x.Refusals = 950, replication.Failure{Cause: cause, Text: text}, refusals
 }
 
 // Database d is always in sync. Each case changes the pipe or the stream of database e.
-func TestWhatOperatorsAreTold(t *testing.T) {
+func TestStatusAndAlarmTexts(t *testing.T) {
 	var b strings.Builder
 	for _, c := range []struct {
 		name   string
 		change func(*mnode.Pipe, *stream)
 	}{
-		{"in sync", func(_ *mnode.Pipe, x *stream) { x.Runway, x.Skew = RetentionBudget{26, 100, time.Hour}, maxClockSkew }},
+		{"in sync", func(_ *mnode.Pipe, x *stream) { x.Budget, x.Skew = RetentionBudget{26, 100, time.Hour}, maxClockSkew }},
 		{"no master", func(_ *mnode.Pipe, x *stream) { x.Term = 0 }},
 		{"new", func(_ *mnode.Pipe, x *stream) { x.Status = replication.Status{} }},
 		{"new master", func(_ *mnode.Pipe, x *stream) { x.Sink = 0 }},
 		{"repair", func(_ *mnode.Pipe, x *stream) {
-			x.Repair, x.Percent = replication.Resync{Pass: 1, Why: "initial sync"}, 12
+			x.Resync, x.Percent = replication.Resync{Pass: 1, Why: "initial sync"}, 12
 		}},
 		{"sink away", func(_ *mnode.Pipe, x *stream) {
-			x.fails(replication.Unavailable, "no answer", 0)
-			x.Runway = RetentionBudget{25, 100, time.Minute}
+			x.setFailure(replication.Unavailable, "no answer", 0)
+			x.Budget = RetentionBudget{25, 100, time.Minute}
 		}},
 		{"encrypted sink away", func(p *mnode.Pipe, x *stream) {
 			p.Sink = mnode.PipeSink{URLs: []string{"https://b1:6041"}, User: "mirror", CA: "PEM"}
-			x.fails(replication.Unavailable, "no answer", 0)
+			x.setFailure(replication.Unavailable, "no answer", 0)
 		}},
 		{"wrong account", func(_ *mnode.Pipe, x *stream) {
-			x.fails(replication.Refused, "not let in", 29)
+			x.setFailure(replication.Refused, "not let in", 29)
 			x.Failure.Login, x.Skip.First = true, 938
 		}},
 		{"conflict", func(_ *mnode.Pipe, x *stream) {
-			x.fails(replication.Refused, "two types", 30)
+			x.setFailure(replication.Refused, "two types", 30)
 			x.Skip.First = 938
 		}},
 		{"clocks", func(_ *mnode.Pipe, x *stream) { x.Skew = -time.Minute }},
-		{"stamps ahead", func(_ *mnode.Pipe, x *stream) { x.fails(replication.Ahead, "14:00 there, 12:00 here", 0) }},
+		{"stamps ahead", func(_ *mnode.Pipe, x *stream) { x.setFailure(replication.Ahead, "14:00 there, 12:00 here", 0) }},
 		{"stopped", func(p *mnode.Pipe, _ *stream) { p.Stopped = true }},
 		{"stopped in part, for too long", func(p *mnode.Pipe, x *stream) {
-			p.Except, x.Runway, x.Latest = []string{"e"}, RetentionBudget{0, 100, 0}, 950
+			p.Except, x.Budget, x.Latest = []string{"e"}, RetentionBudget{0, 100, 0}, 950
 		}},
 		{"mistyped", func(p *mnode.Pipe, _ *stream) { p.All, p.Databases = false, []string{"f"} }},
 	} {
 		view, x := twoDatabases(), inSync(3)
 		c.change(&view.Pipes[0], &x)
-		s := surveyOf(view, []report{{Streams: []stream{inSync(2), x}}})
+		s := newClusterStatus(view, []report{{Streams: []stream{inSync(2), x}}})
 		p := s.replication(noon).Pipes[0]
 		fmt.Fprintln(&b, strings.TrimSpace(fmt.Sprintf("%s: %s %s %s, diff %d\n  %s", c.name, p.State, p.Status, p.Refused(), p.Diff, p.Note)))
 		if p.RunwaySeconds != nil {
@@ -92,15 +92,15 @@ func twoReports() []report {
 	master.Term, master.Latest = 3, 940
 	return []report{{
 		Streams: []stream{master}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},
-		Arrivals: []incomingCheckpoint{{from, "d", 9, noon}}, Greetings: []greeting{{from, "ba", "b2:6030", 8, noon, "d"}},
+		Incoming: []incomingCheckpoint{{from, "d", 9, noon}}, Handshakes: []handshake{{from, "ba", "b2:6030", 8, noon, "d"}},
 	}, {
 		Streams: []stream{deposed}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 3, Seconds: 1}}},
-		Arrivals: []incomingCheckpoint{{from, "d", 7, noon}}, Greetings: []greeting{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d"}},
+		Incoming: []incomingCheckpoint{{from, "d", 7, noon}}, Handshakes: []handshake{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d"}},
 	}}
 }
 
-func TestReportsAreUnited(t *testing.T) {
-	s := surveyOf(twoDatabases(), twoReports())
+func TestReportsAreMerged(t *testing.T) {
+	s := newClusterStatus(twoDatabases(), twoReports())
 	all := s.replication(noon)
 	if p := all.Pipes[0]; p.Diff != 3 || p.Metrics.Tasks != 4 || p.Metrics.MeanMs != 500 {
 		t.Errorf("got %+v, want the diff of the newer leader and the tasks of both hosts", p)
@@ -118,7 +118,7 @@ func FuzzReport(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, _ := decode[report](b)
-		s := surveyOf(twoDatabases(), []report{r})
+		s := newClusterStatus(twoDatabases(), []report{r})
 		if rows := s.replication(noon).Pipes[0].Streams; len(rows) != 2 {
 			t.Errorf("got %v and %v", rows, s.findings(noon, nil))
 		}
@@ -129,9 +129,9 @@ func TestMeterHasWindowsAndBounds(t *testing.T) {
 	var m meter
 	const end = 25 * time.Hour
 	for now := time.Duration(0); now < end; now += time.Second {
-		m.count(now, "d", 2, replication.Task{Act: replication.Ship, Lag: time.Second, Counts: replication.Counts{Sent: 2}})
+		m.record(now, "d", 2, replication.Task{Action: replication.Ship, Lag: time.Second, Counts: replication.Counts{Sent: 2}})
 	}
-	for window, want := range map[time.Duration]int64{0: 90_000, 30 * time.Second: 30, fineFor: 600, time.Hour: 3600, 24 * time.Hour: 86_400} {
+	for window, want := range map[time.Duration]int64{0: 90_000, 30 * time.Second: 30, maxFineWindow: 600, time.Hour: 3600, 24 * time.Hour: 86_400} {
 		sum := m.last(end, window)
 		if got := sum.metrics(); got.Tasks != want || got.Sent != 2*want || got.LagMs != 1000 {
 			t.Errorf("last %v: got %+v, want %d tasks", window, got, want)
@@ -140,7 +140,7 @@ func TestMeterHasWindowsAndBounds(t *testing.T) {
 	if got := m.last(end+time.Minute, time.Minute); got != (Totals{}) {
 		t.Errorf("an idle minute: got %+v", got)
 	}
-	if n := len(m.seconds) + len(m.minutes); n > 2042 || len(m.tasks) != keptTasks {
+	if n := len(m.seconds) + len(m.minutes); n > 2042 || len(m.tasks) != maxTasks {
 		t.Errorf("it keeps %d buckets and %d tasks", n, len(m.tasks))
 	}
 }

@@ -17,8 +17,8 @@ import (
 const (
 	// watchInterval is the refresh interval of the CachedStatus. A host with no incoming or
 	// outgoing pipes refreshes it only every idleRounds intervals.
-	watchEvery = time.Second
-	idleRounds = 10
+	watchInterval = time.Second
+	idleRounds    = 10
 	// maxClockSkew is the tolerated clock skew between two clusters, the same as between two hosts.
 	maxClockSkew = 5 * time.Second
 )
@@ -32,25 +32,25 @@ type CachedStatus struct {
 }
 
 // CachedStatus returns the most recent status, which is about a second old.
-func (s *Streams) Outlook() *CachedStatus { return s.outlook.Load() }
+func (s *Streams) CachedStatus() *CachedStatus { return s.cachedStatus.Load() }
 
 // watch refreshes the CachedStatus until ctx is done.
 func (s *Streams) watch(ctx context.Context) {
-	for round := 0; loop.Pause(ctx, watchEvery) == nil; round++ {
-		view, was := s.host.View(), s.Outlook()
+	for round := 0; loop.Pause(ctx, watchInterval) == nil; round++ {
+		view, was := s.host.View(), s.CachedStatus()
 		s.mu.Lock()
-		maps.DeleteFunc(s.mu.ledgers, func(n uint64, _ *pipeStats) bool { return !slices.Contains(numbers(view.Pipes), n) })
-		idle := len(view.Pipes)+len(was.Pipes)+len(was.Sources)+len(s.mu.greetings) == 0
+		maps.DeleteFunc(s.mu.stats, func(n uint64, _ *pipeStats) bool { return !slices.Contains(pipeNumbers(view.Pipes), n) })
+		idle := len(view.Pipes)+len(was.Pipes)+len(was.Sources)+len(s.mu.handshakes) == 0
 		s.mu.Unlock()
 		if idle && round%idleRounds != 0 {
 			continue
 		}
 		reports, now := s.gather(ctx, reportRequest{}), s.host.Now()
-		next := &CachedStatus{surveyOf(view, reports).replication(now), map[string]Totals{}, surveyOf(view, reports[:1]).findings(now, was.Findings)}
+		next := &CachedStatus{newClusterStatus(view, reports).replication(now), map[string]Totals{}, newClusterStatus(view, reports[:1]).findings(now, was.Findings)}
 		for _, p := range view.Pipes {
 			next.Totals[p.Name] = reports[0].Pipes[p.Number].Totals
 		}
-		s.outlook.Store(next)
+		s.cachedStatus.Store(next)
 	}
 }
 
@@ -61,7 +61,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 		add := func(code alarm.Code, what, next string) {
 			f := alarm.Finding{Code: code, Object: "pipe " + p.Name, What: what, Next: next}
 			same := func(o alarm.Finding) bool { return o.Code == code && o.Object == f.Object }
-			if i := slices.IndexFunc(before, same); i >= 0 && code == alarm.ClockApart {
+			if i := slices.IndexFunc(before, same); i >= 0 && code == alarm.ClockSkew {
 				f = before[i]
 			}
 			if !slices.ContainsFunc(found, same) {
@@ -69,16 +69,16 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 			}
 		}
 		for database, x := range s.streamsOf(p) {
-			x.find(now, p, database, add)
+			x.addFindings(now, p, database, add)
 		}
 		if why := s.progress(p).Users; why != "" {
-			add(alarm.StreamInterrupted, "users cannot be copied to the sink: "+why, "if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+renewal(p, false))
+			add(alarm.StreamInterrupted, "users cannot be copied to the sink: "+why, "if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
 		}
 	}
 	return found
 }
 
-func (x *stream) find(now time.Time, p mnode.Pipe, database string, add func(code alarm.Code, what, next string)) {
+func (x *stream) addFindings(now time.Time, p mnode.Pipe, database string, add func(code alarm.Code, what, next string)) {
 	switch {
 	case x.Stopped():
 		add(alarm.StreamStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))
@@ -87,19 +87,19 @@ func (x *stream) find(now time.Time, p mnode.Pipe, database string, add func(cod
 	}
 	switch {
 	case x.Failure.Cause == replication.Ahead:
-		add(alarm.ClockApart, "the sink is rejecting rows: "+x.Failure.Text, adviseClocks)
+		add(alarm.ClockSkew, "the sink is rejecting rows: "+x.Failure.Text, clockAdvice)
 	case x.Skew.Abs() > maxClockSkew:
-		add(alarm.ClockApart, fmt.Sprintf("the sink's clock showed %s when this cluster's clock showed %s",
-			now.Add(x.Skew).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), adviseClocks)
+		add(alarm.ClockSkew, fmt.Sprintf("the sink's clock showed %s when this cluster's clock showed %s",
+			now.Add(x.Skew).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), clockAdvice)
 	}
 	switch {
-	case x.Runway.over():
+	case x.Budget.exhausted():
 		add(alarm.RunwayLow, "the WAL of database "+database+" exceeds WAL_RETENTION_SIZE or was truncated: no rows are lost, but a full resync may be needed", x.advice(p, database))
-	case x.Runway.low():
+	case x.Budget.low():
 		add(alarm.RunwayLow, "at most 25 % of the WAL retention limit (WAL_RETENTION_SIZE) of database "+database+" is left: a full resync is needed if it is exceeded",
 			x.advice(p, database))
 	}
 }
 
-func (r RetentionBudget) low() bool  { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
-func (r RetentionBudget) over() bool { return r.BudgetBytes > 0 && r.LeftBytes == 0 }
+func (r RetentionBudget) low() bool       { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
+func (r RetentionBudget) exhausted() bool { return r.BudgetBytes > 0 && r.LeftBytes == 0 }

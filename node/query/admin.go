@@ -58,9 +58,9 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 
 	// Users and grants.
 	case *sql.CreateUser:
-		return e.hashed(ctx, s, func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return e.withHashingGate(ctx, s, func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
 	case *sql.AlterUser:
-		return e.hashed(ctx, s, func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return e.withHashingGate(ctx, s, func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
 	case *sql.DropUser:
 		return e.cluster.Exec(ctx, mnode.DropUser{Name: q.Name})
 	case *sql.Grant:
@@ -114,7 +114,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 	case *sql.RepairPipe:
 		return e.cluster.Exec(ctx, mnode.RepairPipe(*q))
 	case *sql.SkipPipe:
-		return e.skip(ctx, s, q)
+		return e.skipPipeTask(ctx, s, q)
 	case *sql.DropPipe:
 		return e.execEverywhere(ctx, mnode.DropPipe{Name: q.Name, Lenient: q.IfExists})
 	case *sql.Replicate:
@@ -128,7 +128,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 }
 
 // withHashingGate runs a statement that may hash a password. An account runs one at a time.
-func (e *Engine) hashed(ctx context.Context, s Session, run func() error) error {
+func (e *Engine) withHashingGate(ctx context.Context, s Session, run func() error) error {
 	leave, err := enter(ctx, e.hashing, s, 1, "account changes")
 	if err != nil {
 		return err
@@ -174,16 +174,16 @@ func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDat
 	if err != nil {
 		return err
 	}
-	err = e.cluster.Exec(ctx, mnode.CreateDatabase{Name: q.Name, Options: options(q, all), Owner: s.User, Unpiped: q.NoReplicate, Restored: q.Restored})
+	err = e.cluster.Exec(ctx, mnode.CreateDatabase{Name: q.Name, Options: databaseOptions(q, all), Owner: s.User, NoReplicate: q.NoReplicate, Restored: q.Restored})
 	if q.IfNotExists && errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
 		_, err = e.database(ctx, q.Name)
 	}
 	return err
 }
 
-// options converts the options of a new database. all is q's options with the
+// databaseOptions converts the options of a new database. all is q's options with the
 // defaults filled in. Of those without effect, only the ones that q gives are stored.
-func options(q *sql.CreateDatabase, all sql.DatabaseOptions) mnode.Options {
+func databaseOptions(q *sql.CreateDatabase, all sql.DatabaseOptions) mnode.Options {
 	o := mnode.DefaultOptions()
 	o.Replica = int(all.Replica)
 	o.ImplicitReplica = o.Replica == 1 && !q.HasOption("replica")
@@ -249,15 +249,15 @@ func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Res
 	if err != nil {
 		return nil, err
 	}
-	sh, err := e.fetchSchema(ctx, db, shardOf(q.Table.Name, db.Groups), q.Table.Name)
+	schema, err := e.fetchSchema(ctx, db, shardOf(q.Table.Name, db.Groups), q.Table.Name)
 	if err != nil {
 		return nil, err
 	}
 	t := newTable(varchar("field", 64), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
-	for _, c := range sh.columns {
+	for _, c := range schema.columns {
 		t.add(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text(""))
 	}
-	for _, c := range sh.tags {
+	for _, c := range schema.tags {
 		t.add(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text("TAG"))
 	}
 	return t.result(), nil
@@ -283,9 +283,9 @@ func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, err
 	}, nil
 }
 
-// skip skips the entries of a task only if the sink currently rejects them. A mistyped or
+// skipPipeTask skips the entries of a task only if the sink currently rejects them. A mistyped or
 // already delivered task therefore loses no rows.
-func (e *Engine) skip(ctx context.Context, s Session, q *sql.SkipPipe) error {
+func (e *Engine) skipPipeTask(ctx context.Context, s Session, q *sql.SkipPipe) error {
 	view, err := e.cluster.Refresh(ctx)
 	if err != nil {
 		return err
@@ -294,14 +294,14 @@ func (e *Engine) skip(ctx context.Context, s Session, q *sql.SkipPipe) error {
 	if err != nil {
 		return err
 	}
-	meant := func(k mnode.Skip) bool {
+	matchesTask := func(k mnode.Skip) bool {
 		return k.Number == p.Number && uint64(k.Group) == q.Vgroup && uint64(k.First) == q.Index
 	}
 	switch k := e.config.Pipes.Refused(ctx, p.Number, id.Group(q.Vgroup)); {
-	case meant(k):
+	case matchesTask(k):
 		k.User = s.User
 		return e.cluster.Exec(ctx, mnode.SkipEntries{Skip: k})
-	case slices.ContainsFunc(view.Skips, meant):
+	case slices.ContainsFunc(view.Skips, matchesTask):
 		return nil
 	}
 	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
@@ -316,7 +316,7 @@ func (e *Engine) grant(ctx context.Context, q *sql.Grant) error {
 		return err
 	}
 	if !exists {
-		return noTable(q.On.Table)
+		return noTableError(q.On.Table)
 	}
 	return e.cluster.Exec(ctx, mnode.GrantRights{User: q.User, Grant: g})
 }
@@ -351,7 +351,7 @@ func (e *Engine) dropGrants(ctx context.Context, db mnode.Database, q *sql.DropT
 			continue
 		}
 		// A drop that is going to fail for lack of a master must leave the grants alone.
-		if _, _, err := e.currentMadeOf(ctx, db.Name, name); err != nil {
+		if _, _, err := e.currentSuperTable(ctx, db.Name, name); err != nil {
 			return err
 		}
 		granted = append(granted, name)
@@ -365,12 +365,12 @@ func (e *Engine) dropGrants(ctx context.Context, db mnode.Database, q *sql.DropT
 // RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
 func (e *Engine) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
 	db, _ := e.cluster.View().Database(database)
-	return e.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Of: sql.TableName{Name: table}, ID: dropped}})
+	return e.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: table}, ID: dropped}})
 }
 
 // releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
 func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.UndropOrPurge) error {
-	c := mnode.ReleaseGrants{Database: db.Name, Table: u.Of.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
+	c := mnode.ReleaseGrants{Database: db.Name, Table: u.Object.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
 	found := false
 	for _, s := range e.cluster.View().SavedGrants {
 		if !s.EndedBy(db, c.Table, c.Dropped) {
@@ -380,11 +380,11 @@ func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.Und
 			continue
 		}
 		// A child table stays in the trash if another table has its name.
-		of, _, err := e.currentMadeOf(ctx, db.Name, s.Table)
+		stable, _, err := e.currentSuperTable(ctx, db.Name, s.Table)
 		if err != nil {
 			return err
 		}
-		if of != c.Table {
+		if stable != c.Table {
 			c.Except = append(c.Except, s.Table)
 		}
 	}

@@ -26,8 +26,8 @@ func isAggregate(c *sql.Call) bool {
 	return false
 }
 
-// aggregates reports whether q is an aggregate query.
-func aggregates(q *sql.Select) bool {
+// isAggregateQuery reports whether q is an aggregate query.
+func isAggregateQuery(q *sql.Select) bool {
 	found := q.Window != nil || len(q.GroupBy) > 0 || q.Having != nil
 	for _, item := range q.Items {
 		sql.Walk(item.Expr, func(e sql.Expr) bool {
@@ -66,14 +66,14 @@ func aggregateCalls(q *sql.Select) []*sql.Call {
 	return calls
 }
 
-// picksRow reports whether c is a selector function: its value comes from a single row, whose
+// isSelector reports whether c is a selector function: its value comes from a single row, whose
 // other columns could be selected with it.
-func picksRow(c *sql.Call) bool {
+func isSelector(c *sql.Call) bool {
 	return c.Name == "min" || c.Name == "max" || c.Name == "first" || c.Name == "last"
 }
 
-// aggregated returns the column that an aggregate reads, or nil for COUNT(*) and COUNT(1).
-func aggregated(c *sql.Call) (*sql.Ref, error) {
+// aggregateArgument returns the column that an aggregate reads, or nil for COUNT(*) and COUNT(1).
+func aggregateArgument(c *sql.Call) (*sql.Ref, error) {
 	if len(c.Args) != 1 {
 		return nil, &sql.Error{Code: sql.CodeSyntax, Text: c.Name + "() takes one argument"}
 	}
@@ -107,7 +107,7 @@ const (
 const (
 	aggCount = iota
 	aggSum
-	aggOver // overflow of an integer sum, in units of 2^64
+	aggSumOverflow // overflow of an integer sum, in units of 2^64
 	aggMin
 	aggMax
 	aggFirst
@@ -192,7 +192,7 @@ func aggregatedRefs(q *sql.Select) ([]*sql.Ref, error) {
 	var refs []*sql.Ref
 	seen := map[string]bool{}
 	for _, c := range aggregateCalls(q) {
-		r, err := aggregated(c)
+		r, err := aggregateArgument(c)
 		if err != nil {
 			return nil, err
 		}
@@ -231,7 +231,7 @@ func sumType(t sql.Type) sql.Type {
 }
 
 // run computes the partial aggregates of one slice of a vgroup.
-func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken *memory.Reservation) (*part, error) {
+func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset slice, reservation *memory.Reservation) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: p.partColumns()}
 	if _, err := rowWidth(result.columns); err != nil {
 		return nil, err
@@ -240,13 +240,13 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 		return result, nil
 	}
 	request := vnode.AggregateRequest{
-		Table: p.src.name, Shape: p.src.schema.Shape(), Range: of.within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: taken.More(ctx),
+		Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: subset.within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: reservation.More(ctx),
 	}
 	if request.Range.From >= request.Range.To {
 		return result, nil
 	}
-	if p.src.table == nil && (!p.where.anyTable() || of.depth > 0) {
-		request.Tables = func(t *vnode.Table) bool { return of.has(t.Name) && p.where.table(t) }
+	if p.src.table == nil && (!p.where.anyTable() || subset.depth > 0) {
+		request.Tables = func(t *vnode.Table) bool { return subset.has(t.Name) && p.where.table(t) }
 	}
 	if len(p.where.rows) > 0 {
 		request.Filter = p.where.keep
@@ -258,11 +258,11 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 	case p.perRow:
 		request.GroupRows = func(t *vnode.Table, rows *sql.Rows, names []string) {
 			for i := range names {
-				names[i] = keys.of(&cursor{table: t, rows: rows, row: i})
+				names[i] = keys.encodeKey(&cursor{table: t, rows: rows, row: i})
 			}
 		}
 	case len(p.keys) > 0:
-		request.Group = func(t *vnode.Table) string { return keys.of(&cursor{table: t}) }
+		request.Group = func(t *vnode.Table) string { return keys.encodeKey(&cursor{table: t}) }
 	}
 	if err := request.Memory(p.scope.batchBytes()); err != nil {
 		return nil, err
@@ -279,7 +279,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, of slice, taken
 	if err := request.Memory(int64(bytes)); err != nil {
 		return nil, err
 	}
-	result.startAt, result.aggregates = len(p.keys)+partStart, true
+	result.startAt, result.hasAggregates = len(p.keys)+partStart, true
 	for _, g := range groups {
 		for i := range g.Windows {
 			p.add(result, keys.values[g.Key].values, &g.Windows[i])
@@ -308,9 +308,9 @@ func newPartitions(keys []operand, reserve func(int64) error, abort func(error))
 	return &partitions{keys: keys, reserve: reserve, abort: abort, values: map[string]partition{}}
 }
 
-// of returns the encoded partition key of a table or row. Keys are interned. It is safe for
+// encodeKey returns the encoded partition key of a table or row. Keys are interned. It is safe for
 // concurrent use, because tables are aggregated in parallel.
-func (p *partitions) of(c *cursor) string {
+func (p *partitions) encodeKey(c *cursor) string {
 	values := make([]sql.Value, len(p.keys))
 	for i, key := range p.keys {
 		values[i] = key.eval(c)
@@ -349,11 +349,11 @@ func (p *aggregatePlan) add(to *part, keys []sql.Value, w *vnode.Window) {
 	if p.window == nil { // all rows are one window, whatever range each group has seen
 		start, end = 0, 0
 	}
-	put(instant(start))
-	put(instant(end))
+	put(timestampValue(start))
+	put(timestampValue(end))
 	put(integer(w.Rows))
-	put(instant(w.First))
-	put(instant(w.Last))
+	put(timestampValue(w.First))
+	put(timestampValue(w.Last))
 	for i := range p.columns {
 		a := &w.Columns[i]
 		put(integer(a.Count))
@@ -362,9 +362,9 @@ func (p *aggregatePlan) add(to *part, keys []sql.Value, w *vnode.Window) {
 		put(a.Min())
 		put(a.Max())
 		put(a.First())
-		put(instant(a.FirstTime))
+		put(timestampValue(a.FirstTime))
 		put(a.Last())
-		put(instant(a.LastTime))
+		put(timestampValue(a.LastTime))
 	}
 	to.rows++
 }

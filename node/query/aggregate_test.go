@@ -11,14 +11,14 @@ import (
 
 // A replica looks up the partitions of its tables from several goroutines. An unguarded map
 // once crashed the host.
-func TestPartitionsAtOnce(t *testing.T) {
+func TestPartitionsConcurrentUse(t *testing.T) {
 	const tables, workers = 1000, 8
 	p := newPartitions([]operand{{eval: func(c *cursor) sql.Value { return text(c.table.Name) }}}, unlimited, nil)
 	var all sync.WaitGroup
 	for range workers {
 		all.Go(func() {
 			for i := range tables {
-				p.of(&cursor{table: &vnode.Table{Name: strconv.Itoa(i)}})
+				p.encodeKey(&cursor{table: &vnode.Table{Name: strconv.Itoa(i)}})
 			}
 		})
 	}
@@ -26,7 +26,7 @@ func TestPartitionsAtOnce(t *testing.T) {
 	if len(p.values) != tables {
 		t.Fatalf("%d partitions of %d tables", len(p.values), tables)
 	}
-	name := p.of(&cursor{table: &vnode.Table{Name: "7"}})
+	name := p.encodeKey(&cursor{table: &vnode.Table{Name: "7"}})
 	if got := p.values[name].values; len(got) != 1 || got[0].Text != "7" {
 		t.Errorf("the partition of table 7 has the values %v", got)
 	}

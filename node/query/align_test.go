@@ -19,16 +19,16 @@ import (
 )
 
 // alignHost is a host that leads all groups. It can omit one of them from schema changes.
-type survivor struct {
-	*laggard
+type alignHost struct {
+	*testHost
 	piped  bool
 	behind id.Group // gets no definitions; zero: all groups do
 	calls  int      // Forward fails once this counts down to zero; negative: never
 	sent   [][]byte // the bodies of MethodAlign
 }
 
-func newSurvivor(t *testing.T) *survivor {
-	s := &survivor{laggard: newLaggard(t, nil), calls: -1}
+func newAlignHost(t *testing.T) *alignHost {
+	s := &alignHost{testHost: newTestHost(t, nil), calls: -1}
 	s.engine.cluster = s
 	now := time.Now()
 	s.engine.config.GraceClock = func() (time.Duration, time.Time) { // each drop gets its own id
@@ -38,7 +38,7 @@ func newSurvivor(t *testing.T) *survivor {
 	return s
 }
 
-func (s *survivor) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+func (s *alignHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	if s.calls--; s.calls == -1 {
 		return nil, outcome.ErrNotRun
 	}
@@ -48,7 +48,7 @@ func (s *survivor) Forward(ctx context.Context, g id.Group, method string, body 
 	return s.engine.Handlers()[method](ctx, id.UUID{}, g, body)
 }
 
-func (s *survivor) order(ctx context.Context, g id.Group, o mnode.Order) error {
+func (s *alignHost) order(ctx context.Context, g id.Group, o mnode.DefinitionRequest) error {
 	body, err := json.Marshal(o)
 	if err == nil {
 		_, err = s.engine.Handlers()[host.MethodDefine](ctx, id.UUID{}, g, body)
@@ -56,9 +56,9 @@ func (s *survivor) order(ctx context.Context, g id.Group, o mnode.Order) error {
 	return err
 }
 
-func (s *survivor) Define(ctx context.Context, d mnode.Define) (err error) {
+func (s *alignHost) Define(ctx context.Context, d mnode.Define) (err error) {
 	s.defined++
-	o := mnode.Order{Number: s.defined, Floor: s.defined, Text: d.Text, Grace: d.Grace, Date: mnode.Date{Stamp: hlc.At(time.Now()), Piped: s.piped}}
+	o := mnode.DefinitionRequest{Number: s.defined, Floor: s.defined, Text: d.Text, Grace: d.Grace, Date: mnode.Date{HLCTime: hlc.At(time.Now()), Piped: s.piped}}
 	for g := range s.groups {
 		if g != s.behind {
 			err = errors.Join(err, s.order(ctx, g, o))
@@ -67,13 +67,13 @@ func (s *survivor) Define(ctx context.Context, d mnode.Define) (err error) {
 	return err
 }
 
-func (s *survivor) align(ctx context.Context) error {
+func (s *alignHost) align(ctx context.Context) error {
 	groups := s.view.Databases[0].Groups
-	return s.order(ctx, groups[0], mnode.Order{Number: s.defined, Floor: s.defined, Align: groups, Date: mnode.Date{Stamp: hlc.At(time.Now()), Piped: s.piped}})
+	return s.order(ctx, groups[0], mnode.DefinitionRequest{Number: s.defined, Floor: s.defined, Align: groups, Date: mnode.Date{HLCTime: hlc.At(time.Now()), Piped: s.piped}})
 }
 
 // stables describes the super tables of one group, with their columns in order, and those in its trash.
-func (s *survivor) stables(g id.Group) (live, trash string) {
+func (s *alignHost) stables(g id.Group) (live, trash string) {
 	describe := func(st *vnode.Stable) string {
 		return fmt.Sprintln(st.Name, st.Schema().Version, st.Schema().Time, st.Schema().Columns, st.Schema().Tags())
 	}
@@ -141,11 +141,11 @@ func TestAlignStables(t *testing.T) {
 }
 
 func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
-	s, ahead := newSurvivor(t), 5-behind
+	s, ahead := newAlignHost(t), 5-behind
 	s.piped, s.engine.config.DropGrace = piped, c.grace
 	for _, statements := range []string{alignBefore, c.before} {
 		if statements != "" {
-			s.all(t, statements)
+			s.mustRun(t, statements)
 		}
 	}
 	s.behind = behind
@@ -178,19 +178,19 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 		t.Fatal(err)
 	}
 	s.calls = -1
-	s.agree(t, want, kept)
+	s.checkAligned(t, want, kept)
 	if c.after != "" {
-		s.all(t, c.after)
+		s.mustRun(t, c.after)
 	}
 	want, kept = s.stables(ahead)
 	for _, body := range s.sent { // delayed duplicates
 		for g := range s.groups {
-			if _, err := s.engine.alignHere(t.Context(), id.UUID{}, g, body); err != nil {
+			if _, err := s.engine.handleAlign(t.Context(), id.UUID{}, g, body); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if s.agree(t, want, kept); c.query == "" {
+	if s.checkAligned(t, want, kept); c.query == "" {
 		return
 	}
 	if r, err := s.run(c.query); err != nil || lines(r) != c.want {
@@ -198,8 +198,8 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 	}
 }
 
-// agree checks that all groups have the live super tables want, and one trash that includes kept.
-func (s *survivor) agree(t *testing.T, want, kept string) {
+// checkAligned checks that all groups have the live super tables want, and one trash that includes kept.
+func (s *alignHost) checkAligned(t *testing.T, want, kept string) {
 	t.Helper()
 	_, first := s.stables(2)
 	for g := range s.groups {
@@ -211,10 +211,10 @@ func (s *survivor) agree(t *testing.T, want, kept string) {
 
 // A plain table that holds the name of a super table goes to the trash.
 func TestAlignDisplacesPlainTable(t *testing.T) {
-	s := newSurvivor(t)
-	s.all(t, "CREATE TABLE t (ts TIMESTAMP, a INT)")
+	s := newAlignHost(t)
+	s.mustRun(t, "CREATE TABLE t (ts TIMESTAMP, a INT)")
 	s.behind = shardOf("t", s.view.Databases[0].Groups) // it has missed DROP TABLE t, too
-	s.all(t, "CREATE STABLE t (ts TIMESTAMP, a INT) TAGS (x INT)")
+	s.mustRun(t, "CREATE STABLE t (ts TIMESTAMP, a INT) TAGS (x INT)")
 	s.defined++
 	if err := s.align(t.Context()); err != nil {
 		t.Fatal(err)

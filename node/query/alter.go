@@ -21,13 +21,13 @@ import (
 // ordinary table, that vgroup applies the change. For a super table it only sets part.super,
 // and the mnode then applies the statement in all vgroups (see define.go).
 
-// change runs a statement that modifies one table or super table.
-func (e *Engine) change(ctx context.Context, s Session, table sql.TableName, r *request) (*Result, error) {
+// runChange runs a statement that modifies one table or super table.
+func (e *Engine) runChange(ctx context.Context, s Session, table sql.TableName, r *request) (*Result, error) {
 	db, err := e.database(ctx, inDatabase(s, table))
 	if err != nil {
 		return nil, err
 	}
-	r.group, r.id, r.database = shardOf(table.Name, db.Groups), e.next(1), db.Name
+	r.group, r.id, r.database = shardOf(table.Name, db.Groups), e.allocateIDs(1), db.Name
 	r.piped = e.cluster.View().Piped(db.Name)
 	p, err := e.part(ctx, r)
 	if err != nil {
@@ -43,13 +43,13 @@ func (e *Engine) change(ctx context.Context, s Session, table sql.TableName, r *
 	if q, ok := r.parsed.(*sql.AlterTable); ok {
 		bytes = vnode.AlterationBytes(q.Alteration)
 	}
-	return &Result{}, e.defineWithin(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: mnode.SQL(r.parsed.String())}, bytes)
+	return &Result{}, e.reserveAndDefine(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: mnode.SQL(r.parsed.String())}, bytes)
 }
 
 // changePart is the vgroup side of runChange. v must be the leader.
 func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *request) (*part, error) {
 	err := v.Read(ctx)
-	if first, repeated := v.Outcome(r.id); repeated && (err == nil || superseded(err)) {
+	if first, repeated := v.Outcome(r.id); repeated && (err == nil || isSuperseded(err)) {
 		return &part{affected: first.Rows}, nil
 	}
 	if err == nil {
@@ -66,11 +66,11 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *req
 	p := &part{super: src.table == nil}
 	switch q := r.parsed.(type) {
 	case *sql.AlterTable:
-		op, err = alteration(src, q)
+		op, err = alterOp(src, q)
 	case *sql.SetTags:
-		op, err = tagSetting(src, q, r.moment, v.Precision())
+		op, err = setTagsOp(src, q, r.moment, v.Precision())
 	case *sql.Delete:
-		op, p.affected, err = countedDeletion(ctx, v, src, q, r)
+		op, p.affected, err = compileAndCountDelete(ctx, v, src, q, r)
 	}
 	if err != nil || p.super {
 		return p, err
@@ -79,27 +79,27 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *req
 	return &part{affected: done.Rows}, err
 }
 
-func wrongTable(format string, args ...any) error {
+func wrongTableError(format string, args ...any) error {
 	return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + fmt.Sprintf(format, args...)}
 }
 
-func alteration(src *source, q *sql.AlterTable) (vnode.Op, error) {
+func alterOp(src *source, q *sql.AlterTable) (vnode.Op, error) {
 	switch {
 	case src.table == nil:
 	case src.stable != nil:
 		all := sql.AlterTable{Table: sql.TableName{Database: q.Table.Database, Name: src.stable.Name}, Stable: true, Alteration: q.Alteration}
-		return nil, wrongTable("%s has the columns and tags of its super table. To change them for all its tables, run: %s", src.name, &all)
+		return nil, wrongTableError("%s has the columns and tags of its super table. To change them for all its tables, run: %s", src.name, &all)
 	case q.Tag:
-		return nil, wrongTable("%s is not a super table and has no tags", src.name)
+		return nil, wrongTableError("%s is not a super table and has no tags", src.name)
 	case q.Stable:
-		return nil, wrongTable("%s is not a super table: use ALTER TABLE", src.name)
+		return nil, wrongTableError("%s is not a super table: use ALTER TABLE", src.name)
 	}
 	return vnode.Alter{Name: src.name, Alteration: q.Alteration}, nil
 }
 
-func tagSetting(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (vnode.Op, error) {
+func setTagsOp(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (vnode.Op, error) {
 	if src.table == nil || src.stable == nil {
-		return nil, wrongTable("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)
+		return nil, wrongTableError("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)
 	}
 	values, err := m.TagValues(sql.Using{Table: q.Table, Tags: q.Tags, Values: q.Values}, src.tags(), p)
 	if err != nil {
@@ -114,22 +114,22 @@ func tagSetting(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision)
 	return op, nil
 }
 
-// alterPause is the initial backoff while a query waits for all vgroups to have the same
+// alterBackoff is the initial backoff while a query waits for all vgroups to have the same
 // schema. It doubles with each retry, for a total of more than a second.
-const alterPause = 10 * time.Millisecond
+const alterBackoff = 10 * time.Millisecond
 
 // retryOnAlter runs a query, and retries it while an ALTER has reached only some vgroups.
 func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, error) {
 	for try := 0; ; try++ {
 		result, err := run()
-		if !errors.Is(err, errAltered) || try == maxAttempts-1 || loop.Pause(ctx, alterPause<<try) != nil {
+		if !errors.Is(err, errAltered) || try == maxAttempts-1 || loop.Pause(ctx, alterBackoff<<try) != nil {
 			return result, err
 		}
 	}
 }
 
-// replanned calls run, and retries if the table was altered between planning and execution.
-func replanned(run func() (*part, error)) (*part, error) {
+// retryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
+func retryOnSchemaChange(run func() (*part, error)) (*part, error) {
 	for try := 1; ; try++ {
 		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == maxAttempts {
 			return p, err
@@ -155,13 +155,13 @@ func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string
 	return &Result{Affected: rows}, e.define(ctx, db, mnode.Define{Table: name, Delete: at, Text: mnode.SQL(r.text)})
 }
 
-// deletion compiles a DELETE into the operation for one vgroup.
-func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql.Precision) (vnode.Delete, error) {
+// compileDelete compiles a DELETE into the operation for one vgroup.
+func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *request, p sql.Precision) (vnode.Delete, error) {
 	if err := checkDeleteCondition(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
 	scope := newRowScope(src)
-	k := &compiler{moment: r.moment, precision: p, session: Session{Database: r.database}, gone: cancelCheck(ctx), scope: scope}
+	k := &compiler{moment: r.moment, precision: p, session: Session{Database: r.database}, cancelled: cancelCheck(ctx), scope: scope}
 	if err := k.checkBoolean(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
@@ -174,7 +174,7 @@ func deletion(ctx context.Context, src *source, q *sql.Delete, r *request, p sql
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
 				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}
 	}
-	op := vnode.Delete{Table: src.name, Stable: src.table == nil, Shape: src.schema.Shape(), Range: w.span}
+	op := vnode.Delete{Table: src.name, Stable: src.table == nil, SchemaHash: src.schema.Hash(), Range: w.span}
 	if !w.anyTable() {
 		op.Tables = w.table
 	}
@@ -249,11 +249,11 @@ func checkDeleteCondition(e sql.Expr) error {
 	return nil
 }
 
-// countedDeletion compiles and validates a DELETE, and counts the rows that it matches.
-func countedDeletion(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *request) (vnode.Op, int64, error) {
-	op, err := deletion(ctx, src, q, r, v.Precision())
+// compileAndCountDelete compiles and validates a DELETE, and counts the rows that it matches.
+func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *request) (vnode.Op, int64, error) {
+	op, err := compileDelete(ctx, src, q, r, v.Precision())
 	if err == nil {
-		op, err = v.Pick(ctx, op)
+		op, err = v.SelectTables(ctx, op)
 	}
 	if err == nil {
 		err = v.CheckDelete(op)
@@ -264,21 +264,21 @@ func countedDeletion(ctx context.Context, v *vnode.Vnode, src *source, q *sql.De
 	return op, op.Rows, causeOr(ctx, err)
 }
 
-// plannedDeletions caches each vgroup's part of a DELETE on a super table.
+// deletePlanCache caches each vgroup's part of a DELETE on a super table.
 //
 // The mnode retries an order until it succeeds, and gives each attempt a few seconds. A condition
 // may take longer to evaluate. So the first attempt evaluates it to the end regardless of its
 // deadline, and the retries use the result. The work is bounded: the same evaluation has
 // finished within the statement's deadline when the rows were counted.
-type plannedDeletions struct {
-	plans sync.Map // mnode.Step to func() (vnode.Delete, error)
+type deletePlanCache struct {
+	plans sync.Map // mnode.DefinitionStep to func() (vnode.Delete, error)
 }
 
 // get calls plan unless an earlier call for the same step has succeeded or is still running.
 // It forgets the plans of orders below floor, which have ended.
-func (p *plannedDeletions) get(step mnode.Step, floor uint64, plan func() (vnode.Delete, error)) (vnode.Delete, error) {
+func (p *deletePlanCache) get(step mnode.DefinitionStep, floor uint64, plan func() (vnode.Delete, error)) (vnode.Delete, error) {
 	for key := range p.plans.Range {
-		if key.(mnode.Step).Number < floor {
+		if key.(mnode.DefinitionStep).Number < floor {
 			p.plans.Delete(key)
 		}
 	}
@@ -290,8 +290,8 @@ func (p *plannedDeletions) get(step mnode.Step, floor uint64, plan func() (vnode
 	return op, err
 }
 
-// orderedDeletion returns the operation for one vgroup of a DELETE on a super table.
-func (e *Engine) orderedDeletion(ctx context.Context, v *vnode.Vnode, o mnode.Order, q *sql.Delete) (vnode.Op, error) {
+// deleteOpForOrder returns the operation for one vgroup of a DELETE on a super table.
+func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o mnode.DefinitionRequest, q *sql.Delete) (vnode.Op, error) {
 	zone, err := time.LoadLocation(o.Moment.Zone)
 	if err != nil {
 		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
@@ -306,12 +306,12 @@ func (e *Engine) orderedDeletion(ctx context.Context, v *vnode.Vnode, o mnode.Or
 	g, _ := e.cluster.View().Group(v.Group())
 	r := &request{database: g.Database, moment: sql.TimeContext{Now: time.Unix(0, o.Moment.Now), Zone: e.senderZone(zone)}}
 	ctx = context.WithoutCancel(ctx)
-	return e.deletions.get(mnode.Step{Number: o.Number, Group: v.Group()}, o.Floor, func() (vnode.Delete, error) {
-		op, err := deletion(ctx, src, q, r, v.Precision())
+	return e.deletePlans.get(mnode.DefinitionStep{Number: o.Number, Group: v.Group()}, o.Floor, func() (vnode.Delete, error) {
+		op, err := compileDelete(ctx, src, q, r, v.Precision())
 		if err != nil {
 			return op, err
 		}
 		op.Stable, op.Numbered = true, vnode.Numbered{Number: o.Number, Floor: o.Floor}
-		return v.Pick(ctx, op)
+		return v.SelectTables(ctx, op)
 	})
 }

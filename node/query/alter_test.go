@@ -15,9 +15,9 @@ import (
 
 // newSampleLeader returns a leader with the plain table tank and the super table st, whose
 // children t and w are in different groups.
-func withPumps(t *testing.T) *laggard {
-	l := newLaggard(t, nil)
-	l.all(t, "CREATE TABLE tank (ts TIMESTAMP, v INT, note VARCHAR(4)); CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT); "+
+func newSampleLeader(t *testing.T) *testHost {
+	l := newTestHost(t, nil)
+	l.mustRun(t, "CREATE TABLE tank (ts TIMESTAMP, v INT, note VARCHAR(4)); CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT); "+
 		"INSERT INTO tank VALUES (NOW - 2h, 1, 'a') (NOW, 2, 'b') t USING st TAGS ('quay', 1) VALUES (NOW - 2h, 3) (NOW, 4) "+
 		"w USING st TAGS ('mill', 2) VALUES (NOW - 2h, 5) (NOW, 6)")
 	return l
@@ -25,7 +25,7 @@ func withPumps(t *testing.T) *laggard {
 
 // script runs lines of the form "statement => result". The result is the rows, the number of
 // affected rows, or an error code.
-func (l *laggard) script(t *testing.T, script string) {
+func (l *testHost) script(t *testing.T, script string) {
 	t.Helper()
 	for line := range strings.Lines(strings.TrimSpace(script)) {
 		statement, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
@@ -47,7 +47,7 @@ func (l *laggard) script(t *testing.T, script string) {
 }
 
 func TestDelete(t *testing.T) {
-	withPumps(t).script(t, `
+	newSampleLeader(t).script(t, `
 		DELETE FROM tank WHERE v = 1 => 0x2655
 		DELETE FROM st WHERE ts < NOW OR site = 'quay' => 0x2655
 		DELETE FROM st WHERE ts NOT BETWEEN 1 AND 2 => 0x2655
@@ -72,7 +72,7 @@ func TestDelete(t *testing.T) {
 }
 
 func TestDeleteConditionIsBoolean(t *testing.T) {
-	withPumps(t).script(t, `
+	newSampleLeader(t).script(t, `
 		DELETE FROM st WHERE line = 3 OR 4 => 0x2655
 		DELETE FROM st WHERE line => 0x2655
 		DELETE FROM st WHERE 1 => 0x2655
@@ -93,7 +93,7 @@ func TestDeleteConditionIsBoolean(t *testing.T) {
 // A DELETE on a super table reaches the vgroups as JSON, which must not change its literals.
 func TestDeleteKeepsBytes(t *testing.T) {
 	const latin1, replaced = "'Z\xfc'", "'Z\ufffd'"
-	withPumps(t).script(t, `
+	newSampleLeader(t).script(t, `
 		INSERT INTO a USING st TAGS (`+latin1+`, 1) VALUES (NOW - 2h, 7) (NOW, 8) b USING st TAGS (`+replaced+`, 1) VALUES (NOW - 2h, 9) => 3
 		DELETE FROM st WHERE site = `+latin1+` AND ts < NOW - 1h => 1
 		SELECT v FROM st WHERE v > 6 ORDER BY v => 8, 9
@@ -103,8 +103,8 @@ func TestDeleteKeepsBytes(t *testing.T) {
 
 // Text that is stored as JSON is refused unless it is UTF-8.
 func TestInvalidUTF8IsRefused(t *testing.T) {
-	l := withPumps(t)
-	l.all(t, "CREATE STABLE j (ts TIMESTAMP, v INT) TAGS (info JSON)")
+	l := newSampleLeader(t)
+	l.mustRun(t, "CREATE STABLE j (ts TIMESTAMP, v INT) TAGS (info JSON)")
 	if _, err := l.run("CREATE TABLE j1 USING j TAGS ('{\"a\":\"\xfc\"}')"); err == nil {
 		t.Error("a JSON tag that is not UTF-8 was accepted")
 	}
@@ -125,15 +125,15 @@ func TestInvalidUTF8IsRefused(t *testing.T) {
 // An order whose deadline passes while its condition is evaluated must leave the result to the
 // retry. The retry here has a condition that matches nothing, which shows that it is not evaluated.
 func TestSlowDeleteFinishesOnRetry(t *testing.T) {
-	l := withPumps(t)
+	l := newSampleLeader(t)
 	order := func(condition mnode.SQL) mnode.Define {
 		return mnode.Define{Text: "DELETE FROM st WHERE " + condition, Delete: mnode.Moment{Now: 1, Zone: "UTC"}}
 	}
 	expired, cancel := context.WithCancel(t.Context())
 	cancel()
 	for g := range l.groups {
-		_ = carryOut(expired, l.engine, g, 10, order("site LIKE '%i%l'")) // it may fail or succeed
-		if err := carryOut(t.Context(), l.engine, g, 10, order("site = 'none'")); err != nil {
+		_ = applyOrder(expired, l.engine, g, 10, order("site LIKE '%i%l'")) // it may fail or succeed
+		if err := applyOrder(t.Context(), l.engine, g, 10, order("site = 'none'")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -141,7 +141,7 @@ func TestSlowDeleteFinishesOnRetry(t *testing.T) {
 }
 
 func TestAlter(t *testing.T) {
-	withPumps(t).script(t, `
+	newSampleLeader(t).script(t, `
 		ALTER TABLE tank ADD COLUMN v INT => 0x263C
 		ALTER TABLE st ADD COLUMN site INT => 0x263C
 		ALTER TABLE st RENAME TAG site ts => 0x263C
@@ -171,20 +171,20 @@ func TestAlter(t *testing.T) {
 }
 
 // retryingHost sends every forwarded request twice, as if the first response was lost.
-type repeater struct {
-	bystander
+type retryingHost struct {
+	replicalessHost
 	between func()
 }
 
-func (r *repeater) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	_, _ = r.laggard.Forward(ctx, g, method, body)
+func (r *retryingHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	_, _ = r.testHost.Forward(ctx, g, method, body)
 	r.between()
-	return r.laggard.Forward(ctx, g, method, body)
+	return r.testHost.Forward(ctx, g, method, body)
 }
 
 func TestRepeatedChangeRunsOnce(t *testing.T) {
-	leader := withPumps(t)
-	r := &repeater{bystander{laggard: newLaggard(t, leader)}, func() { leader.all(t, "INSERT INTO tank (ts, v) VALUES (TODAY(), 9)") }}
+	leader := newSampleLeader(t)
+	r := &retryingHost{replicalessHost{testHost: newTestHost(t, leader)}, func() { leader.mustRun(t, "INSERT INTO tank (ts, v) VALUES (TODAY(), 9)") }}
 	r.view, r.engine = leader.view, New(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
 	r.script(t, "ALTER TABLE tank DROP COLUMN note => 0\nDELETE FROM tank => 3")
 	leader.script(t, "SELECT v FROM tank => 9")
@@ -192,9 +192,9 @@ func TestRepeatedChangeRunsOnce(t *testing.T) {
 
 // An INSERT names more than maxAttempts tables, and its coordinator has a stale schema for all
 // of them.
-func TestManyTablesAfterAnAlter(t *testing.T) {
-	leader := withPumps(t)
-	behind, b := newLaggard(t, leader), &bystander{laggard: newLaggard(t, leader)}
+func TestInsertManyTablesWithStaleSchemas(t *testing.T) {
+	leader := newSampleLeader(t)
+	behind, b := newTestHost(t, leader), &replicalessHost{testHost: newTestHost(t, leader)}
 	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
 	insert := func(each string) string {
 		s := "INSERT INTO"
@@ -203,24 +203,24 @@ func TestManyTablesAfterAnAlter(t *testing.T) {
 		}
 		return s
 	}
-	b.all(t, insert("USING st TAGS ('a', 1) VALUES (NOW, 1)")+"; "+insert("VALUES (NOW, 1)"))
+	b.mustRun(t, insert("USING st TAGS ('a', 1) VALUES (NOW, 1)")+"; "+insert("VALUES (NOW, 1)"))
 	behind.catchUp(t)
-	leader.all(t, "ALTER STABLE st ADD COLUMN more INT; ALTER STABLE st DROP TAG site")
-	for _, host := range []*laggard{behind, b.laggard} {
-		host.all(t, insert("VALUES (NOW, 1, 2)")+"; "+insert("USING st TAGS (1) VALUES (NOW, 1, 2)"))
+	leader.mustRun(t, "ALTER STABLE st ADD COLUMN more INT; ALTER STABLE st DROP TAG site")
+	for _, host := range []*testHost{behind, b.testHost} {
+		host.mustRun(t, insert("VALUES (NOW, 1, 2)")+"; "+insert("USING st TAGS (1) VALUES (NOW, 1, 2)"))
 	}
 }
 
 func TestSelectWaitsForAnAlter(t *testing.T) {
-	leader := withPumps(t)
+	leader := newSampleLeader(t)
 	alter := func(g id.Group) {
-		if err := carryOut(t.Context(), leader.engine, g, 10, mnode.Define{Text: "ALTER STABLE st ADD COLUMN more INT"}); err != nil {
+		if err := applyOrder(t.Context(), leader.engine, g, 10, mnode.Define{Text: "ALTER STABLE st ADD COLUMN more INT"}); err != nil {
 			t.Error(err)
 		}
 	}
 	alter(2)
 	calls := 0
-	r := &repeater{bystander{laggard: newLaggard(t, leader)}, func() {
+	r := &retryingHost{replicalessHost{testHost: newTestHost(t, leader)}, func() {
 		if calls++; calls == 3 { // both groups have answered once
 			alter(3)
 		}
@@ -233,8 +233,8 @@ func TestSelectWaitsForAnAlter(t *testing.T) {
 
 // Statements that use only unchanged columns and tags succeed while other columns and tags
 // are concurrently added and dropped.
-func TestStatementsBesideAlters(t *testing.T) {
-	l := withPumps(t)
+func TestStatementsDuringAlters(t *testing.T) {
+	l := newSampleLeader(t)
 	for round := range 20 {
 		var all sync.WaitGroup
 		all.Go(func() {

@@ -51,12 +51,12 @@ const (
 type auditLog struct {
 	log *slog.Logger
 
-	mu       sync.Mutex
-	began    time.Time                    // start of the current window
-	changes  map[string]lastChange        // by object
-	keys     int                          // added to changes; at most maxAuditKeys
-	refusals map[string]map[auditKey]bool // by account
-	refilled map[string]time.Time         // by account: when its whole burst is available again
+	mu          sync.Mutex
+	windowStart time.Time                    // start of the current window
+	changes     map[string]lastChange        // by object
+	keys        int                          // added to changes; at most maxAuditKeys
+	refusals    map[string]map[auditKey]bool // by account
+	refilled    map[string]time.Time         // by account: when its whole burst is available again
 }
 
 // lastChange is the last idempotent statement about an object, and the clients that have sent it.
@@ -73,10 +73,10 @@ func keyOfRequest(s Session, request string) auditKey {
 }
 
 func (a *auditLog) advanceLocked() {
-	if a.changes == nil || time.Since(a.began) >= auditWindow {
-		a.began, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]bool{}
+	if a.changes == nil || time.Since(a.windowStart) >= auditWindow {
+		a.windowStart, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]bool{}
 		a.keys = 0
-		maps.DeleteFunc(a.refilled, func(_ string, t time.Time) bool { return t.Before(a.began) })
+		maps.DeleteFunc(a.refilled, func(_ string, t time.Time) bool { return t.Before(a.windowStart) })
 	}
 }
 
@@ -125,11 +125,11 @@ func (e *Engine) awaitAudit(ctx context.Context, s Session, bytes int) (release 
 // enterAudited enters a gate for a request whose audit records are counted only as it runs. It
 // returns once the account is in the gate and within its audit rate, and never waits for the
 // rate while it occupies the gate. It waits for at most MaxWait.
-func (e *Engine) enterAudited(ctx context.Context, g *memory.Gate, s Session, what string) (leave func(), err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+func (e *Engine) enterAudited(ctx context.Context, g *memory.Gate, s Session, description string) (leave func(), err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	for {
-		if leave, err = enter(ctx, g, s, 1, what); err != nil || e.audit.charge(s.User, 0) <= 0 || e.userOf(s).Super {
+		if leave, err = enter(ctx, g, s, 1, description); err != nil || e.audit.charge(s.User, 0) <= 0 || e.userOf(s).Super {
 			return leave, err
 		}
 		leave()
@@ -149,10 +149,10 @@ func (e *Engine) AdmitList(ctx context.Context, s Session) (leave func(), err er
 	return e.enterAudited(ctx, e.lists, s, "transfers of user or database lists")
 }
 
-// changed logs a change of some objects. If it is idempotent, it is left out when the client
+// logChange logs a change of some objects. If it is idempotent, it is left out when the client
 // has made it in this window, and neither another change of these objects nor any change that
 // is not idempotent has been logged since.
-func (a *auditLog) changed(s Session, statement string, objects []string, idempotent bool) {
+func (a *auditLog) logChange(s Session, statement string, objects []string, idempotent bool) {
 	key, digest := keyOfRequest(s, statement), sha256.Sum256([]byte(statement))
 	objects = uniqueNames(objects)
 	object := shorten(cmp.Or(strings.Join(objects, ","), statement), maxAuditedName)
@@ -181,14 +181,14 @@ func (a *auditLog) changed(s Session, statement string, objects []string, idempo
 	if len(objects) == 0 {
 		log.Info(msgChanged)
 	}
-	for some := range slices.Chunk(objects, objectsPerLine) {
-		log.Info(msgChanged, "objects", strings.Join(some, ","))
+	for chunk := range slices.Chunk(objects, objectsPerLine) {
+		log.Info(msgChanged, "objects", strings.Join(chunk, ","))
 		log = a.log.With("user", s.User, "from", s.Address, "statement", shorten(statement, 20))
 	}
 }
 
-// refused logs a request that was denied. reason names the missing right.
-func (a *auditLog) refused(s Session, request, reason string) {
+// logRefusal logs a request that was denied. reason names the missing right.
+func (a *auditLog) logRefusal(s Session, request, reason string) {
 	key := keyOfRequest(s, request)
 	a.mu.Lock()
 	a.advanceLocked()
@@ -213,27 +213,27 @@ func (a *auditLog) refused(s Session, request, reason string) {
 
 // auditRefusal logs err if it is a refusal for lack of a right. An INSERT or SELECT is logged
 // as its table, because its text differs with every row.
-func (e *Engine) auditRefusal(s Session, what fmt.Stringer, needs []sql.Permission, err error) {
+func (e *Engine) auditRefusal(s Session, description fmt.Stringer, needs []sql.Permission, err error) {
 	refusal, ok := errors.AsType[*sql.Error](err)
 	if !ok || refusal.Code != CodeDenied {
 		return
 	}
 	// The quoted statement may hold the values of rows.
-	reason := strings.TrimSuffix(strings.TrimPrefix(refusal.Text, "Permission denied: "), quoteRequest(what))
-	switch what.(type) {
+	reason := strings.TrimSuffix(strings.TrimPrefix(refusal.Text, "Permission denied: "), quoteRequest(description))
+	switch description.(type) {
 	case *sql.Insert:
-		e.audit.refused(s, "INSERT INTO "+objectName(s, needs[0].On), reason)
+		e.audit.logRefusal(s, "INSERT INTO "+objectName(s, needs[0].On), reason)
 	case *sql.Select:
-		e.audit.refused(s, "SELECT FROM "+objectName(s, needs[0].On), reason)
+		e.audit.logRefusal(s, "SELECT FROM "+objectName(s, needs[0].On), reason)
 	default:
-		e.audit.refused(s, what.String(), reason)
+		e.audit.logRefusal(s, description.String(), reason)
 	}
 }
 
 // AuditChange logs a change that a client made through an endpoint other than SQL.
 // action names the endpoint and the operation.
 func (e *Engine) AuditChange(s Session, action string, objects ...string) {
-	e.audit.changed(s, action, objects, false)
+	e.audit.logChange(s, action, objects, false)
 }
 
 // isAudited reports whether q can change anything but rows and the child tables that come with them.
@@ -248,7 +248,7 @@ func isAudited(q sql.Statement) bool {
 // auditStatement logs a statement that has ended with err, if it may have changed something.
 func (e *Engine) auditStatement(s Session, q sql.Statement, err error) {
 	if isAudited(q) && (err == nil || mayHaveChanged(q, err)) {
-		e.audit.changed(s, q.String(), objectsOf(s, q), idempotent(q)) // String hides passwords
+		e.audit.logChange(s, q.String(), objectsOf(s, q), isIdempotent(q)) // String hides passwords
 	}
 }
 
@@ -272,8 +272,8 @@ func continuesLater(q sql.Statement) bool {
 	return false
 }
 
-// idempotent reports whether q is a statement that applications send before every write.
-func idempotent(q sql.Statement) bool {
+// isIdempotent reports whether q is a statement that applications send before every write.
+func isIdempotent(q sql.Statement) bool {
 	switch q := q.(type) {
 	case *sql.CreateDatabase:
 		return q.IfNotExists
@@ -292,7 +292,7 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 	case sql.Change:
 		return []string{objectName(s, q.Target())}
 	case *sql.UndropOrPurge:
-		return []string{objectName(s, q.Of)}
+		return []string{objectName(s, q.Object)}
 	}
 	for _, t := range tableNames(q) {
 		objects = append(objects, objectName(s, *t))
@@ -309,9 +309,9 @@ func objectName(s Session, t sql.TableName) string {
 }
 
 // shorten truncates s to most bytes at a character boundary, and appends "..." if it did.
-func shorten(s string, most int) string {
-	if len(s) <= most {
+func shorten(s string, maxBytes int) string {
+	if len(s) <= maxBytes {
 		return s
 	}
-	return sql.Truncate(s, most) + "..."
+	return sql.Truncate(s, maxBytes) + "..."
 }

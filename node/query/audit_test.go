@@ -121,15 +121,15 @@ func TestRefusalNamesMissingRight(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := auditor(t)(statement, denied(Session{User: "joe", Database: "plant"}, q, q.Permissions()[0]))
+	got := auditor(t)(statement, deniedError(Session{User: "joe", Database: "plant"}, q, q.Permissions()[0]))
 	if want := `reason="user joe has no READ on plant.a (GRANT READ ON plant.a TO joe)"`; !strings.Contains(got, want) {
 		t.Errorf("the log has %q, want %q", got, want)
 	}
 }
 
 // newAuditedEngine returns a leader of the database d with the account joe, and its audit log.
-func audited(t *testing.T) (*Engine, *bytes.Buffer) {
-	l, log := newLaggard(t, nil), &bytes.Buffer{}
+func newAuditedEngine(t *testing.T) (*Engine, *bytes.Buffer) {
+	l, log := newTestHost(t, nil), &bytes.Buffer{}
 	l.view.Users = []mnode.User{{Name: "joe", Enabled: true, Grants: []mnode.Grant{{Database: "d", Read: true, Write: true, Replicate: true}}}, {Name: "root", Super: true}}
 	l.engine.audit.log = slog.New(slog.NewTextHandler(log, nil))
 	return l.engine, log
@@ -139,7 +139,7 @@ func TestAuditLinesAreBounded(t *testing.T) {
 	if got := auditor(t)("DROP TABLE "+strings.Repeat("IF EXISTS a, ", 10000)+"b", nil); strings.Count(got, "plant.a") != 1 {
 		t.Errorf("a table that is named 10,000 times takes %d bytes", len(got))
 	}
-	e, log := audited(t)
+	e, log := newAuditedEngine(t)
 	s := Session{User: "joe", Database: strings.Repeat("\xff", 15000)}
 	for _, statement := range []string{"DROP USER ann", "SELECT 1 FROM a"} {
 		log.Reset()
@@ -153,16 +153,16 @@ func TestAuditLinesAreBounded(t *testing.T) {
 	}
 }
 
-// idleMnode accepts every command.
-type idleMnode struct{ laggard }
+// acceptingMnode accepts every command.
+type acceptingMnode struct{ testHost }
 
-func (*idleMnode) Exec(context.Context, mnode.Command) error { return nil }
+func (*acceptingMnode) Exec(context.Context, mnode.Command) error { return nil }
 
 func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		joe := mnode.User{Name: "joe", Enabled: true, CreateDB: true, Grants: []mnode.Grant{{Read: true, Write: true, Replicate: true}}}
-		cluster := &idleMnode{laggard{view: &mnode.View{Users: []mnode.User{joe, {Name: "root", Super: true}}}}}
+		cluster := &acceptingMnode{testHost{view: &mnode.View{Users: []mnode.User{joe, {Name: "root", Super: true}}}}}
 		e := New(Config{}, cluster, slog.New(slog.NewTextHandler(&log, nil)))
 		statement := []byte("CREATE DATABASE d COMMENT '" + strings.Repeat("\x01", 1000) + "'")
 		flood := func(user string) (took time.Duration) {
@@ -221,9 +221,9 @@ func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 }
 
 func TestAuditOfClientsThatRepeatOneStatement(t *testing.T) {
-	e, log := audited(t)
+	e, log := newAuditedEngine(t)
 	for i := range 10 {
-		e.audit.changed(Session{User: "joe", Address: fmt.Sprint(i % 2)}, "CREATE TABLE IF NOT EXISTS a", []string{"d.a"}, true)
+		e.audit.logChange(Session{User: "joe", Address: fmt.Sprint(i % 2)}, "CREATE TABLE IF NOT EXISTS a", []string{"d.a"}, true)
 	}
 	if n := strings.Count(log.String(), msgChanged); n != 2 {
 		t.Errorf("got %d lines, want one for each client", n)
@@ -231,7 +231,7 @@ func TestAuditOfClientsThatRepeatOneStatement(t *testing.T) {
 }
 
 func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
-	e, log := audited(t)
+	e, log := newAuditedEngine(t)
 	for _, name := range []string{"a", "b", "a"} {
 		table := backup.Table{Name: name, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
 		table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
@@ -249,7 +249,7 @@ func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 }
 
 func TestAuditOmitsInvalidNamesOfARestore(t *testing.T) {
-	e, log := audited(t)
+	e, log := newAuditedEngine(t)
 	table := backup.Table{Name: strings.Repeat("\x01", 150), Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
 	table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
 	frame, err := backup.Pack([]backup.Table{table})
@@ -264,7 +264,7 @@ func TestAuditOmitsInvalidNamesOfARestore(t *testing.T) {
 
 // stuckMnode counts the commands that it gets, and finishes none.
 type stuckMnode struct {
-	laggard
+	testHost
 	commands atomic.Int64
 }
 
@@ -274,10 +274,10 @@ func (m *stuckMnode) Define(ctx context.Context, _ mnode.Define) error {
 	return ctx.Err()
 }
 
-func TestAccountLeavesDefinitionsToOthers(t *testing.T) {
+func TestSchemaChangesAreLimitedPerAccount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := []mnode.Grant{{Read: true, Write: true}}
-		cluster := &stuckMnode{laggard: laggard{view: &mnode.View{
+		cluster := &stuckMnode{testHost: testHost{view: &mnode.View{
 			Users:     []mnode.User{{Name: "ann", Enabled: true, Grants: all}, {Name: "joe", Enabled: true, Grants: all}},
 			Databases: []mnode.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}},
 		}}}

@@ -25,16 +25,16 @@ import (
 // A backup is read one vgroup at a time, each as of one log index, from the local replica if
 // there is one. A follower can therefore serve a backup, which reduces the leader's load.
 
-// named describes a request in a permission error.
-type named string
+// requestName describes a request in a permission error.
+type requestName string
 
-func (n named) String() string { return string(n) }
+func (n requestName) String() string { return string(n) }
 
 // Shards returns one shard for each vgroup of the given databases, or of all databases if
 // the list is empty.
 func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]backup.Shard, error) {
 	if len(databases) == 0 {
-		if err := e.Allow(ctx, s, named("backup of all databases"), sql.Permission{Right: sql.RightReadAll}); err != nil {
+		if err := e.Allow(ctx, s, requestName("backup of all databases"), sql.Permission{Right: sql.RightReadAll}); err != nil {
 			return nil, err
 		}
 		for _, db := range e.cluster.View().Databases {
@@ -65,11 +65,11 @@ func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]b
 func (e *Engine) NoteBackup(ctx context.Context, s Session, databases []string) error {
 	for _, name := range databases {
 		need := sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: name}}
-		if err := e.Allow(ctx, s, named("record a backup of "+name), need); err != nil {
+		if err := e.Allow(ctx, s, requestName("record a backup of "+name), need); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	if err := e.cluster.Exec(ctx, mnode.NoteBackup{Databases: databases}); err != nil {
 		return err
@@ -80,12 +80,12 @@ func (e *Engine) NoteBackup(ctx context.Context, s Session, databases []string) 
 
 func (e *Engine) allowBackup(ctx context.Context, s Session, database string) error {
 	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database}}
-	return e.Allow(ctx, s, named("backup of "+database), need)
+	return e.Allow(ctx, s, requestName("backup of "+database), need)
 }
 
 func (e *Engine) shard(db mnode.Database, g id.Group) backup.Shard {
 	options := optionsText(db.Options)
-	if db.Unpiped {
+	if db.NoReplicate {
 		options += " REPLICATE 0"
 	}
 	return backup.Shard{
@@ -125,7 +125,7 @@ func CheckOptions(o mnode.Options) error {
 		return fmt.Errorf("options of the database: %w", err)
 	}
 	if q, ok := parsed.(*sql.CreateDatabase); ok {
-		if back := options(q, q.Options); back.String() == o.String() && slices.Equal(back.Others, o.Others) {
+		if back := databaseOptions(q, q.Options); back.String() == o.String() && slices.Equal(back.Others, o.Others) {
 			return nil
 		}
 	}
@@ -137,7 +137,7 @@ func CheckOptions(o mnode.Options) error {
 //
 // If the replica must close, Backup calls interrupt, which must end a blocked write, so that
 // a slow reader cannot delay the close.
-func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup.Known, to io.Writer, cut func()) error {
+func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup.DigestSet, to io.Writer, interrupt func()) error {
 	db, err := e.databaseOf(g)
 	if err != nil {
 		return err
@@ -145,9 +145,9 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 	if e.allowBackup(ctx, s, db.Name) != nil { // that error names the database
 		return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
 	}
-	waiting, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+	waitCtx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := enter(waiting, e.transfers, s, 1, "backups and restores")
+	leave, err := enter(waitCtx, e.transfers, s, 1, "backups and restores")
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 	if replica, ok := e.usableReplica(g); !ok {
 		err = e.relay(ctx, g, known, to)
 	} else if err = e.catchUp(ctx, replica); err == nil {
-		x := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Throttle, cut: func(error) { cut() }}
+		x := &exporter{shard: e.shard(db, g), known: known, to: to, throttle: e.config.Throttle, interrupt: func(error) { interrupt() }}
 		err = replica.Export(ctx, x.write)
 	}
 	if err != nil { // the client cannot receive the error once the response has begun
@@ -172,13 +172,13 @@ func (e *Engine) databaseOf(g id.Group) (mnode.Database, error) {
 			return db, nil
 		}
 	}
-	return mnode.Database{}, noShard(fmt.Sprintf("vgroup %d belongs to no database: it was dropped, or the database has new vgroups", g))
+	return mnode.Database{}, noVgroupError(fmt.Sprintf("vgroup %d belongs to no database: it was dropped, or the database has new vgroups", g))
 }
 
-// noShard returns a "Vgroup does not exist" error. Another host may be able to serve the request.
-func noShard(why string) error {
+// noVgroupError returns a "Vgroup does not exist" error. Another host may be able to serve the request.
+func noVgroupError(reason string) error {
 	const codeNoVgroup = 0x0332
-	return &sql.Error{Code: codeNoVgroup, Text: "Vgroup does not exist: " + why}
+	return &sql.Error{Code: codeNoVgroup, Text: "Vgroup does not exist: " + reason}
 }
 
 // catchUp waits until v has applied all writes that were acknowledged before the call.
@@ -201,13 +201,13 @@ func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	return nil
 }
 
-var errBehind = noShard("the replica on this host is behind; try another host")
+var errBehind = noVgroupError("the replica on this host is behind; try another host")
 
-// newestHere returns the latest HLC timestamp of g in part.affected. This host must lead g.
-func (e *Engine) newestHere(ctx context.Context, g id.Group, _ []byte) (*part, error) {
+// handleNewest returns the latest HLC timestamp of g in part.affected. This host must lead g.
+func (e *Engine) handleNewest(ctx context.Context, g id.Group, _ []byte) (*part, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
-		return nil, noShard("this host has no replica")
+		return nil, noVgroupError("this host has no replica")
 	}
 	if err := v.Read(ctx); err != nil {
 		return nil, err
@@ -235,7 +235,7 @@ func (e *Engine) Users(s Session) (users []backup.User) {
 
 // RestoreUser creates an account of a backup with its grants. It fails if the name is in use.
 func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) error {
-	if err := e.Allow(ctx, s, named("restore of users"), sql.Permission{Right: sql.RightSuper}); err != nil {
+	if err := e.Allow(ctx, s, requestName("restore of users"), sql.Permission{Right: sql.RightSuper}); err != nil {
 		return err
 	}
 	if err := sql.CheckUserName(saved.Name); err != nil {
@@ -248,7 +248,7 @@ func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) 
 	for _, g := range saved.Grants {
 		c.Grants = append(c.Grants, mnode.Grant(g))
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	if err := e.cluster.Exec(ctx, c); err != nil {
 		return err
@@ -264,9 +264,9 @@ func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) 
 // summaryPageBytes is the approximate number of bytes read for one page.
 const summaryPageBytes = 1 << 20
 
-// SummaryPlace is the position at which a page begins. The zero value requests the first
+// SummaryPosition is the position at which a page begins. The zero value requests the first
 // page, and in SummaryPage.Next it marks the last.
-type SummaryPlace struct {
+type SummaryPosition struct {
 	Group  id.Group
 	Cursor vnode.Cursor
 }
@@ -275,21 +275,21 @@ type SummaryPlace struct {
 type SummaryRequest struct {
 	Database string
 	Span     vnode.Range
-	From     SummaryPlace
+	From     SummaryPosition
 }
 
 // SummaryPage is one page of a summary. The summary is the sum of all pages.
 type SummaryPage struct {
 	vnode.Summary
-	Next SummaryPlace
+	Next SummaryPosition
 }
 
 // Summary returns one page. It covers all writes that were acknowledged before the call.
 func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page SummaryPage, _ error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: r.Database}}
-	if err := e.Allow(ctx, s, named("checksum of "+r.Database), need); err != nil {
+	if err := e.Allow(ctx, s, requestName("checksum of "+r.Database), need); err != nil {
 		return page, err
 	}
 	leave, err := enter(ctx, e.transfers, s, 1, "backups and checksum requests")
@@ -302,9 +302,9 @@ func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page
 		return page, err
 	}
 	r.From.Group = cmp.Or(r.From.Group, db.Groups[0])
-	place := slices.Index(db.Groups, r.From.Group)
-	if place < 0 {
-		return page, noShard(fmt.Sprintf("the vgroups of database %s changed while its checksum was computed: request it again", db.Name))
+	groupIndex := slices.Index(db.Groups, r.From.Group)
+	if groupIndex < 0 {
+		return page, noVgroupError(fmt.Sprintf("the vgroups of database %s changed while its checksum was computed: request it again", db.Name))
 	}
 	body, err := json.Marshal(r)
 	if err == nil {
@@ -317,15 +317,15 @@ func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page
 		return page, fmt.Errorf("read the checksum of vgroup %d: %w", r.From.Group, err)
 	}
 	if page.Next.Cursor.End {
-		if page.Next = (SummaryPlace{}); place+1 < len(db.Groups) {
-			page.Next.Group = db.Groups[place+1]
+		if page.Next = (SummaryPosition{}); groupIndex+1 < len(db.Groups) {
+			page.Next.Group = db.Groups[groupIndex+1]
 		}
 	}
 	return page, nil
 }
 
-// summaryHere reads a page of a group that this host leads.
-func (e *Engine) summaryHere(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+// handleSummary reads a page of a group that this host leads.
+func (e *Engine) handleSummary(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 	var r SummaryRequest
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("read %s: %w", MethodSummary, err)

@@ -16,8 +16,8 @@ import (
 
 // A backup client that stops reading must not block a replica from closing, for example
 // for a DROP DATABASE.
-func TestBackupHoldsUpNoReplica(t *testing.T) {
-	s, e := sides(t, 64<<20, 1)
+func TestStalledBackupDoesNotBlockClose(t *testing.T) {
+	s, e := newHostPair(t, 64<<20, 1)
 	from, to := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
@@ -44,16 +44,16 @@ func TestBackupHoldsUpNoReplica(t *testing.T) {
 }
 
 // A reader times out on a silent host, so an export must send data while it scans for its days.
-func TestSlowExportIsHeard(t *testing.T) {
+func TestSlowExportSendsKeepalive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := sides(t, 64<<20, 1)
+		s, _ := newHostPair(t, 64<<20, 1)
 		var sent bytes.Buffer
 		w, err := backup.NewWriter(&sent, backup.Shard{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		sent.Reset()
-		x := &exporter{w: w, unpaced: throttleBytes, pace: func(context.Context, int) error { time.Sleep(keepaliveInterval); return nil }}
+		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int) error { time.Sleep(keepaliveInterval); return nil }}
 		err = s.log.v.Export(t.Context(), func(ctx context.Context, from *vnode.Export) error {
 			_, err := x.days(ctx, from)
 			return err
@@ -66,23 +66,23 @@ func TestSlowExportIsHeard(t *testing.T) {
 
 // The first chunk is requested twice because its response was slow. The abandoned export times
 // out without closing its replacement.
-func TestForgottenRelayEndsAlone(t *testing.T) {
+func TestIdleRelayDoesNotCloseReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, e := sides(t, 64<<20, 0)
-		forgotten, err := e.openRelay(t.Context(), s.group, 7, nil)
+		s, e := newHostPair(t, 64<<20, 0)
+		abandoned, err := e.openRelay(t.Context(), s.group, 7, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(relayIdle / 2)
+		time.Sleep(relayIdleTimeout / 2)
 		read, err := e.openRelay(t.Context(), s.group, 7, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(relayIdle * 3 / 4)
-		if _, err := forgotten.chunk(0); err == nil {
+		time.Sleep(relayIdleTimeout * 3 / 4)
+		if _, err := abandoned.chunk(0); err == nil {
 			t.Error("the abandoned export is still open")
 		}
-		_, err = e.relayHere(t.Context(), id.UUID{}, s.group, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))
+		_, err = e.handleRelay(t.Context(), id.UUID{}, s.group, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))
 		if open, _ := e.relays.Load(uint64(7)); err != nil || open != read {
 			t.Errorf("the replacement export was closed: %v", err)
 		}

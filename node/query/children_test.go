@@ -14,8 +14,8 @@ func createTables(n int) string {
 }
 
 func TestManyTablesShareAnEntry(t *testing.T) {
-	l := newLaggard(t, nil)
-	l.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(3000))
+	l := newTestHost(t, nil)
+	l.mustRun(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(3000))
 	made := 0
 	for g, r := range l.groups {
 		made += len(r.v.Tables())
@@ -30,10 +30,10 @@ func TestManyTablesShareAnEntry(t *testing.T) {
 
 func TestCreationStopsAtTheFirstFailure(t *testing.T) {
 	for _, wrong := range []string{"t0 USING m TAGS (1)", "a USING m TAGS (1)", "IF NOT EXISTS m USING m TAGS (1)", "b USING x TAGS (1)", "b USING m TAGS ('x')"} {
-		l := newLaggard(t, nil)
+		l := newTestHost(t, nil)
 		db := &l.view.Databases[0]
 		db.Groups = db.Groups[:1]
-		l.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(1))
+		l.mustRun(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(1))
 		_, err := l.run("CREATE TABLE a USING m TAGS (1) " + wrong + " z USING m TAGS (1)")
 		if v := l.groups[db.Groups[0]].v; err == nil || v.Table("a") == nil || v.Table("z") != nil {
 			t.Errorf("%s: got %v and %d tables, want an error, with a but without z", wrong, err, len(v.Tables()))

@@ -15,18 +15,18 @@ type collection struct {
 	memory     memory.Reservation // released with the share
 	all        *part
 	partitions *partitionLimits // nil if there are no per-partition limits
-	next       int              // row count above which the partition limits are applied again
+	pruneAt    int              // row count above which the partition limits are applied again
 	seen       map[string]bool  // keys of the rows so far, for DISTINCT
-	names      int64            // size of seen in bytes
+	seenBytes  int64            // size of seen in bytes
 }
 
 // newCollection returns a collection for pages with the columns of layout.
-func newCollection(q *sql.Select, shape *part, from *memory.Share) (*collection, error) {
+func newCollection(q *sql.Select, layout *part, from *memory.Share) (*collection, error) {
 	c := &collection{query: q, memory: memory.Reservation{Share: from}}
-	if partitioned(q) {
-		keys := len(shape.columns) - shape.keys - len(q.PartitionBy)
+	if hasPartitionColumns(q) {
+		keys := len(layout.columns) - layout.keys - len(q.PartitionBy)
 		if keys < 0 {
-			return nil, errPart
+			return nil, errBadResponse
 		}
 		c.partitions = newPartitionLimits(q, keys)
 	}
@@ -36,7 +36,7 @@ func newCollection(q *sql.Select, shape *part, from *memory.Share) (*collection,
 // add appends a page, drops rows that the limits exclude, and reserves memory for the rest.
 func (c *collection) add(ctx context.Context, p *part) error {
 	if c.query.Distinct {
-		c.unseen(p)
+		c.removeDuplicates(p)
 	}
 	if c.all == nil {
 		c.all = p
@@ -47,24 +47,24 @@ func (c *collection) add(ctx context.Context, p *part) error {
 		c.all.rows += p.rows
 	}
 	if c.partitions != nil {
-		if c.all.rows > c.next {
-			c.partitions.thin(c.all)
-			c.next = 2*c.all.rows + vnode.BatchRows
+		if c.all.rows > c.pruneAt {
+			c.partitions.prune(c.all)
+			c.pruneAt = 2*c.all.rows + vnode.BatchRows
 		}
-	} else if most := wantedRows(c.query); most >= 0 && c.all.keys > 0 && c.all.rows/2 > most {
+	} else if limit := pushdownRowLimit(c.query); limit >= 0 && c.all.keys > 0 && c.all.rows/2 > limit {
 		c.sort()
-		cutPart(c.all, 0, most)
+		sliceRows(c.all, 0, limit)
 	}
 	// The factor covers spare slice capacity and sorting, which copies one column at a time.
-	return c.memory.Need(ctx, int64(2*c.all.bytes()+16*c.all.rows)+c.names)
+	return c.memory.Need(ctx, int64(2*c.all.bytes()+16*c.all.rows)+c.seenBytes)
 }
 
-// unseen removes duplicate rows from p, including duplicates of rows on earlier pages.
-func (c *collection) unseen(p *part) {
+// removeDuplicates removes duplicate rows from p, including duplicates of rows on earlier pages.
+func (c *collection) removeDuplicates(p *part) {
 	if c.seen == nil {
 		c.seen = map[string]bool{}
 	}
-	c.names += distinctFrom(p, c.seen)
+	c.seenBytes += distinctFrom(p, c.seen)
 }
 
 // sort orders the rows by the hidden key columns.
@@ -88,25 +88,25 @@ func (c *collection) finish() *part {
 	if c.query.Distinct && (c.partitions != nil || c.all.keys > 0) { // rows may have differed only in hidden columns
 		distinct(c.all)
 	}
-	if !limitsEach(c.query) {
+	if !limitsPerPartition(c.query) {
 		limitPart(c.all, c.query.Limit)
 	}
 	return c.all
 }
 
-// buffered serves a fully materialized result in pages, so that the memory budget can observe
+// bufferedPages serves a fully materialized result in pages, so that the memory budget can observe
 // whether the client is making progress.
-type buffered struct {
+type bufferedPages struct {
 	all *part
 	at  int
 }
 
-func (b *buffered) next(context.Context) (*part, error) {
+func (b *bufferedPages) next(context.Context) (*part, error) {
 	if b.at == b.all.rows {
 		return nil, nil
 	}
 	to := min(b.all.rows, b.at+max(1, pageBytes*b.all.rows/max(1, b.all.bytes())))
-	p := b.all.shape()
+	p := b.all.emptyClone()
 	p.rows = to - b.at
 	for i := range p.columns {
 		p.columns[i].Append(&b.all.columns[i], b.at, to)
@@ -121,8 +121,8 @@ func (r *Result) paged(ctx context.Context) *Result {
 	if all.bytes() <= pageBytes {
 		return r
 	}
-	b := &buffered{all: all}
-	first, _ := b.next(ctx) // buffered.next never fails
+	b := &bufferedPages{all: all}
+	first, _ := b.next(ctx) // bufferedPages.next never fails
 	r.Columns, r.Rows, r.rest = first.columns, first.rows, b
 	return r
 }
@@ -131,12 +131,12 @@ func (r *Result) paged(ctx context.Context) *Result {
 // or to the whole result if there is an ORDER BY. If such a limit needs them, the rows of a
 // non-aggregate query carry their partition keys in hidden columns after the selected ones.
 
-// limitsEach reports whether LIMIT applies to each partition.
-func limitsEach(q *sql.Select) bool { return len(q.PartitionBy) > 0 && len(q.OrderBy) == 0 }
+// limitsPerPartition reports whether LIMIT applies to each partition.
+func limitsPerPartition(q *sql.Select) bool { return len(q.PartitionBy) > 0 && len(q.OrderBy) == 0 }
 
-// partitioned reports whether the rows of a non-aggregate query carry partition keys.
-func partitioned(q *sql.Select) bool {
-	return len(q.PartitionBy) > 0 && (q.SLimit != nil || q.Limit != nil && limitsEach(q))
+// hasPartitionColumns reports whether the rows of a non-aggregate query carry partition keys.
+func hasPartitionColumns(q *sql.Select) bool {
+	return len(q.PartitionBy) > 0 && (q.SLimit != nil || q.Limit != nil && limitsPerPartition(q))
 }
 
 // partitionLimits drops rows that LIMIT and SLIMIT exclude regardless of later rows. Both the
@@ -148,16 +148,16 @@ type partitionLimits struct {
 
 // newPartitionLimits returns the limits of q for rows whose partition keys start at column from.
 func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
-	c := &partitionLimits{from: from, keys: len(q.PartitionBy), rows: wantedOf(nil), count: wantedOf(q.SLimit)}
-	if limitsEach(q) && !q.Distinct {
-		c.rows = wantedOf(q.Limit)
+	c := &partitionLimits{from: from, keys: len(q.PartitionBy), rows: pushdownLimit(nil), count: pushdownLimit(q.SLimit)}
+	if limitsPerPartition(q) && !q.Distinct {
+		c.rows = pushdownLimit(q.Limit)
 	}
 	return c
 }
 
-// wantedOf returns the limit to push down to a vgroup: count plus offset, because the rows
+// pushdownLimit returns the limit to push down to a vgroup: count plus offset, because the rows
 // that the offset skips may be in any vgroup.
-func wantedOf(l *sql.Limit) sql.Limit {
+func pushdownLimit(l *sql.Limit) sql.Limit {
 	const all = 1 << 62
 	if l == nil || l.Count > all || l.Offset > all {
 		return sql.Limit{Count: all}
@@ -174,10 +174,10 @@ func (k *compiler) limitPartitions(p *rowPlan, q *sql.Select) error {
 		if err != nil {
 			return err
 		}
-		p.out = append(p.out, output{operand: key, copied: copyNever})
+		p.out = append(p.out, output{operand: key, copyFrom: copyNever})
 	}
 	if !p.scope.perRow && c.rows.Count < 1<<30 { // each table belongs to a single partition
-		p.each = int(c.rows.Count)
+		p.perTableLimit = int(c.rows.Count)
 	}
 	p.partitions, p.limit = c, -1
 	if c.rows.Count == 0 || c.count.Count == 0 {
@@ -186,22 +186,22 @@ func (k *compiler) limitPartitions(p *rowPlan, q *sql.Select) error {
 	return nil
 }
 
-// thin drops the rows that cannot be in the final result.
-func (l *partitionLimits) thin(p *part) { cutPartitions(p, l.from, l.keys, &l.rows, &l.count) }
+// prune drops the rows that cannot be in the final result.
+func (l *partitionLimits) prune(p *part) { applyPartitionLimits(p, l.from, l.keys, &l.rows, &l.count) }
 
 // finish applies the limits of q to the complete result and removes the partition keys.
 func (l *partitionLimits) finish(q *sql.Select, p *part) {
 	rows := q.Limit
-	if !limitsEach(q) {
+	if !limitsPerPartition(q) {
 		rows = nil
 	}
-	cutPartitions(p, l.from, l.keys, rows, q.SLimit)
+	applyPartitionLimits(p, l.from, l.keys, rows, q.SLimit)
 	p.columns = append(p.columns[:l.from:l.from], p.columns[l.from+l.keys:]...)
 }
 
-// cutPartitions sorts p by partition, then applies the limit partitions to the partitions and
+// applyPartitionLimits sorts p by partition, then applies the limit partitions to the partitions and
 // the limit rows within each. The keys are in columns [from, from+keys).
-func cutPartitions(p *part, from, keys int, rows, partitions *sql.Limit) {
+func applyPartitionLimits(p *part, from, keys int, rows, partitions *sql.Limit) {
 	by := make([]sortKey, keys)
 	for i := range by {
 		by[i].column = from + i

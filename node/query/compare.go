@@ -11,9 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// test compares v, the value of an operand at c, with another operand. Taking a value lets
+// compareFunc compares v, the value of an operand at c, with another operand. Taking a value lets
 // the caller evaluate an operand once for several comparisons.
-type test func(v sql.Value, c *cursor) (is, known bool)
+type compareFunc func(v sql.Value, c *cursor) (is, known bool)
 
 // comparisons maps each operator to a predicate on the result of compareValues.
 var comparisons = map[sql.Op]func(order int) bool{
@@ -24,7 +24,7 @@ var comparisons = map[sql.Op]func(order int) bool{
 
 // compileTest compiles the comparison of x with y, whose source expressions are ex and ey.
 // A string constant that is compared with a timestamp or number is converted to that type.
-func (k *compiler) compileTest(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y operand) (test, error) {
+func (k *compiler) compileTest(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y operand) (compareFunc, error) {
 	as, err := k.convertConstant(ex, x, y.column.Type)
 	if err != nil {
 		return nil, err
@@ -32,23 +32,23 @@ func (k *compiler) compileTest(op sql.Op, ex sql.Expr, x operand, ey sql.Expr, y
 	if y, err = k.convertConstant(ey, y, as.column.Type); err != nil {
 		return nil, err
 	}
-	holds := comparisons[op]
+	predicate := comparisons[op]
 	return func(v sql.Value, c *cursor) (bool, bool) {
-		if as.fixed {
+		if as.isConstant {
 			v = as.eval(c)
 		}
 		other := y.eval(c)
 		if v.IsNull() || other.IsNull() {
 			return false, false
 		}
-		return holds(compareValues(v, other)), true
+		return predicate(compareValues(v, other)), true
 	}, nil
 }
 
 // comparison compiles x op y.
 func (k *compiler) comparison(e *sql.Binary, x, y operand) (operand, error) {
 	compare, err := k.compileTest(e.Op, e.X, x, e.Y, y)
-	return boolean(func(c *cursor) (bool, bool) { return compare(x.eval(c), c) }, x.fixed && y.fixed), err
+	return boolean(func(c *cursor) (bool, bool) { return compare(x.eval(c), c) }, x.isConstant && y.isConstant), err
 }
 
 // between compiles BETWEEN. It evaluates X only once, because X may contain another BETWEEN.
@@ -75,47 +75,47 @@ func (k *compiler) between(e *sql.Between) (operand, error) {
 		v := x.eval(c)
 		is, known = above(v, c)
 		if is || !known { // otherwise the upper bound cannot change the result
-			under, sure := below(v, c)
-			is, known = is && under, sure && (known || !under)
+			under, otherKnown := below(v, c)
+			is, known = is && under, otherKnown && (known || !under)
 		}
 		return is != e.Not, known
-	}, x.fixed && low.fixed && high.fixed), err
+	}, x.isConstant && low.isConstant && high.isConstant), err
 }
 
 // convertConstant converts a constant that is to be compared with a value of type other.
 func (k *compiler) convertConstant(e sql.Expr, x operand, other sql.Type) (operand, error) {
 	isText := x.column.Type.Storage() == sql.StoreBytes
 	switch {
-	case other == sql.TypeFloat && x.fixed && !isText:
+	case other == sql.TypeFloat && x.isConstant && !isText:
 		if f, ok := number(k.value(x)); ok {
-			return double(asFloat(f)), nil
+			return double(adjustForFloat(f)), nil
 		}
 		return x, nil
 	case !isText || other.Storage() == sql.StoreBytes || other == sql.TypeNull:
 		return x, nil
-	case !x.fixed:
-		return operand{}, wrongType(e, "cannot compare text with "+other.String())
+	case !x.isConstant:
+		return operand{}, wrongTypeError(e, "cannot compare text with "+other.String())
 	}
 	v := k.value(x)
 	if v.IsNull() {
 		return x, nil
 	}
 	if len(v.Text) > maxRereadBytes {
-		return operand{}, wrongType(e, "too long for a number or a time")
+		return operand{}, wrongTypeError(e, "too long for a number or a time")
 	}
 	if other == sql.TypeTimestamp {
 		ts, err := sql.ParseTime(v.Text, k.moment.Zone, k.precision)
-		return constant(instant(ts), column("", sql.TypeTimestamp)), err
+		return constant(timestampValue(ts), column("", sql.TypeTimestamp)), err
 	}
 	if n, err := strconv.ParseInt(v.Text, 10, 64); err == nil && other != sql.TypeFloat {
 		return constant(integer(n), column("", sql.TypeBigInt)), nil
 	}
 	f, err := strconv.ParseFloat(v.Text, 64)
 	if err != nil || math.IsNaN(f) { // it would equal every number
-		return operand{}, wrongType(e, "not a number")
+		return operand{}, wrongTypeError(e, "not a number")
 	}
 	if other == sql.TypeFloat {
-		f = asFloat(f)
+		f = adjustForFloat(f)
 	}
 	return double(f), nil
 }
@@ -124,10 +124,10 @@ func double(f float64) operand {
 	return constant(sql.Value{Type: sql.TypeDouble, Float: f}, column("", sql.TypeDouble))
 }
 
-// asFloat adjusts f for comparison with FLOAT values. The result compares with any float32
+// adjustForFloat adjusts f for comparison with FLOAT values. The result compares with any float32
 // as f compares with that float32's shortest decimal form. The literal 2.4 therefore equals
 // a FLOAT inserted as 2.4, although the stored value is slightly larger.
-func asFloat(f float64) float64 {
+func adjustForFloat(f float64) float64 {
 	near := float32(f)
 	if math.IsInf(float64(near), 0) || near != near {
 		return f
@@ -182,12 +182,12 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 	if err != nil {
 		return operand{}, err
 	}
-	if x.member {
+	if x.isJSONMember {
 		return operand{}, unsupported("IN with a key of a JSON tag")
 	}
 	set := newValueSet()
-	var rest []test // X = item, for the items that are not in the set
-	fixed := x.fixed
+	var rest []compareFunc // X = item, for the items that are not in the set
+	isConstant := x.isConstant
 	for _, item := range e.List {
 		y, err := k.compile(item)
 		if err != nil {
@@ -196,7 +196,7 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 		if y, err = k.convertConstant(item, y, x.column.Type); err != nil {
 			return operand{}, err
 		}
-		if y.fixed && sameKind(x.column.Type, y.column.Type) {
+		if y.isConstant && sameKind(x.column.Type, y.column.Type) {
 			set.add(k.value(y))
 			continue
 		}
@@ -204,7 +204,7 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 		if err != nil {
 			return operand{}, err
 		}
-		rest, fixed = append(rest, equal), fixed && y.fixed
+		rest, isConstant = append(rest, equal), isConstant && y.isConstant
 	}
 	return boolean(func(c *cursor) (is, known bool) {
 		v := x.eval(c)
@@ -213,11 +213,11 @@ func (k *compiler) in(e *sql.In) (operand, error) {
 		}
 		found, known := set.has(v), !set.null
 		for i := 0; i < len(rest) && !found; i++ {
-			is, sure := rest[i](v, c)
-			found, known = is && sure, known && sure
+			is, otherKnown := rest[i](v, c)
+			found, known = is && otherKnown, known && otherKnown
 		}
 		return found != e.Not, found || known
-	}, fixed), nil
+	}, isConstant), nil
 }
 
 // sameKind reports whether values of a and b can be compared without conversion.
@@ -229,24 +229,24 @@ func sameKind(a, b sql.Type) bool {
 type valueSet struct {
 	null    bool // the set contains NULL, so a miss yields NULL
 	texts   map[string]bool
-	ints    map[wholeNumber]bool
+	ints    map[intKey]bool
 	floats  map[float64]bool
 	rounded map[float64]bool // ints converted to float64, for lookups of floats
 }
 
 func newValueSet() *valueSet {
-	return &valueSet{texts: map[string]bool{}, ints: map[wholeNumber]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{}}
+	return &valueSet{texts: map[string]bool{}, ints: map[intKey]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{}}
 }
 
-// wholeNumber represents any signed or unsigned 64-bit integer. large is set for a BIGINT
+// intKey represents any signed or unsigned 64-bit integer. large is set for a BIGINT
 // UNSIGNED above the BIGINT range.
-type wholeNumber struct {
+type intKey struct {
 	bits  int64
 	large bool
 }
 
-func wholeOf(v sql.Value) wholeNumber {
-	return wholeNumber{v.Int, v.Type == sql.TypeUBigInt && v.Int < 0}
+func intKeyOf(v sql.Value) intKey {
+	return intKey{v.Int, v.Type == sql.TypeUBigInt && v.Int < 0}
 }
 
 func (s *valueSet) add(v sql.Value) {
@@ -255,7 +255,7 @@ func (s *valueSet) add(v sql.Value) {
 		s.texts[v.Text] = true
 	case sql.StoreInts:
 		f, _ := number(v)
-		s.ints[wholeOf(v)] = true
+		s.ints[intKeyOf(v)] = true
 		s.rounded[f] = true
 	case sql.StoreFloats:
 		s.floats[v.Float] = true
@@ -271,7 +271,7 @@ func (s *valueSet) has(v sql.Value) bool {
 		return s.texts[v.Text]
 	case sql.StoreInts:
 		f, _ := number(v)
-		return s.ints[wholeOf(v)] || s.floats[f]
+		return s.ints[intKeyOf(v)] || s.floats[f]
 	}
 	return s.floats[v.Float] || s.rounded[v.Float]
 }
@@ -287,27 +287,27 @@ func compileLike(e *sql.Binary, x, y operand) (operand, error) {
 		if t := o.column.Type; t != sql.TypeVarchar && t != sql.TypeNChar && t != sql.TypeNull {
 			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + sql.Brief(e) + ": LIKE requires text, not " + t.String()}
 		}
-		if o.fixed && o.column.Length > maxRereadBytes {
+		if o.isConstant && o.column.Length > maxRereadBytes {
 			return operand{}, &sql.Error{Code: sql.CodeOperand, Text: fmt.Sprintf("Invalid operation: a LIKE constant has %d bytes, at most %d", o.column.Length, maxRereadBytes)}
 		}
 	}
 	return boolean(func(c *cursor) (bool, bool) {
 		a, b := x.eval(c), y.eval(c)
 		return like(a.Text, b.Text, c.isCancelled) == (e.Op == sql.OpLike), !a.IsNull() && !b.IsNull()
-	}, x.fixed && y.fixed), nil
+	}, x.isConstant && y.isConstant), nil
 }
 
-// stepsAtOnce is the number of steps between cancellation checks in like, about 0.1 ms.
-const stepsAtOnce = 1 << 15
+// stepsPerCancelCheck is the number of steps between cancellation checks in like, about 0.1 ms.
+const stepsPerCancelCheck = 1 << 15
 
 // like reports whether s matches a LIKE pattern: % matches any text, _ matches one character,
 // and a backslash escapes the next character. It backtracks only to the last %, so it takes
 // O(len(s) * len(pattern)) time at worst. It returns false early if cancelled returns true.
-func like(s, pattern string, gone func() bool) bool {
+func like(s, pattern string, cancelled func() bool) bool {
 	at, from := 0, 0             // positions in s and pattern
 	retryAt, retryFrom := -1, -1 // backtracking positions, after the last %
 	for steps := 1; at < len(s) || from < len(pattern); steps++ {
-		if steps%stepsAtOnce == 0 && gone() {
+		if steps%stepsPerCancelCheck == 0 && cancelled() {
 			return false
 		}
 		if from < len(pattern) && pattern[from] == '%' {

@@ -23,7 +23,7 @@ func TestFloatComparesAsItIsWritten(t *testing.T) {
 		near := written(f)
 		for _, literal := range []float64{near, math.Nextafter(near, 1e300), math.Nextafter(near, -1e300), near * 1.5, 2.4, 0.1, 1e300} {
 			want := cmp.Compare(near, literal)
-			if got := cmp.Compare(float64(f), asFloat(literal)); got != want {
+			if got := cmp.Compare(float64(f), adjustForFloat(literal)); got != want {
 				t.Errorf("FLOAT %v and %v: got %d, want %d", f, literal, got, want)
 			}
 		}

@@ -29,7 +29,7 @@ func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable
 	create := *q
 	create.IfNotExists = false // a retry with IF NOT EXISTS must have the same text
 	d := mnode.Define{Table: q.Table.Name, Lenient: q.IfNotExists, Text: mnode.SQL(create.String())}
-	err = e.defineWithin(ctx, db, d, vnode.DefinitionBytes(d.Table, q.Columns, q.Tags))
+	err = e.reserveAndDefine(ctx, db, d, vnode.DefinitionBytes(d.Table, q.Columns, q.Tags))
 	if q.IfNotExists && errors.Is(err, vnode.ErrCatalogFull) && e.stableExists(ctx, db, d.Table) {
 		return nil
 	}
@@ -38,16 +38,16 @@ func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable
 
 // stableExists reports whether the leader of the name's vgroup confirms that it is a super table.
 func (e *Engine) stableExists(ctx context.Context, db mnode.Database, name string) bool {
-	if of, _, err := e.currentMadeOf(ctx, db.Name, name); err != nil || of != "" {
+	if stable, _, err := e.currentSuperTable(ctx, db.Name, name); err != nil || stable != "" {
 		return false
 	}
 	s, err := e.fetchSchema(ctx, db, shardOf(name, db.Groups), name)
 	return err == nil && len(s.tags) > 0
 }
 
-// defineWithin is define for a statement that adds so many bytes to the catalog of every vgroup.
+// reserveAndDefine is define for a statement that adds so many bytes to the catalog of every vgroup.
 // It reserves them first, because a vgroup cannot refuse what the mnode has accepted.
-func (e *Engine) defineWithin(ctx context.Context, db mnode.Database, d mnode.Define, bytes int64) error {
+func (e *Engine) reserveAndDefine(ctx context.Context, db mnode.Database, d mnode.Define, bytes int64) error {
 	if bytes > 0 && e.config.Reserve != nil {
 		release, err := e.config.Reserve(db.Groups[0], bytes, true)
 		if err != nil {
@@ -68,7 +68,7 @@ func (e *Engine) dropStables(ctx context.Context, s Session, q *sql.DropTable) e
 		}
 		errs = append(errs, err)
 	}
-	return inPart(slices.Contains(errs, nil), firstError(errs))
+	return unknownIfPartial(slices.Contains(errs, nil), firstError(errs))
 }
 
 func (e *Engine) dropStable(ctx context.Context, db mnode.Database, name string, ifExists bool, grace mnode.Grace) error {
@@ -82,8 +82,8 @@ func (e *Engine) define(ctx context.Context, db mnode.Database, d mnode.Define) 
 	return e.cluster.Define(ctx, d)
 }
 
-// defineHere applies an order from the mnode leader to vgroup g. This host must lead g.
-func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part, error) {
+// handleDefine applies an order from the mnode leader to vgroup g. This host must lead g.
+func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*part, error) {
 	o, parsed, err := decodeOrder(body)
 	if err != nil {
 		return nil, err
@@ -97,9 +97,9 @@ func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part
 	}
 	var op vnode.Op
 	if q, ok := parsed.(*sql.Delete); ok {
-		op, err = e.orderedDeletion(ctx, v, o, q)
+		op, err = e.deleteOpForOrder(ctx, v, o, q)
 	} else {
-		op, err = ordered(o, parsed)
+		op, err = opForOrder(o, parsed)
 	}
 	if err != nil {
 		return nil, err
@@ -109,22 +109,22 @@ func (e *Engine) defineHere(ctx context.Context, g id.Group, body []byte) (*part
 }
 
 // decodeOrder decodes an order and parses its statement, if it has one.
-func decodeOrder(body []byte) (o mnode.Order, parsed sql.Statement, err error) {
+func decodeOrder(body []byte) (o mnode.DefinitionRequest, parsed sql.Statement, err error) {
 	if err := json.Unmarshal(body, &o); err != nil {
 		return o, nil, fmt.Errorf("decode request from the mnode: %w", err)
 	}
-	if len(o.Unite) == 0 && len(o.Align) == 0 {
+	if len(o.Merge) == 0 && len(o.Align) == 0 {
 		parsed, err = sql.Parse(string(o.Text))
 	}
 	return o, parsed, err
 }
 
-// ordered returns the operation for an order that is identical in all vgroups.
-func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
+// opForOrder returns the operation for an order that is identical in all vgroups.
+func opForOrder(o mnode.DefinitionRequest, parsed sql.Statement) (vnode.Op, error) {
 	n := vnode.Numbered{Number: o.Number, Floor: o.Floor}
 	switch q := parsed.(type) {
 	case nil:
-		return vnode.MergeStable{Definition: o.Unite, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
+		return vnode.MergeStable{Definition: o.Merge, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
 	case *sql.CreateTable:
 		if len(q.Tags) == 0 {
 			break
@@ -143,15 +143,15 @@ func ordered(o mnode.Order, parsed sql.Statement) (vnode.Op, error) {
 	case *sql.AlterTable:
 		return vnode.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
 	case *sql.UndropOrPurge:
-		if q.Of.Name != "" {
+		if q.Object.Name != "" {
 			return untrashOp(*q, n), nil
 		}
 	}
 	return nil, unsupported("order " + string(o.Text))
 }
 
-// alignment is the request of MethodAlign.
-type alignment struct {
+// alignRequest is the request of MethodAlign.
+type alignRequest struct {
 	Date vnode.Date
 	Op   vnode.AlignStable
 }
@@ -159,13 +159,13 @@ type alignment struct {
 // alignStables makes the vgroups of o.Align agree about their super tables after tnode
 // recover; see vnode.PlanAlignment. The mnode repeats the order until it succeeds, and holds
 // back all other definitions of the database until then.
-func (e *Engine) alignStables(ctx context.Context, o mnode.Order) error {
+func (e *Engine) alignStables(ctx context.Context, o mnode.DefinitionRequest) error {
 	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
-	grace := vnode.Grace{Dropped: o.Date.Stamp.Time().UnixMilli(), Until: until} // the same trash id in every attempt
+	grace := vnode.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until} // the same trash id in every attempt
 	states := make([][][]byte, len(o.Align))
 	send := func(state []byte) error {
 		op := vnode.AlignStable{State: state, Grace: grace, Numbered: vnode.Numbered{Number: o.Number, Floor: o.Floor}}
-		body, _ := json.Marshal(alignment{vnode.Date(o.Date), op}) // numbers and bytes always encode
+		body, _ := json.Marshal(alignRequest{vnode.Date(o.Date), op}) // numbers and bytes always encode
 		for i, g := range o.Align {
 			reply, err := e.cluster.Forward(ctx, g, MethodAlign, body)
 			if err == nil && state == nil {
@@ -187,10 +187,10 @@ func (e *Engine) alignStables(ctx context.Context, o mnode.Order) error {
 	return err
 }
 
-// alignHere applies an alignment to a group that this host leads. It answers one without a
+// handleAlign applies an alignment to a group that this host leads. It answers one without a
 // state with vnode.StableStates, as JSON.
-func (e *Engine) alignHere(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var a alignment
+func (e *Engine) handleAlign(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	var a alignRequest
 	if err := json.Unmarshal(body, &a); err != nil {
 		return nil, fmt.Errorf("read alignment: %w", err)
 	}

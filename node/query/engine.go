@@ -89,26 +89,26 @@ type Config struct {
 
 // Engine executes statements. It is safe for concurrent use.
 type Engine struct {
-	config  Config
-	cluster Cluster
-	log     *slog.Logger
-	seq     atomic.Uint64
-	inserts pool
-	audit   auditLog
-	asked   atomic.Int64 // Unix nanoseconds of the last metadata refresh by checkAgain
-	memory  *memory.Budget
-	relays  sync.Map // exports that other hosts read: the reader's random key to *relayed
-	shapes  schemaCache
+	config      Config
+	cluster     Cluster
+	log         *slog.Logger
+	seq         atomic.Uint64
+	inserts     insertionPool
+	audit       auditLog
+	lastRefresh atomic.Int64 // Unix nanoseconds of the last metadata refresh by recheckAfterRefresh
+	memory      *memory.Budget
+	relays      sync.Map // exports that other hosts read: the reader's random key to *relayed
+	schemas     schemaCache
 
-	statements *memory.Gate // in bytes; see reserve.go
-	hashing    *memory.Gate // in passwords, each of which costs a core and 19 MiB
-	transfers  *memory.Gate // in requests of backups, restores and summaries
-	deliveries *memory.Gate // in requests of pipes, each of which decodes to at most 32 MiB
-	lists      *memory.Gate // in requests; see AdmitList
-	changing   *memory.Gate // in audited statements, so that no account fills the mnode's queue of definitions
-	describing *memory.Gate // in statements that build the definition of a table, up to 2 MiB each
-	compiling  *memory.Gate // in cores; see compileInTurn
-	deletions  plannedDeletions
+	statements  *memory.Gate // in bytes; see reserve.go
+	hashing     *memory.Gate // in passwords, each of which costs a core and 19 MiB
+	transfers   *memory.Gate // in requests of backups, restores and summaries
+	deliveries  *memory.Gate // in requests of pipes, each of which decodes to at most 32 MiB
+	lists       *memory.Gate // in requests; see AdmitList
+	changing    *memory.Gate // in audited statements, so that no account fills the mnode's queue of definitions
+	describing  *memory.Gate // in statements that build the definition of a table, up to 2 MiB each
+	compiling   *memory.Gate // in cores; see withCompileGate
+	deletePlans deletePlanCache
 }
 
 // New returns an Engine. It fills in the defaults of config.
@@ -134,9 +134,9 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 		return nil, &sql.Error{Code: sql.CodeIdentifier, Text: fmt.Sprintf(
 			"Invalid identifier name: the default database has %d bytes, at most %d", len(s.Database), sql.MaxDatabaseName)}
 	}
-	waiting, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+	waitCtx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := e.admit(waiting, s, statement)
+	leave, err := e.admit(waitCtx, s, statement)
 	if err != nil {
 		return nil, err
 	}
@@ -146,21 +146,21 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	if err != nil {
 		return nil, err
 	}
-	s.Database = fold(s.Database)
+	s.Database = lowerASCII(s.Database)
 	s.Zone = cmp.Or(s.Zone, e.config.Zone)
 	switch parsed.(type) {
 	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge, sql.Change:
-		waiting, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+createGrace, outcome.ErrWaited)
+		waitCtx, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
 		defer cancel()
 	}
-	err = e.routed(waiting, func() error { return e.Allow(waiting, s, parsed, parsed.Permissions()...) })
+	err = e.retryOnReroute(waitCtx, func() error { return e.Allow(waitCtx, s, parsed, parsed.Permissions()...) })
 	if err == nil && isAudited(parsed) && !e.userOf(s).Super {
-		leave, err := enter(waiting, e.changing, s, 1, "schema changes or deletions")
+		leave, err := enter(waitCtx, e.changing, s, 1, "schema changes or deletions")
 		if err != nil {
 			return nil, err
 		}
 		defer leave()
-		release, err := e.awaitAudit(waiting, s, auditBytes(parsed.String(), uniqueNames(objectsOf(s, parsed))))
+		release, err := e.awaitAudit(waitCtx, s, auditBytes(parsed.String(), uniqueNames(objectsOf(s, parsed))))
 		if err != nil {
 			return nil, err
 		}
@@ -168,20 +168,20 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 	}
 	var result *Result
 	if err == nil {
-		result, err = e.runReserved(waiting, s, parsed, text)
+		result, err = e.runReserved(waitCtx, s, parsed, text)
 	}
 	e.auditStatement(s, parsed, err)
 	if err != nil {
-		if gone := ctx.Err(); gone != nil {
-			return nil, gone // the caller has cancelled the statement
+		if ctxErr := ctx.Err(); ctxErr != nil {
+			return nil, ctxErr // the caller has cancelled the statement
 		}
 		return nil, err
 	}
 	return result, nil
 }
 
-// fold lowercases the ASCII letters of a name from a URL path, as the parser does for identifiers.
-func fold(name string) string {
+// lowerASCII lowercases the ASCII letters of a name from a URL path, as the parser does for identifiers.
+func lowerASCII(name string) string {
 	b := []byte(name)
 	for i, c := range b {
 		if 'A' <= c && c <= 'Z' {
@@ -191,9 +191,9 @@ func fold(name string) string {
 	return string(b)
 }
 
-// createGrace extends the timeout of statements for which the mnode leader itself waits, for
+// ddlExtraWait extends the timeout of statements for which the mnode leader itself waits, for
 // new vgroups or for a change in all vgroups. The client then gets the mnode's own error.
-const createGrace = 5 * time.Second
+const ddlExtraWait = 5 * time.Second
 
 func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text string) (*Result, error) {
 	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
@@ -218,13 +218,13 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 	case *sql.UndropOrPurge:
 		return &Result{}, e.untrash(ctx, s, *q)
 	case sql.Change:
-		return e.change(ctx, s, q.Target(), &request{moment: moment, text: text, parsed: q})
+		return e.runChange(ctx, s, q.Target(), &request{moment: moment, text: text, parsed: q})
 	}
 	return &Result{}, e.administer(ctx, s, parsed)
 }
 
-// next allocates n consecutive statement ids and returns the first.
-func (e *Engine) next(n int) vnode.StatementID {
+// allocateIDs allocates n consecutive statement ids and returns the first.
+func (e *Engine) allocateIDs(n int) vnode.StatementID {
 	last := e.seq.Add(uint64(n))
 	return vnode.StatementID{Boot: e.config.Boot, Seq: last - uint64(n) + 1}
 }

@@ -22,8 +22,8 @@ type cursor struct {
 	cancelled func() bool // reports whether the query was cancelled; may be nil
 }
 
-// rowsAtOnce is the number of rows evaluated between cancellation checks.
-const rowsAtOnce = 16
+// rowsPerCancelCheck is the number of rows evaluated between cancellation checks.
+const rowsPerCancelCheck = 16
 
 // isCancelled reports whether the query was cancelled, in which case its result is discarded.
 func (c *cursor) isCancelled() bool { return c.cancelled != nil && c.cancelled() }
@@ -32,10 +32,10 @@ func (c *cursor) isCancelled() bool { return c.cancelled != nil && c.cancelled()
 type operand struct {
 	eval   func(*cursor) sql.Value
 	column sql.Column // type and declared length of the result; its name is not used
-	// fixed is true if the value is constant. Time literals and quoted numbers are then
+	// isConstant is true if the value is constant. Time literals and quoted numbers are then
 	// converted only once.
-	fixed  bool
-	member bool // the value is a member of a JSON tag; see coerce
+	isConstant   bool
+	isJSONMember bool // the value is a member of a JSON tag; see coerce
 }
 
 // scope resolves the names and functions in an expression.
@@ -51,29 +51,29 @@ type compiler struct {
 	moment    sql.TimeContext
 	precision sql.Precision
 	session   Session
-	gone      func() bool // cancellation check, passed on to cursors
+	cancelled func() bool // cancellation check, passed on to cursors
 }
 
 // isCancelled reports whether the query was cancelled.
-func (k *compiler) isCancelled() bool { return k.gone != nil && k.gone() }
+func (k *compiler) isCancelled() bool { return k.cancelled != nil && k.cancelled() }
 
 // value evaluates a constant operand.
-func (k *compiler) value(o operand) sql.Value { return o.eval(&cursor{cancelled: k.gone}) }
+func (k *compiler) value(o operand) sql.Value { return o.eval(&cursor{cancelled: k.cancelled}) }
 
 func unsupported(what string) error {
 	return &sql.Error{Code: sql.CodeNotSupported, Text: what + " is not supported in this version"}
 }
 
-func wrongType(e sql.Expr, why string) error {
-	return &sql.Error{Code: sql.CodeValueType, Text: "Invalid value type: " + sql.Brief(e) + ": " + why}
+func wrongTypeError(e sql.Expr, reason string) error {
+	return &sql.Error{Code: sql.CodeValueType, Text: "Invalid value type: " + sql.Brief(e) + ": " + reason}
 }
 
 func constant(v sql.Value, c sql.Column) operand {
-	return operand{eval: func(*cursor) sql.Value { return v }, column: c, fixed: true}
+	return operand{eval: func(*cursor) sql.Value { return v }, column: c, isConstant: true}
 }
 
-func boolean(f func(*cursor) (is, known bool), fixed bool) operand {
-	return operand{column: column("", sql.TypeBool), fixed: fixed, eval: func(c *cursor) sql.Value {
+func boolean(f func(*cursor) (is, known bool), isConstant bool) operand {
+	return operand{column: column("", sql.TypeBool), isConstant: isConstant, eval: func(c *cursor) sql.Value {
 		is, known := f(c)
 		if !known {
 			return sql.Value{}
@@ -88,7 +88,7 @@ func (k *compiler) compile(e sql.Expr) (operand, error) {
 		return constant(l.Value, literalColumn(l.Value)), nil
 	}
 	o, err := k.operator(e)
-	if err == nil && o.fixed {
+	if err == nil && o.isConstant {
 		o = constant(k.value(o), o.column)
 	}
 	return o, err
@@ -110,7 +110,7 @@ func (k *compiler) operator(e sql.Expr) (operand, error) {
 		return k.in(e)
 	case *sql.IsNull:
 		x, err := k.compile(e.X)
-		return boolean(func(c *cursor) (bool, bool) { return x.eval(c).IsNull() != e.Not, true }, x.fixed), err
+		return boolean(func(c *cursor) (bool, bool) { return x.eval(c).IsNull() != e.Not, true }, x.isConstant), err
 	}
 	return operand{}, unsupported("expression " + sql.Brief(e))
 }
@@ -132,7 +132,7 @@ func (k *compiler) call(e *sql.Call) (operand, error) {
 		switch e.Name {
 		case "now", "today":
 			ts, err := k.moment.Time(e, k.precision)
-			return constant(instant(ts), column("", sql.TypeTimestamp)), err
+			return constant(timestampValue(ts), column("", sql.TypeTimestamp)), err
 		case "server_version", "client_version":
 			return constant(text(Version), varchar("", len(Version))), nil
 		case "server_status":
@@ -147,7 +147,7 @@ func (k *compiler) call(e *sql.Call) (operand, error) {
 			return constant(v, varchar("", 64)), nil
 		}
 	}
-	return operand{}, noFunction(e.Name)
+	return operand{}, noFunctionError(e.Name)
 }
 
 func (k *compiler) unary(e *sql.Unary) (operand, error) {
@@ -160,7 +160,7 @@ func (k *compiler) unary(e *sql.Unary) (operand, error) {
 		return boolean(func(c *cursor) (bool, bool) {
 			is, known := truth(x.eval(c))
 			return !is, known
-		}, x.fixed), nil
+		}, x.isConstant), nil
 	}
 	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x.coerce(sql.TypeDouble), constant(integer(0), column("", sql.TypeBigInt))), nil
 }
@@ -168,7 +168,7 @@ func (k *compiler) unary(e *sql.Unary) (operand, error) {
 func (k *compiler) binary(e *sql.Binary) (operand, error) {
 	if e.Op == sql.OpAdd || e.Op == sql.OpSub {
 		if d, ok := e.Y.(sql.Duration); ok {
-			return k.shifted(e, d)
+			return k.addDuration(e, d)
 		}
 	}
 	if groups, ok := k.scope.(*groupScope); ok && e.Op == sql.OpKey {
@@ -185,34 +185,34 @@ func (k *compiler) binary(e *sql.Binary) (operand, error) {
 		return operand{}, err
 	}
 	x, y = x.coerce(y.column.Type), y.coerce(x.column.Type)
-	fixed := x.fixed && y.fixed
+	isConstant := x.isConstant && y.isConstant
 	switch e.Op {
 	case sql.OpKey, sql.OpContains:
 		return jsonKey(e, x, y)
 	case sql.OpAnd, sql.OpOr:
-		return boolean(func(c *cursor) (bool, bool) { return logical(e.Op == sql.OpOr, x, y, c) }, fixed), nil
+		return boolean(func(c *cursor) (bool, bool) { return logical(e.Op == sql.OpOr, x, y, c) }, isConstant), nil
 	case sql.OpEq, sql.OpNe, sql.OpLt, sql.OpLe, sql.OpGt, sql.OpGe:
 		return k.comparison(e, x, y)
 	case sql.OpLike, sql.OpNotLike:
 		return compileLike(e, x, y)
 	case sql.OpAdd, sql.OpSub, sql.OpMul, sql.OpDiv, sql.OpMod:
 		if x.column.Type.Storage() == sql.StoreBytes || y.column.Type.Storage() == sql.StoreBytes {
-			return operand{}, wrongType(e, "arithmetic requires numbers, not text")
+			return operand{}, wrongTypeError(e, "arithmetic requires numbers, not text")
 		}
 		return arithmetic(operators[e.Op], x, y), nil
 	}
 	return operand{}, unsupported("operator in " + sql.Brief(e))
 }
 
-// shifted compiles a timestamp plus or minus a duration. A numeric or string literal on the
+// addDuration compiles a timestamp plus or minus a duration. A numeric or string literal on the
 // left is converted to a timestamp.
-func (k *compiler) shifted(e *sql.Binary, d sql.Duration) (operand, error) {
+func (k *compiler) addDuration(e *sql.Binary, d sql.Duration) (operand, error) {
 	var x operand
 	var err error
 	if l, ok := e.X.(*sql.Literal); ok {
 		var ts int64
 		ts, err = k.moment.Time(l, k.precision)
-		x = constant(instant(ts), column("", sql.TypeTimestamp))
+		x = constant(timestampValue(ts), column("", sql.TypeTimestamp))
 	} else {
 		x, err = k.compile(e.X)
 	}
@@ -220,19 +220,19 @@ func (k *compiler) shifted(e *sql.Binary, d sql.Duration) (operand, error) {
 		return operand{}, err
 	}
 	if x.column.Type != sql.TypeTimestamp {
-		return operand{}, wrongType(e, "a duration can only be added to or subtracted from a time")
+		return operand{}, wrongTypeError(e, "a duration can only be added to or subtracted from a time")
 	}
 	minus, m, p := e.Op == sql.OpSub, k.moment, k.precision
-	if x.fixed {
+	if x.isConstant {
 		_, err = m.Add(k.value(x).Int, d, minus, p)
 	}
-	return operand{column: x.column, fixed: x.fixed, eval: func(c *cursor) sql.Value {
+	return operand{column: x.column, isConstant: x.isConstant, eval: func(c *cursor) sql.Value {
 		v := x.eval(c)
 		ts, err := m.Add(v.Int, d, minus, p)
 		if v.IsNull() || err != nil {
 			return sql.Value{}
 		}
-		return instant(ts)
+		return timestampValue(ts)
 	}}, err
 }
 
@@ -248,7 +248,7 @@ var operators = map[sql.Op]func(a, b float64) (float64, bool){
 // arithmetic returns an operand that applies f to x and y. The result is always DOUBLE, as
 // TDengine clients expect.
 func arithmetic(f func(a, b float64) (float64, bool), x, y operand) operand {
-	return operand{column: column("", sql.TypeDouble), fixed: x.fixed && y.fixed, eval: func(c *cursor) sql.Value {
+	return operand{column: column("", sql.TypeDouble), isConstant: x.isConstant && y.isConstant, eval: func(c *cursor) sql.Value {
 		a, okA := number(x.eval(c))
 		b, okB := number(y.eval(c))
 		if r, ok := f(a, b); ok && okA && okB {
@@ -291,9 +291,9 @@ func logical(decisive bool, x, y operand, c *cursor) (is, known bool) {
 	return !decisive, knownA && knownB
 }
 
-// laterFunctions are the functions of TDengine that this version does not run. A call
+// unsupportedFunctions are the functions of TDengine that this version does not run. A call
 // of one is reported as unsupported, not as unknown.
-var laterFunctions = strings.Fields(`
+var unsupportedFunctions = strings.Fields(`
 	abs acos asin atan ceil cos degrees exp floor greatest least ln log mod pi pow radians rand round sign sin sqrt tan
 	truncate crc32 trunc
 	ascii char char_length concat concat_ws length lower ltrim position repeat replace rtrim substr substring
@@ -307,9 +307,9 @@ var laterFunctions = strings.Fields(`
 	st_astext st_contains st_containsproperly st_covers st_equals st_geomfromtext st_intersects st_makepoint st_touches
 	count sum avg min max first last spread`) // the last line is for aggregates without FROM
 
-// noFunction returns the error for an unsupported or unknown function.
-func noFunction(name string) error {
-	if slices.Contains(laterFunctions, name) {
+// noFunctionError returns the error for an unsupported or unknown function.
+func noFunctionError(name string) error {
+	if slices.Contains(unsupportedFunctions, name) {
 		return unsupported("function " + name + "()")
 	}
 	return &sql.Error{Code: sql.CodeNoFunction, Text: "Function does not exist: " + name + "()"}
@@ -318,7 +318,7 @@ func noFunction(name string) error {
 // jsonKey compiles x->y and x CONTAINS y. x->y is NULL if the key is missing or null.
 func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 	if x.column.Type != sql.TypeJSON || y.column.Type != sql.TypeVarchar {
-		return operand{}, wrongType(e, e.Op.String()+" takes a JSON tag and a string")
+		return operand{}, wrongTypeError(e, e.Op.String()+" takes a JSON tag and a string")
 	}
 	member := func(c *cursor) string {
 		var object map[string]json.RawMessage
@@ -328,7 +328,7 @@ func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 	if e.Op == sql.OpContains {
 		return boolean(func(c *cursor) (bool, bool) { return member(c) != "", true }, false), nil
 	}
-	return operand{column: x.column, member: true, eval: func(c *cursor) sql.Value {
+	return operand{column: x.column, isJSONMember: true, eval: func(c *cursor) sql.Value {
 		if raw := member(c); raw != "" && raw != "null" {
 			return sql.Value{Type: sql.TypeJSON, Text: raw}
 		}
@@ -339,7 +339,7 @@ func jsonKey(e *sql.Binary, x, y operand) (operand, error) {
 // coerce converts a member of a JSON tag to the kind of other: text, number or boolean. Values
 // of a different kind become NULL. Any other operand is returned unchanged.
 func (o operand) coerce(other sql.Type) operand {
-	if !o.member || other == sql.TypeJSON {
+	if !o.isJSONMember || other == sql.TypeJSON {
 		return o
 	}
 	return operand{column: column("", other), eval: func(c *cursor) sql.Value {

@@ -19,7 +19,7 @@ func evaluate(t *testing.T, expr string) (string, error) {
 	}
 	zone := time.FixedZone("", 2*3600)
 	k := &compiler{moment: sql.TimeContext{Now: time.UnixMilli(1_000_000), Zone: zone}, session: Session{User: "root", Database: "d"}}
-	r, err := k.constants(parsed.(*sql.Select))
+	r, err := k.selectConstants(parsed.(*sql.Select))
 	if err != nil {
 		return "", err
 	}
@@ -52,7 +52,7 @@ func TestTimeExpressions(t *testing.T) {
 			t.Errorf("%s: got %s, want an error", expr, got)
 		}
 	}
-	newLaggard(t, nil).script(t, `
+	newTestHost(t, nil).script(t, `
 		CREATE TABLE t (ts TIMESTAMP, at TIMESTAMP) => 0
 		INSERT INTO t VALUES (NOW - 1y, '1772344800000') (NOW, TIMESTAMP '2026-02-01T06:00:00Z' + 1n) => 2
 		SELECT at FROM t => 1772344800000, 1772344800000
@@ -100,7 +100,7 @@ func TestExpressions(t *testing.T) {
 	}
 }
 
-func TestExpressionsThatCannotBe(t *testing.T) {
+func TestInvalidExpressions(t *testing.T) {
 	for expr, want := range map[string]string{
 		"nosuch":         "Invalid column name",
 		"sqrt(4)":        "not supported in this version",
@@ -134,28 +134,28 @@ func TestLike(t *testing.T) {
 	}
 	// A match stops at the first cancellation check that returns true. A pattern with many %
 	// takes O(len(s) * len(pattern)) time at worst.
-	if asked := 0; like(strings.Repeat("a", 60_000), "%"+strings.Repeat("_a", 20_000)+"b", func() bool { asked++; return true }) || asked != 1 {
-		t.Errorf("got %d cancellation checks, want 1 and no match", asked)
+	if checks := 0; like(strings.Repeat("a", 60_000), "%"+strings.Repeat("_a", 20_000)+"b", func() bool { checks++; return true }) || checks != 1 {
+		t.Errorf("got %d cancellation checks, want 1 and no match", checks)
 	}
 	never := func() bool { return false }
 	like(strings.Repeat("a", 10_000), strings.Repeat("%a", 1000)+"b", never)
 }
 
 // The filter stops evaluating rows in the middle of a batch once the query is cancelled.
-func TestFilterEndsInsideABatch(t *testing.T) {
+func TestFilterStopsWhenCancelled(t *testing.T) {
 	const rows = 4096
-	looked, stop := 0, 1000
+	evaluated, stop := 0, 1000
 	w := &where{
-		rows: []operand{{eval: func(*cursor) sql.Value { looked++; return integer(1) }}},
-		gone: func() bool { return looked >= stop },
+		rows:      []operand{{eval: func(*cursor) sql.Value { evaluated++; return integer(1) }}},
+		cancelled: func() bool { return evaluated >= stop },
 	}
 	keep := make([]bool, rows)
 	for i := range keep {
 		keep[i] = true
 	}
 	w.keep(nil, nil, keep)
-	if looked > stop+rowsAtOnce || keep[rows-1] {
-		t.Errorf("evaluated %d rows with cancellation after %d; last row kept: %v", looked, stop, keep[rows-1])
+	if evaluated > stop+rowsPerCancelCheck || keep[rows-1] {
+		t.Errorf("evaluated %d rows with cancellation after %d; last row kept: %v", evaluated, stop, keep[rows-1])
 	}
 }
 

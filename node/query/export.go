@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// packing is the weight of a backup byte in the rate limit, relative to a snapshot byte.
+	// backupByteWeight is the weight of a backup byte in the rate limit, relative to a snapshot byte.
 	// Backup data is decoded, checked and encoded again, which competes with writes for CPU.
-	packing = 3
+	backupByteWeight = 3
 	// throttleBytes is the work between two calls of the rate limiter, about a millisecond's worth.
 	throttleBytes = 32 << 10
 	// keepaliveInterval is the time between flushes while an export has no data to send yet.
@@ -31,19 +31,19 @@ const (
 // exporter writes a replica's export in the backup format: first the vgroup's part with the
 // table definitions, then one part for each day.
 type exporter struct {
-	shard backup.Shard
-	known backup.Known // days to omit
-	to    io.Writer
-	pace  func(ctx context.Context, bytes int) error
-	cut   func(why error) // interrupts a blocked write
+	shard     backup.Shard
+	known     backup.DigestSet // days to omit
+	to        io.Writer
+	throttle  func(ctx context.Context, bytes int) error
+	interrupt func(cause error) // interrupts a blocked write
 
-	w       *backup.Writer
-	unpaced int // bytes since the last call of throttle
+	w                *backup.Writer
+	unthrottledBytes int // bytes since the last call of throttle
 }
 
 // write is the callback for Vnode.Export.
 func (x *exporter) write(ctx context.Context, from *vnode.Export) error {
-	defer context.AfterFunc(ctx, func() { x.cut(context.Cause(ctx)) })()
+	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
 	if err := x.definitions(ctx, from); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (x *exporter) write(ctx context.Context, from *vnode.Export) error {
 
 // definitions begins the part of the vgroup, and writes all tables without their rows.
 func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err error) {
-	x.shard.Index, x.shard.Stamp = from.Index, from.Stamp
+	x.shard.Index, x.shard.HLCTime = from.Index, from.HLCTime
 	if x.w, err = backup.NewWriter(x.to, x.shard); err != nil {
 		return err
 	}
@@ -94,12 +94,12 @@ func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err err
 // days returns the days that have rows. The scan can exceed the reader's idle timeout, so it
 // flushes the writer every keepaliveInterval.
 func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]backup.Day, error) {
-	heard := time.Now()
+	lastFlush := time.Now()
 	found, err := from.Days(ctx, func(bytes int) error {
-		if err := x.pause(ctx, bytes); err != nil || time.Since(heard) < keepaliveInterval {
+		if err := x.applyRateLimit(ctx, bytes); err != nil || time.Since(lastFlush) < keepaliveInterval {
 			return err
 		}
-		heard = time.Now()
+		lastFlush = time.Now()
 		return x.w.Flush()
 	})
 	days := make([]backup.Day, len(found))
@@ -110,7 +110,7 @@ func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]backup.Day, 
 }
 
 func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.VersionedRows) error {
-	out := backup.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, Stamps: v.Stamps, Origins: v.Origins, Continued: v.Rows.Len() > 0}
+	out := backup.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, HLCTimes: v.HLCTimes, Origins: v.Origins, Continued: v.Rows.Len() > 0}
 	if t.Stable != nil {
 		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()
 	}
@@ -118,16 +118,16 @@ func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.Versioned
 	if err != nil {
 		return err
 	}
-	return x.pause(ctx, packing*n)
+	return x.applyRateLimit(ctx, backupByteWeight*n)
 }
 
-// pause accounts for bytes of work and applies the rate limit, to leave capacity for writes.
-func (x *exporter) pause(ctx context.Context, bytes int) error {
-	if x.unpaced += bytes; x.pace == nil || x.unpaced < throttleBytes {
+// applyRateLimit accounts for bytes of work and applies the rate limit, to leave capacity for writes.
+func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
+	if x.unthrottledBytes += bytes; x.throttle == nil || x.unthrottledBytes < throttleBytes {
 		return nil
 	}
-	bytes, x.unpaced = x.unpaced, 0
-	return x.pace(ctx, bytes)
+	bytes, x.unthrottledBytes = x.unthrottledBytes, 0
+	return x.throttle(ctx, bytes)
 }
 
 // A host without a replica of a vgroup relays its backup from the leader in chunks. The leader
@@ -135,18 +135,18 @@ func (x *exporter) pause(ctx context.Context, bytes int) error {
 // leader changes, the vgroup's backup must restart.
 
 const (
-	// A chunk ends after relayBytes or relayFor, whichever comes first. A throttled export
+	// A chunk ends after relayChunkBytes or relayChunkDuration, whichever comes first. A throttled export
 	// may be slow, but each call must return promptly.
-	relayBytes = 1 << 20
-	relayFor   = time.Second
-	// relayIdle is how long an export stays open without a request for its next chunk.
-	relayIdle = time.Minute
+	relayChunkBytes    = 1 << 20
+	relayChunkDuration = time.Second
+	// relayIdleTimeout is how long an export stays open without a request for its next chunk.
+	relayIdleTimeout = time.Minute
 )
 
-// relayed is an open export that another host is reading.
-type relayed struct {
+// relayedExport is an open export that another host is reading.
+type relayedExport struct {
 	from *io.PipeReader
-	idle *time.Timer // closes the export after relayIdle
+	idle *time.Timer // closes the export after relayIdleTimeout
 
 	mu   sync.Mutex // held while a chunk is read
 	next uint64     // number of the next chunk
@@ -156,65 +156,65 @@ type relayed struct {
 var errRelay = &sql.Error{Code: outcome.Uncoded, Text: "the master of the vgroup changed or timed out: the backup of this vgroup must start again"}
 
 // relay copies the backup of g from its leader to the writer.
-func (e *Engine) relay(ctx context.Context, g id.Group, known backup.Known, to io.Writer) error {
+func (e *Engine) relay(ctx context.Context, g id.Group, known backup.DigestSet, to io.Writer) error {
 	body := binary.LittleEndian.AppendUint64(nil, rand.Uint64())
 	for number := uint64(0); ; number++ {
-		waiting, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
-		piece, err := e.cluster.Forward(waiting, g, MethodRelay, known.Append(binary.LittleEndian.AppendUint64(body[:8:8], number)))
+		waitCtx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
+		chunk, err := e.cluster.Forward(waitCtx, g, MethodRelay, known.Append(binary.LittleEndian.AppendUint64(body[:8:8], number)))
 		cancel()
 		known = nil // sent only with the first request
 		if err != nil {
 			return err
 		}
-		if len(piece) == 0 {
-			return errPart
+		if len(chunk) == 0 {
+			return errBadResponse
 		}
-		if _, err := to.Write(piece[1:]); err != nil {
+		if _, err := to.Write(chunk[1:]); err != nil {
 			return err
 		}
-		if piece[0] == 1 {
+		if chunk[0] == 1 {
 			return nil
 		}
 	}
 }
 
 // decodeRelay decodes a chunk request: the relay's key, the chunk number and the days to omit.
-func decodeRelay(body []byte) (key, number uint64, known backup.Known, err error) {
+func decodeRelay(body []byte) (key, number uint64, known backup.DigestSet, err error) {
 	r := &reader{unpack.From(body)}
 	key, number = r.Uint64(), r.Uint64()
-	known, err = backup.DecodeKnown(r.Bytes(uint64(len(r.Rest()))))
+	known, err = backup.DecodeDigestSet(r.Bytes(uint64(len(r.Rest()))))
 	return key, number, known, errors.Join(r.end(), err)
 }
 
-// relayHere returns the requested chunk, preceded by a byte that is 1 for the last chunk.
-func (e *Engine) relayHere(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+// handleRelay returns the requested chunk, preceded by a byte that is 1 for the last chunk.
+func (e *Engine) handleRelay(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 	key, number, known, err := decodeRelay(body)
 	if err != nil {
 		return nil, err
 	}
 	open, _ := e.relays.Load(key)
-	x, ok := open.(*relayed)
+	x, ok := open.(*relayedExport)
 	if !ok {
 		if number > 0 {
-			return nil, e.noRelay(ctx, g)
+			return nil, e.noRelayError(ctx, g)
 		}
 		if x, err = e.openRelay(ctx, g, key, known); err != nil {
 			return nil, err
 		}
 	}
-	piece, err := x.chunk(number)
+	chunk, err := x.chunk(number)
 	switch {
 	case err == nil:
-		return piece, nil
+		return chunk, nil
 	case outcome.Of(err) == outcome.Refused:
 		return nil, outcome.Coded(err)
 	}
 	return nil, errRelay // retrying the request would not help
 }
 
-// noRelay returns the error for an unknown relay. If this host is not the leader, the error
+// noRelayError returns the error for an unknown relay. If this host is not the leader, the error
 // redirects the caller to the leader, which may have the relay.
-func (e *Engine) noRelay(ctx context.Context, g id.Group) error {
+func (e *Engine) noRelayError(ctx context.Context, g id.Group) error {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
 		return consensus.ErrNoGroup
@@ -226,8 +226,8 @@ func (e *Engine) noRelay(ctx context.Context, g id.Group) error {
 }
 
 // openRelay starts an export for another host. The export ends when it has been read
-// completely, when it has been idle for relayIdle, or when the replica closes.
-func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known backup.Known) (*relayed, error) {
+// completely, when it has been idle for relayIdleTimeout, or when the replica closes.
+func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known backup.DigestSet) (*relayedExport, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup
@@ -240,19 +240,19 @@ func (e *Engine) openRelay(ctx context.Context, g id.Group, key uint64, known ba
 		return nil, err
 	}
 	from, to := io.Pipe()
-	x := &relayed{from: from}
-	x.idle = time.AfterFunc(relayIdle, func() {
+	x := &relayedExport{from: from}
+	x.idle = time.AfterFunc(relayIdleTimeout, func() {
 		from.CloseWithError(errRelay)
 		e.relays.CompareAndDelete(key, x) // a retry of the first request may have replaced x
 	})
 	e.relays.Store(key, x)
-	out := &exporter{shard: e.shard(db, g), known: known, to: to, pace: e.config.Throttle, cut: func(why error) { to.CloseWithError(why) }}
+	out := &exporter{shard: e.shard(db, g), known: known, to: to, throttle: e.config.Throttle, interrupt: func(cause error) { to.CloseWithError(cause) }}
 	go func() { to.CloseWithError(v.Export(context.WithoutCancel(ctx), out.write)) }()
 	return x, nil
 }
 
 // chunk returns the chunk with the given number, which must be the next or the previous one.
-func (x *relayed) chunk(number uint64) ([]byte, error) {
+func (x *relayedExport) chunk(number uint64) ([]byte, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	switch {
@@ -261,18 +261,18 @@ func (x *relayed) chunk(number uint64) ([]byte, error) {
 	case number != x.next:
 		return nil, errRelay
 	}
-	x.idle.Reset(relayIdle)
-	piece, n, begun := make([]byte, 1+relayBytes), 0, time.Now()
-	for n < relayBytes && time.Since(begun) < relayFor {
-		more, err := x.from.Read(piece[1+n:])
+	x.idle.Reset(relayIdleTimeout)
+	chunk, n, started := make([]byte, 1+relayChunkBytes), 0, time.Now()
+	for n < relayChunkBytes && time.Since(started) < relayChunkDuration {
+		more, err := x.from.Read(chunk[1+n:])
 		if n += more; errors.Is(err, io.EOF) {
-			piece[0] = 1
+			chunk[0] = 1
 			break
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	x.last, x.next = piece[:1+n], number+1
+	x.last, x.next = chunk[:1+n], number+1
 	return x.last, nil
 }

@@ -22,14 +22,14 @@ import (
 
 // The RPC methods between hosts.
 const (
-	MethodPart    = "query.part"    // a statement, restricted to one group
-	MethodInsert  = "query.insert"  // rows for one group
-	MethodMadeOf  = "query.madeof"  // the super table of a table
-	MethodNewest  = "query.newest"  // the latest HLC timestamp of a group
-	MethodRelay   = "query.relay"   // a chunk of a group's backup
-	MethodRestore = "query.restore" // tables of a backup, for one group
-	MethodAlign   = "query.align"   // a step in aligning the super tables of a group
-	MethodSummary = "query.summary" // a page of the summary of a group
+	MethodPart       = "query.part"    // a statement, restricted to one group
+	MethodInsert     = "query.insert"  // rows for one group
+	MethodSuperTable = "query.madeof"  // the super table of a table
+	MethodNewest     = "query.newest"  // the latest HLC timestamp of a group
+	MethodRelay      = "query.relay"   // a chunk of a group's backup
+	MethodRestore    = "query.restore" // tables of a backup, for one group
+	MethodAlign      = "query.align"   // a step in aligning the super tables of a group
+	MethodSummary    = "query.summary" // a page of the summary of a group
 )
 
 // request is a statement to be run by the leader of one vgroup, on that vgroup's data only.
@@ -95,7 +95,7 @@ func decodeRequest(b []byte) (*request, error) {
 	q.slice = slice{span: r.span(), depth: r.Byte(), number: r.UpTo(1<<maxDepth - 1)}
 	flags := r.Byte()
 	if q.piped = flags&2 != 0; flags&1 != 0 {
-		q.after = r.place()
+		q.after = r.position()
 	}
 	err := r.end()
 	if err != nil {
@@ -121,48 +121,48 @@ func (e *Engine) senderZone(zone *time.Location) *time.Location {
 // a vgroup that this host leads.
 func (e *Engine) Handlers() map[string]host.Handler {
 	return map[string]host.Handler{
-		MethodPart: answering(func(ctx context.Context, g id.Group, body []byte) (*part, error) {
+		MethodPart: partHandler(func(ctx context.Context, g id.Group, body []byte) (*part, error) {
 			r, err := decodeRequest(body)
 			if err != nil {
 				return nil, err
 			}
 			r.group, r.moment.Zone = g, e.senderZone(r.moment.Zone)
-			return e.partFor(ctx, r)
+			return e.runForwardedPart(ctx, r)
 		}),
-		MethodInsert:      answering(e.insertHere),
-		host.MethodDefine: answering(e.defineHere),
-		MethodMadeOf:      answering(e.madeOfHere),
-		MethodNewest:      answering(e.newestHere),
-		MethodRestore:     answering(e.restoreHere),
-		MethodRelay:       e.relayHere,
-		MethodAlign:       e.alignHere,
-		MethodSummary:     e.summaryHere,
+		MethodInsert:      partHandler(e.handleInsert),
+		host.MethodDefine: partHandler(e.handleDefine),
+		MethodSuperTable:  partHandler(e.handleSuperTable),
+		MethodNewest:      partHandler(e.handleNewest),
+		MethodRestore:     partHandler(e.handleRestore),
+		MethodRelay:       e.handleRelay,
+		MethodAlign:       e.handleAlign,
+		MethodSummary:     e.handleSummary,
 	}
 }
 
-// maxAnswer bounds a handler's response, leaving 1 KiB of the message for the forwarding layer.
-const maxAnswer = peer.MaxBody - 1<<10
+// maxResponseBytes bounds a handler's response, leaving 1 KiB of the message for the forwarding layer.
+const maxResponseBytes = peer.MaxBody - 1<<10
 
-var errAnswerTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the result of one vgroup exceeds 32 MiB: " +
+var errResponseTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the result of one vgroup exceeds 32 MiB: " +
 	"narrow the statement with LIKE or WHERE, or split the database with ALTER DATABASE ... VGROUPS"}
 
-// answering adapts run to a host.Handler. It encodes the part, replaces an oversized aggregate
+// partHandler adapts run to a host.Handler. It encodes the part, replaces an oversized aggregate
 // with a request to split it, and gives rejections their client error codes.
-func answering(run func(context.Context, id.Group, []byte) (*part, error)) host.Handler {
+func partHandler(run func(context.Context, id.Group, []byte) (*part, error)) host.Handler {
 	return func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		p, err := run(ctx, g, body)
-		var answer []byte
+		var response []byte
 		if err == nil {
-			if answer = p.encode(); len(answer) > maxAnswer && p.aggregates {
-				answer = p.splitRequest().encode()
-			} else if len(answer) > maxAnswer {
-				return nil, errAnswerTooLarge
+			if response = p.encode(); len(response) > maxResponseBytes && p.hasAggregates {
+				response = p.splitRequest().encode()
+			} else if len(response) > maxResponseBytes {
+				return nil, errResponseTooLarge
 			}
 		}
 		if err != nil && outcome.Of(err) == outcome.Refused {
 			err = outcome.Coded(err)
 		}
-		return answer, err
+		return response, err
 	}
 }
 
@@ -170,8 +170,8 @@ func answering(run func(context.Context, id.Group, []byte) (*part, error)) host.
 // does not name its user. No user's name has a colon.
 const forwardedAccount = ":forwarded"
 
-// partFor calls runPart for another host, with a separate memory reservation.
-func (e *Engine) partFor(ctx context.Context, r *request) (*part, error) {
+// runForwardedPart calls runPart for another host, with a separate memory reservation.
+func (e *Engine) runForwardedPart(ctx context.Context, r *request) (*part, error) {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	var err error
@@ -180,8 +180,8 @@ func (e *Engine) partFor(ctx context.Context, r *request) (*part, error) {
 	}
 	defer r.share.Release()
 	p, err := e.runPart(ctx, r)
-	if given := r.share.Aborted(); err != nil && given != nil {
-		return nil, given
+	if abortErr := r.share.Aborted(); err != nil && abortErr != nil {
+		return nil, abortErr
 	}
 	return p, err
 }
@@ -192,25 +192,25 @@ func (e *Engine) part(ctx context.Context, r *request) (*part, error) {
 	if err == nil || !forwardable(err) {
 		return p, err
 	}
-	taken := memory.Reservation{Share: r.share}
-	defer taken.Release()
-	if err := taken.Need(ctx, 2*int64(pageBytes+len(r.text))); err != nil { // twice: encoded and decoded
+	reservation := memory.Reservation{Share: r.share}
+	defer reservation.Release()
+	if err := reservation.Need(ctx, 2*int64(pageBytes+len(r.text))); err != nil { // twice: encoded and decoded
 		return nil, err
 	}
 	if p, err = e.forward(ctx, r.group, MethodPart, r.encode(), err); err != nil {
 		return nil, err
 	}
-	return p, keep(ctx, &taken, p)
+	return p, retainPart(ctx, &reservation, p)
 }
 
 // retainPart transfers the memory of p from reservation to the statement's share, so that it
 // stays reserved after reservation is released.
-func keep(ctx context.Context, taken *memory.Reservation, p *part) error {
+func retainPart(ctx context.Context, reservation *memory.Reservation, p *part) error {
 	bytes := int64(p.bytes())
-	if err := taken.Need(ctx, bytes); err != nil {
+	if err := reservation.Need(ctx, bytes); err != nil {
 		return err
 	}
-	taken.Keep(bytes)
+	reservation.Keep(bytes)
 	return nil
 }
 
@@ -218,11 +218,11 @@ func keep(ctx context.Context, taken *memory.Reservation, p *part) error {
 // local attempt, if any. If that attempt may have taken effect, a failure is reported as an
 // unknown outcome, unless the vgroup is superseded and has thus resolved the outcome.
 func (e *Engine) forward(ctx context.Context, g id.Group, method string, body []byte, first error) (*part, error) {
-	answer, err := e.cluster.Forward(ctx, g, method, body)
+	response, err := e.cluster.Forward(ctx, g, method, body)
 	if err == nil {
-		return decodePart(answer)
+		return decodePart(response)
 	}
-	if outcome.MayBeDone(first) && !outcome.MayBeDone(err) && !superseded(err) {
+	if outcome.MayBeDone(first) && !outcome.MayBeDone(err) && !isSuperseded(err) {
 		err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil, err
@@ -247,27 +247,27 @@ func fanOut(n int, run func(i int)) {
 // parts runs the same statement on several groups and returns their answers in
 // order, or the first error.
 func (e *Engine) parts(ctx context.Context, r *request, groups []id.Group) ([]*part, error) {
-	answers := make([]*part, len(groups))
+	responses := make([]*part, len(groups))
 	errs := make([]error, len(groups))
 	fanOut(len(groups), func(i int) {
 		one := *r
 		one.group = groups[i]
-		answers[i], errs[i] = e.part(ctx, &one)
+		responses[i], errs[i] = e.part(ctx, &one)
 	})
 	if err := firstError(errs); err != nil {
-		return nil, partly(r, answers, err)
+		return nil, partialWriteError(r, responses, err)
 	}
-	return answers, nil
+	return responses, nil
 }
 
-// partly applies inPart to err if r is a write that has succeeded in some vgroups.
-func partly(r *request, answers []*part, err error) error {
-	return inPart(!r.id.IsZero() && slices.ContainsFunc(answers, func(p *part) bool { return p != nil }), err)
+// partialWriteError applies unknownIfPartial to err if r is a write that has succeeded in some vgroups.
+func partialWriteError(r *request, responses []*part, err error) error {
+	return unknownIfPartial(!r.id.IsZero() && slices.ContainsFunc(responses, func(p *part) bool { return p != nil }), err)
 }
 
-// inPart turns an error that means "not executed" into an unknown outcome if done is true,
+// unknownIfPartial turns an error that means "not executed" into an unknown outcome if done is true,
 // that is, if part of the statement has taken effect. It returns other errors unchanged.
-func inPart(done bool, err error) error {
+func unknownIfPartial(done bool, err error) error {
 	if o := outcome.Of(err); err != nil && done && (o == outcome.Elsewhere || o == outcome.Later) {
 		return fmt.Errorf("%w: only partly executed: %w", consensus.ErrUnknownOutcome, err)
 	}
@@ -288,15 +288,15 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 	}
 	switch q := r.parsed.(type) {
 	case *sql.Select:
-		return replanned(func() (*part, error) { return e.selectPart(ctx, v, r, q) })
+		return retryOnSchemaChange(func() (*part, error) { return e.selectPart(ctx, v, r, q) })
 	case *sql.Describe:
 		return e.describePart(ctx, v, q.Table.Name)
 	case *sql.Show:
 		return e.showPart(ctx, v, q, r.share)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
-		return replanned(func() (*part, error) { return e.tablesPart(ctx, v, r) })
+		return retryOnSchemaChange(func() (*part, error) { return e.tablesPart(ctx, v, r) })
 	case sql.Change:
-		return replanned(func() (*part, error) { return changePart(ctx, v, q.Target(), r) })
+		return retryOnSchemaChange(func() (*part, error) { return changePart(ctx, v, q.Target(), r) })
 	case *sql.UndropOrPurge:
 		return e.untrashPart(ctx, v, r, *q)
 	}

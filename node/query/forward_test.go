@@ -20,24 +20,24 @@ import (
 
 // leaderlessGroup is a group whose only reachable replica is on this host. That replica loses
 // its leadership, and there is no other leader.
-type lostGroup struct {
+type leaderlessGroup struct {
 	Cluster
-	v     *vnode.Vnode
-	n     id.Index
-	keeps id.Index // number of entries that are applied
-	ends  error    // error for later entries; nil means an unknown outcome
+	v          *vnode.Vnode
+	n          id.Index
+	applyLimit id.Index // number of entries that are applied
+	proposeErr error    // error for later entries; nil means an unknown outcome
 }
 
-func (l *lostGroup) Vnode(id.Group) (*vnode.Vnode, bool) { return l.v, true }
+func (l *leaderlessGroup) Vnode(id.Group) (*vnode.Vnode, bool) { return l.v, true }
 
-func (l *lostGroup) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
+func (l *leaderlessGroup) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
 	return nil, &outcome.NoMasterError{Group: g, Err: &consensus.NotLeaderError{Group: g}}
 }
 
 // Propose applies the first applyLimit entries and fails for all later ones.
-func (l *lostGroup) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
-	if l.n++; l.n > l.keeps {
-		return nil, cmp.Or(l.ends, consensus.ErrUnknownOutcome)
+func (l *leaderlessGroup) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
+	if l.n++; l.n > l.applyLimit {
+		return nil, cmp.Or(l.proposeErr, consensus.ErrUnknownOutcome)
 	}
 	results, err := l.v.Apply([]consensus.Entry{{Index: l.n, Term: 1, Data: data}})
 	if err != nil {
@@ -46,10 +46,10 @@ func (l *lostGroup) Propose(_ context.Context, _ id.Group, data []byte) (any, er
 	return results[0], nil
 }
 
-func (l *lostGroup) Read(context.Context, id.Group) error { return nil }
+func (l *leaderlessGroup) Read(context.Context, id.Group) error { return nil }
 
 // open creates the group's replica with a table t.
-func (l *lostGroup) open(t *testing.T) {
+func (l *leaderlessGroup) open(t *testing.T) {
 	t.Helper()
 	var err error
 	l.v, err = vnode.Open(vnode.Config{Dir: t.TempDir(), Group: 2, Cluster: 7}, 0, l, time.Now, slog.New(slog.DiscardHandler))
@@ -73,8 +73,8 @@ func (l *lostGroup) open(t *testing.T) {
 
 // A write that may be in the coordinator's own log has an unknown outcome, even if forwarding
 // it reaches no other host.
-func TestUnknownOutcomeOfThisHost(t *testing.T) {
-	l := &lostGroup{keeps: 1}
+func TestLocalUnknownOutcomeIsReported(t *testing.T) {
+	l := &leaderlessGroup{applyLimit: 1}
 	l.open(t)
 	e := New(Config{Boot: 2}, l, slog.New(slog.DiscardHandler))
 	rows := sql.NewRows([]sql.Column{column("v", sql.TypeDouble)}, 1)
@@ -88,13 +88,13 @@ func TestUnknownOutcomeOfThisHost(t *testing.T) {
 
 // A DROP TABLE that is retried under the same id reports the table as found. A statement with
 // another id does not.
-func TestDropComesAgain(t *testing.T) {
-	l := &lostGroup{keeps: 9}
+func TestRetriedDropFindsTable(t *testing.T) {
+	l := &leaderlessGroup{applyLimit: 9}
 	l.open(t)
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}}}
 	for i, want := range []int{1, 1, 0} {
-		who := vnode.StatementID{Boot: 2, Seq: 1 + uint64(i)/2}
-		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &request{group: 2, id: who}}
+		stmtID := vnode.StatementID{Boot: 2, Seq: 1 + uint64(i)/2}
+		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &request{group: 2, id: stmtID}}
 		p, err := d.drop(t.Context(), drop)
 		if err != nil || p.rows != want {
 			t.Errorf("try %d: found %d tables, %v, want %d", i+1, p.rows, err, want)
@@ -104,8 +104,8 @@ func TestDropComesAgain(t *testing.T) {
 
 // A group drops the first of two tables and is then busy. The error must not claim that
 // nothing was executed.
-func TestHalfOfADrop(t *testing.T) {
-	l := &lostGroup{keeps: 3, ends: consensus.ErrBusy}
+func TestPartialDropIsUnknownOutcome(t *testing.T) {
+	l := &leaderlessGroup{applyLimit: 3, proposeErr: consensus.ErrBusy}
 	l.open(t)
 	other := vnode.CreateTable{Name: "u", Columns: []sql.Column{column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble)}}
 	if _, err := l.v.Write(t.Context(), vnode.Statement{ID: vnode.StatementID{Boot: 1, Seq: 2}, Op: other}); err != nil {
@@ -124,8 +124,8 @@ func TestHalfOfADrop(t *testing.T) {
 }
 
 // A write that succeeds in one of two groups has an unknown outcome if the other is unavailable.
-func TestDoneInPart(t *testing.T) {
-	nobody := &outcome.NoMasterError{Group: 3, Err: &consensus.NotLeaderError{Group: 3}}
+func TestPartialWriteError(t *testing.T) {
+	noMaster := &outcome.NoMasterError{Group: 3, Err: &consensus.NotLeaderError{Group: 3}}
 	change, query := &request{id: vnode.StatementID{Boot: 1, Seq: 1}}, &request{}
 	for _, c := range []struct {
 		name    string
@@ -134,13 +134,13 @@ func TestDoneInPart(t *testing.T) {
 		other   error
 		unknown bool
 	}{
-		{"partial write, other group has no leader", change, []*part{{}, nil}, nobody, true},
+		{"partial write, other group has no leader", change, []*part{{}, nil}, noMaster, true},
 		{"partial write, other group is busy", change, []*part{{}, nil}, consensus.ErrBusy, true},
 		{"partial write, other group rejects it", change, []*part{{}, nil}, vnode.ErrTableExists, false},
-		{"write that failed in both groups", change, []*part{nil, nil}, nobody, false},
-		{"a query", query, []*part{{}, nil}, nobody, false},
+		{"write that failed in both groups", change, []*part{nil, nil}, noMaster, false},
+		{"a query", query, []*part{{}, nil}, noMaster, false},
 	} {
-		if got := outcome.MayBeDone(partly(c.r, c.answers, c.other)); got != c.unknown {
+		if got := outcome.MayBeDone(partialWriteError(c.r, c.answers, c.other)); got != c.unknown {
 			t.Errorf("%s: unknown is %v, want %v", c.name, got, c.unknown)
 		}
 	}
@@ -148,9 +148,9 @@ func TestDoneInPart(t *testing.T) {
 
 // A forwarded query that is aborted while it waits for memory returns the out-of-memory error,
 // like one that is aborted to free memory for other queries.
-func TestForwardedQueryIsGivenUp(t *testing.T) {
+func TestForwardedQueryOutOfMemory(t *testing.T) {
 	const total = 8 << 20
-	s, e := sides(t, total, 20_000)
+	s, e := newHostPair(t, total, 20_000)
 	others, err := e.memory.Begin(t.Context(), "another", total-2*memory.FirstShare, nil)
 	if err != nil {
 		t.Fatal(err)

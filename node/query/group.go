@@ -16,13 +16,13 @@ type group struct {
 	start, end  int64
 	rows        int64
 	first, last int64 // timestamps of the first and last row
-	columns     []merged
+	columns     []columnAggregates
 }
 
 // times returns the aggregates of the timestamp column. It has no sum.
-func (g *group) times() *merged {
-	first, last := instant(g.first), instant(g.last)
-	return &merged{count: g.rows, min: first, max: last, first: first, last: last, firstTime: g.first, lastTime: g.last}
+func (g *group) times() *columnAggregates {
+	first, last := timestampValue(g.first), timestampValue(g.last)
+	return &columnAggregates{count: g.rows, min: first, max: last, first: first, last: last, firstTime: g.first, lastTime: g.last}
 }
 
 // add merges the aggregates of another vgroup into g. Both groups must have rows.
@@ -34,18 +34,18 @@ func (g *group) add(o *group) {
 	}
 }
 
-// merged holds the aggregates of one column of a group.
-type merged struct {
+// columnAggregates holds the aggregates of one column of a group.
+type columnAggregates struct {
 	count               int64
 	sum                 sql.Value
-	sumOver             int64 // see vnode.Aggregate
+	sumOverflow         int64 // see vnode.Aggregate
 	min, max            sql.Value
 	first, last         sql.Value
 	firstTime, lastTime int64
 }
 
 // add merges the aggregates of another vgroup into m.
-func (m *merged) add(o *merged) {
+func (m *columnAggregates) add(o *columnAggregates) {
 	if o.count == 0 {
 		return
 	}
@@ -55,7 +55,7 @@ func (m *merged) add(o *merged) {
 	}
 	m.count += o.count
 	low, carry := bits.Add64(uint64(m.sum.Int), uint64(o.sum.Int), 0)
-	m.sum.Int, m.sumOver = int64(low), m.sumOver+o.sumOver+int64(carry)
+	m.sum.Int, m.sumOverflow = int64(low), m.sumOverflow+o.sumOverflow+int64(carry)
 	m.sum.Float += o.sum.Float
 	if compareValues(o.min, m.min) < 0 {
 		m.min = o.min
@@ -95,11 +95,11 @@ func (s *groupScope) ref(r *sql.Ref) (operand, error) {
 		return s.pseudo(r)
 	}
 	for i, k := range s.keys {
-		if same, ok := k.(*sql.Ref); (ok && same.Name == r.Name) || (r.Name == "tbname" && isTbname(k)) {
+		if keyRef, ok := k.(*sql.Ref); (ok && keyRef.Name == r.Name) || (r.Name == "tbname" && isTbname(k)) {
 			return operand{column: s.columns[i].Column, eval: func(c *cursor) sql.Value { return c.group.keys[i] }}, nil
 		}
 	}
-	if len(s.calls) == 1 && picksRow(s.calls[0]) {
+	if len(s.calls) == 1 && isSelector(s.calls[0]) {
 		return operand{}, unsupported("column " + r.Name + " of the row selected by " + sql.Brief(s.calls[0]))
 	}
 	return operand{}, &sql.Error{Code: sql.CodeNotGrouped, Text: "Not a single-group group function: " + r.Name + " must be used in an aggregate or appear in GROUP BY or PARTITION BY"}
@@ -109,7 +109,7 @@ func (s *groupScope) ref(r *sql.Ref) (operand, error) {
 func (s *groupScope) jsonMember(e *sql.Binary) (operand, bool) {
 	for i, k := range s.keys {
 		if key, ok := k.(*sql.Binary); ok && key.Op == sql.OpKey && refName(key.X) == refName(e.X) && key.Y.String() == e.Y.String() {
-			return operand{column: s.columns[i].Column, member: true, eval: func(c *cursor) sql.Value { return c.group.keys[i] }}, true
+			return operand{column: s.columns[i].Column, isJSONMember: true, eval: func(c *cursor) sql.Value { return c.group.keys[i] }}, true
 		}
 	}
 	return operand{}, false
@@ -120,8 +120,8 @@ func isTbname(e sql.Expr) bool {
 	return ok && c.Name == "tbname" && len(c.Args) == 0
 }
 
-// noWindow returns the error for a pseudo column such as _wstart in a query without INTERVAL.
-func noWindow(r *sql.Ref) error {
+// noWindowError returns the error for a pseudo column such as _wstart in a query without INTERVAL.
+func noWindowError(r *sql.Ref) error {
 	return &sql.Error{Code: sql.CodeNoWindow, Text: "Invalid window pseudo column: " + r.Name + " needs INTERVAL"}
 }
 
@@ -131,17 +131,17 @@ func isWindowName(name string) bool {
 
 func (s *groupScope) pseudo(r *sql.Ref) (operand, error) {
 	if !s.windowed {
-		return operand{}, noWindow(r)
+		return operand{}, noWindowError(r)
 	}
 	switch r.Name {
 	case "_wstart":
-		return operand{column: column("", sql.TypeTimestamp), eval: func(c *cursor) sql.Value { return instant(c.group.start) }}, nil
+		return operand{column: column("", sql.TypeTimestamp), eval: func(c *cursor) sql.Value { return timestampValue(c.group.start) }}, nil
 	case "_wend":
-		return operand{column: column("", sql.TypeTimestamp), eval: func(c *cursor) sql.Value { return instant(c.group.end) }}, nil
+		return operand{column: column("", sql.TypeTimestamp), eval: func(c *cursor) sql.Value { return timestampValue(c.group.end) }}, nil
 	case "_wduration":
 		return operand{column: column("", sql.TypeBigInt), eval: func(c *cursor) sql.Value { return integer(c.group.end - c.group.start) }}, nil
 	}
-	return operand{}, noColumn(r)
+	return operand{}, noColumnError(r)
 }
 
 func (s *groupScope) call(c *sql.Call) (operand, bool, error) {
@@ -152,7 +152,7 @@ func (s *groupScope) call(c *sql.Call) (operand, bool, error) {
 	if !isAggregate(c) {
 		return operand{}, false, nil
 	}
-	r, err := aggregated(c)
+	r, err := aggregateArgument(c)
 	if err != nil {
 		return operand{}, true, err
 	}
@@ -167,8 +167,8 @@ func (s *groupScope) call(c *sql.Call) (operand, bool, error) {
 		return s.aggregate(c.Name, column("", sql.TypeTimestamp), sql.Column{}, (*group).times), true, nil
 	}
 	at := s.base() + i*aggWidth
-	own, sum := s.columns[at+aggMin].Column, s.columns[at+aggSum].Column
-	return s.aggregate(c.Name, own, sum, func(g *group) *merged { return &g.columns[i] }), true, nil
+	input, sum := s.columns[at+aggMin].Column, s.columns[at+aggSum].Column
+	return s.aggregate(c.Name, input, sum, func(g *group) *columnAggregates { return &g.columns[i] }), true, nil
 }
 
 // column returns the index of an aggregated column, or -1.
@@ -183,8 +183,8 @@ func (s *groupScope) column(name string) int {
 
 // aggregate compiles the function name over the column own. pick selects that column's
 // aggregates from a group, and sum gives the type of SUM.
-func (s *groupScope) aggregate(name string, own, sum sql.Column, pick func(*group) *merged) operand {
-	of := func(c sql.Column, f func(*merged) sql.Value) operand {
+func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*group) *columnAggregates) operand {
+	of := func(c sql.Column, f func(*columnAggregates) sql.Value) operand {
 		return operand{column: c, eval: func(c *cursor) sql.Value {
 			m := pick(c.group)
 			if m.count == 0 {
@@ -198,30 +198,30 @@ func (s *groupScope) aggregate(name string, own, sum sql.Column, pick func(*grou
 	case "count":
 		return operand{column: column("", sql.TypeBigInt), eval: func(c *cursor) sql.Value { return integer(pick(c.group).count) }}
 	case "sum":
-		return of(sum, func(m *merged) sql.Value {
-			if overflows(m.sum, m.sumOver) {
-				s.err = &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: sum(" + own.Name + ") does not fit into " + m.sum.Type.String()}
+		return of(sum, func(m *columnAggregates) sql.Value {
+			if overflows(m.sum, m.sumOverflow) {
+				s.err = &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: sum(" + input.Name + ") does not fit into " + m.sum.Type.String()}
 			}
 			return m.sum
 		})
 	case "min":
-		return of(own, func(m *merged) sql.Value { return m.min })
+		return of(input, func(m *columnAggregates) sql.Value { return m.min })
 	case "max":
-		return of(own, func(m *merged) sql.Value { return m.max })
+		return of(input, func(m *columnAggregates) sql.Value { return m.max })
 	case "first":
-		return of(own, func(m *merged) sql.Value { return m.first })
+		return of(input, func(m *columnAggregates) sql.Value { return m.first })
 	case "last":
-		return of(own, func(m *merged) sql.Value { return m.last })
+		return of(input, func(m *columnAggregates) sql.Value { return m.last })
 	case "avg":
-		return of(double, func(m *merged) sql.Value {
+		return of(double, func(m *columnAggregates) sql.Value {
 			mean := m.sum.Float / float64(m.count)
 			if m.sum.Type.Storage() == sql.StoreInts {
-				mean = vnode.Mean(m.sumOver, m.sum.Int, m.count)
+				mean = vnode.Mean(m.sumOverflow, m.sum.Int, m.count)
 			}
 			return sql.Value{Type: sql.TypeDouble, Float: mean}
 		})
 	}
-	return of(double, func(m *merged) sql.Value { // spread
+	return of(double, func(m *columnAggregates) sql.Value { // spread
 		low, _ := number(m.min)
 		high, _ := number(m.max)
 		return sql.Value{Type: sql.TypeDouble, Float: high - low}
@@ -230,13 +230,13 @@ func (s *groupScope) aggregate(name string, own, sum sql.Column, pick func(*grou
 
 // mergeGroups merges the parts of all vgroups and sorts the groups by partition and window.
 // If keepEmpty is true and there are no rows, it returns one empty group.
-func mergeGroups(parts []*part, keys int, alone bool) []*group {
+func mergeGroups(parts []*part, keys int, keepEmpty bool) []*group {
 	byKey := map[string]*group{}
 	var all []*group
 	for _, p := range parts {
 		for row := range p.rows {
 			g := groupAt(p, keys, row)
-			name := keyOf(append(slices.Clone(g.keys), instant(g.start)))
+			name := keyOf(append(slices.Clone(g.keys), timestampValue(g.start)))
 			known, ok := byKey[name]
 			if !ok {
 				byKey[name] = g
@@ -246,8 +246,8 @@ func mergeGroups(parts []*part, keys int, alone bool) []*group {
 			known.add(g)
 		}
 	}
-	if alone && len(all) == 0 {
-		all = append(all, &group{columns: make([]merged, (len(parts[0].columns)-keys-partFixed)/aggWidth)})
+	if keepEmpty && len(all) == 0 {
+		all = append(all, &group{columns: make([]columnAggregates, (len(parts[0].columns)-keys-partFixed)/aggWidth)})
 	}
 	slices.SortStableFunc(all, compareGroups)
 	return all
@@ -275,10 +275,10 @@ func groupAt(p *part, keys, row int) *group {
 	}
 	g.start, g.end = take().Int, take().Int
 	g.rows, g.first, g.last = take().Int, take().Int, take().Int
-	g.columns = make([]merged, (len(p.columns)-at)/aggWidth)
+	g.columns = make([]columnAggregates, (len(p.columns)-at)/aggWidth)
 	for i := range g.columns {
 		m := &g.columns[i]
-		m.count, m.sum, m.sumOver, m.min, m.max = take().Int, take(), take().Int, take(), take()
+		m.count, m.sum, m.sumOverflow, m.min, m.max = take().Int, take(), take().Int, take(), take()
 		m.first, m.firstTime, m.last, m.lastTime = take(), take().Int, take(), take().Int
 	}
 	return g

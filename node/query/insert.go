@@ -22,7 +22,7 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Tim
 	defer reserve.release()
 	work := e.inserts.get()
 	for tries := 1; ; tries++ {
-		by := e.cluster.View()
+		view := e.cluster.View()
 		err := e.readAll(ctx, s, q, m, work, &reserve)
 		if err == nil {
 			err = e.writeAll(ctx, work)
@@ -32,15 +32,15 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Tim
 			e.inserts.put(work)
 			return &Result{Affected: affected}, nil
 		}
-		if work = work.forRetry(); tries < maxAttempts && !superseded(err) {
+		if work = work.forRetry(); tries < maxAttempts && !isSuperseded(err) {
 			err = e.refreshSchemas(ctx, s, work, err)
 		}
-		if tries < maxAttempts && e.rerouted(ctx, by, err) {
-			work.forgetShapes()
+		if tries < maxAttempts && e.shouldReroute(ctx, view, err) {
+			work.resetSchemas()
 			err = nil
 		}
 		if err != nil || tries == maxAttempts {
-			return nil, work.partly(err)
+			return nil, work.partialError(err)
 		}
 		parsed, err := sql.Parse(q.String())
 		if err != nil {
@@ -56,8 +56,8 @@ const maxAttempts = 8
 // readAll parses the rows of all tables in the statement.
 func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext, work *insertion, reserve *tableReserve) error {
 	for n := 0; q.Next(); n++ {
-		if n == len(work.mentions) {
-			work.mentions = append(work.mentions, tableRef{target: *q.Target()})
+		if n == len(work.tableRefs) {
+			work.tableRefs = append(work.tableRefs, tableRef{target: *q.Target()})
 		}
 		if err := e.readTable(ctx, s, q, m, work, n); err != nil {
 			return err
@@ -71,24 +71,24 @@ func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Ti
 
 // readTable parses the rows of the statement's current table, which has index n.
 func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext, work *insertion, n int) error {
-	p, target := &work.mentions[n], q.Target()
+	p, target := &work.tableRefs[n], q.Target()
 	to, err := e.destinationOf(ctx, s, q, work)
 	if err != nil {
 		return err
 	}
 	r := e.routeOf(work, to, target.Table.Name)
-	if p.group = r.group; !p.asked && !p.shared && !p.stored {
-		p.shape, err = e.columnsOf(ctx, &to.db, r, target)
-		if err == nil && work.newer != nil { // another table's schema was stale, so this one may be too
-			err = e.renew(ctx, s, work, p, none)
+	if p.group = r.group; !p.fetched && !p.shared && !p.stored {
+		p.schema, err = e.targetSchema(ctx, &to.db, r, target)
+		if err == nil && work.refreshed != nil { // another table's schema was stale, so this one may be too
+			err = e.replaceSchema(ctx, s, work, p, notStale)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	p.doubt = rowMismatch // cleared once the rows are parsed
-	t := vnode.TableRows{Table: target.Table.Name, Shape: p.shape.id}
-	if t.Rows, t.From, err = q.Read(p.shape.columns, m, to.precision, &work.rows); err != nil {
+	p.stale = rowMismatch // cleared once the rows are parsed
+	t := vnode.TableRows{Table: target.Table.Name, SchemaHash: p.schema.id}
+	if t.Rows, t.From, err = q.Read(p.schema.columns, m, to.precision, &work.rows); err != nil {
 		return err
 	}
 	t.To = t.Rows.Len()
@@ -97,12 +97,12 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is not in the same database as " + target.Table.String()}
 		}
 		first := len(work.tags)
-		if work.tags, err = m.AppendTagValues(work.tags, u, p.shape.tags, to.precision); err != nil {
+		if work.tags, err = m.AppendTagValues(work.tags, u, p.schema.tags, to.precision); err != nil {
 			return err
 		}
 		t.Using = work.using(u.Table.Name, first)
 	}
-	if p.doubt = none; !p.stored {
+	if p.stale = notStale; !p.stored {
 		work.add(r, t, n)
 	}
 	return nil
@@ -111,16 +111,16 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 // write stores one vgroup's batch, locally if this host is the leader and otherwise by
 // forwarding it. It retries under the same id until the outcome is known or ctx is done.
 func (e *Engine) write(ctx context.Context, b *batch) (int64, error) {
-	who := e.next(1)
+	stmtID := e.allocateIDs(1)
 	var first error
 	if v, ok := e.cluster.Vnode(b.group); ok {
 		var result vnode.Result
-		result, first = v.Write(ctx, vnode.Statement{ID: who, Op: vnode.Insert{Tables: b.tables}})
+		result, first = v.Write(ctx, vnode.Statement{ID: stmtID, Op: vnode.Insert{Tables: b.tables}})
 		if first == nil || !forwardable(first) {
 			return result.Rows, first
 		}
 	}
-	p, err := e.forward(ctx, b.group, MethodInsert, encodeInsert(who, b), first)
+	p, err := e.forward(ctx, b.group, MethodInsert, encodeInsert(stmtID, b), first)
 	if err != nil {
 		return 0, err
 	}
@@ -139,19 +139,19 @@ func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 			b.stored, b.err = e.write(ctx, b)
 		})
 	}
-	curable := true
+	retryable := true
 	for i := range work.batches {
 		err := work.batches[i].err
-		curable = curable && (err == nil || outdated(err))
+		retryable = retryable && (err == nil || isStaleError(err))
 	}
 	var first error
 	for i := range work.batches {
 		b := &work.batches[i]
-		first = worse(first, b.err)
-		for _, n := range b.places {
-			work.mentions[n].stored = b.err == nil
-			if b.err != nil && curable {
-				work.mentions[n].doubt = refused
+		first = moreSevere(first, b.err)
+		for _, n := range b.refIndexes {
+			work.tableRefs[n].stored = b.err == nil
+			if b.err != nil && retryable {
+				work.tableRefs[n].stale = leaderRejected
 			}
 		}
 		work.stored += b.stored
@@ -164,12 +164,12 @@ func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 func firstError(errs []error) error {
 	var first error
 	for _, err := range errs {
-		first = worse(first, err)
+		first = moreSevere(first, err)
 	}
 	return first
 }
 
-func worse(first, next error) error {
+func moreSevere(first, next error) error {
 	if first == nil || outcome.MayBeDone(next) && !outcome.MayBeDone(first) {
 		return next
 	}
@@ -183,25 +183,25 @@ type PartialError struct {
 	Err    error // error for the other tables
 }
 
-// maxNamed bounds the number of tables listed in the error text.
-const maxNamed = 20
+// maxListedTables bounds the number of tables listed in the error text.
+const maxListedTables = 20
 
 func (p *PartialError) Error() string { return p.Err.Error() + "; " + p.Stored() }
 
 // Stored describes the stored rows. Every error text sent to a client includes it.
 func (p *PartialError) Stored() string {
 	names, more := p.Tables, ""
-	if len(names) > maxNamed {
-		names, more = names[:maxNamed], fmt.Sprintf(" and %d more", len(p.Tables)-maxNamed)
+	if len(names) > maxListedTables {
+		names, more = names[:maxListedTables], fmt.Sprintf(" and %d more", len(p.Tables)-maxListedTables)
 	}
 	return fmt.Sprintf("%d rows of this statement were stored, in %s%s", p.Rows, strings.Join(names, ", "), more)
 }
 
 func (p *PartialError) Unwrap() error { return p.Err }
 
-// insertHere stores forwarded rows on this host, which must lead their group.
-func (e *Engine) insertHere(ctx context.Context, g id.Group, body []byte) (*part, error) {
-	who, b, err := decodeInsert(body)
+// handleInsert stores forwarded rows on this host, which must lead their group.
+func (e *Engine) handleInsert(ctx context.Context, g id.Group, body []byte) (*part, error) {
+	stmtID, b, err := decodeInsert(body)
 	if err != nil {
 		return nil, err
 	}
@@ -209,7 +209,7 @@ func (e *Engine) insertHere(ctx context.Context, g id.Group, body []byte) (*part
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	result, err := v.Write(ctx, vnode.Statement{ID: who, Op: vnode.Insert{Tables: b.tables}})
+	result, err := v.Write(ctx, vnode.Statement{ID: stmtID, Op: vnode.Insert{Tables: b.tables}})
 	if err != nil {
 		return nil, err
 	}
@@ -245,7 +245,7 @@ func (e *Engine) destinationOf(ctx context.Context, s Session, q *sql.Insert, wo
 		}
 	}
 	if to == nil || !to.allowed {
-		work.needs[0] = q.Target().Need()
+		work.needs[0] = q.Target().Permission()
 		if err := e.Allow(ctx, s, q, work.needs[:]...); err != nil {
 			return nil, err
 		}

@@ -13,14 +13,14 @@ import (
 
 // The tables of one INSERT share buffers. Each must still get its own rows and tags, and keep
 // the values of the columns that the statement does not name.
-func TestTablesOfOneInsertStayApart(t *testing.T) {
+func TestMultiTableInsertKeepsRowsSeparate(t *testing.T) {
 	for _, forwarded := range []bool{false, true} {
-		leader := newLaggard(t, nil)
-		asked := leader
+		leader := newTestHost(t, nil)
+		coordinator := leader
 		if forwarded {
-			asked = newLaggard(t, leader)
+			coordinator = newTestHost(t, leader)
 		}
-		leader.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(9)) TAGS (k INT)")
+		leader.mustRun(t, "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(9)) TAGS (k INT)")
 		now := time.Now().UnixMilli()
 		for _, step := range []struct{ table, want string }{ // # is the number of the table, and @ is a timestamp
 			{"t# USING m TAGS (#) VALUES (@, #, 'a#')", "# # a#"},
@@ -39,7 +39,7 @@ func TestTablesOfOneInsertStayApart(t *testing.T) {
 			for n := range tables {
 				insert = append(insert, of(step.table, n))
 			}
-			asked.all(t, strings.Join(insert, " "))
+			coordinator.mustRun(t, strings.Join(insert, " "))
 			for n := range tables {
 				r, err := leader.run(of("SELECT k, v, s FROM t#", n))
 				if err != nil {
@@ -54,14 +54,14 @@ func TestTablesOfOneInsertStayApart(t *testing.T) {
 	}
 }
 
-type caughtUp struct{ *laggard }
+type caughtUp struct{ *testHost }
 
 func (caughtUp) UpToDate(id.Group) bool { return true }
 
 // A right on the first table of a statement does not apply to the others.
-func TestEachTableNeedsItsRight(t *testing.T) {
-	l := newLaggard(t, nil)
-	l.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(2))
+func TestInsertChecksRightsPerTable(t *testing.T) {
+	l := newTestHost(t, nil)
+	l.mustRun(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(2))
 	l.view.Users = append(l.view.Users,
 		mnode.User{Name: "u1", Grants: []mnode.Grant{{Database: "d", Table: "t0", Write: true}, {Database: "d", Read: true}}},
 		mnode.User{Name: "u2", Grants: []mnode.Grant{{Database: "d", Write: true}}})
@@ -77,10 +77,10 @@ func TestEachTableNeedsItsRight(t *testing.T) {
 // An INSERT allocates nothing per table between parsing and the log entry. Only some slices grow.
 func TestTablesOfAnInsertAllocateNothing(t *testing.T) {
 	const tables = 2000
-	leader := newLaggard(t, nil)
+	leader := newTestHost(t, nil)
 	leader.view.Databases[0].Groups = []id.Group{2}
-	leader.all(t, "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(9)) TAGS (k INT); "+createTables(tables))
-	follower := newLaggard(t, leader)
+	leader.mustRun(t, "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(9)) TAGS (k INT); "+createTables(tables))
+	follower := newTestHost(t, leader)
 	follower.view = leader.view
 	follower.catchUp(t)
 	for _, table := range []string{" d.t%d VALUES (NOW, 1, 'x')", " t%[1]d USING m TAGS (%[1]d) (ts, v) VALUES (NOW, 1)"} {
@@ -88,13 +88,13 @@ func TestTablesOfAnInsertAllocateNothing(t *testing.T) {
 		for n := range tables {
 			insert = fmt.Appendf(insert, table, n)
 		}
-		for _, asked := range []*laggard{leader, follower} {
+		for _, coordinator := range []*testHost{leader, follower} {
 			got := testing.AllocsPerRun(5, func() {
-				asked.engine.seq.Store(1 << 20) // a duplicate id is not applied, which excludes the store
-				asked.all(t, string(insert))
+				coordinator.engine.seq.Store(1 << 20) // a duplicate id is not applied, which excludes the store
+				coordinator.mustRun(t, string(insert))
 			})
 			if got > tables/4 {
-				t.Errorf("%s, forwarded=%v: %v allocations for %d tables", table, asked == follower, got, tables)
+				t.Errorf("%s, forwarded=%v: %v allocations for %d tables", table, coordinator == follower, got, tables)
 			}
 		}
 	}

@@ -18,42 +18,42 @@ import (
 // insertion holds the state and buffers of one INSERT. It is pooled.
 type insertion struct {
 	rows sql.Batches
-	usings
+	usingBuffers
 	batches      []batch
-	mentions     []tableRef
+	tableRefs    []tableRef
 	destinations []destination     // resolved in the current attempt
 	routes       []route           // of all destinations
 	stored       int64             // rows stored so far
 	needs        [1]sql.Permission // permission needed for the current table
-	// newer maps stale schemas to the replacements fetched from leaders during this statement.
+	// refreshed maps stale schemas to the replacements fetched from leaders during this statement.
 	// It is nil until a schema has been fetched.
-	newer map[schemaVersion]tableSchema
+	refreshed map[schemaVersion]tableSchema
 }
 
 // schemaVersion identifies a cached schema version in one vgroup. All child tables of a super table
 // in that vgroup share it.
 type schemaVersion struct {
 	group id.Group
-	shape vnode.SchemaHash
+	hash  vnode.SchemaHash
 }
 
-// usings holds the buffers for the USING clauses of a statement.
-type usings struct {
+// usingBuffers holds the buffers for the USING clauses of a statement.
+type usingBuffers struct {
 	clauses []vnode.Using
 	tags    []sql.Value
 }
 
 // using appends and returns a clause with the tag values u.tags[first:].
-func (u *usings) using(stable string, first int) *vnode.Using {
+func (u *usingBuffers) using(stable string, first int) *vnode.Using {
 	u.clauses = append(u.clauses, vnode.Using{Stable: stable, Tags: slices.Clip(u.tags[first:])})
 	return &u.clauses[len(u.clauses)-1]
 }
 
 // batch is the rows of one INSERT for one group.
 type batch struct {
-	group  id.Group
-	tables []vnode.TableRows
-	places []int // indexes of the tables in insertion.mentions
+	group      id.Group
+	tables     []vnode.TableRows
+	refIndexes []int // indexes of the tables in insertion.tableRefs
 
 	// The result of the write.
 	stored int64 // rows
@@ -62,27 +62,27 @@ type batch struct {
 
 // tableRef is one occurrence of a table in an INSERT.
 type tableRef struct {
-	target sql.Target
-	shape  tableSchema // schema used to parse the values
-	asked  bool        // schema was fetched from the leader during this statement
-	group  id.Group
-	shared bool // schema was fetched for another table with the same stale schema
-	doubt  staleReason
-	stored bool
+	target  sql.Target
+	schema  tableSchema // schema used to parse the values
+	fetched bool        // schema was fetched from the leader during this statement
+	group   id.Group
+	shared  bool // schema was fetched for another table with the same stale schema
+	stale   staleReason
+	stored  bool
 }
 
 // staleReason explains why the schema of a tableRef may be out of date.
 type staleReason uint8
 
 const (
-	none        staleReason = iota
-	rowMismatch             // the rows do not match the schema; the statement itself may be wrong
-	refused                 // the leader rejected rows that were encoded with the schema
+	notStale       staleReason = iota
+	rowMismatch                // the rows do not match the schema; the statement itself may be wrong
+	leaderRejected             // the leader rejected rows that were encoded with the schema
 )
 
-type pool struct{ p sync.Pool }
+type insertionPool struct{ p sync.Pool }
 
-func (p *pool) get() *insertion {
+func (p *insertionPool) get() *insertion {
 	if i, ok := p.p.Get().(*insertion); ok {
 		return i
 	}
@@ -92,24 +92,24 @@ func (p *pool) get() *insertion {
 // maxPooledTables is the number of tables above which an insertion is not pooled.
 const maxPooledTables = 1 << 14
 
-func (p *pool) put(i *insertion) {
-	if len(i.mentions) > maxPooledTables {
+func (p *insertionPool) put(i *insertion) {
+	if len(i.tableRefs) > maxPooledTables {
 		return
 	}
 	for n := range i.batches {
 		b := &i.batches[n]
-		*b = batch{tables: emptied(b.tables), places: b.places[:0]}
+		*b = batch{tables: resetSlice(b.tables), refIndexes: b.refIndexes[:0]}
 	}
 	i.rows.Reset()
 	*i = insertion{
-		rows: i.rows, usings: usings{emptied(i.clauses), emptied(i.tags)}, batches: i.batches[:0],
-		mentions: emptied(i.mentions), destinations: emptied(i.destinations), routes: emptied(i.routes),
+		rows: i.rows, usingBuffers: usingBuffers{resetSlice(i.clauses), resetSlice(i.tags)}, batches: i.batches[:0],
+		tableRefs: resetSlice(i.tableRefs), destinations: resetSlice(i.destinations), routes: resetSlice(i.routes),
 	}
 	p.p.Put(i)
 }
 
-// emptied clears list, so that it retains no references, and returns it with length zero.
-func emptied[T any](list []T) []T {
+// resetSlice clears list, so that it retains no references, and returns it with length zero.
+func resetSlice[T any](list []T) []T {
 	clear(list)
 	return list[:0]
 }
@@ -122,27 +122,27 @@ func (i *insertion) add(r *route, t vnode.TableRows, n int) {
 		i.batches[r.batch].group = r.group
 	}
 	b := &i.batches[r.batch]
-	b.tables, b.places = append(b.tables, t), append(b.places, n)
+	b.tables, b.refIndexes = append(b.tables, t), append(b.refIndexes, n)
 }
 
 // forRetry returns an insertion for a retry, with the schemas and progress of i. It has new
 // buffers, because after an error another goroutine may still be reading the rows.
 func (i *insertion) forRetry() *insertion {
-	return &insertion{mentions: i.mentions, stored: i.stored, newer: i.newer}
+	return &insertion{tableRefs: i.tableRefs, stored: i.stored, refreshed: i.refreshed}
 }
 
-// forgetShapes discards the schemas that were fetched from superseded vgroups.
-func (i *insertion) forgetShapes() {
-	i.newer = nil
-	for n := range i.mentions {
-		i.mentions[n].asked, i.mentions[n].shared, i.mentions[n].doubt = false, false, none
+// resetSchemas discards the schemas that were fetched from superseded vgroups.
+func (i *insertion) resetSchemas() {
+	i.refreshed = nil
+	for n := range i.tableRefs {
+		i.tableRefs[n].fetched, i.tableRefs[n].shared, i.tableRefs[n].stale = false, false, notStale
 	}
 }
 
-// partly wraps err in a PartialError if the rows of any table were stored.
-func (i *insertion) partly(err error) error {
+// partialError wraps err in a PartialError if the rows of any table were stored.
+func (i *insertion) partialError(err error) error {
 	var tables []string
-	for _, p := range i.mentions {
+	for _, p := range i.tableRefs {
 		if p.stored {
 			tables = append(tables, p.target.Table.Name)
 		}
@@ -160,27 +160,27 @@ const schemaCheckTimeout = 2 * time.Second
 // refreshSchemas fetches the schemas that may be stale from the leaders. failed is the error of the
 // last attempt. It returns nil if the statement should be retried, or else the client's error.
 func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion, failed error) error {
-	doubts := false
-	for i := range work.mentions {
-		p := &work.mentions[i]
-		why := p.doubt
-		if why == none {
+	anyStale := false
+	for i := range work.tableRefs {
+		p := &work.tableRefs[i]
+		reason := p.stale
+		if reason == notStale {
 			continue
 		}
-		doubts, p.doubt = true, none
-		if why == rowMismatch && p.asked {
+		anyStale, p.stale = true, notStale
+		if reason == rowMismatch && p.fetched {
 			return failed
 		}
-		was := p.shape.id
-		err := e.renew(ctx, s, work, p, why)
+		old := p.schema.id
+		err := e.replaceSchema(ctx, s, work, p, reason)
 		switch {
-		case err != nil && (why == refused || outdated(err)):
+		case err != nil && (reason == leaderRejected || isStaleError(err)):
 			return err
-		case why == rowMismatch && (err != nil || p.shape.id == was):
+		case reason == rowMismatch && (err != nil || p.schema.id == old):
 			return failed
 		}
 	}
-	if !doubts {
+	if !anyStale {
 		return failed
 	}
 	return nil
@@ -188,27 +188,27 @@ func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion,
 
 // replaceSchema updates the schema of p. After an ALTER, a statement may name thousands of
 // tables with the same stale schema, so it first tries one already fetched for another table.
-func (e *Engine) renew(ctx context.Context, s Session, work *insertion, p *tableRef, why staleReason) error {
-	was := schemaVersion{p.group, p.shape.id}
-	if now, ok := work.newer[was]; ok && !p.shared && !p.asked && why != rowMismatch {
-		p.shape, p.shared = now, true
-		e.shapes.replace(shapeKeyOf(p.group, &p.target), now)
+func (e *Engine) replaceSchema(ctx context.Context, s Session, work *insertion, p *tableRef, reason staleReason) error {
+	old := schemaVersion{p.group, p.schema.id}
+	if fresh, ok := work.refreshed[old]; ok && !p.shared && !p.fetched && reason != rowMismatch {
+		p.schema, p.shared = fresh, true
+		e.schemas.replace(schemaKeyOf(p.group, &p.target), fresh)
 		return nil
 	}
-	now, err := e.refetchSchema(ctx, s, p, why)
+	fresh, err := e.refetchSchema(ctx, s, p, reason)
 	if err != nil {
 		return err
 	}
-	if work.newer == nil {
-		work.newer = map[schemaVersion]tableSchema{}
+	if work.refreshed == nil {
+		work.refreshed = map[schemaVersion]tableSchema{}
 	}
-	p.shape, p.asked, work.newer[was] = now, true, now
+	p.schema, p.fetched, work.refreshed[old] = fresh, true, fresh
 	return nil
 }
 
 // refetchSchema evicts the cached schema of p and fetches it from the vgroup leader.
-func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, why staleReason) (tableSchema, error) {
-	if why == rowMismatch {
+func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, reason staleReason) (tableSchema, error) {
+	if reason == rowMismatch {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)
 		defer cancel()
@@ -218,13 +218,13 @@ func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, why 
 		return tableSchema{}, err
 	}
 	g := shardOf(p.target.Table.Name, db.Groups)
-	e.shapes.forget(shapeKeyOf(g, &p.target))
-	return e.askColumns(ctx, db, g, &p.target)
+	e.schemas.evict(schemaKeyOf(g, &p.target))
+	return e.fetchTargetSchema(ctx, db, g, &p.target)
 }
 
-// outdated reports whether a leader rejected a whole batch because its table or database
+// isStaleError reports whether a leader rejected a whole batch because its table or database
 // differs from the one that the rows were encoded for.
-func outdated(err error) bool {
+func isStaleError(err error) bool {
 	code, _ := outcome.Describe(err) // errors from other hosts can only be compared by code
 	return slices.ContainsFunc([]error{vnode.ErrSchemaChanged, vnode.ErrNoTable, vnode.ErrNoStable, vnode.ErrSuperseded, outcome.ErrDropped}, func(known error) bool {
 		of, _ := outcome.Describe(known)
@@ -239,9 +239,9 @@ func outdated(err error) bool {
 //	insert = version:1 boot:8 seq:8 tables:uvarint table*
 //	table  = name schema:uvarint stable tags rows:uvarint column*   (the timestamp first)
 //	tags   = a column of one row for each tag
-func encodeInsert(who vnode.StatementID, b *batch) []byte {
+func encodeInsert(stmtID vnode.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 128*(1+len(b.tables))), requestVersion)
-	out = appendID(out, who)
+	out = appendID(out, stmtID)
 	out = binary.AppendUvarint(out, uint64(len(b.tables)))
 	var scratch sql.Values
 	for i := range b.tables {
@@ -252,7 +252,7 @@ func encodeInsert(who vnode.StatementID, b *batch) []byte {
 
 func appendTable(out []byte, t *vnode.TableRows, scratch *sql.Values) []byte {
 	out = appendText(out, t.Table)
-	out = binary.AppendUvarint(out, uint64(t.Shape))
+	out = binary.AppendUvarint(out, uint64(t.SchemaHash))
 	var stable string
 	var tags []sql.Value
 	if t.Using != nil {
@@ -286,26 +286,26 @@ func appendTable(out []byte, t *vnode.TableRows, scratch *sql.Values) []byte {
 
 // The bounds of a forwarded INSERT.
 const (
-	maxTables       = 1 << 20
-	maxRows         = 4 << 20
-	leastTableBytes = 11 // no names, tags, rows or columns
+	maxTables     = 1 << 20
+	maxRows       = 4 << 20
+	minTableBytes = 11 // no names, tags, rows or columns
 )
 
 // insertReader decodes a forwarded INSERT. Consecutive tables with the same columns share one
 // sql.Rows, as they did on the sender.
 type insertReader struct {
 	reader
-	usings
-	names  strings.Builder // backing store for all table names
-	single sql.Values      // scratch column for a tag or the timestamps
-	next   *sql.Rows       // buffer for the current table; may be nil
-	last   *sql.Rows       // rows of the previous table
+	usingBuffers
+	names   strings.Builder // backing store for all table names
+	scratch sql.Values      // scratch column for a tag or the timestamps
+	next    *sql.Rows       // buffer for the current table; may be nil
+	last    *sql.Rows       // rows of the previous table
 }
 
 func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
 	r := &insertReader{reader: newReader(body, requestVersion)}
-	who := r.id()
-	n := r.Count(maxTables, leastTableBytes)
+	stmtID := r.id()
+	n := r.Count(maxTables, minTableBytes)
 	b := &batch{tables: make([]vnode.TableRows, 0, n)}
 	for range n {
 		if r.Err() != nil {
@@ -313,7 +313,7 @@ func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
 		}
 		b.tables = append(b.tables, r.table())
 	}
-	return who, b, r.end()
+	return stmtID, b, r.end()
 }
 
 func (r *insertReader) name() string {
@@ -323,13 +323,13 @@ func (r *insertReader) name() string {
 }
 
 func (r *insertReader) table() vnode.TableRows {
-	t := vnode.TableRows{Table: r.name(), Shape: vnode.SchemaHash(r.UpTo(math.MaxUint64))}
+	t := vnode.TableRows{Table: r.name(), SchemaHash: vnode.SchemaHash(r.UpTo(math.MaxUint64))}
 	stable, first := r.name(), len(r.tags)
 	for range r.UpTo(vnode.MaxTags) {
-		if r.columnInto(&r.single, 1); r.Err() != nil {
+		if r.columnInto(&r.scratch, 1); r.Err() != nil {
 			return t
 		}
-		r.tags = append(r.tags, r.single.Value(0))
+		r.tags = append(r.tags, r.scratch.Value(0))
 	}
 	if stable != "" {
 		t.Using = r.using(stable, first)
@@ -353,10 +353,10 @@ func (r *insertReader) table() vnode.TableRows {
 // rowsInto decodes the rows of one table, reusing the buffers of rows.
 func (r *insertReader) rowsInto(rows *sql.Rows) {
 	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(vnode.MaxColumns))
-	if r.columnInto(&r.single, n); r.single.Type != sql.TypeTimestamp {
+	if r.columnInto(&r.scratch, n); r.scratch.Type != sql.TypeTimestamp {
 		r.fail("rows without a timestamp")
 	}
-	rows.Timestamps, r.single.Ints = r.single.Ints, rows.Timestamps
+	rows.Timestamps, r.scratch.Ints = r.scratch.Ints, rows.Timestamps
 	rows.Columns = rows.Columns[:0]
 	for i := 0; i < columns && r.Err() == nil; i++ {
 		rows.Columns = slices.Grow(rows.Columns, 1)[:i+1]

@@ -9,24 +9,24 @@ import (
 )
 
 // countingScope is a scope with one column, c. It counts the lookups and evaluations of c.
-type counted struct{ looked, evaluated int }
+type countingScope struct{ lookups, evaluated int }
 
-func (s *counted) ref(r *sql.Ref) (operand, error) {
+func (s *countingScope) ref(r *sql.Ref) (operand, error) {
 	if r.Name != "c" {
-		return operand{}, noColumn(r)
+		return operand{}, noColumnError(r)
 	}
-	s.looked++
+	s.lookups++
 	return operand{column: column("c", sql.TypeBigInt), eval: func(*cursor) sql.Value {
 		s.evaluated++
 		return integer(1)
 	}}, nil
 }
 
-func (s *counted) call(*sql.Call) (operand, bool, error) { return operand{}, false, nil }
+func (s *countingScope) call(*sql.Call) (operand, bool, error) { return operand{}, false, nil }
 
 // countEvaluations compiles e and evaluates it once. It returns the counts of lookups and
 // evaluations, and the number of column references in e.
-func costs(e sql.Expr) (s counted, written int, err error) {
+func countEvaluations(e sql.Expr) (s countingScope, refs int, err error) {
 	k := &compiler{scope: &s, moment: sql.TimeContext{Now: time.UnixMilli(0), Zone: time.UTC}}
 	o, err := k.compile(e)
 	if err == nil {
@@ -34,16 +34,16 @@ func costs(e sql.Expr) (s counted, written int, err error) {
 	}
 	sql.Walk(e, func(e sql.Expr) bool {
 		if _, ok := e.(*sql.Ref); ok {
-			written++
+			refs++
 		}
 		return true
 	})
-	return s, written, err
+	return s, refs, err
 }
 
 // A SELECT of 476 bytes once stalled both hosts, because the X of X BETWEEN was evaluated twice
 // at each of 26 nesting levels.
-func TestDeepExpressionsCostWhatTheyAreLong(t *testing.T) {
+func TestNestedExpressionCostIsLinear(t *testing.T) {
 	for _, form := range []string{
 		"(X BETWEEN 0 AND 1)", "(X NOT BETWEEN 0 AND 1)", "(1 BETWEEN X AND 1)", "(1 BETWEEN 1 AND X)",
 		"(X IN (0, 1))", "(X NOT IN (c, 7, c))", "(7 IN (X, 1))", "(7 IN (1, X, c))", "(X IS NULL)",
@@ -58,9 +58,9 @@ func TestDeepExpressionsCostWhatTheyAreLong(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", form, err)
 			}
-			got, written, err := costs(parsed.(*sql.Select).Items[0].Expr)
-			if err != nil || got.looked != written || got.evaluated > written {
-				t.Errorf("%s, 240 deep: %d names are looked up %d times and evaluated %d times, %v", form, written, got.looked, got.evaluated, err)
+			got, refs, err := countEvaluations(parsed.(*sql.Select).Items[0].Expr)
+			if err != nil || got.lookups != refs || got.evaluated > refs {
+				t.Errorf("%s, 240 deep: %d names are looked up %d times and evaluated %d times, %v", form, refs, got.lookups, got.evaluated, err)
 			}
 		}
 	}
@@ -90,8 +90,8 @@ func FuzzExpression(f *testing.F) {
 			return
 		}
 		for _, item := range parsed.(*sql.Select).Items {
-			if got, written, _ := costs(item.Expr); got.looked > written || got.evaluated > written {
-				t.Fatalf("%d names are looked up %d times and evaluated %d times", written, got.looked, got.evaluated)
+			if got, refs, _ := countEvaluations(item.Expr); got.lookups > refs || got.evaluated > refs {
+				t.Fatalf("%d names are looked up %d times and evaluated %d times", refs, got.lookups, got.evaluated)
 			}
 		}
 	})
@@ -99,7 +99,7 @@ func FuzzExpression(f *testing.F) {
 
 // A pattern is read again at each position of the text, and the left side of IN is converted
 // again for each item. Both would cost the square of the statement's length.
-func TestTextsThatAreReadRepeatedlyAreShort(t *testing.T) {
+func TestRereadConstantsAreBounded(t *testing.T) {
 	for _, form := range []string{"'a' LIKE 'X'", "'a' NOT LIKE 'X'", "'X' LIKE 'a'", "'X' IN (1, 2)"} {
 		for _, length := range []int{256, 257} {
 			_, err := evaluate(t, strings.Replace(form, "X", strings.Repeat("0", length), 1))

@@ -14,8 +14,8 @@ import (
 
 // This file implements SELECT from information_schema, whose tables have no time column.
 
-// shownAs maps information_schema tables to the SHOW statements that produce their rows.
-var shownAs = map[string]sql.ShowKind{
+// showKinds maps information_schema tables to the SHOW statements that produce their rows.
+var showKinds = map[string]sql.ShowKind{
 	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
 }
 
@@ -26,7 +26,7 @@ func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, tex
 		if c, ok := catalogs[q.From.Table.Name]; ok {
 			err = e.listCatalog(ctx, c, request{moment: k.moment, text: text, parsed: q}, l)
 		} else {
-			err = e.listShown(ctx, l)
+			err = e.listFromShow(ctx, l)
 		}
 		if err := causeOr(ctx, err); err != nil {
 			return nil, err
@@ -35,8 +35,8 @@ func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, tex
 	})
 }
 
-func (e *Engine) listShown(ctx context.Context, l *listing) error {
-	show := &sql.Show{Kind: shownAs[l.query.From.Table.Name]}
+func (e *Engine) listFromShow(ctx context.Context, l *listing) error {
+	show := &sql.Show{Kind: showKinds[l.query.From.Table.Name]}
 	if show.Kind == 0 {
 		return unsupported(l.query.From.Table.String())
 	}
@@ -48,23 +48,23 @@ func (e *Engine) listShown(ctx context.Context, l *listing) error {
 		return err
 	}
 	columns := declarations(r.Columns)
-	if err := e.compileInTurn(ctx, l.session, func() error { return l.plan(columns) }); err != nil {
+	if err := e.withCompileGate(ctx, l.session, func() error { return l.plan(columns) }); err != nil {
 		return err
 	}
 	return l.add(ctx, &part{columns: r.Columns, rows: r.Rows}, func([]sql.Value) bool { return true })
 }
 
 func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listing) error {
-	var wanted *listRow
-	if err := e.compileInTurn(ctx, l.session, func() error {
+	var dbFilter *listRow
+	if err := e.withCompileGate(ctx, l.session, func() error {
 		err := l.plan(c.columns)
-		wanted = l.pushdownFilter(l.query, []sql.Column{databaseName}) // skip excluded databases without contacting their leaders
+		dbFilter = l.pushdownFilter(l.query, []sql.Column{databaseName}) // skip excluded databases without contacting their leaders
 		return err
 	}); err != nil {
 		return err
 	}
 	for _, db := range e.databasesOf(l.session) {
-		if !db.Ready || !wanted.passes(text(db.Name)) {
+		if !db.Ready || !dbFilter.passes(text(db.Name)) {
 			continue
 		}
 		if err := e.readCatalog(ctx, c, db, r, l); err != nil {
@@ -86,7 +86,7 @@ type listRow struct {
 func (l *listRow) ref(r *sql.Ref) (operand, error) {
 	i := slices.IndexFunc(l.columns, func(c sql.Column) bool { return c.Name == r.Name })
 	if i < 0 {
-		return operand{}, noColumn(r)
+		return operand{}, noColumnError(r)
 	}
 	return operand{column: l.columns[i], eval: func(*cursor) sql.Value { return l.values[i] }}, nil
 }
@@ -101,13 +101,13 @@ func (l *listRow) call(c *sql.Call) (operand, bool, error) {
 // passes sets the current row and reports whether it satisfies all conditions.
 func (l *listRow) passes(values ...sql.Value) bool {
 	l.values = values
-	return holdsAll(l.conditions, &l.at)
+	return allTrue(l.conditions, &l.at)
 }
 
 // pushdownFilter returns a filter with the conjuncts of q's WHERE clause that use only the given
 // columns. It omits function calls, which may depend on the session.
 func (k *compiler) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow {
-	row := &listRow{columns: columns, noCalls: true, at: cursor{cancelled: k.gone}}
+	row := &listRow{columns: columns, noCalls: true, at: cursor{cancelled: k.cancelled}}
 	k.scope = row
 	for _, c := range conjuncts(q.Where, nil) {
 		if o, err := k.compile(c); err == nil {
@@ -129,7 +129,7 @@ type listing struct {
 
 func (l *listing) plan(columns []sql.Column) error {
 	q := l.query
-	l.row, l.scope = listRow{columns: columns, at: cursor{cancelled: l.gone}}, &l.row
+	l.row, l.scope = listRow{columns: columns, at: cursor{cancelled: l.cancelled}}, &l.row
 	if q.Where != nil {
 		o, err := l.compile(q.Where)
 		if err != nil {
@@ -141,10 +141,10 @@ func (l *listing) plan(columns []sql.Column) error {
 	if plain && len(q.Items) == 1 && q.Items[0].Expr.String() == "count(*)" {
 		return nil
 	}
-	if !plain || aggregates(q) {
+	if !plain || isAggregateQuery(q) {
 		return unsupported("grouping in information_schema, or any aggregate other than a single COUNT(*),")
 	}
-	items := expanded(q.Items, columns)
+	items := expandStars(q.Items, columns)
 	out, order, err := l.outputs(items, q.OrderBy)
 	if err != nil {
 		return err
@@ -159,8 +159,8 @@ func (l *listing) plan(columns []sql.Column) error {
 	return err
 }
 
-// expanded returns items with each * replaced by the columns.
-func expanded(items []sql.Item, columns []sql.Column) (all []sql.Item) {
+// expandStars returns items with each * replaced by the columns.
+func expandStars(items []sql.Item, columns []sql.Column) (all []sql.Item) {
 	for _, item := range items {
 		if _, star := item.Expr.(*sql.Star); !star {
 			all = append(all, item)
@@ -186,7 +186,7 @@ func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bo
 		if l.count++; l.out == nil {
 			continue
 		}
-		one := l.found.all.shape()
+		one := l.found.all.emptyClone()
 		one.rows = 1
 		for c, o := range l.out {
 			one.columns[c].AppendValue(o.eval(&l.row.at))
@@ -211,11 +211,11 @@ func (l *listing) finish() *part {
 type catalog struct {
 	columns []sql.Column
 	right   sql.Right // required on the table that a row describes
-	rows    func(of listed, add func(...sql.Value))
+	rows    func(of catalogEntry, add func(...sql.Value))
 }
 
-// listed is a table or super table with its database and vgroup.
-type listed struct {
+// catalogEntry is a table or super table with its database and vgroup.
+type catalogEntry struct {
 	*source
 	database string
 	group    id.Group
@@ -244,7 +244,7 @@ var catalogs = map[string]catalog{
 }
 
 // kind returns the table type and the name of the super table, or NULL if there is none.
-func (t listed) kind() (kind, of sql.Value) {
+func (t catalogEntry) kind() (kind, of sql.Value) {
 	switch {
 	case t.table == nil:
 		return text("SUPER_TABLE"), of
@@ -254,26 +254,26 @@ func (t listed) kind() (kind, of sql.Value) {
 	return text("CHILD_TABLE"), text(t.stable.Name)
 }
 
-func listStable(t listed, add func(...sql.Value)) {
+func listStable(t catalogEntry, add func(...sql.Value)) {
 	if t.table == nil {
 		add(text(t.name), text(t.database), milliseconds(t.stable.Created), integer(int64(len(t.schema.All()))), integer(int64(len(t.tags()))))
 	}
 }
 
-func listTable(t listed, add func(...sql.Value)) {
+func listTable(t catalogEntry, add func(...sql.Value)) {
 	if kind, of := t.kind(); t.table != nil {
 		add(text(t.name), text(t.database), milliseconds(t.table.Created), integer(int64(len(t.schema.All()))), of, integer(int64(t.group)), kind)
 	}
 }
 
-func listColumns(t listed, add func(...sql.Value)) {
+func listColumns(t catalogEntry, add func(...sql.Value)) {
 	kind, _ := t.kind()
 	for _, c := range t.schema.All() {
 		add(text(t.name), text(t.database), kind, text(c.Name), text(c.Declaration()), integer(int64(c.Length)))
 	}
 }
 
-func listTags(t listed, add func(...sql.Value)) {
+func listTags(t catalogEntry, add func(...sql.Value)) {
 	if t.table == nil {
 		return
 	}
@@ -306,10 +306,10 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select)
 	if !ok {
 		return nil, unsupported(q.From.Table.String())
 	}
-	k := &compiler{moment: r.moment, gone: cancelCheck(ctx)}
+	k := &compiler{moment: r.moment, cancelled: cancelCheck(ctx)}
 	row, found := k.pushdownFilter(q, c.columns), newTable(append(slices.Clone(c.columns), stableName)...)
 	for _, src := range sourcesAfter(v, cmp.Or(r.after, &scanPosition{}).table) {
-		t := listed{&src, r.database, v.Group()}
+		t := catalogEntry{&src, r.database, v.Group()}
 		c.rows(t, func(values ...sql.Value) {
 			if _, of := t.kind(); ctx.Err() == nil && row.passes(values...) {
 				found.add(append(values, of)...)
@@ -334,7 +334,7 @@ func (e *Engine) readCatalog(ctx context.Context, c catalog, db mnode.Database, 
 			return err
 		}
 		if len(p.columns) != len(c.columns)+1 {
-			return errPart
+			return errBadResponse
 		}
 		err = to.add(ctx, p, func(row []sql.Value) bool { // every vgroup has the super tables
 			return shardOf(row[0].Text, db.Groups) == r.group && granted(&u, c.right, db.Name, row[0].Text, row[len(c.columns)].Text)

@@ -8,10 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-func TestWhatIsDefined(t *testing.T) {
-	leader := withPumps(t)
-	leader.all(t, "CREATE TABLE empty USING st (line) TAGS (3)")
-	l := newLaggard(t, leader)
+func TestCatalogQueries(t *testing.T) {
+	leader := newSampleLeader(t)
+	leader.mustRun(t, "CREATE TABLE empty USING st (line) TAGS (3)")
+	l := newTestHost(t, leader)
 	l.view = leader.view
 	l.script(t, `
 		SELECT TAGS * FROM st WHERE line > 1 ORDER BY tbname => empty 0 3, w mill 2
@@ -32,9 +32,9 @@ func TestWhatIsDefined(t *testing.T) {
 		SELECT COUNT(*) FROM information_schema.ins_tables GROUP BY type => 0x0100`)
 }
 
-func TestShowCreateMakesTheSame(t *testing.T) {
-	l := withPumps(t)
-	l.all(t, `ALTER STABLE st ADD TAG raw VARBINARY(4); ALTER TABLE t SET TAG site = 'a"\\', raw = '\x00ff', line = NULL`)
+func TestShowCreateRoundTrip(t *testing.T) {
+	l := newSampleLeader(t)
+	l.mustRun(t, `ALTER STABLE st ADD TAG raw VARBINARY(4); ALTER TABLE t SET TAG site = 'a"\\', raw = '\x00ff', line = NULL`)
 	ask := func(statement string) *Result {
 		r, err := l.run(statement)
 		if err != nil {
@@ -49,13 +49,13 @@ func TestShowCreateMakesTheSame(t *testing.T) {
 	for _, name := range []string{"tank", "st", "t"} {
 		again += "; " + ask("SHOW CREATE TABLE " + name).Columns[1].Value(0).Text
 	}
-	if l.all(t, again); all() != want {
+	if l.mustRun(t, again); all() != want {
 		t.Errorf("after %s: got %q, want %q", again, all(), want)
 	}
 }
 
-func TestListsHeedRights(t *testing.T) {
-	l := withPumps(t)
+func TestCatalogFiltersByRights(t *testing.T) {
+	l := newSampleLeader(t)
 	l.view.Users = append(l.view.Users, mnode.User{Name: "user", Grants: []mnode.Grant{
 		{Database: "d", Table: "st", Write: true}, {Database: "d", Table: "w", Of: "st", Read: true},
 	}})
@@ -67,12 +67,12 @@ func TestListsHeedRights(t *testing.T) {
 	}
 }
 
-func TestListsOfSeveralPages(t *testing.T) {
-	l := withPumps(t)
-	l.all(t, "CREATE STABLE wide (ts TIMESTAMP, v INT) TAGS (note VARCHAR(16000))")
+func TestCatalogPaging(t *testing.T) {
+	l := newSampleLeader(t)
+	l.mustRun(t, "CREATE STABLE wide (ts TIMESTAMP, v INT) TAGS (note VARCHAR(16000))")
 	const tables = 3 * pageBytes / 16000
 	for i := range tables {
-		l.all(t, fmt.Sprintf("CREATE TABLE c%d USING wide TAGS ('%s')", i, strings.Repeat("x", 16000)))
+		l.mustRun(t, fmt.Sprintf("CREATE TABLE c%d USING wide TAGS ('%s')", i, strings.Repeat("x", 16000)))
 	}
 	for _, statement := range []string{"SHOW TABLE TAGS FROM wide", "SELECT * FROM information_schema.ins_tags WHERE tag_name = 'note'"} {
 		r, err := l.run(statement)
@@ -86,8 +86,8 @@ func TestListsOfSeveralPages(t *testing.T) {
 	}
 }
 
-func TestKeysOfJSON(t *testing.T) {
-	withPumps(t).script(t, `
+func TestJSONTagKeys(t *testing.T) {
+	newSampleLeader(t).script(t, `
 		CREATE STABLE j (ts TIMESTAMP, v INT) TAGS (info JSON) => 0
 		INSERT INTO a USING j TAGS ('{"n":10,"s":"quay","on":true}') VALUES (NOW, 1) b USING j TAGS ('{"n":9.5,"s":null}') VALUES (NOW, 2) => 2
 		INSERT INTO c USING j TAGS ('{"n":"10","s":"mill"}') VALUES (NOW, 3) e USING j TAGS (NULL) VALUES (NOW, 4) => 2

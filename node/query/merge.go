@@ -41,7 +41,7 @@ func distinctFrom(p *part, seen map[string]bool) (added int64) {
 func limitPart(p *part, l *sql.Limit) {
 	from, to := bounds(l, p.rows)
 	if from > 0 || to < p.rows {
-		cutPart(p, from, to)
+		sliceRows(p, from, to)
 	}
 }
 
@@ -76,7 +76,7 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 			return nil, err
 		}
 		groups = slices.DeleteFunc(groups, func(g *group) bool {
-			return k.isCancelled() || !holdsAll([]operand{having}, &cursor{group: g, cancelled: k.gone})
+			return k.isCancelled() || !allTrue([]operand{having}, &cursor{group: g, cancelled: k.cancelled})
 		})
 	}
 	groups = limitGroups(groups, q)
@@ -97,7 +97,7 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 	if q.Distinct {
 		distinct(p)
 	}
-	if !limitsEach(q) {
+	if !limitsPerPartition(q) {
 		limitPart(p, q.Limit)
 	}
 	return p.result(), nil
@@ -114,7 +114,7 @@ func (k *compiler) evalGroups(t *part, out []operand, groups []*group, reserve f
 			break
 		}
 		for i := range out {
-			row[i] = fitting(out[i].eval(&cursor{group: g, cancelled: k.gone}), t.columns[i].Type)
+			row[i] = convertStorage(out[i].eval(&cursor{group: g, cancelled: k.cancelled}), t.columns[i].Type)
 			unreserved += 8 + len(row[i].Text)
 		}
 		if unreserved >= memory.FirstShare/4 {
@@ -141,7 +141,7 @@ func (k *compiler) outputs(items []sql.Item, orderBy []sql.Order) (out []operand
 		out, names = append(out, o), append(names, o.column.Name)
 	}
 	for _, o := range orderBy {
-		at := k.sortsByOutput(o.Expr, names)
+		at := k.outputIndex(o.Expr, names)
 		if at < 0 {
 			key, err := k.compile(o.Expr)
 			if err != nil {
@@ -164,8 +164,8 @@ func tableFor(out []operand) *part {
 	return p
 }
 
-// fitting converts v to the storage class of column type t. Evaluation uses only wide types.
-func fitting(v sql.Value, t sql.Type) sql.Value {
+// convertStorage converts v to the storage class of column type t. Evaluation uses only wide types.
+func convertStorage(v sql.Value, t sql.Type) sql.Value {
 	if v.IsNull() || v.Type.Storage() == t.Storage() {
 		return v
 	}
@@ -184,7 +184,7 @@ func fitting(v sql.Value, t sql.Type) sql.Value {
 
 // limitGroups applies SLIMIT and a per-partition LIMIT. groups must be sorted by partition.
 func limitGroups(groups []*group, q *sql.Select) []*group {
-	if q.SLimit == nil && !limitsEach(q) {
+	if q.SLimit == nil && !limitsPerPartition(q) {
 		return groups
 	}
 	var partitions [][]*group
@@ -200,7 +200,7 @@ func limitGroups(groups []*group, q *sql.Select) []*group {
 	var kept []*group
 	for _, partition := range partitions[from:to] {
 		first, end := 0, len(partition)
-		if limitsEach(q) {
+		if limitsPerPartition(q) {
 			first, end = bounds(q.Limit, len(partition))
 		}
 		kept = append(kept, partition[first:end]...)
@@ -234,29 +234,29 @@ func (s slice) has(table string) bool {
 	return s.depth == 0 || xxhash.Sum64String(table)&(1<<s.depth-1) == s.number
 }
 
-// noCut is the value of part.cut if there is only one window, so tables must be split instead.
-const noCut = math.MinInt64
+// noSplitTime is the value of part.splitAt if there is only one window, so tables must be split instead.
+const noSplitTime = math.MinInt64
 
 // splitRequest returns the response that replaces an oversized aggregate part. It has no rows, only
 // the time at which to split the request.
 func (p *part) splitRequest() *part {
 	starts := slices.Clone(p.columns[p.startAt].Ints)
 	slices.Sort(starts)
-	cut := int64(noCut)
+	splitAt := int64(noSplitTime)
 	if at, _ := slices.BinarySearch(starts, starts[0]+1); at < len(starts) { // there is a second window
-		cut = starts[max(at, len(starts)/2)]
+		splitAt = starts[max(at, len(starts)/2)]
 	}
-	return &part{super: p.super, precision: p.precision, cut: &cut}
+	return &part{super: p.super, precision: p.precision, splitAt: &splitAt}
 }
 
 // split halves s at the time splitAt, or by table hash for noSplitTime. ok is false if s
 // cannot be split.
-func (s slice) halves(cut int64) (a, b slice, ok bool) {
+func (s slice) split(splitAt int64) (a, b slice, ok bool) {
 	a, b = s, s
-	if cut != noCut {
+	if splitAt != noSplitTime {
 		all := s.within(vnode.Range{From: math.MinInt64, To: math.MaxInt64})
-		a.span, b.span = vnode.Range{From: all.From, To: cut}, vnode.Range{From: cut, To: all.To}
-		return a, b, all.From < cut && cut < all.To
+		a.span, b.span = vnode.Range{From: all.From, To: splitAt}, vnode.Range{From: splitAt, To: all.To}
+		return a, b, all.From < splitAt && splitAt < all.To
 	}
 	a.depth++
 	b.depth++
@@ -266,49 +266,49 @@ func (s slice) halves(cut int64) (a, b slice, ok bool) {
 
 // aggregate runs a query with aggregates.
 func (e *Engine) aggregate(ctx context.Context, k *compiler, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
-	found, parts, err := e.first(ctx, r, groups)
+	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
 	}
-	var whole []*part
+	var complete []*part
 	bytes := 0
 	for i, g := range found {
 		one := *r
 		one.group = g
-		if whole, err = e.sliced(ctx, &one, parts[i], whole); err != nil {
+		if complete, err = e.fetchSlices(ctx, &one, parts[i], complete); err != nil {
 			return nil, err
 		}
 	}
-	for _, p := range whole {
+	for _, p := range complete {
 		bytes += p.bytes()
 	}
-	const merged = 5 // merging takes five times the size of the parts: boxed values, maps and the result
-	if bytes *= merged; bytes > memory.FirstShare {
+	const mergeFactor = 5 // merging takes five times the size of the parts: boxed values, maps and the result
+	if bytes *= mergeFactor; bytes > memory.FirstShare {
 		if err := r.share.Grow(ctx, int64(bytes)); err != nil {
 			return nil, err
 		}
 	}
-	k.gone = cancelCheck(ctx)
-	result, err := k.finishAggregates(q, whole, (&memory.Reservation{Share: r.share}).More(ctx))
+	k.cancelled = cancelCheck(ctx)
+	result, err := k.finishAggregates(q, complete, (&memory.Reservation{Share: r.share}).More(ctx))
 	return result, causeOr(ctx, err)
 }
 
-// sliced appends p to a list of parts. If p was too large for one message, it fetches both
+// fetchSlices appends p to a list of parts. If p was too large for one message, it fetches both
 // halves recursively and appends those instead.
-func (e *Engine) sliced(ctx context.Context, r *request, p *part, to []*part) ([]*part, error) {
-	if p.cut == nil {
+func (e *Engine) fetchSlices(ctx context.Context, r *request, p *part, to []*part) ([]*part, error) {
+	if p.splitAt == nil {
 		return append(to, p), nil
 	}
-	a, b, ok := r.slice.halves(*p.cut)
+	a, b, ok := r.slice.split(*p.splitAt)
 	if !ok {
-		return nil, errPart
+		return nil, errBadResponse
 	}
 	for _, half := range []slice{a, b} {
 		one := *r
 		one.slice = half
 		p, err := e.part(ctx, &one)
 		if err == nil {
-			to, err = e.sliced(ctx, &one, p, to)
+			to, err = e.fetchSlices(ctx, &one, p, to)
 		}
 		if err != nil {
 			return nil, err

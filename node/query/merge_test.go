@@ -22,8 +22,8 @@ func aggregatePart(rows ...[]sql.Value) *part {
 }
 
 func aggregateRow(site string, start, count, sum, low, high, first, firstTime, last, lastTime int64) []sql.Value {
-	return []sql.Value{text(site), instant(start), instant(start + 10), integer(count), instant(firstTime), instant(lastTime), integer(count), integer(sum), integer(0),
-		integer(low), integer(high), integer(first), instant(firstTime), integer(last), instant(lastTime)}
+	return []sql.Value{text(site), timestampValue(start), timestampValue(start + 10), integer(count), timestampValue(firstTime), timestampValue(lastTime), integer(count), integer(sum), integer(0),
+		integer(low), integer(high), integer(first), timestampValue(firstTime), integer(last), timestampValue(lastTime)}
 }
 
 func finish(t *testing.T, statement string, parts ...*part) *Result {
@@ -67,7 +67,7 @@ func wantRows(t *testing.T, r *Result, want ...[]string) {
 	}
 }
 
-func TestGroupsOfAllShardsAreOne(t *testing.T) {
+func TestMergeGroupsAcrossVgroups(t *testing.T) {
 	one := aggregatePart(aggregateRow("roof", 0, 2, 10, 3, 7, 3, 1, 7, 5), aggregateRow("cellar", 0, 1, 4, 4, 4, 4, 2, 4, 2))
 	other := aggregatePart(aggregateRow("roof", 0, 1, 1, 1, 1, 1, 0, 1, 0))
 	r := finish(t, "SELECT site, COUNT(*), SUM(n), AVG(n), MIN(n), MAX(n), FIRST(n), LAST(n), SPREAD(n) FROM st GROUP BY site", one, other)
@@ -76,7 +76,7 @@ func TestGroupsOfAllShardsAreOne(t *testing.T) {
 		[]string{"'roof'", "3", "11", "3.6666666666666665e+00", "1", "7", "1", "7", "6e+00"})
 }
 
-func TestAggregatesOfTheTime(t *testing.T) {
+func TestTimestampAggregates(t *testing.T) {
 	one, other := aggregatePart(aggregateRow("a", 0, 2, 1, 1, 1, 1, 3, 1, 7)), aggregatePart(aggregateRow("a", 0, 3, 1, 1, 1, 1, 5, 1, 9))
 	r := finish(t, "SELECT FIRST(ts), LAST(ts), MIN(ts), MAX(ts), SPREAD(ts), COUNT(ts), COUNT(*) FROM st GROUP BY site", one, other)
 	wantRows(t, r, []string{"3", "9", "3", "9", "6e+00", "5", "5"})
@@ -100,7 +100,7 @@ func TestLimitOfEachPartition(t *testing.T) {
 	wantRows(t, r, []string{"'a'", "10"}, []string{"'a'", "0"})
 }
 
-func TestNothingCounted(t *testing.T) {
+func TestAggregatesWithoutRows(t *testing.T) {
 	p := aggregatePart()
 	p.columns = p.columns[1:] // not partitioned
 	r := finish(t, "SELECT COUNT(*), COUNT(n), MAX(n), AVG(n) FROM t", p)
@@ -113,9 +113,9 @@ func TestNothingCounted(t *testing.T) {
 	}
 }
 
-func TestSumBeyondBigint(t *testing.T) {
-	const most = 1<<63 - 1
-	p := aggregatePart(aggregateRow("a", 0, 1, most, most, most, most, 0, most, 0))
+func TestSumOverflow(t *testing.T) {
+	const maxBigint = 1<<63 - 1
+	p := aggregatePart(aggregateRow("a", 0, 1, maxBigint, maxBigint, maxBigint, maxBigint, 0, maxBigint, 0))
 	wantRows(t, finish(t, "SELECT SUM(n) FROM st GROUP BY site", p), []string{"9223372036854775807"})
 	wantRows(t, finish(t, "SELECT AVG(n) FROM st GROUP BY site", p, p), []string{"9.223372036854776e+18"})
 	parsed, _ := sql.Parse("SELECT SUM(n) FROM st GROUP BY site")
@@ -124,7 +124,7 @@ func TestSumBeyondBigint(t *testing.T) {
 	}
 }
 
-func TestColumnBesideAggregates(t *testing.T) {
+func TestInvalidItemsInAggregateQuery(t *testing.T) {
 	for statement, want := range map[string]sql.Code{
 		"SELECT v, COUNT(*) FROM st GROUP BY site":         sql.CodeNotGrouped,
 		"SELECT v, MAX(n), MIN(n) FROM st GROUP BY site":   sql.CodeNotGrouped,

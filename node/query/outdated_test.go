@@ -21,43 +21,43 @@ import (
 
 // testHost is a host with replicas of groups 2 and 3. It either leads both groups, or forwards
 // to a leader and applies its entries only in catchUp.
-type laggard struct {
+type testHost struct {
 	Cluster
-	view   *mnode.View
-	leader *laggard // nil if this host is the leader
-	engine *Engine
-	groups map[id.Group]*replica
-	led    bool // the host was deposed, but still acts as the leader
+	view        *mnode.View
+	leader      *testHost // nil if this host is the leader
+	engine      *Engine
+	groups      map[id.Group]*testReplica
+	staleLeader bool // the host was deposed, but still acts as the leader
 
 	defined uint64
 }
 
 // testReplica is a replica of a testHost. On the leader it also holds the group's log.
-type replica struct {
+type testReplica struct {
 	v       *vnode.Vnode
 	entries []consensus.Entry
-	seen    int // number of the leader's entries that it has applied
+	applied int // number of the leader's entries that it has applied
 }
 
-func (l *laggard) View() *mnode.View                            { return l.view }
-func (l *laggard) Refresh(context.Context) (*mnode.View, error) { return l.view, nil }
-func (l *laggard) Vnode(g id.Group) (*vnode.Vnode, bool)        { return l.groups[g].v, true }
+func (l *testHost) View() *mnode.View                            { return l.view }
+func (l *testHost) Refresh(context.Context) (*mnode.View, error) { return l.view, nil }
+func (l *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)        { return l.groups[g].v, true }
 
-func (l *laggard) Read(_ context.Context, g id.Group) error {
-	if l.leader != nil && !l.led {
+func (l *testHost) Read(_ context.Context, g id.Group) error {
+	if l.leader != nil && !l.staleLeader {
 		return &consensus.NotLeaderError{Group: g}
 	}
 	return nil
 }
 
-func (l *laggard) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+func (l *testHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	return l.leader.engine.Handlers()[method](ctx, id.UUID{}, g, body)
 }
 
-func (l *laggard) Define(ctx context.Context, d mnode.Define) error {
+func (l *testHost) Define(ctx context.Context, d mnode.Define) error {
 	l.defined++
 	for g := range l.groups {
-		if err := carryOut(ctx, l.engine, g, l.defined, d); err != nil {
+		if err := applyOrder(ctx, l.engine, g, l.defined, d); err != nil {
 			return err
 		}
 	}
@@ -65,8 +65,8 @@ func (l *laggard) Define(ctx context.Context, d mnode.Define) error {
 }
 
 // applyOrder applies a schema change in one group, as the mnode leader does.
-func carryOut(ctx context.Context, leader *Engine, g id.Group, number uint64, d mnode.Define) error {
-	body, err := json.Marshal(mnode.Order{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete, Grace: d.Grace})
+func applyOrder(ctx context.Context, leader *Engine, g id.Group, number uint64, d mnode.Define) error {
+	body, err := json.Marshal(mnode.DefinitionRequest{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete, Grace: d.Grace})
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func carryOut(ctx context.Context, leader *Engine, g id.Group, number uint64, d 
 
 // Propose appends an entry to the leader's log. A deposed leader gets an unknown outcome,
 // although its entry is applied.
-func (l *laggard) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
+func (l *testHost) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
 	if l.leader != nil {
 		_, err := l.leader.Propose(ctx, g, data)
 		return nil, errors.Join(consensus.ErrUnknownOutcome, err)
@@ -92,21 +92,21 @@ func (l *laggard) Propose(ctx context.Context, g id.Group, data []byte) (any, er
 }
 
 // catchUp applies all of the leader's entries to this host's replicas.
-func (l *laggard) catchUp(t *testing.T) {
+func (l *testHost) catchUp(t *testing.T) {
 	t.Helper()
 	for g, r := range l.groups {
 		log := l.leader.groups[g].entries
-		if _, err := r.v.Apply(log[r.seen:]); err != nil {
+		if _, err := r.v.Apply(log[r.applied:]); err != nil {
 			t.Fatal(err)
 		}
-		r.seen = len(log)
+		r.applied = len(log)
 	}
 }
 
-func newLaggard(t *testing.T, leader *laggard) *laggard {
+func newTestHost(t *testing.T, leader *testHost) *testHost {
 	t.Helper()
 	groups := []id.Group{2, 3}
-	l := &laggard{leader: leader, groups: map[id.Group]*replica{}, view: &mnode.View{
+	l := &testHost{leader: leader, groups: map[id.Group]*testReplica{}, view: &mnode.View{
 		Users:     []mnode.User{{Name: "root", Super: true}},
 		Databases: []mnode.Database{{Name: "d", Options: mnode.DefaultOptions(), Ready: true, Groups: groups}},
 	}}
@@ -123,7 +123,7 @@ func newLaggard(t *testing.T, leader *laggard) *laggard {
 			}
 			running.Wait()
 		})
-		l.groups[g] = &replica{v: v}
+		l.groups[g] = &testReplica{v: v}
 		v.LeaderChanged(1, id.UUID{1}, leader == nil)
 	}
 	config := Config{Boot: 2, Zone: time.UTC}
@@ -134,7 +134,7 @@ func newLaggard(t *testing.T, leader *laggard) *laggard {
 	return l
 }
 
-func (l *laggard) run(statement string) (*Result, error) {
+func (l *testHost) run(statement string) (*Result, error) {
 	return l.engine.Run(context.Background(), Session{User: "root", Database: "d"}, []byte(statement))
 }
 
@@ -200,11 +200,11 @@ func TestInsertThroughALaggingHost(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			leader := newLaggard(t, nil)
-			behind := newLaggard(t, leader)
-			leader.all(t, c.before)
+			leader := newTestHost(t, nil)
+			behind := newTestHost(t, leader)
+			leader.mustRun(t, c.before)
 			behind.catchUp(t)
-			leader.all(t, c.after)
+			leader.mustRun(t, c.after)
 			_, err := behind.run(c.insert)
 			if c.query == "" {
 				if err == nil || !strings.Contains(err.Error(), c.want) {
@@ -215,8 +215,8 @@ func TestInsertThroughALaggingHost(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", c.insert, err)
 			}
-			for _, asked := range []*laggard{leader, behind} {
-				r, err := asked.run(c.query)
+			for _, coordinator := range []*testHost{leader, behind} {
+				r, err := coordinator.run(c.query)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -228,7 +228,7 @@ func TestInsertThroughALaggingHost(t *testing.T) {
 	}
 }
 
-func (l *laggard) all(t *testing.T, statements string) {
+func (l *testHost) mustRun(t *testing.T, statements string) {
 	t.Helper()
 	for s := range strings.SplitSeq(statements, "; ") {
 		if _, err := l.run(s); err != nil {
@@ -257,16 +257,16 @@ func lines(r *Result) string {
 
 // One group stores its batch of an INSERT, and the other rejects its batch. Only the rejected
 // batch is retried, and every row is counted once.
-func TestOnlyWhatWasRefusedIsWrittenAgain(t *testing.T) {
-	leader := newLaggard(t, nil)
-	behind := newLaggard(t, leader)
+func TestInsertRetriesOnlyRejectedBatches(t *testing.T) {
+	leader := newTestHost(t, nil)
+	behind := newTestHost(t, leader)
 	groups := leader.view.Databases[0].Groups
 	if shardOf("t", groups) == shardOf("w", groups) {
 		t.Fatal("t and w are in one group: choose other names")
 	}
-	leader.all(t, "CREATE TABLE t (ts TIMESTAMP, a INT, b INT); CREATE TABLE w (ts TIMESTAMP, a INT, b INT)")
+	leader.mustRun(t, "CREATE TABLE t (ts TIMESTAMP, a INT, b INT); CREATE TABLE w (ts TIMESTAMP, a INT, b INT)")
 	behind.catchUp(t)
-	leader.all(t, "DROP TABLE t; CREATE TABLE t (ts TIMESTAMP, b INT, a INT)")
+	leader.mustRun(t, "DROP TABLE t; CREATE TABLE t (ts TIMESTAMP, b INT, a INT)")
 	log := leader.groups[shardOf("w", groups)]
 	before := len(log.entries)
 	r, err := behind.run("INSERT INTO w VALUES (NOW, 5, 6) t VALUES (NOW, 99, 1)")
@@ -276,7 +276,7 @@ func TestOnlyWhatWasRefusedIsWrittenAgain(t *testing.T) {
 	if n := len(log.entries) - before; n != 1 {
 		t.Errorf("the rows of w were logged %d times, want 1", n)
 	}
-	leader.all(t, "DROP TABLE t")
+	leader.mustRun(t, "DROP TABLE t")
 	_, err = behind.run("INSERT INTO w VALUES (NOW, 5, 6) t VALUES (NOW, 99, 1)")
 	var part *PartialError
 	if !errors.As(err, &part) || part.Rows != 1 || len(part.Tables) != 1 || part.Tables[0] != "w" {
@@ -287,16 +287,16 @@ func TestOnlyWhatWasRefusedIsWrittenAgain(t *testing.T) {
 // A super table has been recreated in only one group. A query must not merge the columns of
 // the old and the new table.
 func TestSelectWhileOneGroupIsBehind(t *testing.T) {
-	l := newLaggard(t, nil)
-	l.all(t, "CREATE TABLE st (ts TIMESTAMP, a INT, b INT) TAGS (x INT); INSERT INTO t USING st TAGS (1) VALUES (NOW, 1, 99) w USING st TAGS (1) VALUES (NOW, 1, 99)")
-	anew := []mnode.Define{
+	l := newTestHost(t, nil)
+	l.mustRun(t, "CREATE TABLE st (ts TIMESTAMP, a INT, b INT) TAGS (x INT); INSERT INTO t USING st TAGS (1) VALUES (NOW, 1, 99) w USING st TAGS (1) VALUES (NOW, 1, 99)")
+	recreate := []mnode.Define{
 		{Drop: true, Text: "DROP STABLE st"},
 		{Text: "CREATE STABLE st (ts TIMESTAMP, b INT, a INT) TAGS (x INT)"},
 	}
 	both := l.view.Databases[0].Groups
 	for _, groups := range [][]id.Group{both[:1], both[1:]} {
-		for i, d := range anew {
-			if err := carryOut(t.Context(), l.engine, groups[0], 10+uint64(i), d); err != nil {
+		for i, d := range recreate {
+			if err := applyOrder(t.Context(), l.engine, groups[0], 10+uint64(i), d); err != nil {
 				t.Fatal(err)
 			}
 		}

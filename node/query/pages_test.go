@@ -21,13 +21,13 @@ import (
 )
 
 // singleReplicaLog applies every proposal immediately, like a group with one replica.
-type alone struct {
+type singleReplicaLog struct {
 	mu sync.Mutex
 	v  *vnode.Vnode
 	n  id.Index
 }
 
-func (a *alone) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
+func (a *singleReplicaLog) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.n++
@@ -38,44 +38,44 @@ func (a *alone) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	return results[0], nil
 }
 
-func (a *alone) Read(context.Context, id.Group) error { return nil }
+func (a *singleReplicaLog) Read(context.Context, id.Group) error { return nil }
 
 // pairHost is one of two hosts, each of which leads a group.
-type side struct {
+type pairHost struct {
 	Cluster
-	view     *mnode.View
-	group    id.Group
-	log      alone
-	other    *Engine
-	forwards atomic.Int64
-	defined  atomic.Uint64
-	taken    atomic.Bool // this host also leads the other host's group
+	view      *mnode.View
+	group     id.Group
+	log       singleReplicaLog
+	other     *Engine
+	forwards  atomic.Int64
+	defined   atomic.Uint64
+	leadsBoth atomic.Bool // this host also leads the other host's group
 }
 
-func (s *side) View() *mnode.View                            { return s.view }
-func (s *side) Refresh(context.Context) (*mnode.View, error) { return s.view, nil }
+func (s *pairHost) View() *mnode.View                            { return s.view }
+func (s *pairHost) Refresh(context.Context) (*mnode.View, error) { return s.view, nil }
 
-func (s *side) Vnode(g id.Group) (*vnode.Vnode, bool) {
-	if g != s.group && s.taken.Load() {
-		return s.other.cluster.(*side).log.v, true
+func (s *pairHost) Vnode(g id.Group) (*vnode.Vnode, bool) {
+	if g != s.group && s.leadsBoth.Load() {
+		return s.other.cluster.(*pairHost).log.v, true
 	}
 	return s.log.v, g == s.group
 }
 
-func (s *side) Define(ctx context.Context, d mnode.Define) error {
+func (s *pairHost) Define(ctx context.Context, d mnode.Define) error {
 	number := s.defined.Add(1)
-	for g, leader := range map[id.Group]*Engine{s.group: s.other.cluster.(*side).other, s.other.cluster.(*side).group: s.other} {
-		if err := carryOut(ctx, leader, g, number, d); err != nil {
+	for g, leader := range map[id.Group]*Engine{s.group: s.other.cluster.(*pairHost).other, s.other.cluster.(*pairHost).group: s.other} {
+		if err := applyOrder(ctx, leader, g, number, d); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *side) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+func (s *pairHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	s.forwards.Add(1)
 	answer, err := s.other.Handlers()[method](ctx, id.UUID{}, g, body)
-	if len(answer) > maxAnswer {
+	if len(answer) > maxResponseBytes {
 		return nil, fmt.Errorf("response of %d bytes is too large", len(answer))
 	}
 	return answer, err
@@ -83,14 +83,14 @@ func (s *side) Forward(ctx context.Context, g id.Group, method string, body []by
 
 // newHostPair creates two hosts with a super table st (v, s), and returns the first and its engine.
 // Each host has one child table with the given number of rows, a millisecond apart.
-func sides(t *testing.T, memory int64, rows int) (*side, *Engine) {
+func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 	t.Helper()
 	view := &mnode.View{Databases: []mnode.Database{{Name: "d", Groups: []id.Group{2, 3}, Ready: true}},
 		Users: []mnode.User{{Name: "root", Super: true}}}
-	var both [2]*side
+	var both [2]*pairHost
 	var engines [2]*Engine
 	for i := range both {
-		s := &side{view: view, group: id.Group(2 + i)}
+		s := &pairHost{view: view, group: id.Group(2 + i)}
 		var err error
 		s.log.v, err = vnode.Open(vnode.Config{Dir: t.TempDir(), Group: s.group, Cluster: 7}, 0, &s.log, time.Now, slog.New(slog.DiscardHandler))
 		if err != nil {
@@ -136,7 +136,7 @@ func sides(t *testing.T, memory int64, rows int) (*side, *Engine) {
 var start = time.Now().Add(-time.Hour).UnixMilli()
 
 // queryAll returns all rows of a statement as lines, and the number of pages.
-func answerOf(t *testing.T, e *Engine, statement string) (lines []string, pages int, err error) {
+func queryAll(t *testing.T, e *Engine, statement string) (lines []string, pages int, err error) {
 	t.Helper()
 	r, err := e.Run(t.Context(), Session{User: "root", Database: "d", Zone: time.UTC}, []byte(statement))
 	if err != nil {
@@ -161,7 +161,7 @@ func answerOf(t *testing.T, e *Engine, statement string) (lines []string, pages 
 
 func run(t *testing.T, e *Engine, statement string) []string {
 	t.Helper()
-	lines, _, err := answerOf(t, e, statement)
+	lines, _, err := queryAll(t, e, statement)
 	if err != nil {
 		t.Fatalf("%s: %v", statement, err)
 	}
@@ -175,22 +175,22 @@ const longRows = 250_000
 // on a slow processor.
 func TestLongResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, e := sides(t, 0, longRows)
-		longAsStored(t, s, e)
-		longOverAChangeOfMaster(t, s, e)
+		s, e := newHostPair(t, 0, longRows)
+		checkStorageOrder(t, s, e)
+		checkLeaderChange(t, s, e)
 		if testing.Short() {
 			return // the checks above are enough for the race detector
 		}
-		longOfOneTable(t, e)
-		longWithLimits(t, e)
-		longSorted(t, e)
-		longAggregated(t, e)
+		checkSingleTable(t, e)
+		checkLimits(t, e)
+		checkSorted(t, e)
+		checkAggregated(t, e)
 	})
 }
 
-func longAsStored(t *testing.T, s *side, e *Engine) {
+func checkStorageOrder(t *testing.T, s *pairHost, e *Engine) {
 	before := s.forwards.Load()
-	lines, pages, err := answerOf(t, e, "SELECT ts, v, s, site FROM st")
+	lines, pages, err := queryAll(t, e, "SELECT ts, v, s, site FROM st")
 	if err != nil || len(lines) != 2*longRows || pages < 4 || s.forwards.Load()-before < 2 {
 		t.Fatalf("got %d rows in %d pages, %v, want %d", len(lines), pages, err, 2*longRows)
 	}
@@ -200,7 +200,7 @@ func longAsStored(t *testing.T, s *side, e *Engine) {
 	}
 }
 
-func longOverAChangeOfMaster(t *testing.T, s *side, e *Engine) {
+func checkLeaderChange(t *testing.T, s *pairHost, e *Engine) {
 	r, err := e.Run(t.Context(), Session{User: "root", Database: "d"}, []byte("SELECT ts, v FROM st"))
 	if err != nil {
 		t.Fatal(err)
@@ -209,16 +209,16 @@ func longOverAChangeOfMaster(t *testing.T, s *side, e *Engine) {
 	count, more := 0, true
 	for ; more && err == nil; more, err = r.Next(t.Context()) {
 		if count += r.Rows; count > longRows*3/2 {
-			s.taken.Store(true)
+			s.leadsBoth.Store(true)
 		}
 	}
-	s.taken.Store(false)
+	s.leadsBoth.Store(false)
 	if count != 2*longRows || err != nil {
 		t.Errorf("got %d rows, %v, want %d", count, err, 2*longRows)
 	}
 }
 
-func longOfOneTable(t *testing.T, e *Engine) {
+func checkSingleTable(t *testing.T, e *Engine) {
 	up := run(t, e, "SELECT ts FROM cc")
 	down := run(t, e, "SELECT ts FROM cc ORDER BY ts DESC")
 	if len(up) != longRows || !slices.IsSorted(up) {
@@ -229,7 +229,7 @@ func longOfOneTable(t *testing.T, e *Engine) {
 	}
 }
 
-func longWithLimits(t *testing.T, e *Engine) {
+func checkLimits(t *testing.T, e *Engine) {
 	all := run(t, e, "SELECT ts, site FROM st")
 	for _, c := range [][2]int{{10, 0}, {400_000, 5}, {3, 249_999}, {300_000, 300_000}, {5, 900_000}} {
 		got := run(t, e, fmt.Sprintf("SELECT ts, site FROM st LIMIT %d OFFSET %d", c[0], c[1]))
@@ -240,7 +240,7 @@ func longWithLimits(t *testing.T, e *Engine) {
 	}
 }
 
-func longSorted(t *testing.T, e *Engine) {
+func checkSorted(t *testing.T, e *Engine) {
 	got := run(t, e, "SELECT v FROM st ORDER BY v DESC, ts LIMIT 4 OFFSET 1")
 	if want := []string{"249999", "249998", "249998", "249997"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
@@ -253,7 +253,7 @@ func longSorted(t *testing.T, e *Engine) {
 	}
 }
 
-func longAggregated(t *testing.T, e *Engine) {
+func checkAggregated(t *testing.T, e *Engine) {
 	// At about 160 bytes per window, the result does not fit into one response.
 	got := run(t, e, "SELECT COUNT(*), MAX(v), MIN(s) FROM st INTERVAL(1a)")
 	if want := fmt.Sprintf("2 %d 'text 4'", (longRows-1)*7919%longRows); len(got) != longRows || got[0] != "2 0 'text 0'" || got[longRows-1] != want {
@@ -270,12 +270,12 @@ func isNoMemory(err error) bool {
 // and that a materialized result is bounded by the host's budget.
 func TestResultsAndMemory(t *testing.T) {
 	const rows, total = 350_000, 40 << 20
-	_, e := sides(t, total, rows)
+	_, e := newHostPair(t, total, rows)
 	if got := run(t, e, "SELECT ts, v, s FROM st"); len(got) != 2*rows {
 		t.Errorf("got %d rows, want %d", len(got), 2*rows)
 	}
 	for _, statement := range []string{"SELECT ts, v, s FROM st ORDER BY v", "SELECT COUNT(*), MAX(v) FROM st INTERVAL(1a)", "SELECT DISTINCT ts, v FROM st"} {
-		if _, _, err := answerOf(t, e, statement); !isNoMemory(err) {
+		if _, _, err := queryAll(t, e, statement); !isNoMemory(err) {
 			t.Errorf("%s: got %v, want an out-of-memory error", statement, err)
 		}
 	}
@@ -288,13 +288,13 @@ func TestResultsAndMemory(t *testing.T) {
 
 // Only aggregates can be halved. Any other part that exceeds one message, such as that of
 // SHOW TABLES, must be an error, and neither a panic nor an empty result.
-func TestOversizedPartThatIsNoAggregate(t *testing.T) {
+func TestOversizedNonAggregatePart(t *testing.T) {
 	for _, first := range []sql.Value{text("name"), integer(1)} {
 		p := newTable(sql.Column{Name: "a", Type: first.Type, Length: 8}, varchar("b", 1<<20))
-		for range 1 + maxAnswer>>20 {
+		for range 1 + maxResponseBytes>>20 {
 			p.add(first, text(strings.Repeat("x", 1<<20)))
 		}
-		handler := answering(func(context.Context, id.Group, []byte) (*part, error) { return p, nil })
+		handler := partHandler(func(context.Context, id.Group, []byte) (*part, error) { return p, nil })
 		if _, err := handler(t.Context(), id.UUID{}, 2, nil); err == nil || !strings.Contains(err.Error(), "LIKE") {
 			t.Errorf("%v: got %v, want a refusal with a remedy", first.Type, err)
 		}

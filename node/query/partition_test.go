@@ -20,15 +20,15 @@ func partitionRows(rows ...[2]int64) *part {
 
 // collectPages prunes each page as a vgroup would, and merges the pages. Pruning must not change
 // the result.
-func together(t *testing.T, q *sql.Select, pages ...*part) *part {
+func collectPages(t *testing.T, q *sql.Select, pages ...*part) *part {
 	t.Helper()
-	c, err := newCollection(q, pages[0].shape(), nil)
+	c, err := newCollection(q, pages[0].emptyClone(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range pages {
 		if c.partitions != nil {
-			c.partitions.thin(p)
+			c.partitions.prune(p)
 		}
 		if err := c.add(t.Context(), p); err != nil {
 			t.Fatal(err)
@@ -60,7 +60,7 @@ func TestLimitsOfPartitionedRows(t *testing.T) {
 			p.keys = len(q.OrderBy)
 			p.columns = p.columns[:2+p.keys]
 		}
-		r := together(t, q, pages...)
+		r := collectPages(t, q, pages...)
 		var got []string
 		for i := range r.rows {
 			got = append(got, fmt.Sprint(r.columns[0].Ints[i]))

@@ -10,19 +10,19 @@ import (
 
 // During an upgrade, hosts of two versions exchange statements, rows and responses, so messages
 // in the golden files must remain readable.
-func TestRecordedCalls(t *testing.T) {
-	if r, err := decodeRequest(golden.Promise(t, "request.golden", sampleRequest().encode())); err != nil || r.text != "SELECT 1" {
+func TestWireFormatCompatibility(t *testing.T) {
+	if r, err := decodeRequest(golden.CheckFormat(t, "request.golden", sampleRequest().encode())); err != nil || r.text != "SELECT 1" {
 		t.Errorf("request decoded as %+v, %v", r, err)
 	}
-	if p, err := decodePart(golden.Promise(t, "part.golden", samplePart().encode())); err != nil || p.rows != 2 || p.affected != 7 {
+	if p, err := decodePart(golden.CheckFormat(t, "part.golden", samplePart().encode())); err != nil || p.rows != 2 || p.affected != 7 {
 		t.Errorf("part decoded as %+v, %v", p, err)
 	}
-	who := vnode.StatementID{Boot: 1, Seq: 2}
-	if got, b, err := decodeInsert(golden.Promise(t, "insert.golden", encodeInsert(who, sampleInsert()))); err != nil || got != who || len(b.tables) != 2 {
+	stmtID := vnode.StatementID{Boot: 1, Seq: 2}
+	if got, b, err := decodeInsert(golden.CheckFormat(t, "insert.golden", encodeInsert(stmtID, sampleInsert()))); err != nil || got != stmtID || len(b.tables) != 2 {
 		t.Errorf("insert decoded as %+v, %v", b, err)
 	}
 	sent := RestoreRequest{Database: "d", Overwrite: true, Frame: backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil)}
-	if r, _, err := decodeRestored(golden.Promise(t, "restored.golden", sent.encode())); err != nil || !r.Overwrite {
+	if r, _, err := decodeRestoreRequest(golden.CheckFormat(t, "restored.golden", sent.encode())); err != nil || !r.Overwrite {
 		t.Errorf("restore request decoded as %+v, %v", r, err)
 	}
 }

@@ -12,19 +12,19 @@ import (
 
 // lostResponseHost loses the outcome of its first attempt, whether local or forwarded. It calls
 // beforeRetry, which stands for other clients, and then retries.
-type unheard struct {
-	*laggard
-	meanwhile func()
+type lostResponseHost struct {
+	*testHost
+	beforeRetry func()
 }
 
-func (u *unheard) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	if !u.led {
-		if _, err := u.laggard.Forward(ctx, g, method, body); err != nil {
+func (u *lostResponseHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	if !u.staleLeader {
+		if _, err := u.testHost.Forward(ctx, g, method, body); err != nil {
 			return nil, err
 		}
 	}
-	u.meanwhile()
-	return u.laggard.Forward(ctx, g, method, body)
+	u.beforeRetry()
+	return u.testHost.Forward(ctx, g, method, body)
 }
 
 // TestRepeatedTryIsDoneOnce checks that all attempts of a statement have the same id, so that the
@@ -52,20 +52,20 @@ func TestRepeatedTryIsDoneOnce(t *testing.T) {
 			query:     "SELECT v FROM t", want: "3",
 		},
 	} {
-		for _, led := range []bool{false, true} { // a stale leader first tries its own replica
-			t.Run(fmt.Sprintf("%s, led=%v", c.name, led), func(t *testing.T) {
-				leader := newLaggard(t, nil)
-				leader.all(t, "CREATE TABLE t (ts TIMESTAMP, v INT)")
-				behind := newLaggard(t, leader)
+		for _, staleLeader := range []bool{false, true} { // a stale leader first tries its own replica
+			t.Run(fmt.Sprintf("%s, led=%v", c.name, staleLeader), func(t *testing.T) {
+				leader := newTestHost(t, nil)
+				leader.mustRun(t, "CREATE TABLE t (ts TIMESTAMP, v INT)")
+				behind := newTestHost(t, leader)
 				behind.catchUp(t)
-				if behind.led = led; led {
+				if behind.staleLeader = staleLeader; staleLeader {
 					for _, r := range behind.groups {
 						r.v.LeaderChanged(1, id.UUID{2}, true)
 					}
 				}
 				others := 0
-				asked := &unheard{laggard: behind, meanwhile: func() { leader.all(t, c.meanwhile); others++ }}
-				behind.engine = New(Config{Boot: 4, Zone: time.UTC}, asked, slog.New(slog.DiscardHandler))
+				coordinator := &lostResponseHost{testHost: behind, beforeRetry: func() { leader.mustRun(t, c.meanwhile); others++ }}
+				behind.engine = New(Config{Boot: 4, Zone: time.UTC}, coordinator, slog.New(slog.DiscardHandler))
 				if _, err := behind.run(c.statement); err != nil || others != 1 {
 					t.Fatalf("%s: got %v after %d retries, want 1", c.statement, err, others)
 				}

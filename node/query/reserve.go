@@ -49,16 +49,16 @@ func (e *Engine) firstShare(text int) int64 {
 	return max(memory.FirstShare, min(parseShare(text), e.config.Memory/4))
 }
 
-// shortStatement is the length up to which a statement other than INSERT is parsed at once. It takes
+// shortStatementBytes is the length up to which a statement other than INSERT is parsed at once. It takes
 // less memory than its connection, and SHOW ALARMS must not wait behind writes that are stuck.
-const shortStatement = 1 << 10
+const shortStatementBytes = 1 << 10
 
 // admit waits for the memory that it takes to parse a statement.
 func (e *Engine) admit(ctx context.Context, s Session, statement []byte) (leave func(), err error) {
 	cost := parseShare(len(statement))
 	if sql.IsInsert(statement) {
 		cost = insertShare(len(statement))
-	} else if len(statement) <= shortStatement {
+	} else if len(statement) <= shortStatementBytes {
 		return func() {}, nil
 	}
 	return enter(ctx, e.statements, s, cost, "statements (statementMemory)")
@@ -68,7 +68,7 @@ func (e *Engine) admit(ctx context.Context, s Session, statement []byte) (leave 
 // The text starts with "Sync write stall" even for a query, because that is TDengine's text for
 // memory.CodeBusy. The code tells a client that nothing was run and that it may retry.
 func enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what string) (leave func(), err error) {
-	if leave, err = g.Enter(ctx, s.account(), cost); errors.Is(err, outcome.ErrWaited) {
+	if leave, err = g.Enter(ctx, s.account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
 		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + what + " in progress: try again"}
 	}
 	return leave, err
@@ -77,8 +77,8 @@ func enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what stri
 // tableReserve covers an INSERT that names so many tables or tags that insertShare is too small.
 // The zero value holds nothing.
 type tableReserve struct {
-	work    *work
-	account memory.Reservation
+	work        *work
+	reservation memory.Reservation
 }
 
 // Bytes for each table and for each tag of an INSERT. All tags of a super table count, also
@@ -91,8 +91,8 @@ const (
 
 // cover reserves memory for the tables that a statement of textBytes has named so far.
 func (r *tableReserve) cover(ctx context.Context, e *Engine, s Session, in *insertion, textBytes int) (err error) {
-	excess := int64(len(in.mentions)*tableBytes+len(in.tags)*tagBytes) - insertShare(textBytes)
-	if excess <= r.account.Held() {
+	excess := int64(len(in.tableRefs)*tableBytes+len(in.tags)*tagBytes) - insertShare(textBytes)
+	if excess <= r.reservation.Held() {
 		return nil
 	}
 	if ctx.Err() != nil {
@@ -102,11 +102,11 @@ func (r *tableReserve) cover(ctx context.Context, e *Engine, s Session, in *inse
 		if r.work, err = e.begin(ctx, s, 0); err != nil {
 			return err
 		}
-		r.account.Share = r.work.share
+		r.reservation.Share = r.work.share
 	}
-	ctx, done := r.work.during(ctx)
+	ctx, done := r.work.childContext(ctx)
 	defer done()
-	return r.account.Need(ctx, excess)
+	return r.reservation.Need(ctx, excess)
 }
 
 func (r *tableReserve) release() {
@@ -153,9 +153,9 @@ func rowWidth(columns []sql.Values) (width int, err error) {
 // written. It outlives the call of Run.
 type work struct {
 	share *memory.Share
-	// life is cancelled when the query is closed, or aborted to free memory for others.
-	life context.Context //nolint:containedctx // it defines the lifetime of the work
-	end  context.CancelCauseFunc
+	// ctx is cancelled when the query is closed, or aborted to free memory for others.
+	ctx    context.Context //nolint:containedctx // it defines the lifetime of the work
+	cancel context.CancelCauseFunc
 	// running tracks the goroutine that prefetches the next page.
 	running sync.WaitGroup
 }
@@ -173,12 +173,12 @@ func (e *Engine) beginWith(ctx context.Context, s Session, bytes int64) (*work, 
 		end(nil)
 		return nil, err
 	}
-	return &work{share: share, life: life, end: end}, nil
+	return &work{share: share, ctx: life, cancel: end}, nil
 }
 
-// smallResult is the size up to which a result reserves no memory. It takes less than its
+// smallResultBytes is the size up to which a result reserves no memory. It takes less than its
 // connection may, and SHOW ALARMS must not wait for memory.
-const smallResult = 128 << 10
+const smallResultBytes = 128 << 10
 
 // runReserved runs a statement. If its result has rows and is not small, the result holds
 // reserved memory until Close.
@@ -194,7 +194,7 @@ func (e *Engine) runReserved(ctx context.Context, s Session, parsed sql.Statemen
 	// The rows count twice, to cover the encoded response. The columns and their names grow
 	// with the statement's length.
 	bytes := 2*int64((&part{columns: result.Columns}).bytes()) + parseShare(len(text))
-	if bytes <= smallResult {
+	if bytes <= smallResultBytes {
 		return result, nil
 	}
 	w, err := e.beginWith(ctx, s, min(bytes, e.config.Memory/4))
@@ -211,15 +211,15 @@ func (e *Engine) runReserved(ctx context.Context, s Session, parsed sql.Statemen
 }
 
 func (w *work) close() {
-	w.end(nil)
+	w.cancel(nil)
 	w.running.Wait()
 	w.share.Release()
 }
 
-// during returns a child of ctx that is also cancelled when the work ends, and its cancel function.
-func (w *work) during(ctx context.Context) (context.Context, func()) {
+// childContext returns a child of ctx that is also cancelled when the work ends, and its cancel function.
+func (w *work) childContext(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(w.life, func() { cancel(context.Cause(w.life)) })
+	stop := context.AfterFunc(w.ctx, func() { cancel(context.Cause(w.ctx)) })
 	return ctx, func() {
 		stop()
 		cancel(nil)
@@ -228,8 +228,8 @@ func (w *work) during(ctx context.Context) (context.Context, func()) {
 
 // abortCause returns the reason for the abort in place of a non-nil err if the work was aborted.
 func (w *work) abortCause(err error) error {
-	if given := w.share.Aborted(); err != nil && given != nil {
-		return given
+	if abortErr := w.share.Aborted(); err != nil && abortErr != nil {
+		return abortErr
 	}
 	return err
 }
@@ -241,7 +241,7 @@ func (e *Engine) withWork(ctx context.Context, s Session, textBytes int, run fun
 	if err != nil {
 		return nil, err
 	}
-	ctx, done := w.during(ctx)
+	ctx, done := w.childContext(ctx)
 	defer done()
 	result, err := run(ctx, w)
 	if err != nil {

@@ -38,10 +38,10 @@ func leaveUnread(t *testing.T, e *Engine, user, statement string, count int) int
 	return len(ready)
 }
 
-func TestUnreadAnswersDoNotDelayOtherAccounts(t *testing.T) {
+func TestUnreadResultsDoNotDelayOtherAccounts(t *testing.T) {
 	for _, textBytes := range []int{1, 100_000, 1_000_000} {
 		synctest.Test(t, func(t *testing.T) {
-			s, e := sides(t, 128<<20, 1)
+			s, e := newHostPair(t, 128<<20, 1)
 			s.view.Users = append([]mnode.User{{Name: "nobody"}}, s.view.Users...)
 			statement := "SELECT '" + strings.Repeat("x", textBytes) + "' a FROM information_schema.ins_users ORDER BY 1"
 			if leaveUnread(t, e, "nobody", statement, 10+600/(1+textBytes/10_000)) == 0 {
@@ -56,7 +56,7 @@ func TestUnreadAnswersDoNotDelayOtherAccounts(t *testing.T) {
 }
 
 func TestLongDatabaseOfSessionIsRefused(t *testing.T) {
-	_, e := sides(t, 0, 0)
+	_, e := newHostPair(t, 0, 0)
 	for _, length := range []int{sql.MaxDatabaseName, sql.MaxDatabaseName + 1} {
 		_, err := e.Run(t.Context(), Session{User: "root", Database: strings.Repeat("a", length)}, []byte("SELECT DATABASE()"))
 		if (err != nil) != (length > sql.MaxDatabaseName) {
@@ -66,22 +66,22 @@ func TestLongDatabaseOfSessionIsRefused(t *testing.T) {
 }
 
 func TestEveryLargeResultHoldsMemory(t *testing.T) {
-	const total, leastBytes = 16 << 20, 250_000 // each result below has at least minBytes
+	const total, minBytes = 16 << 20, 250_000 // each result below has at least minBytes
 	var columns strings.Builder
 	for i := range 4000 {
 		fmt.Fprintf(&columns, ", c%060d BIGINT", i)
 	}
 	for _, statement := range []string{
-		"DESCRIBE wide", "SHOW CREATE TABLE wide", "SELECT '" + strings.Repeat("x", leastBytes) + "'", "SELECT 1" + strings.Repeat(",1", 4000),
+		"DESCRIBE wide", "SHOW CREATE TABLE wide", "SELECT '" + strings.Repeat("x", minBytes) + "'", "SELECT 1" + strings.Repeat(",1", 4000),
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			_, e := sides(t, total, 0)
+			_, e := newHostPair(t, total, 0)
 			run(t, e, "CREATE TABLE wide (ts TIMESTAMP"+columns.String()+")")
-			for range total / leastBytes { // Close returns the memory
+			for range total / minBytes { // Close returns the memory
 				run(t, e, statement)
 			}
-			if n := leaveUnread(t, e, "root", statement, 80); n == 0 || n > total/leastBytes {
-				t.Errorf("%.30s: %d unread results, want 1 to %d", statement, n, total/leastBytes)
+			if n := leaveUnread(t, e, "root", statement, 80); n == 0 || n > total/minBytes {
+				t.Errorf("%.30s: %d unread results, want 1 to %d", statement, n, total/minBytes)
 			}
 			began := time.Now()
 			if run(t, e, "SHOW USERS"); time.Since(began) > 0 {
@@ -92,7 +92,7 @@ func TestEveryLargeResultHoldsMemory(t *testing.T) {
 }
 
 // stalledCluster is a host whose forwarded requests get no response.
-type stalledCluster struct{ *side }
+type stalledCluster struct{ *pairHost }
 
 func (c stalledCluster) Forward(ctx context.Context, _ id.Group, _ string, _ []byte) ([]byte, error) {
 	c.forwards.Add(1)
@@ -101,10 +101,10 @@ func (c stalledCluster) Forward(ctx context.Context, _ id.Group, _ string, _ []b
 }
 
 // Statements that wait for a vgroup are woken together, and then all build their results at once.
-func TestFewTablesAreDescribedAtOnce(t *testing.T) {
+func TestDescribeConcurrencyLimit(t *testing.T) {
 	for _, statement := range []string{"DESCRIBE ", "SHOW CREATE TABLE ", "SHOW TAGS FROM "} {
 		synctest.Test(t, func(t *testing.T) {
-			s, e := sides(t, 0, 0)
+			s, e := newHostPair(t, 0, 0)
 			name := "c"
 			for shardOf(name, s.view.Databases[0].Groups) == s.group {
 				name += "c"
@@ -119,9 +119,9 @@ func TestFewTablesAreDescribedAtOnce(t *testing.T) {
 	}
 }
 
-func TestQueriesWithoutGrantsTakeTurnsForCores(t *testing.T) {
+func TestCompileConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, e := sides(t, 0, 0)
+		s, e := newHostPair(t, 0, 0)
 		s.view.Users = append([]mnode.User{{Name: "nobody"}}, s.view.Users...)
 		leave, err := e.compiling.Enter(t.Context(), "nobody", math.MaxInt64)
 		if err != nil {

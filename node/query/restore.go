@@ -33,20 +33,20 @@ const restoreFactor = 64
 func (e *Engine) Restore(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
 	on := sql.TableName{Database: r.Database}
 	needs := []sql.Permission{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
-	if err := e.Allow(ctx, s, named("restore of "+r.Database), needs...); err != nil {
+	if err := e.Allow(ctx, s, requestName("restore of "+r.Database), needs...); err != nil {
 		return 0, err
 	}
 	action := "restore --merge"
 	if r.Overwrite {
 		action = "restore --overwrite"
 	}
-	e.audit.changed(s, action+" into "+r.Database, nil, true) // a restore sends thousands of frames
+	e.audit.logChange(s, action+" into "+r.Database, nil, true) // a restore sends thousands of frames
 	return e.restore(ctx, s, r)
 }
 
 // restore is Restore for a caller that has checked the rights.
 func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaited)
+	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	leave, err := e.enterAudited(ctx, e.transfers, s, "backups and restores")
 	if err != nil {
@@ -62,7 +62,7 @@ func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows
 		return 0, err
 	}
 	defer share.Release()
-	err = e.routed(ctx, func() (err error) {
+	err = e.retryOnReroute(ctx, func() (err error) {
 		rows, err = e.restoreFrame(ctx, s, r)
 		return err
 	})
@@ -109,7 +109,7 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r RestoreRequest) 
 // restoreGroup restores the tables of r that belong to g, locally or on the leader of g.
 func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest) (int64, error) {
 	body := r.encode()
-	p, err := e.restoreHere(ctx, g, body)
+	p, err := e.handleRestore(ctx, g, body)
 	if err != nil && forwardable(err) {
 		p, err = e.forward(ctx, g, MethodRestore, body, err)
 	}
@@ -128,7 +128,7 @@ func (r *RestoreRequest) encode() []byte {
 	return append(b, r.Frame...)
 }
 
-func decodeRestored(body []byte) (RestoreRequest, []backup.Table, error) {
+func decodeRestoreRequest(body []byte) (RestoreRequest, []backup.Table, error) {
 	b := newReader(body, requestVersion)
 	r := RestoreRequest{Database: b.Text(maxNameBytes), Overwrite: b.Byte() != 0}
 	frame := b.Bytes(uint64(len(b.Rest())))
@@ -148,9 +148,9 @@ func tablesOf(frame []byte) ([]backup.Table, error) {
 	return f.Tables()
 }
 
-// restoreHere restores the tables that belong to g. This host must lead g.
-func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*part, error) {
-	r, tables, err := decodeRestored(body)
+// handleRestore restores the tables that belong to g. This host must lead g.
+func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*part, error) {
+	r, tables, err := decodeRestoreRequest(body)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*par
 				return nil, err
 			}
 		}
-		kept := keptRows(t, v)
+		kept := rowsWithinKeep(t, v)
 		in.Tables, rows = append(in.Tables, kept), rows+int64(kept.Rows.Len())
 	}
 	if len(in.Tables) == 0 {
@@ -194,7 +194,7 @@ func (e *Engine) restoreHere(ctx context.Context, g id.Group, body []byte) (*par
 		err = v.Restore(ctx, in.Tables)
 	}
 	if err != nil {
-		return nil, alteredSince(v, db.Name, tables, err)
+		return nil, explainSchemaMismatch(v, db.Name, tables, err)
 	}
 	return &part{affected: rows}, nil
 }
@@ -226,11 +226,11 @@ func hasTags(t *vnode.Table, u *vnode.Using) bool {
 	return slices.Equal(t.Tags(), u.Tags) && slices.EqualFunc(t.Schema().Tags(), u.TagNames, named)
 }
 
-// alteredSince adds a remedy to err if it reports a mismatch between a table in the backup
+// explainSchemaMismatch adds a remedy to err if it reports a mismatch between a table in the backup
 // and the current schema.
-func alteredSince(v *vnode.Vnode, database string, tables []backup.Table, err error) error {
-	misfits := []error{vnode.ErrNoColumn, vnode.ErrNoTag, vnode.ErrTooLong, vnode.ErrWrongType}
-	if !slices.ContainsFunc(misfits, func(misfit error) bool { return errors.Is(err, misfit) }) {
+func explainSchemaMismatch(v *vnode.Vnode, database string, tables []backup.Table, err error) error {
+	mismatches := []error{vnode.ErrNoColumn, vnode.ErrNoTag, vnode.ErrTooLong, vnode.ErrWrongType}
+	if !slices.ContainsFunc(mismatches, func(mismatch error) bool { return errors.Is(err, mismatch) }) {
 		return err
 	}
 	err = fmt.Errorf("%w: the table was altered since the backup; use --as to restore the backup under another name", err)
@@ -238,8 +238,8 @@ func alteredSince(v *vnode.Vnode, database string, tables []backup.Table, err er
 		t := &tables[i]
 		name := sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}
 		if src, _ := sourceOf(v, &sql.Source{Table: name}); src != nil {
-			today := backup.Stable{Columns: src.schema.All(), Tags: src.tags()}
-			if steps := today.Merge(backup.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
+			current := backup.Stable{Columns: src.schema.All(), Tags: src.tags()}
+			if steps := current.Merge(backup.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
 				return fmt.Errorf("%w. Or make the schema match and restore again: undo any RENAME, otherwise run %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
 			}
 		}
@@ -256,8 +256,8 @@ func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
 	return err
 }
 
-// keptRows returns the rows of t that are within the database's KEEP.
-func keptRows(t *backup.Table, v *vnode.Vnode) vnode.TableRows {
+// rowsWithinKeep returns the rows of t that are within the database's KEEP.
+func rowsWithinKeep(t *backup.Table, v *vnode.Vnode) vnode.TableRows {
 	rows := t.Rows
 	// The margin of one minute excludes rows that would expire before they are written.
 	oldest := v.Oldest(time.Minute)

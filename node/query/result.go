@@ -57,7 +57,7 @@ func (r *Result) OnEnd(do func()) (stop func() bool) {
 	if r.work == nil {
 		return func() bool { return true }
 	}
-	return context.AfterFunc(r.work.life, do)
+	return context.AfterFunc(r.work.ctx, do)
 }
 
 // Close stops prefetching and releases the result's memory.
@@ -122,9 +122,9 @@ func (p *part) result() *Result {
 }
 
 // text returns a VARCHAR value. It and the following helpers build results such as those of SHOW.
-func text(s string) sql.Value    { return sql.Value{Type: sql.TypeVarchar, Text: s} }
-func integer(n int64) sql.Value  { return sql.Value{Type: sql.TypeBigInt, Int: n} }
-func instant(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
+func text(s string) sql.Value           { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+func integer(n int64) sql.Value         { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
 
 func varchar(name string, length int) sql.Column {
 	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
@@ -134,19 +134,19 @@ func column(name string, t sql.Type) sql.Column {
 	return sql.Column{Name: name, Type: t, Length: t.Width()}
 }
 
-// pages streams the rows of a query, one vgroup after another. It prefetches the next page
+// pageStream streams the rows of a query, one vgroup after another. It prefetches the next page
 // while the current one is written. Each request carries the position at which the previous
 // page ended, so a new leader can resume the scan.
-type pages struct {
-	engine  *Engine
-	request *request
-	work    *work
-	shape   *part      // the columns of every page, without rows
-	groups  []id.Group // unfinished vgroups; the current one is first
-	parts   []*part    // next page of each vgroup; nil while it is being fetched
-	coming  chan page  // prefetched page of groups[0]; nil if no fetch is pending
-	skip    uint64     // remaining OFFSET
-	left    uint64     // remaining LIMIT
+type pageStream struct {
+	engine   *Engine
+	request  *request
+	work     *work
+	layout   *part      // the columns of every page, without rows
+	groups   []id.Group // unfinished vgroups; the current one is first
+	parts    []*part    // next page of each vgroup; nil while it is being fetched
+	prefetch chan page  // prefetched page of groups[0]; nil if no fetch is pending
+	skip     uint64     // remaining OFFSET
+	left     uint64     // remaining LIMIT
 }
 
 type page struct {
@@ -158,13 +158,13 @@ type page struct {
 // prefetched page, each in encoded and decoded form.
 const pageShare = 4 * pageBytes
 
-// open fetches the first page from each vgroup that holds the table.
-func (e *Engine) open(ctx context.Context, w *work, q *sql.Select, r *request, groups []id.Group) (*pages, error) {
-	found, parts, err := e.first(ctx, r, groups)
+// openPages fetches the first page from each vgroup that holds the table.
+func (e *Engine) openPages(ctx context.Context, w *work, q *sql.Select, r *request, groups []id.Group) (*pageStream, error) {
+	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
 	}
-	s := &pages{engine: e, request: r, work: w, groups: found, parts: parts, shape: parts[0].shape(), left: math.MaxUint64}
+	s := &pageStream{engine: e, request: r, work: w, groups: found, parts: parts, layout: parts[0].emptyClone(), left: math.MaxUint64}
 	if q.Limit != nil {
 		s.skip, s.left = q.Limit.Offset, q.Limit.Count
 	}
@@ -174,16 +174,16 @@ func (e *Engine) open(ctx context.Context, w *work, q *sql.Select, r *request, g
 	return s, err
 }
 
-// first runs r on r.group and, if it names a super table, on all other groups. It returns the
+// firstParts runs r on r.group and, if it names a super table, on all other groups. It returns the
 // groups that it queried and their parts.
-func (e *Engine) first(ctx context.Context, r *request, groups []id.Group) ([]id.Group, []*part, error) {
+func (e *Engine) firstParts(ctx context.Context, r *request, groups []id.Group) ([]id.Group, []*part, error) {
 	p, err := e.part(ctx, r)
 	if err != nil {
 		return nil, nil, err
 	}
-	asked, parts := []id.Group{r.group}, []*part{p}
+	queried, parts := []id.Group{r.group}, []*part{p}
 	if !p.super {
-		return asked, parts, nil
+		return queried, parts, nil
 	}
 	others := slices.DeleteFunc(slices.Clone(groups), func(g id.Group) bool { return g == r.group })
 	more, err := e.parts(ctx, r, others)
@@ -191,15 +191,15 @@ func (e *Engine) first(ctx context.Context, r *request, groups []id.Group) ([]id
 		return nil, nil, err
 	}
 	for _, other := range more {
-		if p.cut == nil && other.cut == nil && !alike(p, other) {
+		if p.splitAt == nil && other.splitAt == nil && !sameLayout(p, other) {
 			return nil, nil, errAltered
 		}
 	}
-	return append(asked, others...), append(parts, more...), nil
+	return append(queried, others...), append(parts, more...), nil
 }
 
-// shape returns an empty part with the columns of p.
-func (p *part) shape() *part {
+// emptyClone returns an empty part with the columns of p.
+func (p *part) emptyClone() *part {
 	s := &part{columns: make([]sql.Values, len(p.columns)), keys: p.keys, precision: p.precision}
 	for i := range s.columns {
 		s.columns[i].Column = p.columns[i].Column
@@ -207,24 +207,24 @@ func (p *part) shape() *part {
 	return s
 }
 
-// alike reports whether two parts have the same columns. It compares names as well as types:
+// sameLayout reports whether two parts have the same columns. It compares names as well as types:
 // a vgroup that was offline may still have an old super table that has since been recreated
 // with a different column order.
-func alike(a, b *part) bool {
+func sameLayout(a, b *part) bool {
 	return slices.EqualFunc(a.columns, b.columns, func(a, b sql.Values) bool { return a.Type == b.Type && a.Name == b.Name }) && a.keys == b.keys
 }
 
 // page returns the next page, ignoring limits, or nil after the last. ctx is also used to
 // prefetch the following page, and must stay valid until that has arrived.
-func (s *pages) page(ctx context.Context) (*part, error) {
+func (s *pageStream) page(ctx context.Context) (*part, error) {
 	if len(s.groups) == 0 {
 		return nil, nil
 	}
-	if s.coming != nil {
+	if s.prefetch != nil {
 		var p page
 		select {
-		case p = <-s.coming:
-			s.coming = nil
+		case p = <-s.prefetch:
+			s.prefetch = nil
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -242,27 +242,27 @@ func (s *pages) page(ctx context.Context) (*part, error) {
 	next := *s.request
 	next.group, next.after = s.groups[0], p.more
 	next.share = nil // its memory is part of pageShare
-	coming := make(chan page, 1)
-	s.coming = coming
-	s.work.running.Go(func() { coming <- s.fetch(ctx, &next) })
+	prefetch := make(chan page, 1)
+	s.prefetch = prefetch
+	s.work.running.Go(func() { prefetch <- s.fetch(ctx, &next) })
 	return p, nil
 }
 
 // fetch requests a page other than the first.
-func (s *pages) fetch(ctx context.Context, r *request) page {
-	ctx, cancel := context.WithTimeoutCause(ctx, s.engine.config.MaxWait, outcome.ErrWaited)
+func (s *pageStream) fetch(ctx context.Context, r *request) page {
+	ctx, cancel := context.WithTimeoutCause(ctx, s.engine.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	ctx, done := s.work.during(ctx)
+	ctx, done := s.work.childContext(ctx)
 	defer done()
 	p, err := s.engine.part(ctx, r)
-	if err == nil && !alike(s.shape, p) {
+	if err == nil && !sameLayout(s.layout, p) {
 		err = errAltered
 	}
 	return page{p, s.work.abortCause(err)}
 }
 
 // next returns the next non-empty page after applying OFFSET and LIMIT, or nil after the last.
-func (s *pages) next(ctx context.Context) (*part, error) {
+func (s *pageStream) next(ctx context.Context) (*part, error) {
 	for s.left > 0 {
 		p, err := s.page(ctx)
 		if p == nil || err != nil {
@@ -273,7 +273,7 @@ func (s *pages) next(ctx context.Context) (*part, error) {
 		count := min(s.left, uint64(p.rows)-from)
 		s.left -= count
 		if count < uint64(p.rows) {
-			cutPart(p, int(from), int(from+count))
+			sliceRows(p, int(from), int(from+count))
 		}
 		if p.rows > 0 {
 			return p, nil
@@ -285,11 +285,11 @@ func (s *pages) next(ctx context.Context) (*part, error) {
 // rows runs a non-aggregate query. Rows in storage order are streamed page by page. Rows that
 // need sorting, deduplication or per-partition limits are collected first.
 func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
-	s, err := e.open(ctx, w, q, r, groups)
+	s, err := e.openPages(ctx, w, q, r, groups)
 	if err != nil {
 		return nil, err
 	}
-	if q.Distinct || s.shape.keys > 0 || partitioned(q) {
+	if q.Distinct || s.layout.keys > 0 || hasPartitionColumns(q) {
 		return s.collect(ctx, q)
 	}
 	// Later pages must not be bound by the deadline of this call.
@@ -297,7 +297,7 @@ func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, g
 	if err != nil {
 		return nil, err
 	}
-	result := &Result{Columns: s.shape.columns, Precision: s.shape.precision}
+	result := &Result{Columns: s.layout.columns, Precision: s.layout.precision}
 	if p != nil {
 		result.Columns, result.Rows, result.rest = p.columns, p.rows, s
 	}
@@ -305,8 +305,8 @@ func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, g
 }
 
 // collect reads all pages into a collection and returns its final result.
-func (s *pages) collect(ctx context.Context, q *sql.Select) (*Result, error) {
-	c, err := newCollection(q, s.shape, s.work.share)
+func (s *pageStream) collect(ctx context.Context, q *sql.Select) (*Result, error) {
+	c, err := newCollection(q, s.layout, s.work.share)
 	if err != nil {
 		return nil, err
 	}

@@ -30,59 +30,59 @@ const (
 // once per table (but see allowsAllTables), and so does every handler that returns data without
 // a statement. Forwarded requests are not checked again, because only the coordinator knows
 // the user.
-func (e *Engine) Allow(ctx context.Context, s Session, what fmt.Stringer, needs ...sql.Permission) error {
-	err := e.check(ctx, s, what, needs)
+func (e *Engine) Allow(ctx context.Context, s Session, description fmt.Stringer, needs ...sql.Permission) error {
+	err := e.check(ctx, s, description, needs)
 	if err != nil {
-		err = e.checkAgain(ctx, s, what, needs, err)
-		e.auditRefusal(s, what, needs, err)
+		err = e.recheckAfterRefresh(ctx, s, description, needs, err)
+		e.auditRefusal(s, description, needs, err)
 	}
 	return err
 }
 
-// checkAgain repeats a check that has failed with err, if there is newer metadata.
-func (e *Engine) checkAgain(ctx context.Context, s Session, what fmt.Stringer, needs []sql.Permission, err error) error {
-	now, last := time.Now().UnixNano(), e.asked.Load()
-	if now-last < int64(minRefreshInterval) || !e.asked.CompareAndSwap(last, now) {
+// recheckAfterRefresh repeats a check that has failed with err, if there is newer metadata.
+func (e *Engine) recheckAfterRefresh(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission, err error) error {
+	now, last := time.Now().UnixNano(), e.lastRefresh.Load()
+	if now-last < int64(minRefreshInterval) || !e.lastRefresh.CompareAndSwap(last, now) {
 		return err
 	}
 	before := e.cluster.View().Index
-	waiting, cancel := context.WithTimeout(ctx, refreshTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	if v, failed := e.cluster.Refresh(waiting); failed == nil && v.Index > before {
-		return e.check(ctx, s, what, needs)
+	if v, refreshErr := e.cluster.Refresh(waitCtx); refreshErr == nil && v.Index > before {
+		return e.check(ctx, s, description, needs)
 	}
 	return err
 }
 
-func (e *Engine) check(ctx context.Context, s Session, what fmt.Stringer, needs []sql.Permission) error {
-	if q, ok := what.(*sql.AlterUser); ok && q.Password != "" && s.Token {
+func (e *Engine) check(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission) error {
+	if q, ok := description.(*sql.AlterUser); ok && q.Password != "" && s.Token {
 		return &sql.Error{Code: CodeDenied, Text: "Permission denied: a token cannot change a password: send the statement with your user name and current password"}
 	}
 	u, known := e.cluster.View().User(s.User)
 	if u.Super {
-		return e.checkDatabases(s, what, needs)
+		return e.checkDatabases(s, description, needs)
 	}
 	for _, n := range needs {
 		if !known {
-			return denied(s, what, n)
+			return deniedError(s, description, n)
 		}
-		switch may, err := e.may(ctx, s, &u, n); {
+		switch may, err := e.hasRight(ctx, s, &u, n); {
 		case err != nil:
 			return err
 		case !may:
 			if n.Stable != "" && !u.MayWrite(inDatabase(s, n.On), n.Stable, "") {
 				n.On.Name = n.Stable // the grant that is missing
 			}
-			return denied(s, what, n)
+			return deniedError(s, description, n)
 		}
 	}
-	return e.checkDatabases(s, what, needs)
+	return e.checkDatabases(s, description, needs)
 }
 
 // checkDatabases enforces the read-only mode and the schema ownership of databases, which
 // apply to every account.
-func (e *Engine) checkDatabases(s Session, what fmt.Stringer, needs []sql.Permission) error {
-	if _, shows := what.(*sql.Show); shows || s.Pipe { // SHOW DROPPED TABLES needs WRITE, but only reads
+func (e *Engine) checkDatabases(s Session, description fmt.Stringer, needs []sql.Permission) error {
+	if _, shows := description.(*sql.Show); shows || s.Pipe { // SHOW DROPPED TABLES needs WRITE, but only reads
 		return nil
 	}
 	view := e.cluster.View()
@@ -92,7 +92,7 @@ func (e *Engine) checkDatabases(s Session, what fmt.Stringer, needs []sql.Permis
 				"Permission denied: database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", db.Name, &sql.ReadOnly{Database: db.Name})}
 		}
 	}
-	if q, ok := what.(*sql.AlterTable); ok && (q.Action == sql.AlterDrop || q.Action == sql.AlterRename) {
+	if q, ok := description.(*sql.AlterTable); ok && (q.Action == sql.AlterDrop || q.Action == sql.AlterRename) {
 		if name := inDatabase(s, q.Table); !view.OwnsSchema(name) {
 			return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
 				"Permission denied: database %s is replicated, and only its schema owner %s may drop or rename columns and tags. "+
@@ -113,8 +113,8 @@ func (e *Engine) userOf(s Session) mnode.User {
 	return u
 }
 
-// may reports whether u, which is not a super user, has the right n.
-func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
+// hasRight reports whether u, which is not a super user, has the right n.
+func (e *Engine) hasRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
 	switch n.Right {
 	case sql.RightNone:
 		return true, nil
@@ -131,28 +131,28 @@ func (e *Engine) may(ctx context.Context, s Session, u *mnode.User, n sql.Permis
 	case sql.RightReadAll:
 		return u.MayRead("", "", ""), nil
 	case sql.RightRead, sql.RightWrite, sql.RightDescribe:
-		return e.mayTouch(ctx, s, u, n)
+		return e.hasTableRight(ctx, s, u, n)
 	}
 	return false, nil
 }
 
 // granted reports whether u has right r on a table whose super table is stable.
-func granted(u *mnode.User, r sql.Right, database, table, of string) bool {
+func granted(u *mnode.User, r sql.Right, database, table, stable string) bool {
 	switch r {
 	case sql.RightRead:
-		return u.MayRead(database, table, of)
+		return u.MayRead(database, table, stable)
 	case sql.RightWrite:
-		return u.MayWrite(database, table, of)
+		return u.MayWrite(database, table, stable)
 	}
-	return u.MaySee(database, table, of)
+	return u.MaySee(database, table, stable)
 }
 
-// mayTouch checks a right on a database or table. It looks up the table's super table only if
+// hasTableRight checks a right on a database or table. It looks up the table's super table only if
 // that can affect the result.
 //
 // USING must name a super table that the account may write, or the one that the table belongs
 // to. Any other could reveal its columns in an error, or get a new child.
-func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
+func (e *Engine) hasTableRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
 	database, table := inDatabase(s, n.On), n.On.Name
 	mayUse := n.Stable == "" || granted(u, n.Right, database, n.Stable, "")
 	switch {
@@ -164,15 +164,15 @@ func (e *Engine) mayTouch(ctx context.Context, s Session, u *mnode.User, n sql.P
 	case table == "" || !u.ByTable(database):
 		return false, nil
 	}
-	of, exists, err := e.lookupSuperTable(ctx, database, table)
+	stable, exists, err := e.lookupSuperTable(ctx, database, table)
 	if !exists {
 		return err == nil && n.Stable != "" && mayUse, err
 	}
-	return err == nil && (mayUse || of == n.Stable) && granted(u, n.Right, database, table, of), err
+	return err == nil && (mayUse || stable == n.Stable) && granted(u, n.Right, database, table, stable), err
 }
 
-// denied returns a permission error that names the user, the missing right and how to grant it.
-func denied(s Session, what fmt.Stringer, n sql.Permission) error {
+// deniedError returns a permission error that names the user, the missing right and how to grant it.
+func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 	on := sql.Scope{Database: inDatabase(s, n.On), Table: n.On.Name}
 	lacks := "is not a super user, which this requires"
 	switch n.Right {
@@ -189,16 +189,16 @@ func denied(s Session, what fmt.Stringer, n sql.Permission) error {
 	case sql.RightWrite:
 		lacks = fmt.Sprintf("has no WRITE on %s (GRANT WRITE ON %s TO %s)", on, on, s.User)
 	}
-	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s %s%s", s.User, lacks, quoteRequest(what))}
+	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s %s%s", s.User, lacks, quoteRequest(description))}
 }
 
 // quoteRequest returns the end of a refusal's text.
-func quoteRequest(what fmt.Stringer) string { return ": " + shorten(what.String(), 100) }
+func quoteRequest(description fmt.Stringer) string { return ": " + shorten(description.String(), 100) }
 
 // lookupSuperTable reports whether a table or super table exists, and returns its super table, if any.
 // It uses the local replica only if that has the table and is up to date, because a lagging
 // replica may still have a dropped table of that name.
-func (e *Engine) lookupSuperTable(ctx context.Context, database, table string) (of string, exists bool, err error) {
+func (e *Engine) lookupSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
 	db, err := e.database(ctx, database)
 	if errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
 		return "", false, nil
@@ -208,37 +208,37 @@ func (e *Engine) lookupSuperTable(ctx context.Context, database, table string) (
 	}
 	g := shardOf(table, db.Groups)
 	if v, ok := e.cluster.Vnode(g); ok && e.cluster.UpToDate(g) {
-		if of, exists = parentIn(v, table); exists {
-			return of, true, nil
+		if stable, exists = superTableIn(v, table); exists {
+			return stable, true, nil
 		}
 	}
-	return e.askMadeOf(ctx, db, table)
+	return e.fetchSuperTable(ctx, db, table)
 }
 
-// askMadeOf is like lookupSuperTable, but always queries the leader of the table's vgroup.
-func (e *Engine) askMadeOf(ctx context.Context, db mnode.Database, table string) (of string, exists bool, err error) {
-	p, err := e.forward(ctx, shardOf(table, db.Groups), MethodMadeOf, []byte(table), nil)
+// fetchSuperTable is like lookupSuperTable, but always queries the leader of the table's vgroup.
+func (e *Engine) fetchSuperTable(ctx context.Context, db mnode.Database, table string) (stable string, exists bool, err error) {
+	p, err := e.forward(ctx, shardOf(table, db.Groups), MethodSuperTable, []byte(table), nil)
 	if err != nil || p.rows == 0 || len(p.columns) == 0 {
 		return "", false, err
 	}
 	return p.columns[0].Value(0).Text, true, nil
 }
 
-// currentMadeOf is askMadeOf for a database that may be switching to new vgroups.
-func (e *Engine) currentMadeOf(ctx context.Context, database, table string) (of string, exists bool, err error) {
-	err = e.routed(ctx, func() error {
+// currentSuperTable is fetchSuperTable for a database that may be switching to new vgroups.
+func (e *Engine) currentSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
+	err = e.retryOnReroute(ctx, func() error {
 		db, err := e.database(ctx, database)
 		if err == nil {
-			of, exists, err = e.askMadeOf(ctx, db, table)
+			stable, exists, err = e.fetchSuperTable(ctx, db, table)
 		}
 		return err
 	})
-	return of, exists, err
+	return stable, exists, err
 }
 
-// madeOfHere returns one row with the name of the table's super table, which is empty if it
+// handleSuperTable returns one row with the name of the table's super table, which is empty if it
 // has none. It returns no row if the table does not exist.
-func (e *Engine) madeOfHere(ctx context.Context, g id.Group, table []byte) (*part, error) {
+func (e *Engine) handleSuperTable(ctx context.Context, g id.Group, table []byte) (*part, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup
@@ -247,21 +247,21 @@ func (e *Engine) madeOfHere(ctx context.Context, g id.Group, table []byte) (*par
 		return nil, err
 	}
 	t := newTable(varchar("stable_name", vnode.MaxNameBytes))
-	if of, exists := parentIn(v, string(table)); exists {
-		t.add(text(of))
+	if stable, exists := superTableIn(v, string(table)); exists {
+		t.add(text(stable))
 	}
 	return t, nil
 }
 
-func parentIn(v *vnode.Vnode, table string) (of string, exists bool) {
+func superTableIn(v *vnode.Vnode, table string) (stable string, exists bool) {
 	if t := v.Table(table); t != nil {
-		return superOf(t), true
+		return superTableName(t), true
 	}
 	return "", v.Stable(table) != nil
 }
 
-// superOf returns the name of t's super table, or "" if it has none.
-func superOf(t *vnode.Table) string {
+// superTableName returns the name of t's super table, or "" if it has none.
+func superTableName(t *vnode.Table) string {
 	if t.Stable == nil {
 		return ""
 	}

@@ -13,16 +13,16 @@ import (
 )
 
 // metadataCluster provides only metadata: view is this host's, and newest is the mnode leader's.
-type recordCluster struct {
+type metadataCluster struct {
 	Cluster
 	view, newest *mnode.View
-	asked        int
+	refreshes    int
 }
 
-func (c *recordCluster) View() *mnode.View { return c.view }
+func (c *metadataCluster) View() *mnode.View { return c.view }
 
-func (c *recordCluster) Refresh(context.Context) (*mnode.View, error) {
-	c.asked++
+func (c *metadataCluster) Refresh(context.Context) (*mnode.View, error) {
+	c.refreshes++
 	if c.newest == nil {
 		return nil, errors.New("no master")
 	}
@@ -44,30 +44,30 @@ func code(err error) sql.Code {
 
 // A right that was just granted through another host takes effect here. Without an mnode leader,
 // the host uses its local metadata. Repeated denials cause at most ten refreshes per second.
-func TestAllowAsksBeforeItRefuses(t *testing.T) {
+func TestAllowRefreshesBeforeDenying(t *testing.T) {
 	read := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: "plant", Name: "pumps"}}
 	granted := withGrants(mnode.Grant{Database: "plant", Read: true})
 	granted.Index = 2
-	c := &recordCluster{view: withGrants(), newest: granted}
+	c := &metadataCluster{view: withGrants(), newest: granted}
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))
 	joe, what := Session{User: "joe"}, &sql.Show{Kind: sql.ShowTables}
-	if err := e.Allow(t.Context(), joe, what, read); err != nil || c.asked != 1 {
-		t.Errorf("granted elsewhere: got %v after %d refreshes, want nil after 1", err, c.asked)
+	if err := e.Allow(t.Context(), joe, what, read); err != nil || c.refreshes != 1 {
+		t.Errorf("granted elsewhere: got %v after %d refreshes, want nil after 1", err, c.refreshes)
 	}
-	c.view, c.newest, c.asked = withGrants(), nil, 0
+	c.view, c.newest, c.refreshes = withGrants(), nil, 0
 	e = New(Config{}, c, slog.New(slog.DiscardHandler))
 	for range 100 {
 		if err := e.Allow(t.Context(), joe, what, read); code(err) != CodeDenied {
 			t.Fatalf("got %v, want a refusal", err)
 		}
 	}
-	if c.asked > 10 {
-		t.Errorf("100 denials caused %d refreshes", c.asked)
+	if c.refreshes > 10 {
+		t.Errorf("100 denials caused %d refreshes", c.refreshes)
 	}
 }
 
 func TestAllow(t *testing.T) {
-	c := &recordCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true})}
+	c := &metadataCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true})}
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))
 	for _, x := range []struct {
 		name, user, database string
@@ -89,22 +89,22 @@ func TestAllow(t *testing.T) {
 }
 
 // isolatedHost has a replica with a table t, and cannot reach a leader.
-type away struct {
-	*lostGroup
+type isolatedHost struct {
+	*leaderlessGroup
 	view     *mnode.View
 	upToDate bool
 }
 
-func (a *away) View() *mnode.View                            { return a.view }
-func (a *away) Refresh(context.Context) (*mnode.View, error) { return a.view, nil }
-func (a *away) UpToDate(id.Group) bool                       { return a.upToDate }
+func (a *isolatedHost) View() *mnode.View                            { return a.view }
+func (a *isolatedHost) Refresh(context.Context) (*mnode.View, error) { return a.view, nil }
+func (a *isolatedHost) UpToDate(id.Group) bool                       { return a.upToDate }
 
 // A right can depend on a table's super table. A lagging replica may have an older table of the
 // same name, so the lookup must not use it.
-func TestOldReplicaGivesNoRight(t *testing.T) {
-	l := &lostGroup{keeps: 9}
+func TestSuperTableLookupIgnoresStaleReplica(t *testing.T) {
+	l := &leaderlessGroup{applyLimit: 9}
 	l.open(t)
-	a := &away{lostGroup: l, view: &mnode.View{Databases: []mnode.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
+	a := &isolatedHost{leaderlessGroup: l, view: &mnode.View{Databases: []mnode.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
 	e := New(Config{}, a, slog.New(slog.DiscardHandler))
 	if _, exists, err := e.lookupSuperTable(t.Context(), "plant", "t"); exists || err == nil {
 		t.Errorf("lagging replica: got %v, %v, want an error", exists, err)
@@ -117,7 +117,7 @@ func TestOldReplicaGivesNoRight(t *testing.T) {
 
 // BenchmarkAllow measures the permission check that precedes parsing a table of an INSERT.
 func BenchmarkAllow(b *testing.B) {
-	c := &recordCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true, Write: true})}
+	c := &metadataCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true, Write: true})}
 	e := New(Config{}, c, slog.New(slog.DiscardHandler))
 	needs := []sql.Permission{{Right: sql.RightWrite, On: sql.TableName{Database: "plant", Name: "pumps"}}}
 	what := &sql.Insert{}
@@ -130,16 +130,16 @@ func BenchmarkAllow(b *testing.B) {
 }
 
 // currentHost is a host whose replicas are up to date.
-type currentHost struct{ *laggard }
+type currentHost struct{ *testHost }
 
 func (currentHost) UpToDate(id.Group) bool { return true }
 
 // An account learns nothing about a super table by naming it in USING.
 func TestUsingNeedsTheSuperTable(t *testing.T) {
-	leader := newLaggard(t, nil)
-	leader.all(t, "CREATE STABLE secret (ts TIMESTAMP, salary INT) TAGS (k INT); CREATE STABLE guest (ts TIMESTAMP, v INT) TAGS (k INT); "+
+	leader := newTestHost(t, nil)
+	leader.mustRun(t, "CREATE STABLE secret (ts TIMESTAMP, salary INT) TAGS (k INT); CREATE STABLE guest (ts TIMESTAMP, v INT) TAGS (k INT); "+
 		"CREATE TABLE mine USING guest TAGS (1) shared USING secret TAGS (1)")
-	l := newLaggard(t, leader)
+	l := newTestHost(t, leader)
 	l.catchUp(t)
 	e := New(Config{Boot: 78}, currentHost{l}, slog.New(slog.DiscardHandler))
 	l.view.Users = slices.Insert(l.view.Users, 0, mnode.User{Name: "joe", Grants: []mnode.Grant{

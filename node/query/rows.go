@@ -17,25 +17,25 @@ const pageBytes = 1 << 20
 
 // rowPlan is a compiled non-aggregate query for one vgroup.
 type rowPlan struct {
-	src        *source
-	where      *where
-	scope      *rowScope
-	out        []output
-	keys       []sortKey // positions in out
-	distinct   bool
-	tags       bool             // SELECT TAGS
-	byScan     bool             // the scan order is the requested order
-	descending bool             // scan direction
-	limit      int              // maximum rows needed from this vgroup; negative means all
-	each       int              // maximum rows needed from each table; zero means all
-	partitions *partitionLimits // nil if there are no per-partition limits
-	gone       func() bool
+	src           *source
+	where         *where
+	scope         *rowScope
+	out           []output
+	keys          []sortKey // positions in out
+	distinct      bool
+	tags          bool             // SELECT TAGS
+	scanOrdered   bool             // the scan order is the requested order
+	descending    bool             // scan direction
+	limit         int              // maximum rows needed from this vgroup; negative means all
+	perTableLimit int              // maximum rows needed from each table; zero means all
+	partitions    *partitionLimits // nil if there are no per-partition limits
+	cancelled     func() bool
 }
 
 // output is one result column. Plain table columns are copied in bulk instead of evaluated.
 type output struct {
 	operand
-	copied int // column index in the batch, or copyTime, or copyNever to evaluate it
+	copyFrom int // column index in the batch, or copyTime, or copyNever to evaluate it
 }
 
 const (
@@ -52,7 +52,7 @@ type sortKey struct {
 func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	scope := newRowScope(src)
 	k.scope = scope
-	p := &rowPlan{src: src, scope: scope, limit: wantedRows(q), distinct: q.Distinct, tags: q.Tags, gone: k.gone}
+	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tags: q.Tags, cancelled: k.cancelled}
 	var err error
 	if p.where, err = k.where(scope, q.Where); err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 			return nil, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf("Invalid parameters: more than %d columns in a result", sql.MaxColumns)}
 		}
 	}
-	if partitioned(q) {
+	if hasPartitionColumns(q) {
 		if err := k.limitPartitions(p, q); err != nil {
 			return nil, err
 		}
@@ -77,10 +77,10 @@ func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	return p, p.checkTags()
 }
 
-// wantedRows returns the maximum number of rows needed from each vgroup, or -1 for all.
-func wantedRows(q *sql.Select) int {
-	const most = 1 << 40
-	if q.Limit == nil || q.Distinct || q.Limit.Count > most || q.Limit.Offset > most {
+// pushdownRowLimit returns the maximum number of rows needed from each vgroup, or -1 for all.
+func pushdownRowLimit(q *sql.Select) int {
+	const maxLimit = 1 << 40
+	if q.Limit == nil || q.Distinct || q.Limit.Count > maxLimit || q.Limit.Offset > maxLimit {
 		return -1
 	}
 	return int(q.Limit.Count + q.Limit.Offset)
@@ -89,8 +89,8 @@ func wantedRows(q *sql.Select) int {
 // output compiles one item of the select list, expanding * to all columns.
 func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 	if star, ok := item.Expr.(*sql.Star); ok {
-		if !p.src.names(star.Table) {
-			return noColumn(&sql.Ref{Name: star.Table + ".*"})
+		if !p.src.matchesQualifier(star.Table) {
+			return noColumnError(&sql.Ref{Name: star.Table + ".*"})
 		}
 		all := append([]sql.Column{p.src.schema.Time}, p.src.schema.Live()...)
 		if p.tags {
@@ -111,13 +111,13 @@ func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 	if err != nil {
 		return err
 	}
-	out := output{operand: o, copied: copyNever}
+	out := output{operand: o, copyFrom: copyNever}
 	if r, ok := item.Expr.(*sql.Ref); ok {
 		if i, isColumn := p.scope.byName[r.Name]; isColumn {
-			out.copied = i
+			out.copyFrom = i
 		}
 		if p.src.isTime(r) {
-			out.copied = copyTime
+			out.copyFrom = copyTime
 		}
 	}
 	out.column.Name = item.Name()
@@ -133,22 +133,22 @@ func (k *compiler) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 		r, ok := q.OrderBy[0].Expr.(*sql.Ref)
 		if ok && p.src.isTime(r) {
 			p.descending = q.OrderBy[0].Desc
-			p.byScan = len(q.OrderBy) == 1 || p.src.table != nil // timestamps are unique within a table
+			p.scanOrdered = len(q.OrderBy) == 1 || p.src.table != nil // timestamps are unique within a table
 		}
 	} else {
-		p.byScan = true
+		p.scanOrdered = true
 	}
-	if p.byScan && (p.src.table != nil && p.partitions == nil || len(q.OrderBy) == 0) {
+	if p.scanOrdered && (p.src.table != nil && p.partitions == nil || len(q.OrderBy) == 0) {
 		return nil
 	}
 	for _, o := range q.OrderBy {
-		at := k.sortsByOutput(o.Expr, names)
+		at := k.outputIndex(o.Expr, names)
 		if at < 0 {
 			key, err := k.compile(o.Expr)
 			if err != nil {
 				return err
 			}
-			p.out = append(p.out, output{operand: key, copied: copyNever})
+			p.out = append(p.out, output{operand: key, copyFrom: copyNever})
 		} else {
 			p.out = append(p.out, p.out[at])
 		}
@@ -157,8 +157,8 @@ func (k *compiler) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	return nil
 }
 
-// sortsByOutput returns the index of the output that e names by alias, text or position, or -1.
-func (k *compiler) sortsByOutput(e sql.Expr, names []string) int {
+// outputIndex returns the index of the output that e names by alias, text or position, or -1.
+func (k *compiler) outputIndex(e sql.Expr, names []string) int {
 	if l, ok := e.(*sql.Literal); ok && l.Value.Type == sql.TypeBigInt && l.Value.Int >= 1 && l.Value.Int <= int64(len(names)) {
 		return int(l.Value.Int) - 1
 	}
@@ -178,13 +178,13 @@ const noName = "\x00"
 
 // These end a scan early.
 var (
-	errEnough = errors.New("enough rows")
-	errPage   = errors.New("a page is full")
+	errLimitReached = errors.New("enough rows")
+	errPageFull     = errors.New("a page is full")
 )
 
 // run returns one page of a vgroup's rows, starting behind the position after. Across pages,
 // every row that exists for the whole query is returned exactly once.
-func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, taken *memory.Reservation) (*part, error) {
+func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, reservation *memory.Reservation) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: make([]sql.Values, len(p.out)), keys: len(p.keys)}
 	for i := range p.out {
 		result.columns[i].Column = p.out[i].column
@@ -193,46 +193,46 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, 
 	if err != nil {
 		return nil, err
 	}
-	var given uint64
+	var returned uint64
 	if after != nil {
-		given = after.given
+		returned = after.returned
 	}
 	left := p.limit
 	if len(p.keys) == 0 && left > 0 {
-		left -= int(min(given, uint64(left)))
+		left -= int(min(returned, uint64(left)))
 	}
 	if p.where.empty() || left == 0 || (p.src.table != nil && !p.where.table(p.src.table)) {
 		return result, nil
 	}
 	scanBytes := p.scope.batchBytes()
-	if err := taken.Need(ctx, scanBytes); err != nil {
+	if err := reservation.Need(ctx, scanBytes); err != nil {
 		return nil, err
 	}
 	take := func(t *vnode.Table, rows *sql.Rows) error {
 		for from, step := 0, max(1, pageBytes/width); from < rows.Len(); from += step {
 			to := min(rows.Len(), from+step)
-			if err := taken.Need(ctx, scanBytes+2*int64(result.bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
+			if err := reservation.Need(ctx, scanBytes+2*int64(result.bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
 				return err
 			}
 			if p.collect(result, t, rows, from, to); left > 0 && len(p.keys) == 0 && result.rows >= left {
-				return errEnough
+				return errLimitReached
 			}
 			if p.fillsPage(result) {
-				result.more = &scanPosition{table: t.Name, time: rows.Timestamps[to-1], given: given + uint64(result.rows)}
-				return errPage
+				result.more = &scanPosition{table: t.Name, time: rows.Timestamps[to-1], returned: returned + uint64(result.rows)}
+				return errPageFull
 			}
 		}
 		return nil
 	}
 	for _, request := range p.requests(after) {
-		if left > 0 && (p.byScan || len(p.keys) == 0) {
+		if left > 0 && (p.scanOrdered || len(p.keys) == 0) {
 			request.Limit = left
 		}
-		if p.each > 0 {
-			request.Limit = p.each
+		if p.perTableLimit > 0 {
+			request.Limit = p.perTableLimit
 		}
 		err := p.scan(ctx, v, request, take)
-		if errors.Is(err, errEnough) || errors.Is(err, errPage) {
+		if errors.Is(err, errLimitReached) || errors.Is(err, errPageFull) {
 			break
 		}
 		if err != nil {
@@ -241,7 +241,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, 
 	}
 	p.prune(result)
 	if left >= 0 && result.rows > left {
-		cutPart(result, 0, left)
+		sliceRows(result, 0, left)
 	}
 	return result, causeOr(ctx, nil)
 }
@@ -258,7 +258,7 @@ func (p *rowPlan) fillsPage(result *part) bool {
 // requests returns the scans that resume behind the position after: one for the rest of that
 // table and, for a super table, one for the following tables.
 func (p *rowPlan) requests(after *scanPosition) []vnode.ScanRequest {
-	all := vnode.ScanRequest{Table: p.src.name, Shape: p.src.schema.Shape(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
+	all := vnode.ScanRequest{Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
 	}
@@ -276,7 +276,7 @@ func (p *rowPlan) requests(after *scanPosition) []vnode.ScanRequest {
 	if p.descending {
 		rest.Range.To = after.time
 	} else {
-		rest.Range.From = following(after.time)
+		rest.Range.From = nextTimestamp(after.time)
 	}
 	if p.src.table == nil {
 		rest.Tables = func(t *vnode.Table) bool { return t.Name == after.table && p.where.table(t) }
@@ -297,32 +297,32 @@ func (p *rowPlan) prune(r *part) {
 		distinct(r)
 	}
 	if p.partitions != nil {
-		p.partitions.thin(r)
+		p.partitions.prune(r)
 	}
 	if len(p.keys) > 0 && p.limit >= 0 && r.rows > p.limit {
 		sortPart(r, p.keys)
-		cutPart(r, 0, p.limit)
+		sliceRows(r, 0, p.limit)
 	}
 }
 
 // collect appends the rows [from, to) of a batch to a result.
 func (p *rowPlan) collect(result *part, t *vnode.Table, rows *sql.Rows, from, to int) {
-	c := &cursor{table: t, rows: rows, cancelled: p.gone}
+	c := &cursor{table: t, rows: rows, cancelled: p.cancelled}
 	for i := range p.out {
 		dst := &result.columns[i]
-		switch p.out[i].copied {
+		switch p.out[i].copyFrom {
 		case copyTime:
 			dst.Ints = append(dst.Ints, rows.Timestamps[from:to]...)
 		case copyNever:
 			for c.row = from; c.row < to; c.row++ {
-				if c.row%rowsAtOnce == 0 && c.isCancelled() {
+				if c.row%rowsPerCancelCheck == 0 && c.isCancelled() {
 					dst.AppendNulls(to - c.row) // the result is discarded
 					break
 				}
 				dst.AppendValue(p.out[i].eval(c))
 			}
 		default:
-			dst.Append(&rows.Columns[p.out[i].copied], from, to)
+			dst.Append(&rows.Columns[p.out[i].copyFrom], from, to)
 		}
 	}
 	result.rows += to - from
@@ -381,8 +381,8 @@ func (p *part) pick(rows []int) {
 	p.rows = len(rows)
 }
 
-// cutPart keeps rows [from, to).
-func cutPart(r *part, from, to int) {
+// sliceRows keeps rows [from, to).
+func sliceRows(r *part, from, to int) {
 	for i := range r.columns {
 		cut := sql.Values{Column: r.columns[i].Column}
 		cut.Append(&r.columns[i], from, to)

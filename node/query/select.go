@@ -11,17 +11,17 @@ import (
 
 // query runs a SELECT.
 func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
-	k := &compiler{moment: m, session: s, gone: cancelCheck(ctx)}
+	k := &compiler{moment: m, session: s, cancelled: cancelCheck(ctx)}
 	if q.From == nil {
 		var r *Result
-		err := e.compileInTurn(ctx, s, func() (err error) { r, err = k.constants(q); return err })
+		err := e.withCompileGate(ctx, s, func() (err error) { r, err = k.selectConstants(q); return err })
 		return r, causeOr(ctx, err)
 	}
 	if q.From.Query != nil {
 		return nil, unsupported("a subquery in FROM")
 	}
 	name := inDatabase(s, q.From.Table)
-	if q.Tags && aggregates(q) {
+	if q.Tags && isAggregateQuery(q) {
 		return nil, unsupported("SELECT TAGS with aggregates")
 	}
 	if q.From.Table.Database == sql.InformationSchema {
@@ -38,7 +38,7 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Time
 		// The first group is the one that would hold a table of this name. If it is a
 		// super table, the other groups are asked too.
 		r := &request{group: shardOf(q.From.Table.Name, db.Groups), database: name, moment: m, text: text, parsed: q, share: w.share}
-		if aggregates(q) {
+		if isAggregateQuery(q) {
 			return e.aggregate(ctx, k, q, r, db.Groups)
 		}
 		return e.rows(ctx, w, q, r, db.Groups)
@@ -46,9 +46,9 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Time
 	return retryOnAlter(ctx, func() (*Result, error) { return e.withWork(ctx, s, len(text), run) })
 }
 
-// compileInTurn runs compile, which evaluates the constants of a query that needs no grant. One
+// withCompileGate runs compile, which evaluates the constants of a query that needs no grant. One
 // account gets half of the cores for that. compile must not wait for anything, so the gate cannot deadlock.
-func (e *Engine) compileInTurn(ctx context.Context, s Session, compile func() error) error {
+func (e *Engine) withCompileGate(ctx context.Context, s Session, compile func() error) error {
 	leave, err := enter(ctx, e.compiling, s, 1, "queries")
 	if err != nil {
 		return err
@@ -89,10 +89,10 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 	if err != nil {
 		return nil, err
 	}
-	k := &compiler{moment: r.moment, precision: db.Options.TimeUnit(), session: Session{Database: r.database}, gone: cancelCheck(ctx)}
+	k := &compiler{moment: r.moment, precision: db.Options.TimeUnit(), session: Session{Database: r.database}, cancelled: cancelCheck(ctx)}
 	var p *part
-	taken := &memory.Reservation{Share: r.share}
-	defer taken.Release()
+	reservation := &memory.Reservation{Share: r.share}
+	defer reservation.Release()
 	planned := &memory.Reservation{Share: r.share}
 	defer planned.Release()
 	if bytes := planFactor * int64(len(r.text)); bytes > memory.FirstShare/2 {
@@ -100,12 +100,12 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 			return nil, err
 		}
 	}
-	if aggregates(q) {
+	if isAggregateQuery(q) {
 		plan, err := k.planAggregates(src, q)
 		if err != nil {
 			return nil, err
 		}
-		p, err = plan.run(ctx, v, r.slice, taken)
+		p, err = plan.run(ctx, v, r.slice, reservation)
 		if err != nil {
 			return nil, err
 		}
@@ -114,12 +114,12 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 		if err != nil {
 			return nil, err
 		}
-		if p, err = plan.run(ctx, v, r.after, taken); err != nil {
+		if p, err = plan.run(ctx, v, r.after, reservation); err != nil {
 			return nil, err
 		}
 	}
 	p.precision = k.precision
-	return p, keep(ctx, taken, p)
+	return p, retainPart(ctx, reservation, p)
 }
 
 // sourceOf finds a table or super table in a replica.
@@ -133,15 +133,15 @@ func sourceOf(v *vnode.Vnode, from *sql.Source) (*source, error) {
 		src.stable, src.schema = st, st.Schema()
 		return src, nil
 	}
-	return nil, noTable(src.name)
+	return nil, noTableError(src.name)
 }
 
-func noTable(name string) error {
+func noTableError(name string) error {
 	return &sql.Error{Code: 0x2603, Text: "Table does not exist: " + name}
 }
 
-// constants answers a SELECT without FROM: one row.
-func (k *compiler) constants(q *sql.Select) (*Result, error) {
+// selectConstants answers a SELECT without FROM: one row.
+func (k *compiler) selectConstants(q *sql.Select) (*Result, error) {
 	k.scope = &listRow{} // a row without columns
 	if q.Where != nil || q.Window != nil || len(q.GroupBy)+len(q.PartitionBy)+len(q.OrderBy) > 0 {
 		return nil, &sql.Error{Code: sql.CodeSyntax, Text: "syntax error near \"SELECT\": FROM is missing"}
@@ -172,12 +172,12 @@ type source struct {
 // tags returns the tag columns of the source, if any.
 func (s *source) tags() []sql.Column { return s.schema.Tags() }
 
-// names reports whether the qualifier t in t.c refers to this source.
-func (s *source) names(t string) bool { return t == "" || t == s.name || t == s.alias }
+// matchesQualifier reports whether the qualifier t in t.c refers to this source.
+func (s *source) matchesQualifier(t string) bool { return t == "" || t == s.name || t == s.alias }
 
 // isTime reports whether r refers to the timestamp column.
 func (s *source) isTime(r *sql.Ref) bool {
-	return s.names(r.Table) && (r.Name == s.schema.Time.Name || r.Name == "_rowts" || r.Name == "_c0")
+	return s.matchesQualifier(r.Table) && (r.Name == s.schema.Time.Name || r.Name == "_rowts" || r.Name == "_c0")
 }
 
 // rowScope resolves names in expressions over rows, and records the columns to scan.
@@ -206,20 +206,20 @@ func (s *rowScope) batchBytes() int64 {
 	return 2 * int64(min(width*vnode.BatchRows, pageBytes))
 }
 
-func noColumn(r *sql.Ref) error {
+func noColumnError(r *sql.Ref) error {
 	return &sql.Error{Code: sql.CodeColumnName, Text: "Invalid column name: " + r.Name}
 }
 
 func (s *rowScope) ref(r *sql.Ref) (operand, error) {
 	switch {
-	case !s.src.names(r.Table):
-		return operand{}, noColumn(r)
+	case !s.src.matchesQualifier(r.Table):
+		return operand{}, noColumnError(r)
 	case isWindowName(r.Name):
-		return operand{}, noWindow(r)
+		return operand{}, noWindowError(r)
 	case s.src.isTime(r):
 		s.perRow = true
 		return operand{column: s.src.schema.Time, eval: func(c *cursor) sql.Value {
-			return instant(c.rows.Timestamps[c.row])
+			return timestampValue(c.rows.Timestamps[c.row])
 		}}, nil
 	case r.Name == "tbname":
 		return operand{column: varchar("tbname", vnode.MaxNameBytes), eval: func(c *cursor) sql.Value {
@@ -227,7 +227,7 @@ func (s *rowScope) ref(r *sql.Ref) (operand, error) {
 		}}, nil
 	}
 	if column, ok := s.live[r.Name]; ok {
-		i := s.wanted(column.Name)
+		i := s.addColumn(column.Name)
 		s.perRow = true
 		return operand{column: column, eval: func(c *cursor) sql.Value {
 			return c.rows.Columns[i].Value(c.row)
@@ -238,7 +238,7 @@ func (s *rowScope) ref(r *sql.Ref) (operand, error) {
 			return operand{column: tag, eval: func(c *cursor) sql.Value { return s.src.schema.Tag(c.table, i) }}, nil
 		}
 	}
-	return operand{}, noColumn(r)
+	return operand{}, noColumnError(r)
 }
 
 // typeOf returns the type of r, or false if the name is unknown. Unlike ref, it does not add
@@ -269,8 +269,8 @@ func (s *rowScope) call(c *sql.Call) (operand, bool, error) {
 	return operand{}, false, nil
 }
 
-// wanted adds a column to the scan if necessary, and returns its index in the batches.
-func (s *rowScope) wanted(name string) int {
+// addColumn adds a column to the scan if necessary, and returns its index in the batches.
+func (s *rowScope) addColumn(name string) int {
 	i, ok := s.byName[name]
 	if !ok {
 		i = len(s.columns)
@@ -283,10 +283,10 @@ func (s *rowScope) wanted(name string) int {
 // where is a WHERE clause split for pushdown into a time range, per-table conditions and
 // per-row conditions.
 type where struct {
-	span   vnode.Range
-	tables []operand
-	rows   []operand
-	gone   func() bool
+	span      vnode.Range
+	tables    []operand
+	rows      []operand
+	cancelled func() bool
 }
 
 // empty reports whether no timestamp can satisfy the condition.
@@ -297,22 +297,22 @@ func (w *where) anyTable() bool { return len(w.tables) == 0 }
 
 // table reports whether t satisfies the per-table conditions.
 func (w *where) table(t *vnode.Table) bool {
-	return holdsAll(w.tables, &cursor{table: t, cancelled: w.gone})
+	return allTrue(w.tables, &cursor{table: t, cancelled: w.cancelled})
 }
 
 // keep clears keep[i] for each row that fails the per-row conditions.
 func (w *where) keep(t *vnode.Table, rows *sql.Rows, keep []bool) {
-	c := &cursor{table: t, rows: rows, cancelled: w.gone}
+	c := &cursor{table: t, rows: rows, cancelled: w.cancelled}
 	for c.row = range keep {
-		if c.row%rowsAtOnce == 0 && c.isCancelled() {
+		if c.row%rowsPerCancelCheck == 0 && c.isCancelled() {
 			clear(keep[c.row:])
 			return
 		}
-		keep[c.row] = keep[c.row] && holdsAll(w.rows, c)
+		keep[c.row] = keep[c.row] && allTrue(w.rows, c)
 	}
 }
 
-func holdsAll(conditions []operand, c *cursor) bool {
+func allTrue(conditions []operand, c *cursor) bool {
 	for _, o := range conditions {
 		if is, known := truth(o.eval(c)); !is || !known {
 			return false
@@ -323,9 +323,9 @@ func holdsAll(conditions []operand, c *cursor) bool {
 
 // where compiles and splits a WHERE clause. It adds the columns of per-row conditions to s.
 func (k *compiler) where(s *rowScope, e sql.Expr) (*where, error) {
-	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, gone: k.gone}
+	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: k.cancelled}
 	for _, c := range conjuncts(e, nil) {
-		bounded, err := k.bound(s.src, c, &w.span)
+		bounded, err := k.narrowRange(s.src, c, &w.span)
 		if err != nil {
 			return nil, err
 		}
@@ -365,8 +365,8 @@ var mirrored = map[sql.Op]sql.Op{
 	sql.OpEq: sql.OpEq, sql.OpLt: sql.OpGt, sql.OpLe: sql.OpGe, sql.OpGt: sql.OpLt, sql.OpGe: sql.OpLe,
 }
 
-// bound narrows span if e compares the timestamp with a constant time.
-func (k *compiler) bound(src *source, e sql.Expr, span *vnode.Range) (bool, error) {
+// narrowRange narrows span if e compares the timestamp with a constant time.
+func (k *compiler) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool, error) {
 	b, ok := e.(*sql.Binary)
 	if !ok || mirrored[b.Op] == 0 {
 		return false, nil
@@ -390,19 +390,19 @@ func (k *compiler) bound(src *source, e sql.Expr, span *vnode.Range) (bool, erro
 		span.From = max(span.From, ts)
 	}
 	if op == sql.OpGt {
-		span.From = max(span.From, following(ts))
+		span.From = max(span.From, nextTimestamp(ts))
 	}
 	if op == sql.OpLt {
 		span.To = min(span.To, ts)
 	}
 	if op == sql.OpLe || op == sql.OpEq {
-		span.To = min(span.To, following(ts))
+		span.To = min(span.To, nextTimestamp(ts))
 	}
 	return true, nil
 }
 
-// following returns ts+1, saturating at math.MaxInt64.
-func following(ts int64) int64 {
+// nextTimestamp returns ts+1, saturating at math.MaxInt64.
+func nextTimestamp(ts int64) int64 {
 	if ts == math.MaxInt64 {
 		return ts
 	}

@@ -20,25 +20,25 @@ type tableSchema struct {
 	tags    []sql.Column
 }
 
-// columnsOf returns the schema for the target of an INSERT. It uses the local replica if that
+// targetSchema returns the schema for the target of an INSERT. It uses the local replica if that
 // has the table, or the cache if there is no usable replica, and otherwise queries the leader.
 // A schema from the replica or the cache may be stale.
-func (e *Engine) columnsOf(ctx context.Context, db *mnode.Database, r *route, target *sql.Target) (tableSchema, error) {
+func (e *Engine) targetSchema(ctx context.Context, db *mnode.Database, r *route, target *sql.Target) (tableSchema, error) {
 	if r.replica != nil {
-		if s, ok := knownShape(r.replica, target); ok {
+		if s, ok := localSchema(r.replica, target); ok {
 			return s, nil
 		}
 	}
 	if _, ok := e.usableReplica(r.group); !ok {
-		return e.cachedColumns(ctx, *db, r.group, target)
+		return e.cachedTargetSchema(ctx, *db, r.group, target)
 	}
-	return e.askColumns(ctx, *db, r.group, target)
+	return e.fetchTargetSchema(ctx, *db, r.group, target)
 }
 
 // fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING,
 // that of the super table. It refuses a table that belongs to another super table, so that the
 // statement fails before any group has stored rows.
-func (e *Engine) askColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
+func (e *Engine) fetchTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
 	own, ownErr := e.fetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
 		return own, ownErr
@@ -54,21 +54,21 @@ func (e *Engine) askColumns(ctx context.Context, db mnode.Database, g id.Group, 
 	return super, nil
 }
 
-func knownShape(v *vnode.Vnode, target *sql.Target) (tableSchema, bool) {
+func localSchema(v *vnode.Vnode, target *sql.Target) (tableSchema, bool) {
 	if t := v.Table(target.Table.Name); t != nil {
-		s := shapeFrom(t.Schema())
+		s := newTableSchema(t.Schema())
 		return s, target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name
 	}
 	if target.Using != nil {
 		if st := v.Stable(target.Using.Table.Name); st != nil {
-			return shapeFrom(st.Schema()), true
+			return newTableSchema(st.Schema()), true
 		}
 	}
 	return tableSchema{}, false
 }
 
-func shapeFrom(s *vnode.Schema) tableSchema {
-	return tableSchema{id: s.Shape(), columns: s.All(), tags: s.Tags()}
+func newTableSchema(s *vnode.Schema) tableSchema {
+	return tableSchema{id: s.Hash(), columns: s.All(), tags: s.Tags()}
 }
 
 // fetchSchema fetches a table's schema from the leader of g.
@@ -79,13 +79,13 @@ func (e *Engine) fetchSchema(ctx context.Context, db mnode.Database, g id.Group,
 	if err != nil {
 		return tableSchema{}, err
 	}
-	return shapeOf(p)
+	return schemaOfPart(p)
 }
 
-// shapeOf decodes the response of describePart.
-func shapeOf(p *part) (tableSchema, error) {
+// schemaOfPart decodes the response of describePart.
+func schemaOfPart(p *part) (tableSchema, error) {
 	if p.affected > int64(len(p.columns)) {
-		return tableSchema{}, errPart
+		return tableSchema{}, errBadResponse
 	}
 	firstTag := len(p.columns) - int(p.affected)
 	return tableSchema{id: p.schemaID, columns: declarations(p.columns[:firstTag]), tags: declarations(p.columns[firstTag:])}, nil
@@ -102,7 +102,7 @@ func (e *Engine) describePart(ctx context.Context, v *vnode.Vnode, name string) 
 		return nil, err
 	}
 	columns := slices.Concat(src.schema.All(), src.tags())
-	return &part{schemaID: src.schema.Shape(), columns: newTable(columns...).columns, affected: int64(len(src.tags()))}, nil
+	return &part{schemaID: src.schema.Hash(), columns: newTable(columns...).columns, affected: int64(len(src.tags()))}, nil
 }
 
 // schemaCache caches the schemas of tables in vgroups without a local replica. Without it, an
@@ -110,7 +110,7 @@ func (e *Engine) describePart(ctx context.Context, v *vnode.Vnode, name string) 
 // schema version, and the leader rejects a mismatch.
 type schemaCache struct {
 	mu      sync.Mutex
-	shapes  map[schemaKey]tableSchema
+	entries map[schemaKey]tableSchema
 	columns int // total over all cached schemas
 }
 
@@ -124,7 +124,7 @@ type schemaKey struct {
 	using bool
 }
 
-func shapeKeyOf(g id.Group, target *sql.Target) schemaKey {
+func schemaKeyOf(g id.Group, target *sql.Target) schemaKey {
 	if target.Using != nil {
 		return schemaKey{g, target.Using.Table.Name, true}
 	}
@@ -134,7 +134,7 @@ func shapeKeyOf(g id.Group, target *sql.Target) schemaKey {
 func (c *schemaCache) get(k schemaKey) (tableSchema, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s, ok := c.shapes[k]
+	s, ok := c.entries[k]
 	return s, ok
 }
 
@@ -142,18 +142,18 @@ func (c *schemaCache) put(k schemaKey, s tableSchema) {
 	k.table = strings.Clone(k.table) // a substring would keep the whole statement alive
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.shapes == nil {
-		c.shapes = map[schemaKey]tableSchema{}
+	if c.entries == nil {
+		c.entries = map[schemaKey]tableSchema{}
 	}
-	c.forgetLocked(k)
+	c.evictLocked(k)
 	c.columns += len(s.columns) + len(s.tags)
-	for other := range c.shapes {
+	for other := range c.entries {
 		if c.columns <= maxCachedColumns {
 			break
 		}
-		c.forgetLocked(other)
+		c.evictLocked(other)
 	}
-	c.shapes[k] = s
+	c.entries[k] = s
 }
 
 // replace updates the entry for k only if it exists.
@@ -163,25 +163,25 @@ func (c *schemaCache) replace(k schemaKey, s tableSchema) {
 	}
 }
 
-func (c *schemaCache) forget(k schemaKey) {
+func (c *schemaCache) evict(k schemaKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forgetLocked(k)
+	c.evictLocked(k)
 }
 
-func (c *schemaCache) forgetLocked(k schemaKey) {
-	c.columns -= len(c.shapes[k].columns) + len(c.shapes[k].tags)
-	delete(c.shapes, k)
+func (c *schemaCache) evictLocked(k schemaKey) {
+	c.columns -= len(c.entries[k].columns) + len(c.entries[k].tags)
+	delete(c.entries, k)
 }
 
-// cachedColumns is askColumns with caching.
-func (e *Engine) cachedColumns(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
-	if s, ok := e.shapes.get(shapeKeyOf(g, target)); ok {
+// cachedTargetSchema is fetchTargetSchema with caching.
+func (e *Engine) cachedTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
+	if s, ok := e.schemas.get(schemaKeyOf(g, target)); ok {
 		return s, nil
 	}
-	s, err := e.askColumns(ctx, db, g, target)
+	s, err := e.fetchTargetSchema(ctx, db, g, target)
 	if err == nil {
-		e.shapes.put(shapeKeyOf(g, target), s)
+		e.schemas.put(schemaKeyOf(g, target), s)
 	}
 	return s, err
 }

@@ -14,80 +14,80 @@ import (
 )
 
 // replicalessHost has no local replicas and forwards every request.
-type bystander struct {
-	*laggard
-	questions int // forwarded requests other than inserts
+type replicalessHost struct {
+	*testHost
+	requests int // forwarded requests other than inserts
 }
 
-func (*bystander) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
+func (*replicalessHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
 
-func (b *bystander) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+func (b *replicalessHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	if method != MethodInsert {
-		b.questions++
+		b.requests++
 	}
-	return b.laggard.Forward(ctx, g, method, body)
+	return b.testHost.Forward(ctx, g, method, body)
 }
 
-func TestShapesAreAskedForOnce(t *testing.T) {
-	leader := newLaggard(t, nil)
-	b := &bystander{laggard: newLaggard(t, leader)}
+func TestSchemasAreCached(t *testing.T) {
+	leader := newTestHost(t, nil)
+	b := &replicalessHost{testHost: newTestHost(t, leader)}
 	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
 	for _, step := range []struct {
-		on        *laggard
+		on        *testHost
 		statement string
 		asks      bool
 		refusal   error
 	}{
 		{leader, "CREATE TABLE d.t (ts TIMESTAMP, n INT)", false, nil},
 		{leader, "CREATE STABLE d.s (ts TIMESTAMP, n INT) TAGS (k INT)", false, nil},
-		{b.laggard, "INSERT INTO d.t VALUES (NOW, 1) d.c USING d.s TAGS (1) VALUES (NOW, 1)", true, nil},
-		{b.laggard, "INSERT INTO d.t VALUES (NOW, 2) d.c USING d.s TAGS (1) VALUES (NOW, 2)", false, nil},
+		{b.testHost, "INSERT INTO d.t VALUES (NOW, 1) d.c USING d.s TAGS (1) VALUES (NOW, 1)", true, nil},
+		{b.testHost, "INSERT INTO d.t VALUES (NOW, 2) d.c USING d.s TAGS (1) VALUES (NOW, 2)", false, nil},
 		{leader, "DROP TABLE d.t", false, nil},
 		{leader, "CREATE TABLE d.t (ts TIMESTAMP, n DOUBLE)", false, nil},
-		{b.laggard, "INSERT INTO d.t VALUES (NOW, 3)", true, nil},
-		{b.laggard, "INSERT INTO d.t VALUES (NOW, 4)", true, nil},
-		{b.laggard, "INSERT INTO d.t VALUES (NOW, 5)", false, nil},
+		{b.testHost, "INSERT INTO d.t VALUES (NOW, 3)", true, nil},
+		{b.testHost, "INSERT INTO d.t VALUES (NOW, 4)", true, nil},
+		{b.testHost, "INSERT INTO d.t VALUES (NOW, 5)", false, nil},
 		{leader, "DROP TABLE d.t", false, nil},
-		{b.laggard, "INSERT INTO d.t VALUES (NOW, 6, 7)", true, vnode.ErrNoTable},
+		{b.testHost, "INSERT INTO d.t VALUES (NOW, 6, 7)", true, vnode.ErrNoTable},
 	} {
-		b.questions = 0
+		b.requests = 0
 		_, err := step.on.engine.Run(t.Context(), Session{User: "root"}, []byte(step.statement))
-		if (err == nil) != (step.refusal == nil) || err != nil && !outdated(err) || step.asks != (b.questions > 0) {
-			t.Errorf("%s: got %d schema requests and %v; want requests: %v, error %v", step.statement, b.questions, err, step.asks, step.refusal)
+		if (err == nil) != (step.refusal == nil) || err != nil && !isStaleError(err) || step.asks != (b.requests > 0) {
+			t.Errorf("%s: got %d schema requests and %v; want requests: %v, error %v", step.statement, b.requests, err, step.asks, step.refusal)
 		}
 	}
 }
 
-func TestShapeCacheIsBounded(t *testing.T) {
+func TestSchemaCacheIsBounded(t *testing.T) {
 	var c schemaCache
 	wide := tableSchema{columns: make([]sql.Column, 4096)}
 	for g := range id.Group(1000) {
 		c.put(schemaKey{group: g / 2}, wide)
 	}
-	if got := len(c.shapes) * len(wide.columns); got != maxCachedColumns {
+	if got := len(c.entries) * len(wide.columns); got != maxCachedColumns {
 		t.Errorf("%d columns are kept, want %d", got, maxCachedColumns)
 	}
 }
 
 // A follower redirects a request for a later backup chunk to the leader.
 func TestRelayAtAFollower(t *testing.T) {
-	follower := newLaggard(t, newLaggard(t, nil))
-	second := backup.Known(nil).Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
-	if _, err := follower.engine.relayHere(t.Context(), id.UUID{}, 2, second); outcome.Of(err) != outcome.Elsewhere {
+	follower := newTestHost(t, newTestHost(t, nil))
+	second := backup.DigestSet(nil).Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
+	if _, err := follower.engine.handleRelay(t.Context(), id.UUID{}, 2, second); outcome.Of(err) != outcome.Elsewhere {
 		t.Errorf("got %v, want a redirect", err)
 	}
 }
 
 func TestUsingAnotherSuperTable(t *testing.T) {
-	leader := newLaggard(t, nil)
-	leader.all(t, "CREATE STABLE pumps (ts TIMESTAMP, rpm INT) TAGS (k INT); CREATE STABLE tanks (ts TIMESTAMP, depth INT) TAGS (k INT); "+
+	leader := newTestHost(t, nil)
+	leader.mustRun(t, "CREATE STABLE pumps (ts TIMESTAMP, rpm INT) TAGS (k INT); CREATE STABLE tanks (ts TIMESTAMP, depth INT) TAGS (k INT); "+
 		"CREATE STABLE wide (ts TIMESTAMP, a INT, b INT) TAGS (k INT); CREATE TABLE plain (ts TIMESTAMP, n INT); "+
 		"INSERT INTO t USING pumps TAGS (1) VALUES (NOW, 1450)")
-	current, behind := newLaggard(t, leader), newLaggard(t, leader)
+	current, behind := newTestHost(t, leader), newTestHost(t, leader)
 	current.catchUp(t)
-	noReplica := &bystander{laggard: newLaggard(t, leader)}
+	noReplica := &replicalessHost{testHost: newTestHost(t, leader)}
 	noReplica.engine = New(Config{Boot: 77}, noReplica, slog.New(slog.DiscardHandler))
-	for _, host := range []*laggard{leader, current, behind, noReplica.laggard} {
+	for _, host := range []*testHost{leader, current, behind, noReplica.testHost} {
 		// t and w are in different groups.
 		host.script(t, `
 			INSERT INTO w USING tanks TAGS (2) VALUES (NOW, 3) t USING tanks TAGS (2) VALUES (NOW, 3) => 0x061D
@@ -105,6 +105,6 @@ func TestUsingAnotherSuperTable(t *testing.T) {
 			SELECT COUNT(*) FROM plain => 0`)
 	}
 	// A replica that has missed a DROP must not cause a refusal.
-	leader.all(t, "DROP TABLE t")
+	leader.mustRun(t, "DROP TABLE t")
 	current.script(t, "INSERT INTO t USING tanks TAGS (2) VALUES (NOW, 3) => 1")
 }

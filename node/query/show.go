@@ -58,7 +58,7 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 	case sql.ShowGrants:
 		return e.showGrants(s), nil
 	case sql.ShowVariables:
-		return showVariables(inForce(e.config.Variables, e.cluster.View().Balance.Switch)), nil
+		return showVariables(effectiveVariables(e.config.Variables, e.cluster.View().Balance.Switch)), nil
 	case sql.ShowClusterVariables:
 		return showVariables(e.config.Shared), nil
 	case sql.ShowCreateTable, sql.ShowCreateStable, sql.ShowTags:
@@ -73,7 +73,7 @@ func milliseconds(t time.Time) sql.Value {
 	if t.IsZero() {
 		return sql.Value{}
 	}
-	return instant(sql.Millisecond.Of(t))
+	return timestampValue(sql.Millisecond.Of(t))
 }
 
 // databasesOf returns the databases that the user may see.
@@ -106,10 +106,10 @@ func (e *Engine) showClusterDatabases(s Session) *Result {
 		for _, g := range db.Groups {
 			n += tables[g]
 		}
-		keep := mnode.Span(o.KeepMinutes)
+		keep := mnode.FormatMinutes(o.KeepMinutes)
 		t.add(text(db.Name), milliseconds(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
-			text(onOff(o.Strict)), text(mnode.Span(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
-			text(o.Precision), text(status), zeroOrOne(!db.Unpiped))
+			text(onOff(o.Strict)), text(mnode.FormatMinutes(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
+			text(o.Precision), text(status), zeroOrOne(!db.NoReplicate))
 	}
 	return t.result()
 }
@@ -172,17 +172,17 @@ func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, stateme
 	if q.Kind == sql.ShowStables {
 		groups = groups[:1] // every group has all of them
 	}
-	answers, err := e.parts(ctx, r, groups)
+	responses, err := e.parts(ctx, r, groups)
 	if err != nil {
 		return nil, err
 	}
-	if len(answers[0].columns) != 2 {
-		return nil, errPart
+	if len(responses[0].columns) != 2 {
+		return nil, errBadResponse
 	}
-	u, all := e.userOf(s), newTable(answers[0].columns[0].Column)
-	for _, p := range answers {
+	u, all := e.userOf(s), newTable(responses[0].columns[0].Column)
+	for _, p := range responses {
 		if len(p.columns) != 2 {
-			return nil, errPart
+			return nil, errBadResponse
 		}
 		if err := share.Grow(ctx, int64(2*p.bytes())); err != nil { // the list, and its sorted copy
 			return nil, err
@@ -211,10 +211,10 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	}
 	const rowBytes = 128 // two names of usual length, in slices that grow; retainPart corrects this
 	tables, _ := v.Counts()
-	taken := memory.Reservation{Share: share}
-	defer taken.Release()
+	reservation := memory.Reservation{Share: share}
+	defer reservation.Release()
 	if q.Kind == sql.ShowTables {
-		if err := taken.Need(ctx, int64(tables)*rowBytes); err != nil {
+		if err := reservation.Need(ctx, int64(tables)*rowBytes); err != nil {
 			return nil, err
 		}
 	}
@@ -223,9 +223,9 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 		title = "stable_name"
 	}
 	t := newTable(varchar(title, vnode.MaxNameBytes), varchar("of", vnode.MaxNameBytes))
-	add := func(name, of string) {
+	add := func(name, stable string) {
 		if q.Like == "" || like(name, q.Like, cancelCheck(ctx)) {
-			t.add(text(name), text(of))
+			t.add(text(name), text(stable))
 		}
 	}
 	if q.Kind == sql.ShowStables {
@@ -235,11 +235,11 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	} else {
 		for _, table := range v.Tables() {
 			if child := table.Stable != nil; child && !q.Normal || !child && !q.Child {
-				add(table.Name, superOf(table))
+				add(table.Name, superTableName(table))
 			}
 		}
 	}
-	return t, causeOr(ctx, keep(ctx, &taken, t))
+	return t, causeOr(ctx, retainPart(ctx, &reservation, t))
 }
 
 // Table metadata statements follow: SHOW CREATE TABLE, SHOW TAGS and SELECT TAGS.
@@ -270,22 +270,22 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*part, error) {
 	case err != nil:
 		return nil, err
 	case q.Kind == sql.ShowCreateStable && src.table != nil:
-		return nil, wrongTable("%s is not a super table: use SHOW CREATE TABLE", src.name)
+		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.name)
 	case q.Kind != sql.ShowTags:
-		statement := creation(src)
+		statement := createStatement(src)
 		t = newTable(varchar("Table", vnode.MaxNameBytes), varchar("Create Table", len(statement)))
 		t.add(text(src.name), text(statement))
 	case src.table == nil:
-		return nil, wrongTable("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
+		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
 	default:
 		t = newTable(catalogs["ins_tags"].columns...)
-		listTags(listed{source: src, database: q.Table.Database}, t.add)
+		listTags(catalogEntry{source: src, database: q.Table.Database}, t.add)
 	}
 	return t, nil
 }
 
-// creation returns the CREATE statement for a table, formatted as TDengine tools expect.
-func creation(src *source) string {
+// createStatement returns the CREATE statement for a table, formatted as TDengine tools expect.
+func createStatement(src *source) string {
 	declared := func(columns []sql.Column) string {
 		var list []string
 		for _, c := range columns {
@@ -325,7 +325,7 @@ func tagText(v sql.Value) string {
 // checkTags rejects a SELECT TAGS that refers to columns or timestamps.
 func (p *rowPlan) checkTags() error {
 	if p.scope.perRow || len(p.scope.columns)+len(p.where.rows) > 0 || p.where.span != (vnode.Range{From: math.MinInt64, To: math.MaxInt64}) {
-		return wrongTable("SELECT TAGS takes tags and tbname only: to select columns, omit TAGS")
+		return wrongTableError("SELECT TAGS takes tags and tbname only: to select columns, omit TAGS")
 	}
 	return nil
 }

@@ -19,8 +19,8 @@ import (
 // Cluster listings have a "seen" column with the age of each row, because a host without a
 // leader shows its last known state.
 
-// seen formats the age of a row. A negative age means never.
-func seen(age time.Duration) sql.Value {
+// formatAge formats the age of a row. A negative age means never.
+func formatAge(age time.Duration) sql.Value {
 	switch {
 	case age < 0:
 		return text("never")
@@ -43,7 +43,7 @@ func (e *Engine) showDnodes() *Result {
 			status = "drained"
 		}
 		t.add(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(status),
-			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), seen(d.Seen), text(d.Labels.String()))
+			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), formatAge(d.Age), text(d.Labels.String()))
 	}
 	for i := range o.Dnodes {
 		add(&o.Dnodes[i])
@@ -60,7 +60,7 @@ func (e *Engine) showMnodes() *Result {
 	t := newTable(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
 		column("create_time", sql.TypeTimestamp), seenColumn)
 	for _, m := range e.cluster.Overview().Mnodes {
-		t.add(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), milliseconds(m.Created), seen(m.Seen))
+		t.add(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), milliseconds(m.Created), formatAge(m.Age))
 	}
 	return t.result()
 }
@@ -98,16 +98,16 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 				row = append(row, sql.Value{}, sql.Value{})
 			}
 		}
-		t.add(append(row, mode(g.Safety()), text(g.Feed.String()), text(g.Database), text(g.Waits), text(copied(g)), seen(g.Seen))...)
+		t.add(append(row, mode(g.Safety()), text(g.Feed.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
 	}
 	return t.result(), nil
 }
 
-// copied describes the progress of snapshot transfers to the replicas of g.
-func copied(g host.GroupRow) string {
+// snapshotProgress describes the progress of snapshot transfers to the replicas of g.
+func snapshotProgress(g host.GroupRow) string {
 	var parts []string
 	for _, m := range g.Members {
-		if c := m.Copy; c.Bytes > 0 {
+		if c := m.Snapshot; c.Bytes > 0 {
 			parts = append(parts, fmt.Sprintf("dnode %d: %d %% of %d MB", m.Dnode, 100*c.Done/c.Bytes, (c.Bytes+999_999)/1_000_000))
 		}
 	}
@@ -139,8 +139,8 @@ func (e *Engine) showTransactions(s Session) *Result {
 		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
 			database, stable = text(task.Database), text(task.Table)
 		}
-		t.add(numberOf(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
-			text(mask(task.Waiting)), numberOf(task.Group), numberOf(task.Dnode))
+		t.add(idOrNull(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
+			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode))
 	}
 	return t.result()
 }
@@ -178,9 +178,9 @@ func (e *Engine) showFailovers() *Result {
 		column("detection_ms", sql.TypeBigInt), column("vote_ms", sql.TypeBigInt), column("first_write_ms", sql.TypeBigInt),
 		varchar("mode", 12), varchar("info", 256))
 	for _, f := range e.cluster.Failovers() {
-		well, detection, write := f.Times()
-		t.add(milliseconds(f.At), numberOf(f.From), numberOf(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
-			integer(int64(f.Groups)), milliseconds(well), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
+		lastContact, detection, write := f.Times()
+		t.add(milliseconds(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
+			integer(int64(f.Groups)), milliseconds(lastContact), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
 			firstWrite(write), mode(f.Mode), text(f.Info()))
 	}
 	return t.result()
@@ -209,22 +209,22 @@ func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error
 		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
-		t.add(text(r.Kind), numberOf(r.Group), database, numberOf(r.From), numberOf(r.To), integer(int64(r.Bytes)),
+		t.add(text(r.Kind), idOrNull(r.Group), database, idOrNull(r.From), idOrNull(r.To), integer(int64(r.Bytes)),
 			text(r.FromLoad), text(r.ToLoad), text(mask(r.Reason)), text(mask(r.Status)))
 	}
 	return t.result(), nil
 }
 
-// numberOf returns an id as a value, or NULL for the zero id.
-func numberOf[N id.Group | id.Host | uint64](n N) sql.Value {
+// idOrNull returns an id as a value, or NULL for the zero id.
+func idOrNull[N id.Group | id.Host | uint64](n N) sql.Value {
 	if n == 0 {
 		return sql.Value{}
 	}
 	return integer(int64(n))
 }
 
-// inForce returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
-func inForce(list []conf.Variable, s mnode.Switch) []conf.Variable {
+// effectiveVariables returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
+func effectiveVariables(list []conf.Variable, s mnode.Switch) []conf.Variable {
 	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
 	if i < 0 || s == mnode.BalanceAsConfigured {
 		return list

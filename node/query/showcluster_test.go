@@ -7,17 +7,17 @@ import (
 )
 
 // TestSnapshotProgress checks how SHOW VGROUPS formats snapshot transfers.
-func TestCopied(t *testing.T) {
+func TestSnapshotProgress(t *testing.T) {
 	g := host.GroupRow{Members: []host.MemberRow{{Dnode: 1}, {Dnode: 2}}}
-	if got := copied(g); got != "" {
+	if got := snapshotProgress(g); got != "" {
 		t.Errorf("no snapshot transfer: got %q", got)
 	}
-	g.Members[1].Copy = host.SnapshotProgress{Done: 450_000_000, Bytes: 1_000_000_000}
-	if got, want := copied(g), "dnode 2: 45 % of 1000 MB"; got != want {
+	g.Members[1].Snapshot = host.SnapshotProgress{Done: 450_000_000, Bytes: 1_000_000_000}
+	if got, want := snapshotProgress(g), "dnode 2: 45 % of 1000 MB"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	g.Members[0].Copy = host.SnapshotProgress{Bytes: 1}
-	if got, want := copied(g), "dnode 1: 0 % of 1 MB, dnode 2: 45 % of 1000 MB"; got != want {
+	g.Members[0].Snapshot = host.SnapshotProgress{Bytes: 1}
+	if got, want := snapshotProgress(g), "dnode 1: 0 % of 1 MB, dnode 2: 45 % of 1000 MB"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

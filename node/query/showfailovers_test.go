@@ -9,18 +9,18 @@ import (
 )
 
 // failoverCluster is a cluster that has recorded one leader change.
-type changed struct {
+type failoverCluster struct {
 	Cluster
 	mnode.Failover
 }
 
-func (c changed) Failovers() []mnode.Failover { return []mnode.Failover{c.Failover} }
+func (c failoverCluster) Failovers() []mnode.Failover { return []mnode.Failover{c.Failover} }
 
 // TestFailoverColumns checks that SHOW FAILOVERS puts each time in the right column.
 func TestFailoverColumns(t *testing.T) {
 	at := time.UnixMilli(1_700_000_009_000)
 	killed := mnode.Failover{
-		Name: consensus.Leadership{Group: 3, Term: 4}, Groups: 2, From: 1, To: 5, At: at, Heard: at.Add(-700 * time.Millisecond),
+		Name: consensus.Leadership{Group: 3, Term: 4}, Groups: 2, From: 1, To: 5, At: at, LastContact: at.Add(-700 * time.Millisecond),
 		Cause: consensus.CauseKilled, Mode: consensus.ModeAsync,
 		Detection: 600 * time.Millisecond, Vote: 70 * time.Millisecond, FirstWrite: 800 * time.Millisecond,
 	}
@@ -47,7 +47,7 @@ func TestFailoverColumns(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := map[string]string{}
-			for _, v := range (&Engine{cluster: changed{Failover: c.change}}).showFailovers().Columns {
+			for _, v := range (&Engine{cluster: failoverCluster{Failover: c.change}}).showFailovers().Columns {
 				got[v.Name] = v.Value(0).SQL()
 			}
 			for column, want := range c.want {

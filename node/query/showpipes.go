@@ -37,7 +37,7 @@ var (
 
 func bigint(name string) sql.Column { return column(name, sql.TypeBigInt) }
 
-func fraction(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
+func doubleValue(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
 
 func integerOrNull(n *int64) sql.Value {
 	if n == nil {
@@ -53,7 +53,7 @@ func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*
 	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
 		return nil, &mnode.Error{Code: mnode.CodeParameter, Text: mnode.NoPipes}
 	}
-	sees := func(database string) bool { return u.MaySee(database, "", "") }
+	maySee := func(database string) bool { return u.MaySee(database, "", "") }
 	survey := func() client.Replication {
 		window, _ := q.Last.Fixed()
 		return e.config.Pipes.Survey(ctx, window, q.Kind == sql.ShowReplicationTasks)
@@ -63,13 +63,13 @@ func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*
 	case sql.ShowReplicationDatabases:
 		t = listReplicated(view, e.databasesOf(s))
 	case sql.ShowReplicationSkips:
-		t = listSkips(view.Skips, sees)
+		t = listSkips(view.Skips, maySee)
 	case sql.ShowReplicationSources:
-		t = listSources(survey().Sources, sees)
+		t = listSources(survey().Sources, maySee)
 	case sql.ShowReplicationStreams:
-		t = listStreams(survey().Pipes, sees)
+		t = listStreams(survey().Pipes, maySee)
 	case sql.ShowReplicationTasks:
-		t = listTasks(survey().Pipes, sees)
+		t = listTasks(survey().Pipes, maySee)
 	case sql.ShowReplicationMetrics:
 		t = listMetrics(survey().Pipes)
 	default:
@@ -95,13 +95,13 @@ func listPipes(pipes []client.Pipe, view *mnode.View, u mnode.User) *part {
 	return t
 }
 
-func listStreams(pipes []client.Pipe, sees func(string) bool) *part {
+func listStreams(pipes []client.Pipe, maySee func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
 		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("resync_percent", sql.TypeInt), bigint("resynced_rows"),
 		bigint("runway_seconds"), noteColumn)
 	for _, p := range pipes {
 		for _, x := range p.Streams {
-			if !sees(x.Database) {
+			if !maySee(x.Database) {
 				continue
 			}
 			var current, latest, diff sql.Value // NULL unless a leader has reported them
@@ -109,22 +109,22 @@ func listStreams(pipes []client.Pipe, sees func(string) bool) *part {
 				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
 			}
 			t.add(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status), text(x.Source), text(strings.Join(p.Sink, ",")),
-				current, latest, diff, text(x.Refused()), integerOrNull(x.RepairPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note))
+				current, latest, diff, text(x.Refused()), integerOrNull(x.ResyncPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note))
 		}
 	}
 	return t
 }
 
-func listTasks(pipes []client.Pipe, sees func(string) bool) *part {
+func listTasks(pipes []client.Pipe, maySee func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"), bigint("rows"),
 		column("end_time", sql.TypeTimestamp), column("took_ms", sql.TypeDouble), varchar("details", 4096))
 	for _, p := range pipes {
 		for _, x := range p.Tasks {
 			var rows, took sql.Value
 			if !x.Ended.IsZero() {
-				rows, took = integer(x.Rows), fraction(x.Milliseconds)
+				rows, took = integer(x.Rows), doubleValue(x.Milliseconds)
 			}
-			if sees(x.Database) {
+			if maySee(x.Database) {
 				t.add(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.Kind), text(x.State), integer(int64(x.Last)), rows,
 					milliseconds(x.Ended), took, text(x.Details))
 			}
@@ -139,17 +139,17 @@ func listMetrics(pipes []client.Pipe) *part {
 		bigint("conflict_rows"))
 	for _, p := range pipes {
 		m := p.Metrics
-		t.add(text(p.Name), integer(m.Tasks), fraction(m.MeanMs), fraction(m.LagMs), integer(m.Bytes), integer(m.Sent),
+		t.add(text(p.Name), integer(m.Tasks), doubleValue(m.MeanMs), doubleValue(m.LagMs), integer(m.Bytes), integer(m.Sent),
 			integer(m.Stored), integer(m.Filtered), integer(m.Resynced), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped), integer(m.Conflicts))
 	}
 	return t
 }
 
-func listSources(sources []client.PipeSource, sees func(string) bool) *part {
+func listSources(sources []client.PipeSource, maySee func(string) bool) *part {
 	t := newTable(pipeColumn, varchar("source_cluster", 20), varchar("source", 134), databaseName, vgroupColumn, bigint("current"),
 		column("last_delivery", sql.TypeTimestamp), column("connected", sql.TypeTinyInt))
 	for _, x := range sources {
-		if sees(x.Database) {
+		if maySee(x.Database) {
 			t.add(text(x.Pipe), text(x.Cluster), text(x.From), text(x.Database), integer(int64(x.Vgroup)), integer(int64(x.Current)),
 				milliseconds(x.Delivered), zeroOrOne(x.Connected))
 		}
@@ -170,28 +170,28 @@ func listReplicated(view *mnode.View, databases []mnode.Database) *part {
 		if !view.OwnsSchema(db.Name) {
 			owner = view.SchemaOwner(db.Name).String()
 		}
-		t.add(text(db.Name), zeroOrOne(names != nil), text(strings.Join(names, ",")), zeroOrOne(!db.Unpiped), text(owner), zeroOrOne(db.ReadOnly))
+		t.add(text(db.Name), zeroOrOne(names != nil), text(strings.Join(names, ",")), zeroOrOne(!db.NoReplicate), text(owner), zeroOrOne(db.ReadOnly))
 	}
 	return t
 }
 
 var replicateColumn = column("replicate", sql.TypeTinyInt)
 
-func listSkips(skips []mnode.Skip, sees func(string) bool) *part {
+func listSkips(skips []mnode.Skip, maySee func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName, varchar("user", 24),
 		column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
 	for _, k := range skips {
-		if sees(k.Database) {
-			t.add(text(k.Pipe), text(k.Database), numberOf(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"), integer(int64(k.Last)),
-				text(k.Table), text(k.User), milliseconds(k.At), text(k.Reason), text(exportOf(k)))
+		if maySee(k.Database) {
+			t.add(text(k.Pipe), text(k.Database), idOrNull(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"), integer(int64(k.Last)),
+				text(k.Table), text(k.User), milliseconds(k.At), text(k.Reason), text(exportQuery(k)))
 		}
 	}
 	return t
 }
 
-// exportOf returns a query whose result includes the skipped rows. If they may be in any table
+// exportQuery returns a query whose result includes the skipped rows. If they may be in any table
 // of the vgroup, the query lists those tables instead.
-func exportOf(k mnode.Skip) string {
+func exportQuery(k mnode.Skip) string {
 	if k.Table == "" {
 		return fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND vgroup_id = %d", text(k.Database).SQL(), k.Group)
 	}

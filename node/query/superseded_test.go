@@ -15,11 +15,11 @@ import (
 
 // staleHost has no replicas, and gets new metadata only from Refresh.
 type staleHost struct {
-	*laggard
+	*testHost
 	known *mnode.View
 	// dropResponse is called after each forwarded call. If it returns true, the response is
 	// discarded and the call is retried.
-	lose func(method string) bool
+	dropResponse func(method string) bool
 }
 
 func (h *staleHost) View() *mnode.View                   { return h.known }
@@ -33,7 +33,7 @@ func (h *staleHost) Refresh(context.Context) (*mnode.View, error) {
 func (h *staleHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	for {
 		answer, err := h.engine.Handlers()[method](ctx, id.UUID{}, g, body)
-		if h.lose == nil || !h.lose(method) {
+		if h.dropResponse == nil || !h.dropResponse(method) {
 			return outcome.Decode(g, outcome.Encode(answer, err))
 		}
 	}
@@ -42,13 +42,13 @@ func (h *staleHost) Forward(ctx context.Context, g id.Group, method string, body
 // beforeSwitch creates a database in group 2 and a coordinator with stale metadata. supersede
 // moves the database to group 3.
 func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersede func()) {
-	l := newLaggard(t, nil)
+	l := newTestHost(t, nil)
 	after := *l.view
 	after.Index, after.Databases = 1, []mnode.Database{l.view.Databases[0]}
 	after.Databases[0].Groups, after.Databases[0].Split = []id.Group{3}, mnode.Split{Phase: mnode.Switched, Groups: []id.Group{2}}
 	l.view.Databases[0].Groups = []id.Group{2}
-	l.all(t, "CREATE TABLE st (ts TIMESTAMP, a INT) TAGS (x INT); CREATE TABLE t USING st TAGS (1)")
-	h = &staleHost{laggard: l, known: l.view}
+	l.mustRun(t, "CREATE TABLE st (ts TIMESTAMP, a INT) TAGS (x INT); CREATE TABLE t USING st TAGS (1)")
+	h = &staleHost{testHost: l, known: l.view}
 	gateway := New(Config{Boot: 9, Zone: time.UTC}, h, slog.New(slog.DiscardHandler))
 	run = func(statement string) string {
 		t.Helper()
@@ -94,7 +94,7 @@ func TestStaleHostFindsTheNewVgroups(t *testing.T) {
 
 // A response is lost, the vgroups change, and another client writes. The retried statement must
 // not be executed again (R46).
-func TestRepetitionAcrossTheSwitch(t *testing.T) {
+func TestRetryAcrossSplit(t *testing.T) {
 	at := "'" + time.Now().Format(time.RFC3339) + "'"
 	for _, c := range []struct{ method, statement, other, query, want string }{
 		{MethodInsert, "INSERT INTO t VALUES (" + at + ", 1)", "INSERT INTO t VALUES (" + at + ", 2)", "SELECT a FROM t", "2"},
@@ -102,13 +102,13 @@ func TestRepetitionAcrossTheSwitch(t *testing.T) {
 		{MethodPart, "CREATE TABLE u USING st TAGS (2)", "DROP TABLE u", "SHOW TABLES", "t"},
 	} {
 		h, run, supersede := beforeSwitch(t)
-		h.lose = func(method string) bool {
+		h.dropResponse = func(method string) bool {
 			if method == c.method {
-				h.lose = nil
+				h.dropResponse = nil
 				supersede()
-				h.all(t, c.other)
+				h.mustRun(t, c.other)
 			}
-			return h.lose == nil
+			return h.dropResponse == nil
 		}
 		run(c.statement)
 		if got := run(c.query); got != c.want {
@@ -118,14 +118,14 @@ func TestRepetitionAcrossTheSwitch(t *testing.T) {
 }
 
 // The vgroup is sealed between two tables of one statement, and the response is then lost.
-func TestHalfAStatementIsHandedOver(t *testing.T) {
+func TestPartialStatementIsForwardedToSuccessor(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
 	half := vnode.CreateChild{Name: "u", Using: vnode.Using{Stable: "st", Tags: make([]sql.Value, 1)}}
 	if _, err := h.groups[2].v.Write(t.Context(), vnode.Statement{ID: vnode.StatementID{Boot: 9, Seq: 1}, Op: half}); err != nil {
 		t.Fatal(err)
 	}
 	supersede()
-	h.lose = func(string) bool { h.lose = nil; return true }
+	h.dropResponse = func(string) bool { h.dropResponse = nil; return true }
 	run("CREATE TABLE u USING st TAGS (NULL) w USING st TAGS (3)")
 	if got := run("SHOW TABLES"); got != "t\nu\nw" {
 		t.Errorf("got %q, want t, u and w", got)
@@ -137,7 +137,7 @@ func TestLaterPagesComeFromTheOldVgroup(t *testing.T) {
 	run("INSERT INTO t VALUES (NOW, 1)")
 	supersede()
 	next := &request{group: 2, database: "d", text: "SELECT a FROM st", moment: sql.TimeContext{Zone: time.UTC}, after: &scanPosition{}}
-	if p, err := h.engine.partFor(t.Context(), next); err != nil || p.rows != 1 {
+	if p, err := h.engine.runForwardedPart(t.Context(), next); err != nil || p.rows != 1 {
 		t.Errorf("got %+v, %v, want a row", p, err)
 	}
 }

@@ -30,19 +30,19 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 	if len(byDatabase) > 1 {
 		text = qualify(s, parsed)
 	}
-	places := 0 // ids are offsets in the whole statement, so each database needs the full range
+	idCount := 0 // ids are offsets in the whole statement, so each database needs the full range
 	for _, t := range byDatabase {
-		places += t.tables
+		idCount += t.tables
 	}
 	for i, t := range byDatabase {
-		r := &request{database: t.db.Name, moment: m, text: text, parsed: parsed, id: e.next(places)}
+		r := &request{database: t.db.Name, moment: m, text: text, parsed: parsed, id: e.allocateIDs(idCount)}
 		if drop, ok := parsed.(*sql.DropTable); ok {
 			err = e.dropTables(ctx, t, drop, r)
 		} else {
 			_, err = e.parts(ctx, r, t.groups)
 		}
 		if err != nil {
-			return nil, inPart(i > 0, err)
+			return nil, unknownIfPartial(i > 0, err)
 		}
 	}
 	return &Result{}, nil
@@ -64,11 +64,11 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 	if err := e.dropGrants(ctx, t.db, q, r.grace); err != nil {
 		return err
 	}
-	answers, err := e.parts(ctx, r, t.groups)
+	responses, err := e.parts(ctx, r, t.groups)
 	if err != nil {
 		return err
 	}
-	found, super := foundIn(answers)
+	found, super := foundIn(responses)
 	var errs []error
 	done := false
 	for _, d := range q.Tables {
@@ -79,12 +79,12 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 		done = done || found[name] && (!super[name] || errs[len(errs)-1] == nil)
 	}
 	if err := firstError(errs); err != nil {
-		return inPart(done, err)
+		return unknownIfPartial(done, err)
 	}
 	if err := e.dropGrants(ctx, t.db, q, r.grace); err != nil {
-		return inPart(done, err)
+		return unknownIfPartial(done, err)
 	}
-	return allFound(q, t, found)
+	return checkAllFound(q, t, found)
 }
 
 // ddlTarget holds the vgroups of one database that a statement affects.
@@ -144,8 +144,8 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*p
 		return nil, err
 	}
 	p, err := d.run(ctx)
-	if superseded(err) {
-		return e.handOver(ctx, d)
+	if isSuperseded(err) {
+		return e.forwardToSuccessors(ctx, d)
 	}
 	return p, err
 }
@@ -177,28 +177,28 @@ type ddl struct {
 }
 
 // write proposes one operation.
-func (d *ddl) write(ctx context.Context, op vnode.Op, place int) error {
-	_, err := d.v.Write(ctx, vnode.Statement{ID: d.id(place), Op: op})
-	err = inPart(d.done, err)
+func (d *ddl) write(ctx context.Context, op vnode.Op, position int) error {
+	_, err := d.v.Write(ctx, vnode.Statement{ID: d.id(position), Op: op})
+	err = unknownIfPartial(d.done, err)
 	d.done = d.done || err == nil
 	return err
 }
 
 // id derives an operation's id from its position in the statement, so that a retry is
 // deduplicated against the first attempt.
-func (d *ddl) id(place int) vnode.StatementID {
-	who := d.r.id
-	who.Seq += uint64(place)
-	return who
+func (d *ddl) id(position int) vnode.StatementID {
+	stmtID := d.r.id
+	stmtID.Seq += uint64(position)
+	return stmtID
 }
 
-// mine reports whether t belongs to this vgroup.
-func (d *ddl) mine(t sql.TableName) bool {
+// owns reports whether t belongs to this vgroup.
+func (d *ddl) owns(t sql.TableName) bool {
 	return (t.Database == "" || t.Database == d.db.Name) && shardOf(t.Name, d.db.Groups) == d.r.group
 }
 
 func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
-	if !d.mine(q.Table) {
+	if !d.owns(q.Table) {
 		return nil
 	}
 	if d.v.Stable(q.Table.Name) != nil {
@@ -217,7 +217,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 	for i, t := range q.Tables {
 		name := t.Table.Name
 		switch {
-		case !d.mine(t.Table):
+		case !d.owns(t.Table):
 		case d.v.Stable(name) != nil:
 			found.add(text(name), sql.Bool(true))
 		case d.v.Table(name) != nil:
@@ -241,9 +241,9 @@ func foundTable() *part {
 }
 
 // foundIn returns the tables that the vgroups found, and which of them are super tables.
-func foundIn(answers []*part) (found, super map[string]bool) {
+func foundIn(responses []*part) (found, super map[string]bool) {
 	found, super = map[string]bool{}, map[string]bool{}
-	for _, p := range answers {
+	for _, p := range responses {
 		for i := range p.rows {
 			name := p.columns[0].Value(i).Text
 			found[name], super[name] = true, p.columns[1].Value(i).Int != 0
@@ -252,19 +252,19 @@ func foundIn(answers []*part) (found, super map[string]bool) {
 	return found, super
 }
 
-// allFound returns an error for the first table without IF EXISTS that was not found.
-func allFound(q *sql.DropTable, t ddlTarget, found map[string]bool) error {
+// checkAllFound returns an error for the first table without IF EXISTS that was not found.
+func checkAllFound(q *sql.DropTable, t ddlTarget, found map[string]bool) error {
 	for _, d := range q.Tables {
 		here := d.Table.Database == "" || d.Table.Database == t.db.Name
 		if here && !d.IfExists && !found[d.Table.Name] {
-			return noTable(d.Table.Name)
+			return noTableError(d.Table.Name)
 		}
 	}
 	return nil
 }
 
-// childrenAtOnce bounds the tables created in one batch, which delays the vgroup's inserts.
-const childrenAtOnce = 1024
+// maxChildrenPerBatch bounds the tables created in one batch, which delays the vgroup's inserts.
+const maxChildrenPerBatch = 1024
 
 // createChildren creates the tables that belong to this vgroup, many per log entry, and stops
 // at the first failure. To ensure that, a batch ends at any table whose name is in use. Tables
@@ -272,21 +272,21 @@ const childrenAtOnce = 1024
 func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error {
 	var pending []vnode.Statement
 	named := map[string]string{} // the super table of each table named so far
-	for place := range tables {
-		t := &tables[place]
-		if !d.mine(t.Table) {
+	for position := range tables {
+		t := &tables[position]
+		if !d.owns(t.Table) {
 			continue
 		}
-		earlier, again := named[t.Table.Name]
+		earlier, duplicate := named[t.Table.Name]
 		op, err := d.childOp(t)
-		if again && t.IfNotExists && earlier != t.Using.Table.Name {
+		if duplicate && t.IfNotExists && earlier != t.Using.Table.Name {
 			err = vnode.OtherStableError(t.Table.Name, t.Using.Table.Name)
 		}
 		if err != nil {
 			return cmp.Or(d.writeAll(ctx, pending), err)
 		}
-		pending = append(pending, vnode.Statement{ID: d.id(place), Op: op})
-		if len(pending) == childrenAtOnce || d.taken(t, place, again) {
+		pending = append(pending, vnode.Statement{ID: d.id(position), Op: op})
+		if len(pending) == maxChildrenPerBatch || d.nameInUse(t, position, duplicate) {
 			if err := d.writeAll(ctx, pending); err != nil {
 				return err
 			}
@@ -302,7 +302,7 @@ func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
 	if st == nil {
 		return nil, vnode.ErrNoStable
 	}
-	if old := d.v.Table(t.Table.Name); t.IfNotExists && old != nil && superOf(old) != st.Name {
+	if old := d.v.Table(t.Table.Name); t.IfNotExists && old != nil && superTableName(old) != st.Name {
 		return nil, vnode.OtherStableError(old.Name, st.Name)
 	}
 	schema := st.Schema()
@@ -311,17 +311,17 @@ func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
 		return nil, err
 	}
 	return vnode.CreateChild{
-		Name: t.Table.Name, Using: vnode.Using{Stable: st.Name, Tags: tags}, Shape: schema.Shape(), IfNotExists: t.IfNotExists,
+		Name: t.Table.Name, Using: vnode.Using{Stable: st.Name, Tags: tags}, SchemaHash: schema.Hash(), IfNotExists: t.IfNotExists,
 	}, nil
 }
 
 // nameInUse reports whether creating t will fail because its name is taken. duplicate is true if
 // the statement has already named it.
-func (d *ddl) taken(t *sql.ChildTable, place int, again bool) bool {
-	if _, done := d.v.Outcome(d.id(place)); done { // created by an earlier attempt
+func (d *ddl) nameInUse(t *sql.ChildTable, position int, duplicate bool) bool {
+	if _, done := d.v.Outcome(d.id(position)); done { // created by an earlier attempt
 		return false
 	}
-	return d.v.Stable(t.Table.Name) != nil || !t.IfNotExists && (again || d.v.Table(t.Table.Name) != nil)
+	return d.v.Stable(t.Table.Name) != nil || !t.IfNotExists && (duplicate || d.v.Table(t.Table.Name) != nil)
 }
 
 // writeAll proposes statements in batches and stops after the first batch with an error.
@@ -330,7 +330,7 @@ func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error 
 		errs := d.v.WriteMany(ctx, statements)
 		d.done = d.done || slices.Contains(errs, nil)
 		if err := firstError(errs); err != nil {
-			return inPart(d.done, err)
+			return unknownIfPartial(d.done, err)
 		}
 		statements = statements[len(errs):]
 	}
@@ -341,28 +341,28 @@ func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error 
 // sealed, Forward retries them there under their ids. That ends with either their original
 // outcome or vnode.ErrSuperseded. Only in the second case are they sent to a new vgroup (R46).
 
-// superseded reports whether err is vnode.ErrSuperseded, from this host or another.
-func superseded(err error) bool {
+// isSuperseded reports whether err is vnode.ErrSuperseded, from this host or another.
+func isSuperseded(err error) bool {
 	return err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrSuperseded).Code
 }
 
 // shouldReroute reports whether an operation that was routed with view and failed with err
 // should be retried. That is so if its vgroup is superseded or dropped and a newer View exists.
-func (e *Engine) rerouted(ctx context.Context, by *mnode.View, err error) bool {
-	if !superseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayBeDone(err)) {
+func (e *Engine) shouldReroute(ctx context.Context, view *mnode.View, err error) bool {
+	if !isSuperseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayBeDone(err)) {
 		return false
 	}
-	if superseded(err) && e.cluster.View().Index == by.Index {
+	if isSuperseded(err) && e.cluster.View().Index == view.Index {
 		_, _ = e.cluster.Refresh(ctx) // on failure the caller returns err
 	}
-	return e.cluster.View().Index > by.Index && ctx.Err() == nil
+	return e.cluster.View().Index > view.Index && ctx.Err() == nil
 }
 
 // retryOnReroute calls run, which must be safe to retry, until shouldReroute returns false.
-func (e *Engine) routed(ctx context.Context, run func() error) error {
+func (e *Engine) retryOnReroute(ctx context.Context, run func() error) error {
 	for {
-		by := e.cluster.View()
-		if err := run(); !e.rerouted(ctx, by, err) {
+		view := e.cluster.View()
+		if err := run(); !e.shouldReroute(ctx, view, err) {
 			return err
 		}
 	}
@@ -374,7 +374,7 @@ func (e *Engine) runRouted(ctx context.Context, s Session, parsed sql.Statement,
 	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves
 		return e.run(ctx, s, parsed, text)
 	}
-	err = e.routed(ctx, func() (err error) {
+	err = e.retryOnReroute(ctx, func() (err error) {
 		result, err = e.run(ctx, s, parsed, text)
 		return err
 	})
@@ -390,9 +390,9 @@ func siblings(db mnode.Database, g id.Group) ([]id.Group, error) {
 	return nil, fmt.Errorf("%w: vgroup %d does not belong to database %s in this host's metadata", outcome.ErrNotRun, g, db.Name)
 }
 
-// handOver sends the operations that a superseded vgroup has not executed to its successors.
+// forwardToSuccessors sends the operations that a superseded vgroup has not executed to its successors.
 // That remainder is the same for every retry, so its ids still identify duplicates.
-func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
+func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*part, error) {
 	db, err := e.database(ctx, d.db.Name)
 	if err != nil {
 		return nil, err
@@ -400,11 +400,11 @@ func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
 	found := foundTable()
 	var groups []id.Group
 	rest := *d.r
-	rest.parsed = tablesWhere(d.r.parsed, func(place int, t sql.TableName) bool {
-		if !d.mine(t) {
+	rest.parsed = tablesWhere(d.r.parsed, func(position int, t sql.TableName) bool {
+		if !d.owns(t) {
 			return false
 		}
-		first, done := d.v.Outcome(d.id(place))
+		first, done := d.v.Outcome(d.id(position))
 		if g := shardOf(t.Name, db.Groups); !done && !slices.Contains(groups, g) {
 			groups = append(groups, g)
 		}
@@ -416,11 +416,11 @@ func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
 	if len(groups) > 0 {
 		rest.text = rest.parsed.String()
 	}
-	answers, err := e.parts(ctx, &rest, groups)
+	responses, err := e.parts(ctx, &rest, groups)
 	if err != nil {
-		return nil, inPart(found.rows > 0, err)
+		return nil, unknownIfPartial(found.rows > 0, err)
 	}
-	for _, p := range answers {
+	for _, p := range responses {
 		for i := range p.rows {
 			found.add(p.columns[0].Value(i), p.columns[1].Value(i))
 		}
@@ -430,7 +430,7 @@ func (e *Engine) handOver(ctx context.Context, d *ddl) (*part, error) {
 
 // tablesWhere returns a CREATE TABLE or DROP TABLE with only the tables that keep accepts. It
 // returns nil if keep rejects the table of a single-table CREATE TABLE.
-func tablesWhere(parsed sql.Statement, keep func(place int, t sql.TableName) bool) sql.Statement {
+func tablesWhere(parsed sql.Statement, keep func(position int, t sql.TableName) bool) sql.Statement {
 	switch q := parsed.(type) {
 	case *sql.CreateChildTables:
 		rest := &sql.CreateChildTables{}

@@ -9,8 +9,8 @@ import (
 
 // A statement on tables of two databases must not use an id that the next statement gets. That
 // statement would be treated as a duplicate: acknowledged, but not stored.
-func TestStatementOverTwoDatabasesKeepsToItsIDs(t *testing.T) {
-	l := newLaggard(t, nil)
+func TestTwoDatabaseStatementAllocatesEnoughIDs(t *testing.T) {
+	l := newTestHost(t, nil)
 	l.view.Databases = []mnode.Database{
 		{Name: "d", Options: mnode.DefaultOptions(), Ready: true, Groups: []id.Group{2}},
 		{Name: "e", Options: mnode.DefaultOptions(), Ready: true, Groups: []id.Group{3}},

@@ -38,7 +38,7 @@ func (e *Engine) graceOf(length time.Duration) mnode.Grace {
 
 // untrashOp returns the operation that carries out u in a vgroup.
 func untrashOp(u sql.UndropOrPurge, n vnode.Numbered) vnode.Op {
-	op := vnode.Undrop{Name: u.Of.Name, Dropped: u.ID, Numbered: n}
+	op := vnode.Undrop{Name: u.Object.Name, Dropped: u.ID, Numbered: n}
 	if u.Purge {
 		return vnode.Purge(op)
 	}
@@ -47,7 +47,7 @@ func untrashOp(u sql.UndropOrPurge, n vnode.Numbered) vnode.Op {
 
 // matchesDropped reports whether u can refer to the object with this name and drop time.
 func matchesDropped(u sql.UndropOrPurge, name string, dropped int64) bool {
-	return name == cmp.Or(u.Of.Name, u.Of.Database) && (u.ID == 0 || u.ID == dropped)
+	return name == cmp.Or(u.Object.Name, u.Object.Database) && (u.ID == 0 || u.ID == dropped)
 }
 
 // ambiguousError reports that u matches n dropped objects, and suggests the id of the last.
@@ -58,7 +58,7 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 }
 
 func (e *Engine) untrash(ctx context.Context, s Session, u sql.UndropOrPurge) error {
-	if u.Of.Name == "" {
+	if u.Object.Name == "" {
 		return e.untrashDatabase(ctx, u)
 	}
 	if !u.Purge { // the grants may have been saved a moment ago, through another host
@@ -66,7 +66,7 @@ func (e *Engine) untrash(ctx context.Context, s Session, u sql.UndropOrPurge) er
 			return err
 		}
 	}
-	db, err := e.database(ctx, inDatabase(s, u.Of))
+	db, err := e.database(ctx, inDatabase(s, u.Object))
 	if err != nil {
 		return err
 	}
@@ -74,13 +74,13 @@ func (e *Engine) untrash(ctx context.Context, s Session, u sql.UndropOrPurge) er
 		return err
 	}
 	if err := e.releaseGrants(ctx, db, u); err != nil && !u.Purge { // after PURGE they can never be restored
-		return unfinished(err, "the table was restored, but its grants may be missing: check SHOW GRANTS")
+		return unfinishedError(err, "the table was restored, but its grants may be missing: check SHOW GRANTS")
 	}
 	return nil
 }
 
-// unfinished reports a statement that has failed after it took effect in part.
-func unfinished(cause error, state string) error {
+// unfinishedError reports a statement that has failed after it took effect in part.
+func unfinishedError(cause error, state string) error {
 	return &mnode.Error{Code: mnode.CodeConflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
 }
 
@@ -99,7 +99,7 @@ func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database,
 	}
 	p, err := e.part(ctx, e.trashRequest(db, u))
 	if err == nil && p.super {
-		err = e.define(ctx, db, mnode.Define{Table: u.Of.Name, InTrash: true, Text: mnode.SQL(u.String())})
+		err = e.define(ctx, db, mnode.Define{Table: u.Object.Name, InTrash: true, Text: mnode.SQL(u.String())})
 	}
 	return u.ID, err
 }
@@ -107,7 +107,7 @@ func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database,
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.
 func (e *Engine) trashRequest(db mnode.Database, u sql.UndropOrPurge) *request {
 	return &request{
-		group: shardOf(u.Of.Name, db.Groups), id: e.next(1), database: db.Name, moment: sql.TimeContext{Zone: e.config.Zone}, text: u.String(), parsed: &u,
+		group: shardOf(u.Object.Name, db.Groups), id: e.allocateIDs(1), database: db.Name, moment: sql.TimeContext{Zone: e.config.Zone}, text: u.String(), parsed: &u,
 	}
 }
 
@@ -122,7 +122,7 @@ func (e *Engine) untrashDatabase(ctx context.Context, u sql.UndropOrPurge) error
 			found = append(found, t.Dropped)
 		}
 	}
-	switch name := u.Of.Database; {
+	switch name := u.Object.Database; {
 	case len(found) == 0:
 		return mnode.NotInTrash(name)
 	case len(found) > 1:
@@ -145,7 +145,7 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 // affected. Nothing is changed if the statement has no id or names a super table.
 func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u sql.UndropOrPurge) (*part, error) {
 	err := v.Read(ctx)
-	if _, repeated := v.Outcome(r.id); repeated && (err == nil || superseded(err)) {
+	if _, repeated := v.Outcome(r.id); repeated && (err == nil || isSuperseded(err)) {
 		return &part{affected: u.ID}, nil
 	}
 	if err != nil {
@@ -163,7 +163,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u 
 	switch {
 	case p.super && u.As != "":
 		return nil, errUndropStableAs
-	case p.super && !u.Purge && v.Stable(u.Of.Name) == nil && v.NamesInUse(last.Stable) > maxDisplaced:
+	case p.super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(last.Stable) > maxDisplaced:
 		return nil, errNamesInUse
 	case p.super || u.ID == 0:
 	case u.As != "":
@@ -180,7 +180,7 @@ var droppedColumns = []sql.Column{
 }
 
 func droppedRow(name, kind string, g mnode.Grace) []sql.Value {
-	return []sql.Value{text(name), text(kind), integer(g.Dropped), instant(g.Dropped), instant(g.Until)}
+	return []sql.Value{text(name), text(kind), integer(g.Dropped), timestampValue(g.Dropped), timestampValue(g.Until)}
 }
 
 func (e *Engine) showDroppedDatabases() *Result {
@@ -198,13 +198,13 @@ func (e *Engine) showDroppedTables(ctx context.Context, s Session, q *sql.Show) 
 		return nil, err
 	}
 	all := newTable(droppedColumns...)
-	answers, err := e.parts(ctx, &request{database: db.Name, text: q.String(), parsed: q, moment: sql.TimeContext{Zone: s.Zone}}, db.Groups)
+	responses, err := e.parts(ctx, &request{database: db.Name, text: q.String(), parsed: q, moment: sql.TimeContext{Zone: s.Zone}}, db.Groups)
 	if err != nil {
 		return nil, err
 	}
-	for g, p := range answers {
+	for g, p := range responses {
 		if len(p.columns) != len(droppedColumns) {
-			return nil, errPart
+			return nil, errBadResponse
 		}
 		for _, row := range p.values() {
 			if shardOf(row[0].Text, db.Groups) == db.Groups[g] { // every group has the super tables
@@ -253,7 +253,7 @@ func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u s
 			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
 		}
 		if err != nil && begun {
-			return unfinished(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
+			return unfinishedError(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
 				"If the table is too large to copy, DROP the table that has its name, and UNDROP it without AS", u.As))
 		}
 		if err != nil || p.more == nil {
@@ -270,15 +270,15 @@ func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrP
 		return nil, fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
 			"Do not DROP a table meanwhile, because a full disk empties the trash", d)
 	}
-	switch _, exists, err := e.currentMadeOf(ctx, database, u.As); {
+	switch _, exists, err := e.currentSuperTable(ctx, database, u.As); {
 	case err != nil:
 		return nil, err
 	case exists && after == nil:
 		return nil, fmt.Errorf("%w: %s: choose another name, or DROP it if an interrupted UNDROP ... AS created it", vnode.ErrTableExists, u.As)
 	case !exists && after != nil:
-		return nil, noTable(u.As)
+		return nil, noTableError(u.As)
 	}
-	err = e.routed(ctx, func() error {
+	err = e.retryOnReroute(ctx, func() error {
 		db, err := e.database(ctx, database)
 		if err == nil {
 			r := e.trashRequest(db, u)
@@ -288,7 +288,7 @@ func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrP
 		return err
 	})
 	if err == nil && (p.rows != 1 || len(p.columns) != 1) {
-		err = errPart
+		err = errBadResponse
 	}
 	return p, err
 }
@@ -299,14 +299,14 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *
 	if after != nil {
 		from = after.time + 1
 	}
-	batch, err := v.ReadTrashed(ctx, u.Of.Name, u.ID, from)
+	batch, err := v.ReadTrashed(ctx, u.Object.Name, u.ID, from)
 	if err != nil {
 		return nil, err
 	}
 	n := batch.Rows.Len()
 	t := backup.Table{
-		Name: u.As, Stable: superOf(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
-		Stamps: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
+		Name: u.As, Stable: superTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
+		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
 	}
 	for i := range t.Tags {
 		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))

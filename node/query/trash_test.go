@@ -22,7 +22,7 @@ import (
 // trashGateway is a host without replicas. It loses the first response to every call, as in a
 // failover, and records the commands for the mnode.
 type trashGateway struct {
-	*laggard
+	*testHost
 	commands  []mnode.Command
 	execErr   error
 	onForward func(method string)
@@ -49,13 +49,13 @@ func (g *trashGateway) Forward(ctx context.Context, to id.Group, method string, 
 
 // withTrash returns a gateway to the tables of newSampleLeader, and a host that runs statements
 // through it.
-func withTrash(t *testing.T) (*trashGateway, *laggard) {
-	g := &trashGateway{laggard: withPumps(t)}
-	return g, &laggard{engine: New(Config{Boot: 9, Zone: time.UTC, DropGrace: time.Hour}, g, slog.New(slog.DiscardHandler))}
+func withTrash(t *testing.T) (*trashGateway, *testHost) {
+	g := &trashGateway{testHost: newSampleLeader(t)}
+	return g, &testHost{engine: New(Config{Boot: 9, Zone: time.UTC, DropGrace: time.Hour}, g, slog.New(slog.DiscardHandler))}
 }
 
 // Grants that outlived a dropped table would apply to the next table of that name.
-func TestDropEndsGrantsFirst(t *testing.T) {
+func TestDropRemovesGrantsFirst(t *testing.T) {
 	g, l := withTrash(t)
 	g.view.Users = append(g.view.Users, mnode.User{Name: "sue", Grants: []mnode.Grant{{Database: "d", Table: "tank", Read: true}}})
 	g.execErr = errors.New("no mnode")
@@ -67,10 +67,10 @@ func TestDropEndsGrantsFirst(t *testing.T) {
 
 func TestRetriedUndropRestoresGrants(t *testing.T) {
 	g, l := withTrash(t)
-	l.all(t, "DROP TABLE tank")
+	l.mustRun(t, "DROP TABLE tank")
 	dropped := g.groups[shardOf("tank", g.view.Databases[0].Groups)].v.Trashed()[0].Grace
 	g.view.SavedGrants = []mnode.SavedGrant{{User: "sue", Grant: mnode.Grant{Database: "d", Table: "tank"}, Grace: mnode.Grace(dropped)}}
-	l.all(t, "UNDROP TABLE tank")
+	l.mustRun(t, "UNDROP TABLE tank")
 	if len(g.commands) != 1 || g.commands[0].(mnode.ReleaseGrants).Dropped != dropped.Dropped {
 		t.Errorf("got the commands %+v, want ReleaseGrants for drop %d", g.commands, dropped.Dropped)
 	}
@@ -101,12 +101,12 @@ func TestUndropAs(t *testing.T) {
 }
 
 // dropLarge drops a table "large" whose rows fill three batches.
-func dropLarge(t *testing.T, l *laggard) {
+func dropLarge(t *testing.T, l *testHost) {
 	var values strings.Builder
 	for i := range 2*vnode.BatchRows + 1 {
 		fmt.Fprintf(&values, "(%d, %d)", time.Now().Truncate(time.Hour).UnixMilli()+int64(i), i%2)
 	}
-	l.all(t, "CREATE TABLE large (ts TIMESTAMP, v INT); INSERT INTO large VALUES "+values.String()+"; DROP TABLE large")
+	l.mustRun(t, "CREATE TABLE large (ts TIMESTAMP, v INT); INSERT INTO large VALUES "+values.String()+"; DROP TABLE large")
 }
 
 func TestUndropAsCopiesInBatches(t *testing.T) {
@@ -117,10 +117,10 @@ func TestUndropAsCopiesInBatches(t *testing.T) {
 		SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
 }
 
-func TestInterruptedUndropAsSaysSo(t *testing.T) {
+func TestInterruptedUndropAsWarns(t *testing.T) {
 	for want, interrupt := range map[string]func(*trashGateway){
-		"not in the trash": func(g *trashGateway) { g.all(t, "PURGE TABLE large") },
-		"not exist":        func(g *trashGateway) { g.all(t, "DROP TABLE back") },
+		"not in the trash": func(g *trashGateway) { g.mustRun(t, "PURGE TABLE large") },
+		"not exist":        func(g *trashGateway) { g.mustRun(t, "DROP TABLE back") },
 		"nearly full": func(g *trashGateway) {
 			g.overview.Dnodes = make([]host.DnodeRow, 1)
 			g.overview.Dnodes[0].ID, g.overview.Dnodes[0].Findings = 1, []alarm.Finding{{Code: alarm.DiskNearlyFull}}
@@ -131,7 +131,7 @@ func TestInterruptedUndropAsSaysSo(t *testing.T) {
 		dropLarge(t, l)
 		checks := 0
 		g.onForward = func(method string) {
-			if method != MethodMadeOf {
+			if method != MethodSuperTable {
 				return
 			}
 			if checks++; checks == 2 { // after the first batch
@@ -172,7 +172,7 @@ func TestKeepGraceIncludesClockJump(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	op, err := ordered(mnode.Order{Grace: e.Grace()}, parsed)
+	op, err := opForOrder(mnode.DefinitionRequest{Grace: e.Grace()}, parsed)
 	if set, _ := op.(vnode.SetKeep); err != nil || set.Grace != grace+jump {
 		t.Errorf("got %+v, %v, want a grace period of %v", op, err, grace+jump)
 	}
@@ -187,7 +187,7 @@ func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
 		}
 		return fmt.Sprintf("CREATE STABLE %s (ts TIMESTAMP, v INT) TAGS (n INT); CREATE TABLE%s", stable, text.String())
 	}
-	l.all(t, children("first")+"; DROP STABLE first; "+children("second"))
+	l.mustRun(t, children("first")+"; DROP STABLE first; "+children("second"))
 	l.script(t, `
 		UNDROP STABLE first => 0x0603
 		DROP STABLE second => 0

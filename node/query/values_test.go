@@ -7,7 +7,7 @@ import (
 
 func TestNumbersAreStoredInTextAsWritten(t *testing.T) {
 	for _, number := range []string{"0450", "2.10", "-007", "+4915", "1e3", "0x1F", "4200000.5", "123456789012345678901234"} {
-		l := newLaggard(t, nil)
+		l := newTestHost(t, nil)
 		l.script(t, strings.ReplaceAll(`
 			CREATE STABLE st (ts TIMESTAMP, a VARCHAR(30), b NCHAR(30)) TAGS (k VARCHAR(30)) => 0
 			INSERT INTO t USING st TAGS (#) VALUES (NOW, #, #) u USING st TAGS (#) VALUES (NOW, #, #) => 2
@@ -19,7 +19,7 @@ func TestNumbersAreStoredInTextAsWritten(t *testing.T) {
 }
 
 func TestGroupByJSONMember(t *testing.T) {
-	newLaggard(t, nil).script(t, `
+	newTestHost(t, nil).script(t, `
 		CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (info JSON) => 0
 		INSERT INTO t USING st TAGS ('{"bay":2,"home":"Malmö"}') VALUES (NOW, 1) => 1
 		INSERT INTO w USING st TAGS ('{"bay":2.0,"home":"Malm\\u00f6"}') VALUES (NOW, 2) => 1

@@ -28,7 +28,7 @@ const partVersion = 3
 const (
 	flagSuper = 1
 	flagMore  = 2 // more pages follow; position is present
-	flagCut   = 4 // the result was too large for one message; splitAt is present
+	flagSplit = 4 // the result was too large for one message; splitAt is present
 )
 
 // maxPartColumns bounds the columns of a part: each of a table's 4,096 columns may be a group
@@ -45,32 +45,32 @@ type part struct {
 	rows      int
 	keys      int           // number of trailing columns that are only sort keys
 	more      *scanPosition // position of the next page; nil for the last page
-	cut       *int64        // set if the result was too large: the time at which to split, or noCut
+	splitAt   *int64        // set if the result was too large: the time at which to split, or noSplitTime
 	// startAt is the index of the window start column in an aggregate part. It is not encoded.
-	startAt    int
-	aggregates bool // it holds partial aggregates, so splitRequest can split it; not encoded
+	startAt       int
+	hasAggregates bool // it holds partial aggregates, so splitRequest can split it; not encoded
 }
 
 // scanPosition is the position at which a paged scan resumes.
 type scanPosition struct {
-	table string // table of the last returned row
-	time  int64  // timestamp of that row
-	given uint64 // number of rows returned so far
+	table    string // table of the last returned row
+	time     int64  // timestamp of that row
+	returned uint64 // number of rows returned so far
 }
 
-var errPart = errors.New("response from another host is damaged or from a newer version")
+var errBadResponse = errors.New("response from another host is damaged or from a newer version")
 
 func (p *part) encode() []byte {
 	b := make([]byte, 0, 64+p.bytes())
-	b = append(b, partVersion, flag(p.super, flagSuper)|flag(p.more != nil, flagMore)|flag(p.cut != nil, flagCut))
+	b = append(b, partVersion, flag(p.super, flagSuper)|flag(p.more != nil, flagMore)|flag(p.splitAt != nil, flagSplit))
 	b = binary.AppendUvarint(b, uint64(p.affected))
 	b = binary.AppendUvarint(b, uint64(p.schemaID))
 	b = append(b, byte(p.precision))
 	if p.more != nil {
 		b = p.more.append(b)
 	}
-	if p.cut != nil {
-		b = binary.LittleEndian.AppendUint64(b, uint64(*p.cut))
+	if p.splitAt != nil {
+		b = binary.LittleEndian.AppendUint64(b, uint64(*p.splitAt))
 	}
 	b = binary.AppendUvarint(b, uint64(p.keys))
 	b = binary.AppendUvarint(b, uint64(p.rows))
@@ -91,11 +91,11 @@ func flag(b bool, bit byte) byte {
 func (p *scanPosition) append(b []byte) []byte {
 	b = appendText(b, p.table)
 	b = binary.LittleEndian.AppendUint64(b, uint64(p.time))
-	return binary.AppendUvarint(b, p.given)
+	return binary.AppendUvarint(b, p.returned)
 }
 
-func (r *reader) place() *scanPosition {
-	return &scanPosition{table: r.Text(maxNameBytes), time: int64(r.Uint64()), given: r.UpTo(math.MaxInt64)}
+func (r *reader) position() *scanPosition {
+	return &scanPosition{table: r.Text(maxNameBytes), time: int64(r.Uint64()), returned: r.UpTo(math.MaxInt64)}
 }
 
 func appendRange(b []byte, span vnode.Range) []byte {
@@ -155,7 +155,7 @@ func (r *reader) fail(what string) { r.Fail(errors.New(what)) }
 // end returns the first decoding error, or an error if there are trailing bytes.
 func (r *reader) end() error {
 	if err := r.End(); err != nil {
-		return fmt.Errorf("%w: %w", errPart, err)
+		return fmt.Errorf("%w: %w", errBadResponse, err)
 	}
 	return nil
 }
@@ -177,11 +177,11 @@ func decodePart(b []byte) (*part, error) {
 		r.fail("precision")
 	}
 	if flags&flagMore != 0 {
-		p.more = r.place()
+		p.more = r.position()
 	}
-	if flags&flagCut != 0 {
-		cut := int64(r.Uint64())
-		p.cut = &cut
+	if flags&flagSplit != 0 {
+		splitAt := int64(r.Uint64())
+		p.splitAt = &splitAt
 	}
 	p.keys = int(r.UpTo(maxPartColumns))
 	// Rows without columns take no bytes, so the message length would not bound their count.

@@ -19,11 +19,11 @@ import (
 
 func samplePart() *part {
 	t := newTable(column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble), varchar("s", 10), sql.Column{Name: "nothing"})
-	t.add(instant(1), sql.Value{Type: sql.TypeDouble, Float: 1.5}, text("x"))
-	t.add(instant(2), sql.Value{}, sql.Value{})
+	t.add(timestampValue(1), sql.Value{Type: sql.TypeDouble, Float: 1.5}, text("x"))
+	t.add(timestampValue(2), sql.Value{}, sql.Value{})
 	return &part{
 		super: true, affected: 7, precision: sql.Microsecond, columns: t.columns, rows: t.rows,
-		keys: 1, more: &scanPosition{table: "t", time: 2, given: 2}, cut: new(int64),
+		keys: 1, more: &scanPosition{table: "t", time: 2, returned: 2}, splitAt: new(int64),
 	}
 }
 
@@ -43,7 +43,7 @@ func sampleInsert() *batch {
 func sampleRequest() *request {
 	return &request{id: vnode.StatementID{Boot: 1, Seq: 2}, database: "d", moment: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, text: "SELECT 1",
 		grace: mnode.Grace{Dropped: 7, Until: 8},
-		after: &scanPosition{table: "t", time: -1, given: 9}, slice: slice{span: vnode.Range{From: 1, To: 2}, depth: 3, number: 5}}
+		after: &scanPosition{table: "t", time: -1, returned: 9}, slice: slice{span: vnode.Range{From: 1, To: 2}, depth: 3, number: 5}}
 }
 
 // FuzzPart checks that every value of a decoded part can be read, and that the part's encoding
@@ -72,11 +72,11 @@ func FuzzPart(f *testing.F) {
 func FuzzInsert(f *testing.F) {
 	f.Add(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		who, b, err := decodeInsert(body)
+		stmtID, b, err := decodeInsert(body)
 		if err != nil {
 			return
 		}
-		again := encodeInsert(who, b)
+		again := encodeInsert(stmtID, b)
 		if _, _, err := decodeInsert(again); err != nil {
 			t.Fatalf("re-encoded insert does not decode: %v", err)
 		}
@@ -87,7 +87,7 @@ func FuzzInsert(f *testing.F) {
 // have a name, columns and tags, and a drop must have a name.
 func FuzzOrder(f *testing.F) {
 	for _, text := range []string{"CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (place INT)", "DROP STABLE m", "DROP TABLE a, b", "SELECT 1"} {
-		body, err := json.Marshal(mnode.Order{Number: 3, Floor: 2, Text: mnode.SQL(text)})
+		body, err := json.Marshal(mnode.DefinitionRequest{Number: 3, Floor: 2, Text: mnode.SQL(text)})
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -98,7 +98,7 @@ func FuzzOrder(f *testing.F) {
 		if err != nil {
 			return
 		}
-		op, err := ordered(o, parsed)
+		op, err := opForOrder(o, parsed)
 		if err != nil {
 			return
 		}
@@ -116,7 +116,7 @@ func FuzzRelay(f *testing.F) {
 	f.Add(binary.LittleEndian.AppendUint64(make([]byte, 8), 3))
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if _, _, _, err := decodeRelay(b); (err == nil) != (len(b) >= 16 && len(b)%16 == 0 && len(b) <= 16+16*backup.MaxKnown) {
+		if _, _, _, err := decodeRelay(b); (err == nil) != (len(b) >= 16 && len(b)%16 == 0 && len(b) <= 16+16*backup.MaxDigests) {
 			t.Errorf("%x: %v", b, err)
 		}
 	})
@@ -137,12 +137,12 @@ func FuzzRequest(f *testing.F) {
 }
 
 func TestForwardedInsertKeepsEverything(t *testing.T) {
-	who, got, err := decodeInsert(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
+	stmtID, got, err := decodeInsert(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if who != (vnode.StatementID{Boot: 1, Seq: 2}) || len(got.tables) != 2 {
-		t.Fatalf("got %v, %+v", who, got)
+	if stmtID != (vnode.StatementID{Boot: 1, Seq: 2}) || len(got.tables) != 2 {
+		t.Fatalf("got %v, %+v", stmtID, got)
 	}
 	c := got.tables[1]
 	if c.Using == nil || c.Using.Stable != "st" || len(c.Using.Tags) != 3 || c.Using.Tags[0].Text != "roof" || !c.Using.Tags[1].IsNull() || c.Using.Tags[2].Int != 7 {
@@ -155,7 +155,7 @@ func TestForwardedInsertKeepsEverything(t *testing.T) {
 
 // TestDecodePartChecksLengths checks that a short message with a huge count is rejected before
 // memory is allocated for it.
-func TestDecodersDoNotBelieveLengths(t *testing.T) {
+func TestDecodePartChecksLengths(t *testing.T) {
 	huge := newTable(column("x", sql.TypeBigInt))
 	huge.rows = math.MaxInt32 // the column has no values
 	message := huge.encode()
@@ -208,7 +208,7 @@ func FuzzAnswers(f *testing.F) {
 		q := parsed.(*sql.Select)
 		var columns []sql.Values
 		var rows int
-		if aggregates(q) {
+		if isAggregateQuery(q) {
 			r, err := (&compiler{}).finishAggregates(q, []*part{ours[1](), p}, unlimited)
 			if err != nil {
 				return
@@ -217,10 +217,10 @@ func FuzzAnswers(f *testing.F) {
 		} else {
 			own := ours[0]()
 			own.keys = len(q.OrderBy)
-			if !alike(own, p) {
+			if !sameLayout(own, p) {
 				return
 			}
-			all := together(t, q, own, p)
+			all := collectPages(t, q, own, p)
 			columns, rows = all.columns, all.rows
 		}
 		for i := range columns {
@@ -237,11 +237,11 @@ func FuzzRestored(f *testing.F) {
 	f.Add(backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil), true)
 	f.Fuzz(func(t *testing.T, frame []byte, overwrite bool) {
 		sent := RestoreRequest{Database: "d", Overwrite: overwrite, Frame: frame}
-		r, _, err := decodeRestored(sent.encode())
+		r, _, err := decodeRestoreRequest(sent.encode())
 		if err == nil && (r.Database != "d" || r.Overwrite != overwrite) {
 			t.Fatalf("got %+v, want %+v", r, sent)
 		}
-		_, _, _ = decodeRestored(frame)
+		_, _, _ = decodeRestoreRequest(frame)
 	})
 }
 
@@ -255,7 +255,7 @@ func TestOptionsOfABackup(t *testing.T) {
 			t.Fatalf("%s: %v", text, err)
 		}
 		q := parsed.(*sql.CreateDatabase)
-		return options(q, q.Options)
+		return databaseOptions(q, q.Options)
 	}
 	want := parse(all)
 	if got := parse("CREATE DATABASE d " + optionsText(want)); !reflect.DeepEqual(got, want) {

@@ -24,9 +24,9 @@ type Loss struct {
 	Absent, Unfinished bool
 	// Counted means that the arbitrator has reported its log position. MinLost and MaxLost then bound
 	// the number of lost entries.
-	Counted     bool
-	Least, Most id.Index
-	Why         string // why the loss could not be counted
+	Counted          bool
+	MinLost, MaxLost id.Index
+	Reason           string // why the loss could not be counted
 }
 
 // witnesses maps each arbitrator that is a member of a local group to one addressed message for
@@ -62,35 +62,35 @@ type witness struct {
 // queryWitnesses sends a message of the given kind to every arbitrator replica and returns the
 // responses. The accept function selects them, so that responses to earlier requests are ignored.
 // On timeout, it returns the responses so far and ErrNoArbitrator.
-func (r *StoppedHost) ask(ctx context.Context, kind peer.Kind, answers func(peer.Message) bool) (map[witness]peer.Message, error) {
+func (r *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept func(peer.Message) bool) (map[witness]peer.Message, error) {
 	got := map[witness]peer.Message{}
 	want := 0
-	ctx, cancel := context.WithTimeout(ctx, farWithin)
+	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
-	again := time.NewTicker(askAgain)
-	defer again.Stop()
+	retry := time.NewTicker(retryInterval)
+	defer retry.Stop()
 	for u, replicas := range r.witnesses() {
 		want += len(replicas)
 		for len(got) < want {
-			var open []peer.Message
+			var pending []peer.Message
 			for _, m := range replicas {
 				if _, done := got[witness{m.Group, m.To}]; !done {
 					m.Kind, m.Enroll = kind, &peer.Enroll{Witness: u}
-					open = append(open, m)
+					pending = append(pending, m)
 				}
 			}
-			r.net.Send(u, peer.Beats, open) // resent until it is answered
+			r.net.Send(u, peer.Beats, pending) // resent until it is answered
 			select {
-			case <-again.C:
+			case <-retry.C:
 			case f := <-r.frames:
-				r.heard[f.from] = true
+				r.responded[f.from] = true
 				for _, m := range f.messages {
-					if answers(m) {
+					if accept(m) {
 						got[witness{m.Group, m.From}] = m
 					}
 				}
 			case <-ctx.Done():
-				return got, fmt.Errorf("%w at %s%s", ErrNoArbitrator, r.addressOf(u), r.fault(u))
+				return got, fmt.Errorf("%w at %s%s", ErrNoArbitrator, r.addressOf(u), r.linkError(u))
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func (r *StoppedHost) ask(ctx context.Context, kind peer.Kind, answers func(peer
 // Losses returns a Loss for every group. If an arbitrator does not respond, it returns the list
 // together with an error.
 func (r *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
-	positions, err := r.ask(ctx, peer.KindPosition, func(m peer.Message) bool {
+	positions, err := r.queryWitnesses(ctx, peer.KindPosition, func(m peer.Message) bool {
 		return m.Kind == peer.KindPosition || m.Kind == peer.KindRefusal
 	})
 	var list []Loss
@@ -110,12 +110,12 @@ func (r *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 		l.count(g, positions)
 		list = append(list, l)
 	}
-	return withElsewhere(list, r.view, r.record.Identity().UUID), err
+	return addRemoteGroups(list, r.view, r.record.Identity().UUID), err
 }
 
-// withElsewhere adds and marks the groups that have no complete replica on this host, as happens
+// addRemoteGroups adds and marks the groups that have no complete replica on this host, as happens
 // with more than two hosts. It also marks the loss of a database that was being split as unknown.
-func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
+func addRemoteGroups(list []Loss, v *mnode.View, self id.UUID) []Loss {
 	for _, g := range v.Groups {
 		m, mine := g.On(self)
 		i := slices.IndexFunc(list, func(l Loss) bool { return l.Group == g.ID })
@@ -129,7 +129,7 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 		}
 		list[i].Absent, list[i].Unfinished = !mine || m.Leaving, m.Joining
 		if db.Split.Filling() {
-			list[i].Counted, list[i].Why = false, "it was being split; if the new vgroups took over without this host, all writes since then"
+			list[i].Counted, list[i].Reason = false, "it was being split; if the new vgroups took over without this host, all writes since then"
 		}
 	}
 	return list
@@ -137,20 +137,20 @@ func withElsewhere(list []Loss, v *mnode.View, self id.UUID) []Loss {
 
 // count computes the loss from the arbitrator's log positions. While the arbitrator's replica is
 // being replaced there are two. Neither is ahead of the real log, so count takes the maximum.
-func (l *Loss) count(g consensus.Remains, positions map[witness]peer.Message) {
-	l.Why = "the arbitrator is not a member of this group"
+func (l *Loss) count(g consensus.RecoveryState, positions map[witness]peer.Message) {
+	l.Reason = "the arbitrator is not a member of this group"
 	for _, w := range g.Members {
 		if !w.Witness {
 			continue
 		}
-		switch m, told := positions[witness{g.Group, w.Replica}]; {
-		case told && m.Kind == peer.KindPosition:
+		switch m, responded := positions[witness{g.Group, w.Replica}]; {
+		case responded && m.Kind == peer.KindPosition:
 			least, most := g.Missing(wal.Position{Index: m.Index, Term: m.Term})
-			l.Counted, l.Least, l.Most = true, max(l.Least, least), max(l.Most, most)
-		case told:
-			l.Why = "the arbitrator refused the request: " + m.Refusal.String()
+			l.Counted, l.MinLost, l.MaxLost = true, max(l.MinLost, least), max(l.MaxLost, most)
+		case responded:
+			l.Reason = "the arbitrator refused the request: " + m.Refusal.String()
 		default:
-			l.Why = "the arbitrator is unreachable"
+			l.Reason = "the arbitrator is unreachable"
 		}
 	}
 }

@@ -14,7 +14,7 @@ func TestLossesOnOtherHosts(t *testing.T) {
 	for i, m := range []mnode.Member{{UUID: self}, {UUID: self, Joining: true}, {UUID: id.UUID{2}}} {
 		v.Groups = append(v.Groups, mnode.Group{ID: id.Group(i + 2), Database: "d", State: mnode.Formed, Members: []mnode.Member{m}})
 	}
-	got := withElsewhere([]Loss{{Group: 2}, {Group: 3}}, v, self)
+	got := addRemoteGroups([]Loss{{Group: 2}, {Group: 3}}, v, self)
 	if want := []Loss{{Group: 2}, {Group: 3, Unfinished: true}, {Group: 4, Database: "d", Absent: true}}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

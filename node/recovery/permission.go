@@ -57,19 +57,19 @@ func (r *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UU
 	if addr == "" {
 		return id.UUID{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, farWithin)
+	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
 	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // cannot fail for a map of strings
 	reply, err := r.net.CallAddr(ctx, addr, r.enrol, "cluster.lookup", body)
-	var said struct{ Witness string }
-	if err != nil || json.Unmarshal(reply, &said) != nil {
+	var response struct{ Witness string }
+	if err != nil || json.Unmarshal(reply, &response) != nil {
 		return id.UUID{}
 	}
-	u, err := id.ParseUUID(said.Witness)
+	u, err := id.ParseUUID(response.Witness)
 	if err != nil {
 		return id.UUID{} // a data host
 	}
-	r.heard[u] = true // it is alive, even if the operator declares it lost
+	r.responded[u] = true // it is alive, even if the operator declares it lost
 	return u
 }
 
@@ -95,10 +95,10 @@ type Overrides struct {
 // other hosts may be about to connect. The error wraps ErrSuperseded or ErrNoArbitrator if an
 // assertion in w could override it. Call Connect first.
 func (r *StoppedHost) Fence(ctx context.Context, w Overrides) error {
-	if why := r.record.OldCopy(); why != "" && !w.OthersLost { // a peer rejected it while it was running
+	if why := r.record.StaleReason(); why != "" && !w.OthersLost { // a peer rejected it while it was running
 		return fmt.Errorf("%w: this directory was %s", ErrSuperseded, why)
 	}
-	r.over = r.over || w.OthersLost
+	r.overrides = r.overrides || w.OthersLost
 	for _, a := range r.arbitrators {
 		err := r.askPermission(ctx, a, w.OthersLost)
 		if w.ArbitratorLost && errors.Is(err, ErrNoArbitrator) {
@@ -113,49 +113,49 @@ func (r *StoppedHost) Fence(ctx context.Context, w Overrides) error {
 
 // askPermission polls one arbitrator until it grants or denies permission, or times out.
 func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLost bool) error {
-	who := r.record.Identity()
+	identity := r.record.Identity()
 	ask := peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{
-		Witness: a.uuid, Dnode: who.Dnode, At: uint64(time.Now().Unix()), OthersLost: othersLost, Seats: a.seats,
+		Witness: a.uuid, Dnode: identity.Dnode, At: uint64(time.Now().Unix()), OthersLost: othersLost, Seats: a.seats,
 	}}
-	again, patience := time.NewTicker(askAgain), time.NewTimer(farWithin)
-	defer again.Stop()
-	defer patience.Stop()
+	retry, timeout := time.NewTicker(retryInterval), time.NewTimer(arbitratorTimeout)
+	defer retry.Stop()
+	defer timeout.Stop()
 	for {
 		select {
-		case <-again.C:
+		case <-retry.C:
 			// An arbitrator that predates this request closes the connection on receiving it.
 			// Ping first, to distinguish such an arbitrator from a dead one.
 			m := peer.Message{Kind: peer.KindPing}
-			if r.heard[a.uuid] {
+			if r.responded[a.uuid] {
 				m = ask
 			}
 			r.net.Send(a.uuid, peer.Beats, []peer.Message{m})
 		case f := <-r.frames:
-			r.heard[f.from] = true
+			r.responded[f.from] = true
 			i := slices.IndexFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindSurvivor })
 			if i < 0 || f.from != a.uuid {
 				continue
 			}
-			switch err := r.verdict(a, f.messages[i]); {
-			case f.messages[i].Survivor.Permission == peer.AskAgain:
-				patience.Reset(farWithin)
+			switch err := r.permissionError(a, f.messages[i]); {
+			case f.messages[i].Survivor.Permission == peer.RetryLater:
+				timeout.Reset(arbitratorTimeout)
 			case othersLost && errors.Is(err, ErrSuperseded): // a late response to an earlier request
 			default:
 				return err
 			}
-		case <-patience.C:
-			if r.heard[a.uuid] {
-				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: if it runs an older version than this program, upgrade it; otherwise check its log", a.addr, r.fault(a.uuid))
+		case <-timeout.C:
+			if r.responded[a.uuid] {
+				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: if it runs an older version than this program, upgrade it; otherwise check its log", a.addr, r.linkError(a.uuid))
 			}
-			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, r.fault(a.uuid))
+			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, r.linkError(a.uuid))
 		case <-ctx.Done():
 			return fmt.Errorf("ask the arbitrator at %s for permission: %w", a.addr, context.Cause(ctx))
 		}
 	}
 }
 
-// fault returns the connection error for u as a parenthesized suffix, or "" if there is none.
-func (r *StoppedHost) fault(u id.UUID) string {
+// linkError returns the connection error for u as a parenthesized suffix, or "" if there is none.
+func (r *StoppedHost) linkError(u id.UUID) string {
 	for _, l := range r.net.Links() {
 		if l.Remote.UUID == u && l.Err != "" {
 			return " (" + l.Err + ")"
@@ -164,8 +164,8 @@ func (r *StoppedHost) fault(u id.UUID) string {
 	return ""
 }
 
-// verdict converts an arbitrator's response to an error. It returns nil if permission is granted.
-func (r *StoppedHost) verdict(a arbitrator, m peer.Message) error {
+// permissionError converts an arbitrator's response to an error. It returns nil if permission is granted.
+func (r *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
 	s := m.Survivor
 	other := fmt.Sprintf("dnode %d", s.Dnode)
 	if s.Dnode == r.Dnode() {
@@ -173,9 +173,9 @@ func (r *StoppedHost) verdict(a arbitrator, m peer.Message) error {
 	}
 	switch s.Permission {
 	case peer.Permitted:
-		r.over = r.over || !s.Directory.IsZero()
+		r.overrides = r.overrides || !s.Directory.IsZero()
 		return nil
-	case peer.OtherLives:
+	case peer.OtherAlive:
 		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)
 	case peer.OtherContinued:
 		return fmt.Errorf("%w: tnode recover allowed %s to continue alone on %s, according to the arbitrator at %s",

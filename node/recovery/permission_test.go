@@ -20,10 +20,10 @@ type keyring peer.VotesKeys
 func (k keyring) VotesKeys(id.Cluster) (peer.VotesKeys, bool) { return peer.VotesKeys(k), true }
 
 // testIdentity is the identity of the host that is being recovered.
-var asker = peer.Identity{Cluster: 7, Host: 1, Secret: peer.Secret{42}}
+var testIdentity = peer.Identity{Cluster: 7, Host: 1, Secret: peer.Secret{42}}
 
 // runNet runs n until the test ends, and returns its address.
-func run(t *testing.T, n *peer.Net) (addr string) {
+func runNet(t *testing.T, n *peer.Net) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -38,57 +38,57 @@ func run(t *testing.T, n *peer.Net) (addr string) {
 
 // newArbitrator starts an arbitrator that sends reply to every permission request. If reply is nil,
 // it closes the connection, like a version that predates the request.
-func newArbitrator(t *testing.T, k peer.Key, says *peer.Survivor) arbitrator {
+func newArbitrator(t *testing.T, k peer.Key, reply *peer.Survivor) arbitrator {
 	t.Helper()
 	var n *peer.Net
-	n = peer.NewNet(peer.Config{Key: k, Keys: keyring(asker.VotesKeys()), OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
+	n = peer.NewNet(peer.Config{Key: k, Keys: keyring(testIdentity.VotesKeys()), OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 		answer := peer.Message{Kind: peer.KindPong}
 		if msgs[0].Kind == peer.KindSurvive {
-			if says == nil {
+			if reply == nil {
 				n.Close(from)
 				return
 			}
-			answer = peer.Message{Kind: peer.KindSurvivor, Group: 5, Survivor: says}
+			answer = peer.Message{Kind: peer.KindSurvivor, Group: 5, Survivor: reply}
 		}
 		n.SendTo(from.Cluster, from.UUID, peer.Beats, []peer.Message{answer})
 	}}, peer.Identity{}, slog.New(slog.DiscardHandler))
-	return arbitrator{uuid: k.UUID(), addr: run(t, n)}
+	return arbitrator{uuid: k.UUID(), addr: runNet(t, n)}
 }
 
 // newTestRecovery returns a stopped host that is connected to the given arbitrators.
-func newAsker(t *testing.T, list ...arbitrator) *StoppedHost {
+func newTestRecovery(t *testing.T, list ...arbitrator) *StoppedHost {
 	t.Helper()
 	record, err := host.OpenRecord(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = record.Close() })
-	r := &StoppedHost{record: record, arbitrators: list, frames: make(chan frame, 16), heard: map[id.UUID]bool{}}
+	r := &StoppedHost{record: record, arbitrators: list, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
 	r.net = peer.NewNet(peer.Config{Key: peer.NewKey(), OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 		r.frames <- frame{from.UUID, msgs}
-	}}, asker, slog.New(slog.DiscardHandler))
+	}}, testIdentity, slog.New(slog.DiscardHandler))
 	var peers []peer.Peer
 	for _, a := range list {
 		peers = append(peers, peer.Peer{UUID: a.uuid, Addrs: []string{a.addr}, Arbitrator: true})
 	}
 	r.net.SetPeers(peers)
-	run(t, r.net)
+	runNet(t, r.net)
 	return r
 }
 
 // Every arbitrator must give permission. ArbitratorLost applies only to those that do not respond.
-func TestLeaveOfEveryArbitrator(t *testing.T) {
+func TestFenceNeedsEveryArbitrator(t *testing.T) {
 	yes, w1, w2 := &peer.Survivor{Permission: peer.Permitted}, peer.Key{8: 1}, peer.Key{8: 2}
 	gone := arbitrator{uuid: w1.UUID(), addr: "127.0.0.1:1"}
 	for name, c := range map[string]struct {
-		list []arbitrator
-		lost bool
-		is   error  // the expected error
-		says string // part of its text; if both are empty, permission is expected
+		list     []arbitrator
+		lost     bool
+		is       error  // the expected error
+		wantText string // part of its text; if both are empty, permission is expected
 	}{
 		"both agree":                     {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
 		"the second one refuses":         {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
-		"one is lost, one refuses":       {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherLives, Dnode: 2})}, true, nil, "dnode 2 is connected"},
+		"one is lost, one refuses":       {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherAlive, Dnode: 2})}, true, nil, "dnode 2 is connected"},
 		"one is lost, one agrees":        {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
 		"one does not answer":            {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
 		"a group has other members":      {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
@@ -96,17 +96,17 @@ func TestLeaveOfEveryArbitrator(t *testing.T) {
 		"one is newer than this program": {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: 99})}, true, nil, "99"},
 		"no arbitrator":                  {},
 	} {
-		r := newAsker(t, c.list...)
+		r := newTestRecovery(t, c.list...)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			err := r.Fence(t.Context(), Overrides{ArbitratorLost: c.lost})
 			switch {
-			case c.is == nil && c.says == "":
+			case c.is == nil && c.wantText == "":
 				if err != nil {
 					t.Error(err)
 				}
-			case err == nil, c.is != nil && !errors.Is(err, c.is), !strings.Contains(err.Error(), c.says):
-				t.Errorf("got %v, want %v: ... %s", err, c.is, c.says)
+			case err == nil, c.is != nil && !errors.Is(err, c.is), !strings.Contains(err.Error(), c.wantText):
+				t.Errorf("got %v, want %v: ... %s", err, c.is, c.wantText)
 			}
 		})
 	}
@@ -114,9 +114,9 @@ func TestLeaveOfEveryArbitrator(t *testing.T) {
 
 // A host that is marked as abandoned cannot be recovered until an operator declares the other hosts
 // lost, even if there is no arbitrator to ask.
-func TestNoLeaveForWhoWasGivenUp(t *testing.T) {
-	r := newAsker(t)
-	if err := r.record.MarkOldCopy("found by dnode 2 (b:6030): "+peer.GivenUp+" on b:6030", id.UUID{}); err != nil {
+func TestFenceRejectsAbandonedHost(t *testing.T) {
+	r := newTestRecovery(t)
+	if err := r.record.MarkStale("found by dnode 2 (b:6030): "+peer.AbandonedPrefix+" on b:6030", id.UUID{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true}); !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "found by dnode 2") {

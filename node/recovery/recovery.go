@@ -45,15 +45,15 @@ type StoppedHost struct {
 	record *host.Record
 	log    *wal.Log
 	view   *mnode.View // as of the end of the log
-	groups []consensus.Remains
+	groups []consensus.RecoveryState
 	net    *peer.Net
 	frames chan frame
 	slog   *slog.Logger
 	enrol  peer.Secret // contents of the enrolKey file; zero if none is configured
 
 	arbitrators []arbitrator
-	heard       map[id.UUID]bool // directories that have responded during this run
-	over        bool             // permission overrides an earlier survivor, which is lost
+	responded   map[id.UUID]bool // directories that have responded during this run
+	overrides   bool             // permission overrides an earlier survivor, which is lost
 }
 
 // frame is a batch of messages from an arbitrator.
@@ -68,7 +68,7 @@ var ErrNoArbitrator = errors.New("the arbitrator is unreachable")
 
 // Open locks and reads the data directory of a stopped host. enrol is the key in the enrolKey file.
 func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHost, err error) {
-	r = &StoppedHost{config: config, enrol: enrol, slog: log, frames: make(chan frame, 16), heard: map[id.UUID]bool{}}
+	r = &StoppedHost{config: config, enrol: enrol, slog: log, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
@@ -80,7 +80,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHo
 	if r.record, err = host.OpenRecord(config.DataDir); err != nil {
 		return r, err
 	}
-	if err = r.record.MayRecover(); err != nil {
+	if err = r.record.CheckRecoverable(); err != nil {
 		return r, err
 	}
 	if r.record.Identity().Cluster == 0 {
@@ -96,7 +96,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHo
 	if err = r.record.Begin(r.log.StartSequence()); err != nil {
 		return r, err
 	}
-	if r.groups, err = consensus.ReadRemains(r.log); err != nil {
+	if r.groups, err = consensus.ReadRecoveryStates(r.log); err != nil {
 		return r, err
 	}
 	r.view, err = r.readView()
@@ -143,10 +143,10 @@ func (r *StoppedHost) readView() (*mnode.View, error) {
 	return m.View(), nil
 }
 
-func (r *StoppedHost) remains(g id.Group) (consensus.Remains, bool) {
-	i := slices.IndexFunc(r.groups, func(x consensus.Remains) bool { return x.Group == g })
+func (r *StoppedHost) remains(g id.Group) (consensus.RecoveryState, bool) {
+	i := slices.IndexFunc(r.groups, func(x consensus.RecoveryState) bool { return x.Group == g })
 	if i < 0 {
-		return consensus.Remains{}, false
+		return consensus.RecoveryState{}, false
 	}
 	return r.groups[i], true
 }
@@ -162,19 +162,19 @@ func (r *StoppedHost) Dnode() id.Host { return r.record.Identity().Dnode }
 // Connect connects to the arbitrators and stays connected until ctx ends. It returns an error if
 // another data host answers. If done is not nil, the caller must wait for it after ctx ends.
 func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err error) {
-	who := r.record.Identity()
+	identity := r.record.Identity()
 	seen := host.OpenLineages(r.config.DataDir, r.slog)
 	r.net = peer.NewNet(peer.Config{
-		Key: who.Key, Addr: r.config.EndPoint(), Lineage: r.record.Lineage(),
+		Key: identity.Key, Addr: r.config.EndPoint(), Lineage: r.record.Lineage(),
 		// An arbitrator with a stale directory may have forgotten an earlier permission (R30).
-		Verify: seen.Verify, OnSequence: seen.Heard,
+		Verify: seen.Verify, OnSequence: seen.ObserveSequence,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 			select {
 			case r.frames <- frame{from.UUID, msgs}:
 			case <-ctx.Done():
 			}
 		},
-	}, who.Peer(), r.slog)
+	}, identity.Peer(), r.slog)
 	r.arbitrators = r.findArbitrators(ctx)
 	var peers []peer.Peer
 	for _, a := range r.arbitrators {
@@ -196,23 +196,23 @@ func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 		close(ended)
 	}()
 	for _, d := range r.Lost() {
-		if r.answers(ctx, d) {
+		if r.isReachable(ctx, d) {
 			return ended, fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status", d.ID, d.EndPoint)
 		}
 	}
 	return ended, nil
 }
 
-// answerWithin and farWithin are the timeouts for a data host and for an arbitrator. The arbitrator
+// hostTimeout and arbitratorTimeout are the timeouts for a data host and for an arbitrator. The arbitrator
 // may have a latency of a second, and connecting takes several trips.
-const answerWithin, farWithin = 3 * time.Second, 8 * time.Second
+const hostTimeout, arbitratorTimeout = 3 * time.Second, 8 * time.Second
 
-// askAgain is the retry interval for requests to an arbitrator.
-const askAgain = 300 * time.Millisecond
+// retryInterval is the retry interval for requests to an arbitrator.
+const retryInterval = 300 * time.Millisecond
 
-// answers reports whether a process responds at d's endpoint.
-func (r *StoppedHost) answers(ctx context.Context, d mnode.Dnode) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+// isReachable reports whether a process responds at d's endpoint.
+func (r *StoppedHost) isReachable(ctx context.Context, d mnode.Dnode) bool {
+	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
 	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // cannot fail for a map of strings
 	_, err := r.net.CallAddr(ctx, d.EndPoint, peer.Secret{}, "cluster.lookup", body)
@@ -224,14 +224,14 @@ func (r *StoppedHost) answers(ctx context.Context, d mnode.Dnode) bool {
 func (r *StoppedHost) Rewrite(now time.Time) error {
 	plan, begun := r.record.Recovery()
 	if !begun || plan.Done {
-		command, err := r.view.Survive(r.record.Identity().UUID)
+		command, err := r.view.RecoverCommand(r.record.Identity().UUID)
 		if err != nil {
 			return err
 		}
 		plan = host.Recovery{At: now.UTC(), On: r.config.EndPoint(), Survivor: command.Survivor, Replicas: command.Replicas, History: r.view.NextHistory()}
 		for _, d := range r.Lost() {
 			if !d.UUID.IsZero() {
-				plan.GivenUp = append(plan.GivenUp, d.UUID)
+				plan.Abandoned = append(plan.Abandoned, d.UUID)
 			}
 		}
 		if err := r.record.BeginRecovery(plan); err != nil {
@@ -241,7 +241,7 @@ func (r *StoppedHost) Rewrite(now time.Time) error {
 	if err := r.rewriteLog(plan); err != nil {
 		return err
 	}
-	return r.record.EndRecovery(r.over)
+	return r.record.EndRecovery(r.overrides)
 }
 
 // rewriteLog applies plan to the WAL in one write. It is idempotent.

@@ -24,7 +24,7 @@ func newStoppedHost(t *testing.T) *stoppedHost {
 	s.open(func(r *StoppedHost) {
 		var ops []wal.Op
 		for _, g := range []id.Group{1, 5} {
-			op := consensus.Remains{Group: g, Term: 3, Last: wal.Position{Index: 9, Term: 3}}.ForceSingleMember(2, r.record.Identity().UUID, []byte("x"), []byte("y"))
+			op := consensus.RecoveryState{Group: g, Term: 3, Last: wal.Position{Index: 9, Term: 3}}.ForceSingleMember(2, r.record.Identity().UUID, []byte("x"), []byte("y"))
 			op.Start = &wal.Position{Index: 9, Term: 3}
 			ops = append(ops, op)
 		}
@@ -53,7 +53,7 @@ func (s *stoppedHost) open(use func(*StoppedHost)) {
 	if r.log, err = wal.Open(fs, wal.Options{}); err != nil {
 		s.t.Fatal(err)
 	}
-	if r.groups, err = consensus.ReadRemains(r.log); err != nil {
+	if r.groups, err = consensus.ReadRecoveryStates(r.log); err != nil {
 		s.t.Fatal(err)
 	}
 	me, lost := r.record.Identity().UUID, id.UUID{0xa}
@@ -79,17 +79,17 @@ func (s *stoppedHost) write(r *StoppedHost, ops []wal.Op) {
 
 // The next run completes a recovery that crashed at any point. A crash may leave all, none or a
 // prefix of one WAL write.
-func TestRecoveryGoesOnWhereItDied(t *testing.T) {
+func TestRecoveryResumesAfterCrash(t *testing.T) {
 	for name, groupsDone := range map[string]int{"before the log": 0, "in the log": 1, "after the log": 2} {
 		t.Run(name, func(t *testing.T) {
 			s := newStoppedHost(t)
 			var plan host.Recovery
 			s.open(func(r *StoppedHost) {
-				c, err := r.view.Survive(r.record.Identity().UUID)
+				c, err := r.view.RecoverCommand(r.record.Identity().UUID)
 				if err != nil {
 					t.Fatal(err)
 				}
-				plan = host.Recovery{At: time.Unix(1e9, 0).UTC(), On: "b:6030", Survivor: 2, Replicas: c.Replicas, GivenUp: []id.UUID{{0xa}}}
+				plan = host.Recovery{At: time.Unix(1e9, 0).UTC(), On: "b:6030", Survivor: 2, Replicas: c.Replicas, Abandoned: []id.UUID{{0xa}}}
 				if err := r.record.BeginRecovery(plan); err != nil {
 					t.Fatal(err)
 				}

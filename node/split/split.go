@@ -24,8 +24,8 @@ const Method = "vgroup.adopt"
 
 // Intervals for polling the View. Polling is fast during a split, when clients may be waiting.
 const (
-	idleLook = 250 * time.Millisecond
-	busyLook = 10 * time.Millisecond
+	idlePollInterval = 250 * time.Millisecond
+	busyPollInterval = 10 * time.Millisecond
 )
 
 // Cluster is the interface that a Splitter needs from its host.
@@ -33,8 +33,8 @@ type Cluster interface {
 	View() *mnode.View
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
-	// NoteShipped sets the split progress of vgroup g in the host's status reports.
-	NoteShipped(g id.Group, s mnode.Shipped)
+	// SetSplitProgress sets the split progress of vgroup g in the host's status reports.
+	SetSplitProgress(g id.Group, s mnode.Shipped)
 }
 
 // A Splitter runs the split jobs that the View requires on this host.
@@ -53,8 +53,8 @@ type job struct {
 }
 
 // New returns a Splitter. throttle is a rate limiter: it blocks until the given bytes may be read.
-func New(cluster Cluster, pace func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
-	return &Splitter{cluster: cluster, throttle: pace, log: log}
+func New(cluster Cluster, throttle func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
+	return &Splitter{cluster: cluster, throttle: throttle, log: log}
 }
 
 // Adopt is the handler of Method.
@@ -69,23 +69,23 @@ func (s *Splitter) Adopt(ctx context.Context, _ id.UUID, g id.Group, body []byte
 // Run starts and stops jobs to match the View until ctx ends.
 func (s *Splitter) Run(ctx context.Context) error {
 	var running jobs.Set[job] // ensures one shipper per replica at a time
-	defer running.Follow(ctx, nil)
+	defer running.Reconcile(ctx, nil)
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
-		pause = idleLook
-		view, duties := s.cluster.View(), map[job]func(context.Context){}
+		pause = idlePollInterval
+		view, wanted := s.cluster.View(), map[job]func(context.Context){}
 		for _, db := range view.Databases {
-			if s.look(view, db, duties); db.Split.Filling() {
-				pause = busyLook
+			if s.addJobs(view, db, wanted); db.Split.Filling() {
+				pause = busyPollInterval
 			}
 		}
-		running.Follow(ctx, duties)
+		running.Reconcile(ctx, wanted)
 	}
 	return nil
 }
 
 // addJobs adds this host's jobs for db to wanted. After the switch, it marks the replaced vgroups
 // as superseded.
-func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[job]func(context.Context)) {
+func (s *Splitter) addJobs(view *mnode.View, db mnode.Database, wanted map[job]func(context.Context)) {
 	fills := db.Split.Filling()
 	for _, n := range db.Split.Groups {
 		g, _ := view.Group(n)
@@ -96,15 +96,15 @@ func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[job]func
 	}
 	for _, n := range db.Groups {
 		v, ok := s.cluster.Vnode(n)
-		if !ok || v.Leads() == 0 {
+		if !ok || v.LeaderTerm() == 0 {
 			continue
 		}
 		if round := v.Sealed(); round != 0 && view.SealExpired(db, round) {
-			duties[job{v: v, unseal: round}] = func(ctx context.Context) { unseal(ctx, v, round) }
+			wanted[job{v: v, unseal: round}] = func(ctx context.Context) { unseal(ctx, v, round) }
 		}
 		if fills {
-			x := &shipping{Splitter: s, v: v, db: db, place: slices.Index(db.Groups, n)}
-			duties[job{v: v, term: v.Leads(), ship: db.Split.Epoch}] = x.run
+			x := &copyJob{Splitter: s, v: v, db: db, index: slices.Index(db.Groups, n)}
+			wanted[job{v: v, term: v.LeaderTerm(), ship: db.Split.Epoch}] = x.run
 		}
 	}
 }
@@ -113,39 +113,39 @@ func (s *Splitter) look(view *mnode.View, db mnode.Database, duties map[job]func
 // already report why a group cannot commit.
 func unseal(ctx context.Context, v *vnode.Vnode, round uint64) {
 	for v.Unseal(ctx, round) != nil {
-		if loop.Pause(ctx, busyLook) != nil {
+		if loop.Pause(ctx, busyPollInterval) != nil {
 			return
 		}
 	}
 }
 
 const (
-	betweenPasses = 200 * time.Millisecond // also the interval between progress updates
-	afterFault    = time.Second
+	passInterval = 200 * time.Millisecond // also the interval between progress updates
+	retryDelay   = time.Second
 )
 
-// shipping copies one vgroup's data to its successors while this host leads it.
-type shipping struct {
+// copyJob copies one vgroup's data to its successors while this host leads it.
+type copyJob struct {
 	*Splitter
 	v     *vnode.Vnode
 	db    mnode.Database // as of the start of the job
-	place int            // index of the vgroup in db.Groups
+	index int            // index of the vgroup in db.Groups
 
-	shipped          mnode.Shipped
+	progress         mnode.Shipped
 	unthrottledUntil time.Time // the current pass is not rate limited until this time
 }
 
-func (s *shipping) run(ctx context.Context) {
+func (s *copyJob) run(ctx context.Context) {
 	g := s.v.Group()
-	defer s.cluster.NoteShipped(g, mnode.Shipped{})
-	for said := ""; ; {
-		err := s.passes(ctx)
-		s.cluster.NoteShipped(g, mnode.Shipped{Fault: err.Error()})
-		if loop.Pause(ctx, afterFault) != nil {
+	defer s.cluster.SetSplitProgress(g, mnode.Shipped{})
+	for logged := ""; ; {
+		err := s.runPasses(ctx)
+		s.cluster.SetSplitProgress(g, mnode.Shipped{Fault: err.Error()})
+		if loop.Pause(ctx, retryDelay) != nil {
 			return
 		}
-		if said != err.Error() {
-			said = err.Error()
+		if logged != err.Error() {
+			logged = err.Error()
 			s.log.Warn("copying data to new vgroups failed; retrying", "group", g, "err", err)
 		}
 	}
@@ -153,13 +153,13 @@ func (s *shipping) run(ctx context.Context) {
 
 // route returns the mapping from tables to successors. With n old vgroups, the one at index p has
 // the successors at p, p+n, p+2n and so on.
-func (s *shipping) route() vnode.Route {
+func (s *copyJob) route() vnode.Route {
 	n, next := len(s.db.Groups), s.db.Split.Groups
 	return vnode.Route{
 		Successors: len(next) / n,
 		Of:         func(table string) int { return mnode.Shard(table, len(next)) / n },
 		Send: func(ctx context.Context, successor int, request []byte) ([]byte, error) {
-			return s.cluster.Forward(ctx, next[s.place+successor*n], Method, request)
+			return s.cluster.Forward(ctx, next[s.index+successor*n], Method, request)
 		},
 		Throttle: func(ctx context.Context, bytes int) error {
 			if time.Now().Before(s.unthrottledUntil) || s.split().Phase == mnode.Sealed {
@@ -171,23 +171,23 @@ func (s *shipping) route() vnode.Route {
 }
 
 // split returns the current state of the split, or zero if it has ended.
-func (s *shipping) split() mnode.Split {
+func (s *copyJob) split() mnode.Split {
 	if db, _ := s.cluster.View().Database(s.db.Name); db.Split.Epoch == s.db.Split.Epoch {
 		return db.Split
 	}
 	return mnode.Split{}
 }
 
-// passes runs copy passes until one fails or ctx ends. It always returns an error.
-func (s *shipping) passes(ctx context.Context) error {
+// runPasses runs copy passes until one fails or ctx ends. It always returns an error.
+func (s *copyJob) runPasses(ctx context.Context) error {
 	shipper := s.v.NewShipper(s.route())
 	defer shipper.Close()
-	s.shipped = mnode.Shipped{}
+	s.progress = mnode.Shipped{}
 	var ended time.Time
-	var rush time.Duration
-	for loop.Pause(ctx, busyLook) == nil {
-		now, last := s.split(), s.shipped
-		if !now.Filling() || now.Round == last.Round && (last.Final || time.Since(ended) < betweenPasses) {
+	var unthrottled time.Duration
+	for loop.Pause(ctx, busyPollInterval) == nil {
+		now, last := s.split(), s.progress
+		if !now.Filling() || now.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
 			continue
 		}
 		if now.Phase == mnode.Sealed {
@@ -195,11 +195,11 @@ func (s *shipping) passes(ctx context.Context) error {
 				return err
 			}
 		}
-		s.unthrottledUntil = time.Now().Add(rush)
+		s.unthrottledUntil = time.Now().Add(unthrottled)
 		if err := s.pass(ctx, shipper, now.Round); err != nil {
 			return err
 		}
-		ended, rush = time.Now(), unthrottledFor(last.Took, s.shipped.Took, rush)
+		ended, unthrottled = time.Now(), unthrottledFor(last.Took, s.progress.Took, unthrottled)
 	}
 	return ctx.Err()
 }
@@ -208,20 +208,20 @@ func (s *shipping) passes(ctx context.Context) error {
 // durations of the previous two passes, and unthrottled is the value used for the last one. If
 // passes stop getting shorter, clients are writing as fast as the rate limit allows copying, and
 // the split would never finish.
-func unthrottledFor(before, last, rush time.Duration) time.Duration {
-	if rush == 0 && (before == 0 || last < before*3/4) {
+func unthrottledFor(before, last, unthrottled time.Duration) time.Duration {
+	if unthrottled == 0 && (before == 0 || last < before*3/4) {
 		return 0
 	}
-	return last + mnode.ShortPass
+	return last + mnode.MaxLastPass
 }
 
 // pass runs one copy pass and reports its progress.
-func (s *shipping) pass(ctx context.Context, shipper *vnode.Shipper, round uint64) error {
-	note := func() {
-		s.shipped.Done, s.shipped.Tables, s.shipped.Bytes = shipper.Progress()
-		s.cluster.NoteShipped(s.v.Group(), s.shipped)
+func (s *copyJob) pass(ctx context.Context, shipper *vnode.Shipper, round uint64) error {
+	report := func() {
+		s.progress.Done, s.progress.Tables, s.progress.Bytes = shipper.Progress()
+		s.cluster.SetSplitProgress(s.v.Group(), s.progress)
 	}
-	s.shipped.Pass++
+	s.progress.Pass++
 	var final bool
 	var err error
 	began, done := time.Now(), make(chan struct{})
@@ -231,13 +231,13 @@ func (s *shipping) pass(ctx context.Context, shipper *vnode.Shipper, round uint6
 	}()
 	for {
 		select {
-		case <-time.After(betweenPasses):
-			s.shipped.Took = max(s.shipped.Took, time.Since(began)) // prevents sealing during a long pass
-			note()
+		case <-time.After(passInterval):
+			s.progress.Took = max(s.progress.Took, time.Since(began)) // prevents sealing during a long pass
+			report()
 		case <-done:
 			if err == nil {
-				s.shipped.Round, s.shipped.Took, s.shipped.Final = round, time.Since(began), final
-				note()
+				s.progress.Round, s.progress.Took, s.progress.Final = round, time.Since(began), final
+				report()
 			}
 			return err
 		}

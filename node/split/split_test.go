@@ -19,17 +19,17 @@ import (
 
 // testHost has the only replicas of vgroup 2 and of its successors 3 and 4.
 type testHost struct {
-	replicas map[id.Group]*vnode.Vnode
-	view     atomic.Pointer[mnode.View]
-	shipped  atomic.Pointer[mnode.Shipped]
-	cut      atomic.Bool // makes Forward block
-	paced    atomic.Int64
+	replicas  map[id.Group]*vnode.Vnode
+	view      atomic.Pointer[mnode.View]
+	shipped   atomic.Pointer[mnode.Shipped]
+	cut       atomic.Bool // makes Forward block
+	throttled atomic.Int64
 }
 
-func (h *testHost) View() *mnode.View                       { return h.view.Load() }
-func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)   { return h.replicas[g], true }
-func (h *testHost) NoteShipped(_ id.Group, s mnode.Shipped) { h.shipped.Store(&s) }
-func (h *testHost) Read(context.Context, id.Group) error    { return nil }
+func (h *testHost) View() *mnode.View                            { return h.view.Load() }
+func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)        { return h.replicas[g], true }
+func (h *testHost) SetSplitProgress(_ id.Group, s mnode.Shipped) { h.shipped.Store(&s) }
+func (h *testHost) Read(context.Context, id.Group) error         { return nil }
 
 func (h *testHost) Forward(ctx context.Context, g id.Group, _ string, body []byte) ([]byte, error) {
 	for h.cut.Load() && ctx.Err() == nil {
@@ -70,15 +70,15 @@ func newTestHost(t *testing.T) *testHost {
 		h.replicas[g] = v
 	}
 	h.view.Store(&mnode.View{})
-	h.NoteShipped(2, mnode.Shipped{})
-	pace := func(_ context.Context, bytes int) error { h.paced.Add(int64(bytes)); return nil }
-	running.Go(func() { _ = New(h, pace, log).Run(t.Context()) })
+	h.SetSplitProgress(2, mnode.Shipped{})
+	throttle := func(_ context.Context, bytes int) error { h.throttled.Add(int64(bytes)); return nil }
+	running.Go(func() { _ = New(h, throttle, log).Run(t.Context()) })
 	t.Cleanup(running.Wait)
 	return h
 }
 
 // createTable creates a table with enough rows to make a copy pass call the rate limiter.
-func (h *testHost) table(t *testing.T, name string) {
+func (h *testHost) createTable(t *testing.T, name string) {
 	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "n", Type: sql.TypeInt}}
 	rows, now := sql.NewRows(columns[1:], 0), time.Now().UnixMilli()
 	for n := range int64(20_000) {
@@ -106,13 +106,13 @@ func TestHostFollowsTheView(t *testing.T) {
 			}
 		}
 	}
-	h.table(t, "t0")
-	step(1, mnode.Shipping, func() bool { return h.shipped.Load().Round == 1 && h.paced.Load() > 0 })
+	h.createTable(t, "t0")
+	step(1, mnode.Shipping, func() bool { return h.shipped.Load().Round == 1 && h.throttled.Load() > 0 })
 	h.cut.Store(true)
 	step(2, mnode.Sealed, reads(vnode.ErrSealed))
 	step(3, mnode.Shipping, reads(nil))
-	h.table(t, "t1")
-	h.table(t, "t2")
+	h.createTable(t, "t1")
+	h.createTable(t, "t2")
 	h.cut.Store(false)
 	step(4, mnode.Sealed, func() bool { s := h.shipped.Load(); return s.Round == 4 && s.Final })
 	step(5, mnode.Switched, reads(vnode.ErrSuperseded))

@@ -13,16 +13,16 @@ import (
 
 // recoveryTimeout is how long a healed cluster may take to accept writes, and to bring its
 // replicas into agreement.
-const healWithin = 30 * time.Second
+const recoveryTimeout = 30 * time.Second
 
 // awaitWrites waits until every writer has received a new acknowledgement.
-func (cl *cluster) writesAgain(ctx context.Context) error {
+func (cl *cluster) awaitWrites(ctx context.Context) error {
 	before := make([]int64, len(cl.load.writers))
 	for i, x := range cl.load.writers {
 		before[i] = x.acked.Load()
 	}
 	var stuck string
-	err := await(ctx, healWithin, func() error {
+	err := await(ctx, recoveryTimeout, func() error {
 		for i, x := range cl.load.writers {
 			if x.acked.Load() <= before[i]+1 { // one may have been in flight
 				stuck = x.table
@@ -38,15 +38,15 @@ func (cl *cluster) writesAgain(ctx context.Context) error {
 }
 
 // await retries f until it succeeds. After the timeout it returns the last error.
-func await(ctx context.Context, within time.Duration, f func() error) error {
-	end := time.Now().Add(within)
+func await(ctx context.Context, timeout time.Duration, f func() error) error {
+	end := time.Now().Add(timeout)
 	for {
 		err := f()
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("not within %v: %w", within, err)
+			return fmt.Errorf("not within %v: %w", timeout, err)
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -64,12 +64,12 @@ type replica struct {
 
 // checkReplicas checks that the two replicas of each vgroup are equal and hold exactly the
 // acknowledged rows.
-func (cl *cluster) intact(a, b map[uint32]replica) error {
-	return errors.Join(same(a, b), cl.complete(a), cl.complete(b))
+func (cl *cluster) checkReplicas(a, b map[uint32]replica) error {
+	return errors.Join(compareReplicas(a, b), cl.checkRowCount(a), cl.checkRowCount(b))
 }
 
 // compareReplicas compares the replicas of two hosts.
-func same(a, b map[uint32]replica) error {
+func compareReplicas(a, b map[uint32]replica) error {
 	if len(a) != len(b) {
 		return fmt.Errorf("host A holds %d replicas, B %d", len(a), len(b))
 	}
@@ -88,7 +88,7 @@ func same(a, b map[uint32]replica) error {
 }
 
 // checkRowCount compares the number of rows in one set of replicas with the number acknowledged.
-func (cl *cluster) complete(list map[uint32]replica) error {
+func (cl *cluster) checkRowCount(list map[uint32]replica) error {
 	var rows int64
 	for g, x := range list {
 		if x.Fault != "" {
@@ -100,7 +100,7 @@ func (cl *cluster) complete(list map[uint32]replica) error {
 		case registerDatabase: // checked through its history instead
 		case flowDatabase: // its rows expire; see spaceScenario
 		default:
-			if cl.load.comesLate(x.Database) {
+			if cl.load.mayBeCreatedLate(x.Database) {
 				fmt.Printf("database %s was created after its drop by an abandoned request; dropping it again\n", x.Database)
 				cl.load.drop(x.Database)
 			}

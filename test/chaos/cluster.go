@@ -30,7 +30,7 @@ type cluster struct {
 // scenario defines the faults of a run and the conditions that must hold afterwards.
 type scenario interface {
 	// injectFaults injects and heals the faults of round n, and returns a description of them.
-	disturb(ctx context.Context, n int) (string, error)
+	injectFaults(ctx context.Context, n int) (string, error)
 	// check waits until the hosts hold exactly what was acknowledged.
 	check(ctx context.Context) error
 	// serving returns the data hosts that must respond.
@@ -42,17 +42,17 @@ type scenario interface {
 
 // setup is the initial configuration of a scenario.
 type setup struct {
-	hosts      []string
-	vgroups    int // of each database
-	pace       pace
-	config     []string
-	diskMB     int      // zero: more than a run fills
-	statements []string // create what the scenario needs besides the common tables
-	begin      func(*cluster) scenario
+	hosts       []string
+	vgroups     int // of each database
+	delays      clientDelays
+	config      []string
+	diskMB      int      // zero: more than a run fills
+	statements  []string // create what the scenario needs besides the common tables
+	newScenario func(*cluster) scenario
 }
 
 // shortWALRetention makes a host that was briefly offline need a snapshot instead of the WAL.
-const shortLog = "walKeepForReplica 64KiB"
+const shortWALRetention = "walKeepForReplica 64KiB"
 
 func run(ctx context.Context) (err error) {
 	workDir := *dir
@@ -68,18 +68,18 @@ func run(ctx context.Context) (err error) {
 	}
 	fmt.Printf("seed %d, logs in %s\n", *seed, workDir)
 	if *twoPairs {
-		return runJoined(ctx, workDir)
+		return runTwoPairs(ctx, workDir)
 	}
 	set := pairSetup
-	if *small {
-		set = roomSetup
+	if *smallDisks {
+		set = spaceSetup
 	} else if *grow {
 		if set, err = growSetup(workDir); err != nil {
 			return err
 		}
 	}
 	r, err := rig.New(workDir, rig.Options{
-		Bin: *bin, Disks: true, DiskMB: set.diskMB, Spares: *grow, Config: append([]string{shortLog, "dropGrace 1s"}, set.config...),
+		Bin: *bin, Disks: true, DiskMB: set.diskMB, Spares: *grow, Config: append([]string{shortWALRetention, "dropGrace 1s"}, set.config...),
 	})
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return cl.run(ctx, set.begin(cl))
+	return cl.run(ctx, set.newScenario(cl))
 }
 
 const createReplicated = "CREATE DATABASE %s REPLICA 2 VGROUPS %d"
@@ -102,7 +102,7 @@ const createReplicated = "CREATE DATABASE %s REPLICA 2 VGROUPS %d"
 func newCluster(ctx context.Context, r *rig.Rig, workDir string, set setup) (*cluster, error) {
 	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(*seed, 0)), kinds: map[string]int{}}
 	hosts := cl.endPoints(set.hosts)
-	cl.load = newLoad(hosts, *writers, set.pace)
+	cl.load = newLoad(hosts, *writers, set.delays)
 	cl.registers = newRegisters(hosts, *keys, *clients, cl.random, cl.load)
 	if err := r.SQL(ctx, rig.A, fmt.Sprintf(createReplicated, "d", set.vgroups)); err != nil {
 		return nil, err
@@ -132,12 +132,12 @@ func (cl *cluster) run(ctx context.Context, s scenario) error {
 	defer s.summary()
 	defer cl.load.printErrors()
 	began := time.Now()
-	for n := 0; goesOn(s, n, time.Since(began)); n++ {
+	for n := 0; shouldContinue(s, n, time.Since(began)); n++ {
 		if err := cl.round(ctx, s, n); err != nil {
 			return fmt.Errorf("round %d: %w", n, err)
 		}
 	}
-	if err := cl.registers.readAll(cl.endPoints(s.serving()), healWithin); err != nil {
+	if err := cl.registers.readAll(cl.endPoints(s.serving()), recoveryTimeout); err != nil {
 		return err
 	}
 	err := cl.checkHistory()
@@ -149,7 +149,7 @@ func (cl *cluster) run(ctx context.Context, s scenario) error {
 
 // shouldContinue reports whether to run another round after n rounds and the given time. A timed
 // run is extended to up to three times its length while it is still vacuous, as on a busy machine.
-func goesOn(s scenario, n int, took time.Duration) bool {
+func shouldContinue(s scenario, n int, took time.Duration) bool {
 	if *length == 0 {
 		return n < *rounds
 	}
@@ -162,9 +162,9 @@ func (cl *cluster) round(ctx context.Context, s scenario, n int) error {
 	var all sync.WaitGroup
 	all.Go(func() { cl.load.run(running, *ddl) })
 	all.Go(func() { cl.registers.run(running) })
-	did, err := s.disturb(ctx, n)
+	description, err := s.injectFaults(ctx, n)
 	if err == nil {
-		err = cl.writesAgain(ctx)
+		err = cl.awaitWrites(ctx)
 	}
 	stop()
 	all.Wait()
@@ -174,23 +174,23 @@ func (cl *cluster) round(ctx context.Context, s scenario, n int) error {
 	if err != nil || len(cl.registers.history()) > 2*cl.checked {
 		err = errors.Join(err, cl.checkHistory())
 	}
-	fmt.Printf("round %d: %s: %d rows, longest wait %.1f s\n", n, did, cl.load.acknowledged(), cl.load.longestWait().Seconds())
+	fmt.Printf("round %d: %s: %d rows, longest wait %.1f s\n", n, description, cl.load.acknowledged(), cl.load.longestWait().Seconds())
 	return errors.Join(err, ctx.Err())
 }
 
-func draw[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
+func pick[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
 
 // nextFault returns a random fault of the next kind. The kinds rotate regardless of the seed.
 func (cl *cluster) nextFault(faults []fault) (fault, error) {
-	kinds := chosen(faults, *only)
+	kinds := matchingFaults(faults, *only)
 	if len(kinds) == 0 {
 		return fault{}, fmt.Errorf("no fault is called %q", *only)
 	}
-	return draw(cl.random, kinds[cl.faults%len(kinds)]), nil
+	return pick(cl.random, kinds[cl.faults%len(kinds)]), nil
 }
 
 // injectAndHeal injects one fault, pauses, heals it, and pauses again.
-func (cl *cluster) hurt(ctx context.Context, f fault) error {
+func (cl *cluster) injectAndHeal(ctx context.Context, f fault) error {
 	heal, err := f.do(cl)
 	if err != nil {
 		return err
@@ -206,22 +206,22 @@ func (cl *cluster) hurt(ctx context.Context, f fault) error {
 }
 
 // pause sleeps for a random time up to limit, biased towards short times.
-func (cl *cluster) pause(ctx context.Context, most time.Duration) {
+func (cl *cluster) pause(ctx context.Context, limit time.Duration) {
 	x := cl.random.Float64()
-	rest(ctx, time.Duration(x*x*float64(most)))
+	sleep(ctx, time.Duration(x*x*float64(limit)))
 }
 
 // The approximate number of operations in one call of the checker, and the time limit of a call.
 const (
-	decideAtOnce = 1000
-	decideWithin = 5 * time.Minute
+	checkerChunkSize = 1000
+	checkerTimeout   = 5 * time.Minute
 )
 
 // checkHistory checks that all operations recorded so far are linearizable.
 func (cl *cluster) checkHistory() error {
 	history := cl.registers.history()
 	cl.checked = len(history)
-	err := linearizable(history, decideAtOnce, decideWithin)
+	err := linearizable(history, checkerChunkSize, checkerTimeout)
 	var violation *notLinearizable
 	if errors.As(err, &violation) {
 		picture := filepath.Join(cl.workDir, fmt.Sprintf("register%d.html", violation.key))

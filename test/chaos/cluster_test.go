@@ -9,16 +9,16 @@ func TestVacuous(t *testing.T) {
 		completed, unknown, faults, kinds int
 		want                              bool
 	}{
-		{"enough", leastCompleted, leastUnknown, leastFaults, leastKinds, false},
-		{"too few completed", leastCompleted - 1, leastUnknown, leastFaults, leastKinds, true},
-		{"too few unknown", leastCompleted, leastUnknown - 1, leastFaults, leastKinds, true},
-		{"too few faults", leastCompleted, leastUnknown, leastFaults - 1, leastKinds, true},
-		{"too few kinds", leastCompleted, leastUnknown, leastFaults, leastKinds - 1, true},
+		{"enough", minCompleted, minUnknown, minFaults, minKinds, false},
+		{"too few completed", minCompleted - 1, minUnknown, minFaults, minKinds, true},
+		{"too few unknown", minCompleted, minUnknown - 1, minFaults, minKinds, true},
+		{"too few faults", minCompleted, minUnknown, minFaults - 1, minKinds, true},
+		{"too few kinds", minCompleted, minUnknown, minFaults, minKinds - 1, true},
 		{"nothing", 0, 0, 0, 0, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			did := counts{completed: c.completed, unknownWrites: c.unknown, unknownReads: leastUnknown, refused: leastCompleted}
-			cl := &cluster{registers: &registers{clients: []*registerClient{{counts: did}}}, faults: c.faults, kinds: map[string]int{}}
+			description := counts{completed: c.completed, unknownWrites: c.unknown, unknownReads: minUnknown, refused: minCompleted}
+			cl := &cluster{registers: &registers{clients: []*registerClient{{counts: description}}}, faults: c.faults, kinds: map[string]int{}}
 			for k := range c.kinds {
 				cl.kinds[string(rune('a'+k))]++
 			}

@@ -18,10 +18,10 @@ type fault struct {
 func (f fault) String() string { return strings.TrimSpace(f.kind + " " + f.name) }
 
 // matchingFaults returns the faults whose kind and name contain substring, grouped by kind.
-func chosen(faults []fault, part string) [][]fault {
+func matchingFaults(faults []fault, substring string) [][]fault {
 	var kinds [][]fault
 	for _, f := range faults {
-		if !strings.Contains(f.String(), part) {
+		if !strings.Contains(f.String(), substring) {
 			continue
 		}
 		if n := len(kinds); n > 0 && kinds[n-1][0].kind == f.kind {
@@ -78,7 +78,7 @@ func pairFaults() []fault {
 
 // hostFaults returns all faults of the data host x. Faults of the same kind are adjacent. Some also
 // involve the host second. others lists all running data hosts except x.
-func faultsOf(x, second string, others []string) []fault {
+func hostFaults(x, second string, others []string) []fault {
 	const w = rig.Arbitrator
 	return []fault{
 		{"kill", x, killing(x)},
@@ -150,7 +150,7 @@ func freezing(name string) func(*cluster) (func() error, error) {
 }
 
 // reconnectDelay is how long a resumed machine runs before it can reach its peers again.
-const wakesApart = 500 * time.Millisecond
+const reconnectDelay = 500 * time.Millisecond
 
 // sleeping suspends a data host like a virtual machine during a migration: its process resumes
 // before the links to its peers do. Clients can reach it before it can learn of a new leader.
@@ -159,7 +159,7 @@ func sleeping(name string, others ...string) func(*cluster) (func() error, error
 		plug, err := isolating(name, others...)(cl)
 		return func() error {
 			err := cl.Thaw(name)
-			time.Sleep(wakesApart)
+			time.Sleep(reconnectDelay)
 			return errors.Join(err, plug())
 		}, errors.Join(err, cl.Freeze(name))
 	}
@@ -183,7 +183,7 @@ const nearlyFull = 48 << 20
 
 func filling(name string) func(*cluster) (func() error, error) {
 	return func(cl *cluster) (func() error, error) {
-		return func() error { return cl.EmptyDisk(name) }, cl.FillDisk(name, nearlyFull)
+		return func() error { return cl.UnfillDisk(name) }, cl.FillDisk(name, nearlyFull)
 	}
 }
 
@@ -221,7 +221,7 @@ func powerCut(names ...string) func(*cluster) (func() error, error) {
 		return func() error {
 			var errs []error
 			for _, n := range names {
-				errs = append(errs, cl.MendDisk(n))
+				errs = append(errs, cl.RemountDisk(n))
 			}
 			return errors.Join(append(errs, cl.startAll(names))...)
 		}, errors.Join(errs...)

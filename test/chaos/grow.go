@@ -18,60 +18,60 @@ import (
 // growScenario runs a cluster of two to four data hosts. An operator acts, and as soon as a replica
 // moves, a fault hits a host that takes part in the move. The next action does not wait for the
 // previous one to finish.
-type growth struct {
+type growScenario struct {
 	*cluster
-	heat    *heat
-	members []string // hosts that were added and not dropped
-	running []string // members, and dropped hosts that still run and get client requests
-	layout  layout   // last observed
-	tally   *tally
+	hotWriter *hotWriter
+	members   []string // hosts that were added and not dropped
+	running   []string // members, and dropped hosts that still run and get client requests
+	layout    layout   // last observed
+	tally     *tally
 }
 
 var fourHosts = []string{rig.A, rig.B, rig.C, rig.D}
 
 // initialVgroups is the number of vgroups that each database starts with.
-const firstVgroups = 3
+const initialVgroups = 3
 
 func growSetup(workDir string) (setup, error) {
 	key, err := filepath.Abs(filepath.Join(workDir, "join.key"))
 	if err == nil {
-		err = errors.Join(os.MkdirAll(workDir, 0o700), keyfile.Make(key))
+		err = errors.Join(os.MkdirAll(workDir, 0o700), keyfile.Create(key))
 	}
 	return setup{
-		hosts: fourHosts, vgroups: firstVgroups, begin: newGrowth,
+		hosts: fourHosts, vgroups: initialVgroups, newScenario: newGrowScenario,
 		config: []string{"balanceInterval 1", "joinKey " + key},
 		// The load is light enough to run for hours alongside other work.
-		pace: pace{row: 500 * time.Millisecond, register: 500 * time.Millisecond, database: 10 * time.Second},
+		delays: clientDelays{row: 500 * time.Millisecond, register: 500 * time.Millisecond, database: 10 * time.Second},
 	}, err
 }
 
-func newGrowth(cl *cluster) scenario {
-	return &growth{
-		cluster: cl, heat: &heat{load: cl.load}, tally: newTally(),
+func newGrowScenario(cl *cluster) scenario {
+	return &growScenario{
+		cluster: cl, hotWriter: &hotWriter{load: cl.load}, tally: newTally(),
 		members: []string{rig.A, rig.B}, running: []string{rig.A, rig.B},
 	}
 }
 
-func (g *growth) serving() []string { return g.members }
+func (g *growScenario) serving() []string { return g.members }
 
 func without(names []string, these ...string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(n string) bool { return slices.Contains(these, n) })
 }
 
 // logf prints a line with the current time, so that it can be matched with the hosts' logs.
-func say(format string, args ...any) {
+func logf(format string, args ...any) {
 	fmt.Printf("  %s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
 // injectFaults runs every action once, in random order. The first round runs only the quick ones,
 // in the order of the table.
-func (g *growth) disturb(ctx context.Context, n int) (string, error) {
-	if err := g.heat.renew(ctx, g.Rig, g.members[0]); err != nil {
+func (g *growScenario) injectFaults(ctx context.Context, n int) (string, error) {
+	if err := g.hotWriter.recreateTables(ctx, g.Rig, g.members[0]); err != nil {
 		return "", err
 	}
 	heating, stop := context.WithCancel(ctx)
 	var heater sync.WaitGroup
-	heater.Go(func() { g.heat.run(heating) })
+	heater.Go(func() { g.hotWriter.run(heating) })
 	defer heater.Wait()
 	defer stop()
 	list := slices.Clone(actions)
@@ -90,55 +90,55 @@ func (g *growth) disturb(ctx context.Context, n int) (string, error) {
 }
 
 // step runs one action and one fault.
-func (g *growth) step(ctx context.Context, a action) error {
-	if err := g.until(ctx, healWithin, func(l layout) error { return l.ready(g.members) }); err != nil {
-		return errors.Join(g.alive(), err)
+func (g *growScenario) step(ctx context.Context, a action) error {
+	if err := g.awaitLayout(ctx, recoveryTimeout, func(l layout) error { return l.checkReady(g.members) }); err != nil {
+		return errors.Join(g.checkAlive(), err)
 	}
 	switch err := a.do(g, ctx); {
-	case errors.Is(err, errNotNow):
+	case errors.Is(err, errNotReady):
 		return nil
 	case err != nil:
 		return err
 	}
 	g.tally.counts[a.name]++
-	victim, part := g.aim(ctx, a.movesWithin)
+	victim, role := g.pickVictim(ctx, a.moveTimeout)
 	others := without(g.running, victim)
-	f, err := g.nextFault(faultsOf(victim, draw(g.random, others), others))
-	if err = errors.Join(err, g.alive(), ctx.Err()); err != nil {
+	f, err := g.nextFault(hostFaults(victim, pick(g.random, others), others))
+	if err = errors.Join(err, g.checkAlive(), ctx.Err()); err != nil {
 		return err
 	}
 	if f.kind == "arbitrator" {
-		part = anybody
+		role = atAnyMachine
 	}
-	say("%s (%s)", f, part)
-	g.tally.counts[part]++
-	return g.hurt(ctx, f)
+	logf("%s (%s)", f, role)
+	g.tally.counts[role]++
+	return g.injectAndHeal(ctx, f)
 }
 
 // pickVictim waits for a replica to move, and returns a host and its role in the move.
-func (g *growth) aim(ctx context.Context, within time.Duration) (victim, part string) {
+func (g *growScenario) pickVictim(ctx context.Context, timeout time.Duration) (victim, role string) {
 	var moving []group
-	err := g.until(ctx, within, func(l layout) error {
+	err := g.awaitLayout(ctx, timeout, func(l layout) error {
 		if moving = l.where(group.moving); len(moving) == 0 {
-			return errNotNow
+			return errNotReady
 		}
 		return nil
 	})
 	if err == nil {
-		m := draw(g.random, moving)
+		m := pick(g.random, moving)
 		last := len(m.hosts) - 1
-		part = draw(g.random, []string{atMaster, atSource, atTarget})
+		role = pick(g.random, []string{atMaster, atSource, atTarget})
 		// One of the old replicas sends the snapshot, and one of them is removed.
-		victim = map[string]string{atMaster: g.layout.master, atSource: draw(g.random, m.hosts[:last]), atTarget: m.hosts[last]}[part]
+		victim = map[string]string{atMaster: g.layout.master, atSource: pick(g.random, m.hosts[:last]), atTarget: m.hosts[last]}[role]
 	}
 	if !slices.Contains(g.running, victim) {
-		return draw(g.random, g.running), anybody
+		return pick(g.random, g.running), atAnyMachine
 	}
-	return victim, part
+	return victim, role
 }
 
 // checkAlive detects a process that exited unexpectedly, which the next kill would hide.
-func (g *growth) alive() error {
+func (g *growScenario) checkAlive() error {
 	for _, name := range append([]string{rig.Arbitrator}, g.running...) {
 		if !g.Running(name) {
 			return fmt.Errorf("%s exited unexpectedly: see %s", name, g.Log(name))
@@ -148,16 +148,16 @@ func (g *growth) alive() error {
 }
 
 // pollInterval keeps the operator's queries from dominating the load.
-const lookEvery = 100 * time.Millisecond
+const pollInterval = 100 * time.Millisecond
 
 // awaitLayout polls the layout until cond returns nil. It trusts only the mnode master, because
 // other hosts may return stale metadata.
-func (g *growth) until(ctx context.Context, within time.Duration, so func(layout) error) error {
-	host, turn := g.layout.master, 0
-	return await(ctx, within, func() error {
+func (g *growScenario) awaitLayout(ctx context.Context, timeout time.Duration, cond func(layout) error) error {
+	host, attempt := g.layout.master, 0
+	return await(ctx, timeout, func() error {
 		if !slices.Contains(g.running, host) {
-			turn++
-			host = g.running[turn%len(g.running)]
+			attempt++
+			host = g.running[attempt%len(g.running)]
 		}
 		l, err := g.layoutAt(ctx, host)
 		if err != nil || l.master != host {
@@ -165,22 +165,22 @@ func (g *growth) until(ctx context.Context, within time.Duration, so func(layout
 			return errors.Join(errors.New("no mnode master answers"), err)
 		}
 		g.layout = l
-		g.tally.see(l)
-		if err = so(l); err != nil {
-			rest(ctx, lookEvery)
+		g.tally.observe(l)
+		if err = cond(l); err != nil {
+			sleep(ctx, pollInterval)
 		}
 		return err
 	})
 }
 
 // rebalanceTimeout is how long a healed cluster may keep moving replicas, one at a time.
-const restWithin = 2 * time.Minute
+const rebalanceTimeout = 2 * time.Minute
 
 // check waits until no task is running and every vgroup is on exactly two members, with exactly
 // the acknowledged rows.
-func (g *growth) check(ctx context.Context) error {
-	err := g.until(ctx, restWithin, func(l layout) (err error) {
-		if err := l.atRest(g.members); err != nil {
+func (g *growScenario) check(ctx context.Context) error {
+	err := g.awaitLayout(ctx, rebalanceTimeout, func(l layout) (err error) {
+		if err := l.checkSettled(g.members); err != nil {
 			return err
 		}
 		held := map[string]map[uint32]replica{}
@@ -189,19 +189,19 @@ func (g *growth) check(ctx context.Context) error {
 				return err
 			}
 		}
-		a, b, err := l.sides(held)
+		a, b, err := l.splitReplicas(held)
 		if err != nil {
 			return err
 		}
-		return g.intact(a, b)
+		return g.checkReplicas(a, b)
 	})
 	if err != nil {
 		err = fmt.Errorf("%w\nlast layout: %+v", err, g.layout)
 	}
-	return errors.Join(g.alive(), err, g.readLogs())
+	return errors.Join(g.checkAlive(), err, g.readLogs())
 }
 
-func (g *growth) readLogs() error {
+func (g *growScenario) readLogs() error {
 	var all strings.Builder
 	for _, name := range fourHosts {
 		log, err := os.ReadFile(g.Log(name))
@@ -210,13 +210,13 @@ func (g *growth) readLogs() error {
 		}
 		all.Write(log)
 	}
-	g.tally.read(all.String())
+	g.tally.countLogEvents(all.String())
 	return nil
 }
 
-func (g *growth) vacuous() error { return g.tally.vacuous(*length, g.registers.counts()) }
+func (g *growScenario) vacuous() error { return g.tally.vacuous(*length, g.registers.counts()) }
 
-func (g *growth) summary() {
+func (g *growScenario) summary() {
 	fmt.Print(g.tally)
 	g.cluster.summary()
 }

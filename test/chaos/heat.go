@@ -12,28 +12,28 @@ import (
 
 // hotWriter writes far more to two tables than all other clients together. The tables are in the
 // registers' database, so that the vgroups that move because of their load have a checked history.
-type heat struct {
+type hotWriter struct {
 	load  *load
 	first atomic.Int64 // this table and the next are hot
 }
 
 const (
-	heatTables = 8
-	heatEvery  = 100 * time.Millisecond
-	heatBytes  = 24000 // up to 240 kB/s; the balancer mostly ignores less than 64 KiB/s
+	hotTableCount    = 8
+	hotWriteInterval = 100 * time.Millisecond
+	hotRowBytes      = 24000 // up to 240 kB/s; the balancer mostly ignores less than 64 KiB/s
 )
 
-func heatTable(i int64) string { return fmt.Sprintf("%s.h%d", registerDatabase, i%heatTables) }
+func hotTable(i int64) string { return fmt.Sprintf("%s.h%d", registerDatabase, i%hotTableCount) }
 
 // recreateTables drops and creates the tables, so that no disk fills up however long a run takes.
-func (*heat) renew(ctx context.Context, r *rig.Rig, host string) error {
-	ctx, cancel := context.WithTimeout(ctx, healWithin)
+func (*hotWriter) recreateTables(ctx context.Context, r *rig.Rig, host string) error {
+	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
-	for i := range int64(heatTables) {
-		if err := r.SQL(ctx, host, "DROP TABLE IF EXISTS "+heatTable(i)); err != nil {
+	for i := range int64(hotTableCount) {
+		if err := r.SQL(ctx, host, "DROP TABLE IF EXISTS "+hotTable(i)); err != nil {
 			return err
 		}
-		if err := r.SQL(ctx, host, fmt.Sprintf("CREATE TABLE %s (ts TIMESTAMP, v VARCHAR(%d))", heatTable(i), heatBytes)); err != nil {
+		if err := r.SQL(ctx, host, fmt.Sprintf("CREATE TABLE %s (ts TIMESTAMP, v VARCHAR(%d))", hotTable(i), hotRowBytes)); err != nil {
 			return err
 		}
 	}
@@ -41,14 +41,14 @@ func (*heat) renew(ctx context.Context, r *rig.Rig, host string) error {
 }
 
 // run writes until ctx is done. These rows are checked only through the replicas' digests.
-func (h *heat) run(ctx context.Context) {
-	noise, host := make([]byte, heatBytes/2), 0
+func (h *hotWriter) run(ctx context.Context) {
+	noise, host := make([]byte, hotRowBytes/2), 0
 	for i := int64(0); ctx.Err() == nil; i++ {
 		rand.Read(noise) // never fails
-		statement := fmt.Sprintf("INSERT INTO %s VALUES (%d, '%x')", heatTable(h.first.Load()+i%2), firstRow+i, noise)
+		statement := fmt.Sprintf("INSERT INTO %s VALUES (%d, '%x')", hotTable(h.first.Load()+i%2), firstRow+i, noise)
 		if _, err := query(ctx, h.load.client, h.load.endPoint(host), statement); err != nil {
 			host++
 		}
-		rest(ctx, heatEvery)
+		sleep(ctx, hotWriteInterval)
 	}
 }

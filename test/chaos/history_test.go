@@ -10,11 +10,11 @@ import (
 )
 
 func TestLinearizable(t *testing.T) {
-	write := func(value, sent, known int64) operation {
-		return operation{write: true, value: value, sent: sent, known: known}
+	write := func(value, sent, returned int64) operation {
+		return operation{write: true, value: value, sent: sent, returned: returned}
 	}
-	read := func(value, sent, known int64) operation {
-		return operation{value: value, sent: sent, known: known}
+	read := func(value, sent, returned int64) operation {
+		return operation{value: value, sent: sent, returned: returned}
 	}
 	for _, c := range []struct {
 		name    string
@@ -47,13 +47,13 @@ func TestLinearizable(t *testing.T) {
 
 // TestSimplifiedHistoryHasSameVerdict compares the verdict on a history that is closed and split
 // wherever possible with the verdict on the original, in which unknown writes stay open.
-func TestSettledHistoriesDecideTheSame(t *testing.T) {
+func TestSimplifiedHistoryHasSameVerdict(t *testing.T) {
 	verdicts := map[bool]int{}
 	for seed := range uint64(3000) {
 		history := randomHistory(rand.New(rand.NewPCG(seed, 1)))
 		var open []porcupine.Operation
 		for _, o := range history {
-			open = append(open, porcupine.Operation{ClientId: o.client, Input: o, Call: o.sent, Return: o.known})
+			open = append(open, porcupine.Operation{ClientId: o.client, Input: o, Call: o.sent, Return: o.returned})
 		}
 		want := porcupine.CheckOperations(register, open)
 		got := linearizable(history, 1, time.Minute) == nil
@@ -76,14 +76,14 @@ func randomHistory(r *rand.Rand) []operation {
 	now, state := int64(0), int64(0)
 	for n := range 4 + r.IntN(10) {
 		now += 1 + int64(r.IntN(3))
-		o := operation{client: n % 3, sent: now - int64(r.IntN(4)), known: now + int64(r.IntN(4))}
+		o := operation{client: n % 3, sent: now - int64(r.IntN(4)), returned: now + int64(r.IntN(4))}
 		if len(late) > 0 && r.IntN(3) == 0 {
 			state, late = late[0], late[1:]
 		}
 		if o.write = r.IntN(2) == 0; o.write {
 			o.value = int64(n + 1)
 			if r.IntN(3) == 0 {
-				o.known = openEnd
+				o.returned = openEnd
 				late = append(late, o.value)
 			} else {
 				state = o.value

@@ -18,11 +18,11 @@ import (
 //	d  rows with known outcomes: each side's counted tables, and the shared tables of a journal
 //	x  random statements on the same names on both sides; checked only by comparing checksums
 //	e  written only in the east, with its own pipes; any row shipped back from the west is an echo
-type joined struct {
+type twoPairRun struct {
 	sides    [2]*side
 	random   *rand.Rand
 	journals []*journal // of the last rounds, oldest first
-	proved   proof
+	stats    twoPairStats
 
 	transcript *os.File // the statements that users sent, for debugging a failure
 }
@@ -36,23 +36,23 @@ type side struct {
 }
 
 // twoPairStats counts what a run has exercised.
-type proof struct {
-	rounds, between, stays int
-	cuts                   int   // WAL truncations that streams detected
-	mended                 int64 // rows delivered by resyncs
-	rows, contested        int   // rows in journals, and those changed on both sides
-	defined                int64 // acknowledged statements other than INSERT
-	filtered               bool  // the west was seen to filter out rows that came from the east
+type twoPairStats struct {
+	rounds, partitions, outages int
+	truncations                 int   // WAL truncations that streams detected
+	resynced                    int64 // rows delivered by resyncs
+	rows, contested             int   // rows in journals, and those changed on both sides
+	nonInserts                  int64 // acknowledged statements other than INSERT
+	filtered                    bool  // the west was seen to filter out rows that came from the east
 }
 
-var joinedDatabases = []string{"d", "x", "e"}
+var pipedDatabases = []string{"d", "x", "e"}
 
 // walRetentionKB is the amount of WAL retained for the other side. It is more than a round writes,
 // not counting the ballast.
-const budgetKB = 2048
+const walRetentionKB = 2048
 
-func runJoined(ctx context.Context, workDir string) (err error) {
-	j := &joined{random: rand.New(rand.NewPCG(*seed, 0))}
+func runTwoPairs(ctx context.Context, workDir string) (err error) {
+	j := &twoPairRun{random: rand.New(rand.NewPCG(*seed, 0))}
 	if err := os.MkdirAll(workDir, 0o700); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func runJoined(ctx context.Context, workDir string) (err error) {
 	defer j.transcript.Close()
 	for i, name := range []string{"east", "west"} {
 		var r *rig.Rig
-		r, err = rig.New(filepath.Join(workDir, name), rig.Options{Bin: *bin, Disks: true, Config: []string{shortLog, "dropGrace 20s"}})
+		r, err = rig.New(filepath.Join(workDir, name), rig.Options{Bin: *bin, Disks: true, Config: []string{shortWALRetention, "dropGrace 20s"}})
 		if err != nil {
 			return err
 		}
@@ -73,19 +73,19 @@ func runJoined(ctx context.Context, workDir string) (err error) {
 		return err
 	}
 	defer j.summary()
-	for began := time.Now(); time.Since(began) < *length || *length == 0 && j.proved.rounds < *rounds; j.proved.rounds++ {
-		if err := j.round(ctx, j.proved.rounds); err != nil {
-			return fmt.Errorf("round %d: %w", j.proved.rounds, err)
+	for began := time.Now(); time.Since(began) < *length || *length == 0 && j.stats.rounds < *rounds; j.stats.rounds++ {
+		if err := j.round(ctx, j.stats.rounds); err != nil {
+			return fmt.Errorf("round %d: %w", j.stats.rounds, err)
 		}
 	}
-	if p := j.proved; p.contested == 0 || p.defined == 0 || p.mended == 0 || !p.filtered {
+	if p := j.stats; p.contested == 0 || p.nonInserts == 0 || p.resynced == 0 || !p.filtered {
 		return errors.New("vacuous: want rows written by both sides, table changes, a filtered echo, and rows resynced after a WAL truncation")
 	}
 	return nil
 }
 
 // both runs do for the two sides concurrently.
-func (j *joined) both(do func(i int, s *side) error) error {
+func (j *twoPairRun) both(do func(i int, s *side) error) error {
 	var errs [2]error
 	var all sync.WaitGroup
 	for i, s := range j.sides {
@@ -99,7 +99,7 @@ func (j *joined) both(do func(i int, s *side) error) error {
 	return errors.Join(errs[:]...)
 }
 
-func (j *joined) join(ctx context.Context) error {
+func (j *twoPairRun) join(ctx context.Context) error {
 	if err := rig.Connect(j.sides[0].Rig, j.sides[1].Rig); err != nil {
 		return err
 	}
@@ -109,39 +109,39 @@ func (j *joined) join(ctx context.Context) error {
 	err := j.both(func(i int, s *side) error {
 		const create = "CREATE PIPE %s WITH SOURCE ('source.databases'='%s') WITH SINK ('sink.node-urls'='%s,%s', 'sink.password'='%s')"
 		a, b := j.sides[1-i].EndPoint(rig.A), j.sides[1-i].EndPoint(rig.B)
-		return s.must(ctx, fmt.Sprintf(create, s.pipe, "d,x", a, b, rig.Password), fmt.Sprintf(create, s.echoPipe, "e", a, b, rig.Password))
+		return s.exec(ctx, fmt.Sprintf(create, s.pipe, "d,x", a, b, rig.Password), fmt.Sprintf(create, s.echoPipe, "e", a, b, rig.Password))
 	})
 	if err != nil {
 		return err
 	}
-	return j.settle(ctx)
+	return j.awaitIdle(ctx)
 }
 
 // prepare starts side i. The two sides have different numbers of vgroups.
 func (s *side) prepare(ctx context.Context, i int) error {
-	ctx, cancel := context.WithTimeout(ctx, settleWithin)
+	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 	if err := s.Up(ctx); err != nil {
 		return err
 	}
 	statements := []string{
-		fmt.Sprintf(createReplicated+" WAL_RETENTION_SIZE %d", "d", 2+i, budgetKB),
+		fmt.Sprintf(createReplicated+" WAL_RETENTION_SIZE %d", "d", 2+i, walRetentionKB),
 		fmt.Sprintf(createReplicated, "x", 2-i),
 		fmt.Sprintf(createReplicated, "e", 1),
 		"CREATE STABLE d.ballast" + rig.BulkColumns + " TAGS (n INT)",
 	}
 	tables := [2][]string{{"d.east0", "d.east1", "e.east"}, {"d.west0", "d.west1"}}[i]
-	s.load = newLoad(s.endPoints(pair{}.serving()), len(tables), pace{row: 200 * time.Millisecond})
+	s.load = newLoad(s.endPoints(pair{}.serving()), len(tables), clientDelays{row: 200 * time.Millisecond})
 	for n, name := range tables {
 		s.load.writers[n].table = name
 		statements = append(statements, fmt.Sprintf("CREATE TABLE %s (ts TIMESTAMP, v BIGINT, padding VARCHAR(%d))", name, len(padding)))
 	}
-	return s.must(ctx, statements...)
+	return s.exec(ctx, statements...)
 }
 
 // exec runs statements that must succeed. The side must be healthy.
-func (s *side) must(ctx context.Context, statements ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, settleWithin)
+func (s *side) exec(ctx context.Context, statements ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 	for _, statement := range statements {
 		if err := s.SQL(ctx, rig.A, statement); err != nil {
@@ -152,9 +152,9 @@ func (s *side) must(ctx context.Context, statements ...string) error {
 }
 
 // queryWithRetry retries a query until it succeeds or recoveryTimeout passes.
-func (s *side) ask(ctx context.Context, statement string) (rows []row, err error) {
-	err = await(ctx, healWithin, func() error {
-		rows, err = query(ctx, s.load.patient(), s.EndPoint(rig.A), statement)
+func (s *side) queryWithRetry(ctx context.Context, statement string) (rows []row, err error) {
+	err = await(ctx, recoveryTimeout, func() error {
+		rows, err = query(ctx, s.load.patientClient(), s.EndPoint(rig.A), statement)
 		return err
 	})
 	if err != nil {
@@ -168,9 +168,9 @@ const journalsKept = 3
 
 // nextJournal creates the super table of round n on both sides concurrently. Once there are
 // journalsKept journals, it first drops the oldest on one side.
-func (j *joined) nextJournal(ctx context.Context, n int) (*journal, error) {
+func (j *twoPairRun) nextJournal(ctx context.Context, n int) (*journal, error) {
 	if len(j.journals) == journalsKept {
-		if err := j.sides[n%2].must(ctx, "DROP STABLE IF EXISTS d."+j.journals[0].stable); err != nil {
+		if err := j.sides[n%2].exec(ctx, "DROP STABLE IF EXISTS d."+j.journals[0].stable); err != nil {
 			return nil, err
 		}
 		j.journals = j.journals[1:]
@@ -178,11 +178,11 @@ func (j *joined) nextJournal(ctx context.Context, n int) (*journal, error) {
 	next := &journal{stable: fmt.Sprintf("round%d", n), began: time.Now()}
 	j.journals = append(j.journals, next)
 	return next, j.both(func(_ int, s *side) error {
-		return s.must(ctx, "CREATE STABLE IF NOT EXISTS d."+next.stable+" (ts TIMESTAMP, v BIGINT) TAGS (n INT)")
+		return s.exec(ctx, "CREATE STABLE IF NOT EXISTS d."+next.stable+" (ts TIMESTAMP, v BIGINT) TAGS (n INT)")
 	})
 }
 
-func (j *joined) round(ctx context.Context, n int) error {
+func (j *twoPairRun) round(ctx context.Context, n int) error {
 	shared, err := j.nextJournal(ctx, n)
 	if err != nil {
 		return err
@@ -192,14 +192,14 @@ func (j *joined) round(ctx context.Context, n int) error {
 	var all sync.WaitGroup
 	for i, s := range j.sides {
 		all.Go(func() { s.load.run(running, false) })
-		for _, h := range habits {
+		for _, h := range activities {
 			u := &user{side: i, load: s.load, journal: shared, transcript: j.transcript, random: rand.New(rand.NewPCG(j.random.Uint64(), 0))}
 			all.Go(func() { u.run(running, h) })
 		}
 	}
-	all.Go(func() { j.listen(running) })
-	if err = j.disturb(ctx, n); err == nil {
-		err = j.both(func(_ int, s *side) error { return errors.Join(s.alive(), s.writesAgain(ctx)) })
+	all.Go(func() { j.watchForEcho(running) })
+	if err = j.injectFaults(ctx, n); err == nil {
+		err = j.both(func(_ int, s *side) error { return errors.Join(s.checkAlive(), s.awaitWrites(ctx)) })
 	}
 	stop()
 	all.Wait()
@@ -214,7 +214,7 @@ func (j *joined) round(ctx context.Context, n int) error {
 }
 
 // footprint describes the highest memory and disk usage of any data host.
-func (j *joined) footprint() string {
+func (j *twoPairRun) footprint() string {
 	var memory uint64
 	var disk int64
 	for _, s := range j.sides {
@@ -230,11 +230,11 @@ func (j *joined) footprint() string {
 	return fmt.Sprintf("a host has at most %d MiB in memory, %d MiB on disk", memory>>20, disk>>20)
 }
 
-func (j *joined) summary() {
-	p := j.proved
+func (j *twoPairRun) summary() {
+	p := j.stats
 	for _, s := range j.sides {
 		fmt.Printf("%s: %d faults of %d kinds, %d counted rows\n", s.name, s.faults, len(s.kinds), s.load.acknowledged())
 	}
 	fmt.Printf("%d rounds, %d partitions between the sides, %d outages beyond WAL retention, %d WAL truncations, %d rows resynced; %d shared rows, %d of them changed on both sides; %d DDL or DELETE statements\n",
-		p.rounds, p.between, p.stays, p.cuts, p.mended, p.rows, p.contested, p.defined)
+		p.rounds, p.partitions, p.outages, p.truncations, p.resynced, p.rows, p.contested, p.nonInserts)
 }

@@ -19,41 +19,41 @@ import (
 const (
 	// idleTimeout allows for a stream that was stopped by a full disk, which retries once a minute,
 	// and for its resync.
-	settleWithin = 3 * time.Minute
+	idleTimeout = 3 * time.Minute
 	// quietPeriod is many times the round trip of an entry between the sides.
-	stillFor = 500 * time.Millisecond
+	quietPeriod = 500 * time.Millisecond
 )
 
 // check verifies both sides after the faults are healed and the writers have stopped.
-func (j *joined) check(ctx context.Context) error {
+func (j *twoPairRun) check(ctx context.Context) error {
 	// A statement that its client has abandoned may still be running.
-	err := await(ctx, maxWait+healWithin, func() error {
-		if err := j.settle(ctx); err != nil {
+	err := await(ctx, maxWait+recoveryTimeout, func() error {
+		if err := j.awaitIdle(ctx); err != nil {
 			return err
 		}
-		return errors.Join(j.equal(ctx), j.both(func(_ int, s *side) error { return s.replicasAgree(ctx) }))
+		return errors.Join(j.compareChecksums(ctx), j.both(func(_ int, s *side) error { return s.replicasAgree(ctx) }))
 	})
 	if err != nil {
 		return errors.Join(err, j.both(func(_ int, s *side) error { return s.dump(ctx) }))
 	}
 	newest := j.journals[len(j.journals)-1]
 	rows, contested := newest.counts()
-	j.proved.rows += rows
-	j.proved.contested += contested
-	j.proved.defined += newest.defined.Load()
-	return errors.Join(j.noEcho(ctx), j.countRepairs(), j.both(func(_ int, s *side) error {
-		return errors.Join(s.hasCounted(ctx, slices.Concat(j.sides[0].load.writers, j.sides[1].load.writers)), s.hasShared(ctx, j.journals))
+	j.stats.rows += rows
+	j.stats.contested += contested
+	j.stats.nonInserts += newest.nonInserts.Load()
+	return errors.Join(j.checkNoEcho(ctx), j.countResyncs(), j.both(func(_ int, s *side) error {
+		return errors.Join(s.checkCountedRows(ctx, slices.Concat(j.sides[0].load.writers, j.sides[1].load.writers)), s.checkSharedRows(ctx, j.journals))
 	}))
 }
 
 // awaitIdle waits until all streams are in sync and the logs have stopped growing, which shows that
 // no entry is looping between the sides.
-func (j *joined) settle(ctx context.Context) error {
+func (j *twoPairRun) awaitIdle(ctx context.Context) error {
 	var before [2]string
-	return await(ctx, settleWithin, func() error {
-		rest(ctx, stillFor)
+	return await(ctx, idleTimeout, func() error {
+		sleep(ctx, quietPeriod)
 		return j.both(func(i int, s *side) error {
-			streams, err := s.ask(ctx, "SHOW REPLICATION STREAMS")
+			streams, err := s.queryWithRetry(ctx, "SHOW REPLICATION STREAMS")
 			now := ""
 			for _, r := range streams {
 				if now += " " + r["latest"]; r["status"] != "RUNNING" || r["diff"] != "0" {
@@ -69,8 +69,8 @@ func (j *joined) settle(ctx context.Context) error {
 	})
 }
 
-func (j *joined) equal(ctx context.Context) error {
-	for _, db := range joinedDatabases {
+func (j *twoPairRun) compareChecksums(ctx context.Context) error {
+	for _, db := range pipedDatabases {
 		var sums [2]client.Checksum
 		err := j.both(func(i int, s *side) error {
 			c, err := s.Client(rig.A, rig.B)
@@ -78,7 +78,7 @@ func (j *joined) equal(ctx context.Context) error {
 				return err
 			}
 			defer c.Close()
-			sums[i], err = c.Summary(ctx, db, math.MinInt64)
+			sums[i], err = c.Checksum(ctx, db, math.MinInt64)
 			return err
 		})
 		if err != nil {
@@ -94,7 +94,7 @@ func (j *joined) equal(ctx context.Context) error {
 func (s *side) replicasAgree(ctx context.Context) error {
 	a, errA := s.replicas(ctx, rig.A)
 	b, errB := s.replicas(ctx, rig.B)
-	return errors.Join(errA, errB, same(a, b))
+	return errors.Join(errA, errB, compareReplicas(a, b))
 }
 
 // dump writes database x to a file, for diff.
@@ -104,7 +104,7 @@ func (s *side) dump(ctx context.Context) error {
 		"DESCRIBE x.s0", "DESCRIBE x.s1", "DESCRIBE x.p0", "DESCRIBE x.p1", "SHOW TABLE TAGS FROM x.s0", "SHOW TABLE TAGS FROM x.s1",
 		"SELECT tbname, * FROM x.s0", "SELECT tbname, * FROM x.s1", "SELECT * FROM x.p0", "SELECT * FROM x.p1",
 	} {
-		rows, err := query(ctx, s.load.patient(), s.EndPoint(rig.A), statement)
+		rows, err := query(ctx, s.load.patientClient(), s.EndPoint(rig.A), statement)
 		lines := []string{fmt.Sprintln(statement, err)}
 		for _, r := range rows {
 			lines = append(lines, fmt.Sprintln(statement, r))
@@ -116,9 +116,9 @@ func (s *side) dump(ctx context.Context) error {
 }
 
 // checkCountedRows checks that the writers' tables hold exactly the rows acknowledged in this run.
-func (s *side) hasCounted(ctx context.Context, writers []*writer) error {
+func (s *side) checkCountedRows(ctx context.Context, writers []*writer) error {
 	for _, w := range writers {
-		rows, err := s.ask(ctx, "SELECT COUNT(*) AS n, SUM(v) AS total FROM "+w.table)
+		rows, err := s.queryWithRetry(ctx, "SELECT COUNT(*) AS n, SUM(v) AS total FROM "+w.table)
 		if err != nil {
 			return err
 		}
@@ -130,9 +130,9 @@ func (s *side) hasCounted(ctx context.Context, writers []*writer) error {
 }
 
 // checkSharedRows reads every shared row and verifies it against its journal.
-func (s *side) hasShared(ctx context.Context, journals []*journal) error {
+func (s *side) checkSharedRows(ctx context.Context, journals []*journal) error {
 	for _, j := range journals {
-		rows, err := s.ask(ctx, "SELECT tbname, ts, v FROM d."+j.stable)
+		rows, err := s.queryWithRetry(ctx, "SELECT tbname, ts, v FROM d."+j.stable)
 		if err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func (s *side) hasShared(ctx context.Context, journals []*journal) error {
 			}
 			found[at] = value
 		}
-		if err := j.explains(found); err != nil {
+		if err := j.verify(found); err != nil {
 			return err
 		}
 	}
@@ -154,25 +154,25 @@ func (s *side) hasShared(ctx context.Context, journals []*journal) error {
 }
 
 // watchForEcho polls for an echo during the faults, because a killed host loses its counters.
-func (j *joined) listen(ctx context.Context) {
+func (j *twoPairRun) watchForEcho(ctx context.Context) {
 	west := j.sides[1]
 	for host := 0; ctx.Err() == nil; host++ {
 		rows, _ := query(ctx, west.load.client, west.load.endPoint(host), "SHOW REPLICATION METRICS") // the host may be down
-		if err := j.hear(rows); err != nil {
+		if err := j.checkEchoMetrics(rows); err != nil {
 			west.load.report(err)
 			return
 		}
-		rest(ctx, time.Second)
+		sleep(ctx, time.Second)
 	}
 }
 
-func (j *joined) noEcho(ctx context.Context) error {
-	rows, err := j.sides[1].ask(ctx, "SHOW REPLICATION METRICS")
-	return errors.Join(err, j.hear(rows))
+func (j *twoPairRun) checkNoEcho(ctx context.Context) error {
+	rows, err := j.sides[1].queryWithRetry(ctx, "SHOW REPLICATION METRICS")
+	return errors.Join(err, j.checkEchoMetrics(rows))
 }
 
 // checkEchoMetrics returns an error if the west's replication metrics show an echo.
-func (j *joined) hear(metrics []row) error {
+func (j *twoPairRun) checkEchoMetrics(metrics []row) error {
 	for _, r := range metrics {
 		if r["pipe"] != j.sides[1].echoPipe {
 			continue
@@ -180,7 +180,7 @@ func (j *joined) hear(metrics []row) error {
 		if r["stored_rows"] != "0" || r["resynced_rows"] != "0" {
 			return fmt.Errorf("echo: the east has stored its own rows again: %v", r)
 		}
-		j.proved.filtered = j.proved.filtered || r["filtered_rows"] != "0"
+		j.stats.filtered = j.stats.filtered || r["filtered_rows"] != "0"
 	}
 	return nil
 }

@@ -11,49 +11,49 @@ import (
 
 // One in roundsPerOutage rounds starts with a long outage. In the other rounds, no resync can hide
 // rows that normal shipping loses.
-const stayEvery = 3
+const roundsPerOutage = 3
 
 // injectFaults injects and heals the faults of round n.
-func (j *joined) disturb(ctx context.Context, n int) error {
+func (j *twoPairRun) injectFaults(ctx context.Context, n int) error {
 	var err error
 	if n == 0 {
-		err = j.firstStay(ctx)
-	} else if n%stayEvery == 0 {
-		err = j.stay(ctx, j.random.IntN(2) == 0, cutAfter)
+		err = j.firstOutage(ctx)
+	} else if n%roundsPerOutage == 0 {
+		err = j.longOutage(ctx, j.random.IntN(2) == 0, truncationDelay)
 	}
-	for i := 0; i < *hurts && err == nil; i++ {
-		err = errors.Join(j.hurt(ctx), ctx.Err())
+	for i := 0; i < *faultsPerRound && err == nil; i++ {
+		err = errors.Join(j.injectAndHeal(ctx), ctx.Err())
 	}
 	return err
 }
 
 // partition lists, for each side, the hosts whose packets do not reach the other side.
-type rift [2][]string
+type partition [2][]string
 
 var (
-	wholeRift = rift{{rig.A, rig.B}, {rig.A, rig.B}}
-	rifts     = []rift{wholeRift, wholeRift, {{rig.A, rig.B}, nil}, {nil, {rig.A, rig.B}}, {{rig.A}, {rig.B}}, {{rig.B}, nil}, {nil, {rig.A}}}
+	fullPartition = partition{{rig.A, rig.B}, {rig.A, rig.B}}
+	partitions    = []partition{fullPartition, fullPartition, {{rig.A, rig.B}, nil}, {nil, {rig.A, rig.B}}, {{rig.A}, {rig.B}}, {{rig.B}, nil}, {nil, {rig.A}}}
 )
 
-func (j *joined) part(r rift) error {
+func (j *twoPairRun) setPartition(r partition) error {
 	return j.both(func(i int, s *side) error { return s.CutRoutes(r[i]...) })
 }
 
 // injectAndHeal injects a fault on one or both sides, sometimes with a partition between them. It
 // heals them in random order.
-func (j *joined) hurt(ctx context.Context) error {
+func (j *twoPairRun) injectAndHeal(ctx context.Context) error {
 	var heals []func() error
 	if j.random.IntN(3) == 0 {
-		r := draw(j.random, rifts)
-		say("partition: %v of the east and %v of the west cannot reach the other side", r[0], r[1])
-		if err := j.part(r); err != nil {
+		r := pick(j.random, partitions)
+		logf("partition: %v of the east and %v of the west cannot reach the other side", r[0], r[1])
+		if err := j.setPartition(r); err != nil {
 			return err
 		}
-		j.proved.between++
-		heals = append(heals, func() error { return j.part(rift{}) })
+		j.stats.partitions++
+		heals = append(heals, func() error { return j.setPartition(partition{}) })
 	}
-	for _, s := range draw(j.random, [][]*side{j.sides[:1], j.sides[1:], j.sides[:]}) {
-		heal, err := s.strike()
+	for _, s := range pick(j.random, [][]*side{j.sides[:1], j.sides[1:], j.sides[:]}) {
+		heal, err := s.injectFault()
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
@@ -70,24 +70,24 @@ func (j *joined) hurt(ctx context.Context) error {
 }
 
 // injectFault injects a fault of a random kind.
-func (s *side) strike() (heal func() error, err error) {
-	kinds := chosen(pairFaults(), *only)
+func (s *side) injectFault() (heal func() error, err error) {
+	kinds := matchingFaults(pairFaults(), *only)
 	if len(kinds) == 0 {
 		return nil, fmt.Errorf("no fault is called %q", *only)
 	}
-	if err := s.alive(); err != nil {
+	if err := s.checkAlive(); err != nil {
 		return nil, err
 	}
-	f := draw(s.random, draw(s.random, kinds))
-	say("%s: %s", s.name, f)
+	f := pick(s.random, pick(s.random, kinds))
+	logf("%s: %s", s.name, f)
 	s.faults++
 	s.kinds[f.kind]++
 	return f.do(s.cluster)
 }
 
 // checkAlive detects a process that exited unexpectedly, before healing a fault restarts it.
-func (s *side) alive() error {
-	for _, name := range rig.Everybody {
+func (s *side) checkAlive() error {
+	for _, name := range rig.AllMachines {
 		if !s.Running(name) {
 			return fmt.Errorf("%s exited unexpectedly: see %s", name, s.Log(name))
 		}

@@ -27,21 +27,21 @@ type user struct {
 }
 
 // activity is an operation that a user repeats, with a pause in between.
-type habit struct {
+type activity struct {
 	do    func(*user, context.Context)
 	pause time.Duration
 }
 
-var habits = []habit{
+var activities = []activity{
 	{(*user).insert, 50 * time.Millisecond},
 	{(*user).alter, 700 * time.Millisecond},
-	{(*user).meddle, 150 * time.Millisecond},
+	{(*user).sendRandomStatement, 150 * time.Millisecond},
 }
 
-func (u *user) run(ctx context.Context, h habit) {
+func (u *user) run(ctx context.Context, h activity) {
 	for ctx.Err() == nil {
 		h.do(u, context.WithoutCancel(ctx))
-		rest(ctx, h.pause)
+		sleep(ctx, h.pause)
 	}
 }
 
@@ -50,7 +50,7 @@ func (u *user) send(ctx context.Context, statement string) error {
 	if err != nil {
 		u.host++
 	} else if !strings.HasPrefix(statement, "INSERT") {
-		u.journal.defined.Add(1)
+		u.journal.nonInserts.Add(1)
 	}
 	fmt.Fprintf(u.transcript, "%s side %d: %s: %v\n", time.Now().Format(time.StampMilli), u.side, statement, err)
 	return err
@@ -78,13 +78,13 @@ const sharedTables, droppedTables = 6, 2
 // rowRange returns a few consecutive rows in one of the first tables. The range advances with the
 // clock about as fast as rows are written. Some rows are thus written once and some often, and
 // later writes do not hide rows that a fault has lost.
-func (u *user) stretch(tables int) change {
+func (u *user) rowRange(tables int) change {
 	from := int64(time.Since(u.journal.began)/(40*time.Millisecond)) + u.random.Int64N(200)
 	return change{table: fmt.Sprintf("%s_%d", u.journal.stable, u.random.IntN(tables)), from: from, to: from + 1 + u.random.Int64N(9)}
 }
 
 func (u *user) insert(ctx context.Context) {
-	c := u.stretch(sharedTables)
+	c := u.rowRange(sharedTables)
 	c.value = u.journal.values.Add(1)
 	statement := fmt.Appendf(nil, "INSERT INTO d.%s USING d.%s (n) TAGS (%d) (ts, v) VALUES", c.table, u.journal.stable, u.side)
 	for row := c.from; row < c.to; row++ {
@@ -95,15 +95,15 @@ func (u *user) insert(ctx context.Context) {
 
 // alter removes shared rows, or alters their tables in ways that must not affect the rows.
 func (u *user) alter(ctx context.Context) {
-	switch c, n := u.stretch(sharedTables), u.random.IntN(10); {
+	switch c, n := u.rowRange(sharedTables), u.random.IntN(10); {
 	case n == 0:
-		c = change{table: u.stretch(droppedTables).table, to: math.MaxInt64}
+		c = change{table: u.rowRange(droppedTables).table, to: math.MaxInt64}
 		u.change(ctx, c, "DROP TABLE d."+c.table)
 	case n < 6:
 		u.change(ctx, c, fmt.Sprintf("DELETE FROM d.%s WHERE ts >= %d AND ts < %d", c.table, firstRow+c.from, firstRow+c.to))
 	default:
 		// Each side has its own column, because a conflict over one would start a resync.
-		_ = u.send(ctx, draw(u.random, []string{
+		_ = u.send(ctx, pick(u.random, []string{
 			fmt.Sprintf("ALTER STABLE d.%s ADD COLUMN side%d INT", u.journal.stable, u.side),
 			fmt.Sprintf("ALTER STABLE d.%s DROP COLUMN side%d", u.journal.stable, u.side),
 			fmt.Sprintf("ALTER TABLE d.%s SET TAG n = %d", c.table, c.from),
@@ -115,7 +115,7 @@ func (u *user) alter(ctx context.Context) {
 // $n is any number, and $t is a timestamp. Each name always has the same type, so no conflict
 // needs an operator.
 var (
-	building = []string{
+	buildStatements = []string{
 		"CREATE STABLE x.s$i (ts TIMESTAMP, v INT, c0 INT, w VARCHAR(8)) TAGS (n INT)",
 		"CREATE TABLE x.p$i (ts TIMESTAMP, v INT, c0 INT)",
 		"INSERT INTO x.s${i}_$k USING x.s$i (n) TAGS ($n) (ts, v, w) VALUES ($t, $n, '$n') ($t, $n, NULL)",
@@ -123,7 +123,7 @@ var (
 		"INSERT INTO x.p$i (ts, v) VALUES ($t, $n) ($t, $n)",
 		"INSERT INTO x.p$i (ts, c$k) VALUES ($t, $n) ($t, $n)",
 	}
-	changing = []string{
+	changeStatements = []string{
 		"ALTER STABLE x.s$i ADD COLUMN c$k INT", "ALTER STABLE x.s$i DROP COLUMN c$k", "ALTER STABLE x.s$i RENAME COLUMN c$k c$k",
 		"ALTER STABLE x.s$i ADD TAG g$k INT", "ALTER STABLE x.s$i DROP TAG g$k", "ALTER STABLE x.s$i RENAME TAG g$k g$k",
 		"ALTER TABLE x.p$i ADD COLUMN c$k INT", "ALTER TABLE x.p$i DROP COLUMN c$k", "ALTER TABLE x.p$i RENAME COLUMN c$k c$k",
@@ -138,8 +138,8 @@ var (
 
 // sendRandomStatement sends a random statement on database x. Many are refused, and must then have
 // no effect on the other side.
-func (u *user) meddle(ctx context.Context) {
-	i, pattern := u.random.IntN(2), draw(u.random, draw(u.random, [][]string{building, building, changing}))
+func (u *user) sendRandomStatement(ctx context.Context) {
+	i, pattern := u.random.IntN(2), pick(u.random, pick(u.random, [][]string{buildStatements, buildStatements, changeStatements}))
 	_ = u.send(ctx, os.Expand(pattern, func(name string) string {
 		return strconv.Itoa(map[string]int{"i": i, "k": u.random.IntN(3), "n": u.random.IntN(1000), "t": firstRow + u.random.IntN(50)}[name])
 	}))

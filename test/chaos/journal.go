@@ -11,11 +11,11 @@ import (
 
 // journal records the changes that clients of both sides made to one super table in one round.
 type journal struct {
-	stable  string
-	began   time.Time
-	values  atomic.Int64 // last value written; each INSERT has its own
-	defined atomic.Int64 // acknowledged statements other than INSERT, on any table
-	mu      struct {
+	stable     string
+	began      time.Time
+	values     atomic.Int64 // last value written; each INSERT has its own
+	nonInserts atomic.Int64 // acknowledged statements other than INSERT, on any table
+	mu         struct {
 		sync.Mutex
 		changes []change
 	}
@@ -36,7 +36,7 @@ func (c change) isDrop() bool { return c.to == math.MaxInt64 }
 // yet received that DROP, then c changed the generation of the table that is now in the trash.
 func (c change) mayMiss(history []change) bool {
 	return slices.ContainsFunc(history, func(drop change) bool {
-		return drop.isDrop() && drop.side != c.side && drop.sent-clocksApart <= c.acked
+		return drop.isDrop() && drop.side != c.side && drop.sent-maxClockSkew <= c.acked
 	})
 }
 
@@ -48,7 +48,7 @@ type cell struct {
 
 // maxClockSkew is how far the HLC timestamps of two logs may disagree about the order of events.
 // All hosts read this machine's clock, but each adjusts it using the clocks of its peers.
-const clocksApart = 100 * time.Millisecond
+const maxClockSkew = 100 * time.Millisecond
 
 func (j *journal) add(c change) {
 	j.mu.Lock()
@@ -82,7 +82,7 @@ func (j *journal) histories() map[cell][]change {
 }
 
 // verify checks that each row has a value left by a change that may have been the last one.
-func (j *journal) explains(found map[cell]int64) error {
+func (j *journal) verify(found map[cell]int64) error {
 	histories := j.histories()
 	for at, value := range found {
 		if histories[at] == nil {
@@ -90,9 +90,9 @@ func (j *journal) explains(found map[cell]int64) error {
 		}
 	}
 	for at, history := range histories {
-		if may := outcomes(history); !slices.Contains(may, found[at]) {
+		if allowed := outcomes(history); !slices.Contains(allowed, found[at]) {
 			return fmt.Errorf("row %d of %s is %d, want one of %v (0: no row); from %s on: %v",
-				at.row, at.table, found[at], may, j.began.Format(time.StampMilli), history)
+				at.row, at.table, found[at], allowed, j.began.Format(time.StampMilli), history)
 		}
 	}
 	return nil
@@ -110,7 +110,7 @@ func outcomes(history []change) (values []int64) {
 		values = append(values, 0)
 	}
 	for _, c := range history {
-		if c.acked >= last-clocksApart {
+		if c.acked >= last-maxClockSkew {
 			values = append(values, c.value)
 		}
 	}

@@ -30,22 +30,22 @@ type group struct {
 	database string
 	hosts    []string // the most recently added is last
 	master   string   // empty if there is none
-	whole    bool     // two replicas, in sync
+	healthy  bool     // two replicas, in sync
 }
 
 func (g group) moving() bool { return len(g.hosts) > 2 }
 
 // isPermanent reports whether g belongs to a database whose rows are checked, as opposed to one
 // that is repeatedly created and dropped.
-func (g group) lasting() bool { return g.database == "d" || g.database == registerDatabase }
+func (g group) isPermanent() bool { return g.database == "d" || g.database == registerDatabase }
 
 // where returns the permanent vgroups that satisfy cond.
-func (l layout) where(so func(group) bool) []group {
-	return slices.DeleteFunc(slices.Clone(l.groups), func(g group) bool { return !g.lasting() || !so(g) })
+func (l layout) where(cond func(group) bool) []group {
+	return slices.DeleteFunc(slices.Clone(l.groups), func(g group) bool { return !g.isPermanent() || !cond(g) })
 }
 
 // checkReady returns an error unless all of hosts have the status "ready".
-func (l layout) ready(hosts []string) error {
+func (l layout) checkReady(hosts []string) error {
 	for _, name := range hosts {
 		if l.dnodes[name].status != "ready" {
 			return fmt.Errorf("%s is not ready: %v", name, l.dnodes)
@@ -56,25 +56,25 @@ func (l layout) ready(hosts []string) error {
 
 // checkSettled returns an error unless the dnodes are exactly hosts, every group is healthy, and no
 // task is running.
-func (l layout) atRest(hosts []string) error {
-	const mostMnodes = 3
-	broken := l.where(func(g group) bool { return !g.whole })
+func (l layout) checkSettled(hosts []string) error {
+	const maxMnodes = 3
+	broken := l.where(func(g group) bool { return !g.healthy })
 	switch {
 	case len(l.tasks) > 0:
 		return fmt.Errorf("tasks still running: %v", l.tasks)
 	case len(l.dnodes) != len(hosts):
 		return fmt.Errorf("the dnodes are %v, want %v", l.dnodes, hosts)
-	case l.mnodes != min(len(hosts), mostMnodes):
+	case l.mnodes != min(len(hosts), maxMnodes):
 		return fmt.Errorf("%d of %d hosts have the metadata", l.mnodes, len(hosts))
 	case len(broken) > 0:
 		return fmt.Errorf("unhealthy vgroups: %+v", broken)
 	}
-	return l.ready(hosts)
+	return l.checkReady(hosts)
 }
 
 // splitReplicas sorts the replicas on all hosts into the first and the second replica of each
 // vgroup. It returns an error if a replica is missing or was left behind on a former host.
-func (l layout) sides(held map[string]map[uint32]replica) (a, b map[uint32]replica, err error) {
+func (l layout) splitReplicas(held map[string]map[uint32]replica) (a, b map[uint32]replica, err error) {
 	a, b = map[uint32]replica{}, map[uint32]replica{}
 	places := map[uint32][]string{}
 	for _, g := range l.groups {
@@ -141,7 +141,7 @@ func groupOf(r row, names map[string]string) group {
 			g.master = name
 		}
 	}
-	g.whole = len(g.hosts) == 2 && g.master != "" && r["onlines"] == "2" && r["mode"] == "sync" && r["feed"] == "shut"
+	g.healthy = len(g.hosts) == 2 && g.master != "" && r["onlines"] == "2" && r["mode"] == "sync" && r["feed"] == "shut"
 	return g
 }
 
@@ -150,7 +150,7 @@ type row map[string]string
 
 // query runs a statement once. A refusal is a *client.Error.
 func query(ctx context.Context, c *http.Client, endPoint, statement string) ([]row, error) {
-	body, err := rig.Ask(ctx, c, endPoint, statement)
+	body, err := rig.PostSQL(ctx, c, endPoint, statement)
 	if err != nil {
 		return nil, err
 	}

@@ -22,26 +22,26 @@ import (
 // is acknowledged, so the number of its rows is known.
 type load struct {
 	hosts   []string // end points
-	pace    pace
+	delays  clientDelays
 	client  *http.Client
 	writers []*writer
 	mu      struct {
 		sync.Mutex
-		wrong   []error
-		strange map[string]int       // error responses, by normalized text
-		left    map[string]time.Time // when runDDL last abandoned a request to create this database
+		violations  []error
+		errorCounts map[string]int       // error responses, by normalized text
+		abandoned   map[string]time.Time // when runDDL last abandoned a request to create this database
 	}
 }
 
 // clientDelays holds the pauses of clients between operations.
-type pace struct {
+type clientDelays struct {
 	row      time.Duration // after a row was written, or the rows were counted
 	register time.Duration // at most, after an operation on a register
 	database time.Duration // after a database was created and dropped
 }
 
 // sleep waits for d, or until ctx is done.
-func rest(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():
@@ -61,11 +61,11 @@ func table(i int) string { return fmt.Sprintf("d.t%d", i) }
 const firstRow = 1_700_000_000_000
 
 // attemptTimeout is how long a client waits before it tries another host.
-const tryFor = 2 * time.Second
+const attemptTimeout = 2 * time.Second
 
-func newLoad(hosts []string, n int, p pace) *load {
-	l := &load{hosts: hosts, pace: p, client: &http.Client{
-		Timeout: tryFor,
+func newLoad(hosts []string, n int, p clientDelays) *load {
+	l := &load{hosts: hosts, delays: p, client: &http.Client{
+		Timeout: attemptTimeout,
 		Transport: &http.Transport{
 			MaxIdleConnsPerHost: 2 * n,
 			DialContext:         (&net.Dialer{Timeout: 300 * time.Millisecond}).DialContext,
@@ -74,7 +74,7 @@ func newLoad(hosts []string, n int, p pace) *load {
 	for i := range n {
 		l.writers = append(l.writers, &writer{table: table(i)})
 	}
-	l.mu.strange, l.mu.left = map[string]int{}, map[string]time.Time{}
+	l.mu.errorCounts, l.mu.abandoned = map[string]int{}, map[string]time.Time{}
 	return l
 }
 
@@ -88,17 +88,17 @@ func (l *load) run(ctx context.Context, ddl bool) {
 	}
 	all.Go(func() { l.read(ctx) })
 	if ddl {
-		all.Go(func() { l.define(ctx) })
+		all.Go(func() { l.runDDL(ctx) })
 	}
 	all.Wait()
 }
 
 func (l *load) endPoint(i int) string { return l.hosts[i%len(l.hosts)] }
 
-const ok = `{"code":0,`
+const successPrefix = `{"code":0,`
 
 // lateWriteTimeout is how long a statement is retried after its writer was asked to stop.
-const lateWrites = 30 * time.Second
+const lateWriteTimeout = 30 * time.Second
 
 // padding makes the WAL grow fast, so that a host that was offline often needs a snapshot because
 // the entries that it lacks are gone.
@@ -108,18 +108,18 @@ func (l *load) write(ctx context.Context, w *writer, host int) {
 	for ctx.Err() == nil {
 		row := w.acked.Load()
 		statement := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d, '%s')", w.table, firstRow+row, row, padding)
-		giveUp := time.Time{}
+		deadline := time.Time{}
 		for {
-			body, err := rig.Ask(context.Background(), l.client, l.endPoint(host), statement)
-			if err == nil && strings.HasPrefix(body, ok) {
+			body, err := rig.PostSQL(context.Background(), l.client, l.endPoint(host), statement)
+			if err == nil && strings.HasPrefix(body, successPrefix) {
 				break
 			}
-			l.note(body)
+			l.countError(body)
 			host++
 			if ctx.Err() != nil {
-				if giveUp.IsZero() {
-					giveUp = time.Now().Add(lateWrites)
-				} else if time.Now().After(giveUp) {
+				if deadline.IsZero() {
+					deadline = time.Now().Add(lateWriteTimeout)
+				} else if time.Now().After(deadline) {
 					l.report(fmt.Errorf("%s: still no acknowledgement: %s %w", statement, body, err))
 					return
 				}
@@ -130,52 +130,52 @@ func (l *load) write(ctx context.Context, w *writer, host int) {
 		w.waited.Store(max(w.waited.Load(), now-w.last.Load()))
 		w.last.Store(now)
 		w.acked.Store(row + 1)
-		rest(ctx, l.pace.row)
+		sleep(ctx, l.delays.row)
 	}
 }
 
-var counted = regexp.MustCompile(`"data":\[\[(\d+)\]\]`)
+var countPattern = regexp.MustCompile(`"data":\[\[(\d+)\]\]`)
 
 // read counts rows through each host in turn. No previously acknowledged row may be missing.
 func (l *load) read(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
-		rest(ctx, l.pace.row)
+		sleep(ctx, l.delays.row)
 		w := l.writers[i/len(l.hosts)%len(l.writers)]
 		atLeast := w.acked.Load()
-		body, err := rig.Ask(ctx, l.client, l.endPoint(i), "SELECT COUNT(*) FROM "+w.table)
-		if err != nil || !strings.HasPrefix(body, ok) {
-			l.note(body)
+		body, err := rig.PostSQL(ctx, l.client, l.endPoint(i), "SELECT COUNT(*) FROM "+w.table)
+		if err != nil || !strings.HasPrefix(body, successPrefix) {
+			l.countError(body)
 			time.Sleep(20 * time.Millisecond)
 			continue
 		}
 		atMost := w.acked.Load() + 1
-		m := counted.FindStringSubmatch(body)
+		m := countPattern.FindStringSubmatch(body)
 		if m == nil {
 			l.report(fmt.Errorf("malformed count: %s", body))
 			continue
 		}
 		if n, _ := strconv.ParseInt(m[1], 10, 64); n < atLeast || n > atMost {
-			l.report(fmt.Errorf("%s at %s: %s: %d read, %d to %d acknowledged", w.table, l.endPoint(i), countWrong, n, atLeast, atMost))
+			l.report(fmt.Errorf("%s at %s: %s: %d read, %d to %d acknowledged", w.table, l.endPoint(i), msgWrongCount, n, atLeast, atMost))
 		}
 	}
 }
 
 // runDDL repeatedly creates a database, writes a row, reads it, and drops the database.
-func (l *load) define(ctx context.Context) {
-	patient, host := l.patient(), 0
-	must := func(statement, fine string) string {
+func (l *load) runDDL(ctx context.Context) {
+	patient, host := l.patientClient(), 0
+	must := func(statement, tolerated string) string {
 		for ctx.Err() == nil {
-			body, err := rig.Ask(ctx, patient, l.endPoint(host), statement)
-			if err == nil && (strings.HasPrefix(body, ok) || fine != "" && strings.Contains(body, fine)) {
+			body, err := rig.PostSQL(ctx, patient, l.endPoint(host), statement)
+			if err == nil && (strings.HasPrefix(body, successPrefix) || tolerated != "" && strings.Contains(body, tolerated)) {
 				return body
 			}
 			if db, creates := strings.CutPrefix(statement, createDatabase); err != nil && creates {
 				db, _, _ = strings.Cut(db, " ")
 				l.mu.Lock()
-				l.mu.left[db] = time.Now()
+				l.mu.abandoned[db] = time.Now()
 				l.mu.Unlock()
 			}
-			l.note(body)
+			l.countError(body)
 			host++
 			time.Sleep(50 * time.Millisecond)
 		}
@@ -190,7 +190,7 @@ func (l *load) define(ctx context.Context) {
 			l.report(fmt.Errorf("a new database %s answers %s", db, body))
 		}
 		must("DROP DATABASE IF EXISTS "+db, "")
-		rest(ctx, l.pace.database)
+		sleep(ctx, l.delays.database)
 	}
 	for i := range 3 { // leave nothing behind for the check
 		l.drop("x" + strconv.Itoa(i))
@@ -200,15 +200,15 @@ func (l *load) define(ctx context.Context) {
 const createDatabase = "CREATE DATABASE IF NOT EXISTS "
 
 // patientClient returns a client whose timeout exceeds the time that a host lets a statement wait.
-func (l *load) patient() *http.Client {
+func (l *load) patientClient() *http.Client {
 	return &http.Client{Timeout: maxWait + 5*time.Second, Transport: l.client.Transport}
 }
 
 func (l *load) drop(db string) {
-	patient, end := l.patient(), time.Now().Add(lateWrites)
+	patient, end := l.patientClient(), time.Now().Add(lateWriteTimeout)
 	for host := 0; time.Now().Before(end); host++ {
-		body, err := rig.Ask(context.Background(), patient, l.endPoint(host), "DROP DATABASE IF EXISTS "+db)
-		if err == nil && strings.HasPrefix(body, ok) {
+		body, err := rig.PostSQL(context.Background(), patient, l.endPoint(host), "DROP DATABASE IF EXISTS "+db)
+		if err == nil && strings.HasPrefix(body, successPrefix) {
 			return
 		}
 		time.Sleep(50 * time.Millisecond)
@@ -221,31 +221,31 @@ const maxWait = 20 * time.Second
 // mayBeCreatedLate reports whether db may legitimately have been created after it was dropped. That
 // happens if the client abandoned a CREATE on an unplugged host, which could not detect the
 // disconnect. The caller must then drop db again. It returns true once per abandoned request.
-func (l *load) comesLate(db string) bool {
+func (l *load) mayBeCreatedLate(db string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at, left := l.mu.left[db]
-	delete(l.mu.left, db)
-	return left && time.Since(at) < maxWait+healWithin
+	at, abandoned := l.mu.abandoned[db]
+	delete(l.mu.abandoned, db)
+	return abandoned && time.Since(at) < maxWait+recoveryTimeout
 }
 
 func (l *load) report(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.wrong = append(l.mu.wrong, err)
+	l.mu.violations = append(l.mu.violations, err)
 }
 
 var digits = regexp.MustCompile(`PROOF '[^']*'|\b[0-9a-f]{8}\b|\d+`)
 
 // countError counts an error response by its kind.
-func (l *load) note(body string) {
+func (l *load) countError(body string) {
 	if body == "" {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.mu.strange) < 1000 {
-		l.mu.strange[digits.ReplaceAllString(strings.TrimSpace(body), "#")]++
+	if len(l.mu.errorCounts) < 1000 {
+		l.mu.errorCounts[digits.ReplaceAllString(strings.TrimSpace(body), "#")]++
 	}
 }
 
@@ -253,16 +253,16 @@ func (l *load) note(body string) {
 func (l *load) printErrors() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	kinds := slices.SortedFunc(maps.Keys(l.mu.strange), func(a, b string) int { return l.mu.strange[b] - l.mu.strange[a] })
+	kinds := slices.SortedFunc(maps.Keys(l.mu.errorCounts), func(a, b string) int { return l.mu.errorCounts[b] - l.mu.errorCounts[a] })
 	for _, k := range kinds {
-		fmt.Printf("%6d x %s\n", l.mu.strange[k], k)
+		fmt.Printf("%6d x %s\n", l.mu.errorCounts[k], k)
 	}
 }
 
 func (l *load) violation() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return errors.Join(l.mu.wrong...)
+	return errors.Join(l.mu.violations...)
 }
 
 func (l *load) acknowledged() (n int64) {

@@ -14,19 +14,19 @@ type pair struct{ *cluster }
 
 var pairSetup = setup{
 	hosts: pair{}.serving(), vgroups: 2,
-	pace:  pace{register: 60 * time.Millisecond}, // keeps the history small enough to check
-	begin: func(cl *cluster) scenario { return pair{cl} },
+	delays:      clientDelays{register: 60 * time.Millisecond}, // keeps the history small enough to check
+	newScenario: func(cl *cluster) scenario { return pair{cl} },
 }
 
 func (pair) serving() []string { return []string{rig.A, rig.B} }
 
-func (p pair) disturb(ctx context.Context, _ int) (string, error) {
+func (p pair) injectFaults(ctx context.Context, _ int) (string, error) {
 	var names []string
-	for range *hurts {
+	for range *faultsPerRound {
 		f, err := p.nextFault(pairFaults())
 		if err == nil {
 			names = append(names, f.String())
-			err = p.hurt(ctx, f)
+			err = p.injectAndHeal(ctx, f)
 		}
 		if err != nil {
 			return strings.Join(names, ", "), err
@@ -37,7 +37,7 @@ func (p pair) disturb(ctx context.Context, _ int) (string, error) {
 
 // check waits until both hosts are equal and hold exactly the acknowledged rows.
 func (p pair) check(ctx context.Context) error {
-	return await(ctx, healWithin, func() error {
+	return await(ctx, recoveryTimeout, func() error {
 		a, err := p.replicas(ctx, rig.A)
 		if err != nil {
 			return err
@@ -46,23 +46,23 @@ func (p pair) check(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return p.intact(a, b)
+		return p.checkReplicas(a, b)
 	})
 }
 
 // A run that stays below any of these minimums is vacuous.
 const (
-	leastCompleted = 5000
-	leastUnknown   = 100
-	leastFaults    = 25
-	leastKinds     = 6
+	minCompleted = 5000
+	minUnknown   = 100
+	minFaults    = 25
+	minKinds     = 6
 )
 
 func (p pair) vacuous() error {
 	c := p.registers.counts()
-	if c.completed < leastCompleted || c.unknownWrites < leastUnknown || p.faults < leastFaults || len(p.kinds) < leastKinds {
+	if c.completed < minCompleted || c.unknownWrites < minUnknown || p.faults < minFaults || len(p.kinds) < minKinds {
 		return fmt.Errorf("vacuous: wanted at least %d completed operations, %d writes of unknown outcome, %d faults of %d kinds",
-			leastCompleted, leastUnknown, leastFaults, leastKinds)
+			minCompleted, minUnknown, minFaults, minKinds)
 	}
 	return nil
 }

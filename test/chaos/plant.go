@@ -12,8 +12,8 @@ import (
 
 // The messages with which the checks report a stale read.
 const (
-	historyWrong = "no order of its operations explains what was read"
-	countWrong   = "fewer or more rows than were acknowledged"
+	msgNotLinearizable = "no order of its operations explains what was read"
+	msgWrongCount      = "fewer or more rows than were acknowledged"
 )
 
 // plant builds the programs with the bug in patch and runs this command against them. The run must
@@ -36,18 +36,18 @@ func plant(patch string) (code int) {
 			}
 		}
 		cmd := exec.Command(os.Args[0], args...)
-		said, err := cmd.CombinedOutput()
+		output, err := cmd.CombinedOutput()
 		var exit *exec.ExitError
 		if err != nil && !errors.As(err, &exit) {
 			return fmt.Errorf("run against the planted bug: %w", err)
 		}
-		for _, by := range []string{historyWrong, countWrong} {
-			if strings.Contains(string(said), by) {
+		for _, by := range []string{msgNotLinearizable, msgWrongCount} {
+			if strings.Contains(string(output), by) {
 				fmt.Printf("%s: found: %s\n", filepath.Base(patch), by)
 				return nil
 			}
 		}
-		return fmt.Errorf("the bug of %s was not found:\n%s", patch, said)
+		return fmt.Errorf("the bug of %s was not found:\n%s", patch, output)
 	}()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "chaos:", err)

@@ -96,26 +96,26 @@ func (r *registers) run(ctx context.Context) {
 
 // clientTimeouts lists the timeouts that clients choose from. Short ones abandon a statement in
 // flight. Long ones observe the result of the cluster's own retries.
-var patience = []time.Duration{100 * time.Millisecond, 300 * time.Millisecond, time.Second, 8 * time.Second}
+var clientTimeouts = []time.Duration{100 * time.Millisecond, 300 * time.Millisecond, time.Second, 8 * time.Second}
 
 func (c *registerClient) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		before := c.completed
-		c.operate(c.all.hosts[c.host%len(c.all.hosts)], c.random.IntN(c.all.keys), c.random.IntN(2) == 0, patience[c.random.IntN(len(patience))])
+		c.operate(c.all.hosts[c.host%len(c.all.hosts)], c.random.IntN(c.all.keys), c.random.IntN(2) == 0, clientTimeouts[c.random.IntN(len(clientTimeouts))])
 		if c.completed == before || c.random.IntN(8) == 0 {
 			c.host++ // switch hosts after a failure, and sometimes at random
 		}
-		rest(ctx, time.Duration(c.random.Int64N(int64(c.all.load.pace.register))))
+		sleep(ctx, time.Duration(c.random.Int64N(int64(c.all.load.delays.register))))
 	}
 }
 
 // readAll reads every register on each of hosts. It is called at the end of a run.
-func (r *registers) readAll(hosts []string, patience time.Duration) error {
+func (r *registers) readAll(hosts []string, timeout time.Duration) error {
 	c := r.clients[0]
 	for _, host := range hosts {
 		for key := range r.keys {
 			before := c.completed
-			if c.operate(host, key, false, patience); c.completed == before {
+			if c.operate(host, key, false, timeout); c.completed == before {
 				return fmt.Errorf("register %d can't be read at %s", key, host)
 			}
 		}
@@ -123,32 +123,32 @@ func (r *registers) readAll(hosts []string, patience time.Duration) error {
 	return nil
 }
 
-func (c *registerClient) operate(host string, key int, write bool, patience time.Duration) {
+func (c *registerClient) operate(host string, key int, write bool, timeout time.Duration) {
 	o := operation{client: c.number, key: key, write: write}
 	statement := fmt.Sprintf("SELECT v FROM %s WHERE ts = %d", registerTable(key), firstRow)
 	if write {
 		o.value = c.all.value.Add(1)
 		statement = fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", registerTable(key), firstRow, o.value)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	o.sent = int64(time.Since(c.all.began))
-	answer, err := rig.Ask(ctx, c.all.http, host, statement)
-	o.known = int64(time.Since(c.all.began))
+	answer, err := rig.PostSQL(ctx, c.all.http, host, statement)
+	o.returned = int64(time.Since(c.all.began))
 	var value int64
 	end := unanswered
 	if err == nil {
-		value, end = judge(answer)
-		if end == uncoded {
+		value, end = parseResponse(answer)
+		if end == unexpectedCode {
 			c.all.load.report(fmt.Errorf("%s at %s returned an unexpected error code: %s", statement, host, answer))
 		} else if end != done {
-			c.all.load.note(answer)
+			c.all.load.countError(answer)
 		}
 	} else if dialFailed(err) {
-		end = nothingDone
+		end = noEffect
 	}
 	switch {
-	case end == nothingDone:
+	case end == noEffect:
 		c.refused++
 		return
 	case end != done && !write:
@@ -156,7 +156,7 @@ func (c *registerClient) operate(host string, key int, write bool, patience time
 		return
 	case end != done:
 		c.unknownWrites++
-		o.known = openEnd
+		o.returned = openEnd
 	default:
 		c.completed++
 	}
@@ -167,18 +167,18 @@ func (c *registerClient) operate(host string, key int, write bool, patience time
 }
 
 // outcome is the result of an operation.
-type ending int
+type outcome int
 
 const (
-	unanswered ending = iota // it may have had an effect
-	uncoded                  // an error code that does not tell whether it had an effect
-	nothingDone
+	unanswered     outcome = iota // it may have had an effect
+	unexpectedCode                // an error code that does not tell whether it had an effect
+	noEffect
 	done
 )
 
 // parseResponse returns the value and the outcome in a response. It trusts the codes that guarantee
 // that nothing was stored, so a value that appears anyway counts as never written.
-func judge(answer string) (value int64, end ending) {
+func parseResponse(answer string) (value int64, end outcome) {
 	var a struct {
 		Code       int
 		ColumnMeta [][]any `json:"column_meta"`
@@ -191,16 +191,16 @@ func judge(answer string) (value int64, end ending) {
 	case 0:
 	case client.CodeOutOfService, client.CodeNoConnection, client.CodeNotReady, client.CodeRestoring,
 		client.CodeNotLeader, client.CodeWriteStall, client.CodeBufferFull:
-		return 0, nothingDone
+		return 0, noEffect
 	case client.CodeNoDnode: // from a host that has not joined yet, or was dropped
 		if *grow {
-			return 0, nothingDone
+			return 0, noEffect
 		}
-		return 0, uncoded
+		return 0, unexpectedCode
 	case client.CodeUnknownOutcome:
 		return 0, unanswered
 	default:
-		return 0, uncoded
+		return 0, unexpectedCode
 	}
 	if len(a.Data) > 0 && len(a.Data[0]) == 1 {
 		v, err := a.Data[0][0].Int64()

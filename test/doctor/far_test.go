@@ -17,25 +17,25 @@ func TestFarHost(t *testing.T) {
 	s := newSite(t)
 	s.set(a, "electionTimeout", "200ms")
 	s.start(a)
-	s.longLine(a, 120*time.Millisecond)
+	s.addSlowLink(a, 120*time.Millisecond)
 	s.set(a, "secondEp", farAddress)
-	s.finds(a, "critical", "after 100ms without a response")
+	s.awaitFinding(a, "critical", "after 100ms without a response")
 	s.set(a, "electionTimeout", "500ms")
 	s.set(a, "waitReplicaTimeout", "400ms")
-	s.finds(a, "ok", farAddress+" is reachable")
+	s.awaitFinding(a, "ok", farAddress+" is reachable")
 }
 
 func TestFarArbitrator(t *testing.T) {
 	s := newSite(t)
 	s.start(a) // it only has to accept connections
-	s.longLine(a, 1100*time.Millisecond)
+	s.addSlowLink(a, 1100*time.Millisecond)
 	s.set(a, "arbitrator", farAddress+":6030")
-	s.finds(a, "critical", "elections wait only 1s")
+	s.awaitFinding(a, "critical", "elections wait only 1s")
 }
 
 // addSlowLink gives a machine a TUN device that echoes each packet after a delay, with its addresses
 // swapped, which keeps the checksums valid. It avoids netem, which not every kernel has.
-func (s site) longLine(name string, roundTrip time.Duration) {
+func (s site) addSlowLink(name string, roundTrip time.Duration) {
 	device := fmt.Sprint("far", roundTrip.Milliseconds())
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	s.must(err)

@@ -18,45 +18,45 @@ func (s site) firewall(name string, port int, verdict string) {
 func TestFirewalls(t *testing.T) {
 	s := newSite(t)
 	s.start(w, a)
-	s.finds(b, "ok", "can reach "+s.PeerEndPoint(b))
+	s.awaitFinding(b, "ok", "can reach "+s.PeerEndPoint(b))
 	s.firewall(b, 6030, "drop")
-	s.finds(b, "critical", "cannot reach "+s.PeerEndPoint(b))
+	s.awaitFinding(b, "critical", "cannot reach "+s.PeerEndPoint(b))
 	s.firewall(b, 6031, "reject")
-	s.finds(b, "warning", "cannot reach "+s.Address(b)+":6031")
+	s.awaitFinding(b, "warning", "cannot reach "+s.Address(b)+":6031")
 	s.firewall(a, 6030, "reject with icmp type admin-prohibited")
-	s.finds(b, "critical", s.PeerEndPoint(a)+" is unreachable")
+	s.awaitFinding(b, "critical", s.PeerEndPoint(a)+" is unreachable")
 }
 
 func TestArbitrator(t *testing.T) {
 	s := newSite(t)
-	s.finds(w, "warning", "tarbitrator is not running on this machine")
+	s.awaitFinding(w, "warning", "tarbitrator is not running on this machine")
 	s.start(w, a)
-	s.finds(w, "warning", "any client that can reach")
-	s.finds(b, "ok", ":6042 is reachable")
+	s.awaitFinding(w, "warning", "any client that can reach")
+	s.awaitFinding(b, "ok", ":6042 is reachable")
 	s.firewall(w, 6042, "drop")
-	s.finds(b, "critical", ":6042 is unreachable")
+	s.awaitFinding(b, "critical", ":6042 is unreachable")
 
 	s.sh(b, "ip address add 10.78.0.1/32 dev eth0")
 	for _, address := range []string{"10.78.0.1", "127.0.0.1", s.Address(a)} {
 		s.set(b, "arbitrator", address)
-		s.finds(b, "critical", "two of three votes are lost")
+		s.awaitFinding(b, "critical", "two of three votes are lost")
 	}
 }
 
 // TestArbitratorChecksHosts checks that the arbitrator's doctor reports problems of the hosts that
 // have connected to it.
-func TestArbitratorLooksAtHosts(t *testing.T) {
+func TestArbitratorChecksHosts(t *testing.T) {
 	s := newSite(t)
 	s.up()
-	s.finds(w, "ok", "votes for 1 cluster")
+	s.awaitFinding(w, "ok", "votes for 1 cluster")
 	programs.AwaitSeen(t, "both hosts have connected once", func() (bool, string) {
 		status, _ := s.Get(w, "http://127.0.0.1:6043/status")
 		return strings.Contains(status, s.PeerEndPoint(a)) && strings.Contains(status, s.PeerEndPoint(b)), status
 	})
 	s.must(s.Kill(b))
-	s.finds(w, "warning", s.PeerEndPoint(b)+" is not connected")
+	s.awaitFinding(w, "warning", s.PeerEndPoint(b)+" is not connected")
 	s.sh(w, "ip address add "+s.Address(a)+"/32 dev lo; ip route del local "+s.Address(a)+" table local") // a stays connected
-	s.finds(w, "critical", "two of three votes are lost")
+	s.awaitFinding(w, "critical", "two of three votes are lost")
 }
 
 func TestKeysDiffer(t *testing.T) {
@@ -65,45 +65,45 @@ func TestKeysDiffer(t *testing.T) {
 	s.set(a, "enrolKey", enrol)
 	s.set(a, "joinKey", newKey(t))
 	s.start(w, a)
-	s.finds(a, "ok", ":6042 is reachable")
-	s.finds(b, "ok", "settings that must be equal match")
-	s.finds(b, "critical", "same enrolment key")
+	s.awaitFinding(a, "ok", ":6042 is reachable")
+	s.awaitFinding(b, "ok", "settings that must be equal match")
+	s.awaitFinding(b, "critical", "same enrolment key")
 
 	s.set(b, "enrolKey", newKey(t))
 	s.set(b, "joinKey", newKey(t))
 	s.set(b, "gossipKey", strings.Repeat("ab", 32))
 	s.set(b, "offlineThreshold", "1d")
-	s.finds(b, "critical", "same enrolment key")
-	s.finds(b, "critical", "a different joinKey")
-	s.finds(b, "warning", "different values for gossipKey, offlineThreshold")
+	s.awaitFinding(b, "critical", "same enrolment key")
+	s.awaitFinding(b, "critical", "a different joinKey")
+	s.awaitFinding(b, "warning", "different values for gossipKey, offlineThreshold")
 
 	s.must(os.Chmod(enrol, 0o644))
-	s.finds(a, "critical", "is accessible to other users")
+	s.awaitFinding(a, "critical", "is accessible to other users")
 }
 
 // TestSeparateClusters starts the second host before tnode init, so that it bootstraps its own
 // cluster.
-func TestClusterOfItsOwn(t *testing.T) {
+func TestSeparateClusters(t *testing.T) {
 	s := newSite(t)
 	s.start(w, a)
-	s.finds(a, "warning", "DEFAULT_PASSWORD")
+	s.awaitFinding(a, "warning", "DEFAULT_PASSWORD")
 	s.set(b, "firstEp", s.PeerEndPoint(b))
 	s.set(b, "secondEp", s.PeerEndPoint(a))
-	s.finds(b, "critical", "both have themselves as firstEp")
+	s.awaitFinding(b, "critical", "both have themselves as firstEp")
 
 	s.set(b, "secondEp", s.PeerEndPoint(w)) // b has no reference to a
 	s.start(b)
-	s.finds(a, "critical", "bootstrapped separate clusters")
+	s.awaitFinding(a, "critical", "bootstrapped separate clusters")
 	s.must(s.Kill(b))
 	s.set(b, "firstEp", s.PeerEndPoint(a))
-	s.finds(b, "critical", "bootstrapped separate clusters")
+	s.awaitFinding(b, "critical", "bootstrapped separate clusters")
 }
 
 func TestEvenReplicasWithoutArbitrator(t *testing.T) {
 	s := newSite(t)
 	s.up()
 	s.must(s.SQL(t.Context(), a, "ALTER CLUSTER ARBITRATOR ''"))
-	s.finds(a, "warning", "even number of replicas")
+	s.awaitFinding(a, "warning", "even number of replicas")
 }
 
 func TestDisks(t *testing.T) {
@@ -113,13 +113,13 @@ func TestDisks(t *testing.T) {
 	mounted := func(line string) []string {
 		return []string{"unshare", "--mount", "sh", "-ec", line + `; exec "$@"`, "sh"}
 	}
-	s.finds(a, "ok", "2.0 GB free", mounted("mount -t tmpfs -o size=2G disk "+dir)...)
-	s.finds(a, "critical", "8 MB free", mounted("mount -t tmpfs -o size=8M disk "+dir)...)
-	s.finds(a, "critical", "read-only file system", mounted("mount -t tmpfs -o ro disk "+dir)...)
+	s.awaitFinding(a, "ok", "2.0 GB free", mounted("mount -t tmpfs -o size=2G disk "+dir)...)
+	s.awaitFinding(a, "critical", "8 MB free", mounted("mount -t tmpfs -o size=8M disk "+dir)...)
+	s.awaitFinding(a, "critical", "read-only file system", mounted("mount -t tmpfs -o ro disk "+dir)...)
 	s.must(os.WriteFile(etc+"/fstab", []byte("LABEL=rows "+dir+" ext4 nofail\n"), 0o600))
-	s.finds(a, "critical", "is not mounted", mounted("mount --bind "+etc+" /etc")...)
+	s.awaitFinding(a, "critical", "is not mounted", mounted("mount --bind "+etc+" /etc")...)
 	for _, name := range []string{a, w} {
-		s.finds(name, "warning", "every write waits", "strace", "-fqq", "-o", "/dev/null", "-e", "trace=fsync", "-e", "inject=fsync:delay_enter=30ms")
+		s.awaitFinding(name, "warning", "every write waits", "strace", "-fqq", "-o", "/dev/null", "-e", "trace=fsync", "-e", "inject=fsync:delay_enter=30ms")
 	}
 }
 
@@ -127,9 +127,9 @@ func TestDisks(t *testing.T) {
 // shell.
 func TestFileLimit(t *testing.T) {
 	s := newSite(t)
-	s.finds(a, "critical", "but tnode needs", "prlimit", "--nofile=512")
+	s.awaitFinding(a, "critical", "but tnode needs", "prlimit", "--nofile=512")
 	s.start(a)
-	s.finds(a, "ok", "open file limit is", "prlimit", "--nofile=512")
+	s.awaitFinding(a, "ok", "open file limit is", "prlimit", "--nofile=512")
 	s.sh(a, fmt.Sprint("prlimit --nofile=1024 --pid ", s.Pid(a)))
-	s.finds(a, "critical", "open file limit is 1024,")
+	s.awaitFinding(a, "critical", "open file limit is 1024,")
 }

@@ -75,7 +75,7 @@ func (s site) sh(name, line string) {
 
 func newKey(t *testing.T) (path string) {
 	path = filepath.Join(t.TempDir(), "key")
-	if err := keyfile.Make(path); err != nil {
+	if err := keyfile.Create(path); err != nil {
 		t.Fatal(err)
 	}
 	return path
@@ -86,13 +86,13 @@ type finding struct{ Check, Level, What, Next string }
 
 // runDoctor runs doctor on a machine, under the wrapper command if there is one. It checks that the
 // exit code matches the worst finding.
-func (s site) examine(name string, wrapper ...string) (list []finding, printed string) {
+func (s site) runDoctor(name string, wrapper ...string) (list []finding, printed string) {
 	s.t.Helper()
-	words := []string{filepath.Join(rig.Bin(), "tnode"), "doctor", "--json", "-c", s.ConfigFile(name)}
+	args := []string{filepath.Join(rig.Bin(), "tnode"), "doctor", "--json", "-c", s.ConfigFile(name)}
 	if name == w {
-		words = []string{filepath.Join(rig.Bin(), "tarbitrator"), "doctor", "--json", "--data-dir", s.t.TempDir()}
+		args = []string{filepath.Join(rig.Bin(), "tarbitrator"), "doctor", "--json", "--data-dir", s.t.TempDir()}
 	}
-	cmd := s.Command(name, slices.Concat(wrapper, words)...)
+	cmd := s.Command(name, slices.Concat(wrapper, args)...)
 	out, err := cmd.CombinedOutput()
 	if json.Unmarshal(out, &list) != nil {
 		s.t.Fatalf("%s: %v\n%s", cmd, err, out)
@@ -109,10 +109,10 @@ func (s site) examine(name string, wrapper ...string) (list []finding, printed s
 
 // awaitFinding waits until doctor reports a finding with the given level and text. Unless the level
 // is "ok", the finding must include a remedy.
-func (s site) finds(name, level, what string, wrapper ...string) {
+func (s site) awaitFinding(name, level, what string, wrapper ...string) {
 	s.t.Helper()
 	programs.AwaitSeen(s.t, name+": "+level+": "+what, func() (bool, string) {
-		list, printed := s.examine(name, wrapper...)
+		list, printed := s.runDoctor(name, wrapper...)
 		return slices.ContainsFunc(list, func(f finding) bool {
 			return f.Level == level && strings.Contains(f.What, what) && (level == "ok" || f.Next != "")
 		}), printed

@@ -14,7 +14,7 @@ import (
 )
 
 // activeAlarms returns the code and object of each alarm that a host shows.
-func raised(t *testing.T, c *client.Client) string {
+func activeAlarms(t *testing.T, c *client.Client) string {
 	t.Helper()
 	rows := query(t, c, "SHOW ALARMS")
 	codes, objects := column(t, rows, "code"), column(t, rows, "object")
@@ -29,14 +29,14 @@ func raised(t *testing.T, c *client.Client) string {
 // raised once and cleared once.
 func TestAlarms(t *testing.T) {
 	t.Parallel()
-	_, a, b, _ := pair(t)
+	_, a, b, _ := startPair(t)
 	c := dial(t, a)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	const always = "DEFAULT_PASSWORD user root"
-	await(t, "only DEFAULT_PASSWORD is raised", func() bool { return raised(t, c) == always })
-	b.End(syscall.SIGKILL)
+	await(t, "only DEFAULT_PASSWORD is raised", func() bool { return activeAlarms(t, c) == always })
+	b.StopWith(syscall.SIGKILL)
 	await(t, "the other host is reported offline", func() bool {
-		got := raised(t, c)
+		got := activeAlarms(t, c)
 		return strings.Contains(got, "HOST_OFFLINE dnode 2") && strings.Contains(got, "ASYNC database d") && strings.Contains(got, "ASYNC metadata")
 	})
 	next := column(t, query(t, c, "SHOW ALARMS"), "next_step")
@@ -53,7 +53,7 @@ func TestAlarms(t *testing.T) {
 		t.Errorf("the metrics lack %s", want)
 	}
 	b.Start()
-	await(t, "the alarms are cleared", func() bool { return raised(t, c) == always })
+	await(t, "the alarms are cleared", func() bool { return activeAlarms(t, c) == always })
 	log, err := os.ReadFile(a.Log)
 	if err != nil {
 		t.Fatal(err)
@@ -70,20 +70,20 @@ func TestAlarms(t *testing.T) {
 func TestAlertCommand(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	command, told := filepath.Join(dir, "tell"), filepath.Join(dir, "told")
-	if err := os.WriteFile(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT\" >>"+told+"\n"), 0o755); err != nil {
+	command, output := filepath.Join(dir, "tell"), filepath.Join(dir, "told")
+	if err := os.WriteFile(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT\" >>"+output+"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	says := func(line string) bool {
-		b, _ := os.ReadFile(told)
+	hasLine := func(line string) bool {
+		b, _ := os.ReadFile(output)
 		return strings.Contains(string(b), line)
 	}
-	_, a, _, c := pair(t, "alertCommand "+command)
-	await(t, "the master sends the password alert", func() bool { return says("dnode 1 raised DEFAULT_PASSWORD user root") })
-	quiet(t, c) // lets the other host learn that the alert was sent
-	a.End(syscall.SIGKILL)
-	await(t, "the new master reports the old one offline", func() bool { return says("dnode 2 raised HOST_OFFLINE dnode 1") })
-	if says("dnode 2 raised DEFAULT_PASSWORD") {
+	_, a, _, c := startPair(t, "alertCommand "+command)
+	await(t, "the master sends the password alert", func() bool { return hasLine("dnode 1 raised DEFAULT_PASSWORD user root") })
+	awaitIdle(t, c) // lets the other host learn that the alert was sent
+	a.StopWith(syscall.SIGKILL)
+	await(t, "the new master reports the old one offline", func() bool { return hasLine("dnode 2 raised HOST_OFFLINE dnode 1") })
+	if hasLine("dnode 2 raised DEFAULT_PASSWORD") {
 		t.Error("the new master repeated the password alert")
 	}
 }

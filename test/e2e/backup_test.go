@@ -14,9 +14,9 @@ import (
 )
 
 // mustRunTnode runs tnode, expects it to succeed and returns its output.
-func must(t *testing.T, args ...string) string {
+func mustRunTnode(t *testing.T, args ...string) string {
 	t.Helper()
-	code, out := tool(t, args...)
+	code, out := runTnode(t, args...)
 	if code != 0 {
 		t.Fatalf("tnode %s: exit code %d: %s", strings.Join(args, " "), code, out)
 	}
@@ -25,7 +25,7 @@ func must(t *testing.T, args ...string) string {
 
 // dumpRows returns the rows of every table in database, and those of the super table pumps with
 // their tags.
-func contents(t *testing.T, c *client.Client, database string) map[string][][]any {
+func dumpRows(t *testing.T, c *client.Client, database string) map[string][][]any {
 	t.Helper()
 	all := map[string][][]any{}
 	for _, table := range column(t, query(t, c, "SHOW "+database+".TABLES"), "table_name") {
@@ -35,7 +35,7 @@ func contents(t *testing.T, c *client.Client, database string) map[string][][]an
 	return all
 }
 
-func equal(t *testing.T, what string, got, want map[string][][]any) {
+func checkSameRows(t *testing.T, what string, got, want map[string][][]any) {
 	t.Helper()
 	for table := range want {
 		if !reflect.DeepEqual(got[table], want[table]) {
@@ -51,7 +51,7 @@ func equal(t *testing.T, what string, got, want map[string][][]any) {
 // load through a host that leads no group, and a restore after DROP DATABASE.
 func TestBackup(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2 COMMENT 'it''s ours'")
 	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
 	for i := range 4 {
@@ -60,18 +60,18 @@ func TestBackup(t *testing.T) {
 	}
 	query(t, c, "CREATE TABLE d.empty USING d.pumps TAGS ('nobody', 7)")
 
-	l := loaded(t, c)
-	await(t, "the load runs", func() bool { return l.Rows() > 50 })
-	before := l.Rows()
-	under := filepath.Join(t.TempDir(), "under load")
-	must(t, "backup", "-h", b.HTTP, under)
+	l := startLoad(t, c)
+	await(t, "the load runs", func() bool { return l.MinRows() > 50 })
+	before := l.MinRows()
+	loadedDir := filepath.Join(t.TempDir(), "under load")
+	mustRunTnode(t, "backup", "-h", b.HTTP, loadedDir)
 	l.Check()
-	still := filepath.Join(t.TempDir(), "still")
-	must(t, "backup", "-h", a.HTTP, "-d", "d", still)
-	must(t, "backup", "verify", still)
-	want := contents(t, c, "d")
+	idleDir := filepath.Join(t.TempDir(), "still")
+	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", idleDir)
+	mustRunTnode(t, "backup", "verify", idleDir)
+	want := dumpRows(t, c, "d")
 
-	must(t, "restore", "-h", a.HTTP, "--as", "earlier", under)
+	mustRunTnode(t, "restore", "-h", a.HTTP, "--as", "earlier", loadedDir)
 	for i := range 4 {
 		var n int64
 		n, _ = query(t, c, fmt.Sprintf("SELECT COUNT(*) FROM earlier.t%d", i)).Int(0, 0)
@@ -81,12 +81,12 @@ func TestBackup(t *testing.T) {
 		}
 	}
 
-	if code, out := tool(t, "restore", "-h", a.HTTP, still); code == 0 || !strings.Contains(out, "--merge") {
+	if code, out := runTnode(t, "restore", "-h", a.HTTP, idleDir); code == 0 || !strings.Contains(out, "--merge") {
 		t.Errorf("restore over an existing database: exit code %d: %s", code, out)
 	}
 	query(t, c, "DROP DATABASE d")
-	must(t, "restore", "-h", b.HTTP, still)
-	equal(t, "after a DROP", contents(t, c, "d"), want)
+	mustRunTnode(t, "restore", "-h", b.HTTP, idleDir)
+	checkSameRows(t, "after a DROP", dumpRows(t, c, "d"), want)
 	if text := query(t, c, "SHOW CREATE DATABASE d").Text(0, 1); !strings.Contains(text, `COMMENT 'it\'s ours'`) {
 		t.Errorf("the database has other options: %s", text)
 	}
@@ -94,31 +94,31 @@ func TestBackup(t *testing.T) {
 	// --merge keeps what was written after the backup, and --overwrite replaces it.
 	query(t, c, "INSERT INTO d.p0 VALUES (1700000000000, 3, 'newer')")
 	query(t, c, "DROP TABLE d.p1, d.p2")
-	must(t, "restore", "-h", b.HTTP, "--merge", "--table", "p1", still)
+	mustRunTnode(t, "restore", "-h", b.HTTP, "--merge", "--table", "p1", idleDir)
 	if names := column(t, query(t, c, "SHOW d.TABLES"), "table_name"); !slices.Contains(names, "p1") || slices.Contains(names, "p2") {
 		t.Errorf("with --table p1 there are %v", names)
 	}
-	must(t, "restore", "-h", b.HTTP, "--merge", still)
-	merged := contents(t, c, "d")
+	mustRunTnode(t, "restore", "-h", b.HTTP, "--merge", idleDir)
+	merged := dumpRows(t, c, "d")
 	if got := merged["p0"][0]; fmt.Sprint(got[1:]) != "[3 newer]" {
 		t.Errorf("--merge did not keep the newer row: %v", got)
 	}
 	if !reflect.DeepEqual(merged["p1"], want["p1"]) {
 		t.Errorf("a dropped table has %v, want %v", merged["p1"], want["p1"])
 	}
-	must(t, "restore", "-h", b.HTTP, "--overwrite", still)
-	equal(t, "with --overwrite", contents(t, c, "d"), want)
+	mustRunTnode(t, "restore", "-h", b.HTTP, "--overwrite", idleDir)
+	checkSameRows(t, "with --overwrite", dumpRows(t, c, "d"), want)
 }
 
 // TestBackupResumes checks that an interrupted backup is reported as truncated and can be resumed.
-func TestBackupGoesOn(t *testing.T) {
+func TestBackupResumes(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 2")
 	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
 	query(t, c, "INSERT INTO d.p1 USING d.pumps TAGS ('a', 1) VALUES (1700000000000, 1, 'x') (1700100000000, 2, 'y')")
 	dir := filepath.Join(t.TempDir(), "b")
-	must(t, "backup", "-h", h.HTTP, dir)
+	mustRunTnode(t, "backup", "-h", h.HTTP, dir)
 	parts, err := filepath.Glob(filepath.Join(dir, "vgroup-*.*"))
 	if err != nil || len(parts) != 2 {
 		t.Fatalf("%d parts: %v", len(parts), err)
@@ -128,9 +128,9 @@ func TestBackupGoesOn(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, ask := range [][]string{{"backup", "verify", dir}, {"restore", "-h", h.HTTP, "--as", "half", dir}} {
-		if code, out := tool(t, ask...); code != 1 || !strings.Contains(out, "backup is truncated") {
-			t.Errorf("%v of a truncated backup: exit code %d: %s", ask, code, out)
+	for _, args := range [][]string{{"backup", "verify", dir}, {"restore", "-h", h.HTTP, "--as", "half", dir}} {
+		if code, out := runTnode(t, args...); code != 1 || !strings.Contains(out, "backup is truncated") {
+			t.Errorf("%v of a truncated backup: exit code %d: %s", args, code, out)
 		}
 	}
 	if rows := query(t, c, "SELECT * FROM half.p1").Data; len(rows) != 1 {
@@ -138,13 +138,13 @@ func TestBackupGoesOn(t *testing.T) {
 	}
 	query(t, c, "DROP DATABASE half")
 	query(t, c, "INSERT INTO d.p1 VALUES (1700200000000, 3, 'meanwhile')")
-	want := contents(t, c, "d")
-	if out := must(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 rows unchanged") {
+	want := dumpRows(t, c, "d")
+	if out := mustRunTnode(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 rows unchanged") {
 		t.Errorf("the backup restarted instead of resuming: %s", out)
 	}
-	must(t, "restore", "-h", h.HTTP, "--as", "e", dir)
-	equal(t, "from a resumed backup", contents(t, c, "e"), want)
-	if code, out := tool(t, "backup", "-h", h.HTTP, dir); code != 1 || !strings.Contains(out, "already") {
+	mustRunTnode(t, "restore", "-h", h.HTTP, "--as", "e", dir)
+	checkSameRows(t, "from a resumed backup", dumpRows(t, c, "e"), want)
+	if code, out := runTnode(t, "backup", "-h", h.HTTP, dir); code != 1 || !strings.Contains(out, "already") {
 		t.Errorf("a complete backup was overwritten: exit code %d: %s", code, out)
 	}
 }
@@ -153,42 +153,42 @@ func TestBackupGoesOn(t *testing.T) {
 // other host stores.
 func TestBackupOfBothHosts(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 1 VGROUPS 4")
 	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
 	for i := range 20 {
 		query(t, c, fmt.Sprintf("INSERT INTO d.p%d USING d.pumps TAGS ('K', %d) VALUES (1700000000000, %d, '')", i, i, i))
 	}
-	want := contents(t, c, "d")
+	want := dumpRows(t, c, "d")
 	dir := t.TempDir()
 	for i, h := range []*process{a, b} {
-		if out := must(t, "backup", "-h", h.HTTP, "-d", "d", "--keep", "1", dir); strings.Count(out, "rows unchanged") != 4*i {
+		if out := mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "d", "--keep", "1", dir); strings.Count(out, "rows unchanged") != 4*i {
 			t.Errorf("backup %d, want %d vgroups from its base: %s", i, 4*i, out)
 		}
 		as := fmt.Sprint("e", i)
-		must(t, "restore", "-h", h.HTTP, "--as", as, dir)
-		equal(t, as, contents(t, c, as), want)
+		mustRunTnode(t, "restore", "-h", h.HTTP, "--as", as, dir)
+		checkSameRows(t, as, dumpRows(t, c, as), want)
 	}
 }
 
 // TestRestoreFailsOver kills the leading host while a restore is connected to it. The restore must
 // continue through the other host.
-func TestRestoreOutlivesItsHost(t *testing.T) {
+func TestRestoreFailsOver(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
-	outlives(t, c, dial(t, b), a.HTTP+","+b.HTTP, func() { a.End(syscall.SIGKILL) })
+	_, a, b, c := startPair(t)
+	checkRestoreSurvives(t, c, dial(t, b), a.HTTP+","+b.HTTP, func() { a.StopWith(syscall.SIGKILL) })
 }
 
 // TestRestoreWaitsForItsHost restarts a single-host cluster during a restore.
 func TestRestoreWaitsForItsHost(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
-	outlives(t, c, c, h.HTTP, func() { h.End(syscall.SIGKILL); h.Start() })
+	h, c := startSingle(t)
+	checkRestoreSurvives(t, c, c, h.HTTP, func() { h.StopWith(syscall.SIGKILL); h.Start() })
 }
 
 // checkRestoreSurvives calls fault during a restore through hosts, a comma-separated list. It then
 // verifies the restored rows with the client after.
-func outlives(t *testing.T, c, after *client.Client, hosts string, fault func()) {
+func checkRestoreSurvives(t *testing.T, c, after *client.Client, hosts string, fault func()) {
 	t.Helper()
 	query(t, c, fmt.Sprintf("CREATE DATABASE d REPLICA %d VGROUPS 2", 1+strings.Count(hosts, ",")))
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
@@ -204,13 +204,13 @@ func outlives(t *testing.T, c, after *client.Client, hosts string, fault func())
 	const sums = "SELECT COUNT(*), SUM(n), FIRST(n), LAST(n) FROM "
 	want := query(t, c, sums+"d.t").Data
 	dir := filepath.Join(t.TempDir(), "b")
-	must(t, "backup", "-h", hosts, dir)
+	mustRunTnode(t, "backup", "-h", hosts, dir)
 	if strings.Contains(hosts, ",") {
-		whole(t, c) // otherwise the other host may be unable to become leader
+		awaitInSync(t, c) // otherwise the other host may be unable to become leader
 	}
 	ended := make(chan string, 1)
 	go func() {
-		code, out := tool(t, "restore", "-h", hosts, "--as", "e", dir)
+		code, out := runTnode(t, "restore", "-h", hosts, "--as", "e", dir)
 		ended <- fmt.Sprint(code, " ", out)
 	}()
 	await(t, "the first rows are restored", func() bool {
@@ -229,11 +229,11 @@ func outlives(t *testing.T, c, after *client.Client, hosts string, fault func())
 // TestBackupAge checks that every host knows which databases have a recent backup.
 func TestBackupAge(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t, "backupMaxAge 2s")
+	_, a, b, c := startPair(t, "backupMaxAge 2s")
 	query(t, c, "CREATE DATABASE saved VGROUPS 1")
 	query(t, c, "CREATE DATABASE forgotten VGROUPS 1")
-	await(t, "the alarm is raised", func() bool { return strings.Contains(raised(t, c), "BACKUP_OVERDUE") })
-	must(t, "backup", "-h", b.HTTP, "-d", "saved", t.TempDir())
+	await(t, "the alarm is raised", func() bool { return strings.Contains(activeAlarms(t, c), "BACKUP_OVERDUE") })
+	mustRunTnode(t, "backup", "-h", b.HTTP, "-d", "saved", t.TempDir())
 	await(t, "the other host shows the backup", func() bool {
 		_, out := statusOf(t, a)
 		return strings.Contains(out, " ago; never backed up: forgotten")

@@ -25,7 +25,7 @@ func (cl *cluster) tableInVgroup(i, n uint64, columns string) string {
 }
 
 // distribution counts the replicas of a database on each dnode, and the masters among them.
-func (cl *cluster) spread(database string) (replicas, masters map[string]int) {
+func (cl *cluster) distribution(database string) (replicas, masters map[string]int) {
 	rows := query(cl.t, cl.c, "SHOW "+database+".VGROUPS")
 	replicas, masters = map[string]int{}, map[string]int{}
 	for _, c := range rows.Columns {
@@ -43,17 +43,17 @@ func (cl *cluster) spread(database string) (replicas, masters map[string]int) {
 
 // awaitDistribution waits until no transaction is running and the distribution of the database
 // satisfies cond.
-func (cl *cluster) awaitSpread(what, database string, so func(replicas, masters map[string]int) bool) {
+func (cl *cluster) awaitDistribution(what, database string, cond func(replicas, masters map[string]int) bool) {
 	cl.t.Helper()
 	programs.AwaitSeen(cl.t, what, func() (bool, string) {
-		replicas, masters := cl.spread(database)
+		replicas, masters := cl.distribution(database)
 		tasks := query(cl.t, cl.c, "SHOW TRANSACTIONS").Data
-		return len(tasks) == 0 && so(replicas, masters), fmt.Sprint(replicas, masters, tasks, query(cl.t, cl.c, "SHOW BALANCE PLAN").Data)
+		return len(tasks) == 0 && cond(replicas, masters), fmt.Sprint(replicas, masters, tasks, query(cl.t, cl.c, "SHOW BALANCE PLAN").Data)
 	})
 }
 
 // awaitPlan waits until the named column of SHOW BALANCE PLAN contains words.
-func (cl *cluster) planSays(name, words string) {
+func (cl *cluster) awaitPlan(name, words string) {
 	cl.t.Helper()
 	programs.AwaitSeen(cl.t, "the plan contains "+words, func() (bool, string) {
 		plan := query(cl.t, cl.c, "SHOW BALANCE PLAN")
@@ -63,11 +63,11 @@ func (cl *cluster) planSays(name, words string) {
 
 // checkNoMoves checks that no replica of database d moves. It watches for longer than the balancer
 // waits with balanceInterval 1.
-func (cl *cluster) unmoved() {
+func (cl *cluster) checkNoMoves() {
 	cl.t.Helper()
-	was, _ := cl.spread("d")
+	was, _ := cl.distribution("d")
 	for end := time.Now().Add(4 * time.Second); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
-		if is, _ := cl.spread("d"); fmt.Sprint(is) != fmt.Sprint(was) {
+		if is, _ := cl.distribution("d"); fmt.Sprint(is) != fmt.Sprint(was) {
 			cl.t.Fatalf("with balance 0 the replicas were %v, and are %v", was, is)
 		}
 	}
@@ -76,32 +76,32 @@ func (cl *cluster) unmoved() {
 // TestPairGrowsToFourHosts checks that new hosts automatically get replicas and leaders under load
 // (A21), that the plan shows the moves beforehand (A24), and that nothing moves with balance 0
 // (A25). The replicas of a dropped host move to the remaining ones (A22).
-func TestPairBecomesFourHosts(t *testing.T) {
+func TestPairGrowsToFourHosts(t *testing.T) {
 	takesLong(t)
-	cl := gather(t, 2, "balanceInterval 1", "balance 0")
-	cl.c = patient(t, cl.hosts...)
+	cl := startCluster(t, 2, "balanceInterval 1", "balance 0")
+	cl.c = dialLongTimeout(t, cl.hosts...)
 	query(t, cl.c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
 	writes := load.Start(t, cl.c, cl.tableInVgroup(0, 2, "n BIGINT"), cl.tableInVgroup(1, 2, "n BIGINT"))
-	cl.planSays("reason", "fewer than three data hosts")
-	refusedWith(t, cl.c, "BALANCE VGROUP", 0x0334, "fewer than three data hosts")
+	cl.awaitPlan("reason", "fewer than three data hosts")
+	checkRejected(t, cl.c, "BALANCE VGROUP", 0x0334, "fewer than three data hosts")
 
 	for range 2 {
-		query(t, cl.c, "CREATE DNODE '"+cl.add().Peer+"'")
+		query(t, cl.c, "CREATE DNODE '"+cl.addHost().Peer+"'")
 	}
 	await(t, "all hosts have joined", cl.ready)
-	cl.planSays("reason", "dnode 4 is empty")
-	cl.planSays("status", "balance is 0 in the configuration")
-	cl.unmoved()
+	cl.awaitPlan("reason", "dnode 4 is empty")
+	cl.awaitPlan("status", "balance is 0 in the configuration")
+	cl.checkNoMoves()
 
 	query(t, cl.c, "ALTER CLUSTER BALANCE 1")
-	cl.awaitSpread("a replica on each host", "d", func(r, m map[string]int) bool { return len(r) == 4 && len(m) == 2 })
-	cl.planSays("kind", "none")
+	cl.awaitDistribution("a replica on each host", "d", func(r, m map[string]int) bool { return len(r) == 4 && len(m) == 2 })
+	cl.awaitPlan("kind", "none")
 
 	query(t, cl.c, "ALTER ALL DNODES 'balance' '0'")
 	query(t, cl.c, "DROP DNODE 4")
-	cl.awaitSpread("all replicas on three hosts", "d", func(r, _ map[string]int) bool { return len(r) == 3 && r["1"]+r["2"]+r["3"] == 4 })
+	cl.awaitDistribution("all replicas on three hosts", "d", func(r, _ map[string]int) bool { return len(r) == 3 && r["1"]+r["2"]+r["3"] == 4 })
 	writes.Check()
-	if groups := sameReplicas(t, cl.c, cl.hosts[:3]); groups != 2 {
+	if groups := checkSameReplicas(t, cl.c, cl.hosts[:3]); groups != 2 {
 		t.Errorf("%d groups, want 2", groups)
 	}
 }
@@ -110,8 +110,8 @@ func TestPairBecomesFourHosts(t *testing.T) {
 // others (A23), but not with balance 0 (A25).
 func TestOneOfThreeHostsIsHot(t *testing.T) {
 	takesLong(t)
-	cl := gather(t, 3, "balanceInterval 1")
-	cl.c = patient(t, cl.hosts...)
+	cl := startCluster(t, 3, "balanceInterval 1")
+	cl.c = dialLongTimeout(t, cl.hosts...)
 	query(t, cl.c, "ALTER CLUSTER BALANCE 0")
 	query(t, cl.c, "CREATE DATABASE d REPLICA 1 VGROUPS 6")
 	const statements, rows = 100, 40 // 62 MB in each of the two vgroups of dnode 1
@@ -129,14 +129,14 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 			query(t, cl.c, "INSERT INTO "+table+" VALUES "+string(values))
 		}
 	}
-	cl.unmoved()
-	cl.planSays("reason", "dnode 1 ")
+	cl.checkNoMoves()
+	cl.awaitPlan("reason", "dnode 1 ")
 	if bytes, _ := query(t, cl.c, "SHOW BALANCE PLAN").Int(0, 5); bytes < 20e6 || bytes > 130e6 {
 		t.Errorf("the plan estimates a vgroup of 62 MB at %d bytes", bytes)
 	}
 
 	query(t, cl.c, "ALTER CLUSTER BALANCE DEFAULT")
-	cl.awaitSpread("the large vgroups are on different hosts", "d", func(_, _ map[string]int) bool {
+	cl.awaitDistribution("the large vgroups are on different hosts", "d", func(_, _ map[string]int) bool {
 		on := column(t, query(t, cl.c, "SHOW d.VGROUPS"), "v1_dnode")
 		return on[0] != on[3]
 	})
@@ -148,43 +148,43 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 }
 
 // TestThreeHostsManualBalance checks the statements for manual balancing, with balance 0.
-func TestThreeHostsByHand(t *testing.T) {
+func TestThreeHostsManualBalance(t *testing.T) {
 	takesLong(t)
-	cl := gather(t, 3, "balance 0")
-	cl.c = patient(t, cl.hosts...)
+	cl := startCluster(t, 3, "balance 0")
+	cl.c = dialLongTimeout(t, cl.hosts...)
 	query(t, cl.c, "CREATE DATABASE d REPLICA 2 VGROUPS 2") // on dnodes 1 and 2, and on dnodes 3 and 1
 	query(t, cl.c, "CREATE DATABASE single REPLICA 1 VGROUPS 1")
 	writes := load.Start(t, cl.c, cl.tableInVgroup(0, 2, "n BIGINT"), cl.tableInVgroup(1, 2, "n BIGINT"))
 	query(t, cl.c, "BALANCE VGROUP LEADER DATABASE d")
-	cl.awaitSpread("two hosts lead", "d", func(_, m map[string]int) bool { return len(m) == 2 })
+	cl.awaitDistribution("two hosts lead", "d", func(_, m map[string]int) bool { return len(m) == 2 })
 
 	// A vgroup with one replica temporarily has two while it moves, so this move waits for the
 	// arbitrator.
 	cl.arb.Stop()
 	query(t, cl.c, "REDISTRIBUTE VGROUP 4 DNODE 3")
-	await(t, "the new replica is being created", func() bool { r, _ := cl.spread("single"); return len(r) == 2 })
-	cl.planSays("status", "in progress")
+	await(t, "the new replica is being created", func() bool { r, _ := cl.distribution("single"); return len(r) == 2 })
+	cl.awaitPlan("status", "in progress")
 	number := column(t, query(t, cl.c, "SHOW TRANSACTIONS"), "id")[0]
 	query(t, cl.c, "KILL TRANSACTION "+number)
-	refusedWith(t, cl.c, "KILL TRANSACTION "+number, 0x03D1, "has finished")
+	checkRejected(t, cl.c, "KILL TRANSACTION "+number, 0x03D1, "has finished")
 	cl.arb.Start()
-	cl.awaitSpread("the move is rolled back", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["2"] == 1 })
+	cl.awaitDistribution("the move is rolled back", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["2"] == 1 })
 	query(t, cl.c, "REDISTRIBUTE VGROUP 4 DNODE 3")
-	cl.awaitSpread("the replica has moved", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["3"] == 1 })
+	cl.awaitDistribution("the replica has moved", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["3"] == 1 })
 
 	if causes := column(t, query(t, cl.c, "SHOW FAILOVERS"), "cause"); slices.Contains(causes, "moved back") {
 		t.Errorf("a master followed the mnode, but R44 applies only to two data hosts: %v", causes)
 	}
 
-	refusedWith(t, cl.c, "ALTER DNODE 1 LABELS 'rak=7'", 0x0118, "want 'rack=7,dc=b'")
+	checkRejected(t, cl.c, "ALTER DNODE 1 LABELS 'rak=7'", 0x0118, "want 'rack=7,dc=b'")
 	query(t, cl.c, "ALTER DNODE 1 LABELS 'dc=b,rack=7'")
 	query(t, cl.c, "ALTER DNODE 2 LABELS 'dc=b,rack=7'")
 	if got := column(t, query(t, cl.c, "SHOW DNODES"), "labels"); !slices.Equal(got, []string{"rack=7,dc=b", "rack=7,dc=b", "", ""}) {
 		t.Errorf("the labels are %q", got)
 	}
-	cl.planSays("reason", "shares its rack")
+	cl.awaitPlan("reason", "shares its rack")
 	query(t, cl.c, "BALANCE VGROUP")
-	cl.awaitSpread("each vgroup has a replica outside the rack", "d", func(r, _ map[string]int) bool { return r["3"] == 2 })
-	refusedWith(t, cl.c, "REDISTRIBUTE VGROUP 2 DNODE 1 DNODE 2", 0x03D3, "would share a rack")
+	cl.awaitDistribution("each vgroup has a replica outside the rack", "d", func(r, _ map[string]int) bool { return r["3"] == 2 })
+	checkRejected(t, cl.c, "REDISTRIBUTE VGROUP 2 DNODE 1 DNODE 2", 0x03D3, "would share a rack")
 	writes.Check()
 }

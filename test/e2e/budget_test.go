@@ -20,7 +20,7 @@ import (
 func TestStatementsShareMemory(t *testing.T) {
 	const limit = 400 << 20
 	t.Setenv("GOMEMLIMIT", fmt.Sprint(limit))
-	h, _ := single(t, "maxRetryWaitTime 300000") // a busy machine sorts slowly
+	h, _ := startSingle(t, "maxRetryWaitTime 300000") // a busy machine sorts slowly
 	config := client.DefaultConfig()
 	config.Timeout = 5 * time.Minute
 	c := programs.DialWith(t, config, h)
@@ -34,22 +34,22 @@ func TestStatementsShareMemory(t *testing.T) {
 	query(t, c, "CREATE TABLE d.long (ts TIMESTAMP, n BIGINT, s VARCHAR(64))")
 
 	var peak atomic.Uint64
-	watched, seen := make(chan struct{}), make(chan struct{})
+	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
-		defer close(seen)
+		defer close(stopped)
 		for {
 			if _, own, err := rig.Memory(h.Cmd.Process.Pid); err == nil {
 				peak.Store(max(peak.Load(), own))
 			}
 			select {
-			case <-watched:
+			case <-stop:
 				return
 			case <-time.After(10 * time.Millisecond):
 			}
 		}
 	}()
 	start := time.Now().Add(-time.Hour).UnixMilli()
-	atOnce(t, 200, func(i int) error {
+	runConcurrently(t, 200, func(i int) error {
 		const rows = 1000
 		var s strings.Builder
 		s.WriteString("INSERT INTO d.wide (ts, c7) VALUES ")
@@ -65,7 +65,7 @@ func TestStatementsShareMemory(t *testing.T) {
 	t.Logf("200 INSERTs: %d MiB", peak.Load()>>20)
 
 	const statements, rows = 20, 12_500
-	atOnce(t, 4, func(i int) error {
+	runConcurrently(t, 4, func(i int) error {
 		for from := i; from < statements; from += 4 {
 			var s strings.Builder
 			s.WriteString("INSERT INTO d.long VALUES ")
@@ -79,14 +79,14 @@ func TestStatementsShareMemory(t *testing.T) {
 		return nil
 	})
 	var refused atomic.Int64
-	atOnce(t, 20, func(i int) error {
+	runConcurrently(t, 20, func(i int) error {
 		statement := "SELECT * FROM d.long"
 		if i%2 == 1 {
 			statement += " ORDER BY n, s"
 		}
-		count, err := length(t, c, statement)
-		var no *client.Error
-		if i%2 == 1 && errors.As(err, &no) && strings.Contains(no.Text, "statementMemory") {
+		count, err := countResultRows(t, c, statement)
+		var clientErr *client.Error
+		if i%2 == 1 && errors.As(err, &clientErr) && strings.Contains(clientErr.Text, "statementMemory") {
 			refused.Add(1)
 			return nil
 		}
@@ -95,11 +95,11 @@ func TestStatementsShareMemory(t *testing.T) {
 		}
 		return err
 	})
-	if n, err := length(t, c, "SELECT * FROM d.wide ORDER BY ts DESC LIMIT 2000"); err != nil || n != 2000 {
+	if n, err := countResultRows(t, c, "SELECT * FROM d.wide ORDER BY ts DESC LIMIT 2000"); err != nil || n != 2000 {
 		t.Errorf("%d wide rows: %v", n, err)
 	}
-	close(watched)
-	<-seen
+	close(stop)
+	<-stopped
 	t.Logf("peak of its own memory: %d MiB, %d of 10 sorted results refused", peak.Load()>>20, refused.Load())
 	if peak.Load() > limit*5/4 {
 		t.Errorf("the host used %d MiB, limit %d", peak.Load()>>20, limit>>20)
@@ -107,7 +107,7 @@ func TestStatementsShareMemory(t *testing.T) {
 }
 
 // runConcurrently calls do in count goroutines and expects every call to succeed.
-func atOnce(t *testing.T, count int, do func(i int) error) {
+func runConcurrently(t *testing.T, count int, do func(i int) error) {
 	t.Helper()
 	var all sync.WaitGroup
 	for i := range count {
@@ -121,7 +121,7 @@ func atOnce(t *testing.T, count int, do func(i int) error) {
 }
 
 // countResultRows returns the number of rows in the result of a statement.
-func length(t *testing.T, c *client.Client, statement string) (count int, err error) {
+func countResultRows(t *testing.T, c *client.Client, statement string) (count int, err error) {
 	t.Helper()
 	s, err := c.Stream(t.Context(), statement)
 	if err != nil {

@@ -14,18 +14,18 @@ import (
 // after a restore from a backup.
 func TestDeleteAndAlter(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
 	query(t, c, createPumps)
 	for round := range 3 {
-		pumpRound(t, c, round)
+		writePumpRound(t, c, round)
 	}
-	whole(t, c)
+	awaitInSync(t, c)
 	dir := filepath.Join(t.TempDir(), "monday")
-	must(t, "backup", "-h", a.HTTP, dir)
+	mustRunTnode(t, "backup", "-h", a.HTTP, dir)
 
-	a.End(syscall.SIGKILL)
-	c = patient(t, b)
+	a.StopWith(syscall.SIGKILL)
+	c = dialLongTimeout(t, b)
 	wantCount(t, c, "d.pumps", 24)
 	if n, _ := query(t, c, "DELETE FROM d.pumps WHERE ts > 1700000000000 AND site < 6").Int(0, 0); n != 12 {
 		t.Errorf("DELETE reported %d rows, want 12", n)
@@ -36,29 +36,29 @@ func TestDeleteAndAlter(t *testing.T) {
 	} {
 		query(t, c, s)
 	}
-	refusedWith(t, c, "ALTER STABLE d.pumps ADD TAG rpm INT", 0x263C, "")
-	if b.Says(`user=root from=127.0.0.1 statement="DELETE FROM d.pumps`) != 1 {
+	checkRejected(t, c, "ALTER STABLE d.pumps ADD TAG rpm INT", 0x263C, "")
+	if b.CountLog(`user=root from=127.0.0.1 statement="DELETE FROM d.pumps`) != 1 {
 		t.Error("the log does not record the user that ran the DELETE")
 	}
-	serving(t, a.Start())
-	whole(t, c)
-	sameDigests(t, c, a, b, 10)
+	awaitServing(t, a.Start())
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, 10)
 
 	query(t, c, "ALTER DATABASE d VGROUPS 4")
-	await(t, "the new vgroups serve", func() bool { return only(t, c, "SHOW CLUSTER DATABASES", "vgroups", "4") })
+	await(t, "the new vgroups serve", func() bool { return columnHasOnly(t, c, "SHOW CLUSTER DATABASES", "vgroups", "4") })
 	wantCount(t, c, "d.pumps", 10)
 
 	restore := []string{"restore", "-h", a.HTTP, "--merge", dir}
-	fails(t, "undo any RENAME, otherwise run ALTER TABLE d.pumps ADD COLUMN n BIGINT", restore...)
+	checkTnodeFails(t, "undo any RENAME, otherwise run ALTER TABLE d.pumps ADD COLUMN n BIGINT", restore...)
 	query(t, dial(t, a), "ALTER STABLE d.pumps RENAME COLUMN m n")
-	must(t, restore...)
+	mustRunTnode(t, restore...)
 	wantCount(t, c, "d.pumps", 24)
 	wantCount(t, c, "d.pumps WHERE hall = 4 AND n = 77 AND rpm = 900", 1)
 
 	later := filepath.Join(t.TempDir(), "tuesday")
-	must(t, "backup", "-h", b.HTTP, later)
+	mustRunTnode(t, "backup", "-h", b.HTTP, later)
 	query(t, c, "DELETE FROM d.pumps")
-	must(t, "restore", "-h", b.HTTP, "--merge", later)
+	mustRunTnode(t, "restore", "-h", b.HTTP, "--merge", later)
 	wantCount(t, c, "d.pumps", 24)
 }
 
@@ -66,12 +66,12 @@ func TestDeleteAndAlter(t *testing.T) {
 // schemas for a super table.
 func TestBackupAcrossAnAlter(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 2")
 	query(t, c, createPumps)
-	pumpRound(t, c, 0)
+	writePumpRound(t, c, 0)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: h.HTTP})
-	between := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/api/v1/backup/3" { // the second vgroup
 			for _, s := range []string{"ALTER STABLE d.pumps ADD COLUMN rpm INT", "ALTER STABLE d.pumps ADD TAG hall INT"} {
 				if _, err := c.Exec(r.Context(), s); err != nil {
@@ -81,9 +81,9 @@ func TestBackupAcrossAnAlter(t *testing.T) {
 		}
 		proxy.ServeHTTP(w, r)
 	}))
-	defer between.Close()
+	defer server.Close()
 	dir := filepath.Join(t.TempDir(), "monday")
-	must(t, "backup", "-h", between.Listener.Addr().String(), dir)
-	must(t, "restore", "-h", h.HTTP, "--as", "again", dir)
+	mustRunTnode(t, "backup", "-h", server.Listener.Addr().String(), dir)
+	mustRunTnode(t, "restore", "-h", h.HTTP, "--as", "again", dir)
 	wantCount(t, c, "again.pumps WHERE rpm IS NULL AND hall IS NULL", 8)
 }

@@ -14,9 +14,9 @@ import (
 // bootWithClock kills a host and starts it with a clock that is off by offset.
 func bootWithClock(t *testing.T, p *process, offset time.Duration) {
 	t.Helper()
-	p.End(syscall.SIGKILL)
+	p.StopWith(syscall.SIGKILL)
 	p.SetClock(offset)
-	serving(t, p.Start())
+	awaitServing(t, p.Start())
 }
 
 func awaitRowCount(t *testing.T, c *client.Client, table string, want int64) {
@@ -36,8 +36,8 @@ func awaitRowCount(t *testing.T, c *client.Client, table string, want int64) {
 func TestBootWithClockAhead(t *testing.T) {
 	t.Parallel()
 	a, b := newHost(t, "", "").Start(), newHost(t, "", "").Start()
-	serving(t, a)
-	serving(t, b)
+	awaitServing(t, a)
+	awaitServing(t, b)
 	source, sink := dial(t, a), dial(t, b)
 	query(t, source, "CREATE DATABASE d VGROUPS 1")
 	query(t, source, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
@@ -56,8 +56,8 @@ func TestBootWithClockAhead(t *testing.T) {
 	query(t, dial(t, a), "INSERT INTO d.t VALUES (NOW, 3)")
 	awaitRowCount(t, sink, "d.t", 3)
 	dir := filepath.Join(t.TempDir(), "backup")
-	must(t, "backup", "-h", a.HTTP, dir)
-	must(t, "restore", "-h", b.HTTP, "--as", "r", dir)
+	mustRunTnode(t, "backup", "-h", a.HTTP, dir)
+	mustRunTnode(t, "restore", "-h", b.HTTP, "--as", "r", dir)
 	awaitRowCount(t, sink, "r.t", 3)
 }
 
@@ -67,7 +67,7 @@ func TestTrustClock(t *testing.T) {
 	t.Parallel()
 	const jump = 400 * 24 * time.Hour
 	a := newHost(t, "", "").Start()
-	serving(t, a)
+	awaitServing(t, a)
 	query(t, dial(t, a), "CREATE DATABASE d VGROUPS 1")
 	before := time.Now().UTC()
 	bootWithClock(t, a, jump)
@@ -111,8 +111,8 @@ func TestTrustClock(t *testing.T) {
 func TestSinkWithClockAhead(t *testing.T) {
 	t.Parallel()
 	a, b := newHost(t, "", "").Start(), newHost(t, "", "").Start()
-	serving(t, a)
-	serving(t, b)
+	awaitServing(t, a)
+	awaitServing(t, b)
 	source := dial(t, a)
 	query(t, source, "CREATE DATABASE d VGROUPS 1 KEEP 30")
 	query(t, source, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
@@ -128,7 +128,7 @@ func TestSinkWithClockAhead(t *testing.T) {
 func TestDropWithClockBehind(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "", "").Start()
-	serving(t, a)
+	awaitServing(t, a)
 	query(t, dial(t, a), "CREATE DATABASE d VGROUPS 1")
 	query(t, dial(t, a), "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
 	bootWithClock(t, a, -48*time.Hour)
@@ -148,7 +148,7 @@ func TestDropBeforeClockIsConfirmed(t *testing.T) {
 	t.Parallel()
 	const outage = 48 * time.Hour
 	a := newHost(t, "", "").Start()
-	serving(t, a)
+	awaitServing(t, a)
 	query(t, dial(t, a), "CREATE DATABASE d VGROUPS 1")
 	query(t, dial(t, a), "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
 	bootWithClock(t, a, outage)
@@ -167,7 +167,7 @@ func TestDropBeforeClockIsConfirmed(t *testing.T) {
 func TestKeepAfterClockBehind(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "", "").Start()
-	serving(t, a)
+	awaitServing(t, a)
 	bootWithClock(t, a, -365*24*time.Hour)
 	c := dial(t, a)
 	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 30")
@@ -185,7 +185,7 @@ func TestKeepAfterClockBehind(t *testing.T) {
 func TestShorterKeepBeforeClockIsConfirmed(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "", "").Start()
-	serving(t, a)
+	awaitServing(t, a)
 	c := dial(t, a)
 	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 365")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")

@@ -10,7 +10,7 @@ import (
 )
 
 // cloneHost copies the data directory of a host to another machine, which has its own address.
-func clone(t *testing.T, p *process, address string) *process {
+func cloneHost(t *testing.T, p *process, address string) *process {
 	t.Helper()
 	other := newHost(t, p.Peer, "")
 	b, err := os.ReadFile(p.Conf)
@@ -21,14 +21,14 @@ func clone(t *testing.T, p *process, address string) *process {
 		t.Fatal(err)
 	}
 	data := filepath.Join(other.Dir, "data")
-	frozen(t, p, func() {
+	whileFrozen(t, p, func() {
 		if out, err := exec.Command("cp", "-a", filepath.Join(p.Dir, "data"), data).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	})
 	other.Configure("dataDir "+data, "logDir "+filepath.Join(other.Dir, "log"))
 	other.Peer, other.HTTP = p.Peer, p.HTTP
-	move(t, other, address)
+	changeAddress(t, other, address)
 	return other
 }
 
@@ -37,14 +37,14 @@ func clone(t *testing.T, p *process, address string) *process {
 // serving and be shown as ready.
 func TestClone(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pairWithTable(t)
-	put(t, c, 0, 5)
-	whole(t, c)
+	_, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 5)
+	awaitInSync(t, c)
 	for _, x := range []struct {
 		original *process
 		name     string // fqdn of the clone's machine
 	}{{a, "127.0.0.9"}, {a, "127.0.0.1"}, {b, "127.0.0.9"}} { // in the second case fqdn was copied too
-		original, copied := x.original, clone(t, x.original, "127.0.0.9")
+		original, copied := x.original, cloneHost(t, x.original, "127.0.0.9")
 		copied.Configure("fqdn " + x.name)
 		copied.Start()
 		await(t, "the clone reports that it is a clone", func() bool {
@@ -54,23 +54,23 @@ func TestClone(t *testing.T) {
 		if _, out := statusOf(t, copied); strings.Contains(out, "empty") {
 			t.Errorf("the clone advises emptying a directory: %s", out)
 		}
-		put(t, c, 5, 10)
+		insertRows(t, c, 5, 10)
 		for _, h := range []*process{a, b} {
-			if !only(t, dial(t, h), "SHOW DNODES", "status", "ready") {
+			if !columnHasOnly(t, dial(t, h), "SHOW DNODES", "status", "ready") {
 				t.Errorf("%s does not show all as ready", h.Peer)
 			}
-			if h.Says("this is a stale data directory") > 0 || h.Says("stopped serving") > 0 {
+			if h.CountLog("this is a stale data directory") > 0 || h.CountLog("stopped serving") > 0 {
 				t.Errorf("%s was mistaken for a clone", h.Peer)
 			}
 		}
-		copied.End(syscall.SIGTERM)
+		copied.StopWith(syscall.SIGTERM)
 		copied.Start()
 		await(t, "the clone reports it again after a restart", func() bool {
 			_, out := statusOf(t, copied)
 			return strings.Contains(out, original.Peer)
 		})
-		copied.End(syscall.SIGKILL)
-		whole(t, c)
+		copied.StopWith(syscall.SIGKILL)
+		awaitInSync(t, c)
 	}
-	sameDigests(t, c, a, b, 10)
+	checkSameDigests(t, c, a, b, 10)
 }

@@ -25,68 +25,68 @@ type process = programs.Process
 
 var (
 	newHost, newArbitrator = programs.NewHost, programs.NewArbitrator
-	await, joined          = programs.Await, programs.Join
+	await, joinHosts       = programs.Await, programs.Join
 	dial, query            = programs.Dial, programs.Query
-	column, only           = programs.Column, programs.Only
+	column, columnHasOnly  = programs.Column, programs.ColumnHasOnly
 )
 
 // startSingle starts a cluster of one host.
-func single(t *testing.T, more ...string) (*process, *client.Client) {
+func startSingle(t *testing.T, extraConfig ...string) (*process, *client.Client) {
 	t.Helper()
-	h := newHost(t, "", "", more...).Start()
-	serving(t, h)
+	h := newHost(t, "", "", extraConfig...).Start()
+	awaitServing(t, h)
 	return h, dial(t, h)
 }
 
 // startPair starts an arbitrator and two hosts and waits until all three vote. The lines in
 // extraConfig are added to the configuration of both hosts.
-func pair(t *testing.T, more ...string) (arb, a, b *process, c *client.Client) {
+func startPair(t *testing.T, extraConfig ...string) (arb, a, b *process, c *client.Client) {
 	t.Helper()
 	arb = newArbitrator(t).Start()
-	a = newHost(t, "", arb.Peer, more...).Start()
-	b = newHost(t, a.Peer, arb.Peer, more...).Start()
-	c = joined(t, a, b)
-	await(t, "the second host is connected to the arbitrator", func() bool { return b.Says("host=0 ") > 0 })
+	a = newHost(t, "", arb.Peer, extraConfig...).Start()
+	b = newHost(t, a.Peer, arb.Peer, extraConfig...).Start()
+	c = joinHosts(t, a, b)
+	await(t, "the second host is connected to the arbitrator", func() bool { return b.CountLog("host=0 ") > 0 })
 	return arb, a, b, c
 }
 
 // startPairWithTable starts a pair, creates the table d.t on both hosts and waits until they are in
 // sync.
-func pairWithTable(t *testing.T, more ...string) (arb, a, b *process, c *client.Client) {
+func startPairWithTable(t *testing.T, extraConfig ...string) (arb, a, b *process, c *client.Client) {
 	t.Helper()
-	arb, a, b, c = pair(t, more...)
+	arb, a, b, c = startPair(t, extraConfig...)
 	query(t, c, "CREATE DATABASE d REPLICA 2")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	whole(t, c)
+	awaitInSync(t, c)
 	return arb, a, b, c
 }
 
 // runTnode runs tnode until it exits, and returns its exit code and output.
-func tool(t *testing.T, args ...string) (code int, out string) {
+func runTnode(t *testing.T, args ...string) (code int, out string) {
 	t.Helper()
 	return programs.Run(t, "", "tnode", args...)
 }
 
 // awaitServing waits until a data host answers statements.
-func serving(t *testing.T, p *process) {
+func awaitServing(t *testing.T, p *process) {
 	t.Helper()
 	c := dial(t, p)
 	await(t, "the host serves", func() bool { return c.Ping(context.Background(), p.HTTP) == nil })
 }
 
 // awaitInSync waits until both hosts are in sync and the arbitrator is idle.
-func whole(t *testing.T, c *client.Client) {
+func awaitInSync(t *testing.T, c *client.Client) {
 	t.Helper()
 	await(t, "both hosts are in sync and the arbitrator is idle", func() bool {
-		return only(t, c, "SHOW VGROUPS", "mode", "sync") && only(t, c, "SHOW VGROUPS", "feed", "shut") &&
-			only(t, c, "SHOW VGROUPS", "onlines", "2") && only(t, c, "SHOW DNODES", "status", "ready")
+		return columnHasOnly(t, c, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(t, c, "SHOW VGROUPS", "feed", "shut") &&
+			columnHasOnly(t, c, "SHOW VGROUPS", "onlines", "2") && columnHasOnly(t, c, "SHOW DNODES", "status", "ready")
 	})
 }
 
 // awaitIdle waits until no cluster change is in progress. A host that is not the master learns of a
 // change from the response to its next report, so SHOW TRANSACTIONS must stay empty for longer than
 // that takes.
-func quiet(t *testing.T, c *client.Client) {
+func awaitIdle(t *testing.T, c *client.Client) {
 	t.Helper()
 	busy := time.Now()
 	await(t, "no change is in progress", func() bool {
@@ -99,7 +99,7 @@ func quiet(t *testing.T, c *client.Client) {
 }
 
 // dnodeStatus returns the status and the offline reason of a dnode from SHOW DNODES.
-func reason(t *testing.T, c *client.Client, dnode string) (status, why string) {
+func dnodeStatus(t *testing.T, c *client.Client, dnode string) (status, why string) {
 	t.Helper()
 	rows, err := c.Query(context.Background(), "SHOW DNODES")
 	if err != nil {
@@ -112,7 +112,7 @@ func reason(t *testing.T, c *client.Client, dnode string) (status, why string) {
 }
 
 // checkRejected checks that a statement fails with code and a message that contains words.
-func refusedWith(t *testing.T, c *client.Client, statement string, code int, words string) {
+func checkRejected(t *testing.T, c *client.Client, statement string, code int, words string) {
 	t.Helper()
 	_, err := c.Query(context.Background(), statement)
 	var refusal *client.Error
@@ -122,7 +122,7 @@ func refusedWith(t *testing.T, c *client.Client, statement string, code int, wor
 }
 
 // insertRows inserts the rows from..to-1 into d.t, one statement per row.
-func put(t *testing.T, c *client.Client, from, to int) {
+func insertRows(t *testing.T, c *client.Client, from, to int) {
 	t.Helper()
 	for n := from; n < to; n++ {
 		query(t, c, fmt.Sprintf("INSERT INTO d.t VALUES (%d, %d)", 1_700_000_000_000+n, n))
@@ -130,7 +130,7 @@ func put(t *testing.T, c *client.Client, from, to int) {
 }
 
 // countRows returns the number of rows in d.t.
-func rowsOf(t *testing.T, c *client.Client) int64 {
+func countRows(t *testing.T, c *client.Client) int64 {
 	t.Helper()
 	n, _ := query(t, c, "SELECT COUNT(*) FROM d.t").Int(0, 0)
 	return n
@@ -138,7 +138,7 @@ func rowsOf(t *testing.T, c *client.Client) int64 {
 
 // checkSameDigests waits until both hosts have applied the same entries. It then compares the
 // digests of their replicas and checks the total number of rows.
-func sameDigests(t *testing.T, c *client.Client, a, b *process, rows uint64) {
+func checkSameDigests(t *testing.T, c *client.Client, a, b *process, rows uint64) {
 	t.Helper()
 	var own [2][]client.Vnode
 	await(t, "both hosts have applied the same entries", func() bool {
@@ -163,7 +163,7 @@ func sameDigests(t *testing.T, c *client.Client, a, b *process, rows uint64) {
 }
 
 // whileFrozen runs act while the process is stopped by SIGSTOP.
-func frozen(t *testing.T, p *process, act func()) {
+func whileFrozen(t *testing.T, p *process, act func()) {
 	t.Helper()
 	for _, s := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
 		if err := p.Cmd.Process.Signal(s); err != nil {

@@ -13,15 +13,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-const cubes = 4000
+const cubeRows = 4000
 
 // writeCubes creates a database with one vgroup, inserts cubeRows rows and returns the vgroup's ID.
 func writeCubes(t *testing.T, c *client.Client, database string, replicas int) string {
 	query(t, c, fmt.Sprintf("CREATE DATABASE %s REPLICA %d VGROUPS 1", database, replicas))
 	query(t, c, "CREATE TABLE "+database+".t (ts TIMESTAMP, n BIGINT)")
 	var rows []string
-	for i := range cubes {
-		if rows = append(rows, fmt.Sprintf("(%d, %d)", 1_700_000_000_000+i*i, i*i*i)); len(rows) == cubes/4 {
+	for i := range cubeRows {
+		if rows = append(rows, fmt.Sprintf("(%d, %d)", 1_700_000_000_000+i*i, i*i*i)); len(rows) == cubeRows/4 {
 			query(t, c, "INSERT INTO "+database+".t VALUES "+strings.Join(rows, " "))
 			rows = nil
 		}
@@ -32,9 +32,9 @@ func writeCubes(t *testing.T, c *client.Client, database string, replicas int) s
 func wantCubes(t *testing.T, c *client.Client, database string) {
 	t.Helper()
 	got := column(t, query(t, c, "SELECT n FROM "+database+".t"), "n")
-	for i := range cubes {
-		if len(got) != cubes || got[i] != fmt.Sprint(i*i*i) {
-			t.Fatalf("got %d rows, want %d; or row %d is wrong", len(got), cubes, i)
+	for i := range cubeRows {
+		if len(got) != cubeRows || got[i] != fmt.Sprint(i*i*i) {
+			t.Fatalf("got %d rows, want %d; or row %d is wrong", len(got), cubeRows, i)
 		}
 	}
 }
@@ -63,8 +63,8 @@ func flipByte(t *testing.T, p *process, vgroup, kind string) {
 func awaitRepaired(t *testing.T, p *process, c *client.Client, files int) {
 	t.Helper()
 	await(t, fmt.Sprint(files, " files are repaired and the alarm is cleared"), func() bool {
-		_, metrics, _ := ask(p, http.MethodGet, "/metrics", "", "", "")
-		return strings.Contains(metrics, fmt.Sprintf("tnode_repaired_files_total %d\n", files)) && !strings.Contains(raised(t, c), "DISK_DAMAGED")
+		_, metrics, _ := httpRequest(p, http.MethodGet, "/metrics", "", "", "")
+		return strings.Contains(metrics, fmt.Sprintf("tnode_repaired_files_total %d\n", files)) && !strings.Contains(activeAlarms(t, c), "DISK_DAMAGED")
 	})
 }
 
@@ -72,68 +72,68 @@ func awaitRepaired(t *testing.T, p *process, c *client.Client, files int) {
 // on the other host, where the scrub finds it. Clients see no error and the repair is automatic.
 // Only a replica that cannot read its records at startup is stopped; the test then replaces it with
 // a new replica on the same host.
-func TestDiskChangesWhatWasStored(t *testing.T) {
+func TestDiskCorruption(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	vgroup := writeCubes(t, c, "d", 2)
 	b.Configure("scrubInterval 200ms")
 	for _, p := range []*process{a, b} { // stopping flushes, and this order leaves host a the master
-		whole(t, c)
-		p.End(syscall.SIGTERM)
+		awaitInSync(t, c)
+		p.StopWith(syscall.SIGTERM)
 		p.Start()
-		serving(t, p)
+		awaitServing(t, p)
 	}
-	whole(t, c)
+	awaitInSync(t, c)
 	onA := dial(t, a)
 	flipByte(t, a, vgroup, "*.rows")
 	wantCubes(t, onA, "d")
 	awaitRepaired(t, a, onA, 1)
 	flipByte(t, a, vgroup, "*.rows")
-	must(t, "backup", "-h", a.HTTP, filepath.Join(t.TempDir(), "backup"))
+	mustRunTnode(t, "backup", "-h", a.HTTP, filepath.Join(t.TempDir(), "backup"))
 	awaitRepaired(t, a, onA, 2)
 
 	flipByte(t, b, vgroup, "*.rows")
 	await(t, "the status shows the scrub and the repair", func() bool {
-		_, out := tool(t, "status", "-h", a.HTTP)
+		_, out := runTnode(t, "status", "-h", a.HTTP)
 		return strings.Contains(out, " ago, damaged files repaired: 1")
 	})
-	sameDigests(t, c, a, b, cubes)
+	checkSameDigests(t, c, a, b, cubeRows)
 
-	b.End(syscall.SIGTERM)
+	b.StopWith(syscall.SIGTERM)
 	flipByte(t, b, vgroup, "store.manifest")
 	b.Start()
 	await(t, "the replica is stopped", func() bool {
-		got := raised(t, onA)
+		got := activeAlarms(t, onA)
 		return strings.Contains(got, "FAULTY vgroup "+vgroup+" on dnode 2") && strings.Count(got, "FAULTY") == 1 && !strings.Contains(got, "HOST_OFFLINE")
 	})
 	wantCubes(t, onA, "d")
 	query(t, onA, "INSERT INTO d.t VALUES (1700000000002, 1)")
 	query(t, onA, "ALTER DATABASE d REPLICA 1")
-	quiet(t, onA)
+	awaitIdle(t, onA)
 	query(t, onA, "ALTER DATABASE d REPLICA 2")
-	quiet(t, onA)
-	whole(t, c)
-	sameDigests(t, c, a, b, cubes+1)
-	await(t, "the alarms are cleared", func() bool { return raised(t, onA) == "DEFAULT_PASSWORD user root" })
+	awaitIdle(t, onA)
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, cubeRows+1)
+	await(t, "the alarms are cleared", func() bool { return activeAlarms(t, onA) == "DEFAULT_PASSWORD user root" })
 }
 
 // TestCorruptionWithoutRedundancy corrupts the only replica. The error must name the table and the
 // time range, other rows must stay readable, and the alarm's advice must work.
-func TestDamageWithoutAnotherCopy(t *testing.T) {
+func TestCorruptionWithoutRedundancy(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	vgroup, backup := writeCubes(t, c, "d", 1), filepath.Join(t.TempDir(), "backup")
-	must(t, "backup", "-h", h.HTTP, backup)
-	h.End(syscall.SIGTERM)
+	mustRunTnode(t, "backup", "-h", h.HTTP, backup)
+	h.StopWith(syscall.SIGTERM)
 	flipByte(t, h, vgroup, "*.rows")
 	h.Start()
-	serving(t, h)
+	awaitServing(t, h)
 	const lost = "cannot read rows of table t from 2023-11-14T22:13:20Z to 2023-11-14T22:29:58.001Z"
 	if _, err := c.Query(t.Context(), "SELECT * FROM d.t"); err == nil || !strings.Contains(err.Error(), lost) {
 		t.Fatalf("got %v, want %q", err, lost)
 	}
-	if rows := query(t, c, "SELECT * FROM d.t WHERE ts > '2023-11-14T22:29:58.001Z'"); len(rows.Data) != cubes*3/4 {
-		t.Errorf("got %d other rows, want %d", len(rows.Data), cubes*3/4)
+	if rows := query(t, c, "SELECT * FROM d.t WHERE ts > '2023-11-14T22:29:58.001Z'"); len(rows.Data) != cubeRows*3/4 {
+		t.Errorf("got %d other rows, want %d", len(rows.Data), cubeRows*3/4)
 	}
 	var advice string
 	await(t, "the alarm suggests a DELETE", func() bool {
@@ -142,6 +142,6 @@ func TestDamageWithoutAnotherCopy(t *testing.T) {
 	})
 	query(t, c, advice)
 	awaitRepaired(t, h, c, 1)
-	must(t, "restore", "-h", h.HTTP, "--database", "d", "--table", "t", "--merge", backup)
+	mustRunTnode(t, "restore", "-h", h.HTTP, "--database", "d", "--table", "t", "--merge", backup)
 	wantCubes(t, c, "d")
 }

@@ -9,7 +9,7 @@ import (
 
 func TestConfigurationSetsDatabaseDefaults(t *testing.T) {
 	t.Parallel()
-	_, _, _, c := pair(t, "replica 2", "keep 5")
+	_, _, _, c := startPair(t, "replica 2", "keep 5")
 	for _, db := range []struct{ name, options, want string }{
 		{"plain", "", "REPLICA 2 VGROUPS 2 KEEP 5d DURATION 5d"},
 		{"acks", "QUORUM 2", "REPLICA 2 VGROUPS 2 KEEP 5d"},
@@ -20,40 +20,40 @@ func TestConfigurationSetsDatabaseDefaults(t *testing.T) {
 			t.Errorf("got %s, want %s", got, db.want)
 		}
 	}
-	refusedWith(t, c, "CREATE DATABASE wide DURATION 10d", 0x2619, "keep 5d")
+	checkRejected(t, c, "CREATE DATABASE wide DURATION 10d", 0x2619, "keep 5d")
 }
 
 func TestSingleReplicaAlarm(t *testing.T) {
 	t.Parallel()
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()
-	serving(t, a)
+	awaitServing(t, a)
 	c := dial(t, a)
 	expect := func(want string) {
 		t.Helper()
 		want = strings.TrimPrefix(want+", DEFAULT_PASSWORD user root", ", ")
-		await(t, "the alarms are "+want, func() bool { return raised(t, c) == want })
+		await(t, "the alarms are "+want, func() bool { return activeAlarms(t, c) == want })
 	}
 	query(t, c, "CREATE DATABASE intended REPLICA 1 VGROUPS 1")
 	query(t, c, "CREATE DATABASE plain VGROUPS 1")
 	dir := filepath.Join(t.TempDir(), "backup")
-	must(t, "backup", "-h", a.HTTP, "-d", "plain", dir)
+	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "plain", dir)
 	expect("")
 
-	joined(t, a, newHost(t, a.Peer, arb.Peer).Start())
+	joinHosts(t, a, newHost(t, a.Peer, arb.Peer).Start())
 	expect("SINGLE_REPLICA database plain")
 	query(t, c, "ALTER DATABASE plain REPLICA 1")
 	expect("")
 
-	must(t, "restore", "-h", a.HTTP, "-d", "plain", "--as", "doubled", "--replica", "2", dir)
-	must(t, "restore", "-h", a.HTTP, "-d", "plain", "--as", "restored", dir)
+	mustRunTnode(t, "restore", "-h", a.HTTP, "-d", "plain", "--as", "doubled", "--replica", "2", dir)
+	mustRunTnode(t, "restore", "-h", a.HTTP, "-d", "plain", "--as", "restored", dir)
 	expect("SINGLE_REPLICA database restored")
 	query(t, c, "ALTER DATABASE restored REPLICA 2")
 	expect("")
 }
 
 // The hosts take their zones from TZ, so this test cannot run in parallel.
-func TestZoneInForceIsCompared(t *testing.T) {
+func TestEffectiveTimeZoneIsCompared(t *testing.T) {
 	const shanghai = "/usr/share/zoneinfo/Asia/Shanghai"
 	if _, err := os.Stat(shanghai); err != nil {
 		t.Skip(err)
@@ -67,7 +67,7 @@ func TestZoneInForceIsCompared(t *testing.T) {
 	a := newHost(t, "", arb.Peer).Start()
 	t.Setenv("TZ", "UTC")
 	b := newHost(t, a.Peer, arb.Peer, "timezone UTC-8").Start()
-	c := joined(t, a, b)
+	c := joinHosts(t, a, b)
 
 	// One vgroup is on each host, so a forwards half of the query to b.
 	query(t, c, "CREATE DATABASE d REPLICA 1 VGROUPS 2 KEEP 36500")

@@ -17,7 +17,7 @@ import (
 
 // enrolStranger enrols a cluster with an arbitrary ID and end point, as any peer can at an
 // arbitrator without an enrolment key. It disconnects before it returns.
-func stranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
+func enrolStranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 	t.Helper()
 	witness := id.UUID{}
 	await(t, "the arbitrator serves", func() bool {
@@ -64,13 +64,13 @@ func TestEnrolmentKey(t *testing.T) {
 	arb.Args = append(arb.Args, "--enrol-key", key)
 	arb.Start()
 	a := newHost(t, "", arb.Peer).Start()
-	await(t, "the host logs that the key is missing", func() bool { return a.Says("set enrolKey to its path") > 0 })
-	a.End(syscall.SIGTERM)
+	await(t, "the host logs that the key is missing", func() bool { return a.CountLog("set enrolKey to its path") > 0 })
+	a.StopWith(syscall.SIGTERM)
 	a.Configure("enrolKey " + key)
 	a.Start()
 	b := newHost(t, a.Peer, arb.Peer, "enrolKey "+key).Start()
-	c := joined(t, a, b)
-	if got := raised(t, c); strings.Contains(got, "ARBITRATOR") {
+	c := joinHosts(t, a, b)
+	if got := activeAlarms(t, c); strings.Contains(got, "ARBITRATOR") {
 		t.Error(got)
 	}
 	st, err := arb.ArbitratorStatus()
@@ -85,25 +85,25 @@ func TestClusterNumberTaken(t *testing.T) {
 	t.Parallel()
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()
-	serving(t, a)
+	awaitServing(t, a)
 	c := dial(t, a)
 	number, err := strconv.ParseUint(column(t, query(t, c, "SHOW CLUSTER"), "id")[0], 10, 64)
 	if err != nil {
 		t.Fatal(err)
 	}
-	stranger(t, arb, id.Cluster(number), "10.0.0.1:6030")
+	enrolStranger(t, arb, id.Cluster(number), "10.0.0.1:6030")
 	b := newHost(t, a.Peer, arb.Peer).Start()
 	query(t, c, "CREATE DNODE '"+b.Peer+"'")
-	await(t, "ARBITRATOR_REFUSES is raised", func() bool { return strings.Contains(raised(t, c), "ARBITRATOR_REFUSES arbitrator") })
+	await(t, "ARBITRATOR_REFUSES is raised", func() bool { return strings.Contains(activeAlarms(t, c), "ARBITRATOR_REFUSES arbitrator") })
 	rows := query(t, c, "SHOW DNODES")
 	if status, why := column(t, rows, "status"), column(t, rows, "offline reason"); status[len(status)-1] != "offline" || !strings.Contains(why[len(why)-1], "different secret") {
 		t.Errorf("the arbitrator is %q, %q", status, why)
 	}
-	arb.End(syscall.SIGTERM)
+	arb.StopWith(syscall.SIGTERM)
 	wipe(t, arb)
 	arb.Start()
 	joined := func() bool {
-		return only(t, c, "SHOW DNODES", "status", "ready") && !strings.Contains(raised(t, c), "ARBITRATOR")
+		return columnHasOnly(t, c, "SHOW DNODES", "status", "ready") && !strings.Contains(activeAlarms(t, c), "ARBITRATOR")
 	}
 	await(t, "all vote", joined)
 }
@@ -114,13 +114,13 @@ func TestFalseEndPoint(t *testing.T) {
 	t.Parallel()
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer)
-	stranger(t, arb, 66, a.Peer)
+	enrolStranger(t, arb, 66, a.Peer)
 	a.Start()
-	await(t, "the host logs the claim", func() bool { return a.Says("is dnode 1 of cluster 66") > 0 && a.Says("--new-cluster") > 0 })
-	a.End(syscall.SIGTERM)
+	await(t, "the host logs the claim", func() bool { return a.CountLog("is dnode 1 of cluster 66") > 0 && a.CountLog("--new-cluster") > 0 })
+	a.StopWith(syscall.SIGTERM)
 	a.Args = append(a.Args, "--new-cluster")
 	a.Start()
-	serving(t, a)
+	awaitServing(t, a)
 	if got := column(t, query(t, dial(t, a), "SHOW CLUSTER"), "id")[0]; got == "66" {
 		t.Error("it has joined the stranger's cluster")
 	}

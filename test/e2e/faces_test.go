@@ -18,7 +18,7 @@ import (
 )
 
 // httpRequest sends a request with basic authentication and returns the raw response.
-func ask(h *process, method, path, user, password, body string) (status int, answer string, err error) {
+func httpRequest(h *process, method, path, user, password, body string) (status int, answer string, err error) {
 	req, err := http.NewRequest(method, "http://"+h.HTTP+path, strings.NewReader(body))
 	if err != nil {
 		return 0, "", err
@@ -36,7 +36,7 @@ func ask(h *process, method, path, user, password, body string) (status int, ans
 // post sends one statement as root.
 func post(t *testing.T, h *process, path, statement string) (status int, body string) {
 	t.Helper()
-	status, body, err := ask(h, http.MethodPost, path, "root", "taosdata", statement)
+	status, body, err := httpRequest(h, http.MethodPost, path, "root", "taosdata", statement)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func post(t *testing.T, h *process, path, statement string) (status int, body st
 // TestREST sends the requests of existing REST clients to one host.
 func TestREST(t *testing.T) {
 	t.Parallel()
-	h, _ := single(t)
+	h, _ := startSingle(t)
 	for _, c := range []struct{ path, statement, want string }{
 		{"/rest/sql", "create database plant precision 'ms'", `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[0]],"rows":1}`},
 		{"/rest/sql", "create database plant", `{"code":897,`},
@@ -98,7 +98,7 @@ func TestREST(t *testing.T) {
 // TestSuperTables checks rows, tags and aggregates over child tables in several vgroups.
 func TestSuperTables(t *testing.T) {
 	t.Parallel()
-	_, c := single(t)
+	_, c := startSingle(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 3")
 	query(t, c, "CREATE STABLE d.st (ts TIMESTAMP, v DOUBLE) TAGS (site VARCHAR(8), floor INT)")
 	for _, statement := range []string{
@@ -150,15 +150,15 @@ func TestSuperTables(t *testing.T) {
 
 // TestSingleHost checks that a single host recovers from kill -9, and checks its endpoints for
 // replicas, metrics and login.
-func TestHostAlone(t *testing.T) {
+func TestSingleHost(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	query(t, c, "INSERT INTO d.t VALUES (1700000000000, 1)")
-	h.End(syscall.SIGKILL)
+	h.StopWith(syscall.SIGKILL)
 	h.Start()
-	serving(t, h)
+	awaitServing(t, h)
 	if n, _ := query(t, c, "SELECT COUNT(*) FROM d.t").Int(0, 0); n != 1 {
 		t.Errorf("%d rows after kill -9, want 1", n)
 	}
@@ -197,7 +197,7 @@ func TestHostAlone(t *testing.T) {
 // on.
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
-	h, _ := single(t)
+	h, _ := startSingle(t)
 	host, port, _ := strings.Cut(h.HTTP, ":")
 	write := func(name, text string) string {
 		path := filepath.Join(t.TempDir(), name)
@@ -209,7 +209,7 @@ func TestCommandLine(t *testing.T) {
 	bad := write("bad.cfg", "firstEp a:6030\nelectionTimeot 500ms\n")
 	mars := write("mars.cfg", "firstEp a:6030\ntimezone Mars/Olympus\n")
 	password := write("password", "taosdata\n")
-	_, closed, _ := strings.Cut(programs.Local(programs.FreePort(t)), ":")
+	_, closed, _ := strings.Cut(programs.LocalAddr(programs.FreePort(t)), ":")
 	for _, c := range []struct {
 		name string
 		args []string
@@ -234,7 +234,7 @@ func TestCommandLine(t *testing.T) {
 		{"a port that is taken", h.Args, 1, "address already in use"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if code, out := tool(t, c.args...); code != c.code || !strings.Contains(out, c.want) {
+			if code, out := runTnode(t, c.args...); code != c.code || !strings.Contains(out, c.want) {
 				t.Errorf("tnode %s: exit code %d, want %d with %q:\n%s", strings.Join(c.args, " "), code, c.code, c.want, out)
 			}
 		})

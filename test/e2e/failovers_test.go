@@ -9,28 +9,28 @@ import (
 // change of master with its cause. test/faults checks the same after every fault that needs its own
 // network.
 func TestFailoversAreExplained(t *testing.T) {
-	_, a, b, c := pairWithTable(t)
-	put(t, c, 0, 3)
+	_, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 3)
 	if rows := query(t, c, "SHOW FAILOVERS"); len(rows.Data) != 0 {
 		t.Errorf("SHOW FAILOVERS lists %d changes of master, want none", len(rows.Data))
 	}
 
-	a.End(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
 	cb := dial(t, b)
-	put(t, cb, 3, 6)
-	explained(t, b, "killed", 1, 2)
+	insertRows(t, cb, 3, 6)
+	awaitFailover(t, b, "killed", 1, 2)
 	a.Start()
-	whole(t, c)
-	explained(t, a, "killed", 1, 2) // the host was down during this failover
+	awaitInSync(t, c)
+	awaitFailover(t, a, "killed", 1, 2) // the host was down during this failover
 
-	b.End(syscall.SIGTERM)
-	put(t, dial(t, a), 6, 9)
-	explained(t, a, "stopped", 2, 1)
+	b.StopWith(syscall.SIGTERM)
+	insertRows(t, dial(t, a), 6, 9)
+	awaitFailover(t, a, "stopped", 2, 1)
 }
 
 // awaitFailover waits until the first row of SHOW FAILOVERS on a host has the given cause and
 // dnodes, covers all three groups and includes the time of the first write.
-func explained(t *testing.T, h *process, cause string, from, to int64) {
+func awaitFailover(t *testing.T, h *process, cause string, from, to int64) {
 	t.Helper()
 	c := dial(t, h)
 	await(t, "SHOW FAILOVERS lists the cause: "+cause, func() bool {

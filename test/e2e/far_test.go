@@ -12,20 +12,20 @@ import (
 )
 
 // delayProxy is a TCP proxy that simulates a distant process by adding latency in both directions.
-type satellite struct {
-	behind string
-	way    atomic.Int64 // one-way latency in nanoseconds
+type delayProxy struct {
+	target string
+	delay  atomic.Int64 // one-way latency in nanoseconds
 }
 
 // newDelayProxy listens on the address at and forwards connections to target.
-func newSatellite(t *testing.T, at, behind string) *satellite {
+func newDelayProxy(t *testing.T, at, target string) *delayProxy {
 	t.Helper()
 	l, err := net.Listen("tcp", at)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
-	s := &satellite{behind: behind}
+	s := &delayProxy{target: target}
 	go func() {
 		for {
 			outer, err := l.Accept()
@@ -38,41 +38,41 @@ func newSatellite(t *testing.T, at, behind string) *satellite {
 	return s
 }
 
-func (s *satellite) connect(outer net.Conn) {
-	time.Sleep(2 * time.Duration(s.way.Load())) // simulates the TCP handshake
-	inner, err := net.Dial("tcp", s.behind)
+func (s *delayProxy) connect(outer net.Conn) {
+	time.Sleep(2 * time.Duration(s.delay.Load())) // simulates the TCP handshake
+	inner, err := net.Dial("tcp", s.target)
 	if err != nil {
 		outer.Close()
 		return
 	}
-	go s.carry(outer, inner)
-	s.carry(inner, outer)
+	go s.forward(outer, inner)
+	s.forward(inner, outer)
 }
 
 // forward copies bytes in one direction with a delay, and propagates the close.
-func (s *satellite) carry(from, to net.Conn) {
-	type piece struct {
+func (s *delayProxy) forward(from, to net.Conn) {
+	type chunk struct {
 		due   time.Time
 		bytes []byte
 	}
-	under := make(chan piece, 1024) // closed when the connection ends
+	inFlight := make(chan chunk, 1024) // closed when the connection ends
 	go func() {
 		defer to.Close()
-		for p := range under {
+		for p := range inFlight {
 			time.Sleep(time.Until(p.due))
 			if _, err := to.Write(p.bytes); err != nil {
 				from.Close()
 			}
 		}
 	}()
-	defer close(under)
+	defer close(inFlight)
 	for {
 		buf := make([]byte, 16<<10)
 		n, err := from.Read(buf)
 		if err != nil {
 			return
 		}
-		under <- piece{time.Now().Add(time.Duration(s.way.Load())), buf[:n]}
+		inFlight <- chunk{time.Now().Add(time.Duration(s.delay.Load())), buf[:n]}
 	}
 }
 
@@ -81,46 +81,46 @@ func (s *satellite) carry(from, to net.Conn) {
 // cluster must not rely on the arbitrator.
 func TestFarArbitrator(t *testing.T) {
 	takesLong(t)
-	arb, at := newArbitrator(t).Start(), programs.Local(programs.FreePort(t))
-	far := newSatellite(t, at, arb.Peer)
-	far.way.Store(int64(500 * time.Millisecond))
+	arb, at := newArbitrator(t).Start(), programs.LocalAddr(programs.FreePort(t))
+	far := newDelayProxy(t, at, arb.Peer)
+	far.delay.Store(int64(500 * time.Millisecond))
 	a := newHost(t, "", at).Start()
 	b := newHost(t, a.Peer, at).Start()
-	c := joined(t, a, b)
+	c := joinHosts(t, a, b)
 	query(t, c, "CREATE DATABASE d REPLICA 2")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	whole(t, c)
-	counted := func() bool { return anyMayFail(t, a) }
-	await(t, "any one may fail", counted)
+	awaitInSync(t, c)
+	tolerant := func() bool { return anyMayFail(t, a) }
+	await(t, "any one may fail", tolerant)
 
 	n := 0
-	lives := func(without string) {
+	checkWrites := func(situation string) {
 		t.Helper()
 		began := time.Now()
-		put(t, c, n, n+1)
-		t.Logf("%s: the first write took %v", without, time.Since(began).Round(time.Millisecond))
-		put(t, c, n+1, n+5)
+		insertRows(t, c, n, n+1)
+		t.Logf("%s: the first write took %v", situation, time.Since(began).Round(time.Millisecond))
+		insertRows(t, c, n+1, n+5)
 		n += 5
 	}
-	lives("all up")
+	checkWrites("all up")
 	for _, victim := range []*process{a, b, arb} {
-		victim.End(syscall.SIGKILL)
-		lives("without " + victim.Peer)
+		victim.StopWith(syscall.SIGKILL)
+		checkWrites("without " + victim.Peer)
 		victim.Start()
-		whole(t, c)
+		awaitInSync(t, c)
 	}
 	for _, victim := range []*process{a, b} { // one of them leads
-		frozen(t, victim, func() { lives(victim.Peer + " frozen") })
-		whole(t, c)
+		whileFrozen(t, victim, func() { checkWrites(victim.Peer + " frozen") })
+		awaitInSync(t, c)
 	}
-	sameDigests(t, c, a, b, uint64(n))
+	checkSameDigests(t, c, a, b, uint64(n))
 
-	far.way.Store(int64(time.Second))
+	far.delay.Store(int64(time.Second))
 	await(t, "the arbitrator is reported as too far", func() bool {
-		return strings.Contains(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "code"), " "), "ARBITRATOR_FAR") && !counted()
+		return strings.Contains(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "code"), " "), "ARBITRATOR_FAR") && !tolerant()
 	})
-	far.way.Store(int64(100 * time.Millisecond))
-	await(t, "any one may fail again", counted)
+	far.delay.Store(int64(100 * time.Millisecond))
+	await(t, "any one may fail again", tolerant)
 }
 
 // anyMayFail reports whether the status shows that the cluster tolerates the loss of any one of the
@@ -138,16 +138,16 @@ func TestElectionTimeouts(t *testing.T) {
 	for _, timeout := range []string{"1500ms", "1m"} {
 		t.Run(timeout, func(t *testing.T) {
 			takesLong(t)
-			_, a, b, c := pairWithTable(t, "electionTimeout "+timeout)
+			_, a, b, c := startPairWithTable(t, "electionTimeout "+timeout)
 			await(t, "any one may fail", func() bool { return anyMayFail(t, a) && anyMayFail(t, b) })
 			for n := range 10 {
-				put(t, c, n, n+1)
-				if !anyMayFail(t, a) || !anyMayFail(t, b) || !only(t, c, "SHOW VGROUPS", "mode", "sync") {
+				insertRows(t, c, n, n+1)
+				if !anyMayFail(t, a) || !anyMayFail(t, b) || !columnHasOnly(t, c, "SHOW VGROUPS", "mode", "sync") {
 					t.Error("all members are healthy, but the status disagrees")
 				}
 			}
-			b.End(syscall.SIGKILL)
-			put(t, c, 10, 20)
+			b.StopWith(syscall.SIGKILL)
+			insertRows(t, c, 10, 20)
 		})
 	}
 }

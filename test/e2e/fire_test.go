@@ -24,34 +24,34 @@ var (
 
 // faultCluster is a cluster that is reconfigured under continuous writes while its processes are
 // killed and frozen.
-type fire struct {
+type faultCluster struct {
 	*cluster
-	rng    *rand.Rand
-	dnodes map[*process]string // dnode ID of each host
-	load   *load.Load
-	told   map[string]bool // operations seen in SHOW TRANSACTIONS, each with what it waited for
+	rng         *rand.Rand
+	dnodes      map[*process]string // dnode ID of each host
+	load        *load.Load
+	seenActions map[string]bool // operations seen in SHOW TRANSACTIONS, each with what it waited for
 }
 
 // newFaultCluster starts a cluster with the given number of hosts and starts the write load.
-func onFire(t *testing.T, hosts int) *fire {
+func newFaultCluster(t *testing.T, hosts int) *faultCluster {
 	t.Helper()
 	n := *seed
 	if n == 0 {
 		n = rand.Uint64N(1_000_000) + 1
 	}
 	t.Logf("replay: go test ./test/e2e -long -run '^%s$' -rounds %d -seed %d", t.Name(), *rounds, n)
-	f := &fire{cluster: gather(t, hosts, shortPauses...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}, told: map[string]bool{}}
+	f := &faultCluster{cluster: startCluster(t, hosts, fastMoveConfig...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}, seenActions: map[string]bool{}}
 	for i, h := range f.hosts {
 		f.dnodes[h] = fmt.Sprint(i + 1)
 	}
 	query(t, f.c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	f.load = loaded(t, dial(t, f.hosts[:2]...)) // these hosts are never dropped
+	f.load = startLoad(t, dial(t, f.hosts[:2]...)) // these hosts are never dropped
 	return f
 }
 
 // startLoad creates the tables t0 to t3, which span both vgroups of database d, and starts writing
 // to them.
-func loaded(t *testing.T, c *client.Client) *load.Load {
+func startLoad(t *testing.T, c *client.Client) *load.Load {
 	t.Helper()
 	tables := []string{"d.t0", "d.t1", "d.t2", "d.t3"}
 	for _, table := range tables {
@@ -62,7 +62,7 @@ func loaded(t *testing.T, c *client.Client) *load.Load {
 
 // execWithRetry retries a statement while its outcome is unknown or its error is temporary. An
 // earlier attempt may have succeeded, so an error that contains "exist" counts as success.
-func (f *fire) insist(statement string) {
+func (f *faultCluster) execWithRetry(statement string) {
 	f.t.Helper()
 	await(f.t, statement, func() bool {
 		_, err := f.c.Query(context.Background(), statement)
@@ -74,27 +74,27 @@ func (f *fire) insist(statement string) {
 	})
 }
 
-func (f *fire) fatal(statement string, err error) bool {
+func (f *faultCluster) fatal(statement string, err error) bool {
 	f.t.Helper()
 	f.t.Fatalf("%s: %v", statement, err)
 	return false
 }
 
 // processFault kills or freezes one process.
-type strike struct {
-	box    string // "master", "host", "arbitrator"
+type processFault struct {
+	target string // "master", "host", "arbitrator"
 	freeze bool
 }
 
-func (s strike) String() string {
-	return map[bool]string{false: "kill", true: "freeze"}[s.freeze] + " the " + s.box
+func (s processFault) String() string {
+	return map[bool]string{false: "kill", true: "freeze"}[s.freeze] + " the " + s.target
 }
 
 // shuffledFaults returns all possible faults in random order.
-func (f *fire) strikes() []strike {
-	var list []strike
-	for _, box := range []string{"master", "host", "arbitrator"} {
-		list = append(list, strike{box, false}, strike{box, true})
+func (f *faultCluster) shuffledFaults() []processFault {
+	var list []processFault
+	for _, target := range []string{"master", "host", "arbitrator"} {
+		list = append(list, processFault{target, false}, processFault{target, true})
 	}
 	f.rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	return list
@@ -102,36 +102,38 @@ func (f *fire) strikes() []strike {
 
 // changeWithFault starts a change, injects a fault and waits until the cluster completes the change
 // without intervention. done reports whether the expected state is reached.
-func (f *fire) under(s strike, change func(), what string, done func() bool) {
+func (f *faultCluster) changeWithFault(s processFault, change func(), what string, done func() bool) {
 	f.t.Helper()
-	before, length := f.upTo(1500*time.Millisecond), 100*time.Millisecond+f.upTo(2*time.Second)
+	before, length := f.randomDuration(1500*time.Millisecond), 100*time.Millisecond+f.randomDuration(2*time.Second)
 	f.t.Logf("%s; %s after %v, for %v", what, s, before.Round(time.Millisecond), length.Round(time.Millisecond))
 	change()
 	f.watch(before)
-	victim := f.victim(s.box)
+	victim := f.victim(s.target)
 	if s.freeze {
-		frozen(f.t, victim, func() { f.watch(length) })
+		whileFrozen(f.t, victim, func() { f.watch(length) })
 	} else {
-		victim.End(syscall.SIGKILL)
+		victim.StopWith(syscall.SIGKILL)
 		f.watch(length)
 		victim.Start()
 	}
-	f.settled(what)
+	f.awaitSettled(what)
 	await(f.t, what, done)
-	f.intact()
+	f.checkIntact()
 }
 
-func (f *fire) upTo(d time.Duration) time.Duration { return time.Duration(f.rng.Int64N(int64(d))) }
+func (f *faultCluster) randomDuration(d time.Duration) time.Duration {
+	return time.Duration(f.rng.Int64N(int64(d)))
+}
 
 // watch polls SHOW TRANSACTIONS for the duration d and records the operations that it lists.
-func (f *fire) watch(d time.Duration) {
+func (f *faultCluster) watch(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		f.busy()
 	}
 }
 
 // busy reports whether a change is in progress. It also returns true if the query fails.
-func (f *fire) busy() bool {
+func (f *faultCluster) busy() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	rows, err := f.c.Query(ctx, "SHOW TRANSACTIONS")
@@ -139,15 +141,15 @@ func (f *fire) busy() bool {
 		return true
 	}
 	for i := range rows.Data {
-		f.told[rows.Text(i, rows.Index("oper"))+": "+rows.Text(i, rows.Index("last_action_info"))] = true
+		f.seenActions[rows.Text(i, rows.Index("oper"))+": "+rows.Text(i, rows.Index("last_action_info"))] = true
 	}
 	return len(rows.Data) > 0
 }
 
 // victim resolves target to a process. "master" is the master of a random vgroup of the database,
 // and "host" is any other data host.
-func (f *fire) victim(word string) *process {
-	if word == "arbitrator" {
+func (f *faultCluster) victim(target string) *process {
+	if target == "arbitrator" {
 		return f.arb
 	}
 	var master *process
@@ -164,7 +166,7 @@ func (f *fire) victim(word string) *process {
 		master = f.hosts[i]
 		return true
 	})
-	if word == "master" {
+	if target == "master" {
 		return master
 	}
 	others := slices.DeleteFunc(slices.Clone(f.hosts), func(h *process) bool { return h == master })
@@ -186,7 +188,7 @@ func members(rows *client.Rows, row int, role string) (dnodes []string) {
 
 // awaitSettled waits until every host is ready, no change is in progress, and the expected number
 // of hosts store the metadata.
-func (f *fire) settled(what string) {
+func (f *faultCluster) awaitSettled(what string) {
 	f.t.Helper()
 	await(f.t, what+": no change is in progress and all hosts are ready", func() bool {
 		return !f.busy() && f.ready()
@@ -196,7 +198,7 @@ func (f *fire) settled(what string) {
 // hasReplicas reports whether both vgroups of the database have n replicas, have a master and are
 // in sync. SHOW VGROUPS and the hosts must agree on the placement. The arbitrator must vote in
 // exactly the groups with an even number of replicas, including the metadata group.
-func (f *fire) replicas(n int) bool {
+func (f *faultCluster) hasReplicas(n int) bool {
 	votes := 2 * (1 - n%2)
 	if len(f.hosts) == 2 {
 		votes++
@@ -237,9 +239,9 @@ func sorted(list []string) []string {
 
 // checkIntact compares the stored rows with the acknowledged ones, and the replicas of each group
 // with each other.
-func (f *fire) intact() {
+func (f *faultCluster) checkIntact() {
 	f.t.Helper()
-	f.load.Hold(func() { sameReplicas(f.t, f.c, f.hosts) })
+	f.load.CheckPaused(func() { checkSameReplicas(f.t, f.c, f.hosts) })
 	if f.t.Failed() {
 		f.t.FailNow()
 	}
@@ -248,18 +250,18 @@ func (f *fire) intact() {
 // TestReplicaChangesUnderFire repeatedly changes a database from two replicas to three and back,
 // while each kind of process is killed and frozen at a random point of the change. Every change
 // must complete without intervention and lose no row.
-func TestReplicasUnderFire(t *testing.T) {
+func TestReplicaChangesUnderFire(t *testing.T) {
 	takesLong(t)
-	f := onFire(t, 3)
+	f := newFaultCluster(t, 3)
 	n := 2
 	for range *rounds {
-		for _, s := range f.strikes() {
+		for _, s := range f.shuffledFaults() {
 			n = 5 - n
-			alter := func() { f.insist(fmt.Sprintf("ALTER DATABASE d REPLICA %d", n)) }
-			f.under(s, alter, fmt.Sprintf("REPLICA %d", n), func() bool { return f.replicas(n) })
+			alter := func() { f.execWithRetry(fmt.Sprintf("ALTER DATABASE d REPLICA %d", n)) }
+			f.changeWithFault(s, alter, fmt.Sprintf("REPLICA %d", n), func() bool { return f.hasReplicas(n) })
 		}
 	}
-	f.saw("add replica: dnode ")
+	f.checkSawActions("add replica: dnode ")
 }
 
 // TestMembersUnderFire adds and drops hosts while each kind of process is killed and frozen. The
@@ -267,39 +269,39 @@ func TestReplicasUnderFire(t *testing.T) {
 // The arbitrator votes while that number is even. The database moves off the dropped hosts.
 func TestMembersUnderFire(t *testing.T) {
 	takesLong(t)
-	f := onFire(t, 2)
+	f := newFaultCluster(t, 2)
 	for range *rounds {
-		list := f.strikes()
+		list := f.shuffledFaults()
 		for i, join := range []bool{true, true, false, true, false, false} {
 			act, what := f.leave, "a host leaves"
 			if join {
 				act, what = f.join, "a host joins"
 			}
-			f.under(list[i], act, what, func() bool { return f.replicas(2) })
+			f.changeWithFault(list[i], act, what, func() bool { return f.hasReplicas(2) })
 		}
 	}
-	f.saw("drop dnode: ") // a replica of the metadata is often added between two polls
+	f.checkSawActions("drop dnode: ") // a replica of the metadata is often added between two polls
 }
 
 // join adds another host to the cluster.
-func (f *fire) join() {
+func (f *faultCluster) join() {
 	f.t.Helper()
-	h := f.add()
+	h := f.addHost()
 	f.dnodes[h] = fmt.Sprint(len(f.dnodes) + 1)
 	f.c = dial(f.t, f.hosts...)
-	f.insist("CREATE DNODE '" + h.Peer + "'")
+	f.execWithRetry("CREATE DNODE '" + h.Peer + "'")
 }
 
 // leave drops a random host. The first two hosts are never dropped, because the load writes through
 // them.
-func (f *fire) leave() {
+func (f *faultCluster) leave() {
 	f.t.Helper()
 	at := 2 + f.rng.IntN(len(f.hosts)-2)
 	gone := f.hosts[at]
 	await(f.t, "a host is dropped", func() bool {
 		_, err := f.c.Query(context.Background(), "DROP DNODE "+f.dnodes[gone])
 		if err != nil && strings.Contains(err.Error(), "Cannot drop mnode which is leader") {
-			gone.End(syscall.SIGTERM) // transfers the mnode leadership
+			gone.StopWith(syscall.SIGTERM) // transfers the mnode leadership
 			gone.Start()
 		}
 		return err == nil || strings.Contains(err.Error(), "not exist") // "not exist" means that an earlier attempt succeeded but its response was lost.
@@ -310,15 +312,15 @@ func (f *fire) leave() {
 
 // checkSawActions checks that SHOW TRANSACTIONS listed an operation with each of the given
 // prefixes. Other operations finish too quickly to be observed reliably.
-func (f *fire) saw(acts ...string) {
+func (f *faultCluster) checkSawActions(actions ...string) {
 	f.t.Helper()
-	for _, act := range acts {
-		said := false
-		for line := range f.told {
-			said = said || strings.HasPrefix(strings.Replace(line, ": waiting for ", ": ", 1), act)
+	for _, act := range actions {
+		seen := false
+		for line := range f.seenActions {
+			seen = seen || strings.HasPrefix(strings.Replace(line, ": waiting for ", ": ", 1), act)
 		}
-		if !said {
-			f.t.Errorf("SHOW TRANSACTIONS never listed %q; it listed %q", act, slices.Sorted(maps.Keys(f.told)))
+		if !seen {
+			f.t.Errorf("SHOW TRANSACTIONS never listed %q; it listed %q", act, slices.Sorted(maps.Keys(f.seenActions)))
 		}
 	}
 }

@@ -11,21 +11,21 @@ import (
 
 // cluster is an arbitrator and any number of data hosts, up to three of which store the metadata.
 type cluster struct {
-	t     *testing.T
-	arb   *process
-	hosts []*process
-	c     *client.Client // connects to all hosts
-	more  []string       // added to the configuration of each host
+	t           *testing.T
+	arb         *process
+	hosts       []*process
+	c           *client.Client // connects to all hosts
+	extraConfig []string       // added to the configuration of each host
 }
 
 // startCluster starts a cluster without databases and waits until it is ready.
-func gather(t *testing.T, hosts int, more ...string) *cluster {
+func startCluster(t *testing.T, hosts int, extraConfig ...string) *cluster {
 	t.Helper()
-	cl := &cluster{t: t, arb: newArbitrator(t).Start(), more: more}
+	cl := &cluster{t: t, arb: newArbitrator(t).Start(), extraConfig: extraConfig}
 	for range hosts {
-		cl.add()
+		cl.addHost()
 	}
-	serving(t, cl.hosts[0])
+	awaitServing(t, cl.hosts[0])
 	cl.c = dial(t, cl.hosts...)
 	for _, h := range cl.hosts[1:] {
 		query(t, cl.c, "CREATE DNODE '"+h.Peer+"'")
@@ -35,13 +35,13 @@ func gather(t *testing.T, hosts int, more ...string) *cluster {
 }
 
 // addHost starts another data host. It does not run CREATE DNODE.
-func (cl *cluster) add() *process {
+func (cl *cluster) addHost() *process {
 	cl.t.Helper()
 	first := ""
 	if len(cl.hosts) > 0 {
 		first = cl.hosts[0].Peer
 	}
-	h := newHost(cl.t, first, cl.arb.Peer, cl.more...)
+	h := newHost(cl.t, first, cl.arb.Peer, cl.extraConfig...)
 	h.Configure("numOfMnodes 3")
 	cl.hosts = append(cl.hosts, h.Start())
 	return h
@@ -51,7 +51,7 @@ func (cl *cluster) add() *process {
 // arbitrator may be ready or not in use.
 func (cl *cluster) ready() bool {
 	mnodes, err := cl.c.Query(context.Background(), "SHOW MNODES")
-	if err != nil || len(mnodes.Data) != min(3, len(cl.hosts)) || !only(cl.t, cl.c, "SHOW MNODES", "role", "master", "slave") {
+	if err != nil || len(mnodes.Data) != min(3, len(cl.hosts)) || !columnHasOnly(cl.t, cl.c, "SHOW MNODES", "role", "master", "slave") {
 		return false
 	}
 	dnodes, err := cl.c.Query(context.Background(), "SHOW DNODES")
@@ -64,4 +64,4 @@ func (cl *cluster) ready() bool {
 }
 
 // fastMoveConfig shortens the pause between the moves of a dropped dnode's vgroups.
-var shortPauses = []string{"balanceInterval 1", "balance 0"}
+var fastMoveConfig = []string{"balanceInterval 1", "balance 0"}

@@ -14,9 +14,9 @@ import (
 // TestDocumentedStatements checks that a host runs the examples in help and docs/sql.md, and
 // rejects the statements that they list as unsupported. Statements that need other machines are
 // left to other tests.
-func TestManualIsTrue(t *testing.T) {
+func TestDocumentedStatements(t *testing.T) {
 	t.Parallel()
-	h, _ := single(t)
+	h, _ := startSingle(t)
 	config := client.DefaultConfig()
 	config.Database = "plant"
 	c := programs.DialWith(t, config, h)

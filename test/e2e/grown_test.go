@@ -13,27 +13,27 @@ import (
 
 // largeCluster is a cluster of more than two data hosts. It has one database for each possible
 // replica count, with one table in each.
-type grown struct {
+type largeCluster struct {
 	*cluster
 	rows int // rounds of writes acknowledged so far
 }
 
 // newLargeCluster starts a largeCluster and waits until it is in sync.
-func grow(t *testing.T, hosts int) *grown {
+func newLargeCluster(t *testing.T, hosts int) *largeCluster {
 	t.Helper()
-	g := &grown{cluster: gather(t, hosts)}
-	g.c = patient(t, g.hosts...)
+	g := &largeCluster{cluster: startCluster(t, hosts)}
+	g.c = dialLongTimeout(t, g.hosts...)
 	for replicas := 1; replicas <= hosts; replicas++ {
 		query(t, g.c, fmt.Sprintf("CREATE DATABASE r%d REPLICA %d VGROUPS %d", replicas, replicas, hosts))
 		query(t, g.c, fmt.Sprintf("CREATE TABLE r%d.t (ts TIMESTAMP, n BIGINT)", replicas))
 	}
-	g.whole()
+	g.awaitInSync()
 	return g
 }
 
 // dialLongTimeout returns a client that lets a single attempt use the whole timeout, because hosts
 // on a busy machine respond slowly.
-func patient(t *testing.T, hosts ...*process) *client.Client {
+func dialLongTimeout(t *testing.T, hosts ...*process) *client.Client {
 	t.Helper()
 	config := client.DefaultConfig()
 	config.TryTimeout = config.Timeout
@@ -41,7 +41,7 @@ func patient(t *testing.T, hosts ...*process) *client.Client {
 }
 
 // write inserts a row into every table whose database has at least the given number of replicas.
-func (g *grown) write(replicas int) {
+func (g *largeCluster) write(replicas int) {
 	g.t.Helper()
 	for r := replicas; r <= len(g.hosts); r++ {
 		query(g.t, g.c, fmt.Sprintf("INSERT INTO r%d.t VALUES (%d, %d)", r, 1_700_000_000_000+g.rows, g.rows))
@@ -50,17 +50,17 @@ func (g *grown) write(replicas int) {
 }
 
 // awaitInSync waits until all replicas of all groups are in sync.
-func (g *grown) whole() {
+func (g *largeCluster) awaitInSync() {
 	g.t.Helper()
 	await(g.t, "every host ready and every group in sync", func() bool {
-		return only(g.t, g.c, "SHOW DNODES", "status", "ready") && only(g.t, g.c, "SHOW VGROUPS", "mode", "sync") &&
-			only(g.t, g.c, "SHOW CLUSTER ALIVE", "status", "1")
+		return columnHasOnly(g.t, g.c, "SHOW DNODES", "status", "ready") && columnHasOnly(g.t, g.c, "SHOW VGROUPS", "mode", "sync") &&
+			columnHasOnly(g.t, g.c, "SHOW CLUSTER ALIVE", "status", "1")
 	})
 }
 
 // checkIntact compares the stored rows with the acknowledged ones, and the replicas of each group
 // with each other. missing is the number of rounds that skipped the single-replica table.
-func (g *grown) intact(missing int) {
+func (g *largeCluster) checkIntact(missing int) {
 	g.t.Helper()
 	for r := 1; r <= len(g.hosts); r++ {
 		want := int64(g.rows)
@@ -71,14 +71,14 @@ func (g *grown) intact(missing int) {
 			g.t.Errorf("replica %d: %d rows, %d were acknowledged", r, n, want)
 		}
 	}
-	if groups, want := sameReplicas(g.t, g.c, g.hosts), len(g.hosts)*len(g.hosts); groups != want {
+	if groups, want := checkSameReplicas(g.t, g.c, g.hosts), len(g.hosts)*len(g.hosts); groups != want {
 		g.t.Errorf("%d groups, want %d", groups, want)
 	}
 }
 
 // checkSameReplicas waits until the replicas of each group have applied the same entries, and
 // compares their digests. It returns the number of groups.
-func sameReplicas(t *testing.T, c *client.Client, hosts []*process) (groups int) {
+func checkSameReplicas(t *testing.T, c *client.Client, hosts []*process) (groups int) {
 	t.Helper()
 	var byGroup map[uint32][]client.Vnode
 	await(t, "the replicas of each group have applied the same entries", func() bool {
@@ -111,30 +111,30 @@ func sameReplicas(t *testing.T, c *client.Client, hosts []*process) (groups int)
 
 // checkSurvivesEachKill kills each process in turn. Databases with at least two replicas must keep
 // accepting writes, and no acknowledged row may be missing after the process restarts.
-func (g *grown) survivesEach() {
+func (g *largeCluster) checkSurvivesEachKill() {
 	g.t.Helper()
 	missing := 0
 	for _, victim := range append([]*process{g.arb}, g.hosts...) {
 		g.write(1)
-		victim.End(syscall.SIGKILL)
+		victim.StopWith(syscall.SIGKILL)
 		for range 5 {
 			g.write(2) // the only replica of the first table may be on the victim
 			missing++
 		}
 		victim.Start()
-		g.whole()
-		g.intact(missing)
+		g.awaitInSync()
+		g.checkIntact(missing)
 	}
 }
 
 func TestThreeHosts(t *testing.T) {
 	takesLong(t)
-	grow(t, 3).survivesEach()
+	newLargeCluster(t, 3).checkSurvivesEachKill()
 }
 
 func TestFourHosts(t *testing.T) {
 	takesLong(t)
-	g := grow(t, 4)
-	refusedWith(t, g.c, "CREATE DATABASE r5 REPLICA 5", 0x2619, "1 to 4")
-	g.survivesEach()
+	g := newLargeCluster(t, 4)
+	checkRejected(t, g.c, "CREATE DATABASE r5 REPLICA 5", 0x2619, "1 to 4")
+	g.checkSurvivesEachKill()
 }

@@ -16,27 +16,27 @@ import (
 // connections carry no data, and neither end is notified.
 type firewall struct {
 	listener net.Listener
-	behind   string
+	target   string
 
 	mu   sync.Mutex
-	open []*passage
+	open []*firewallConn
 }
 
 // firewallConn is one connection through a firewall.
-type passage struct {
-	ends      [2]net.Conn
-	mu        sync.Mutex
-	forgotten bool
+type firewallConn struct {
+	ends       [2]net.Conn
+	mu         sync.Mutex
+	blackholed bool
 }
 
 // newFirewall listens on the address at and forwards connections to target.
-func newFirewall(t *testing.T, at, behind string) *firewall {
+func newFirewall(t *testing.T, at, target string) *firewall {
 	t.Helper()
 	l, err := net.Listen("tcp", at)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &firewall{listener: l, behind: behind}
+	f := &firewall{listener: l, target: target}
 	go f.run()
 	t.Cleanup(func() {
 		l.Close()
@@ -56,33 +56,33 @@ func (f *firewall) run() {
 		if err != nil {
 			return
 		}
-		inner, err := net.Dial("tcp", f.behind)
+		inner, err := net.Dial("tcp", f.target)
 		if err != nil {
 			outer.(*net.TCPConn).SetLinger(0) // a reset is the closest to "connection refused"
 			outer.Close()
 			continue
 		}
-		p := &passage{ends: [2]net.Conn{outer, inner}}
+		p := &firewallConn{ends: [2]net.Conn{outer, inner}}
 		f.mu.Lock()
 		f.open = append(f.open, p)
 		f.mu.Unlock()
-		go p.carry(outer, inner)
-		go p.carry(inner, outer)
+		go p.forward(outer, inner)
+		go p.forward(inner, outer)
 	}
 }
 
 // forward copies bytes in one direction and propagates the close.
-func (p *passage) carry(from, to net.Conn) {
+func (p *firewallConn) forward(from, to net.Conn) {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buf)
 		p.mu.Lock()
-		forgotten := p.forgotten
+		blackholed := p.blackholed
 		p.mu.Unlock()
 		switch {
-		case forgotten && err == nil:
+		case blackholed && err == nil:
 			continue
-		case forgotten:
+		case blackholed:
 			return // the other end is not notified
 		case err != nil:
 			if !errors.Is(err, io.EOF) {
@@ -100,12 +100,12 @@ func (p *passage) carry(from, to net.Conn) {
 }
 
 // blackhole silently drops all traffic on the existing connections. New connections still work.
-func (f *firewall) forget() {
+func (f *firewall) blackhole() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range f.open {
 		p.mu.Lock()
-		p.forgotten = true
+		p.blackholed = true
 		p.mu.Unlock()
 	}
 }
@@ -124,35 +124,35 @@ func behindFirewall(t *testing.T, h *process, address string) *firewall {
 func TestHalfOpenConnections(t *testing.T) {
 	takesLong(t)
 	arb := newArbitrator(t)
-	outer := programs.Local(programs.FreePort(t))
+	outer := programs.LocalAddr(programs.FreePort(t))
 	a := newHost(t, "", outer)
 	b := newHost(t, a.Peer, outer)
 	witness := newFirewall(t, outer, arb.Peer)
 	hosts := []*firewall{behindFirewall(t, a, "127.0.0.4"), behindFirewall(t, b, "127.0.0.5")}
-	forget := func() {
+	blackholeHosts := func() {
 		for _, w := range hosts {
-			w.forget()
+			w.blackhole()
 		}
 	}
 	arb.Start()
-	serving(t, a.Start())
+	awaitServing(t, a.Start())
 	b.Start()
 	c := dial(t, a, b)
 	query(t, c, "CREATE DNODE '"+b.Peer+"'")
-	await(t, "the second host has a replica of the metadata", func() bool { return only(t, c, "SHOW MNODES", "role", "master", "slave") })
+	await(t, "the second host has a replica of the metadata", func() bool { return columnHasOnly(t, c, "SHOW MNODES", "role", "master", "slave") })
 	query(t, c, "CREATE DATABASE d REPLICA 2")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	whole(t, c)
+	awaitInSync(t, c)
 
-	witness.forget()
-	forget()
-	put(t, c, 0, 10)
-	whole(t, c)
+	witness.blackhole()
+	blackholeHosts()
+	insertRows(t, c, 0, 10)
+	awaitInSync(t, c)
 
-	forget()
-	a.End(syscall.SIGKILL) // usually the master
-	put(t, c, 10, 20)
+	blackholeHosts()
+	a.StopWith(syscall.SIGKILL) // usually the master
+	insertRows(t, c, 10, 20)
 	a.Start()
-	whole(t, c)
-	sameDigests(t, c, a, b, 20)
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, 20)
 }

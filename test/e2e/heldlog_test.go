@@ -8,10 +8,10 @@ import (
 
 // TestPipeShipsDropsAfterWALTruncation checks that drops and rows reach the sink although the WAL
 // was truncated at a lowered WAL_RETENTION_SIZE, and that grants are removed with their tables.
-func TestDropsBeyondTheBudgetOfAPipe(t *testing.T) {
+func TestPipeShipsDropsAfterWALTruncation(t *testing.T) {
 	t.Parallel()
-	a, source := single(t)
-	b, sink := single(t)
+	a, source := startSingle(t)
+	b, sink := startSingle(t)
 	run := func(statements ...string) {
 		t.Helper()
 		for _, s := range statements {
@@ -20,8 +20,8 @@ func TestDropsBeyondTheBudgetOfAPipe(t *testing.T) {
 	}
 	arrive := func(from, to int) {
 		t.Helper()
-		put(t, source, from, to)
-		await(t, "the rows arrive", func() bool { return only(t, sink, "SELECT COUNT(*) AS n FROM d.t", "n", fmt.Sprint(to)) })
+		insertRows(t, source, from, to)
+		await(t, "the rows arrive", func() bool { return columnHasOnly(t, sink, "SELECT COUNT(*) AS n FROM d.t", "n", fmt.Sprint(to)) })
 	}
 	const columns = " (ts TIMESTAMP, n BIGINT)"
 	run("CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.gone"+columns, "CREATE TABLE d.anew"+columns, "CREATE STABLE d.s"+columns+" TAGS (k INT)",
@@ -33,9 +33,9 @@ func TestDropsBeyondTheBudgetOfAPipe(t *testing.T) {
 	}
 
 	run("STOP PIPE p", "DROP TABLE d.gone, d.anew", "CREATE TABLE d.anew"+columns, "DROP STABLE d.s", "ALTER DATABASE d WAL_RETENTION_SIZE 1")
-	await(t, "the pipe has stopped", func() bool { return only(t, source, "SHOW PIPES", "status", "PAUSED") })
-	put(t, source, 1, 50)
-	await(t, "the WAL is truncated at its retention limit", func() bool { return a.Says("retained for pipes was truncated") > 0 })
+	await(t, "the pipe has stopped", func() bool { return columnHasOnly(t, source, "SHOW PIPES", "status", "PAUSED") })
+	insertRows(t, source, 1, 50)
+	await(t, "the WAL is truncated at its retention limit", func() bool { return a.CountLog("retained for pipes was truncated") > 0 })
 	run("START PIPE p")
 	arrive(50, 51)
 	await(t, "the grants on dropped tables are removed", func() bool {

@@ -16,9 +16,9 @@ import (
 
 // startWithThreeDays starts a host with one vgroup. For N from 1 to 3, the table pN has a row on
 // January N, 2026.
-func threeDays(t *testing.T) (*process, *client.Client) {
+func startWithThreeDays(t *testing.T) (*process, *client.Client) {
 	t.Helper()
-	h, c := single(t)
+	h, c := startSingle(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500")
 	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
 	for n := 1; n <= 3; n++ {
@@ -47,17 +47,17 @@ func sharedDays(a, b string) (days []int) {
 // modify the base. It must be restorable after all earlier backups are deleted.
 func TestIncrementalBackup(t *testing.T) {
 	t.Parallel()
-	h, c := threeDays(t)
-	dirs, wants := []string{t.TempDir()}, []map[string][][]any{contents(t, c, "d")}
-	must(t, "backup", "-h", h.HTTP, dirs[0])
+	h, c := startWithThreeDays(t)
+	dirs, wants := []string{t.TempDir()}, []map[string][][]any{dumpRows(t, c, "d")}
+	mustRunTnode(t, "backup", "-h", h.HTTP, dirs[0])
 	next := func(what string, shared ...int) {
 		t.Helper()
 		base, dir := dirs[len(dirs)-1], t.TempDir()
-		must(t, "backup", "-h", h.HTTP, "--base", base, dir)
+		mustRunTnode(t, "backup", "-h", h.HTTP, "--base", base, dir)
 		if got := sharedDays(base, dir); !slices.Equal(got, shared) {
 			t.Errorf("%s: days %v are shared, want %v", what, got, shared)
 		}
-		dirs, wants = append(dirs, dir), append(wants, contents(t, c, "d"))
+		dirs, wants = append(dirs, dir), append(wants, dumpRows(t, c, "d"))
 	}
 	query(t, c, "INSERT INTO d.p1 VALUES ('2026-01-01T12:00:00Z', 2, 'again') ('2026-01-04T00:00:00Z', 3, 'new')")
 	next("an overwritten row and a new day", 2, 3)
@@ -66,12 +66,12 @@ func TestIncrementalBackup(t *testing.T) {
 	next("tables dropped and recreated", 1, 4)
 	query(t, c, "UNDROP TABLE d.p3")
 	next("an undropped table", 1, 2, 4)
-	must(t, "restore", "-h", h.HTTP, "--merge", dirs[0])
+	mustRunTnode(t, "restore", "-h", h.HTTP, "--merge", dirs[0])
 	next("restored rows", 1, 3, 4) // p1 has a newer row, and p3 has the identical row
 	for i, dir := range dirs {
 		as := fmt.Sprint("e", i)
-		must(t, "restore", "-h", h.HTTP, "--as", as, dir)
-		equal(t, as, contents(t, c, as), wants[i])
+		mustRunTnode(t, "restore", "-h", h.HTTP, "--as", as, dir)
+		checkSameRows(t, as, dumpRows(t, c, as), wants[i])
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +82,7 @@ func TestIncrementalBackup(t *testing.T) {
 // only old backups of its own series, and only after the new one is complete.
 func TestBackupSeries(t *testing.T) {
 	t.Parallel()
-	h, _ := threeDays(t)
+	h, _ := startWithThreeDays(t)
 	dir := t.TempDir()
 	nightly := []string{"backup", "-h", h.HTTP, "--keep", "2", dir}
 	series := func() []string {
@@ -90,24 +90,24 @@ func TestBackupSeries(t *testing.T) {
 		return names
 	}
 	byHand := filepath.Join(dir, "2020-01-01")
-	must(t, "backup", "-h", h.HTTP, byHand)
-	must(t, nightly...)
-	damage(t, dayFile(series()[0], 2))
-	fails(t, "2026-01-02", "backup", "verify", dir)
-	if out := must(t, nightly...); !strings.Contains(out, "verify the older") {
+	mustRunTnode(t, "backup", "-h", h.HTTP, byHand)
+	mustRunTnode(t, nightly...)
+	corruptFile(t, dayFile(series()[0], 2))
+	checkTnodeFails(t, "2026-01-02", "backup", "verify", dir)
+	if out := mustRunTnode(t, nightly...); !strings.Contains(out, "verify the older") {
 		t.Errorf("the corruption was not reported: %s", out)
 	}
-	fails(t, "typo", "backup", "-h", h.HTTP, "--keep", "1", "-d", "typo", dir)
+	checkTnodeFails(t, "typo", "backup", "-h", h.HTTP, "--keep", "1", "-d", "typo", dir)
 	two := series()
 	if len(two) != 2 || !slices.Equal(sharedDays(two[0], two[1]), []int{1, 3}) {
 		t.Fatalf("got %v, want two backups that share the intact days", two)
 	}
-	must(t, nightly...)
+	mustRunTnode(t, nightly...)
 	if now := series(); len(now) != 2 || now[0] != two[1] {
 		t.Errorf("after %v there are %v", two, now)
 	}
-	must(t, "backup", "verify", dir)
-	must(t, "backup", "verify", byHand)
+	mustRunTnode(t, "backup", "verify", dir)
+	mustRunTnode(t, "backup", "verify", byHand)
 
 	other, err := os.Open(dir)
 	if err != nil {
@@ -117,19 +117,19 @@ func TestBackupSeries(t *testing.T) {
 	if err := syscall.Flock(int(other.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
-	fails(t, "another tnode backup", nightly...)
+	checkTnodeFails(t, "another tnode backup", nightly...)
 }
 
 // TestBackupAsStream writes a backup to standard output and restores it from standard input on
 // another cluster.
 func TestBackupAsStream(t *testing.T) {
 	t.Parallel()
-	h, c := threeDays(t)
+	h, c := startWithThreeDays(t)
 	stream, err := exec.Command(programs.Path("tnode"), "backup", "-h", h.HTTP, "-").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	other, there := single(t)
+	other, there := startSingle(t)
 	code, out := programs.Run(t, string(stream[:len(stream)-1]), "tnode", "restore", "-h", other.HTTP, "-")
 	if code != 1 || !strings.Contains(out, "backup is truncated") || !strings.Contains(out, "stopped after 3 rows") {
 		t.Errorf("truncated stream: exit code %d: %s", code, out)
@@ -137,5 +137,5 @@ func TestBackupAsStream(t *testing.T) {
 	if code, out := programs.Run(t, string(stream), "tnode", "restore", "-h", other.HTTP, "--merge", "-"); code != 0 {
 		t.Fatalf("exit code %d: %s", code, out)
 	}
-	equal(t, "elsewhere", contents(t, there, "d"), contents(t, c, "d"))
+	checkSameRows(t, "elsewhere", dumpRows(t, there, "d"), dumpRows(t, c, "d"))
 }

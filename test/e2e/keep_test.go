@@ -10,7 +10,7 @@ import (
 // vgroups and to a restored backup. A longer KEEP reveals the rows that a shorter one has hidden.
 func TestKeep(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	rows := func(db string) int64 {
 		n, _ := query(t, c, "SELECT COUNT(*) FROM "+db+".t").Int(0, 0)
 		return n
@@ -28,13 +28,13 @@ func TestKeep(t *testing.T) {
 	} {
 		query(t, c, statement)
 	}
-	refusedWith(t, c, "CREATE DATABASE months KEEP 6m", 0x2619, "6 minutes")
-	refusedWith(t, c, "ALTER DATABASE d KEEP 6m", 0x0382, "6 minutes")
+	checkRejected(t, c, "CREATE DATABASE months KEEP 6m", 0x2619, "6 minutes")
+	checkRejected(t, c, "ALTER DATABASE d KEEP 6m", 0x0382, "6 minutes")
 	await(t, "two vgroups serve", func() bool { return slices.Contains(column(t, query(t, c, "SHOW CLUSTER DATABASES"), "vgroups"), "2") })
-	refusedWith(t, c, "INSERT INTO d.t VALUES (NOW - 8d, 2)", 0x060B, "out of range")
+	checkRejected(t, c, "INSERT INTO d.t VALUES (NOW - 8d, 2)", 0x060B, "out of range")
 	dir := filepath.Join(t.TempDir(), "b")
-	must(t, "backup", "-h", h.HTTP, "-d", "d", dir)
-	must(t, "restore", "-h", h.HTTP, "-d", "d", "--as", "e", dir)
+	mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "d", dir)
+	mustRunTnode(t, "restore", "-h", h.HTTP, "-d", "d", "--as", "e", dir)
 	if got, want := column(t, query(t, c, "SHOW CLUSTER DATABASES"), "keep"), []string{"10m,10m,10m", "7d,7d,7d", "7d,7d,7d"}; !slices.Equal(got, want) {
 		t.Errorf("got KEEP %v, want %v", got, want)
 	}

@@ -14,24 +14,24 @@ import (
 
 // TestSnapshotAfterLongAbsence keeps a host offline for longer than the WAL is retained, and kills
 // it again during the snapshot transfer. It must catch up and then serve without the other host.
-func TestCopyAfterALongAbsence(t *testing.T) {
+func TestSnapshotAfterLongAbsence(t *testing.T) {
 	takesLong(t)
-	_, a, b, c := forgetful(t)
-	load := newNoisy(t, c)
-	whole(t, c)
-	b.End(syscall.SIGKILL)
-	load.outrun(t)
+	_, a, b, c := startPairWithShortWAL(t)
+	load := newRandomWriter(t, c)
+	awaitInSync(t, c)
+	b.StopWith(syscall.SIGKILL)
+	load.writeUntilCompacted(t)
 	b.Start()
-	await(t, "the snapshot download starts", func() bool { return b.Says("snapshot download started") > 0 })
-	b.End(syscall.SIGKILL)
+	await(t, "the snapshot download starts", func() bool { return b.CountLog("snapshot download started") > 0 })
+	b.StopWith(syscall.SIGKILL)
 	load.write(t)
 	b.Start()
-	await(t, "the snapshot is installed", func() bool { return b.Says("snapshot installed") > 0 })
+	await(t, "the snapshot is installed", func() bool { return b.CountLog("snapshot installed") > 0 })
 	load.write(t)
-	whole(t, c)
-	sameDigests(t, c, a, b, uint64(load.written))
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, uint64(load.written))
 
-	a.End(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
 	load.write(t)
 	rows := query(t, c, "SELECT COUNT(*), SUM(n) FROM d.t")
 	if n, _ := rows.Int(0, 0); n != int64(load.written) {
@@ -44,13 +44,13 @@ func TestCopyAfterALongAbsence(t *testing.T) {
 // nothing can be committed until the snapshot is installed.
 func TestBothReturnAfterALongAbsence(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := forgetful(t)
-	load := newNoisy(t, c)
-	whole(t, c)
-	b.End(syscall.SIGKILL)
-	load.outrun(t)
+	arb, a, b, c := startPairWithShortWAL(t)
+	load := newRandomWriter(t, c)
+	awaitInSync(t, c)
+	b.StopWith(syscall.SIGKILL)
+	load.writeUntilCompacted(t)
 	for _, p := range []*process{a, arb} {
-		p.End(syscall.SIGKILL)
+		p.StopWith(syscall.SIGKILL)
 	}
 	a.Start()
 	b.Start()
@@ -63,23 +63,23 @@ func TestBothReturnAfterALongAbsence(t *testing.T) {
 		return n == int64(load.written)
 	})
 	load.write(t)
-	sameDigests(t, c, a, b, uint64(load.written))
+	checkSameDigests(t, c, a, b, uint64(load.written))
 }
 
 // TestAbsenceBeforeFirstCheckpoint stops a host cleanly before its WAL has recorded a checkpoint.
 // The host needs a snapshot when it returns. Once the cluster reports that it is in sync, it must
 // be able to serve without the other host.
-func TestAbsenceSinceTheFirstMoments(t *testing.T) {
+func TestAbsenceBeforeFirstCheckpoint(t *testing.T) {
 	takesLong(t)
-	_, a, b, c := forgetful(t)
-	load := newNoisy(t, c)
-	b.End(syscall.SIGTERM)
-	load.outrun(t)
-	a.End(syscall.SIGTERM) // the restart discards its record of the other host's progress
+	_, a, b, c := startPairWithShortWAL(t)
+	load := newRandomWriter(t, c)
+	b.StopWith(syscall.SIGTERM)
+	load.writeUntilCompacted(t)
+	a.StopWith(syscall.SIGTERM) // the restart discards its record of the other host's progress
 	a.Start()
 	b.Start()
-	whole(t, c)
-	a.End(syscall.SIGKILL)
+	awaitInSync(t, c)
+	a.StopWith(syscall.SIGKILL)
 	load.write(t)
 	rows := query(t, c, "SELECT COUNT(*) FROM d.t")
 	if n, _ := rows.Int(0, 0); n != int64(load.written) {
@@ -88,38 +88,38 @@ func TestAbsenceSinceTheFirstMoments(t *testing.T) {
 }
 
 // startPairWithShortWAL starts a pair that retains very little WAL for an offline host.
-func forgetful(t *testing.T) (arb, a, b *process, c *client.Client) {
+func startPairWithShortWAL(t *testing.T) (arb, a, b *process, c *client.Client) {
 	t.Helper()
-	return pair(t, "walKeepForReplica 64KiB")
+	return startPair(t, "walKeepForReplica 64KiB")
 }
 
 // randomWriter writes rows that take up WAL space to d.t, and counts them.
-type noisy struct {
+type randomWriter struct {
 	client  *client.Client
 	written int
 }
 
 // newRandomWriter creates the table d.t and returns a writer for it.
-func newNoisy(t *testing.T, c *client.Client) *noisy {
+func newRandomWriter(t *testing.T, c *client.Client) *randomWriter {
 	t.Helper()
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT, s VARCHAR(1000))")
-	return &noisy{client: c}
+	return &randomWriter{client: c}
 }
 
-func (l *noisy) write(t *testing.T) {
+func (l *randomWriter) write(t *testing.T) {
 	t.Helper()
 	var rows strings.Builder
 	for range 200 {
 		l.written++
-		fmt.Fprintf(&rows, " (%d, %d, '%s')", 1_700_000_000_000+int64(l.written), l.written, noise(200))
+		fmt.Fprintf(&rows, " (%d, %d, '%s')", 1_700_000_000_000+int64(l.written), l.written, randomText(200))
 	}
 	query(t, l.client, "INSERT INTO d.t VALUES"+rows.String())
 }
 
 // writeUntilCompacted writes until the WAL entries that an offline host needs are gone. Entries
 // beyond walKeepForReplica are removed within two checkpoints.
-func (l *noisy) outrun(t *testing.T) {
+func (l *randomWriter) writeUntilCompacted(t *testing.T) {
 	t.Helper()
 	for end := time.Now().Add(12 * time.Second); time.Now().Before(end); {
 		l.write(t)
@@ -127,7 +127,7 @@ func (l *noisy) outrun(t *testing.T) {
 }
 
 // randomText returns n random letters, which compress poorly.
-func noise(n int) string {
+func randomText(n int) string {
 	b := make([]byte, n)
 	for i := range b {
 		b[i] = byte('a' + rand.IntN(26))

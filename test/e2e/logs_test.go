@@ -12,7 +12,7 @@ import (
 )
 
 // fullPipe returns both ends of a pipe whose buffer is full.
-func stuckPipe(t *testing.T) (reader, writer *os.File) {
+func fullPipe(t *testing.T) (reader, writer *os.File) {
 	t.Helper()
 	var fds [2]int
 	if err := syscall.Pipe2(fds[:], syscall.O_CLOEXEC); err != nil {
@@ -44,17 +44,17 @@ func stuckPipe(t *testing.T) (reader, writer *os.File) {
 // TestBlockedStderr sends the output of the programs to a full pipe that is never read, as when
 // journald or a container runtime hangs. They must still serve, fail over, stop on request and
 // write their logs to logDir.
-func TestNobodyReadsStandardError(t *testing.T) {
+func TestBlockedStderr(t *testing.T) {
 	t.Parallel()
-	_, writer := stuckPipe(t)
+	_, writer := fullPipe(t)
 	arb := newArbitrator(t).StartWith(writer)
 	a := newHost(t, "", arb.Peer).StartWith(writer)
 	b := newHost(t, a.Peer, arb.Peer).StartWith(writer)
-	client := joined(t, a, b)
+	client := joinHosts(t, a, b)
 	query(t, client, "CREATE DATABASE d REPLICA 2")
 	query(t, client, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	await(t, "the pair is in sync", func() bool { return only(t, client, "SHOW VGROUPS", "mode", "sync") })
-	a.End(syscall.SIGKILL)
+	await(t, "the pair is in sync", func() bool { return columnHasOnly(t, client, "SHOW VGROUPS", "mode", "sync") })
+	a.StopWith(syscall.SIGKILL)
 	query(t, client, "INSERT INTO d.t VALUES (1700000000000, 1)")
 	b.Stop()
 	arb.Stop()
@@ -65,13 +65,13 @@ func TestNobodyReadsStandardError(t *testing.T) {
 }
 
 // TestBrokenStderrPipe checks that a broken pipe terminates neither program.
-func TestReaderOfStandardErrorIsDead(t *testing.T) {
+func TestBrokenStderrPipe(t *testing.T) {
 	t.Parallel()
-	reader, writer := stuckPipe(t)
+	reader, writer := fullPipe(t)
 	reader.Close()
 	arb := newArbitrator(t).StartWith(writer)
 	h := newHost(t, "", arb.Peer).StartWith(writer)
-	serving(t, h)
+	awaitServing(t, h)
 	h.Stop()
 	arb.Stop()
 }
@@ -85,7 +85,7 @@ func TestStartWithoutLogDir(t *testing.T) {
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), syscall.Mkfifo(path, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	serving(t, h.Start())
+	awaitServing(t, h.Start())
 	if out, err := os.ReadFile(h.Log); err != nil || !strings.Contains(string(out), "logDir disk is unresponsive") {
 		t.Errorf("standard error does not report the unresponsive logDir: %v\n%s", err, out)
 	}
@@ -94,16 +94,16 @@ func TestStartWithoutLogDir(t *testing.T) {
 
 // TestExitWithBlockedStderr checks that a program that cannot start exits with code 1 even if it
 // cannot write the error message.
-func TestExitWithoutStandardError(t *testing.T) {
+func TestExitWithBlockedStderr(t *testing.T) {
 	t.Parallel()
-	_, writer := stuckPipe(t)
+	_, writer := fullPipe(t)
 	h, arb := newHost(t, "", ""), newArbitrator(t)
 	defer occupy(t, "tcp", portOf(t, h, "httpPort"))()
 	defer occupy(t, "tcp", arb.Peer)()
 	for _, p := range []*process{h, arb} {
 		p.StartWith(writer)
 		late := time.AfterFunc(30*time.Second, func() { _ = p.Cmd.Process.Kill() })
-		if code := p.End(syscall.Signal(0)); code != 1 {
+		if code := p.StopWith(syscall.Signal(0)); code != 1 {
 			t.Errorf("%s ended with exit code %d, want 1", p.Name, code)
 		}
 		late.Stop()

@@ -9,7 +9,7 @@ import (
 
 // TestRestartWithoutCachedView restarts a host that has no mnode replica without its cached view.
 // This happens if the host is killed just after joining.
-func TestMemberLosesItsView(t *testing.T) {
+func TestRestartWithoutCachedView(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "", "")
 	b := newHost(t, a.Peer, "")
@@ -17,19 +17,19 @@ func TestMemberLosesItsView(t *testing.T) {
 		h.Configure("numOfMnodes 1")
 		h.Start()
 	}
-	serving(t, a)
+	awaitServing(t, a)
 	query(t, dial(t, a), "CREATE DNODE '"+b.Peer+"'")
-	serving(t, b)
+	awaitServing(t, b)
 	view := filepath.Join(b.Dir, "data", "view")
 	await(t, "the view is cached", func() bool { _, err := os.Stat(view); return err == nil })
-	b.End(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
 	if err := os.Remove(view); err != nil {
 		t.Fatal(err)
 	}
 	b.Start()
-	serving(t, b)
-	await(t, "both hosts are ready", func() bool { return only(t, dial(t, b), "SHOW DNODES", "status", "ready") })
-	if a.Says("key mismatch")+b.Says("key mismatch") > 0 {
+	awaitServing(t, b)
+	await(t, "both hosts are ready", func() bool { return columnHasOnly(t, dial(t, b), "SHOW DNODES", "status", "ready") })
+	if a.CountLog("key mismatch")+b.CountLog("key mismatch") > 0 {
 		t.Error("the hosts gossiped with different keys")
 	}
 }

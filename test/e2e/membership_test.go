@@ -12,7 +12,7 @@ import (
 )
 
 // changeAddress gives a data host another IP address and keeps its ports.
-func move(t *testing.T, p *process, address string) {
+func changeAddress(t *testing.T, p *process, address string) {
 	t.Helper()
 	p.Configure("fqdn "+address, "bind "+address)
 	p.Peer = strings.Replace(p.Peer, "127.0.0.1", address, 1)
@@ -20,9 +20,9 @@ func move(t *testing.T, p *process, address string) {
 }
 
 // offlineReason returns the offline reason of a dnode, or "" if the dnode is not offline.
-func offline(t *testing.T, c *client.Client, dnode string) string {
+func offlineReason(t *testing.T, c *client.Client, dnode string) string {
 	t.Helper()
-	if status, why := reason(t, c, dnode); status == "offline" {
+	if status, why := dnodeStatus(t, c, dnode); status == "offline" {
 		return why
 	}
 	return ""
@@ -30,7 +30,7 @@ func offline(t *testing.T, c *client.Client, dnode string) string {
 
 // awaitEndPoints waits until SHOW DNODES lists the given end points. The mnode master records a new
 // end point within statusInterval.
-func shownAt(t *testing.T, c *client.Client, endPoints ...string) {
+func awaitEndPoints(t *testing.T, c *client.Client, endPoints ...string) {
 	t.Helper()
 	await(t, fmt.Sprintf("SHOW DNODES lists the end points %v", endPoints), func() bool {
 		rows, err := c.Query(context.Background(), "SHOW DNODES")
@@ -42,32 +42,32 @@ func shownAt(t *testing.T, c *client.Client, endPoints ...string) {
 // addresses are then wrong, so the hosts must find each other through the new firstEp and secondEp.
 func TestBothHostsMove(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := pairWithTable(t)
-	put(t, c, 0, 10)
-	whole(t, c)
-	b.End(syscall.SIGTERM)
-	a.End(syscall.SIGTERM)
-	move(t, a, "127.0.0.2")
-	move(t, b, "127.0.0.3")
+	arb, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 10)
+	awaitInSync(t, c)
+	b.StopWith(syscall.SIGTERM)
+	a.StopWith(syscall.SIGTERM)
+	changeAddress(t, a, "127.0.0.2")
+	changeAddress(t, b, "127.0.0.3")
 	for _, h := range []*process{a, b} {
 		h.Configure("firstEp "+a.Peer, "secondEp "+b.Peer)
 		h.Start()
 	}
 	moved := dial(t, a, b)
-	whole(t, moved)
-	shownAt(t, moved, a.Peer, b.Peer, arb.Peer)
-	put(t, moved, 10, 20)
-	sameDigests(t, moved, a, b, 20)
+	awaitInSync(t, moved)
+	awaitEndPoints(t, moved, a.Peer, b.Peer, arb.Peer)
+	insertRows(t, moved, 10, 20)
+	checkSameDigests(t, moved, a, b, 20)
 
 	// The new addresses are persisted, so firstEp and secondEp are no longer needed.
-	a.End(syscall.SIGKILL)
-	b.End(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
 	for _, h := range []*process{a, b} {
 		h.Configure("firstEp 127.0.0.9", "secondEp 127.0.0.8")
 		h.Start()
 	}
-	whole(t, moved)
-	if got := rowsOf(t, moved); got != 20 {
+	awaitInSync(t, moved)
+	if got := countRows(t, moved); got != 20 {
 		t.Errorf("%d rows, 20 were acknowledged", got)
 	}
 }
@@ -76,67 +76,67 @@ func TestBothHostsMove(t *testing.T) {
 // unchanged. The hosts must find each other through the arbitrator, which has not moved.
 func TestBothHostsMoveUnannounced(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := pairWithTable(t)
-	put(t, c, 0, 10)
-	whole(t, c)
-	b.End(syscall.SIGTERM)
-	a.End(syscall.SIGTERM)
-	move(t, a, "127.0.0.6")
-	move(t, b, "127.0.0.7")
+	arb, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 10)
+	awaitInSync(t, c)
+	b.StopWith(syscall.SIGTERM)
+	a.StopWith(syscall.SIGTERM)
+	changeAddress(t, a, "127.0.0.6")
+	changeAddress(t, b, "127.0.0.7")
 	a.Start()
 	b.Start()
 	moved := dial(t, a, b)
-	whole(t, moved)
-	put(t, moved, 10, 20)
-	sameDigests(t, moved, a, b, 20)
-	shownAt(t, moved, a.Peer, b.Peer, arb.Peer)
+	awaitInSync(t, moved)
+	insertRows(t, moved, 10, 20)
+	checkSameDigests(t, moved, a, b, 20)
+	awaitEndPoints(t, moved, a.Peer, b.Peer, arb.Peer)
 }
 
 // TestGossipDetectsOfflineHost checks that a dead or frozen host is shown as offline before its
 // reports time out, with a distinct reason for each case, and as ready once it recovers (A26).
-func TestOfflineByHint(t *testing.T) {
-	_, a, b, c := pair(t)
+func TestGossipDetectsOfflineHost(t *testing.T) {
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	onA := dial(t, a)
 	await(t, "gossip has found both", func() bool {
-		return a.Says("msg=gossip host=2 state=alive") == 1 && b.Says("msg=gossip host=1 state=alive") == 1
+		return a.CountLog("msg=gossip host=2 state=alive") == 1 && b.CountLog("msg=gossip host=1 state=alive") == 1
 	})
-	b.End(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
 	await(t, "the other host reports that the process has exited", func() bool {
-		return offline(t, onA, "2") == "its process has exited"
+		return offlineReason(t, onA, "2") == "its process has exited"
 	})
 	b.Start()
-	whole(t, c)
-	frozen(t, b, func() {
+	awaitInSync(t, c)
+	whileFrozen(t, b, func() {
 		await(t, "the other host reports that it is unreachable", func() bool {
-			return offline(t, onA, "2") == "it is unreachable"
+			return offlineReason(t, onA, "2") == "it is unreachable"
 		})
 	})
-	whole(t, c)
+	awaitInSync(t, c)
 }
 
 // TestGossipKeyMismatch checks that hosts with different gossip keys log the mismatch once and
 // still form a cluster. Gossip must work again once the keys are equal.
-func TestGossipOfTwoKeys(t *testing.T) {
+func TestGossipKeyMismatch(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	key := strings.Repeat("5e", 32)
 	restart := func(h *process, lines ...string) {
-		h.End(syscall.SIGTERM)
+		h.StopWith(syscall.SIGTERM)
 		h.Configure(lines...)
 		h.Start()
-		whole(t, c)
+		awaitInSync(t, c)
 	}
 	const words = "gossip: key mismatch"
 	restart(b, "gossipKey "+key)
-	await(t, "both hosts log the key mismatch", func() bool { return a.Says(words) == 1 && b.Says(words) == 1 })
+	await(t, "both hosts log the key mismatch", func() bool { return a.CountLog(words) == 1 && b.CountLog(words) == 1 })
 	restart(a, "gossipKey "+key)
 	await(t, "gossip works again", func() bool {
-		return a.Says("msg=gossip host=2 state=alive") >= 1 && b.Says("msg=gossip host=1 state=alive") >= 1
+		return a.CountLog("msg=gossip host=2 state=alive") >= 1 && b.CountLog("msg=gossip host=1 state=alive") >= 1
 	})
 	for _, h := range []*process{a, b} {
-		if h.Says(key) > 0 {
+		if h.CountLog(key) > 0 {
 			t.Errorf("the log of %s holds the key", h.Peer)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // hostWithCopiedConfig returns a host that binds its own address but has the fqdn and ports of p.
-func copied(t *testing.T, p *process, address string) *process {
+func hostWithCopiedConfig(t *testing.T, p *process, address string) *process {
 	t.Helper()
 	other := newHost(t, p.Peer, "")
 	_, port, _ := strings.Cut(p.Peer, ":")
@@ -22,22 +22,22 @@ func copied(t *testing.T, p *process, address string) *process {
 // the host whose name it uses.
 func TestCopiedConfiguration(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pairWithTable(t)
-	put(t, c, 0, 5)
+	_, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 5)
 	for dnode, h := range map[string]*process{"1": a, "2": b} {
-		third := copied(t, h, "127.0.0.9").Start()
+		third := hostWithCopiedConfig(t, h, "127.0.0.9").Start()
 		await(t, "the third host reports the mistake", func() bool {
 			_, out := statusOf(t, third)
 			return strings.Contains(strings.Join(strings.Fields(out), " "), "set fqdn here to this machine's own name")
 		})
-		if third.Says("RESTORE DNODE") > 0 {
+		if third.CountLog("RESTORE DNODE") > 0 {
 			t.Error("the third host advises RESTORE DNODE")
 		}
-		refusedWith(t, c, "RESTORE DNODE "+dnode, 0x03D3, "nothing to restore")
-		whole(t, c)
-		third.End(syscall.SIGTERM)
+		checkRejected(t, c, "RESTORE DNODE "+dnode, 0x03D3, "nothing to restore")
+		awaitInSync(t, c)
+		third.StopWith(syscall.SIGTERM)
 	}
-	sameDigests(t, c, a, b, 5)
+	checkSameDigests(t, c, a, b, 5)
 }
 
 // TestTwoClusters lets each of two hosts bootstrap its own cluster. The host whose configuration
@@ -45,16 +45,16 @@ func TestCopiedConfiguration(t *testing.T) {
 // notice.
 func TestTwoClusters(t *testing.T) {
 	t.Parallel()
-	a, onA := single(t)
-	b, onB := single(t)
-	b.End(syscall.SIGTERM)
+	a, onA := startSingle(t)
+	b, onB := startSingle(t)
+	b.StopWith(syscall.SIGTERM)
 	b.Configure("secondEp " + a.Peer)
 	b.Start()
 	await(t, "both hosts raise an alarm", func() bool {
-		return strings.Contains(raised(t, onA), "UNVERIFIED_CLAIM dnode 1") && strings.Contains(raised(t, onB), "TWO_CLUSTERS "+a.Peer)
+		return strings.Contains(activeAlarms(t, onA), "UNVERIFIED_CLAIM dnode 1") && strings.Contains(activeAlarms(t, onB), "TWO_CLUSTERS "+a.Peer)
 	})
 	awaitCell(t, onA, "SHOW ALARMS", "next_step", "run tnode status there")
-	if a.Says("a caller at 127.0.0.1 claims") == 0 || strings.Contains(raised(t, onA), "TWO_CLUSTERS") {
-		t.Errorf("the contacted host has %s, want a notice with the caller's address", raised(t, onA))
+	if a.CountLog("a caller at 127.0.0.1 claims") == 0 || strings.Contains(activeAlarms(t, onA), "TWO_CLUSTERS") {
+		t.Errorf("the contacted host has %s, want a notice with the caller's address", activeAlarms(t, onA))
 	}
 }

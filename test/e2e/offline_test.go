@@ -34,11 +34,11 @@ func TestOfflineReasons(t *testing.T) {
 	const typo = "no..where" // malformed, so no name server is asked
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()
-	misfit := newHost(t, a.Peer, "127.0.0.1:1", "offlineThreshold 60").Start()
-	founder, onFounder := single(t)
-	serving(t, a)
+	misconfigured := newHost(t, a.Peer, "127.0.0.1:1", "offlineThreshold 60").Start()
+	founder, onFounder := startSingle(t)
+	awaitServing(t, a)
 	c := dial(t, a)
-	for _, endPoint := range []string{misfit.Peer, founder.Peer, typo + ":6030"} {
+	for _, endPoint := range []string{misconfigured.Peer, founder.Peer, typo + ":6030"} {
 		query(t, c, "CREATE DNODE '"+endPoint+"'"+mnode.ProofClause(endPoint, id.UUID{1}))
 	}
 	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), offlineThreshold '60' (master: '864000')"
@@ -50,7 +50,7 @@ func TestOfflineReasons(t *testing.T) {
 		awaitCell(t, c, "SHOW DNODES", "offline reason", why)
 		awaitCell(t, c, "SHOW ALARMS", "next_step", advice...)
 	}
-	if got := raised(t, onFounder); strings.Contains(got, "TWO_CLUSTERS") || strings.Contains(got, "UNVERIFIED_CLAIM") {
+	if got := activeAlarms(t, onFounder); strings.Contains(got, "TWO_CLUSTERS") || strings.Contains(got, "UNVERIFIED_CLAIM") {
 		t.Errorf("the other cluster has %s for a mistake that was made here", got)
 	}
 
@@ -58,14 +58,14 @@ func TestOfflineReasons(t *testing.T) {
 	wipe(t, founder)
 	founder.Configure("firstEp "+a.Peer, "arbitrator "+arb.Peer)
 	founder.Start()
-	await(t, "the host joins after following the advice", func() bool { return member(t, c, "3") })
+	await(t, "the host joins after following the advice", func() bool { return isDnodeReady(t, c, "3") })
 }
 
 // TestArbitratorOnlyWhenEven checks that hosts connect to the arbitrator only while a group has an
 // even number of replicas (A39), and that its row in SHOW DNODES reflects its state (A40).
 func TestArbitratorOnlyWhenEven(t *testing.T) {
 	t.Parallel()
-	cl := gather(t, 3)
+	cl := startCluster(t, 3)
 	connected := func(want int) func() bool {
 		return func() bool {
 			st, err := cl.arb.ArbitratorStatus()
@@ -87,17 +87,17 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 
 	query(t, cl.c, "CREATE DATABASE two REPLICA 2 VGROUPS 1")
 	await(t, "all hosts are connected", connected(3))
-	await(t, "it is ready", func() bool { return member(t, cl.c, "0") })
+	await(t, "it is ready", func() bool { return isDnodeReady(t, cl.c, "0") })
 	rows := query(t, cl.c, "SHOW DNODES")
 	for name, want := range map[string]string{"id": "0", "end_point": cl.arb.Peer, "vnodes": "0", "cores": "0", "role": "arb"} {
 		if got := column(t, rows, name)[3]; got != want {
 			t.Errorf("%s of the last row: got %s, want %s", name, got, want)
 		}
 	}
-	cl.arb.End(syscall.SIGKILL)
-	await(t, "it is offline", func() bool { status, _ := reason(t, cl.c, "0"); return status == "offline" })
+	cl.arb.StopWith(syscall.SIGKILL)
+	await(t, "it is offline", func() bool { status, _ := dnodeStatus(t, cl.c, "0"); return status == "offline" })
 	cl.arb.Start()
-	await(t, "it is ready again", func() bool { return member(t, cl.c, "0") })
+	await(t, "it is ready again", func() bool { return isDnodeReady(t, cl.c, "0") })
 }
 
 // TestTwoOfThreeReturn checks that after all three hosts were down, two are enough to serve data
@@ -105,18 +105,18 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 // rows that it missed (A29).
 func TestTwoOfThreeReturn(t *testing.T) {
 	t.Parallel()
-	cl := gather(t, 3)
+	cl := startCluster(t, 3)
 	query(t, cl.c, "CREATE DATABASE d REPLICA 3 VGROUPS 1")
 	query(t, cl.c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	put(t, cl.c, 0, 10)
-	quiet(t, cl.c)
+	insertRows(t, cl.c, 0, 10)
+	awaitIdle(t, cl.c)
 	for _, p := range append([]*process{cl.arb}, cl.hosts...) {
-		p.End(syscall.SIGKILL)
+		p.StopWith(syscall.SIGKILL)
 	}
-	serving(t, cl.hosts[1].Start())
-	serving(t, cl.hosts[2].Start())
+	awaitServing(t, cl.hosts[1].Start())
+	awaitServing(t, cl.hosts[2].Start())
 	query(t, cl.c, "CREATE USER u PASS 'Long-enough-1'")
-	put(t, cl.c, 10, 50)
+	insertRows(t, cl.c, 10, 50)
 
 	late := cl.hosts[0].Start()
 	onLate := dial(t, late)
@@ -127,5 +127,5 @@ func TestTwoOfThreeReturn(t *testing.T) {
 		}
 		return err == nil
 	})
-	sameDigests(t, cl.c, late, cl.hosts[1], 50)
+	checkSameDigests(t, cl.c, late, cl.hosts[1], 50)
 }

@@ -13,13 +13,13 @@ import (
 
 // TestRootPreservesFileOwner runs a host, an arbitrator and a tool as root in directories of the
 // service user. All files must still belong to that user, or the service could no longer start.
-func TestRootAtOthersDirectory(t *testing.T) {
+func TestRootPreservesFileOwner(t *testing.T) {
 	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("requires root")
 	}
 	const service = 54321 // no account has this UID
-	give := func(p *process) {
+	chownToService := func(p *process) {
 		t.Helper()
 		if err := os.Chmod(filepath.Dir(p.Dir), 0o755); err != nil { //nolint:gosec // the service user must be able to traverse it
 			t.Fatal(err)
@@ -61,23 +61,23 @@ func TestRootAtOthersDirectory(t *testing.T) {
 	}
 
 	key := filepath.Join(t.TempDir(), "key") // readable only by root, like a systemd credential
-	if err := keyfile.Make(key); err != nil {
+	if err := keyfile.Create(key); err != nil {
 		t.Fatal(err)
 	}
 	arb := newArbitrator(t)
 	arb.Args = append(arb.Args, "--enrol-key", key)
-	give(arb)
+	chownToService(arb)
 	arb.Start()
 	host := newHost(t, "", arb.Peer, "enrolKey "+key, "joinKey "+key)
-	give(host)
+	chownToService(host)
 	host.Start()
-	serving(t, host)
+	awaitServing(t, host)
 	query(t, dial(t, host), "CREATE DATABASE d")
 	for _, p := range []*process{host, arb} {
-		p.End(syscall.SIGTERM)
+		p.StopWith(syscall.SIGTERM)
 		check(p, "a start of "+p.Name)
 	}
-	if code, out := tool(t, "recover", "-c", host.Conf); code != 1 || !strings.Contains(out, "only data host") {
+	if code, out := runTnode(t, "recover", "-c", host.Conf); code != 1 || !strings.Contains(out, "only data host") {
 		t.Fatalf("recover: code %d, %s", code, out)
 	}
 	check(host, "tnode recover")
@@ -85,9 +85,9 @@ func TestRootAtOthersDirectory(t *testing.T) {
 	if err := os.Chown(filepath.Join(host.Dir, "data", "host"), 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	host.Refuses("a file that belongs to root", "permission denied", "chown -R")
+	host.ExpectStartFailure("a file that belongs to root", "permission denied", "chown -R")
 	if err := os.Chown(filepath.Join(host.Dir, "log"), 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	host.Refuses("a directory of logs that belongs to root", "permission denied", "now running as user 54321")
+	host.ExpectStartFailure("a directory of logs that belongs to root", "permission denied", "now running as user 54321")
 }

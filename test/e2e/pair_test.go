@@ -14,7 +14,7 @@ import (
 // succeeding, and at the end both hosts must have identical data with all acknowledged rows.
 func TestPairSurvivesEachOfThree(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := pair(t)
+	arb, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	query(t, c, "CREATE STABLE d.st (ts TIMESTAMP, n BIGINT) TAGS (site VARCHAR(8))")
@@ -30,10 +30,10 @@ func TestPairSurvivesEachOfThree(t *testing.T) {
 	}
 	write()
 	for _, victim := range []*process{a, arb, b} {
-		victim.End(syscall.SIGKILL)
+		victim.StopWith(syscall.SIGKILL)
 		write()
 		victim.Start()
-		whole(t, c)
+		awaitInSync(t, c)
 		write()
 	}
 	for table, of := range map[string]string{"d.t": "d.t", "d.r": "d.st WHERE tbname LIKE 'r%'", "d.s": "d.st WHERE tbname LIKE 's%'"} {
@@ -45,14 +45,14 @@ func TestPairSurvivesEachOfThree(t *testing.T) {
 			t.Errorf("%s: the sum is %d", table, sum)
 		}
 	}
-	sameDigests(t, c, a, b, uint64(3*written))
+	checkSameDigests(t, c, a, b, uint64(3*written))
 }
 
 // TestAnyHostTakesAnyStatement checks that a change made through one host is visible on the other,
 // and that a follower forwards statements to the leader.
 func TestAnyHostTakesAnyStatement(t *testing.T) {
 	t.Parallel()
-	_, a, b, _ := pair(t)
+	_, a, b, _ := startPair(t)
 	onA, onB := dial(t, a), dial(t, b)
 	query(t, onB, "CREATE DATABASE d REPLICA 2 PRECISION 'us'")
 	query(t, onA, "CREATE STABLE d.st (ts TIMESTAMP, v DOUBLE) TAGS (k INT)")
@@ -73,9 +73,9 @@ func TestAnyHostTakesAnyStatement(t *testing.T) {
 
 // TestStopTransfersLeadership checks that a host transfers the leadership of its groups before it
 // exits on SIGTERM.
-func TestStopHandsOver(t *testing.T) {
-	_, a, b, _ := pairWithTable(t)
-	if code := a.End(syscall.SIGTERM); code != 0 {
+func TestStopTransfersLeadership(t *testing.T) {
+	_, a, b, _ := startPairWithTable(t)
+	if code := a.StopWith(syscall.SIGTERM); code != 0 {
 		t.Errorf("exit code %d, want 0", code)
 	}
 	onB := dial(t, b)
@@ -89,12 +89,12 @@ func TestStopHandsOver(t *testing.T) {
 // answers SHOW statements.
 func TestNoQuorum(t *testing.T) {
 	t.Parallel()
-	arb, a, b, _ := pairWithTable(t)
-	arb.End(syscall.SIGKILL)
-	b.End(syscall.SIGKILL)
+	arb, a, b, _ := startPairWithTable(t)
+	arb.StopWith(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
 	onA := dial(t, a)
 	await(t, "the host reports that the cluster is unavailable", func() bool {
-		return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0")
+		return columnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0")
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), 1_000_000_000)
 	defer cancel()
@@ -107,7 +107,7 @@ func TestNoQuorum(t *testing.T) {
 	// A statement whose client has disconnected must not be run later.
 	arb.Start()
 	b.Start()
-	whole(t, dial(t, a, b))
+	awaitInSync(t, dial(t, a, b))
 	if n, _ := query(t, onA, "SELECT COUNT(*) FROM d.t").Int(0, 0); n != 0 {
 		t.Errorf("the row of a disconnected client was stored")
 	}

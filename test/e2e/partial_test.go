@@ -9,12 +9,12 @@ import (
 
 // TestPartialRowUpdates writes a row a few columns at a time, alternating between the master and
 // the other host. Either host must have the complete row when the other one dies.
-func TestRowsInParts(t *testing.T) {
+func TestPartialRowUpdates(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, p INT, q INT, r INT, s INT, u INT)")
-	whole(t, c)
+	awaitInSync(t, c)
 	hosts, now := []*process{a, b}, time.Now().UnixMilli()
 	for row := range hosts {
 		for i, part := range []string{
@@ -26,12 +26,12 @@ func TestRowsInParts(t *testing.T) {
 		}
 	}
 	for i, dies := range hosts {
-		dies.End(syscall.SIGKILL)
+		dies.StopWith(syscall.SIGKILL)
 		rows := query(t, dial(t, hosts[1-i]), "SELECT p, q, r, s, u FROM d.t")
 		if got, want := fmt.Sprint(rows.Data), "[[1 <nil> 3 4 <nil>] [1 <nil> 3 4 <nil>]]"; got != want {
 			t.Errorf("without host %d: got %s, want %s", i+1, got, want)
 		}
-		serving(t, dies.Start())
-		sameDigests(t, c, a, b, 2)
+		awaitServing(t, dies.Start())
+		checkSameDigests(t, c, a, b, 2)
 	}
 }

@@ -10,9 +10,9 @@ import (
 )
 
 // acceptsRootPassword reports whether a host accepts password for root.
-func letsIn(t *testing.T, h *process, password string) bool {
+func acceptsRootPassword(t *testing.T, h *process, password string) bool {
 	t.Helper()
-	_, err := as(t, h, "root", password).Query(context.Background(), "SELECT 1")
+	_, err := dialAs(t, h, "root", password).Query(context.Background(), "SELECT 1")
 	return err == nil
 }
 
@@ -23,9 +23,9 @@ func TestLostPassword(t *testing.T) {
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()
 	b := newHost(t, a.Peer, arb.Peer, "maxRetryWaitTime 3000").Start()
-	c := joined(t, a, b)
+	c := joinHosts(t, a, b)
 	query(t, c, "ALTER USER root PASS 'forgotten'")
-	if letsIn(t, a, "taosdata") {
+	if acceptsRootPassword(t, a, "taosdata") {
 		t.Fatal("the default password is still accepted")
 	}
 
@@ -33,12 +33,12 @@ func TestLostPassword(t *testing.T) {
 		t.Fatalf("code %d, %s", code, out)
 	}
 	for _, h := range []*process{a, b} {
-		await(t, "every host accepts the new password", func() bool { return letsIn(t, h, "a better one") })
-		if letsIn(t, h, "forgotten") {
+		await(t, "every host accepts the new password", func() bool { return acceptsRootPassword(t, h, "a better one") })
+		if acceptsRootPassword(t, h, "forgotten") {
 			t.Errorf("%s accepts the old password", h.HTTP)
 		}
 	}
-	if b.Says("ALTER USER root PASS") == 0 || b.Says("a better one") > 0 {
+	if b.CountLog("ALTER USER root PASS") == 0 || b.CountLog("a better one") > 0 {
 		t.Error("the log must record the password change, but not the password")
 	}
 	for _, wrong := range []struct{ input, user, want string }{
@@ -50,16 +50,16 @@ func TestLostPassword(t *testing.T) {
 			t.Errorf("%q for %s: code %d, %s", wrong.input, wrong.user, code, out)
 		}
 	}
-	if code, out := tool(t, "password", "-c", b.Conf, "secret"); code != 2 || strings.Contains(out, "secret") {
+	if code, out := runTnode(t, "password", "-c", b.Conf, "secret"); code != 2 || strings.Contains(out, "secret") {
 		t.Errorf("as an argument: code %d, %s", code, out)
 	}
 
-	arb.End(syscall.SIGKILL)
-	a.End(syscall.SIGKILL)
+	arb.StopWith(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
 	if code, out := programs.Run(t, "the third one\n", "tnode", "password", "-c", b.Conf); code != 1 || !strings.Contains(out, "is waiting for") || !strings.Contains(out, a.Peer) {
 		t.Errorf("without a master: code %d, %s", code, out)
 	}
-	b.End(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
 	if code, out := programs.Run(t, "the third one\n", "tnode", "password", "-c", b.Conf); code != 3 || !strings.Contains(out, "start it") {
 		t.Errorf("while the host does not run: code %d, %s", code, out)
 	}

@@ -18,11 +18,11 @@ import (
 
 // TestPipeStatusAndMetrics connects a single host and a pair with pipes, and checks SHOW
 // statements, status and metrics. In the pair it queries the host that leads no group.
-func TestFacesOfPipes(t *testing.T) {
+func TestPipeStatusAndMetrics(t *testing.T) {
 	t.Parallel()
 	const secret = "known to the pipe alone"
-	one, atOne := single(t)
-	_, a, b, _ := pairWithTable(t)
+	one, atOne := startSingle(t)
+	_, a, b, _ := startPairWithTable(t)
 	atPair := dial(t, b)
 	var shown strings.Builder
 	shows := func(c *client.Client, statement, words string) {
@@ -49,22 +49,22 @@ func TestFacesOfPipes(t *testing.T) {
 	shows(atPair, "SELECT n FROM d.t", "4711")
 
 	query(t, atPair, "INSERT INTO d.t VALUES (NOW + 1m, 1)")
-	await(t, "the row is counted", func() bool { return only(t, atPair, "SHOW REPLICATION METRICS LAST 1h", "stored_rows", "1") })
+	await(t, "the row is counted", func() bool { return columnHasOnly(t, atPair, "SHOW REPLICATION METRICS LAST 1h", "stored_rows", "1") })
 	programs.AwaitSeen(t, "status and metrics show the pipe", func() (bool, string) {
-		seen := pipeFaces(t, one)
+		seen := statusAndMetrics(t, one)
 		shown.WriteString(seen)
 		return strings.Contains(seen, `tnode_pipe_rows_total{pipe="ab",outcome="stored"} 1`) && strings.Contains(seen, `"RUNNING"`), seen
 	})
 
-	await(t, "the pipe knows the other host", func() bool { return one.Says("http://"+b.HTTP) > 0 })
+	await(t, "the pipe knows the other host", func() bool { return one.CountLog("http://"+b.HTTP) > 0 })
 	query(t, atOne, "ALTER CLUSTER SECRET")
-	one.End(syscall.SIGKILL)
+	one.StopWith(syscall.SIGKILL)
 	noFileContains(t, one.Dir, secret)
-	a.End(syscall.SIGKILL)
-	serving(t, one.Start())
+	a.StopWith(syscall.SIGKILL)
+	awaitServing(t, one.Start())
 	query(t, atOne, "INSERT INTO d.t VALUES (NOW + 2m, 4712)")
 	shows(atPair, "SELECT n FROM d.t", "4712")
-	if one.Says(secret)+a.Says(secret)+b.Says(secret) > 0 || strings.Contains(shown.String(), secret) {
+	if one.CountLog(secret)+a.CountLog(secret)+b.CountLog(secret) > 0 || strings.Contains(shown.String(), secret) {
 		t.Error("a log or a result contains the password")
 	}
 }
@@ -88,7 +88,7 @@ func noFileContains(t *testing.T, dir, text string) {
 }
 
 // statusAndMetrics returns the output of tnode status --json and of /metrics for a host.
-func pipeFaces(t *testing.T, p *process) string {
+func statusAndMetrics(t *testing.T, p *process) string {
 	t.Helper()
 	response, err := http.Get("http://" + p.HTTP + "/metrics")
 	if err != nil {
@@ -96,6 +96,6 @@ func pipeFaces(t *testing.T, p *process) string {
 	}
 	defer response.Body.Close()
 	metrics, _ := io.ReadAll(response.Body)
-	_, status := tool(t, "status", "--json", "-h", p.HTTP)
+	_, status := runTnode(t, "status", "--json", "-h", p.HTTP)
 	return status + string(metrics)
 }

@@ -16,7 +16,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer).Start()
 	b := newHost(t, a.Peer, arb.Peer, "catalogMemory 2MiB", "supportVnodes 2").Start()
-	c := joined(t, a, b)
+	c := joinHosts(t, a, b)
 	refused := func(code uint16, statement string) bool {
 		_, err := c.Exec(t.Context(), statement)
 		refusal, ok := errors.AsType[*client.Error](err)

@@ -19,7 +19,7 @@ import (
 
 var recording = flag.String("record", "", "record the directories of a cluster of this version, in testdata/NAME.tar.gz")
 
-func system(t *testing.T, name string, args ...string) {
+func runCommand(t *testing.T, name string, args ...string) {
 	t.Helper()
 	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
 		t.Fatalf("%s %v: %v: %s", name, args, err, out)
@@ -44,28 +44,28 @@ func TestRecordedClusters(t *testing.T) {
 func TestDevelopmentBuildIsRefused(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	system(t, "tar", "--no-same-owner", "-xzf", "testdata/unsupported/development.tar.gz", "-C", dir)
+	runCommand(t, "tar", "--no-same-owner", "-xzf", "testdata/unsupported/development.tar.gz", "-C", dir)
 	old := newHost(t, "", "")
 	data := filepath.Join(old.Dir, "data")
-	system(t, "cp", "-a", filepath.Join(dir, "a"), data)
-	old.Refuses("a directory of a development build", "earlier development build")
-	system(t, "diff", "-r", filepath.Join(dir, "a"), data)
+	runCommand(t, "cp", "-a", filepath.Join(dir, "a"), data)
+	old.ExpectStartFailure("a directory of a development build", "earlier development build")
+	runCommand(t, "diff", "-r", filepath.Join(dir, "a"), data)
 
 	fresh := newHost(t, "", "")
-	serving(t, fresh.Start())
-	must(t, "restore", "-h", fresh.HTTP, "--replica", "1", filepath.Join(dir, "backup"))
+	awaitServing(t, fresh.Start())
+	mustRunTnode(t, "restore", "-h", fresh.HTTP, "--replica", "1", filepath.Join(dir, "backup"))
 	want, err := os.ReadFile(filepath.Join(dir, "rows"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(contents(t, dial(t, fresh), "d")); got != string(want) {
+	if got := fmt.Sprint(dumpRows(t, dial(t, fresh), "d")); got != string(want) {
 		t.Errorf("restored %.500s, want %.500s", got, want)
 	}
 }
 
 func readRecording(t *testing.T, archive string) {
 	dir := t.TempDir()
-	system(t, "tar", "--no-same-owner", "-xzf", archive, "-C", dir)
+	runCommand(t, "tar", "--no-same-owner", "-xzf", archive, "-C", dir)
 	want, err := os.ReadFile(filepath.Join(dir, "rows"))
 	if err != nil {
 		t.Fatal(err)
@@ -74,21 +74,21 @@ func readRecording(t *testing.T, archive string) {
 	a := newHost(t, "", arb.Peer)
 	b := newHost(t, a.Peer, arb.Peer)
 	for name, p := range map[string]*process{"arbitrator": arb, "a": a, "b": b} {
-		system(t, "mv", filepath.Join(dir, name), filepath.Join(p.Dir, "data"))
+		runCommand(t, "mv", filepath.Join(dir, name), filepath.Join(p.Dir, "data"))
 		p.Start()
 	}
 	await(t, "the arbitrator remembers the cluster", func() bool {
 		status, err := arb.ArbitratorStatus()
 		return err == nil && len(status.Clusters) == 1
 	})
-	serving(t, a)
-	serving(t, b)
+	awaitServing(t, a)
+	awaitServing(t, b)
 	c := dial(t, a, b)
-	must(t, "restore", "-h", a.HTTP, "--as", "e", "--replica", "1", "--overwrite", filepath.Join(dir, "backup"))
+	mustRunTnode(t, "restore", "-h", a.HTTP, "--as", "e", "--replica", "1", "--overwrite", filepath.Join(dir, "backup"))
 	reader := client.DefaultConfig()
 	reader.User, reader.Password = "reader", "as it was"
 	for database, c := range map[string]*client.Client{"d": programs.DialWith(t, reader, a, b), "e": c} {
-		if got := fmt.Sprint(contents(t, c, database)); got != string(want) {
+		if got := fmt.Sprint(dumpRows(t, c, database)); got != string(want) {
 			t.Errorf("database %s has %.500s, want %.500s", database, got, want)
 		}
 	}
@@ -97,11 +97,11 @@ func readRecording(t *testing.T, archive string) {
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
 // started from a recording dial the recorded peer addresses.
-func pairApart(t *testing.T) (arb, a, b *process, c *client.Client) {
+func startIsolatedPair(t *testing.T) (arb, a, b *process, c *client.Client) {
 	const address = "127.16.6.1"
 	move := strings.NewReplacer("127.0.0.1", address).Replace
 	arb = newArbitrator(t)
-	arb.Option("--bind", address)
+	arb.SetFlag("--bind", address)
 	arb.Start()
 	a, b = newHost(t, "", move(arb.Peer)), newHost(t, "", move(arb.Peer))
 	for _, p := range []*process{a, b} {
@@ -109,7 +109,7 @@ func pairApart(t *testing.T) (arb, a, b *process, c *client.Client) {
 		p.Configure("fqdn "+address, "bind "+address, "firstEp "+a.Peer)
 		p.Start()
 	}
-	return arb, a, b, joined(t, a, b)
+	return arb, a, b, joinHosts(t, a, b)
 }
 
 // TestRecordCluster creates a recording. It never overwrites an existing one.
@@ -121,7 +121,7 @@ func TestRecordCluster(t *testing.T) {
 	if _, err := os.Stat(archive); err == nil {
 		t.Fatalf("%s exists; recordings guarantee compatibility and must not change", archive)
 	}
-	arb, a, b, c := pairApart(t)
+	arb, a, b, c := startIsolatedPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 36500")
 	query(t, c, "CREATE USER reader PASS 'as it was'")
 	query(t, c, "GRANT READ ON d.* TO reader")
@@ -139,24 +139,24 @@ func TestRecordCluster(t *testing.T) {
 	}
 	insert(0)
 	for _, p := range []*process{b, a} { // The restarts flush the rows so far to the store's files. Later rows stay in the WAL.
-		whole(t, c)
+		awaitInSync(t, c)
 		p.Stop()
-		serving(t, p.Start())
+		awaitServing(t, p.Start())
 	}
-	whole(t, c)
+	awaitInSync(t, c)
 	insert(30)
 	query(t, c, "DROP TABLE d.p3")
 	dir := t.TempDir()
-	must(t, "backup", "-h", a.HTTP, filepath.Join(dir, "backup"))
-	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, contents(t, c, "d")), 0o600); err != nil {
+	mustRunTnode(t, "backup", "-h", a.HTTP, filepath.Join(dir, "backup"))
+	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, dumpRows(t, c, "d")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b}
 	for _, p := range machines {
-		p.End(syscall.SIGKILL)
+		p.StopWith(syscall.SIGKILL)
 	}
 	for name, p := range machines { // WAL files are mostly zeros
-		system(t, "cp", "-a", "--sparse=always", filepath.Join(p.Dir, "data"), filepath.Join(dir, name))
+		runCommand(t, "cp", "-a", "--sparse=always", filepath.Join(p.Dir, "data"), filepath.Join(dir, name))
 	}
-	system(t, "tar", "--sparse", "--numeric-owner", "-czf", archive, "-C", dir, ".")
+	runCommand(t, "tar", "--sparse", "--numeric-owner", "-czf", archive, "-C", dir, ".")
 }

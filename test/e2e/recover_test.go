@@ -19,7 +19,7 @@ import (
 )
 
 // rejectsWrites reports whether an INSERT on a host fails or takes more than three seconds.
-func refuses(t *testing.T, h *process) bool {
+func rejectsWrites(t *testing.T, h *process) bool {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
@@ -61,35 +61,35 @@ func rowsByOrigin(t *testing.T, h *process) []int {
 // rejected with an explanation. It then rejoins with an empty directory.
 func TestTwoOfThreeLost(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := pair(t)
+	arb, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	whole(t, c)
-	put(t, c, 0, 10)
+	awaitInSync(t, c)
+	insertRows(t, c, 0, 10)
 	// Within a second of its first write, a vgroup records the time in an entry. That entry must
 	// not be among the lost ones that are counted below.
-	quiet(t, c)
-	b.End(syscall.SIGKILL)
-	put(t, dial(t, a), 10, 17)
-	a.End(syscall.SIGKILL)
+	awaitIdle(t, c)
+	b.StopWith(syscall.SIGKILL)
+	insertRows(t, dial(t, a), 10, 17)
+	a.StopWith(syscall.SIGKILL)
 	b.Start()
-	if !refuses(t, b) {
+	if !rejectsWrites(t, b) {
 		t.Fatal("a host that lacks acknowledged rows accepts writes")
 	}
 
-	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "in use by another process") {
+	if code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "in use by another process") {
 		t.Fatalf("recovering a host that runs: code %d, %s", code, out)
 	}
-	b.End(syscall.SIGKILL)
-	if code, out := tool(t, "recover", "-c", b.Conf); code != 1 || !strings.Contains(out, "not confirmed") || !strings.Contains(out, "7 entries") {
+	b.StopWith(syscall.SIGKILL)
+	if code, out := runTnode(t, "recover", "-c", b.Conf); code != 1 || !strings.Contains(out, "not confirmed") || !strings.Contains(out, "7 entries") {
 		t.Fatalf("without confirmation: code %d, %s", code, out)
 	}
-	arb.End(syscall.SIGKILL)
-	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 3 || !strings.Contains(out, "--arbitrator-is-lost") {
+	arb.StopWith(syscall.SIGKILL)
+	if code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 3 || !strings.Contains(out, "--arbitrator-is-lost") {
 		t.Fatalf("without the arbitrator: code %d, %s", code, out)
 	}
 	arb.Start()
-	code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss")
+	code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss")
 	if code != 0 || !strings.Contains(out, "RESTORE DNODE") {
 		t.Fatalf("recover: code %d, %s", code, out)
 	}
@@ -103,40 +103,40 @@ func TestTwoOfThreeLost(t *testing.T) {
 		_, err := cb.Query(ctx, "INSERT INTO d.t VALUES (1700000001000, 1)")
 		return err == nil
 	})
-	if n := rowsOf(t, cb); n != 11 {
+	if n := countRows(t, cb); n != 11 {
 		t.Errorf("the survivor has %d rows, want the 10 that it had and a new one", n)
 	}
 
 	a.Start() // the host was only partitioned, not lost
 	await(t, "the other host is rejected with an explanation", func() bool {
-		return !refuses(t, b) && refuses(t, a) && a.Says("given up by tnode recover on "+b.Peer) > 0
+		return !rejectsWrites(t, b) && rejectsWrites(t, a) && a.CountLog("given up by tnode recover on "+b.Peer) > 0
 	})
-	a.End(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
 	wipe(t, a)
 	a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
 	query(t, cb, "RESTORE DNODE 1")
 	a.Start()
-	whole(t, cb)
-	put(t, dial(t, a), 20, 25)
-	b.End(syscall.SIGKILL) // the failover proves that the arbitrator votes again
+	awaitInSync(t, cb)
+	insertRows(t, dial(t, a), 20, 25)
+	b.StopWith(syscall.SIGKILL) // the failover proves that the arbitrator votes again
 	await(t, "the restored host takes over", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := dial(t, a).Query(ctx, "INSERT INTO d.t VALUES (1700000002000, 1)")
 		return err == nil
 	})
-	if n := rowsOf(t, dial(t, a)); n != 18 {
+	if n := countRows(t, dial(t, a)); n != 18 {
 		t.Errorf("the restored host has %d rows, want 18: 10 that the survivor had, 2 while it was alone, 6 since", n)
 	}
 	if got := rowsByOrigin(t, a); !slices.Equal(got, []int{8, 10}) {
 		t.Errorf("rows by origin: %v, want 8 of both hosts since the recovery, and 10 before", got)
 	}
 
-	a.End(syscall.SIGKILL) // Both hosts are down again. Either may recover, not just the earlier survivor, but not both.
-	if code, out := tool(t, "recover", "-c", a.Conf, "--yes-i-accept-the-loss"); code != 0 {
+	a.StopWith(syscall.SIGKILL) // Both hosts are down again. Either may recover, not just the earlier survivor, but not both.
+	if code, out := runTnode(t, "recover", "-c", a.Conf, "--yes-i-accept-the-loss"); code != 0 {
 		t.Fatalf("the restored host outlives the survivor: code %d, %s", code, out)
 	}
-	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "allowed dnode 1 to continue alone") {
+	if code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "allowed dnode 1 to continue alone") {
 		t.Errorf("the first survivor: code %d, %s", code, out)
 	}
 }
@@ -145,16 +145,16 @@ func TestTwoOfThreeLost(t *testing.T) {
 // was never in a cluster, or if there is no configuration.
 func TestRecoverRefuses(t *testing.T) {
 	takesLong(t)
-	_, a, b, _ := pair(t)
-	b.End(syscall.SIGTERM)
-	if code, out := tool(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, fmt.Sprintf("is reachable at %s", a.Peer)) {
+	_, a, b, _ := startPair(t)
+	b.StopWith(syscall.SIGTERM)
+	if code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, fmt.Sprintf("is reachable at %s", a.Peer)) {
 		t.Errorf("while the other host serves: code %d, %s", code, out)
 	}
 	fresh := newHost(t, a.Peer, "")
-	if code, out := tool(t, "recover", "-c", fresh.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "never been in a cluster") {
+	if code, out := runTnode(t, "recover", "-c", fresh.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "never been in a cluster") {
 		t.Errorf("on a host that never joined a cluster: code %d, %s", code, out)
 	}
-	if code, _ := tool(t, "recover", "-c", filepath.Join(t.TempDir(), "none")); code != 2 {
+	if code, _ := runTnode(t, "recover", "-c", filepath.Join(t.TempDir(), "none")); code != 2 {
 		t.Errorf("without a configuration: code %d, want 2", code)
 	}
 }
@@ -163,16 +163,16 @@ func TestRecoverRefuses(t *testing.T) {
 // automatically, and that the statements that waited for it reach every vgroup.
 func TestDefinitionsAfterRecover(t *testing.T) {
 	t.Parallel()
-	_, lost, h, c := pair(t)
+	_, lost, h, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 3")
-	whole(t, c)
+	awaitInSync(t, c)
 	query(t, c, "CREATE STABLE d.s (ts TIMESTAMP, v INT) TAGS (g INT)")
-	h.End(syscall.SIGKILL)
-	lost.End(syscall.SIGKILL)
-	if code, out := tool(t, "recover", "-c", h.Conf, "--yes-i-accept-the-loss"); code != 0 {
+	h.StopWith(syscall.SIGKILL)
+	lost.StopWith(syscall.SIGKILL)
+	if code, out := runTnode(t, "recover", "-c", h.Conf, "--yes-i-accept-the-loss"); code != 0 {
 		t.Fatalf("recover: code %d, %s", code, out)
 	}
-	serving(t, h.Start())
+	awaitServing(t, h.Start())
 	c = dial(t, h)
 	query(t, c, "ALTER STABLE d.s ADD COLUMN w INT")
 	for i := range 8 {

@@ -32,7 +32,7 @@ func takesLong(t *testing.T) {
 // member again. It must then serve alone all rows acknowledged before and during its absence.
 func TestRestoreDnode(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pairWithTable(t)
+	_, a, b, c := startPairWithTable(t)
 	type loss struct {
 		host, other *process
 		dnode       string
@@ -43,38 +43,38 @@ func TestRestoreDnode(t *testing.T) {
 	}
 	rows := 0
 	for _, x := range losses {
-		put(t, c, rows, rows+10)
-		x.host.End(syscall.SIGKILL)
+		insertRows(t, c, rows, rows+10)
+		x.host.StopWith(syscall.SIGKILL)
 		wipe(t, x.host)
 		if x.host == a {
 			a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
 		}
 		x.host.Start()
 		onOther := dial(t, x.other)
-		await(t, "the host logs the RESTORE DNODE statement", func() bool { return x.host.Says("RESTORE DNODE "+x.dnode+" on "+x.other.Peer) > 0 })
+		await(t, "the host logs the RESTORE DNODE statement", func() bool { return x.host.CountLog("RESTORE DNODE "+x.dnode+" on "+x.other.Peer) > 0 })
 		await(t, "SHOW DNODES reports the new directory", func() bool {
-			status, why := reason(t, onOther, x.dnode)
+			status, why := dnodeStatus(t, onOther, x.dnode)
 			return status == "offline" && strings.HasPrefix(why, "new directory: ")
 		})
 		if status, body := post(t, x.host, "/rest/sql", "SHOW DNODES"); !strings.Contains(body, "RESTORE DNODE "+x.dnode) {
 			t.Errorf("its HTTP port says %d %s", status, body)
 		}
-		refusedWith(t, onOther, "DROP DNODE "+x.dnode, 0x0334, "RESTORE DNODE "+x.dnode)
-		put(t, onOther, rows+10, rows+20)
+		checkRejected(t, onOther, "DROP DNODE "+x.dnode, 0x0334, "RESTORE DNODE "+x.dnode)
+		insertRows(t, onOther, rows+10, rows+20)
 		query(t, onOther, "RESTORE DNODE "+x.dnode)
-		whole(t, onOther)
-		quiet(t, onOther)
+		awaitInSync(t, onOther)
+		awaitIdle(t, onOther)
 		rows += 20
-		sameDigests(t, c, a, b, uint64(rows))
-		x.other.End(syscall.SIGKILL)
+		checkSameDigests(t, c, a, b, uint64(rows))
+		x.other.StopWith(syscall.SIGKILL)
 		onHost := dial(t, x.host)
-		if got := rowsOf(t, onHost); got != int64(rows) {
+		if got := countRows(t, onHost); got != int64(rows) {
 			t.Errorf("dnode %s alone has %d rows, %d were acknowledged", x.dnode, got, rows)
 		}
 		x.other.Start()
-		whole(t, c)
+		awaitInSync(t, c)
 	}
-	if a.Says("bootstrapping a new cluster") != 1 {
+	if a.CountLog("bootstrapping a new cluster") != 1 {
 		t.Error("the wiped first host bootstrapped a second cluster")
 	}
 }
@@ -83,7 +83,7 @@ func TestRestoreDnode(t *testing.T) {
 // automatically after its directory is wiped, and by changing the configuration of both hosts.
 func TestArbitratorReplaced(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := pairWithTable(t)
+	arb, a, b, c := startPairWithTable(t)
 	votes := func(p *process, n int) func() bool {
 		return func() bool {
 			st, err := p.ArbitratorStatus()
@@ -91,136 +91,136 @@ func TestArbitratorReplaced(t *testing.T) {
 		}
 	}
 	await(t, "the first one votes in all groups", votes(arb, 3))
-	refusedWith(t, c, fmt.Sprintf("ALTER CLUSTER ARBITRATOR '127.0.0.1:%d'", programs.FreePort(t)), 0x03D3, "no arbitrator responds")
+	checkRejected(t, c, fmt.Sprintf("ALTER CLUSTER ARBITRATOR '127.0.0.1:%d'", programs.FreePort(t)), 0x03D3, "no arbitrator responds")
 
 	second := newArbitrator(t).Start()
 	await(t, "the second one answers", func() bool { _, err := second.ArbitratorStatus(); return err == nil })
-	b.End(syscall.SIGKILL) // one host and the old arbitrator are enough
+	b.StopWith(syscall.SIGKILL) // one host and the old arbitrator are enough
 	onA := dial(t, a)
 	query(t, onA, "ALTER CLUSTER ARBITRATOR '"+second.Peer+"'")
 	await(t, "the second one votes in all groups", votes(second, 3))
-	put(t, onA, 0, 5)
+	insertRows(t, onA, 0, 5)
 	b.Start()
-	whole(t, c)
-	quiet(t, c)
+	awaitInSync(t, c)
+	awaitIdle(t, c)
 	await(t, "the first one keeps nothing", votes(arb, 0))
-	arb.End(syscall.SIGTERM)
+	arb.StopWith(syscall.SIGTERM)
 	serves := func(rows int) { // writes with the other host down, then restarts it
 		t.Helper()
-		b.End(syscall.SIGKILL)
-		put(t, dial(t, a), rows, rows+5)
+		b.StopWith(syscall.SIGKILL)
+		insertRows(t, dial(t, a), rows, rows+5)
 		b.Start()
-		whole(t, c)
+		awaitInSync(t, c)
 	}
 	serves(5)
 
-	second.End(syscall.SIGKILL)
+	second.StopWith(syscall.SIGKILL)
 	wipe(t, second)
 	second.Start()
 	await(t, "the wiped arbitrator is enrolled again", votes(second, 3))
-	quiet(t, c)
+	awaitIdle(t, c)
 	serves(10)
 
 	third := newArbitrator(t).Start()
 	for _, h := range []*process{a, b} {
 		h.Configure("arbitrator " + third.Peer)
-		h.End(syscall.SIGTERM)
+		h.StopWith(syscall.SIGTERM)
 		h.Start()
-		serving(t, h)
+		awaitServing(t, h)
 	}
 	await(t, "the third one votes in all groups", votes(third, 3))
-	whole(t, c)
+	awaitInSync(t, c)
 	serves(15)
-	sameDigests(t, c, a, b, 20)
+	checkSameDigests(t, c, a, b, 20)
 }
 
 // TestReplicaCount adds a third host and changes a database from two replicas to three, two, one
 // and two again. It then drops a host, whose replicas must move away.
 func TestReplicaCount(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := pairWithTable(t, shortPauses...)
-	third := newHost(t, a.Peer, arb.Peer, shortPauses...).Start()
+	arb, a, b, c := startPairWithTable(t, fastMoveConfig...)
+	third := newHost(t, a.Peer, arb.Peer, fastMoveConfig...).Start()
 	query(t, c, "CREATE DNODE '"+third.Peer+"'")
-	serving(t, third)
+	awaitServing(t, third)
 	for i, n := range []int{3, 2, 1, 2} {
-		put(t, c, 5*i, 5*i+5)
+		insertRows(t, c, 5*i, 5*i+5)
 		query(t, c, fmt.Sprintf("ALTER DATABASE d REPLICA %d", n))
 		await(t, fmt.Sprintf("every group has %d replicas", n), func() bool {
 			rows, err := c.Query(context.Background(), "SHOW d.VGROUPS")
-			return err == nil && len(rows.Data) == 2 && only(t, c, "SHOW d.VGROUPS", "onlines", fmt.Sprint(n))
+			return err == nil && len(rows.Data) == 2 && columnHasOnly(t, c, "SHOW d.VGROUPS", "onlines", fmt.Sprint(n))
 		})
-		quiet(t, c)
+		awaitIdle(t, c)
 		if got := column(t, query(t, c, "SHOW CLUSTER DATABASES"), "replica"); got[0] != fmt.Sprint(n) {
 			t.Errorf("SHOW CLUSTER DATABASES: replica %s, want %d", got[0], n)
 		}
-		if got := rowsOf(t, c); got != int64(5*i+5) {
+		if got := countRows(t, c); got != int64(5*i+5) {
 			t.Errorf("REPLICA %d: %d rows, %d were acknowledged", n, got, 5*i+5)
 		}
 	}
-	refusedWith(t, c, "ALTER DATABASE d REPLICA 4", 0x0334, "more dnodes are needed")
+	checkRejected(t, c, "ALTER DATABASE d REPLICA 4", 0x0334, "more dnodes are needed")
 	dropped := map[*process]string{b: "2", third: "3"}
 	for h, dnode := range dropped {
 		_, err := c.Query(context.Background(), "DROP DNODE "+dnode)
 		if err != nil {
 			continue // 0x0333: it is the mnode master
 		}
-		await(t, "dnode "+dnode+" is dropped", func() bool { status, _ := reason(t, c, dnode); return status == "" })
-		h.End(syscall.SIGKILL)
+		await(t, "dnode "+dnode+" is dropped", func() bool { status, _ := dnodeStatus(t, c, dnode); return status == "" })
+		h.StopWith(syscall.SIGKILL)
 		break
 	}
-	if got := rowsOf(t, dial(t, a)); got != 20 {
+	if got := countRows(t, dial(t, a)); got != 20 {
 		t.Errorf("%d rows after the drop, 20 were acknowledged", got)
 	}
 }
 
 // TestRestoreDnodeWithStaleDirectory reverts the data directory of a host to an old copy. The host
 // is rejected until it restarts empty and is restored (R42).
-func TestRestoreAnOldCopy(t *testing.T) {
+func TestRestoreDnodeWithStaleDirectory(t *testing.T) {
 	takesLong(t)
-	_, a, b, c := pairWithTable(t)
-	b.End(syscall.SIGTERM)
-	putBack := keep(t, b)
+	_, a, b, c := startPairWithTable(t)
+	b.StopWith(syscall.SIGTERM)
+	revert := saveDataDir(t, b)
 	b.Start()
-	whole(t, c)
-	put(t, c, 0, 10)
-	b.End(syscall.SIGTERM)
-	putBack()
+	awaitInSync(t, c)
+	insertRows(t, c, 0, 10)
+	b.StopWith(syscall.SIGTERM)
+	revert()
 	b.Start()
-	saysOldCopy(t, b, "")
+	awaitStaleError(t, b, "")
 	onA := dial(t, a)
-	put(t, onA, 10, 20)
+	insertRows(t, onA, 10, 20)
 	query(t, onA, "RESTORE DNODE 2") // run first, as the error message advises
-	b.End(syscall.SIGTERM)
+	b.StopWith(syscall.SIGTERM)
 	wipe(t, b)
 	b.Start()
-	whole(t, c)
-	quiet(t, c)
-	sameDigests(t, c, a, b, 20)
+	awaitInSync(t, c)
+	awaitIdle(t, c)
+	checkSameDigests(t, c, a, b, 20)
 }
 
 // TestRestoreWithCrashes kills each process in turn while a host is being restored. The restore
 // must complete and lose nothing.
-func TestRestoreWithDeaths(t *testing.T) {
+func TestRestoreWithCrashes(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := pair(t)
+	arb, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 4")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	whole(t, c)
+	awaitInSync(t, c)
 	rows := 0
 	for _, victim := range []*process{a, b, arb} {
-		put(t, c, rows, rows+10)
+		insertRows(t, c, rows, rows+10)
 		rows += 10
-		b.End(syscall.SIGKILL)
+		b.StopWith(syscall.SIGKILL)
 		wipe(t, b)
 		b.Start()
 		onA := dial(t, a)
 		query(t, onA, "RESTORE DNODE 2")
-		await(t, "the host is admitted", func() bool { return strings.Contains(transactions(t, onA), "replica") || member(t, onA, "2") })
-		victim.End(syscall.SIGKILL)
+		await(t, "the host is admitted", func() bool { return strings.Contains(transactions(t, onA), "replica") || isDnodeReady(t, onA, "2") })
+		victim.StopWith(syscall.SIGKILL)
 		victim.Start()
-		whole(t, c)
-		quiet(t, c)
-		sameDigests(t, c, a, b, uint64(rows))
+		awaitInSync(t, c)
+		awaitIdle(t, c)
+		checkSameDigests(t, c, a, b, uint64(rows))
 	}
 }
 
@@ -234,9 +234,9 @@ func transactions(t *testing.T, c *client.Client) string {
 	return strings.Join(column(t, rows, "oper"), ", ")
 }
 
-func member(t *testing.T, c *client.Client, dnode string) bool {
+func isDnodeReady(t *testing.T, c *client.Client, dnode string) bool {
 	t.Helper()
-	status, _ := reason(t, c, dnode)
+	status, _ := dnodeStatus(t, c, dnode)
 	return status == "ready"
 }
 
@@ -244,27 +244,27 @@ func member(t *testing.T, c *client.Client, dnode string) bool {
 // move elsewhere (A27), and that a removed host does not rejoin automatically (A28).
 func TestOfflineThreshold(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := pairWithTable(t, "offlineThreshold 5s")
-	b.End(syscall.SIGKILL)
+	arb, a, b, c := startPairWithTable(t, "offlineThreshold 5s")
+	b.StopWith(syscall.SIGKILL)
 	await(t, "the removal is blocked", func() bool {
-		_, why := reason(t, c, "2")
+		_, why := dnodeStatus(t, c, "2")
 		return strings.HasPrefix(why, "REMOVAL_BLOCKED")
 	})
-	put(t, c, 0, 10)
+	insertRows(t, c, 0, 10)
 	b.Start()
-	whole(t, c)
+	awaitInSync(t, c)
 
 	third := newHost(t, a.Peer, arb.Peer, "offlineThreshold 5s").Start()
 	query(t, c, "CREATE DNODE '"+third.Peer+"'")
-	await(t, "the third host joins", func() bool { return member(t, c, "3") })
+	await(t, "the third host joins", func() bool { return isDnodeReady(t, c, "3") })
 	query(t, c, "CREATE DATABASE e REPLICA 2 VGROUPS 3")
-	quiet(t, c)
-	third.End(syscall.SIGKILL)
-	await(t, "it is removed", func() bool { status, _ := reason(t, c, "3"); return status == "" })
-	quiet(t, c)
-	whole(t, c)
+	awaitIdle(t, c)
+	third.StopWith(syscall.SIGKILL)
+	await(t, "it is removed", func() bool { status, _ := dnodeStatus(t, c, "3"); return status == "" })
+	awaitIdle(t, c)
+	awaitInSync(t, c)
 	for _, name := range []string{"v1_dnode", "v2_dnode"} {
-		if !only(t, c, "SHOW e.VGROUPS", name, "1", "2") {
+		if !columnHasOnly(t, c, "SHOW e.VGROUPS", name, "1", "2") {
 			t.Errorf("%s: %v", name, column(t, query(t, c, "SHOW e.VGROUPS"), name))
 		}
 	}
@@ -272,22 +272,22 @@ func TestOfflineThreshold(t *testing.T) {
 		awaitCell(t, dial(t, h), "SHOW ALARMS", "code", "HOST_REMOVED")
 	}
 	third.Start()
-	await(t, "it logs why it was dropped", func() bool { return third.Says("offline for longer than offlineThreshold") > 0 })
-	if member(t, c, "3") {
+	await(t, "it logs why it was dropped", func() bool { return third.CountLog("offline for longer than offlineThreshold") > 0 })
+	if isDnodeReady(t, c, "3") {
 		t.Error("a removed host rejoined automatically")
 	}
-	await(t, "it raises an alarm about itself", func() bool { return third.Says("code=HOST_REMOVED") > 0 })
+	await(t, "it raises an alarm about itself", func() bool { return third.CountLog("code=HOST_REMOVED") > 0 })
 	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too early: the directory has not been wiped
 	awaitCell(t, c, "SHOW DNODES", "offline reason", "the data directory of a dropped dnode")
 	awaitCell(t, c, "SHOW ALARMS", "next_step", "move the contents of its dataDir aside and start it")
-	if third.Says("code=NO_MASTER") > 0 {
+	if third.CountLog("code=NO_MASTER") > 0 {
 		t.Error("a removed host has raised an alarm about the cluster")
 	}
-	third.End(syscall.SIGKILL)
+	third.StopWith(syscall.SIGKILL)
 	wipe(t, third)
 	third.Start()
 	await(t, "it has rejoined and the alarm is cleared", func() bool {
-		return member(t, c, "4") && !strings.Contains(raised(t, c), "HOST_REMOVED")
+		return isDnodeReady(t, c, "4") && !strings.Contains(activeAlarms(t, c), "HOST_REMOVED")
 	})
 }
 
@@ -295,17 +295,17 @@ func TestOfflineThreshold(t *testing.T) {
 // host cannot commit alone and raises alarms. It resumes as soon as the host is back (R41).
 func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	takesLong(t)
-	arb, a, b, c := pairWithTable(t)
-	b.End(syscall.SIGKILL)
+	arb, a, b, c := startPairWithTable(t)
+	b.StopWith(syscall.SIGKILL)
 	onA := dial(t, a)
-	put(t, onA, 0, 5)
-	arb.End(syscall.SIGKILL)
-	data, away := filepath.Join(arb.Dir, "data"), filepath.Join(arb.Dir, "away")
-	if err := os.Rename(data, away); err != nil {
+	insertRows(t, onA, 0, 5)
+	arb.StopWith(syscall.SIGKILL)
+	data, movedDir := filepath.Join(arb.Dir, "data"), filepath.Join(arb.Dir, "away")
+	if err := os.Rename(data, movedDir); err != nil {
 		t.Fatal(err)
 	}
 	arb.Start()
-	await(t, "no group has a leader", func() bool { return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
+	await(t, "no group has a leader", func() bool { return columnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
 	await(t, "alarms report the wiped arbitrator and name the missing host", func() bool {
 		rows, err := onA.Query(context.Background(), "SHOW ALARMS")
 		if err != nil {
@@ -318,49 +318,49 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	})
 
 	// Restoring the arbitrator's original directory is enough to resume.
-	arb.End(syscall.SIGKILL)
+	arb.StopWith(syscall.SIGKILL)
 	wipe(t, arb)
-	if err := os.Rename(away, data); err != nil {
+	if err := os.Rename(movedDir, data); err != nil {
 		t.Fatal(err)
 	}
 	arb.Start()
-	put(t, onA, 5, 10)
+	insertRows(t, onA, 5, 10)
 
-	arb.End(syscall.SIGKILL)
+	arb.StopWith(syscall.SIGKILL)
 	wipe(t, arb)
 	arb.Start()
-	await(t, "again no group has a leader", func() bool { return only(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
+	await(t, "again no group has a leader", func() bool { return columnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
 	b.Start()
-	whole(t, c)
-	quiet(t, c)
-	put(t, c, 10, 15)
-	sameDigests(t, c, a, b, 15)
-	b.End(syscall.SIGKILL)
-	put(t, onA, 15, 20) // needs the arbitrator's new directory
+	awaitInSync(t, c)
+	awaitIdle(t, c)
+	insertRows(t, c, 10, 15)
+	checkSameDigests(t, c, a, b, 15)
+	b.StopWith(syscall.SIGKILL)
+	insertRows(t, onA, 15, 20) // needs the arbitrator's new directory
 }
 
 // TestRestoreFromSnapshot restores a host after the WAL has been compacted, so that its new
 // replicas need snapshots.
-func TestRestoreFromACopy(t *testing.T) {
+func TestRestoreFromSnapshot(t *testing.T) {
 	takesLong(t)
-	_, a, b, c := forgetful(t)
+	_, a, b, c := startPairWithShortWAL(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT, s VARCHAR(1000))")
-	whole(t, c)
-	b.End(syscall.SIGKILL)
+	awaitInSync(t, c)
+	b.StopWith(syscall.SIGKILL)
 	wipe(t, b)
 	onA := dial(t, a)
-	load := noisy{client: onA}
-	load.outrun(t)
+	load := randomWriter{client: onA}
+	load.writeUntilCompacted(t)
 	b.Start()
 	query(t, onA, "RESTORE DNODE 2")
-	await(t, "the snapshot is installed", func() bool { return b.Says("snapshot installed") > 0 })
+	await(t, "the snapshot is installed", func() bool { return b.CountLog("snapshot installed") > 0 })
 	load.write(t)
-	whole(t, c)
-	quiet(t, c)
-	sameDigests(t, c, a, b, uint64(load.written))
-	a.End(syscall.SIGKILL)
-	if got := rowsOf(t, dial(t, b)); got != int64(load.written) {
+	awaitInSync(t, c)
+	awaitIdle(t, c)
+	checkSameDigests(t, c, a, b, uint64(load.written))
+	a.StopWith(syscall.SIGKILL)
+	if got := countRows(t, dial(t, b)); got != int64(load.written) {
 		t.Errorf("the restored host alone has %d rows, %d were acknowledged", got, load.written)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // TestEndpointsRevealNoOtherDatabase checks the endpoints of pipes, backup and restore.
 func TestEndpointsRevealNoOtherDatabase(t *testing.T) {
 	t.Parallel()
-	h, root := single(t)
+	h, root := startSingle(t)
 	for _, s := range []string{
 		"CREATE DATABASE payroll VGROUPS 1", "CREATE DATABASE plant VGROUPS 1", "CREATE DATABASE gone VGROUPS 1",
 		"CREATE USER joe PASS 'something'", "GRANT ALL ON plant.* TO joe",
@@ -25,7 +25,7 @@ func TestEndpointsRevealNoOtherDatabase(t *testing.T) {
 		query(t, root, s)
 	}
 	call := func(user, method, path, body string) string {
-		_, answer, err := ask(h, method, path, user, "something", body)
+		_, answer, err := httpRequest(h, method, path, user, "something", body)
 		return fmt.Sprint(answer, err)
 	}
 	answers := func(user, db string) []string {
@@ -66,7 +66,7 @@ func TestEndpointsRevealNoOtherDatabase(t *testing.T) {
 // Rows of a backup must not land in a table that another super table's readers can see.
 func TestRestoreRefusesAnotherSuperTable(t *testing.T) {
 	t.Parallel()
-	h, root := single(t)
+	h, root := startSingle(t)
 	run := func(statements ...string) {
 		for _, s := range statements {
 			query(t, root, s)
@@ -75,11 +75,11 @@ func TestRestoreRefusesAnotherSuperTable(t *testing.T) {
 	run("CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.plain (ts TIMESTAMP, v INT)", "INSERT INTO d.plain VALUES (NOW, 1)",
 		"CREATE STABLE d.secret (ts TIMESTAMP, v INT) TAGS (k INT)", "INSERT INTO d.child USING d.secret TAGS (1) VALUES (NOW, 1)")
 	saved := filepath.Join(t.TempDir(), "backup")
-	must(t, "backup", "-h", h.HTTP, saved)
+	mustRunTnode(t, "backup", "-h", h.HTTP, saved)
 	run("DROP TABLE d.plain, d.child", "CREATE STABLE d.guest (ts TIMESTAMP, v INT) TAGS (k INT)",
 		"CREATE TABLE d.plain USING d.guest TAGS (1) d.child USING d.guest TAGS (2)")
 	for _, table := range []string{"plain", "child"} {
-		fails(t, "already exists", "restore", "-h", h.HTTP, "--merge", "--table", table, saved)
+		checkTnodeFails(t, "already exists", "restore", "-h", h.HTTP, "--merge", "--table", table, saved)
 	}
 	if rows := query(t, root, "SELECT * FROM d.guest").Data; len(rows) > 0 {
 		t.Errorf("d.guest has %v", rows)

@@ -23,25 +23,25 @@ import (
 
 // accessRule is a row of the access table for the client port. It holds a statement or HTTP
 // request, and whether each kind of account is allowed to send it.
-type request struct {
-	ask string
-	may []bool
+type accessRule struct {
+	statement string
+	allowed   []bool
 }
 
-var requestRow = regexp.MustCompile("(?m)^\\| `([^`]+)`[^|]*((?:\\| (?:yes|no) )+)\\|$")
+var accessRuleRow = regexp.MustCompile("(?m)^\\| `([^`]+)`[^|]*((?:\\| (?:yes|no) )+)\\|$")
 
 // readAccessRules reads the table in docs/operate/security.md.
-func requests(t *testing.T) []request {
+func readAccessRules(t *testing.T) []accessRule {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/operate/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var list []request
-	for _, row := range requestRow.FindAllStringSubmatch(string(page), -1) {
-		d := request{ask: row[1]}
+	var list []accessRule
+	for _, row := range accessRuleRow.FindAllStringSubmatch(string(page), -1) {
+		d := accessRule{statement: row[1]}
 		for _, cell := range strings.Fields(strings.ReplaceAll(row[2], "|", " ")) {
-			d.may = append(d.may, cell == "yes")
+			d.allowed = append(d.allowed, cell == "yes")
 		}
 		list = append(list, d)
 	}
@@ -50,9 +50,9 @@ func requests(t *testing.T) []request {
 
 // TestAccessControlTable verifies every row of the table in the manual. Each kind of account sends
 // every request. Root goes last, because its requests all take effect.
-func TestWhoMayDoWhat(t *testing.T) {
+func TestAccessControlTable(t *testing.T) {
 	t.Parallel()
-	h, root := single(t)
+	h, root := startSingle(t)
 	for _, s := range []string{
 		"CREATE DATABASE plant", "CREATE STABLE plant.pumps (ts TIMESTAMP, v INT) TAGS (n INT)",
 		"CREATE TABLE plant.p1 USING plant.pumps TAGS (1)", "CREATE TABLE plant.other (ts TIMESTAMP, v INT)",
@@ -62,16 +62,16 @@ func TestWhoMayDoWhat(t *testing.T) {
 	} {
 		query(t, root, s)
 	}
-	table := requests(t)
+	table := readAccessRules(t)
 	if len(table) < 30 {
 		t.Fatalf("only %d rows found in the manual", len(table))
 	}
 	checkComplete(t, h, table)
 	for _, d := range table {
-		method, path, body := asRequest(d.ask)
-		status, answer, err := ask(h, method, path, "", "", body)
+		method, path, body := asRequest(d.statement)
+		status, answer, err := httpRequest(h, method, path, "", "", body)
 		if err != nil || status != http.StatusUnauthorized && !strings.Contains(answer, "cannot authenticate the pipe's account") {
-			t.Errorf("unauthenticated, %s: got %d %s, %v; want an authentication error", d.ask, status, answer, err)
+			t.Errorf("unauthenticated, %s: got %d %s, %v; want an authentication error", d.statement, status, answer, err)
 		}
 	}
 	for i, user := range []string{"nobody", "reader", "writer", "root"} {
@@ -80,9 +80,9 @@ func TestWhoMayDoWhat(t *testing.T) {
 			password = "taosdata"
 		}
 		for _, d := range table {
-			ask := strings.ReplaceAll(d.ask, "$me", user)
-			refused := denies(t, h, user, password, ask)
-			if refused == d.may[i] {
+			ask := strings.ReplaceAll(d.statement, "$me", user)
+			refused := isDenied(t, h, user, password, ask)
+			if refused == d.allowed[i] {
 				t.Errorf("%s, %s: refused is %v, the manual says otherwise", user, ask, refused)
 			}
 			if strings.HasPrefix(ask, "ALTER USER "+user+" PASS") {
@@ -100,19 +100,19 @@ func TestWhoMayDoWhat(t *testing.T) {
 			t.Errorf("unauthenticated request to %s: got status %d, asked for a password: %v; want %d", path, resp.StatusCode, challenged, want)
 		}
 	}
-	if status, _, err := ask(h, http.MethodGet, "/rest/login/root/wrong", "", "", ""); err != nil || status != http.StatusUnauthorized {
+	if status, _, err := httpRequest(h, http.MethodGet, "/rest/login/root/wrong", "", "", ""); err != nil || status != http.StatusUnauthorized {
 		t.Errorf("a login with a wrong password gets status %d, %v", status, err)
 	}
-	if h.Says(`from=127.0.0.1 statement="DROP DATABASE plant"`) == 0 || h.Says("something else") > 0 {
+	if h.CountLog(`from=127.0.0.1 statement="DROP DATABASE plant"`) == 0 || h.CountLog("something else") > 0 {
 		t.Error("the log must record the user that dropped the database, and no password")
 	}
 }
 
 // isDenied reports whether a host rejects an account's request for lack of a privilege.
-func denies(t *testing.T, h *process, user, password, statement string) bool {
+func isDenied(t *testing.T, h *process, user, password, statement string) bool {
 	t.Helper()
 	method, path, body := asRequest(statement)
-	status, answer, err := ask(h, method, path, user, password, body)
+	status, answer, err := httpRequest(h, method, path, user, password, body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func denies(t *testing.T, h *process, user, password, statement string) bool {
 }
 
 // requestBodies holds the bodies for paths that parse the body before they check privileges.
-var bodies = map[string]string{
+var requestBodies = map[string]string{
 	"/api/v1/backup/done":  "plant",
 	"/api/v1/restore-user": `{"name":"restored"}`,
 	"/pipe/v1/greet":       `{"Database":"plant"}`,
@@ -137,16 +137,16 @@ func asRequest(cell string) (method, path, body string) {
 	if !strings.HasPrefix(path, "/") {
 		return http.MethodPost, "/rest/sql/", cell
 	}
-	if body = bodies[path]; strings.HasPrefix(path, "/pipe/") {
+	if body = requestBodies[path]; strings.HasPrefix(path, "/pipe/") {
 		body = string(replication.Compress([]byte(body)))
 	}
 	return method, path, body
 }
 
 // checkComplete fails if an HTTP path or a type of SQL statement has no row in the table.
-func checkComplete(t *testing.T, h *process, table []request) {
+func checkComplete(t *testing.T, h *process, table []accessRule) {
 	t.Helper()
-	_, answer, err := ask(h, http.MethodGet, "/no-such-path", "", "", "")
+	_, answer, err := httpRequest(h, http.MethodGet, "/no-such-path", "", "", "")
 	_, paths, listed := strings.Cut(answer, "available paths: ")
 	if err != nil || !listed {
 		t.Fatalf("no list of paths in %q: %v", answer, err)
@@ -156,7 +156,7 @@ func checkComplete(t *testing.T, h *process, table []request) {
 	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/rest/login/": true, "/rest/sql": true}
 	routes := strings.Fields(paths)
 	for _, d := range table {
-		_, path, body := asRequest(strings.ReplaceAll(d.ask, "$me", "joe"))
+		_, path, body := asRequest(strings.ReplaceAll(d.statement, "$me", "joe"))
 		if path, _, _ = strings.Cut(path, "?"); !slices.Contains(routes, path) {
 			path = path[:strings.LastIndex(path, "/")+1]
 		}
@@ -200,7 +200,7 @@ func statementTypes(t *testing.T) (names []string) {
 }
 
 // dialAs returns a client of one host that logs in as user.
-func as(t *testing.T, h *process, user, password string) *client.Client {
+func dialAs(t *testing.T, h *process, user, password string) *client.Client {
 	t.Helper()
 	config := client.DefaultConfig()
 	config.User, config.Password = user, password
@@ -209,9 +209,9 @@ func as(t *testing.T, h *process, user, password string) *client.Client {
 
 // TestGrantsOnSuperTables checks that a grant on a super table covers all its child tables, in any
 // vgroup, and that the account sees nothing else in the database.
-func TestRightsOnSuperTables(t *testing.T) {
+func TestGrantsOnSuperTables(t *testing.T) {
 	t.Parallel()
-	_, a, b, root := pair(t)
+	_, a, b, root := startPair(t)
 	query(t, root, "CREATE DATABASE one REPLICA 1 VGROUPS 2")
 	query(t, root, "CREATE STABLE one.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
 	query(t, root, "CREATE STABLE one.tanks (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
@@ -224,7 +224,7 @@ func TestRightsOnSuperTables(t *testing.T) {
 	query(t, root, "CREATE USER joe PASS 'something'")
 	query(t, root, "GRANT ALL ON one.pumps TO joe")
 	for _, h := range []*process{a, b} {
-		joe := as(t, h, "joe", "something")
+		joe := dialAs(t, h, "joe", "something")
 		await(t, "joe is known at "+h.HTTP, func() bool { return len(query(t, joe, "SHOW DATABASES").Data) == 1 })
 		for i, p := range pumps {
 			query(t, joe, "SELECT * FROM one."+p)
@@ -247,12 +247,12 @@ func TestRightsOnSuperTables(t *testing.T) {
 
 // TestGrantsApplyOnAllHosts checks that a grant applies on both hosts, also after both restart.
 // Access must end when the grant is revoked, the table is dropped or the account is disabled.
-func TestRightsHoldEverywhere(t *testing.T) {
+func TestGrantsApplyOnAllHosts(t *testing.T) {
 	t.Parallel()
-	_, a, b, root := pairWithTable(t)
+	_, a, b, root := startPairWithTable(t)
 	query(t, root, "CREATE USER joe PASS 'something'")
 	reads := func(h *process) bool {
-		_, err := as(t, h, "joe", "something").Query(context.Background(), "SELECT COUNT(*) FROM d.t")
+		_, err := dialAs(t, h, "joe", "something").Query(context.Background(), "SELECT COUNT(*) FROM d.t")
 		return err == nil
 	}
 	everywhere := func(want bool, why string) {
@@ -264,9 +264,9 @@ func TestRightsHoldEverywhere(t *testing.T) {
 	everywhere(false, "no grant")
 	query(t, root, "GRANT READ ON d.t TO joe")
 	everywhere(true, "a grant")
-	b.End(15)
+	b.StopWith(15)
 	b.Start()
-	a.End(15)
+	a.StopWith(15)
 	a.Start()
 	everywhere(true, "a grant after a restart")
 	query(t, root, "DROP TABLE d.t")
@@ -286,9 +286,9 @@ func TestRightsHoldEverywhere(t *testing.T) {
 // is disabled and enabled again.
 func TestTokenCannotKeepAccount(t *testing.T) {
 	t.Parallel()
-	h, root := single(t)
+	h, root := startSingle(t)
 	query(t, root, "CREATE USER joe PASS 'something'")
-	_, answer, err := ask(h, http.MethodGet, "/rest/login/joe/something", "", "", "")
+	_, answer, err := httpRequest(h, http.MethodGet, "/rest/login/joe/something", "", "", "")
 	var login struct{ Desc string }
 	if err := errors.Join(err, json.Unmarshal([]byte(answer), &login)); err != nil {
 		t.Fatal(err)
@@ -311,12 +311,12 @@ func TestTokenCannotKeepAccount(t *testing.T) {
 	query(t, root, "ALTER USER joe ENABLE 0")
 	query(t, root, "ALTER USER joe ENABLE 1")
 	withToken("SELECT 1", "Authentication failure")
-	query(t, as(t, h, "joe", "something"), "SELECT 1")
+	query(t, dialAs(t, h, "joe", "something"), "SELECT 1")
 }
 
 func TestStatusNamesNoHiddenDatabase(t *testing.T) {
 	t.Parallel()
-	h, root := single(t, "backupMaxAge 1s") // the alarm BACKUP_OVERDUE names all databases
+	h, root := startSingle(t, "backupMaxAge 1s") // the alarm BACKUP_OVERDUE names all databases
 	for _, s := range []string{
 		"CREATE DATABASE plant", "CREATE DATABASE payroll", "CREATE USER tenant PASS 'something'", "GRANT ALL ON plant.* TO tenant",
 	} {
@@ -324,7 +324,7 @@ func TestStatusNamesNoHiddenDatabase(t *testing.T) {
 	}
 	for _, path := range []string{"/api/v1/status", "/api/v1/safe?host=1"} {
 		for user, password := range map[string]string{"tenant": "something", "root": "taosdata"} {
-			_, answer, err := ask(h, http.MethodGet, path, user, password, "")
+			_, answer, err := httpRequest(h, http.MethodGet, path, user, password, "")
 			if err != nil || !strings.Contains(answer, "plant") || strings.Contains(answer, "payroll") != (user == "root") {
 				t.Errorf("%s, %s: got %s, %v", user, path, answer, err)
 			}
@@ -332,7 +332,7 @@ func TestStatusNamesNoHiddenDatabase(t *testing.T) {
 	}
 
 	query(t, root, "CREATE PIPE ab WITH SOURCE ('source.databases'='plant,payroll') WITH SINK ('sink.node-urls'='127.0.0.1:1')")
-	tenant := as(t, h, "tenant", "something")
+	tenant := dialAs(t, h, "tenant", "something")
 	for _, statement := range []string{"SHOW PIPES", "SHOW ALARMS"} {
 		await(t, statement+" names payroll for root", func() bool { return strings.Contains(fmt.Sprint(query(t, root, statement)), "payroll") })
 		if answer := fmt.Sprint(query(t, tenant, statement)); strings.Contains(answer, "payroll") {

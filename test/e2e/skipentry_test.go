@@ -40,9 +40,9 @@ func appendGarbage(t *testing.T, p *process, vgroup string) (index id.Index) {
 // cannot be applied.
 func TestSkipEntry(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	vgroup, hosts := writeCubes(t, c, "d", 2), []*process{a, b}
-	whole(t, c)
+	awaitInSync(t, c)
 	for _, p := range hosts { // frozen first, so that neither takes over and the logs stay equal
 		if err := p.Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
@@ -50,24 +50,24 @@ func TestSkipEntry(t *testing.T) {
 	}
 	var index id.Index
 	for _, p := range hosts {
-		p.End(syscall.SIGKILL)
+		p.StopWith(syscall.SIGKILL)
 		index = appendGarbage(t, p, vgroup)
 	}
 	a.Start()
 	b.Start()
-	serving(t, a)
+	awaitServing(t, a)
 	onA, command := dial(t, a), fmt.Sprintf("skip-entry --vgroup %s --entry %d", vgroup, index)
 	await(t, "the alarms of both replicas give the command", func() bool {
 		return strings.Count(strings.Join(column(t, query(t, onA, "SHOW ALARMS"), "next_step"), " "), "tnode "+command) == 2
 	})
 	for _, p := range hosts {
-		must(t, append(strings.Fields(command), "-c", p.Conf)...)
-		p.End(syscall.SIGTERM)
+		mustRunTnode(t, append(strings.Fields(command), "-c", p.Conf)...)
+		p.StopWith(syscall.SIGTERM)
 		p.Start()
-		serving(t, p)
+		awaitServing(t, p)
 	}
-	whole(t, c)
+	awaitInSync(t, c)
 	wantCubes(t, c, "d")
 	query(t, c, "INSERT INTO d.t VALUES (1700000000002, 1)")
-	sameDigests(t, c, a, b, cubes+1)
+	checkSameDigests(t, c, a, b, cubeRows+1)
 }

@@ -56,37 +56,37 @@ func splitWriters(t *testing.T, c *client.Client) (stop func() int64) {
 // TestSplit splits a database under write load and kills its master when a vgroup is sealed.
 func TestSplit(t *testing.T) {
 	t.Parallel()
-	_, a, b, _ := pairWithTable(t)
+	_, a, b, _ := startPairWithTable(t)
 	c, base, later := dial(t, b), t.TempDir(), t.TempDir()
-	put(t, c, 0, 5)
+	insertRows(t, c, 0, 5)
 	query(t, c, createPumps)
-	pumpRound(t, c, 1)
-	must(t, "backup", "-h", b.HTTP, base)
+	writePumpRound(t, c, 1)
+	mustRunTnode(t, "backup", "-h", b.HTTP, base)
 	query(t, c, "DROP TABLE d.t")
-	refusedWith(t, c, "ALTER DATABASE d VGROUPS 3", 0x0382, "multiple of the 2")
-	quiet(t, c)
+	checkRejected(t, c, "ALTER DATABASE d VGROUPS 3", 0x0382, "multiple of the 2")
+	awaitIdle(t, c)
 
 	stop := splitWriters(t, c)
 	query(t, c, "ALTER DATABASE d VGROUPS 4")
-	for until := time.Now().Add(time.Minute); a.Says("phase=sealed")+b.Says("phase=sealed") == 0; time.Sleep(time.Millisecond) {
+	for until := time.Now().Add(time.Minute); a.CountLog("phase=sealed")+b.CountLog("phase=sealed") == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(until) {
 			t.Fatalf("no seal: %v", query(t, c, "SHOW TRANSACTIONS"))
 		}
 	}
-	a.End(syscall.SIGKILL)
-	pumpRound(t, c, 2) // the database stays available without that host
-	serving(t, a.Start())
+	a.StopWith(syscall.SIGKILL)
+	writePumpRound(t, c, 2) // the database stays available without that host
+	awaitServing(t, a.Start())
 	await(t, "four vgroups serve", func() bool { return slices.Contains(column(t, query(t, c, "SHOW CLUSTER DATABASES"), "vgroups"), "4") })
-	pumpRound(t, dial(t, a), 3)
+	writePumpRound(t, dial(t, a), 3)
 	rows := 24 + stop()
 
-	b.End(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
 	c = dial(t, a)
 	wantCount(t, c, "d.pumps", rows)
 	query(t, c, "UNDROP TABLE d.t")
 	wantCount(t, c, "d.t", 5)
-	must(t, "backup", "-h", a.HTTP, "--base", base, later)
-	serving(t, b.Start())
-	must(t, "restore", "-h", a.HTTP, "--as", "e", later)
+	mustRunTnode(t, "backup", "-h", a.HTTP, "--base", base, later)
+	awaitServing(t, b.Start())
+	mustRunTnode(t, "restore", "-h", a.HTTP, "--as", "e", later)
 	wantCount(t, c, "e.pumps", rows)
 }

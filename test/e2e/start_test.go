@@ -54,7 +54,7 @@ func TestPortInUse(t *testing.T) {
 	for _, c := range []struct{ key, network string }{{"serverPort", "tcp"}, {"gossipPort", "tcp"}, {"gossipPort", "udp"}, {"httpPort", "tcp"}} {
 		at := portOf(t, h, c.key)
 		end := occupy(t, c.network, at)
-		h.Refuses(c.key+" over "+c.network, c.key, at, "address already in use", "choose another "+c.key)
+		h.ExpectStartFailure(c.key+" over "+c.network, c.key, at, "address already in use", "choose another "+c.key)
 		end()
 	}
 	if _, err := os.Stat(filepath.Join(h.Dir, "data", "wal")); err == nil {
@@ -62,30 +62,30 @@ func TestPortInUse(t *testing.T) {
 	}
 	arb := newArbitrator(t)
 	end := occupy(t, "tcp", arb.Peer)
-	arb.Refuses("the arbitrator's port", arb.Peer, "address already in use", "--port")
+	arb.ExpectStartFailure("the arbitrator's port", arb.Peer, "address already in use", "--port")
 	end()
 	end = occupy(t, "tcp", arb.HTTP)
 	arb.Args = append(arb.Args, "--http", arb.HTTP) // a busy HTTP port is fatal only if --http is set
-	arb.Refuses("the arbitrator's --http", arb.HTTP, "address already in use", "--http")
+	arb.ExpectStartFailure("the arbitrator's --http", arb.HTTP, "address already in use", "--http")
 	end()
-	serving(t, h.Start())
+	awaitServing(t, h.Start())
 }
 
 // TestSecondProcess checks that a second process on the same data directory exits with an error,
 // although its ports are free, and that the first process is unaffected.
 func TestSecondProcess(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	second := newHost(t, "", "")
 	second.Configure("dataDir " + filepath.Join(h.Dir, "data"))
-	second.Refuses("a second tnode", "is in use by another process", filepath.Join(h.Dir, "data"))
+	second.ExpectStartFailure("a second tnode", "is in use by another process", filepath.Join(h.Dir, "data"))
 	query(t, c, "SHOW DNODES")
 
 	arb := newArbitrator(t).Start()
 	await(t, "the arbitrator serves", func() bool { _, err := arb.ArbitratorStatus(); return err == nil })
 	another := newArbitrator(t)
-	another.Option("--data-dir", filepath.Join(arb.Dir, "data"))
-	another.Refuses("a second tarbitrator", "in use by another process", filepath.Join(arb.Dir, "data"))
+	another.SetFlag("--data-dir", filepath.Join(arb.Dir, "data"))
+	another.ExpectStartFailure("a second tarbitrator", "in use by another process", filepath.Join(arb.Dir, "data"))
 	if _, err := arb.ArbitratorStatus(); err != nil {
 		t.Error(err)
 	}
@@ -95,11 +95,11 @@ func TestSecondProcess(t *testing.T) {
 // invalid or belongs to the other program, and that the directories remain usable.
 func TestWrongDataDirectory(t *testing.T) {
 	t.Parallel()
-	h, _ := single(t)
-	h.End(syscall.SIGTERM)
+	h, _ := startSingle(t)
+	h.StopWith(syscall.SIGTERM)
 	arb := newArbitrator(t).Start()
 	await(t, "the arbitrator serves", func() bool { _, err := arb.ArbitratorStatus(); return err == nil })
-	arb.End(syscall.SIGTERM)
+	arb.StopWith(syscall.SIGTERM)
 	data := filepath.Join(h.Dir, "data")
 	copied := func(without string) string {
 		dir := t.TempDir()
@@ -112,7 +112,7 @@ func TestWrongDataDirectory(t *testing.T) {
 		return dir
 	}
 	file := filepath.Join(t.TempDir(), "file")
-	headless, garbled := copied("host"), copied("host")
+	noRecord, garbled := copied("host"), copied("host")
 	for _, path := range []string{file, filepath.Join(garbled, "host")} {
 		if err := os.WriteFile(path, []byte("something else"), 0o600); err != nil {
 			t.Fatal(err)
@@ -123,22 +123,22 @@ func TestWrongDataDirectory(t *testing.T) {
 		words     []string
 	}{
 		{"a file", file, []string{"open data directory", file}},
-		{"data without the record of its host", headless, []string{headless, `but not the file "host"`, "restore that file"}},
+		{"data without the record of its host", noRecord, []string{noRecord, `but not the file "host"`, "restore that file"}},
 		{"a record that can't be read", garbled, []string{"open host record", filepath.Join(garbled, "host")}},
 		{"an arbitrator's directory", filepath.Join(arb.Dir, "data"), []string{filepath.Join(arb.Dir, "data"), "belongs to a tarbitrator", "dataDir"}},
 	} {
 		h.Configure("dataDir " + c.dir)
-		h.Refuses("dataDir is "+c.what, c.words...)
+		h.ExpectStartFailure("dataDir is "+c.what, c.words...)
 		if log, err := os.ReadFile(filepath.Join(h.Dir, "log", "tnode.log")); err != nil || !strings.Contains(string(log), c.words[0]) {
 			t.Errorf("dataDir is %s: the log does not say %q: %v\n%s", c.what, c.words[0], err, log)
 		}
 	}
 	h.Configure("dataDir " + data)
 	own := arb.Args[slices.Index(arb.Args, "--data-dir")+1]
-	arb.Option("--data-dir", data)
-	arb.Refuses("--data-dir is a data host's directory", data, "belongs to a data host", "--data-dir")
-	arb.Option("--data-dir", own)
-	serving(t, h.Start())
+	arb.SetFlag("--data-dir", data)
+	arb.ExpectStartFailure("--data-dir is a data host's directory", data, "belongs to a data host", "--data-dir")
+	arb.SetFlag("--data-dir", own)
+	awaitServing(t, h.Start())
 	arb.Start()
 	await(t, "the arbitrator serves with its own directory", func() bool { _, err := arb.ArbitratorStatus(); return err == nil })
 }
@@ -147,26 +147,26 @@ func TestWrongDataDirectory(t *testing.T) {
 // the identity, so each dnode moves to the other address and the cluster keeps all its data.
 func TestDirectoryOfAnotherHost(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := pairWithTable(t)
-	put(t, c, 0, 10)
-	whole(t, c)
-	a.End(syscall.SIGTERM)
-	b.End(syscall.SIGTERM)
+	arb, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 10)
+	awaitInSync(t, c)
+	a.StopWith(syscall.SIGTERM)
+	b.StopWith(syscall.SIGTERM)
 	a.Configure("dataDir " + filepath.Join(b.Dir, "data"))
 	b.Configure("dataDir " + filepath.Join(a.Dir, "data"))
 	a.Start()
 	b.Start()
-	whole(t, c)
-	put(t, c, 10, 20)
-	sameDigests(t, c, a, b, 20)
-	shownAt(t, c, b.Peer, a.Peer, arb.Peer) // each at the other's address
+	awaitInSync(t, c)
+	insertRows(t, c, 10, 20)
+	checkSameDigests(t, c, a, b, 20)
+	awaitEndPoints(t, c, b.Peer, a.Peer, arb.Peer) // each at the other's address
 }
 
 // TestWrongArbitratorAddress configures an arbitrator address that is unreachable or belongs to
 // another service. The first host must wait, and log the reason once.
-func TestArbitratorAddressOfNone(t *testing.T) {
+func TestWrongArbitratorAddress(t *testing.T) {
 	t.Parallel()
-	web := &http.Server{Addr: programs.Local(programs.FreePort(t)), Handler: http.NotFoundHandler()}
+	web := &http.Server{Addr: programs.LocalAddr(programs.FreePort(t)), Handler: http.NotFoundHandler()}
 	go web.ListenAndServe()
 	defer web.Close()
 	mute, err := net.Listen("tcp", "127.0.0.1:0") // connections stay in its backlog
@@ -174,9 +174,9 @@ func TestArbitratorAddressOfNone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer mute.Close()
-	alone, _ := single(t)
+	alone, _ := startSingle(t)
 	for _, c := range []struct{ what, at, words string }{
-		{"a closed port", programs.Local(programs.FreePort(t)), "connection refused"},
+		{"a closed port", programs.LocalAddr(programs.FreePort(t)), "connection refused"},
 		{"a web server", web.Addr, "neither a tnode nor a tarbitrator"},
 		{"a silent port", mute.Addr().String(), "connected but got no response"},
 		{"another data host", alone.Peer, "is a data host, not a tarbitrator"},
@@ -184,17 +184,17 @@ func TestArbitratorAddressOfNone(t *testing.T) {
 	} {
 		h := newHost(t, "", c.at).Start()
 		await(t, c.what+": the first host logs why it is waiting", func() bool {
-			return h.Says("waiting for the arbitrator before bootstrapping") == 1 && h.Says("--new-cluster") == 1 && h.Says(c.words) > 0
+			return h.CountLog("waiting for the arbitrator before bootstrapping") == 1 && h.CountLog("--new-cluster") == 1 && h.CountLog(c.words) > 0
 		})
 		code, out := statusOf(t, h)
 		if code != 1 {
 			t.Errorf("%s: status has exit code %d, want 1", c.what, code)
 		}
-		has(t, out, "is waiting for the arbitrator at "+c.at, "--new-cluster")
-		if code := h.End(syscall.SIGTERM); code != 0 {
+		checkContains(t, out, "is waiting for the arbitrator at "+c.at, "--new-cluster")
+		if code := h.StopWith(syscall.SIGTERM); code != 0 {
 			t.Errorf("%s: exit code %d at SIGTERM, want 0", c.what, code)
 		}
-		if h.Says("bootstrapping a new cluster") > 0 {
+		if h.CountLog("bootstrapping a new cluster") > 0 {
 			t.Errorf("%s: it bootstrapped a cluster", c.what)
 		}
 	}
@@ -204,7 +204,7 @@ func TestArbitratorAddressOfNone(t *testing.T) {
 // keep serving, log few warnings and shut down cleanly.
 func TestGarbageOnEveryPort(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := pairWithTable(t)
+	arb, a, b, c := startPairWithTable(t)
 	ports := []string{portOf(t, a, "serverPort"), portOf(t, a, "gossipPort"), portOf(t, a, "httpPort"), arb.Peer}
 	junk := make([]byte, 8<<10)
 	rand.Read(junk)
@@ -232,20 +232,20 @@ func TestGarbageOnEveryPort(t *testing.T) {
 		_, _ = udp.Write(junk[:1+round*7])
 		udp.Close()
 		if round%20 == 0 {
-			put(t, c, round/20, round/20+1)
+			insertRows(t, c, round/20, round/20+1)
 		}
 	}
-	put(t, c, 10, 20)
-	whole(t, c)
-	sameDigests(t, c, a, b, 20)
+	insertRows(t, c, 10, 20)
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, 20)
 	for _, p := range []*process{arb, a, b} {
-		if lines := p.Says("level=WARN"); lines > 40 {
+		if lines := p.CountLog("level=WARN"); lines > 40 {
 			t.Errorf("%s at %s has %d warnings", p.Name, p.Peer, lines)
 		}
-		if n := p.Says("level=ERROR") + p.Says("panic"); n > 0 {
+		if n := p.CountLog("level=ERROR") + p.CountLog("panic"); n > 0 {
 			t.Errorf("%s at %s has %d errors", p.Name, p.Peer, n)
 		}
-		if code := p.End(syscall.SIGTERM); code != 0 {
+		if code := p.StopWith(syscall.SIGTERM); code != 0 {
 			t.Errorf("%s at %s: exit code %d, want 0", p.Name, p.Peer, code)
 		}
 	}

@@ -14,15 +14,15 @@ import (
 func statusOf(t *testing.T, h *process, more ...string) (code int, out string) {
 	t.Helper()
 	host, port, _ := strings.Cut(h.HTTP, ":")
-	return tool(t, append([]string{"status", "-h", host, "-P", port}, more...)...)
+	return runTnode(t, append([]string{"status", "-h", host, "-P", port}, more...)...)
 }
 
 // checkContains checks that output contains all of words.
-func has(t *testing.T, screen string, words ...string) {
+func checkContains(t *testing.T, output string, words ...string) {
 	t.Helper()
 	for _, w := range words {
-		if !strings.Contains(screen, w) {
-			t.Errorf("the output lacks %q:\n%s", w, screen)
+		if !strings.Contains(output, w) {
+			t.Errorf("the output lacks %q:\n%s", w, output)
 		}
 	}
 }
@@ -31,7 +31,7 @@ func has(t *testing.T, screen string, words ...string) {
 // that can be tolerated, while two of the three processes are killed.
 func TestStatus(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := pair(t)
+	arb, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE plant REPLICA 2 VGROUPS 1")
 	shows := func(what string, words ...string) {
 		t.Helper()
@@ -49,14 +49,14 @@ func TestStatus(t *testing.T) {
 	if code, out := statusOf(t, a, "--check"); code != 1 || !strings.HasPrefix(out, "WARNING: service full, data sync, alarms: 1\nDEFAULT_PASSWORD") {
 		t.Errorf("--check: exit code %d\n%s", code, out)
 	}
-	b.End(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
 	shows("the other host is offline", "degraded", "async", "may fail  nothing", "HOST_OFFLINE dnode 2", "ASYNC database plant")
 	code, out := statusOf(t, a, "--json")
 	var s client.Status
 	if err := json.Unmarshal([]byte(out), &s); err != nil || code != 0 || s.Dnode != 1 || s.Service != "degraded" || s.Mode != "async" {
 		t.Errorf("--json: exit code %d, %v:\n%s", code, err, out)
 	}
-	arb.End(syscall.SIGKILL)
+	arb.StopWith(syscall.SIGKILL)
 	shows("the host is isolated", "not available", "CUT_OFF dnode 1")
 	if code, out := statusOf(t, a); code != 0 {
 		t.Errorf("status without a master: exit code %d\n%s", code, out)
@@ -67,19 +67,19 @@ func TestStatus(t *testing.T) {
 
 // TestStatusOfUnjoinedHost checks that tnode status explains why a host that has not joined a
 // cluster is not serving, and that it times out on a frozen host.
-func TestStatusOfAHostThatServesNothing(t *testing.T) {
+func TestStatusOfUnjoinedHost(t *testing.T) {
 	t.Parallel()
-	h := newHost(t, programs.Local(programs.FreePort(t)), "").Start() // its firstEp is unreachable
+	h := newHost(t, programs.LocalAddr(programs.FreePort(t)), "").Start() // its firstEp is unreachable
 	var code int
 	var out string
 	await(t, "the host answers", func() bool { code, out = statusOf(t, h); return code != 3 })
 	if code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
-	has(t, out, "not in a cluster yet", "CREATE DNODE '"+h.Peer+"'")
-	frozen(t, h, func() { code, out = statusOf(t, h) })
+	checkContains(t, out, "not in a cluster yet", "CREATE DNODE '"+h.Peer+"'")
+	whileFrozen(t, h, func() { code, out = statusOf(t, h) })
 	if code != 3 {
 		t.Errorf("a frozen host: exit code %d, want 3:\n%s", code, out)
 	}
-	has(t, out, "no response within")
+	checkContains(t, out, "no response within")
 }

@@ -16,11 +16,11 @@ import (
 // offline. The first INSERT through that host must use the new order.
 func TestInsertThroughAReturningHost(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, a INT, b INT)")
-	whole(t, c)
-	b.End(syscall.SIGKILL)
+	awaitInSync(t, c)
+	b.StopWith(syscall.SIGKILL)
 	c = dial(t, a)
 	query(t, c, "DROP TABLE d.t")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, b INT, a INT)")
@@ -41,15 +41,15 @@ func TestInsertThroughAReturningHost(t *testing.T) {
 // TestSuperTableWithHostOffline creates, alters and drops super tables while one of the two hosts
 // with vgroups is offline. The errors must say that the change continues in the background. The
 // mnode master is then killed. Once both hosts are back, the changes must complete without a retry.
-func TestSuperTableWithAHostAway(t *testing.T) {
+func TestSuperTableWithHostOffline(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pair(t)
+	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 1 VGROUPS 2")
 	query(t, c, "CREATE STABLE d.old (ts TIMESTAMP, n BIGINT) TAGS (x INT)")
 	kept := "d." + []string{"t", "w"}[slices.Index(column(t, query(t, c, "SHOW d.VGROUPS"), "v1_dnode"), "1")^mnode.Shard("t", 2)] // its first vgroup is on a
 	query(t, c, "CREATE STABLE "+kept+" (ts TIMESTAMP, n BIGINT) TAGS (x INT)")
-	b.End(syscall.SIGKILL)
-	c = patient(t, a)
+	b.StopWith(syscall.SIGKILL)
+	c = dialLongTimeout(t, a)
 	for _, statement := range []string{
 		"CREATE STABLE d.st (ts TIMESTAMP, n BIGINT) TAGS (x INT)",
 		"CREATE STABLE IF NOT EXISTS d.st (ts TIMESTAMP, n BIGINT) TAGS (x INT)",
@@ -64,13 +64,13 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 	if tables := column(t, query(t, c, "SHOW TRANSACTIONS"), "stable"); !slices.Contains(tables, "st") || !slices.Contains(tables, "old") {
 		t.Errorf("SHOW TRANSACTIONS lists %v", tables)
 	}
-	if a.Says(`statement="ALTER STABLE`) != 1 {
+	if a.CountLog(`statement="ALTER STABLE`) != 1 {
 		t.Error("the accepted ALTER STABLE is not in the log")
 	}
-	a.End(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
 	b.Start()
 	a.Start()
-	c = patient(t, a, b)
+	c = dialLongTimeout(t, a, b)
 	await(t, "one super table is in both vgroups, the other in none", func() bool {
 		_, created := c.Query(context.Background(), "SELECT COUNT(*) FROM d.st")
 		_, dropped := c.Query(context.Background(), "SELECT COUNT(*) FROM d.old")
@@ -89,11 +89,11 @@ func TestSuperTableWithAHostAway(t *testing.T) {
 
 // TestCreateDatabaseWithHostOffline checks that databases are created immediately on the available
 // hosts, report their reduced redundancy and get their missing replicas automatically.
-func TestCreateDatabaseWithAHostAway(t *testing.T) {
+func TestCreateDatabaseWithHostOffline(t *testing.T) {
 	t.Parallel()
-	_, a, b, _ := pair(t)
-	b.End(syscall.SIGKILL)
-	c := patient(t, a)
+	_, a, b, _ := startPair(t)
+	b.StopWith(syscall.SIGKILL)
+	c := dialLongTimeout(t, a)
 	start := time.Now()
 	query(t, c, "CREATE DATABASE two REPLICA 2")
 	query(t, c, "CREATE DATABASE one REPLICA 1 VGROUPS 4")
@@ -104,13 +104,13 @@ func TestCreateDatabaseWithAHostAway(t *testing.T) {
 	}
 	query(t, c, "CREATE TABLE two.t (ts TIMESTAMP, n INT)")
 	query(t, c, "INSERT INTO two.t VALUES (NOW, 1)")
-	await(t, "the vgroups are shown as async", func() bool { return only(t, c, "SHOW two.VGROUPS", "mode", "async") })
+	await(t, "the vgroups are shown as async", func() bool { return columnHasOnly(t, c, "SHOW two.VGROUPS", "mode", "async") })
 	b.Start()
 	await(t, "the missing replicas are created", func() bool {
-		return only(t, c, "SHOW two.VGROUPS", "onlines", "2") && only(t, c, "SHOW two.VGROUPS", "mode", "sync")
+		return columnHasOnly(t, c, "SHOW two.VGROUPS", "onlines", "2") && columnHasOnly(t, c, "SHOW two.VGROUPS", "mode", "sync")
 	})
-	a.End(syscall.SIGKILL)
-	if n, _ := query(t, patient(t, b), "SELECT COUNT(*) FROM two.t").Int(0, 0); n != 1 {
+	a.StopWith(syscall.SIGKILL)
+	if n, _ := query(t, dialLongTimeout(t, b), "SELECT COUNT(*) FROM two.t").Int(0, 0); n != 1 {
 		t.Errorf("the other host has %d rows, want 1", n)
 	}
 }

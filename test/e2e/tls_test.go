@@ -10,7 +10,7 @@ import (
 
 // TestTLSGuide runs the commands in docs/operate/tls.md for the host name localhost, and connects
 // to that host.
-func TestManualEncrypts(t *testing.T) {
+func TestTLSGuide(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/operate/tls.md")
 	if err != nil {
@@ -29,10 +29,10 @@ func TestManualEncrypts(t *testing.T) {
 	}
 	in := func(name string) string { return filepath.Join(dir, name) }
 	h := newHost(t, "", "", "tlsCert "+in("localhost.crt"), "tlsKey "+in("localhost.key")).Start()
-	await(t, "the host serves", func() bool { return h.Says("msg=serving") > 0 })
+	await(t, "the host serves", func() bool { return h.CountLog("msg=serving") > 0 })
 	port := h.HTTP[strings.LastIndexByte(h.HTTP, ':')+1:]
 	ask := func(args ...string) (int, string) {
-		return tool(t, append([]string{"sql", "-h", "localhost", "-P", port, "-s", "SHOW DATABASES"}, args...)...)
+		return runTnode(t, append([]string{"sql", "-h", "localhost", "-P", port, "-s", "SHOW DATABASES"}, args...)...)
 	}
 	if code, out := ask("--ca", in("ca.crt")); code != 0 {
 		t.Errorf("with the CA certificate: code %d, %s", code, out)
@@ -43,7 +43,7 @@ func TestManualEncrypts(t *testing.T) {
 	if code, out := ask("--tls"); code != 3 || !strings.Contains(out, "unknown authority") {
 		t.Errorf("with the system CA certificates: code %d, want 3: %s", code, out)
 	}
-	if code, out := tool(t, "status", "-c", h.Conf); code != 0 {
+	if code, out := runTnode(t, "status", "-c", h.Conf); code != 0 {
 		t.Errorf("on the host itself: code %d, %s", code, out)
 	}
 }

@@ -10,16 +10,16 @@ import (
 )
 
 // testDatabase has a single vgroup, so the effect of each host failure on it is predictable.
-type database struct {
-	name   string
-	dnodes []string // dnodes that store a replica
-	rows   int      // number of acknowledged rows
-	unsure bool     // a failed INSERT had an unknown outcome, so more rows may be stored
+type testDatabase struct {
+	name           string
+	dnodes         []string // dnodes that store a replica
+	rows           int      // number of acknowledged rows
+	outcomeUnknown bool     // a failed INSERT had an unknown outcome, so more rows may be stored
 }
 
 // hasMajority reports whether a majority of the group's voters remains when the given dnodes are
 // dead. The arbitrator stays up, and votes if the number of replicas is even.
-func (db *database) hasMajority(dead []string) bool {
+func (db *testDatabase) hasMajority(dead []string) bool {
 	left, voters := 0, len(db.dnodes)
 	for _, d := range db.dnodes {
 		if !slices.Contains(dead, d) {
@@ -34,19 +34,19 @@ func (db *database) hasMajority(dead []string) bool {
 
 // multiDBCluster is a cluster with several databases for each replica count, so that any two host
 // failures leave some databases with a majority and some without.
-type databases struct {
+type multiDBCluster struct {
 	*cluster
-	all      []*database
-	metadata database
+	all      []*testDatabase
+	metadata testDatabase
 }
 
-func newDatabases(t *testing.T, hosts int) *databases {
+func newMultiDBCluster(t *testing.T, hosts int) *multiDBCluster {
 	t.Helper()
-	cl := &databases{cluster: gather(t, hosts, "maxRetryWaitTime 1s")} // Databases without a majority fail quickly.
+	cl := &multiDBCluster{cluster: startCluster(t, hosts, "maxRetryWaitTime 1s")} // Databases without a majority fail quickly.
 	cl.metadata.dnodes = column(t, query(t, cl.c, "SHOW MNODES"), "id")
 	for replicas := 1; replicas <= hosts; replicas++ {
 		for i := range hosts {
-			db := &database{name: fmt.Sprintf("r%d%c", replicas, 'a'+i)}
+			db := &testDatabase{name: fmt.Sprintf("r%d%c", replicas, 'a'+i)}
 			query(t, cl.c, fmt.Sprintf("CREATE DATABASE %s REPLICA %d VGROUPS 1", db.name, replicas))
 			query(t, cl.c, fmt.Sprintf("CREATE TABLE %s.t (ts TIMESTAMP, n BIGINT)", db.name))
 			db.dnodes = members(query(t, cl.c, "SHOW "+db.name+".VGROUPS"), 0, "")
@@ -59,11 +59,11 @@ func newDatabases(t *testing.T, hosts int) *databases {
 // killAndRestart kills hosts one after the other, and finally restarts them. After each kill, every
 // database with a majority must accept writes, every other database must reject them, and the
 // remaining hosts must show this in SHOW VGROUPS.
-func (cl *databases) lose(victims ...int) {
+func (cl *multiDBCluster) killAndRestart(victims ...int) {
 	cl.t.Helper()
 	var dead []string
 	for _, v := range victims {
-		cl.hosts[v].End(syscall.SIGKILL)
+		cl.hosts[v].StopWith(syscall.SIGKILL)
 		dead = append(dead, fmt.Sprint(v+1))
 		var left []*process
 		for i, h := range cl.hosts {
@@ -71,17 +71,17 @@ func (cl *databases) lose(victims ...int) {
 				left = append(left, h)
 			}
 		}
-		cl.c = patient(cl.t, left...)
+		cl.c = dialLongTimeout(cl.t, left...)
 		for i, db := range cl.all {
 			if db.hasMajority(dead) {
 				cl.write(db)
 				continue
 			}
-			cl.refuses(db, left[i%len(left)])
+			cl.awaitRejected(db, left[i%len(left)])
 		}
 		for i, h := range cl.hosts {
 			if slices.Contains(left, h) {
-				cl.shows(h, fmt.Sprint(i+1), dead)
+				cl.awaitMastersShown(h, fmt.Sprint(i+1), dead)
 			}
 		}
 		for _, db := range cl.all {
@@ -93,11 +93,11 @@ func (cl *databases) lose(victims ...int) {
 	for _, v := range victims {
 		cl.hosts[v].Start()
 	}
-	cl.c = patient(cl.t, cl.hosts...)
-	cl.intact()
+	cl.c = dialLongTimeout(cl.t, cl.hosts...)
+	cl.checkIntact()
 }
 
-func (cl *databases) write(db *database) {
+func (cl *multiDBCluster) write(db *testDatabase) {
 	cl.t.Helper()
 	for range 3 {
 		query(cl.t, cl.c, fmt.Sprintf("INSERT INTO %s.t VALUES (%d, %d)", db.name, 1_700_000_000_000+db.rows, db.rows))
@@ -107,15 +107,15 @@ func (cl *databases) write(db *database) {
 
 // awaitRejected waits until a host rejects an INSERT into db for lack of a master. Until the host
 // detects that, the outcome of an INSERT may be unknown.
-func (cl *databases) refuses(db *database, h *process) {
+func (cl *multiDBCluster) awaitRejected(db *testDatabase, h *process) {
 	cl.t.Helper()
 	await(cl.t, fmt.Sprintf("%s on %v refuses at %s", db.name, db.dnodes, h.Peer), func() bool {
-		_, said := post(cl.t, h, "/rest/sql", "INSERT INTO "+db.name+".t VALUES (1600000000000, -1)")
-		if strings.HasPrefix(said, `{"code":0,`) {
+		_, body := post(cl.t, h, "/rest/sql", "INSERT INTO "+db.name+".t VALUES (1600000000000, -1)")
+		if strings.HasPrefix(body, `{"code":0,`) {
 			cl.t.Fatalf("%s on dnodes %v accepted a row at %s without a majority", db.name, db.dnodes, h.Peer)
 		}
-		sure := strings.HasPrefix(said, `{"code":32,`) || strings.HasPrefix(said, `{"code":11,`)
-		db.unsure = db.unsure || !sure
+		sure := strings.HasPrefix(body, `{"code":32,`) || strings.HasPrefix(body, `{"code":11,`)
+		db.outcomeUnknown = db.outcomeUnknown || !sure
 		return sure
 	})
 }
@@ -123,7 +123,7 @@ func (cl *databases) refuses(db *database, h *process) {
 // awaitMastersShown waits until SHOW VGROUPS on a host shows a master for exactly the databases
 // with a majority, and shows the dead replicas as offline. Without an mnode master, a host knows
 // remote replicas only from old reports, and shows the age of those reports.
-func (cl *databases) shows(h *process, dnode string, dead []string) {
+func (cl *multiDBCluster) awaitMastersShown(h *process, dnode string, dead []string) {
 	cl.t.Helper()
 	c := dial(cl.t, h)
 	wrong := ""
@@ -154,36 +154,36 @@ func (cl *databases) shows(h *process, dnode string, dead []string) {
 
 // checkIntact waits until the cluster is healthy. It then compares the stored rows with the
 // acknowledged ones, and the replicas of each group with each other.
-func (cl *databases) intact() {
+func (cl *multiDBCluster) checkIntact() {
 	cl.t.Helper()
 	await(cl.t, "every host ready and every group in sync", func() bool {
-		return cl.ready() && only(cl.t, cl.c, "SHOW VGROUPS", "mode", "sync") && only(cl.t, cl.c, "SHOW CLUSTER ALIVE", "status", "1")
+		return cl.ready() && columnHasOnly(cl.t, cl.c, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(cl.t, cl.c, "SHOW CLUSTER ALIVE", "status", "1")
 	})
 	for _, db := range cl.all {
 		if n, _ := query(cl.t, cl.c, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts >= 1700000000000").Int(0, 0); n != int64(db.rows) {
 			cl.t.Errorf("%s on dnodes %v has %d rows, %d were acknowledged", db.name, db.dnodes, n, db.rows)
 		}
-		if n, _ := query(cl.t, cl.c, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts < 1700000000000").Int(0, 0); n != 0 && !db.unsure {
+		if n, _ := query(cl.t, cl.c, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts < 1700000000000").Int(0, 0); n != 0 && !db.outcomeUnknown {
 			cl.t.Errorf("%s on dnodes %v has stored a row that was certainly refused", db.name, db.dnodes)
 		}
 	}
-	sameReplicas(cl.t, cl.c, cl.hosts)
+	checkSameReplicas(cl.t, cl.c, cl.hosts)
 }
 
 // TestTwoOfThreeHostsDie kills two of three data hosts, one after the other. Vgroups that still
 // have a majority must keep serving, although the metadata has lost its own.
 func TestTwoOfThreeHostsDie(t *testing.T) {
 	takesLong(t)
-	cl := newDatabases(t, 3)
-	cl.lose(0, 1)
-	cl.lose(2, 0)
+	cl := newMultiDBCluster(t, 3)
+	cl.killAndRestart(0, 1)
+	cl.killAndRestart(2, 0)
 }
 
 // TestTwoOfFourHostsDie is like TestTwoOfThreeHostsDie with four hosts, three of which store the
 // metadata.
 func TestTwoOfFourHostsDie(t *testing.T) {
 	takesLong(t)
-	cl := newDatabases(t, 4)
-	cl.lose(0, 1)
-	cl.lose(3, 2)
+	cl := newMultiDBCluster(t, 4)
+	cl.killAndRestart(0, 1)
+	cl.killAndRestart(3, 2)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// wantGrants compares the grants of all users but root, as "database.table" in sorted order.
+// wantGrants compares the grants of all users but root, as "testDatabase.table" in sorted order.
 func wantGrants(t *testing.T, c *client.Client, want string) {
 	t.Helper()
 	rows := query(t, c, "SHOW GRANTS")
@@ -27,9 +27,9 @@ func wantGrants(t *testing.T, c *client.Client, want string) {
 
 func TestUndropRestoresGrants(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pairWithTable(t)
+	_, a, b, c := startPairWithTable(t)
 	query(t, c, createPumps)
-	pumpRound(t, c, 1)
+	writePumpRound(t, c, 1)
 	query(t, c, "CREATE USER joe PASS 'something'")
 	for _, table := range []string{"t", "pumps", "p1", "p2", "p3"} {
 		query(t, c, fmt.Sprintf("GRANT READ ON d.%s TO joe", table))
@@ -40,7 +40,7 @@ func TestUndropRestoresGrants(t *testing.T) {
 	query(t, c, "REVOKE READ ON d.p3 FROM joe")
 	wantGrants(t, c, "")
 
-	a.End(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
 	c = dial(t, b)
 	query(t, c, "UNDROP STABLE d.pumps")
 	wantGrants(t, c, "d.pumps") // p1 was dropped earlier, and the name p2 is in use
@@ -58,16 +58,16 @@ func TestUndropRestoresGrants(t *testing.T) {
 // TestUndropAs restores a child table under another name, because a gateway has reused its name.
 func TestUndropAs(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pairWithTable(t)
+	_, a, b, c := startPairWithTable(t)
 	query(t, c, createPumps)
-	pumpRound(t, c, 1)
-	pumpRound(t, c, 2)
+	writePumpRound(t, c, 1)
+	writePumpRound(t, c, 2)
 	query(t, c, "CREATE USER joe PASS 'something'")
 	query(t, c, "GRANT READ ON d.p1 TO joe")
 	query(t, c, "DROP TABLE d.p1")
-	pumpRound(t, c, 3)
+	writePumpRound(t, c, 3)
 
-	a.End(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
 	c = dial(t, b)
 	query(t, c, "UNDROP TABLE d.p1 AS p1_old")
 	wantCount(t, c, "d.p1_old", 2)
@@ -76,13 +76,13 @@ func TestUndropAs(t *testing.T) {
 	wantGrants(t, c, "d.p1_old")
 
 	query(t, c, "DROP STABLE d.pumps")
-	refusedWith(t, c, "UNDROP STABLE d.pumps AS old", 0x0100, "docs/operate/undo.md")
-	refusedWith(t, c, "UNDROP TABLE d.p1 AS again", 0x0362, "UNDROP the super table first")
+	checkRejected(t, c, "UNDROP STABLE d.pumps AS old", 0x0100, "docs/operate/undo.md")
+	checkRejected(t, c, "UNDROP TABLE d.p1 AS again", 0x0362, "UNDROP the super table first")
 }
 
 func TestUndropAsNeedsOnlyReadAndWrite(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	for _, s := range []string{
 		"CREATE DATABASE d", "CREATE TABLE d.t (ts TIMESTAMP, v INT)", "INSERT INTO d.t VALUES (NOW, 1)", "DROP TABLE d.t",
 		"CREATE USER joe PASS 'something'", "GRANT READ ON d.* TO joe", "GRANT WRITE ON d.* TO joe",
@@ -90,7 +90,7 @@ func TestUndropAsNeedsOnlyReadAndWrite(t *testing.T) {
 		query(t, c, s)
 	}
 	method, path, body := asRequest("UNDROP TABLE d.t AS old")
-	if _, answer, err := ask(h, method, path, "joe", "something", body); err != nil || !strings.HasPrefix(answer, `{"code":0`) {
+	if _, answer, err := httpRequest(h, method, path, "joe", "something", body); err != nil || !strings.HasPrefix(answer, `{"code":0`) {
 		t.Fatalf("got %s, %v", answer, err)
 	}
 	wantCount(t, c, "d.old", 1)

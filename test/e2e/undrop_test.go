@@ -15,7 +15,7 @@ import (
 const createPumps = "CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)"
 
 // writePumpRound writes one row to each of eight child tables of d.pumps, as a gateway does.
-func pumpRound(t *testing.T, c *client.Client, round int) {
+func writePumpRound(t *testing.T, c *client.Client, round int) {
 	t.Helper()
 	statement := "INSERT INTO"
 	for p := range 8 {
@@ -34,71 +34,71 @@ func wantCount(t *testing.T, c *client.Client, table string, want int64) {
 // TestUndrop undoes accidental drops while a gateway keeps writing and hosts are killed.
 func TestUndrop(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := pairWithTable(t)
-	put(t, c, 0, 5)
+	_, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 5)
 	query(t, c, createPumps)
-	pumpRound(t, c, 1)
+	writePumpRound(t, c, 1)
 
 	onB := dial(t, b) // host b forwards to the master
 	query(t, onB, "DROP TABLE d.t, d.p1")
-	pumpRound(t, c, 2) // recreates p1
+	writePumpRound(t, c, 2) // recreates p1
 	query(t, onB, "DROP STABLE d.pumps")
-	refusedWith(t, c, "SELECT * FROM d.t", 0x2603, "")
-	refusedWith(t, onB, "UNDROP TABLE d.p1", 0x0362, "UNDROP the super table first")
+	checkRejected(t, c, "SELECT * FROM d.t", 0x2603, "")
+	checkRejected(t, onB, "UNDROP TABLE d.p1", 0x0362, "UNDROP the super table first")
 	if got := column(t, query(t, onB, "SHOW d.DROPPED TABLES"), "name"); !slices.Equal(got, []string{"p1", "pumps", "t"}) {
 		t.Errorf("got dropped tables %q", got)
 	}
-	if b.Says(`user=root from=127.0.0.1 statement="DROP STABLE d.pumps"`) != 1 {
+	if b.CountLog(`user=root from=127.0.0.1 statement="DROP STABLE d.pumps"`) != 1 {
 		t.Error("the log does not record the DROP and its user")
 	}
 	query(t, c, createPumps)
-	pumpRound(t, c, 3)
+	writePumpRound(t, c, 3)
 
-	a.End(syscall.SIGKILL)
-	refusedWith(t, onB, "UNDROP STABLE d.pumps", 0x0603, "another table has that name")
+	a.StopWith(syscall.SIGKILL)
+	checkRejected(t, onB, "UNDROP STABLE d.pumps", 0x0603, "another table has that name")
 	wantCount(t, onB, "d.pumps", 8)
 	old, _ := query(t, onB, "SHOW d.DROPPED TABLES").Int(1, 2)
 	query(t, onB, "DROP STABLE d.pumps")
 	query(t, onB, fmt.Sprint("UNDROP STABLE d.pumps ID ", old))
 	wantCount(t, onB, "d.pumps", 15)
-	refusedWith(t, onB, "UNDROP TABLE d.p1", 0x0603, "another table has that name")
+	checkRejected(t, onB, "UNDROP TABLE d.p1", 0x0603, "another table has that name")
 	query(t, onB, "UNDROP TABLE d.p1 AS p1_old")
 	query(t, onB, "PURGE TABLE d.p1")
 	query(t, onB, "PURGE STABLE d.pumps") // the new one
 	wantCount(t, onB, "d.pumps", 16)
 
 	query(t, onB, "CREATE TABLE d.t (ts TIMESTAMP, other DOUBLE)")
-	refusedWith(t, onB, "UNDROP TABLE d.t", 0x0603, "another table has that name")
+	checkRejected(t, onB, "UNDROP TABLE d.t", 0x0603, "another table has that name")
 	query(t, onB, "DROP TABLE d.t")
-	refusedWith(t, onB, "UNDROP TABLE d.t", 0x0118, "2 dropped objects have that name")
+	checkRejected(t, onB, "UNDROP TABLE d.t", 0x0118, "2 dropped objects have that name")
 	first, _ := query(t, onB, "SHOW d.DROPPED TABLES").Int(0, 2)
 	query(t, onB, fmt.Sprint("UNDROP TABLE d.t ID ", first))
 	query(t, onB, "PURGE TABLE d.t") // the other one
-	refusedWith(t, onB, "UNDROP TABLE d.t", 0x2603, "SHOW DROPPED TABLES")
+	checkRejected(t, onB, "UNDROP TABLE d.t", 0x2603, "SHOW DROPPED TABLES")
 
 	query(t, onB, "DROP DATABASE d")
-	b.End(syscall.SIGKILL)
-	serving(t, b.Start())
-	serving(t, a.Start())
+	b.StopWith(syscall.SIGKILL)
+	awaitServing(t, b.Start())
+	awaitServing(t, a.Start())
 	query(t, c, "CREATE DATABASE d REPLICA 2")
-	refusedWith(t, c, "SELECT * FROM d.t", 0x2603, "")
-	refusedWith(t, c, "UNDROP DATABASE d", 0x0381, "UNDROP DATABASE d AS d_old")
+	checkRejected(t, c, "SELECT * FROM d.t", 0x2603, "")
+	checkRejected(t, c, "UNDROP DATABASE d", 0x0381, "UNDROP DATABASE d AS d_old")
 	query(t, c, "UNDROP DATABASE d AS d_old")
 	wantCount(t, c, "d_old.t", 5)
 	wantCount(t, c, "d_old.pumps", 16)
-	whole(t, c)
-	sameDigests(t, c, a, b, 21)
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, 21)
 }
 
 func TestDropGraceEnds(t *testing.T) {
 	t.Parallel()
-	h, c := single(t, "dropGrace 1s")
+	h, c := startSingle(t, "dropGrace 1s")
 	query(t, c, "CREATE DATABASE d")
 	query(t, c, createPumps)
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	query(t, c, "DROP TABLE d.t, d.pumps")
-	await(t, "the tables are purged", func() bool { return h.Says("dropGrace expired") == 2 })
-	refusedWith(t, c, "UNDROP TABLE d.pumps", 0x2603, "")
+	await(t, "the tables are purged", func() bool { return h.CountLog("dropGrace expired") == 2 })
+	checkRejected(t, c, "UNDROP TABLE d.pumps", 0x2603, "")
 	query(t, c, "DROP DATABASE d")
 	await(t, "the database is deleted from disk", func() bool {
 		left, err := os.ReadDir(filepath.Join(h.Dir, "data", "vnode"))
@@ -110,7 +110,7 @@ func TestDropGraceEnds(t *testing.T) {
 // database, even if another name in the statement is qualified.
 func TestDropInTwoDatabases(t *testing.T) {
 	t.Parallel()
-	h, c := single(t)
+	h, c := startSingle(t)
 	for _, db := range []string{"a", "b"} {
 		query(t, c, "CREATE DATABASE "+db+" VGROUPS 1")
 		query(t, c, "CREATE TABLE "+db+".x (ts TIMESTAMP, n INT)")
@@ -118,13 +118,13 @@ func TestDropInTwoDatabases(t *testing.T) {
 	}
 	config := client.DefaultConfig()
 	config.Database = "b"
-	refusedWith(t, programs.DialWith(t, config, h), "DROP TABLE a.x, y, b.nosuch", 0x2603, "nosuch")
+	checkRejected(t, programs.DialWith(t, config, h), "DROP TABLE a.x, y, b.nosuch", 0x2603, "nosuch")
 	for db, want := range map[string]string{"a": "y", "b": "x"} {
 		if got := column(t, query(t, c, "SHOW "+db+".TABLES"), "table_name"); !slices.Equal(got, []string{want}) {
 			t.Errorf("database %s has %q left, want %s", db, got, want)
 		}
 	}
-	if h.Says("DROP TABLE a.x") != 1 {
+	if h.CountLog("DROP TABLE a.x") != 1 {
 		t.Error("the log lacks a statement that has dropped two of its three tables")
 	}
 }

@@ -31,15 +31,15 @@ type attack struct {
 	path        string
 	headers     string
 	body        string
-	silent      bool // the client sends all but the last byte, and waits
+	unfinished  bool // the client sends all but the last byte, and waits
 }
 
 // fill repeats part between head and tail until the statement is almost 1 MiB long.
-func fill(head, piece, tail string) string {
-	return head + strings.Repeat(piece, (1<<20-len(head)-len(tail))/len(piece)) + tail
+func fill(head, part, tail string) string {
+	return head + strings.Repeat(part, (1<<20-len(head)-len(tail))/len(part)) + tail
 }
 
-func list(count int, format string) string {
+func formatList(count int, format string) string {
 	items := make([]string, count)
 	for i := range items {
 		items[i] = strings.ReplaceAll(format, "#", fmt.Sprint(i))
@@ -59,14 +59,14 @@ func worstInputs(t *testing.T) []attack {
 	}
 	const rest = "/rest/sql/d"
 	attacks := []attack{
-		{name: "many headers", connections: 4000, path: rest, headers: headers.String(), body: "x", silent: true},
-		{name: "unfinished bodies", connections: 600, user: "nobody", path: rest, body: fill("", " ", ""), silent: true},
+		{name: "many headers", connections: 4000, path: rest, headers: headers.String(), body: "x", unfinished: true},
+		{name: "unfinished bodies", connections: 600, user: "nobody", path: rest, body: fill("", " ", ""), unfinished: true},
 		{name: "new passwords", connections: 100, user: "changer", path: rest, body: "ALTER USER changer PASS 'something'"},
 		{name: "select list", connections: 100, user: "nobody", path: rest, body: fill("SELECT 1", ",1", "")},
-		{name: "long database name", connections: 100, user: "nobody", path: rest + strings.Repeat("d", 15_000), body: "SELECT " + list(4096, "DATABASE()")},
+		{name: "long database name", connections: 100, user: "nobody", path: rest + strings.Repeat("d", 15_000), body: "SELECT " + formatList(4096, "DATABASE()")},
 		{name: "compressed IN list", connections: 200, user: "nobody", path: rest, headers: "Content-Encoding: gzip\r\n", body: zipped.String()},
 		{name: "IN list on a table", connections: 60, user: "app", path: rest, body: fill("SELECT n FROM long WHERE n IN (1", ",2", ")")},
-		{name: "repeated column", connections: 100, user: "app", path: rest, body: "SELECT " + list(30, "s") + " FROM long"},
+		{name: "repeated column", connections: 100, user: "app", path: rest, body: "SELECT " + formatList(30, "s") + " FROM long"},
 		{name: "long literal", connections: 100, user: "app", path: rest, body: fill("SELECT '", "x", "' FROM narrow")},
 		{name: "long literal of groups", connections: 50, user: "app", path: rest, body: fill("SELECT COUNT(*), '", "x", "' FROM narrow GROUP BY n")},
 		{name: "long group keys", connections: 50, user: "app", path: rest, body: "SELECT COUNT(*) FROM narrow GROUP BY n, '" + strings.Repeat("x", 500_000) + "'"},
@@ -78,7 +78,7 @@ func worstInputs(t *testing.T) []attack {
 		attacks = append(attacks, attack{name: path, connections: 300, user: "nobody", path: path, body: string(zeros)})
 	}
 	var digests strings.Builder
-	for i := range backup.MaxKnown {
+	for i := range backup.MaxDigests {
 		fmt.Fprintf(&digests, "%*d", len(backup.Digest{}), i)
 	}
 	for path, body := range map[string]string{
@@ -107,24 +107,24 @@ func emptyColumns(t *testing.T) string {
 func TestWorstInputs(t *testing.T) {
 	const limit = 2 << 30
 	h := programs.NewHost(t, "", "")
-	h.From = t.TempDir()
+	h.BinDir = t.TempDir()
 	script := fmt.Sprintf("#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", limit>>10, programs.Path("tnode"))
-	if err := os.WriteFile(filepath.Join(h.From, "tnode"), []byte(script), 0o700); err != nil {
+	if err := os.WriteFile(filepath.Join(h.BinDir, "tnode"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	serving(t, h.Start())
+	awaitServing(t, h.Start())
 	root := programs.Dial(t, h)
 	now := time.Now().UnixMilli()
 	for _, s := range []string{
 		"CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.long (ts TIMESTAMP, n INT, s VARCHAR(65000))", "CREATE TABLE d.narrow (ts TIMESTAMP, n INT)",
-		"CREATE STABLE d.tagged (ts TIMESTAMP, n INT) TAGS (" + list(128, "t# INT") + ")",
-		"INSERT INTO d.narrow VALUES " + list(4000, fmt.Sprintf("(%d+#a,#)", now)),
+		"CREATE STABLE d.tagged (ts TIMESTAMP, n INT) TAGS (" + formatList(128, "t# INT") + ")",
+		"INSERT INTO d.narrow VALUES " + formatList(4000, fmt.Sprintf("(%d+#a,#)", now)),
 		"CREATE USER nobody PASS 'something'", "CREATE USER changer PASS 'something'", "CREATE USER app PASS 'something'", "GRANT REPLICATE ON d.* TO app",
 	} {
 		query(t, root, s)
 	}
 	for i := range 20 {
-		query(t, root, "INSERT INTO d.long VALUES "+list(15, fmt.Sprintf("(%d+#a,#,'#%s')", now+int64(i)*15, strings.Repeat("x", 64_000))))
+		query(t, root, "INSERT INTO d.long VALUES "+formatList(15, fmt.Sprintf("(%d+#a,#,'#%s')", now+int64(i)*15, strings.Repeat("x", 64_000))))
 	}
 	for _, a := range worstInputs(t) {
 		stop := a.start(t, h)
@@ -160,7 +160,7 @@ func (a attack) start(t *testing.T, h *process) (stop func()) {
 			defer answered.Done()
 			io.WriteString(conn, request[:len(request)-1]) // the host may have closed the connection
 			sent.Done()
-			if sent.Wait(); !a.silent {
+			if sent.Wait(); !a.unfinished {
 				io.WriteString(conn, request[len(request)-1:])
 				conn.Read(make([]byte, 1)) // the rest of the answer stays unread
 			}

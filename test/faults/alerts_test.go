@@ -35,18 +35,18 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	}{
 		{"a data host dies", func() { cl.kill(rig.B) }, func() { cl.start(rig.B) }, []string{"RowsOnOneDisk"}},
 		{"the arbitrator dies", func() { cl.kill(rig.Arbitrator) }, func() { cl.start(rig.Arbitrator) }, []string{"NextFailureStopsService"}},
-		{"a disk is full", func() { cl.must(cl.FillDisk(rig.A, 8<<20)) }, func() { cl.must(cl.EmptyDisk(rig.A)) }, []string{"HostRejectsWrites"}},
+		{"a disk is full", func() { cl.must(cl.FillDisk(rig.A, 8<<20)) }, func() { cl.must(cl.UnfillDisk(rig.A)) }, []string{"HostRejectsWrites"}},
 		{"two of three die", func() { cl.kill(rig.Arbitrator, rig.B) }, func() { cl.start(rig.Arbitrator, rig.B) },
 			[]string{"NextFailureStopsService", "RowsOnOneDisk", "StatementsRefused"}},
 		{"both data hosts die", func() { cl.kill(rig.A, rig.B) }, func() { cl.start(rig.A, rig.B) }, []string{"AllHostsDown"}},
 	} {
 		t.Log(fault.name)
-		cl.whole()
+		cl.awaitHealthy()
 		began := time.Now()
 		fault.begin()
 		p.awaitFiring(fault.alerts...)
 		if i == 0 { // the alarms panel has data now
-			p.draws(false)
+			p.awaitPanelData(false)
 		}
 		if got := p.fired(time.Since(began)); !slices.Equal(got, fault.alerts) {
 			t.Errorf("%s: %v have fired, want %v", fault.name, got, fault.alerts)
@@ -59,24 +59,24 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	if ever := p.fired(time.Hour); !slices.Equal(ever, slices.Compact(all)) {
 		t.Errorf("alerts over the whole test: %v, want %v", ever, slices.Compact(all))
 	}
-	p.watchesAPipe()
+	p.checkPipeAlert()
 }
 
 // checkPipeAlert creates a pipe whose initial sync hits a schema conflict, and checks the pipe
 // panels and the alert.
-func (p *prometheus) watchesAPipe() {
+func (p *prometheus) checkPipeAlert() {
 	sink, err := rig.New(p.t.TempDir(), rig.Options{Bin: rig.Bin()})
 	p.must(err)
 	defer func() { p.must(sink.Close()) }()
-	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(p.t.Context(), waitTimeout)
 	defer cancel()
 	p.must(rig.Connect(p.Rig, sink), sink.UpAlone(ctx))
 	p.must(sink.SQL(ctx, rig.A, "CREATE DATABASE odd VGROUPS 1"), sink.SQL(ctx, rig.A, "CREATE TABLE odd.t (ts TIMESTAMP, v DOUBLE)"))
-	p.whole()
+	p.awaitHealthy()
 	p.query(p.both(), "CREATE DATABASE odd REPLICA 2 VGROUPS 1")
 	p.query(p.both(), "CREATE TABLE odd.t (ts TIMESTAMP, v INT)")
 	p.query(p.both(), fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s', 'sink.password'='%s')", sink.EndPoint(rig.A), rig.Password))
-	p.draws(true)
+	p.awaitPanelData(true)
 	p.awaitFiring("PipeIsStopped")
 }
 
@@ -143,7 +143,7 @@ func (p *prometheus) fired(within time.Duration) []string {
 
 // awaitPanelData waits until dashboard panels have data: the pipe panels if pipes is set, and all
 // others otherwise.
-func (p *prometheus) draws(pipes bool) {
+func (p *prometheus) awaitPanelData(pipes bool) {
 	p.t.Helper()
 	b, err := os.ReadFile("../../packaging/grafana/dashboard.json")
 	p.must(err)

@@ -19,8 +19,8 @@ var rounds = flag.Int("rounds", 1, "how many times TestCauses injects each fault
 // fault is a failure that costs a host its leadership, together with the way to heal it and the
 // cause that SHOW FAILOVERS must eventually report.
 type fault struct {
-	name, cause string
-	hurt, heal  func(cl *cluster, master, other string) error
+	name, cause  string
+	inject, heal func(cl *cluster, master, other string) error
 }
 
 var faults = []fault{
@@ -29,18 +29,18 @@ var faults = []fault{
 	{"machine without power, and back", "killed", // a machine without power does not refuse connections
 		func(cl *cluster, m, _ string) error { return errors.Join(cl.Cut(m), cl.Kill(m)) },
 		func(cl *cluster, m, _ string) error { return errors.Join(cl.Plug(m), cl.Start(m)) }},
-	{"process frozen", "frozen", one((*rig.Rig).Freeze), one((*rig.Rig).Thaw)},
-	{"cable pulled", "cut off", one((*rig.Rig).Cut), one((*rig.Rig).Plug)},
+	{"process frozen", "frozen", onMaster((*rig.Rig).Freeze), onMaster((*rig.Rig).Thaw)},
+	{"cable pulled", "cut off", onMaster((*rig.Rig).Cut), onMaster((*rig.Rig).Plug)},
 	{"nothing it says arrives", "cut off",
 		func(cl *cluster, m, o string) error {
 			return errors.Join(cl.CutLink(m, o), cl.CutLink(m, rig.Arbitrator))
 		},
 		func(cl *cluster, _, _ string) error { return cl.Heal() }},
-	{"disk hangs", "disk hung", one((*rig.Rig).HangDisk), one((*rig.Rig).UnhangDisk)},
-	{"disk full", "disk full", func(cl *cluster, m, _ string) error { return cl.FillDisk(m, 32<<20) }, one((*rig.Rig).EmptyDisk)},
+	{"disk hangs", "disk hung", onMaster((*rig.Rig).HangDisk), onMaster((*rig.Rig).UnhangDisk)},
+	{"disk full", "disk full", func(cl *cluster, m, _ string) error { return cl.FillDisk(m, 32<<20) }, onMaster((*rig.Rig).UnfillDisk)},
 	{"disk reports errors", "killed", // the process exits by itself
-		func(cl *cluster, m, _ string) error { return cl.BreakDisk(m, powercut.Default) }, diskMended},
-	{"told to stop", "stopped", one(func(r *rig.Rig, m string) error {
+		func(cl *cluster, m, _ string) error { return cl.BreakDisk(m, powercut.Default) }, repairDisk},
+	{"told to stop", "stopped", onMaster(func(r *rig.Rig, m string) error {
 		_, err := r.Terminate(m)
 		return err
 	}), started},
@@ -48,19 +48,19 @@ var faults = []fault{
 }
 
 // onMaster returns a function that applies act to the master only.
-func one(act func(r *rig.Rig, name string) error) func(*cluster, string, string) error {
+func onMaster(act func(r *rig.Rig, name string) error) func(*cluster, string, string) error {
 	return func(cl *cluster, master, _ string) error { return act(cl.Rig, master) }
 }
 
-var killed, started = one((*rig.Rig).Kill), one((*rig.Rig).Start)
+var killed, started = onMaster((*rig.Rig).Kill), onMaster((*rig.Rig).Start)
 
 func killedAfterArbitrator(cl *cluster, m, _ string) error {
 	return errors.Join(cl.Kill(rig.Arbitrator), cl.Start(rig.Arbitrator), cl.Kill(m))
 }
 
-func diskMended(cl *cluster, m, _ string) error {
-	_, err := cl.Ended(m, patience)
-	return errors.Join(err, cl.MendDisk(m), cl.Start(m))
+func repairDisk(cl *cluster, m, _ string) error {
+	_, err := cl.WaitExit(m, waitTimeout)
+	return errors.Join(err, cl.RemountDisk(m), cl.Start(m))
 }
 
 func allRestarted(cl *cluster, m, o string) error {
@@ -96,25 +96,25 @@ func TestCauses(t *testing.T) {
 }
 
 // failover is one row of SHOW FAILOVERS.
-type verdict struct{ cause, detection, vote, write string }
+type failover struct{ cause, detection, vote, write string }
 
 // causeOf injects and heals one fault, and returns the failover that the cluster reports for it.
-func (cl *cluster) causeOf(f fault) verdict {
+func (cl *cluster) causeOf(f fault) failover {
 	cl.t.Helper()
-	cl.whole()
+	cl.awaitHealthy()
 	master, other := cl.roles()
-	c := cl.on(other, master) // the master may be cut off and have stale information
+	c := cl.clientFor(other, master) // the master may be cut off and have stale information
 	known := func() *client.Rows { return cl.query(c, "SHOW FAILOVERS") }
 	before := len(known().Data)
-	cl.must(f.hurt(cl, master, other))
+	cl.must(f.inject(cl, master, other))
 	cl.write(other, master)
 	cl.await(f.name+": another master", func() bool { return len(known().Data) > before })
 	cl.write(other, master)
 	cl.must(f.heal(cl, master, other))
-	cl.whole()
-	var got verdict
+	cl.awaitHealthy()
+	var got failover
 	cl.await(f.name+": a cause", func() bool {
-		got = newest(known(), before)
+		got = newestFailover(known(), before)
 		return got.cause != "silent"
 	})
 	return got
@@ -122,18 +122,18 @@ func (cl *cluster) causeOf(f fault) verdict {
 
 // newestFailover returns the failover that was added since the list had before rows. When both
 // hosts start, each may lead some groups until one leads them all, which adds several rows.
-func newest(rows *client.Rows, before int) verdict {
+func newestFailover(rows *client.Rows, before int) failover {
 	causes := cells(rows, "cause")
 	if len(causes) <= before {
-		return verdict{cause: "silent"} // this host has just started and does not have the list yet
+		return failover{cause: "silent"} // this host has just started and does not have the list yet
 	}
 	causes = causes[:len(causes)-before]
 	at := slices.Index(causes, "start")
 	if others := slices.DeleteFunc(slices.Clone(causes), func(c string) bool { return c == "start" || c == "moved back" }); at < 0 || len(others) > 0 {
 		if at = 0; len(causes) > 1 {
-			return verdict{cause: strings.Join(causes, ", ")}
+			return failover{cause: strings.Join(causes, ", ")}
 		}
 	}
 	cell := func(name string) string { return cells(rows, name)[at] }
-	return verdict{cell("cause"), cell("detection_ms"), cell("vote_ms"), cell("first_write_ms")}
+	return failover{cell("cause"), cell("detection_ms"), cell("vote_ms"), cell("first_write_ms")}
 }

@@ -31,7 +31,7 @@ const tables = 4
 func table(i int) string { return fmt.Sprintf("d.t%d", i) }
 
 // shortRetryWait makes hosts report quickly that they have no master.
-const impatient = "maxRetryWaitTime 2s"
+const shortRetryWait = "maxRetryWaitTime 2s"
 
 // newCluster marks the test as parallel and starts a cluster.
 func newCluster(t *testing.T, o rig.Options) *cluster {
@@ -44,7 +44,7 @@ func newCluster(t *testing.T, o rig.Options) *cluster {
 func startCluster(t *testing.T, o rig.Options) *cluster {
 	t.Helper()
 	o.Bin = rig.Bin()
-	o.Config = append(o.Config, impatient)
+	o.Config = append(o.Config, shortRetryWait)
 	r, err := rig.New(t.TempDir(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func startCluster(t *testing.T, o rig.Options) *cluster {
 	cl := &cluster{Rig: r, t: t, clients: map[string]*client.Client{}}
 	t.Cleanup(func() {
 		if t.Failed() {
-			for _, name := range rig.Everybody {
+			for _, name := range rig.AllMachines {
 				log, _ := os.ReadFile(r.Log(name))
 				t.Logf("log of %s:\n%s", name, log)
 			}
@@ -64,14 +64,14 @@ func startCluster(t *testing.T, o rig.Options) *cluster {
 			t.Error(err)
 		}
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	cl.must(r.Up(ctx))
 	cl.must(r.SQL(ctx, rig.A, "CREATE DATABASE d REPLICA 2 VGROUPS 2"))
 	for i := range tables {
 		cl.must(r.SQL(ctx, rig.A, "CREATE TABLE "+table(i)+" (ts TIMESTAMP, n BIGINT)"))
 	}
-	cl.whole()
+	cl.awaitHealthy()
 	return cl
 }
 
@@ -84,21 +84,21 @@ func (cl *cluster) must(errs ...error) {
 }
 
 // waitTimeout limits every wait. It is generous because test machines are busy.
-const patience = 40 * time.Second
+const waitTimeout = 40 * time.Second
 
 // await polls until cond returns true.
-func (cl *cluster) await(what string, so func() bool) {
+func (cl *cluster) await(what string, cond func() bool) {
 	cl.t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if so() {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		if cond() {
 			return
 		}
 	}
-	cl.t.Fatalf("%s: not within %v", what, patience)
+	cl.t.Fatalf("%s: not within %v", what, waitTimeout)
 }
 
 // clientFor returns a client of the named hosts that tries them in order.
-func (cl *cluster) on(names ...string) *client.Client {
+func (cl *cluster) clientFor(names ...string) *client.Client {
 	key := strings.Join(names, " ")
 	if cl.clients[key] == nil {
 		c, err := cl.Client(names...)
@@ -109,7 +109,7 @@ func (cl *cluster) on(names ...string) *client.Client {
 }
 
 // both returns a client of both hosts.
-func (cl *cluster) both() *client.Client { return cl.on(rig.A, rig.B) }
+func (cl *cluster) both() *client.Client { return cl.clientFor(rig.A, rig.B) }
 
 // query runs a statement that must succeed, possibly after the client's retries.
 func (cl *cluster) query(c *client.Client, statement string) *client.Rows {
@@ -126,7 +126,7 @@ func (cl *cluster) write(names ...string) {
 	cl.t.Helper()
 	for range 5 {
 		for i := range tables {
-			cl.query(cl.on(names...), fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(i), 1_700_000_000_000+cl.rows, cl.rows))
+			cl.query(cl.clientFor(names...), fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(i), 1_700_000_000_000+cl.rows, cl.rows))
 		}
 		cl.rows++
 	}
@@ -140,18 +140,18 @@ func (cl *cluster) writeMany(name string, rows int) {
 		fmt.Fprintf(&values, " (%d, %d)", 1_700_000_000_000+i, i*7919%100_003)
 	}
 	for i := range tables {
-		cl.query(cl.on(name), "INSERT INTO "+table(i)+" VALUES"+values.String())
+		cl.query(cl.clientFor(name), "INSERT INTO "+table(i)+" VALUES"+values.String())
 	}
 	cl.rows += rows
 }
 
 // rawResponse sends a statement to one host without retries. It returns the response body or the
 // text of the error.
-func (cl *cluster) answer(name, statement string) string {
+func (cl *cluster) rawResponse(name, statement string) string {
 	cl.t.Helper()
-	ctx, cancel := context.WithTimeout(cl.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(cl.t.Context(), waitTimeout)
 	defer cancel()
-	body, err := rig.Ask(ctx, http.DefaultClient, cl.EndPoint(name), statement)
+	body, err := rig.PostSQL(ctx, http.DefaultClient, cl.EndPoint(name), statement)
 	if err != nil {
 		return err.Error()
 	}
@@ -161,29 +161,29 @@ func (cl *cluster) answer(name, statement string) string {
 // awaitRefusesAll waits until a host refuses both reads and writes with the given reasons. Such a
 // refusal guarantees that nothing is stored, which checkIntact verifies. The write comes last,
 // because its outcome may be unknown if it is sent before the host has detected the failure.
-func (cl *cluster) refuses(name string, why ...string) {
+func (cl *cluster) awaitRefusesAll(name string, reasons ...string) {
 	cl.t.Helper()
-	cl.says(name, "SELECT COUNT(*) FROM d.t0", why...)
-	cl.says(name, "INSERT INTO d.t0 VALUES (1600000000000, -1)", why...)
+	cl.awaitRefusal(name, "SELECT COUNT(*) FROM d.t0", reasons...)
+	cl.awaitRefusal(name, "INSERT INTO d.t0 VALUES (1600000000000, -1)", reasons...)
 }
 
 // awaitRefusal waits until a host refuses a statement with a response that contains all reasons.
-func (cl *cluster) says(name, statement string, why ...string) {
+func (cl *cluster) awaitRefusal(name, statement string, reasons ...string) {
 	cl.t.Helper()
-	var said string
+	var response string
 	defer func() {
 		if cl.t.Failed() {
-			cl.t.Logf("host %s: %s: got %s, want %q", name, statement, said, why)
+			cl.t.Logf("host %s: %s: got %s, want %q", name, statement, response, reasons)
 		}
 	}()
 	cl.await("host "+name+" refuses with the expected reason", func() bool {
-		said = cl.answer(name, statement)
-		for _, w := range why {
-			if !strings.Contains(said, w) {
+		response = cl.rawResponse(name, statement)
+		for _, w := range reasons {
+			if !strings.Contains(response, w) {
 				return false
 			}
 		}
-		return !strings.HasPrefix(said, `{"code":0,`)
+		return !strings.HasPrefix(response, `{"code":0,`)
 	})
 }
 
@@ -213,7 +213,7 @@ func (cl *cluster) all(c *client.Client, statement, column, value string) bool {
 }
 
 // awaitHealthy waits until both hosts are in sync and the arbitrator is idle.
-func (cl *cluster) whole() {
+func (cl *cluster) awaitHealthy() {
 	cl.t.Helper()
 	c := cl.both()
 	cl.await("all vgroups in sync, the arbitrator idle", func() bool {
@@ -224,7 +224,7 @@ func (cl *cluster) whole() {
 
 // leader returns the host that leads every group, according to the host seenBy.
 func (cl *cluster) leader(seenBy string) (name string, ok bool) {
-	c := cl.on(seenBy)
+	c := cl.clientFor(seenBy)
 	mnodes := cl.column(c, "SHOW MNODES", "role")
 	first := cl.column(c, "SHOW d.VGROUPS", "v1_status")
 	second := cl.column(c, "SHOW d.VGROUPS", "v2_status")
@@ -265,7 +265,7 @@ func (cl *cluster) roles() (master, other string) {
 func (cl *cluster) replicas(name string) map[uint32]client.Vnode {
 	ctx, cancel := context.WithTimeout(cl.t.Context(), 5*time.Second)
 	defer cancel()
-	list, err := cl.on(name).Vnodes(ctx, cl.EndPoint(name))
+	list, err := cl.clientFor(name).Vnodes(ctx, cl.EndPoint(name))
 	if err != nil {
 		return nil
 	}
@@ -291,9 +291,9 @@ func (cl *cluster) terms(name string) (sum uint64) {
 
 // checkIntact waits until the cluster is healthy, and checks that both hosts are equal and hold
 // the acknowledged rows.
-func (cl *cluster) intact() {
+func (cl *cluster) checkIntact() {
 	cl.t.Helper()
-	cl.whole()
+	cl.awaitHealthy()
 	for i := range tables {
 		if got, _ := cl.query(cl.both(), "SELECT COUNT(*) FROM "+table(i)).Int(0, 0); int(got) != cl.rows {
 			cl.t.Errorf("%s has %d rows, %d were acknowledged", table(i), got, cl.rows)

@@ -30,21 +30,21 @@ func TestDiskFull(t *testing.T) {
 		return ok && leader == other
 	})
 	cl.write(master, other)
-	cl.must(cl.EmptyDisk(master))
-	cl.intact()
+	cl.must(cl.UnfillDisk(master))
+	cl.checkIntact()
 
 	master, other = cl.roles()
 	cl.kill(other)
 	cl.write(master)
 	cl.must(cl.FillDisk(master, nearlyFull))
 	cl.writeUntilRefused(master, `"code":2327,`, "the disk of the master is full")
-	if said := cl.answer(master, "SELECT COUNT(*) FROM d.t0"); !strings.HasPrefix(said, `{"code":0,`) {
-		t.Errorf("a read from a full disk: %s", said)
+	if response := cl.rawResponse(master, "SELECT COUNT(*) FROM d.t0"); !strings.HasPrefix(response, `{"code":0,`) {
+		t.Errorf("a read from a full disk: %s", response)
 	}
-	cl.must(cl.EmptyDisk(master))
+	cl.must(cl.UnfillDisk(master))
 	cl.write(master)
 	cl.start(other)
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestStatusOfFullDisks fills both disks, so that no rows are accepted although all hosts are up
@@ -53,9 +53,9 @@ func TestStatusOfFullDisks(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	cl.must(cl.FillDisk(rig.A, nearlyFull), cl.FillDisk(rig.B, nearlyFull))
 	next := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(0), 1_700_000_000_000+cl.rows, cl.rows) // the row that write inserts next
-	cl.says(rig.A, next, "the disk of the master is full")
+	cl.awaitRefusal(rig.A, next, "the disk of the master is full")
 	status := func() *client.Status {
-		s, err := cl.on(rig.A).Status(t.Context(), cl.EndPoint(rig.A))
+		s, err := cl.clientFor(rig.A).Status(t.Context(), cl.EndPoint(rig.A))
 		cl.must(err)
 		return s
 	}
@@ -65,10 +65,10 @@ func TestStatusOfFullDisks(t *testing.T) {
 			return slices.Contains(m.Refuses, "database d") && strings.Contains(m.Reason, "disk full")
 		})
 	})
-	cl.must(cl.EmptyDisk(rig.A), cl.EmptyDisk(rig.B))
+	cl.must(cl.UnfillDisk(rig.A), cl.UnfillDisk(rig.B))
 	cl.await("service is restored", func() bool { return status().Service == "full" })
 	cl.write(rig.A, rig.B)
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestDiskFullAtOnce takes all free space of a disk at once. The host may exit, but the other one
@@ -81,13 +81,13 @@ func TestDiskFullAtOnce(t *testing.T) {
 	cl.write(master, other)
 	time.Sleep(time.Second)
 	cl.write(other, master)
-	cl.must(cl.EmptyDisk(master))
+	cl.must(cl.UnfillDisk(master))
 	if !cl.Running(master) {
 		t.Logf("%s has stopped", master)
 		cl.start(master)
 	}
 	cl.write(master, other)
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestArbitratorDiskFull checks that a disk filled by other programs does not affect an arbitrator,
@@ -99,9 +99,9 @@ func TestArbitratorDiskFull(t *testing.T) {
 	before := cl.terms(master)
 	cl.must(cl.FillDisk(rig.Arbitrator, 0))
 	cl.write(master)
-	hold()
+	holdFault()
 	cl.write(other)
-	if !cl.all(cl.on(master), "SHOW VGROUPS", "mode", "sync") || cl.terms(master) != before {
+	if !cl.all(cl.clientFor(master), "SHOW VGROUPS", "mode", "sync") || cl.terms(master) != before {
 		t.Error("the pair lost sync or held an election")
 	}
 	cl.await("the arbitrator's status reports a full disk", func() bool {
@@ -119,33 +119,33 @@ func TestArbitratorDiskFull(t *testing.T) {
 	cl.start(master)
 	cl.write(master)
 	cl.start(other)
-	cl.intact()
+	cl.checkIntact()
 
 	cl.kill(rig.Arbitrator)
-	cl.must(cl.EmptyDisk(rig.Arbitrator), cl.Wipe(rig.Arbitrator), cl.FillDisk(rig.Arbitrator, 0))
+	cl.must(cl.UnfillDisk(rig.Arbitrator), cl.Wipe(rig.Arbitrator), cl.FillDisk(rig.Arbitrator, 0))
 	cl.start(rig.Arbitrator)
-	code, err := cl.Ended(rig.Arbitrator, patience)
+	code, err := cl.WaitExit(rig.Arbitrator, waitTimeout)
 	cl.must(err)
 	if code != 1 || !cl.Logged(rig.Arbitrator, "no space left") {
 		t.Errorf("an arbitrator without space for its WAL exited with code %d, want 1 and the reason", code)
 	}
 	cl.write(master, other)
-	cl.must(cl.EmptyDisk(rig.Arbitrator))
+	cl.must(cl.UnfillDisk(rig.Arbitrator))
 	cl.start(rig.Arbitrator)
-	cl.intact() // the arbitrator becomes idle only after it is enrolled again
+	cl.checkIntact() // the arbitrator becomes idle only after it is enrolled again
 }
 
 // TestDiskHangs hangs the disk of each machine in turn for a while.
 func TestDiskHangs(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
-	for _, name := range rig.Everybody {
+	for _, name := range rig.AllMachines {
 		master, other := cl.roles()
 		cl.must(cl.HangDisk(name))
 		cl.write(master, other)
 		time.Sleep(time.Second)
 		cl.write(other, master)
 		cl.must(cl.UnhangDisk(name))
-		cl.intact()
+		cl.checkIntact()
 		if t.Failed() {
 			t.Fatalf("after the disk of %s hung", name)
 		}
@@ -165,10 +165,10 @@ func TestLogsOnHungDisk(t *testing.T) {
 		return ok && leader == other
 	})
 	cl.await("SHOW FAILOVERS reports the cause", func() bool {
-		return slices.Contains(cl.column(cl.on(other), "SHOW FAILOVERS", "cause"), "disk hung")
+		return slices.Contains(cl.column(cl.clientFor(other), "SHOW FAILOVERS", "cause"), "disk hung")
 	})
 	cl.must(cl.UnhangDisk(master))
-	cl.intact()
+	cl.checkIntact()
 	for _, line := range []string{"disk not responding", "disk responding again"} {
 		cl.await("the host's log contains: "+line, func() bool {
 			log, err := os.ReadFile(filepath.Join(cl.LogDir(master), "tnode.log"))
@@ -181,63 +181,63 @@ func TestLogsOnHungDisk(t *testing.T) {
 // the others keep serving, and it recovers with a working disk.
 func TestFailedSync(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
-	for _, name := range rig.Everybody {
+	for _, name := range rig.AllMachines {
 		cl.must(cl.BreakDisk(name, powercut.Default))
 		cl.write(rig.A, rig.B)
 		if name == rig.Arbitrator {
 			cl.kill(rig.B) // only now does the arbitrator have to sync
 			cl.writeUntilRefused(rig.A)
 		}
-		code, err := cl.Ended(name, patience)
+		code, err := cl.WaitExit(name, waitTimeout)
 		cl.must(err)
 		if code != 1 || !cl.Logged(name, "input/output error") {
 			t.Errorf("%s ended with exit code %d, want 1, and the reason in its log", name, code)
 		}
-		cl.must(cl.MendDisk(name))
+		cl.must(cl.RemountDisk(name))
 		cl.start(name)
 		if name == rig.Arbitrator {
 			cl.write(rig.A)
 			cl.start(rig.B)
 		}
-		cl.intact()
+		cl.checkIntact()
 	}
 }
 
 // writeUntilRefused writes rows until one is refused, and checks that the response contains all
 // reasons. The row may be stored unless the error guarantees otherwise. The next write repeats it.
-func (cl *cluster) writeUntilRefused(name string, why ...string) {
+func (cl *cluster) writeUntilRefused(name string, reasons ...string) {
 	cl.t.Helper()
-	said := ""
+	response := ""
 	cl.await("host "+name+" refuses a row", func() bool {
 		for i := range tables {
-			said = cl.answer(name, fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(i), 1_700_000_000_000+cl.rows, cl.rows))
-			if !strings.HasPrefix(said, `{"code":0,`) {
+			response = cl.rawResponse(name, fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(i), 1_700_000_000_000+cl.rows, cl.rows))
+			if !strings.HasPrefix(response, `{"code":0,`) {
 				return true
 			}
 		}
 		cl.rows++
 		return false
 	})
-	for _, w := range why {
-		if !strings.Contains(said, w) {
-			cl.t.Errorf("host %s refuses a row with %s, want %q", name, said, w)
+	for _, w := range reasons {
+		if !strings.Contains(response, w) {
+			cl.t.Errorf("host %s refuses a row with %s, want %q", name, response, w)
 		}
 	}
 }
 
 // TestTrashPurgedOnLowSpace checks that low disk space purges a dropped database early, before any
 // rows are refused.
-func TestTrashMakesRoom(t *testing.T) {
+func TestTrashPurgedOnLowSpace(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true})
 	cl.write(rig.A)
 	master, other := cl.roles()
 	cl.must(cl.SQL(t.Context(), master, "CREATE DATABASE old REPLICA 2 VGROUPS 1"), cl.SQL(t.Context(), master, "DROP DATABASE old"))
-	kept := func() bool { return !strings.Contains(cl.answer(master, "SHOW DROPPED DATABASES"), `"rows":0`) }
+	kept := func() bool { return !strings.Contains(cl.rawResponse(master, "SHOW DROPPED DATABASES"), `"rows":0`) }
 	cl.await("the database is kept", kept)
 	cl.must(cl.FillDisk(other, 460<<20)) // 340 MiB without root's reserve; purging starts below 430, refusing below 260
 	cl.await("the database is purged", func() bool { return !kept() })
 	cl.await("the log gives the reason", func() bool { return cl.Logged(other, "low disk space") })
 	cl.write(master, other)
-	cl.must(cl.EmptyDisk(other))
-	cl.intact()
+	cl.must(cl.UnfillDisk(other))
+	cl.checkIntact()
 }

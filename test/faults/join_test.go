@@ -13,15 +13,15 @@ import (
 // proof. Otherwise it needs one unless the hosts are on the same machine.
 func TestHostsWithAJoinKey(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "join.key")
-	if err := keyfile.Make(key); err != nil {
+	if err := keyfile.Create(key); err != nil {
 		t.Fatal(err)
 	}
 	newCluster(t, rig.Options{Config: []string{"joinKey " + key}}).write(rig.B)
 }
 
-func TestNobodyIsLetInWithoutProof(t *testing.T) {
+func TestJoinRequiresProof(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
-	if _, err := cl.on(rig.A).Query(t.Context(), "CREATE DNODE 'c.example.com:6030'"); err == nil || !strings.Contains(err.Error(), "PROOF") {
+	if _, err := cl.clientFor(rig.A).Query(t.Context(), "CREATE DNODE 'c.example.com:6030'"); err == nil || !strings.Contains(err.Error(), "PROOF") {
 		t.Errorf("CREATE DNODE without a proof: %v", err)
 	}
 }

@@ -17,7 +17,7 @@ func (cl *cluster) cut(pairs ...[2]string) {
 }
 
 // holdFault keeps a fault in place for longer than two elections and two status reports.
-func hold() { time.Sleep(3 * time.Second) }
+func holdFault() { time.Sleep(3 * time.Second) }
 
 // TestLinkBetweenHostsCut cuts the link between the hosts while both reach the arbitrator. One of
 // them must lead every group, after at most one failover.
@@ -28,7 +28,7 @@ func TestLinkBetweenHostsCut(t *testing.T) {
 	before := cl.terms(master)
 	cl.cut([2]string{rig.A, rig.B})
 	cl.write(master, other)
-	hold()
+	holdFault()
 	cl.write(master, other)
 	now, ok := cl.leader(master)
 	if !ok {
@@ -42,9 +42,9 @@ func TestLinkBetweenHostsCut(t *testing.T) {
 		t.Errorf("terms have grown by %d in %d groups: want one change of master at most", after-before, groups)
 	}
 	cl.must(cl.Heal())
-	cl.intact()
+	cl.checkIntact()
 	cl.write(other)
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestHostCutOff isolates a host from everything but its clients. It must refuse writes and
@@ -55,10 +55,10 @@ func TestHostCutOff(t *testing.T) {
 	cl.write(master)
 	cl.cut([2]string{master, other}, [2]string{master, rig.Arbitrator})
 	cl.write(other)
-	cl.refuses(master, `"code":11,`, "cut off")
+	cl.awaitRefusesAll(master, `"code":11,`, "cut off")
 	cl.write(other)
 	cl.must(cl.Heal())
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestLinksCutOneWay cuts each direction of each link in turn.
@@ -72,7 +72,7 @@ func TestLinksCutOneWay(t *testing.T) {
 		time.Sleep(time.Second)
 		cl.write(rig.B, rig.A)
 		cl.must(cl.Heal())
-		cl.intact()
+		cl.checkIntact()
 		if t.Failed() {
 			t.Fatalf("after the link from %s to %s was cut", l[0], l[1])
 		}
@@ -90,18 +90,18 @@ func TestArbitratorCut(t *testing.T) {
 			cl.cut([2]string{name, rig.Arbitrator})
 		}
 		cl.write(master)
-		hold()
+		holdFault()
 		cl.write(other)
-		if !cl.all(cl.on(master), "SHOW VGROUPS", "mode", "sync") {
+		if !cl.all(cl.clientFor(master), "SHOW VGROUPS", "mode", "sync") {
 			t.Errorf("cut off from %v: not in sync", from)
 		}
 		cl.must(cl.Heal())
-		cl.whole()
+		cl.awaitHealthy()
 	}
 	if after := cl.terms(master); after != before {
 		t.Errorf("the sum of terms went from %d to %d: there was an election", before, after)
 	}
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestFlappingLink repeatedly cuts and heals the link between the hosts. All rows written meanwhile
@@ -115,9 +115,9 @@ func TestFlappingLink(t *testing.T) {
 		cl.must(cl.Heal())
 		cl.write(rig.B, rig.A)
 	}
-	cl.intact()
+	cl.checkIntact()
 	before := cl.terms(rig.A)
-	hold()
+	holdFault()
 	if after := cl.terms(rig.A); after != before {
 		t.Errorf("the sum of terms went from %d to %d on a healthy link", before, after)
 	}
@@ -131,25 +131,25 @@ func TestFlappingLink(t *testing.T) {
 // detected through its missing status reports.
 func TestGossipPortBlocked(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
-	heard := func(state string, times int) {
+	awaitGossipState := func(state string, times int) {
 		t.Helper()
 		cl.await("gossip has the other host as "+state, func() bool {
-			return cl.count(rig.A, "msg=gossip host=2 state="+state) == times && cl.count(rig.B, "msg=gossip host=1 state="+state) == times
+			return cl.countInLog(rig.A, "msg=gossip host=2 state="+state) == times && cl.countInLog(rig.B, "msg=gossip host=1 state="+state) == times
 		})
 	}
-	heard("alive", 1)
+	awaitGossipState("alive", 1)
 	master, other := cl.roles()
 	before := cl.terms(master)
 	cl.must(cl.BlockPort(6031))
-	heard("silent", 1)
+	awaitGossipState("silent", 1)
 	cl.await("status reports override gossip", func() bool { return cl.all(cl.both(), "SHOW DNODES", "status", "ready") })
 	cl.await("both hosts log that gossip is blocked", func() bool {
 		cl.write(master, other)
 		if dnodes := cl.query(cl.both(), "SHOW DNODES"); slices.ContainsFunc(cells(dnodes, "status"), func(s string) bool { return s != "ready" }) {
 			t.Fatalf("a host that gossip cannot reach counts as offline: %v", dnodes.Data)
 		}
-		const words = "gossip cannot reach a connected host"
-		return cl.count(rig.A, words) == 1 && cl.count(rig.B, words) == 1
+		const message = "gossip cannot reach a connected host"
+		return cl.countInLog(rig.A, message) == 1 && cl.countInLog(rig.B, message) == 1
 	})
 	if after := cl.terms(master); after != before {
 		t.Errorf("the sum of terms went from %d to %d: there was an election", before, after)
@@ -158,18 +158,18 @@ func TestGossipPortBlocked(t *testing.T) {
 	cl.must(cl.Freeze(other))
 	cl.write(master)
 	cl.await("SHOW DNODES shows that the other host's reports timed out", func() bool {
-		return slices.Contains(cl.column(cl.on(master), "SHOW DNODES", "offline reason"), "status msg timeout")
+		return slices.Contains(cl.column(cl.clientFor(master), "SHOW DNODES", "offline reason"), "status msg timeout")
 	})
 	cl.must(cl.Thaw(other))
-	cl.whole()
+	cl.awaitHealthy()
 	cl.kill(master)
 	cl.write(other)
 	cl.start(master)
-	cl.intact()
+	cl.checkIntact()
 	cl.must(cl.Heal())
 	cl.await("gossip works again", func() bool {
-		return cl.count(other, "msg=gossip") > 2 && cl.count(master, "state=alive") > 1
+		return cl.countInLog(other, "msg=gossip") > 2 && cl.countInLog(master, "state=alive") > 1
 	})
 	cl.write(master, other)
-	cl.intact()
+	cl.checkIntact()
 }

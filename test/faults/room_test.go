@@ -15,10 +15,10 @@ var smallDisks = rig.Options{Disks: true, DiskMB: 192, Memory: true}
 
 // reclaimTimeout is how soon rows must be accepted again after a statement frees space. Purging the
 // trash takes five seconds of it.
-const freedWithin = 15 * time.Second
+const reclaimTimeout = 15 * time.Second
 
 // walSizeSlack is how much the size of the WAL varies: three segments.
-const logVaries = 12 << 20
+const walSizeSlack = 12 << 20
 
 // bulk is a table of incompressible rows in its own database.
 type bulk struct {
@@ -42,10 +42,10 @@ func (b *bulk) add(host string) (taken bool) {
 	b.t.Helper()
 	unsure := false
 	b.await("rows are accepted, or refused for lack of space", func() bool {
-		said := b.answer(host, rig.BulkInsert(b.name, b.first+int64(b.count)))
-		taken = strings.HasPrefix(said, `{"code":0,`)
-		unsure = unsure || strings.Contains(said, "outcome unknown")
-		return taken || strings.Contains(said, "not enough disk space")
+		response := b.rawResponse(host, rig.BulkInsert(b.name, b.first+int64(b.count)))
+		taken = strings.HasPrefix(response, `{"code":0,`)
+		unsure = unsure || strings.Contains(response, "outcome unknown")
+		return taken || strings.Contains(response, "not enough disk space")
 	})
 	if taken || unsure && b.stored(host) > b.count {
 		b.count += rig.BulkRows
@@ -73,11 +73,11 @@ func (b *bulk) bytes() int { return b.count * rig.BulkRowBytes }
 
 func (b *bulk) stored(host string) int {
 	b.t.Helper()
-	n, _ := b.query(b.on(host), "SELECT COUNT(*) FROM "+b.name).Int(0, 0)
+	n, _ := b.query(b.clientFor(host), "SELECT COUNT(*) FROM "+b.name).Int(0, 0)
 	return int(n)
 }
 
-func (b *bulk) has(host string, want int) {
+func (b *bulk) checkCount(host string, want int) {
 	b.t.Helper()
 	if got := b.stored(host); got != want {
 		b.t.Fatalf("%s has %d rows, want %d", b.name, got, want)
@@ -86,29 +86,29 @@ func (b *bulk) has(host string, want int) {
 
 // checkFreesSpace runs a statement that must free the given number of bytes on each of hosts. Rows
 // must be accepted again within reclaimTimeout.
-func (cl *cluster) frees(statement string, bytes int, hosts ...string) {
+func (cl *cluster) checkFreesSpace(statement string, bytes int, hosts ...string) {
 	cl.t.Helper()
 	before := map[string]int64{}
 	for _, name := range hosts {
 		before[name] = cl.used(name)
 	}
-	cl.query(cl.on(hosts...), statement)
+	cl.query(cl.clientFor(hosts...), statement)
 	began := time.Now()
 	cl.await(statement+" frees space", func() bool {
-		return !slices.ContainsFunc(hosts, func(name string) bool { return before[name]-cl.used(name) < int64(bytes)-logVaries })
+		return !slices.ContainsFunc(hosts, func(name string) bool { return before[name]-cl.used(name) < int64(bytes)-walSizeSlack })
 	})
-	cl.takesRows(hosts[0])
+	cl.awaitAcceptsRows(hosts[0])
 	took := time.Since(began).Round(100 * time.Millisecond)
-	if cl.t.Logf("%s: rows are accepted after %v", statement, took); took > freedWithin {
-		cl.t.Errorf("want at most %v", freedWithin)
+	if cl.t.Logf("%s: rows are accepted after %v", statement, took); took > reclaimTimeout {
+		cl.t.Errorf("want at most %v", reclaimTimeout)
 	}
 }
 
 // awaitAcceptsRows waits until a host accepts rows, and writes some.
-func (cl *cluster) takesRows(host string) {
+func (cl *cluster) awaitAcceptsRows(host string) {
 	cl.t.Helper()
 	next := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table(0), 1_700_000_000_000+cl.rows, cl.rows) // the row that write inserts next
-	cl.await("rows are accepted again", func() bool { return strings.HasPrefix(cl.answer(host, next), `{"code":0,`) })
+	cl.await("rows are accepted again", func() bool { return strings.HasPrefix(cl.rawResponse(host, next), `{"code":0,`) })
 	cl.write(host)
 }
 
@@ -121,9 +121,9 @@ func (cl *cluster) used(name string) int64 {
 
 // awaitDiskFull waits until a host refuses a row with an error that names the full disk and the
 // statements that free space. The row is one that write has already inserted.
-func (cl *cluster) refusesRows(host, disk string) {
+func (cl *cluster) awaitDiskFull(host, disk string) {
 	cl.t.Helper()
-	cl.says(host, "INSERT INTO d.t0 VALUES (1700000000000, 0)", `"code":2327,`, "the disk of "+disk, "KEEP", "DELETE FROM", "DROP TABLE")
+	cl.awaitRefusal(host, "INSERT INTO d.t0 VALUES (1700000000000, 0)", `"code":2327,`, "the disk of "+disk, "KEEP", "DELETE FROM", "DROP TABLE")
 }
 
 // TestFullOfRows repeatedly fills both disks with rows, and uses each way to free space once.
@@ -133,33 +133,33 @@ func TestFullOfRows(t *testing.T) {
 	kept, deleted, dropped := cl.bulk("kept"), cl.bulk("deleted"), cl.bulk("dropped")
 
 	kept.fill(rig.A)
-	cl.refusesRows(rig.A, "dnode")
-	cl.refusesRows(rig.B, "dnode")
-	cl.await("the alarm is raised", func() bool { return strings.Contains(cl.answer(rig.A, "SHOW ALARMS"), "DISK_FULL") })
-	cl.whole()
+	cl.awaitDiskFull(rig.A, "dnode")
+	cl.awaitDiskFull(rig.B, "dnode")
+	cl.await("the alarm is raised", func() bool { return strings.Contains(cl.rawResponse(rig.A, "SHOW ALARMS"), "DISK_FULL") })
+	cl.awaitHealthy()
 	master, other := cl.roles()
 	cl.kill(master)
-	kept.has(other, kept.count)
+	kept.checkCount(other, kept.count)
 	cl.kill(other)
 	cl.start(master)
 	cl.start(other)
-	cl.whole()
-	kept.has(master, kept.count)
-	cl.frees("ALTER DATABASE kept KEEP 7", kept.bytes(), rig.A, rig.B)
+	cl.awaitHealthy()
+	kept.checkCount(master, kept.count)
+	cl.checkFreesSpace("ALTER DATABASE kept KEEP 7", kept.bytes(), rig.A, rig.B)
 	cl.query(cl.both(), "ALTER DATABASE kept KEEP 3650")
-	kept.has(rig.A, 0)
+	kept.checkCount(rig.A, 0)
 
 	deleted.fill(rig.B)
 	half := deleted.count / 2
-	cl.frees(fmt.Sprintf("DELETE FROM deleted.t WHERE ts < %d", deleted.first+int64(half)), deleted.bytes()/2, rig.A, rig.B)
-	deleted.has(rig.A, deleted.count-half)
+	cl.checkFreesSpace(fmt.Sprintf("DELETE FROM deleted.t WHERE ts < %d", deleted.first+int64(half)), deleted.bytes()/2, rig.A, rig.B)
+	deleted.checkCount(rig.A, deleted.count-half)
 
 	dropped.fill(rig.A)
-	cl.frees("DROP TABLE dropped.t", dropped.bytes(), rig.A, rig.B)
+	cl.checkFreesSpace("DROP TABLE dropped.t", dropped.bytes(), rig.A, rig.B)
 
 	deleted.fill(rig.A)
-	cl.frees("DROP DATABASE deleted", deleted.bytes()-half*rig.BulkRowBytes, rig.A, rig.B)
-	cl.intact()
+	cl.checkFreesSpace("DROP DATABASE deleted", deleted.bytes()-half*rig.BulkRowBytes, rig.A, rig.B)
+	cl.checkIntact()
 }
 
 // TestOneHostFullOfRows gives the follower less disk space. It must stay in sync, so that statements
@@ -171,14 +171,14 @@ func TestOneHostFullOfRows(t *testing.T) {
 	master, other := cl.roles()
 	cl.must(cl.FillDisk(other, 110<<20))
 	b.fill(master)
-	cl.refusesRows(master, map[string]string{rig.A: "dnode 1", rig.B: "dnode 2"}[other])
-	cl.whole()
+	cl.awaitDiskFull(master, map[string]string{rig.A: "dnode 1", rig.B: "dnode 2"}[other])
+	cl.awaitHealthy()
 	cl.kill(other)
-	cl.takesRows(master)
+	cl.awaitAcceptsRows(master)
 	cl.start(other)
-	cl.whole()
-	cl.frees("ALTER DATABASE b KEEP 7", b.bytes(), master, other)
-	cl.intact()
+	cl.awaitHealthy()
+	cl.checkFreesSpace("ALTER DATABASE b KEEP 7", b.bytes(), master, other)
+	cl.checkIntact()
 }
 
 // TestFullOfRowsAlone checks that the WAL retained for an offline host is deleted before rows are
@@ -191,22 +191,22 @@ func TestFullOfRowsAlone(t *testing.T) {
 	cl := newCluster(t, options)
 	cl.write(rig.A)
 	b := cl.bulk("b")
-	cl.whole()
+	cl.awaitHealthy()
 	master, other := cl.roles()
 	cl.kill(other)
 	b.fill(master)
 	if used := cl.used(master); int64(b.bytes()) < used*2/3 {
 		t.Errorf("rows are refused while they are %d of the %d MiB in use, want two thirds", b.bytes()>>20, used>>20)
 	}
-	cl.refusesRows(master, "dnode")
+	cl.awaitDiskFull(master, "dnode")
 	cl.kill(master)
 	cl.start(master)
-	b.has(master, b.count)
-	cl.frees(fmt.Sprintf("DELETE FROM b.t WHERE ts < %d", b.first+int64(b.count/3)), b.bytes()/3, master)
+	b.checkCount(master, b.count)
+	cl.checkFreesSpace(fmt.Sprintf("DELETE FROM b.t WHERE ts < %d", b.first+int64(b.count/3)), b.bytes()/3, master)
 
 	cl.must(cl.FillDisk(other, 100<<20))
 	cl.start(other)
-	cl.await("an alarm explains why the host stays behind", func() bool { return strings.Contains(cl.answer(master, "SHOW ALARMS"), "no space for a snapshot") })
-	cl.frees("ALTER DATABASE b KEEP 7", b.bytes()*2/3, master)
-	cl.intact()
+	cl.await("an alarm explains why the host stays behind", func() bool { return strings.Contains(cl.rawResponse(master, "SHOW ALARMS"), "no space for a snapshot") })
+	cl.checkFreesSpace("ALTER DATABASE b KEEP 7", b.bytes()*2/3, master)
+	cl.checkIntact()
 }

@@ -39,12 +39,12 @@ func (cl *cluster) terminate(names ...string) {
 
 // checkWaitsFor checks that a host without a master names the dnode that it waits for, in its errors
 // and in SHOW VGROUPS.
-func (cl *cluster) waitsFor(name, who string) {
+func (cl *cluster) checkWaitsFor(name, dnode string) {
 	cl.t.Helper()
-	cl.refuses(name, "no master", who)
-	cl.await("SHOW VGROUPS at "+name+" names "+who, func() bool {
-		cells := cl.column(cl.on(name), "SHOW VGROUPS", "waits_for")
-		return len(cells) == 2 && !slices.ContainsFunc(cells, func(cell string) bool { return !strings.Contains(cell, who) })
+	cl.awaitRefusesAll(name, "no master", dnode)
+	cl.await("SHOW VGROUPS at "+name+" names "+dnode, func() bool {
+		cells := cl.column(cl.clientFor(name), "SHOW VGROUPS", "waits_for")
+		return len(cells) == 2 && !slices.ContainsFunc(cells, func(cell string) bool { return !strings.Contains(cell, dnode) })
 	})
 }
 
@@ -57,10 +57,10 @@ func TestStaleHostRefuses(t *testing.T) {
 	cl.write(rig.A)
 	cl.kill(rig.A)
 	cl.start(rig.B)
-	cl.waitsFor(rig.B, "dnode 1")
+	cl.checkWaitsFor(rig.B, "dnode 1")
 	cl.start(rig.A)
 	cl.write(rig.B)
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestStaleHostRefusesAfterArbitratorWasWiped is like TestStaleHostRefuses, but also wipes the
@@ -74,32 +74,32 @@ func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 	cl.kill(rig.A, rig.Arbitrator)
 	cl.must(cl.Wipe(rig.Arbitrator))
 	cl.start(rig.Arbitrator, rig.B)
-	cl.waitsFor(rig.B, "dnode 1")
+	cl.checkWaitsFor(rig.B, "dnode 1")
 	cl.start(rig.A)
 	cl.write(rig.A)
-	cl.intact() // the arbitrator becomes idle only after it is enrolled again
+	cl.checkIntact() // the arbitrator becomes idle only after it is enrolled again
 }
 
 // TestAllStoppedAtOnceInSync kills all three processes while the pair is in sync. Any two that
 // restart must serve (A30).
 func TestAllStoppedAtOnceInSync(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
-	for _, away := range rig.Everybody {
+	for _, offline := range rig.AllMachines {
 		cl.write(rig.A)
-		cl.whole()
-		cl.kill(rig.Everybody...)
+		cl.awaitHealthy()
+		cl.kill(rig.AllMachines...)
 		first := rig.A
-		for _, name := range rig.Everybody {
-			if name != away {
+		for _, name := range rig.AllMachines {
+			if name != offline {
 				cl.start(name)
 			}
 		}
-		if away == rig.A {
+		if offline == rig.A {
 			first = rig.B
 		}
 		cl.write(first)
-		cl.start(away)
-		cl.intact()
+		cl.start(offline)
+		cl.checkIntact()
 	}
 }
 
@@ -117,16 +117,16 @@ func TestAllStoppedAsync(t *testing.T) {
 			cl.write(rig.B)
 			stop(cl, rig.B, rig.Arbitrator)
 			cl.start(rig.A, rig.Arbitrator)
-			cl.waitsFor(rig.A, "dnode 2")
+			cl.checkWaitsFor(rig.A, "dnode 2")
 			cl.start(rig.B)
 			cl.write(rig.A)
-			cl.intact()
+			cl.checkIntact()
 
 			cl.terminate(rig.A, rig.B, rig.Arbitrator)
 			cl.start(rig.Arbitrator, rig.B) // the host with the newest log is enough
 			cl.write(rig.B)
 			cl.start(rig.A)
-			cl.intact()
+			cl.checkIntact()
 		})
 	}
 }
@@ -139,11 +139,11 @@ func TestArbitratorDownThenMaster(t *testing.T) {
 	cl.kill(rig.Arbitrator)
 	cl.write(master)
 	cl.kill(master)
-	cl.refuses(other, `"code":11,`)
+	cl.awaitRefusesAll(other, `"code":11,`)
 	cl.start(rig.Arbitrator)
 	cl.write(other)
 	cl.start(master)
-	cl.intact()
+	cl.checkIntact()
 }
 
 // TestLongAbsence keeps a host offline for longer than the WAL is retained for it. The host receives
@@ -153,17 +153,17 @@ func TestLongAbsence(t *testing.T) {
 	cl := newCluster(t, rig.Options{Config: []string{"walKeepForReplica 64KiB"}})
 	for round := range 2 {
 		cl.await("B receives a snapshot", func() bool {
-			before := cl.count(rig.B, copyInstalled)
+			before := cl.countInLog(rig.B, snapshotInstalled)
 			cl.kill(rig.B)
 			for range 40 {
 				cl.writeMany(rig.A, 1000)
 			}
-			hold() // the WAL is truncated up to a checkpoint only periodically
-			hold()
+			holdFault() // the WAL is truncated up to a checkpoint only periodically
+			holdFault()
 			cl.start(rig.B)
 			for range 100 {
 				cl.writeMany(rig.A, 100)
-				if cl.count(rig.B, copyInstalled) > before {
+				if cl.countInLog(rig.B, snapshotInstalled) > before {
 					return true
 				}
 			}
@@ -174,15 +174,15 @@ func TestLongAbsence(t *testing.T) {
 			cl.write(rig.A)
 			cl.start(rig.B)
 		}
-		cl.intact()
+		cl.checkIntact()
 	}
 }
 
 // snapshotInstalled is the message that a host logs after it installs a snapshot of a group.
-const copyInstalled = "snapshot installed"
+const snapshotInstalled = "snapshot installed"
 
 // countInLog returns the number of times that text occurs in a machine's log.
-func (cl *cluster) count(name, text string) int {
+func (cl *cluster) countInLog(name, text string) int {
 	log, err := os.ReadFile(cl.Log(name))
 	cl.must(err)
 	return strings.Count(string(log), text)
@@ -192,23 +192,23 @@ func (cl *cluster) count(name, text string) int {
 // not return a stale result.
 func TestFrozen(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
-	for _, name := range rig.Everybody {
+	for _, name := range rig.AllMachines {
 		master, other := cl.roles()
 		cl.write(master)
 		cl.must(cl.Freeze(name))
 		cl.write(master, other)
 		late := make(chan string, 1)
 		if name != rig.Arbitrator {
-			go func() { late <- cl.answer(name, "SELECT COUNT(*) FROM d.t0") }()
+			go func() { late <- cl.rawResponse(name, "SELECT COUNT(*) FROM d.t0") }()
 		} else {
-			late <- cl.answer(master, "SELECT COUNT(*) FROM d.t0")
+			late <- cl.rawResponse(master, "SELECT COUNT(*) FROM d.t0")
 		}
-		hold()
+		holdFault()
 		cl.must(cl.Thaw(name))
-		if said, want := <-late, fmt.Sprintf("[[%d]]", cl.rows); strings.HasPrefix(said, `{"code":0,`) && !strings.Contains(said, want) {
-			t.Errorf("%s was queried while frozen and returned %s, want %s", name, said, want)
+		if response, want := <-late, fmt.Sprintf("[[%d]]", cl.rows); strings.HasPrefix(response, `{"code":0,`) && !strings.Contains(response, want) {
+			t.Errorf("%s was queried while frozen and returned %s, want %s", name, response, want)
 		}
-		cl.intact()
+		cl.checkIntact()
 	}
 }
 
@@ -220,12 +220,12 @@ func TestPowerCycledFiveTimes(t *testing.T) {
 	cl.kill(rig.A)
 	for cycle := range 5 {
 		cl.write(rig.B)
-		cl.must(cl.BreakDisk(rig.B, powercut.All[cycle%len(powercut.All)]), cl.Kill(rig.B), cl.MendDisk(rig.B))
+		cl.must(cl.BreakDisk(rig.B, powercut.All[cycle%len(powercut.All)]), cl.Kill(rig.B), cl.RemountDisk(rig.B))
 		cl.start(rig.B)
 	}
 	cl.write(rig.B)
 	cl.start(rig.A)
-	cl.intact()
+	cl.checkIntact()
 }
 
 // startFirst is the message that a host logs if it must be started first.
@@ -257,7 +257,7 @@ func TestTermInEveryOrder(t *testing.T) {
 			}
 			cl.start(order...)
 			cl.write(rig.A, rig.B)
-			cl.intact()
+			cl.checkIntact()
 		})
 	}
 }

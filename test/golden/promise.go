@@ -12,10 +12,10 @@ import (
 
 // CheckFormat is like Check, for bytes that other versions of the program read. The -golden flag
 // creates a missing file and adds lines to a text listing, but never changes recorded content.
-func Promise(t testing.TB, name string, got []byte) (want []byte) {
+func CheckFormat(t testing.TB, name string, got []byte) (want []byte) {
 	t.Helper()
 	want, err := os.ReadFile(filepath.Join("testdata", name))
-	if errors.Is(err, fs.ErrNotExist) || err == nil && keeps(got, want) {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && preserves(got, want) {
 		return Check(t, name, got)
 	}
 	if err != nil {
@@ -28,7 +28,7 @@ func Promise(t testing.TB, name string, got []byte) (want []byte) {
 
 // preserves reports whether got equals recorded, or is a text listing that contains all lines of
 // recorded in order.
-func keeps(got, recorded []byte) bool {
+func preserves(got, recorded []byte) bool {
 	if !utf8.Valid(recorded) || bytes.IndexByte(recorded, 0) >= 0 || !bytes.HasSuffix(recorded, []byte("\n")) {
 		return bytes.Equal(got, recorded)
 	}

@@ -6,14 +6,14 @@ import (
 )
 
 // failureRecorder records a call of Errorf instead of failing the test.
-type watched struct {
+type failureRecorder struct {
 	testing.TB
 	failed bool
 }
 
-func (w *watched) Errorf(string, ...any) { w.failed = true }
+func (w *failureRecorder) Errorf(string, ...any) { w.failed = true }
 
-func TestTheFlagReplacesNoPromise(t *testing.T) {
+func TestGoldenFlagDoesNotChangeFormats(t *testing.T) {
 	t.Chdir(t.TempDir())
 	if err := os.Mkdir("testdata", 0o700); err != nil {
 		t.Fatal(err)
@@ -28,9 +28,9 @@ func TestTheFlagReplacesNoPromise(t *testing.T) {
 		{"a longer line", "a\nc\n", "ab\nc\n", "a\nc\n"},
 		{"a removed line", "a\nc\n", "a\n", "a\nc\n"},
 	} {
-		Promise(t, c.name, []byte(c.recorded))
-		w := &watched{TB: t}
-		Promise(w, c.name, []byte(c.now))
+		CheckFormat(t, c.name, []byte(c.recorded))
+		w := &failureRecorder{TB: t}
+		CheckFormat(w, c.name, []byte(c.now))
 		if got, err := os.ReadFile("testdata/" + c.name); string(got) != c.want || w.failed != (c.now != c.want) {
 			t.Errorf("%s: the file has %q, want %q; failed: %v, %v", c.name, got, c.want, w.failed, err)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // riskyAdvice matches advice that can lose data if an operator follows it in the wrong situation.
-var costly = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURGE DATABASE|--new-cluster|start --trust-directory|--[a-z-]+-is-lost|\baside\b|empty (it|its|the|one|directory)\b|lost for good|permanently lost|give up that range|[Ss]top (it|tnode|that|this|the other)\b|replace (its|the) disk|kill this|free space`)
+var riskyAdvice = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURGE DATABASE|--new-cluster|start --trust-directory|--[a-z-]+-is-lost|\baside\b|empty (it|its|the|one|directory)\b|lost for good|permanently lost|give up that range|[Ss]top (it|tnode|that|this|the other)\b|replace (its|the) disk|kill this|free space`)
 
 // excerpt matches the first column of a row in the manual's table of such advice.
 var excerpt = regexp.MustCompile("^\\| `([^`]+)`")
@@ -31,31 +31,31 @@ func TestAdviceIsExplained(t *testing.T) {
 			explained[m[1]] = false
 		}
 	}
-	for _, text := range texts(t) {
-		if !costly.MatchString(text.words) {
+	for _, text := range stringLiterals(t) {
+		if !riskyAdvice.MatchString(text.value) {
 			continue
 		}
 		found := false
-		for words := range explained {
-			if strings.Contains(text.words, words) {
-				explained[words], found = true, true
+		for phrase := range explained {
+			if strings.Contains(text.value, phrase) {
+				explained[phrase], found = true, true
 			}
 		}
 		if !found {
-			t.Errorf("%s: docs/operate/advice.md does not say what is checked before this is shown: %q", text.at, text.words)
+			t.Errorf("%s: docs/operate/advice.md does not say what is checked before this is shown: %q", text.pos, text.value)
 		}
 	}
-	for words, said := range explained {
-		if !said {
-			t.Errorf("docs/operate/advice.md explains %q, which no message contains", words)
+	for phrase, used := range explained {
+		if !used {
+			t.Errorf("docs/operate/advice.md explains %q, which no message contains", phrase)
 		}
 	}
 }
 
-type literal struct{ words, at string }
+type literal struct{ value, pos string }
 
 // stringLiterals returns the string literals in the product's code.
-func texts(t *testing.T) (all []literal) {
+func stringLiterals(t *testing.T) (all []literal) {
 	t.Helper()
 	list := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard", "*.go")
 	list.Dir = "../.."
@@ -77,8 +77,8 @@ func texts(t *testing.T) (all []literal) {
 		}
 		ast.Inspect(f, func(n ast.Node) bool {
 			if l, ok := n.(*ast.BasicLit); ok && l.Kind == token.STRING {
-				if words, err := strconv.Unquote(l.Value); err == nil {
-					all = append(all, literal{words, files.Position(l.Pos()).String()})
+				if phrase, err := strconv.Unquote(l.Value); err == nil {
+					all = append(all, literal{phrase, files.Position(l.Pos()).String()})
 				}
 			}
 			return true

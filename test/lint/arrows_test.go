@@ -13,7 +13,7 @@ const module = "github.com/tarbitrator/tarbitrator/"
 
 // layers lists the packages from the bottom up. A package may import only packages in lower layers.
 // A name that ends in /... stands for a whole subtree, whose packages may import each other.
-var floors = [][]string{
+var layers = [][]string{
 	{"internal/id", "internal/printable", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "balance", "client"},
 	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/loglimit", "internal/jobs", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
 	{"internal/wal/...", "internal/membership", "consensus/peer", "vnode/store"},
@@ -32,11 +32,11 @@ var floors = [][]string{
 }
 
 // basePackages lists the packages that all other packages in layer 0 may import.
-var ground = []string{"internal/id", "internal/printable"}
+var basePackages = []string{"internal/id", "internal/printable"}
 
 // forbiddenDeps holds rules that apply however the layers are arranged: a package must not depend
 // on any of those listed for it, even indirectly.
-var never = map[string][]string{
+var forbiddenDeps = map[string][]string{
 	"cmd/tarbitrator": {
 		module + "node", module + "mnode", module + "vnode", module + "internal/sql",
 		"github.com/dgraph-io/badger/v4",
@@ -52,7 +52,7 @@ var never = map[string][]string{
 }
 
 // allowedImporters lists, for some third-party libraries, the only packages that may import them.
-var only = map[string][]string{
+var allowedImporters = map[string][]string{
 	"github.com/dgraph-io/badger/": {"vnode/store"},
 	"github.com/hashicorp/serf":    {"internal/membership"},
 	"github.com/hashicorp/member":  {"internal/membership"},
@@ -64,7 +64,7 @@ type pkg struct {
 	Imports, Deps         []string
 }
 
-func list(t *testing.T) []pkg {
+func listPackages(t *testing.T) []pkg {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-json=ImportPath,Name,Doc,Imports,Deps", "./...")
 	cmd.Dir = "../.."
@@ -93,34 +93,34 @@ func list(t *testing.T) []pkg {
 }
 
 // layerPosition is the layer of a package and, if it is listed by a /... pattern, its subtree.
-type place struct {
-	floor  int
+type layerPosition struct {
+	layer  int
 	family string
 }
 
-func stand(name string) (place, bool) {
-	for i, names := range floors {
+func layerOf(name string) (layerPosition, bool) {
+	for i, names := range layers {
 		for _, n := range names {
 			if n == name {
-				return place{floor: i}, true
+				return layerPosition{layer: i}, true
 			}
 			if family, ok := strings.CutSuffix(n, "/..."); ok && (name == family || strings.HasPrefix(name, family+"/")) {
-				return place{i, family}, true
+				return layerPosition{i, family}, true
 			}
 		}
 	}
-	return place{}, false
+	return layerPosition{}, false
 }
 
 // isTestPackage reports whether a package is under test/. The layers do not apply to those.
-func outside(name string) bool { return name == "test" || strings.HasPrefix(name, "test/") }
+func isTestPackage(name string) bool { return name == "test" || strings.HasPrefix(name, "test/") }
 
-func TestArrows(t *testing.T) {
-	for _, p := range list(t) {
-		if outside(p.ImportPath) {
+func TestImportsPointDown(t *testing.T) {
+	for _, p := range listPackages(t) {
+		if isTestPackage(p.ImportPath) {
 			continue
 		}
-		mine, ok := stand(p.ImportPath)
+		importer, ok := layerOf(p.ImportPath)
 		if !ok {
 			t.Errorf("%s is in no layer: add it to layers", p.ImportPath)
 			continue
@@ -130,29 +130,29 @@ func TestArrows(t *testing.T) {
 			if !ours {
 				continue
 			}
-			its, ok := stand(name)
-			sameFamily := its.family != "" && its.family == mine.family
-			fromGround := mine.floor == 0 && slices.Contains(ground, name)
-			if !ok || (its.floor >= mine.floor && !sameFamily && !fromGround) {
+			imported, ok := layerOf(name)
+			sameFamily := imported.family != "" && imported.family == importer.family
+			fromBase := importer.layer == 0 && slices.Contains(basePackages, name)
+			if !ok || (imported.layer >= importer.layer && !sameFamily && !fromBase) {
 				t.Errorf("%s must not import %s: imports point down", p.ImportPath, name)
 			}
 		}
 	}
 }
 
-func TestForbiddenLinks(t *testing.T) {
-	for _, p := range list(t) {
-		for _, bad := range never[p.ImportPath] {
+func TestForbiddenDependencies(t *testing.T) {
+	for _, p := range listPackages(t) {
+		for _, bad := range forbiddenDeps[p.ImportPath] {
 			for _, dep := range p.Deps {
-				if dep == bad || strings.HasPrefix(dep, strings.TrimSuffix(bad, "/")+"/") && !isChild(bad, dep) {
+				if dep == bad || strings.HasPrefix(dep, strings.TrimSuffix(bad, "/")+"/") && !isSharedTransport(bad, dep) {
 					t.Errorf("%s must never depend on %s", p.ImportPath, dep)
 				}
 			}
 		}
-		if outside(p.ImportPath) {
+		if isTestPackage(p.ImportPath) {
 			continue
 		}
-		for engine, users := range only {
+		for engine, users := range allowedImporters {
 			for _, imp := range p.Imports {
 				if strings.HasPrefix(imp, engine) && !slices.Contains(users, p.ImportPath) {
 					t.Errorf("%s must not import %s: only %s may", p.ImportPath, imp, strings.Join(users, ", "))
@@ -164,13 +164,13 @@ func TestForbiddenLinks(t *testing.T) {
 
 // isSharedTransport reports whether dep is the one package below a forbidden one that is shared by
 // design: the transport, which both consensus and the arbitrator use.
-func isChild(bad, dep string) bool {
+func isSharedTransport(bad, dep string) bool {
 	return bad == module+"consensus" && dep == module+"consensus/peer"
 }
 
 func TestPackageDocs(t *testing.T) {
-	for _, p := range list(t) {
-		program := outside(p.ImportPath) && p.Name == "main"
+	for _, p := range listPackages(t) {
+		program := isTestPackage(p.ImportPath) && p.Name == "main"
 		if p.Doc == "" && !program {
 			t.Errorf("package %s has no doc comment", p.ImportPath)
 		}

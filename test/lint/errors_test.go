@@ -13,33 +13,33 @@ import (
 // classifiedPackages lists the packages whose errors can end a client's statement or a call between
 // hosts. errorTables lists the files that classify those errors.
 var (
-	judged = []string{"consensus", "consensus/peer", "vnode", "mnode", "node/outcome", "node/host", "node/query", "node/api"}
-	tables = []string{"node/outcome/table.go", "node/api/codes.go"}
+	classifiedPackages = []string{"consensus", "consensus/peer", "vnode", "mnode", "node/outcome", "node/host", "node/query", "node/api"}
+	errorTables        = []string{"node/outcome/table.go", "node/api/codes.go"}
 )
 
 // unclassifiedErrors maps each error that needs no row in those tables to the reason.
-var notJudged = map[string]string{
-	"peer.ErrSelf":         ofConnecting,
-	"peer.ErrNeedsKey":     ofConnecting,
-	"peer.ErrOtherKey":     ofConnecting,
-	"peer.ErrOtherSecret":  ofConnecting,
+var unclassifiedErrors = map[string]string{
+	"peer.ErrSelf":         handshakeOnly,
+	"peer.ErrNeedsKey":     handshakeOnly,
+	"peer.ErrOtherKey":     handshakeOnly,
+	"peer.ErrOtherSecret":  handshakeOnly,
 	"api.ErrFirstPassword": "it is an ErrAuthFailed",
 }
 
-const ofConnecting = "it prevents a connection, before any call is made"
+const handshakeOnly = "it prevents a connection, before any call is made"
 
 // Every exported error appears exactly once in the tables. An unlisted error would be reported as a
 // refusal, even if the operation had taken effect.
-func TestEveryErrorHasItsMeaning(t *testing.T) {
+func TestEveryErrorIsClassified(t *testing.T) {
 	rows := map[string]int{}
-	for _, name := range tables {
+	for _, name := range errorTables {
 		for _, of := range errorsIn(t, name) {
 			rows[of]++
 		}
 	}
 	found := 0
-	for _, pkg := range judged {
-		c := readCode(t, pkg)
+	for _, pkg := range classifiedPackages {
+		c := parsePackage(t, pkg)
 		for _, name := range c.own.Scope().Names() {
 			v, ok := c.own.Scope().Lookup(name).(*types.Var)
 			if !ok || !strings.HasPrefix(name, "Err") || strings.HasSuffix(c.files.Position(v.Pos()).Filename, "_test.go") {
@@ -47,11 +47,11 @@ func TestEveryErrorHasItsMeaning(t *testing.T) {
 			}
 			found++
 			full := path.Base(pkg) + "." + name
-			switch excused := notJudged[full] != ""; {
-			case excused && rows[full] > 0:
+			switch exempt := unclassifiedErrors[full] != ""; {
+			case exempt && rows[full] > 0:
 				t.Errorf("%s is exempt, but appears in a table", full)
-			case !excused && rows[full] != 1:
-				t.Errorf("%s: %s is in %d rows of %s, want 1", c.files.Position(v.Pos()), full, rows[full], strings.Join(tables, " and "))
+			case !exempt && rows[full] != 1:
+				t.Errorf("%s: %s is in %d rows of %s, want 1", c.files.Position(v.Pos()), full, rows[full], strings.Join(errorTables, " and "))
 			}
 		}
 	}

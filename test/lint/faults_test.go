@@ -29,9 +29,9 @@ func TestEveryFaultHasItsTest(t *testing.T) {
 			t.Errorf("%d cells, want 4: %s", len(cells), line)
 			continue
 		}
-		for guard := range strings.SplitSeq(strings.TrimSpace(cells[3]), ", ") {
-			named[guard] = true
-			if err := guarded(guard); err != nil {
+		for testRef := range strings.SplitSeq(strings.TrimSpace(cells[3]), ", ") {
+			named[testRef] = true
+			if err := checkTestExists(testRef); err != nil {
 				t.Errorf("%s: %v", strings.TrimSpace(cells[0]), err)
 			}
 		}
@@ -48,14 +48,14 @@ func TestEveryFaultHasItsTest(t *testing.T) {
 
 // checkTestExists returns an error unless the test that a row names exists. A reference has the
 // form "test DIR NAME" or "scenario NAME".
-func guarded(guard string) error {
-	switch words := strings.Fields(guard); {
+func checkTestExists(testRef string) error {
+	switch words := strings.Fields(testRef); {
 	case len(words) == 3 && words[0] == "test":
 		return contains("../../"+words[1]+"/*_test.go", "func "+words[2]+"(")
 	case len(words) == 2 && words[0] == "scenario":
 		return contains("../../test/sim/*.go", `"`+words[1]+`"`)
 	}
-	return fmt.Errorf("%q names no test", guard)
+	return fmt.Errorf("%q names no test", testRef)
 }
 
 func contains(pattern, text string) error {

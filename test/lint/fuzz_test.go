@@ -15,11 +15,11 @@ import (
 // A decoder is a function that parses external bytes or text. It is recognized by the functions
 // that it calls, or by its name and parameter types.
 var (
-	decodes = regexp.MustCompile(`^(binary\.(Little|Big)Endian\.Uint\d+|binary\.(Uvarint|Varint|ReadUvarint|Read|Decode)` +
+	decodingCall = regexp.MustCompile(`^(binary\.(Little|Big)Endian\.Uint\d+|binary\.(Uvarint|Varint|ReadUvarint|Read|Decode)` +
 		`|(json|proto|xml|gob)\.(Unmarshal|NewDecoder)|(hex|base64\.\w+)\.(Decode\w*|NewDecoder)` +
 		`|unpack\.From|strconv\.(Parse\w+|Atoi|Unquote)|fmt\.[SF]?[Ss]can\w*|time\.Parse\w*|url\.Parse\w*)$`)
-	decoderName = regexp.MustCompile(`^([pP]arse|[dD]ecode|[uU]nmarshal)`)
-	decoderFrom = regexp.MustCompile(`^(\[\]byte|string|io\.Reader|\*http\.Request)$`)
+	decoderName  = regexp.MustCompile(`^([pP]arse|[dD]ecode|[uU]nmarshal)`)
+	decoderInput = regexp.MustCompile(`^(\[\]byte|string|io\.Reader|\*http\.Request)$`)
 )
 
 // notFuzzed maps each decoder that needs no fuzz test to the reason.
@@ -63,13 +63,13 @@ const (
 
 // Every decoder is called, directly or indirectly, by a fuzz test in its own package.
 func TestEveryDecoderIsFuzzed(t *testing.T) {
-	found, excused := 0, map[string]bool{}
-	for _, p := range list(t) {
-		if outside(p.ImportPath) {
+	found, exempt := 0, map[string]bool{}
+	for _, p := range listPackages(t) {
+		if isTestPackage(p.ImportPath) {
 			continue
 		}
-		c := readCode(t, p.ImportPath)
-		fuzzed := c.reached()
+		c := parsePackage(t, p.ImportPath)
+		fuzzed := c.reachableFromFuzz()
 		for o, f := range c.funcs {
 			if c.inTest(f) || !isDecoder(f) {
 				continue
@@ -77,7 +77,7 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 			found++
 			name := p.ImportPath + "." + strings.TrimPrefix(types.ExprString(receiver(f))+"."+f.Name.Name, ".")
 			if notFuzzed[name] != "" {
-				excused[name] = true
+				exempt[name] = true
 			} else if !fuzzed[o] {
 				t.Errorf("%s: no fuzz test in its package calls %s, which decodes external input", c.files.Position(f.Pos()), name)
 			}
@@ -87,7 +87,7 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 		t.Errorf("only %d decoders found", found)
 	}
 	for name := range notFuzzed {
-		if !excused[name] {
+		if !exempt[name] {
 			t.Errorf("%s is listed in notFuzzed, but is no longer a decoder", name)
 		}
 	}
@@ -96,12 +96,12 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 func isDecoder(f *ast.FuncDecl) (yes bool) {
 	if decoderName.MatchString(f.Name.Name) {
 		for _, p := range f.Type.Params.List {
-			yes = yes || decoderFrom.MatchString(types.ExprString(p.Type))
+			yes = yes || decoderInput.MatchString(types.ExprString(p.Type))
 		}
 	}
 	ast.Inspect(f.Body, func(n ast.Node) bool {
 		call, ok := n.(*ast.SelectorExpr)
-		yes = yes || ok && decodes.MatchString(types.ExprString(call))
+		yes = yes || ok && decodingCall.MatchString(types.ExprString(call))
 		return !yes
 	})
 	return yes
@@ -121,7 +121,7 @@ func receiver(f *ast.FuncDecl) ast.Expr {
 
 // parsedPackage is a package with its tests, type-checked without its imports. That is enough to
 // find the references between its functions.
-type code struct {
+type parsedPackage struct {
 	files *token.FileSet
 	funcs map[types.Object]*ast.FuncDecl
 	uses  map[*ast.Ident]types.Object
@@ -129,21 +129,21 @@ type code struct {
 }
 
 // Import implements types.Importer.
-func (c *code) Import(path string) (*types.Package, error) {
+func (c *parsedPackage) Import(path string) (*types.Package, error) {
 	if c.own != nil && path == c.own.Path() {
 		return c.own, nil
 	}
 	return nil, errors.New("not needed")
 }
 
-func readCode(t *testing.T, pkg string) *code {
+func parsePackage(t *testing.T, pkg string) *parsedPackage {
 	t.Helper()
-	c := &code{files: token.NewFileSet(), funcs: map[types.Object]*ast.FuncDecl{}, uses: map[*ast.Ident]types.Object{}}
+	c := &parsedPackage{files: token.NewFileSet(), funcs: map[types.Object]*ast.FuncDecl{}, uses: map[*ast.Ident]types.Object{}}
 	names, err := filepath.Glob(filepath.Join("../..", pkg, "*.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var inside, beside []*ast.File
+	var internal, external []*ast.File
 	for _, name := range names {
 		f, err := parser.ParseFile(c.files, name, nil, parser.SkipObjectResolution)
 		switch {
@@ -151,12 +151,12 @@ func readCode(t *testing.T, pkg string) *code {
 			t.Fatal(err)
 		case strings.HasSuffix(name, ".pb.go"):
 		case strings.HasSuffix(f.Name.Name, "_test"):
-			beside = append(beside, f)
+			external = append(external, f)
 		default:
-			inside = append(inside, f)
+			internal = append(internal, f)
 		}
 	}
-	for _, files := range [][]*ast.File{inside, beside} {
+	for _, files := range [][]*ast.File{internal, external} {
 		info := &types.Info{Defs: map[*ast.Ident]types.Object{}, Uses: c.uses}
 		config := types.Config{Importer: c, Error: func(error) {}} // imported names stay unresolved
 		own, _ := config.Check(module+pkg, c.files, files, info)
@@ -174,12 +174,12 @@ func readCode(t *testing.T, pkg string) *code {
 	return c
 }
 
-func (c *code) inTest(f *ast.FuncDecl) bool {
+func (c *parsedPackage) inTest(f *ast.FuncDecl) bool {
 	return strings.HasSuffix(c.files.Position(f.Pos()).Filename, "_test.go")
 }
 
 // reachableFromFuzz returns the functions that the package's fuzz tests reference, transitively.
-func (c *code) reached() map[types.Object]bool {
+func (c *parsedPackage) reachableFromFuzz() map[types.Object]bool {
 	reached := map[types.Object]bool{}
 	var follow func(o types.Object)
 	follow = func(o types.Object) {

@@ -13,7 +13,7 @@ var link = regexp.MustCompile(`\]\(([^)#]+)(#[^)]*)?\)`)
 
 // TestLinks checks that every relative link in a Markdown file points to an existing file.
 func TestLinks(t *testing.T) {
-	for _, path := range pages(t) {
+	for _, path := range markdownFiles(t) {
 		b, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

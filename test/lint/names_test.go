@@ -12,17 +12,17 @@ import (
 
 // treePath matches a path or glob pattern of this tree in a document. It excludes a full stop that
 // ends the sentence.
-var named = regexp.MustCompile(`(?:^|[^\w./-])((?:arbitrator|client|cmd|consensus|docs|internal|mnode|node|test|tools|vnode)(?:/[\w*-]+)+(?:\.(?:golden|go|md|txt|patch|mod|proto))?)`)
+var treePath = regexp.MustCompile(`(?:^|[^\w./-])((?:arbitrator|client|cmd|consensus|docs|internal|mnode|node|test|tools|vnode)(?:/[\w*-]+)+(?:\.(?:golden|go|md|txt|patch|mod|proto))?)`)
 
 // Every package or file that a document names exists.
 func TestNamedPaths(t *testing.T) {
 	names := 0
-	for _, page := range pages(t) {
+	for _, page := range markdownFiles(t) {
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range named.FindAllStringSubmatch(string(b), -1) {
+		for _, m := range treePath.FindAllStringSubmatch(string(b), -1) {
 			names++
 			found, err := filepath.Glob(filepath.Join("../..", m[1]))
 			if err != nil || len(found) == 0 {
@@ -42,7 +42,7 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 		t.Fatal(err)
 	}
 	words := strings.Fields(string(b))
-	for _, p := range list(t) {
+	for _, p := range listPackages(t) {
 		name := strings.TrimPrefix(p.ImportPath, module)
 		if strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "internal/cli/") || name == "internal/wal/waltest" {
 			continue // test helpers, and packages that are named as a subtree
@@ -67,7 +67,7 @@ func TestArchitectureFitsTwoPages(t *testing.T) {
 }
 
 // markdownFiles returns the paths of all Markdown files in the tree.
-func pages(t *testing.T) []string {
+func markdownFiles(t *testing.T) []string {
 	t.Helper()
 	var list []string
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {

@@ -15,19 +15,19 @@ import (
 var pure = []string{"consensus/core", "balance"}
 
 // impureImports lists the packages, with their subpackages, that a pure package must not import.
-var impure = []string{"context", "sync", "sync/atomic", "log/slog", "os", "net"}
+var impureImports = []string{"context", "sync", "sync/atomic", "log/slog", "os", "net"}
 
 // clockFuncs lists the functions of package time that read or wait for the clock. Pure packages may
 // use time values.
-var clocks = []string{"Now", "Since", "Until", "After", "AfterFunc", "Sleep", "Tick", "NewTimer", "NewTicker"}
+var clockFuncs = []string{"Now", "Since", "Until", "After", "AfterFunc", "Sleep", "Tick", "NewTimer", "NewTicker"}
 
 func TestPurePackages(t *testing.T) {
-	for _, p := range list(t) {
+	for _, p := range listPackages(t) {
 		if !slices.Contains(pure, p.ImportPath) {
 			continue
 		}
 		for _, imp := range p.Imports {
-			if slices.ContainsFunc(impure, func(bad string) bool { return imp == bad || strings.HasPrefix(imp, bad+"/") }) {
+			if slices.ContainsFunc(impureImports, func(bad string) bool { return imp == bad || strings.HasPrefix(imp, bad+"/") }) {
 				t.Errorf("%s must not import %s: it is a pure package", p.ImportPath, imp)
 			}
 		}
@@ -62,7 +62,7 @@ func readsNoClock(t *testing.T, path string) {
 		case *ast.GoStmt:
 			t.Errorf("%s: a pure package must not start a goroutine", fset.Position(n.Pos()))
 		case *ast.SelectorExpr:
-			if x, ok := n.X.(*ast.Ident); ok && x.Name == "time" && slices.Contains(clocks, n.Sel.Name) {
+			if x, ok := n.X.(*ast.Ident); ok && x.Name == "time" && slices.Contains(clockFuncs, n.Sel.Name) {
 				t.Errorf("%s: a pure package must not use the clock: time.%s", fset.Position(n.Pos()), n.Sel.Name)
 			}
 		}

@@ -11,8 +11,8 @@ import (
 const securityPage = "../../docs/operate/security.md"
 
 var (
-	handled   = regexp.MustCompile(`\.Handle\((?:"(/[^"]*)"|(\w+)),`)
-	constants = regexp.MustCompile(`(?m)^\s*(?:const )?(\w+)\s*= "(/[^"]*)"`)
+	handleCall = regexp.MustCompile(`\.Handle\((?:"(/[^"]*)"|(\w+)),`)
+	constants  = regexp.MustCompile(`(?m)^\s*(?:const )?(\w+)\s*= "(/[^"]*)"`)
 )
 
 // Every HTTP path that a data host serves appears in the manual's page on access control, so that
@@ -43,7 +43,7 @@ func TestEveryPathIsInTheManual(t *testing.T) {
 		for _, m := range constants.FindAllStringSubmatch(string(code), -1) {
 			paths[m[1]] = m[2]
 		}
-		for _, m := range handled.FindAllStringSubmatch(string(code), -1) {
+		for _, m := range handleCall.FindAllStringSubmatch(string(code), -1) {
 			path := strings.TrimSuffix(m[1]+paths[m[2]], "/")
 			if path == "" {
 				t.Errorf("%s: %s: cannot determine the path: use a literal, or a constant in the same file", file, m[0])
@@ -74,8 +74,8 @@ func TestEveryPortHasItsTest(t *testing.T) {
 	}
 	for _, row := range rows[2:] {
 		cells := strings.Split(strings.Trim(row, "| "), " | ")
-		for guard := range strings.SplitSeq(cells[len(cells)-1], ", ") {
-			if err := guarded(guard); err != nil {
+		for testRef := range strings.SplitSeq(cells[len(cells)-1], ", ") {
+			if err := checkTestExists(testRef); err != nil {
 				t.Errorf("%s: %v", cells[0], err)
 			}
 		}

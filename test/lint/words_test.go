@@ -33,22 +33,22 @@ func TestRetiredWords(t *testing.T) {
 var searchesText = regexp.MustCompile(`strings\.(Contains|Has|Cut|Index)\w*\([\w.]*\b(?i:error\(\)|reason|why|what|fault),`)
 
 // wirePhrasesFile is the one exception: two phrases are part of the wire format of level 0.
-const verdicts = "consensus/peer/copycause.go"
+const wirePhrasesFile = "consensus/peer/copycause.go"
 
 // Code must branch on values, not on message text, so that messages are free to change.
 func TestReasonsAreNotParsed(t *testing.T) {
-	excused := 0
+	exempt := 0
 	eachLine(t, func(file string, number int, line string) {
 		switch {
-		case outside(file), strings.HasSuffix(file, "_test.go"), !searchesText.MatchString(line):
-		case file == verdicts:
-			excused++
+		case isTestPackage(file), strings.HasSuffix(file, "_test.go"), !searchesText.MatchString(line):
+		case file == wirePhrasesFile:
+			exempt++
 		default:
 			t.Errorf("%s:%d: searches a message text; use a sentinel or typed value for the cause", file, number)
 		}
 	})
-	if excused != 2 {
-		t.Errorf("%s: got %d searches, want 2", verdicts, excused)
+	if exempt != 2 {
+		t.Errorf("%s: got %d searches, want 2", wirePhrasesFile, exempt)
 	}
 }
 

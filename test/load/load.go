@@ -19,7 +19,7 @@ type Load struct {
 	clients *client.Client
 	stop    context.CancelFunc
 	writers sync.WaitGroup
-	turn    sync.RWMutex // writers hold the read lock during a statement; the write lock pauses them
+	pause   sync.RWMutex // writers hold the read lock during a statement; the write lock pauses them
 
 	mu struct {
 		sync.Mutex
@@ -31,9 +31,9 @@ type Load struct {
 // Each writer sends one row per writeInterval. That is often enough to overlap every phase of a
 // test, without saturating the test machine.
 const (
-	writers   = 4
-	betweenIt = 5 * time.Millisecond
-	firstRow  = 1_700_000_000_000
+	writers        = 4
+	writeInterval  = 5 * time.Millisecond
+	firstTimestamp = 1_700_000_000_000
 )
 
 // Start starts writing to one, two or four tables. They must have the columns ts TIMESTAMP and
@@ -47,23 +47,23 @@ func Start(t *testing.T, clients *client.Client, tables ...string) *Load {
 	}
 	for w := range writers {
 		l.writers.Go(func() {
-			pace := time.NewTicker(betweenIt)
-			defer pace.Stop()
+			ticker := time.NewTicker(writeInterval)
+			defer ticker.Stop()
 			for n := w / len(tables); ctx.Err() == nil && l.write(tables[w%len(tables)], int64(n)); n += writers / len(tables) {
-				<-pace.C
+				<-ticker.C
 			}
 		})
 	}
-	t.Cleanup(l.End)
+	t.Cleanup(l.Stop)
 	return l
 }
 
 // write inserts one row and reports whether it was acknowledged.
 func (l *Load) write(table string, n int64) bool {
-	l.turn.RLock()
-	defer l.turn.RUnlock()
+	l.pause.RLock()
+	defer l.pause.RUnlock()
 	began := time.Now()
-	if _, err := l.clients.Exec(context.Background(), fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table, firstRow+n, n)); err != nil {
+	if _, err := l.clients.Exec(context.Background(), fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table, firstTimestamp+n, n)); err != nil {
 		l.t.Errorf("row %d of %s: %v", n, table, err)
 		return false
 	}
@@ -74,13 +74,13 @@ func (l *Load) write(table string, n int64) bool {
 }
 
 // Stop stops the writers and waits for the statements in progress.
-func (l *Load) End() {
+func (l *Load) Stop() {
 	l.stop()
 	l.writers.Wait()
 }
 
 // MaxLatency returns the longest duration of a statement since the previous call.
-func (l *Load) Longest() time.Duration {
+func (l *Load) MaxLatency() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	was := l.mu.longest
@@ -89,43 +89,43 @@ func (l *Load) Longest() time.Duration {
 }
 
 // MinRows returns the smallest number of acknowledged rows in any table.
-func (l *Load) Rows() int {
+func (l *Load) MinRows() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	least := math.MaxInt
+	fewest := math.MaxInt
 	for _, rows := range l.mu.rows {
-		least = min(least, len(rows))
+		fewest = min(fewest, len(rows))
 	}
-	return least
+	return fewest
 }
 
 // Check stops the load and verifies the acknowledged rows.
 func (l *Load) Check() {
 	l.t.Helper()
-	l.End()
-	l.Hold(func() {})
+	l.Stop()
+	l.CheckPaused(func() {})
 }
 
 // CheckPaused pauses the writers, verifies that the tables hold exactly the acknowledged rows, and
 // calls check before the writers resume.
-func (l *Load) Hold(check func()) {
+func (l *Load) CheckPaused(check func()) {
 	l.t.Helper()
-	l.turn.Lock()
-	defer l.turn.Unlock()
+	l.pause.Lock()
+	defer l.pause.Unlock()
 	sum, found := 0, 0
 	for table, acknowledged := range l.mu.rows {
 		rows, err := l.clients.Query(l.t.Context(), "SELECT n FROM "+table)
 		if err != nil {
 			l.t.Fatal(err)
 		}
-		there := map[int64]bool{}
+		stored := map[int64]bool{}
 		for i := range rows.Data {
 			n, _ := rows.Int(i, 0)
-			there[n] = true
+			stored[n] = true
 		}
 		sum, found = sum+len(acknowledged), found+len(rows.Data)
 		for n := range acknowledged {
-			if !there[n] {
+			if !stored[n] {
 				l.t.Errorf("row %d of %s was acknowledged and is lost", n, table)
 			}
 		}

@@ -78,8 +78,8 @@ func (p *page) flags(flags []cli.Flag) {
 			term += " " + value
 		}
 		p.line(".TP\n.B %s\n%s", escape(term), escape(usage))
-		if preset := strings.Trim(d.GetDefaultText(), `"`); d.TakesValue() && preset != "" && !strings.Contains(usage, "default") {
-			p.line("(default: %s)", escape(preset))
+		if defaultValue := strings.Trim(d.GetDefaultText(), `"`); d.TakesValue() && defaultValue != "" && !strings.Contains(usage, "default") {
+			p.line("(default: %s)", escape(defaultValue))
 		}
 		if names := d.GetEnvVars(); len(names) > 0 {
 			p.line("(or the environment variable %s)", escape(strings.Join(names, ", ")))

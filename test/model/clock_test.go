@@ -39,7 +39,7 @@ func (r *run) breakClock() {
 func (r *run) correctClock() {
 	if w := r.wrong; w != nil {
 		r.t.Logf("%s: the clock at %s is right from its next start", w.cluster.name, w.host.Peer)
-		w.host.From = programs.Path("") // the unchanged program
+		w.host.BinDir = programs.Path("") // the unchanged program
 		w.cluster.reboot(w.host)
 		r.wrong = nil
 	}

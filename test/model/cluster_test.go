@@ -63,12 +63,12 @@ func (c *cluster) connect(host *programs.Process) {
 
 // maxFeedHold is how long a leader keeps the arbitrator engaged for a replica that has failed many
 // times in a row (rule R18 of docs/quorum.md).
-const longestHold = 30 * time.Second
+const maxFeedHold = 30 * time.Second
 
 // awaitHealthy waits until every host reports that any one process may fail.
 func (c *cluster) awaitHealthy() {
 	for _, h := range c.hosts {
-		programs.AwaitAfter(c.t, longestHold, "the cluster is healthy", func() (bool, string) {
+		programs.AwaitAfter(c.t, maxFeedHold, "the cluster is healthy", func() (bool, string) {
 			s, err := c.client.Status(c.t.Context(), h.HTTP)
 			if err != nil {
 				return false, err.Error()
@@ -86,7 +86,7 @@ func (c *cluster) awaitHealthy() {
 // crash sends SIGKILL to a process and leaves it down.
 func (c *cluster) crash(p *programs.Process) {
 	c.t.Logf("%s: kill %s at %s", c.name, p.Name, p.Peer)
-	p.End(syscall.SIGKILL)
+	p.StopWith(syscall.SIGKILL)
 	c.down = p
 }
 
@@ -171,7 +171,7 @@ func (c *cluster) splitWhile(during func()) {
 	c.exec("ALTER DATABASE d VGROUPS 4")
 	during()
 	programs.Await(c.t, "the new vgroups serve", func() bool {
-		return programs.Only(c.t, c.client, "SELECT `vgroups` FROM information_schema.ins_databases WHERE name = 'd'", "vgroups", "4")
+		return programs.ColumnHasOnly(c.t, c.client, "SELECT `vgroups` FROM information_schema.ins_databases WHERE name = 'd'", "vgroups", "4")
 	})
 }
 

@@ -20,9 +20,9 @@ type pipes struct {
 	stopped  bool       // STOP PIPE is in effect at all sources
 	readOnly bool       // of the one-way sink
 
-	// droppedApart maps each table that was dropped during an outage to the cluster
+	// droppedInOutage maps each table that was dropped during an outage to the cluster
 	// that dropped it. The other cluster may have an outdated copy of it, or none.
-	droppedApart map[*table]*cluster
+	droppedInOutage map[*table]*cluster
 }
 
 var oneWaySteps = []step{
@@ -173,7 +173,7 @@ func (r *run) switchSides() {
 	r.settle()
 	r.cluster, r.remote = r.remote, r.cluster
 	programs.Await(r.t, "the cluster knows the schema owner", func() bool {
-		return programs.Only(r.t, r.client, "SHOW REPLICATION DATABASES", "schema_owner", "local") == (r.owner == r.cluster)
+		return programs.ColumnHasOnly(r.t, r.client, "SHOW REPLICATION DATABASES", "schema_owner", "local") == (r.owner == r.cluster)
 	})
 }
 
@@ -190,7 +190,7 @@ func (r *run) changeBothSides() {
 	if t == nil || !r.connected() {
 		return
 	}
-	r.purgeNamesakes(name)
+	r.purgeSameName(name)
 	r.stopPipes()
 	unused := slices.DeleteFunc(r.visibleTimestamps(), func(ts int64) bool { return t.rows[ts] != nil })
 	r.Shuffle(len(unused), func(i, j int) { unused[i], unused[j] = unused[j], unused[i] })

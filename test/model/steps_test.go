@@ -152,7 +152,7 @@ func startRun(t *testing.T, l layout, seed uint64) *run {
 	}
 	r := &run{
 		cluster: startCluster(t, "a", l.hosts, config...), grace: l.grace, Rand: rand.New(rand.NewPCG(seed, 0)),
-		pipes:  pipes{droppedApart: map[*table]*cluster{}},
+		pipes:  pipes{droppedInOutage: map[*table]*cluster{}},
 		db:     database{super: &schema{[]string{"a", "b"}}, tables: map[string]*table{}, trash: map[string]*table{}},
 		newest: time.Now().Add(-12 * time.Hour),
 	}
@@ -324,20 +324,20 @@ func (r *run) dropTable() {
 	if t == nil {
 		return
 	}
-	r.purgeNamesakes(name)
+	r.purgeSameName(name)
 	r.exec("DROP TABLE d.%s", name)
 	if r.grace {
 		r.db.trash[name] = t
 	}
 	delete(r.db.tables, name)
-	if delete(r.droppedApart, t); !r.connected() {
-		r.droppedApart[t] = r.cluster
+	if delete(r.droppedInOutage, t); !r.connected() {
+		r.droppedInOutage[t] = r.cluster
 	}
 }
 
-// purgeNamesakes removes a name from the trash, so that UNDROP needs no id after
+// purgeSameName removes a name from the trash, so that UNDROP needs no id after
 // the next DROP. PURGE is not replicated.
-func (r *run) purgeNamesakes(name string) {
+func (r *run) purgeSameName(name string) {
 	if r.twoWay() && r.connected() {
 		r.settle()
 		r.remote.purge(name)
@@ -349,7 +349,7 @@ func (r *run) purgeNamesakes(name string) {
 // undroppable returns the dropped tables of which the cluster has a current copy.
 func (r *run) undroppable() map[string]*table {
 	tables := maps.Clone(r.db.trash)
-	maps.DeleteFunc(tables, func(_ string, t *table) bool { return cmp.Or(r.droppedApart[t], r.cluster) != r.cluster })
+	maps.DeleteFunc(tables, func(_ string, t *table) bool { return cmp.Or(r.droppedInOutage[t], r.cluster) != r.cluster })
 	return tables
 }
 
@@ -394,12 +394,12 @@ func (r *run) undropSuperTableWithNameTaken() {
 	if !r.grace || child == nil || !r.db.isChild(child) {
 		return
 	}
-	r.purgeNamesakes(name)
+	r.purgeSameName(name)
 	r.exec("DROP STABLE d.%s", superTable)
 	r.exec("CREATE TABLE d.%s (ts TIMESTAMP, a INT)", name)
 	r.exec("UNDROP STABLE d.%s", superTable)
 	r.db.tables[name], r.db.trash[name] = &table{schema: &schema{}}, child
-	delete(r.droppedApart, child)
+	delete(r.droppedInOutage, child)
 	r.check("d", r.db.lines())
 	r.checkTrash()
 	r.refuses(nameTaken, "UNDROP TABLE d.%s", name)

@@ -14,7 +14,7 @@ import (
 )
 
 // grafanaDashboard is the part of Grafana's dashboard format that the tests check.
-type board struct {
+type grafanaDashboard struct {
 	UID, Title    string
 	SchemaVersion int
 	Panels        []struct {
@@ -25,9 +25,9 @@ type board struct {
 	}
 }
 
-func readDashboard(t *testing.T) board {
+func readDashboard(t *testing.T) grafanaDashboard {
 	t.Helper()
-	var b board
+	var b grafanaDashboard
 	if err := json.Unmarshal([]byte(read(t, dashboard)), &b); err != nil {
 		t.Fatal(err)
 	}
@@ -65,10 +65,10 @@ func TestDashboard(t *testing.T) {
 }
 
 var (
-	metric  = regexp.MustCompile(`\b(?:tnode|tarbitrator)_[a-z_]+`)
-	grown   = regexp.MustCompile(`_(?:bucket|sum|count)$`) // series of a histogram
-	typed   = regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`)
-	comment = regexp.MustCompile(`(?m)^\s*#.*$`)
+	metric          = regexp.MustCompile(`\b(?:tnode|tarbitrator)_[a-z_]+`)
+	histogramSuffix = regexp.MustCompile(`_(?:bucket|sum|count)$`) // series of a histogram
+	typeLine        = regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`)
+	comment         = regexp.MustCompile(`(?m)^\s*#.*$`)
 )
 
 // Every metric that the rules, the dashboard or the manual use appears in the /metrics output of a
@@ -76,21 +76,21 @@ var (
 func TestMetricsExist(t *testing.T) {
 	text := metrics(t)
 	kinds := map[string]string{}
-	for _, m := range typed.FindAllStringSubmatch(text, -1) {
+	for _, m := range typeLine.FindAllStringSubmatch(text, -1) {
 		kinds[m[1]] = m[2]
 	}
-	asked := comment.ReplaceAllString(read(t, rules), "") + read(t, manual)
+	referenced := comment.ReplaceAllString(read(t, rules), "") + read(t, manual)
 	for _, p := range readDashboard(t).Panels {
 		for _, target := range p.Targets {
-			asked += "\n" + target.Expr
+			referenced += "\n" + target.Expr
 		}
 	}
-	names := metric.FindAllString(asked, -1)
+	names := metric.FindAllString(referenced, -1)
 	if len(names) < 20 {
 		t.Errorf("only %d names found: %v", len(names), names)
 	}
 	for _, name := range names {
-		if kinds[name] == "" && kinds[grown.ReplaceAllString(name, "")] != "histogram" {
+		if kinds[name] == "" && kinds[histogramSuffix.ReplaceAllString(name, "")] != "histogram" {
 			t.Errorf("neither program exports %s", name)
 		}
 	}

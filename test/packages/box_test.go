@@ -17,47 +17,47 @@ import (
 
 // machines is the three machines of a cluster. Each is a container that runs its own systemd. Their
 // files are deleted when the test ends.
-type boxes struct {
+type machines struct {
 	*rig.Rig // provides the network and the machine names
 	t        *testing.T
 	dir      string
-	leader   map[string]int // PID of process 1 of each running machine
+	initPID  map[string]int // PID of process 1 of each running machine
 	version  string         // package directory in which commands run: now or next
 	printed  string         // output of all commands run from the manual
 }
 
 // boot starts three bare machines that hold only the package files.
-func boot(t *testing.T) *boxes {
-	b := lay(t)
-	for _, name := range rig.Everybody {
-		b.layOut(name)
-		if !b.up(name) { // none of our packages is installed yet
-			said, _ := os.ReadFile(b.console(name))
-			t.Fatalf("systemd-nspawn cannot boot a container on this machine: %s", said)
+func boot(t *testing.T) *machines {
+	b := newMachines(t)
+	for _, name := range rig.AllMachines {
+		b.createDisk(name)
+		if !b.powerOn(name) { // none of our packages is installed yet
+			output, _ := os.ReadFile(b.console(name))
+			t.Fatalf("systemd-nspawn cannot boot a container on this machine: %s", output)
 		}
 	}
 	return b
 }
 
 // newMachines sets up the network of three machines that have no disks yet.
-func lay(t *testing.T) *boxes {
+func newMachines(t *testing.T) *machines {
 	t.Parallel()
 	dir := t.TempDir()
-	cables, err := rig.New(filepath.Join(dir, "rig"), rig.Options{Bin: rig.Bin()})
+	network, err := rig.New(filepath.Join(dir, "rig"), rig.Options{Bin: rig.Bin()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cables.Close() })
-	return &boxes{Rig: cables, t: t, dir: dir, leader: map[string]int{}, version: "now"}
+	t.Cleanup(func() { _ = network.Close() })
+	return &machines{Rig: network, t: t, dir: dir, initPID: map[string]int{}, version: "now"}
 }
 
 // inParentMounts is a command prefix that enters the mount namespace of the parent process. The
 // rig's own namespace lacks mounts that systemd needs.
-var outside = []string{"nsenter", fmt.Sprintf("--mount=/proc/%d/ns/mnt", os.Getppid())}
+var inParentMounts = []string{"nsenter", fmt.Sprintf("--mount=/proc/%d/ns/mnt", os.Getppid())}
 
 // artifact returns the path of something that "make test-packages" has built: a small Debian with
 // systemd, or packages.
-func (b *boxes) built(name string) string {
+func (b *machines) artifact(name string) string {
 	b.t.Helper()
 	path, err := filepath.Abs(filepath.Join("../../bin", name))
 	if err != nil {
@@ -66,11 +66,11 @@ func (b *boxes) built(name string) string {
 	return path
 }
 
-func (b *boxes) root(name string) string { return filepath.Join(b.dir, name, "root") }
+func (b *machines) root(name string) string { return filepath.Join(b.dir, name, "root") }
 
 // createDisk creates a machine's disk as a writable overlay on the base image. The packages of this
 // version are in /root/now, and those of a later one in /root/next.
-func (b *boxes) layOut(name string) {
+func (b *machines) createDisk(name string) {
 	b.t.Helper()
 	upper, disk, root := filepath.Join(b.dir, name, "upper"), filepath.Join(b.dir, name, "disk"), b.root(name)
 	for _, dir := range []string{disk, root, filepath.Join(upper, "root/now"), filepath.Join(upper, "root/next"), filepath.Join(upper, "etc")} {
@@ -79,7 +79,7 @@ func (b *boxes) layOut(name string) {
 		}
 	}
 	hosts := "127.0.0.1 localhost\n"
-	for _, other := range rig.Everybody {
+	for _, other := range rig.AllMachines {
 		hosts += b.Address(other) + " " + other + ".example.com " + other + "2.example.com " + other + "\n"
 	}
 	for file, text := range map[string]string{"etc/hosts": hosts, "etc/hostname": name + "\n"} {
@@ -88,54 +88,54 @@ func (b *boxes) layOut(name string) {
 		}
 	}
 	for _, from := range []string{"now", "next"} {
-		packages, err := filepath.Glob(b.built("packages/" + from + "/*.deb"))
+		packages, err := filepath.Glob(b.artifact("packages/" + from + "/*.deb"))
 		if err != nil || len(packages) == 0 {
 			b.t.Fatalf("no packages (make test-packages makes them): %v", err)
 		}
-		b.do(append(append([]string{"cp", "-t"}, filepath.Join(upper, "root", from)), packages...)...)
+		b.runLocal(append(append([]string{"cp", "-t"}, filepath.Join(upper, "root", from)), packages...)...)
 	}
 	// Use tmpfs: on a shared disk, dpkg on one machine would stall the syncs of the others.
-	b.do(append(outside, "sh", "-ec", `mount -t tmpfs -o size=4G disk "$1"; cp -a "$2" "$1/upper"; mkdir "$1/work"
-		mount -t overlay overlay -o "lowerdir=$3,upperdir=$1/upper,workdir=$1/work" "$4"`, "sh", disk, upper, b.built("debian"), root)...)
+	b.runLocal(append(inParentMounts, "sh", "-ec", `mount -t tmpfs -o size=4G disk "$1"; cp -a "$2" "$1/upper"; mkdir "$1/work"
+		mount -t overlay overlay -o "lowerdir=$3,upperdir=$1/upper,workdir=$1/work" "$4"`, "sh", disk, upper, b.artifact("debian"), root)...)
 	b.t.Cleanup(func() {
 		if b.t.Failed() {
 			console, err := os.ReadFile(b.console(name))
 			b.t.Logf("console of %s: %s %v", name, console, err)
 		}
 		b.crash(name)
-		b.do(append(outside, "umount", root, disk)...)
+		b.runLocal(append(inParentMounts, "umount", root, disk)...)
 	})
 }
 
 // start powers on a machine that has run before.
-func (b *boxes) start(name string) {
+func (b *machines) start(name string) {
 	b.t.Helper()
-	if !b.up(name) {
+	if !b.powerOn(name) {
 		b.t.Fatalf("%s did not boot again", name)
 	}
 }
 
-func (b *boxes) console(name string) string { return filepath.Join(b.dir, name, "console") }
+func (b *machines) console(name string) string { return filepath.Join(b.dir, name, "console") }
 
 // powerOn boots a machine and reports whether its systemd finished starting within a minute.
-func (b *boxes) up(name string) bool {
+func (b *machines) powerOn(name string) bool {
 	b.t.Helper()
 	console, err := os.OpenFile(b.console(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	defer console.Close()
-	words := append(outside[:len(outside):len(outside)], "systemd-nspawn", "--quiet", "--directory="+b.root(name), "--boot",
+	args := append(inParentMounts[:len(inParentMounts):len(inParentMounts)], "systemd-nspawn", "--quiet", "--directory="+b.root(name), "--boot",
 		"--register=no", "--keep-unit", "--console=pipe", "--machine="+name,
 		fmt.Sprintf("--network-namespace-path=/proc/%d/root/run/netns/%s", os.Getpid(), b.Namespace(name)))
-	cmd := exec.Command(words[0], words[1:]...)
+	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = console, console
 	if err := cmd.Start(); err != nil {
 		b.t.Fatal(err)
 	}
 	go func() { _ = cmd.Wait() }() // returns when the machine stops
-	for late := time.Now().Add(time.Minute); time.Now().Before(late); time.Sleep(50 * time.Millisecond) {
-		if b.runs(name, cmd.Process.Pid) {
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+		if b.isBooted(name, cmd.Process.Pid) {
 			return true
 		}
 	}
@@ -144,7 +144,7 @@ func (b *boxes) up(name string) bool {
 
 // isBooted finds process 1 of a machine, which is the child of the systemd-nspawn process parent,
 // and reports whether it has finished starting.
-func (b *boxes) runs(name string, parent int) bool {
+func (b *machines) isBooted(name string, parent int) bool {
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", parent))
 	if err != nil {
 		return false
@@ -153,19 +153,19 @@ func (b *boxes) runs(name string, parent int) bool {
 	if err != nil {
 		return false
 	}
-	b.leader[name] = pid
+	b.initPID[name] = pid
 	out, _ := b.try(name, "systemctl is-system-running") // the exit code adds nothing to the output
 	return strings.HasPrefix(out, "running") || strings.HasPrefix(out, "degraded")
 }
 
 // crash simulates a power loss by killing a machine's process 1.
-func (b *boxes) crash(name string) {
-	if pid := b.leader[name]; pid != 0 {
+func (b *machines) crash(name string) {
+	if pid := b.initPID[name]; pid != 0 {
 		if p, err := os.FindProcess(pid); err == nil {
 			_ = p.Kill()
 			b.wait("the end of "+name, func() bool { return !alive(pid) })
 		}
-		delete(b.leader, name)
+		delete(b.initPID, name)
 	}
 }
 
@@ -175,10 +175,10 @@ func alive(pid int) bool {
 }
 
 // try runs a shell command on a machine as root.
-func (b *boxes) try(name, line string) (string, error) {
+func (b *machines) try(name, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(b.leader[name]), "-a", "bash", "-o", "pipefail", "-ec", "cd /root/"+b.version+"; "+line)
+	cmd := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(b.initPID[name]), "-a", "bash", "-o", "pipefail", "-ec", "cd /root/"+b.version+"; "+line)
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -187,7 +187,7 @@ func (b *boxes) try(name, line string) (string, error) {
 }
 
 // sh is like try, but fails the test on an error.
-func (b *boxes) sh(name, line string) string {
+func (b *machines) sh(name, line string) string {
 	b.t.Helper()
 	out, err := b.try(name, line)
 	if err != nil {
@@ -197,18 +197,18 @@ func (b *boxes) sh(name, line string) string {
 }
 
 // runLocal runs a command outside the containers.
-func (b *boxes) do(words ...string) {
+func (b *machines) runLocal(args ...string) {
 	b.t.Helper()
-	if out, err := exec.Command(words[0], words[1:]...).CombinedOutput(); err != nil {
-		b.t.Errorf("%s: %v: %s", strings.Join(words, " "), err, out)
+	if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
+		b.t.Errorf("%s: %v: %s", strings.Join(args, " "), err, out)
 	}
 }
 
 // wait polls for up to a minute until cond returns true.
-func (b *boxes) wait(what string, come func() bool) {
+func (b *machines) wait(what string, cond func() bool) {
 	b.t.Helper()
-	for late := time.Now().Add(time.Minute); !come(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(late) {
+	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(deadline) {
 			b.t.Fatalf("waited a minute for %s", what)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // shLocal runs a shell command on this machine, in the root of the source tree.
-func here(t *testing.T, line string) string {
+func shLocal(t *testing.T, line string) string {
 	t.Helper()
 	cmd := exec.Command("sh", "-ec", line)
 	cmd.Dir = "../.."
@@ -20,19 +20,19 @@ func here(t *testing.T, line string) string {
 	return string(out)
 }
 
-func TestTwoBuildsHaveTheSameBytes(t *testing.T) {
-	here(t, "diff -r bin/packages/now bin/packages/again")
+func TestBuildIsReproducible(t *testing.T) {
+	shLocal(t, "diff -r bin/packages/now bin/packages/again")
 }
 
 // TestLinters runs lintian and rpmlint. The accepted findings are listed in
 // packaging/lintian-overrides and packaging/rpmlint.toml.
 func TestLinters(t *testing.T) {
 	t.Parallel()
-	here(t, "lintian --fail-on error,warning --allow-root bin/packages/now/*.deb")
-	here(t, "packaging/rpmlint bin/packages/now/*.rpm")
+	shLocal(t, "lintian --fail-on error,warning --allow-root bin/packages/now/*.deb")
+	shLocal(t, "packaging/rpmlint bin/packages/now/*.rpm")
 }
 
-func TestArbitratorIsSmallAndNeedsNothing(t *testing.T) {
+func TestArbitratorSizeAndDependencies(t *testing.T) {
 	const maxBytes = 8_000_000
 	files, err := filepath.Glob("../../bin/packages/now/tarbitrator*")
 	if err != nil || len(files) != 2 {
@@ -47,7 +47,7 @@ func TestArbitratorIsSmallAndNeedsNothing(t *testing.T) {
 			t.Errorf("%s has %d bytes, want less than %d", file, info.Size(), maxBytes)
 		}
 	}
-	for need := range strings.Lines(here(t, "cd bin/packages/now; dpkg-deb -f tarbitrator*.deb Depends Pre-Depends; rpm -qpR tarbitrator*.rpm")) {
+	for need := range strings.Lines(shLocal(t, "cd bin/packages/now; dpkg-deb -f tarbitrator*.deb Depends Pre-Depends; rpm -qpR tarbitrator*.rpm")) {
 		if !strings.HasPrefix(need, "rpmlib(") {
 			t.Errorf("it depends on %s", need)
 		}
@@ -58,11 +58,11 @@ func TestArbitratorIsSmallAndNeedsNothing(t *testing.T) {
 // existing configuration.
 func TestMakeInstall(t *testing.T) {
 	packaged, installed := t.TempDir(), t.TempDir()
-	here(t, "for p in bin/packages/now/*.deb; do dpkg-deb -x $p "+packaged+"; done")
+	shLocal(t, "for p in bin/packages/now/*.deb; do dpkg-deb -x $p "+packaged+"; done")
 	install := "make --old-file=build install PROGRAMS=" + packaged + "/usr/bin DESTDIR=$(realpath --relative-to=. " + installed + ")"
-	here(t, install)
-	here(t, "diff -r -x lintian -x changelog.Debian.gz "+packaged+" "+installed)
+	shLocal(t, install)
+	shLocal(t, "diff -r -x lintian -x changelog.Debian.gz "+packaged+" "+installed)
 	for _, file := range []string{"/etc/tnode/tnode.cfg", "/etc/default/tarbitrator"} {
-		here(t, "echo '# ours' >>"+installed+file+"; "+install+"; grep -qx '# ours' "+installed+file)
+		shLocal(t, "echo '# ours' >>"+installed+file+"; "+install+"; grep -qx '# ours' "+installed+file)
 	}
 }

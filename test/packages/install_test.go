@@ -15,13 +15,13 @@ func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
 // Limits for an installation.
 const (
-	maxCommands = 5               // on each machine
-	firstWrite  = 3 * time.Minute // from bare machines to a row on both hosts
+	maxCommands         = 5               // on each machine
+	maxTimeToFirstWrite = 3 * time.Minute // from bare machines to a row on both hosts
 )
 
 // installed boots three machines and follows install.md. Afterwards the database plant has one row,
 // in the table p1.
-func installed(t *testing.T) (*boxes, *client.Client) {
+func installed(t *testing.T) (*machines, *client.Client) {
 	t.Helper()
 	b := boot(t)
 	began, typed := time.Now(), map[string]int{}
@@ -37,15 +37,15 @@ func installed(t *testing.T) (*boxes, *client.Client) {
 	}
 	took := time.Since(began)
 	t.Logf("from bare machines to the first replicated write: %v", took)
-	if took > firstWrite {
-		t.Errorf("want less than %v", firstWrite)
+	if took > maxTimeToFirstWrite {
+		t.Errorf("want less than %v", maxTimeToFirstWrite)
 	}
-	b.whole(clients)
+	b.awaitHealthy(clients)
 	return b, clients
 }
 
 // rows returns the number of rows in a host's local replicas.
-func (b *boxes) rows(c *client.Client, name string) (sum uint64) {
+func (b *machines) rows(c *client.Client, name string) (sum uint64) {
 	replicas, _ := c.Vnodes(b.t.Context(), b.EndPoint(name)) // empty while the host does not respond
 	for _, r := range replicas {
 		sum += r.Rows
@@ -59,42 +59,42 @@ func TestManual(t *testing.T) {
 	b.checkServices()
 	b.followArbitrator(clients)
 	b.followBackup(clients)
-	for _, name := range rig.Everybody {
-		b.says(name, program(name)+" doctor && echo nothing found", "nothing found")
+	for _, name := range rig.AllMachines {
+		b.awaitOutput(name, program(name)+" doctor && echo nothing found", "nothing found")
 	}
 	b.follow(b.page("monday.md")...)
 
 	b.follow(b.page("move.md")...)
-	b.whole(clients)
-	b.says(rig.A, "tnode sql -s 'SHOW DNODES'", "b2.example.com:6030")
+	b.awaitHealthy(clients)
+	b.awaitOutput(rig.A, "tnode sql -s 'SHOW DNODES'", "b2.example.com:6030")
 	b.checkAlertCommand(clients)
 }
 
 // checkServices checks the units with systemd's tools.
-func (b *boxes) checkServices() {
+func (b *machines) checkServices() {
 	for name, status := range map[string]string{rig.A: "is serving: master of", rig.Arbitrator: "votes for 1 cluster;"} {
 		unit := program(name) + "d"
 		if out := b.sh(name, "systemd-analyze verify --man=no /usr/lib/systemd/system/"+unit+".*"); strings.Contains(out, unit) {
 			b.t.Errorf("systemd-analyze verify: %s", out) // the exit code is 0 even for an unknown key
 		}
 		b.sh(name, "systemd-analyze security --threshold=15 "+unit) // an exposure score of 1.5 out of 10
-		b.says(name, "systemctl show -p StatusText "+unit, status)
+		b.awaitOutput(name, "systemctl show -p StatusText "+unit, status)
 	}
-	b.says(rig.B, "journalctl -u tnoded PRIORITY=6 DNODE=2", "member of a cluster")
-	b.says(rig.B, "journalctl -u tnoded PRIORITY=4", "not in the cluster yet")
-	b.says(rig.Arbitrator, "journalctl DATA_DIR=/var/lib/tarbitrator", "arbitrator started")
+	b.awaitOutput(rig.B, "journalctl -u tnoded PRIORITY=6 DNODE=2", "member of a cluster")
+	b.awaitOutput(rig.B, "journalctl -u tnoded PRIORITY=4", "not in the cluster yet")
+	b.awaitOutput(rig.Arbitrator, "journalctl DATA_DIR=/var/lib/tarbitrator", "arbitrator started")
 }
 
-func (b *boxes) followArbitrator(clients *client.Client) {
+func (b *machines) followArbitrator(clients *client.Client) {
 	const w = rig.Arbitrator
-	whole := func() { b.whole(clients) }
+	awaitHealthy := func() { b.awaitHealthy(clients) }
 	b.followChecked("arbitrator.md",
 		func() { // only root can read the key file, but the service still gets the key
-			b.says(w, "stat -c '%U %a' /etc/tarbitrator/enrol.key", "root 600")
-			b.says(w, "tarbitrator status", "key required")
-			b.whole(clients)
+			b.awaitOutput(w, "stat -c '%U %a' /etc/tarbitrator/enrol.key", "root 600")
+			b.awaitOutput(w, "tarbitrator status", "key required")
+			b.awaitHealthy(clients)
 		},
-		whole, whole,
+		awaitHealthy, awaitHealthy,
 		func() {
 			if page, err := b.Get(rig.A, "http://"+b.MetricsEndPoint()+"/metrics"); !strings.Contains(page, "tarbitrator_") {
 				b.t.Errorf("metrics from another machine: %q, %v", page, err)
@@ -102,21 +102,21 @@ func (b *boxes) followArbitrator(clients *client.Client) {
 		},
 		func() { // the hosts connect to the socket, and that starts the service
 			b.sh(w, "systemctl stop tarbitratord.service")
-			b.says(w, "tarbitrator status", "key required")
-			b.whole(clients)
+			b.awaitOutput(w, "tarbitrator status", "key required")
+			b.awaitHealthy(clients)
 		},
 		func() { must(b.t, clients, "INSERT INTO plant.p1 VALUES (NOW, 22.5)") },
-		whole,
+		awaitHealthy,
 	)
 	// The tools must find a service that listens on a non-default address.
 	b.sh(w, "echo TARBITRATOR_HTTP=127.0.0.1:7043 >>/etc/default/tarbitrator; systemctl restart tarbitratord; tarbitrator status")
-	b.whole(clients)
+	b.awaitHealthy(clients)
 }
 
 // mistake matches the DROP statement that backup.md assumes before a block.
 var mistake = regexp.MustCompile("After `(DROP [^`]+)`[^`]*$")
 
-func (b *boxes) followBackup(clients *client.Client) {
+func (b *machines) followBackup(clients *client.Client) {
 	// There is no fourth machine, so replace ssh with a script that runs the command locally.
 	b.sh(rig.A, `printf '#!/bin/sh\nexec sh -c "$2"\n' >/usr/bin/ssh; chmod +x /usr/bin/ssh`)
 	mistakes := 0
@@ -133,19 +133,19 @@ func (b *boxes) followBackup(clients *client.Client) {
 	if mistakes == 0 {
 		b.t.Error("the page names no DROP to recover from")
 	}
-	b.whole(clients)
+	b.awaitHealthy(clients)
 }
 
 // checkAlertCommand checks that the service can run the operator's alertCommand despite its sandbox.
-func (b *boxes) checkAlertCommand(clients *client.Client) {
+func (b *machines) checkAlertCommand(clients *client.Client) {
 	for _, name := range []string{rig.A, rig.B} {
 		b.sh(name, `printf '#!/bin/sh\necho "$ALERT_CODE" >>/var/lib/tnode/told\n' >/etc/tnode/tell; chmod +x /etc/tnode/tell
 			tnode init --set alertCommand=/etc/tnode/tell --arbitrator w.example.com a.example.com b2.example.com; systemctl restart tnoded`)
-		b.whole(clients)
+		b.awaitHealthy(clients)
 	}
 	b.sh(rig.Arbitrator, "systemctl stop tarbitratord.socket tarbitratord")
 	b.wait("an alert about the arbitrator", func() bool {
-		told, _ := b.try(b.master(clients), "cat /var/lib/tnode/told")
-		return strings.Contains(told, "ARBITRATOR_UNREACHABLE")
+		alerts, _ := b.try(b.master(clients), "cat /var/lib/tnode/told")
+		return strings.Contains(alerts, "ARBITRATOR_UNREACHABLE")
 	})
 }

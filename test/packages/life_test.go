@@ -40,33 +40,33 @@ func TestLife(t *testing.T) {
 		began, before := time.Now(), b.process(step.name)
 		step.do(step.name)
 		b.wait("another process on "+step.name, func() bool { p := b.process(step.name); return p != before && p != "0" })
-		b.whole(clients)
-		t.Logf("%s: healthy again after %v, clients waited %v at most", step.what, time.Since(began).Round(time.Millisecond), l.Longest().Round(time.Millisecond))
+		b.awaitHealthy(clients)
+		t.Logf("%s: healthy again after %v, clients waited %v at most", step.what, time.Since(began).Round(time.Millisecond), l.MaxLatency().Round(time.Millisecond))
 	}
 	l.Check()
 
 	// All machines of a site lose power at once and come back in any order.
-	for _, name := range rig.Everybody {
+	for _, name := range rig.AllMachines {
 		b.crash(name)
 	}
-	order := slices.Clone(rig.Everybody)
+	order := slices.Clone(rig.AllMachines)
 	rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 	t.Logf("boot order %v; replay: packaging/test -run TestLife -seed %d", order, *seed)
 	for _, name := range order {
 		b.start(name)
 	}
-	b.whole(clients)
+	b.awaitHealthy(clients)
 	l.Check()
 }
 
 // master waits until one data host leads every group, and returns it.
-func (b *boxes) master(c *client.Client) (name string) {
+func (b *machines) master(c *client.Client) (name string) {
 	b.t.Helper()
 	b.wait("one host to lead everything", func() bool {
 		s, err := c.Status(b.t.Context(), b.EndPoint(rig.A))
 		for i := 0; err == nil && i < 2; i++ {
 			if m := s.Machines[i]; m.Leads == m.Groups {
-				name = rig.Everybody[i]
+				name = rig.AllMachines[i]
 			}
 		}
 		return name != ""
@@ -84,7 +84,7 @@ func program(name string) string {
 
 // process returns a string that identifies the service's current process on a machine and changes
 // with every start. It returns "0" if the service is not running.
-func (b *boxes) process(name string) string {
+func (b *machines) process(name string) string {
 	out, err := b.try(name, "cat /proc/sys/kernel/random/boot_id; systemctl show --value -p InvocationID,MainPID "+program(name)+"d")
 	if err != nil || strings.Contains(out, "\n0\n") {
 		return "0"
@@ -92,14 +92,14 @@ func (b *boxes) process(name string) string {
 	return out
 }
 
-func (b *boxes) signal(signal string) func(name string) {
+func (b *machines) signal(signal string) func(name string) {
 	return func(name string) {
 		b.sh(name, "kill -"+signal+" $(systemctl show --value -p MainPID "+program(name)+"d)")
 	}
 }
 
 // restart power-cycles a machine.
-func (b *boxes) restart(name string) {
+func (b *machines) restart(name string) {
 	b.crash(name)
 	b.start(name)
 }
@@ -113,7 +113,7 @@ func must(t *testing.T, c *client.Client, statement string) *client.Rows {
 	return rows
 }
 
-func (b *boxes) clients() *client.Client {
+func (b *machines) clients() *client.Client {
 	b.t.Helper()
 	c, err := b.Client(rig.A, rig.B)
 	if err != nil {
@@ -124,7 +124,7 @@ func (b *boxes) clients() *client.Client {
 }
 
 // awaitHealthy waits until each host reports full service and that any one machine may fail.
-func (b *boxes) whole(c *client.Client) {
+func (b *machines) awaitHealthy(c *client.Client) {
 	b.t.Helper()
 	for _, name := range []string{rig.A, rig.B} {
 		b.wait("a healthy cluster", func() bool {

@@ -23,7 +23,7 @@ var (
 )
 
 // page returns all shell blocks of a page in docs/operate.
-func (b *boxes) page(name string) (blocks []block) {
+func (b *machines) page(name string) (blocks []block) {
 	b.t.Helper()
 	text, err := os.ReadFile("../../docs/operate/" + name)
 	if err != nil {
@@ -53,7 +53,7 @@ var examples = []*regexp.Regexp{
 }
 
 // follow runs blocks verbatim, except that it substitutes examples and answers the password prompt.
-func (b *boxes) follow(blocks ...block) {
+func (b *machines) follow(blocks ...block) {
 	b.t.Helper()
 	for _, k := range blocks {
 		for _, line := range k.lines {
@@ -74,7 +74,7 @@ func (b *boxes) follow(blocks ...block) {
 }
 
 // followChecked follows a page, and runs a check after each of its blocks.
-func (b *boxes) followChecked(name string, checks ...func()) {
+func (b *machines) followChecked(name string, checks ...func()) {
 	b.t.Helper()
 	blocks := b.page(name)
 	if len(blocks) != len(checks) {
@@ -87,7 +87,7 @@ func (b *boxes) followChecked(name string, checks ...func()) {
 }
 
 // awaitOutput waits until a command prints text, regardless of its exit code.
-func (b *boxes) says(name, line, text string) {
+func (b *machines) awaitOutput(name, line, text string) {
 	b.t.Helper()
 	var out string
 	defer func() {

@@ -42,11 +42,11 @@ func TestUpgrade(t *testing.T) {
 
 // maxStall is longer than any leader transfer, even on a busy machine. It catches waits that are not
 // caused by an election. Elections are counted separately.
-const stall = 5 * time.Second
+const maxStall = 5 * time.Second
 
 // replacePackage runs a block in the package directory of a version. The master must transfer each
 // group once. Any other machine must cause no election.
-func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, version string) {
+func (b *machines) replacePackage(clients *client.Client, l *load.Load, k block, version string) {
 	b.t.Helper()
 	process, terms, want := b.process(k.machine), b.terms(), 0
 	if k.machine == b.master(clients) {
@@ -54,7 +54,7 @@ func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, ve
 	}
 	b.version = version
 	b.follow(k)
-	b.whole(clients)
+	b.awaitHealthy(clients)
 	running := b.sh(k.machine, "/proc/$(systemctl show --value -p MainPID "+program(k.machine)+"d)/exe -V")
 	if b.process(k.machine) == process || strings.Contains(running, "next") != (version == "next") {
 		b.t.Errorf("%s runs %s, want the program of %s", k.machine, running, version)
@@ -70,9 +70,9 @@ func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, ve
 			return err == nil && len(s.Failovers) > 0 && s.Failovers[0].Cause == "stopped"
 		})
 	}
-	longest := l.Longest()
+	longest := l.MaxLatency()
 	b.t.Logf("%s has the package of %s: %d leader transfers, clients waited %v at most", k.machine, version, want, longest.Round(time.Millisecond))
-	if longest > stall {
+	if longest > maxStall {
 		b.t.Errorf("clients waited %v for %s", longest, k.machine)
 	}
 }
@@ -80,7 +80,7 @@ func (b *boxes) replacePackage(clients *client.Client, l *load.Load, k block, ve
 var termSample = regexp.MustCompile(`(?m)^tnode_group_term(\S+) (\d+)$`)
 
 // terms returns the terms of the mnode and of both vgroups. Each election adds one.
-func (b *boxes) terms() map[string]int {
+func (b *machines) terms() map[string]int {
 	b.t.Helper()
 	terms := map[string]int{}
 	for _, name := range []string{rig.A, rig.B} {
@@ -102,7 +102,7 @@ func TestUninstall(t *testing.T) {
 	b, clients := installed(t)
 	// Data often has its own disk: a uses another path, and b a mount at the default path.
 	b.sh(rig.A, "systemctl stop tnoded; mv /var/lib/tnode /srv/rows; echo 'dataDir /srv/rows' >>/etc/tnode/tnode.cfg; systemctl start tnoded")
-	b.whole(clients)
+	b.awaitHealthy(clients)
 	b.sh(rig.B, "mount --bind /var/lib/tnode /var/lib/tnode")
 	gone := func(name, files string) {
 		if out, _ := b.try(name, "ls -d "+files+" 2>/dev/null"); out != "" {
@@ -111,11 +111,11 @@ func TestUninstall(t *testing.T) {
 	}
 	b.followChecked("uninstall.md",
 		func() {
-			b.says(rig.B, "systemctl is-active tnoded", "inactive")
+			b.awaitOutput(rig.B, "systemctl is-active tnoded", "inactive")
 			must(t, clients, "INSERT INTO plant.p1 VALUES (NOW, 22.5)")
 		},
 		func() {
-			b.whole(clients)
+			b.awaitHealthy(clients)
 			b.wait("both rows on b", func() bool { return b.rows(clients, rig.B) == 2 })
 		},
 		func() {
@@ -132,14 +132,14 @@ func TestUninstall(t *testing.T) {
 // TestRPM installs, upgrades, downgrades and removes the packages with rpm. No systemd is running,
 // which the package scripts must tolerate.
 func TestRPM(t *testing.T) {
-	b := lay(t)
-	b.layOut("a")
+	b := newMachines(t)
+	b.createDisk("a")
 	root := b.root("a")
-	rpm := func(words ...string) {
-		b.do(append(append(outside[:len(outside):len(outside)], "rpm", "--root", root), words...)...)
+	rpm := func(args ...string) {
+		b.runLocal(append(append(inParentMounts[:len(inParentMounts):len(inParentMounts)], "rpm", "--root", root), args...)...)
 	}
 	in := func(line string) string {
-		out, err := exec.Command(outside[0], append(outside[1:], "chroot", root, "sh", "-ec", line)...).CombinedOutput()
+		out, err := exec.Command(inParentMounts[0], append(inParentMounts[1:], "chroot", root, "sh", "-ec", line)...).CombinedOutput()
 		if err != nil {
 			t.Errorf("%s: %v\n%s", line, err, out)
 		}
@@ -147,7 +147,7 @@ func TestRPM(t *testing.T) {
 	}
 	rpm("--initdb")
 	packages := func(from string) []string {
-		found, err := filepath.Glob(b.built("packages/" + from + "/*.rpm"))
+		found, err := filepath.Glob(b.artifact("packages/" + from + "/*.rpm"))
 		if err != nil || len(found) != 2 {
 			t.Fatalf("packages %q, error %v", found, err)
 		}

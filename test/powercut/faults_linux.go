@@ -61,7 +61,7 @@ func (v *Volume) Free() {
 
 // Corrupt finds content in the disk image and inverts its first byte, bypassing the volume's page
 // cache.
-func (v *Volume) Spoil(content []byte) {
+func (v *Volume) Corrupt(content []byte) {
 	v.t.Helper()
 	image, err := os.ReadFile(v.image)
 	at := bytes.Index(image, content)

@@ -19,17 +19,17 @@ import (
 // Strike is a fault that AtStep injects into a volume.
 type Strike struct {
 	Fill bool // fill the volume instead of cutting its power
-	How  How
+	How  Mode
 }
 
 // traceRequest is passed to the tracer as JSON in an environment variable.
-type order struct {
+type traceRequest struct {
 	Strike
 	Dir          string
 	Thread, Step int
 }
 
-const orderName = "POWERCUT_ORDER"
+const traceRequestEnv = "POWERCUT_ORDER"
 
 // AtStep runs work and injects strike just before the n-th system call (counting from 0) with which
 // this goroutine creates, writes, syncs, renames or removes a file. It returns the name of that
@@ -42,34 +42,34 @@ func (v *Volume) AtStep(n int, strike Strike, work func()) (name string) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	test, _, _ := strings.Cut(v.t.Name(), "/")
-	o, _ := json.Marshal(order{strike, v.dir, unix.Gettid(), n}) // cannot fail for these field types
+	o, _ := json.Marshal(traceRequest{strike, v.dir, unix.Gettid(), n}) // cannot fail for these field types
 	tracer := exec.Command(os.Args[0], "-test.run=^"+test+"$")
-	tracer.Env, tracer.Stderr = append(os.Environ(), orderName+"="+string(o)), os.Stderr
+	tracer.Env, tracer.Stderr = append(os.Environ(), traceRequestEnv+"="+string(o)), os.Stderr
 	out, err := tracer.StdoutPipe()
 	if err = cmp.Or(err, tracer.Start()); err != nil {
 		v.t.Fatal(err)
 	}
-	said := bufio.NewScanner(out)
-	if said.Scan() { // the tracer is attached
+	lines := bufio.NewScanner(out)
+	if lines.Scan() { // the tracer is attached
 		work()
 		unix.Getppid() // signals the end of work to the tracer
-		said.Scan()
+		lines.Scan()
 	}
 	if err := tracer.Wait(); err != nil {
 		v.t.Fatalf("tracer: %v", err)
 	}
-	return said.Text()
+	return lines.Text()
 }
 
 // Trace does nothing unless AtStep started this process. In that case it acts as the tracer and does
 // not return.
 func Trace() {
-	var o order
-	if json.Unmarshal([]byte(os.Getenv(orderName)), &o) != nil {
+	var o traceRequest
+	if json.Unmarshal([]byte(os.Getenv(traceRequestEnv)), &o) != nil {
 		return
 	}
 	runtime.LockOSThread() // ptrace requests must come from one thread
-	name, err := o.reach()
+	name, err := o.runToStep()
 	if err == nil && o.Fill {
 		err = fill(o.Dir)
 	} else if err == nil {
@@ -84,7 +84,7 @@ func Trace() {
 }
 
 // syscallInfo is a prefix of the kernel's ptrace_syscall_info.
-type call struct {
+type syscallInfo struct {
 	phase  uint8
 	_      [23]byte
 	number uint64
@@ -92,7 +92,7 @@ type call struct {
 }
 
 // runToStep runs the traced thread and leaves it stopped just before the requested step.
-func (o *order) reach() (name string, err error) {
+func (o *traceRequest) runToStep() (name string, err error) {
 	const atCall = unix.SIGTRAP | 0x80 // set by PTRACE_O_TRACESYSGOOD
 	if _, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_SEIZE, uintptr(o.Thread), 0, unix.PTRACE_O_TRACESYSGOOD, 0, 0); errno != 0 {
 		return "", fmt.Errorf("ptrace: %w", errno)
@@ -109,7 +109,7 @@ func (o *order) reach() (name string, err error) {
 		case unix.SIGTRAP: // caused by PtraceInterrupt
 			signal = 0
 		case atCall:
-			var c call
+			var c syscallInfo
 			_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GET_SYSCALL_INFO, uintptr(o.Thread), unsafe.Sizeof(c), uintptr(unsafe.Pointer(&c)), 0, 0)
 			if errno != 0 {
 				return "", fmt.Errorf("ptrace: %w", errno)
@@ -126,7 +126,7 @@ func (o *order) reach() (name string, err error) {
 }
 
 // isDue counts a system call and reports whether to inject the fault now.
-func (o *order) isDue(c call) (name string, due bool) {
+func (o *traceRequest) isDue(c syscallInfo) (name string, due bool) {
 	switch n := c.number; {
 	case c.phase != unix.PTRACE_SYSCALL_INFO_ENTRY:
 		return "", false
@@ -149,7 +149,7 @@ func (o *order) isDue(c call) (name string, due bool) {
 	return name, o.Step < 0
 }
 
-func (o *order) isOnVolume(fd uint64) bool {
+func (o *traceRequest) isOnVolume(fd uint64) bool {
 	path, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", o.Thread, fd))
 	return err == nil && strings.HasPrefix(path, o.Dir)
 }

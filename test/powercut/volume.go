@@ -16,19 +16,19 @@ import (
 )
 
 // Mode selects what reaches the disk before the power is cut.
-type How uint32
+type Mode uint32
 
 // The modes are named after the kernel's flags.
 const (
-	Default    How = 0 // everything, as after a clean shutdown
-	LogFlush   How = 1 // the journal: lengths and names may be newer than data, which then reads as zeros
-	NoLogFlush How = 2 // only what was synced
+	Default    Mode = 0 // everything, as after a clean shutdown
+	LogFlush   Mode = 1 // the journal: lengths and names may be newer than data, which then reads as zeros
+	NoLogFlush Mode = 2 // only what was synced
 )
 
 // All lists every Mode.
-var All = []How{Default, LogFlush, NoLogFlush}
+var All = []Mode{Default, LogFlush, NoLogFlush}
 
-func (h How) String() string { return [...]string{"default", "log flush", "no log flush"}[h] }
+func (h Mode) String() string { return [...]string{"default", "log flush", "no log flush"}[h] }
 
 // Volume is one mounted file system. It belongs to one test.
 type Volume struct {
@@ -68,23 +68,23 @@ func NewVolume(t testing.TB, megabytes int) *Volume {
 func (v *Volume) Dir() string { return v.dir }
 
 // Cut cuts the power: from now on every operation fails.
-func (v *Volume) Cut(how How) {
+func (v *Volume) Cut(mode Mode) {
 	v.t.Helper()
-	if err := Cut(v.dir, how); err != nil {
+	if err := Cut(v.dir, mode); err != nil {
 		v.t.Fatal(err)
 	}
 }
 
 // Cut cuts the power of the file system that contains dir. It is for a process that must cut the
 // power itself at an exact moment.
-func Cut(dir string, how How) error {
+func Cut(dir string, mode Mode) error {
 	const ext4Shutdown = 0x8004587d // EXT4_IOC_SHUTDOWN
 	f, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	flags := uint32(how)
+	flags := uint32(mode)
 	if _, _, errno := syscall.Syscall(syscall.SYS_IOCTL, f.Fd(), ext4Shutdown, uintptr(unsafe.Pointer(&flags))); errno != 0 {
 		return fmt.Errorf("cut the power: %w", errno)
 	}
@@ -96,14 +96,14 @@ func (v *Volume) Restore() {
 	v.t.Helper()
 	v.run("umount", v.dir)
 	v.mounted = false
-	v.replace()
+	v.replaceImage()
 	v.mount()
 }
 
 // replaceImage switches to a copy of the disk image if the old file system is still mounted. That
 // happens when a process, such as a container, has created a mount namespace in the meantime.
 // Mounting the same image again would return that file system, which is still shut down.
-func (v *Volume) replace() {
+func (v *Volume) replaceImage() {
 	v.t.Helper()
 	out, err := exec.Command("losetup", "--associated", v.image).CombinedOutput()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 
 // TestRestoreWhileMountedInOtherNamespace checks that Restore works while another process has the
 // file system mounted in its own namespace.
-func TestRestoreBesideANamespace(t *testing.T) {
+func TestRestoreWhileMountedInOtherNamespace(t *testing.T) {
 	v := NewVolume(t, 16)
 	if err := os.WriteFile(filepath.Join(v.Dir(), "before"), nil, 0o600); err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 )
 
 // LocalAddr returns the loopback address with the given port.
-func Local(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+func LocalAddr(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
 // NewHost configures a data host but does not start it. first is the endpoint of the cluster's
 // first host, or empty if this host is the first. more holds additional configuration lines.
@@ -74,7 +74,7 @@ func NewArbitrator(t *testing.T) *Process {
 }
 
 // SetFlag changes the value of one of an arbitrator's flags.
-func (p *Process) Option(flag, value string) { p.Args[slices.Index(p.Args, flag)+1] = value }
+func (p *Process) SetFlag(flag, value string) { p.Args[slices.Index(p.Args, flag)+1] = value }
 
 // ArbitratorStatus fetches an arbitrator's /status page.
 func (p *Process) ArbitratorStatus() (arbitrator.Status, error) {
@@ -134,7 +134,7 @@ func Column(t *testing.T, rows *client.Rows, name string) []string {
 
 // ColumnHasOnly reports whether statement returns at least one row, and the named column contains
 // only the given values.
-func Only(t *testing.T, c *client.Client, statement, name string, values ...string) bool {
+func ColumnHasOnly(t *testing.T, c *client.Client, statement, name string, values ...string) bool {
 	t.Helper()
 	rows, err := c.Query(context.Background(), statement)
 	if err != nil || len(rows.Data) == 0 {
@@ -152,8 +152,8 @@ func Join(t *testing.T, a, b *Process) *client.Client {
 	Query(t, c, "CREATE DNODE '"+b.Peer+"'")
 	Await(t, "the second host joins", func() bool {
 		mnodes, err := c.Query(context.Background(), "SHOW MNODES")
-		return err == nil && len(mnodes.Data) == 2 && Only(t, c, "SHOW MNODES", "role", "master", "slave") &&
-			Only(t, c, "SHOW DNODES", "status", "ready") && c.Ping(context.Background(), b.HTTP) == nil
+		return err == nil && len(mnodes.Data) == 2 && ColumnHasOnly(t, c, "SHOW MNODES", "role", "master", "slave") &&
+			ColumnHasOnly(t, c, "SHOW DNODES", "status", "ready") && c.Ping(context.Background(), b.HTTP) == nil
 	})
 	return c
 }

@@ -23,7 +23,7 @@ func FreePort(t *testing.T) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + int(ports.Add(2)%20_000)
-		if free(port) && free(port+1) {
+		if isFree(port) && isFree(port+1) {
 			return port
 		}
 	}
@@ -31,7 +31,7 @@ func FreePort(t *testing.T) int {
 	return 0
 }
 
-func free(port int) bool {
+func isFree(port int) bool {
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	if err != nil {
 		return false

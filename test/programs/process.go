@@ -17,24 +17,24 @@ import (
 // A Process is one program in a test, with its own directory and ports. It is killed when the test
 // ends, and its output is logged if the test failed.
 type Process struct {
-	t    *testing.T
-	Name string    // the name of the program
-	From string    // the directory of the binary; change it to run another version
-	Args []string  // the arguments for the next start
-	Dir  string    // holds all its files; the data directory is Dir/data
-	Log  string    // the file that receives its output
-	Conf string    // the configuration file of a data host
-	Peer string    // the address for other hosts
-	HTTP string    // the address for clients
-	Cmd  *exec.Cmd // nil if it is not running
+	t      *testing.T
+	Name   string    // the name of the program
+	BinDir string    // the directory of the binary; change it to run another version
+	Args   []string  // the arguments for the next start
+	Dir    string    // holds all its files; the data directory is Dir/data
+	Log    string    // the file that receives its output
+	Conf   string    // the configuration file of a data host
+	Peer   string    // the address for other hosts
+	HTTP   string    // the address for clients
+	Cmd    *exec.Cmd // nil if it is not running
 }
 
 func newProcess(t *testing.T, name string, port, http int) *Process {
 	dir := t.TempDir()
-	p := &Process{t: t, Name: name, From: Path(""), Dir: dir, Log: filepath.Join(dir, "out"), Peer: Local(port), HTTP: Local(http)}
+	p := &Process{t: t, Name: name, BinDir: Path(""), Dir: dir, Log: filepath.Join(dir, "out"), Peer: LocalAddr(port), HTTP: LocalAddr(http)}
 	t.Cleanup(func() {
 		if p.Cmd != nil {
-			p.End(syscall.SIGKILL)
+			p.StopWith(syscall.SIGKILL)
 		}
 		if b, _ := os.ReadFile(p.Log); t.Failed() && len(b) > 0 {
 			t.Logf("messages of %s at %s:\n%s", name, p.Peer, b)
@@ -57,7 +57,7 @@ func (p *Process) Start() *Process {
 // StartWith is like Start, but sends the program's output to out.
 func (p *Process) StartWith(out *os.File) *Process {
 	p.t.Helper()
-	cmd := exec.Command(filepath.Join(p.From, p.Name), p.Args...)
+	cmd := exec.Command(filepath.Join(p.BinDir, p.Name), p.Args...)
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
 		p.t.Fatal(err)
@@ -68,7 +68,7 @@ func (p *Process) StartWith(out *os.File) *Process {
 
 // StopWith sends a signal and waits for the process to exit. It returns the exit code, or -1 if the
 // signal killed the process.
-func (p *Process) End(s syscall.Signal) int {
+func (p *Process) StopWith(s syscall.Signal) int {
 	p.t.Helper()
 	if err := p.Cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		p.t.Fatal(err)
@@ -82,7 +82,7 @@ func (p *Process) End(s syscall.Signal) int {
 // Stop sends SIGTERM and expects exit code 0.
 func (p *Process) Stop() {
 	p.t.Helper()
-	if code := p.End(syscall.SIGTERM); code != 0 {
+	if code := p.StopWith(syscall.SIGTERM); code != 0 {
 		p.t.Errorf("%s at %s ended with exit code %d, want 0", p.Name, p.Peer, code)
 	}
 }
@@ -102,11 +102,11 @@ func Run(t *testing.T, input, name string, args ...string) (code int, out string
 
 // ExpectStartFailure runs the program and expects it to exit by itself with code 1, with all of
 // words in its output.
-func (p *Process) Refuses(what string, words ...string) {
+func (p *Process) ExpectStartFailure(what string, words ...string) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, filepath.Join(p.From, p.Name), p.Args...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, filepath.Join(p.BinDir, p.Name), p.Args...).CombinedOutput()
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil:
@@ -123,7 +123,7 @@ func (p *Process) Refuses(what string, words ...string) {
 }
 
 // CountLog returns the number of occurrences of text in the output of the process.
-func (p *Process) Says(text string) int {
+func (p *Process) CountLog(text string) int {
 	p.t.Helper()
 	b, err := os.ReadFile(p.Log)
 	if err != nil {
@@ -133,32 +133,32 @@ func (p *Process) Says(text string) int {
 }
 
 // waitTimeout is generous, because test machines are often busy.
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 // Await polls until cond returns true, and fails the test after waitTimeout.
-func Await(t *testing.T, what string, so func() bool) {
+func Await(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	AwaitSeen(t, what, func() (bool, string) { return so(), "" })
+	AwaitSeen(t, what, func() (bool, string) { return cond(), "" })
 }
 
 // AwaitSeen is like Await, but its failure message includes the last text that cond returned.
-func AwaitSeen(t *testing.T, what string, so func() (is bool, seen string)) {
+func AwaitSeen(t *testing.T, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
-	AwaitAfter(t, 0, what, so)
+	AwaitAfter(t, 0, what, cond)
 }
 
 // AwaitAfter is AwaitSeen for something that the product may delay on purpose, by up to delay.
-func AwaitAfter(t *testing.T, delay time.Duration, what string, so func() (is bool, seen string)) {
+func AwaitAfter(t *testing.T, delay time.Duration, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
 	last := ""
-	for end := time.Now().Add(delay + patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		is, seen := so()
-		if is {
+	for end := time.Now().Add(delay + waitTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		ok, seen := cond()
+		if ok {
 			return
 		}
 		last = seen
 	}
-	t.Fatalf("%s: not within %v: %s", what, delay+patience, last)
+	t.Fatalf("%s: not within %v: %s", what, delay+waitTimeout, last)
 }
 
 // SetClock makes the next start of p see a wall clock that is off by offset,
@@ -177,12 +177,12 @@ func (p *Process) SetClock(offset time.Duration) {
 	if n := bytes.Count(program, constant); n != 1 {
 		p.t.Fatalf("set the clock of %s: the constant of time.Now occurs %d times, want once", p.Name, n)
 	}
-	p.From = p.t.TempDir()
+	p.BinDir = p.t.TempDir()
 	program = bytes.Replace(program, constant, encode(secondsFrom1885To1970+int64(offset/time.Second)), 1)
 	// A process that is forked while the file is open for writing would make exec fail with ETXTBSY.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	if err := os.WriteFile(filepath.Join(p.From, p.Name), program, 0o700); err != nil {
+	if err := os.WriteFile(filepath.Join(p.BinDir, p.Name), program, 0o700); err != nil {
 		p.t.Fatal(err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // ---- set by Main, before any test ----
 var (
-	built   string   // directory of the programs
+	binDir  string   // directory of the programs
 	sources []string // the files and directories that they are built from
 )
 
@@ -29,8 +29,8 @@ func Main(m *testing.M, root string) int {
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	built = dir
-	build := exec.Command("go", "build", "-trimpath", "-o", built, "./cmd/...")
+	binDir = dir
+	build := exec.Command("go", "build", "-trimpath", "-o", binDir, "./cmd/...")
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "%s%v\n", out, err)
@@ -51,13 +51,13 @@ func Main(m *testing.M, root string) int {
 
 // Path returns the path of a built program.
 func Path(name string) string {
-	watch()
-	return filepath.Join(built, name)
+	trackSources()
+	return filepath.Join(binDir, name)
 }
 
 // trackSources makes cached test results depend on the programs' sources. The go command tracks the
 // files and directories that a test opens, but not the sources of a program that the test runs.
-var watch = sync.OnceFunc(func() {
+var trackSources = sync.OnceFunc(func() {
 	for _, source := range sources {
 		err := filepath.WalkDir(source, func(path string, _ fs.DirEntry, err error) error {
 			_, _ = os.Stat(path) // the go command records this, as it does the reading of a directory

@@ -14,7 +14,7 @@ import (
 func lastProcessor() int { return runtime.NumCPU() - 1 }
 
 // avoidLastProcessor restricts this process and its future children to the other CPUs.
-func leaveLastProcessor() error {
+func avoidLastProcessor() error {
 	if lastProcessor() == 0 {
 		return nil // there is only one CPU
 	}

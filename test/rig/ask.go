@@ -37,7 +37,7 @@ func (r *Rig) setPassword(ctx context.Context) error {
 		},
 	}}
 	for {
-		body, err := ask(ctx, inside, r.EndPoint(A), "ALTER USER root PASS '"+Password+"'", "taosdata")
+		body, err := postSQLAs(ctx, inside, r.EndPoint(A), "ALTER USER root PASS '"+Password+"'", "taosdata")
 		if err == nil && strings.HasPrefix(body, `{"code":0`) {
 			return nil
 		}
@@ -75,7 +75,7 @@ func (r *Rig) SQL(ctx context.Context, name, statement string) error {
 }
 
 func post(ctx context.Context, endPoint, statement string) error {
-	body, err := Ask(ctx, http.DefaultClient, endPoint, statement)
+	body, err := PostSQL(ctx, http.DefaultClient, endPoint, statement)
 	if err == nil && !strings.HasPrefix(body, `{"code":0`) {
 		err = errors.New(body)
 	}
@@ -83,11 +83,11 @@ func post(ctx context.Context, endPoint, statement string) error {
 }
 
 // PostSQL posts one statement and returns the response body.
-func Ask(ctx context.Context, c *http.Client, endPoint, statement string) (string, error) {
-	return ask(ctx, c, endPoint, statement, Password)
+func PostSQL(ctx context.Context, c *http.Client, endPoint, statement string) (string, error) {
+	return postSQLAs(ctx, c, endPoint, statement, Password)
 }
 
-func ask(ctx context.Context, c *http.Client, endPoint, statement, password string) (string, error) {
+func postSQLAs(ctx context.Context, c *http.Client, endPoint, statement, password string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+endPoint+"/rest/sql", strings.NewReader(statement))
 	if err != nil {
 		return "", err

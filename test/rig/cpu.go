@@ -37,7 +37,7 @@ func cpuTime(pid int) (time.Duration, error) {
 
 // StealTime returns the total time for which the hypervisor has kept this virtual machine's CPUs
 // from running.
-func Stolen() (time.Duration, error) {
+func StealTime() (time.Duration, error) {
 	stat, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, fmt.Errorf("read stolen time: %w", err)

@@ -42,11 +42,11 @@ func (r *Rig) makeDisk(name string) error {
 	}
 	var err error
 	switch {
-	case name == Arbitrator && r.apart != "":
+	case name == Arbitrator && r.isolated != "":
 		// A loop device needs kernel threads, which would be delayed by those of the hosts' disks.
 		r.disks[name] = d
 		return memory(d.dir)
-	case name == r.apart || r.memory:
+	case name == r.isolated || r.memory:
 		d.memory = r.data(name) + ".memory"
 		d.image = filepath.Join(d.memory, "img")
 		if err = run("mkdir " + d.memory); err == nil {
@@ -115,12 +115,12 @@ func (r *Rig) DiskUsed(name string) (int64, error) {
 }
 
 // fillerName is the name of the file that FillDisk creates.
-const filler = "filler"
+const fillerName = "filler"
 
 // FillDisk fills a machine's disk until only leave bytes are free. UnfillDisk frees the space.
 func (r *Rig) FillDisk(name string, leave int64) error {
 	d := r.disks[name]
-	f, err := os.OpenFile(filepath.Join(d.dir, filler), os.O_CREATE|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(filepath.Join(d.dir, fillerName), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("fill the disk of %s: %w", name, err)
 	}
@@ -148,8 +148,8 @@ func (r *Rig) FillDisk(name string, leave int64) error {
 }
 
 // UnfillDisk removes the file that FillDisk created.
-func (r *Rig) EmptyDisk(name string) error {
-	if err := os.Remove(filepath.Join(r.disks[name].dir, filler)); err != nil && !errors.Is(err, os.ErrNotExist) {
+func (r *Rig) UnfillDisk(name string) error {
+	if err := os.Remove(filepath.Join(r.disks[name].dir, fillerName)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("free the disk of %s: %w", name, err)
 	}
 	return nil
@@ -157,12 +157,12 @@ func (r *Rig) EmptyDisk(name string) error {
 
 // BreakDisk makes all I/O on a machine's disk fail until RemountDisk is called. Unsynced writes may
 // be lost, as selected by how. Together with killing the process, it simulates a power failure.
-func (r *Rig) BreakDisk(name string, how powercut.How) error {
+func (r *Rig) BreakDisk(name string, how powercut.Mode) error {
 	return powercut.Cut(r.disks[name].dir, how)
 }
 
 // RemountDisk mounts a broken disk again. The machine's process must have exited.
-func (r *Rig) MendDisk(name string) error {
+func (r *Rig) RemountDisk(name string) error {
 	d := r.disks[name]
 	err := run("umount " + d.dir)
 	if err == nil {

@@ -63,14 +63,14 @@ func Tests(m interface{ Run() int }) int {
 		fmt.Println("skipped: network namespaces and private disks need root")
 		return 0
 	}
-	code, err := enterBuilt()
+	code, err := buildAndEnter()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
 	return code
 }
 
-func enterBuilt() (int, error) {
+func buildAndEnter() (int, error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	dir, err := os.MkdirTemp("", "rig-bin-")

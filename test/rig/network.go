@@ -95,8 +95,8 @@ func removeNamespaces(prefix string) {
 
 // commandIn returns the command line that runs argv in the namespace of a machine. nsenter execs
 // the program, so the process ID does not change.
-func (n *network) in(name string, words ...string) []string {
-	return append([]string{"nsenter", "--net=/run/netns/" + n.namespace(name)}, words...)
+func (n *network) commandIn(name string, argv ...string) []string {
+	return append([]string{"nsenter", "--net=/run/netns/" + n.namespace(name)}, argv...)
 }
 
 // Cut disconnects a machine from the network until Plug is called.
@@ -113,7 +113,7 @@ func (r *Rig) Plug(name string) error {
 
 // LimitBandwidth limits a machine's link to mbits Mbit/s in each direction. Excess packets are
 // queued for up to 50 ms, and dropped beyond that.
-func (r *Rig) Slow(name string, mbits int) error {
+func (r *Rig) LimitBandwidth(name string, mbits int) error {
 	const shape = "tc -n %s qdisc replace dev %s root tbf rate %dmbit burst 64kb latency 50ms"
 	return runAll(
 		fmt.Sprintf(shape, r.net.namespace(bridgeName), "v"+name, mbits),
@@ -128,7 +128,7 @@ func (r *Rig) CutLink(from, to string) error {
 }
 
 // RestoreLink undoes CutLink for one direction.
-func (r *Rig) MendLink(from, to string) error {
+func (r *Rig) RestoreLink(from, to string) error {
 	delete(r.net.links, link{from, to})
 	return r.net.filter()
 }
@@ -155,8 +155,8 @@ func (n *network) filter() error {
 		fmt.Fprintf(&rules, "meta l4proto { tcp, udp } th dport %d drop\n", port)
 	}
 	rules.WriteString("}\n}\n")
-	words := n.in(bridgeName, "nft", "-f", "-")
-	cmd := exec.Command(words[0], words[1:]...)
+	argv := n.commandIn(bridgeName, "nft", "-f", "-")
+	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdin = strings.NewReader(rules.String())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("cut links (is nft installed?): %w: %s", err, out)
@@ -214,21 +214,21 @@ func (n *network) dialIn(ctx context.Context, name, address string) (net.Conn, e
 		return nil, err
 	}
 	defer own.Close()
-	there, err := os.Open("/run/netns/" + n.namespace(name))
+	target, err := os.Open("/run/netns/" + n.namespace(name))
 	if err != nil {
 		runtime.UnlockOSThread()
 		return nil, err
 	}
-	defer there.Close()
-	if err := unix.Setns(int(there.Fd()), unix.CLONE_NEWNET); err != nil {
+	defer target.Close()
+	if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil {
 		runtime.UnlockOSThread()
 		return nil, fmt.Errorf("enter the namespace of %s: %w", name, err)
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
-	if back := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); back != nil {
+	if restoreErr := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); restoreErr != nil {
 		// The thread stays locked and exits with its goroutine, so that no other goroutine dials from
 		// the wrong namespace.
-		return nil, errors.Join(err, fmt.Errorf("leave the namespace of %s: %w", name, back))
+		return nil, errors.Join(err, fmt.Errorf("leave the namespace of %s: %w", name, restoreErr))
 	}
 	runtime.UnlockOSThread()
 	return conn, err

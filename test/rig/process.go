@@ -22,20 +22,20 @@ type process struct {
 
 // Start starts one program in its namespace.
 func (r *Rig) Start(name string) error {
-	words := []string{filepath.Join(r.bin, "tnode"), "start", "-c", r.ConfigFile(name)}
+	argv := []string{filepath.Join(r.bin, "tnode"), "start", "-c", r.ConfigFile(name)}
 	if name == Arbitrator {
-		words = append([]string{filepath.Join(r.bin, "tarbitrator"), "--data-dir", filepath.Join(r.data(name), dataName)}, r.flags...)
+		argv = append([]string{filepath.Join(r.bin, "tarbitrator"), "--data-dir", filepath.Join(r.data(name), dataName)}, r.flags...)
 	}
-	if name == r.apart {
-		words = append([]string{"taskset", "--cpu-list", strconv.Itoa(lastProcessor())}, words...)
+	if name == r.isolated {
+		argv = append([]string{"taskset", "--cpu-list", strconv.Itoa(lastProcessor())}, argv...)
 	}
-	words = r.net.in(name, words...)
+	argv = r.net.commandIn(name, argv...)
 	log, err := os.OpenFile(r.Log(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("open log: %w", err)
 	}
 	defer log.Close() // the child has its own descriptor
-	p := &process{cmd: exec.Command(words[0], words[1:]...), done: make(chan struct{})}
+	p := &process{cmd: exec.Command(argv[0], argv[1:]...), done: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	if err := p.cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", name, err)
@@ -49,9 +49,9 @@ func (r *Rig) Start(name string) error {
 }
 
 // Command returns a command that runs an arbitrary program in a machine's network namespace.
-func (r *Rig) Command(name string, words ...string) *exec.Cmd {
-	words = r.net.in(name, words...)
-	return exec.Command(words[0], words[1:]...)
+func (r *Rig) Command(name string, argv ...string) *exec.Cmd {
+	argv = r.net.commandIn(name, argv...)
+	return exec.Command(argv[0], argv[1:]...)
 }
 
 // Running reports whether a machine's program was started and has not ended.
@@ -73,38 +73,38 @@ func (r *Rig) Pid(name string) int { return r.procs[name].cmd.Process.Pid }
 
 // Kill sends SIGKILL to a process and waits for it to exit.
 func (r *Rig) Kill(name string) error {
-	_, err := r.end(name, syscall.SIGKILL, time.Minute)
+	_, err := r.signalAndWait(name, syscall.SIGKILL, time.Minute)
 	return err
 }
 
 // Terminate sends SIGTERM to a process, waits for it to exit, and returns its exit code.
 func (r *Rig) Terminate(name string) (code int, err error) {
-	return r.end(name, syscall.SIGTERM, 30*time.Second)
+	return r.signalAndWait(name, syscall.SIGTERM, 30*time.Second)
 }
 
 // WaitExit waits for a process to exit by itself, and returns its exit code.
-func (r *Rig) Ended(name string, within time.Duration) (code int, err error) {
-	return r.end(name, 0, within)
+func (r *Rig) WaitExit(name string, timeout time.Duration) (code int, err error) {
+	return r.signalAndWait(name, 0, timeout)
 }
 
-func (r *Rig) end(name string, with syscall.Signal, within time.Duration) (code int, err error) {
+func (r *Rig) signalAndWait(name string, sig syscall.Signal, timeout time.Duration) (code int, err error) {
 	p := r.procs[name]
 	if p == nil {
 		return 0, nil
 	}
-	if with != 0 {
-		if err := p.cmd.Process.Signal(with); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if sig != 0 {
+		if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			return 0, fmt.Errorf("end %s: %w", name, err)
 		}
 	}
-	late := time.NewTimer(within)
-	defer late.Stop()
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
 	select {
 	case <-p.done:
 		delete(r.procs, name)
 		return p.cmd.ProcessState.ExitCode(), nil
-	case <-late.C:
-		return 0, fmt.Errorf("%s did not exit within %v", name, within)
+	case <-timer.C:
+		return 0, fmt.Errorf("%s did not exit within %v", name, timeout)
 	}
 }
 
@@ -140,21 +140,21 @@ func (r *Rig) ResidentBytes(name string) (uint64, error) {
 // Memory returns the resident set size of a process and its anonymous part, in bytes. The rest
 // consists of file pages, which the kernel can reclaim.
 func Memory(pid int) (resident, own uint64, err error) {
-	if resident, err = statusOf(pid, "VmRSS: %d kB"); err != nil {
+	if resident, err = procStatusValue(pid, "VmRSS: %d kB"); err != nil {
 		return 0, 0, err
 	}
-	own, err = statusOf(pid, "RssAnon: %d kB")
+	own, err = procStatusValue(pid, "RssAnon: %d kB")
 	return resident << 10, own << 10, err
 }
 
 // PeakMemory returns the largest resident size that a process has had, in bytes.
 func PeakMemory(pid int) (uint64, error) {
-	kiB, err := statusOf(pid, "VmHWM: %d kB")
+	kiB, err := procStatusValue(pid, "VmHWM: %d kB")
 	return kiB << 10, err
 }
 
 // procStatusValue returns the number in the line of /proc/PID/status that matches the format line.
-func statusOf(pid int, line string) (uint64, error) {
+func procStatusValue(pid int, line string) (uint64, error) {
 	path := fmt.Sprintf("/proc/%d/status", pid)
 	content, err := os.ReadFile(path)
 	if err != nil {

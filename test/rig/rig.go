@@ -22,7 +22,7 @@ const (
 )
 
 // AllMachines lists the machines of the cluster that Up creates.
-var Everybody = []string{A, B, Arbitrator}
+var AllMachines = []string{A, B, Arbitrator}
 
 // A Rig is one cluster. Only EndPoint, Client and Log are safe for concurrent use.
 type Rig struct {
@@ -30,7 +30,7 @@ type Rig struct {
 	logsOnDisk bool
 	diskMB     int
 	memory     bool
-	apart      string
+	isolated   string
 	config     []string
 	flags      []string
 	net        *network
@@ -49,14 +49,14 @@ type Options struct {
 	Memory bool // keep the disks in memory, so that they never stall
 	// Isolated, together with DiskMB, names a machine that gets the last CPU for itself. Its disk
 	// and the arbitrator's are in memory, so they affect the others mainly through the network.
-	Apart      string
+	Isolated   string
 	LogsOnDisk bool     // put logDir on the machine's own file system, next to the data
 	Config     []string // additional configuration lines for all data hosts
 	Flags      []string // additional flags for the arbitrator
 }
 
 // rigCount is the number of rigs that this process has created. Each has its own subnet.
-var made atomic.Int32
+var rigCount atomic.Int32
 
 // maxRigs limits the rigs per process, because each needs its own third address octet.
 const maxRigs = 254
@@ -71,17 +71,17 @@ func New(dir string, o Options) (*Rig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find binaries: %w", err)
 	}
-	r := &Rig{dir: dir, bin: bin, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, apart: o.Apart, config: o.Config, flags: o.Flags, procs: map[string]*process{}, disks: map[string]*disk{}}
-	if r.apart != "" {
-		if err := leaveLastProcessor(); err != nil {
+	r := &Rig{dir: dir, bin: bin, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, isolated: o.Isolated, config: o.Config, flags: o.Flags, procs: map[string]*process{}, disks: map[string]*disk{}}
+	if r.isolated != "" {
+		if err := avoidLastProcessor(); err != nil {
 			return nil, err
 		}
 	}
-	number := int(made.Add(1))
+	number := int(rigCount.Add(1))
 	if number > maxRigs {
 		return nil, fmt.Errorf("a process makes at most %d rigs", maxRigs)
 	}
-	machines := slices.Clone(Everybody)
+	machines := slices.Clone(AllMachines)
 	if o.Spares {
 		machines = append(machines, C, D)
 	}
@@ -89,7 +89,7 @@ func New(dir string, o Options) (*Rig, error) {
 		return nil, err
 	}
 	for _, n := range machines {
-		if err := r.layOut(n, o.Disks); err != nil {
+		if err := r.setUpMachine(n, o.Disks); err != nil {
 			return nil, errors.Join(err, r.Close())
 		}
 	}
@@ -97,7 +97,7 @@ func New(dir string, o Options) (*Rig, error) {
 }
 
 // setUpMachine creates one machine's directory, disk and configuration.
-func (r *Rig) layOut(name string, ownDisk bool) error {
+func (r *Rig) setUpMachine(name string, ownDisk bool) error {
 	if err := os.MkdirAll(r.data(name), 0o700); err != nil {
 		return fmt.Errorf("make directory: %w", err)
 	}
@@ -157,14 +157,14 @@ func (r *Rig) Up(ctx context.Context) error {
 	if err := r.setPassword(ctx); err != nil {
 		return err
 	}
-	statement, err := r.admission(ctx)
+	statement, err := r.admissionStatement(ctx)
 	if err != nil {
 		return err
 	}
 	if err := r.SQL(ctx, A, statement); err != nil {
 		return err
 	}
-	for !r.grown() {
+	for !r.secondHostIsVoter() {
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
@@ -184,7 +184,7 @@ func (r *Rig) UpAlone(ctx context.Context) error {
 
 // admissionStatement returns the statement that admits the second host. It is taken from that
 // host's log, unless a joinKey makes the proof unnecessary.
-func (r *Rig) admission(ctx context.Context) (string, error) {
+func (r *Rig) admissionStatement(ctx context.Context) (string, error) {
 	if slices.ContainsFunc(r.config, func(line string) bool { return strings.HasPrefix(line, "joinKey ") }) {
 		return fmt.Sprintf("CREATE DNODE '%s'", r.PeerEndPoint(B)), nil
 	}
@@ -206,7 +206,7 @@ func (r *Rig) admission(ctx context.Context) (string, error) {
 // secondHostIsVoter reports whether the membership change that adds the second host to the mnode
 // is complete. Until the leader has left the joint configuration, nothing can be committed without
 // the first host.
-func (r *Rig) grown() bool {
+func (r *Rig) secondHostIsVoter() bool {
 	log, err := os.ReadFile(r.Log(A))
 	if err != nil {
 		return false

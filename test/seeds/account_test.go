@@ -59,7 +59,7 @@ func TestStartWaitsForGrants(t *testing.T) {
 		a.create(t, db, "VGROUPS 1")
 		a.run(t, "GRANT READ ON "+db+".* TO ann")
 	}
-	out := finish(t, command(t, "sh", "-c", "tnode replica start --users -c "+a.Conf+" -t "+b.Peer+" 2>&1"), 0)
+	out := checkCommand(t, command(t, "sh", "-c", "tnode replica start --users -c "+a.Conf+" -t "+b.Peer+" 2>&1"), 0)
 	b.show(t, "SHOW GRANTS").want(t, 3, "user_name=ann")
 	if strings.Contains(out, "still lacks") {
 		t.Error("it waited for the grant on log, which is not shipped")
@@ -84,7 +84,7 @@ func TestReplacedAccountIsReported(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	b.run(t, "CREATE USER mirror PASS 'a long one'")
-	mirror := " --sink-user mirror --sink-password-file " + fileWith(t, a.Dir, "password", "a long one")
+	mirror := " --sink-user mirror --sink-password-file " + writeFile(t, a.Dir, "password", "a long one")
 	for _, sink := range []string{"", " -t " + b.Peer} {
 		a.replica(t, 0, "start -i p --sink-user root -t "+b.Peer)
 		a.replica(t, 0, "start -i p"+sink+mirror, "DROP USER "+a.show(t, "SHOW PIPES").cell("sink_user"))

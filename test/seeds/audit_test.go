@@ -24,9 +24,9 @@ func TestPipeAndRestoreAreAudited(t *testing.T) {
 		by + `statement="pipe: drop" objects=d.m3`,
 		`user=root from=127.0.0.1 statement="restore --merge into copy"`,
 	} {
-		programs.Await(t, "the sink logs "+line, func() bool { return b.Says(line) > 0 })
+		programs.Await(t, "the sink logs "+line, func() bool { return b.CountLog(line) > 0 })
 	}
-	if n := b.Says("objects=d.m1"); n > 0 {
+	if n := b.CountLog("objects=d.m1"); n > 0 {
 		t.Errorf("a child table that was only created is in the log %d times", n)
 	}
 }

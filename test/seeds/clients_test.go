@@ -126,7 +126,7 @@ func (app *application) whileBothRun(t *testing.T) {
 
 func (app *application) shell(t *testing.T, code int, statements string, words ...string) {
 	t.Helper()
-	finish(t, command(t, programs.Path("tnode"), "sql", "-h", app.a.HTTP+","+app.b.HTTP, "-s", statements), code, words...)
+	checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", app.a.HTTP+","+app.b.HTTP, "-s", statements), code, words...)
 }
 
 func (app *application) whileOneFails(t *testing.T) {
@@ -142,7 +142,7 @@ func (app *application) whileOneFails(t *testing.T) {
 		app.shell(t, 0, "USE plant; "+app.insert(), "1 rows affected")
 	})
 	step(t, "DROP DATABASE does not fail over to the second cluster", func(t *testing.T) {
-		finish(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "--reconnect", "reconnectRetryCount=0&slaveClusterHost="+b.HTTP,
+		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "--reconnect", "reconnectRetryCount=0&slaveClusterHost="+b.HTTP,
 			"-d", "plant", "-s", app.insert()+"; DROP DATABASE plant"), 3, "1 rows affected")
 	})
 	step(t, "C4 the client reads and writes on either cluster, and both have each row once", func(t *testing.T) {

@@ -24,7 +24,7 @@ func newGuide(t *testing.T, pages ...string) *guide {
 	g := &guide{dir: t.TempDir(), blocks: map[string][]string{}}
 	g.a, g.b = twoSites(t)
 	for _, page := range pages {
-		for section := range strings.SplitSeq(textOf(t, "../../docs/operate/"+page), "\n## ") {
+		for section := range strings.SplitSeq(readFile(t, "../../docs/operate/"+page), "\n## ") {
 			heading, _, _ := strings.Cut(section, "\n")
 			for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
 				g.blocks[heading] = append(g.blocks[heading], m[1])
@@ -37,8 +37,8 @@ func newGuide(t *testing.T, pages ...string) *guide {
 		s.run(t, "ALTER USER root PASS 'something better'")
 		s.client = programs.DialWith(t, config, s.Process)
 	}
-	fileWith(t, g.dir, "root.txt", config.Password)
-	fileWith(t, g.dir, "mirror.txt", "a long one")
+	writeFile(t, g.dir, "root.txt", config.Password)
+	writeFile(t, g.dir, "mirror.txt", "a long one")
 	return g
 }
 
@@ -52,10 +52,10 @@ func (g *guide) follow(t *testing.T, heading string, words ...string) string {
 	if g.blocks[heading] = g.blocks[heading][1:]; strings.HasPrefix(block, "# on b") {
 		on = g.b
 	}
-	there := `tnode() { case "$*" in *" -f "*) command tnode "$@";; *) command tnode "$@" -c ` + on.Conf + ";; esac; }\n"
-	cmd := command(t, "sh", "-ec", there+strings.NewReplacer("a.example.com:6030", g.a.Peer, "b.example.com:6030", g.b.Peer).Replace(block))
+	wrapper := `tnode() { case "$*" in *" -f "*) command tnode "$@";; *) command tnode "$@" -c ` + on.Conf + ";; esac; }\n"
+	cmd := command(t, "sh", "-ec", wrapper+strings.NewReplacer("a.example.com:6030", g.a.Peer, "b.example.com:6030", g.b.Peer).Replace(block))
 	cmd.Dir = g.dir
-	finish(t, cmd, 0, words...)
+	checkCommand(t, cmd, 0, words...)
 	return block
 }
 
@@ -153,19 +153,19 @@ func TestExamples(t *testing.T) {
 	a, b := twoSites(t)
 	step(t, "D17 D18 D29 the scripts ship 1,210,000 rows", func(t *testing.T) {
 		const examples = "../../docs/operate/examples/"
-		finish(t, command(t, examples+"source.sh", b.HTTP, fileWith(t, a.Dir, "password", "taosdata"), "-h", a.HTTP), 0, "1210000")
+		checkCommand(t, command(t, examples+"source.sh", b.HTTP, writeFile(t, a.Dir, "password", "taosdata"), "-h", a.HTTP), 0, "1210000")
 		settle(t, a)
-		finish(t, command(t, examples+"sink.sh", "-h", b.HTTP), 0, "price", "1210000")
+		checkCommand(t, command(t, examples+"sink.sh", "-h", b.HTTP), 0, "price", "1210000")
 		a.replica(t, 0, "check").want(t, 1, "verdict=equal", "what=1210000 rows in 5001 tables")
 	})
 	step(t, "B23 over https", func(t *testing.T) {
 		cert, key := filepath.Join(b.Dir, "crt"), filepath.Join(b.Dir, "key")
 		const selfSigned = "req -x509 -newkey ed25519 -nodes -subj /CN=b -addext subjectAltName=IP:127.0.0.1"
-		finish(t, command(t, "openssl", append(strings.Fields(selfSigned), "-out", cert, "-keyout", key)...), 0)
+		checkCommand(t, command(t, "openssl", append(strings.Fields(selfSigned), "-out", cert, "-keyout", key)...), 0)
 		b.Stop()
 		b.Configure("tlsCert "+cert, "tlsKey "+key)
 		b.Start()
-		programs.Await(t, "the sink serves", func() bool { return b.Says("msg=serving") == 2 })
+		programs.Await(t, "the sink serves", func() bool { return b.CountLog("msg=serving") == 2 })
 		a.replica(t, 3, "start -t https://"+b.HTTP, "unknown authority", "--sink-ca")
 		a.replica(t, 0, "start -t https://"+b.HTTP+" --sink-ca "+cert, "Running").want(t, 1, "replica=example", "sink=https://"+b.HTTP)
 	})

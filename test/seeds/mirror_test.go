@@ -24,7 +24,7 @@ func TestMirror(t *testing.T) {
 	b.create(t, "plant", "VGROUPS 3")
 	step(t, "C11 C13 C14 C16 a statement for each direction, from the shell", func(t *testing.T) {
 		shell := func(at *site, statement string, words ...string) {
-			finish(t, command(t, programs.Path("tnode"), "sql", "-h", at.HTTP, "-s", statement), 0, words...)
+			checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", at.HTTP, "-s", statement), 0, words...)
 		}
 		sink := func(s *site) string {
 			return " with sink ('sink'='iotdb-thrift-sink', 'sink.ip'='localhost', 'sink.port'='" + strings.Split(s.HTTP, ":")[1] + "')"
@@ -37,12 +37,12 @@ func TestMirror(t *testing.T) {
 			s.show(t, "SHOW REPLICATIONS").want(t, 1, "state=ENABLED", "refusals=0/30")
 		}
 	})
-	mirroring(t, a, b)
-	outages(t, a, b)
+	testMirroring(t, a, b)
+	testOutages(t, a, b)
 }
 
 // TestConflictRows writes the same row on both clusters while one pipe is stopped.
-func TestOverruledRows(t *testing.T) {
+func TestConflictRows(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "not-yet", "conflicts.sql")
 	a, b := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t), siteOf(t, programs.NewHost(t, "", "", "conflictFile "+file).Start()).ready(t)
@@ -74,13 +74,13 @@ func TestOverruledRows(t *testing.T) {
 	a.show(t, "SELECT note FROM plant.t").want(t, 1, "note=later")
 
 	shell := command(t, programs.Path("tnode"), "sql", "-h", b.HTTP)
-	shell.Stdin = strings.NewReader(textOf(t, file))
-	finish(t, shell, 0)
+	shell.Stdin = strings.NewReader(readFile(t, file))
+	checkCommand(t, shell, 0)
 	settle(t, a, b)
 	a.show(t, "SELECT v, note FROM plant.t").want(t, 1, "v=1", "note=it's")
 }
 
-func mirroring(t *testing.T, a, b *site) {
+func testMirroring(t *testing.T, a, b *site) {
 	step(t, "B4 C12 one copy, and no echo", func(t *testing.T) {
 		a.write(t, "plant", 0, 1)
 		settle(t, a, b)
@@ -104,10 +104,10 @@ func mirroring(t *testing.T, a, b *site) {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		told, err := io.ReadAll(resp.Body)
-		shown := regexp.MustCompile(`tnode_pipe_\w+`).FindAllString(textOf(t, "../../packaging/grafana/dashboard.json"), -1)
-		if err != nil || len(shown) == 0 || slices.ContainsFunc(shown, func(name string) bool { return !strings.Contains(string(told), name+" ") }) {
-			t.Errorf("the dashboard has %q; got %v\n%s", shown, err, told)
+		metrics, err := io.ReadAll(resp.Body)
+		shown := regexp.MustCompile(`tnode_pipe_\w+`).FindAllString(readFile(t, "../../packaging/grafana/dashboard.json"), -1)
+		if err != nil || len(shown) == 0 || slices.ContainsFunc(shown, func(name string) bool { return !strings.Contains(string(metrics), name+" ") }) {
+			t.Errorf("the dashboard has %q; got %v\n%s", shown, err, metrics)
 		}
 	})
 	step(t, "C1 both accept writes", func(t *testing.T) {
@@ -128,7 +128,7 @@ func mirroring(t *testing.T, a, b *site) {
 	})
 }
 
-func outages(t *testing.T, a, b *site) {
+func testOutages(t *testing.T, a, b *site) {
 	step(t, "C2 one hangs, and the other does not wait for it", func(t *testing.T) {
 		if err := b.Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)

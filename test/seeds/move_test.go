@@ -12,12 +12,12 @@ import (
 )
 
 // changeHTTPPort restarts the site with another HTTP port.
-func (s *site) move(t *testing.T) {
+func (s *site) changeHTTPPort(t *testing.T) {
 	t.Helper()
 	s.Stop()
 	port := programs.FreePort(t)
 	s.Configure(fmt.Sprint("httpPort ", port))
-	s.HTTP = programs.Local(port)
+	s.HTTP = programs.LocalAddr(port)
 	*s = *siteOf(t, s.Start()).ready(t)
 }
 
@@ -28,7 +28,7 @@ func TestStartForgetsOldAddress(t *testing.T) {
 	a.create(t, "plant", "VGROUPS 1")
 	a.replica(t, 0, "start -i p --both -t "+b.Peer)
 	old := b.HTTP
-	b.move(t)
+	b.changeHTTPPort(t)
 	a.replica(t, 0, "check -t http://"+old+",http://"+b.HTTP, "with http://"+b.HTTP+".")
 	a.replica(t, 0, "start -i p --both -t "+b.Peer)
 	a.show(t, "SHOW PIPES").want(t, 1, "sink=http://"+b.HTTP)
@@ -40,7 +40,7 @@ func TestAdviceForLostSink(t *testing.T) {
 	a, b := twoSites(t)
 	a.create(t, "plant", "VGROUPS 1")
 	a.replica(t, 0, "start -i p -t "+b.Peer)
-	password, rows := fileWith(t, a.Dir, "password", "taosdata"), 0
+	password, rows := writeFile(t, a.Dir, "password", "taosdata"), 0
 	follow := func(t *testing.T, failure string) {
 		t.Helper()
 		a.write(t, "plant", rows, rows+10)
@@ -64,7 +64,7 @@ func TestAdviceForLostSink(t *testing.T) {
 		b.boot(t)
 	}
 	step(t, "moved", func(t *testing.T) {
-		b.move(t)
+		b.changeHTTPPort(t)
 		follow(t, "no answer")
 	})
 	step(t, "reinstalled", func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestAdviceForLostSink(t *testing.T) {
 		follow(t, "Authentication failure")
 	})
 	step(t, "reinstalled at another address", func(t *testing.T) {
-		b.move(t)
+		b.changeHTTPPort(t)
 		reinstall(t)
 		a.replica(t, 1, "start -i p -t "+b.Peer, "choose another id", "--sink-user root")
 		follow(t, "no answer")

@@ -14,7 +14,7 @@ func TestRefusals(t *testing.T) {
 		b.create(t, db, "VGROUPS 1")
 	}
 	b.run(t, `CREATE USER mirror PASS 'it\'s a long one' SYSINFO 0`, "GRANT REPLICATE ON plant.* TO mirror", "GRANT REPLICATE ON ship.* TO mirror")
-	a.replica(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+fileWith(t, a.Dir, "password", "it's a long one"))
+	a.replica(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+writeFile(t, a.Dir, "password", "it's a long one"))
 	a.replica(t, 0, "start -t "+b.Peer) // as root, which must not become the pipe's account
 	b.run(t, "REVOKE REPLICATE ON ship.* FROM mirror", "ALTER STABLE plant.meters ADD COLUMN level DOUBLE")
 	a.run(t, "ALTER STABLE plant.meters ADD COLUMN level INT")

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-func TestRepairs(t *testing.T) {
+func TestResync(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.create(t, "plant", "VGROUPS 1 WAL_RETENTION_SIZE 512")
@@ -18,7 +18,7 @@ func TestRepairs(t *testing.T) {
 	backup, data, snapshot := filepath.Join(b.Dir, "backup"), filepath.Join(b.Dir, "data"), filepath.Join(b.Dir, "snapshot")
 	tnode(t, 0, "backup -h "+b.HTTP+" "+backup)
 	b.Stop()
-	finish(t, command(t, "cp", "-a", "--sparse=always", data, snapshot), 0)
+	checkCommand(t, command(t, "cp", "-a", "--sparse=always", data, snapshot), 0)
 	rows := 1000
 	more := func(t *testing.T, n int) {
 		a.write(t, "plant", rows, rows+n)
@@ -44,7 +44,7 @@ func TestRepairs(t *testing.T) {
 		settle(t, a)
 		b.kill()
 		more(t, 100_000)
-		programs.Await(t, "the WAL is truncated", func() bool { return a.Says(cut) > 0 })
+		programs.Await(t, "the WAL is truncated", func() bool { return a.CountLog(cut) > 0 })
 		b.boot(t)
 		converge(t, a, b, "plant", rows)
 		a.awaitRows(t, showStreams, "status=RUNNING", "resynced_rows=100000")

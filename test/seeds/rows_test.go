@@ -20,14 +20,14 @@ var (
 // TestEveryRow checks that every requirement row appears in the name of a test, or that decision
 // 0022 explains why it has no test.
 func TestEveryRow(t *testing.T) {
-	excuses, _, found := strings.Cut(textOf(t, "../../docs/decisions/0022-seeds.md"), "These are tested")
+	exemptions, _, found := strings.Cut(readFile(t, "../../docs/decisions/0022-seeds.md"), "These are tested")
 	files, err := filepath.Glob("*_test.go")
 	if err != nil || !found {
 		t.Fatalf("decision 0022 has both tables: %v; listing test files: %v", found, err)
 	}
-	names := firstCell.FindAllString(excuses, -1)
+	names := firstCell.FindAllString(exemptions, -1)
 	for _, file := range files {
-		names = append(names, testName.FindAllString(textOf(t, file), -1)...)
+		names = append(names, testName.FindAllString(readFile(t, file), -1)...)
 	}
 	covered := rowName.FindAllString(strings.Join(names, " "), -1)
 	for guide, rows := range map[string]int{"B": 34, "C": 16, "D": 29} {

@@ -7,7 +7,7 @@ import (
 )
 
 // checkRejected runs a statement that must fail with an error that contains all of words.
-func (s *site) refuses(t *testing.T, statement string, words ...string) {
+func (s *site) checkRejected(t *testing.T, statement string, words ...string) {
 	t.Helper()
 	_, err := s.client.Query(t.Context(), statement)
 	for _, w := range words {
@@ -35,7 +35,7 @@ func TestSchemaOwner(t *testing.T) {
 			"STABLE d.meters DROP COLUMN berth", "STABLE d.meters RENAME COLUMN berth quay", "STABLE d.meters DROP TAG flag",
 			"STABLE d.meters RENAME TAG flag banner", "TABLE d.plain DROP COLUMN x", "TABLE d.plain RENAME COLUMN x z",
 		} {
-			b.refuses(t, "ALTER "+change, a.Peer, take)
+			b.checkRejected(t, "ALTER "+change, a.Peer, take)
 		}
 		b.run(t, "ALTER TABLE d.plain ADD COLUMN z INT")
 	})
@@ -59,11 +59,11 @@ func TestSchemaOwner(t *testing.T) {
 	})
 	step(t, "ownership is taken while the owner is down", func(t *testing.T) {
 		a.kill()
-		b.refuses(t, "ALTER STABLE d.meters RENAME COLUMN berth quay", a.Peer)
+		b.checkRejected(t, "ALTER STABLE d.meters RENAME COLUMN berth quay", a.Peer)
 		b.run(t, take, "ALTER STABLE d.meters RENAME COLUMN berth quay")
 		a.boot(t)
 		a.awaitRows(t, show, "schema_owner="+b.Peer+".*")
-		a.refuses(t, "ALTER TABLE d.plain DROP COLUMN x", b.Peer, take)
+		a.checkRejected(t, "ALTER TABLE d.plain DROP COLUMN x", b.Peer, take)
 		b.show(t, show).want(t, 1, "schema_owner=local")
 		a.awaitRows(t, "SELECT COUNT(quay) AS n FROM d.meters", "n=100")
 	})

@@ -51,7 +51,7 @@ func (s *site) ready(t *testing.T) *site {
 	return s
 }
 
-func (s *site) kill() { s.End(syscall.SIGKILL) }
+func (s *site) kill() { s.StopWith(syscall.SIGKILL) }
 
 func (s *site) boot(t *testing.T) {
 	t.Helper()
@@ -78,9 +78,9 @@ var yesterday = time.Now().Add(-24 * time.Hour).UnixMilli()
 // write inserts the rows from..to-1, spread over eight tables. Their values do not compress.
 func (s *site) write(t *testing.T, db string, from, to int) {
 	t.Helper()
-	const most = 20_000 // rows that fit in one statement
-	for ; to-from > most; from += most {
-		s.write(t, db, from, from+most)
+	const maxRows = 20_000 // rows that fit in one statement
+	for ; to-from > maxRows; from += maxRows {
+		s.write(t, db, from, from+maxRows)
 	}
 	insert := []byte("INSERT INTO")
 	for first := from; first < min(from+8, to); first++ {
@@ -139,12 +139,12 @@ func (s *site) show(t *testing.T, statement string) listing {
 	return listingOf(programs.Query(t, s.client, statement))
 }
 
-func (s *site) await(t *testing.T, statement, what string, so func(listing) bool) (l listing) {
+func (s *site) await(t *testing.T, statement, what string, cond func(listing) bool) (l listing) {
 	t.Helper()
 	programs.AwaitSeen(t, statement+" has "+what, func() (bool, string) {
 		rows, err := s.client.Query(t.Context(), statement)
 		if err == nil {
-			if l = listingOf(rows); so(l) {
+			if l = listingOf(rows); cond(l) {
 				return true, ""
 			}
 		}
@@ -182,15 +182,15 @@ func converge(t *testing.T, a, b *site, db string, rows int) {
 	a.awaitCount(t, db, rows)
 	b.awaitCount(t, db, rows)
 	programs.AwaitSeen(t, "equal checksums of "+db, func() (bool, string) {
-		x, failed := a.client.Summary(t.Context(), db, math.MinInt64)
-		y, err := b.client.Summary(t.Context(), db, math.MinInt64)
+		x, failed := a.client.Checksum(t.Context(), db, math.MinInt64)
+		y, err := b.client.Checksum(t.Context(), db, math.MinInt64)
 		return failed == nil && err == nil && x == y && x.Rows == uint64(rows), fmt.Sprint(x, failed, y, err)
 	})
 }
 
 // checkCommand runs cmd and expects the given exit code and all of words in its output. It returns
 // the standard output.
-func finish(t *testing.T, cmd *exec.Cmd, code int, words ...string) string {
+func checkCommand(t *testing.T, cmd *exec.Cmd, code int, words ...string) string {
 	t.Helper()
 	var out, log bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &log
@@ -208,10 +208,10 @@ func finish(t *testing.T, cmd *exec.Cmd, code int, words ...string) string {
 }
 
 // commandTimeout stops a hung command before the test binary times out and loses the test's logs.
-const longestCommand = 2 * time.Minute
+const commandTimeout = 2 * time.Minute
 
 func command(t *testing.T, program string, args ...string) *exec.Cmd {
-	ctx, cancel := context.WithTimeout(t.Context(), longestCommand)
+	ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env, cmd.WaitDelay = append(os.Environ(), "PATH="+programs.Path("")+":"+os.Getenv("PATH")), time.Second
@@ -220,7 +220,7 @@ func command(t *testing.T, program string, args ...string) *exec.Cmd {
 
 func tnode(t *testing.T, code int, args string, words ...string) string {
 	t.Helper()
-	return finish(t, command(t, programs.Path("tnode"), strings.Fields(args)...), code, words...)
+	return checkCommand(t, command(t, programs.Path("tnode"), strings.Fields(args)...), code, words...)
 }
 
 // replica runs tnode replica with this site as the source.
@@ -235,7 +235,7 @@ func (s *site) replica(t *testing.T, code int, args string, words ...string) (l 
 	return l
 }
 
-func fileWith(t *testing.T, dir, name, line string) string {
+func writeFile(t *testing.T, dir, name, line string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
 	if err := os.WriteFile(path, []byte(line+"\n"), 0o600); err != nil {
@@ -244,7 +244,7 @@ func fileWith(t *testing.T, dir, name, line string) string {
 	return path
 }
 
-func textOf(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -34,7 +34,7 @@ func TestReadOnlyStandby(t *testing.T) {
 			"ALTER STABLE plant.meters ADD COLUMN x INT", "ALTER TABLE plant.m0 SET TAG k = 9",
 			"DROP TABLE plant.m0", "DROP STABLE plant.meters", "UNDROP TABLE plant.m0",
 		} {
-			b.refuses(t, statement, "read-only", remedy)
+			b.checkRejected(t, statement, "read-only", remedy)
 		}
 		backup := t.TempDir() + "/backup"
 		tnode(t, 0, "backup -h "+b.HTTP+password+backup)
@@ -55,16 +55,16 @@ func TestReadOnlyStandby(t *testing.T) {
 		b.run(t, "ALTER STABLE plant.meters DROP COLUMN x")
 		b.write(t, "plant", 25, 30)
 		converge(t, a, b, "plant", 25)
-		a.refuses(t, "DELETE FROM plant.meters", "read-only")
+		a.checkRejected(t, "DELETE FROM plant.meters", "read-only")
 	})
 }
 
 // revertAfter runs do, and then reverts the site's data directory to its earlier state.
-func (s *site) forget(t *testing.T, do func()) {
+func (s *site) revertAfter(t *testing.T, do func()) {
 	t.Helper()
 	data, snapshot := filepath.Join(s.Dir, "data"), filepath.Join(s.Dir, "snapshot")
 	s.Stop()
-	finish(t, command(t, "cp", "-a", "--sparse=always", data, snapshot), 0)
+	checkCommand(t, command(t, "cp", "-a", "--sparse=always", data, snapshot), 0)
 	s.boot(t)
 	do()
 	s.kill()
@@ -136,7 +136,7 @@ func TestFixRefillsStandby(t *testing.T) {
 		refill(t)
 	})
 	step(t, "the source has forgotten a DELETE", func(t *testing.T) {
-		a.forget(t, func() {
+		a.revertAfter(t, func() {
 			a.run(t, "DELETE FROM d.m4")
 			b.awaitCount(t, "d", 18)
 		})
@@ -146,7 +146,7 @@ func TestFixRefillsStandby(t *testing.T) {
 	})
 	for _, table := range []string{"m1", "meters"} {
 		forgetDrop := func(t *testing.T) {
-			a.forget(t, func() {
+			a.revertAfter(t, func() {
 				a.run(t, "DROP TABLE d."+table)
 				b.awaitRows(t, "SHOW d.DROPPED TABLES", "name="+table)
 				settle(t, a)

@@ -4,7 +4,7 @@ import "testing"
 
 // A script may stop replication and clear one cluster in its next statement. That must not clear
 // the other cluster.
-func TestNothingLeavesOnceAPipeIsStopped(t *testing.T) {
+func TestStoppedPipeShipsNothing(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	stops := map[string]string{"stopped": "STOP PIPE stopped", "removed": "DROP PIPE removed", "kept": "ALTER DATABASE kept REPLICATE 0"}

@@ -15,24 +15,24 @@ func TestReplicaCommands(t *testing.T) {
 		a.create(t, db, "VGROUPS 1")
 		a.write(t, db, 0, 100)
 	}
-	id := starting(t, a, b)
-	steering(t, a, b, id)
-	ending(t, a, b, id)
+	id := testStartCommand(t, a, b)
+	testControlCommands(t, a, b, id)
+	testLimitAndRemove(t, a, b, id)
 }
 
-func starting(t *testing.T, a, b *site) (id string) {
+func testStartCommand(t *testing.T, a, b *site) (id string) {
 	step(t, "D26 the error says what to configure", func(t *testing.T) {
 		a.replica(t, 1, "status", "replication is not enabled", "tnode replica start")
-		finish(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "-s", "START PIPE p"), 1, "Replication is not enabled", "CREATE PIPE")
+		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "-s", "START PIPE p"), 1, "Replication is not enabled", "CREATE PIPE")
 	})
 	step(t, "B21 start needs both sides", func(t *testing.T) {
-		nobody := programs.Local(programs.FreePort(t))
+		closedPort := programs.LocalAddr(programs.FreePort(t))
 		a.replica(t, 2, "start", "specify the sink cluster with -t")
-		a.replica(t, 3, "start -t "+nobody, "the sink "+nobody+" is unreachable")
-		tnode(t, 3, "replica start -f "+nobody+" -t "+b.Peer, "the source "+nobody+" is unreachable")
+		a.replica(t, 3, "start -t "+closedPort, "the sink "+closedPort+" is unreachable")
+		tnode(t, 3, "replica start -f "+closedPort+" -t "+b.Peer, "the source "+closedPort+" is unreachable")
 		a.replica(t, 1, "start -t "+a.HTTP, "belong to the same cluster")
 		a.replica(t, 1, "start -t "+b.Peer+" plnat", "no database plnat")
-		a.replica(t, 1, "start -t "+b.Peer+" --sink-password-file "+fileWith(t, a.Dir, "wrong", "wrong"), "rejected the login of root", "--sink-password")
+		a.replica(t, 1, "start -t "+b.Peer+" --sink-password-file "+writeFile(t, a.Dir, "wrong", "wrong"), "rejected the login of root", "--sink-password")
 		a.show(t, "SHOW PIPES").want(t, 0)
 	})
 	step(t, "B21 B26 start prints an ID and runs the initial sync", func(t *testing.T) {
@@ -41,7 +41,7 @@ func starting(t *testing.T, a, b *site) (id string) {
 		b.show(t, "SHOW DATABASES").want(t, 1)
 	})
 	step(t, "B23 B25 any form of the address finds that replica", func(t *testing.T) {
-		for _, sink := range []string{b.Peer, b.HTTP, "http://" + b.HTTP, programs.Local(programs.FreePort(t)) + "," + b.Peer} {
+		for _, sink := range []string{b.Peer, b.HTTP, "http://" + b.HTTP, programs.LocalAddr(programs.FreePort(t)) + "," + b.Peer} {
 			a.replica(t, 0, "start -t "+sink+" plant").want(t, 1, "replica="+id, "result=started")
 		}
 		a.show(t, "SHOW PIPES").want(t, 1).want(t, 1, "sink=http://"+b.HTTP, "databases=plant")
@@ -72,7 +72,7 @@ func starting(t *testing.T, a, b *site) (id string) {
 	return id
 }
 
-func steering(t *testing.T, a, b *site, id string) {
+func testControlCommands(t *testing.T, a, b *site, id string) {
 	step(t, "B27 B30 the columns", func(t *testing.T) {
 		for verb, want := range map[string]string{
 			"status": "replica task source sink database status note", "diff": "replica database source sink vgroup_id current latest diff",
@@ -120,7 +120,7 @@ func steering(t *testing.T, a, b *site, id string) {
 	})
 }
 
-func ending(t *testing.T, a, b *site, id string) {
+func testLimitAndRemove(t *testing.T, a, b *site, id string) {
 	step(t, "D5 the number of sinks has a limit, and B32 one command applies to all pipes", func(t *testing.T) {
 		const create = "CREATE PIPE p%d WITH SOURCE ('source.databases'='none') WITH SINK ('sink.node-urls'='127.0.0.1:1')"
 		for n := 2; n <= 16; n++ {

@@ -145,7 +145,7 @@ func TestRemovalAtVgroupThatMissedCreatePipe(t *testing.T) {
 	converge(t, a, b, "d", 8)
 	a.run(t, "DROP PIPE p")
 
-	second.End(syscall.SIGKILL)
+	second.StopWith(syscall.SIGKILL)
 	a.run(t, create)
 	var removals sync.WaitGroup
 	for i := range 8 {

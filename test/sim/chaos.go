@@ -13,22 +13,22 @@ import (
 // survive at once, and the others suffer more faults. Finally they are healed while that member
 // stays dead, because healing every member would hide the bugs that matter.
 type chaos struct {
-	cluster *cluster
-	spared  mortal // permanently dead: no fault restarts it
-	on      bool
-	end     time.Duration // when fault injection ends
-	turn    func() bool   // starts a membership change and reports whether it could
-	changes int
+	cluster        *cluster
+	deadMember     faultTarget // permanently dead: no fault restarts it
+	on             bool
+	end            time.Duration // when fault injection ends
+	startChange    func() bool   // starts a membership change and reports whether it could
+	pendingChanges int
 }
 
-func chaosOf(data int, membership bool) func(*cluster) {
+func chaosScenario(data int, membership bool) func(*cluster) {
 	return func(cl *cluster) {
 		groups := 1
 		if data == 2 && !membership && cl.chance(0.3) {
 			groups = 2
 		}
-		cl.cell(data, groups)
-		cl.load.every = cl.between(10*ms, 60*ms)
+		cl.setUp(data, groups)
+		cl.load.interval = cl.between(10*ms, 60*ms)
 		if cl.chance(0.5) {
 			cl.startClients(3)
 		}
@@ -37,81 +37,81 @@ func chaosOf(data int, membership bool) func(*cluster) {
 		}
 		c := &chaos{cluster: cl}
 		if membership {
-			c.turn = c.changeSomebody
+			c.startChange = c.replaceRandomMember
 		}
-		c.storm(cl.between(6*sec, 12*sec))
-		c.calm()
+		c.injectFaults(cl.between(6*sec, 12*sec))
+		c.healAndCheck()
 		if membership {
-			cl.until(20*sec, func() bool { return c.changes == 0 })
-			if c.changes > 0 {
+			cl.until(20*sec, func() bool { return c.pendingChanges == 0 })
+			if c.pendingChanges > 0 {
 				cl.dump()
 				cl.fail("I9", "a change of membership is not done within 20 s after healing")
 			}
-			cl.wantShut(6 * sec)
+			cl.wantArbitratorIdle(6 * sec)
 		}
-		c.afterDeath(data)
+		c.continueWithDeadMember(data)
 	}
 }
 
 // healAndCheck heals every member except the permanently dead one and expects service.
-func (c *chaos) calm() {
-	if c.spared != nil {
-		c.cluster.heal(c.spared)
+func (c *chaos) healAndCheck() {
+	if c.deadMember != nil {
+		c.cluster.heal(c.deadMember)
 		c.cluster.wantService(2 * sec)
 		return
 	}
 	c.cluster.heal()
 	c.cluster.wantService(2 * sec)
-	c.cluster.wantShut(6 * sec)
+	c.cluster.wantArbitratorIdle(6 * sec)
 }
 
 // continueWithDeadMember kills one member permanently and injects more faults into the others.
-func (c *chaos) afterDeath(data int) {
+func (c *chaos) continueWithDeadMember(data int) {
 	cl := c.cluster
-	all := cl.everyone()
-	c.spared = all[cl.pick(len(all))]
-	cl.tracef("%s dies permanently", c.spared.addr().name)
+	all := cl.faultTargets()
+	c.deadMember = all[cl.pick(len(all))]
+	cl.tracef("%s dies permanently", c.deadMember.addr().name)
 	if cl.chance(0.5) {
-		c.spared.kill()
+		c.deadMember.kill()
 	} else {
-		c.spared.powerOff()
+		c.deadMember.powerOff()
 	}
 	cl.wantService(2 * sec)
-	c.turn = nil
-	c.storm(cl.between(2*sec, 5*sec))
-	c.calm()
-	c.spared.start()
-	c.spared = nil
-	cl.wantShut(8 * sec)
+	c.startChange = nil
+	c.injectFaults(cl.between(2*sec, 5*sec))
+	c.healAndCheck()
+	c.deadMember.start()
+	c.deadMember = nil
+	cl.wantArbitratorIdle(8 * sec)
 }
 
 // injectFaults injects a random fault every 50 to 700 ms for d.
-func (c *chaos) storm(d time.Duration) {
+func (c *chaos) injectFaults(d time.Duration) {
 	cl := c.cluster
 	c.on, c.end = true, cl.now+d
 	cl.after(d, func() { c.on = false })
 	for cl.now < c.end {
-		c.strike()
+		c.injectFault()
 		cl.run(min(cl.between(50*ms, 700*ms), c.end-cl.now))
 	}
 }
 
 // victim returns a random member that is not permanently dead.
-func (c *chaos) victim() mortal {
-	all := c.cluster.everyone()
+func (c *chaos) victim() faultTarget {
+	all := c.cluster.faultTargets()
 	for {
-		if m := all[c.cluster.pick(len(all))]; m != c.spared {
+		if m := all[c.cluster.pick(len(all))]; m != c.deadMember {
 			return m
 		}
 	}
 }
 
-func (c *chaos) host() *host {
+func (c *chaos) randomHost() *host {
 	for {
 		if h, ok := c.victim().(*host); ok {
 			return h
 		}
-		if h, ok := c.spared.(*host); ok && len(c.cluster.hosts) == 1 {
+		if h, ok := c.deadMember.(*host); ok && len(c.cluster.hosts) == 1 {
 			return h
 		}
 	}
@@ -126,7 +126,7 @@ func (c *chaos) later(d time.Duration, do func()) {
 	})
 }
 
-func (c *chaos) strike() {
+func (c *chaos) injectFault() {
 	cl := c.cluster
 	switch n := cl.pick(100); {
 	case n < 22:
@@ -137,17 +137,17 @@ func (c *chaos) strike() {
 		case 1:
 			m.powerOff()
 		default:
-			m.fuse(1 + cl.pick(100))
+			m.dieAfter(1 + cl.pick(100))
 		}
 		c.later(cl.between(20*ms, 2*sec), m.start)
 	case n < 40:
-		c.cutSomething()
+		c.cutRandomLinks()
 	case n < 50:
 		m := c.victim()
 		m.pause()
 		c.later(cl.between(20*ms, 2*sec), m.resume)
 	case n < 60:
-		h := c.host()
+		h := c.randomHost()
 		if cl.chance(0.5) {
 			h.hang(cl.between(50*ms, 2500*ms))
 			break
@@ -166,17 +166,17 @@ func (c *chaos) strike() {
 	case n < 76:
 		c.transfer()
 	case n < 80:
-		c.falseAlarm()
+		c.spuriousDisconnect()
 	case n < 83:
-		h := c.host()
+		h := c.randomHost()
 		if h.up && !h.paused && cl.now+300*ms < c.end { // the shutdown ends before fault injection does
-			h.leave()
+			h.shutDown()
 			c.later(cl.between(300*ms, 2*sec), h.start)
 		}
 	case n < 87:
 		c.blackout()
 	case n < 88 && cl.skewed:
-		h := c.host()
+		h := c.randomHost()
 		h.skew = cl.between(-time.Hour, time.Hour)
 		cl.tracef("the clock of %s steps to %v", h.name, h.skew)
 	case n < 90:
@@ -184,14 +184,14 @@ func (c *chaos) strike() {
 		cl.load.batch = 1 + cl.pick(50)
 		cl.after(cl.between(50*ms, 500*ms), func() { cl.load.batch = was })
 	default:
-		if c.turn == nil || c.changes > 0 || !c.turn() {
+		if c.startChange == nil || c.pendingChanges > 0 || !c.startChange() {
 			cl.run(cl.between(0, 500*ms))
 		}
 	}
 }
 
 // cutRandomLinks isolates one member, or cuts one link in one or both directions.
-func (c *chaos) cutSomething() {
+func (c *chaos) cutRandomLinks() {
 	cl := c.cluster
 	a, d := c.victim().addr(), cl.between(20*ms, 2500*ms)
 	if cl.chance(0.2) {
@@ -233,18 +233,18 @@ func (c *chaos) transfer() {
 	}
 }
 
-func (c *chaos) falseAlarm() {
-	h := c.host()
+func (c *chaos) spuriousDisconnect() {
+	h := c.randomHost()
 	for _, o := range c.cluster.hosts {
 		if o != h && h.up {
-			c.cluster.alarm(h, o)
+			c.cluster.reportRefused(h, o)
 			return
 		}
 	}
 }
 
 // reportRefused tells h that its connection to other was refused, even if other is alive.
-func (cl *cluster) alarm(h, other *host) {
+func (cl *cluster) reportRefused(h, other *host) {
 	if p := cl.net.path(&h.box, &other.box); p.conn != 0 {
 		p.conn = 0
 		h.post(core.Link{Peer: other.uuid, State: peer.LinkRefused})
@@ -256,7 +256,7 @@ func (cl *cluster) alarm(h, other *host) {
 func (c *chaos) blackout() {
 	cl := c.cluster
 	for _, h := range cl.hosts {
-		if mortal(h) != c.spared && h.up {
+		if faultTarget(h) != c.deadMember && h.up {
 			h.powerOff()
 			c.later(cl.between(20*ms, time.Second), h.start)
 		}
@@ -265,7 +265,7 @@ func (c *chaos) blackout() {
 
 // replaceRandomMember starts to replace a data host or the arbitrator, dead or alive, with a new
 // one. It reports whether a change was started.
-func (c *chaos) changeSomebody() bool {
+func (c *chaos) replaceRandomMember() bool {
 	cl, g := c.cluster, c.cluster.groups[0]
 	if len(cl.net.boxes) > 9 || g.current().joint() {
 		return false
@@ -276,25 +276,25 @@ func (c *chaos) changeSomebody() bool {
 	switch {
 	case a != nil:
 		fresh := cl.newWitness(string(rune('W' - len(cl.arbs))))
-		g.replaceWitness(old, fresh).ended = func() { c.swap(a) }
+		g.replaceWitness(old, fresh).ended = func() { c.retireWitness(a) }
 	case h != nil:
 		fresh := cl.newHost(string(rune('A' + len(cl.hosts))))
-		g.replaceData(old, fresh).ended = func() { c.changes-- }
+		g.replaceData(old, fresh).ended = func() { c.pendingChanges-- }
 		if cl.chance(0.3) {
 			h.powerOff()
 		}
 	default:
 		return false
 	}
-	c.changes++
+	c.pendingChanges++
 	return true
 }
 
 // retireWitness permanently stops an arbitrator that was replaced.
-func (c *chaos) swap(old *witness) {
+func (c *chaos) retireWitness(old *witness) {
 	old.kill()
 	old.removed = true
-	c.changes--
+	c.pendingChanges--
 	for i, a := range c.cluster.arbs { // move the active arbitrator to the front
 		if !a.removed {
 			c.cluster.arbs[0], c.cluster.arbs[i] = c.cluster.arbs[i], c.cluster.arbs[0]
@@ -309,30 +309,30 @@ func creation(cl *cluster) {
 	cl.newHost("B")
 	cl.newWitness("W")
 	cl.run(100 * ms)
-	cl.found(id.Mnode, cl.hosts, cl.arbs)
+	cl.bootstrapGroup(id.Mnode, cl.hosts, cl.arbs)
 	cl.load = lightLoad()
 	cl.startLoad()
 	cl.wantService(3 * sec)
 	for n := range 3 {
-		cl.bear(id.Group(n + 2))
+		cl.createVgroup(id.Group(n + 2))
 	}
 	cl.heal()
 	cl.wantService(2 * sec)
-	cl.wantShut(6 * sec)
+	cl.wantArbitratorIdle(6 * sec)
 }
 
 // createVgroup creates a vgroup as the mnode leader does: the group is first creating, then
 // formed, and orders are repeated until they are confirmed.
-func (cl *cluster) bear(gid id.Group) {
+func (cl *cluster) createVgroup(gid id.Group) {
 	g := cl.newGroup(gid)
 	g.dropped = true // hidden from clients until it is formed
 	var voters []id.Replica
 	for _, b := range []*box{&cl.hosts[0].box, &cl.hosts[1].box, &cl.arb().box} {
-		r := g.seat(b)
+		r := g.assignReplicaID(b)
 		voters = append(voters, r)
 		g.initial = append(g.initial, g.member(r))
 	}
-	g.found(voters...)
+	g.setInitialVoters(voters...)
 	formed := false
 	confirmed := map[*host]bool{}
 	order := func(h *host, r id.Replica) {
@@ -368,10 +368,10 @@ func (cl *cluster) bear(gid id.Group) {
 		}
 		return all
 	}
-	t := cl.begin("creation of group "+itoa(uint64(gid)), g.enrolledBy(cl.groups[0], voters[2]), create, form)
+	t := cl.startTask("creation of group "+itoa(uint64(gid)), g.enrolledBy(cl.groups[0], voters[2]), create, form)
 	c := &chaos{cluster: cl, on: true}
 	for end := cl.now + 2*sec; cl.now < end; cl.run(cl.between(50*ms, 500*ms)) {
-		if h := c.host(); cl.chance(0.6) {
+		if h := c.randomHost(); cl.chance(0.6) {
 			h.powerOff()
 			c.later(cl.between(20*ms, 400*ms), h.start)
 		}

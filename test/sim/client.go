@@ -11,29 +11,29 @@ import (
 // load describes the client workload: a write at every interval, and occasionally a read. Both go
 // to every host that considers itself the leader, so a deposed leader gets requests too.
 type load struct {
-	every   time.Duration
-	batch   int     // writes per proposal
-	reads   float64 // probability that a read accompanies a write
-	astray  float64 // probability that a host gets a read whether or not it leads
-	bytes   int     // size of a write; raised to commandBytes if smaller
-	on      bool
-	value   uint64
-	ticket  uint64
-	refused int
-	issued  int
+	interval     time.Duration
+	batch        int     // writes per proposal
+	reads        float64 // probability that a read accompanies a write
+	anyHostReads float64 // probability that a host gets a read whether or not it leads
+	bytes        int     // size of a write; raised to commandBytes if smaller
+	on           bool
+	value        uint64
+	ticket       uint64
+	refused      int
+	issued       int
 }
 
 // request is an outstanding request to a host.
 type request struct {
-	host   *host
-	group  *group
-	ticket uint64
-	read   bool
-	floor  id.Index // for a read: the highest entry acknowledged before it was issued
-	term   id.Term  // for a write: the term in which it was accepted
-	index  id.Index
-	onDone func(err error)         // set for internal requests, such as membership changes
-	onRoll func(core.HealthReport) // set for a health check
+	host     *host
+	group    *group
+	ticket   uint64
+	read     bool
+	minIndex id.Index // for a read: the highest entry acknowledged before it was issued
+	term     id.Term  // for a write: the term in which it was accepted
+	index    id.Index
+	onDone   func(err error)         // set for internal requests, such as membership changes
+	onHealth func(core.HealthReport) // set for a health check
 
 	fetch    *fetch                       // set for a snapshot request
 	register uint8                        // the register that a client reads
@@ -48,26 +48,26 @@ func (cl *cluster) startLoad() {
 		return
 	}
 	cl.load.on = true
-	cl.loadLater()
+	cl.scheduleLoad()
 }
 
-func (cl *cluster) loadLater() {
+func (cl *cluster) scheduleLoad() {
 	l := &cl.load
-	cl.after(cl.between(l.every/2, l.every*3/2), func() {
+	cl.after(cl.between(l.interval/2, l.interval*3/2), func() {
 		if !l.on {
 			return
 		}
 		for _, g := range cl.groups {
 			if !g.dropped {
-				cl.work(g)
+				cl.issueRequests(g)
 			}
 		}
-		cl.loadLater()
+		cl.scheduleLoad()
 	})
 }
 
 // issueRequests issues one round of client requests to a group.
-func (cl *cluster) work(g *group) {
+func (cl *cluster) issueRequests(g *group) {
 	for _, h := range cl.hosts {
 		r := h.replicas[g.id]
 		if !h.up || r == nil {
@@ -76,7 +76,7 @@ func (cl *cluster) work(g *group) {
 		if r.leads {
 			cl.writeTo(h, g, cl.load.batch)
 		}
-		if r.leads && cl.chance(cl.load.reads) || cl.chance(cl.load.astray) {
+		if r.leads && cl.chance(cl.load.reads) || cl.chance(cl.load.anyHostReads) {
 			cl.readFrom(h, g)
 		}
 	}
@@ -95,19 +95,19 @@ func (cl *cluster) writeTo(h *host, g *group, n int) {
 		cl.load.value++
 		cl.load.issued++
 		e.Tickets = append(e.Tickets, cl.newRequest(h, g).ticket)
-		e.Data = append(e.Data, h.replicas[g.id].stamped(statementID{}, 0, cl.load.value))
+		e.Data = append(e.Data, h.replicas[g.id].encodeCommand(statementID{}, 0, cl.load.value))
 	}
 	h.post(e)
 }
 
 func (cl *cluster) readFrom(h *host, g *group) {
 	q := cl.newRequest(h, g)
-	q.read, q.floor = true, g.acked
+	q.read, q.minIndex = true, g.acked
 	h.post(core.Read{Group: g.id, Ticket: q.ticket})
 }
 
 // resolveTicket passes the request of a ticket to then. A second answer fails the run.
-func (h *host) answered(ticket uint64, then func(*request)) {
+func (h *host) resolveTicket(ticket uint64, then func(*request)) {
 	q := h.tickets[ticket]
 	if q == nil {
 		h.cluster.fail("face", "%s: second answer to ticket %d", h.name, ticket)
@@ -141,7 +141,7 @@ func (q *request) lost() {
 
 // accepted records the index and term that the leader assigned to a write.
 func (h *host) accepted(e core.Accepted) {
-	h.answered(e.Ticket, func(q *request) {
+	h.resolveTicket(e.Ticket, func(q *request) {
 		if q.onDone != nil {
 			q.onDone(nil)
 			return
@@ -157,7 +157,7 @@ func (h *host) accepted(e core.Accepted) {
 
 // recordOutcome is called when the host that accepted q applies x, which is either the entry of q
 // or another entry at the same index.
-func (g *group) outcome(r *replica, q *request, x core.Entry, before id.Index) {
+func (g *group) recordOutcome(r *replica, q *request, x core.Entry, before id.Index) {
 	if x.Term != q.term {
 		q.lost()
 		return
@@ -173,12 +173,12 @@ func (g *group) outcome(r *replica, q *request, x core.Entry, before id.Index) {
 // readReady checks I8: a read sees every entry that was acknowledged before it was issued.
 func (h *host) readReady(q *request, e core.ReadReady) {
 	q.group.reads++
-	if e.Index < q.floor {
+	if e.Index < q.minIndex {
 		h.cluster.fail("I8", "%s: a read of group %d may be served at %d, entry %d was acknowledged before it was asked",
-			h.name, e.Group, e.Index, q.floor)
+			h.name, e.Group, e.Index, q.minIndex)
 	}
 	if r := h.replicas[e.Group]; r != nil && q.answer != nil {
-		r.readings = append(r.readings, reading{e.Index, q})
+		r.pendingReads = append(r.pendingReads, pendingRead{e.Index, q})
 		r.serveReads()
 	}
 }

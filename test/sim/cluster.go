@@ -23,21 +23,21 @@ type cluster struct {
 	rng  *randv2.Rand
 	conf core.Config
 
-	net    *network
-	hosts  []*host
-	arbs   []*witness
-	groups []*group
-	load   load
-	wire   bool            // frames are encoded and decoded
-	skewed bool            // wall clocks differ and jump
-	gaps   []time.Duration // the gaps that wantGap has checked
-	away   time.Duration   // extra round-trip time to the arbitrator
+	net        *network
+	hosts      []*host
+	arbs       []*witness
+	groups     []*group
+	load       load
+	wire       bool            // frames are encoded and decoded
+	skewed     bool            // wall clocks differ and jump
+	gaps       []time.Duration // the gaps that wantGap has checked
+	witnessRTT time.Duration   // extra round-trip time to the arbitrator
 
-	holdLeap   id.Index // see pinnedAfter; zero disables retention pins
-	holdBudget uint64   // zero means unlimited
+	pinStep        id.Index // see pinnedAfter; zero disables retention pins
+	pinBudgetBytes uint64   // zero means unlimited
 
-	copiesOffered, copiesBegun, copiesInstalled int           // transfers between hosts
-	pieceTakes                                  time.Duration // longest delay per snapshot chunk
+	snapshotsOffered, snapshotsStarted, snapshotsInstalled int           // transfers between hosts
+	maxChunkDelay                                          time.Duration // longest delay per snapshot chunk
 
 	hash        uint64    // hash of all events, in order
 	trace       io.Writer // nil disables tracing
@@ -53,7 +53,7 @@ type violation struct {
 func newCluster(seed uint64, trace io.Writer) *cluster {
 	cl := &cluster{
 		seed: seed, rng: randv2.New(randv2.NewPCG(seed, 0x9E3779B97F4A7C15)),
-		conf: core.DefaultConfig(), pieceTakes: 15 * time.Millisecond,
+		conf: core.DefaultConfig(), maxChunkDelay: 15 * time.Millisecond,
 		hash: 14695981039346656037, trace: trace,
 	}
 	cl.net = newNetwork(cl)
@@ -61,8 +61,8 @@ func newCluster(seed uint64, trace io.Writer) *cluster {
 	cl.skewed = cl.chance(0.5)
 	if cl.chance(0.4) {
 		cl.conf.KeepForReplicaBytes = 64 << cl.pick(7) // makes snapshots frequent
-		// With a ReturnWithin of zero, one snapshot may directly follow another.
-		cl.conf.ReturnWithin = time.Duration(seed%2) * 500 * time.Millisecond
+		// With a CatchUpTimeout of zero, one snapshot may directly follow another.
+		cl.conf.CatchUpTimeout = time.Duration(seed%2) * 500 * time.Millisecond
 	}
 	return cl
 }
@@ -90,7 +90,7 @@ func (cl *cluster) between(lo, hi time.Duration) time.Duration {
 func (cl *cluster) pick(n int) int { return cl.rng.IntN(n) }
 
 // newDirectoryID returns the identity of a new data directory.
-func (cl *cluster) directory(name string) id.UUID {
+func (cl *cluster) newDirectoryID(name string) id.UUID {
 	cl.directories++
 	var u id.UUID
 	u[0], u[1], u[15] = byte(cl.rng.Uint32()), name[0], byte(cl.directories)
@@ -107,7 +107,7 @@ func (cl *cluster) run(d time.Duration) {
 		if !ok {
 			return
 		}
-		if !m.void() {
+		if !m.cancelled() {
 			m.do()
 		}
 	}
@@ -125,7 +125,7 @@ func (cl *cluster) until(d time.Duration, ok func() bool) bool {
 }
 
 // untilPrecise is like until, but polls every 10 us.
-func (cl *cluster) closely(d time.Duration, ok func() bool) bool {
+func (cl *cluster) untilPrecise(d time.Duration, ok func() bool) bool {
 	for end := cl.now + d; cl.now < end; cl.run(10 * time.Microsecond) {
 		if ok() {
 			return true
@@ -137,7 +137,7 @@ func (cl *cluster) closely(d time.Duration, ok func() bool) bool {
 // ---- tracing and failures ----
 
 // addToHash mixes xs and the current time into the run's hash, which is equal for equal seeds.
-func (cl *cluster) fold(xs ...uint64) {
+func (cl *cluster) addToHash(xs ...uint64) {
 	h := cl.hash
 	for _, x := range xs {
 		h = (h ^ x) * 1099511628211
@@ -162,30 +162,30 @@ func (cl *cluster) fail(rule, format string, args ...any) {
 // box is the part that a host and an arbitrator have in common: an address, a data directory,
 // and a process that can run, freeze and die.
 type box struct {
-	cluster *cluster
-	name    string
-	at      int     // position in network.boxes
-	number  id.Host // zero for an arbitrator
-	uuid    id.UUID
-	former  []id.UUID // wiped directories; frames for them still reach this box
-	witness bool
-	up      bool
-	paused  bool
-	life    uint64 // incremented at each start and death, which cancels older timers
-	dialing map[int]bool
-	linked  func(to *box, state peer.LinkState)
+	cluster     *cluster
+	name        string
+	index       int     // position in network.boxes
+	number      id.Host // zero for an arbitrator
+	uuid        id.UUID
+	formerUUIDs []id.UUID // wiped directories; frames for them still reach this box
+	witness     bool
+	up          bool
+	paused      bool
+	incarnation uint64 // incremented at each start and death, which cancels older timers
+	dialing     map[int]bool
+	onLink      func(to *box, state peer.LinkState)
 
 	// Handshake admission (R42).
-	lineage   func() peer.Lineage
-	verifies  func(other *box, l peer.Lineage) error
-	refusedBy func(other *box, why error)
-	heardOf   func(from peer.Remote, sequence uint64)
-	told      uint64 // the last log sequence announced to peers
-	copied    bool   // the directory was restored from a backup, or a clone of it is running
+	lineage      func() peer.Lineage
+	verifyPeer   func(other *box, l peer.Lineage) error
+	onRefused    func(other *box, why error)
+	onSequence   func(from peer.Remote, sequence uint64)
+	announcedSeq uint64 // the last log sequence announced to peers
+	copied       bool   // the directory was restored from a backup, or a clone of it is running
 }
 
 func (cl *cluster) box(name string, isWitness bool) box {
-	b := box{cluster: cl, name: name, witness: isWitness, uuid: cl.directory(name), dialing: map[int]bool{}}
+	b := box{cluster: cl, name: name, witness: isWitness, uuid: cl.newDirectoryID(name), dialing: map[int]bool{}}
 	if !isWitness {
 		b.number = id.Host(len(cl.hosts) + 1)
 	}
@@ -194,7 +194,7 @@ func (cl *cluster) box(name string, isWitness bool) box {
 
 // later calls do after d, unless the process has died by then.
 func (b *box) later(d time.Duration, do func()) {
-	b.cluster.put(d, moment{do: do, of: b, life: b.life})
+	b.cluster.schedule(d, timer{do: do, owner: b, incarnation: b.incarnation})
 }
 
 // dialAll connects a box that has just started to all others.

@@ -14,55 +14,55 @@ import (
 
 // lastSeenInterval is how often a host announces its log sequence and saves the sequences that
 // it has received, as node/host does.
-const keepSeenEvery = 5 * time.Second
+const lastSeenInterval = 5 * time.Second
 
 // directory is the content of a data directory apart from the log (R42): its lineage, and the
 // last seen state of other directories. Both files are replaced atomically, so a crash leaves
 // either the old or the new version.
 type directory struct {
-	starts  peer.Lineage
-	kept    map[id.UUID]peer.LastSeen
-	oldCopy bool // a peer has refused the directory as stale
+	lineage   peer.Lineage
+	savedSeen map[id.UUID]peer.LastSeen
+	stale     bool // a peer has refused the directory as stale
 }
 
 func (d *directory) clone() directory {
-	return directory{d.starts, maps.Clone(d.kept), d.oldCopy}
+	return directory{d.lineage, maps.Clone(d.savedSeen), d.stale}
 }
 
 // recordStart adds this start to the lineage. It runs before any message is sent.
-func (h *host) begin() {
+func (h *host) recordStart() {
 	found := h.store.log.StartSequence()
-	if found < h.dir.starts.Sequence {
-		h.cluster.fail("R42", "%s: the log ends at batch %d, start %d had found %d", h.name, found, h.dir.starts.Boot, h.dir.starts.Sequence)
+	if found < h.dir.lineage.Sequence {
+		h.cluster.fail("R42", "%s: the log ends at batch %d, start %d had found %d", h.name, found, h.dir.lineage.Boot, h.dir.lineage.Sequence)
 	}
-	h.dir.starts = h.dir.starts.Next(h.cluster.rng.Uint64(), found)
-	h.seen, h.told = maps.Clone(h.dir.kept), 0
-	h.later(keepSeenEvery, h.tellSequence)
+	h.dir.lineage = h.dir.lineage.Next(h.cluster.rng.Uint64(), found)
+	h.seen, h.announcedSeq = maps.Clone(h.dir.savedSeen), 0
+	h.later(lastSeenInterval, h.announcePeriodically)
 }
 
 // announcePeriodically announces the log sequence to all peers and saves the sequences received
 // from them, once per lastSeenInterval.
-func (h *host) tellSequence() {
-	h.later(keepSeenEvery, h.tellSequence)
+func (h *host) announcePeriodically() {
+	h.later(lastSeenInterval, h.announcePeriodically)
 	if h.paused {
 		return
 	}
-	h.tellNow()
-	h.keepSeen()
+	h.announceSequence()
+	h.saveLastSeen()
 }
 
-func (h *host) tellNow() {
-	if now := h.store.log.Changed(); now > h.told {
-		h.told = now
+func (h *host) announceSequence() {
+	if now := h.store.log.Changed(); now > h.announcedSeq {
+		h.announcedSeq = now
 		for _, o := range h.cluster.net.boxes {
-			h.cluster.net.tell(&h.box, o, h.told)
+			h.cluster.net.sendSequence(&h.box, o, h.announcedSeq)
 		}
 	}
 }
 
 // saveLastSeen saves h.seen after a short delay. A crash before that leaves the old file.
-func (h *host) keepSeen() {
-	h.later(h.cluster.between(100*time.Microsecond, 3*time.Millisecond), func() { h.dir.kept = maps.Clone(h.seen) })
+func (h *host) saveLastSeen() {
+	h.later(h.cluster.between(100*time.Microsecond, 3*time.Millisecond), func() { h.dir.savedSeen = maps.Clone(h.seen) })
 }
 
 // verify completes a handshake. It returns an error unless the lineage of other continues the one
@@ -74,13 +74,13 @@ func (h *host) verify(other *box, l peer.Lineage) error {
 		h.seen[other.uuid] = now
 	}
 	if now.Start != was.Start {
-		h.keepSeen()
+		h.saveLastSeen()
 	}
 	return err
 }
 
 // recordGeneration records the arbitrator's generation, which its answers carry (R30).
-func (h *host) heardAnswers(from *box, messages []peer.Message) {
+func (h *host) recordGeneration(from *box, messages []peer.Message) {
 	if !from.witness || h.paused {
 		return
 	}
@@ -90,13 +90,13 @@ func (h *host) heardAnswers(from *box, messages []peer.Message) {
 			generation = max(generation, a.Generation)
 		}
 	}
-	h.heardSequence(from.remote(), generation)
+	h.recordSequence(from.remote(), generation)
 }
 
 // recordSequence records the log sequence of another directory.
-func (h *host) heardSequence(from peer.Remote, sequence uint64) {
+func (h *host) recordSequence(from peer.Remote, sequence uint64) {
 	x := h.seen[from.UUID]
-	if x.Heard(from.Start, sequence) {
+	if x.ObserveSequence(from.Start, sequence) {
 		h.seen[from.UUID] = x
 	}
 }
@@ -107,19 +107,19 @@ func (h *host) refused(by *box, why error) {
 		h.cluster.fail("R42", "%s refuses %s, which was neither restored nor cloned: %v", by.name, h.name, why)
 	}
 	h.cluster.tracef("%s is refused by %s: %v", h.name, by.name, why)
-	h.dir.oldCopy = true
-	h.end(true, func() { h.cluster.net.closed(&h.box) })
+	h.dir.stale = true
+	h.end(true, func() { h.cluster.net.notifyClose(&h.box) })
 }
 
 // ---- arbitrators, which keep this state in the real store ----
 
 // generationInterval is how often an arbitrator announces its store's generation to the hosts, as
 // package arbitrator does.
-const generationEvery = 15 * time.Second
+const generationInterval = 15 * time.Second
 
 // recordSender records the sender of a frame. It adopts an unknown cluster if the frame enrolls a
 // replica.
-func (a *witness) meet(e arbitrator.Received) {
+func (a *witness) recordSender(e arbitrator.Received) {
 	from := a.cluster.net.locate(&a.box, e.From)
 	if _, known := a.store.VotesKeys(clusterID); !known {
 		enrols := slices.ContainsFunc(e.Messages, func(m peer.Message) bool {
@@ -128,13 +128,13 @@ func (a *witness) meet(e arbitrator.Received) {
 		if !enrols {
 			return
 		}
-		op, ok := a.store.Adopt(clusterID, peer.VotesKeys{})
+		op, ok := a.store.RegisterCluster(clusterID, peer.VotesKeys{})
 		if !ok {
 			a.cluster.fail("face", "%s has no capacity for its first cluster", a.name)
 		}
 		a.append([]wal.Op{op})
 	}
-	if op, news := a.store.Note(from.remote()); news && a.up {
+	if op, changed := a.store.NoteHost(from.remote()); changed && a.up {
 		a.append([]wal.Op{op})
 	}
 }
@@ -144,7 +144,9 @@ func (a *witness) verify(other *box, l peer.Lineage) error {
 	return err
 }
 
-func (a *witness) heardSequence(from peer.Remote, sequence uint64) { a.store.Heard(from, sequence) }
+func (a *witness) recordSequence(from peer.Remote, sequence uint64) {
+	a.store.NoteSequence(from, sequence)
+}
 
 // refused handles a host's refusal of the arbitrator's directory as stale: the machine taints its
 // records (R30).
@@ -156,19 +158,19 @@ func (a *witness) refused(by *box, why error) {
 	a.post(arbitrator.RolledBack{Cluster: clusterID})
 }
 
-func (a *witness) keepSeen() {
-	a.later(keepSeenEvery, a.keepSeen)
+func (a *witness) saveLastSeen() {
+	a.later(lastSeenInterval, a.saveLastSeen)
 	if ops := a.store.UnsavedHosts(); !a.paused && len(ops) > 0 {
 		a.append(ops)
 	}
 }
 
-func (a *witness) tellGeneration() {
-	a.later(generationEvery, a.tellGeneration)
-	if g := a.machine.Generation(); !a.paused && g > a.told {
-		a.told = g
+func (a *witness) announceGeneration() {
+	a.later(generationInterval, a.announceGeneration)
+	if g := a.machine.Generation(); !a.paused && g > a.announcedSeq {
+		a.announcedSeq = g
 		for _, o := range a.cluster.net.boxes {
-			a.cluster.net.tell(&a.box, o, g)
+			a.cluster.net.sendSequence(&a.box, o, g)
 		}
 	}
 }
@@ -189,7 +191,7 @@ type checkpointed struct {
 }
 
 // cloneDisk copies a disk as processes currently see it.
-func copyOfDisk(d *waltest.Disk, cl *cluster) *waltest.Disk {
+func cloneDisk(d *waltest.Disk, cl *cluster) *waltest.Disk {
 	c := d.Clone(cl.rng.Uint64())
 	c.Kill() // the process that wrote the original does not have the clone open
 	return c
@@ -197,7 +199,7 @@ func copyOfDisk(d *waltest.Disk, cl *cluster) *waltest.Disk {
 
 // backup copies the directory in its current state, even if the host is running.
 func (h *host) backup() *backup {
-	b := &backup{copyOfDisk(h.store.disk, h.cluster), h.dir.clone(), map[id.Group]checkpointed{}, h.cluster.now}
+	b := &backup{cloneDisk(h.store.disk, h.cluster), h.dir.clone(), map[id.Group]checkpointed{}, h.cluster.now}
 	for g, r := range h.replicas {
 		b.states[g] = checkpointed{r.durable, r.durableState.clone()}
 	}
@@ -210,11 +212,11 @@ func (h *host) restore(b *backup) {
 	h.cluster.tracef("%s is restored from a backup that is %v old", h.name, h.cluster.now-b.taken)
 	h.mayFail, h.copied = true, true
 	h.dir = b.dir.clone()
-	h.store.replace(copyOfDisk(b.disk, h.cluster))
+	h.store.replace(cloneDisk(b.disk, h.cluster))
 	for g, r := range h.replicas {
 		if c, ok := b.states[g]; ok && h.store.durable[g] != nil {
 			r.durable, r.durableState, r.recent = c.index, c.state.clone(), nil
-			clear(r.copies)
+			clear(r.snapshots)
 		} else {
 			delete(h.replicas, g)
 		}
@@ -222,11 +224,11 @@ func (h *host) restore(b *backup) {
 }
 
 // startClone starts a second host from a backup of h, at another address.
-func (h *host) twin(b *backup) *host {
-	t := h.cluster.vacant(h.name + "'")
+func (h *host) startClone(b *backup) *host {
+	t := h.cluster.newStoppedHost(h.name + "'")
 	t.uuid, t.number = h.uuid, h.number
 	for g, r := range h.replicas {
-		t.replicas[g] = &replica{group: r.group, host: t, id: r.id, copies: map[id.Index]finished{}, read: map[id.UUID]*captured{}}
+		t.replicas[g] = &replica{group: r.group, host: t, id: r.id, snapshots: map[id.Index]storedSnapshot{}, captures: map[id.UUID]*snapshotSource{}}
 	}
 	t.restore(b)
 	t.start()
@@ -243,13 +245,13 @@ type witnessBackup struct {
 
 // backup copies the directory in its current state, even if the arbitrator is running.
 func (a *witness) backup() *witnessBackup {
-	return &witnessBackup{copyOfDisk(a.disk, a.cluster), maps.Clone(a.durable), slices.Clone(a.unsynced), a.cluster.now}
+	return &witnessBackup{cloneDisk(a.disk, a.cluster), maps.Clone(a.durable), slices.Clone(a.unsynced), a.cluster.now}
 }
 
 // restore replaces the directory of a dead arbitrator with a backup.
 func (a *witness) restore(b *witnessBackup) {
 	a.cluster.tracef("%s is restored from a backup that is %v old", a.name, a.cluster.now-b.taken)
 	a.copied = true
-	a.before[a.uuid] = a.durable
-	a.disk, a.durable, a.unsynced = copyOfDisk(b.disk, a.cluster), maps.Clone(b.durable), slices.Clone(b.unsynced)
+	a.formerRecords[a.uuid] = a.durable
+	a.disk, a.durable, a.unsynced = cloneDisk(b.disk, a.cluster), maps.Clone(b.durable), slices.Clone(b.unsynced)
 }

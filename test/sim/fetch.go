@@ -14,66 +14,66 @@ import (
 // reads it chunk by chunk, and makes it durable before it notifies its machine.
 
 const (
-	pieceWait = 500 * time.Millisecond // longest wait for one chunk
-	openFor   = 2 * time.Second        // how long a capture stays open after its last read
+	chunkTimeout       = 500 * time.Millisecond // longest wait for one chunk
+	captureIdleTimeout = 2 * time.Second        // how long a capture stays open after its last read
 )
 
 // snapshotSource is a snapshot that a host has opened for another host to read.
-type captured struct {
-	replica *replica
-	life    uint64
-	by      id.UUID
-	image   core.SnapshotMeta
-	state   state
-	readAt  time.Duration
-	closed  bool
+type snapshotSource struct {
+	replica     *replica
+	incarnation uint64
+	by          id.UUID
+	image       core.SnapshotMeta
+	state       state
+	readAt      time.Duration
+	closed      bool
 }
 
 // storedSnapshot is a received snapshot that is complete and durable.
-type finished struct {
+type storedSnapshot struct {
 	image core.SnapshotMeta
 	state state
 }
 
 // fetch is a snapshot transfer in progress.
 type fetch struct {
-	to     *replica
-	life   uint64
-	order  core.Fetch
-	from   *host
-	pieces int
-	heard  time.Duration
-	source *captured
-	ended  bool
+	to          *replica
+	incarnation uint64
+	order       core.Fetch
+	from        *host
+	chunksLeft  int
+	lastReply   time.Duration
+	source      *snapshotSource
+	ended       bool
 }
 
 var (
-	errBroken    = errors.New("connection lost")
-	errOvertaken = errors.New("the log has advanced past the snapshot")
+	errConnLost         = errors.New("connection lost")
+	errSnapshotObsolete = errors.New("the log has advanced past the snapshot")
 )
 
 // fetch starts a snapshot transfer.
 func (h *host) fetch(e core.Fetch) {
-	f := &fetch{to: h.replicas[e.Group], life: h.life, order: e, pieces: 1 + h.cluster.pick(12), heard: h.cluster.now}
+	f := &fetch{to: h.replicas[e.Group], incarnation: h.incarnation, order: e, chunksLeft: 1 + h.cluster.pick(12), lastReply: h.cluster.now}
 	if b := h.cluster.net.locate(&h.box, e.From); b != nil {
 		f.from = h.cluster.hostAt(b)
 	}
 	if f.from == nil || f.to == nil {
 		h.cluster.fail("face", "%s: fetch of group %d from unknown directory %s", h.name, e.Group, e.From)
 	}
-	if was := f.to.fetching; was != nil && was.life == h.life && !was.ended {
+	if was := f.to.fetching; was != nil && was.incarnation == h.incarnation && !was.ended {
 		h.cluster.fail("R3", "%s: two concurrent snapshot fetches for group %d", h.name, e.Group)
 	}
 	f.to.fetching = f
-	for _, c := range f.to.copies {
-		if c.image.Index > e.Above && c.image.Index >= e.Begins {
+	for _, c := range f.to.snapshots {
+		if c.image.Index > e.Above && c.image.Index >= e.LogStart {
 			f.end(c.image, nil)
 			return
 		}
 	}
-	h.cluster.copiesBegun++
+	h.cluster.snapshotsStarted++
 	f.watch()
-	f.call(func() { f.from.askCopy(f) })
+	f.call(func() { f.from.requestSnapshot(f) })
 }
 
 // call sends a request to the source host.
@@ -86,8 +86,8 @@ func (f *fetch) call(do func()) {
 func (f *fetch) reply(do func()) {
 	h := f.to.host
 	h.cluster.net.send(&f.from.box, &h.box, peer.Bulk, func() {
-		if h.life == f.life && !f.ended && !h.paused {
-			f.heard = h.cluster.now
+		if h.incarnation == f.incarnation && !f.ended && !h.paused {
+			f.lastReply = h.cluster.now
 			do()
 		}
 	})
@@ -99,8 +99,8 @@ func (f *fetch) watch() {
 	h.later(20*time.Millisecond, func() {
 		switch {
 		case f.ended:
-		case h.cluster.now-f.heard > pieceWait && !h.paused:
-			f.end(core.SnapshotMeta{}, errBroken)
+		case h.cluster.now-f.lastReply > chunkTimeout && !h.paused:
+			f.end(core.SnapshotMeta{}, errConnLost)
 		default:
 			f.watch()
 		}
@@ -113,11 +113,11 @@ func (f *fetch) end(image core.SnapshotMeta, err error) {
 		return
 	}
 	f.ended = true
-	f.to.host.post(core.Fetched{Group: f.order.Group, Attempt: f.order.Attempt, Image: image, Err: err})
+	f.to.host.post(core.Fetched{Group: f.order.Group, Attempt: f.order.Attempt, Meta: image, Err: err})
 }
 
 // requestSnapshot passes the request to the machine of the source host.
-func (h *host) askCopy(f *fetch) {
+func (h *host) requestSnapshot(f *fetch) {
 	r := h.replicas[f.order.Group]
 	if h.paused || r == nil {
 		return
@@ -134,23 +134,23 @@ func (h *host) askCopy(f *fetch) {
 
 // capture opens a snapshot for the requesting host. It runs in order on the apply worker.
 func (r *replica) capture(e core.Capture) {
-	r.host.answered(e.Ticket, func(q *request) {
-		if r.applied < e.Image.Index {
-			r.host.cluster.fail("face", "%s: snapshot of group %d for entry %d is captured at %d", r.host.name, r.group.id, e.Image.Index, r.applied)
+	r.host.resolveTicket(e.Ticket, func(q *request) {
+		if r.applied < e.Meta.Index {
+			r.host.cluster.fail("face", "%s: snapshot of group %d for entry %d is captured at %d", r.host.name, r.group.id, e.Meta.Index, r.applied)
 		}
-		if !r.settled() {
-			r.host.cluster.fail("R3", "%s: snapshot of group %d is requested at %d, before replay has reached %d, the last entry in the state at startup", r.host.name, r.group.id, r.replayed, r.holds)
+		if !r.replayComplete() {
+			r.host.cluster.fail("R3", "%s: snapshot of group %d is requested at %d, before replay has reached %d, the last entry in the state at startup", r.host.name, r.group.id, r.replayed, r.openedAt)
 		}
-		if r.state.newest > e.Image.Index {
-			r.host.cluster.fail("R3", "%s: snapshot of group %d is labelled with entry %d but contains entry %d", r.host.name, r.group.id, e.Image.Index, r.state.newest)
+		if r.state.newest > e.Meta.Index {
+			r.host.cluster.fail("R3", "%s: snapshot of group %d is labelled with entry %d but contains entry %d", r.host.name, r.group.id, e.Meta.Index, r.state.newest)
 		}
-		c := &captured{replica: r, life: r.host.life, by: e.For, image: e.Image, state: r.state.clone(), readAt: r.host.cluster.now}
+		c := &snapshotSource{replica: r, incarnation: r.host.incarnation, by: e.For, image: e.Meta, state: r.state.clone(), readAt: r.host.cluster.now}
 		c.closeLater()
-		r.read[e.For] = c
+		r.captures[e.For] = c
 		f := q.fetch
 		f.reply(func() {
 			if !f.to.receive(c.image.Index) {
-				f.end(core.SnapshotMeta{}, errOvertaken)
+				f.end(core.SnapshotMeta{}, errSnapshotObsolete)
 				return
 			}
 			f.source = c
@@ -161,10 +161,10 @@ func (r *replica) capture(e core.Capture) {
 }
 
 // closeLater closes the capture once it is idle, which releases the log after it.
-func (c *captured) closeLater() {
+func (c *snapshotSource) closeLater() {
 	h := c.replica.host
-	h.later(openFor/4, func() {
-		if h.cluster.now-c.readAt < openFor {
+	h.later(captureIdleTimeout/4, func() {
+		if h.cluster.now-c.readAt < captureIdleTimeout {
 			c.closeLater()
 			return
 		}
@@ -176,26 +176,26 @@ func (c *captured) closeLater() {
 // next requests the next chunk, or finishes the transfer.
 func (f *fetch) next() {
 	h := f.to.host
-	if f.pieces == 0 {
+	if f.chunksLeft == 0 {
 		f.finish()
 		return
 	}
-	h.later(h.cluster.between(h.cluster.pieceTakes/15, h.cluster.pieceTakes), func() {
+	h.later(h.cluster.between(h.cluster.maxChunkDelay/15, h.cluster.maxChunkDelay), func() {
 		if f.ended {
 			return
 		}
 		f.call(func() {
 			c := f.source
-			if f.from.paused || f.from.life != c.life {
+			if f.from.paused || f.from.incarnation != c.incarnation {
 				return
 			}
 			if c.closed {
-				f.reply(func() { f.end(core.SnapshotMeta{}, errBroken) })
+				f.reply(func() { f.end(core.SnapshotMeta{}, errConnLost) })
 				return
 			}
 			c.readAt = h.cluster.now
 			f.reply(func() {
-				f.pieces--
+				f.chunksLeft--
 				f.next()
 			})
 		})
@@ -214,12 +214,12 @@ func (f *fetch) finish() {
 			return
 		}
 		image, state := f.source.image, f.source.state.clone()
-		if image.Index <= f.to.overtaken {
-			f.end(core.SnapshotMeta{}, errOvertaken)
+		if image.Index <= f.to.obsoleteUpTo {
+			f.end(core.SnapshotMeta{}, errSnapshotObsolete)
 			return
 		}
 		state.newest = image.Index // entries without data may stand before it
-		f.to.copies[image.Index] = finished{image, state}
+		f.to.snapshots[image.Index] = storedSnapshot{image, state}
 		f.end(image, nil)
 	})
 }
@@ -227,31 +227,31 @@ func (f *fetch) finish() {
 // receive prepares for a snapshot at index i, and returns false if that is already obsolete. It
 // discards any stored snapshot: that one went unused, and the log will never refer to it.
 func (r *replica) receive(i id.Index) bool {
-	if i <= r.overtaken {
+	if i <= r.obsoleteUpTo {
 		return false
 	}
-	clear(r.copies)
+	clear(r.snapshots)
 	return true
 }
 
 // discardSnapshots removes the snapshots that a checkpoint at entry i makes obsolete.
-func (r *replica) overtake(i id.Index) {
-	r.overtaken = max(r.overtaken, i)
-	maps.DeleteFunc(r.copies, func(at id.Index, _ finished) bool { return at <= i })
+func (r *replica) discardSnapshots(i id.Index) {
+	r.obsoleteUpTo = max(r.obsoleteUpTo, i)
+	maps.DeleteFunc(r.snapshots, func(at id.Index, _ storedSnapshot) bool { return at <= i })
 }
 
 // install replaces the state with a stored snapshot.
 func (r *replica) install(e core.Install) {
-	copied, ok := r.copies[e.Index]
+	snapshot, ok := r.snapshots[e.Index]
 	if !ok {
 		r.host.cluster.fail("R3", "%s installs a snapshot of group %d at entry %d that it does not have", r.host.name, r.group.id, e.Index)
 	}
 	r.applied = e.Index
-	r.durable, r.durableState, r.recent = e.Index, copied.state.clone(), nil
+	r.durable, r.durableState, r.recent = e.Index, snapshot.state.clone(), nil
 	r.load()
 	r.opened()
-	r.overtake(e.Index)
-	r.host.cluster.copiesInstalled++
+	r.discardSnapshots(e.Index)
+	r.host.cluster.snapshotsInstalled++
 	for i, q := range r.pending {
 		if i <= e.Index { // this replica cannot know the outcome
 			delete(r.pending, i)
@@ -262,10 +262,10 @@ func (r *replica) install(e core.Install) {
 
 // selectState runs when a state machine is opened. The log's checkpoint determines whether a
 // stored snapshot replaces the state.
-func (r *replica) choose(checkpoint id.Index) {
-	if copied, ok := r.copies[checkpoint]; ok {
-		r.durable, r.durableState, r.recent = checkpoint, copied.state.clone(), nil
+func (r *replica) selectState(checkpoint id.Index) {
+	if snapshot, ok := r.snapshots[checkpoint]; ok {
+		r.durable, r.durableState, r.recent = checkpoint, snapshot.state.clone(), nil
 	}
-	r.overtaken = 0
-	r.overtake(checkpoint)
+	r.obsoleteUpTo = 0
+	r.discardSnapshots(checkpoint)
 }

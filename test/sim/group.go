@@ -18,38 +18,38 @@ type group struct {
 	cluster *cluster
 	id      id.Group
 
-	seats map[id.Replica]seat // the directory of each replica ID; never changes
-	next  id.Replica          // the next ID to assign (R38)
+	assignments map[id.Replica]assignment // the directory of each replica ID; never changes
+	next        id.Replica                // the next ID to assign (R38)
 
 	log     []committed // log[i] is entry i+2: entry 1 is the initial record
 	configs []*config
 
-	leaders  map[id.Term]id.Replica
-	lives    map[id.Term]uint64 // of each term's leader, which could forget the term and lead it again with another log
-	newest   id.Term            // highest term in leaders
-	votes    map[ballot]id.Replica
-	acked    id.Index // highest acknowledged entry
-	ackedAt  time.Duration
-	acks     int
-	reads    int
-	changes  int           // counted as the terms in which a leader served
-	served_  id.Term       // newest term in which a leader served
-	gapSince time.Duration // gaps are measured from here
-	gap      time.Duration // longest time without an acknowledgement
-	dropped  bool
+	leaders       map[id.Term]id.Replica
+	incarnations  map[id.Term]uint64 // of each term's leader, which could forget the term and lead it again with another log
+	newestTerm    id.Term            // highest term in leaders
+	votes         map[ballot]id.Replica
+	acked         id.Index // highest acknowledged entry
+	ackedAt       time.Duration
+	acks          int
+	reads         int
+	leaderChanges int           // counted as the terms in which a leader served
+	servingTerm   id.Term       // newest term in which a leader served
+	gapSince      time.Duration // gaps are measured from here
+	gap           time.Duration // longest time without an acknowledgement
+	dropped       bool
 
-	initial       []core.Member   // members of the initial record
-	enrolling     int             // unanswered enrollments
-	askAgain      time.Duration   // no membership change is requested before this time
-	planned       int             // voter changes that a task has planned but not finished
-	changedBefore int             // leaderChanges at the last markFault
-	openings      map[id.Term]int // how often the idle arbitrator was engaged in each term
-	history       []*operation    // client operations
-	stamp         hlc.Timestamp   // of the newest entry
+	initial              []core.Member   // members of the initial record
+	enrolling            int             // unanswered enrollments
+	nextChangeAt         time.Duration   // no membership change is requested before this time
+	planned              int             // voter changes that a task has planned but not finished
+	leaderChangesAtFault int             // leaderChanges at the last markFault
+	engagements          map[id.Term]int // how often the idle arbitrator was engaged in each term
+	history              []*operation    // client operations
+	timestamp            hlc.Timestamp   // of the newest entry
 }
 
 // assignment binds a replica ID to a directory (R29, R38).
-type seat struct {
+type assignment struct {
 	box     *box
 	uuid    id.UUID
 	witness bool
@@ -71,8 +71,8 @@ type ballot struct {
 
 func (cl *cluster) newGroup(g id.Group) *group {
 	x := &group{
-		cluster: cl, id: g, seats: map[id.Replica]seat{}, next: 1,
-		leaders: map[id.Term]id.Replica{}, lives: map[id.Term]uint64{}, votes: map[ballot]id.Replica{}, openings: map[id.Term]int{},
+		cluster: cl, id: g, assignments: map[id.Replica]assignment{}, next: 1,
+		leaders: map[id.Term]id.Replica{}, incarnations: map[id.Term]uint64{}, votes: map[ballot]id.Replica{}, engagements: map[id.Term]int{},
 	}
 	cl.groups = append(cl.groups, x)
 	return x
@@ -88,15 +88,15 @@ func (cl *cluster) group(g id.Group) *group {
 }
 
 // assignReplicaID assigns the next replica ID to the directory of b.
-func (g *group) seat(b *box) id.Replica {
+func (g *group) assignReplicaID(b *box) id.Replica {
 	r := g.next
 	g.next++
-	g.seats[r] = seat{box: b, uuid: b.uuid, witness: b.witness}
+	g.assignments[r] = assignment{box: b, uuid: b.uuid, witness: b.witness}
 	return r
 }
 
 // setInitialVoters records the initial configuration.
-func (g *group) found(voters ...id.Replica) {
+func (g *group) setInitialVoters(voters ...id.Replica) {
 	slices.Sort(voters)
 	g.configs = []*config{{at: 1, in: voters}}
 }
@@ -108,7 +108,7 @@ func (g *group) at(i id.Index) *committed { return &g.log[i-2] }
 // host returns the data host of a replica, or nil for a witness or a directory that no longer
 // exists.
 func (g *group) host(r id.Replica) *host {
-	s, ok := g.seats[r]
+	s, ok := g.assignments[r]
 	if !ok || s.witness {
 		return nil
 	}
@@ -123,7 +123,7 @@ func (g *group) host(r id.Replica) *host {
 
 // arb returns the arbitrator of a replica, or nil if its directory no longer exists.
 func (g *group) arb(r id.Replica) *witness {
-	s, ok := g.seats[r]
+	s, ok := g.assignments[r]
 	if !ok || !s.witness {
 		return nil
 	}
@@ -155,13 +155,13 @@ func (g *group) checkApply(r *replica, e core.Apply) {
 	if s == nil || e.Index > s.last().Index {
 		cl.fail("I2", "%s applies up to %d, beyond its log", r.host.name, e.Index)
 	}
-	from := r.handed
-	if r.first {
+	from := r.dispatched
+	if r.noApplyYet {
 		if s.checkpoint > r.durable {
 			cl.fail("I2", "%s: group %d replays after %d, its state machine is durable to %d", r.host.name, g.id, s.checkpoint, r.durable)
 		}
 		from = max(s.checkpoint, s.start.Index)
-		r.first = false
+		r.noApplyYet = false
 	}
 	given := e.Entries
 	for i := from + 1; i <= e.Index; i++ {
@@ -169,32 +169,32 @@ func (g *group) checkApply(r *replica, e core.Apply) {
 		if !ok {
 			cl.fail("I2", "%s: group %d applies entry %d, which its log has compacted", r.host.name, g.id, i)
 		}
-		news := i > g.end()
-		g.learn(r, i, x, s.hard.Term)
+		isNew := i > g.end()
+		g.recordEntry(r, i, x, s.hard.Term)
 		if raftpb.EntryType(x.kind) != raftpb.EntryNormal || x.size == 0 {
 			continue
 		}
 		if len(given) == 0 || given[0].Index != i || given[0].Term != x.term || sum(given[0].Data) != x.sum {
-			cl.fail("I2", "%s: group %d applies %s where its log holds entry %d of term %d", r.host.name, g.id, first(given), i, x.term)
+			cl.fail("I2", "%s: group %d applies %s where its log holds entry %d of term %d", r.host.name, g.id, describeFirst(given), i, x.term)
 		}
-		if news {
-			g.checkStamp(given[0])
+		if isNew {
+			g.checkTimestamp(given[0])
 		}
 		given = given[1:]
 	}
 	if len(given) > 0 {
-		cl.fail("I2", "%s: group %d applies %s out of place, from %d to %d", r.host.name, g.id, first(given), from+1, e.Index)
+		cl.fail("I2", "%s: group %d applies %s out of place, from %d to %d", r.host.name, g.id, describeFirst(given), from+1, e.Index)
 	}
-	cl.fold(5, uint64(r.host.at), uint64(g.id), uint64(e.Index))
+	cl.addToHash(5, uint64(r.host.index), uint64(g.id), uint64(e.Index))
 }
 
 // checkTimestamp checks that HLC timestamps increase along the log, regardless of wall clocks.
-func (g *group) checkStamp(e core.Entry) {
-	st := commandOf(e.Data)
-	if st.stamp <= g.stamp {
-		g.cluster.fail("stamps", "group %d: entry %d has timestamp %v, an earlier entry has %v", g.id, e.Index, st.stamp, g.stamp)
+func (g *group) checkTimestamp(e core.Entry) {
+	st := decodeCommand(e.Data)
+	if st.timestamp <= g.timestamp {
+		g.cluster.fail("stamps", "group %d: entry %d has timestamp %v, an earlier entry has %v", g.id, e.Index, st.timestamp, g.timestamp)
 	}
-	g.stamp = st.stamp
+	g.timestamp = st.timestamp
 }
 
 // checkOutcome checks that all replicas agree on the result of a statement and on whether it was
@@ -206,12 +206,12 @@ func (g *group) checkOutcome(r *replica, i id.Index, o outcome) {
 	}
 	if *c.outcome != o {
 		g.cluster.fail("R46", "%s: group %d entry %d has the result of entry %d (replaced %d); on another replica, of entry %d (replaced %d)",
-			r.host.name, g.id, i, o.at.Index(), o.was, c.outcome.at.Index(), c.outcome.was)
+			r.host.name, g.id, i, o.at.Index(), o.previous, c.outcome.at.Index(), c.outcome.previous)
 	}
 }
 
 // recordEntry compares entry i with the checker's log, or appends it if it is new.
-func (g *group) learn(r *replica, i id.Index, x *entry, by id.Term) {
+func (g *group) recordEntry(r *replica, i id.Index, x *entry, by id.Term) {
 	cl := g.cluster
 	if i > g.end()+1 {
 		cl.fail("I2", "group %d: entry %d is applied, %d to %d were not", g.id, i, g.end()+1, i-1)
@@ -251,19 +251,19 @@ func (g *group) checkChange(i id.Index, x *entry, next *config) {
 // ---- I1, I3: leaders ----
 
 // recordLeader records that r acts as the leader of term, and checks I1 and I3.
-func (g *group) leads(h *host, r id.Replica, term id.Term) {
+func (g *group) recordLeader(h *host, r id.Replica, term id.Term) {
 	was, known := g.leaders[term]
 	if known {
 		if was != r {
 			g.cluster.fail("I1", "group %d has two leaders in term %d: replicas %d and %d", g.id, term, was, r)
 		}
-		if g.lives[term] != h.life {
+		if g.incarnations[term] != h.incarnation {
 			g.cluster.fail("I1", "group %d: replica %d leads term %d again after its host restarted", g.id, r, term)
 		}
 		return
 	}
-	g.leaders[term], g.lives[term] = r, h.life
-	g.newest = max(g.newest, term)
+	g.leaders[term], g.incarnations[term] = r, h.incarnation
+	g.newestTerm = max(g.newestTerm, term)
 	g.cluster.tracef("%s leads group %d in term %d", h.name, g.id, term)
 	s := h.store.written[g.id]
 	for i := range g.log {
@@ -275,18 +275,18 @@ func (g *group) leads(h *host, r id.Replica, term id.Term) {
 }
 
 // recordServing records that a leader has reported that it is ready to serve.
-func (g *group) served(h *host, r *replica, term id.Term) {
-	g.leads(h, r.id, term)
-	if term > g.served_ {
-		g.served_ = term
-		g.changes++
+func (g *group) recordServing(h *host, r *replica, term id.Term) {
+	g.recordLeader(h, r.id, term)
+	if term > g.servingTerm {
+		g.servingTerm = term
+		g.leaderChanges++
 	}
 }
 
 // leader returns the running host whose state machine was notified that it leads, or nil. If there
 // are several, it prefers the newest term.
 func (g *group) leader() *host {
-	if h := g.host(g.leaders[g.served_]); h != nil && h.up {
+	if h := g.host(g.leaders[g.servingTerm]); h != nil && h.up {
 		if r := h.replicas[g.id]; r != nil && r.leads {
 			return h
 		}
@@ -326,19 +326,19 @@ func (g *group) checkAck(r *replica, x core.Entry, before id.Index) {
 // dataQuorum reports whether the data replicas that satisfy has, without any witness, are a
 // majority of each half of c.
 func (g *group) dataQuorum(c *config, has func(id.Replica) bool) bool {
-	return c.quorum(func(r id.Replica) bool { return !g.seats[r].witness && has(r) })
+	return c.quorum(func(r id.Replica) bool { return !g.assignments[r].witness && has(r) })
 }
 
 // holdsDurably reports whether entry i of that term would survive on replica m
 // if every machine lost power now.
 func (g *group) holdsDurably(m id.Replica, i id.Index, term id.Term) bool {
-	s := g.seats[m]
+	s := g.assignments[m]
 	if s.witness {
 		a := g.cluster.arbAt(s.box)
 		if a.uuid == s.uuid && a.durable.holds(g.id, m, i, term) {
 			return true
 		}
-		return a.before[s.uuid].holds(g.id, m, i, term) // a wiped or replaced directory counts with its last contents
+		return a.formerRecords[s.uuid].holds(g.id, m, i, term) // a wiped or replaced directory counts with its last contents
 	}
 	return slices.ContainsFunc(g.cluster.hosts, func(h *host) bool { // a directory and its clone may both match
 		log := h.store.durable[g.id]
@@ -376,7 +376,7 @@ func (g *group) checkWitness(m id.Replica, term id.Term, last wal.Position) {
 	c := g.current()
 	if h := g.host(g.leaders[term]); h != nil && h.replicas[g.id] != nil {
 		r := h.replicas[g.id]
-		c = g.config(max(r.handed, r.reached)) // the leader may have restarted since
+		c = g.config(max(r.dispatched, r.prevDispatched)) // the leader may have restarted since
 	}
 	if !slices.Contains(c.voters(), m) {
 		return
@@ -391,7 +391,7 @@ func (g *group) checkWitness(m id.Replica, term id.Term, last wal.Position) {
 }
 
 // checkWitnessNotAhead checks I6 after h has synced its log, which it may have truncated.
-func (g *group) checkBehind(h *host) {
+func (g *group) checkWitnessNotAhead(h *host) {
 	s := h.store.durable[g.id]
 	if s == nil || len(g.current().in) != 3 || g.current().joint() {
 		return
@@ -411,26 +411,26 @@ func (g *group) checkBehind(h *host) {
 // could win the witness's vote. With four data voters, a slow one may lag behind the other three
 // and therefore behind the witness. Then at least two must be able to win, so that one remains
 // whichever dies.
-func (g *group) checkShut(h *host, r *replica) {
-	c := g.config(r.handed)
+func (g *group) checkIdle(h *host, r *replica) {
+	c := g.config(r.dispatched)
 	for _, m := range c.in {
 		a := g.arb(m)
-		if a == nil || g.leaders[g.newest] != r.id {
+		if a == nil || g.leaders[g.newestTerm] != r.id {
 			continue
 		}
 		last := a.last(g.id, m)
 		able := 0
 		var less []string
 		for _, d := range c.in {
-			if g.seats[d].witness {
+			if g.assignments[d].witness {
 				continue
 			}
 			at, ok := g.durableLast(d)
 			switch wins := ok && !behind(at, last); {
-			case wins && (d == r.id || h.seemed(g, d)):
+			case wins && (d == r.id || h.responsiveIgnoringPause(g, d)):
 				able++
 			case !wins && (d == r.id || h.responsive(g, d)):
-				less = append(less, g.seats[d].box.name)
+				less = append(less, g.assignments[d].box.name)
 			}
 		}
 		if len(less) > 0 && able < 2 {
@@ -442,15 +442,15 @@ func (g *group) checkShut(h *host, r *replica) {
 
 // releaseDelay returns the longest time that the newest leader may wait before it starts to
 // release the arbitrator.
-func (g *group) hold() time.Duration {
+func (g *group) releaseDelay() time.Duration {
 	d := g.cluster.conf.HealthyFor
-	for n := g.openings[g.newest]; n > 1 && d < 30*time.Second; n-- {
+	for n := g.engagements[g.newestTerm]; n > 1 && d < 30*time.Second; n-- {
 		d *= 2
 	}
 	return min(d, 30*time.Second)
 }
 
-func first(es []core.Entry) string {
+func describeFirst(es []core.Entry) string {
 	if len(es) == 0 {
 		return "nothing"
 	}

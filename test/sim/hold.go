@@ -7,34 +7,34 @@ import (
 
 // pinnedAfter returns the index after which a state machine at applied pins the log, or zero if it
 // has no pin. It models a pipe that is repeatedly created, ships in two steps, and is removed.
-func (cl *cluster) heldAfter(applied id.Index) id.Index {
-	if cl.holdLeap == 0 || applied/cl.holdLeap%3 == 2 {
+func (cl *cluster) pinnedAfter(applied id.Index) id.Index {
+	if cl.pinStep == 0 || applied/cl.pinStep%3 == 2 {
 		return 0
 	}
-	return max(applied-applied%cl.holdLeap, 1)
+	return max(applied-applied%cl.pinStep, 1)
 }
 
 // pinState is the checker's record of the retention pins during one incarnation of a host.
-type holds struct {
-	applied map[id.Group]id.Index // as reported to the machine
-	excused map[id.Group]id.Index // up to here the log exceeded its budget, or disk space was low
-	tight   bool
-	full    bool
+type pinState struct {
+	applied      map[id.Group]id.Index // as reported to the machine
+	mayCompactTo map[id.Group]id.Index // up to here the log exceeded its budget, or disk space was low
+	tight        bool
+	full         bool
 }
 
 // retain sends the machine the retention pin that the state has at applied.
 func (r *replica) retain(applied id.Index) {
-	if cl := r.host.cluster; cl.holdLeap != 0 {
-		r.host.post(core.RetainAtMost{Group: r.group.id, Bytes: cl.holdBudget})
-		r.host.post(core.Retain{Group: r.group.id, After: cl.heldAfter(applied)})
+	if cl := r.host.cluster; cl.pinStep != 0 {
+		r.host.post(core.RetainAtMost{Group: r.group.id, Bytes: cl.pinBudgetBytes})
+		r.host.post(core.Retain{Group: r.group.id, After: cl.pinnedAfter(applied)})
 	}
 }
 
 // allowForcedCompaction records how far the step that handles events may compact the log in spite
 // of a pin. The compaction itself is written later.
-func (h *host) excuseCuts(events []core.Event) {
-	cl, x := h.cluster, &h.holds
-	if cl.holdLeap == 0 {
+func (h *host) allowForcedCompaction(events []core.Event) {
+	cl, x := h.cluster, &h.pins
+	if cl.pinStep == 0 {
 		return
 	}
 	short := x.tight || x.full
@@ -52,33 +52,33 @@ func (h *host) excuseCuts(events []core.Event) {
 		short = short || x.tight || x.full
 	}
 	for g, applied := range x.applied {
-		for x.excused[g] < applied && (short || cl.holdBudget > 0 && h.store.log.Pinned(g, x.excused[g]) > cl.holdBudget) {
-			x.excused[g]++
+		for x.mayCompactTo[g] < applied && (short || cl.pinBudgetBytes > 0 && h.store.log.Pinned(g, x.mayCompactTo[g]) > cl.pinBudgetBytes) {
+			x.mayCompactTo[g]++
 		}
 	}
 }
 
 // checkCompaction checks P6 of docs/pipes.md.
-func (h *host) checkCuts(w core.Write) {
+func (h *host) checkCompaction(w core.Write) {
 	for _, op := range w.Ops {
-		after := h.cluster.heldAfter(h.holds.applied[op.Group])
-		if after != 0 && op.Compact > max(after, h.holds.excused[op.Group]) {
+		after := h.cluster.pinnedAfter(h.pins.applied[op.Group])
+		if after != 0 && op.Compact > max(after, h.pins.mayCompactTo[op.Group]) {
 			h.cluster.fail("P6", "%s compacts the log of group %d up to %d, but it is pinned after %d", h.name, op.Group, op.Compact, after)
 		}
 	}
 }
 
 // pinnedLogChaos pins the log during random faults, with or without a budget and low disk space.
-func heldLogChaos(cl *cluster) {
-	cl.holdLeap, cl.holdBudget = 100<<cl.pick(5), uint64(cl.pick(3))<<(10+cl.pick(6))
+func pinnedLogChaos(cl *cluster) {
+	cl.pinStep, cl.pinBudgetBytes = 100<<cl.pick(5), uint64(cl.pick(3))<<(10+cl.pick(6))
 	if cl.chance(0.3) {
 		tightDisksChaos(cl)
 		return
 	}
-	cl.cell(2, 1)
+	cl.setUp(2, 1)
 	cl.startClients(2)
 	c := &chaos{cluster: cl}
-	c.storm(8 * sec)
-	c.calm()
-	c.afterDeath(2)
+	c.injectFaults(8 * sec)
+	c.healAndCheck()
+	c.continueWithDeadMember(2)
 }

@@ -13,51 +13,51 @@ import (
 // messages and calls, with delays and in the same order as the real shell. It implements no rule.
 type host struct {
 	box
-	store    storage
-	machine  *core.Machine // nil while the process is dead
-	inbox    []core.Event
-	handled  []core.Event // an earlier inbox, kept for reuse
-	stepping bool         // a step is scheduled
-	stepNow  func()       // h.step, bound once
-	replicas map[id.Group]*replica
-	tickets  map[uint64]*request
-	cpu      time.Duration // longest scheduling delay before a step
-	lookAt   time.Duration // see checkAfterStep
-	mayFail  bool          // its disk was tampered with, so groups may halt
-	removed  bool          // wiped or retired: never started again
+	store       storage
+	machine     *core.Machine // nil while the process is dead
+	inbox       []core.Event
+	handled     []core.Event // an earlier inbox, kept for reuse
+	stepping    bool         // a step is scheduled
+	stepNow     func()       // h.step, bound once
+	replicas    map[id.Group]*replica
+	tickets     map[uint64]*request
+	maxCPUDelay time.Duration // longest scheduling delay before a step
+	nextCheckAt time.Duration // see checkAfterStep
+	mayFail     bool          // its disk was tampered with, so groups may halt
+	removed     bool          // wiped or retired: never started again
 
-	holds holds
-	dir   directory
-	seen  map[id.UUID]peer.LastSeen // in-memory state of peers; see saveLastSeen
+	pins pinState
+	dir  directory
+	seen map[id.UUID]peer.LastSeen // in-memory state of peers; see saveLastSeen
 
 	skew     time.Duration // offset of its wall clock
 	sequence uint64        // numbers the statements that it forwards for clients
 
-	tickOwed bool          // it missed ticks while frozen; one is delivered on resume (pitfall 6)
-	pausedAt time.Duration // when it last froze
-	frozen   time.Duration // total time frozen, excluding the current pause
+	tickPending bool          // it missed ticks while frozen; one is delivered on resume (pitfall 6)
+	pausedAt    time.Duration // when it last froze
+	frozen      time.Duration // total time frozen, excluding the current pause
 }
 
 // newHost adds a data host with an empty directory.
 func (cl *cluster) newHost(name string) *host {
-	h := cl.vacant(name)
+	h := cl.newStoppedHost(name)
 	h.start()
 	return h
 }
 
 // newStoppedHost adds a data host without starting it.
-func (cl *cluster) vacant(name string) *host {
-	h := &host{box: cl.box(name, false), replicas: map[id.Group]*replica{}, cpu: 15 * time.Microsecond}
+func (cl *cluster) newStoppedHost(name string) *host {
+	h := &host{box: cl.box(name, false), replicas: map[id.Group]*replica{}, maxCPUDelay: 15 * time.Microsecond}
 	h.stepNow = h.step
-	h.dir.kept = map[id.UUID]peer.LastSeen{}
-	h.linked = func(to *box, state peer.LinkState) {
+	h.dir.savedSeen = map[id.UUID]peer.LastSeen{}
+	h.onLink = func(to *box, state peer.LinkState) {
 		if state != peer.LinkUp {
-			h.keepSeen()
+			h.saveLastSeen()
 		}
 		h.post(core.Link{Peer: to.uuid, State: state})
 	}
-	h.lineage = func() peer.Lineage { return h.dir.starts }
-	h.verifies, h.refusedBy, h.heardOf = h.verify, h.refused, h.heardSequence
+	h.lineage = func() peer.Lineage { return h.dir.lineage }
+	h.verifyPeer, h.onRefused, h.onSequence = h.verify, h.refused, h.recordSequence
 	if cl.skewed {
 		h.skew = cl.between(-time.Hour, time.Hour)
 	}
@@ -69,19 +69,19 @@ func (cl *cluster) vacant(name string) *host {
 
 // start starts the process from the current contents of the disk.
 func (h *host) start() {
-	if h.up || h.removed || h.dir.oldCopy {
+	if h.up || h.removed || h.dir.stale {
 		return
 	}
-	h.life++
+	h.incarnation++
 	h.up, h.paused = true, false
-	h.inbox, h.stepping, h.tickOwed = nil, false, false
+	h.inbox, h.stepping, h.tickPending = nil, false, false
 	h.tickets = map[uint64]*request{}
 	if !h.store.open() {
 		h.cluster.after(50*time.Millisecond, h.start)
 		return
 	}
-	h.begin()
-	h.holds = holds{applied: map[id.Group]id.Index{}, excused: map[id.Group]id.Index{}}
+	h.recordStart()
+	h.pins = pinState{applied: map[id.Group]id.Index{}, mayCompactTo: map[id.Group]id.Index{}}
 	h.machine = core.NewMachine(h.cluster.conf, h.uuid, h.store.log)
 	h.cluster.tracef("%s starts", h.name)
 	for _, s := range h.store.log.Groups() {
@@ -91,7 +91,7 @@ func (h *host) start() {
 		}
 		r.restart(s.Checkpoint)
 		h.later(h.cluster.between(time.Millisecond, 20*time.Millisecond), func() {
-			h.post(core.Attach{Group: s.Group, Applied: r.holds, Retained: h.cluster.heldAfter(r.holds)})
+			h.post(core.Attach{Group: s.Group, Applied: r.openedAt, Retained: h.cluster.pinnedAfter(r.openedAt)})
 		})
 	}
 	for _, g := range h.cluster.groups { // forget replicas whose creation did not reach the disk
@@ -106,7 +106,7 @@ func (h *host) start() {
 func (h *host) tick() {
 	h.later(h.cluster.conf.Tick, h.tick)
 	if h.paused {
-		h.tickOwed = true
+		h.tickPending = true
 		return
 	}
 	h.post(core.Tick{})
@@ -120,7 +120,7 @@ func (h *host) post(e core.Event) {
 	h.inbox = append(h.inbox, e)
 	if !h.stepping && !h.paused {
 		h.stepping = true
-		h.later(h.cluster.between(time.Microsecond, h.cpu), h.stepNow)
+		h.later(h.cluster.between(time.Microsecond, h.maxCPUDelay), h.stepNow)
 	}
 }
 
@@ -131,27 +131,27 @@ func (h *host) step() {
 	}
 	events := h.inbox
 	h.inbox = h.handled[:0]
-	h.excuseCuts(events)
+	h.allowForcedCompaction(events)
 	effects := h.stepMachine(events)
 	clear(events)
 	h.handled = events
-	h.foresee(effects)
+	h.markFeedChanges(effects)
 	for _, e := range effects {
-		h.act(e)
+		h.performEffect(e)
 		if !h.up {
 			return
 		}
 	}
-	h.cluster.looked(h)
+	h.cluster.checkAfterStep(h)
 }
 
 // markFeedChanges marks the replicas whose feed state changes in this step. Messages that they
 // send in the same step may predate the change.
-func (h *host) foresee(effects []core.Effect) {
+func (h *host) markFeedChanges(effects []core.Effect) {
 	for _, e := range effects {
 		if e, ok := e.(core.FeedChange); ok && h.replicas[e.Group] != nil {
 			r := h.replicas[e.Group]
-			r.wasShutIn, r.shutIn = r.shutIn, 0
+			r.prevIdleTerm, r.idleTerm = r.idleTerm, 0
 		}
 	}
 }
@@ -167,41 +167,41 @@ func (h *host) stepMachine(events []core.Event) []core.Effect {
 }
 
 // performEffect performs one effect of the machine.
-func (h *host) act(e core.Effect) {
+func (h *host) performEffect(e core.Effect) {
 	switch e := e.(type) {
 	case core.Write:
-		h.checkCuts(e)
+		h.checkCompaction(e)
 		h.store.write(e)
 	case core.Send:
 		h.send(e)
 	case core.Apply:
-		h.take(e.Group, e)
+		h.enqueue(e.Group, e)
 	case core.Capture:
-		h.take(e.Group, e)
+		h.enqueue(e.Group, e)
 	case core.Install:
-		h.take(e.Group, e)
+		h.enqueue(e.Group, e)
 	case core.Fetch:
 		h.fetch(e)
 	case core.AbortFetch:
 		h.replicas[e.Group].fetching.end(core.SnapshotMeta{}, core.ErrCompacted)
 	case core.Dismiss:
-		if c := h.replicas[e.Group].read[e.For]; c != nil && c.image.Index == e.Index {
+		if c := h.replicas[e.Group].captures[e.For]; c != nil && c.image.Index == e.Index {
 			c.closed = true
 		}
 	case core.Accepted:
 		h.accepted(e)
 	case core.Refused:
-		h.answered(e.Ticket, func(q *request) { q.refused(e.Err) })
+		h.resolveTicket(e.Ticket, func(q *request) { q.refused(e.Err) })
 	case core.ReadReady:
-		h.answered(e.Ticket, func(q *request) { h.readReady(q, e) })
+		h.resolveTicket(e.Ticket, func(q *request) { h.readReady(q, e) })
 	case core.Enrolled:
-		h.answered(e.Ticket, func(q *request) { q.done() })
+		h.resolveTicket(e.Ticket, func(q *request) { q.done() })
 	case core.HealthChecked:
-		h.answered(e.Ticket, func(q *request) { q.onRoll(e.Roll) })
+		h.resolveTicket(e.Ticket, func(q *request) { q.onHealth(e.Report) })
 	case core.LeaderChange:
 		h.leaderChanged(e)
 	case core.Halt:
-		h.cluster.faulty(h, e)
+		h.cluster.checkHalt(h, e)
 	case core.FeedChange:
 		h.feedChanged(e)
 	case core.Report:
@@ -209,9 +209,9 @@ func (h *host) act(e core.Effect) {
 	}
 }
 
-func (h *host) take(g id.Group, e core.Effect) {
+func (h *host) enqueue(g id.Group, e core.Effect) {
 	if r := h.replicas[g]; r != nil {
-		r.take(e)
+		r.enqueue(e)
 	}
 }
 
@@ -222,23 +222,23 @@ func (h *host) feedChanged(e core.FeedChange) {
 		return
 	}
 	s, _ := h.view(e.Group)
-	if r.wasShutIn == s.Term && s.Feed == core.ArbitratorEngaged {
-		r.group.openings[s.Term]++
+	if r.prevIdleTerm == s.Term && s.Feed == core.ArbitratorEngaged {
+		r.group.engagements[s.Term]++
 	}
-	if r.wasShutIn = 0; s.Feed == core.ArbitratorIdle {
-		r.shutIn = s.Term
+	if r.prevIdleTerm = 0; s.Feed == core.ArbitratorIdle {
+		r.idleTerm = s.Term
 	}
 }
 
 func (h *host) leaderChanged(e core.LeaderChange) {
-	h.cluster.fold(1, uint64(h.at), uint64(e.Group), uint64(e.Term), uint64(e.Leader[0]))
+	h.cluster.addToHash(1, uint64(h.index), uint64(e.Group), uint64(e.Term), uint64(e.Leader[0]))
 	r := h.replicas[e.Group]
 	if r == nil {
 		return
 	}
 	r.leads = e.Self
 	if e.Self {
-		r.group.served(h, r, e.Term)
+		r.group.recordServing(h, r, e.Term)
 	}
 }
 
@@ -249,18 +249,18 @@ func (h *host) send(e core.Send) {
 		h.cluster.fail("wire", "%s sends to unknown directory %s", h.name, e.To)
 	}
 	for i := range e.Messages {
-		h.said(to, &e.Messages[i])
+		h.checkSent(to, &e.Messages[i])
 	}
-	h.cluster.fold(2, uint64(h.at), uint64(to.at), uint64(len(e.Messages)))
-	h.cluster.carry(&h.box, to, e.To, e.Class, e.Messages)
+	h.cluster.addToHash(2, uint64(h.index), uint64(to.index), uint64(len(e.Messages)))
+	h.cluster.sendFrame(&h.box, to, e.To, e.Class, e.Messages)
 }
 
 // sendFrame sends messages for the directory target to the box to. In one run of eight they are
 // encoded as on a real connection and decoded at each arrival. Otherwise the slice itself is
 // passed and must not be modified.
-func (cl *cluster) carry(from, to *box, meant id.UUID, class peer.Class, messages []peer.Message) {
+func (cl *cluster) sendFrame(from, to *box, target id.UUID, class peer.Class, messages []peer.Message) {
 	if !cl.wire {
-		cl.net.send(from, to, class, func() { cl.deliver(from, to, meant, messages) })
+		cl.net.send(from, to, class, func() { cl.deliver(from, to, target, messages) })
 		return
 	}
 	frame := peer.AppendMessages(nil, messages)
@@ -269,31 +269,31 @@ func (cl *cluster) carry(from, to *box, meant id.UUID, class peer.Class, message
 		if err != nil {
 			cl.fail("wire", "a frame of %d messages can't be decoded: %v", len(messages), err)
 		}
-		cl.deliver(from, to, meant, decoded)
+		cl.deliver(from, to, target, decoded)
 	})
 }
 
 // deliver passes a frame to the process that now has the address.
-func (cl *cluster) deliver(from, to *box, meant id.UUID, messages []peer.Message) {
-	cl.fold(3, uint64(from.at), uint64(to.at), uint64(len(messages)))
+func (cl *cluster) deliver(from, to *box, target id.UUID, messages []peer.Message) {
+	cl.addToHash(3, uint64(from.index), uint64(to.index), uint64(len(messages)))
 	if a := cl.arbAt(to); a != nil {
-		a.receive(from.uuid, meant, messages)
+		a.receive(from.uuid, target, messages)
 		return
 	}
-	if h := cl.hostAt(to); h != nil && h.uuid == meant {
+	if h := cl.hostAt(to); h != nil && h.uuid == target {
 		for i := range messages {
-			h.heard(from, &messages[i])
+			h.recordAnswer(from, &messages[i])
 		}
-		if h.paused && len(h.inbox) >= frozenFrames {
+		if h.paused && len(h.inbox) >= maxPausedFrames {
 			return
 		}
-		h.heardAnswers(from, messages)
+		h.recordGeneration(from, messages)
 		h.post(core.Received{From: from.uuid, Messages: messages})
 	}
 }
 
 // maxPausedFrames models the limit of the kernel's buffers for a frozen process.
-const frozenFrames = 4096
+const maxPausedFrames = 4096
 
 func (cl *cluster) hostAt(b *box) *host {
 	for _, h := range cl.hosts {
@@ -324,21 +324,21 @@ func (h *host) powerOff() { h.die(false) }
 
 // dieAfter makes the process or the machine die during the n-th disk operation from now. Zero
 // cancels that.
-func (h *host) fuse(n int) { h.store.disk.DieAfter(n) }
+func (h *host) dieAfter(n int) { h.store.disk.DieAfter(n) }
 
 func (h *host) die(process bool) {
 	if !h.up {
 		return
 	}
 	h.cluster.tracef("%s dies, power off: %t", h.name, !process)
-	h.end(process, func() { h.cluster.net.gone(&h.box, process) })
+	h.end(process, func() { h.cluster.net.notifyDeath(&h.box, process) })
 }
 
 // end ends this incarnation and calls gone to notify the peers.
 func (h *host) end(process bool, gone func()) {
-	h.cluster.fold(4, uint64(h.at))
+	h.cluster.addToHash(4, uint64(h.index))
 	h.up = false
-	h.life++
+	h.incarnation++
 	h.machine = nil
 	h.store.die(process)
 	for _, r := range h.replicas {
@@ -362,23 +362,23 @@ func (h *host) resume() {
 	h.cluster.tracef("%s resumes", h.name)
 	h.paused = false
 	h.frozen += h.cluster.now - h.pausedAt
-	if h.tickOwed && h.up {
-		h.tickOwed = false
+	if h.tickPending && h.up {
+		h.tickPending = false
 		h.inbox = append(h.inbox, core.Tick{})
 	}
 	if h.up && len(h.inbox) > 0 {
 		h.stepping = true
-		h.later(h.cluster.between(time.Microsecond, h.cpu), h.stepNow)
+		h.later(h.cluster.between(time.Microsecond, h.maxCPUDelay), h.stepNow)
 	}
 }
 
 // shutDown stops the process as SIGTERM does: it transfers leadership, waits briefly, notifies its
 // peers, checkpoints its state machines and exits. The log does not record those checkpoints.
-func (h *host) leave() {
+func (h *host) shutDown() {
 	h.post(core.Stopping{})
 	h.later(200*time.Millisecond, func() {
 		h.post(core.Leaving{})
-		h.tellNow()
+		h.announceSequence()
 		h.later(time.Millisecond, func() {
 			for _, r := range h.replicas {
 				r.checkpoint()

@@ -12,7 +12,7 @@ import (
 type operation struct {
 	register      uint8
 	read          bool
-	who           statementID
+	stmtID        statementID
 	value         uint64 // the value written
 	start, finish time.Duration
 	done          bool   // the client received an answer
@@ -29,20 +29,20 @@ type zone struct {
 	replaced bool
 }
 
-const forEver = time.Duration(math.MaxInt64)
+const never = time.Duration(math.MaxInt64)
 
 // checkRegisters checks that the history of each register is linearizable. With unique values this
 // is easy: each value has a zone of time in which the register must have held it, and zones must
 // not overlap (Gibbons and Korach, Testing Shared Memories, 1997). It also checks that a value is
 // replaced at most once.
 func (g *group) checkRegisters() {
-	for register := range uint8(registersOfGroup) {
+	for register := range uint8(registersPerGroup) {
 		zones := map[uint64]*zone{0: {}}
 		for _, op := range g.history {
 			if op.register != register || op.read {
 				continue
 			}
-			z := &zone{value: op.value, written: op.start, first: forEver, last: op.start}
+			z := &zone{value: op.value, written: op.start, first: never, last: op.start}
 			if op.done {
 				z.first = op.finish
 			}
@@ -75,30 +75,30 @@ func (g *group) checkRegisters() {
 func (g *group) checkZones(register uint8, zones map[uint64]*zone) {
 	// The value of a forward zone was present from first to last. That of a backward zone was
 	// present at some moment between last and first.
-	var held, brief []*zone
+	var forward, backward []*zone
 	for _, z := range zones {
 		switch {
-		case z.first == forEver: // never observed, so the write may not have taken effect
+		case z.first == never: // never observed, so the write may not have taken effect
 		case z.first < z.last:
-			held = append(held, z)
+			forward = append(forward, z)
 		default:
-			brief = append(brief, z)
+			backward = append(backward, z)
 		}
 	}
 	byFirst := func(a, b *zone) int { return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.value, b.value)) }
-	slices.SortFunc(held, byFirst)
-	slices.SortFunc(brief, byFirst)
-	for i, z := range held {
-		if i > 0 && z.first < held[i-1].last {
+	slices.SortFunc(forward, byFirst)
+	slices.SortFunc(backward, byFirst)
+	for i, z := range forward {
+		if i > 0 && z.first < forward[i-1].last {
 			g.cluster.fail("register", "group %d, register %d: %d was there from %v to %v, and %d from %v to %v", g.id, register,
-				held[i-1].value, held[i-1].first, held[i-1].last, z.value, z.first, z.last)
+				forward[i-1].value, forward[i-1].first, forward[i-1].last, z.value, z.first, z.last)
 		}
 	}
-	for _, b := range brief {
-		i, _ := slices.BinarySearchFunc(held, b.last, func(z *zone, t time.Duration) int { return cmp.Compare(z.first, t) })
-		if i > 0 && held[i-1].last > b.first {
+	for _, b := range backward {
+		i, _ := slices.BinarySearchFunc(forward, b.last, func(z *zone, t time.Duration) int { return cmp.Compare(z.first, t) })
+		if i > 0 && forward[i-1].last > b.first {
 			g.cluster.fail("register", "group %d, register %d: %d was there from %v to %v, and %d in between, from %v to %v", g.id, register,
-				held[i-1].value, held[i-1].first, held[i-1].last, b.value, b.last, b.first)
+				forward[i-1].value, forward[i-1].first, forward[i-1].last, b.value, b.last, b.first)
 		}
 	}
 }

@@ -17,28 +17,28 @@ import (
 // open until a timeout. A frame is lost when the connection on which it was sent closes. If a
 // connection survives a cut, some of the frames sent during the cut arrive late.
 type network struct {
-	cluster *cluster
-	boxes   []*box
-	loss    float64       // probability that a frame is lost
-	slow    time.Duration // added to every frame's delay
-	paths   [][]*path     // indexed by box.index of sender and receiver
-	epochs  uint64        // number of connections made
+	cluster     *cluster
+	boxes       []*box
+	loss        float64       // probability that a frame is lost
+	slow        time.Duration // added to every frame's delay
+	paths       [][]*path     // indexed by box.index of sender and receiver
+	connections uint64        // number of connections made
 }
 
 // path is one direction between two boxes.
 type path struct {
-	cut  bool
-	far  time.Duration // added to every frame's delay
-	held []func()
-	last func() // delivers the newest frame again
-	conn uint64 // the connection's number as the sender sees it, or 0
-	cuts uint64 // number of cuts; identifies the timeout of an earlier cut
+	cut        bool
+	extraDelay time.Duration // added to every frame's delay
+	held       []func()
+	last       func() // delivers the newest frame again
+	conn       uint64 // the connection's number as the sender sees it, or 0
+	cuts       uint64 // number of cuts; identifies the timeout of an earlier cut
 }
 
 const (
-	heldFrames  = 64
-	spikeChance = 0.004
-	twiceChance = 0.005
+	maxHeldFrames   = 64
+	spikeChance     = 0.004
+	duplicateChance = 0.005
 )
 
 func newNetwork(cl *cluster) *network {
@@ -46,18 +46,18 @@ func newNetwork(cl *cluster) *network {
 }
 
 func (n *network) add(b *box) {
-	b.at = len(n.boxes)
+	b.index = len(n.boxes)
 	n.boxes = append(n.boxes, b)
 	for at := range n.paths {
 		n.paths[at] = append(n.paths[at], &path{})
 	}
 	n.paths = append(n.paths, nil)
 	for range n.boxes {
-		n.paths[b.at] = append(n.paths[b.at], &path{})
+		n.paths[b.index] = append(n.paths[b.index], &path{})
 	}
 }
 
-func (n *network) path(from, to *box) *path { return n.paths[from.at][to.at] }
+func (n *network) path(from, to *box) *path { return n.paths[from.index][to.index] }
 
 func (n *network) delay() time.Duration {
 	if n.cluster.chance(spikeChance) {
@@ -81,7 +81,7 @@ func (n *network) send(from, to *box, class peer.Class, deliver func()) {
 		}
 	}
 	if p.cut {
-		if len(p.held) < heldFrames && n.cluster.chance(0.5) {
+		if len(p.held) < maxHeldFrames && n.cluster.chance(0.5) {
 			p.held = append(p.held, arrive)
 		}
 		return
@@ -89,16 +89,16 @@ func (n *network) send(from, to *box, class peer.Class, deliver func()) {
 	if n.loss > 0 && n.cluster.chance(n.loss) {
 		return
 	}
-	n.cluster.after(p.far+n.delay(), arrive)
-	if n.cluster.chance(twiceChance) {
-		n.cluster.after(p.far+n.delay(), arrive)
+	n.cluster.after(p.extraDelay+n.delay(), arrive)
+	if n.cluster.chance(duplicateChance) {
+		n.cluster.after(p.extraDelay+n.delay(), arrive)
 	}
 }
 
 // setExtraRTT adds roundTrip to the round-trip time between b and every other box.
-func (n *network) move(b *box, roundTrip time.Duration) {
+func (n *network) setExtraRTT(b *box, roundTrip time.Duration) {
 	for _, o := range n.boxes {
-		n.path(b, o).far, n.path(o, b).far = roundTrip/2, roundTrip/2
+		n.path(b, o).extraDelay, n.path(o, b).extraDelay = roundTrip/2, roundTrip/2
 	}
 }
 
@@ -152,14 +152,14 @@ func (n *network) healAll() {
 func (n *network) drop(from, to *box) {
 	if p := n.path(from, to); p.conn != 0 {
 		p.conn = 0
-		from.linked(to, peer.LinkDown)
+		from.onLink(to, peer.LinkDown)
 		n.dialSoon(from, to)
 	}
 }
 
 // notifyDeath lets the peers of b notice its death: by a connection reset if reset is true and the
 // link is intact, and otherwise by a timeout.
-func (n *network) gone(b *box, reset bool) {
+func (n *network) notifyDeath(b *box, reset bool) {
 	for _, o := range n.boxes {
 		if o == b {
 			continue
@@ -178,17 +178,17 @@ func (n *network) gone(b *box, reset bool) {
 			})
 			continue
 		}
-		life := b.life
+		incarnation := b.incarnation
 		n.cluster.after(n.delay()+n.delay(), func() {
 			if p.conn != conn {
 				return
 			}
 			p.conn = 0
 			state := peer.LinkRefused
-			if b.life != life || b.up || p.cut || n.path(b, o).cut {
+			if b.incarnation != incarnation || b.up || p.cut || n.path(b, o).cut {
 				state = peer.LinkDown
 			}
-			o.linked(b, state)
+			o.onLink(b, state)
 			n.dialSoon(o, b)
 		})
 	}
@@ -203,18 +203,18 @@ func (n *network) dialLater(a, b *box, d time.Duration) {
 	if a == b || a.witness && b.witness || a.uuid == b.uuid {
 		return
 	}
-	if a.at > b.at {
+	if a.index > b.index {
 		a, b = b, a
 	}
-	if a.dialing[b.at] {
+	if a.dialing[b.index] {
 		return
 	}
-	a.dialing[b.at] = true
+	a.dialing[b.index] = true
 	n.cluster.after(d, func() { n.dial(a, b) })
 }
 
 func (n *network) dial(a, b *box) {
-	a.dialing[b.at] = false
+	a.dialing[b.index] = false
 	there, back := n.path(a, b), n.path(b, a)
 	if !a.up || !b.up || there.conn == back.conn && there.conn != 0 {
 		return // start dials again
@@ -225,37 +225,37 @@ func (n *network) dial(a, b *box) {
 	}
 	n.drop(a, b)
 	n.drop(b, a)
-	if !n.shake(a, b) {
+	if !n.handshake(a, b) {
 		n.dialLater(a, b, time.Second)
 		return
 	}
-	n.replace(a, b)
-	n.replace(b, a)
-	n.epochs++
-	there.conn, back.conn = n.epochs, n.epochs
-	a.linked(b, peer.LinkUp)
-	b.linked(a, peer.LinkUp)
-	n.tell(a, b, a.told)
-	n.tell(b, a, b.told)
+	n.dropDuplicates(a, b)
+	n.dropDuplicates(b, a)
+	n.connections++
+	there.conn, back.conn = n.connections, n.connections
+	a.onLink(b, peer.LinkUp)
+	b.onLink(a, peer.LinkUp)
+	n.sendSequence(a, b, a.announcedSeq)
+	n.sendSequence(b, a, b.announcedSeq)
 }
 
 // handshake has a and b verify each other's lineage, notifies a refused side, and reports whether
 // both were accepted (R42).
-func (n *network) shake(a, b *box) bool {
+func (n *network) handshake(a, b *box) bool {
 	x, y := a.lineage(), b.lineage()
-	ofB, ofA := a.verifies(b, y), b.verifies(a, x)
+	ofB, ofA := a.verifyPeer(b, y), b.verifyPeer(a, x)
 	if ofA != nil {
-		a.refusedBy(b, ofA)
+		a.onRefused(b, ofA)
 	}
 	if ofB != nil {
-		b.refusedBy(a, ofB)
+		b.onRefused(a, ofB)
 	}
 	return ofA == nil && ofB == nil
 }
 
 // dropDuplicates closes the connections from a to other processes with the directory ID of b. A
 // box keeps one connection per directory.
-func (n *network) replace(a, b *box) {
+func (n *network) dropDuplicates(a, b *box) {
 	for _, o := range n.boxes {
 		if o != b && o.uuid == b.uuid && n.path(a, o).conn != 0 {
 			n.drop(a, o)
@@ -265,14 +265,14 @@ func (n *network) replace(a, b *box) {
 }
 
 // sendSequence announces the log sequence of one box to another.
-func (n *network) tell(from, to *box, sequence uint64) {
+func (n *network) sendSequence(from, to *box, sequence uint64) {
 	if sequence == 0 || from == to {
 		return
 	}
 	about := from.remote()
 	n.send(from, to, peer.Beats, func() {
 		if !to.paused {
-			to.heardOf(about, sequence)
+			to.onSequence(about, sequence)
 		}
 	})
 }
@@ -282,7 +282,7 @@ func (n *network) tell(from, to *box, sequence uint64) {
 func (n *network) locate(from *box, u id.UUID) *box {
 	var last *box
 	for _, b := range n.boxes {
-		if b.uuid != u && !slices.Contains(b.former, u) {
+		if b.uuid != u && !slices.Contains(b.formerUUIDs, u) {
 			continue
 		}
 		if last = b; n.path(from, b).conn != 0 {
@@ -293,7 +293,7 @@ func (n *network) locate(from *box, u id.UUID) *box {
 }
 
 // notifyClose notifies the peers of b that it has closed its connections.
-func (n *network) closed(b *box) {
+func (n *network) notifyClose(b *box) {
 	for _, o := range n.boxes {
 		if o == b {
 			continue

@@ -20,9 +20,9 @@ type statementID struct{ boot, seq uint64 }
 // command is the content of a log entry. Like a vnode's, it has the leader's HLC timestamp, the
 // first index of the dedup window, the statement ID and the operation.
 type command struct {
-	stamp     hlc.Timestamp
+	timestamp hlc.Timestamp
 	dedupFrom id.Index
-	who       statementID
+	stmtID    statementID
 	register  uint8
 	value     uint64
 }
@@ -30,38 +30,38 @@ type command struct {
 const commandBytes = 5*8 + 1
 
 func (s *command) append(b []byte) []byte {
-	for _, x := range [...]uint64{uint64(s.stamp), uint64(s.dedupFrom), s.who.boot, s.who.seq, s.value} {
+	for _, x := range [...]uint64{uint64(s.timestamp), uint64(s.dedupFrom), s.stmtID.boot, s.stmtID.seq, s.value} {
 		b = binary.LittleEndian.AppendUint64(b, x)
 	}
 	return append(b, s.register)
 }
 
-func commandOf(b []byte) command {
+func decodeCommand(b []byte) command {
 	word := func(i int) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
 	return command{
-		stamp: hlc.Timestamp(word(0)), dedupFrom: id.Index(word(1)), who: statementID{word(2), word(3)},
+		timestamp: hlc.Timestamp(word(0)), dedupFrom: id.Index(word(1)), stmtID: statementID{word(2), word(3)},
 		value: word(4), register: b[40],
 	}
 }
 
 const (
-	registersOfGroup = 2                // used by clients
-	unseenRegister   = registersOfGroup // an extra register for scenarios; no client reads it
+	registersPerGroup = 2                 // used by clients
+	scriptRegister    = registersPerGroup // an extra register for scenarios; no client reads it
 )
 
 // outcome is the result of a statement's first execution: the value that it replaced.
 type outcome struct {
-	at  dedup.Position
-	was uint64
+	at       dedup.Position
+	previous uint64
 }
 
 func (o outcome) Place() dedup.Position { return o.at }
 
 // dedupRecord is a stored record of the dedup window.
-type firstOutcome struct {
-	who     statementID
-	stamp   hlc.Timestamp
-	outcome outcome
+type dedupRecord struct {
+	stmtID    statementID
+	timestamp hlc.Timestamp
+	outcome   outcome
 }
 
 // state is the content of a state machine. Everything up to the last checkpoint survives a crash.
@@ -69,16 +69,16 @@ type firstOutcome struct {
 type state struct {
 	// the last entry with data, or the index of the installed snapshot; earlier entries may be
 	// missing
-	newest    id.Index
-	stamp     hlc.Timestamp // the newest applied
-	dedupFrom id.Index      // statement IDs in older entries are ignored
-	registers [registersOfGroup + 1]register
-	known     []firstOutcome
+	newest       id.Index
+	timestamp    hlc.Timestamp // the newest applied
+	dedupFrom    id.Index      // statement IDs in older entries are ignored
+	registers    [registersPerGroup + 1]register
+	dedupRecords []dedupRecord
 }
 
 func (s *state) clone() state {
 	c := *s
-	c.known = slices.Clone(s.known)
+	c.dedupRecords = slices.Clone(s.dedupRecords)
 	for i := range c.registers {
 		c.registers[i] = slices.Clone(s.registers[i])
 	}
@@ -87,9 +87,9 @@ func (s *state) clone() state {
 
 // register lists the versions of one register by log index, starting with the one at the
 // checkpoint. A replay may find later versions in the store and must not see them.
-type register []written
+type register []registerVersion
 
-type written struct {
+type registerVersion struct {
 	index id.Index
 	value uint64
 }
@@ -104,9 +104,9 @@ func (v register) before(i id.Index) uint64 {
 	return 0
 }
 
-func (v *register) write(x written) {
+func (v *register) write(x registerVersion) {
 	if len(*v) == 0 {
-		*v = append(*v, written{}) // the value at a checkpoint before the first write
+		*v = append(*v, registerVersion{}) // the value at a checkpoint before the first write
 	}
 	at := len(*v)
 	for at > 0 && (*v)[at-1].index >= x.index {
@@ -135,74 +135,74 @@ func (v register) last() uint64 { return v.before(1 << 62) }
 type effect struct {
 	index id.Index
 	command
-	record *firstOutcome
+	record *dedupRecord
 }
 
 // run executes one entry and returns its result. It behaves the same on every replica, even if the
 // state already contains the effects of later entries.
 func (r *replica) run(x core.Entry) outcome {
-	st := commandOf(x.Data)
-	place := dedup.Position(x.Index) << dedup.PlaceBits
+	st := decodeCommand(x.Data)
+	place := dedup.Position(x.Index) << dedup.PositionBits
 	known := r.dedup.Contains(x.Index)
 	e := effect{index: x.Index, command: st}
 	var out outcome
 	seen := false
-	if st.who != (statementID{}) {
-		out, seen = r.dedup.Seen(st.who, place, st.dedupFrom)
+	if st.stmtID != (statementID{}) {
+		out, seen = r.dedup.Seen(st.stmtID, place, st.dedupFrom)
 	}
 	if !seen {
-		if st.who != (statementID{}) {
+		if st.stmtID != (statementID{}) {
 			out = outcome{place, r.state.registers[st.register].before(x.Index)}
 		}
-		if st.who != (statementID{}) && !known {
-			e.record = &firstOutcome{st.who, st.stamp, out}
+		if st.stmtID != (statementID{}) && !known {
+			e.record = &dedupRecord{st.stmtID, st.timestamp, out}
 		}
 	} else {
-		e.who = statementID{} // a duplicate has no effect
+		e.stmtID = statementID{} // a duplicate has no effect
 	}
 	if x.Index > r.durable { // the values that earlier entries replaced are not kept
 		r.group.checkOutcome(r, x.Index, out)
 	}
-	r.do(&e)
+	r.applyEffect(&e)
 	r.recent = append(r.recent, e)
 	r.replayed = x.Index
 	return out
 }
 
 // applyEffect applies one effect to the state.
-func (r *replica) do(e *effect) {
+func (r *replica) applyEffect(e *effect) {
 	s := &r.state
-	s.newest, s.stamp, s.dedupFrom = max(s.newest, e.index), max(s.stamp, e.stamp), max(s.dedupFrom, e.dedupFrom)
-	if e.who != (statementID{}) {
-		s.registers[e.register].write(written{e.index, e.value})
+	s.newest, s.timestamp, s.dedupFrom = max(s.newest, e.index), max(s.timestamp, e.timestamp), max(s.dedupFrom, e.dedupFrom)
+	if e.stmtID != (statementID{}) {
+		s.registers[e.register].write(registerVersion{e.index, e.value})
 	}
 	if e.record != nil {
-		s.known = append(s.known, *e.record)
-		r.dedup.Add(e.record.stamp, e.record.who, e.record.outcome)
+		s.dedupRecords = append(s.dedupRecords, *e.record)
+		r.dedup.Add(e.record.timestamp, e.record.stmtID, e.record.outcome)
 	}
 }
 
 // replayComplete reports whether the state matches a prefix of the log: no entry before the newest
 // is missing, and no replay is in progress.
-func (r *replica) settled() bool {
-	return r.replayed >= r.holds || r.whole && r.replayed == 0
+func (r *replica) replayComplete() bool {
+	return r.replayed >= r.openedAt || r.openedComplete && r.replayed == 0
 }
 
 // checkpoint makes the state durable up to the last entry with data or, during a replay, up to the
 // last replayed entry.
 func (r *replica) checkpoint() {
-	for _, gone := range r.dedup.Evict(r.forgettable, 1<<20) {
-		r.state.known = slices.DeleteFunc(r.state.known, func(k firstOutcome) bool { return k.outcome.at.Index() == gone })
+	for _, gone := range r.dedup.Evict(r.evictBefore, 1<<20) {
+		r.state.dedupRecords = slices.DeleteFunc(r.state.dedupRecords, func(k dedupRecord) bool { return k.outcome.at.Index() == gone })
 	}
-	r.durable, r.forgettable = r.state.newest, r.state.dedupFrom
-	if !r.settled() {
-		r.durable, r.forgettable = r.replayed, 0
+	r.durable, r.evictBefore = r.state.newest, r.state.dedupFrom
+	if !r.replayComplete() {
+		r.durable, r.evictBefore = r.replayed, 0
 	}
 	for i, v := range r.state.registers {
 		r.state.registers[i] = v.from(r.durable)
 	}
 	r.durableState, r.recent = r.state.clone(), nil
-	r.overtake(r.durable)
+	r.discardSnapshots(r.durable)
 }
 
 // reopen loads the state as a restart finds it: the checkpoint, and any later effects that
@@ -212,7 +212,7 @@ func (r *replica) reopen() {
 	all := r.host.cluster.chance(0.5)
 	for i := range r.recent {
 		if all || r.host.cluster.chance(0.5) {
-			r.do(&r.recent[i])
+			r.applyEffect(&r.recent[i])
 		}
 	}
 	r.recent = nil
@@ -221,30 +221,30 @@ func (r *replica) reopen() {
 
 // opened records the extent of the state before any entry is applied to it.
 func (r *replica) opened() {
-	r.holds, r.replayed, r.forgettable = r.state.newest, 0, 0
-	r.whole = r.durable == r.holds
+	r.openedAt, r.replayed, r.evictBefore = r.state.newest, 0, 0
+	r.openedComplete = r.durable == r.openedAt
 }
 
 // load replaces the in-memory state with the durable state.
 func (r *replica) load() {
 	r.state = r.durableState.clone()
 	r.dedup = dedup.New[statementID, outcome]()
-	for i := range r.state.known {
-		k := &r.state.known[i]
-		r.dedup.Add(k.stamp, k.who, k.outcome)
+	for i := range r.state.dedupRecords {
+		k := &r.state.dedupRecords[i]
+		r.dedup.Add(k.timestamp, k.stmtID, k.outcome)
 	}
 }
 
 // encodeCommand returns the data of a new entry, with the leader's HLC timestamp.
-func (r *replica) stamped(who statementID, register uint8, value uint64) []byte {
+func (r *replica) encodeCommand(stmtID statementID, register uint8, value uint64) []byte {
 	h := r.host
-	st := command{who: who, register: register, value: value}
-	st.stamp = r.clock.Next(h.wall(), r.state.stamp)
-	st.dedupFrom = max(r.state.dedupFrom, r.dedup.From(st.stamp))
+	st := command{stmtID: stmtID, register: register, value: value}
+	st.timestamp = r.clock.Next(h.wallClock(), r.state.timestamp)
+	st.dedupFrom = max(r.state.dedupFrom, r.dedup.From(st.timestamp))
 	return st.append(make([]byte, 0, max(h.cluster.load.bytes, commandBytes)))[:max(h.cluster.load.bytes, commandBytes)]
 }
 
 // wallClock returns the host's wall clock in nanoseconds. Only HLC timestamps may depend on it.
-func (h *host) wall() int64 {
+func (h *host) wallClock() int64 {
 	return 1_800_000_000_000_000_000 + int64(h.cluster.now+h.skew)
 }

@@ -30,7 +30,7 @@ func allRules() []string {
 // stated, has no test, or names a test that does not exist.
 func printRules(out io.Writer, file string) error {
 	root := filepath.Dir(filepath.Dir(file))
-	words, guards, err := readRules(file)
+	stated, guards, err := readRules(file)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func printRules(out io.Writer, file string) error {
 	for _, r := range allRules() {
 		g := guards[r]
 		switch {
-		case !words[r]:
+		case !stated[r]:
 			bad = append(bad, r+" is not stated")
 		case g == "":
 			bad = append(bad, r+" has no test")
@@ -67,17 +67,17 @@ var (
 )
 
 // readRules returns the rules that the file states and the tests that it names for each.
-func readRules(file string) (words map[string]bool, guards map[string]string, err error) {
+func readRules(file string) (stated map[string]bool, guards map[string]string, err error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the rules (run it from the root of the tree): %w", err)
 	}
 	defer f.Close()
-	words, guards = map[string]bool{}, map[string]string{}
+	stated, guards = map[string]bool{}, map[string]string{}
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {
 		if m := statement.FindStringSubmatch(lines.Text()); m != nil {
-			words[m[1]] = true
+			stated[m[1]] = true
 		}
 		if m := row.FindStringSubmatch(lines.Text()); m != nil {
 			guards[m[1]] = strings.TrimSpace(m[2])
@@ -86,7 +86,7 @@ func readRules(file string) (words map[string]bool, guards map[string]string, er
 	if err := lines.Err(); err != nil {
 		return nil, nil, fmt.Errorf("read the rules: %w", err)
 	}
-	return words, guards, nil
+	return stated, guards, nil
 }
 
 // checkGuard returns an error unless the test that a rule names exists.

@@ -17,20 +17,20 @@ import (
 )
 
 // allScenarios returns the chaos scenarios and the scripted ones.
-func allScenarios() []scenario { return append(storms(), scenarios()...) }
+func allScenarios() []scenario { return append(chaosScenarios(), scenarios()...) }
 
-func storms() []scenario {
+func chaosScenarios() []scenario {
 	return []scenario{
-		{"chaos", chaosOf(2, false)},
-		{"chaos-members", chaosOf(2, true)},
-		{"chaos-four", chaosOf(4, false)},
+		{"chaos", chaosScenario(2, false)},
+		{"chaos-members", chaosScenario(2, true)},
+		{"chaos-four", chaosScenario(4, false)},
 	}
 }
 
 // plan returns the scenario for a seed. Of ten seeds, five run chaos on a pair, one chaos with
 // membership changes, one chaos on four hosts, and three the scripted scenarios in turn.
 func plan(seed uint64) scenario {
-	s := storms()
+	s := chaosScenarios()
 	switch n := seed % 10; n {
 	case 0, 1, 2, 3, 4:
 		return s[0]
@@ -39,8 +39,8 @@ func plan(seed uint64) scenario {
 	case 6:
 		return s[2]
 	default:
-		told := scenarios()
-		return told[(seed/10*3+n-7)%uint64(len(told))]
+		scripted := scenarios()
+		return scripted[(seed/10*3+n-7)%uint64(len(scripted))]
 	}
 }
 
@@ -55,15 +55,15 @@ func find(name string) (scenario, error) {
 
 // result is the outcome of one seed.
 type result struct {
-	seed   uint64
-	name   string
-	hash   uint64
-	bad    *violation
-	acks   int
-	reads  int
-	copied int           // number installed
-	gap    time.Duration // the longest gap that wantGap checked
-	took   time.Duration // virtual time
+	seed      uint64
+	name      string
+	hash      uint64
+	violation *violation
+	acks      int
+	reads     int
+	snapshots int           // number installed
+	gap       time.Duration // the longest gap that wantGap checked
+	took      time.Duration // virtual time
 }
 
 // runSeed runs one seed of a scenario.
@@ -71,7 +71,7 @@ func runSeed(s scenario, seed uint64, trace io.Writer) (res result) {
 	defer seedLibraries(seed)()
 	cl := newCluster(seed, trace)
 	defer func() {
-		res = result{seed: seed, name: s.name, hash: cl.hash, took: cl.now, copied: cl.copiesInstalled}
+		res = result{seed: seed, name: s.name, hash: cl.hash, took: cl.now, snapshots: cl.snapshotsInstalled}
 		for _, g := range cl.groups {
 			res.acks += g.acks
 			res.reads += g.reads
@@ -84,7 +84,7 @@ func runSeed(s scenario, seed uint64, trace io.Writer) (res result) {
 			if !ok {
 				panic(fmt.Sprintf("seed %d, %s: %v", seed, s.name, p))
 			}
-			res.bad = &v
+			res.violation = &v
 		}
 	}()
 	s.run(cl)
@@ -96,7 +96,7 @@ func runSeed(s scenario, seed uint64, trace io.Writer) (res result) {
 
 func (r *result) String() string {
 	return fmt.Sprintf("FAILED seed %d (%s) after %.3f s: %s: %s\n  go run ./test/sim -scenario %s -seed %d -trace",
-		r.seed, r.name, r.took.Seconds(), r.bad.rule, r.bad.text, r.name, r.seed)
+		r.seed, r.name, r.took.Seconds(), r.violation.rule, r.violation.text, r.name, r.seed)
 }
 
 func pick(o options, seed uint64) (scenario, error) {
@@ -122,7 +122,7 @@ func runOne(o options) (err error) {
 	r := runSeed(s, o.seed, trace)
 	fmt.Fprintf(os.Stderr, "seed %d (%s): %.1f s in %v, %d acknowledged, %d read, trace %016x\n",
 		r.seed, r.name, r.took.Seconds(), time.Since(start).Round(time.Millisecond), r.acks, r.reads, r.hash)
-	if r.bad != nil {
+	if r.violation != nil {
 		return fmt.Errorf("%v", &r)
 	}
 	return nil
@@ -149,7 +149,7 @@ func runRange(o options) error {
 	debug.SetMemoryLimit(heapBytes)
 	start, failed := time.Now(), 0
 	var n uint64
-	var acks, reads, copied int
+	var acks, reads, snapshots int
 	var gap time.Duration
 	for ; n < o.seeds; n++ {
 		if o.budget > 0 && cpuTime() >= o.budget {
@@ -160,8 +160,8 @@ func runRange(o options) error {
 			return err
 		}
 		r := runSeed(s, o.from+n, nil)
-		acks, reads, copied, gap = acks+r.acks, reads+r.reads, copied+r.copied, max(gap, r.gap)
-		if r.bad != nil {
+		acks, reads, snapshots, gap = acks+r.acks, reads+r.reads, snapshots+r.snapshots, max(gap, r.gap)
+		if r.violation != nil {
 			failed++
 			fmt.Println(r.String())
 			if !o.keepGoing {
@@ -172,7 +172,7 @@ func runRange(o options) error {
 	}
 	took := time.Since(start)
 	fmt.Printf("seeds %d to %d: %d failed; %d acknowledged, %d read, %d snapshots installed, longest bounded gap %v; %.1f s, %.1f seeds/s\n",
-		o.from, o.from+n-1, failed, acks, reads, copied, gap.Round(ms), took.Seconds(), float64(n)/took.Seconds())
+		o.from, o.from+n-1, failed, acks, reads, snapshots, gap.Round(ms), took.Seconds(), float64(n)/took.Seconds())
 	if failed > 0 {
 		return fmt.Errorf("%d of %d seeds failed", failed, n)
 	}
@@ -252,7 +252,7 @@ func runSaved(name string) error {
 		if err != nil {
 			return err
 		}
-		if r := runSeed(s, seed, nil); r.bad != nil {
+		if r := runSeed(s, seed, nil); r.violation != nil {
 			return fmt.Errorf("saved %v", &r)
 		}
 		n++

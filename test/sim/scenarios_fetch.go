@@ -3,34 +3,34 @@ package main
 import "github.com/tarbitrator/tarbitrator/consensus/core"
 
 // snapshotScenarios covers replicas that are too far behind to catch up from the log (R3).
-func fetches() []scenario {
+func snapshotScenarios() []scenario {
 	return []scenario{
-		{"long-absence", short(longAbsence)},
+		{"long-absence", withShortLog(longAbsence)},
 		{"absence-with-tight-disk", absenceWithTightDisk},
-		{"held-log-chaos", heldLogChaos},
+		{"held-log-chaos", pinnedLogChaos},
 		{"tight-disks-chaos", tightDisksChaos},
-		{"copy-under-fire", short(copyUnderFire)},
-		{"copies-both-ways", short(copiesBothWays)},
-		{"slow-copy", short(slowCopy)},
-		{"both-return-without-witness", short(bothReturnWithoutWitness)},
-		{"long-absence-of-who-left", short(longAbsenceOfWhoLeft)},
-		{"replace-with-copy", short(func(cl *cluster) {
+		{"copy-under-fire", withShortLog(snapshotWithFaults)},
+		{"copies-both-ways", withShortLog(snapshotsBothWays)},
+		{"slow-copy", withShortLog(slowSnapshot)},
+		{"both-return-without-witness", withShortLog(bothReturnWithoutWitness)},
+		{"long-absence-of-who-left", withShortLog(longAbsenceAfterShutdown)},
+		{"replace-with-copy", withShortLog(func(cl *cluster) {
 			cl.run(4 * sec) // until the start of the log is compacted
-			f := cl.follow()
-			cl.stop(f)
+			f := cl.follower()
+			cl.crash(f)
 			cl.run(300 * ms)
 			cl.replaceAndKill(f)
-			cl.wantCopies(1)
+			cl.wantSnapshots(1)
 		})},
 	}
 }
 
 // withShortLog is like pair, but retains almost no log for an offline replica.
-func short(run func(*cluster)) func(*cluster) {
+func withShortLog(run func(*cluster)) func(*cluster) {
 	return func(cl *cluster) {
 		cl.conf.KeepForReplicaBytes = 256
-		cl.conf.ReturnWithin = 500 * ms
-		cl.cell(2, 1)
+		cl.conf.CatchUpTimeout = 500 * ms
+		cl.setUp(2, 1)
 		if cl.chance(0.5) {
 			cl.startClients(2)
 		}
@@ -39,145 +39,145 @@ func short(run func(*cluster)) func(*cluster) {
 }
 
 // wantSnapshots checks that the scenario has really installed at least n snapshots.
-func (cl *cluster) wantCopies(n int) {
-	if cl.copiesInstalled < n {
-		cl.fail("R3", "%d snapshots were installed, want at least %d", cl.copiesInstalled, n)
+func (cl *cluster) wantSnapshots(n int) {
+	if cl.snapshotsInstalled < n {
+		cl.fail("R3", "%d snapshots were installed, want at least %d", cl.snapshotsInstalled, n)
 	}
 }
 
 // longAbsence has a follower catch up from a snapshot and then lead without the other host.
 func longAbsence(cl *cluster) {
-	l, f := cl.lead(), cl.follow()
-	cl.stop(f)
+	l, f := cl.leader(), cl.follower()
+	cl.crash(f)
 	cl.run(cl.between(5*sec, 8*sec))
-	cl.fault()
+	cl.markFault()
 	f.start()
-	cl.wantShut(6 * sec)
-	cl.wantGap(noise)
-	cl.wantCopies(1)
-	cl.fault()
-	cl.stop(l)
+	cl.wantArbitratorIdle(6 * sec)
+	cl.wantGap(noiseGap)
+	cl.wantSnapshots(1)
+	cl.markFault()
+	cl.crash(l)
 	cl.run(3 * sec)
 	cl.wantGap(electionGap)
 	l.start()
-	cl.wantShut(8 * sec)
+	cl.wantArbitratorIdle(8 * sec)
 }
 
 // absenceWithTightDisk is a long absence during which the whole log would be retained if disk
 // space were not low.
 func absenceWithTightDisk(cl *cluster) {
 	cl.conf.KeepForReplicaBytes = 1 << 30
-	cl.cell(2, 1)
-	l, f := cl.lead(), cl.follow()
-	cl.stop(f)
+	cl.setUp(2, 1)
+	l, f := cl.leader(), cl.follower()
+	cl.crash(f)
 	l.post(core.DiskTight{KeepBytes: 256})
 	cl.run(cl.between(5*sec, 8*sec))
 	l.post(core.DiskTight{})
 	f.start()
-	cl.wantShut(6 * sec)
-	cl.wantCopies(1)
-	cl.stop(l)
+	cl.wantArbitratorIdle(6 * sec)
+	cl.wantSnapshots(1)
+	cl.crash(l)
 	cl.wantService(3 * sec)
 }
 
 // tightDisksChaos makes leaders and followers compact their logs at random moments during faults.
 func tightDisksChaos(cl *cluster) {
-	cl.cell(2, 1)
+	cl.setUp(2, 1)
 	cl.startClients(2)
 	c := &chaos{cluster: cl}
-	tell := func(h *host, keepBytes int) {
+	setKeepBytes := func(h *host, keepBytes int) {
 		if h.up {
 			h.post(core.DiskTight{KeepBytes: uint64(keepBytes)})
 		}
 	}
 	for range 30 {
-		c.later(cl.between(0, 8*sec), func() { tell(c.host(), 64*cl.pick(4)) })
+		c.later(cl.between(0, 8*sec), func() { setKeepBytes(c.randomHost(), 64*cl.pick(4)) })
 	}
-	c.storm(8 * sec)
+	c.injectFaults(8 * sec)
 	for _, h := range cl.hosts {
-		tell(h, 0)
+		setKeepBytes(h, 0)
 	}
-	c.calm()
-	c.afterDeath(2)
+	c.healAndCheck()
+	c.continueWithDeadMember(2)
 }
 
 // bothReturnWithoutWitness needs a snapshot from a host that died right after a write and cannot
 // commit anything until the follower has that snapshot.
 func bothReturnWithoutWitness(cl *cluster) {
-	l, f, a := cl.lead(), cl.follow(), cl.arb()
-	cl.stop(f)
+	l, f, a := cl.leader(), cl.follower(), cl.arb()
+	cl.crash(f)
 	cl.run(cl.between(5*sec, 8*sec))
 	g := cl.groups[0]
 	acks := g.acks
-	cl.closely(sec, func() bool { return g.acks > acks })
-	cl.stop(l)
-	cl.stop(a)
+	cl.untilPrecise(sec, func() bool { return g.acks > acks })
+	cl.crash(l)
+	cl.crash(a)
 	cl.run(cl.between(0, sec))
 	l.start()
 	f.start()
 	cl.wantService(8 * sec)
 	cl.wantApplied(4 * sec)
-	cl.wantCopies(1)
+	cl.wantSnapshots(1)
 	a.start()
-	cl.wantShut(8 * sec)
+	cl.wantArbitratorIdle(8 * sec)
 }
 
 // longAbsenceAfterShutdown is a long absence after a clean shutdown. The host's state is fully
 // checkpointed and ahead of the commit index in its log. The other host has restarted since, so it
 // cannot supply that commit index either.
-func longAbsenceOfWhoLeft(cl *cluster) {
-	l, f := cl.lead(), cl.follow()
-	f.leave()
+func longAbsenceAfterShutdown(cl *cluster) {
+	l, f := cl.leader(), cl.follower()
+	f.shutDown()
 	cl.run(cl.between(5*sec, 8*sec))
-	cl.stop(l)
+	cl.crash(l)
 	cl.run(cl.between(0, sec))
 	l.start()
 	cl.wantService(2 * sec)
-	cl.pieceTakes = 300 * ms // so that a checkpoint precedes the snapshot
+	cl.maxChunkDelay = 300 * ms // so that a checkpoint precedes the snapshot
 	f.start()
-	cl.wantShut(12 * sec)
-	cl.wantCopies(1)
-	cl.fault()
-	cl.stop(l)
+	cl.wantArbitratorIdle(12 * sec)
+	cl.wantSnapshots(1)
+	cl.markFault()
+	cl.crash(l)
 	cl.run(3 * sec)
 	cl.wantGap(electionGap)
 	l.start()
-	cl.wantShut(8 * sec)
+	cl.wantArbitratorIdle(8 * sec)
 }
 
 // slowSnapshot makes a transfer take much longer than the log is retained for an offline replica.
 // The log must be pinned for the reader, or every snapshot would be too old on arrival.
-func slowCopy(cl *cluster) {
+func slowSnapshot(cl *cluster) {
 	cl.startClients(1)
-	f := cl.follow()
-	cl.stop(f)
+	f := cl.follower()
+	cl.crash(f)
 	cl.run(cl.between(5*sec, 6*sec))
-	cl.pieceTakes = 450 * ms
-	cl.fault()
+	cl.maxChunkDelay = 450 * ms
+	cl.markFault()
 	f.start()
-	cl.wantShut(16 * sec)
-	cl.wantGap(noise)
-	cl.wantCopies(1)
-	if cl.copiesInstalled > 2 { // one may have been in transit when the first entries were missed
-		cl.fail("R3", "%d snapshots were installed on a host that was offline once", cl.copiesInstalled)
+	cl.wantArbitratorIdle(16 * sec)
+	cl.wantGap(noiseGap)
+	cl.wantSnapshots(1)
+	if cl.snapshotsInstalled > 2 { // one may have been in transit when the first entries were missed
+		cl.fail("R3", "%d snapshots were installed on a host that was offline once", cl.snapshotsInstalled)
 	}
 }
 
 // snapshotWithFaults injects faults while a snapshot is in transit.
-func copyUnderFire(cl *cluster) {
-	f := cl.follow()
-	cl.stop(f)
+func snapshotWithFaults(cl *cluster) {
+	f := cl.follower()
+	cl.crash(f)
 	cl.run(cl.between(5*sec, 6*sec))
 	f.start()
 	for range 1 + cl.pick(5) {
-		begun := cl.copiesBegun
-		cl.until(2*sec, func() bool { return cl.copiesBegun > begun })
+		begun := cl.snapshotsStarted
+		cl.until(2*sec, func() bool { return cl.snapshotsStarted > begun })
 		cl.run(cl.between(0, 150*ms))
 		switch cl.pick(6) {
 		case 0, 1:
-			f.fuse(1 + cl.pick(60))
+			f.dieAfter(1 + cl.pick(60))
 		case 2:
-			cl.stop(cl.lead())
+			cl.crash(cl.leader())
 		case 3:
 			cl.net.cutBoth(&cl.hosts[0].box, &cl.hosts[1].box)
 		case 4:
@@ -187,35 +187,35 @@ func copyUnderFire(cl *cluster) {
 		}
 		cl.run(cl.between(0, 1200*ms))
 		if cl.chance(0.5) && f.up {
-			cl.stop(f)
+			cl.crash(f)
 			cl.run(cl.between(0, 200*ms))
 		}
 		cl.heal()
 	}
 	cl.wantService(3 * sec)
-	cl.wantShut(12 * sec)
+	cl.wantArbitratorIdle(12 * sec)
 	cl.run(500 * ms) // let the frames that a cut delayed arrive, including the leader's
-	l := cl.lead()
-	cl.fault()
-	cl.stop(l)
+	l := cl.leader()
+	cl.markFault()
+	cl.crash(l)
 	cl.run(3 * sec)
 	cl.wantGap(electionGap)
 }
 
 // snapshotsBothWays takes each host offline in turn.
-func copiesBothWays(cl *cluster) {
+func snapshotsBothWays(cl *cluster) {
 	for range 3 {
-		l, f := cl.lead(), cl.follow()
-		cl.stop(f)
+		l, f := cl.leader(), cl.follower()
+		cl.crash(f)
 		cl.run(cl.between(4500*ms, 6*sec))
 		f.start()
-		cl.wantShut(8 * sec)
-		cl.fault()
-		cl.stop(l)
+		cl.wantArbitratorIdle(8 * sec)
+		cl.markFault()
+		cl.crash(l)
 		cl.run(cl.between(sec, 2*sec))
 		cl.wantGap(electionGap)
 		cl.heal()
-		cl.wantShut(8 * sec)
+		cl.wantArbitratorIdle(8 * sec)
 	}
-	cl.wantCopies(2)
+	cl.wantSnapshots(2)
 }

@@ -7,16 +7,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-func members() []scenario {
+func membershipScenarios() []scenario {
 	return []scenario{
 		{"replace-dead-follower", pair(func(cl *cluster) {
-			f := cl.follow()
+			f := cl.follower()
 			f.powerOff()
 			cl.run(300 * ms)
 			cl.replaceAndKill(f)
 		})},
 		{"replace-dead-leader", pair(func(cl *cluster) {
-			l := cl.lead()
+			l := cl.leader()
 			l.powerOff()
 			cl.run(1500 * ms)
 			cl.replaceAndKill(l)
@@ -27,14 +27,14 @@ func members() []scenario {
 			cl.run(sec)
 			fresh := cl.newWitness("V")
 			cl.run(100 * ms)
-			cl.fault()
-			t := g.replaceWitness(g.witnessSeat(), fresh)
+			cl.markFault()
+			t := g.replaceWitness(g.witnessID(), fresh)
 			if !cl.until(5*sec, t.done) {
 				cl.fail("I9", "the witness is not replaced within 5 s")
 			}
-			cl.wantGap(noise)
-			cl.wantShut(6 * sec)
-			cl.fault()
+			cl.wantGap(noiseGap)
+			cl.wantArbitratorIdle(6 * sec)
+			cl.markFault()
 			cl.hosts[cl.pick(2)].powerOff()
 			cl.run(3 * sec)
 			cl.wantGap(electionGap)
@@ -42,8 +42,8 @@ func members() []scenario {
 		{"growth", growth},
 		{"creation", creation},
 		{"alone", func(cl *cluster) { // R39: a lone leader and its reads
-			cl.cell(1, 1)
-			cl.load.astray, cl.load.every = 1, 2*ms
+			cl.setUp(1, 1)
+			cl.load.anyHostReads, cl.load.interval = 1, 2*ms
 			for range 6 {
 				cl.run(cl.between(100*ms, 600*ms))
 				cl.hosts[0].store.slow = cl.between(0, 50*ms) // leaves time to read before the first entry is applied
@@ -54,19 +54,19 @@ func members() []scenario {
 			}
 		}},
 		{"lost-replica", lostReplica},
-		{"led-by-who-leaves", pair(ledByWhoLeaves)},
-		{"slow-newcomer", pair(slowNewcomer)},
+		{"led-by-who-leaves", pair(ledByOutgoingReplica)},
+		{"slow-newcomer", pair(slowLearner)},
 		{"together", func(cl *cluster) { // R44
-			cl.cell(2, 3)
-			cl.load.every = 100 * ms
-			f := cl.follow()
+			cl.setUp(2, 3)
+			cl.load.interval = 100 * ms
+			f := cl.follower()
 			for _, g := range cl.groups[1:] {
-				cl.lead().post(core.Transfer{Group: g.id, To: f.replicas[g.id].id})
+				cl.leader().post(core.Transfer{Group: g.id, To: f.replicas[g.id].id})
 			}
 			cl.run(20 * sec)
 			for _, g := range cl.groups {
-				if g.leader() != cl.lead() {
-					cl.fail("R44", "after 20 s of calm group %d is led by %v, the mnode by %v", g.id, g.leader(), cl.lead())
+				if g.leader() != cl.leader() {
+					cl.fail("R44", "after 20 s of calm group %d is led by %v, the mnode by %v", g.id, g.leader(), cl.leader())
 				}
 			}
 		}},
@@ -77,10 +77,10 @@ func members() []scenario {
 // spread tests the other half of R44: with a third data host, leadership stays where it was
 // transferred.
 func spread(cl *cluster) {
-	cl.cell(2, 3)
-	cl.load.every = 100 * ms
-	f, g := cl.follow(), cl.groups[1]
-	cl.lead().post(core.DataHosts{Count: 3})
+	cl.setUp(2, 3)
+	cl.load.interval = 100 * ms
+	f, g := cl.follower(), cl.groups[1]
+	cl.leader().post(core.DataHosts{Count: 3})
 	f.post(core.DataHosts{Count: 3})
 	cl.run(2 * sec)
 	g.leader().post(core.Transfer{Group: g.id, To: f.replicas[g.id].id})
@@ -94,17 +94,17 @@ func spread(cl *cluster) {
 // it. No Form event follows, so the replica must not form a quorum with an arbitrator that has
 // received no feed yet.
 func lostReplica(cl *cluster) {
-	cl.cell(2, 2)
-	g, f := cl.groups[1], cl.follow()
+	cl.setUp(2, 2)
+	g, f := cl.groups[1], cl.follower()
 	acks := g.acks
 	for _, h := range cl.hosts {
 		h.powerOff()
 	}
-	f.store.forget(g.id)
+	f.store.dropGroup(g.id)
 	delete(f.replicas, g.id)
 	f.start()
 	cl.run(300 * ms)
-	f.create(g, g.seatOf(f), false)
+	f.create(g, g.replicaIDOf(f), false)
 	cl.run(3 * sec)
 	if g.acks > acks {
 		cl.fail("R40", "group 2 acknowledges writes with a recreated replica")
@@ -115,14 +115,14 @@ func lostReplica(cl *cluster) {
 // is elected. Every entry that it reports to the witness must be on a remaining replica, or those
 // could never win the witness's vote. It must not end the change either (R22), but transfer
 // leadership.
-func ledByWhoLeaves(cl *cluster) {
-	g, l, f := cl.groups[0], cl.lead(), cl.follow()
+func ledByOutgoingReplica(cl *cluster) {
+	g, l, f := cl.groups[0], cl.leader(), cl.follower()
 	c := cl.newHost("C")
 	cl.run(100 * ms)
-	r := g.seat(&c.box)
-	t := cl.begin("replace", append(g.admit(c, r), g.exchange([]id.Replica{r}, f.replicas[1].id), g.everyoneKnows)...)
+	r := g.assignReplicaID(&c.box)
+	t := cl.startTask("replace", append(g.admit(c, r), g.changeVoters([]id.Replica{r}, f.replicas[1].id), g.changeApplied)...)
 	cl.until(5*sec, func() bool { return t.at == 3 }) // caught up
-	if !cl.closely(5*sec, func() bool { return g.current().joint() }) {
+	if !cl.untilPrecise(5*sec, func() bool { return g.current().joint() }) {
 		return // the joint change ended between two polls
 	}
 	cl.net.cut(&l.box, &f.box) // before the leader replicates the end of the joint change
@@ -130,7 +130,7 @@ func ledByWhoLeaves(cl *cluster) {
 	cl.net.cutBoth(&c.box, &cl.arb().box) // c can vote but cannot win
 	cl.run(2 * ms)
 	l.powerOff()
-	cl.closely(3*sec, func() bool { _, voted := g.votes[ballot{r, g.newest + 1}]; return voted })
+	cl.untilPrecise(3*sec, func() bool { _, voted := g.votes[ballot{r, g.newestTerm + 1}]; return voted })
 	if cl.chance(0.5) {
 		cl.net.cut(&f.box, &c.box) // the vote of c arrives, but c receives nothing more
 	}
@@ -146,24 +146,24 @@ func ledByWhoLeaves(cl *cluster) {
 
 // slowLearner promotes a learner right after a periodic feed has put the witness ahead of the
 // learner's slow disk.
-func slowNewcomer(cl *cluster) {
-	g, f := cl.groups[0], cl.follow()
+func slowLearner(cl *cluster) {
+	g, f := cl.groups[0], cl.follower()
 	c := cl.newHost("C")
 	c.store.slow = 250 * ms
 	cl.run(100 * ms)
-	r, a := g.seat(&c.box), cl.arb()
-	t := cl.begin("join", g.admit(c, r)...)
+	r, a := g.assignReplicaID(&c.box), cl.arb()
+	t := cl.startTask("join", g.admit(c, r)...)
 	if !cl.until(5*sec, t.done) {
 		cl.fail("I9", "the new host has not caught up within 5 s")
 	}
-	was := a.last(1, g.witnessSeat())
-	cl.until(6*sec, func() bool { return a.last(1, g.witnessSeat()) != was })
-	t = cl.begin("exchange", g.exchange([]id.Replica{r}, f.replicas[1].id))
+	was := a.last(1, g.witnessID())
+	cl.until(6*sec, func() bool { return a.last(1, g.witnessID()) != was })
+	t = cl.startTask("exchange", g.changeVoters([]id.Replica{r}, f.replicas[1].id))
 	if !cl.until(5*sec, t.done) {
 		cl.fail("I9", "the new host is not a voter within 5 s")
 	}
 	cl.heal()
-	cl.wantShut(8 * sec)
+	cl.wantArbitratorIdle(8 * sec)
 }
 
 // machineLeads reports whether h is the Raft leader of a group, even if it cannot serve yet.
@@ -173,8 +173,8 @@ func (h *host) machineLeads(gid id.Group) bool {
 }
 
 // replicaIDOf returns the replica ID of a host, or zero.
-func (g *group) seatOf(h *host) id.Replica {
-	for r, s := range g.seats {
+func (g *group) replicaIDOf(h *host) id.Replica {
+	for r, s := range g.assignments {
 		if s.uuid == h.uuid {
 			return r
 		}
@@ -192,7 +192,7 @@ func (cl *cluster) replaceAndKill(dead *host) {
 	t := g.replaceData(old, fresh)
 	if cl.chance(0.5) {
 		cl.run(cl.between(50*ms, 500*ms))
-		l := cl.lead()
+		l := cl.leader()
 		l.powerOff()
 		cl.run(cl.between(50*ms, 500*ms))
 		l.start()
@@ -201,9 +201,9 @@ func (cl *cluster) replaceAndKill(dead *host) {
 		cl.dump()
 		cl.fail("I9", "the dead host is not replaced within 10 s")
 	}
-	cl.wantShut(6 * sec)
-	l := cl.lead()
-	cl.fault()
+	cl.wantArbitratorIdle(6 * sec)
+	l := cl.leader()
+	cl.markFault()
 	l.powerOff()
 	cl.run(3 * sec)
 	cl.wantGap(electionGap)
@@ -211,13 +211,13 @@ func (cl *cluster) replaceAndKill(dead *host) {
 
 // growth tests R39: the mnode's group grows from one host to two hosts and a witness.
 func growth(cl *cluster) {
-	cl.cell(1, 1)
+	cl.setUp(1, 1)
 	g, a := cl.groups[0], cl.hosts[0]
 	b, arb := cl.newHost("B"), cl.newWitness("W")
 	cl.run(100 * ms)
-	rb, rw := g.seat(&b.box), g.seat(&arb.box)
-	steps := append(g.admit(b, rb), g.enrolled(rw), g.exchange([]id.Replica{rb, rw}), g.everyoneKnows)
-	t := cl.begin("growth", steps...)
+	rb, rw := g.assignReplicaID(&b.box), g.assignReplicaID(&arb.box)
+	steps := append(g.admit(b, rb), g.enrolled(rw), g.changeVoters([]id.Replica{rb, rw}), g.changeApplied)
+	t := cl.startTask("growth", steps...)
 	c := &chaos{cluster: cl, on: true}
 	for end := cl.now + 2*sec; cl.now < end && cl.chance(0.8); cl.run(cl.between(50*ms, 400*ms)) {
 		m := c.victim()
@@ -231,8 +231,8 @@ func growth(cl *cluster) {
 		cl.fail("I9", "the group has not grown within 10 s after healing")
 	}
 	cl.wantService(2 * sec)
-	cl.wantShut(6 * sec)
-	cl.fault()
+	cl.wantArbitratorIdle(6 * sec)
+	cl.markFault()
 	if cl.chance(0.5) {
 		a.powerOff()
 	} else {
@@ -244,12 +244,12 @@ func growth(cl *cluster) {
 
 // fourHostScenarios uses four data hosts. When the leader dies, several may campaign, and each
 // split vote costs another election timeout. The number of elapsed terms shows how many occurred.
-func four() []scenario {
+func fourHostScenarios() []scenario {
 	kill := func(name string, gap time.Duration, changes, followers int, leader bool) scenario {
 		return scenario{name, func(cl *cluster) {
-			cl.cell(4, 1)
-			l, left, term := cl.lead(), followers, cl.groups[0].lastTerm()
-			cl.fault()
+			cl.setUp(4, 1)
+			l, left, term := cl.leader(), followers, cl.groups[0].lastTerm()
+			cl.markFault()
 			for _, h := range cl.hosts {
 				if h != l && left > 0 {
 					h.powerOff()
@@ -264,11 +264,11 @@ func four() []scenario {
 				gap += time.Duration(elections-1) * electionGap
 			}
 			cl.wantGap(gap)
-			cl.wantChanges(changes)
+			cl.wantLeaderChanges(changes)
 		}}
 	}
 	return []scenario{
-		kill("four-one-dies", noise, 0, 1, false),
+		kill("four-one-dies", noiseGap, 0, 1, false),
 		kill("four-leader-dies", electionGap, 1, 0, true),
 		kill("four-two-die", silentGap, 0, 2, false),
 		kill("four-leader-and-one-die", electionGap+200*ms, 1, 1, true),

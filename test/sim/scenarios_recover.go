@@ -14,10 +14,10 @@ import (
 
 // recoveryScenarios covers R35. Two of three members are presumed lost, the survivor is forced to
 // continue alone, and the others return after all. Or both data hosts attempt the recovery.
-func recoveries() []scenario {
+func recoveryScenarios() []scenario {
 	return []scenario{
-		{"given-up", pair(func(cl *cluster) { givenUp(cl, false) })},
-		{"given-up-with-the-arbitrator", pair(func(cl *cluster) { givenUp(cl, true) })},
+		{"given-up", pair(func(cl *cluster) { forceRecovery(cl, false) })},
+		{"given-up-with-the-arbitrator", pair(func(cl *cluster) { forceRecovery(cl, true) })},
 		{"both-recover", pair(bothRecover)},
 	}
 }
@@ -29,48 +29,48 @@ func recoveries() []scenario {
 // wiped; otherwise the arbitrator first retires its replica.
 //
 // A real survivor does not even admit the abandoned directory; this one does.
-func givenUp(cl *cluster, witnessLost bool) {
-	g, l, f, a := cl.groups[0], cl.lead(), cl.follow(), cl.arb()
+func forceRecovery(cl *cluster, witnessLost bool) {
+	g, l, f, a := cl.groups[0], cl.leader(), cl.follower(), cl.arb()
 	if cl.chance(0.7) {
-		cl.stop(f)
+		cl.crash(f)
 		cl.run(cl.between(0, 3*sec))
 	}
-	cl.stop(l)
+	cl.crash(l)
 	if cl.chance(0.5) {
 		f.start()
 		cl.run(cl.between(0, 3*sec))
 	}
-	cl.stop(f)
+	cl.crash(f)
 	var record *wal.Position
 	if witnessLost {
-		cl.stop(a)
+		cl.crash(a)
 		a.wipe()
 	} else {
-		at := a.last(g.id, g.witnessSeat())
+		at := a.last(g.id, g.witnessID())
 		record = &at
 		cl.permit(f, a, g)
 	}
-	n := f.goOnAlone(g, record)
+	n := f.forceSingleMember(g, record)
 	acks := g.acks
-	for _, m := range []mortal{f, l, a} {
+	for _, m := range []faultTarget{f, l, a} {
 		cl.after(cl.between(0, 2*sec), m.start)
 	}
 	cl.run(2 * sec)
 	cl.wantService(3 * sec)
-	cl.comeAndGo(cl.between(2*sec, 5*sec), f, l, a)
+	cl.disrupt(cl.between(2*sec, 5*sec), f, l, a)
 	cl.heal()
 	cl.wantService(3 * sec)
 
 	c := cl.newHost("C")
 	cl.run(100 * ms)
-	rc, ra := n.seat(&c.box), n.seat(&a.box)
-	t := cl.begin("join the survivor", append(n.admit(c, rc), n.enrolled(ra), n.exchange([]id.Replica{rc, ra}), n.everyoneKnows)...)
+	rc, ra := n.assignReplicaID(&c.box), n.assignReplicaID(&a.box)
+	t := cl.startTask("join the survivor", append(n.admit(c, rc), n.enrolled(ra), n.changeVoters([]id.Replica{rc, ra}), n.changeApplied)...)
 	if !cl.until(10*sec, t.done) {
 		cl.dump()
 		cl.fail("I9", "no new host has joined the survivor within 10 s")
 	}
-	cl.wantShut(6 * sec)
-	cl.fault()
+	cl.wantArbitratorIdle(6 * sec)
+	cl.markFault()
 	f.powerOff()
 	cl.run(3 * sec)
 	cl.wantGap(electionGap)
@@ -80,7 +80,7 @@ func givenUp(cl *cluster, witnessLost bool) {
 }
 
 // disrupt crashes, freezes and partitions the given boxes at random for d.
-func (cl *cluster) comeAndGo(d time.Duration, boxes ...mortal) {
+func (cl *cluster) disrupt(d time.Duration, boxes ...faultTarget) {
 	for end := cl.now + d; cl.now < end; cl.run(cl.between(50*ms, 500*ms)) {
 		m, o := boxes[cl.pick(len(boxes))], boxes[cl.pick(len(boxes))]
 		switch cl.pick(4) {
@@ -103,19 +103,19 @@ func (cl *cluster) comeAndGo(d time.Duration, boxes ...mortal) {
 // any order, overlap and are interrupted, and the arbitrator crashes. However often they ask,
 // exactly one host must get permission.
 func bothRecover(cl *cluster) {
-	g, l, f, a := cl.groups[0], cl.lead(), cl.follow(), cl.arb()
+	g, l, f, a := cl.groups[0], cl.leader(), cl.follower(), cl.arb()
 	cl.net.cutBoth(&l.box, &f.box)
 	cl.run(cl.between(0, 2*sec))
-	cl.stop(l)
-	if t := cl.recover(l, a, g); !cl.until(10*sec, func() bool { return t.ended }) || t.answer != peer.OtherLives {
+	cl.crash(l)
+	if t := cl.recover(l, a, g); !cl.until(10*sec, func() bool { return t.ended }) || t.answer != peer.OtherAlive {
 		cl.fail("R35", "%s gets answer %d while %s is running", l.name, t.answer, f.name)
 	}
-	cl.stop(f)
-	record := a.last(g.id, g.witnessSeat())
+	cl.crash(f)
+	record := a.last(g.id, g.witnessID())
 
 	var permitted *host
 	hosts := []*host{l, f}
-	look := func(t *tool) {
+	checkAnswer := func(t *recoverTool) {
 		if t.answer != peer.Permitted {
 			return
 		}
@@ -126,19 +126,19 @@ func bothRecover(cl *cluster) {
 	}
 	for range 2 + cl.pick(6) {
 		first := cl.pick(2)
-		tools := []*tool{cl.recover(hosts[first], a, g)}
+		tools := []*recoverTool{cl.recover(hosts[first], a, g)}
 		if cl.chance(0.3) {
 			tools = append(tools, cl.recover(hosts[1-first], a, g))
 		}
 		if cl.chance(0.3) {
-			cl.after(cl.between(0, 6*sec), func() { cl.stop(a) })
+			cl.after(cl.between(0, 6*sec), func() { cl.crash(a) })
 		}
 		cl.run(cl.between(0, 12*sec))
 		for _, t := range tools {
 			if !t.ended {
 				a.end(t, 0)
 			}
-			look(t)
+			checkAnswer(t)
 		}
 		cl.after(cl.between(0, sec), a.start)
 	}
@@ -150,17 +150,17 @@ func bothRecover(cl *cluster) {
 			if !cl.until(20*sec, func() bool { return t.ended }) {
 				cl.fail("R35", "%s gets no answer within 20 s", h.name)
 			}
-			look(t)
+			checkAnswer(t)
 		}
 	}
 	if permitted == nil {
 		cl.fail("R35", "neither host is permitted to continue alone")
 	}
 	lost := hosts[1-slices.Index(hosts, permitted)]
-	permitted.goOnAlone(g, &record)
+	permitted.forceSingleMember(g, &record)
 	cl.heal()
 	cl.wantService(3 * sec)
-	cl.comeAndGo(cl.between(sec, 3*sec), l, f, a)
+	cl.disrupt(cl.between(sec, 3*sec), l, f, a)
 	cl.heal()
 	cl.wantService(3 * sec)
 	if lost.replicas[g.id].leads {
@@ -171,7 +171,7 @@ func bothRecover(cl *cluster) {
 // permit obtains the arbitrator's permission for a stopped host to continue alone. It retries,
 // because a host that lost power still appears connected for a while.
 func (cl *cluster) permit(h *host, a *witness, g *group) {
-	t := &tool{ended: true}
+	t := &recoverTool{ended: true}
 	if !cl.until(20*sec, func() bool {
 		if t.ended && t.answer != peer.Permitted {
 			t = cl.recover(h, a, g)
@@ -185,13 +185,13 @@ func (cl *cluster) permit(h *host, a *witness, g *group) {
 // forceSingleMember makes a stopped host the only member of a group, under a new replica ID. It
 // returns the checker's new record of the group, without the entries that the host's log lacks.
 // The arbitrator's record, if not nil, bounds that loss.
-func (h *host) goOnAlone(g *group, record *wal.Position) *group {
+func (h *host) forceSingleMember(g *group, record *wal.Position) *group {
 	cl := h.cluster
 	as := g.next + 1000 // the same margin above the known IDs as in mnode
 	var left core.RecoveryState
 	var op wal.Op
-	h.store.must("recover", h.store.surgery(func(log realLog) error {
-		all, err := core.ReadRemains(log)
+	h.store.must("recover", h.store.editOffline(func(log realLog) error {
+		all, err := core.ReadRecoveryStates(log)
 		if err != nil {
 			return err
 		}
@@ -229,8 +229,8 @@ func (g *group) checkLoss(h *host, left core.RecoveryState, record wal.Position)
 func (g *group) fork(h *host, as id.Replica, term id.Term) *group {
 	s := h.store.durable[g.id]
 	n := &group{
-		cluster: g.cluster, id: g.id, seats: map[id.Replica]seat{as: {box: &h.box, uuid: h.uuid}}, next: as + 1, initial: g.initial, gapSince: g.cluster.now,
-		leaders: map[id.Term]id.Replica{}, lives: map[id.Term]uint64{}, votes: map[ballot]id.Replica{}, openings: map[id.Term]int{},
+		cluster: g.cluster, id: g.id, assignments: map[id.Replica]assignment{as: {box: &h.box, uuid: h.uuid}}, next: as + 1, initial: g.initial, gapSince: g.cluster.now,
+		leaders: map[id.Term]id.Replica{}, incarnations: map[id.Term]uint64{}, votes: map[ballot]id.Replica{}, engagements: map[id.Term]int{},
 		log: slices.Clone(g.log[:s.start.Index-1]),
 	}
 	for _, c := range g.configs {

@@ -4,13 +4,13 @@ import "github.com/tarbitrator/tarbitrator/vnode/dedup"
 
 // retryScenarios covers clients that retry statements with an unknown outcome (R46), on hosts with
 // skewed clocks.
-func repeats() []scenario {
+func retryScenarios() []scenario {
 	return []scenario{
 		{"repeats", pair(func(cl *cluster) { // leaders fail with requests in flight
 			cl.startClients(4)
 			for range 8 {
 				cl.run(cl.between(100*ms, 800*ms))
-				l := cl.lead()
+				l := cl.leader()
 				switch cl.pick(4) {
 				case 0:
 					l.kill()
@@ -27,11 +27,11 @@ func repeats() []scenario {
 			}
 		})},
 		{"repeats-late", pair(func(cl *cluster) { // each retry arrives just before or after its ID expires
-			cl.load.every = 200 * ms
+			cl.load.interval = 200 * ms
 			number := func(n int) statementID { return statementID{1, uint64(n)} }
 			ask := func(n int) {
 				cl.load.value++
-				cl.lead().serve(cl.groups[0], &operation{register: unseenRegister, who: number(n), value: cl.load.value}, func(bool, uint64) {})
+				cl.leader().serve(cl.groups[0], &operation{register: scriptRegister, stmtID: number(n), value: cl.load.value}, func(bool, uint64) {})
 			}
 			const step = 200 * ms
 			known := int(dedup.TTL / step)
@@ -45,19 +45,19 @@ func repeats() []scenario {
 		})},
 		{"clocks-apart", pair(func(cl *cluster) { // clock jumps are the only fault
 			cl.startClients(4)
-			cl.fault()
+			cl.markFault()
 			for range 10 {
 				h := cl.hosts[cl.pick(2)]
 				h.skew = cl.between(-60*60*sec, 60*60*sec)
 				cl.tracef("the clock of %s steps to %v", h.name, h.skew)
 				cl.run(cl.between(50*ms, 500*ms))
 			}
-			cl.wantGap(noise)
-			cl.wantChanges(0)
+			cl.wantGap(noiseGap)
+			cl.wantLeaderChanges(0)
 			cl.transfer()
 			cl.run(2 * sec)
-			cl.wantGap(noise)
-			cl.wantChanges(1)
+			cl.wantGap(noiseGap)
+			cl.wantLeaderChanges(1)
 		})},
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 // maintenanceScenarios models an operator who asks during faults whether a machine is safe to
 // switch off, and powers it off whenever the answer is yes (R48).
-func maintenance() []scenario {
+func maintenanceScenarios() []scenario {
 	return []scenario{
 		{"safe-pair", operator(2, false)},
 		{"safe-three", operator(3, false)},
@@ -16,11 +16,11 @@ func maintenance() []scenario {
 		{"safe-members", operator(2, true)},
 		{"safe-timeouts", func(cl *cluster) {
 			election := cl.between(200*ms, 2*sec)
-			cl.conf = cl.conf.Timed(election, cl.between(50*ms, election/2))
+			cl.conf = cl.conf.WithTimeouts(election, cl.between(50*ms, election/2))
 			operator(2, false)(cl)
 		}},
 		{"safe-far", func(cl *cluster) {
-			cl.away = cl.between(50*ms, sec)
+			cl.witnessRTT = cl.between(50*ms, sec)
 			operator(2, false)(cl)
 		}},
 	}
@@ -33,9 +33,9 @@ func operator(data int, membership bool) func(*cluster) {
 		if !membership {
 			groups += cl.pick(2)
 		}
-		cl.cell(data, groups)
-		cl.load.every = 20 * ms
-		if cl.away > 0 {
+		cl.setUp(data, groups)
+		cl.load.interval = 20 * ms
+		if cl.witnessRTT > 0 {
 			cl.run(20 * sec) // until both hosts have measured the round trip
 		}
 		changes := &chaos{cluster: cl}
@@ -46,24 +46,24 @@ func operator(data int, membership bool) func(*cluster) {
 			cl.heal()
 			cl.run(cl.between(0, 3*sec))
 			c := &chaos{cluster: cl}
-			c.storm(cl.between(ms, sec)) // unfinished faults stay in effect
-			if membership && changes.changes == 0 && changes.changeSomebody() {
+			c.injectFaults(cl.between(ms, sec)) // unfinished faults stay in effect
+			if membership && changes.pendingChanges == 0 && changes.replaceRandomMember() {
 				cl.run(cl.between(0, 300*ms))
 			}
 			asked := c.victim()
 			switch cl.pick(3) {
 			case 0:
-				c.cutSomething() // not yet detected by any member
+				c.cutRandomLinks() // not yet detected by any member
 			case 1:
-				cl.lag(c.host())
+				cl.lag(c.randomHost())
 				if l := cl.groups[0].leader(); l != nil {
 					asked = l
 				}
 			}
 			// Cancel the faults that would occur after the answer, which does not cover them.
 			cl.net.loss = 0
-			for _, m := range cl.everyone() {
-				m.fuse(0)
+			for _, m := range cl.faultTargets() {
+				m.dieAfter(0)
 			}
 			cl.switchOffIfSafe(asked)
 		}
@@ -73,19 +73,19 @@ func operator(data int, membership bool) func(*cluster) {
 // lag makes h a responsive host whose log is behind the arbitrator's.
 func (cl *cluster) lag(h *host) {
 	h.pause()
-	cl.run(cl.conf.SilentAfter + noise)
+	cl.run(cl.conf.SilentAfter + noiseGap)
 	h.store.slow = cl.between(20*ms, 60*ms)
 	h.resume()
 }
 
 // switchOffIfSafe asks as tnode safe does. If the answer is yes, it powers m off, checks the
 // promised stall and returns true. The usual checks (I2, I3, I8) detect lost writes.
-func (cl *cluster) switchOffIfSafe(m mortal) bool {
+func (cl *cluster) switchOffIfSafe(m faultTarget) bool {
 	var stall time.Duration
 	for range core.SafeRounds {
-		rolls := cl.callRolls()
+		reports := cl.checkHealth()
 		for _, g := range cl.groups {
-			v := rolls.Without(m.addr().uuid, g.id)
+			v := reports.Without(m.addr().uuid, g.id)
 			cl.tracef("group %d without %s: %+v", g.id, m.addr().name, v)
 			if v.Obstacle != core.ObstacleNone || g.planned > 0 { // as changePlanned in node/host
 				return false
@@ -96,7 +96,7 @@ func (cl *cluster) switchOffIfSafe(m mortal) bool {
 	if stall == 0 {
 		return false // m is not a voter, so the answer promises nothing about the voters
 	}
-	cl.fault()
+	cl.markFault()
 	m.powerOff()
 	cl.run(stall + sec)
 	cl.wantGap(stall)
@@ -104,16 +104,16 @@ func (cl *cluster) switchOffIfSafe(m mortal) bool {
 }
 
 // checkHealth runs a health check on every running data host.
-func (cl *cluster) callRolls() core.HealthReports {
-	rolls, asked := core.HealthReports{}, 0
+func (cl *cluster) checkHealth() core.HealthReports {
+	reports, asked := core.HealthReports{}, 0
 	for _, h := range cl.hosts {
 		if h.up {
 			asked++
 			q := cl.newRequest(h, nil)
-			q.onRoll = func(r core.HealthReport) { rolls[h.uuid] = r }
+			q.onHealth = func(r core.HealthReport) { reports[h.uuid] = r }
 			h.post(core.HealthCheck{Ticket: q.ticket})
 		}
 	}
-	cl.until(core.RollCallWithin+noise, func() bool { return len(rolls) == asked })
-	return rolls
+	cl.until(core.HealthCheckTimeout+noiseGap, func() bool { return len(reports) == asked })
+	return reports
 }

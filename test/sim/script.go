@@ -17,12 +17,12 @@ const (
 
 // lightLoad returns one write per 10 ms, the load at which the bounds were measured.
 func lightLoad() load {
-	return load{every: 10 * ms, batch: 1, reads: 0.5, astray: 0.05, bytes: 32}
+	return load{interval: 10 * ms, batch: 1, reads: 0.5, anyHostReads: 0.05, bytes: 32}
 }
 
 // setUp starts data hosts and, if their number is even, an arbitrator. It creates groups 1 to
 // groups on all of them and waits until they serve and are in sync.
-func (cl *cluster) cell(data, groups int) {
+func (cl *cluster) setUp(data, groups int) {
 	for i := range data {
 		cl.newHost(string(rune('A' + i)))
 	}
@@ -31,31 +31,31 @@ func (cl *cluster) cell(data, groups int) {
 	}
 	cl.run(100 * ms)
 	for g := range groups {
-		cl.found(id.Group(g+1), cl.hosts, cl.arbs)
+		cl.bootstrapGroup(id.Group(g+1), cl.hosts, cl.arbs)
 	}
 	cl.load = lightLoad()
 	cl.startLoad()
-	cl.wantService(2*sec + 2*cl.election())
-	cl.wantShut(6 * sec)
+	cl.wantService(2*sec + 2*cl.electionTimeout())
+	cl.wantArbitratorIdle(6 * sec)
 	cl.run(500 * ms)
 	if len(cl.arbs) > 0 {
-		cl.net.move(&cl.arb().box, cl.away)
+		cl.net.setExtraRTT(&cl.arb().box, cl.witnessRTT)
 	}
 }
 
 // electionTimeout returns the minimum time that a leader must be silent before an election starts.
 // The maximum is twice as long.
-func (cl *cluster) election() time.Duration {
+func (cl *cluster) electionTimeout() time.Duration {
 	return cl.conf.Tick * time.Duration(cl.conf.ElectionTick)
 }
 
 // bootstrapGroup creates a group by R40: it is created on all hosts, enrolled, and then formed.
-func (cl *cluster) found(gid id.Group, hosts []*host, arbs []*witness) *group {
+func (cl *cluster) bootstrapGroup(gid id.Group, hosts []*host, arbs []*witness) *group {
 	g := cl.newGroup(gid)
 	var members []core.Member
 	var voters []id.Replica
 	add := func(b *box) {
-		r := g.seat(b)
+		r := g.assignReplicaID(b)
 		voters = append(voters, r)
 		members = append(members, g.member(r))
 	}
@@ -65,7 +65,7 @@ func (cl *cluster) found(gid id.Group, hosts []*host, arbs []*witness) *group {
 	for _, a := range arbs {
 		add(&a.box)
 	}
-	g.found(voters...)
+	g.setInitialVoters(voters...)
 	g.initial = members
 	for i, h := range hosts {
 		h.create(g, voters[i], false)
@@ -91,7 +91,7 @@ func (cl *cluster) found(gid id.Group, hosts []*host, arbs []*witness) *group {
 }
 
 func (g *group) member(r id.Replica) core.Member {
-	s := g.seats[r]
+	s := g.assignments[r]
 	return core.Member{Replica: r, UUID: s.uuid, Witness: s.witness}
 }
 
@@ -114,13 +114,13 @@ func (g *group) enroll(h *host, r id.Replica, retire bool) {
 			g.cluster.tracef("enroll replica %d of group %d: %v", r, g.id, err)
 		}
 	}
-	h.post(core.EnrollWitness{Group: g.id, To: r, Witness: g.seats[r].uuid, Retire: retire, Ticket: q.ticket})
+	h.post(core.EnrollWitness{Group: g.id, To: r, Witness: g.assignments[r].uuid, Retire: retire, Ticket: q.ticket})
 }
 
 // ---- members ----
 
 // leader returns the host that leads group 1, waiting up to 3 s for one.
-func (cl *cluster) lead() *host {
+func (cl *cluster) leader() *host {
 	var h *host
 	if !cl.until(3*sec, func() bool { h = cl.groups[0].leader(); return h != nil }) {
 		cl.fail("I9", "group 1 has no leader")
@@ -129,8 +129,8 @@ func (cl *cluster) lead() *host {
 }
 
 // follower returns a running data host other than the leader of group 1.
-func (cl *cluster) follow() *host {
-	l := cl.lead()
+func (cl *cluster) follower() *host {
+	l := cl.leader()
 	for _, h := range cl.hosts {
 		if h != l && h.up {
 			return h
@@ -143,10 +143,10 @@ func (cl *cluster) follow() *host {
 func (cl *cluster) arb() *witness { return cl.arbs[0] }
 
 // faultTarget is a host or an arbitrator into which a scenario can inject faults.
-type mortal interface {
+type faultTarget interface {
 	kill()
 	powerOff()
-	fuse(n int)
+	dieAfter(n int)
 	start()
 	pause()
 	resume()
@@ -155,8 +155,8 @@ type mortal interface {
 
 func (b *box) addr() *box { return b }
 
-func (cl *cluster) everyone() []mortal {
-	var all []mortal
+func (cl *cluster) faultTargets() []faultTarget {
+	var all []faultTarget
 	for _, h := range cl.hosts {
 		if !h.removed {
 			all = append(all, h)
@@ -182,9 +182,9 @@ func (cl *cluster) isolate(b *box) {
 // ---- assertions ----
 
 // markFault sets the time from which gaps and leader changes are counted.
-func (cl *cluster) fault() {
+func (cl *cluster) markFault() {
 	for _, g := range cl.groups {
-		g.gapSince, g.gap, g.changedBefore = cl.now, 0, g.changes
+		g.gapSince, g.gap, g.leaderChangesAtFault = cl.now, 0, g.leaderChanges
 	}
 }
 
@@ -205,9 +205,9 @@ func (cl *cluster) wantGap(limit time.Duration) {
 }
 
 // wantLeaderChanges bounds the number of leader changes since markFault.
-func (cl *cluster) wantChanges(limit int) {
+func (cl *cluster) wantLeaderChanges(limit int) {
 	for _, g := range cl.groups {
-		if n := g.changes - g.changedBefore; n > limit {
+		if n := g.leaderChanges - g.leaderChangesAtFault; n > limit {
 			cl.fail("changes", "group %d changed its leader %d times, at most %d are allowed", g.id, n, limit)
 		}
 	}
@@ -218,8 +218,8 @@ func (cl *cluster) wantChanges(limit int) {
 // that the arbitrator decides.
 func (cl *cluster) wantService(d time.Duration) {
 	since := cl.now
-	if cl.away > 0 {
-		d += 3*sec + 6*cl.away
+	if cl.witnessRTT > 0 {
+		d += 3*sec + 6*cl.witnessRTT
 	}
 	for _, g := range cl.groups {
 		if g.dropped {
@@ -235,27 +235,29 @@ func (cl *cluster) wantService(d time.Duration) {
 // wantArbitratorIdle checks I9: the arbitrator of every group is idle within d, plus the backoff H
 // of R18 for repeated engagements in this term. It also waits until received snapshots are
 // installed, so that any data host can then continue without the other.
-func (cl *cluster) wantShut(d time.Duration) {
+func (cl *cluster) wantArbitratorIdle(d time.Duration) {
 	since := cl.now
 	for _, g := range cl.groups {
-		d = max(d, d+g.hold()-cl.conf.HealthyFor)
+		d = max(d, d+g.releaseDelay()-cl.conf.HealthyFor)
 	}
 	for _, g := range cl.groups {
-		if !cl.until(d-(cl.now-since), g.shut) {
+		if !cl.until(d-(cl.now-since), g.arbitratorIdle) {
 			cl.dump()
 			cl.fail("I9", "group %d: the arbitrator is not idle within %v", g.id, d)
 		}
 	}
 	cl.wantApplied(4 * sec)
 	// A busy host may have caused the arbitrator to be engaged again during that wait.
-	if !cl.until(d, func() bool { return !slices.ContainsFunc(cl.groups, func(g *group) bool { return !g.shut() }) }) {
+	if !cl.until(d, func() bool {
+		return !slices.ContainsFunc(cl.groups, func(g *group) bool { return !g.arbitratorIdle() })
+	}) {
 		cl.dump()
 		cl.fail("I9", "the arbitrator is not idle in all groups within %v", d)
 	}
 }
 
 // arbitratorIdle reports whether the group's arbitrator is idle or the group has none.
-func (g *group) shut() bool {
+func (g *group) arbitratorIdle() bool {
 	if g.dropped || !g.hasWitness() {
 		return true
 	}
@@ -281,11 +283,11 @@ func (cl *cluster) wantApplied(d time.Duration) {
 }
 
 func (g *group) hasWitness() bool {
-	return slices.ContainsFunc(g.current().in, func(r id.Replica) bool { return g.seats[r].witness })
+	return slices.ContainsFunc(g.current().in, func(r id.Replica) bool { return g.assignments[r].witness })
 }
 
 // wantNoAcks checks that no group acknowledges a write for d.
-func (cl *cluster) wantSilence(d time.Duration) {
+func (cl *cluster) wantNoAcks(d time.Duration) {
 	since := cl.now
 	cl.run(d)
 	for _, g := range cl.groups {
@@ -317,7 +319,7 @@ func (cl *cluster) dump() {
 }
 
 // heal ends all link, freeze and disk latency faults, and starts every member not listed in dead.
-func (cl *cluster) heal(dead ...mortal) {
+func (cl *cluster) heal(dead ...faultTarget) {
 	cl.net.healAll()
 	for _, h := range cl.hosts {
 		h.store.slow, h.store.hungUntil = 0, 0
@@ -325,9 +327,9 @@ func (cl *cluster) heal(dead ...mortal) {
 	for _, a := range cl.arbs {
 		a.slow = 0
 	}
-	for _, m := range cl.everyone() {
+	for _, m := range cl.faultTargets() {
 		m.resume()
-		m.fuse(0)
+		m.dieAfter(0)
 		if !slices.Contains(dead, m) {
 			m.start()
 		}

@@ -11,9 +11,9 @@ import (
 )
 
 // TestAllScenarios runs each scenario with one seed.
-func TestEverythingOnce(t *testing.T) {
+func TestAllScenarios(t *testing.T) {
 	for _, s := range allScenarios() {
-		if r := runSeed(s, 7, nil); r.bad != nil {
+		if r := runSeed(s, 7, nil); r.violation != nil {
 			t.Errorf("%v", &r)
 		}
 	}
@@ -21,15 +21,15 @@ func TestEverythingOnce(t *testing.T) {
 
 // TestRunsAreDeterministic checks that two runs of a seed have the same events at the same times,
 // with or without tracing. Reproducing a bug from its seed depends on that.
-func TestEqualSeedsRunAlike(t *testing.T) {
-	for _, s := range storms() {
+func TestRunsAreDeterministic(t *testing.T) {
+	for _, s := range chaosScenarios() {
 		for seed := uint64(1); seed <= 3; seed++ {
-			var told bytes.Buffer
-			a, b := runSeed(s, seed, nil), runSeed(s, seed, &told)
+			var trace bytes.Buffer
+			a, b := runSeed(s, seed, nil), runSeed(s, seed, &trace)
 			if a.hash != b.hash || a.acks != b.acks || a.took != b.took {
 				t.Errorf("%s, seed %d: trace %016x then %016x, %d then %d acknowledged", s.name, seed, a.hash, b.hash, a.acks, b.acks)
 			}
-			if told.Len() == 0 {
+			if trace.Len() == 0 {
 				t.Errorf("%s, seed %d: the trace is empty", s.name, seed)
 			}
 		}
@@ -47,7 +47,7 @@ func TestEveryRuleHasATest(t *testing.T) {
 }
 
 // TestEveryPlantedBugHasARule checks that the docs list every patch under a rule.
-func TestEveryPlantedBugIsARule(t *testing.T) {
+func TestEveryPlantedBugHasARule(t *testing.T) {
 	files, err := filepath.Glob("planted/*.patch")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no planted bugs: %v", err)

@@ -77,13 +77,13 @@ func (s *storage) open() bool {
 	if seq := log.Sequence(); seq < s.sequence {
 		cl.fail("disk", "%s: the log's sequence went from %d to %d", s.h.name, s.sequence, seq)
 	}
-	s.log, s.durable, s.written, s.unsynced, s.flushed = log, got, copyOf(got), nil, 0
+	s.log, s.durable, s.written, s.unsynced, s.flushed = log, got, cloneShadows(got), nil, 0
 	s.appended, s.syncing, s.sequence = 0, false, log.Sequence()
 	s.waiting, s.full, s.stuck = nil, false, false
 	return true
 }
 
-func copyOf(all shadows) shadows {
+func cloneShadows(all shadows) shadows {
 	c := shadows{}
 	for g, s := range all {
 		d := *s
@@ -99,7 +99,7 @@ func (s *storage) holds(g id.Group) bool { return s.written[g] != nil }
 // write appends to the log and schedules a sync.
 func (s *storage) write(e core.Write) {
 	s.waiting = append(s.waiting, e)
-	s.admit()
+	s.appendWaiting()
 	if !s.syncing {
 		s.syncing = true
 		s.h.later(s.h.cluster.between(time.Microsecond, 10*time.Microsecond), s.sync)
@@ -107,7 +107,7 @@ func (s *storage) write(e core.Write) {
 }
 
 // appendWaiting appends waiting writes until the log is full.
-func (s *storage) admit() {
+func (s *storage) appendWaiting() {
 	cl := s.h.cluster
 	for len(s.waiting) > 0 {
 		e := s.waiting[0]
@@ -137,11 +137,11 @@ func (s *storage) sync() {
 		s.h.later(time.Millisecond, s.sync)
 		return
 	}
-	s.admit()
+	s.appendWaiting()
 	target := s.appended
 	err := s.log.Flush()
 	if s.stuck = errors.Is(err, wal.ErrFull); s.stuck {
-		s.again()
+		s.retryFullDisk()
 		return
 	}
 	if !s.ok("flush", err) {
@@ -160,7 +160,7 @@ func (s *storage) sync() {
 }
 
 // retryFullDisk retries after a second, as wal.Writer does.
-func (s *storage) again() {
+func (s *storage) retryFullDisk() {
 	if s.watchSpace(); !s.h.up {
 		return
 	}
@@ -190,7 +190,7 @@ func (s *storage) finish(wait time.Duration, target uint64, early bool) {
 		switch {
 		case len(s.waiting) > 0:
 			s.syncing = true
-			s.again()
+			s.retryFullDisk()
 			return
 		case s.appended > target:
 			s.syncing = true
@@ -213,7 +213,7 @@ func (s *storage) synced() bool {
 	s.sequence = s.log.Sequence()
 	for _, g := range s.h.cluster.groups {
 		if slices.ContainsFunc(s.unsynced[:s.flushed], func(st step) bool { return st.group == g.id }) {
-			g.checkBehind(s.h)
+			g.checkWitnessNotAhead(s.h)
 		}
 	}
 	s.unsynced, s.flushed = slices.Delete(s.unsynced, 0, s.flushed), 0
@@ -270,15 +270,15 @@ func (h *host) hang(d time.Duration) {
 }
 
 // dropGroup removes one group from a dead host's log, as a careless operator might.
-func (s *storage) forget(g id.Group) {
-	s.must("open", s.surgery(func(log realLog) error {
+func (s *storage) dropGroup(g id.Group) {
+	s.must("open", s.editOffline(func(log realLog) error {
 		return log.Append([]wal.Op{{Group: g, Drop: true}})
 	}))
 	delete(s.durable, g)
 }
 
 // editOffline opens the log of a dead host, calls do and syncs the changes.
-func (s *storage) surgery(do func(realLog) error) error {
+func (s *storage) editOffline(do func(realLog) error) error {
 	log, err := wal.Open(s.disk, logOptions)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ type task struct {
 func (t *task) done() bool { return t.at == len(t.steps) }
 
 // startTask starts a task, which is advanced every 20 to 60 ms until it is done.
-func (cl *cluster) begin(name string, steps ...func() bool) *task {
+func (cl *cluster) startTask(name string, steps ...func() bool) *task {
 	t := &task{cluster: cl, name: name, steps: steps}
 	cl.tracef("task %s begins", name)
 	t.work()
@@ -46,10 +46,10 @@ func (t *task) work() {
 // change asks the leader for a change of membership, at most every 100 ms.
 func (g *group) change(c core.Change) {
 	h := g.leader()
-	if h == nil || g.cluster.now < g.askAgain {
+	if h == nil || g.cluster.now < g.nextChangeAt {
 		return
 	}
-	g.askAgain = g.cluster.now + 100*time.Millisecond
+	g.nextChangeAt = g.cluster.now + 100*time.Millisecond
 	q := g.cluster.newRequest(h, g)
 	q.onDone = func(error) {}
 	h.post(core.ChangeMembers{Group: g.id, Ticket: q.ticket, Change: c})
@@ -88,7 +88,7 @@ func (g *group) admit(h *host, r id.Replica) []func() bool {
 func (g *group) enrolled(r id.Replica) func() bool { return g.enrolledBy(g, r) }
 
 // changeVoters returns a step that makes one joint change and waits until it has ended.
-func (g *group) exchange(add []id.Replica, remove ...id.Replica) func() bool {
+func (g *group) changeVoters(add []id.Replica, remove ...id.Replica) func() bool {
 	var c core.Change
 	for _, r := range add {
 		c.AddVoter = append(c.AddVoter, g.member(r))
@@ -105,7 +105,7 @@ func (g *group) exchange(add []id.Replica, remove ...id.Replica) func() bool {
 		}
 		if l := g.leader(); l != nil && !now.joint() {
 			if slices.Contains(remove, l.replicas[g.id].id) && g.cluster.chance(0.8) { // otherwise the leader must refuse (R21)
-				g.handFrom(l, remove)
+				g.transferFrom(l, remove)
 				return false
 			}
 			g.change(c)
@@ -116,11 +116,11 @@ func (g *group) exchange(add []id.Replica, remove ...id.Replica) func() bool {
 
 // transferFrom transfers leadership to a remaining data voter (R21). Like the mnode, it picks only
 // one that the leader reports as in sync; chaos.transfer covers transfers to any other.
-func (g *group) handFrom(l *host, leaving []id.Replica) {
-	if g.cluster.now < g.askAgain {
+func (g *group) transferFrom(l *host, leaving []id.Replica) {
+	if g.cluster.now < g.nextChangeAt {
 		return
 	}
-	g.askAgain = g.cluster.now + 300*time.Millisecond
+	g.nextChangeAt = g.cluster.now + 300*time.Millisecond
 	for _, r := range g.current().in {
 		inSync := func(m core.MemberStatus) bool { return m.Replica == r && m.Role == core.RoleSlave }
 		if h := g.host(r); h != nil && h != l && h.up && !slices.Contains(leaving, r) && slices.ContainsFunc(l.status(g.id).Members, inSync) {
@@ -131,7 +131,7 @@ func (g *group) handFrom(l *host, leaving []id.Replica) {
 }
 
 // changeApplied reports whether all remaining data voters have applied the last change (R24).
-func (g *group) everyoneKnows() bool {
+func (g *group) changeApplied() bool {
 	c := g.current()
 	for _, r := range c.in {
 		if h := g.host(r); h != nil && (h.replicas[g.id] == nil || h.replicas[g.id].applied < c.at) {
@@ -143,23 +143,23 @@ func (g *group) everyoneKnows() bool {
 
 // replaceData replaces replica old with a replica on a new host (R23).
 func (g *group) replaceData(old id.Replica, h *host) *task {
-	r := g.seat(&h.box)
+	r := g.assignReplicaID(&h.box)
 	was := g.host(old)
-	steps := append(g.admit(h, r), g.exchange([]id.Replica{r}, old), g.everyoneKnows, func() bool {
+	steps := append(g.admit(h, r), g.changeVoters([]id.Replica{r}, old), g.changeApplied, func() bool {
 		if was != nil {
 			was.retire()
 		}
 		return true
 	})
-	return g.cluster.begin("replace data replica "+itoa(uint64(old))+" by "+itoa(uint64(r)), steps...)
+	return g.cluster.startTask("replace data replica "+itoa(uint64(old))+" by "+itoa(uint64(r)), steps...)
 }
 
 // replaceWitness replaces witness old with another arbitrator, or with a new directory of the same
 // one (R23, R41).
 func (g *group) replaceWitness(old id.Replica, a *witness) *task {
-	r := g.seat(&a.box)
-	return g.cluster.begin("replace witness "+itoa(uint64(old))+" by "+itoa(uint64(r)),
-		g.enrolled(r), g.exchange([]id.Replica{r}, old), g.everyoneKnows)
+	r := g.assignReplicaID(&a.box)
+	return g.cluster.startTask("replace witness "+itoa(uint64(old))+" by "+itoa(uint64(r)),
+		g.enrolled(r), g.changeVoters([]id.Replica{r}, old), g.changeApplied)
 }
 
 // retire stops a host permanently.
@@ -180,7 +180,7 @@ func (g *group) enrolledBy(by *group, r id.Replica) func() bool {
 		asked = g.cluster.now
 		q := g.cluster.newRequest(h, g)
 		q.onDone = func(err error) { answered = answered || err == nil }
-		h.post(core.EnrollWitness{Group: g.id, To: r, Witness: g.seats[r].uuid, Ticket: q.ticket})
+		h.post(core.EnrollWitness{Group: g.id, To: r, Witness: g.assignments[r].uuid, Ticket: q.ticket})
 		return false
 	}
 }

@@ -6,32 +6,34 @@ import "time"
 // in which they were scheduled, so a run depends only on its seed.
 type timeline struct {
 	now  time.Duration
-	set  uint64 // number of timers scheduled
-	heap []moment
+	seq  uint64 // number of timers scheduled
+	heap []timer
 }
 
-type moment struct {
-	at   time.Duration
-	set  uint64
-	do   func()
-	of   *box   // the process that it belongs to, or nil
-	life uint64 // of owner when the timer was scheduled
+type timer struct {
+	at          time.Duration
+	seq         uint64
+	do          func()
+	owner       *box   // the process that it belongs to, or nil
+	incarnation uint64 // of owner when the timer was scheduled
 }
 
-func (m *moment) before(o *moment) bool {
-	return m.at < o.at || m.at == o.at && m.set < o.set
+func (m *timer) before(o *timer) bool {
+	return m.at < o.at || m.at == o.at && m.seq < o.seq
 }
 
 // cancelled reports whether the process that owns m has died since m was scheduled.
-func (m *moment) void() bool { return m.of != nil && (m.of.life != m.life || !m.of.up) }
+func (m *timer) cancelled() bool {
+	return m.owner != nil && (m.owner.incarnation != m.incarnation || !m.owner.up)
+}
 
 // after calls do after d.
-func (t *timeline) after(d time.Duration, do func()) { t.put(d, moment{do: do}) }
+func (t *timeline) after(d time.Duration, do func()) { t.schedule(d, timer{do: do}) }
 
 // schedule adds m to the heap, to fire after d.
-func (t *timeline) put(d time.Duration, m moment) {
-	t.set++
-	m.at, m.set = t.now+max(d, 0), t.set
+func (t *timeline) schedule(d time.Duration, m timer) {
+	t.seq++
+	m.at, m.seq = t.now+max(d, 0), t.seq
 	t.heap = append(t.heap, m)
 	h, hole := t.heap, len(t.heap)-1
 	for hole > 0 {
@@ -47,14 +49,14 @@ func (t *timeline) put(d time.Duration, m moment) {
 
 // next removes the earliest timer at or before end and advances the clock to it. If there is none,
 // it advances the clock to end and returns false.
-func (t *timeline) next(end time.Duration) (m moment, ok bool) {
+func (t *timeline) next(end time.Duration) (m timer, ok bool) {
 	if len(t.heap) == 0 || t.heap[0].at > end {
 		t.now = end
-		return moment{}, false
+		return timer{}, false
 	}
 	h, last := t.heap, len(t.heap)-1
 	first, moved := h[0], h[last]
-	h[last] = moment{}
+	h[last] = timer{}
 	h = h[:last]
 	t.heap = h
 	for hole := 0; last > 0; {

@@ -11,18 +11,18 @@ import (
 
 // recoverTool models tnode recover on a stopped host, as the arbitrator sees it. It requests
 // permission until it gets an answer or is interrupted.
-type tool struct {
+type recoverTool struct {
 	host   *host
 	ended  bool
 	answer peer.Permission // zero if interrupted
 }
 
 // recover starts the tool for a stopped host. 5% of its frames are lost.
-func (cl *cluster) recover(h *host, a *witness, g *group) *tool {
-	t := &tool{host: h}
+func (cl *cluster) recover(h *host, a *witness, g *group) *recoverTool {
+	t := &recoverTool{host: h}
 	a.tools[h.uuid] = t
 	ask := []peer.Message{{Kind: peer.KindSurvive, Survive: &peer.Survive{
-		Witness: a.uuid, Dnode: h.number, Seats: []peer.Seat{{Group: g.id, Replica: g.witnessSeat()}},
+		Witness: a.uuid, Dnode: h.number, Seats: []peer.Seat{{Group: g.id, Replica: g.witnessID()}},
 	}}}
 	var again func()
 	again = func() {
@@ -39,7 +39,7 @@ func (cl *cluster) recover(h *host, a *witness, g *group) *tool {
 }
 
 // end ends the tool with an answer, or with zero for an interruption.
-func (a *witness) end(t *tool, answer peer.Permission) {
+func (a *witness) end(t *recoverTool, answer peer.Permission) {
 	t.ended, t.answer = true, answer
 	delete(a.tools, t.host.uuid)
 }
@@ -47,16 +47,16 @@ func (a *witness) end(t *tool, answer peer.Permission) {
 // answered passes an answer to the tool that is running for a directory, if any.
 func (a *witness) answered(to id.UUID, s peer.Survivor) {
 	a.cluster.tracef("%s answers %d to tnode recover for %s", a.name, s.Permission, to.Short())
-	if t := a.tools[to]; t != nil && s.Permission != peer.AskAgain {
+	if t := a.tools[to]; t != nil && s.Permission != peer.RetryLater {
 		a.end(t, s.Permission)
 	}
 }
 
 // present lists the connected hosts and running tools, apart from the directory except.
-func (a *witness) present(but id.UUID) (list []arbitrator.Present) {
+func (a *witness) present(except id.UUID) (list []arbitrator.ConnectedHost) {
 	for _, h := range a.cluster.hosts {
-		if h.uuid != but && (a.tools[h.uuid] != nil || a.cluster.net.path(&a.box, &h.box).conn != 0) {
-			list = append(list, arbitrator.Present{Directory: h.uuid, Dnode: h.number})
+		if h.uuid != except && (a.tools[h.uuid] != nil || a.cluster.net.path(&a.box, &h.box).conn != 0) {
+			list = append(list, arbitrator.ConnectedHost{Directory: h.uuid, Dnode: h.number})
 		}
 	}
 	return list
@@ -66,12 +66,12 @@ func (a *witness) present(but id.UUID) (list []arbitrator.Present) {
 // missing. Unsynced records may or may not be present.
 func (a *witness) survivors() []arbitrator.Survivor {
 	found := a.store.Survivors()
-	for c, s := range a.alone {
+	for c, s := range a.durableSurvivors {
 		if !slices.ContainsFunc(found, func(x arbitrator.Survivor) bool { return x.Cluster == c }) {
 			a.cluster.fail("disk", "%s has lost the record that %s continued alone", a.name, s.Directory.Short())
 		}
 	}
-	a.alone = maps.Collect(func(yield func(id.Cluster, arbitrator.Survivor) bool) {
+	a.durableSurvivors = maps.Collect(func(yield func(id.Cluster, arbitrator.Survivor) bool) {
 		for _, s := range found {
 			if !yield(s.Cluster, s) {
 				return

@@ -17,38 +17,38 @@ import (
 // cast only once per term, and a witness receives only what the rules allow.
 
 // checkSent checks one outgoing message of a data host.
-func (h *host) said(to *box, m *peer.Message) {
+func (h *host) checkSent(to *box, m *peer.Message) {
 	g := h.cluster.group(m.Group)
 	if g == nil {
 		return
 	}
 	switch m.Kind {
 	case peer.KindRaft:
-		h.saidRaft(g, to, m)
+		h.checkSentRaft(g, to, m)
 	case peer.KindFeed:
-		h.saidFeed(g, m)
+		h.checkSentFeed(g, m)
 	}
 }
 
-func (h *host) saidRaft(g *group, to *box, m *peer.Message) {
+func (h *host) checkSentRaft(g *group, to *box, m *peer.Message) {
 	cl, r := h.cluster, m.Raft
 	term, s := id.Term(r.GetTerm()), h.store.durable[g.id]
 	if rep := h.replicas[g.id]; rep == nil || rep.id != m.From {
 		cl.fail("R38", "%s sends as replica %d of group %d, which it does not host", h.name, m.From, g.id)
 	}
 	if cl.trace != nil {
-		cl.tracef("%s>%s group %d %v", h.name, to.name, g.id, brief(r))
+		cl.tracef("%s>%s group %d %v", h.name, to.name, g.id, formatMessage(r))
 	}
 	switch r.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
-		g.leads(h, m.From, term)
+		g.recordLeader(h, m.From, term)
 		if r.GetType() == raftpb.MsgSnap {
-			cl.copiesOffered++
+			cl.snapshotsOffered++
 		}
 		if to.witness && r.GetType() != raftpb.MsgHeartbeat {
 			cl.fail("R9", "%s sends %v to the witness", h.name, r.GetType())
 		}
-		if rep := h.replicas[g.id]; to.witness && rep.shutIn == term && g.feed(h) == core.ArbitratorIdle {
+		if rep := h.replicas[g.id]; to.witness && rep.idleTerm == term && g.feed(h) == core.ArbitratorIdle {
 			cl.fail("R9", "%s sends heartbeats of group %d to the idle witness", h.name, g.id)
 		}
 	case raftpb.MsgTimeoutNow:
@@ -84,9 +84,9 @@ func (g *group) voted(r id.Replica, term id.Term, candidate id.Replica) {
 }
 
 // checkSentFeed checks a feed message against R10, R10b, R11 and R11b.
-func (h *host) saidFeed(g *group, m *peer.Message) {
+func (h *host) checkSentFeed(g *group, m *peer.Message) {
 	cl, f := h.cluster, m.Feed
-	g.leads(h, m.From, f.Term)
+	g.recordLeader(h, m.From, f.Term)
 	if cl.trace != nil {
 		cl.tracef("%s feeds group %d: seq %d term %d base %d/%d last %d commit %d", h.name, g.id, f.Seq, f.Term, f.Base, f.BaseTerm, f.Last, f.Commit)
 	}
@@ -108,12 +108,12 @@ func (h *host) saidFeed(g *group, m *peer.Message) {
 		}
 	}
 	rep := h.replicas[g.id]
-	c := g.config(rep.handed)
+	c := g.config(rep.dispatched)
 	if slices.Contains(c.in, rep.id) {
 		return
 	}
 	for _, r := range c.in {
-		if !g.seats[r].witness && g.holdsDurably(r, f.Last, term) {
+		if !g.assignments[r].witness && g.holdsDurably(r, f.Last, term) {
 			return
 		}
 	}
@@ -121,15 +121,15 @@ func (h *host) saidFeed(g *group, m *peer.Message) {
 }
 
 // checkSent checks I10 for one answer of a witness, and that its promises are durable.
-func (a *witness) said(m *peer.Message) {
+func (a *witness) checkSent(m *peer.Message) {
 	cl := a.cluster
 	if m.Kind != peer.KindRaft && m.Kind != peer.KindAnswer {
 		return
 	}
 	key := arbitrator.Key{Cluster: clusterID, Group: m.Group, Replica: m.From}
 	g, rec := cl.group(m.Group), a.durable[key]
-	s, seated := g.seats[m.From]
-	if !a.enrolled[key] || seated && s.uuid != a.uuid {
+	s, assigned := g.assignments[m.From]
+	if !a.enrolled[key] || assigned && s.uuid != a.uuid {
 		cl.fail("I10", "%s answers as replica %d of group %d, which is not enrolled in its directory", a.name, m.From, m.Group)
 	}
 	switch {
@@ -145,7 +145,7 @@ func (a *witness) said(m *peer.Message) {
 	switch {
 	case cl.trace == nil:
 	case m.Raft != nil:
-		cl.tracef("%s>%d group %d %v", a.name, m.To, m.Group, brief(m.Raft))
+		cl.tracef("%s>%d group %d %v", a.name, m.To, m.Group, formatMessage(m.Raft))
 	default:
 		cl.tracef("%s>%d group %d answer %+v", a.name, m.To, m.Group, *m.Answer)
 	}
@@ -167,7 +167,7 @@ func (cl *cluster) checkOp(h *host, s *shadow, op *wal.Op) {
 // ---- the checker's model of a leader's view ----
 
 // recordAnswer records a response that reaches a leader, for I7.
-func (h *host) heard(from *box, m *peer.Message) {
+func (h *host) recordAnswer(from *box, m *peer.Message) {
 	if m.Kind != peer.KindRaft {
 		return
 	}
@@ -195,14 +195,14 @@ func (h *host) responsive(g *group, m id.Replica) bool {
 
 // responsiveIgnoringPause is like responsive, but does not count the time for which h was frozen.
 // The last response of m may still be queued behind an older one from another member.
-func (h *host) seemed(g *group, m id.Replica) bool {
+func (h *host) responsiveIgnoringPause(g *group, m id.Replica) bool {
 	a := h.replicas[g.id].answers[m]
 	return g.recent(a, h.cluster.now-h.frozen-a.run)
 }
 
 // recent reports whether a response of this age keeps a member from counting as silent.
 func (g *group) recent(a answer, age time.Duration) bool {
-	return a.term == g.newest && age < g.cluster.conf.SilentAfter-10*time.Millisecond
+	return a.term == g.newestTerm && age < g.cluster.conf.SilentAfter-10*time.Millisecond
 }
 
 // feed returns the state of a group's feed as its leader reports it.
@@ -230,27 +230,27 @@ func (h *host) status(g id.Group) core.Status {
 }
 
 // checkAfterStep is called after each step of a host. It checks I7 at most every 10 ms.
-func (cl *cluster) looked(h *host) {
-	if cl.now < h.lookAt {
+func (cl *cluster) checkAfterStep(h *host) {
+	if cl.now < h.nextCheckAt {
 		return
 	}
-	h.lookAt = cl.now + 10*time.Millisecond
+	h.nextCheckAt = cl.now + 10*time.Millisecond
 	for _, g := range cl.groups {
-		cl.lookShut(h, g)
+		cl.checkIfIdle(h, g)
 	}
 }
 
-func (cl *cluster) lookShut(h *host, g *group) {
+func (cl *cluster) checkIfIdle(h *host, g *group) {
 	r := h.replicas[g.id]
-	if !h.up || h.paused || r == nil || g.leaders[g.newest] != r.id || g.feed(h) != core.ArbitratorIdle {
+	if !h.up || h.paused || r == nil || g.leaders[g.newestTerm] != r.id || g.feed(h) != core.ArbitratorIdle {
 		return
 	}
-	g.checkShut(h, r)
+	g.checkIdle(h, r)
 }
 
 // checkHalt is called when a machine halts a group. That fails the run unless the host's disk was
 // tampered with (R5).
-func (cl *cluster) faulty(h *host, e core.Halt) {
+func (cl *cluster) checkHalt(h *host, e core.Halt) {
 	if h.mayFail {
 		return
 	}
@@ -258,7 +258,7 @@ func (cl *cluster) faulty(h *host, e core.Halt) {
 }
 
 // formatMessage formats a Raft message as one line.
-func brief(m *raftpb.Message) string {
+func formatMessage(m *raftpb.Message) string {
 	s := m.GetType().String() + " term " + itoa(m.GetTerm())
 	if m.GetIndex() != 0 || m.GetLogTerm() != 0 {
 		s += " at " + itoa(m.GetIndex()) + "/" + itoa(m.GetLogTerm())

@@ -23,20 +23,20 @@ type witness struct {
 	inbox    []arbitrator.Event
 	stepping bool
 
-	disk    *waltest.Disk
-	store   *arbitrator.Store
-	written uint64 // Seq of the last Write that was appended
-	noted   bool   // operations were appended since the last flush
-	syncing bool
-	slow    time.Duration // added to every sync
+	disk      *waltest.Disk
+	store     *arbitrator.Store
+	written   uint64 // Seq of the last Write that was appended
+	needsSync bool   // operations were appended since the last flush
+	syncing   bool
+	slow      time.Duration // added to every sync
 
 	// The store must contain durable, followed by any prefix of unsynced.
-	durable  records
-	unsynced []arbitrator.Write
-	before   map[id.UUID]records // contents of directories before they were wiped or restored
+	durable       records
+	unsynced      []arbitrator.Write
+	formerRecords map[id.UUID]records // contents of directories before they were wiped or restored
 
-	alone map[id.Cluster]arbitrator.Survivor
-	tools map[id.UUID]*tool // running tools, by directory
+	durableSurvivors map[id.Cluster]arbitrator.Survivor
+	tools            map[id.UUID]*recoverTool // running tools, by directory
 
 	enrolled map[arbitrator.Key]bool // enrollments that this directory has received
 	removed  bool                    // replaced: never started again
@@ -45,10 +45,10 @@ type witness struct {
 
 // newWitness adds an arbitrator with an empty directory.
 func (cl *cluster) newWitness(name string) *witness {
-	a := &witness{box: cl.box(name, true), before: map[id.UUID]records{}, tools: map[id.UUID]*tool{}}
-	a.linked = func(*box, peer.LinkState) {}
+	a := &witness{box: cl.box(name, true), formerRecords: map[id.UUID]records{}, tools: map[id.UUID]*recoverTool{}}
+	a.onLink = func(*box, peer.LinkState) {}
 	a.lineage = func() peer.Lineage { return a.store.Lineage() }
-	a.verifies, a.refusedBy, a.heardOf = a.verify, a.refused, a.heardSequence
+	a.verifyPeer, a.onRefused, a.onSequence = a.verify, a.refused, a.recordSequence
 	cl.arbs = append(cl.arbs, a)
 	cl.net.add(&a.box)
 	a.empty()
@@ -60,7 +60,7 @@ func (cl *cluster) newWitness(name string) *witness {
 func (a *witness) empty() {
 	a.disk = waltest.NewDisk(a.cluster.rng.Uint64())
 	a.durable, a.unsynced, a.enrolled = records{}, nil, map[arbitrator.Key]bool{}
-	a.alone = map[id.Cluster]arbitrator.Survivor{}
+	a.durableSurvivors = map[id.Cluster]arbitrator.Survivor{}
 	a.uuid = id.UUID{}
 }
 
@@ -68,8 +68,8 @@ func (a *witness) empty() {
 // reach the new one at the same address.
 func (a *witness) wipe() {
 	a.cluster.tracef("%s is wiped", a.name)
-	a.before[a.uuid] = a.durable
-	a.former = append(a.former, a.uuid)
+	a.formerRecords[a.uuid] = a.durable
+	a.formerUUIDs = append(a.formerUUIDs, a.uuid)
 	a.copied = false
 	a.empty()
 }
@@ -78,8 +78,8 @@ func (a *witness) start() {
 	if a.up || a.removed {
 		return
 	}
-	a.life++
-	a.up, a.paused, a.inbox, a.stepping, a.syncing, a.noted = true, false, nil, false, false, false
+	a.incarnation++
+	a.up, a.paused, a.inbox, a.stepping, a.syncing, a.needsSync = true, false, nil, false, false, false
 	store, err := arbitrator.OpenStore(a.disk, logOptions)
 	if !a.ok("open the store", err) {
 		a.cluster.after(50*time.Millisecond, a.start)
@@ -103,9 +103,9 @@ func (a *witness) start() {
 	}
 	a.machine = arbitrator.NewMachine(conf, a.uuid, a.written, list, a.survivors()...)
 	a.cluster.tracef("%s starts with %d records", a.name, len(list))
-	a.told = 0
-	a.later(keepSeenEvery, a.keepSeen)
-	a.later(generationEvery, a.tellGeneration)
+	a.announcedSeq = 0
+	a.later(lastSeenInterval, a.saveLastSeen)
+	a.later(generationInterval, a.announceGeneration)
 	a.dialAll()
 }
 
@@ -118,12 +118,12 @@ func (a *witness) checkStore(list []arbitrator.Record, generation uint64) error 
 	}
 	for _, wr := range a.unsynced {
 		if wr.Seq <= generation {
-			a.keep(wr)
+			a.markDurable(wr)
 			continue
 		}
 		for i := range wr.Records { // the last write may be partly present
 			if r := wr.Records[i]; reflect.DeepEqual(got[r.Key], r) {
-				a.keep(arbitrator.Write{Records: wr.Records[i : i+1]})
+				a.markDurable(arbitrator.Write{Records: wr.Records[i : i+1]})
 			}
 		}
 		for _, k := range wr.Removed {
@@ -147,7 +147,7 @@ func (a *witness) receive(from, to id.UUID, messages []peer.Message) {
 			a.enrolled[arbitrator.Key{Cluster: clusterID, Group: m.Group, Replica: m.To}] = true
 		}
 	}
-	if a.paused && len(a.inbox) >= frozenFrames {
+	if a.paused && len(a.inbox) >= maxPausedFrames {
 		return
 	}
 	a.post(arbitrator.Received{Cluster: clusterID, From: from, To: to, Messages: messages, Others: a.present(from)})
@@ -173,7 +173,7 @@ func (a *witness) step() {
 	a.inbox = nil
 	for _, e := range events {
 		if e, ok := e.(arbitrator.Received); ok {
-			a.meet(e)
+			a.recordSender(e)
 		}
 	}
 	if !a.up {
@@ -189,7 +189,7 @@ func (a *witness) step() {
 		case arbitrator.Send:
 			a.send(e)
 		case arbitrator.Report:
-			a.cluster.tracef("%s %s %v", a.name, e.What, e.Args)
+			a.cluster.tracef("%s %s %v", a.name, e.Message, e.Args)
 		}
 	}
 }
@@ -216,7 +216,7 @@ func (a *witness) write(e arbitrator.Write) {
 // append appends operations to the log and schedules a sync.
 func (a *witness) append(ops []wal.Op) {
 	a.ok("append", a.store.Log().Append(ops))
-	a.noted = true
+	a.needsSync = true
 	if !a.syncing {
 		a.syncing = true
 		a.later(a.cluster.between(time.Microsecond, 10*time.Microsecond), a.sync)
@@ -230,7 +230,7 @@ func (a *witness) sync() {
 		return
 	}
 	target := a.written
-	a.noted = false
+	a.needsSync = false
 	if !a.ok("flush", a.store.Log().Flush()) {
 		return
 	}
@@ -248,7 +248,7 @@ func (a *witness) sync() {
 				return
 			}
 		}
-		if a.syncing = a.noted; a.syncing {
+		if a.syncing = a.needsSync; a.syncing {
 			a.sync()
 		}
 	})
@@ -261,7 +261,7 @@ func (a *witness) synced(seq uint64) bool {
 	}
 	n := 0
 	for n < len(a.unsynced) && a.unsynced[n].Seq <= seq {
-		a.keep(a.unsynced[n])
+		a.markDurable(a.unsynced[n])
 		n++
 	}
 	a.unsynced = a.unsynced[n:]
@@ -283,9 +283,9 @@ func (a *witness) ok(act string, err error) bool {
 }
 
 // markDurable records one Write as durable and checks its records.
-func (a *witness) keep(wr arbitrator.Write) {
+func (a *witness) markDurable(wr arbitrator.Write) {
 	for _, s := range wr.Survivors {
-		a.alone[s.Cluster] = s
+		a.durableSurvivors[s.Cluster] = s
 	}
 	for _, k := range wr.Removed {
 		delete(a.durable, k)
@@ -311,10 +311,10 @@ func (a *witness) checkRecord(was arbitrator.Record, old bool, r *arbitrator.Rec
 	}
 	g := cl.group(r.Group)
 	if now, before := lastOf(r), lastOf(&was); g != nil && now != before {
-		cl.fold(6, uint64(a.at), uint64(r.Group), uint64(now.Index))
+		cl.addToHash(6, uint64(a.index), uint64(r.Group), uint64(now.Index))
 		g.checkWitness(r.Replica, r.Term, now)
 		for _, h := range cl.hosts {
-			cl.lookShut(h, g)
+			cl.checkIfIdle(h, g)
 		}
 	}
 }
@@ -364,16 +364,16 @@ func (a *witness) send(e arbitrator.Send) {
 		if s := e.Messages[i].Survivor; s != nil {
 			a.answered(e.To, *s)
 		}
-		a.said(&e.Messages[i])
+		a.checkSent(&e.Messages[i])
 	}
-	a.cluster.carry(&a.box, to, e.To, peer.Beats, e.Messages)
+	a.cluster.sendFrame(&a.box, to, e.To, peer.Beats, e.Messages)
 }
 
 // ---- faults ----
 
-func (a *witness) kill()      { a.die(true) }
-func (a *witness) powerOff()  { a.die(false) }
-func (a *witness) fuse(n int) { a.disk.DieAfter(n) }
+func (a *witness) kill()          { a.die(true) }
+func (a *witness) powerOff()      { a.die(false) }
+func (a *witness) dieAfter(n int) { a.disk.DieAfter(n) }
 
 func (a *witness) die(process bool) {
 	if !a.up {
@@ -381,14 +381,14 @@ func (a *witness) die(process bool) {
 	}
 	a.cluster.tracef("%s dies, power off: %t", a.name, !process)
 	a.up = false
-	a.life++
+	a.incarnation++
 	a.machine = nil
 	if process {
 		a.disk.Kill()
 	} else {
 		a.disk.PowerOff()
 	}
-	a.cluster.net.gone(&a.box, process)
+	a.cluster.net.notifyDeath(&a.box, process)
 }
 
 func (a *witness) pause() {

@@ -14,14 +14,14 @@ import (
 	"testing"
 )
 
-var built = flag.String("before", "", "directory with the programs of the version to upgrade from")
+var previousDir = flag.String("before", "", "directory with the programs of the version to upgrade from")
 
 // buildPrevious builds the programs of the previous version. Unchanged packages come from the build
 // cache, because -trimpath hides the location of the source.
-func buildBefore(t *testing.T) (dir string) {
+func buildPrevious(t *testing.T) (dir string) {
 	t.Helper()
-	if *built != "" {
-		return *built
+	if *previousDir != "" {
+		return *previousDir
 	}
 	source, dir := t.TempDir(), t.TempDir()
 	if err := unpack("testdata/before.tar.bz2", source); err != nil {

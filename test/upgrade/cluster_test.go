@@ -26,20 +26,20 @@ func newCluster(t *testing.T, version string) *cluster {
 	first := programs.NewHost(t, "", arb.Peer)
 	c := &cluster{t: t, arb: arb, hosts: [2]*programs.Process{first, programs.NewHost(t, first.Peer, arb.Peer)}}
 	for _, p := range []*programs.Process{c.arb, c.hosts[0], c.hosts[1]} {
-		p.From = version
+		p.BinDir = version
 		p.Start()
 	}
 	c.clients = programs.Join(t, c.hosts[0], c.hosts[1])
 	c.must("CREATE DATABASE d REPLICA 2")
 	c.must("CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	c.whole()
+	c.awaitHealthy()
 	return c
 }
 
 // restartWith stops a program gracefully and starts another version of it.
-func run(p *programs.Process, version string) {
+func restartWith(p *programs.Process, version string) {
 	p.Stop()
-	p.From = version
+	p.BinDir = version
 	p.Start()
 }
 
@@ -51,7 +51,7 @@ func (c *cluster) must(statement string) *client.Rows {
 // awaitHealthy waits for what an operator checks before upgrading the next machine. Both hosts must
 // be connected to the arbitrator, and each must report that everything is available and in sync
 // and that any machine may fail.
-func (c *cluster) whole() {
+func (c *cluster) awaitHealthy() {
 	c.t.Helper()
 	programs.AwaitSeen(c.t, "the arbitrator has both hosts", func() (bool, string) {
 		s, err := c.arb.ArbitratorStatus()
@@ -59,8 +59,8 @@ func (c *cluster) whole() {
 			return false, fmt.Sprintf("%+v, %v", s, err)
 		}
 		hosts := s.Clusters[0].Hosts
-		away := func(h arbitrator.HostStatus) bool { return !h.Connected }
-		return len(hosts) == 2 && !slices.ContainsFunc(hosts, away), fmt.Sprintf("%+v", hosts)
+		disconnected := func(h arbitrator.HostStatus) bool { return !h.Connected }
+		return len(hosts) == 2 && !slices.ContainsFunc(hosts, disconnected), fmt.Sprintf("%+v", hosts)
 	})
 	for _, h := range c.hosts {
 		programs.AwaitSeen(c.t, "any machine may fail", func() (bool, string) {

@@ -24,17 +24,17 @@ func TestMain(m *testing.M) {
 }
 
 // maxStall is longer than any leader transfer or election, even on a busy machine.
-const stall = 5 * time.Second
+const maxStall = 5 * time.Second
 
 // TestRollingUpgrade checks that no acknowledged row is lost, no statement fails, and clients wait
 // only for one leader transfer each time a leader is stopped. Each version leads the other for a
 // while. A downgrade is possible until the last host is upgraded, and after that only if the new
 // version adds no feature level.
-func TestOneAfterTheOther(t *testing.T) {
+func TestRollingUpgrade(t *testing.T) {
 	if !*long {
 		t.Skip("make upgrade runs it")
 	}
-	before, now := buildBefore(t), programs.Path("")
+	before, now := buildPrevious(t), programs.Path("")
 	c := newCluster(t, before)
 	a, b := c.hosts[0], c.hosts[1]
 	old, was := c.versions(), c.level()
@@ -57,36 +57,36 @@ func TestOneAfterTheOther(t *testing.T) {
 			t.Errorf("back on %s, want %s", got, old)
 		}
 		began := time.Now()
-		run(step.machine, step.version)
-		c.whole()
-		c.everyStatement()
-		longest := l.Longest()
+		restartWith(step.machine, step.version)
+		c.awaitHealthy()
+		c.runAllStatementKinds()
+		longest := l.MaxLatency()
 		t.Logf("%s: %v, clients waited %v at most", step.what, time.Since(began).Round(time.Millisecond), longest.Round(time.Millisecond))
-		if longest > stall {
+		if longest > maxStall {
 			t.Errorf("%s: a client waited %v", step.what, longest)
 		}
 	}
 	programs.AwaitSeen(c.t, "the level rises", func() (bool, string) { return c.level() == level.Newest, fmt.Sprint(c.level()) })
-	c.handOvers(3)
+	c.checkLeaderTransfers(3)
 	b.Stop()
-	b.From = before
+	b.BinDir = before
 	if was == level.Newest {
 		b.Start()
-		c.whole()
+		c.awaitHealthy()
 		b.Stop()
 	} else {
-		b.Refuses("a program that is too old", "version")
+		b.ExpectStartFailure("a program that is too old", "version")
 	}
-	b.From = now
+	b.BinDir = now
 	b.Start()
-	c.whole()
+	c.awaitHealthy()
 	l.Check()
-	c.compare()
+	c.compareDigests()
 }
 
 // runAllStatementKinds sends each host statements that change databases, tables, rows and users, so
 // that they are tested whichever version receives them, leads or follows.
-func (c *cluster) everyStatement() {
+func (c *cluster) runAllStatementKinds() {
 	c.t.Helper()
 	for _, h := range c.hosts {
 		on := programs.Dial(c.t, h)
@@ -109,11 +109,11 @@ func (c *cluster) everyStatement() {
 
 // checkLeaderTransfers checks that the master changed exactly stops times, each time because the
 // leader was stopped. It skips the check if a machine stalled, which is not the upgrade's fault.
-func (c *cluster) handOvers(stops int) {
+func (c *cluster) checkLeaderTransfers(stops int) {
 	c.t.Helper()
 	causes := programs.Column(c.t, c.must("SHOW FAILOVERS"), "cause")
-	switch stood := func(cause string) bool { return cause == "frozen" || cause == "disk hung" }; {
-	case slices.ContainsFunc(causes, stood):
+	switch stalled := func(cause string) bool { return cause == "frozen" || cause == "disk hung" }; {
+	case slices.ContainsFunc(causes, stalled):
 		c.t.Logf("this machine is too busy to count the failovers of the upgrade: %q", causes)
 	case !slices.Equal(causes, slices.Repeat([]string{"stopped"}, stops)):
 		c.t.Errorf("changes of master: %q, want %d, of hosts that led and were stopped", causes, stops)
@@ -121,7 +121,7 @@ func (c *cluster) handOvers(stops int) {
 }
 
 // compareDigests waits until both hosts have equal replicas, which both versions have written to.
-func (c *cluster) compare() {
+func (c *cluster) compareDigests() {
 	c.t.Helper()
 	programs.AwaitSeen(c.t, "both hosts have equal digests", func() (bool, string) {
 		var digests [2]string

@@ -30,13 +30,13 @@ const (
 )
 
 // PositionBits is the number of low bits of a Position that hold the offset within the entry.
-const PlaceBits = 24
+const PositionBits = 24
 
 // A Position identifies a statement in a log: an entry index and an offset within that entry.
 type Position uint64
 
 // Index returns the index of the entry that contains p.
-func (p Position) Index() id.Index { return id.Index(p >> PlaceBits) }
+func (p Position) Index() id.Index { return id.Index(p >> PositionBits) }
 
 // An Outcome is the result of a statement, with its position in the log.
 type Outcome interface{ Place() Position }
@@ -57,9 +57,9 @@ type Window[K comparable, O Outcome] struct {
 }
 
 type entry[K comparable] struct {
-	index id.Index
-	stamp hlc.Timestamp
-	ids   []K
+	index     id.Index
+	timestamp hlc.Timestamp
+	ids       []K
 }
 
 // New returns an empty window.
@@ -74,28 +74,28 @@ func (w *Window[K, O]) Len() int {
 
 // Seen returns the outcome of the statement with the given ID. It reports true only if that
 // statement precedes pos and is in entry from or a later one.
-func (w *Window[K, O]) Seen(who K, place Position, from id.Index) (O, bool) {
+func (w *Window[K, O]) Seen(key K, pos Position, from id.Index) (O, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	o, ok := w.byID[who]
-	return o, ok && o.Place() < place && o.Place().Index() >= from
+	o, ok := w.byID[key]
+	return o, ok && o.Place() < pos && o.Place().Index() >= from
 }
 
 // Add records the outcome of a statement. timestamp is the HLC timestamp of its entry.
-func (w *Window[K, O]) Add(stamp hlc.Timestamp, who K, o O) {
+func (w *Window[K, O]) Add(timestamp hlc.Timestamp, key K, o O) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	index := o.Place().Index()
 	at, known := w.find(index)
 	if !known {
-		w.insert(at, entry[K]{index: index, stamp: stamp})
+		w.insert(at, entry[K]{index: index, timestamp: timestamp})
 	}
 	// An ID occurs twice only if it was reused after it expired. The later use wins.
-	if old, ok := w.byID[who]; ok && old.Place() >= o.Place() {
+	if old, ok := w.byID[key]; ok && old.Place() >= o.Place() {
 		return
 	}
-	w.byID[who] = o
-	w.entries[at].ids = append(w.entries[at].ids, who)
+	w.byID[key] = o
+	w.entries[at].ids = append(w.entries[at].ids, key)
 	w.count++
 	if at < w.start {
 		w.before++
@@ -123,23 +123,23 @@ func (w *Window[K, O]) step(i int) time.Duration {
 	if i+1 >= len(w.entries) {
 		return 0
 	}
-	return between(w.entries[i].stamp, w.entries[i+1].stamp)
+	return cappedStep(w.entries[i].timestamp, w.entries[i+1].timestamp)
 }
 
-func between(a, b hlc.Timestamp) time.Duration {
+func cappedStep(a, b hlc.Timestamp) time.Duration {
 	return time.Duration(min(max(b, a)-a, hlc.Timestamp(maxStep)))
 }
 
 // From returns the first index whose IDs count for the next entry. timestamp is the HLC timestamp
 // of that entry. It never decreases, so neither does the result.
-func (w *Window[K, O]) From(stamp hlc.Timestamp) id.Index {
+func (w *Window[K, O]) From(timestamp hlc.Timestamp) id.Index {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := len(w.entries)
 	if n == 0 {
 		return 0
 	}
-	since := between(w.entries[n-1].stamp, stamp)
+	since := cappedStep(w.entries[n-1].timestamp, timestamp)
 	for ; w.start < n; w.start++ {
 		if w.count-w.before <= MaxIDs && w.span+since <= TTL {
 			return w.entries[w.start].index
@@ -169,27 +169,27 @@ func (w *Window[K, O]) find(index id.Index) (at int, known bool) {
 }
 
 // Evict drops up to limit entries with an index below from, and returns their indexes.
-func (w *Window[K, O]) Evict(from id.Index, most int) (gone []id.Index) {
+func (w *Window[K, O]) Evict(from id.Index, limit int) (evicted []id.Index) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := 0
-	for ; n < len(w.entries) && n < most && w.entries[n].index < from; n++ {
+	for ; n < len(w.entries) && n < limit && w.entries[n].index < from; n++ {
 		e := w.entries[n]
-		gone = append(gone, e.index)
+		evicted = append(evicted, e.index)
 		w.count -= len(e.ids)
 		if n < w.start {
 			w.before -= len(e.ids)
 		} else {
 			w.span -= w.step(n)
 		}
-		for _, who := range e.ids {
-			if w.byID[who].Place().Index() == e.index {
-				delete(w.byID, who)
+		for _, key := range e.ids {
+			if w.byID[key].Place().Index() == e.index {
+				delete(w.byID, key)
 			}
 		}
 	}
 	clear(w.entries[:n])
 	w.entries = w.entries[n:]
 	w.start = max(0, w.start-n)
-	return gone
+	return evicted
 }

@@ -10,25 +10,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-type place Position
+type testOutcome Position
 
-func (p place) Place() Position { return Position(p) }
+func (p testOutcome) Place() Position { return Position(p) }
 
-func at(index id.Index, n int) place { return place(index)<<PlaceBits | place(n) }
+func at(index id.Index, n int) testOutcome { return testOutcome(index)<<PositionBits | testOutcome(n) }
 
 const noon = hlc.Timestamp(1_700_000_000_000_000_000)
 
 // slowFrom is a brute-force reference implementation of From.
-func slowFrom(w *Window[uint64, place], stamp hlc.Timestamp) id.Index {
+func slowFrom(w *Window[uint64, testOutcome], timestamp hlc.Timestamp) id.Index {
 	count := w.count
 	for i, e := range w.entries {
 		age := time.Duration(0)
 		for j := i; j < len(w.entries); j++ {
-			next := stamp
+			next := timestamp
 			if j+1 < len(w.entries) {
-				next = w.entries[j+1].stamp
+				next = w.entries[j+1].timestamp
 			}
-			age += time.Duration(min(next-w.entries[j].stamp, hlc.Timestamp(maxStep)))
+			age += time.Duration(min(next-w.entries[j].timestamp, hlc.Timestamp(maxStep)))
 		}
 		if count <= MaxIDs && age <= TTL {
 			return e.index
@@ -45,34 +45,34 @@ func slowFrom(w *Window[uint64, place], stamp hlc.Timestamp) id.Index {
 func TestFrom(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		w := New[uint64, place]()
-		next, stamp := id.Index(1), noon
-		stamps := map[id.Index]hlc.Timestamp{}
+		w := New[uint64, testOutcome]()
+		next, timestamp := id.Index(1), noon
+		timestamps := map[id.Index]hlc.Timestamp{}
 		add := func(index id.Index) {
 			for i := range rng.IntN(4) + 1 {
 				p := at(index, i)
-				w.Add(stamps[index], uint64(p), p)
+				w.Add(timestamps[index], uint64(p), p)
 			}
 		}
 		for step := range 500 {
 			switch rng.IntN(8) {
 			case 0:
-				w.Evict(slowFrom(w, stamp), rng.IntN(5))
+				w.Evict(slowFrom(w, timestamp), rng.IntN(5))
 			case 1: // a replay adds an entry that was lost in a power cut
 				if back := 1 + id.Index(rng.IntN(50)); back < next && !w.Contains(next-back) && len(w.entries) > 0 && w.entries[0].index < next-back {
 					add(next - back)
 				}
 			default:
 				for range rng.IntN(3) { // entries that have no IDs or are lost
-					stamps[next] = stamp
+					timestamps[next] = timestamp
 					next++
 				}
-				stamps[next] = stamp
+				timestamps[next] = timestamp
 				add(next)
 				next++
 			}
-			stamp += hlc.Timestamp(rng.IntN(int(2 * time.Second)))
-			if got, want := w.From(stamp), slowFrom(w, stamp); got != want {
+			timestamp += hlc.Timestamp(rng.IntN(int(2 * time.Second)))
+			if got, want := w.From(timestamp), slowFrom(w, timestamp); got != want {
 				t.Fatalf("seed %d, step %d: got %d, want %d", seed, step, got, want)
 			}
 		}
@@ -84,8 +84,8 @@ func TestFrom(t *testing.T) {
 
 // TestClockJumpExpiresNothing checks that recent IDs still count when a leader whose clock is an
 // hour ahead takes over.
-func TestALeapForgetsNothing(t *testing.T) {
-	w := New[uint64, place]()
+func TestClockJumpExpiresNothing(t *testing.T) {
+	w := New[uint64, testOutcome]()
 	for i := range id.Index(100) {
 		w.Add(noon+hlc.Timestamp(i)*hlc.Timestamp(10*time.Millisecond), uint64(i), at(i+1, 0))
 	}
@@ -101,8 +101,8 @@ func TestALeapForgetsNothing(t *testing.T) {
 }
 
 // TestIDsExpireAfterTTL checks that an ID counts for 30 seconds in a log with steady writes.
-func TestTheOldIsForgotten(t *testing.T) {
-	w := New[uint64, place]()
+func TestIDsExpireAfterTTL(t *testing.T) {
+	w := New[uint64, testOutcome]()
 	for i := range id.Index(100) {
 		w.Add(noon+hlc.Timestamp(i)*hlc.Timestamp(time.Second), uint64(i), at(i+1, 0))
 	}
@@ -112,9 +112,9 @@ func TestTheOldIsForgotten(t *testing.T) {
 }
 
 // TestMaxIDs checks that the oldest IDs expire first when there are more than MaxIDs.
-func TestBound(t *testing.T) {
+func TestMaxIDs(t *testing.T) {
 	sample.SkipBulk(t)
-	w := New[uint64, place]()
+	w := New[uint64, testOutcome]()
 	const perEntry = 1000
 	last := id.Index(MaxIDs/perEntry + 50)
 	for index := id.Index(1); index <= last; index++ {
@@ -127,7 +127,7 @@ func TestBound(t *testing.T) {
 	if kept := int(last-from+1) * perEntry; kept > MaxIDs || kept < MaxIDs-perEntry {
 		t.Errorf("%d ids count from entry %d on, want at most %d", kept, from, MaxIDs)
 	}
-	if gone := w.Evict(from, 1<<20); len(gone) != int(from)-1 || w.count > MaxIDs || len(w.byID) != w.count {
-		t.Errorf("evicted %d entries, kept %d IDs of %d", len(gone), len(w.byID), w.count)
+	if evicted := w.Evict(from, 1<<20); len(evicted) != int(from)-1 || w.count > MaxIDs || len(w.byID) != w.count {
+		t.Errorf("evicted %d entries, kept %d IDs of %d", len(evicted), len(w.byID), w.count)
 	}
 }

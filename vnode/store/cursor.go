@@ -58,7 +58,7 @@ func (c *fileCursor) read(p part, memory []byte) ([]byte, error) {
 		return nil, c.failed(p, err)
 	}
 	if checksum(memory) != p.sum {
-		return nil, c.failed(p, errChanged)
+		return nil, c.failed(p, errChecksum)
 	}
 	return memory, nil
 }
@@ -72,7 +72,7 @@ func (c *fileCursor) readList() ([]page, error) {
 	}
 	size := int64(binary.LittleEndian.Uint32(trailer[:]))
 	if size == 0 || size > p.offset { // an all-zero trailer would pass the checksum
-		return nil, c.failed(p, errChanged)
+		return nil, c.failed(p, errChecksum)
 	}
 	p.offset, p.size, p.sum = p.offset-size, int(size), binary.LittleEndian.Uint32(trailer[4:])
 	list, err := c.read(p, nil)

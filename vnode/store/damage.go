@@ -71,7 +71,7 @@ func (h *health) takeFound() []part {
 
 // finding describes the first error found, and reports whether lost parts are waiting for
 // RegisterDamage.
-func (f *file) finding() (what string, more bool) {
+func (f *file) finding() (reason string, more bool) {
 	f.found.Lock()
 	defer f.found.Unlock()
 	if f.found.first == nil {
@@ -82,10 +82,10 @@ func (f *file) finding() (what string, more bool) {
 
 // loss is the damage of one file, as recorded by RegisterDamage. It is copy-on-write.
 type loss struct {
-	parts map[int64]part // by offset
-	all   bool           // the page list is lost, so the whole file is unreadable
-	gaps  []DamagedRange // sorted and merged
-	holds id.Index       // the file has no data from entries after this index
+	parts      map[int64]part // by offset
+	all        bool           // the page list is lost, so the whole file is unreadable
+	ranges     []DamagedRange // sorted and merged
+	minApplied id.Index       // the file has no data from entries after this index
 }
 
 // losses is the registered damage of all files. It is copy-on-write.
@@ -100,16 +100,16 @@ func (l *loss) has(offset int64) (lost bool) {
 }
 
 // without returns a copy of l without the files in gone.
-func (l losses) without(gone []*file) losses {
+func (l losses) without(statErr []*file) losses {
 	l = maps.Clone(l)
-	maps.DeleteFunc(l, func(f *file, _ *loss) bool { return slices.Contains(gone, f) })
+	maps.DeleteFunc(l, func(f *file, _ *loss) bool { return slices.Contains(statErr, f) })
 	return l
 }
 
 // A DamageError reports that a reader hit a lost part of a file or a DamagedRange. It wraps
 // ErrDamaged.
 type DamageError struct {
-	Gap DamagedRange // zero if the part has not been registered yet
+	Range DamagedRange // zero if the part has not been registered yet
 
 	file  *file
 	known *loss // the damage registered in the reader's view
@@ -120,17 +120,17 @@ func (e *DamageError) Error() string { return e.text }
 
 func (e *DamageError) Unwrap() error { return ErrDamaged }
 
-func (f *file) gapError(l *loss, g DamagedRange) *DamageError {
-	what, _ := f.finding()
-	return &DamageError{Gap: g, file: f, known: l, text: what}
+func (f *file) rangeError(l *loss, g DamagedRange) *DamageError {
+	reason, _ := f.finding()
+	return &DamageError{Range: g, file: f, known: l, text: reason}
 }
 
-var errChanged = errors.New("checksum mismatch")
+var errChecksum = errors.New("checksum mismatch")
 
 // provesDamage reports whether err is a disk fault, as opposed to a failure such as too many
 // open files. A file system reports a mismatch of its own checksums as EBADMSG.
 func provesDamage(err error) bool {
-	return slices.ContainsFunc([]error{errChanged, checkfile.ErrCorrupt, io.EOF, fs.ErrNotExist, syscall.EIO, syscall.EBADMSG, errBadStructure},
+	return slices.ContainsFunc([]error{errChecksum, checkfile.ErrCorrupt, io.EOF, fs.ErrNotExist, syscall.EIO, syscall.EBADMSG, errBadStructure},
 		func(proof error) bool { return errors.Is(err, proof) })
 }
 
@@ -162,25 +162,25 @@ func (r *Reader) skipping(l losses) *Reader {
 
 // appendPlaceholders appends a placeholder block for each damaged range of the series that overlaps
 // span. Next returns an error when it reaches one.
-func (l losses) appendGaps(list []Block, of Series, span Span) []Block {
+func (l losses) appendPlaceholders(list []Block, of Series, span Span) []Block {
 	for f, lost := range l {
-		for _, g := range gapsOf(lost.gaps, of) {
+		for _, g := range rangesOf(lost.ranges, of) {
 			if span.overlaps(g.From, g.To-1) {
-				list = append(list, Block{Series: of, First: g.From, Last: g.To - 1, gap: f.gapError(lost, g)})
+				list = append(list, Block{Series: of, First: g.From, Last: g.To - 1, damage: f.rangeError(lost, g)})
 			}
 		}
 	}
 	return list
 }
 
-// IgnoreGaps makes subsequently created readers skip damaged ranges instead of failing.
-func (v *View) IgnoreGaps() { v.ignoreGaps = true }
+// SkipDamage makes subsequently created readers skip damaged ranges instead of failing.
+func (v *View) SkipDamage() { v.skipDamage = true }
 
 // Complete returns a *DamageError if the view is known to lack rows, and nil otherwise.
 func (v *View) Complete() error {
 	for _, f := range v.files {
-		if l := v.losses[f]; l != nil && len(l.gaps) > 0 {
-			return f.gapError(l, l.gaps[0])
+		if l := v.losses[f]; l != nil && len(l.ranges) > 0 {
+			return f.rangeError(l, l.ranges[0])
 		}
 	}
 	return nil
@@ -190,16 +190,16 @@ func (v *View) Complete() error {
 type DamagedRange struct {
 	Series Series
 	Span
-	Stamp hlc.Timestamp // upper bound of the HLC timestamps of the lost rows
+	HLCTime hlc.Timestamp // upper bound of the HLC timestamps of the lost rows
 }
 
 // mergeRanges sorts ranges by series and time, and merges those that overlap or are adjacent.
-func mergeRanges(gaps []DamagedRange) (list []DamagedRange) {
-	for _, g := range slices.SortedFunc(slices.Values(gaps), func(a, b DamagedRange) int {
+func mergeRanges(ranges []DamagedRange) (list []DamagedRange) {
+	for _, g := range slices.SortedFunc(slices.Values(ranges), func(a, b DamagedRange) int {
 		return cmp.Or(cmp.Compare(a.Series, b.Series), cmp.Compare(a.From, b.From))
 	}) {
 		if n := len(list) - 1; n >= 0 && list[n].Series == g.Series && g.From <= list[n].To {
-			list[n].To, list[n].Stamp = max(list[n].To, g.To), max(list[n].Stamp, g.Stamp)
+			list[n].To, list[n].HLCTime = max(list[n].To, g.To), max(list[n].HLCTime, g.HLCTime)
 		} else {
 			list = append(list, g)
 		}
@@ -208,47 +208,47 @@ func mergeRanges(gaps []DamagedRange) (list []DamagedRange) {
 }
 
 // rangesOf returns the ranges of one series. ranges must be a result of mergeRanges.
-func gapsOf(gaps []DamagedRange, of Series) []DamagedRange {
-	gaps = gaps[sort.Search(len(gaps), func(i int) bool { return gaps[i].Series >= of }):]
-	return gaps[:sort.Search(len(gaps), func(i int) bool { return gaps[i].Series > of })]
+func rangesOf(ranges []DamagedRange, of Series) []DamagedRange {
+	ranges = ranges[sort.Search(len(ranges), func(i int) bool { return ranges[i].Series >= of }):]
+	return ranges[:sort.Search(len(ranges), func(i int) bool { return ranges[i].Series > of })]
 }
 
-// appendGaps appends the damaged ranges caused by the loss of p. series must be sorted.
-func (p *part) appendGaps(gaps []DamagedRange, series []Series, newest hlc.Timestamp) []DamagedRange {
-	newest = cmp.Or(p.stamp, newest)
+// appendRanges appends the damaged ranges caused by the loss of p. series must be sorted.
+func (p *part) appendRanges(ranges []DamagedRange, series []Series, newest hlc.Timestamp) []DamagedRange {
+	newest = cmp.Or(p.hlcTime, newest)
 	for i, _ := slices.BinarySearch(series, p.low); i < len(series) && series[i] <= p.high; i++ {
-		gaps = append(gaps, DamagedRange{series[i], Span{p.first, p.last + 1}, newest})
+		ranges = append(ranges, DamagedRange{series[i], Span{p.first, p.last + 1}, newest})
 	}
-	return gaps
+	return ranges
 }
 
-func encodeGaps(dst []byte, gaps []DamagedRange) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(gaps)))
-	for _, g := range gaps {
+func encodeRanges(dst []byte, ranges []DamagedRange) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
+	for _, g := range ranges {
 		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(g.Series)), g.From), g.To)
-		dst = binary.AppendUvarint(dst, uint64(g.Stamp))
+		dst = binary.AppendUvarint(dst, uint64(g.HLCTime))
 	}
 	return dst
 }
 
-func decodeGaps(r *unpack.Reader) (gaps []DamagedRange) {
-	const leastBytes = 4
-	for range r.Count(uint64(len(r.Rest())), leastBytes) {
+func decodeRanges(r *unpack.Reader) (ranges []DamagedRange) {
+	const minBytes = 4
+	for range r.Count(uint64(len(r.Rest())), minBytes) {
 		g := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
-		if gaps = append(gaps, g); g.Series == 0 || g.From >= g.To {
+		if ranges = append(ranges, g); g.Series == 0 || g.From >= g.To {
 			r.Fail(ErrCorrupt)
 		}
 	}
-	return gaps
+	return ranges
 }
 
-// markSuffix is the suffix of a marker file. It records across restarts that the row file with
+// markerSuffix is the suffix of a marker file. It records across restarts that the row file with
 // the same number is damaged.
-const markSuffix = ".damaged"
+const markerSuffix = ".damaged"
 
-var markMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
+var markerMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
 
-func parseMark(src []byte) (_ hlc.Timestamp, ok bool) {
+func parseMarker(src []byte) (_ hlc.Timestamp, ok bool) {
 	if len(src) != 8 {
 		return 0, false
 	}
@@ -257,24 +257,24 @@ func parseMark(src []byte) (_ hlc.Timestamp, ok bool) {
 
 // createMarker creates an empty marker file for f unless one exists.
 func (s *Store) createMarker(f *file) error {
-	mark, err := os.OpenFile(numbered(s.cfg.Dir, f.number, markSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
+	mark, err := os.OpenFile(numbered(s.cfg.Dir, f.number, markerSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	return mark.Close()
 }
 
-// firstStamp returns the value that newest had when damage in f was first registered, even before
+// firstDamageHLCTime returns the value that newest had when damage in f was first registered, even before
 // a restart. A later HLC timestamp would also bound the lost rows, but it would reopen damaged
 // ranges that a DELETE has closed since.
-func (s *Store) firstStamp(f *file, newest hlc.Timestamp) hlc.Timestamp {
-	path := numbered(s.cfg.Dir, f.number, markSuffix)
-	if kept, err := checkfile.Read(path, markMagic); err == nil {
-		if stamp, ok := parseMark(kept); ok {
-			return stamp
+func (s *Store) firstDamageHLCTime(f *file, newest hlc.Timestamp) hlc.Timestamp {
+	path := numbered(s.cfg.Dir, f.number, markerSuffix)
+	if kept, err := checkfile.Read(path, markerMagic); err == nil {
+		if hlcTime, ok := parseMarker(kept); ok {
+			return hlcTime
 		}
 	}
-	if err := checkfile.Write(path, markMagic, binary.BigEndian.AppendUint64(nil, uint64(newest))); err != nil {
+	if err := checkfile.Write(path, markerMagic, binary.BigEndian.AppendUint64(nil, uint64(newest))); err != nil {
 		s.cfg.Log.Warn("writing damage marker failed: after a restart, the alarm may list deleted ranges again", "err", err)
 	}
 	return newest
@@ -284,8 +284,8 @@ func (s *Store) firstStamp(f *file, newest hlc.Timestamp) hlc.Timestamp {
 // are examined.
 func (s *Store) loadMarkers() {
 	for _, f := range s.files {
-		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markSuffix))
-		info, gone := os.Stat(f.path)
-		f.damaged.Store(err == nil || provesDamage(gone) || gone == nil && info.Size() < f.size)
+		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markerSuffix))
+		info, statErr := os.Stat(f.path)
+		f.damaged.Store(err == nil || provesDamage(statErr) || statErr == nil && info.Size() < f.size)
 	}
 }

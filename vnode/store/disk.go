@@ -84,7 +84,7 @@ func (d *Disk) Repaired() uint64 { return uint64(d.repaired.Load()) }
 
 // SetLowSpace sets whether disk space is low. While it is, stores flush every second so that the log
 // can be compacted, reclaim even small amounts of garbage, and are not throttled.
-func (d *Disk) SetLowSpace(tight bool) { d.lowSpace.Store(tight) }
+func (d *Disk) SetLowSpace(low bool) { d.lowSpace.Store(low) }
 
 // LowSpace reports whether disk space is low.
 func (d *Disk) LowSpace() bool { return d.lowSpace.Load() }
@@ -109,16 +109,16 @@ func IsShortage(err error) bool {
 // throttle slows background work in favour of client writes. It sleeps for as long as the work has
 // run, unless urgent returns true.
 type throttle struct {
-	ctx   context.Context //nolint:containedctx // lives only as long as the throttled work
-	hurry func() bool
-	since time.Time
+	ctx    context.Context //nolint:containedctx // lives only as long as the throttled work
+	urgent func() bool
+	since  time.Time
 }
 
 // workSlice is how long work runs between pauses.
 const workSlice = time.Millisecond
 
-func newThrottle(ctx context.Context, hurry func() bool) *throttle {
-	return &throttle{ctx, hurry, time.Now()}
+func newThrottle(ctx context.Context, urgent func() bool) *throttle {
+	return &throttle{ctx, urgent, time.Now()}
 }
 
 func always() bool { return true }
@@ -130,7 +130,7 @@ func (p *throttle) step() error {
 	if worked < workSlice {
 		return nil
 	}
-	if p.hurry() {
+	if p.urgent() {
 		worked = 0
 	}
 	err := loop.Pause(p.ctx, min(worked, 10*workSlice)) // any longer time was spent waiting, not working
@@ -153,8 +153,8 @@ type uncached struct {
 // alignment applies to the buffer, offset and length of a direct read. It suffices for any disk.
 const alignment = 4096
 
-func openInput(path string, pastCache bool) (input, error) {
-	if pastCache {
+func openInput(path string, direct bool) (input, error) {
+	if direct {
 		if fd, err := os.OpenFile(path, os.O_RDONLY|directFlag, 0); err == nil {
 			return &uncached{File: fd}, nil
 		} // some file systems do not support direct I/O
@@ -186,7 +186,7 @@ func (u *uncached) ReadAt(dst []byte, offset int64) (int, error) {
 }
 
 // readUncached reads a whole file with direct I/O. It calls pause after each chunk.
-func readUncached(path string, rest func(bytes int) error) (content []byte, err error) {
+func readUncached(path string, pause func(bytes int) error) (content []byte, err error) {
 	in, err := openInput(path, true)
 	if err != nil {
 		return nil, err
@@ -198,9 +198,9 @@ func readUncached(path string, rest func(bytes int) error) (content []byte, err 
 		content = slices.Grow(content, scrubChunkBytes)
 		n, err = in.ReadAt(content[at:at+scrubChunkBytes], int64(at))
 		if content = content[:at+n]; errors.Is(err, io.EOF) {
-			return content, rest(n)
+			return content, pause(n)
 		} else if err == nil {
-			err = rest(n)
+			err = pause(n)
 		}
 	}
 	return nil, err

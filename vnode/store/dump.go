@@ -139,11 +139,11 @@ type Loader struct {
 
 // NewLoader starts a load in the empty directory dir, or resumes one if checkpoint is a result of
 // Loader.Checkpoint.
-func NewLoader(dir string, disk *Disk, kept []byte) (*Loader, error) {
+func NewLoader(dir string, disk *Disk, checkpoint []byte) (*Loader, error) {
 	var m manifest
-	if len(kept) > 0 {
+	if len(checkpoint) > 0 {
 		var err error
-		if m, err = parseManifest(kept); err != nil {
+		if m, err = parseManifest(checkpoint); err != nil {
 			return nil, err
 		}
 	}
@@ -156,7 +156,7 @@ func NewLoader(dir string, disk *Disk, kept []byte) (*Loader, error) {
 		_, missing := os.Stat(f.path)
 		err = errors.Join(err, missing)
 	}
-	return &Loader{disk: disk, w: w, begun: len(kept) > 0, records: newRecords()}, err
+	return &Loader{disk: disk, w: w, begun: len(checkpoint) > 0, records: newRecords()}, err
 }
 
 // EndsFile reports whether the pair with this key ends the current file. A Checkpoint before such a
@@ -169,7 +169,7 @@ func (l *Loader) EndsFile(key []byte) bool {
 // no Dump produces.
 func (l *Loader) Add(key, value []byte) error {
 	if l.EndsFile(key) {
-		if err := l.w.cut(); err != nil {
+		if err := l.w.finishFile(); err != nil {
 			return err
 		}
 	}
@@ -192,13 +192,13 @@ func (l *Loader) Add(key, value []byte) error {
 	return fmt.Errorf("%w: invalid snapshot key %.40x", ErrCorrupt, key)
 }
 
-// Cut syncs the added data, but not the directory, and returns the state that NewLoader needs to
+// Checkpoint syncs the added data, but not the directory, and returns the state that NewLoader needs to
 // resume from this point. It returns nil once records have been added; they are fetched again.
-func (l *Loader) Cut() (kept []byte, err error) {
+func (l *Loader) Checkpoint() (checkpoint []byte, err error) {
 	if !l.begun || l.records.bytes > 0 {
 		return nil, nil
 	}
-	if err := l.w.cut(); err != nil {
+	if err := l.w.finishFile(); err != nil {
 		return nil, err
 	}
 	return (&manifest{files: infos(l.w.done)}).append(nil), nil
@@ -206,7 +206,7 @@ func (l *Loader) Cut() (kept []byte, err error) {
 
 // Finish verifies the written files and durably installs them as the store as of index.
 func (l *Loader) Finish(ctx context.Context, index id.Index) error {
-	if err := l.w.cut(); err != nil {
+	if err := l.w.finishFile(); err != nil {
 		return err
 	}
 	p := newThrottle(ctx, l.disk.lowSpace.Load)

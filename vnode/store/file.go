@@ -66,14 +66,14 @@ type part struct {
 	offset      int64
 	size        int
 	sum         uint32
-	stamp       hlc.Timestamp // HLC timestamp of the newest value; zero if unknown
+	hlcTime     hlc.Timestamp // HLC timestamp of the newest value; zero if unknown
 }
 
 // page is a part that holds the index entries of the blocks directly before it.
 type page = part
 
 func (b *Block) part() part {
-	return part{b.Series, b.Series, b.First, b.Last, b.offset, b.Size, b.sum, b.Stamp}
+	return part{b.Series, b.Series, b.First, b.Last, b.offset, b.Size, b.sum, b.HLCTime}
 }
 
 func (p *part) append(dst []byte) []byte {
@@ -140,7 +140,7 @@ type Block struct {
 	First, Last int64 // timestamps
 	Rows        int
 	Size        int           // of Data, in bytes
-	Stamp       hlc.Timestamp // HLC timestamp of the newest value
+	HLCTime     hlc.Timestamp // HLC timestamp of the newest value
 	Origin      id.Cluster    // origin of the newest value
 	Oldest      hlc.Timestamp // lower bound of the values' HLC timestamps
 	Data        []byte        // nil if still in a file; see Reader.Load
@@ -149,7 +149,7 @@ type Block struct {
 	in        *fileCursor
 	offset    int64
 	sum       uint32
-	gap       *DamageError // set in a Reader's placeholder for a damaged range
+	damage    *DamageError // set in a Reader's placeholder for a damaged range
 	immutable bool         // Data belongs to a head and is immutable
 }
 
@@ -168,13 +168,13 @@ func (b *Block) Large() bool { return b.Rows >= 512 || b.Size >= 4<<10 }
 
 // base holds the values against which a block's index entry is delta-encoded.
 type base struct {
-	series Series
-	first  int64
-	stamp  hlc.Timestamp
-	origin id.Cluster
+	series  Series
+	first   int64
+	hlcTime hlc.Timestamp
+	origin  id.Cluster
 }
 
-func (b *Block) base() base { return base{b.Series, b.First, b.Stamp, b.Origin} }
+func (b *Block) base() base { return base{b.Series, b.First, b.HLCTime, b.Origin} }
 
 // appendEntry appends the index entry of b, without its data and offset.
 func (b *Block) appendEntry(dst []byte, from base) []byte {
@@ -183,9 +183,9 @@ func (b *Block) appendEntry(dst []byte, from base) []byte {
 	dst = binary.AppendUvarint(dst, uint64(b.Last-b.First))
 	dst = binary.AppendUvarint(dst, uint64(b.Rows))
 	dst = binary.AppendUvarint(dst, uint64(b.Size))
-	dst = binary.AppendVarint(dst, int64(b.Stamp-from.stamp))
+	dst = binary.AppendVarint(dst, int64(b.HLCTime-from.hlcTime))
 	dst = binary.AppendUvarint(dst, uint64(b.Origin^from.origin))
-	return binary.AppendUvarint(dst, uint64(b.Stamp-b.Oldest))
+	return binary.AppendUvarint(dst, uint64(b.HLCTime-b.Oldest))
 }
 
 // readEntry decodes the output of appendEntry and reports whether it is a valid block.
@@ -194,9 +194,9 @@ func (b *Block) readEntry(r *unpack.Reader, from base) bool {
 	b.First = from.first + r.Varint()
 	b.Last = b.First + int64(r.Uvarint())
 	b.Rows, b.Size = int(r.Uvarint()), int(r.Uvarint())
-	b.Stamp = from.stamp + hlc.Timestamp(r.Varint())
+	b.HLCTime = from.hlcTime + hlc.Timestamp(r.Varint())
 	b.Origin = from.origin ^ id.Cluster(r.Uvarint())
-	b.Oldest = b.Stamp - hlc.Timestamp(r.Uvarint())
+	b.Oldest = b.HLCTime - hlc.Timestamp(r.Uvarint())
 	return b.Series > 0 && b.First <= b.Last && b.Rows > 0 && b.Size > 0 && b.Size <= maxBlockBytes
 }
 
@@ -313,7 +313,7 @@ func (w *writer) add(b *Block) error {
 	case err != nil:
 		return err
 	case w.out.size() >= w.limit:
-		return w.cut()
+		return w.finishFile()
 	case w.count == pageBlocks:
 		return w.endPage()
 	}
@@ -342,8 +342,8 @@ func (w *writer) endPage() error {
 	return w.out.write(entries)
 }
 
-// cut finishes the current file, if there is one.
-func (w *writer) cut() error {
+// finishFile finishes the current file, if there is one.
+func (w *writer) finishFile() error {
 	if w.out == nil {
 		return nil
 	}

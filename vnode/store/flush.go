@@ -25,13 +25,13 @@ type generation struct {
 }
 
 const (
-	// flushEvery limits how long rows are durable only in the log.
-	flushEvery = 10 * time.Minute
-	// garbageFlushDelay replaces flushEvery for a head that has created garbage or retains too much log.
+	// flushInterval limits how long rows are durable only in the log.
+	flushInterval = 10 * time.Minute
+	// garbageFlushDelay replaces flushInterval for a head that has created garbage or retains too much log.
 	// Neither can be reclaimed before the flush.
 	garbageFlushDelay = 2 * time.Second
-	// backlog is how many flushes' worth of data a host may hold in memory before Throttle waits.
-	backlog = 3
+	// maxFlushBacklog is how many flushes' worth of data a host may hold in memory before Throttle waits.
+	maxFlushBacklog = 3
 	// maxHeadDecoded is the decoded size at which a head takes no further entries.
 	maxHeadDecoded = 64 << 20
 )
@@ -46,7 +46,7 @@ func (s *Store) flushIsDue() bool {
 		return true
 	case p.weight == 0:
 		return false
-	case age >= flushEvery, p.urgent, d.lowSpace.Load(), d.clock.Load()-p.clock >= d.flushBytes():
+	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.clock.Load()-p.clock >= d.flushBytes():
 		return true
 	case age >= garbageFlushDelay:
 		return p.garbage > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
@@ -89,7 +89,7 @@ func (s *Store) HeadFull() bool { return s.pending.decoded >= maxHeadDecoded && 
 // disk space must still be applied.
 func (s *Store) Throttle() {
 	s.Lock()
-	behind := s.failed == nil && s.cfg.Disk.heads.Load() >= backlog*s.cfg.Disk.flushBytes()
+	behind := s.failed == nil && s.cfg.Disk.heads.Load() >= maxFlushBacklog*s.cfg.Disk.flushBytes()
 	full := s.HeadFull()
 	s.Unlock()
 	if full {
@@ -113,7 +113,7 @@ func (s *Store) flush(p *throttle) error {
 		err = fmt.Errorf("flush up to entry %d: %w", g.index, err)
 	} else {
 		s.cfg.Disk.heads.Add(-g.weight)
-		s.mergeDue.Ring()
+		s.mergeDue.Wake()
 	}
 	if p.ctx.Err() == nil {
 		s.Lock()
@@ -189,7 +189,7 @@ func (r *run) write(w *writer, p *throttle) error {
 			return err
 		}
 	}
-	return w.cut()
+	return w.finishFile()
 }
 
 // packing packs the rows of one or more heads into large blocks, one series at a time.

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, Stamp: 7, Origin: 1, Oldest: 6, Data: []byte("rows")}
+var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, HLCTime: 7, Origin: 1, Oldest: 6, Data: []byte("rows")}
 
 // FuzzIndexes checks that an accepted manifest survives a round trip, and that an accepted page
 // list or page contains only valid sizes.
@@ -45,25 +45,25 @@ func FuzzIndexes(f *testing.F) {
 // FuzzFile checks that verify detects every change to a file.
 func FuzzFile(f *testing.F) {
 	w := &writer{dir: f.TempDir(), limit: math.MaxInt64, number: func() uint64 { return 1 }}
-	if w.add(&someBlock) != nil || w.cut() != nil {
+	if w.add(&someBlock) != nil || w.finishFile() != nil {
 		f.Fatal("no file")
 	}
-	sound, err := os.ReadFile(w.done[0].path)
+	intact, err := os.ReadFile(w.done[0].path)
 	if err != nil {
 		f.Fatal(err)
 	}
-	for at := range sound {
-		f.Add(uint8(at), []byte{sound[at] ^ 1})
+	for at := range intact {
+		f.Add(uint8(at), []byte{intact[at] ^ 1})
 	}
 	f.Fuzz(func(t *testing.T, at uint8, over []byte) {
-		content, x := bytes.Clone(sound), newFile(w.dir, w.done[0].fileInfo)
+		content, x := bytes.Clone(intact), newFile(w.dir, w.done[0].fileInfo)
 		copy(content[int(at)%len(content):], over)
 		if err := os.WriteFile(x.path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		r := newReader(nil, []*file{x})
 		defer r.Close()
-		if err := r.files[0].verify(func(int) error { return nil }); err != nil || x.damaged.Load() == bytes.Equal(content, sound) {
+		if err := r.files[0].verify(func(int) error { return nil }); err != nil || x.damaged.Load() == bytes.Equal(content, intact) {
 			t.Errorf("damaged: %t, %v", x.damaged.Load(), err)
 		}
 	})
@@ -71,17 +71,17 @@ func FuzzFile(f *testing.F) {
 
 // FuzzPatch checks that an accepted RepairRequest or RepairData survives a round trip.
 func FuzzPatch(f *testing.F) {
-	asked := Request{Applied: 5, Gaps: []DamagedRange{{3, Span{-5, 10}, 7}}}
-	f.Add(asked.Encode())
-	f.Add((&RepairData{Applied: 6, Answered: 1, Lost: asked.Gaps, Blocks: []Block{someBlock}}).Encode()[4:])
+	req := RepairRequest{Applied: 5, Ranges: []DamagedRange{{3, Span{-5, 10}, 7}}}
+	f.Add(req.Encode())
+	f.Add((&RepairData{Applied: 6, Answered: 1, Lost: req.Ranges, Blocks: []Block{someBlock}}).Encode()[4:])
 	f.Fuzz(func(t *testing.T, src []byte) {
-		if q, err := ParseRequest(src); err == nil {
-			if again, err := ParseRequest(q.Encode()); err != nil || !reflect.DeepEqual(again, q) {
+		if q, err := ParseRepairRequest(src); err == nil {
+			if again, err := ParseRepairRequest(q.Encode()); err != nil || !reflect.DeepEqual(again, q) {
 				t.Errorf("got %+v, %v, want %+v", again, err, q)
 			}
 		}
-		if p, err := asked.ParsePatch(append(binary.LittleEndian.AppendUint32(nil, checksum(src)), src...)); err == nil {
-			if again, err := asked.ParsePatch(p.Encode()); err != nil || !reflect.DeepEqual(again, p) {
+		if p, err := req.ParseResponse(append(binary.LittleEndian.AppendUint32(nil, checksum(src)), src...)); err == nil {
+			if again, err := req.ParseResponse(p.Encode()); err != nil || !reflect.DeepEqual(again, p) {
 				t.Errorf("got %+v, %v, want %+v", again, err, p)
 			}
 		}
@@ -91,10 +91,10 @@ func FuzzPatch(f *testing.F) {
 // FuzzTail checks that a tail returns short blocks unchanged.
 func FuzzTail(f *testing.F) {
 	f.Add(int64(-1), uint8(0), uint64(9), uint64(1), []byte("row"))
-	f.Fuzz(func(t *testing.T, first int64, more uint8, stamp, origin uint64, data []byte) {
+	f.Fuzz(func(t *testing.T, first int64, more uint8, hlcTime, origin uint64, data []byte) {
 		b := Block{
 			Series: someBlock.Series, First: first / 2, Last: first/2 + int64(more), Rows: 1 + int(more), Size: len(data),
-			Stamp: hlc.Timestamp(stamp), Origin: id.Cluster(origin), Oldest: hlc.Timestamp(stamp), Data: data,
+			HLCTime: hlc.Timestamp(hlcTime), Origin: id.Cluster(origin), Oldest: hlc.Timestamp(hlcTime), Data: data,
 		}
 		if b.Size == 0 || b.Large() {
 			return

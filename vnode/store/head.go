@@ -19,7 +19,7 @@ type head map[Series]*memSeries
 type memSeries struct {
 	blocks []Block
 	tail   tail
-	older  Span  // covers all blocks but the last overlapLook
+	older  Span  // covers all blocks but the last overlapLookback
 	due    int32 // rows until the tail is packed
 	shared bool  // a view references the tail
 }
@@ -33,8 +33,8 @@ const (
 	// because a reader holds all overlapping blocks decoded.
 	blockWeight   = rowHeadBytes
 	overlapWeight = 32
-	// overlapLook is the number of recent blocks that are checked individually for overlap.
-	overlapLook = 16
+	// overlapLookback is the number of recent blocks that are checked individually for overlap.
+	overlapLookback = 16
 )
 
 // firstTail returns the number of rows after which a series first packs its tail. It varies by
@@ -97,18 +97,18 @@ func (s *Store) packTail(of Series, x *memSeries, pack Packer) error {
 // add stores an unchanged copy of b and returns its extra weight for overlapping other blocks.
 func (x *memSeries) add(b *Block) (weight int64) {
 	n := len(x.blocks)
-	overlaps := n > overlapLook && x.older.overlaps(b.First, b.Last)
-	for i := max(0, n-overlapLook); i < n; i++ {
+	overlaps := n > overlapLookback && x.older.overlaps(b.First, b.Last)
+	for i := max(0, n-overlapLookback); i < n; i++ {
 		o := &x.blocks[i]
 		overlaps = overlaps || o.First <= b.Last && b.First <= o.Last
 	}
 	if overlaps {
 		weight = int64(max(overlapWeight*b.Rows, b.Decoded.Bytes))
 	}
-	if n == overlapLook {
+	if n == overlapLookback {
 		x.older = Span{x.blocks[0].First, x.blocks[0].Last + 1}
-	} else if n > overlapLook {
-		o := &x.blocks[n-overlapLook]
+	} else if n > overlapLookback {
+		o := &x.blocks[n-overlapLookback]
 		x.older = Span{min(x.older.From, o.First), max(x.older.To, o.Last+1)}
 	}
 	x.blocks = append(x.blocks, b.clone())
@@ -148,9 +148,9 @@ const rowHeadBytes = 2 + 8 + 8
 
 // A Row is a block of a single row whose values share one HLC timestamp.
 type Row struct {
-	Time  int64
-	Stamp hlc.Timestamp
-	Data  []byte
+	Time    int64
+	HLCTime hlc.Timestamp
+	Data    []byte
 }
 
 // add appends a block that is not Large.
@@ -158,13 +158,13 @@ func (t *tail) add(b *Block) {
 	if len(t.bytes) == 0 {
 		t.base = b.base()
 	}
-	if b.Rows > 1 || b.Origin != t.base.origin || b.Oldest != b.Stamp {
+	if b.Rows > 1 || b.Origin != t.base.origin || b.Oldest != b.HLCTime {
 		t.bytes = append(b.appendEntry(append(t.bytes, 0, 0), t.base), b.Data...)
 		return
 	}
 	dst := binary.LittleEndian.AppendUint16(t.bytes, uint16(b.Size))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(b.First))
-	t.bytes = append(binary.LittleEndian.AppendUint64(dst, uint64(b.Stamp)), b.Data...)
+	t.bytes = append(binary.LittleEndian.AppendUint64(dst, uint64(b.HLCTime)), b.Data...)
 }
 
 // cutRow decodes the row at the start of rest and returns the remaining bytes. If the row's Data
@@ -191,7 +191,7 @@ func (t *tail) appendBlocks(list []Block, span Span) []Block {
 		} else if span.overlaps(row.Time, row.Time) {
 			list = append(list, Block{
 				Series: t.base.series, First: row.Time, Last: row.Time, Rows: 1, Size: len(row.Data),
-				Stamp: row.Stamp, Origin: t.base.origin, Oldest: row.Stamp, Data: row.Data,
+				HLCTime: row.HLCTime, Origin: t.base.origin, Oldest: row.HLCTime, Data: row.Data,
 			})
 		}
 	}

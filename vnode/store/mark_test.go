@@ -10,8 +10,8 @@ func FuzzMark(f *testing.F) {
 	f.Add([]byte("12345678"))
 	f.Add([]byte("123456789"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if stamp, ok := parseMark(b); ok && !bytes.Equal(binary.BigEndian.AppendUint64(nil, uint64(stamp)), b) {
-			t.Errorf("%x is read as %x", b, uint64(stamp))
+		if hlcTime, ok := parseMarker(b); ok && !bytes.Equal(binary.BigEndian.AppendUint64(nil, uint64(hlcTime)), b) {
+			t.Errorf("%x is read as %x", b, uint64(hlcTime))
 		}
 	})
 }

@@ -15,25 +15,25 @@ import (
 
 // garbageScan is the result of the last scan for garbage in the files.
 type garbageScan struct {
-	garbage map[*file]int64 // bytes per file; nil before the first scan
-	index   id.Index        // log index as of which the scan ran
-	tight   bool            // disk space was low during the scan
-	ended   time.Time
-	took    time.Duration
-	idle    *generation // generation for which no work was left
+	garbage  map[*file]int64 // bytes per file; nil before the first scan
+	index    id.Index        // log index as of which the scan ran
+	lowSpace bool            // disk space was low during the scan
+	ended    time.Time
+	took     time.Duration
+	idle     *generation // generation for which no work was left
 }
 
 const (
-	// surveyEvery is the interval between scans for expired rows. tightSurveyEvery applies when
+	// scanInterval is the interval between scans for expired rows. lowSpaceScanInterval applies when
 	// disk space is low.
-	surveyEvery      = time.Hour
-	tightSurveyEvery = 10 * time.Second
+	scanInterval         = time.Hour
+	lowSpaceScanInterval = 10 * time.Second
 	// scanPauseFactor is the minimum pause after a scan, as a multiple of its duration. A scan reads
 	// every index, which is a thousandth of the store or more.
 	scanPauseFactor = 10
-	// mergeSpare is the size of a WAL segment. A merge that reclaims no space must leave this
+	// mergeHeadroom is the size of a WAL segment. A merge that reclaims no space must leave this
 	// much free in addition to twice Disk.Needed.
-	mergeSpare = 64 << 20
+	mergeHeadroom = 64 << 20
 )
 
 // Compact rewrites damaged files, removes expired files, and sweeps and merges files until no
@@ -47,9 +47,9 @@ func (s *Store) Compact(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 		p := newThrottle(ctx, d.lowSpace.Load)
-		renewed, failed := s.repairOne(p)
+		repaired, failed := s.repairOne(p)
 		compacted, err := s.compactOnce(p)
-		more = renewed || compacted
+		more = repaired || compacted
 		err = errors.Join(failed, err, s.removeDead(ctx)) // the next step may need the disk space
 		<-d.merging
 		if err != nil {
@@ -65,26 +65,26 @@ func (s *Store) compactOnce(p *throttle) (did bool, err error) {
 	s.Lock()
 	files, saved := s.files, s.saved
 	s.Unlock()
-	tight := s.cfg.Disk.lowSpace.Load()
-	look := s.survey.isDue(saved, tight)
-	if len(files) == 0 || s.survey.idle == saved && !look {
+	lowSpace := s.cfg.Disk.lowSpace.Load()
+	scanDue := s.garbageScan.isDue(saved, lowSpace)
+	if len(files) == 0 || s.garbageScan.idle == saved && !scanDue {
 		return false, nil
 	}
-	s.survey.idle = nil
+	s.garbageScan.idle = nil
 	catalog, err := s.cfg.Catalog(saved.records)
 	if err != nil {
 		return false, err
 	}
 	oldest, _ := catalog.Retention()
-	if gone := slices.DeleteFunc(slices.Clone(files), func(f *file) bool { return f.last >= oldest }); len(gone) > 0 {
-		return true, s.replace(gone, &writer{}, nil)
+	if expired := slices.DeleteFunc(slices.Clone(files), func(f *file) bool { return f.last >= oldest }); len(expired) > 0 {
+		return true, s.replace(expired, &writer{}, nil)
 	}
-	if look {
-		if err := s.survey.take(files, catalog, saved.index, tight, p); err != nil {
+	if scanDue {
+		if err := s.garbageScan.run(files, catalog, saved.index, lowSpace, p); err != nil {
 			return false, fmt.Errorf("scan for garbage: %w", err)
 		}
 	}
-	files, release := s.choose(files, saved, tight)
+	files, release := s.choose(files, saved, lowSpace)
 	if files == nil {
 		return false, nil
 	}
@@ -107,7 +107,7 @@ func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *thro
 		}
 	}
 	if err == nil {
-		err = w.cut()
+		err = w.finishFile()
 	}
 	if err != nil {
 		return fmt.Errorf("compact %d files: %w", len(files), errors.Join(err, w.discard()))
@@ -116,28 +116,28 @@ func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *thro
 }
 
 // choose picks the most urgent sweep or merge that fits on the disk and reserves space for it.
-func (s *Store) choose(all []*file, saved *generation, tight bool) (files []*file, release func()) {
+func (s *Store) choose(all []*file, saved *generation, lowSpace bool) (files []*file, release func()) {
 	type job struct {
 		files          []*file
 		garbage, spare int64
 	}
 	d := s.cfg.Disk
-	plenty := 2*int64(d.Needed()) + mergeSpare
+	headroom := 2*int64(d.Needed()) + mergeHeadroom
 	var sweep job
-	if f := s.survey.dirtiest(all, tight); f != nil {
-		sweep = job{files: []*file{f}, garbage: s.survey.garbage[f]}
+	if f := s.garbageScan.dirtiest(all, lowSpace); f != nil {
+		sweep = job{files: []*file{f}, garbage: s.garbageScan.garbage[f]}
 	}
 	jobs := []job{
 		sweep,
-		{files: chooseMerge(all, d.fileBytes(), s.number.Load()), spare: plenty},
+		{files: chooseMerge(all, d.fileBytes(), s.number.Load()), spare: headroom},
 		{files: chooseMerge(all, min(d.fileBytes(), maxMergeFiles*smallFile), s.number.Load())}, // low disk space causes many small files
 	}
 	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
-		s.survey.idle = saved
+		s.garbageScan.idle = saved
 	}
 	for _, j := range jobs {
 		if d.obsoleteInUse.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.users.Load() > 1 }) {
-			j.spare = plenty // a reader may hold the files for hours, and nothing is freed until then
+			j.spare = headroom // a reader may hold the files for hours, and nothing is freed until then
 		}
 		if release, err := d.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
 			return j.files, release
@@ -146,32 +146,32 @@ func (s *Store) choose(all []*file, saved *generation, tight bool) (files []*fil
 	return nil, nil
 }
 
-func (v *garbageScan) isDue(saved *generation, tight bool) bool {
-	switch rested := time.Since(v.ended); {
-	case v.garbage == nil, tight && !v.tight:
+func (v *garbageScan) isDue(saved *generation, lowSpace bool) bool {
+	switch sinceScan := time.Since(v.ended); {
+	case v.garbage == nil, lowSpace && !v.lowSpace:
 		return true
 	case saved.garbage > v.index:
-		return tight || v.took < time.Second/scanPauseFactor || rested >= scanPauseFactor*v.took
+		return lowSpace || v.took < time.Second/scanPauseFactor || sinceScan >= scanPauseFactor*v.took
 	default:
-		return saved.index > v.index && (rested >= surveyEvery || tight && rested >= tightSurveyEvery)
+		return saved.index > v.index && (sinceScan >= scanInterval || lowSpace && sinceScan >= lowSpaceScanInterval)
 	}
 }
 
-// take scans the indexes of all files and estimates their garbage.
-func (v *garbageScan) take(files []*file, catalog Catalog, index id.Index, tight bool, p *throttle) error {
+// run scans the indexes of all files and estimates their garbage.
+func (v *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, p *throttle) error {
 	found, began := map[*file]int64{}, time.Now()
 	oldest, width := catalog.Retention()
 	r := newReader(nil, files)
 	defer r.Close()
 	for i, f := range files {
 		expired := Span{From: math.MinInt64, To: oldest}
-		if f.last-2*width < oldest && !tight { // the whole file expires soon
+		if f.last-2*width < oldest && !lowSpace { // the whole file expires soon
 			expired.To = math.MinInt64
 		}
 		var all, dead float64
 		err := r.files[i].each(0, func(_ int, b *Block) error {
-			erased, err := catalog.Garbage(b, f.swept)
-			all, dead = all+float64(b.Size), dead+float64(max(erased, b.Share(expired)))
+			garbage, err := catalog.Garbage(b, f.swept)
+			all, dead = all+float64(b.Size), dead+float64(max(garbage, b.BytesIn(expired)))
 			return cmp.Or(err, p.step())
 		})
 		if err != nil && !errors.Is(err, ErrDamaged) { // a damaged file is already marked; continue with the others
@@ -181,15 +181,15 @@ func (v *garbageScan) take(files []*file, catalog Catalog, index id.Index, tight
 			found[f] = int64(float64(f.size) * (dead / all))
 		}
 	}
-	*v = garbageScan{garbage: found, index: index, tight: tight, ended: time.Now(), took: time.Since(began)}
+	*v = garbageScan{garbage: found, index: index, lowSpace: lowSpace, ended: time.Now(), took: time.Since(began)}
 	return nil
 }
 
 // dirtiest returns the file with the largest share of garbage, or nil if none is worth sweeping.
-func (v *garbageScan) dirtiest(files []*file, tight bool) (best *file) {
+func (v *garbageScan) dirtiest(files []*file, lowSpace bool) (best *file) {
 	share := func(f *file) float64 { return float64(v.garbage[f]) / float64(f.size) }
 	for _, f := range files {
-		if worthSweeping(f.size, v.garbage[f], tight) && !f.damaged.Load() && (best == nil || share(f) > share(best)) {
+		if worthSweeping(f.size, v.garbage[f], lowSpace) && !f.damaged.Load() && (best == nil || share(f) > share(best)) {
 			best = f
 		}
 	}
@@ -204,10 +204,10 @@ func windowOf(ts, width int64) Span {
 	return Span{From: from, To: min(from, math.MaxInt64-width) + width}
 }
 
-// windowsAtOnce limits the number of files per flush, because each costs a sync. If a bulk load
+// maxFilesPerFlush limits the number of files per flush, because each costs a sync. If a bulk load
 // spans more windows, the smaller ones share a file. KEEP then sweeps that file instead of
 // removing it.
-const windowsAtOnce = 8
+const maxFilesPerFlush = 8
 
 // intoWindows groups blocks by the window of their last timestamp, preserving their order.
 func intoWindows(blocks []*Block, width int64) []*run {
@@ -218,7 +218,7 @@ func intoWindows(blocks []*Block, width int64) []*run {
 	largest := slices.SortedFunc(maps.Keys(sizes), func(a, b Span) int {
 		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a.From, b.From))
 	})
-	runs := make([]*run, min(len(largest), windowsAtOnce))
+	runs := make([]*run, min(len(largest), maxFilesPerFlush))
 	for i := range runs {
 		runs[i] = &run{window: largest[i]}
 	}
@@ -291,12 +291,12 @@ func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 }
 
 // worthSweeping reports whether a file has enough garbage to be rewritten.
-func worthSweeping(size, garbage int64, tight bool) bool {
-	return 4*garbage >= size || tight && 100*garbage >= size
+func worthSweeping(size, garbage int64, lowSpace bool) bool {
+	return 4*garbage >= size || lowSpace && 100*garbage >= size
 }
 
-// Share estimates how many bytes of b belong to rows in span.
-func (b *Block) Share(span Span) int {
+// BytesIn estimates how many bytes of b belong to rows in span.
+func (b *Block) BytesIn(span Span) int {
 	if !span.overlaps(b.First, b.Last) {
 		return 0
 	}

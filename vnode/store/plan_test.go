@@ -34,12 +34,12 @@ func TestIntoWindows(t *testing.T) {
 // few small files remain in a window.
 func TestMergesAreBounded(t *testing.T) {
 	const limit, flushes = 512 << 20, 1440 // ten days at one flush per ten minutes
-	for size, most := range map[int64]float64{100 << 10: 6, 5 << 20: 4, 64 << 20: 2} {
+	for size, maxAmplification := range map[int64]float64{100 << 10: 6, 5 << 20: 4, 64 << 20: 2} {
 		var files []*file
 		rng, number, written := rand.New(rand.NewPCG(1, 1)), uint64(0), int64(0)
-		add := func(born uint64, size int64) {
+		add := func(firstNumber uint64, size int64) {
 			number, written = number+1, written+size
-			files = append(files, newFile("", fileInfo{number: number, firstNumber: born, size: size}))
+			files = append(files, newFile("", fileInfo{number: number, firstNumber: firstNumber, size: size}))
 		}
 		settle := func(age uint64) (small int) {
 			for some := chooseMerge(files, limit, number+age); some != nil; some = chooseMerge(files, limit, number+age) {
@@ -55,8 +55,8 @@ func TestMergesAreBounded(t *testing.T) {
 		}
 		times := float64(written) / float64(sizeOf(files))
 		t.Logf("flushes of %d KiB: each byte is written %.1f times", size>>10, times)
-		if small := settle(coldAfter); times > most || small > 4 {
-			t.Errorf("flushes of %d bytes: written %.1f times, want at most %.0f; %d small files stay", size, times, most, small)
+		if small := settle(coldAfter); times > maxAmplification || small > 4 {
+			t.Errorf("flushes of %d bytes: written %.1f times, want at most %.0f; %d small files stay", size, times, maxAmplification, small)
 		}
 	}
 }

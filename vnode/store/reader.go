@@ -16,7 +16,7 @@ type View struct {
 	files []*file // sorted by first timestamp
 
 	losses     losses
-	ignoreGaps bool
+	skipDamage bool
 }
 
 // View returns a view of the given series in span, or of all series if series is nil. The caller
@@ -69,23 +69,23 @@ type Reader struct {
 	opened     []*fileCursor
 	sequential bool   // most blocks will be read, so read ahead
 	uncached   bool   // bypass the page cache
-	gaps       losses // damaged ranges at which Next fails
+	ranges     losses // damaged ranges at which Next fails
 	page       []byte // reused buffer
 	rows       []Row  // reused buffer
 
-	of     Series
-	span   Span
-	recent []Block       // blocks from the heads
-	given  int           // number of blocks in recent already returned
-	begun  int           // number of files already considered
-	active []*fileCursor // started and not yet exhausted
+	of       Series
+	span     Span
+	recent   []Block       // blocks from the heads
+	returned int           // number of blocks in recent already returned
+	begun    int           // number of files already considered
+	active   []*fileCursor // started and not yet exhausted
 }
 
 // Reader returns a new reader of v. The caller must close it.
 func (v *View) Reader() *Reader {
 	r := newReader(v.heads, v.files).skipping(v.losses)
-	if !v.ignoreGaps {
-		r.gaps = v.losses
+	if !v.skipDamage {
+		r.ranges = v.losses
 	}
 	return r
 }
@@ -124,13 +124,13 @@ func (r *Reader) Close() {
 
 // Begin positions r before the blocks of the series that overlap span.
 func (r *Reader) Begin(of Series, span Span) {
-	r.of, r.span, r.recent, r.given, r.begun, r.active = of, span, r.recent[:0], 0, 0, r.active[:0]
+	r.of, r.span, r.recent, r.returned, r.begun, r.active = of, span, r.recent[:0], 0, 0, r.active[:0]
 	for _, h := range slices.Backward(r.heads) { // older head first, because most blocks arrive in order
 		if x := h[of]; x != nil {
 			r.recent = x.appendBlocks(r.recent, span)
 		}
 	}
-	r.recent = r.gaps.appendGaps(r.recent, of, span)
+	r.recent = r.ranges.appendPlaceholders(r.recent, of, span)
 	for i := 1; i < len(r.recent); i++ {
 		if r.recent[i].First < r.recent[i-1].First {
 			slices.SortFunc(r.recent, func(a, b Block) int { return cmp.Compare(a.First, b.First) })
@@ -143,8 +143,8 @@ func (r *Reader) Begin(of Series, span Span) {
 // of the Block is valid as long as the reader. At a damaged range, Next returns a *DamageError, and
 // the following call continues after it.
 func (r *Reader) Next() (next *Block, err error) {
-	if r.given < len(r.recent) {
-		next = &r.recent[r.given]
+	if r.returned < len(r.recent) {
+		next = &r.recent[r.returned]
 	}
 	var from *fileCursor
 	for i := 0; ; {
@@ -172,8 +172,8 @@ func (r *Reader) Next() (next *Block, err error) {
 	case from != nil:
 		from.next++
 	case next != nil:
-		if r.given++; next.gap != nil {
-			return nil, next.gap
+		if r.returned++; next.damage != nil {
+			return nil, next.damage
 		}
 	}
 	return next, nil

@@ -26,7 +26,7 @@ import (
 type Damage struct {
 	Reason     string         // the first error found
 	More       bool           // lost parts are waiting for RegisterDamage
-	Gaps       []DamagedRange // sorted; must not be modified
+	Ranges     []DamagedRange // sorted; must not be modified
 	MinApplied id.Index       // a replica that has applied this entry can fill Ranges
 
 	file *file
@@ -43,7 +43,7 @@ func (s *Store) Damage() (list []Damage) {
 		d := Damage{file: f}
 		d.Reason, d.More = f.finding()
 		if l := s.losses[f]; l != nil {
-			d.Gaps, d.MinApplied = l.gaps, l.holds
+			d.Ranges, d.MinApplied = l.ranges, l.minApplied
 		}
 		list = append(list, d)
 	}
@@ -54,7 +54,7 @@ func (s *Store) Damage() (list []Damage) {
 func (s *Store) lossOf(f *file) loss {
 	s.Lock()
 	defer s.Unlock()
-	return *cmp.Or(s.losses[f], &loss{holds: cmp.Or(f.swept, s.saved.index)})
+	return *cmp.Or(s.losses[f], &loss{minApplied: cmp.Or(f.swept, s.saved.index)})
 }
 
 // setLossLocked records l as the damage of f. It does nothing if f has been replaced.
@@ -64,7 +64,7 @@ func (s *Store) setLossLocked(f *file, l loss) {
 	}
 	next := losses{}
 	maps.Copy(next, s.losses)
-	if next[f], s.losses = &l, next; len(l.gaps) == 0 {
+	if next[f], s.losses = &l, next; len(l.ranges) == 0 {
 		s.flushSoonLocked()
 	}
 }
@@ -75,25 +75,25 @@ func (s *Store) flushSoonLocked() {
 	if p.urgent = true; !p.open {
 		s.Commit(p.index, 1, p.oldest)
 	}
-	s.flushDue.Ring()
+	s.flushDue.Wake()
 }
 
 // RegisterDamage turns the lost parts found in a file into damaged ranges. series lists all
 // existing series, sorted. newest is the HLC timestamp of the last statement.
 func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) {
-	newest = s.firstStamp(d.file, newest)
+	newest = s.firstDamageHLCTime(d.file, newest)
 	l, parts := s.lossOf(d.file), map[int64]part{}
-	gaps := slices.Clone(l.gaps)
+	ranges := slices.Clone(l.ranges)
 	for _, p := range d.file.takeFound() {
 		if !l.all && !l.has(p.offset) { // older views may report a part again
-			parts[p.offset], gaps, l.all = p, p.appendGaps(gaps, series, newest), p.high == math.MaxUint64
+			parts[p.offset], ranges, l.all = p, p.appendRanges(ranges, series, newest), p.high == math.MaxUint64
 		}
 	}
 	if len(parts) == 0 {
 		return
 	}
 	maps.Copy(parts, l.parts)
-	l.parts, l.gaps = parts, mergeRanges(gaps)
+	l.parts, l.ranges = parts, mergeRanges(ranges)
 	s.Lock()
 	defer s.Unlock()
 	s.setLossLocked(d.file, l)
@@ -104,7 +104,7 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 // does nothing if the ranges are unchanged.
 func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bool, err error) {
 	l := s.lossOf(d.file)
-	if left = mergeRanges(left); slices.Equal(left, l.gaps) {
+	if left = mergeRanges(left); slices.Equal(left, l.ranges) {
 		return false, nil
 	}
 	blocks = s.missingBlocks(blocks)
@@ -115,7 +115,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 	if p.open {
 		return false, errors.New("this replica has not applied its log yet")
 	}
-	if len(blocks) > 0 && s.failed != nil && p.weight >= backlog*s.cfg.Disk.flushBytes() {
+	if len(blocks) > 0 && s.failed != nil && p.weight >= maxFlushBacklog*s.cfg.Disk.flushBytes() {
 		return false, s.failed
 	}
 	var weight int64
@@ -127,7 +127,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 		weight += s.head[b.Series].add(b) + int64(b.Size) + entryBytes
 	}
 	s.Commit(p.index, weight, p.oldest)
-	d.Gaps, l.gaps = left, left
+	d.Ranges, l.ranges = left, left
 	s.setLossLocked(d.file, l)
 	return true, nil
 }
@@ -161,7 +161,7 @@ func (s *Store) missingBlocks(blocks []Block) []Block {
 // Reread reads the lost parts of a file again and reports whether all are intact, for example
 // after a cable was reconnected or the file was restored. If so, it clears the damaged ranges.
 func (s *Store) Reread(d Damage) bool {
-	l, r := s.lossOf(d.file), s.probe(d.file)
+	l, r := s.lossOf(d.file), s.probeReader(d.file)
 	defer r.Close()
 	for _, p := range l.parts {
 		var err error
@@ -176,7 +176,7 @@ func (s *Store) Reread(d Damage) bool {
 	}
 	s.Lock()
 	defer s.Unlock()
-	s.setLossLocked(d.file, loss{holds: l.holds})
+	s.setLossLocked(d.file, loss{minApplied: l.minApplied})
 	return true
 }
 
@@ -210,8 +210,8 @@ func (s *Store) repairOne(p *throttle) (did bool, err error) {
 		if !f.examined.Load() {
 			return true, s.examine(f, p)
 		}
-		what, more := f.finding()
-		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.gaps) > 0 {
+		reason, more := f.finding()
+		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.ranges) > 0 {
 			continue
 		}
 		if err := s.rewrite(f, saved, p); IsShortage(err) {
@@ -220,7 +220,7 @@ func (s *Store) repairOne(p *throttle) (did bool, err error) {
 			return false, fmt.Errorf("repair %s: %w", f.path, err)
 		}
 		s.cfg.Disk.repaired.Add(1)
-		s.cfg.Log.Warn("damaged file replaced", "detail", what)
+		s.cfg.Log.Warn("damaged file replaced", "detail", reason)
 		return true, nil
 	}
 	return false, nil
@@ -240,17 +240,17 @@ func (s *Store) rewrite(f *file, saved *generation, p *throttle) error {
 }
 
 // Examine searches the file in damage for other lost parts now, instead of waiting for Compact.
-func (s *Store) Examine(ctx context.Context, met *DamageError) error {
-	if met.file.examined.Load() {
+func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
+	if damage.file.examined.Load() {
 		return nil
 	}
-	return s.examine(met.file, newThrottle(ctx, always))
+	return s.examine(damage.file, newThrottle(ctx, always))
 }
 
 // examine finds all lost parts of f. Damage is rarely limited to one part.
 func (s *Store) examine(f *file, p *throttle) error {
-	what, _ := f.finding()
-	s.cfg.Log.Warn("file is damaged", "detail", what)
+	reason, _ := f.finding()
+	s.cfg.Log.Warn("file is damaged", "detail", reason)
 	if err := s.createMarker(f); err != nil {
 		s.cfg.Log.Warn("writing damage marker failed: after a restart, a read or scrub must detect the damage again", "err", err)
 	}
@@ -268,10 +268,10 @@ func (f *file) findDamage(known *loss, p *throttle) error {
 	return r.files[0].verify(func(int) error { return p.step() })
 }
 
-// A Request asks another replica for its blocks in damaged ranges. See docs/format/store.md.
-type Request struct {
+// A RepairRequest asks another replica for its blocks in damaged ranges. See docs/format/store.md.
+type RepairRequest struct {
 	Applied id.Index // the replica must have applied this entry
-	Gaps    []DamagedRange
+	Ranges  []DamagedRange
 }
 
 // RepairData holds the blocks for the first ranges of a RepairRequest.
@@ -284,23 +284,23 @@ type RepairData struct {
 }
 
 const (
-	patchVersion = 1
+	repairVersion = 1
 	// maxRepairBytes is the approximate size limit of RepairData, which shares the network with
 	// writes.
-	patchBytes = 256 << 10
+	maxRepairBytes = 256 << 10
 )
 
 // Encode returns the wire encoding of q.
-func (q Request) Encode() []byte {
-	return encodeGaps(binary.AppendUvarint([]byte{patchVersion}, uint64(q.Applied)), q.Gaps)
+func (q RepairRequest) Encode() []byte {
+	return encodeRanges(binary.AppendUvarint([]byte{repairVersion}, uint64(q.Applied)), q.Ranges)
 }
 
-// ParseRequest decodes the output of Request.Encode.
-func ParseRequest(src []byte) (Request, error) {
+// ParseRepairRequest decodes the output of RepairRequest.Encode.
+func ParseRepairRequest(src []byte) (RepairRequest, error) {
 	r := unpack.From(src)
 	version := r.Byte()
-	q := Request{Applied: id.Index(r.Uvarint()), Gaps: decodeGaps(&r)}
-	if r.End() != nil || version != patchVersion {
+	q := RepairRequest{Applied: id.Index(r.Uvarint()), Ranges: decodeRanges(&r)}
+	if r.End() != nil || version != repairVersion {
 		return q, fmt.Errorf("%w: invalid repair request, version %d", ErrCorrupt, version)
 	}
 	return q, nil
@@ -309,7 +309,7 @@ func ParseRequest(src []byte) (Request, error) {
 // Encode returns the wire encoding of p.
 func (p *RepairData) Encode() []byte {
 	dst := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 4), uint64(p.Applied)), uint64(p.Answered))
-	dst = encodeGaps(encodeGaps(dst, p.Lost), p.Rest)
+	dst = encodeRanges(encodeRanges(dst, p.Lost), p.Rest)
 	for i := range p.Blocks {
 		dst = append(p.Blocks[i].appendEntry(dst, base{}), p.Blocks[i].Data...)
 	}
@@ -317,12 +317,12 @@ func (p *RepairData) Encode() []byte {
 	return dst
 }
 
-// ParsePatch decodes the response to q. The block data in the result aliases src.
-func (q Request) ParsePatch(src []byte) (*RepairData, error) {
+// ParseResponse decodes the response to q. The block data in the result aliases src.
+func (q RepairRequest) ParseResponse(src []byte) (*RepairData, error) {
 	r := unpack.From(src)
 	sum := r.Uint32()
 	ok := sum == checksum(r.Rest())
-	p := &RepairData{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Gaps)))), Lost: decodeGaps(&r), Rest: decodeGaps(&r)}
+	p := &RepairData{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Ranges)))), Lost: decodeRanges(&r), Rest: decodeRanges(&r)}
 	for ok && r.Err() == nil && len(r.Rest()) > 0 {
 		var b Block
 		ok = b.readEntry(&r, base{})
@@ -337,36 +337,36 @@ func (q Request) ParsePatch(src []byte) (*RepairData, error) {
 
 // ReadRepairData reads the blocks that overlap ranges, up to about maxRepairBytes. The caller sets
 // Applied.
-func (v *View) Patch(gaps []DamagedRange) (*RepairData, error) {
+func (v *View) ReadRepairData(ranges []DamagedRange) (*RepairData, error) {
 	r := v.Reader()
 	defer r.Close()
 	p := &RepairData{}
-	for room := patchBytes; p.Answered < len(gaps) && room > 0; p.Answered++ {
-		if err := p.add(r, gaps[p.Answered], &room); err != nil {
+	for remaining := maxRepairBytes; p.Answered < len(ranges) && remaining > 0; p.Answered++ {
+		if err := p.add(r, ranges[p.Answered], &remaining); err != nil {
 			return nil, err
 		}
 	}
 	return p, nil
 }
 
-func (p *RepairData) add(r *Reader, g DamagedRange, room *int) error {
+func (p *RepairData) add(r *Reader, g DamagedRange, remaining *int) error {
 	for r.Begin(g.Series, g.Span); ; {
 		next, err := r.Next()
-		if own, ok := errors.AsType[*DamageError](err); ok && own.Gap.Series != 0 {
-			p.Lost = append(p.Lost, DamagedRange{g.Series, Span{max(g.From, own.Gap.From), min(g.To, own.Gap.To)}, g.Stamp})
+		if own, ok := errors.AsType[*DamageError](err); ok && own.Range.Series != 0 {
+			p.Lost = append(p.Lost, DamagedRange{g.Series, Span{max(g.From, own.Range.From), min(g.To, own.Range.To)}, g.HLCTime})
 			continue
 		}
 		if next == nil {
 			return err
 		}
-		if *room <= 0 && next.First > g.From { // split by time, because the next request may see different blocks
-			p.Rest = []DamagedRange{{g.Series, Span{next.First, g.To}, g.Stamp}}
+		if *remaining <= 0 && next.First > g.From { // split by time, because the next request may see different blocks
+			p.Rest = []DamagedRange{{g.Series, Span{next.First, g.To}, g.HLCTime}}
 			return nil
 		}
 		b := *next
 		if err := r.Load(&b, new([]byte)); err != nil {
 			return err
 		}
-		p.Blocks, *room = append(p.Blocks, b), *room-b.Size-entryBytes
+		p.Blocks, *remaining = append(p.Blocks, b), *remaining-b.Size-entryBytes
 	}
 }

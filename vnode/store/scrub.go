@@ -8,19 +8,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// errGone aborts the scrub of a replaced file, so that its disk space can be freed.
-var errGone = errors.New("the file was replaced")
+// errFileReplaced aborts the scrub of a replaced file, so that its disk space can be freed.
+var errFileReplaced = errors.New("the file was replaced")
 
 // Scrub reads all of the store's data on disk, bypassing the page cache, and marks damage for
 // repair. It calls pause with the size of each chunk and stops if pause returns an error. Scrub
 // does not prevent the removal of files and has one file open at a time.
-func (s *Store) Scrub(rest func(bytes int) error) error {
+func (s *Store) Scrub(pause func(bytes int) error) error {
 	s.Lock()
 	files := s.files
 	s.Unlock()
 	var ended, failed error
 	step := func(bytes int) error {
-		ended = rest(bytes)
+		ended = pause(bytes)
 		return ended
 	}
 	for _, f := range files {
@@ -28,18 +28,18 @@ func (s *Store) Scrub(rest func(bytes int) error) error {
 			return ended
 		}
 	}
-	return cmp.Or(s.scrubSaved(rest), failed)
+	return cmp.Or(s.scrubSaved(pause), failed)
 }
 
-// probe returns a reader of f that uses no cached state and does not record damage in f.
-func (s *Store) probe(f *file) *Reader {
+// probeReader returns a reader of f that uses no cached state and does not record damage in f.
+func (s *Store) probeReader(f *file) *Reader {
 	return newReader(nil, []*file{newFile(s.cfg.Dir, f.fileInfo)})
 }
 
 // scrubFile marks f if it is damaged, but marks none of its parts as lost: the data may still be
 // cached in memory.
-func (s *Store) scrubFile(f *file, rest func(bytes int) error) error {
-	r := s.probe(f)
+func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
+	r := s.probeReader(f)
 	defer r.Close()
 	r.uncached = true
 	c := &r.files[0]
@@ -51,21 +51,21 @@ func (s *Store) scrubFile(f *file, rest func(bytes int) error) error {
 	defer report()
 	err := c.verify(func(bytes int) error {
 		if report(); f.users.Load() == 0 {
-			return errGone
+			return errFileReplaced
 		}
-		return rest(bytes)
+		return pause(bytes)
 	})
-	if c.found.first != nil && err == nil && len(s.lossOf(f).gaps) > 0 {
+	if c.found.first != nil && err == nil && len(s.lossOf(f).ranges) > 0 {
 		f.examined.Store(false) // the file is awaiting repair and may have lost more parts
 	}
-	if errors.Is(err, errGone) {
+	if errors.Is(err, errFileReplaced) {
 		return nil
 	}
 	return err
 }
 
 // verify reads the whole file. It marks lost parts and does not return them as errors.
-func (c *fileCursor) verify(rest func(bytes int) error) error {
+func (c *fileCursor) verify(pause func(bytes int) error) error {
 	magic := part{size: len(fileMagic), sum: checksum([]byte(fileMagic))}
 	_, err := c.read(magic, nil)
 	if err = cmp.Or(unlessDamage(err), c.seek(0)); err != nil {
@@ -75,7 +75,7 @@ func (c *fileCursor) verify(rest func(bytes int) error) error {
 	upTo := func(offset int64) error {
 		n := offset - done
 		done = offset
-		return rest(int(n))
+		return pause(int(n))
 	}
 	for ; c.page < len(c.list) && err == nil; c.page++ {
 		if err = c.load(); err == nil {
@@ -122,7 +122,7 @@ func unlessDamage(err error) error {
 }
 
 // scrubSaved verifies the manifest and the records file. Both are in memory, so a flush repairs them.
-func (s *Store) scrubSaved(rest func(bytes int) error) error {
+func (s *Store) scrubSaved(pause func(bytes int) error) error {
 	s.Lock()
 	saved := s.saved
 	s.Unlock()
@@ -130,13 +130,13 @@ func (s *Store) scrubSaved(rest func(bytes int) error) error {
 		return nil
 	}
 	path := filepath.Join(s.cfg.Dir, manifestName)
-	content, err := readUncached(path, rest)
+	content, err := readUncached(path, pause)
 	if err == nil {
 		_, err = checkfile.Decode(manifestMagic, content)
 	}
 	if err == nil {
 		path = numbered(s.cfg.Dir, saved.number, recordsSuffix)
-		content, err = readUncached(path, rest)
+		content, err = readUncached(path, pause)
 	}
 	for table := []byte{0}; err == nil && len(table) > 0; { // an empty frame ends the file
 		table, content, err = checkfile.Cut(recordsMagic, content)

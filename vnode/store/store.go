@@ -51,9 +51,9 @@ type Store struct {
 	memory        atomic.Int64  // see RecordMemory
 	flushing      chan struct{} // holds a token during a flush
 	manifestToken chan struct{} // holds a token while the manifest is replaced
-	flushDue      loop.Bell
-	mergeDue      loop.Bell
-	survey        garbageScan // guarded by the Disk.merging token
+	flushDue      loop.Waker
+	mergeDue      loop.Waker
+	garbageScan   garbageScan // guarded by the Disk.merging token
 	dead          struct {
 		sync.Mutex
 		paths []string // obsolete files waiting for removal
@@ -94,7 +94,7 @@ type pending struct {
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		cfg: cfg, flushing: make(chan struct{}, 1), manifestToken: make(chan struct{}, 1),
-		flushDue: loop.NewBell(), mergeDue: loop.NewBell(), contents: contents{records: newRecords(), head: head{}},
+		flushDue: loop.NewWaker(), mergeDue: loop.NewWaker(), contents: contents{records: newRecords(), head: head{}},
 	}
 	m, err := readManifest(cfg.Dir)
 	if err == nil && m.records != 0 {
@@ -141,7 +141,7 @@ func (s *Store) Commit(index id.Index, weight, oldest int64) {
 	p.index, p.oldest, p.weight, p.records = index, oldest, p.weight+weight, s.records.bytes
 	p.open, p.hasGarbage, p.extra = false, false, 0
 	if d.clock.Add(weight)-p.clock >= d.flushBytes() && s.failed == nil {
-		s.flushDue.Ring()
+		s.flushDue.Wake()
 	}
 }
 
@@ -180,7 +180,7 @@ func (s *Store) Run(ctx context.Context) {
 
 // repeat calls work every second and whenever bell rings. A failure loses no data, so the work
 // is simply retried.
-func (s *Store) repeat(ctx context.Context, name string, bell loop.Bell, work func(context.Context) error) {
+func (s *Store) repeat(ctx context.Context, name string, bell loop.Waker, work func(context.Context) error) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for failing := false; ; {
@@ -213,8 +213,8 @@ func (s *Store) Close() {
 	s.head, s.frozen, s.pending = nil, nil, pending{}
 }
 
-func (s *Store) newWriter(like fileInfo) *writer {
-	return &writer{dir: s.cfg.Dir, template: like, limit: s.cfg.Disk.fileBytes(), number: func() uint64 { return s.number.Add(1) }}
+func (s *Store) newWriter(template fileInfo) *writer {
+	return &writer{dir: s.cfg.Dir, template: template, limit: s.cfg.Disk.fileBytes(), number: func() uint64 { return s.number.Add(1) }}
 }
 
 // release drops one reference to each file and schedules unreferenced files for removal.
@@ -224,7 +224,7 @@ func (s *Store) release(files []*file) {
 			s.cfg.Disk.obsoleteInUse.Add(-1)
 			s.removeLater(f.path)
 			if f.damaged.Load() {
-				s.removeLater(numbered(s.cfg.Dir, f.number, markSuffix))
+				s.removeLater(numbered(s.cfg.Dir, f.number, markerSuffix))
 			}
 		}
 	}
@@ -357,7 +357,7 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 	for _, name := range names {
 		suffix := filepath.Ext(name.Name())
 		n, bad := strconv.ParseUint(strings.TrimSuffix(name.Name(), suffix), 10, 64)
-		if bad == nil && (suffix == rowsSuffix || suffix == recordsSuffix || suffix == markSuffix) && !named[n] {
+		if bad == nil && (suffix == rowsSuffix || suffix == recordsSuffix || suffix == markerSuffix) && !named[n] {
 			paths, highest = append(paths, filepath.Join(dir, name.Name())), max(highest, n)
 		}
 	}
@@ -366,13 +366,13 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 
 // replace replaces the files in obsolete with those written by w, first in the manifest and then
 // for readers. A flush also passes its generation. On error the in-memory state is unchanged.
-func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
+func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error {
 	s.manifestToken <- struct{}{}
 	defer func() { <-s.manifestToken }()
 	s.Lock()
 	files, was := slices.Concat(s.files, w.done), s.saved
 	s.Unlock()
-	files = slices.DeleteFunc(files, func(f *file) bool { return slices.Contains(gone, f) })
+	files = slices.DeleteFunc(files, func(f *file) bool { return slices.Contains(obsolete, f) })
 	slices.SortFunc(files, byFirst)
 	now := cmp.Or(flushed, was)
 	m := manifest{index: now.index, records: now.number, files: infos(files)}
@@ -382,16 +382,16 @@ func (s *Store) replace(gone []*file, w *writer, flushed *generation) error {
 		return errors.Join(err, w.discard())
 	}
 	s.cfg.Disk.written.Add(sizeOf(w.done))
-	s.cfg.Disk.obsoleteInUse.Add(int64(len(gone)))
+	s.cfg.Disk.obsoleteInUse.Add(int64(len(obsolete)))
 	s.Lock()
-	s.files, s.losses = files, s.losses.without(gone)
+	s.files, s.losses = files, s.losses.without(obsolete)
 	if flushed != nil {
 		saved := *flushed
 		saved.head = nil
 		s.saved, s.frozen = &saved, nil
 	}
 	s.Unlock()
-	if s.release(gone); now.number != was.number && was.number != 0 {
+	if s.release(obsolete); now.number != was.number && was.number != 0 {
 		s.removeLater(numbered(s.cfg.Dir, was.number, recordsSuffix))
 	}
 	return nil

@@ -26,11 +26,11 @@ import (
 
 // A Tool saves, verifies and restores backups. It is not safe for concurrent use.
 type Tool struct {
-	client      *client.Client // nil if the tool only verifies
-	progressOut *os.File
-	shown       time.Time
-	disk        backup.Disk   // data disk of the host that serves the backup
-	users       []backup.User // users to include in the backup
+	client       *client.Client // nil if the tool only verifies
+	progressOut  *os.File
+	lastProgress time.Time
+	disk         backup.Disk   // data disk of the host that serves the backup
+	users        []backup.User // users to include in the backup
 	// noRetry is set once a vgroup has been skipped. The tool has then already waited for a
 	// failover, and does not wait again for each remaining vgroup.
 	noRetry bool
@@ -38,20 +38,22 @@ type Tool struct {
 
 // New returns a Tool that writes progress to progressOut, with live updates if that is a terminal.
 // If c is nil, only Verify may be called.
-func New(c *client.Client, notes *os.File) *Tool { return &Tool{client: c, progressOut: notes} }
+func New(c *client.Client, progressOut *os.File) *Tool {
+	return &Tool{client: c, progressOut: progressOut}
+}
 
-// live reports whether progress goes to a terminal.
-func (t *Tool) live() bool { return term.IsTerminal(int(t.progressOut.Fd())) }
+// isTerminal reports whether progress goes to a terminal.
+func (t *Tool) isTerminal() bool { return term.IsTerminal(int(t.progressOut.Fd())) }
 
-// showEvery is the minimum interval between progress updates.
-const showEvery = 200 * time.Millisecond
+// progressInterval is the minimum interval between progress updates.
+const progressInterval = 200 * time.Millisecond
 
 // progress updates the progress line for p, if the output is a terminal.
 func (t *Tool) progress(p backup.Part) {
-	if !t.live() || time.Since(t.shown) < showEvery {
+	if !t.isTerminal() || time.Since(t.lastProgress) < progressInterval {
 		return
 	}
-	t.shown = time.Now()
+	t.lastProgress = time.Now()
 	text, all := formatCount(p.Rows)+" rows", uint64(0)
 	for _, d := range p.Days {
 		all += d.Rows
@@ -66,14 +68,14 @@ func (t *Tool) progress(p backup.Part) {
 
 // printf prints a permanent line in place of the progress line.
 func (t *Tool) printf(format string, args ...any) {
-	if t.live() {
+	if t.isTerminal() {
 		fmt.Fprint(t.progressOut, "\r\x1b[K")
 	}
 	fmt.Fprintf(printable.NewWriter(t.progressOut), format+"\n", args...)
 }
 
-// line returns a one-line summary of a part.
-func line(p backup.Part) string {
+// partSummary returns a one-line summary of a part.
+func partSummary(p backup.Part) string {
 	return fmt.Sprintf("%s, vgroup %d: %s, %s MB, as of %s", p.Shard.Database, p.Shard.Group,
 		rowsOfTables(p.Rows, p.Tables), formatCount(p.Bytes/1e6), p.Shard.Taken.Local().Format(time.DateTime))
 }
@@ -101,18 +103,18 @@ func sum(parts []backup.Part) (tables, rows uint64) {
 
 // incompleteError returns an error that lists the data missing from a backup, or nil if missing is
 // empty.
-func incomplete(lacks []string, remedy string) error {
-	if len(lacks) == 0 {
+func incompleteError(missing []string, remedy string) error {
+	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w:\n  %s\n%s", errIncomplete, strings.Join(lacks, "\n  "), remedy)
+	return fmt.Errorf("%w:\n  %s\n%s", errIncomplete, strings.Join(missing, "\n  "), remedy)
 }
 
 // errIncomplete reports that a command has finished, but without some of the data.
 var errIncomplete = errors.New("the backup is incomplete")
 
 // missingLines describes the missing vgroups of the selected databases.
-func gapLines(gaps []backup.MissingVgroup, c Selection) (lines []string) {
+func missingLines(gaps []backup.MissingVgroup, c Selection) (lines []string) {
 	for _, g := range gaps {
 		if c.includes(g.Database) {
 			lines = append(lines, g.String())
@@ -121,8 +123,8 @@ func gapLines(gaps []backup.MissingVgroup, c Selection) (lines []string) {
 	return lines
 }
 
-// finish closes f. It returns err if that is not nil, and the error from Close otherwise.
-func finish(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
+// closeFile closes f. It returns err if that is not nil, and the error from Close otherwise.
+func closeFile(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
 
 // Verify reads a backup and decodes every value. The error lists missing and damaged data.
 func (t *Tool) Verify(from string) error {
@@ -141,7 +143,7 @@ func (t *Tool) Verify(from string) error {
 			t.progress(p)
 		case backup.KindEnd:
 			parts = append(parts, p)
-			t.printf("%s", line(p))
+			t.printf("%s", partSummary(p))
 		}
 		return err
 	})
@@ -167,7 +169,7 @@ func (t *Tool) LoadUsers(ctx context.Context, from string) error {
 		}
 	}
 	if len(in.users) == 0 {
-		return errors.Join(errors.New("the backup has no users: they are saved only when root backs up all databases"), incomplete(in.missing, "Try another backup."))
+		return errors.Join(errors.New("the backup has no users: they are saved only when root backs up all databases"), incompleteError(in.missing, "Try another backup."))
 	}
 	databases, err := t.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
@@ -192,7 +194,7 @@ func (t *Tool) loadUser(ctx context.Context, u backup.User, missing func(backup.
 	if err != nil {
 		return err
 	}
-	answer, err := t.client.Post(ctx, "/api/v1/restore-user", body)
+	resp, err := t.client.Post(ctx, "/api/v1/restore-user", body)
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == codeUserExists {
 		t.printf("User %s exists and is unchanged.", u.Name)
 		return nil
@@ -205,5 +207,5 @@ func (t *Tool) loadUser(ctx context.Context, u backup.User, missing func(backup.
 	} else {
 		t.printf("Restored user %s.", u.Name)
 	}
-	return answer.Close()
+	return resp.Close()
 }

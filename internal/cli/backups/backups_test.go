@@ -23,15 +23,15 @@ import (
 
 // fakeHost serves backups of the databases db1 to db3. dbN has vgroup N.
 type fakeHost struct {
-	address string
-	disk    atomic.Pointer[backup.Disk]
-	days    atomic.Pointer[[]backup.Day] // of vgroup 1; the others are empty
-	known   atomic.Int32                 // days that the last request for vgroup 1 left out
-	noted   atomic.Value                 // the last list of completely saved databases
-	options atomic.Pointer[string]       // of db1
-	created atomic.Value                 // the last CREATE DATABASE that succeeded; that of db2 fails
-	down    [4]atomic.Bool               // by vgroup
-	asked   [4]atomic.Int32              // by vgroup
+	address  string
+	disk     atomic.Pointer[backup.Disk]
+	days     atomic.Pointer[[]backup.Day] // of vgroup 1; the others are empty
+	known    atomic.Int32                 // days that the last request for vgroup 1 left out
+	recorded atomic.Value                 // the last list of completely saved databases
+	options  atomic.Pointer[string]       // of db1
+	created  atomic.Value                 // the last CREATE DATABASE that succeeded; that of db2 fails
+	down     [4]atomic.Bool               // by vgroup
+	requests [4]atomic.Int32              // by vgroup
 }
 
 func newFakeHost(t *testing.T) *fakeHost {
@@ -41,13 +41,13 @@ func newFakeHost(t *testing.T) *fakeHost {
 		s := backup.Shard{Database: fmt.Sprint("db", g), Group: id.Group(g)}
 		shards = append(shards, s)
 		mux.HandleFunc(fmt.Sprint("/api/v1/backup/", g), func(w http.ResponseWriter, r *http.Request) {
-			if h.asked[g].Add(1); h.down[g].Load() {
+			if h.requests[g].Add(1); h.down[g].Load() {
 				fmt.Fprintf(w, `{"code":%d,"desc":"no leader"}`, client.CodeNotLeader)
 				return
 			}
 			w.Header().Set("Content-Type", "application/octet-stream")
 			body, _ := io.ReadAll(r.Body)
-			known, _ := backup.DecodeKnown(body)
+			known, _ := backup.DecodeDigestSet(body)
 			var days []backup.Day
 			if list := h.days.Load(); g == 1 && list != nil {
 				days = *list
@@ -56,9 +56,9 @@ func newFakeHost(t *testing.T) *fakeHost {
 			if options := h.options.Load(); g == 1 && options != nil {
 				s.Options = *options
 			}
-			var answer bytes.Buffer
-			writeDays(&answer, s, days, known)
-			w.Write(answer.Bytes())
+			var resp bytes.Buffer
+			writeDays(&resp, s, days, known)
+			w.Write(resp.Bytes())
 		})
 	}
 	mux.HandleFunc("/api/v1/backup", func(w http.ResponseWriter, _ *http.Request) {
@@ -66,7 +66,7 @@ func newFakeHost(t *testing.T) *fakeHost {
 	})
 	mux.HandleFunc("/api/v1/backup/done", func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		h.noted.Store(string(body))
+		h.recorded.Store(string(body))
 		fmt.Fprint(w, `{"code":0}`)
 	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
@@ -109,8 +109,8 @@ func tempFile(t *testing.T) *os.File {
 	return f
 }
 
-// wantGaps checks that err lists exactly these databases as missing.
-func wantGaps(t *testing.T, err error, databases ...string) {
+// wantMissing checks that err lists exactly these databases as missing.
+func wantMissing(t *testing.T, err error, databases ...string) {
 	t.Helper()
 	if !errors.Is(err, errIncomplete) {
 		t.Fatalf("got %v, want an incomplete backup", err)
@@ -127,22 +127,22 @@ func TestUnreadableVgroupsAreSkipped(t *testing.T) {
 	h, dir := newFakeHost(t), t.TempDir()
 	h.down[1].Store(true)
 	h.down[2].Store(true)
-	wantGaps(t, h.tool(t).Save(t.Context(), nil, dir, ""), "db1", "db2")
-	if first, second := h.asked[1].Load(), h.asked[2].Load(); first < 2 || second != 1 {
+	wantMissing(t, h.tool(t).Save(t.Context(), nil, dir, ""), "db1", "db2")
+	if first, second := h.requests[1].Load(), h.requests[2].Load(); first < 2 || second != 1 {
 		t.Errorf("the vgroups were requested %d and %d times, want retries of the first only", first, second)
 	}
-	wantGaps(t, h.tool(t).Verify(dir), "db1", "db2")
-	if noted := h.noted.Load(); noted != "db3" {
+	wantMissing(t, h.tool(t).Verify(dir), "db1", "db2")
+	if noted := h.recorded.Load(); noted != "db3" {
 		t.Errorf("the cluster recorded a backup of %q, want db3", noted)
 	}
 
 	stream := tempFile(t)
-	wantGaps(t, h.tool(t).Stream(t.Context(), nil, stream), "db1", "db2")
-	wantGaps(t, h.tool(t).Verify(stream.Name()), "db1", "db2")
+	wantMissing(t, h.tool(t).Stream(t.Context(), nil, stream), "db1", "db2")
+	wantMissing(t, h.tool(t).Verify(stream.Name()), "db1", "db2")
 
 	h.down[3].Store(true)
 	dir = t.TempDir()
-	if err := h.tool(t).Save(t.Context(), nil, dir, ""); err == nil || exists(filepath.Join(dir, wholeName)) {
+	if err := h.tool(t).Save(t.Context(), nil, dir, ""); err == nil || exists(filepath.Join(dir, manifestName)) {
 		t.Errorf("a backup of nothing was finished: %v", err)
 	}
 }
@@ -186,7 +186,7 @@ func TestSeriesIgnoresTheClock(t *testing.T) {
 	}
 }
 
-func TestBackupLeavesRoomOnTheDataDisk(t *testing.T) {
+func TestBackupLeavesSpaceOnDataDisk(t *testing.T) {
 	t.Parallel()
 	h, dir, dataDir := newFakeHost(t), t.TempDir(), t.TempDir()
 	h.disk.Store(&backup.Disk{DataDir: dataDir, ReserveBytes: 1 << 60})

@@ -24,7 +24,7 @@ func smallDays(n int) (days []backup.Day) {
 }
 
 // writeDays writes the part of a vgroup and the parts of its days that are not known.
-func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup.Known) {
+func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup.DigestSet) {
 	w, _ := backup.NewWriter(to, s)
 	w.End(days...)
 	for _, d := range days {
@@ -33,7 +33,7 @@ func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup
 		}
 		table := backup.Table{Name: "t", Continued: true, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
 		table.Rows = sql.NewRows([]sql.Column{{Name: "n", Type: sql.TypeInt, Length: 4}}, 0)
-		table.Stamps, table.Origins = make([]hlc.Timestamp, d.Rows), make([]id.Cluster, d.Rows)
+		table.HLCTimes, table.Origins = make([]hlc.Timestamp, d.Rows), make([]id.Cluster, d.Rows)
 		for i := range int64(d.Rows) {
 			table.Rows.Timestamps = append(table.Rows.Timestamps, d.Start().UnixMilli()+i)
 			table.Rows.Columns[0].AppendNull()

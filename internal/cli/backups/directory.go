@@ -27,9 +27,9 @@ import (
 // its day files, and the manifest (manifestName). Each file is renamed into place once it is
 // complete and durable. The manifest is written last.
 const (
-	wholeName  = "whole"
-	partPrefix = "vgroup-"
-	unfinished = ".unfinished"
+	manifestName = "whole"
+	partPrefix   = "vgroup-"
+	tempSuffix   = ".unfinished"
 )
 
 func partName(g id.Group) string { return fmt.Sprint(partPrefix, g) }
@@ -43,12 +43,12 @@ func fileNames(p backup.Part) []string {
 	return names
 }
 
-// ownName matches the files that a backup writes. prune removes no other files.
-var ownName = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d){0,2}|whole)(\.\d+\.unfinished)?$`)
+// backupFileRE matches the files that a backup writes. prune removes no other files.
+var backupFileRE = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d){0,2}|whole)(\.\d+\.unfinished)?$`)
 
 // writeFile writes the file name in dir atomically and durably.
 func (t *Tool) writeFile(dir, name string, write func(io.Writer) error) error {
-	f, err := os.CreateTemp(dir, name+".*"+unfinished)
+	f, err := os.CreateTemp(dir, name+".*"+tempSuffix)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
@@ -60,7 +60,7 @@ func (t *Tool) writeFile(dir, name string, write func(io.Writer) error) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = finish(f, err); err != nil {
+	if err = closeFile(f, err); err != nil {
 		return err
 	}
 	return checkfile.Rename(f.Name(), filepath.Join(dir, name))
@@ -114,7 +114,7 @@ func lockDir(dir string) (lock io.Closer, err error) {
 	}
 	// Any other error means that the file system cannot lock directories. Continue without a lock.
 	if err := syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, finish(d, fmt.Errorf("another tnode backup is writing to %s: wait for it to finish", dir))
+		return nil, closeFile(d, fmt.Errorf("another tnode backup is writing to %s: wait for it to finish", dir))
 	}
 	return d, nil
 }
@@ -127,9 +127,9 @@ func checkUnused(dir string) error {
 	}
 	for _, f := range files {
 		switch {
-		case f.Name() == wholeName:
+		case f.Name() == manifestName:
 			return fmt.Errorf("%s already contains a finished backup: use a new directory", dir)
-		case !ownName.MatchString(f.Name()):
+		case !backupFileRE.MatchString(f.Name()):
 			return fmt.Errorf("%s contains other files, such as %s: use a new directory", dir, f.Name())
 		}
 	}
@@ -150,7 +150,7 @@ func prune(dir string, parts []backup.Part) error {
 		}
 	}
 	for _, f := range files {
-		if !needed[f.Name()] && ownName.MatchString(f.Name()) {
+		if !needed[f.Name()] && backupFileRE.MatchString(f.Name()) {
 			if err := os.Remove(filepath.Join(dir, f.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("write backup: %w", err)
 			}
@@ -169,11 +169,11 @@ const (
 	removedName  = ".tnode-removed"
 )
 
-var seriesName = regexp.MustCompile(`^(\d{6,18})-\d{4}-\d\d-\d\dT\d{6}Z$`)
+var seriesNameRE = regexp.MustCompile(`^(\d{6,18})-\d{4}-\d\d-\d\dT\d{6}Z$`)
 
 // sequence returns the sequence number of a backup in a series, or 0 for any other path.
 func sequence(path string) (n int) {
-	if m := seriesName.FindStringSubmatch(filepath.Base(path)); m != nil {
+	if m := seriesNameRE.FindStringSubmatch(filepath.Base(path)); m != nil {
 		n, _ = strconv.Atoi(m[1]) // the pattern admits only numbers that fit
 	}
 	return n
@@ -186,7 +186,7 @@ func series(dir string) (paths []string, err error) {
 		return nil, fmt.Errorf("list backups: %w", err)
 	}
 	for _, f := range files {
-		if path := filepath.Join(dir, f.Name()); f.IsDir() && sequence(path) > 0 && exists(filepath.Join(path, wholeName)) {
+		if path := filepath.Join(dir, f.Name()); f.IsDir() && sequence(path) > 0 && exists(filepath.Join(path, manifestName)) {
 			paths = append(paths, path)
 		}
 	}
@@ -207,7 +207,7 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 		return err
 	}
 	defer lock.Close()
-	if exists(filepath.Join(dir, wholeName)) {
+	if exists(filepath.Join(dir, manifestName)) {
 		return fmt.Errorf("%s is a single backup; with --keep, specify the directory that contains the series", dir)
 	}
 	older, err := series(dir)
@@ -216,7 +216,7 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 	}
 	next := filepath.Join(dir, nextName)
 	// A previous run may have crashed after it wrote the manifest, but before the rename.
-	if err := os.Remove(filepath.Join(next, wholeName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(next, manifestName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("write backup: %w", err)
 	}
 	result := t.save(ctx, databases, next, older)
@@ -246,7 +246,7 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 func expired(paths []string, count int) (old []string) {
 	newer, newerComplete := 0, 0
 	for _, path := range slices.Backward(paths) {
-		w, err := readWhole(path)
+		w, err := readManifest(path)
 		complete := err == nil && len(w.Missing) == 0
 		// A backup whose manifest is unreadable is kept like a complete one, but does not count
 		// as one.
@@ -319,7 +319,7 @@ func dayRange(days []backup.Day, sep string) string {
 func dayFiles(dir string, g id.Group) (names []string, err error) {
 	files, err := os.ReadDir(dir)
 	for _, f := range files {
-		if name := f.Name(); strings.HasPrefix(name, partName(g)+".") && ownName.MatchString(name) && !strings.HasSuffix(name, unfinished) {
+		if name := f.Name(); strings.HasPrefix(name, partName(g)+".") && backupFileRE.MatchString(name) && !strings.HasSuffix(name, tempSuffix) {
 			names = append(names, name)
 		}
 	}

@@ -30,12 +30,12 @@ func (t *Tool) Load(ctx context.Context, from string, c Selection) error {
 		return err
 	}
 	defer in.close()
-	l := &load{
-		tool: t, choice: c, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{},
+	l := &restoreState{
+		tool: t, selection: c, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{},
 		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{}, failed: map[string]error{},
 	}
-	lacks := func() error {
-		err := incomplete(in.missing, "To fill the gaps, restore another backup with --merge.")
+	missingErr := func() error {
+		err := incompleteError(in.missing, "To fill the gaps, restore another backup with --merge.")
 		for _, name := range slices.Sorted(maps.Keys(l.failed)) {
 			err = errors.Join(err, fmt.Errorf("skipped database %s: %w", name, l.failed[name]))
 		}
@@ -43,10 +43,10 @@ func (t *Tool) Load(ctx context.Context, from string, c Selection) error {
 	}
 	if in.stream == nil {
 		if err := l.check(ctx, in.parts); err != nil {
-			return errors.Join(err, lacks())
+			return errors.Join(err, missingErr())
 		}
 	}
-	err = errors.Join(l.all(ctx, in), l.wait())
+	err = errors.Join(l.restoreAll(ctx, in), l.wait())
 	stored := l.stored.Load()
 	if err != nil || len(l.failed) > 0 && len(l.ready) == 0 {
 		if len(l.ready) > 0 {
@@ -56,7 +56,7 @@ func (t *Tool) Load(ctx context.Context, from string, c Selection) error {
 			}
 			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with %s to restore the remaining rows", err, formatCount(stored), flag)
 		}
-		return errors.Join(err, lacks())
+		return errors.Join(err, missingErr())
 	}
 	t.printf("Restored: %s.", rowsOfTables(stored, l.tables))
 	if c.Merge {
@@ -65,19 +65,19 @@ func (t *Tool) Load(ctx context.Context, from string, c Selection) error {
 	if stored < l.rows {
 		t.printf("%s rows are older than KEEP and were skipped: to get them, create a database with a longer KEEP and restore into it with --as and --merge.", formatCount(l.rows-stored))
 	}
-	return lacks()
+	return missingErr()
 }
 
-// all restores the chosen data, and fails if a chosen database or table is not in the backup.
-func (l *load) all(ctx context.Context, in *source) error {
+// restoreAll restores the chosen data, and fails if a chosen database or table is not in the backup.
+func (l *restoreState) restoreAll(ctx context.Context, in *source) error {
 	err := in.walk(func(f backup.Frame, p backup.Part) error { return l.frame(ctx, f, p) })
 	if err != nil || len(l.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
-	if err := l.choice.validate(l.parts); err != nil {
+	if err := l.selection.validate(l.parts); err != nil {
 		return err
 	}
-	for _, name := range l.choice.Tables {
+	for _, name := range l.selection.Tables {
 		if !l.found[name] {
 			return fmt.Errorf("table %q is not in the backup; give its name without the database", name)
 		}
@@ -88,16 +88,16 @@ func (l *load) all(ctx context.Context, in *source) error {
 // maxInFlight is the maximum number of frames in flight to the cluster.
 const maxInFlight = 4
 
-// load is the state of one call of Load.
-type load struct {
-	tool    *Tool
-	choice  Selection
-	ready   map[string]bool                  // target databases known to exist
-	created map[string]bool                  // databases created by this restore
-	failed  map[string]error                 // databases that could not be created, by their name in the backup
-	defined map[sql.TableName]*backup.Stable // super tables known to exist
-	parts   []backup.Part                    // restored parts
-	found   map[string]bool                  // names in Selection.Tables found so far
+// restoreState is the state of one call of Load.
+type restoreState struct {
+	tool      *Tool
+	selection Selection
+	ready     map[string]bool                  // target databases known to exist
+	created   map[string]bool                  // databases created by this restore
+	failed    map[string]error                 // databases that could not be created, by their name in the backup
+	defined   map[sql.TableName]*backup.Stable // super tables known to exist
+	parts     []backup.Part                    // restored parts
+	found     map[string]bool                  // names in Selection.Tables found so far
 
 	tables, rows uint64        // numbers sent
 	stored       atomic.Uint64 // rows that the cluster stored
@@ -108,12 +108,12 @@ type load struct {
 	to      string // target database
 	path    string
 	unit    sql.Precision // timestamp precision
-	sending *errgroup.Group
-	during  context.Context //nolint:containedctx // the context of senders
+	senders *errgroup.Group
+	sendCtx context.Context //nolint:containedctx // the context of senders
 }
 
 // frame restores one frame.
-func (l *load) frame(ctx context.Context, f backup.Frame, part backup.Part) error {
+func (l *restoreState) frame(ctx context.Context, f backup.Frame, part backup.Part) error {
 	if f.Kind == backup.KindShard {
 		return l.begin(ctx, part.Shard)
 	}
@@ -127,17 +127,17 @@ func (l *load) frame(ctx context.Context, f backup.Frame, part backup.Part) erro
 			return err
 		}
 		l.stables[s.Name] = s
-		if len(l.choice.Tables) > 0 && !l.wants(s.Name) {
+		if len(l.selection.Tables) > 0 && !l.wants(s.Name) {
 			return nil
 		}
-		return l.stable(ctx, s)
+		return l.ensureStable(ctx, s)
 	case backup.KindTables:
-		if l.during.Err() != nil {
+		if l.sendCtx.Err() != nil {
 			return l.wait()
 		}
-		if l.choice.filters() {
+		if l.selection.filters() {
 			var err error
-			if f, err = l.pick(ctx, f); err != nil || f.Kind == 0 {
+			if f, err = l.filterFrame(ctx, f); err != nil || f.Kind == 0 {
 				return err
 			}
 		}
@@ -146,30 +146,30 @@ func (l *load) frame(ctx context.Context, f backup.Frame, part backup.Part) erro
 			return err
 		}
 		l.tables, l.rows = l.tables+tables, l.rows+rows
-		l.sending.Go(func() error { return l.send(l.during, f) })
+		l.senders.Go(func() error { return l.send(l.sendCtx, f) })
 		l.tool.progress(part)
 	case backup.KindEnd:
 		if err := l.wait(); err != nil {
 			return err
 		}
-		if l.parts = append(l.parts, part); !l.choice.filters() {
-			l.tool.printf("%s", line(part))
+		if l.parts = append(l.parts, part); !l.selection.filters() {
+			l.tool.printf("%s", partSummary(part))
 		}
 	}
 	return nil
 }
 
 // send writes a frame with tables into the cluster.
-func (l *load) send(ctx context.Context, f backup.Frame) error {
-	answer, err := l.tool.client.Post(ctx, l.path, f.Append(nil))
+func (l *restoreState) send(ctx context.Context, f backup.Frame) error {
+	resp, err := l.tool.client.Post(ctx, l.path, f.Append(nil))
 	if err != nil {
 		return fmt.Errorf("restore database %s: %w", l.to, err)
 	}
-	defer answer.Close()
+	defer resp.Close()
 	var stored struct {
 		Rows uint64 `json:"rows"`
 	}
-	if err := json.NewDecoder(answer).Decode(&stored); err != nil {
+	if err := json.NewDecoder(resp).Decode(&stored); err != nil {
 		return fmt.Errorf("read the number of restored rows: %w", err)
 	}
 	l.stored.Add(stored.Rows)
@@ -177,27 +177,27 @@ func (l *load) send(ctx context.Context, f backup.Frame) error {
 }
 
 // wants reports whether name is in Selection.Tables, and records it as found if so.
-func (l *load) wants(name string) bool {
-	wanted := slices.Contains(l.choice.Tables, name)
+func (l *restoreState) wants(name string) bool {
+	wanted := slices.Contains(l.selection.Tables, name)
 	l.found[name] = l.found[name] || wanted
 	return wanted
 }
 
-// pick returns a frame with the chosen tables and rows of f, or the zero Frame if there are
+// filterFrame returns a frame with the chosen tables and rows of f, or the zero Frame if there are
 // none. It also creates their super tables.
-func (l *load) pick(ctx context.Context, f backup.Frame) (backup.Frame, error) {
+func (l *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.Frame, error) {
 	tables, err := f.Tables()
 	if err != nil {
 		return f, err
 	}
-	if len(l.choice.Tables) > 0 {
+	if len(l.selection.Tables) > 0 {
 		tables = slices.DeleteFunc(tables, func(t backup.Table) bool { return !l.wants(t.Name) && !l.wants(t.Stable) })
 	}
 	for i := range tables {
 		t := &tables[i]
-		t.Clip(l.choice.span(l.unit))
+		t.Clip(l.selection.span(l.unit))
 		if t.Stable != "" {
-			if err := l.stable(ctx, l.stables[t.Stable]); err != nil {
+			if err := l.ensureStable(ctx, l.stables[t.Stable]); err != nil {
 				return f, err
 			}
 		}
@@ -209,25 +209,25 @@ func (l *load) pick(ctx context.Context, f backup.Frame) (backup.Frame, error) {
 }
 
 // wait waits for the frames in flight and returns the first error.
-func (l *load) wait() error {
-	if l.sending == nil {
+func (l *restoreState) wait() error {
+	if l.senders == nil {
 		return nil
 	}
-	err := l.sending.Wait()
-	l.sending = nil
+	err := l.senders.Wait()
+	l.senders = nil
 	return err
 }
 
 // begin starts a part and creates its database if necessary. If the database cannot be created,
 // all its parts are skipped.
-func (l *load) begin(ctx context.Context, s backup.Shard) error {
-	if l.skip = !l.choice.includes(s.Database) || l.failed[s.Database] != nil; l.skip {
+func (l *restoreState) begin(ctx context.Context, s backup.Shard) error {
+	if l.skip = !l.selection.includes(s.Database) || l.failed[s.Database] != nil; l.skip {
 		return nil
 	}
-	if l.choice.As != "" && (len(l.failed) > 0 || len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database) {
-		return errSeveral
+	if l.selection.As != "" && (len(l.failed) > 0 || len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database) {
+		return errMultipleDatabases
 	}
-	q, err := l.choice.target(s)
+	q, err := l.selection.target(s)
 	if err == nil && !l.ready[q.Name] {
 		err = l.create(ctx, q)
 	}
@@ -237,16 +237,16 @@ func (l *load) begin(ctx context.Context, s backup.Shard) error {
 	}
 	l.to, l.ready[q.Name], l.unit = q.Name, true, q.Options.Precision
 	l.path = "/api/v1/restore/" + url.PathEscape(l.to)
-	if l.choice.Overwrite {
+	if l.selection.Overwrite {
 		l.path += "?overwrite"
 	}
-	l.sending, l.during = errgroup.WithContext(ctx)
-	l.sending.SetLimit(maxInFlight)
+	l.senders, l.sendCtx = errgroup.WithContext(ctx)
+	l.senders.SetLimit(maxInFlight)
 	return nil
 }
 
-// stable creates a super table if necessary. Every part repeats all super tables of its database.
-func (l *load) stable(ctx context.Context, s backup.Stable) error {
+// ensureStable creates a super table if necessary. Every part repeats all super tables of its database.
+func (l *restoreState) ensureStable(ctx context.Context, s backup.Stable) error {
 	name := sql.TableName{Database: l.to, Name: s.Name}
 	if l.defined[name] != nil {
 		return l.mergeSchema(ctx, name, s)
@@ -262,7 +262,7 @@ func (l *load) stable(ctx context.Context, s backup.Stable) error {
 // mergeSchema merges s, the definition in a later part, into an existing super table. The two
 // differ if the table was altered during the backup. It changes nothing in a database that existed
 // before the restore, because its writers rely on the columns.
-func (l *load) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
+func (l *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
 	if !l.created[name.Database] {
 		return nil
 	}
@@ -314,7 +314,7 @@ func (c *Selection) span(p sql.Precision) (from, to int64) {
 // filters reports whether only some tables or rows of a database are chosen.
 func (c *Selection) filters() bool { return len(c.Tables) > 0 || !c.From.IsZero() || !c.To.IsZero() }
 
-var errSeveral = errors.New("--as applies to one database, but the backup has several: select one with --database")
+var errMultipleDatabases = errors.New("--as applies to one database, but the backup has several: select one with --database")
 
 // validate returns an error if parts lack a chosen database, or span several databases while As is set.
 func (c *Selection) validate(parts []backup.Part) error {
@@ -328,7 +328,7 @@ func (c *Selection) validate(parts []backup.Part) error {
 		}
 	}
 	if c.As != "" && len(has) > 1 {
-		return errSeveral
+		return errMultipleDatabases
 	}
 	return nil
 }
@@ -362,12 +362,12 @@ func (c *Selection) target(s backup.Shard) (*sql.CreateDatabase, error) {
 }
 
 // check detects, before anything is written, errors that would abort the restore of parts.
-func (l *load) check(ctx context.Context, parts []backup.Part) error {
-	if err := l.choice.validate(parts); err != nil {
+func (l *restoreState) check(ctx context.Context, parts []backup.Part) error {
+	if err := l.selection.validate(parts); err != nil {
 		return err
 	}
 	for _, p := range parts {
-		q, err := l.choice.target(p.Shard)
+		q, err := l.selection.target(p.Shard)
 		if err != nil {
 			continue // begin skips this database
 		}
@@ -379,7 +379,7 @@ func (l *load) check(ctx context.Context, parts []backup.Part) error {
 }
 
 // exists reports whether a database exists. It fails if the restore may not use or create it.
-func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
+func (l *restoreState) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
 	names, err := l.tool.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
 		return false, err
@@ -387,7 +387,7 @@ func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) 
 	if !slices.ContainsFunc(names.Data, func(row []any) bool { return row[0] == q.Name }) {
 		return false, l.checkPipes(ctx, q)
 	}
-	if !l.choice.Merge && !l.choice.Overwrite {
+	if !l.selection.Merge && !l.selection.Overwrite {
 		return true, fmt.Errorf("database %s exists and was not changed: use --as to restore under another name, --merge to add missing data or resume an interrupted restore, or --overwrite to replace values written since the backup", q.Name)
 	}
 	shown, err := l.tool.client.Query(ctx, (&sql.Show{Kind: sql.ShowCreateDatabase, Database: q.Name}).String())
@@ -403,7 +403,7 @@ func (l *load) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) 
 
 // checkPipes refuses to create a database that a pipe would ship or fill. Restored rows, tags
 // and columns are new writes, so they would win over the newer data of the other cluster.
-func (l *load) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
+func (l *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
 	if q.NoReplicate {
 		return nil
 	}
@@ -413,8 +413,8 @@ func (l *load) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
 	}
 	const nameColumn, databasesColumn = 0, 5
 	for row := range pipes.Data {
-		takes := strings.Split(pipes.Text(row, databasesColumn), ",")
-		if slices.Contains(takes, q.Name) || takes[0] == "*" && q.Name != "log" && q.Name != "audit" {
+		databases := strings.Split(pipes.Text(row, databasesColumn), ",")
+		if slices.Contains(databases, q.Name) || databases[0] == "*" && q.Name != "log" && q.Name != "audit" {
 			return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
 		}
 	}
@@ -446,8 +446,8 @@ If neither cluster has it, repeat this restore with --merge. To read the backup 
 const codeFewDnodes = 0x0334
 
 // create creates a database, unless it exists and the restore may use it.
-func (l *load) create(ctx context.Context, q *sql.CreateDatabase) error {
-	if there, err := l.exists(ctx, q); there || err != nil {
+func (l *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error {
+	if found, err := l.exists(ctx, q); found || err != nil {
 		return err
 	}
 	q.Restored = true // set late: errors from exists print q as the statement for an empty database

@@ -30,7 +30,7 @@ func (t *Tool) Save(ctx context.Context, databases []string, dir, base string) e
 	if base == "" {
 		return t.save(ctx, databases, dir, nil)
 	}
-	if !exists(filepath.Join(base, wholeName)) {
+	if !exists(filepath.Join(base, manifestName)) {
 		return fmt.Errorf("%s does not contain a finished backup: pass one to --base, or omit the flag", base)
 	}
 	return t.save(ctx, databases, dir, []string{base})
@@ -50,20 +50,20 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	if err := checkUnused(dir); err != nil {
 		return err
 	}
-	whole, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
+	manifest, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
-		return p, refused(err) || errors.Is(err, errTruncated), err
+		return p, isServerError(err) || errors.Is(err, errTruncated), err
 	})
 	if err != nil {
 		return fmt.Errorf("%w; run the same command again to resume", err)
 	}
-	if err := prune(dir, whole.Parts); err != nil {
+	if err := prune(dir, manifest.Parts); err != nil {
 		return err
 	}
-	if err := t.writeFile(dir, wholeName, func(to io.Writer) error { return writeTrailer(to, whole) }); err != nil {
+	if err := t.writeFile(dir, manifestName, func(to io.Writer) error { return writeManifest(to, manifest) }); err != nil {
 		return err
 	}
-	return t.saved(ctx, whole)
+	return t.reportSaved(ctx, manifest)
 }
 
 // Stream writes a backup to a stream. Like Save, it skips vgroups that the cluster cannot
@@ -74,21 +74,21 @@ func (t *Tool) Stream(ctx context.Context, databases []string, file *os.File) er
 		return err
 	}
 	to := t.guard(file)
-	whole, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
+	manifest, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
 		p, err := t.fetch(ctx, s, dayIndex{}, func(_ string, write func(io.Writer) error) error { return write(to) })
-		return p, refused(err), err
+		return p, isServerError(err), err
 	})
 	if err != nil {
 		return err
 	}
-	if err := writeTrailer(to, whole); err != nil {
+	if err := writeManifest(to, manifest); err != nil {
 		return err
 	}
-	return t.saved(ctx, whole)
+	return t.reportSaved(ctx, manifest)
 }
 
-// refused reports whether a host has answered a request with an error.
-func refused(err error) bool {
+// isServerError reports whether a host has answered a request with an error.
+func isServerError(err error) bool {
 	return errors.As(err, new(*client.Error))
 }
 
@@ -125,34 +125,34 @@ func (t *Tool) recordBackup(ctx context.Context, w backup.Manifest) error {
 	if len(names) == 0 {
 		return nil
 	}
-	answer, err := t.client.PostOnce(ctx, "/api/v1/backup/done", []byte(strings.Join(slices.Compact(names), "\n")))
+	resp, err := t.client.PostOnce(ctx, "/api/v1/backup/done", []byte(strings.Join(slices.Compact(names), "\n")))
 	if err != nil {
 		return err
 	}
-	return answer.Close()
+	return resp.Close()
 }
 
-// saved reports the result of a backup, to the cluster and to the user.
-func (t *Tool) saved(ctx context.Context, w backup.Manifest) error {
+// reportSaved reports the result of a backup, to the cluster and to the user.
+func (t *Tool) reportSaved(ctx context.Context, w backup.Manifest) error {
 	if err := t.recordBackup(ctx, w); err != nil {
 		t.printf("The backup is saved, but the cluster has not recorded its time: %v", err)
 	}
-	return t.report(w.Parts, gapLines(w.Missing, Selection{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
+	return t.report(w.Parts, missingLines(w.Missing, Selection{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
 }
 
 // report prints the totals of a backup, and returns an error if data is missing.
-func (t *Tool) report(parts []backup.Part, lacks []string, remedy string) error {
+func (t *Tool) report(parts []backup.Part, missing []string, remedy string) error {
 	tables, rows := sum(parts)
 	state := "is complete:"
-	if len(lacks) > 0 {
+	if len(missing) > 0 {
 		state = "has only"
 	}
 	t.printf("The backup %s %s.", state, rowsOfTables(rows, tables))
-	return incomplete(lacks, remedy)
+	return incompleteError(missing, remedy)
 }
 
 // writeManifest writes the manifest of a backup, with the current time.
-func writeTrailer(to io.Writer, w backup.Manifest) error {
+func writeManifest(to io.Writer, w backup.Manifest) error {
 	w.Taken = time.Now().UTC().Truncate(time.Second)
 	b, err := w.Append(nil)
 	if err != nil {
@@ -166,13 +166,13 @@ func writeTrailer(to io.Writer, w backup.Manifest) error {
 
 // shards returns the vgroups to back up. It also stores the host's data disk and the users in t.
 func (t *Tool) shards(ctx context.Context, databases []string) ([]backup.Shard, error) {
-	answer, err := t.client.Get(ctx, "/api/v1/backup?"+url.Values{"database": databases}.Encode())
+	resp, err := t.client.Get(ctx, "/api/v1/backup?"+url.Values{"database": databases}.Encode())
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Close()
+	defer resp.Close()
 	var list backup.Plan
-	if err := json.NewDecoder(answer).Decode(&list); err != nil {
+	if err := json.NewDecoder(resp).Decode(&list); err != nil {
 		return nil, fmt.Errorf("read the backup plan: %w", err)
 	}
 	if len(list.Shards) == 0 {
@@ -182,25 +182,25 @@ func (t *Tool) shards(ctx context.Context, databases []string) ([]backup.Shard, 
 	return list.Shards, nil
 }
 
-// partTries is the maximum number of requests for a vgroup whose connection keeps breaking.
-const partTries = 10
+// maxVgroupAttempts is the maximum number of requests for a vgroup whose connection keeps breaking.
+const maxVgroupAttempts = 10
 
 // saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
 // neither dir nor the base.
 func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases []string) (backup.Part, error) {
-	if err := t.inherit(ctx, dir, bases, s.Group); err != nil {
+	if err := t.linkFromBase(ctx, dir, bases, s.Group); err != nil {
 		return backup.Part{}, err
 	}
 	for try := 1; ; try++ {
-		there, err := t.intactDays(ctx, dir, s.Group)
+		existing, err := t.intactDays(ctx, dir, s.Group)
 		if err != nil {
 			return backup.Part{}, err
 		}
-		p, err := t.fetch(ctx, s, there, func(name string, write func(io.Writer) error) error { return t.writeFile(dir, name, write) })
+		p, err := t.fetch(ctx, s, existing, func(name string, write func(io.Writer) error) error { return t.writeFile(dir, name, write) })
 		if ctx.Err() != nil {
 			return p, context.Cause(ctx)
 		}
-		if try == partTries || !errors.Is(err, errTruncated) {
+		if try == maxVgroupAttempts || !errors.Is(err, errTruncated) {
 			return p, err
 		}
 		t.printf("%s, vgroup %d: %v; retrying", s.Database, s.Group, err)
@@ -213,9 +213,9 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 // Invariant: a file with its final name is replaced or removed, but never modified, because another
 // backup may share it.
 
-// inherit links or copies the days of a vgroup into dir, from the newest of the bases that
+// linkFromBase links or copies the days of a vgroup into dir, from the newest of the bases that
 // has the vgroup. It does not check the files; intactDays does.
-func (t *Tool) inherit(ctx context.Context, dir string, bases []string, g id.Group) error {
+func (t *Tool) linkFromBase(ctx context.Context, dir string, bases []string, g id.Group) error {
 	base := ""
 	for _, b := range bases {
 		if exists(filepath.Join(b, partName(g))) {
@@ -322,14 +322,14 @@ func readFile(name string) (backup.Part, error) {
 // errTruncated reports that a download ended early.
 var errTruncated = errors.New("connection lost (if the host is running, see its log for the cause)")
 
-// store writes one file of a backup. name is the name that the file has in a backup directory.
-type store func(name string, write func(io.Writer) error) error
+// storeFunc writes one file of a backup. name is the name that the file has in a backup directory.
+type storeFunc func(name string, write func(io.Writer) error) error
 
 // fetch downloads and verifies a vgroup. The host omits the days that are listed in existing.
-func (t *Tool) fetch(ctx context.Context, s backup.Shard, there dayIndex, put store) (backup.Part, error) {
-	known := backup.Known{}
-	for d := range there.days {
-		if len(known) < backup.MaxKnown {
+func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put storeFunc) (backup.Part, error) {
+	known := backup.DigestSet{}
+	for d := range existing.days {
+		if len(known) < backup.MaxDigests {
 			known[d.Digest] = true
 		}
 	}
@@ -337,12 +337,12 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, there dayIndex, put st
 	if t.noRetry {
 		post = t.client.PostOnce
 	}
-	answer, err := post(ctx, fmt.Sprintf("/api/v1/backup/%d", s.Group), known.Append(nil))
+	resp, err := post(ctx, fmt.Sprintf("/api/v1/backup/%d", s.Group), known.Append(nil))
 	if err != nil {
 		return backup.Part{}, err
 	}
-	defer answer.Close()
-	d := &download{from: bufio.NewReaderSize(answer, 64<<10), there: there, known: known, progress: t.progress}
+	defer resp.Close()
+	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known, progress: t.progress}
 	err = put(partName(s.Group), func(to io.Writer) (err error) {
 		d.group, err = copyPart(to, d.from, t.progress)
 		return err
@@ -356,9 +356,9 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, there dayIndex, put st
 		}
 	}
 	if d.unchanged > 0 {
-		t.printf("%s (%s rows unchanged)", line(d.group), formatCount(d.unchanged))
+		t.printf("%s (%s rows unchanged)", partSummary(d.group), formatCount(d.unchanged))
 	} else {
-		t.printf("%s", line(d.group))
+		t.printf("%s", partSummary(d.group))
 	}
 	return d.group, nil
 }
@@ -366,8 +366,8 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, there dayIndex, put st
 // download is the state of one call of fetch.
 type download struct {
 	from     io.Reader // the host's answer
-	there    dayIndex
-	known    backup.Known // the days that the answer leaves out
+	existing dayIndex
+	known    backup.DigestSet // the days that the answer leaves out
 	progress func(backup.Part)
 
 	group     backup.Part // with the totals of the days so far
@@ -375,11 +375,11 @@ type download struct {
 }
 
 // file stores a day file, unless it already exists with exactly these days.
-func (d *download) file(name string, days []backup.Day, put store) error {
+func (d *download) file(name string, days []backup.Day, put storeFunc) error {
 	sent := func(day backup.Day) bool { return !d.known[day.Digest] }
-	if slices.Equal(d.there.files[name], days) && !slices.ContainsFunc(days, sent) {
+	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, sent) {
 		for _, day := range days {
-			d.group, d.unchanged = d.group.With(d.there.days[day].Part), d.unchanged+day.Rows
+			d.group, d.unchanged = d.group.AddDay(d.existing.days[day].Part), d.unchanged+day.Rows
 		}
 		return nil
 	}
@@ -395,18 +395,18 @@ func (d *download) file(name string, days []backup.Day, put store) error {
 
 // day writes the part of a day, from the host's answer or from the file that has it.
 func (d *download) day(to io.Writer, day backup.Day) (err error) {
-	old := d.there.days[day]
+	old := d.existing.days[day]
 	p := old.Part
 	if d.known[day.Digest] && old.Day == day {
 		d.unchanged += day.Rows
 		err = copyRange(to, old.path, old.offset, int64(old.Bytes))
 	} else {
-		p, err = copyPart(to, d.from, func(p backup.Part) { d.progress(d.group.With(p)) })
+		p, err = copyPart(to, d.from, func(p backup.Part) { d.progress(d.group.AddDay(p)) })
 	}
 	if err == nil && p.Day != day {
 		err = fmt.Errorf("%w: the rows of %s do not match the host's list of days", backup.ErrCorrupt, day)
 	}
-	d.group = d.group.With(p)
+	d.group = d.group.AddDay(p)
 	return err
 }
 

@@ -17,12 +17,12 @@ import (
 
 // source is a backup that is being read: a directory or a stream.
 type source struct {
-	choice  Selection
-	stream  io.ReadCloser // nil for a directory
-	dir     string
-	parts   []backup.Part // the wanted vgroups of a directory; nil for a stream
-	users   []backup.User // of a stream, known only once it has been read
-	missing []string      // data found missing from the chosen databases so far
+	selection Selection
+	stream    io.ReadCloser // nil for a directory
+	dir       string
+	parts     []backup.Part // the wanted vgroups of a directory; nil for a stream
+	users     []backup.User // of a stream, known only once it has been read
+	missing   []string      // data found missing from the chosen databases so far
 }
 
 // visitor receives a frame and the totals of its vgroup so far.
@@ -32,7 +32,7 @@ type visitor func(backup.Frame, backup.Part) error
 // stream saved to a file, or "-" for standard input. In a directory, only the chosen databases and
 // days are read.
 func (t *Tool) open(from string, c Selection) (*source, error) {
-	s := &source{choice: c}
+	s := &source{selection: c}
 	if from == "-" {
 		s.stream = os.Stdin
 		return s, nil
@@ -53,15 +53,15 @@ func (t *Tool) open(from string, c Selection) (*source, error) {
 		s.dir = all[len(all)-1]
 		t.printf("Using the newest backup, %s.", s.dir)
 	}
-	whole, err := readWhole(s.dir)
+	manifest, err := readManifest(s.dir)
 	if err != nil { // salvage the readable parts; the caller reports s.missing and fails
-		if whole.Parts = findParts(s.dir); len(whole.Parts) > 0 {
+		if manifest.Parts = findParts(s.dir); len(manifest.Parts) > 0 {
 			s.missing, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
 	}
-	s.users = whole.Users
-	s.parts = slices.DeleteFunc(whole.Parts, func(p backup.Part) bool { return !c.includes(p.Shard.Database) })
-	s.missing = append(s.missing, gapLines(whole.Missing, c)...)
+	s.users = manifest.Users
+	s.parts = slices.DeleteFunc(manifest.Parts, func(p backup.Part) bool { return !c.includes(p.Shard.Database) })
+	s.missing = append(s.missing, missingLines(manifest.Missing, c)...)
 	return s, err
 }
 
@@ -86,20 +86,20 @@ func findParts(dir string) (parts []backup.Part) {
 }
 
 // readManifest reads the manifest of the backup in dir.
-func readWhole(dir string) (backup.Manifest, error) {
-	b, err := os.ReadFile(filepath.Join(dir, wholeName))
+func readManifest(dir string) (backup.Manifest, error) {
+	b, err := os.ReadFile(filepath.Join(dir, manifestName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return backup.Manifest{}, fmt.Errorf("%w: %s lacks the file %q: it is not a backup, the file was lost, or tnode backup was interrupted. "+
-			"Running tnode backup on this directory would replace its contents with current data", backup.ErrTruncated, dir, wholeName)
+			"Running tnode backup on this directory would replace its contents with current data", backup.ErrTruncated, dir, manifestName)
 	}
 	if err != nil {
 		return backup.Manifest{}, fmt.Errorf("open backup: %w", err)
 	}
-	whole, err := backup.DecodeManifest(b)
+	manifest, err := backup.DecodeManifest(b)
 	if err != nil {
-		return whole, fmt.Errorf("%s: %w", filepath.Join(dir, wholeName), err)
+		return manifest, fmt.Errorf("%s: %w", filepath.Join(dir, manifestName), err)
 	}
-	return whole, nil
+	return manifest, nil
 }
 
 // walk visits, for each vgroup, one KindShard frame, its super tables and tables, and one
@@ -139,8 +139,8 @@ func (s *source) walkStream(visit visitor) error {
 			return err
 		case f.Kind == backup.KindManifest:
 			var w backup.Manifest
-			w, err = f.Whole()
-			s.missing, s.users, ended = gapLines(w.Missing, s.choice), w.Users, true
+			w, err = f.Manifest()
+			s.missing, s.users, ended = missingLines(w.Missing, s.selection), w.Users, true
 		default:
 			err = visit(f, r.Part())
 		}
@@ -150,8 +150,8 @@ func (s *source) walkStream(visit visitor) error {
 	}
 }
 
-// errForeign reports a file that is intact but is not the one that the backup lists.
-var errForeign = fmt.Errorf("%w: the file belongs to another backup", backup.ErrCorrupt)
+// errWrongBackup reports a file that is intact but is not the one that the backup lists.
+var errWrongBackup = fmt.Errorf("%w: the file belongs to another backup", backup.ErrCorrupt)
 
 // walkGroup visits a vgroup of a directory.
 func (s *source) walkGroup(listed backup.Part, visit visitor) error {
@@ -162,13 +162,13 @@ func (s *source) walkGroup(listed backup.Part, visit visitor) error {
 	name := partName(listed.Shard.Group)
 	head, err := readFile(filepath.Join(s.dir, name))
 	if err == nil && !bytes.Equal(head.Sum, listed.Sum) {
-		err = fmt.Errorf("%s: %w", filepath.Join(s.dir, name), errForeign)
+		err = fmt.Errorf("%s: %w", filepath.Join(s.dir, name), errWrongBackup)
 	}
 	if err != nil {
-		g.lose("the tables without rows, and the list of days", err)
+		g.recordLoss("the tables without rows, and the list of days", err)
 		err = g.salvage()
 	} else {
-		err = g.all(head)
+		err = g.readAll(head)
 	}
 	if err != nil {
 		return err
@@ -184,15 +184,15 @@ type groupReader struct {
 	read  backup.Part // totals of the files that have been read
 }
 
-// lose records data that could not be read.
-func (g *groupReader) lose(what string, cause error) {
+// recordLoss records data that could not be read.
+func (g *groupReader) recordLoss(what string, cause error) {
 	g.missing = append(g.missing, fmt.Sprintf("%s, vgroup %d: %s: %v", g.read.Shard.Database, g.read.Shard.Group, what, cause))
 }
 
 var errNoFile = errors.New("the file is missing")
 
-// all reads the vgroup's own file, which holds head, and the days that it lists.
-func (g *groupReader) all(head backup.Part) error {
+// readAll reads the vgroup's own file, which holds head, and the days that it lists.
+func (g *groupReader) readAll(head backup.Part) error {
 	g.read.Days, g.read.Tables = head.Days, head.Tables
 	if err := g.file(partName(head.Shard.Group), nil, g.visit); err != nil {
 		return err
@@ -202,28 +202,28 @@ func (g *groupReader) all(head backup.Part) error {
 	for _, name := range names {
 		var before, within []backup.Day
 		before, within, days = cutDays(days, name)
-		g.loseDays(before, nil, missing)
-		if !slices.ContainsFunc(within, g.choice.includesDay) {
+		g.recordLostDays(before, nil, missing)
+		if !slices.ContainsFunc(within, g.selection.includesDay) {
 			continue
 		}
 		if err := g.file(name, within, g.visit); err != nil {
 			return err
 		}
 	}
-	g.loseDays(days, nil, missing)
+	g.recordLostDays(days, nil, missing)
 	return nil
 }
 
-// loseDays records the chosen days that were not read to their end, and reports whether there
+// recordLostDays records the chosen days that were not read to their end, and reports whether there
 // are any. read holds the parts as far as they were read.
-func (g *groupReader) loseDays(days []backup.Day, read map[backup.Day]backup.Part, cause error) bool {
-	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return read[d].Sum != nil || !g.choice.includesDay(d) })
+func (g *groupReader) recordLostDays(days []backup.Day, read map[backup.Day]backup.Part, cause error) bool {
+	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return read[d].Sum != nil || !g.selection.includesDay(d) })
 	var lost, all uint64
 	for _, d := range days {
 		lost, all = lost+d.Rows-min(read[d].Rows, d.Rows), all+d.Rows
 	}
 	if len(days) > 0 {
-		g.lose(fmt.Sprintf("%s of %s rows of %s", formatCount(lost), formatCount(all), dayRange(days, " to ")), cause)
+		g.recordLoss(fmt.Sprintf("%s of %s rows of %s", formatCount(lost), formatCount(all), dayRange(days, " to ")), cause)
 	}
 	return len(days) > 0
 }
@@ -233,7 +233,7 @@ func (g *groupReader) loseDays(days []backup.Day, read map[backup.Day]backup.Par
 func (g *groupReader) salvage() error {
 	names, err := dayFiles(g.dir, g.read.Shard.Group)
 	if err != nil {
-		g.lose("all rows", err)
+		g.recordLoss("all rows", err)
 	}
 	defined := map[string]bool{"": true}
 	define := func(f backup.Frame, p backup.Part) error {
@@ -266,12 +266,12 @@ func (g *groupReader) salvage() error {
 func (g *groupReader) file(name string, want []backup.Day, visit visitor) error {
 	read := map[backup.Day]backup.Part{}
 	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, p backup.Part, _ int64) error {
-		if want != nil && (!slices.Contains(want, p.Day) || !g.choice.includesDay(p.Day)) {
+		if want != nil && (!slices.Contains(want, p.Day) || !g.selection.includesDay(p.Day)) {
 			return nil
 		}
 		was := read[p.Day]
 		read[p.Day] = p
-		g.read = g.read.With(backup.Part{Rows: p.Rows - was.Rows, Bytes: p.Bytes - was.Bytes})
+		g.read = g.read.AddDay(backup.Part{Rows: p.Rows - was.Rows, Bytes: p.Bytes - was.Bytes})
 		if f.Kind != backup.KindStable && f.Kind != backup.KindTables {
 			return nil
 		}
@@ -280,10 +280,10 @@ func (g *groupReader) file(name string, want []backup.Day, visit visitor) error 
 	if err != nil {
 		return err
 	}
-	lost := g.loseDays(want, read, cmp.Or(damage, fmt.Errorf("%s: %w", name, errForeign)))
-	unchosen := func(d backup.Day) bool { return !g.choice.includesDay(d) }
+	lost := g.recordLostDays(want, read, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
+	unchosen := func(d backup.Day) bool { return !g.selection.includesDay(d) }
 	if damage != nil && !lost && !slices.ContainsFunc(want, unchosen) {
-		g.lose("a part of a file", damage)
+		g.recordLoss("a part of a file", damage)
 	}
 	return nil
 }

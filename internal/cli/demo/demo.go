@@ -37,10 +37,10 @@ type Config struct {
 
 // Timeouts and pauses of the demo.
 const (
-	startWithin   = 15 * time.Second
-	failOver      = 10 * time.Second
-	catchUpWithin = 20 * time.Second
-	steadyPeriod  = 2 * time.Second // undisturbed writing between two kills
+	startTimeout    = 15 * time.Second
+	failoverTimeout = 10 * time.Second
+	catchUpTimeout  = 20 * time.Second
+	steadyPeriod    = 2 * time.Second // undisturbed writing between two kills
 )
 
 // scenario is the state of one demo run.
@@ -50,7 +50,7 @@ type scenario struct {
 	journal *journal
 	client  *client.Client
 	load    *load
-	machine *machine
+	machine *machineMetrics
 }
 
 // Run runs the demo and cleans up, even if ctx ends early. It returns an error if an acknowledged
@@ -76,7 +76,7 @@ func Run(ctx context.Context, config Config) (err error) {
 	c.EndPoints = []string{s.rig.hosts[0].http, s.rig.hosts[1].http}
 	c.TryTimeout = time.Second
 	if config.Grow { // no process is killed, so retrying a slow write would only add load
-		c.TryTimeout, c.Timeout = stuckAfter, stuckAfter
+		c.TryTimeout, c.Timeout = progressTimeout, progressTimeout
 	}
 	if s.client, err = client.New(c); err != nil {
 		return err
@@ -104,7 +104,7 @@ func (s *scenario) cleanup(ctx context.Context, dir string, err error) error {
 		if s.config.Grow {
 			query = "SHOW BALANCE PLAN"
 		}
-		fmt.Fprint(s.config.Out, s.rig.kept(query))
+		fmt.Fprint(s.config.Out, s.rig.keptHelp(query))
 		return nil
 	}
 	s.rig.stop()
@@ -127,7 +127,7 @@ func (s *scenario) run(ctx context.Context) error {
 		return err
 	}
 	s.load = &load{client: s.client, base: time.Now().UnixMilli()}
-	s.machine = &machine{client: s.client}
+	s.machine = &machineMetrics{client: s.client}
 	s.journal.watch(s.load)
 	stop := loop.Go(ctx, func(ctx context.Context) { s.machine.run(ctx, "this machine") })
 	err := s.load.during(ctx, s.killEach)
@@ -135,7 +135,7 @@ func (s *scenario) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.verdict(ctx)
+	return s.verify(ctx)
 }
 
 // bootstrap starts the three processes, forms a cluster and executes the schema statements.
@@ -144,7 +144,7 @@ func (s *scenario) bootstrap(ctx context.Context, schema ...string) error {
 		return err
 	}
 	a, b := s.rig.hosts[0], s.rig.hosts[1]
-	err := await(ctx, "host A bootstraps a cluster", startWithin, func(ctx context.Context) (bool, error) {
+	err := await(ctx, "host A bootstraps a cluster", startTimeout, func(ctx context.Context) (bool, error) {
 		err := s.client.Ping(ctx, a.http)
 		return err == nil, err
 	})
@@ -154,7 +154,7 @@ func (s *scenario) bootstrap(ctx context.Context, schema ...string) error {
 	if err := s.exec(ctx, "CREATE DNODE '"+b.listen+"'"); err != nil {
 		return err
 	}
-	if err := s.paired(ctx); err != nil {
+	if err := s.awaitPaired(ctx); err != nil {
 		return s.withLog(err, b)
 	}
 	return s.exec(ctx, schema...)
@@ -183,9 +183,9 @@ func (s *scenario) exec(ctx context.Context, statements ...string) error {
 	return nil
 }
 
-// paired waits until both hosts replicate the metadata and all three machines are ready.
-func (s *scenario) paired(ctx context.Context) error {
-	return await(ctx, "host B joins and the arbitrator responds", startWithin, func(ctx context.Context) (bool, error) {
+// awaitPaired waits until both hosts replicate the metadata and all three machines are ready.
+func (s *scenario) awaitPaired(ctx context.Context) error {
+	return await(ctx, "host B joins and the arbitrator responds", startTimeout, func(ctx context.Context) (bool, error) {
 		mnodes, err := s.client.Query(ctx, "SHOW MNODES")
 		if err != nil {
 			return false, err
@@ -194,12 +194,12 @@ func (s *scenario) paired(ctx context.Context) error {
 		if err != nil {
 			return false, err
 		}
-		return len(mnodes.Data) == 2 && all(mnodes, "role", "master", "slave") && len(dnodes.Data) == 3 && all(dnodes, "status", "ready"), nil
+		return len(mnodes.Data) == 2 && allRowsMatch(mnodes, "role", "master", "slave") && len(dnodes.Data) == 3 && allRowsMatch(dnodes, "status", "ready"), nil
 	})
 }
 
-// all reports whether every row has one of the values in a column.
-func all(rows *client.Rows, column string, values ...string) bool {
+// allRowsMatch reports whether every row has one of the values in a column.
+func allRowsMatch(rows *client.Rows, column string, values ...string) bool {
 	at := rows.Index(column)
 	if at < 0 {
 		return false
@@ -247,7 +247,7 @@ func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 	}
 	s.journal.killed(p, at)
 	s.logf("SIGKILL %s, %s", p.name, role)
-	err = await(ctx, "writes resume", failOver, func(context.Context) (bool, error) {
+	err = await(ctx, "writes resume", failoverTimeout, func(context.Context) (bool, error) {
 		_, _, failed := s.load.counts()
 		return s.load.ackedAfter(at), failed
 	})
@@ -288,7 +288,7 @@ func (s *scenario) write(ctx context.Context) error {
 // awaitHealthy waits until every group has both replicas in sync, the arbitrator is idle, and all
 // processes respond.
 func (s *scenario) awaitHealthy(ctx context.Context) error {
-	return await(ctx, "both hosts in sync and the arbitrator idle", catchUpWithin, func(ctx context.Context) (bool, error) {
+	return await(ctx, "both hosts in sync and the arbitrator idle", catchUpTimeout, func(ctx context.Context) (bool, error) {
 		groups, err := s.client.Query(ctx, "SHOW demo.VGROUPS")
 		if err != nil {
 			return false, err
@@ -300,8 +300,8 @@ func (s *scenario) awaitHealthy(ctx context.Context) error {
 		if _, err := s.rig.arbitrator.get(ctx, "/healthz"); err != nil {
 			return false, err
 		}
-		return len(groups.Data) > 0 && all(groups, "mode", "sync") && all(groups, "feed", "shut") && all(groups, "onlines", "2") &&
-			all(dnodes, "status", "ready"), nil
+		return len(groups.Data) > 0 && allRowsMatch(groups, "mode", "sync") && allRowsMatch(groups, "feed", "shut") && allRowsMatch(groups, "onlines", "2") &&
+			allRowsMatch(dnodes, "status", "ready"), nil
 	})
 }
 
@@ -312,7 +312,7 @@ func (s *scenario) master(ctx context.Context) (*process, error) {
 		return nil, fmt.Errorf("find the master: %w", err)
 	}
 	for i, h := range s.rig.hosts {
-		if all(groups, fmt.Sprintf("v%d_status", i+1), "master") {
+		if allRowsMatch(groups, fmt.Sprintf("v%d_status", i+1), "master") {
 			return h, nil
 		}
 	}
@@ -334,8 +334,8 @@ func (s *scenario) withLog(err error, p *process) error {
 	return fmt.Errorf("%w\nlast lines of %s:\n%s", err, filepath.Base(p.log), b)
 }
 
-// kept returns commands to try on a cluster that is left running, and the command to stop it.
-func (r *rig) kept(query string) string {
+// keptHelp returns commands to try on a cluster that is left running, and the command to stop it.
+func (r *rig) keptHelp(query string) string {
 	a, b, w := r.hosts[0], r.hosts[1], r.arbitrator
 	pids := ""
 	for _, h := range r.hosts {
@@ -367,21 +367,21 @@ Logs and configuration are in %s. Stop and remove it with
 // errLost ends the demo with exit code 1.
 var errLost = errors.New("the stored rows do not match the acknowledged writes")
 
-// verdict verifies that all acknowledged rows are stored. It reads each row through the cluster,
+// verify verifies that all acknowledged rows are stored. It reads each row through the cluster,
 // and compares the row counts and digests of each host's replicas.
-func (s *scenario) verdict(ctx context.Context) error {
+func (s *scenario) verify(ctx context.Context) error {
 	acked, counted, err := s.load.counts()
 	if err != nil {
 		return fmt.Errorf("write failed: %w", err)
 	}
-	lost, err := s.missing(ctx, s.load.base, acked[:])
+	lost, err := s.countMissing(ctx, s.load.base, acked[:])
 	if err != nil {
 		return err
 	}
 	total := counted + s.machine.acked.Load()
 	s.logf("rows acknowledged    %d counted, %d of this machine's metrics", counted, s.machine.acked.Load())
 
-	c, err := s.census(ctx, s.rig.hosts, catchUpWithin)
+	c, err := s.census(ctx, s.rig.hosts, catchUpTimeout)
 	if err != nil {
 		return err
 	}
@@ -404,9 +404,9 @@ func (s *scenario) verdict(ctx context.Context) error {
 	return nil
 }
 
-// missing counts the acknowledged rows that are absent or hold another value. Rows 0 to
+// countMissing counts the acknowledged rows that are absent or hold another value. Rows 0 to
 // acked[w]-1 of the table of writer w were acknowledged. base is the timestamp of row 0.
-func (s *scenario) missing(ctx context.Context, base int64, acked []int64) (int64, error) {
+func (s *scenario) countMissing(ctx context.Context, base int64, acked []int64) (int64, error) {
 	const page = 20_000
 	var missing int64
 	for w, count := range acked {

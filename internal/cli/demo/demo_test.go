@@ -13,20 +13,20 @@ import (
 
 // TestCleanup checks that with Config.Keep a successful demo leaves the cluster running and prints
 // how to stop it. Otherwise the cluster stops, and its directory is removed unless the demo failed.
-func TestLeave(t *testing.T) {
-	wrong := errors.New("something went wrong")
+func TestCleanup(t *testing.T) {
+	errFailed := errors.New("something went wrong")
 	for _, c := range []struct {
 		name        string
 		keep        bool
 		err         error
 		runs, stays bool
-		says        string
+		wantOutput  string
 	}{
 		{"success", false, nil, false, false, ""},
-		{"failure", false, wrong, false, true, "data and logs are kept in"},
+		{"failure", false, errFailed, false, true, "data and logs are kept in"},
 		{"interrupted", false, context.Canceled, false, false, ""},
 		{"kept", true, nil, true, true, "The cluster is still running"},
-		{"keep, failure", true, wrong, false, true, "data and logs are kept in"},
+		{"keep, failure", true, errFailed, false, true, "data and logs are kept in"},
 		{"keep, interrupted", true, context.Canceled, false, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -63,9 +63,9 @@ func TestLeave(t *testing.T) {
 			if _, err := os.Stat(dir); (err == nil) != c.stays {
 				t.Errorf("the directory: %v, want it to stay: %v", err, c.stays)
 			}
-			said := out.String()
-			if !strings.Contains(said, c.says) || c.says == "" && said != "" || strings.Contains(said, end) != c.runs {
-				t.Errorf("unexpected output %q", said)
+			output := out.String()
+			if !strings.Contains(output, c.wantOutput) || c.wantOutput == "" && output != "" || strings.Contains(output, end) != c.runs {
+				t.Errorf("unexpected output %q", output)
 			}
 		})
 	}

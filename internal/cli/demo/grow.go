@@ -22,11 +22,11 @@ const (
 	growVgroups = 8
 	growConfig  = "balanceInterval 1\n" // by default the balancer observes for ten minutes first
 
-	warmUp     = 5 * time.Second  // lets the stores finish processing the initial data
-	measureFor = 20 * time.Second // 2,000 writes, of which 20 are above the p99
-	lookEvery  = 500 * time.Millisecond
-	// stuckAfter is how long the demo waits without progress before it evaluates the result.
-	stuckAfter = 2 * time.Minute
+	warmUp           = 5 * time.Second  // lets the stores finish processing the initial data
+	measureDuration  = 20 * time.Second // 2,000 writes, of which 20 are above the p99
+	movePollInterval = 500 * time.Millisecond
+	// progressTimeout is how long the demo waits without progress before it evaluates the result.
+	progressTimeout = 2 * time.Minute
 )
 
 // phase is a time interval whose writes are measured together.
@@ -40,7 +40,7 @@ func (s *scenario) grow(ctx context.Context) error {
 	if err := s.bootstrap(ctx, fmt.Sprintf("CREATE DATABASE demo REPLICA 2 VGROUPS %d", growVgroups), createCounted); err != nil {
 		return err
 	}
-	l := &steady{client: s.client, base: time.Now().Add(-time.Hour).UnixMilli()}
+	l := &steadyLoad{client: s.client, base: time.Now().Add(-time.Hour).UnixMilli()}
 	s.logf("filling %d tables with %d MB", steadyTables, fillBytes/1_000_000)
 	if err := l.fill(ctx); err != nil {
 		return err
@@ -59,16 +59,16 @@ func (s *scenario) grow(ctx context.Context) error {
 		return err
 	}
 	s.printLatencies(l, phases)
-	return s.grownVerdict(ctx, l)
+	return s.verifyGrowth(ctx, l)
 }
 
 // phases measures two hosts, adds two more, waits for rebalancing, and measures all four. It
 // returns the three intervals.
 func (s *scenario) phases(ctx context.Context) ([]phase, error) {
-	if err := loop.Pause(ctx, warmUp+measureFor); err != nil {
+	if err := loop.Pause(ctx, warmUp+measureDuration); err != nil {
 		return nil, err
 	}
-	calmUntil := time.Now()
+	baselineEnd := time.Now()
 	if err := s.start(s.rig.hosts[2:]...); err != nil {
 		return nil, err
 	}
@@ -84,17 +84,17 @@ func (s *scenario) phases(ctx context.Context) ([]phase, error) {
 	}
 	s.logf("no more moves; measuring with four hosts")
 	return []phase{
-		{"before", calmUntil.Add(-measureFor), calmUntil}, moving, {"after", moving.to, moving.to.Add(measureFor)},
-	}, loop.Pause(ctx, measureFor)
+		{"before", baselineEnd.Add(-measureDuration), baselineEnd}, moving, {"after", moving.to, moving.to.Add(measureDuration)},
+	}, loop.Pause(ctx, measureDuration)
 }
 
 // watchMoves prints the balance plan and each change in placement, until the data is balanced and
 // no task remains. The returned phase starts with the first plan that covers all four hosts.
 func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 	moving, planned, shown := phase{name: "while moving", from: time.Now()}, false, ""
-	for changed := time.Now(); time.Since(changed) < stuckAfter; {
+	for changed := time.Now(); time.Since(changed) < progressTimeout; {
 		var plan, groups, tasks *client.Rows
-		err := loop.Pause(ctx, lookEvery)
+		err := loop.Pause(ctx, movePollInterval)
 		show := func(what string) (rows *client.Rows) {
 			if err == nil {
 				rows, err = s.client.Query(ctx, "SHOW "+what)
@@ -105,8 +105,8 @@ func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 		if plan, groups, tasks = show("BALANCE PLAN"), show("demo.VGROUPS"), show("TRANSACTIONS"); err != nil {
 			return moving, fmt.Errorf("watch the moves: %w", err)
 		}
-		empty := all(plan, "kind", "none")
-		if !planned && !empty && all(dnodes, "status", "ready") {
+		empty := allRowsMatch(plan, "kind", "none")
+		if !planned && !empty && allRowsMatch(dnodes, "status", "ready") {
 			planned, moving.from = true, time.Now()
 			s.printPlan(plan)
 		}
@@ -115,7 +115,7 @@ func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 			shown, changed = line, time.Now()
 			s.logf("%s", line)
 		}
-		if empty && len(tasks.Data) == 0 && shares.spread() == nil {
+		if empty && len(tasks.Data) == 0 && shares.checkBalanced() == nil {
 			break
 		}
 	}
@@ -134,7 +134,7 @@ func (s *scenario) printPlan(plan *client.Rows) {
 
 // printLatencies prints the latencies of each phase relative to the first. They do not affect the
 // verdict, because the hosts share processors and a disk with each other and with other programs.
-func (s *scenario) printLatencies(l *steady, phases []phase) {
+func (s *scenario) printLatencies(l *steadyLoad, phases []phase) {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }
 	before := l.between(phases[0].from, phases[0].to)
 	s.logf("%s writes       p50       p99   longest   p99 vs. before", strings.Repeat(" ", 12))
@@ -145,8 +145,8 @@ func (s *scenario) printLatencies(l *steady, phases []phase) {
 	s.logf("(measured from each write's scheduled time; all hosts share this machine's processors and disk)")
 }
 
-// errNoSpread ends the demo with exit code 1.
-var errNoSpread = errors.New("the data was not rebalanced")
+// errNotBalanced ends the demo with exit code 1.
+var errNotBalanced = errors.New("the data was not rebalanced")
 
 // shares holds each host's share of the database, in dnode order.
 type shares [grownHosts]struct {
@@ -180,13 +180,13 @@ func (s shares) String() string {
 	return "replicas" + replicas + "     leaders" + leaders
 }
 
-// spread returns errNoSpread unless every host has at least half of an equal share of replicas
+// checkBalanced returns errNotBalanced unless every host has at least half of an equal share of replicas
 // and leaders. Vgroups differ in size, so the balancer does not aim for equal counts.
-func (s shares) spread() error {
+func (s shares) checkBalanced() error {
 	const equal = growVgroups / grownHosts // equal share of leaders; that of replicas is twice as large
 	for _, h := range s {
 		if h.replicas < equal || h.leaders < equal/2 {
-			return fmt.Errorf("%w: %s", errNoSpread, s)
+			return fmt.Errorf("%w: %s", errNotBalanced, s)
 		}
 	}
 	return nil
@@ -218,9 +218,9 @@ func (c census) byGroup() map[uint32][]client.Vnode {
 	return groups
 }
 
-// settled returns an error unless each vgroup has two replicas at the same applied index, exactly
+// checkSettled returns an error unless each vgroup has two replicas at the same applied index, exactly
 // one of which is the master.
-func (c census) settled() error {
+func (c census) checkSettled() error {
 	for g, r := range c.byGroup() {
 		if len(r) != 2 || r[0].Applied != r[1].Applied || (r[0].Role == "master") == (r[1].Role == "master") {
 			return fmt.Errorf("the replicas of vgroup %d are %+v", g, r)
@@ -229,9 +229,9 @@ func (c census) settled() error {
 	return nil
 }
 
-// judge checks a settled census for data loss and imbalance. acked is the number of acknowledged
+// verify checks a settled census for data loss and imbalance. acked is the number of acknowledged
 // rows, and lost is the number of those that could not be read back.
-func (c census) judge(acked, lost int64) error {
+func (c census) verify(acked, lost int64) error {
 	var rows uint64
 	for g, r := range c.byGroup() {
 		if r[0].Digest != r[1].Digest {
@@ -242,25 +242,25 @@ func (c census) judge(acked, lost int64) error {
 	if lost > 0 || rows != uint64(acked) {
 		return fmt.Errorf("%w: %d rows acknowledged, %d stored, %d unreadable", errLost, acked, rows, lost)
 	}
-	return c.shares().spread()
+	return c.shares().checkBalanced()
 }
 
-// censusWithin is the timeout of a census. It is long because the hosts read all their rows. For
+// censusTimeout is the timeout of a census. It is long because the hosts read all their rows. For
 // the same reason, no census is taken while latency is measured.
-const censusWithin = 2 * time.Minute
+const censusTimeout = 2 * time.Minute
 
 // census polls hosts for their replicas until the result is settled.
-func (s *scenario) census(ctx context.Context, hosts []*process, within time.Duration) (census, error) {
+func (s *scenario) census(ctx context.Context, hosts []*process, timeout time.Duration) (census, error) {
 	c, began := make(census, len(hosts)), time.Now()
-	err := await(ctx, "every vgroup has two replicas in sync", within, func(ctx context.Context) (ok bool, err error) {
+	err := await(ctx, "every vgroup has two replicas in sync", timeout, func(ctx context.Context) (ok bool, err error) {
 		for i, h := range hosts {
 			if c[i], err = s.client.Vnodes(ctx, h.http); err != nil {
 				return false, err
 			}
 		}
-		err = c.settled()
+		err = c.checkSettled()
 		// On a busy machine, an election may have just moved a leader. Give the balancer time to react.
-		early := len(hosts) == grownHosts && c.shares().spread() != nil && time.Since(began) < within/4
+		early := len(hosts) == grownHosts && c.shares().checkBalanced() != nil && time.Since(began) < timeout/4
 		return err == nil && !early, err
 	})
 	return c, err
@@ -268,7 +268,7 @@ func (s *scenario) census(ctx context.Context, hosts []*process, within time.Dur
 
 // showCensus takes a census and prints the share of each host.
 func (s *scenario) showCensus(ctx context.Context, hosts []*process) (census, error) {
-	c, err := s.census(ctx, hosts, censusWithin)
+	c, err := s.census(ctx, hosts, censusTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -284,8 +284,8 @@ func (s *scenario) showCensus(ctx context.Context, hosts []*process) (census, er
 	return c, nil
 }
 
-// grownVerdict reads every row back and checks each host's replicas.
-func (s *scenario) grownVerdict(ctx context.Context, l *steady) error {
+// verifyGrowth reads every row back and checks each host's replicas.
+func (s *scenario) verifyGrowth(ctx context.Context, l *steadyLoad) error {
 	c, err := s.showCensus(ctx, s.rig.hosts)
 	if err != nil {
 		return err
@@ -296,12 +296,12 @@ func (s *scenario) grownVerdict(ctx context.Context, l *steady) error {
 		acked += table.acked
 		perTable = append(perTable, table.acked)
 	}
-	lost, err := s.missing(ctx, l.base, perTable)
+	lost, err := s.countMissing(ctx, l.base, perTable)
 	if err != nil {
 		return err
 	}
 	s.logf("rows acknowledged %d, lost %d", acked, lost)
-	if err := c.judge(acked, lost); err != nil {
+	if err := c.verify(acked, lost); err != nil {
 		s.logf("VERDICT  FAILED")
 		return err
 	}
@@ -309,9 +309,9 @@ func (s *scenario) grownVerdict(ctx context.Context, l *steady) error {
 	return nil
 }
 
-// steady writes numbered rows on a fixed schedule. Latency runs from the scheduled time to the
+// steadyLoad writes numbered rows on a fixed schedule. Latency runs from the scheduled time to the
 // acknowledgement, so a stall counts against every write that it delays.
-type steady struct {
+type steadyLoad struct {
 	client *client.Client
 	base   int64 // timestamp of row 0 of each table
 	// Each element is owned by its writer goroutine while fill or during runs.
@@ -341,7 +341,7 @@ const (
 )
 
 // fill creates the tables and writes the initial data.
-func (l *steady) fill(ctx context.Context) error {
+func (l *steadyLoad) fill(ctx context.Context) error {
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(2)
 	for t := range steadyTables {
@@ -357,7 +357,7 @@ func (l *steady) fill(ctx context.Context) error {
 }
 
 // insert appends rows to table t, each with note bytes of random text.
-func (l *steady) insert(ctx context.Context, t int, rows int64, note int) error {
+func (l *steadyLoad) insert(ctx context.Context, t int, rows int64, note int) error {
 	statement, noise := fmt.Appendf(nil, "INSERT INTO "+tableName+" VALUES", t), make([]byte, note/2)
 	for i := range rows {
 		n := l.tables[t].acked + i
@@ -372,7 +372,7 @@ func (l *steady) insert(ctx context.Context, t int, rows int64, note int) error 
 }
 
 // during writes while f runs. Writes that are due before f returns are still completed.
-func (l *steady) during(ctx context.Context, f func(context.Context) error) error {
+func (l *steadyLoad) during(ctx context.Context, f func(context.Context) error) error {
 	const step = time.Second / steadyRate
 	all, ctx := errgroup.WithContext(ctx)
 	running, stop := context.WithCancel(ctx)
@@ -409,7 +409,7 @@ type latency struct {
 }
 
 // between returns the latency of the writes scheduled in [from, to).
-func (l *steady) between(from, to time.Time) latency {
+func (l *steadyLoad) between(from, to time.Time) latency {
 	var took []time.Duration
 	for _, t := range l.tables {
 		for _, w := range t.writes {

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-func TestVerdictOnGrowth(t *testing.T) {
+func TestVerifyCensus(t *testing.T) {
 	// over places masters round-robin on the first leading hosts. Each second replica goes on the
 	// next of the first holding hosts.
 	over := func(leading, holding int) census {
@@ -34,24 +34,24 @@ func TestVerdictOnGrowth(t *testing.T) {
 		want        error
 	}{
 		{"spread", over(4, 4), 80, 0, nil},
-		{"still a pair", over(2, 2), 80, 0, errNoSpread},
-		{"one host leads nothing", over(3, 4), 80, 0, errNoSpread},
+		{"still a pair", over(2, 2), 80, 0, errNotBalanced},
+		{"one host leads nothing", over(3, 4), 80, 0, errNotBalanced},
 		{"a row is not stored", over(4, 4), 81, 0, errLost},
 		{"a row reads wrong", over(4, 4), 80, 1, errLost},
 		{"replicas differ", differs, 80, 0, errLost},
 	} {
-		if err := errors.Join(c.census.settled(), c.census.judge(c.acked, c.lost)); !errors.Is(err, c.want) {
+		if err := errors.Join(c.census.checkSettled(), c.census.verify(c.acked, c.lost)); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, err, c.want)
 		}
 	}
-	if over(4, 4)[:3].settled() == nil {
+	if over(4, 4)[:3].checkSettled() == nil {
 		t.Error("vgroups with one replica count as settled")
 	}
 }
 
 // TestLatencyIncludesDelayedWrites checks that writes which could not be sent during a stall are
 // measured from their scheduled time.
-func TestStallCountsForAllWhoWait(t *testing.T) {
+func TestLatencyIncludesDelayedWrites(t *testing.T) {
 	const stall = 2 * steadyTables * time.Second / steadyRate // two writes per writer
 	over := make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -66,7 +66,7 @@ func TestStallCountsForAllWhoWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	l := &steady{client: c}
+	l := &steadyLoad{client: c}
 	if err := l.during(t.Context(), func(context.Context) error { time.Sleep(stall); close(over); return nil }); err != nil {
 		t.Fatal(err)
 	}

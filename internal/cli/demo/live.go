@@ -18,21 +18,21 @@ import (
 )
 
 const (
-	drawEvery = 100 * time.Millisecond
-	askEvery  = 250 * time.Millisecond
-	// rateOver is the window over which traffic is averaged. It matches the arbitrator's heartbeat
+	drawInterval       = 100 * time.Millisecond
+	statusPollInterval = 250 * time.Millisecond
+	// rateWindow is the window over which traffic is averaged. It matches the arbitrator's heartbeat
 	// interval of 5 seconds.
-	rateOver = 5 * time.Second
+	rateWindow = 5 * time.Second
 )
 
 // Terminal escape sequences. They enter and leave the alternate screen with a hidden cursor, move
 // to the top left corner, and clear the rest of the line or screen.
 const (
-	enterView = "\x1b[?1049h\x1b[?25l"
-	leaveView = "\x1b[?25h\x1b[?1049l"
-	topLeft   = "\x1b[H"
-	restEmpty = "\x1b[K"
-	downEmpty = "\x1b[J"
+	enterView  = "\x1b[?1049h\x1b[?25l"
+	leaveView  = "\x1b[?25h\x1b[?1049l"
+	topLeft    = "\x1b[H"
+	clearLine  = "\x1b[K"
+	clearBelow = "\x1b[J"
 )
 
 // live displays a running demo on a terminal. It does not affect the cluster.
@@ -42,13 +42,13 @@ type live struct {
 
 	mu struct {
 		sync.Mutex
-		status  *client.Status // nil if no host responds
-		traffic []tally        // samples of the arbitrator's traffic, oldest first
+		status  *client.Status  // nil if no host responds
+		traffic []counterSample // samples of the arbitrator's traffic, oldest first
 	}
 }
 
-// tally is a sample of a byte counter.
-type tally struct {
+// counterSample is a sample of a byte counter.
+type counterSample struct {
 	at    time.Time
 	bytes uint64
 }
@@ -61,7 +61,7 @@ func (s *scenario) show(ctx context.Context) (stop func()) {
 		return func() {}
 	}
 	l := &live{scenario: s, out: out}
-	s.journal.goLive()
+	s.journal.beginLive()
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	work.Go(func() { l.poll(ctx) })
@@ -69,7 +69,7 @@ func (s *scenario) show(ctx context.Context) (stop func()) {
 	return func() {
 		cancel()
 		work.Wait()
-		s.journal.goPlain()
+		s.journal.endLive()
 	}
 }
 
@@ -78,19 +78,19 @@ func (l *live) draw(ctx context.Context) {
 	paint := screen.PaintFor(l.out)
 	io.WriteString(l.out, enterView)       //nolint:errcheck // the terminal is gone if this fails
 	defer io.WriteString(l.out, leaveView) //nolint:errcheck // likewise
-	for range loop.NowAndEvery(ctx, drawEvery) {
+	for range loop.NowAndEvery(ctx, drawInterval) {
 		width, height, err := term.GetSize(int(l.out.Fd())) // the terminal may have been resized
 		if err != nil {
 			width, height = screen.Width, 24
 		}
 		lines := frame(l.view(width), width, height, paint)
-		io.WriteString(l.out, topLeft+strings.Join(lines, restEmpty+"\n")+restEmpty+downEmpty) //nolint:errcheck // likewise
+		io.WriteString(l.out, topLeft+strings.Join(lines, clearLine+"\n")+clearLine+clearBelow) //nolint:errcheck // likewise
 	}
 }
 
 // poll polls the status of the hosts and the arbitrator until ctx ends.
 func (l *live) poll(ctx context.Context) {
-	for range loop.NowAndEvery(ctx, askEvery) {
+	for range loop.NowAndEvery(ctx, statusPollInterval) {
 		var status *client.Status
 		for _, h := range l.rig.hosts {
 			if s, err := l.client.Status(ctx, h.http); err == nil {
@@ -99,23 +99,23 @@ func (l *live) poll(ctx context.Context) {
 			}
 		}
 		bytes, err := l.rig.arbitrator.traffic(ctx)
-		l.note(status, bytes, err == nil)
+		l.recordPoll(status, bytes, err == nil)
 	}
 }
 
 // recordPoll stores the result of a poll. responded is true if the arbitrator responded.
-func (l *live) note(status *client.Status, bytes uint64, answers bool) {
+func (l *live) recordPoll(status *client.Status, bytes uint64, responded bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.status = status
 	now, kept := time.Now(), l.mu.traffic
-	if n := len(kept); !answers || n > 0 && bytes < kept[n-1].bytes {
+	if n := len(kept); !responded || n > 0 && bytes < kept[n-1].bytes {
 		kept = nil // a restart or reconnect resets the counters
 	}
-	if answers {
-		kept = append(kept, tally{now, bytes})
+	if responded {
+		kept = append(kept, counterSample{now, bytes})
 	}
-	for len(kept) > 2 && now.Sub(kept[0].at) > rateOver {
+	for len(kept) > 2 && now.Sub(kept[0].at) > rateWindow {
 		kept = kept[1:]
 	}
 	l.mu.traffic = kept
@@ -130,7 +130,7 @@ func (l *live) view(width int) *view {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	now := time.Now()
-	v := &view{now: now, elapsed: now.Sub(j.start), arbBytes: -1, stallSinceKill: -1, blows: j.mu.blows, events: j.mu.events}
+	v := &view{now: now, elapsed: now.Sub(j.start), arbBytes: -1, stallSinceKill: -1, processEvents: j.mu.processEvents, events: j.mu.events}
 	if n := len(traffic); n > 1 {
 		v.arbBytes = float64(traffic[n-1].bytes-traffic[0].bytes) / traffic[n-1].at.Sub(traffic[0].at).Seconds()
 	}
@@ -149,8 +149,8 @@ func (l *live) view(width int) *view {
 		_, v.rows, _ = j.mu.load.counts()
 		v.columns = j.mu.load.columns(now, columnSpan, min(width, int(v.elapsed/columnSpan)+1))
 		v.stall = j.mu.load.stall(j.start, now)
-		for _, b := range j.mu.blows {
-			if b.kills {
+		for _, b := range j.mu.processEvents {
+			if b.isKill {
 				v.stallSinceKill = j.mu.load.stall(b.at, now)
 			}
 		}

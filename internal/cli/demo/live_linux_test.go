@@ -71,22 +71,22 @@ func (r *recorder) await(t *testing.T, what string) {
 func TestLiveView(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	t.Setenv("NO_COLOR", "1")
-	tell := func(out *os.File) (*scenario, func()) {
+	startDemo := func(out *os.File) (*scenario, func()) {
 		c, err := client.New(client.DefaultConfig())
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(c.Close)
-		nobody := func(name string) *process { return &process{name: name, listen: "127.0.0.1:1", http: "127.0.0.1:1"} }
+		offline := func(name string) *process { return &process{name: name, listen: "127.0.0.1:1", http: "127.0.0.1:1"} }
 		s := &scenario{
 			config: Config{Out: out}, journal: newJournal(out), client: c,
-			rig: &rig{arbitrator: nobody("arbitrator"), hosts: []*process{nobody("host A"), nobody("host B")}},
+			rig: &rig{arbitrator: offline("arbitrator"), hosts: []*process{offline("host A"), offline("host B")}},
 		}
 		return s, s.show(context.Background())
 	}
 
 	user, screen := openTerminal(t, 80, 24)
-	s, stop := tell(user)
+	s, stop := startDemo(user)
 	s.logf("first thing")
 	screen.await(t, enterView)
 	screen.await(t, "killed in turn")
@@ -106,7 +106,7 @@ func TestLiveView(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	s, stop = tell(file)
+	s, stop = startDemo(file)
 	s.logf("first thing")
 	stop()
 	b, err := os.ReadFile(file.Name())

@@ -33,11 +33,11 @@ type load struct {
 }
 
 const (
-	writers   = 4
-	writeGap  = 2 * time.Millisecond // between two statements of one writer
-	rowsEach  = 3                    // rows per statement
-	database  = "demo"
-	tableName = database + ".counted%d"
+	writers          = 4
+	writeInterval    = 2 * time.Millisecond // between two statements of one writer
+	rowsPerStatement = 3                    // rows per statement
+	database         = "demo"
+	tableName        = database + ".counted%d"
 )
 
 // during writes while f runs, and returns the error of f. Rows are acknowledged in
@@ -55,9 +55,9 @@ func (l *load) during(ctx context.Context, f func(context.Context) error) error 
 
 func (l *load) write(ctx context.Context, w int) {
 	var next int64
-	for range loop.Every(ctx, writeGap) {
+	for range loop.Every(ctx, writeInterval) {
 		statement := fmt.Sprintf("INSERT INTO "+tableName+" VALUES", w)
-		for i := next; i < next+rowsEach; i++ {
+		for i := next; i < next+rowsPerStatement; i++ {
 			statement += fmt.Sprintf(" (%d, %d)", l.base+i, i)
 		}
 		// Do not cancel a statement in flight. Its outcome would be unknown when the demo stops.
@@ -68,10 +68,10 @@ func (l *load) write(ctx context.Context, w int) {
 			return
 		}
 		l.mu.Lock()
-		l.mu.acked[w] = next + rowsEach
+		l.mu.acked[w] = next + rowsPerStatement
 		l.mu.acks = append(l.mu.acks, time.Now())
 		l.mu.Unlock()
-		next += rowsEach
+		next += rowsPerStatement
 	}
 }
 
@@ -96,7 +96,7 @@ func (l *load) columns(now time.Time, span time.Duration, n int) []int64 {
 		if back >= n {
 			break
 		}
-		out[n-1-max(back, 0)] += rowsEach
+		out[n-1-max(back, 0)] += rowsPerStatement
 	}
 	return out
 }
@@ -128,21 +128,21 @@ func (l *load) ackedAfter(t time.Time) bool {
 	return len(l.mu.acks) > 0 && l.mu.acks[len(l.mu.acks)-1].After(t)
 }
 
-// machine stores system metrics of this machine ten times a second.
-type machine struct {
+// machineMetrics stores system metrics of this machine ten times a second.
+type machineMetrics struct {
 	client *client.Client
 	acked  atomic.Int64 // rows
 }
 
 const (
-	sampleEvery   = 100 * time.Millisecond
-	createMachine = "CREATE STABLE demo.machine (ts TIMESTAMP, cpu_percent DOUBLE, memory_percent DOUBLE, disk_written BIGINT, net_sent BIGINT, net_received BIGINT) TAGS (host VARCHAR(64))"
+	sampleInterval = 100 * time.Millisecond
+	createMachine  = "CREATE STABLE demo.machine (ts TIMESTAMP, cpu_percent DOUBLE, memory_percent DOUBLE, disk_written BIGINT, net_sent BIGINT, net_received BIGINT) TAGS (host VARCHAR(64))"
 )
 
 // run takes samples until ctx ends. Samples that cannot be read or stored are skipped and not
 // counted.
-func (m *machine) run(ctx context.Context, host string) {
-	for at := range loop.Every(ctx, sampleEvery) {
+func (m *machineMetrics) run(ctx context.Context, host string) {
+	for at := range loop.Every(ctx, sampleInterval) {
 		values, ok := sample(ctx)
 		if !ok {
 			continue

@@ -39,12 +39,12 @@ func TestChildrenDieWithTheDemo(t *testing.T) {
 	kept, pid := killedParent(t, parentKeeps+"=1")
 	defer syscall.Kill(pid, syscall.SIGKILL)
 	stat, _ := killedParent(t)
-	for end := time.Now().Add(30 * time.Second); runs(stat); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); isRunning(stat); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the child still runs 30 s after the demo was killed")
 		}
 	}
-	if !runs(kept) { // it has had more time to exit than the other child
+	if !isRunning(kept) { // it has had more time to exit than the other child
 		t.Error("a kept child exited with the demo")
 	}
 }
@@ -69,7 +69,7 @@ func killedParent(t *testing.T, env ...string) (stat string, pid int) {
 	if pid, err = strconv.Atoi(strings.TrimSpace(line)); err != nil {
 		t.Fatal(err)
 	}
-	if stat = filepath.Join("/proc", strconv.Itoa(pid), "stat"); !runs(stat) {
+	if stat = filepath.Join("/proc", strconv.Itoa(pid), "stat"); !isRunning(stat) {
 		t.Fatalf("the child does not run: %q", line)
 	}
 	if err := parent.Process.Kill(); err != nil {
@@ -80,7 +80,7 @@ func killedParent(t *testing.T, env ...string) (stat string, pid int) {
 }
 
 // isRunning reports whether a process exists and is not a zombie.
-func runs(stat string) bool {
+func isRunning(stat string) bool {
 	b, err := os.ReadFile(stat)
 	_, state, ok := strings.Cut(string(b), ") ")
 	return err == nil && ok && state[0] != 'Z' && state[0] != 'X'

@@ -28,7 +28,7 @@ type site struct {
 	scenario
 	name       string
 	loads      []*load
-	beforeKill shipped // pipe counters from before the site was killed
+	beforeKill pipeCounters // pipe counters from before the site was killed
 }
 
 // outageDuration is how long the west cluster stays down.
@@ -39,7 +39,7 @@ func runPair(ctx context.Context, config Config, dir string) error {
 	j := &pairScenario{journal: newJournal(config.Out), config: config, east: &site{name: "east"}, west: &site{name: "west"}, base: time.Now()}
 	err := j.run(ctx, dir)
 	if config.Keep && err == nil {
-		fmt.Fprint(config.Out, j.kept(dir))
+		fmt.Fprint(config.Out, j.keptHelp(dir))
 		return nil
 	}
 	for _, s := range j.sites() {
@@ -67,10 +67,10 @@ func (j *pairScenario) run(ctx context.Context, dir string) error {
 		return err
 	}
 	j.logf("both clusters write to the same tables")
-	if err := j.writing(ctx, j.east, j.outage); err != nil {
+	if err := j.writeDuring(ctx, j.east, j.outage); err != nil {
 		return err
 	}
-	return j.verdict(ctx)
+	return j.verify(ctx)
 }
 
 // open starts one cluster.
@@ -132,11 +132,11 @@ func (j *pairScenario) join(ctx context.Context) error {
 			return err
 		}
 	}
-	return j.inSync(ctx)
+	return j.awaitSync(ctx)
 }
 
-// writing runs a write load on s while meanwhile runs.
-func (j *pairScenario) writing(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
+// writeDuring runs a write load on s while meanwhile runs.
+func (j *pairScenario) writeDuring(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
 	j.base = j.base.AddDate(0, 0, -1)
 	l := &load{client: s.client, base: j.base.UnixMilli()}
 	s.loads = append(s.loads, l)
@@ -150,10 +150,10 @@ func pause(ctx context.Context) error { return loop.Pause(ctx, steadyPeriod) }
 // outage kills and restarts the west cluster while the east one takes writes. The west's clients
 // write only before and after the outage.
 func (j *pairScenario) outage(ctx context.Context) (err error) {
-	if err := j.writing(ctx, j.west, pause); err != nil {
+	if err := j.writeDuring(ctx, j.west, pause); err != nil {
 		return err
 	}
-	if j.west.beforeKill, err = j.west.shipped(ctx); err != nil {
+	if j.west.beforeKill, err = j.west.pipeCounters(ctx); err != nil {
 		return err
 	}
 	at, before := time.Now(), j.east.written()
@@ -175,19 +175,19 @@ func (j *pairScenario) outage(ctx context.Context) (err error) {
 		return err
 	}
 	j.logf("both clusters write again, without manual intervention")
-	return j.writing(ctx, j.west, pause)
+	return j.writeDuring(ctx, j.west, pause)
 }
 
-// inSync waits until each site has received the other's entire log. It checks the east twice,
+// awaitSync waits until each site has received the other's entire log. It checks the east twice,
 // because data shipped from the west adds entries to the east's log.
-func (j *pairScenario) inSync(ctx context.Context) error {
-	return await(ctx, "all streams in sync", catchUpWithin, func(ctx context.Context) (bool, error) {
+func (j *pairScenario) awaitSync(ctx context.Context) error {
+	return await(ctx, "all streams in sync", catchUpTimeout, func(ctx context.Context) (bool, error) {
 		for _, s := range append(j.sites(), j.east) {
 			streams, err := s.client.Query(ctx, "SHOW REPLICATION STREAMS")
 			if err != nil {
 				return false, err
 			}
-			if len(streams.Data) == 0 || !all(streams, "status", "RUNNING") || !all(streams, "diff", "0") {
+			if len(streams.Data) == 0 || !allRowsMatch(streams, "status", "RUNNING") || !allRowsMatch(streams, "diff", "0") {
 				return false, fmt.Errorf("streams of the %s cluster: %v", s.name, streams.Data)
 			}
 		}
@@ -195,8 +195,8 @@ func (j *pairScenario) inSync(ctx context.Context) error {
 	})
 }
 
-// kept returns commands to try on clusters that are left running, and the command to stop them.
-func (j *pairScenario) kept(dir string) string {
+// keptHelp returns commands to try on clusters that are left running, and the command to stop them.
+func (j *pairScenario) keptHelp(dir string) string {
 	pids := ""
 	for _, s := range j.sites() {
 		for _, p := range s.processes() {
@@ -216,11 +216,11 @@ Logs and configuration are in %[4]s. Stop and remove them with
 `, east.path, east.http, west.http, dir, pids)
 }
 
-// shipped holds the row counters of a site's pipe.
-type shipped struct{ sent, stored, filtered int64 }
+// pipeCounters holds the row counters of a site's pipe.
+type pipeCounters struct{ sent, stored, filtered int64 }
 
-// shipped returns the pipe's counters since the site was last started.
-func (s *site) shipped(ctx context.Context) (n shipped, _ error) {
+// pipeCounters returns the pipe's counters since the site was last started.
+func (s *site) pipeCounters(ctx context.Context) (n pipeCounters, _ error) {
 	rows, err := s.client.Query(ctx, "SHOW REPLICATION METRICS")
 	if err != nil {
 		return n, fmt.Errorf("read replication metrics of the %s cluster: %w", s.name, err)
@@ -258,40 +258,40 @@ func (s *site) rows(ctx context.Context) (total int64, _ error) {
 	return total, nil
 }
 
-// findings holds the measurements of one site.
-type findings struct {
+// siteResults holds the measurements of one site.
+type siteResults struct {
 	written, rows, lost int64
-	delivered           int64   // rows that its pipe has stored at the other site
-	listening           shipped // rows sent while only the other site wrote, and rows filtered by then
-	summary             client.Checksum
+	delivered           int64        // rows that its pipe has stored at the other site
+	echo                pipeCounters // rows sent while only the other site wrote, and rows filtered by then
+	checksum            client.Checksum
 }
 
 // measureEcho writes only to other and returns the counters of s. Any row that s sends meanwhile is an
 // echo.
-func (j *pairScenario) measureEcho(ctx context.Context, s, other *site) (shipped, error) {
-	before, err := s.shipped(ctx)
+func (j *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCounters, error) {
+	before, err := s.pipeCounters(ctx)
 	if err != nil {
-		return shipped{}, err
+		return pipeCounters{}, err
 	}
-	if err := errors.Join(j.writing(ctx, other, pause), j.inSync(ctx)); err != nil {
-		return shipped{}, err
+	if err := errors.Join(j.writeDuring(ctx, other, pause), j.awaitSync(ctx)); err != nil {
+		return pipeCounters{}, err
 	}
-	after, err := s.shipped(ctx)
+	after, err := s.pipeCounters(ctx)
 	own := max(before.sent, s.written()-s.beforeKill.sent) // the counters omit a host that responds late
-	return shipped{sent: max(0, after.sent-own), filtered: max(before.filtered, after.filtered)}, err
+	return pipeCounters{sent: max(0, after.sent-own), filtered: max(before.filtered, after.filtered)}, err
 }
 
-// examine reads back from s every row that either site has acknowledged, and fills in f.
-func (j *pairScenario) examine(ctx context.Context, s *site, f *findings) error {
+// collectResults reads back from s every row that either site has acknowledged, and fills in f.
+func (j *pairScenario) collectResults(ctx context.Context, s *site, f *siteResults) error {
 	for _, l := range slices.Concat(j.east.loads, j.west.loads) {
 		acked, _, _ := l.counts()
-		missing, err := s.missing(ctx, l.base, acked[:])
+		missing, err := s.countMissing(ctx, l.base, acked[:])
 		if err != nil {
 			return err
 		}
 		f.lost += missing
 	}
-	pipe, err := s.shipped(ctx)
+	pipe, err := s.pipeCounters(ctx)
 	if err != nil {
 		return err
 	}
@@ -299,43 +299,43 @@ func (j *pairScenario) examine(ctx context.Context, s *site, f *findings) error 
 	if f.rows, err = s.rows(ctx); err != nil {
 		return err
 	}
-	f.summary, err = s.client.Summary(ctx, database, math.MinInt64)
+	f.checksum, err = s.client.Checksum(ctx, database, math.MinInt64)
 	return err
 }
 
-func (j *pairScenario) verdict(ctx context.Context) (err error) {
-	if err := j.inSync(ctx); err != nil {
+func (j *pairScenario) verify(ctx context.Context) (err error) {
+	if err := j.awaitSync(ctx); err != nil {
 		return err
 	}
 	j.logf("in sync again; now one side writes at a time, and the other must send nothing back")
-	var found [2]findings
+	var found [2]siteResults
 	for i, s := range j.sites() {
-		if found[i].listening, err = j.measureEcho(ctx, s, j.sites()[1-i]); err != nil {
+		if found[i].echo, err = j.measureEcho(ctx, s, j.sites()[1-i]); err != nil {
 			return err
 		}
 	}
 	for i, s := range j.sites() {
-		if err := j.examine(ctx, s, &found[i]); err != nil {
+		if err := j.collectResults(ctx, s, &found[i]); err != nil {
 			return err
 		}
 	}
-	return j.judge(found[0], found[1])
+	return j.printVerdict(found[0], found[1])
 }
 
-// judge prints the verdict. A duplicate row overwrites itself, so judge also counts deliveries to
+// printVerdict prints the verdict. A duplicate row overwrites itself, so judge also counts deliveries to
 // detect duplicates. That count may omit deliveries made at the moment of the kill.
-func (j *pairScenario) judge(east, west findings) error {
-	lost, echo, twice := east.lost+west.lost, east.listening.sent+west.listening.sent, int64(0)
-	for _, f := range []findings{east, west} {
-		twice += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
+func (j *pairScenario) printVerdict(east, west siteResults) error {
+	lost, echo, duplicates := east.lost+west.lost, east.echo.sent+west.echo.sent, int64(0)
+	for _, f := range []siteResults{east, west} {
+		duplicates += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
 	}
 	j.logf("rows acknowledged    %d in the east, %d in the west", east.written, west.written)
-	j.logf("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.summary.Sum, west.summary.Sum)
+	j.logf("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.checksum.Sum, west.checksum.Sum)
 	j.logf("lost                 %d (each row was read back on both sides)", lost)
-	j.logf("duplicated           %d (deliveries of %d and %d rows were counted)", twice, east.delivered, west.delivered)
+	j.logf("duplicated           %d (deliveries of %d and %d rows were counted)", duplicates, east.delivered, west.delivered)
 	j.logf("echo                 %d (rows that a side sent while only the other wrote)", echo)
-	counted := min(east.delivered, west.delivered, east.listening.filtered, west.listening.filtered) > 0
-	if lost != 0 || twice != 0 || echo != 0 || !counted || east.summary != west.summary {
+	counted := min(east.delivered, west.delivered, east.echo.filtered, west.echo.filtered) > 0
+	if lost != 0 || duplicates != 0 || echo != 0 || !counted || east.checksum != west.checksum {
 		j.logf("VERDICT              FAILED")
 		return errors.New("the two clusters do not have each acknowledged row exactly once")
 	}

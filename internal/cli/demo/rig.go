@@ -157,34 +157,34 @@ func (p *process) get(ctx context.Context, path string) ([]byte, error) {
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// stopWithin is how long a process may take to exit after SIGTERM.
-const stopWithin = 5 * time.Second
+// stopTimeout is how long a process may take to exit after SIGTERM.
+const stopTimeout = 5 * time.Second
 
-// stop terminates all processes, hosts first. It kills any that do not exit within stopWithin.
+// stop terminates all processes, hosts first. It kills any that do not exit within stopTimeout.
 func (r *rig) stop() {
 	for _, p := range append(slices.Clone(r.hosts), r.arbitrator) {
 		if p.cmd == nil {
 			continue
 		}
 		_ = p.cmd.Process.Signal(syscall.SIGTERM) // the process may have exited already
-		late := time.AfterFunc(stopWithin, func() { _ = p.cmd.Process.Kill() })
+		late := time.AfterFunc(stopTimeout, func() { _ = p.cmd.Process.Kill() })
 		<-p.done
 		late.Stop()
 		p.cmd = nil
 	}
 }
 
-// pollEvery is the polling interval of await.
-const pollEvery = 20 * time.Millisecond
+// pollInterval is the polling interval of await.
+const pollInterval = 20 * time.Millisecond
 
 // await polls cond until it returns true or timeout has elapsed. The timeout error includes the
 // description what and the condition's last error.
-func await(ctx context.Context, what string, within time.Duration, so func(context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func await(ctx context.Context, what string, timeout time.Duration, cond func(context.Context) (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var last error
-	for range loop.NowAndEvery(ctx, pollEvery) {
-		ok, err := so(ctx)
+	for range loop.NowAndEvery(ctx, pollInterval) {
+		ok, err := cond(ctx)
 		if ok {
 			return nil
 		}
@@ -192,5 +192,5 @@ func await(ctx context.Context, what string, within time.Duration, so func(conte
 			last = err
 		}
 	}
-	return errors.Join(fmt.Errorf("%s: timed out after %v", what, within), last)
+	return errors.Join(fmt.Errorf("%s: timed out after %v", what, timeout), last)
 }

@@ -28,7 +28,7 @@ type view struct {
 	stallSinceKill time.Duration // longest stall since the last kill; negative before the first
 	arbBytes       float64       // arbitrator traffic per second; negative if unknown
 	columns        []int64       // rows acknowledged per columnSpan, newest last
-	blows          []processEvent
+	processEvents  []processEvent
 	events         []event
 }
 
@@ -43,15 +43,15 @@ const columnSpan = 250 * time.Millisecond
 
 // Minimum terminal size for the full view.
 const (
-	leastWidth  = 64
-	leastHeight = 14
+	minWidth  = 64
+	minHeight = 14
 )
 
 // frame draws a view on a terminal of this size: at most height lines, none
 // longer than width. It is a pure function.
 func frame(v *view, width, height int, paint screen.Paint) []string {
-	if width < leastWidth || height < leastHeight {
-		return small(v, width, height)
+	if width < minWidth || height < minHeight {
+		return smallFrame(v, width, height)
 	}
 	lines := []string{fmt.Sprintf("two hosts and an arbitrator, killed in turn %*s", width-44, fmt.Sprintf("%.1f s", v.elapsed.Seconds())), ""}
 	for _, p := range v.processes {
@@ -66,24 +66,24 @@ func frame(v *view, width, height int, paint screen.Paint) []string {
 	lines = append(lines, "stall       "+v.stalls())
 	traffic := "-"
 	if v.arbBytes >= 0 {
-		traffic = fmt.Sprintf("%.0f bytes/s to and from it over the last %v", v.arbBytes, rateOver)
+		traffic = fmt.Sprintf("%.0f bytes/s to and from it over the last %v", v.arbBytes, rateWindow)
 	}
 	lines = append(lines, "arbitrator  "+traffic)
-	if room := height - len(lines); room >= 10 && len(v.columns) > 0 {
+	if freeLines := height - len(lines); freeLines >= 10 && len(v.columns) > 0 {
 		lines = append(lines, "", fmt.Sprintf("rows acknowledged, one column per %v", columnSpan), bars(v.columns, width), v.marks(width))
 	}
 	lines = append(lines, "")
 	for _, e := range v.events[max(0, len(v.events)-(height-len(lines))):] {
-		lines = append(lines, cut(e.line(), width))
+		lines = append(lines, truncate(e.line(), width))
 	}
 	return lines
 }
 
-// small renders only the newest events, for a terminal that is too small for the full view.
-func small(v *view, width, height int) []string {
-	lines := []string{cut(fmt.Sprintf("%.1f s (full view needs %d x %d)", v.elapsed.Seconds(), leastWidth, leastHeight), width)}
+// smallFrame renders only the newest events, for a terminal that is too small for the full view.
+func smallFrame(v *view, width, height int) []string {
+	lines := []string{truncate(fmt.Sprintf("%.1f s (full view needs %d x %d)", v.elapsed.Seconds(), minWidth, minHeight), width)}
 	for _, e := range v.events[max(0, len(v.events)-max(height-1, 0)):] {
-		lines = append(lines, cut(e.line(), width))
+		lines = append(lines, truncate(e.line(), width))
 	}
 	return lines[:min(len(lines), max(height, 1))]
 }
@@ -157,13 +157,13 @@ func bars(columns []int64, width int) string {
 func (v *view) marks(width int) string {
 	n := min(len(v.columns), width)
 	line := []rune(strings.Repeat(" ", n))
-	for _, b := range v.blows {
+	for _, b := range v.processEvents {
 		at := n - 1 - int(v.now.Sub(b.at)/columnSpan)
 		if at < 0 || at >= n {
 			continue
 		}
 		text := "+"
-		if b.kills {
+		if b.isKill {
 			text = "× " + b.name
 		}
 		rest := line[at:] // overwrite the rest of any earlier label
@@ -175,8 +175,8 @@ func (v *view) marks(width int) string {
 	return strings.TrimRight(string(line), " ")
 }
 
-// cut shortens a line to the width of the terminal.
-func cut(s string, width int) string {
+// truncate shortens a line to the width of the terminal.
+func truncate(s string, width int) string {
 	if utf8.RuneCountInString(s) <= width {
 		return s
 	}
@@ -191,11 +191,11 @@ type journal struct {
 
 	mu struct {
 		sync.Mutex
-		live   bool // lines are kept for the view instead of printed
-		events []event
-		blows  []processEvent
-		pids   map[string]int // by process name; zero after a kill
-		load   *load          // nil until the load starts
+		live          bool // lines are kept for the view instead of printed
+		events        []event
+		processEvents []processEvent
+		pids          map[string]int // by process name; zero after a kill
+		load          *load          // nil until the load starts
 	}
 }
 
@@ -207,9 +207,9 @@ type event struct {
 
 // processEvent records the kill or restart of a process.
 type processEvent struct {
-	at    time.Time
-	name  string
-	kills bool
+	at     time.Time
+	name   string
+	isKill bool
 }
 
 func newJournal(out io.Writer) *journal {
@@ -236,8 +236,8 @@ func (j *journal) logf(format string, args ...any) {
 func (j *journal) started(p *process) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if _, first := j.mu.pids[p.name]; first {
-		j.mu.blows = append(j.mu.blows, processEvent{time.Now(), p.name, false})
+	if _, seen := j.mu.pids[p.name]; seen {
+		j.mu.processEvents = append(j.mu.processEvents, processEvent{time.Now(), p.name, false})
 	}
 	j.mu.pids[p.name] = p.pid()
 }
@@ -247,7 +247,7 @@ func (j *journal) killed(p *process, at time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.mu.pids[p.name] = 0
-	j.mu.blows = append(j.mu.blows, processEvent{at, p.name, true})
+	j.mu.processEvents = append(j.mu.processEvents, processEvent{at, p.name, true})
 }
 
 // watch sets the load whose acknowledgements the view shows.
@@ -257,15 +257,15 @@ func (j *journal) watch(l *load) {
 	j.mu.load = l
 }
 
-// goLive stops printing events, which the live view shows instead.
-func (j *journal) goLive() {
+// beginLive stops printing events, which the live view shows instead.
+func (j *journal) beginLive() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.mu.live = true
 }
 
-// goPlain prints the recorded events and resumes printing new ones immediately.
-func (j *journal) goPlain() {
+// endLive prints the recorded events and resumes printing new ones immediately.
+func (j *journal) endLive() {
 	j.mu.Lock()
 	events := j.mu.events
 	j.mu.live = false

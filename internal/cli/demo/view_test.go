@@ -12,7 +12,7 @@ import (
 )
 
 // recoveredView returns the view after the master was killed and restarted.
-func second() *view {
+func recoveredView() *view {
 	now := time.Date(2026, 5, 1, 12, 0, 20, 0, time.UTC)
 	v := &view{
 		now: now, elapsed: 20 * time.Second, service: "degraded", mode: "sync-recover", feed: "closing",
@@ -20,7 +20,7 @@ func second() *view {
 		processes: []shownProcess{
 			{"host A", "127.0.0.1:34567", 4712, "slave"}, {"host B", "127.0.0.1:34569", 4713, "master"}, {"arbitrator", "127.0.0.1:34571", 0, ""},
 		},
-		blows: []processEvent{{now.Add(-6 * time.Second), "host A", true}, {now.Add(-2 * time.Second), "host A", false}, {now.Add(-time.Second), "arbitrator", true}, {now.Add(-250 * time.Millisecond), "arbitrator", false}, {now.Add(-time.Hour), "host B", true}},
+		processEvents: []processEvent{{now.Add(-6 * time.Second), "host A", true}, {now.Add(-2 * time.Second), "host A", false}, {now.Add(-time.Second), "arbitrator", true}, {now.Add(-250 * time.Millisecond), "arbitrator", false}, {now.Add(-time.Hour), "host B", true}},
 	}
 	for i := range 48 {
 		n := int64(400 + 10*(i%5))
@@ -39,7 +39,7 @@ func TestFrame(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		width, height int
-		story         func(*view)
+		modify        func(*view)
 	}{
 		{"usual", 80, 24, func(*view) {}},
 		{"large", 120, 50, func(*view) {}},
@@ -53,8 +53,8 @@ func TestFrame(t *testing.T) {
 		{"no_master", 80, 24, func(v *view) { v.service, v.mode, v.feed = "none", "unknown", "" }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			v := second()
-			c.story(v)
+			v := recoveredView()
+			c.modify(v)
 			lines := frame(v, c.width, c.height, screen.Paint{})
 			if len(lines) > c.height {
 				t.Errorf("%d lines exceed the terminal height of %d", len(lines), c.height)

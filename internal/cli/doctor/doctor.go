@@ -32,7 +32,7 @@ type Level int
 
 // The levels, in order of increasing severity.
 const (
-	Fine Level = iota
+	OK Level = iota
 	Warning
 	Critical
 )
@@ -51,7 +51,7 @@ type Finding struct {
 	Next  string `json:"next,omitempty"` // the remedy
 }
 
-func fine(check, format string, args ...any) Finding {
+func okFinding(check, format string, args ...any) Finding {
 	return Finding{Check: check, What: fmt.Sprintf(format, args...)}
 }
 
@@ -65,7 +65,7 @@ func critical(check, next, format string, args ...any) Finding {
 
 // Worst returns the highest level in list, or OK if list is empty.
 func Worst(list []Finding) Level {
-	worst := Fine
+	worst := OK
 	for _, f := range list {
 		worst = max(worst, f.Level)
 	}
@@ -112,35 +112,35 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	} else if s, err := h.Status(ctx); err != nil {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
-		service = cluster(s)
+		service = clusterFindings(s)
 		for _, m := range s.Machines {
 			if m.Name == "arbitrator" { // ALTER CLUSTER may have overridden the configuration file
 				h.Config.Arbitrator = m.EndPoint
 			}
 		}
 	}
-	return slices.Concat(names(ctx, h.Config), h.network(ctx), Disk(h.Config.DataDir, minFreeBytes), []Finding{files(h.PID)}, service)
+	return slices.Concat(checkNames(ctx, h.Config), h.checkNetwork(ctx), Disk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID)}, service)
 }
 
-// network checks the ports of this host and the connections to the other machines.
-func (h Host) network(ctx context.Context) []Finding {
-	list, release := ports(h.Config, h.PID != 0)
+// checkNetwork checks the ports of this host and the connections to the other machines.
+func (h Host) checkNetwork(ctx context.Context) []Finding {
+	list, release := checkPorts(h.Config, h.PID != 0)
 	defer release()
-	keys, err := keyfile.Configured(h.Config)
+	keys, err := keyfile.ReadSecrets(h.Config)
 	if errors.Is(err, fs.ErrPermission) { // the service gets the keys from systemd
 		return append(list, warning("keys", "run this as root", "the other machines were not checked: %v", err))
 	}
 	if err != nil {
 		return append(list, critical("keys", "correct the key file, or its path in the configuration", "tnode cannot start: %v", err))
 	}
-	for _, endPoint := range others(h.Config) {
-		list = append(list, h.otherHost(ctx, endPoint, keys.Join)...)
+	for _, endPoint := range otherHosts(h.Config) {
+		list = append(list, h.checkOtherHost(ctx, endPoint, keys.Join)...)
 	}
-	return append(list, h.arbitrator(ctx, keys.Enrol)...)
+	return append(list, h.checkArbitrator(ctx, keys.Enrol)...)
 }
 
-// cluster converts the status and alarms of a running host into findings.
-func cluster(s *client.Status) (list []Finding) {
+// clusterFindings converts the status and alarms of a running host into findings.
+func clusterFindings(s *client.Status) (list []Finding) {
 	for _, a := range status.GroupAlarms(s.Alarms) {
 		f := warning("cluster", a.Action, "%s %s: %s", a.Code, a.Object, a.Description)
 		if a.Level == "critical" {
@@ -152,14 +152,14 @@ func cluster(s *client.Status) (list []Finding) {
 		list = append(list, critical("cluster", "run tnode status for details", "the cluster is not fully available"))
 	}
 	if len(list) == 0 {
-		list = append(list, fine("cluster", "fully available, no alarms"))
+		list = append(list, okFinding("cluster", "fully available, no alarms"))
 	}
 	return list
 }
 
-// files checks the open file limit of process pid, or of this process if pid is 0. The limit of a
+// checkOpenFiles checks the open file limit of process pid, or of this process if pid is 0. The limit of a
 // service usually differs from that of a shell.
-func files(pid int) Finding {
+func checkOpenFiles(pid int) Finding {
 	var limit unix.Rlimit
 	if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
 		return warning("files", "", "cannot read the open file limit: %v", err)
@@ -167,52 +167,52 @@ func files(pid int) Finding {
 	if limit.Cur < minOpenFiles && (pid != 0 || limit.Max < minOpenFiles) { // a new process raises its soft limit
 		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n", "the open file limit is %d, but tnode needs %d", limit.Cur, minOpenFiles)
 	}
-	return fine("files", "the open file limit is %d", max(limit.Cur, limit.Max))
+	return okFinding("files", "the open file limit is %d", max(limit.Cur, limit.Max))
 }
 
 const (
 	// slowSync is the fsync latency that clients notice. Each write waits for fsync on both hosts.
 	slowSync = 20 * time.Millisecond
-	// syncs is the number of fsync calls measured. The median is used.
-	syncs = 11
+	// syncSamples is the number of fsync calls measured. The median is used.
+	syncSamples = 11
 )
 
 // Disk checks that the disk of the data directory dir is mounted and has minFree bytes free, and
 // measures its fsync latency.
-func Disk(dir string, least uint64) []Finding {
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || empty(dir) {
+func Disk(dir string, minFree uint64) []Finding {
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || isEmptyDir(dir) {
 		if at := mounts.Missing(dir); at != "" {
 			return []Finding{critical("disk", "mount "+at, "%s is empty, and %s is listed in /etc/fstab but is not mounted", dir, at)}
 		}
 	}
-	there := dir
-	for _, err := os.Stat(there); errors.Is(err, fs.ErrNotExist) && there != filepath.Dir(there); _, err = os.Stat(there) {
-		there = filepath.Dir(there) // the first start creates the missing directories
+	existing := dir
+	for _, err := os.Stat(existing); errors.Is(err, fs.ErrNotExist) && existing != filepath.Dir(existing); _, err = os.Stat(existing) {
+		existing = filepath.Dir(existing) // the first start creates the missing directories
 	}
 	var list []Finding
-	var room unix.Statfs_t
-	if err := unix.Statfs(there, &room); err != nil {
-		return []Finding{critical("disk", "", "cannot read the disk usage of %s: %v", there, err)}
+	var stat unix.Statfs_t
+	if err := unix.Statfs(existing, &stat); err != nil {
+		return []Finding{critical("disk", "", "cannot read the disk usage of %s: %v", existing, err)}
 	}
-	free := room.Bavail * uint64(room.Bsize) //nolint:gosec // a size is not negative
-	if free < least {
-		list = append(list, critical("disk", "free disk space, or configure another directory", "%s has %d MB free, but needs %d MB", dir, free>>20, least>>20))
+	free := stat.Bavail * uint64(stat.Bsize) //nolint:gosec // a size is not negative
+	if free < minFree {
+		list = append(list, critical("disk", "free disk space, or configure another directory", "%s has %d MB free, but needs %d MB", dir, free>>20, minFree>>20))
 	}
-	took, err := syncTime(there)
+	took, err := syncTime(existing)
 	switch {
 	case err != nil:
-		list = append(list, critical("disk", "check the owner of the directory and the kernel log (dmesg)", "%s is not writable: %v", there, err))
+		list = append(list, critical("disk", "check the owner of the directory and the kernel log (dmesg)", "%s is not writable: %v", existing, err))
 	case took > slowSync:
 		list = append(list, warning("disk", "use a disk with a power-loss-protected cache to speed up all writes",
-			"fsync in %s takes %v, and every write waits for it", there, took.Round(time.Millisecond)))
+			"fsync in %s takes %v, and every write waits for it", existing, took.Round(time.Millisecond)))
 	}
 	if len(list) == 0 {
-		list = append(list, fine("disk", "%s has %.1f GB free, and fsync takes %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
+		list = append(list, okFinding("disk", "%s has %.1f GB free, and fsync takes %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
 	}
 	return list
 }
 
-func empty(dir string) bool {
+func isEmptyDir(dir string) bool {
 	entries, err := os.ReadDir(dir)
 	return err == nil && len(entries) == 0
 }
@@ -226,7 +226,7 @@ func syncTime(dir string) (time.Duration, error) {
 	defer os.Remove(f.Name())
 	defer f.Close()
 	var took []time.Duration
-	for range syncs {
+	for range syncSamples {
 		began := time.Now()
 		if _, err := f.Write(make([]byte, 4096)); err != nil {
 			return 0, fmt.Errorf("write a file: %w", err)
@@ -237,7 +237,7 @@ func syncTime(dir string) (time.Duration, error) {
 		took = append(took, time.Since(began))
 	}
 	slices.Sort(took)
-	return took[syncs/2], nil
+	return took[syncSamples/2], nil
 }
 
 // Thresholds for the round-trip time to the arbitrator.
@@ -246,11 +246,11 @@ const (
 	farArbitrator  = time.Second            // elections stop waiting for the vote
 )
 
-// arbitrator checks that an arbitrator is configured, runs on its own machine, and is reachable.
-func (h Host) arbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
+// checkArbitrator checks that an arbitrator is configured, runs on its own machine, and is reachable.
+func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 	c := h.Config
 	if c.Arbitrator == "" {
-		if h.PID == 0 && len(others(c)) == 1 { // a running host raises NO_ARBITRATOR itself
+		if h.PID == 0 && len(otherHosts(c)) == 1 { // a running host raises NO_ARBITRATOR itself
 			return []Finding{critical("arbitrator", "install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
 				"none is configured: if one of the two hosts fails, the other stops serving")}
 		}
@@ -260,7 +260,7 @@ func (h Host) arbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 	if OnThisMachine(ctx, c.Arbitrator) || loopback(at) && OnThisMachine(ctx, c.EndPoint()) {
 		return []Finding{SharedMachine(c.EndPoint())}
 	}
-	for _, endPoint := range others(c) {
+	for _, endPoint := range otherHosts(c) {
 		if at != nil && !loopback(at) && at.Equal(lookupFirst(ctx, hostOf(endPoint))) {
 			return []Finding{SharedMachine(endPoint)}
 		}
@@ -273,12 +273,12 @@ func (h Host) arbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 		return []Finding{critical("arbitrator", "move the arbitrator closer: docs/operate/arbitrator.md",
 			"a round trip to %s takes %v, but elections wait only %v for its vote", c.Arbitrator, took.Round(time.Millisecond), farArbitrator)}
 	}
-	return []Finding{h.askArbitrator(ctx, enrolKey, took)}
+	return []Finding{h.probeArbitrator(ctx, enrolKey, took)}
 }
 
-// askArbitrator sends the lookup that a host sends before it bootstraps a cluster. The lookup
+// probeArbitrator sends the lookup that a host sends before it bootstraps a cluster. The lookup
 // enrols nothing.
-func (h Host) askArbitrator(ctx context.Context, enrolKey peer.Secret, took time.Duration) Finding {
+func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took time.Duration) Finding {
 	at := h.Config.Arbitrator
 	var answer struct{ Witness string }
 	switch err := call(ctx, at, enrolKey, "cluster.lookup", map[string]string{"end_point": h.Config.EndPoint()}, &answer); {
@@ -292,7 +292,7 @@ func (h Host) askArbitrator(ctx context.Context, enrolKey peer.Secret, took time
 		return warning("arbitrator", "move the arbitrator closer if possible",
 			"a round trip to %s takes %v: this adds four round trips to each failover", at, took.Round(time.Millisecond))
 	}
-	return fine("arbitrator", "%s is reachable, round trip %v", at, took.Round(10*time.Microsecond))
+	return okFinding("arbitrator", "%s is reachable, round trip %v", at, took.Round(10*time.Microsecond))
 }
 
 // OnThisMachine reports whether endPoint resolves to an address of this machine. Loopback

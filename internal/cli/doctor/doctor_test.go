@@ -28,65 +28,65 @@ func TestFaults(t *testing.T) {
 	here = here.Resolve("")
 	for _, c := range []struct {
 		name  string
-		look  func(t *testing.T, c conf.Config) []Finding
+		check func(t *testing.T, c conf.Config) []Finding
 		level Level
-		says  string
+		want  string
 	}{
-		{"healthy", func(_ *testing.T, c conf.Config) []Finding { return names(t.Context(), c) }, Fine, "all configured names resolve"},
+		{"healthy", func(_ *testing.T, c conf.Config) []Finding { return checkNames(t.Context(), c) }, OK, "all configured names resolve"},
 		{"unresolvable name", func(_ *testing.T, c conf.Config) []Finding {
 			c.SecondEp = "b.invalid:6030"
-			return names(t.Context(), c)
+			return checkNames(t.Context(), c)
 		}, Critical, "cannot resolve b.invalid"},
 		{"fqdn resolves to loopback", func(_ *testing.T, c conf.Config) []Finding {
 			c.FQDN, c.FirstEp, c.SecondEp = "localhost", "localhost:6030", "203.0.113.1:6030"
-			return names(t.Context(), c)
+			return checkNames(t.Context(), c)
 		}, Critical, "connect to themselves"},
 		{"fqdn resolves to another machine", func(_ *testing.T, c conf.Config) []Finding {
 			c.FQDN = "203.0.113.1"
-			return names(t.Context(), c)
+			return checkNames(t.Context(), c)
 		}, Critical, "not an address of this machine"},
 		{"a port is taken", func(t *testing.T, c conf.Config) []Finding {
 			c.HTTPPort = listen(t, "127.0.0.1")
 			c.Bind = "127.0.0.1"
-			list, release := ports(c, false)
+			list, release := checkPorts(c, false)
 			release()
 			return list
 		}, Critical, "address already in use"},
 		{"nothing runs on the other host", func(_ *testing.T, c conf.Config) []Finding {
-			return Host{Config: c}.otherHost(t.Context(), c.SecondEp, peer.Secret{})
+			return Host{Config: c}.checkOtherHost(t.Context(), c.SecondEp, peer.Secret{})
 		}, Critical, "nothing is listening on 127.0.0.2:6030"},
 		{"the other host's clock is wrong", func(t *testing.T, c conf.Config) []Finding {
-			other := answering(t, probe.Host{Config: c, Cluster: func() id.Cluster { return 0 }, Now: func() time.Time { return time.Now().Add(-time.Hour) }})
-			return Host{Config: c, Cluster: 1}.otherHost(t.Context(), other, peer.Secret{})[1:2]
+			other := startProbeServer(t, probe.Host{Config: c, Cluster: func() id.Cluster { return 0 }, Now: func() time.Time { return time.Now().Add(-time.Hour) }})
+			return Host{Config: c, Cluster: 1}.checkOtherHost(t.Context(), other, peer.Secret{})[1:2]
 		}, Warning, "differs by -1h0m"},
 		{"two hosts and no arbitrator", func(_ *testing.T, c conf.Config) []Finding {
-			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
+			return Host{Config: c}.checkArbitrator(t.Context(), peer.Secret{})
 		}, Critical, "the other stops serving"},
 		{"an arbitrator that does not run", func(_ *testing.T, c conf.Config) []Finding {
 			c.Arbitrator = "127.0.0.3:6042"
-			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
+			return Host{Config: c}.checkArbitrator(t.Context(), peer.Secret{})
 		}, Critical, "nothing is listening on 127.0.0.3:6042"},
 		{"an arbitrator on a data host", func(_ *testing.T, c conf.Config) []Finding {
 			c.SecondEp, c.Arbitrator = "203.0.113.1:6030", "203.0.113.1:6042"
-			return Host{Config: c}.arbitrator(t.Context(), peer.Secret{})
+			return Host{Config: c}.checkArbitrator(t.Context(), peer.Secret{})
 		}, Critical, "two of three votes are lost"},
 		{"a full disk", func(_ *testing.T, c conf.Config) []Finding { return Disk(c.DataDir, 1<<62) }, Critical, "MB free"},
 		{"unwritable directory", func(_ *testing.T, _ conf.Config) []Finding { return Disk("/proc/self", 0) }, Critical, "is not writable"},
-		{"a directory that is not there yet", func(_ *testing.T, c conf.Config) []Finding { return Disk(filepath.Join(c.DataDir, "a/b"), 0) }, Fine, "and fsync takes"},
+		{"a directory that is not there yet", func(_ *testing.T, c conf.Config) []Finding { return Disk(filepath.Join(c.DataDir, "a/b"), 0) }, OK, "and fsync takes"},
 		{"a host that is in no cluster", func(_ *testing.T, c conf.Config) []Finding {
 			refuses := func(context.Context) (*client.Status, error) { return nil, errors.New("type CREATE DNODE") }
 			return Host{Config: c, PID: os.Getpid(), Status: refuses}.Examine(t.Context())
 		}, Critical, "type CREATE DNODE"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			list := c.look(t, here)
+			list := c.check(t, here)
 			var text strings.Builder
 			if err := Print(&text, list, false); err != nil {
 				t.Fatal(err)
 			}
 			flat := strings.Join(strings.Fields(text.String()), " ")
-			if Worst(list) != c.level || !strings.Contains(flat, c.says) {
-				t.Errorf("got %v, want %v and %q:\n%s", Worst(list), c.level, c.says, text.String())
+			if Worst(list) != c.level || !strings.Contains(flat, c.want) {
+				t.Errorf("got %v, want %v and %q:\n%s", Worst(list), c.level, c.want, text.String())
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func listen(t *testing.T, address string) uint16 {
 
 // startProbeServer serves probes as another host would, and returns its endpoint. It runs in this
 // process, because a separate process on this machine could not have a different clock.
-func answering(t *testing.T, h probe.Host) string {
+func startProbeServer(t *testing.T, h probe.Host) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -22,9 +22,9 @@ import (
 // trip of one second cannot be a member.
 const requestTimeout = 3 * time.Second
 
-// names checks how the host names in the configuration resolve on this machine.
-func names(ctx context.Context, c conf.Config) (list []Finding) {
-	others := others(c)
+// checkNames checks how the host names in the configuration resolve on this machine.
+func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
+	others := otherHosts(c)
 	for _, endPoint := range append([]string{c.EndPoint(), c.Arbitrator}, others...) {
 		if endPoint == "" {
 			continue
@@ -43,16 +43,16 @@ func names(ctx context.Context, c conf.Config) (list []Finding) {
 		}
 	}
 	if len(list) == 0 {
-		list = append(list, fine("names", "all configured names resolve; %s resolves to this machine", c.FQDN))
+		list = append(list, okFinding("names", "all configured names resolve; %s resolves to this machine", c.FQDN))
 	}
 	return list
 }
 
-// ports checks that the configured ports are free, unless the host is running. It holds them until
+// checkPorts checks that the configured ports are free, unless the host is running. It holds them until
 // release is called, so that the other host can test the reverse connection.
-func ports(c conf.Config, runs bool) (list []Finding, release func()) {
-	if runs {
-		return []Finding{fine("ports", "in use by the running tnode")}, func() {}
+func checkPorts(c conf.Config, running bool) (list []Finding, release func()) {
+	if running {
+		return []Finding{okFinding("ports", "in use by the running tnode")}, func() {}
 	}
 	var held []net.Listener
 	for _, p := range []struct {
@@ -61,13 +61,13 @@ func ports(c conf.Config, runs bool) (list []Finding, release func()) {
 	}{{"serverPort", c.ServerPort}, {"gossipPort", c.GossipPort}, {"httpPort", c.HTTPPort}} {
 		l, err := net.Listen("tcp", c.Listen(p.port))
 		if err != nil {
-			list = append(list, taken(c.Listen(p.port), p.key, err))
+			list = append(list, portInUse(c.Listen(p.port), p.key, err))
 			continue
 		}
 		held = append(held, l)
 	}
 	if len(list) == 0 {
-		list = append(list, fine("ports", "%d, %d and %d are free", c.ServerPort, c.GossipPort, c.HTTPPort))
+		list = append(list, okFinding("ports", "%d, %d and %d are free", c.ServerPort, c.GossipPort, c.HTTPPort))
 	}
 	return list, func() {
 		for _, l := range held {
@@ -80,13 +80,13 @@ func ports(c conf.Config, runs bool) (list []Finding, release func()) {
 func Listen(address, key string) Finding {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
-		return taken(address, key, err)
+		return portInUse(address, key, err)
 	}
 	_ = l.Close() // used only for the check
-	return fine("ports", "%s is free", address)
+	return okFinding("ports", "%s is free", address)
 }
 
-func taken(address, key string, err error) Finding {
+func portInUse(address, key string, err error) Finding {
 	_, port, _ := net.SplitHostPort(address)
 	return critical("ports", fmt.Sprintf("stop the process that uses the port (ss -ltnp 'sport = :%s'), or set %s", port, key), "cannot listen on %s: %v", address, cause(err))
 }
@@ -133,15 +133,15 @@ func call(ctx context.Context, endPoint string, key peer.Secret, method string, 
 	if err != nil {
 		return err
 	}
-	guest := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
-	if body, err = guest.CallAddr(ctx, endPoint, key, method, body); err != nil {
+	unauthenticated := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	if body, err = unauthenticated.CallAddr(ctx, endPoint, key, method, body); err != nil {
 		return err
 	}
 	return json.Unmarshal(body, answer)
 }
 
-// others returns the end points of the other configured data hosts.
-func others(c conf.Config) []string {
+// otherHosts returns the end points of the other configured data hosts.
+func otherHosts(c conf.Config) []string {
 	return slices.DeleteFunc([]string{c.FirstEp, c.SecondEp}, func(endPoint string) bool {
 		return endPoint == "" || strings.EqualFold(endPoint, c.EndPoint())
 	})
@@ -198,9 +198,9 @@ func cause(err error) error {
 	}
 }
 
-// otherHost checks the connections to and from another data host, and compares its clock and
+// checkOtherHost checks the connections to and from another data host, and compares its clock and
 // settings with those of this host.
-func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secret) []Finding {
+func (h Host) checkOtherHost(ctx context.Context, endPoint string, joinKey peer.Secret) []Finding {
 	name := hostOf(endPoint)
 	took, err := roundTrip(ctx, endPoint)
 	if err != nil {
@@ -221,7 +221,7 @@ func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secre
 	case err != nil:
 		return append(list, critical("other host", "correct firstEp and secondEp, or read the log of that host", "%s does not respond as a data host: %v", endPoint, err))
 	}
-	list = append(list, clock(name, time.Until(a.Time)+took/2), settings(name, a))
+	list = append(list, checkClock(name, time.Until(a.Time)+took/2), checkSettings(name, a))
 	for _, port := range []uint16{a.GossipPort, a.HTTPPort} {
 		if _, err := reach(ctx, onPort(name, port)); err != nil {
 			f := unreachable("other host", onPort(name, port), "tnode", err)
@@ -229,7 +229,7 @@ func (h Host) otherHost(ctx context.Context, endPoint string, joinKey peer.Secre
 			list = append(list, f)
 		}
 	}
-	return append(append(list, reverseFindings(name, a.Back)...), h.oneCluster(name, a)...)
+	return append(append(list, reverseFindings(name, a.DialBacks)...), h.checkSameCluster(name, a)...)
 }
 
 // keyLevel returns the severity of a wrong joinKey or enrolKey. A member of a cluster does not
@@ -245,7 +245,7 @@ func (h Host) keyLevel() Level {
 func (h Host) checkLatency(name string, took time.Duration) Finding {
 	limit := h.Config.WaitReplicaTimeout
 	if took < limit/2 {
-		return fine("other host", "%s is reachable, round trip %v", name, took.Round(10*time.Microsecond))
+		return okFinding("other host", "%s is reachable, round trip %v", name, took.Round(10*time.Microsecond))
 	}
 	ms := took.Milliseconds()
 	f := warning("other host", fmt.Sprintf("use a faster link, or set waitReplicaTimeout %dms and electionTimeout %dms on all hosts", 4*ms, max(8*ms, h.Config.ElectionTimeout.Milliseconds())),
@@ -259,30 +259,30 @@ func (h Host) checkLatency(name string, took time.Duration) Finding {
 // maxSkew is the clock skew at which users notice differences in NOW. A larger skew breaks nothing.
 const maxSkew = 2 * time.Second
 
-func clock(name string, ahead time.Duration) Finding {
+func checkClock(name string, ahead time.Duration) Finding {
 	if ahead.Abs() > maxSkew {
 		return warning("clock", "run a time service, such as chrony, on all machines",
 			"the clock of %s differs by %v: NOW depends on which host receives a statement", name, ahead.Round(time.Second))
 	}
-	return fine("clock", "within %v of the clock of %s", maxSkew, name)
+	return okFinding("clock", "within %v of the clock of %s", maxSkew, name)
 }
 
-// settings reports the settings that must be equal on both hosts but differ.
-func settings(name string, a probe.Answer) Finding {
+// checkSettings reports the settings that must be equal on both hosts but differ.
+func checkSettings(name string, a probe.Answer) Finding {
 	switch {
-	case len(a.Back) == 0:
-		return fine("settings", "not compared, and the reverse connection was not tested: %s was not started with this host as firstEp or secondEp", name)
-	case len(a.Differ) > 0:
+	case len(a.DialBacks) == 0:
+		return okFinding("settings", "not compared, and the reverse connection was not tested: %s was not started with this host as firstEp or secondEp", name)
+	case len(a.DifferingKeys) > 0:
 		return warning("settings", "make them equal in both files (tnode start -C prints them), and restart the host that was changed",
-			"%s has different values for %s", name, strings.Join(a.Differ, ", "))
+			"%s has different values for %s", name, strings.Join(a.DifferingKeys, ", "))
 	}
-	return fine("settings", "all settings that must be equal match those of %s", name)
+	return okFinding("settings", "all settings that must be equal match those of %s", name)
 }
 
 // reverseFindings returns a finding for each of the other host's attempts to connect to this one.
 func reverseFindings(name string, dials []probe.Dial) (list []Finding) {
 	for i, d := range dials {
-		f := fine("reverse", "%s can reach %s", name, d.Address)
+		f := okFinding("reverse", "%s can reach %s", name, d.Address)
 		if d.Error != "" {
 			f = warning("reverse", "open that port in this machine's firewall and any in between; check how the name resolves on "+name,
 				"%s cannot reach %s: %s", name, d.Address, d.Error)
@@ -295,8 +295,8 @@ func reverseFindings(name string, dials []probe.Dial) (list []Finding) {
 	return list
 }
 
-// oneCluster detects two hosts that have bootstrapped separate clusters, or are about to.
-func (h Host) oneCluster(name string, a probe.Answer) []Finding {
+// checkSameCluster detects two hosts that have bootstrapped separate clusters, or are about to.
+func (h Host) checkSameCluster(name string, a probe.Answer) []Finding {
 	switch {
 	case h.Cluster != 0 && a.Cluster != 0 && h.Cluster != a.Cluster:
 		return []Finding{critical("cluster", "see docs/operate/alerts.md#two_clusters to merge them without data loss",

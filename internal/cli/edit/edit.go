@@ -28,12 +28,12 @@ type Editor struct {
 	Hint     func(text string) string // returns a hint to show below the text, or ""
 	Secret   func(text string) bool   // reports whether to omit the text from history; may be nil
 
-	in      *os.File
-	out     io.Writer
-	keys    decoder
-	history []string // oldest first
-	shown   layout   // the current text and cursor as displayed
-	below   string
+	in        *os.File
+	out       io.Writer
+	keys      decoder
+	history   []string // oldest first
+	shown     layout   // the current text and cursor as displayed
+	shownHint string
 }
 
 // New returns an editor that reads keys from the terminal in and draws to out.
@@ -52,13 +52,13 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 		return "", fmt.Errorf("prepare the terminal: %w", err)
 	}
 	defer func() { _ = term.Restore(int(e.in.Fd()), state) }() // fails only if the terminal is gone
-	e.shown, e.below = layout{}, ""
+	e.shown, e.shownHint = layout{}, ""
 	s := session{Editor: e, first: first, next: next, historyIndex: len(e.history)}
 	for {
 		k, ok := e.keys.next()
 		if !ok {
 			s.draw(s.Hint(s.String()))
-			b, err := e.more(ctx)
+			b, err := e.readInput(ctx)
 			if err != nil {
 				s.finish("")
 				return "", io.EOF
@@ -70,12 +70,12 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 		case k.key == interrupt:
 			s.finish("^C")
 			return "", ErrInterrupted
-		case k.key == remove && len(s.graphemes) == 0:
+		case k.key == deleteOrEOF && len(s.graphemes) == 0:
 			s.finish("")
 			return "", io.EOF
 		case k.key == enter && e.Complete(s.String()):
 			s.finish("")
-			e.remember(s.String())
+			e.addHistory(s.String())
 			return s.String(), nil
 		}
 		s.do(k)
@@ -93,21 +93,21 @@ func (e *Editor) Confirm(ctx context.Context, question string) bool {
 	return err == nil && (answer == "y" || answer == "yes")
 }
 
-// more waits for input. If ctx ends first, the pending read discards its input. That is harmless,
+// readInput waits for input. If ctx ends first, the pending read discards its input. That is harmless,
 // because the process is exiting and has no other reader of the terminal.
-func (e *Editor) more(ctx context.Context) ([]byte, error) {
+func (e *Editor) readInput(ctx context.Context) ([]byte, error) {
 	type input struct {
 		bytes []byte
 		err   error
 	}
-	come := make(chan input, 1)
+	inputs := make(chan input, 1)
 	go func() { // without input, this goroutine runs until the process exits
 		b := make([]byte, 4<<10)
 		n, err := e.in.Read(b)
-		come <- input{b[:n], err}
+		inputs <- input{b[:n], err}
 	}()
 	select {
-	case i := <-come:
+	case i := <-inputs:
 		return i.bytes, i.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -117,7 +117,7 @@ func (e *Editor) more(ctx context.Context) ([]byte, error) {
 // maxHistory is the maximum number of history entries.
 const maxHistory = 1000
 
-func (e *Editor) remember(text string) {
+func (e *Editor) addHistory(text string) {
 	if strings.TrimSpace(text) == "" || e.Secret != nil && e.Secret(text) || len(e.history) > 0 && e.history[len(e.history)-1] == text {
 		return
 	}
@@ -138,7 +138,7 @@ type session struct {
 }
 
 // do handles a key that does not end the input.
-func (s *session) do(k stroke) {
+func (s *session) do(k keystroke) {
 	if k.key != search {
 		s.searchTerm = ""
 	}
@@ -146,11 +146,11 @@ func (s *session) do(k stroke) {
 	case enter:
 		s.insert("\n")
 	case up:
-		if !s.row(-1) {
+		if !s.moveLine(-1) {
 			s.recall(s.historyIndex - 1)
 		}
 	case down:
-		if !s.row(1) {
+		if !s.moveLine(1) {
 			s.recall(s.historyIndex + 1)
 		}
 	case search:
@@ -164,27 +164,27 @@ func (s *session) do(k stroke) {
 }
 
 // recall displays the history entry at index, or the draft if index is len(history).
-func (s *session) recall(place int) {
-	if place < 0 || place > len(s.history) || place == s.historyIndex {
+func (s *session) recall(index int) {
+	if index < 0 || index > len(s.history) || index == s.historyIndex {
 		return
 	}
 	if s.historyIndex == len(s.history) {
 		s.draft = s.String()
 	}
-	if s.historyIndex = place; place == len(s.history) {
+	if s.historyIndex = index; index == len(s.history) {
 		s.set(s.draft)
 		return
 	}
-	s.set(s.history[place])
+	s.set(s.history[index])
 }
 
 // search recalls the newest history entry that contains the typed text, ignoring case. Each
 // repeated call recalls the next older match.
 func (s *session) search() {
 	s.searchTerm = cmp.Or(s.searchTerm, s.String())
-	for place := s.historyIndex - 1; place >= 0; place-- {
-		if strings.Contains(strings.ToLower(s.history[place]), strings.ToLower(s.searchTerm)) {
-			s.recall(place)
+	for index := s.historyIndex - 1; index >= 0; index-- {
+		if strings.Contains(strings.ToLower(s.history[index]), strings.ToLower(s.searchTerm)) {
+			s.recall(index)
 			return
 		}
 	}
@@ -204,15 +204,15 @@ func (s *session) draw(hint string) {
 
 // finish moves the cursor to the end of the text, prints word, and starts a new line.
 func (s *session) finish(word string) {
-	s.at = len(s.graphemes)
+	s.cursor = len(s.graphemes)
 	s.draw("")
 	fmt.Fprint(s.out, word+"\r\n")
 }
 
 // show updates the display to l. If text was only appended, it writes only that text, because the
 // connection may be slow.
-func (e *Editor) show(l layout, below string) {
-	if added, ok := e.shown.appended(l); ok && e.below == "" && below == "" {
+func (e *Editor) show(l layout, hint string) {
+	if added, ok := e.shown.appended(l); ok && e.shownHint == "" && hint == "" {
 		fmt.Fprint(e.out, added)
 		e.shown = l
 		return
@@ -226,15 +226,15 @@ func (e *Editor) show(l layout, below string) {
 	move(e.shown.y, "A")
 	b.WriteString("\r\x1b[J" + strings.Join(l.rows, "\r\n"))
 	last := len(l.rows) - 1
-	if below != "" {
-		b.WriteString("\r\n" + below)
+	if hint != "" {
+		b.WriteString("\r\n" + hint)
 		last++
 	}
 	move(last-l.y, "A")
 	b.WriteString("\r")
 	move(l.x, "C")
 	fmt.Fprint(e.out, b.String())
-	e.shown, e.below = l, below
+	e.shown, e.shownHint = l, hint
 }
 
 // appended returns the text that now appends to the last row of l. ok is false if anything else has
@@ -255,8 +255,8 @@ func (l layout) atEnd() bool { return l.x == uniseg.StringWidth(l.rows[len(l.row
 type key int
 
 const (
-	nothing key = iota // an unbound key
-	insert             // insert stroke.text
+	unbound key = iota // an unbound key
+	insert             // insert keystroke.text
 	enter
 	left
 	right
@@ -267,8 +267,8 @@ const (
 	wordLeft
 	wordRight
 	backspace
-	remove // delete at the cursor, or end the input if the text is empty (Ctrl-D)
-	del    // delete at the cursor
+	deleteOrEOF // delete at the cursor, or end the input if the text is empty (Ctrl-D)
+	del         // delete at the cursor
 	cutToEnd
 	cutToStart
 	cutWord
@@ -278,15 +278,15 @@ const (
 	interrupt
 )
 
-// stroke is one key press, or a run of characters that arrived together.
-type stroke struct {
+// keystroke is one key press, or a run of characters that arrived together.
+type keystroke struct {
 	key  key
 	text string
 }
 
 // controls maps control characters to actions. 'A' - '@' is Ctrl-A, the byte 1.
 var controls = map[byte]key{
-	'A' - '@': home, 'B' - '@': left, 'C' - '@': interrupt, 'D' - '@': remove, 'E' - '@': end, 'F' - '@': right, 'H' - '@': backspace,
+	'A' - '@': home, 'B' - '@': left, 'C' - '@': interrupt, 'D' - '@': deleteOrEOF, 'E' - '@': end, 'F' - '@': right, 'H' - '@': backspace,
 	'K' - '@': cutToEnd, 'L' - '@': clearScreen, 'N' - '@': down, 'P' - '@': up, 'R' - '@': search, 'U' - '@': cutToStart, 'W' - '@': cutWord, 'Y' - '@': paste,
 	0x7f: backspace,
 }
@@ -307,7 +307,7 @@ type decoder struct {
 }
 
 // next returns the next stroke. ok is false if more input is needed.
-func (d *decoder) next() (s stroke, ok bool) {
+func (d *decoder) next() (s keystroke, ok bool) {
 	if len(d.bytes) == 0 {
 		return s, false
 	}
@@ -321,19 +321,19 @@ func (d *decoder) next() (s stroke, ok bool) {
 	case first < ' ' && first != '\t' || first == 0x7f:
 		s.key = controls[first]
 	default:
-		n = letters(d.bytes)
-		s = stroke{insert, string(d.bytes[:n])}
+		n = printableLen(d.bytes)
+		s = keystroke{insert, string(d.bytes[:n])}
 	}
 	if n == 0 {
-		return stroke{}, false
+		return keystroke{}, false
 	}
 	d.bytes, d.afterCR = d.bytes[n:], first == '\r'
 	return s, true
 }
 
-// letters returns the length in bytes of the complete characters before the next control key.
+// printableLen returns the length in bytes of the complete characters before the next control key.
 // Invalid UTF-8 is passed through, so that the caller of Read can detect it.
-func letters(b []byte) (n int) {
+func printableLen(b []byte) (n int) {
 	for n < len(b) && (b[n] >= ' ' && b[n] != 0x7f || b[n] == '\t') && utf8.FullRune(b[n:]) {
 		_, size := utf8.DecodeRune(b[n:])
 		n += size
@@ -347,7 +347,7 @@ const maxSequence = 32
 // escape decodes the escape sequence at the start of b. n is its length, or 0 if it is incomplete.
 func escape(b []byte) (k key, n int) {
 	if len(b) < 2 {
-		return nothing, 0
+		return unbound, 0
 	}
 	if b[1] != '[' && b[1] != 'O' {
 		return sequences[string(b[1:2])], 2
@@ -356,9 +356,9 @@ func escape(b []byte) (k key, n int) {
 	last := slices.IndexFunc(b[2:min(len(b), maxSequence)], func(c byte) bool { return c >= '@' && c <= '~' })
 	switch {
 	case last < 0 && len(b) >= maxSequence:
-		return nothing, 2
+		return unbound, 2
 	case last < 0:
-		return nothing, 0
+		return unbound, 0
 	}
 	return sequences["["+string(b[2:last+3])], last + 3
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // typeInput feeds bytes to s in chunks of chunkSize and returns the resulting text.
-func typed(s *session, bytes string, piece int) string {
+func typeInput(s *session, bytes string, chunkSize int) string {
 	for len(bytes) > 0 {
-		n := min(piece, len(bytes))
+		n := min(chunkSize, len(bytes))
 		s.keys.bytes = append(s.keys.bytes, bytes[:n]...)
 		bytes = bytes[n:]
 		for k, ok := s.keys.next(); ok; k, ok = s.keys.next() {
@@ -32,14 +32,14 @@ func newSession(out io.Writer, history ...string) *session {
 }
 
 // Text in any script arrives intact, regardless of how the input is split into chunks.
-func TestLettersArrive(t *testing.T) {
+func TestUnicodeInput(t *testing.T) {
 	for _, text := range []string{
 		"INSERT INTO t VALUES (1, 'Müller ÄÖÜß ñ é ÿ \u0080 \u00ff')", "decomposed: e\u0301 u\u0308 o\u0302\u0323", "漢字 カナ 한국어", "emoji 👩‍👩‍👧 🇩🇪 👍🏽",
 		"Ελληνικά кириллица עברית العربية हिन्दी ไทย", "a\tb", "\xfc is no UTF-8",
 	} {
-		for _, piece := range []int{1, 2, 3, 7, 1 << 20} {
-			if got := typed(newSession(io.Discard), text, piece); got != text {
-				t.Errorf("in chunks of %d: got %q, want %q", piece, got, text)
+		for _, chunkSize := range []int{1, 2, 3, 7, 1 << 20} {
+			if got := typeInput(newSession(io.Discard), text, chunkSize); got != text {
+				t.Errorf("in chunks of %d: got %q, want %q", chunkSize, got, text)
 			}
 		}
 	}
@@ -63,9 +63,9 @@ func TestKeys(t *testing.T) {
 		{"repeated search", "select\x12\x12", "SELECT 1"},
 		{"keys that do nothing", "a\x1b[15~\x1b[200~b\x1b[201~\x1b[1;2P\x07c", "abc"},
 	} {
-		for _, piece := range []int{1, 1 << 20} {
-			if got := typed(newSession(io.Discard, history...), c.typed, piece); got != c.want {
-				t.Errorf("%s, in chunks of %d: got %q, want %q", c.name, piece, got, c.want)
+		for _, chunkSize := range []int{1, 1 << 20} {
+			if got := typeInput(newSession(io.Discard, history...), c.typed, chunkSize); got != c.want {
+				t.Errorf("%s, in chunks of %d: got %q, want %q", c.name, chunkSize, got, c.want)
 			}
 		}
 	}
@@ -74,8 +74,8 @@ func TestKeys(t *testing.T) {
 func TestSecretIsNotRemembered(t *testing.T) {
 	e := New(nil, io.Discard)
 	e.Secret = func(text string) bool { return text == "secret" }
-	e.remember("plain")
-	if e.remember("secret"); len(e.history) != 1 || e.history[0] != "plain" {
+	e.addHistory("plain")
+	if e.addHistory("secret"); len(e.history) != 1 || e.history[0] != "plain" {
 		t.Errorf("got %q, want only the plain one", e.history)
 	}
 }
@@ -106,15 +106,15 @@ func (s *screen) Write(b []byte) (int, error) {
 		case rest[0] == '\n':
 			s.y, rest = s.y+1, rest[1:]
 		default:
-			letter, after, width, _ := uniseg.FirstGraphemeClusterInString(rest, -1)
-			s.put(letter, width)
+			grapheme, after, width, _ := uniseg.FirstGraphemeClusterInString(rest, -1)
+			s.put(grapheme, width)
 			rest = after
 		}
 	}
 	return len(b), nil
 }
 
-func (s *screen) put(letter string, width int) {
+func (s *screen) put(grapheme string, width int) {
 	for len(s.cells) <= s.y {
 		s.cells = append(s.cells, nil)
 	}
@@ -123,9 +123,9 @@ func (s *screen) put(letter string, width int) {
 		row = append(row, "")
 	}
 	if width == 0 {
-		row[s.x-1] += letter
+		row[s.x-1] += grapheme
 	} else {
-		row[s.x] = letter
+		row[s.x] = grapheme
 	}
 	s.cells[s.y], s.x = row, s.x+width
 }
@@ -147,7 +147,7 @@ func TestScreen(t *testing.T) {
 		var got screen
 		s := newSession(&got)
 		for range 60 {
-			typed(s, strokes[rng.IntN(len(strokes))], 100)
+			typeInput(s, strokes[rng.IntN(len(strokes))], 100)
 			l, hint := s.layOut(width, s.first, s.next), ""
 			if rng.IntN(4) == 0 {
 				hint = "a hint"
@@ -186,12 +186,12 @@ func TestWindow(t *testing.T) {
 func FuzzKeys(f *testing.F) {
 	f.Add("select 'Z\u00fcrich'\x1b[D\x7f\x12\x1b[A\r\n", uint8(3))
 	f.Add("\x1b[1;5C\x1bOH\x1b\x7f\x17\x19e\u0301👩‍👩‍👧", uint8(1))
-	f.Fuzz(func(t *testing.T, bytes string, piece uint8) {
+	f.Fuzz(func(t *testing.T, bytes string, chunkSize uint8) {
 		history := []string{"SELECT 1", "DROP\nTABLE t"}
-		whole := typed(newSession(io.Discard, history...), bytes, len(bytes))
-		cut := typed(newSession(io.Discard, history...), bytes, int(piece)+1)
+		whole := typeInput(newSession(io.Discard, history...), bytes, len(bytes))
+		cut := typeInput(newSession(io.Discard, history...), bytes, int(chunkSize)+1)
 		if cut != whole && utf8.ValidString(bytes) { // in invalid UTF-8, a control key may interrupt a character
-			t.Errorf("%q in chunks of %d: got %q, want %q", bytes, int(piece)+1, cut, whole)
+			t.Errorf("%q in chunks of %d: got %q, want %q", bytes, int(chunkSize)+1, cut, whole)
 		}
 	})
 }

@@ -23,8 +23,8 @@ import (
 // ErrUnsafe is returned by Safe if the machine must stay on. The reasons have been printed.
 var ErrUnsafe = errors.New("the machine must not be switched off")
 
-// askEvery is the polling interval of Drain.
-const askEvery = 500 * time.Millisecond
+// pollInterval is the polling interval of Drain.
+const pollInterval = 500 * time.Millisecond
 
 // A Tool runs maintenance commands for one machine of a cluster.
 type Tool struct {
@@ -36,14 +36,14 @@ type Tool struct {
 
 // Safe prints whether the machine may be switched off now. It returns ErrUnsafe if not.
 func (t Tool) Safe(ctx context.Context, asJSON bool) error {
-	v, err := t.ask(ctx)
+	v, err := t.queryVerdict(ctx)
 	if err != nil {
 		return err
 	}
 	if asJSON {
 		err = screen.JSON(t.Out, v)
 	} else {
-		_, err = io.WriteString(t.Out, t.answer(v))
+		_, err = io.WriteString(t.Out, t.formatVerdict(v))
 	}
 	if !v.Safe {
 		return ErrUnsafe
@@ -58,8 +58,8 @@ func (t Tool) Drain(ctx context.Context) error {
 		return err
 	}
 	fmt.Fprintf(printable.NewWriter(t.Out), "draining %s\n", name(v))
-	for said := ""; ; {
-		v, err := t.ask(ctx)
+	for lastPrinted := ""; ; {
+		v, err := t.queryVerdict(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("do not switch off the machine yet; it remains drained: run tnode drain %s to resume waiting, or tnode undrain %[1]s to cancel", t.Machine)
@@ -68,14 +68,14 @@ func (t Tool) Drain(ctx context.Context) error {
 		case !v.Drained:
 			return errors.New("the machine was undrained by another command: do not switch it off")
 		case v.Safe && v.Leads == 0:
-			_, err := io.WriteString(t.Out, t.answer(v))
+			_, err := io.WriteString(t.Out, t.formatVerdict(v))
 			return err
 		}
-		if now := progress(v); now != said {
-			said = now
+		if now := progress(v); now != lastPrinted {
+			lastPrinted = now
 			fmt.Fprint(t.Out, printable.Escape(now))
 		}
-		_ = loop.Pause(ctx, askEvery) // the next iteration checks ctx
+		_ = loop.Pause(ctx, pollInterval) // the next iteration checks ctx
 	}
 }
 
@@ -94,16 +94,16 @@ func (t Tool) Undrain(ctx context.Context) error {
 
 // alter drains or undrains the machine, and returns its previous state.
 func (t Tool) alter(ctx context.Context, undo bool) (*client.Verdict, error) {
-	v, err := t.ask(ctx)
+	v, err := t.queryVerdict(ctx)
 	if err == nil {
 		_, err = t.Client.Exec(ctx, (&sql.Drain{Dnode: v.Dnode, Undo: undo}).String())
 	}
 	return v, err
 }
 
-// ask returns the verdict of the first host that provides one. If all hosts fail, it prefers an
+// queryVerdict returns the verdict of the first host that provides one. If all hosts fail, it prefers an
 // error response to a connection error.
-func (t Tool) ask(ctx context.Context) (*client.Verdict, error) {
+func (t Tool) queryVerdict(ctx context.Context) (*client.Verdict, error) {
 	var best error
 	for _, host := range t.Hosts {
 		v, err := t.Client.Safe(ctx, host, t.Machine)
@@ -121,7 +121,7 @@ func name(v *client.Verdict) string {
 	return fmt.Sprintf("%s (%s)", mnode.MachineName(id.Host(v.Dnode)), v.EndPoint)
 }
 
-func (t Tool) answer(v *client.Verdict) string {
+func (t Tool) formatVerdict(v *client.Verdict) string {
 	p := screen.Page{Paint: screen.PaintFor(t.Out)}
 	if !v.Safe {
 		p.Printf("%s: do not switch off %s\n", p.Paint.Bad("no"), name(v))

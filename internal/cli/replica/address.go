@@ -32,8 +32,8 @@ func (a address) String() string { return net.JoinHostPort(a.host, a.port) }
 // errAddress omits the invalid address, which may contain a password.
 var errAddress = errors.New("a host must be NAME, NAME:PORT, http://NAME:PORT or https://NAME:PORT, without credentials or a path")
 
-func parseAddress(written string) (a address, _ error) {
-	rest := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(written)), "/")
+func parseAddress(arg string) (a address, _ error) {
+	rest := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(arg)), "/")
 	if scheme, after, _ := strings.Cut(rest, "://"); scheme == "http" || scheme == "https" {
 		a.scheme, rest = scheme, after
 	}
@@ -58,8 +58,8 @@ func (c *cluster) url(endPoint string) string {
 func (c *cluster) resolve(ctx context.Context) error {
 	var addresses []address
 	scheme := ""
-	for _, written := range c.Hosts {
-		a, err := parseAddress(written)
+	for _, arg := range c.Hosts {
+		a, err := parseAddress(arg)
 		if scheme = cmp.Or(scheme, a.scheme); a.scheme != "" && a.scheme != scheme {
 			err = errors.New("use either http:// or https:// for all its hosts")
 		}
@@ -79,17 +79,17 @@ func (c *cluster) resolve(ctx context.Context) error {
 		return err
 	}
 	defer pinger.Close()
-	c.Config.EndPoints, c.written = nil, map[string]string{}
+	c.Config.EndPoints, c.hostArgs = nil, map[string]string{}
 	for i, a := range addresses {
 		var endPoint string
 		if endPoint, err = httpEndPoint(ctx, pinger, a); err == nil {
-			c.Config.EndPoints, c.written[endPoint] = append(c.Config.EndPoints, endPoint), c.Hosts[i]
+			c.Config.EndPoints, c.hostArgs[endPoint] = append(c.Config.EndPoints, endPoint), c.Hosts[i]
 		} else {
 			c.unreachable = append(c.unreachable, a.String())
 		}
 	}
 	if len(c.Config.EndPoints) == 0 {
-		return c.explain(err)
+		return c.wrapError(err)
 	}
 	return nil
 }
@@ -100,14 +100,14 @@ func httpEndPoint(ctx context.Context, pinger *client.Client, a address) (string
 		return a.String(), nil
 	}
 	if a.port == fmt.Sprint(conf.DefaultPort) { // a firewall between the sites may block the server port
-		a.port = cmp.Or(askHTTPPort(ctx, a), fmt.Sprint(conf.DefaultHTTPPort))
+		a.port = cmp.Or(probeHTTPPort(ctx, a), fmt.Sprint(conf.DefaultHTTPPort))
 		return a.String(), nil
 	}
 	err := pinger.Ping(ctx, a.String())
 	if err == nil {
 		return a.String(), nil
 	}
-	if port := askHTTPPort(ctx, a); port != "" {
+	if port := probeHTTPPort(ctx, a); port != "" {
 		return net.JoinHostPort(a.host, port), nil
 	}
 	if a.port == fmt.Sprint(conf.DefaultHTTPPort) {
@@ -116,16 +116,16 @@ func httpEndPoint(ctx context.Context, pinger *client.Client, a address) (string
 	return "", err
 }
 
-// probeWithin is the timeout of a probe. Its handshake takes several round trips.
-const probeWithin = 3 * time.Second
+// probeTimeout is the timeout of a probe. Its handshake takes several round trips.
+const probeTimeout = 3 * time.Second
 
-// askHTTPPort probes a server port, as tnode doctor does, and returns the host's HTTP port. It
+// probeHTTPPort probes a server port, as tnode doctor does, and returns the host's HTTP port. It
 // returns "" if no data host responds.
-func askHTTPPort(ctx context.Context, a address) string {
-	ctx, cancel := context.WithTimeout(ctx, probeWithin)
+func probeHTTPPort(ctx context.Context, a address) string {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	guest := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
-	body, err := guest.CallAddr(ctx, a.String(), peer.Secret{}, probe.Method, []byte("{}"))
+	unauthenticated := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	body, err := unauthenticated.CallAddr(ctx, a.String(), peer.Secret{}, probe.Method, []byte("{}"))
 	var answer probe.Answer
 	if err != nil || json.Unmarshal(body, &answer) != nil {
 		return ""
@@ -137,10 +137,10 @@ func askHTTPPort(ctx context.Context, a address) string {
 // this tool can reach a sink only through the hosts in SHOW PIPES. If the hosts were given as URLs,
 // it adds only aliases. An account without SYSINFO discovers nothing.
 func (c *cluster) discoverHosts(ctx context.Context) {
-	if c.explored {
+	if c.discovered {
 		return
 	}
-	c.explored = true
+	c.discovered = true
 	var named []string
 	known := &client.Status{}
 	for _, host := range c.Config.EndPoints {
@@ -154,9 +154,9 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 		if err != nil || m.Name == "arbitrator" {
 			continue
 		}
-		a.port = cmp.Or(askHTTPPort(ctx, a), fmt.Sprint(conf.DefaultHTTPPort))
+		a.port = cmp.Or(probeHTTPPort(ctx, a), fmt.Sprint(conf.DefaultHTTPPort))
 		c.aliases = append(c.aliases, "http://"+a.String(), "https://"+a.String())
-		if literal || slices.Contains(named, m.EndPoint) || slices.Contains(c.urls, c.url(a.String())) || len(c.urls) >= enoughHosts {
+		if literal || slices.Contains(named, m.EndPoint) || slices.Contains(c.urls, c.url(a.String())) || len(c.urls) >= maxSinkHosts {
 			continue
 		}
 		if s, err := c.client.Status(ctx, a.String()); err == nil && s.Cluster == known.Cluster {
@@ -169,7 +169,7 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 
 // maxSinkHosts is the number of sink hosts at which discoverHosts stops adding more. A cluster that
 // has lost this many hosts has vgroups without a master anyway.
-const enoughHosts = 4
+const maxSinkHosts = 4
 
 // union returns a followed by the elements of b that are not in a.
 func union(a, b []string) []string {
@@ -186,19 +186,19 @@ func union(a, b []string) []string {
 // superUser is the only account that can create others.
 const superUser = "root"
 
-// takesAll reports whether the pipe ships all databases, including future ones.
-func (p pipe) takesAll() bool { return strings.HasPrefix(p.databases, "*") }
+// shipsAll reports whether the pipe ships all databases, including future ones.
+func (p pipe) shipsAll() bool { return strings.HasPrefix(p.databases, "*") }
 
-// widens reports whether w may need privileges that the account of p lacks.
-func (w StartOptions) widens(p pipe) bool {
-	return w.Users && !p.users || !p.takesAll() && (w.All || len(w.Databases) > 0)
+// needsMorePrivileges reports whether w may need privileges that the account of p lacks.
+func (w StartOptions) needsMorePrivileges(p pipe) bool {
+	return w.Users && !p.users || !p.shipsAll() && (w.All || len(w.Databases) > 0)
 }
 
 // accountsAt lists the dedicated accounts of the pipe at its sink.
 func (p pipe) accountsAt(ctx context.Context, sink *cluster) ([]string, error) {
 	names, err := sink.names(ctx, "SHOW USERS")
 	return slices.DeleteFunc(names, func(name string) bool {
-		return !sql.IsPipeAccount(name) || !strings.HasPrefix(name, sql.PipeAccountPrefix(p.at.id, p.name))
+		return !sql.IsPipeAccount(name) || !strings.HasPrefix(name, sql.PipeAccountPrefix(p.source.id, p.name))
 	}), err
 }
 
@@ -220,7 +220,7 @@ func (w StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, r
 	isNew := s.user == ""
 	switch {
 	case sink.Config.User != superUser && (isNew || sink.ExplicitUser):
-		s.abandons = s.user != sink.Config.User
+		s.abandonsAccount = s.user != sink.Config.User
 		return credentials(sink.Config.User, sink.Config.Password), nil
 	case sink.Config.User != superUser, !isNew && !sink.ExplicitUser && s.user != superUser && !sql.IsPipeAccount(s.user):
 		return nil, nil
@@ -238,23 +238,23 @@ func (w StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, r
 		var suffix [2]byte
 		rand.Read(suffix[:]) // never fails
 		password := rand.Text()
-		name = fmt.Sprintf("%s%x", sql.PipeAccountPrefix(s.at.id, s.name), suffix)
+		name = fmt.Sprintf("%s%x", sql.PipeAccountPrefix(s.source.id, s.name), suffix)
 		keys = credentials(name, password)
 		s.before = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
 	}
-	s.sink, s.before = sink, append(s.before, w.rights(s.pipe, name, databases)...)
+	s.sink, s.before = sink, append(s.before, w.grantStatements(s.pipe, name, databases)...)
 	s.after = dropUsers(slices.DeleteFunc(accounts, func(old string) bool { return old == name }))
 	return keys, nil
 }
 
-// rights returns the statements that grant account the privileges that p needs once w is applied.
+// grantStatements returns the statements that grant account the privileges that p needs once w is applied.
 // existing lists the databases of the sink. The pipe creates the others, and gets REPLICATE on
 // them as their creator.
-func (w StartOptions) rights(p pipe, account string, existing []string) (statements []string) {
+func (w StartOptions) grantStatements(p pipe, account string, existing []string) (statements []string) {
 	grant := func(database string) {
 		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())
 	}
-	creates, users := w.All || p.takesAll(), w.Users || p.users
+	creates, users := w.All || p.shipsAll(), w.Users || p.users
 	if creates {
 		grant("")
 	} else {
@@ -277,13 +277,13 @@ func (t *Tool) planAccountRemoval(ctx context.Context, s *step) error {
 		s.sink, s.after = sink, dropUsers(accounts)
 		return err
 	}
-	s.abandons = true
+	s.abandonsAccount = true
 	return nil
 }
 
 // openedSink returns the sink of p if the command has logged in to it already, else nil.
 func (t *Tool) openedSink(p pipe) *cluster {
-	if i := slices.IndexFunc(t.opened, p.leadsTo); i >= 0 {
+	if i := slices.IndexFunc(t.opened, p.hasSink); i >= 0 {
 		return t.opened[i]
 	}
 	return nil

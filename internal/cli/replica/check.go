@@ -43,7 +43,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 			if worst = max(worst, f.verdict); f.statement != "" {
 				at = p.sides[f.side].name
 			}
-			if all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.what, at, f.statement, f.otherwise); !t.JSON {
+			if all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.what, at, f.statement, f.alternative); !t.JSON {
 				t.printFinding(f, p, i > 0 && f.subject == findings[i-1].subject && f.what == findings[i-1].what)
 			}
 		}
@@ -58,14 +58,14 @@ func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 	if !repeated {
 		fmt.Fprintf(t.Out, "%-9s  %s: %s\n", f.verdict, f.subject, f.what)
 	}
-	if who := "run manually"; f.statement != "" {
+	if label := "run manually"; f.statement != "" {
 		if f.safe {
-			who = "--fix tries"
+			label = "--fix tries"
 		}
-		fmt.Fprintf(t.Out, "%13s%s at %s: %s;\n", "", who, p.sides[f.side].name, f.statement)
+		fmt.Fprintf(t.Out, "%13s%s at %s: %s;\n", "", label, p.sides[f.side].name, f.statement)
 	}
-	if f.otherwise != "" {
-		fmt.Fprintf(t.Out, "%13sor, if that was intended, at %s: %s;\n", "", p.sides[1-f.side].name, f.otherwise)
+	if f.alternative != "" {
+		fmt.Fprintf(t.Out, "%13sor, if that was intended, at %s: %s;\n", "", p.sides[1-f.side].name, f.alternative)
 	}
 }
 
@@ -81,7 +81,7 @@ func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair
 		chosen = []pipe{{urls: t.Sink.Hosts}}
 	}
 	for _, p := range chosen {
-		if slices.ContainsFunc(pairs, func(seen pair) bool { return p.leadsTo(seen.sides[1]) }) {
+		if slices.ContainsFunc(pairs, func(seen pair) bool { return p.hasSink(seen.sides[1]) }) {
 			continue
 		}
 		sink, err := t.sinkOf(ctx, p)
@@ -91,12 +91,12 @@ func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair
 		if sink.id == source.id {
 			return nil, fmt.Errorf("%s and %s belong to the same cluster: -t needs a host of another cluster", source.name, sink.name)
 		}
-		forth, failed := source.pipesTo(ctx, sink)
-		back, err := sink.pipesTo(ctx, source)
+		forward, failed := source.pipesTo(ctx, sink)
+		reverse, err := sink.pipesTo(ctx, source)
 		if err = cmp.Or(failed, err, StartOptions{Databases: databases}.findDatabases(ctx, source, sink)); err != nil {
 			return nil, err
 		}
-		pairs = append(pairs, pair{[2]*cluster{source, sink}, slices.Concat(forth, back), databases, t.AnyOrder})
+		pairs = append(pairs, pair{[2]*cluster{source, sink}, slices.Concat(forward, reverse), databases, t.AnyOrder})
 	}
 	return pairs, nil
 }
@@ -118,7 +118,7 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &comparison{sides: sides, done: done, joined: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || p.pipes[0].at != p.pipes[len(p.pipes)-1].at}
+	c := &comparison{sides: sides, done: done, joined: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || p.pipes[0].source != p.pipes[len(p.pipes)-1].source}
 	names := p.databases
 	if len(names) == 0 {
 		names = keysOf(sides[0].databases, sides[1].databases)
@@ -131,7 +131,7 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 		}
 	}
 	for i, f := range c.findings {
-		if c.conflict && strings.HasPrefix(f.statement, repairPipe) {
+		if c.conflict && strings.HasPrefix(f.statement, resyncPrefix) {
 			c.findings[i].safe = false
 		}
 	}
@@ -145,7 +145,7 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 		return err
 	}
 	for _, f := range t.before {
-		t.pipes[slices.Index(p.sides[:], f.at)] = f.name
+		t.pipes[slices.Index(p.sides[:], f.source)] = f.name
 	}
 	if !c.database(db, [2]bool{t.pipes[0] != "" || len(p.pipes) == 0, t.pipes[1] != ""}) {
 		return nil
@@ -158,7 +158,7 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 	if t.after, err = streamsOf(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
-	if repairFailed := c.contents(db, has, t); repairFailed {
+	if resyncFailed := c.contents(db, has, t); resyncFailed {
 		return p.explain(ctx, c, db, t.pipes)
 	}
 	return nil
@@ -168,13 +168,13 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 // missing.
 func (p pair) listSkips(ctx context.Context, c *comparison, databases []string) error {
 	for _, pipe := range p.pipes {
-		rows, err := pipe.at.query(ctx, "SHOW REPLICATION SKIPS")
+		rows, err := pipe.source.query(ctx, "SHOW REPLICATION SKIPS")
 		if err != nil {
 			return err
 		}
 		for _, r := range rows {
 			if r["pipe"] == pipe.name && slices.Contains(databases, r["db_name"]) {
-				c.add(Note, "pipe "+pipe.name, remedy{}, "task %s of %s was SKIPPED at %s: %s", r["task"], r["db_name"], pipe.at.name, r["reason"])
+				c.add(Note, "pipe "+pipe.name, remedy{}, "task %s of %s was SKIPPED at %s: %s", r["task"], r["db_name"], pipe.source.name, r["reason"])
 			}
 		}
 	}
@@ -200,7 +200,7 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 	flows, err := streamsOf(ctx, p.pipes, p.databases)
 	for _, f := range flows {
 		if f.worst()["status"] != paused { // restart it, or it finds a new database only at its next retry
-			err = cmp.Or(err, f.at.exec(ctx, (&sql.SwitchPipe{Name: f.name, Databases: []string{f.database}}).String()))
+			err = cmp.Or(err, f.source.exec(ctx, (&sql.SwitchPipe{Name: f.name, Databases: []string{f.database}}).String()))
 		}
 	}
 	if err == nil && len(flows) > 0 {
@@ -215,26 +215,26 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 // Checksums show only that a database differs. If it still does after a resync, the code below
 // compares its tables one by one to find the cause and a remedy.
 
-// census describes the tables of a database on one side.
-type census struct {
-	tables map[string]tableFacts // of every kind, by name
+// tableSet describes the tables of a database on one side.
+type tableSet struct {
+	tables map[string]tableInfo // of every kind, by name
 	trash  map[string]bool
 }
 
-type tableFacts struct {
+type tableInfo struct {
 	stable string // empty unless it is a child table
 	rows   int
 	tags   string  // sorted by name
 	fields []field // nil for a child table
 }
 
-// census reads the tables of db. It counts only rows with timestamps at or after oldest.
-func (c *cluster) census(ctx context.Context, db string, oldest int64) (census, error) {
+// readTables reads the tables of db. It counts only rows with timestamps at or after oldest.
+func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tableSet, error) {
 	defined, err := c.definitions(ctx, db)
-	r, all := reader{c, err}, census{map[string]tableFacts{}, map[string]bool{}}
+	r, all := reader{c, err}, tableSet{map[string]tableInfo{}, map[string]bool{}}
 	rows, tags, inDatabase := map[string]int{}, map[string][]string{}, " WHERE db_name = "+literal(db)
 	for name, fields := range defined {
-		all.tables[name] = tableFacts{fields: fields}
+		all.tables[name] = tableInfo{fields: fields}
 		count := fmt.Sprintf("SELECT tbname, COUNT(*) AS n FROM %s.%s WHERE %s >= %d GROUP BY tbname", quoted(db), quoted(name), quoted(fields[0].name), oldest)
 		for _, t := range r.rows(ctx, count) {
 			rows[t["tbname"]] = t.count("n")
@@ -246,7 +246,7 @@ func (c *cluster) census(ctx context.Context, db string, oldest int64) (census, 
 	for _, t := range r.rows(ctx, "SELECT * FROM information_schema.ins_tables"+inDatabase) {
 		name := t["table_name"]
 		slices.Sort(tags[name])
-		all.tables[name] = tableFacts{t["stable_name"], rows[name], strings.Join(tags[name], ", "), defined[name]}
+		all.tables[name] = tableInfo{t["stable_name"], rows[name], strings.Join(tags[name], ", "), defined[name]}
 	}
 	for _, t := range r.rows(ctx, "SHOW "+quoted(db)+".DROPPED TABLES") {
 		all.trash[t["name"]] = true
@@ -257,41 +257,41 @@ func (c *cluster) census(ctx context.Context, db string, oldest int64) (census, 
 // explain adds the reasons why a database still differs after a resync.
 func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]string) error {
 	oldest, _ := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
-	sides, err := onBoth(p, func(side *cluster) (census, error) { return side.census(ctx, db, oldest) })
+	sides, err := onBoth(p, func(side *cluster) (tableSet, error) { return side.readTables(ctx, db, oldest) })
 	if err == nil {
-		c.leftovers(db, sides, pipes)
+		c.explainTables(db, sides, pipes)
 	}
 	return err
 }
 
-// leftovers adds a finding for each table that differs, up to maxTables. pipes names the outgoing
+// explainTables adds a finding for each table that differs, up to maxTables. pipes names the outgoing
 // pipe of each side.
-func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
+func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string) {
 	own, before := c.ownDataRemedy(db, pipes), len(c.findings)
 	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
 		a, inSource := sides[0].tables[name]
 		b, inSink := sides[1].tables[name]
-		table, lacks := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
+		table, missingSide := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
 		r, why := remedy{}, ""
 		defined := cmp.Or(a.stable, name)
 		dropped := slices.IndexFunc(sides[0].tables[defined].fields, func(f field) bool {
 			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[defined].fields, func(g field) bool { return f.name == g.name })
 		})
 		switch {
-		case lacks >= 0 && a.stable+b.stable != "" && !sides[lacks].has(a.stable+b.stable): // its super table is reported
-		case lacks >= 0:
-			r, why = c.missing(table, lacks, sides[lacks].trash[name], pipes[1-lacks] != "", own)
+		case missingSide >= 0 && a.stable+b.stable != "" && !sides[missingSide].has(a.stable+b.stable): // its super table is reported
+		case missingSide >= 0:
+			r, why = c.missing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", own)
 		case dropped >= 0 && a.stable != "": // its super table is reported
 		case dropped >= 0:
 			why = "the sink has a replicated DROP or RENAME of " + a.fields[dropped].name + " that the source lacks. To clear it, run at the source " +
-				renaming(db, name, a.fields[dropped]) + ", and rename it back"
+				renameStatement(db, name, a.fields[dropped]) + ", and rename it back"
 		case a.rows > b.rows && pipes[0] != "" || b.rows > a.rows && pipes[1] != "":
-			why = c.both(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
+			why = c.formatBoth(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
 				"Export the missing rows and insert them again"
 		case a.rows != b.rows:
-			why = c.both(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the sink has rows that the source lacks; " + own
+			why = c.formatBoth(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the sink has rows that the source lacks; " + own
 		case a.tags != b.tags:
-			why = c.both("tags ("+a.tags+")", "("+b.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
+			why = c.formatBoth("tags ("+a.tags+")", "("+b.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
 		}
 		if why != "" && len(c.findings) < before+maxTables {
 			c.add(Differs, "table "+db+"."+name, r, "%s", why)
@@ -305,17 +305,17 @@ func (c *comparison) leftovers(db string, sides [2]census, pipes [2]string) {
 
 // ownDataRemedy returns advice for data that only the sink has.
 func (c *comparison) ownDataRemedy(db string, pipes [2]string) string {
-	const unite = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode replica start --both. If the source is right, "
+	const merge = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode replica start --both. If the source is right, "
 	switch {
 	case pipes[1] != "":
 		return "check again; if the difference remains, write the right data again"
 	case c.sides[1].shipped[db]: // a DROP there would be replicated, and hide the source's table
-		return unite + "write its values again, and back up and DELETE the rows that only the sink has"
+		return merge + "write its values again, and back up and DELETE the rows that only the sink has"
 	}
-	return unite + "back up the sink, DROP the table there and run --fix again"
+	return merge + "back up the sink, DROP the table there and run --fix again"
 }
 
-func (c census) has(table string) bool {
+func (c tableSet) has(table string) bool {
 	_, ok := c.tables[table]
 	return ok
 }

@@ -23,15 +23,15 @@ type Access struct {
 	// ExplicitUser is true if the operator named the account, which then replaces that of an existing
 	// pipe. Naming root requests a new dedicated account.
 	ExplicitUser bool
-	// Ask prompts for the password of hosts that the operator did not name. If it is nil, the
+	// PromptPassword prompts for the password of hosts that the operator did not name. If it is nil, the
 	// password in Config is used.
-	Ask func(hosts string) (string, error)
+	PromptPassword func(hosts string) (string, error)
 }
 
 // forPipe returns a copy of a that connects to the sink of p.
 func (a Access) forPipe(p pipe) (_ Access, err error) {
-	if a.Hosts = p.urls; a.Ask != nil {
-		a.Config.Password, err = a.Ask(strings.Join(p.urls, ","))
+	if a.Hosts = p.urls; a.PromptPassword != nil {
+		a.Config.Password, err = a.PromptPassword(strings.Join(p.urls, ","))
 	}
 	return a, err
 }
@@ -49,9 +49,9 @@ type cluster struct {
 	urls        []string // sink URLs for a pipe to this cluster
 	unreachable []string // hosts whose HTTP port is not known
 
-	written  map[string]string // the element of Hosts for each end point
-	explored bool
-	aliases  []string // URLs of the hosts under their configured names
+	hostArgs   map[string]string // the element of Hosts for each end point
+	discovered bool
+	aliases    []string // URLs of the hosts under their configured names
 }
 
 // open connects and logs in to a cluster.
@@ -74,7 +74,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	}
 	rows, err := c.query(ctx, "SHOW CLUSTER")
 	if len(rows) > 0 {
-		c.name = cmp.Or(c.written[c.client.EndPoint()], c.name)
+		c.name = cmp.Or(c.hostArgs[c.client.EndPoint()], c.name)
 		id, _ := strconv.ParseInt(rows[0]["id"], 10, 64) // signed here, but unsigned in SHOW PIPES
 		c.id = fmt.Sprint(uint64(id))
 	}
@@ -90,7 +90,7 @@ type record map[string]string
 func (c *cluster) query(ctx context.Context, statement string) ([]record, error) {
 	rows, err := c.client.Query(ctx, statement)
 	if err != nil {
-		return nil, c.explain(err)
+		return nil, c.wrapError(err)
 	}
 	list := make([]record, len(rows.Data))
 	for i := range list {
@@ -111,25 +111,25 @@ func (c *cluster) exec(ctx context.Context, statements ...string) error {
 	return nil
 }
 
-// explain wraps err with the cluster that failed and a remedy.
-func (c *cluster) explain(err error) error {
-	who, flag := "the "+c.role+" "+c.name, "--"
+// wrapError wraps err with the cluster that failed and a remedy.
+func (c *cluster) wrapError(err error) error {
+	subject, flag := "the "+c.role+" "+c.name, "--"
 	if c.role == "sink" {
 		flag = "--sink-"
 	}
-	switch refused, said := errors.AsType[*client.Error](err); {
+	switch refused, isServerErr := errors.AsType[*client.Error](err); {
 	case errors.Is(err, context.Canceled):
 		return errors.New("interrupted")
 	case errors.Is(err, client.ErrUnknownOutcome):
-		return fmt.Errorf("%s: %w: run the same command again", who, err)
-	case said && refused.Code == client.CodeAuthFailure:
-		return fmt.Errorf("%s rejected the login of %s: %w: use %spassword to be prompted for the password, or %[4]spassword-file FILE", who, c.Config.User, err, flag)
-	case said:
-		return fmt.Errorf("%s rejected the request: %w", who, err)
+		return fmt.Errorf("%s: %w: run the same command again", subject, err)
+	case isServerErr && refused.Code == client.CodeAuthFailure:
+		return fmt.Errorf("%s rejected the login of %s: %w: use %spassword to be prompted for the password, or %[4]spassword-file FILE", subject, c.Config.User, err, flag)
+	case isServerErr:
+		return fmt.Errorf("%s rejected the request: %w", subject, err)
 	case errors.Is(err, client.ErrTLS):
-		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption", who, ErrUnreachable, err, flag)
+		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption", subject, ErrUnreachable, err, flag)
 	}
-	return fmt.Errorf("%s %w: %w: start tnode there, or specify another host of that cluster", who, ErrUnreachable, err)
+	return fmt.Errorf("%s %w: %w: start tnode there, or specify another host of that cluster", subject, ErrUnreachable, err)
 }
 
 // table is an in-memory result that shell.Table can print.

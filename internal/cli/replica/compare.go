@@ -34,7 +34,7 @@ type finding struct {
 	verdict       Verdict
 	subject, what string
 	remedy
-	otherwise string // a statement for the other side, if the difference is intentional
+	alternative string // a statement for the other side, if the difference is intentional
 }
 
 // remedy is a statement that fixes a finding. The zero value means that there is none.
@@ -61,12 +61,14 @@ func (c *comparison) add(v Verdict, subject string, r remedy, format string, arg
 	c.findings = append(c.findings, finding{v, subject, fmt.Sprintf(format, args...), r, ""})
 }
 
-// or adds an alternative remedy to the last finding. An object that one side lacks may have been
+// addAlternative adds an alternative remedy to the last finding. An object that one side lacks may have been
 // removed on purpose.
-func (c *comparison) or(statement string) { c.findings[len(c.findings)-1].otherwise = statement }
+func (c *comparison) addAlternative(statement string) {
+	c.findings[len(c.findings)-1].alternative = statement
+}
 
-// both formats the source's value a and the sink's value b with their hosts.
-func (c *comparison) both(a, b string) string {
+// formatBoth formats the source's value a and the sink's value b with their hosts.
+func (c *comparison) formatBoth(a, b string) string {
 	return fmt.Sprintf("%s at %s, %s at %s", cmp.Or(a, "the default"), c.sides[0].host, cmp.Or(b, "the default"), c.sides[1].host)
 }
 
@@ -91,7 +93,7 @@ func (c *comparison) settings() {
 			if name == "timezone" { // the same INSERT would mean another time
 				verdict = c.clientVisible()
 			}
-			c.add(verdict, "setting "+name, remedy{}, "%s", c.both(a[name], b[name]))
+			c.add(verdict, "setting "+name, remedy{}, "%s", c.formatBoth(a[name], b[name]))
 		}
 	}
 }
@@ -102,10 +104,10 @@ func (c *comparison) users() {
 		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {
 			create := fmt.Sprintf("CREATE USER %s PASS <password> %s", quoted(name), a[name]+b[name])
 			c.add(c.clientVisible(), "user "+name, remedy{side: side, statement: create}, "missing at %s", c.sides[side].host)
-			c.or("DROP USER " + quoted(name))
+			c.addAlternative("DROP USER " + quoted(name))
 		} else if a[name] != b[name] {
-			c.add(c.clientVisible(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.both(a[name], b[name]))
-			c.or("ALTER USER " + quoted(name) + " " + b[name])
+			c.add(c.clientVisible(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.formatBoth(a[name], b[name]))
+			c.addAlternative("ALTER USER " + quoted(name) + " " + b[name])
 		}
 	}
 	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right(), h.right())) }
@@ -114,7 +116,7 @@ func (c *comparison) users() {
 			if !inv.hasGrant(g) {
 				c.add(c.clientVisible(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
 					"lacks %s at %s; a pipe with --users replicates a new privilege within seconds, unless it was revoked there or removed by a DROP", g.right(), inv.host)
-				c.or("REVOKE " + g.right() + " FROM " + quoted(g.user))
+				c.addAlternative("REVOKE " + g.right() + " FROM " + quoted(g.user))
 			}
 		}
 	}
@@ -128,25 +130,25 @@ func (c *comparison) users() {
 func (c *comparison) database(name string, wanted [2]bool) bool {
 	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
 	keepApart := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
-	switch lacks := slices.Index([]string{a.precision, b.precision}, ""); {
-	case lacks >= 0 && c.sides[lacks].trash[name]:
+	switch missingSide := slices.Index([]string{a.precision, b.precision}, ""); {
+	case missingSide >= 0 && c.sides[missingSide].trash[name]:
 		verdict := Note
-		if wanted[1-lacks] {
+		if wanted[1-missingSide] {
 			verdict = Differs
 		}
-		c.add(verdict, subject, remedy{side: lacks, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: dropping a database is not replicated", c.sides[lacks].host)
-		c.or(keepApart)
-	case lacks >= 0 && wanted[1-lacks]:
-		create := c.sides[1-lacks].databases[name].creation(name, c.sides[lacks].replicas)
+		c.add(verdict, subject, remedy{side: missingSide, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: dropping a database is not replicated", c.sides[missingSide].host)
+		c.addAlternative(keepApart)
+	case missingSide >= 0 && wanted[1-missingSide]:
+		create := c.sides[1-missingSide].databases[name].createStatement(name, c.sides[missingSide].replicas)
 		// A pipe creates the database itself, unless it was dropped or the account lacks the privilege.
-		c.add(Differs, subject, remedy{lacks, create, !c.joined}, "missing at %s", c.sides[lacks].host)
-		c.or(keepApart)
-	case lacks >= 0:
-		c.add(Note, subject, remedy{}, "only at %s, and not replicated", c.sides[1-lacks].host)
+		c.add(Differs, subject, remedy{missingSide, create, !c.joined}, "missing at %s", c.sides[missingSide].host)
+		c.addAlternative(keepApart)
+	case missingSide >= 0:
+		c.add(Note, subject, remedy{}, "only at %s, and not replicated", c.sides[1-missingSide].host)
 	case wanted == [2]bool{}:
 		c.add(Note, subject, remedy{}, "on both sides, but not replicated, so not compared")
 	case a.precision != b.precision:
-		c.add(Differs, subject, remedy{}, "%s: databases with different precisions cannot be replicated", c.both(a.options["precision"], b.options["precision"]))
+		c.add(Differs, subject, remedy{}, "%s: databases with different precisions cannot be replicated", c.formatBoth(a.options["precision"], b.options["precision"]))
 	default:
 		c.options(name, a, b)
 		return true
@@ -154,8 +156,8 @@ func (c *comparison) database(name string, wanted [2]bool) bool {
 	return false
 }
 
-// creation returns the statement that creates db with the given name and replica count.
-func (db database) creation(name string, replicas int) string {
+// createStatement returns the statement that creates db with the given name and replica count.
+func (db database) createStatement(name string, replicas int) string {
 	statement := fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s REPLICA %d", quoted(name), replicas)
 	for _, option := range keysOf(db.options, nil) {
 		if option != "replica" {
@@ -177,7 +179,7 @@ func (c *comparison) options(name string, a, b database) {
 			}
 			verdict, r.statement = c.clientVisible(), "ALTER DATABASE "+quoted(name)+" "+c.sides[1-r.side].databases[name].options[option]
 		}
-		c.add(verdict, "database "+name, r, "%s", c.both(a.options[option], b.options[option]))
+		c.add(verdict, "database "+name, r, "%s", c.formatBoth(a.options[option], b.options[option]))
 	}
 }
 
@@ -196,7 +198,7 @@ func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
 		if slices.Equal(a, b) {
 			continue
 		}
-		texts := c.both(describe(a), describe(b))
+		texts := c.formatBoth(describe(a), describe(b))
 		own := sides[owner][name]
 		clash := slices.IndexFunc(own, func(f field) bool {
 			return slices.ContainsFunc(sides[1-owner][name], func(g field) bool { return f.name == g.name && f.kind != g.kind })
@@ -204,7 +206,7 @@ func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
 		switch {
 		case clash >= 0:
 			c.conflict = true
-			c.add(Differs, subject, remedy{side: owner, statement: renaming(db, name, own[clash])}, "%s: %s has two types", texts, own[clash].name)
+			c.add(Differs, subject, remedy{side: owner, statement: renameStatement(db, name, own[clash])}, "%s: %s has two types", texts, own[clash].name)
 		case len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) }):
 			verdict := c.clientVisible()
 			if c.anyOrder {
@@ -229,8 +231,8 @@ func describe(fields []field) string {
 	return "(" + strings.Join(texts, ", ") + ")"
 }
 
-// renaming returns the statement that renames a conflicting column or tag and keeps its values.
-func renaming(db, table string, f field) string {
+// renameStatement returns the statement that renames a conflicting column or tag and keeps its values.
+func renameStatement(db, table string, f field) string {
 	role := "COLUMN"
 	if strings.HasSuffix(f.kind, "TAG") {
 		role = "TAG"
@@ -241,8 +243,8 @@ func renaming(db, table string, f field) string {
 // The two clusters do not compute their checksums at the same instant. Rows are therefore split
 // into two ranges: recent rows, where writes are expected, and the settled rows before them.
 
-// recentFor is the length of the recent range. It far exceeds the lag of a running stream.
-const recentFor = time.Minute
+// recentWindow is the length of the recent range. It far exceeds the lag of a running stream.
+const recentWindow = time.Minute
 
 // contents holds the table definitions and checksums of a database on one side.
 type contents struct {
@@ -258,18 +260,18 @@ func bounds(now time.Time, a, b database) (oldest, recent int64) {
 	perSecond := map[string]int64{"ms": 1e3, "us": 1e6, "ns": 1e9}[a.precision]
 	keep := 60 * min(a.keepMinutes, b.keepMinutes)
 	seconds := now.Unix() - keep + min(keep/20, 24*60*60)
-	return max(seconds, math.MinInt64/perSecond) * perSecond, now.Add(-recentFor).Unix() * perSecond
+	return max(seconds, math.MinInt64/perSecond) * perSecond, now.Add(-recentWindow).Unix() * perSecond
 }
 
 func (c *cluster) contents(ctx context.Context, db string, oldest, recent int64) (has contents, err error) {
 	if has.tables, err = c.definitions(ctx, db); err != nil {
 		return has, err
 	}
-	if has.settled, err = c.client.SummaryBetween(ctx, db, oldest, recent); err == nil {
-		has.recent, err = c.client.Summary(ctx, db, recent)
+	if has.settled, err = c.client.ChecksumBetween(ctx, db, oldest, recent); err == nil {
+		has.recent, err = c.client.Checksum(ctx, db, recent)
 	}
 	if err != nil {
-		return has, c.explain(err)
+		return has, c.wrapError(err)
 	}
 	return has, nil
 }
@@ -290,24 +292,24 @@ func (t traffic) halted() (flow, bool) {
 	return flow{}, false
 }
 
-// quiet reports whether all entries had been shipped and none were written during the comparison.
-func (t traffic) quiet() bool {
+// isIdle reports whether all entries had been shipped and none were written during the comparison.
+func (t traffic) isIdle() bool {
 	return slices.EqualFunc(t.before, t.after, func(a, b flow) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
 }
 
 // contents compares tables and rows. It reports whether they still differ after a resync by --fix.
-func (c *comparison) contents(db string, has [2]contents, t traffic) (repairFailed bool) {
+func (c *comparison) contents(db string, has [2]contents, t traffic) (resyncFailed bool) {
 	a, b, subject := has[0], has[1], "rows of "+db
 	f, halted := t.halted()
 	verdict := Differs
-	if halted && f.worst()["status"] == repairing || !halted && !t.quiet() {
+	if halted && f.worst()["status"] == resyncing || !halted && !t.isIdle() {
 		verdict = Undecided
 	}
 	c.tables(db, [2]definitions{a.tables, b.tables}, verdict)
 	size := func(x contents) string {
 		return screen.Count(x.rows(), "row") + " in " + screen.Count(x.settled.Tables, "table")
 	}
-	sizes := c.both(size(a), size(b))
+	sizes := c.formatBoth(size(a), size(b))
 	if size(a) == size(b) {
 		sizes = size(a) + " on each side, but not from the same writes"
 		if a.settled.Definitions != b.settled.Definitions {
@@ -328,20 +330,20 @@ func (c *comparison) contents(db string, has [2]contents, t traffic) (repairFail
 	case cmp.Or(t.pipes[:]...) == "":
 		c.add(Note, subject, remedy{}, "%s: tnode replica start --both merges them", sizes)
 	default:
-		return c.repairs(subject, sizes, t.pipes)
+		return c.proposeResyncs(subject, sizes, t.pipes)
 	}
 	return false
 }
 
-// repairs adds a finding for each direction, because checksums do not show which side lacks data.
+// proposeResyncs adds a finding for each direction, because checksums do not show which side lacks data.
 // It omits resyncs that have already run, and reports whether all of them have.
-func (c *comparison) repairs(subject, sizes string, pipes [2]string) (allDone bool) {
+func (c *comparison) proposeResyncs(subject, sizes string, pipes [2]string) (allDone bool) {
 	if side := slices.Index(pipes[:], ""); side >= 0 {
 		sizes += "; there is no reverse pipe from " + c.sides[side].host + ", so writes made there are not replicated"
 	}
 	allDone = true
 	for side, name := range pipes {
-		if r := (remedy{side, repairPipe + quoted(name), true}); name != "" && !slices.Contains(c.done, r) {
+		if r := (remedy{side, resyncPrefix + quoted(name), true}); name != "" && !slices.Contains(c.done, r) {
 			allDone = false
 			c.add(Differs, subject, r, "%s", sizes)
 		}
@@ -352,4 +354,4 @@ func (c *comparison) repairs(subject, sizes string, pipes [2]string) (allDone bo
 	return allDone
 }
 
-const repairPipe = "REPAIR PIPE "
+const resyncPrefix = "REPAIR PIPE "

@@ -44,8 +44,8 @@ func (inv inventory) hasGrant(g grant) bool {
 	})
 }
 
-// ownSettings are the settings that name a machine or its files. They are not compared.
-var ownSettings = strings.Fields(`firstEp secondEp fqdn bind serverPort gossipPort gossipKey joinKey httpPort tlsCert tlsKey
+// hostSpecificSettings are the settings that name a machine or its files. They are not compared.
+var hostSpecificSettings = strings.Fields(`firstEp secondEp fqdn bind serverPort gossipPort gossipKey joinKey httpPort tlsCert tlsKey
 	tlsClientCA arbitrator enrolKey dataDir logDir numOfMnodes alertCommand`)
 
 // reader runs a series of queries on one cluster and stops at the first error.
@@ -90,7 +90,7 @@ func (c *cluster) inventory(ctx context.Context) (inventory, error) {
 	for _, v := range r.rows(ctx, "SHOW VARIABLES") {
 		inv.settings[v["name"]] = v["value"]
 	}
-	for _, name := range ownSettings {
+	for _, name := range hostSpecificSettings {
 		delete(inv.settings, name)
 	}
 	inv.replicas = len(r.rows(ctx, "SHOW MNODES"))

@@ -39,7 +39,7 @@ func (t *Tool) Close() {
 
 // pipe is a row of SHOW PIPES.
 type pipe struct {
-	at          *cluster
+	source      *cluster
 	name        string
 	state       string
 	status      string
@@ -60,8 +60,8 @@ func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
 	return list, err
 }
 
-// leadsTo reports whether c is the sink of p, by cluster ID or by address.
-func (p pipe) leadsTo(c *cluster) bool {
+// hasSink reports whether c is the sink of p, by cluster ID or by address.
+func (p pipe) hasSink(c *cluster) bool {
 	return p.sinkCluster != "" && p.sinkCluster == c.id ||
 		slices.ContainsFunc(p.urls, func(url string) bool { return slices.Contains(c.urls, url) || slices.Contains(c.aliases, url) })
 }
@@ -70,7 +70,7 @@ func (p pipe) leadsTo(c *cluster) bool {
 func (c *cluster) pipesTo(ctx context.Context, sink *cluster) ([]pipe, error) {
 	sink.discoverHosts(ctx)
 	all, err := c.pipes(ctx)
-	return slices.DeleteFunc(all, func(p pipe) bool { return !p.leadsTo(sink) }), err
+	return slices.DeleteFunc(all, func(p pipe) bool { return !p.hasSink(sink) }), err
 }
 
 // pick returns the pipes with the given ids, or all pipes if ids is empty.
@@ -123,21 +123,21 @@ func (t *Tool) withReverse(ctx context.Context, pipes []pipe) ([]pipe, error) {
 	}
 	var seen []*cluster
 	for _, p := range slices.Clone(pipes) {
-		if slices.ContainsFunc(seen, p.leadsTo) {
+		if slices.ContainsFunc(seen, p.hasSink) {
 			continue
 		}
 		sink, err := t.sinkOf(ctx, p)
 		if err != nil {
 			return nil, fmt.Errorf("%w. Nothing was changed; without --both only the source is contacted", err)
 		}
-		back, err := sink.pipesTo(ctx, p.at)
+		reverse, err := sink.pipesTo(ctx, p.source)
 		if err != nil {
 			return nil, err
 		}
-		if len(back) == 0 {
+		if len(reverse) == 0 {
 			fmt.Fprintf(t.Log, "No reverse pipe from %s was found.\n", sink.name)
 		}
-		pipes, seen = append(pipes, back...), append(seen, sink)
+		pipes, seen = append(pipes, reverse...), append(seen, sink)
 	}
 	return pipes, nil
 }
@@ -166,16 +166,16 @@ type step struct {
 	statements []string // for the source
 
 	// before and after run at sink, around statements. They manage the pipe's account.
-	sink          *cluster
-	before, after []string
-	abandons      bool // the pipe stops using its account, and the tool cannot drop it
+	sink            *cluster
+	before, after   []string
+	abandonsAccount bool // the pipe stops using its account, and the tool cannot drop it
 }
 
 func (s step) run(ctx context.Context) error {
 	if err := s.sink.exec(ctx, s.before...); err != nil {
 		return err
 	}
-	if err := s.at.exec(ctx, s.statements...); err != nil {
+	if err := s.source.exec(ctx, s.statements...); err != nil {
 		return err
 	}
 	return s.sink.exec(ctx, s.after...)
@@ -189,10 +189,10 @@ func (t *Tool) runSteps(ctx context.Context, steps []step) (err error) {
 			break
 		}
 		sink := strings.Join(s.urls, ",")
-		if done.add(s.name, s.at.name, sink, s.done); !t.JSON {
-			fmt.Fprintf(t.Out, "pipe %s from %s to %s: %s\n", s.name, s.at.name, sink, s.done)
+		if done.add(s.name, s.source.name, sink, s.done); !t.JSON {
+			fmt.Fprintf(t.Out, "pipe %s from %s to %s: %s\n", s.name, s.source.name, sink, s.done)
 		}
-		if s.abandons && sql.IsPipeAccount(s.user) {
+		if s.abandonsAccount && sql.IsPipeAccount(s.user) {
 			fmt.Fprintf(t.Log, "The former account of pipe %s remains at %s. Remove it there with: %s\n", s.name, sink, &sql.DropUser{Name: s.user})
 		}
 	}
@@ -249,7 +249,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	var steps []step
 	for _, p := range slices.Backward(pipes) { // the forward pipe is needed to find the reverse one, so drop it last
 		if p.state != "DISABLED" && !force {
-			return fmt.Errorf("pipe %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff shows its backlog", p.name, p.at.name)
+			return fmt.Errorf("pipe %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff shows its backlog", p.name, p.source.name)
 		}
 		steps = append(steps, step{pipe: p, done: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
 	}

@@ -14,11 +14,11 @@ import (
 // Tests that need running clusters are in test/seeds. This file covers states that are hard to
 // produce on demand in a real cluster.
 
-func TestVerdictOnRows(t *testing.T) {
+func TestCompareContents(t *testing.T) {
 	stream := func(status, latest, diff string) []flow {
-		return []flow{{pipe: pipe{at: &cluster{}}, streams: []record{{"status": running}, {"status": status, "latest": latest, "diff": diff}}}}
+		return []flow{{pipe: pipe{source: &cluster{}}, streams: []record{{"status": running}, {"status": status, "latest": latest, "diff": diff}}}}
 	}
-	rest, one := stream(running, "5", "0"), client.Checksum{Rows: 1, Sum: 1}
+	idle, one := stream(running, "5", "0"), client.Checksum{Rows: 1, Sum: 1}
 	for _, tc := range []struct {
 		name          string
 		extra         contents // data that only the source has
@@ -26,15 +26,15 @@ func TestVerdictOnRows(t *testing.T) {
 		want          Verdict
 		repairs       int
 	}{
-		{"nothing differs", contents{}, rest, rest, Equal, 0},
-		{"an old row, at rest", contents{settled: one}, rest, rest, Differs, 2},
-		{"a new row, at rest", contents{recent: one}, rest, rest, Differs, 2},
-		{"a tag, at rest", contents{settled: client.Checksum{Definitions: 1}}, rest, rest, Differs, 2},
-		{"a new row, with writers", contents{recent: one}, rest, stream(running, "6", "0"), Undecided, 0},
+		{"nothing differs", contents{}, idle, idle, Equal, 0},
+		{"an old row, at rest", contents{settled: one}, idle, idle, Differs, 2},
+		{"a new row, at rest", contents{recent: one}, idle, idle, Differs, 2},
+		{"a tag, at rest", contents{settled: client.Checksum{Definitions: 1}}, idle, idle, Differs, 2},
+		{"a new row, with writers", contents{recent: one}, idle, stream(running, "6", "0"), Undecided, 0},
 		{"a new row, in transit", contents{recent: one}, stream(running, "5", "1"), stream(running, "5", "1"), Undecided, 0},
-		{"an old row, with writers", contents{settled: one}, rest, stream(running, "6", "0"), Undecided, 0},
-		{"an old row, in transit", contents{settled: one}, stream(running, "5", "1"), rest, Undecided, 0},
-		{"a resync ended during the comparison", contents{settled: one}, stream(repairing, "5", "0"), rest, Undecided, 0},
+		{"an old row, with writers", contents{settled: one}, idle, stream(running, "6", "0"), Undecided, 0},
+		{"an old row, in transit", contents{settled: one}, stream(running, "5", "1"), idle, Undecided, 0},
+		{"a resync ended during the comparison", contents{settled: one}, stream(resyncing, "5", "0"), idle, Undecided, 0},
 		{"a new row, paused", contents{recent: one}, stream(paused, "5", "1"), stream(paused, "6", "2"), Differs, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-func TestWordsAreEnoughAndPlain(t *testing.T) {
+func TestPipeNamesAreUniqueAndUnquoted(t *testing.T) {
 	var taken []string
 	for range max(len(pipeNames), 2*16+1) {
 		word := newPipeName("12", taken)
@@ -77,7 +77,7 @@ func TestWordsAreEnoughAndPlain(t *testing.T) {
 	}
 }
 
-func TestWaitingEndsThoughClientsWrite(t *testing.T) {
+func TestBacklogIgnoresNewWrites(t *testing.T) {
 	waiting := backlog{}
 	for _, c := range []struct {
 		current, latest string
@@ -91,7 +91,7 @@ func TestWaitingEndsThoughClientsWrite(t *testing.T) {
 
 func TestProgress(t *testing.T) {
 	line, over := progress([]flow{{streams: []record{
-		{"status": running, "resynced_rows": "7"}, {"status": repairing, "resync_percent": "50", "resynced_rows": "3"}, {"status": paused},
+		{"status": running, "resynced_rows": "7"}, {"status": resyncing, "resync_percent": "50", "resynced_rows": "3"}, {"status": paused},
 	}}})
 	if want := "Comparing: 75 % of this pass, 10 rows copied, 1 of 2 vgroups done."; line != want || over {
 		t.Errorf("got %q, %v, want %q", line, over, want)
@@ -109,14 +109,14 @@ func FuzzTexts(f *testing.F) {
 			t.Errorf("got %v", a)
 		}
 		if db, err := parseDatabase(text); err == nil {
-			if again, err := parseDatabase(db.creation("d", 3)); err == nil && again.keepMinutes != db.keepMinutes {
+			if again, err := parseDatabase(db.createStatement("d", 3)); err == nil && again.keepMinutes != db.keepMinutes {
 				t.Errorf("got %v, want %v", again, db)
 			}
 		}
 	})
 }
 
-func TestWhatIsMissingMayHaveBeenTakenAway(t *testing.T) {
+func TestMissingObjectOffersAlternative(t *testing.T) {
 	c := comparison{joined: true, sides: [2]inventory{{
 		users: map[string]string{"ann": "ENABLE 1"}, grants: map[grant]bool{{"ann", "READ", sql.Scope{Database: "d"}}: true},
 		databases: map[string]database{"d": {precision: "ms"}},
@@ -124,7 +124,7 @@ func TestWhatIsMissingMayHaveBeenTakenAway(t *testing.T) {
 	c.users()
 	c.database("d", [2]bool{true})
 	for i, want := range []string{"DROP USER ann", "REVOKE READ ON d.* FROM ann", "ALTER DATABASE d REPLICATE 0"} {
-		if f := c.findings[i]; f.safe || f.otherwise != want {
+		if f := c.findings[i]; f.safe || f.alternative != want {
 			t.Errorf("got %+v, want it left to the operator, with %s", f, want)
 		}
 	}
@@ -138,7 +138,7 @@ func TestOnlyAllWidensAPipe(t *testing.T) {
 	}
 }
 
-func TestRightThatAWiderOneGivesIsNotMissing(t *testing.T) {
+func TestWiderGrantCoversNarrower(t *testing.T) {
 	all, one, other := grant{"ann", "WRITE", sql.Scope{}}, grant{"ann", "WRITE", sql.Scope{Database: "d"}}, grant{"ann", "READ", sql.Scope{Database: "d"}}
 	c := comparison{sides: [2]inventory{{grants: map[grant]bool{all: true}}, {grants: map[grant]bool{all: true, one: true, other: true}}}}
 	if c.users(); len(c.findings) != 1 || c.findings[0].statement != "GRANT READ ON d.* TO ann" {
@@ -146,21 +146,21 @@ func TestRightThatAWiderOneGivesIsNotMissing(t *testing.T) {
 	}
 }
 
-func TestWhatARepairLeavesIsExplained(t *testing.T) {
+func TestDifferencesAfterResyncAreExplained(t *testing.T) {
 	v := []field{{name: "v", kind: "INT"}}
-	source := census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 2, fields: v}}}
+	source := tableSet{tables: map[string]tableInfo{"st": {}, "child": {stable: "st"}, "t": {rows: 2, fields: v}}}
 	for _, tc := range []struct {
 		name            string
-		sink            census
+		sink            tableSet
 		what, statement string
 	}{
-		{"in the trash", census{map[string]tableFacts{"t": {rows: 2, fields: v}}, map[string]bool{"st": true}}, "in the trash at b", "UNDROP TABLE d.st"},
-		{"hidden", census{tables: map[string]tableFacts{"t": {rows: 2, fields: v}}}, "DROP TABLE d.st; UNDROP TABLE d.st", ""},
-		{"deleted", census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 1, fields: v}}}, "replicated DELETE", ""},
-		{"column dropped", census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}, "t": {rows: 2}}}, "RENAME COLUMN v v_2", ""},
+		{"in the trash", tableSet{map[string]tableInfo{"t": {rows: 2, fields: v}}, map[string]bool{"st": true}}, "in the trash at b", "UNDROP TABLE d.st"},
+		{"hidden", tableSet{tables: map[string]tableInfo{"t": {rows: 2, fields: v}}}, "DROP TABLE d.st; UNDROP TABLE d.st", ""},
+		{"deleted", tableSet{tables: map[string]tableInfo{"st": {}, "child": {stable: "st"}, "t": {rows: 1, fields: v}}}, "replicated DELETE", ""},
+		{"column dropped", tableSet{tables: map[string]tableInfo{"st": {}, "child": {stable: "st"}, "t": {rows: 2}}}, "RENAME COLUMN v v_2", ""},
 	} {
 		c := comparison{sides: [2]inventory{{host: "a"}, {host: "b"}}}
-		c.leftovers("d", [2]census{source, tc.sink}, [2]string{"ab"})
+		c.explainTables("d", [2]tableSet{source, tc.sink}, [2]string{"ab"})
 		if f := c.findings[0]; len(c.findings) != 1 || f.safe || f.statement != tc.statement || !strings.Contains(f.what, tc.what) {
 			t.Errorf("%s: got %+v, want one finding with %q and the statement %q", tc.name, c.findings, tc.what, tc.statement)
 		}
@@ -168,10 +168,10 @@ func TestWhatARepairLeavesIsExplained(t *testing.T) {
 }
 
 func TestDroppedTagIsReportedOnlyForTheSuperTable(t *testing.T) {
-	source := census{tables: map[string]tableFacts{"st": {fields: []field{{name: "x", kind: "INT TAG"}}}, "child": {stable: "st", tags: "x=1"}}}
-	sink := census{tables: map[string]tableFacts{"st": {}, "child": {stable: "st"}}}
+	source := tableSet{tables: map[string]tableInfo{"st": {fields: []field{{name: "x", kind: "INT TAG"}}}, "child": {stable: "st", tags: "x=1"}}}
+	sink := tableSet{tables: map[string]tableInfo{"st": {}, "child": {stable: "st"}}}
 	var c comparison
-	c.leftovers("d", [2]census{source, sink}, [2]string{"ab"})
+	c.explainTables("d", [2]tableSet{source, sink}, [2]string{"ab"})
 	if len(c.findings) != 1 || !strings.Contains(c.findings[0].what, "ALTER TABLE d.st RENAME TAG x x_2") {
 		t.Errorf("got %+v, want one finding that renames the tag", c.findings)
 	}

@@ -37,8 +37,8 @@ func (t *Tool) Start(ctx context.Context, w StartOptions) error {
 	var pipes []pipe
 	for _, s := range steps {
 		pipes = append(pipes, s.pipe)
-		if len(w.Databases) == 0 && !w.All && s.databases != "" && !s.takesAll() {
-			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.at.name, s.databases)
+		if len(w.Databases) == 0 && !w.All && s.databases != "" && !s.shipsAll() {
+			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.source.name, s.databases)
 		}
 	}
 	if err := t.runSteps(ctx, steps); err != nil || !w.Wait {
@@ -48,7 +48,7 @@ func (t *Tool) Start(ctx context.Context, w StartOptions) error {
 		return err
 	}
 	for _, p := range pipes {
-		all := w.All || p.takesAll() || p.databases == "" && len(w.Databases) == 0
+		all := w.All || p.shipsAll() || p.databases == "" && len(w.Databases) == 0
 		if sink := t.openedSink(p); sink != nil && (w.Users || p.users) && !p.awaitUsers(ctx, sink, all) {
 			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
 		}
@@ -56,16 +56,16 @@ func (t *Tool) Start(ctx context.Context, w StartOptions) error {
 	return nil
 }
 
-// usersWithin covers two offers of users, which a pipe makes every 5 s.
-const usersWithin = 12 * time.Second
+// usersTimeout covers two offers of users, which a pipe makes every 5 s.
+const usersTimeout = 12 * time.Second
 
-// awaitUsers reports whether sink gets the users and grants that p copies within usersWithin.
+// awaitUsers reports whether sink gets the users and grants that p copies within usersTimeout.
 // A grant arrives only with the first offer after its database was created at the sink.
 // One that was revoked there never arrives. Grants on *.* are copied only if p ships all databases.
 func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, usersWithin)
+	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
-	want, err := p.at.inventory(ctx)
+	want, err := p.source.inventory(ctx)
 	maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return !want.shipped[g.on.Database] && (g.on.Database != "" || !all) })
 	for ; err == nil; err = loop.Pause(ctx, pollInterval) {
 		have, err := sink.inventory(ctx)
@@ -98,20 +98,20 @@ func (t *Tool) planAddition(ctx context.Context, w StartOptions) (steps []step, 
 		if len(keys) > 0 {
 			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, keys...))
 		}
-		steps, clusters = append(steps, s), append(clusters, p.at)
+		steps, clusters = append(steps, s), append(clusters, p.source)
 	}
 	return steps, w.findDatabases(ctx, clusters...)
 }
 
 // additionKeys returns the sink keys that an addition changes. explicitUser is true if the operator
 // has named an account. It logs in to the sink only if a dedicated account has to change.
-func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, chosen bool) (keys []string, err error) {
-	if chosen && t.Sink.Config.User != superUser {
-		s.abandons = s.user != t.Sink.Config.User
+func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, explicitUser bool) (keys []string, err error) {
+	if explicitUser && t.Sink.Config.User != superUser {
+		s.abandonsAccount = s.user != t.Sink.Config.User
 		access, err := t.Sink.forPipe(s.pipe)
 		return access.withCA(credentials(access.Config.User, access.Config.Password)), err
 	}
-	if !chosen && (!sql.IsPipeAccount(s.user) || !w.widens(s.pipe)) {
+	if !explicitUser && (!sql.IsPipeAccount(s.user) || !w.needsMorePrivileges(s.pipe)) {
 		return nil, nil
 	}
 	sink := t.openedSink(s.pipe)
@@ -129,7 +129,7 @@ func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, chosen
 // planJoin plans the pipes between the source and the named sink. It queries both clusters and
 // changes nothing.
 func (t *Tool) planJoin(ctx context.Context, w StartOptions) ([]step, error) {
-	source, here, err := t.outgoingPipes(ctx)
+	source, sourcePipes, err := t.outgoingPipes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -140,29 +140,29 @@ func (t *Tool) planJoin(ctx context.Context, w StartOptions) ([]step, error) {
 	if source.id == sink.id {
 		return nil, fmt.Errorf("%s and %s belong to the same cluster and already share their data: -t needs a host of another cluster", source.name, sink.name)
 	}
-	var there []pipe
+	var sinkPipes []pipe
 	if t.Both {
-		if there, err = sink.pipes(ctx); err != nil {
+		if sinkPipes, err = sink.pipes(ctx); err != nil {
 			return nil, err
 		}
 	}
-	word := newPipeName(source.id+sink.id, namesOf(slices.Concat(here, there)))
-	forth, err := w.join(ctx, source, t.explored(ctx, sink), here, word)
+	newName := newPipeName(source.id+sink.id, namesOf(slices.Concat(sourcePipes, sinkPipes)))
+	forward, err := w.join(ctx, source, t.discoverAndLog(ctx, sink), sourcePipes, newName)
 	if err != nil {
 		return nil, err
 	}
 	if !t.Both {
-		return []step{forth}, w.findDatabases(ctx, source)
+		return []step{forward}, w.findDatabases(ctx, source)
 	}
-	if !slices.Contains(namesOf(there), forth.name) {
-		word = forth.name
+	if !slices.Contains(namesOf(sinkPipes), forward.name) {
+		newName = forward.name
 	}
-	back, err := w.join(ctx, sink, t.explored(ctx, source), there, word)
-	return []step{forth, back}, cmp.Or(err, w.findDatabases(ctx, source, sink))
+	reverse, err := w.join(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
+	return []step{forward, reverse}, cmp.Or(err, w.findDatabases(ctx, source, sink))
 }
 
 // discoverAndLog calls c.discoverHosts, logs the hosts that did not respond, and returns c.
-func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
+func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) *cluster {
 	c.discoverHosts(ctx)
 	for _, host := range c.unreachable {
 		fmt.Fprintf(t.Log, "%s is unreachable and was skipped: run this command again when it is reachable.\n", host)
@@ -172,18 +172,18 @@ func (t *Tool) explored(ctx context.Context, c *cluster) *cluster {
 
 // join plans the pipe for one direction. have lists the existing pipes of from. newName is the name
 // of a new pipe if w.ID is empty.
-func (w StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, word string) (step, error) {
+func (w StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, newName string) (step, error) {
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
-	if i >= 0 && !have[i].leadsTo(to) && (!to.ExplicitUser || have[i].status == running || have[i].status == repairing) {
+	if i >= 0 && !have[i].hasSink(to) && (!to.ExplicitUser || have[i].status == running || have[i].status == resyncing) {
 		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
 			w.ID, from.name, strings.Join(have[i].urls, ","))
 	}
 	if i < 0 {
-		i = slices.IndexFunc(have, func(p pipe) bool { return p.leadsTo(to) })
+		i = slices.IndexFunc(have, func(p pipe) bool { return p.hasSink(to) })
 	}
 	if i < 0 {
-		return w.create(ctx, pipe{at: from, name: cmp.Or(w.ID, word), urls: to.urls}, to)
+		return w.create(ctx, pipe{source: from, name: cmp.Or(w.ID, newName), urls: to.urls}, to)
 	}
 	s := step{pipe: have[i], done: "started"}
 	// Any other address may belong to another machine by now, which must not get a password.

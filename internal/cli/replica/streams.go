@@ -17,20 +17,20 @@ import (
 // databases means all.
 func streamsOf(ctx context.Context, pipes []pipe, databases []string) (all []flow, _ error) {
 	for _, p := range pipes {
-		rows, err := p.at.query(ctx, "SHOW REPLICATION STREAMS")
+		rows, err := p.source.query(ctx, "SHOW REPLICATION STREAMS")
 		if err != nil {
 			return nil, err
 		}
-		places := map[string]int{}
+		indexes := map[string]int{}
 		for _, r := range rows {
 			db := r["db_name"]
 			if r["pipe"] != p.name || len(databases) > 0 && !slices.Contains(databases, db) {
 				continue
 			}
-			if _, ok := places[db]; !ok {
-				places[db], all = len(all), append(all, flow{pipe: p, database: db})
+			if _, ok := indexes[db]; !ok {
+				indexes[db], all = len(all), append(all, flow{pipe: p, database: db})
 			}
-			all[places[db]].streams = append(all[places[db]].streams, r)
+			all[indexes[db]].streams = append(all[indexes[db]].streams, r)
 		}
 	}
 	return all, nil
@@ -46,7 +46,7 @@ type flow struct {
 // Values of the status column.
 const (
 	running     = "RUNNING"
-	repairing   = "RESYNCING"
+	resyncing   = "RESYNCING"
 	paused      = "PAUSED"
 	interrupted = "INTERRUPTED"
 )
@@ -61,7 +61,7 @@ func (r record) count(column string) int {
 // worst returns the stream that most needs an operator's attention.
 func (f flow) worst() record {
 	rank := func(r record) int {
-		return slices.Index([]string{running, repairing, paused, interrupted}, r["status"])
+		return slices.Index([]string{running, resyncing, paused, interrupted}, r["status"])
 	}
 	return slices.MaxFunc(f.streams, func(a, b record) int {
 		return cmp.Or(rank(a)-rank(b), a.count("refusals")-b.count("refusals"), b.count("resync_percent")-a.count("resync_percent"), a.count("diff")-b.count("diff"))
@@ -89,7 +89,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 		}
 		sink := strings.Join(p.urls, ",")
 		if len(flows) == 0 {
-			result.add(p.name, "", p.at.name, sink, "", "idle", "no database to replicate")
+			result.add(p.name, "", p.source.name, sink, "", "idle", "no database to replicate")
 		}
 		for _, f := range flows {
 			r := f.worst()
@@ -100,7 +100,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 			if r.count("refusals") > 0 {
 				r["note"] = "refused " + r["refusals"] + ": " + r["note"]
 			}
-			result.add(p.name, r["task"], cmp.Or(r["source"], p.at.name), sink, f.database, status, r["note"])
+			result.add(p.name, r["task"], cmp.Or(r["source"], p.source.name), sink, f.database, status, r["note"])
 		}
 	}
 	t.print(result)
@@ -140,7 +140,7 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 // describe returns a sentence about a flow that is not running.
 func (f flow) describe() string {
 	r := f.worst()
-	return fmt.Sprintf("%s from %s is %s: %s", f.database, f.at.name, strings.ToLower(r["status"]), r["note"])
+	return fmt.Sprintf("%s from %s is %s: %s", f.database, f.source.name, strings.ToLower(r["status"]), r["note"])
 }
 
 const (
@@ -148,14 +148,14 @@ const (
 	reportInterval = 2 * time.Second
 	// await fails on an interruption that outlasts an election plus a request, or on repeated
 	// rejections by the sink.
-	interruptedFor = 15 * time.Second
-	refusedTimes   = 4
+	maxInterruption = 15 * time.Second
+	maxRefusals     = 4
 )
 
 // await prints the progress of pipes until they have compared all rows and shipped their backlog.
 // The pipes keep running if ctx ends.
 func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) error {
-	well, told, last, waiting := time.Now(), time.Now(), "", backlog{}
+	lastHealthy, lastReport, last, waiting := time.Now(), time.Now(), "", backlog{}
 	for loop.Pause(ctx, pollInterval) == nil {
 		flows, err := streamsOf(ctx, pipes, databases)
 		if err != nil && ctx.Err() == nil {
@@ -166,26 +166,26 @@ func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) erro
 		broken := false
 		for _, f := range flows {
 			if r := f.worst(); r["status"] == interrupted {
-				if broken = true; r.count("refusals") >= refusedTimes || time.Since(well) > interruptedFor {
+				if broken = true; r.count("refusals") >= maxRefusals || time.Since(lastHealthy) > maxInterruption {
 					return fmt.Errorf("%s\nPipe %s is kept, and resumes once the cause is fixed", f.describe(), f.name)
 				}
 			}
 		}
 		if !broken {
-			well = time.Now()
+			lastHealthy = time.Now()
 		}
-		line, over := progress(flows)
-		if left := waiting.left(flows); over && left > 0 {
-			line, over = fmt.Sprintf("Catching up: %d WAL entries are left.", left), false
+		line, finished := progress(flows)
+		if left := waiting.left(flows); finished && left > 0 {
+			line, finished = fmt.Sprintf("Catching up: %d WAL entries are left.", left), false
 		}
-		if over || line != last && time.Since(told) >= reportInterval {
-			if !over && last == "" {
+		if finished || line != last && time.Since(lastReport) >= reportInterval {
+			if !finished && last == "" {
 				fmt.Fprintln(t.Log, "Ctrl-C stops waiting; replication continues.")
 			}
 			fmt.Fprintln(t.Log, line)
-			told, last = time.Now(), line
+			lastReport, last = time.Now(), line
 		}
-		if over {
+		if finished {
 			return nil
 		}
 	}
@@ -211,7 +211,7 @@ func (b backlog) left(flows []flow) (entries int) {
 
 // progress returns a summary line for the streams that are not paused, and reports whether all of
 // them are running.
-func progress(flows []flow) (line string, over bool) {
+func progress(flows []flow) (line string, finished bool) {
 	var streams, done, percent, rows int
 	for _, f := range flows {
 		rows += f.sum("resynced_rows")

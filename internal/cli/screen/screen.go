@@ -83,8 +83,8 @@ func JSON(out io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// Span formats a duration with at most two units, such as "3 h 5 min".
-func Span(d time.Duration) string {
+// FormatDuration formats a duration with at most two units, such as "3 h 5 min".
+func FormatDuration(d time.Duration) string {
 	for _, u := range []struct {
 		unit, part time.Duration
 		name, sub  string
@@ -124,21 +124,21 @@ const (
 	red    = "\x1b[31m"
 	green  = "\x1b[32m"
 	yellow = "\x1b[33m"
-	plain  = "\x1b[0m"
+	reset  = "\x1b[0m"
 )
 
-func (p Paint) in(colour, s string) string {
+func (p Paint) colorize(colour, s string) string {
 	if !p.Colours {
 		return s
 	}
-	return colour + s + plain
+	return colour + s + reset
 }
 
 // escape is printable.Escape, but keeps the sequences that p colours with.
 func (p Paint) escape(s string) string {
 	s = printable.Escape(s)
 	if p.Colours {
-		for _, colour := range []string{red, green, yellow, plain} {
+		for _, colour := range []string{red, green, yellow, reset} {
 			s = strings.ReplaceAll(s, printable.Escape(colour), colour)
 		}
 	}
@@ -146,18 +146,18 @@ func (p Paint) escape(s string) string {
 }
 
 // Good colours s green, for a healthy state.
-func (p Paint) Good(s string) string { return p.in(green, s) }
+func (p Paint) Good(s string) string { return p.colorize(green, s) }
 
 // Bad colours s red, for a problem.
-func (p Paint) Bad(s string) string { return p.in(red, s) }
+func (p Paint) Bad(s string) string { return p.colorize(red, s) }
 
 // Level colours s by alarm level: red for critical and yellow for warning.
 func (p Paint) Level(level, s string) string {
 	switch level {
 	case "critical":
-		return p.in(red, s)
+		return p.colorize(red, s)
 	case "warning":
-		return p.in(yellow, s)
+		return p.colorize(yellow, s)
 	}
 	return s
 }

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-func TestSpan(t *testing.T) {
+func TestFormatDuration(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		-time.Second: "0 s", 999 * time.Millisecond: "0 s", 59 * time.Second: "59 s", 60 * time.Second: "1 min",
 		61 * time.Second: "1 min 1 s", time.Hour + 59*time.Second: "1 h", 25 * time.Hour: "1 d 1 h",
 	} {
-		if got := Span(d); got != want {
+		if got := FormatDuration(d); got != want {
 			t.Errorf("%v: got %q, want %q", d, got, want)
 		}
 	}
@@ -49,7 +49,7 @@ func TestPageKeepsOnlyItsOwnColours(t *testing.T) {
 	p := Page{Paint: Paint{Colours: true}}
 	p.Printf("%s %s\n", p.Paint.Bad("no"), "\x1b[2J\r\u009b\u202e")
 	p.Wrapped("", "\x1b\u009b\u202e")
-	if got, want := p.String(), red+"no"+plain+` \u001b[2J\u000d\u009b\u202e`+"\n···\n"; got != want {
+	if got, want := p.String(), red+"no"+reset+` \u001b[2J\u000d\u009b\u202e`+"\n···\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

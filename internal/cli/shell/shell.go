@@ -80,9 +80,9 @@ func (s *Shell) Interact(ctx context.Context) error {
 			return err
 		}
 		switch command(text) {
-		case leave:
+		case cmdExit:
 			return nil
-		case explain:
+		case cmdHelp:
 			fmt.Fprint(s.out, help(""))
 		default:
 			if s.confirm(ctx, prompt, text) {
@@ -135,14 +135,14 @@ func (s *Shell) runInteractive(ctx context.Context, line string) {
 
 // Built-in commands of the prompt.
 const (
-	leave   = "exit"
-	explain = "help"
+	cmdExit = "exit"
+	cmdHelp = "help"
 )
 
 // commands maps input words, including those of other SQL shells, to built-in commands.
 var commands = map[string]string{
-	"exit": leave, "quit": leave, `\q`: leave,
-	"help": explain, "?": explain, `\?`: explain, `\h`: explain,
+	"exit": cmdExit, "quit": cmdExit, `\q`: cmdExit,
+	"help": cmdHelp, "?": cmdHelp, `\?`: cmdHelp, `\h`: cmdHelp,
 }
 
 // command returns the built-in command on the last line of text, or "". Using the last line lets
@@ -157,8 +157,8 @@ func command(text string) string {
 // because it is a command of another shell and cannot be SQL.
 func complete(text string) bool {
 	text = strings.TrimSpace(text)
-	_, asks := asksHelp(text)
-	return text == "" || asks || strings.HasSuffix(text, ";") || strings.HasPrefix(text, `\`) || command(text) != ""
+	_, isHelp := parseHelp(text)
+	return text == "" || isHelp || strings.HasSuffix(text, ";") || strings.HasPrefix(text, `\`) || command(text) != ""
 }
 
 // hint returns the hint shown below an unfinished multi-line statement, or "".
@@ -176,7 +176,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	if !utf8.ValidString(statement) {
 		return errNotUTF8
 	}
-	if about, ok := asksHelp(statement); ok {
+	if about, ok := parseHelp(statement); ok {
 		fmt.Fprint(s.out, help(about))
 		return nil
 	}
@@ -227,34 +227,34 @@ func (s *Shell) reconnect() {
 // or contain only comments.
 func Split(text string) []string {
 	var statements []string
-	start, said := 0, false
+	start, nonEmpty := 0, false
 	end := func(at int) {
-		if said {
+		if nonEmpty {
 			statements = append(statements, strings.TrimSpace(text[start:at]))
 		}
-		start, said = at+1, false
+		start, nonEmpty = at+1, false
 	}
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == ';':
 			end(i)
 		case c == '\'' || c == '"' || c == '`':
-			i, said = quoted(text, i), true
+			i, nonEmpty = closingQuote(text, i), true
 		case strings.HasPrefix(text[i:], "--"):
 			i = skip(text, i, "\n")
 		case strings.HasPrefix(text[i:], "/*"):
 			i = skip(text, i+2, "*/")
-			said = said || i == len(text) // let the host report the unclosed comment
+			nonEmpty = nonEmpty || i == len(text) // let the host report the unclosed comment
 		case c > ' ':
-			said = true
+			nonEmpty = true
 		}
 	}
 	end(len(text))
 	return statements
 }
 
-// quoted returns the index of the quote that closes the one at i, or len(text) if there is none.
-func quoted(text string, i int) int {
+// closingQuote returns the index of the quote that closes the one at i, or len(text) if there is none.
+func closingQuote(text string, i int) int {
 	for j := i + 1; j < len(text); j++ {
 		switch text[j] {
 		case '\\':
@@ -291,10 +291,10 @@ whole cluster on one screen.
 
 var helpWord = regexp.MustCompile(`\w+`)
 
-// asksHelp reports whether text starts with a help command, and returns the rest of it.
-func asksHelp(text string) (about string, ok bool) {
+// parseHelp reports whether text starts with a help command, and returns the rest of it.
+func parseHelp(text string) (about string, ok bool) {
 	first, about, _ := strings.Cut(strings.TrimSpace(text), " ")
-	return about, commands[strings.ToLower(first)] == explain
+	return about, commands[strings.ToLower(first)] == cmdHelp
 }
 
 // help returns the topics whose names contain all words of about. If there are none, it returns

@@ -51,18 +51,18 @@ func TestComplete(t *testing.T) {
 		complete, hint bool
 	}{
 		{"", "", true, false},
-		{"help", explain, true, false},
-		{" HELP; ", explain, true, false},
-		{"?", explain, true, false},
-		{"quit", leave, true, false},
-		{`\q`, leave, true, false},
+		{"help", cmdHelp, true, false},
+		{" HELP; ", cmdHelp, true, false},
+		{"?", cmdHelp, true, false},
+		{"quit", cmdExit, true, false},
+		{`\q`, cmdExit, true, false},
 		{`\dt`, "", true, false}, // the host refuses it
 		{"help me", "", true, false},
 		{"SELECT 1", "", false, false},
 		{"SELECT 1\n", "", false, true},
 		{"SELECT 1\nFROM t;", "", true, false},
-		{"SELECT 1\nexit", leave, true, false},
-		{"SELECT 'it;\n\\q", leave, true, false},
+		{"SELECT 1\nexit", cmdExit, true, false},
+		{"SELECT 'it;\n\\q", cmdExit, true, false},
 		{"SELECT 1\nexit FROM t", "", false, true},
 	} {
 		if got := command(c.text); got != c.command {
@@ -113,15 +113,15 @@ func TestSession(t *testing.T) {
 }
 
 // fakeRows is an in-memory query result.
-type listed struct {
+type fakeRows struct {
 	columns []client.Column
 	data    [][]any
 	at      int
 }
 
-func (l *listed) Columns() []client.Column { return l.columns }
-func (l *listed) Row() []any               { return l.data[l.at-1] }
-func (l *listed) Next() bool {
+func (l *fakeRows) Columns() []client.Column { return l.columns }
+func (l *fakeRows) Row() []any               { return l.data[l.at-1] }
+func (l *fakeRows) Next() bool {
 	l.at++
 	return l.at <= len(l.data)
 }
@@ -130,7 +130,7 @@ func TestTable(t *testing.T) {
 	var out bytes.Buffer
 	columns := []client.Column{{Name: "offline reason"}, {Name: "vgId"}}
 	data := [][]any{{"a\x1b[2Jb", json.Number("9007199254740993")}, {nil, json.Number("2")}, {"東京", json.Number("3")}}
-	if n := Table(&out, &listed{columns: columns, data: data}); n != 3 {
+	if n := Table(&out, &fakeRows{columns: columns, data: data}); n != 3 {
 		t.Errorf("%d rows, want 3", n)
 	}
 	want := "" +
@@ -163,10 +163,10 @@ func TestTable(t *testing.T) {
 }
 
 // A cell that is wider than all sampled cells is not truncated.
-func TestWideCellComesLate(t *testing.T) {
+func TestWideCellAfterSample(t *testing.T) {
 	var out bytes.Buffer
-	l := &listed{columns: []client.Column{{Name: "s"}, {Name: "n"}}}
-	for range sample {
+	l := &fakeRows{columns: []client.Column{{Name: "s"}, {Name: "n"}}}
+	for range sampleRows {
 		l.data = append(l.data, []any{"a", json.Number("1")})
 	}
 	l.data = append(l.data, []any{"wide", json.Number("2")}, []any{"b", json.Number("3")})

@@ -21,9 +21,9 @@ type rows interface {
 	Row() []any
 }
 
-// sample is the number of rows that determine the initial column widths. A wider cell in a later
+// sampleRows is the number of rows that determine the initial column widths. A wider cell in a later
 // row is not truncated; it widens its column from that row on.
-const sample = 1000
+const sampleRows = 1000
 
 // Table streams rows to out and returns their number. It prints a table, or one field per line if
 // the table is wider than the terminal.
@@ -31,7 +31,7 @@ func Table(out io.Writer, from rows) (count int) {
 	t := &table{out: bufio.NewWriterSize(out, 64<<10), columns: from.Columns()}
 	defer t.out.Flush() //nolint:errcheck // a failure means that the reader is gone
 	var first [][]string
-	for len(first) < sample && from.Next() {
+	for len(first) < sampleRows && from.Next() {
 		first = append(first, t.texts(from.Row(), nil))
 	}
 	show := t.row

@@ -26,9 +26,9 @@ func TestCheck(t *testing.T) {
 		want   Verdict
 		words  string
 	}{
-		{"healthy", 200, client.Status{Service: "full", Mode: "sync"}, Fine, "OK: service full, data sync, alarms: 0"},
-		{"a notice", 200, client.Status{Service: "full", Alarms: alarms("notice")}, Fine, "X dnode 2 (notice): w; next: n"},
-		{"equal alarms", 200, client.Status{Service: "full", Alarms: alarms("notice", "notice")}, Fine, "alarms: 2\nX dnode 2, dnode 2 (notice)"},
+		{"healthy", 200, client.Status{Service: "full", Mode: "sync"}, OK, "OK: service full, data sync, alarms: 0"},
+		{"a notice", 200, client.Status{Service: "full", Alarms: alarms("notice")}, OK, "X dnode 2 (notice): w; next: n"},
+		{"equal alarms", 200, client.Status{Service: "full", Alarms: alarms("notice", "notice")}, OK, "alarms: 2\nX dnode 2, dnode 2 (notice)"},
 		{"a warning", 200, client.Status{Service: "degraded", Alarms: alarms("warning", "notice")}, Warning, "WARNING"},
 		{"the worst first", 200, client.Status{Service: "full", Alarms: alarms("critical", "warning")}, Critical, "CRITICAL"},
 		{"no master, and no alarm yet", 200, client.Status{Service: "none"}, Critical, "CRITICAL"},

@@ -19,7 +19,7 @@ func TestPipesOnTheScreen(t *testing.T) {
 	p.sources([]client.PipeSource{
 		{Pipe: "ba", From: "b1:6030", Delivered: p.at.Add(-time.Minute), Connected: true},
 		{Pipe: "ba", From: "b2:6030", Delivered: p.at.Add(-time.Second), Connected: true},
-		{Pipe: "gone", Delivered: p.at.Add(-sourcesFor)},
+		{Pipe: "gone", Delivered: p.at.Add(-maxSourceIdle)},
 	})
 	golden.Check(t, "pipes.golden", []byte(p.String()))
 }

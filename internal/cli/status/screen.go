@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
-// shownDatabases is the maximum number of databases listed. Unhealthy ones come first.
-const shownDatabases = 12
+// maxShownDatabases is the maximum number of databases listed. Unhealthy ones come first.
+const maxShownDatabases = 12
 
 // Screen renders s as text, coloured by paint. It performs no I/O, but sorts s.Databases in place.
 func Screen(s *client.Status, paint screen.Paint) string {
@@ -61,7 +61,7 @@ func (p *page) head(s *client.Status) {
 	for _, m := range s.Machines {
 		if !m.DrainedSince.IsZero() {
 			p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s",
-				m.Name, screen.Span(s.At.Sub(m.DrainedSince)), strings.TrimPrefix(m.Name, "dnode ")))
+				m.Name, screen.FormatDuration(s.At.Sub(m.DrainedSince)), strings.TrimPrefix(m.Name, "dnode ")))
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (p *page) backups(databases []client.Database) {
 	if oldest.IsZero() {
 		return
 	}
-	text := "last completed " + screen.Span(max(0, p.at.Sub(oldest))) + " ago"
+	text := "last completed " + screen.FormatDuration(max(0, p.at.Sub(oldest))) + " ago"
 	if len(never) > 0 {
 		text += "; never backed up: " + joinFirst(never, 3)
 	}
@@ -102,7 +102,7 @@ func (p *page) scrubs(machines []client.Machine) {
 			words = append(words, fmt.Sprintf("%d%% read", 100*s.Done/s.Bytes))
 		}
 		if !s.Ended.IsZero() {
-			words = append(words, "last completed "+screen.Span(max(0, p.at.Sub(s.Ended)))+" ago")
+			words = append(words, "last completed "+screen.FormatDuration(max(0, p.at.Sub(s.Ended)))+" ago")
 		}
 		if s.Repaired > 0 {
 			words = append(words, fmt.Sprintf("damaged files repaired: %d", s.Repaired))
@@ -126,7 +126,7 @@ func refusals(machines []client.Machine) (list []string) {
 }
 
 func (p *page) safety(s *client.Status) string {
-	since := screen.Span(s.At.Sub(s.ModeSince))
+	since := screen.FormatDuration(s.At.Sub(s.ModeSince))
 	if s.ModeSince.Sub(s.Started) < 2*time.Second {
 		since = "at least " + since // the mode may predate the start of this host
 	}
@@ -166,16 +166,16 @@ func mayFail(machines []client.Machine) string {
 }
 
 // joinFirst joins up to limit names and appends the number of remaining ones.
-func joinFirst(names []string, most int) string {
-	if len(names) <= most {
+func joinFirst(names []string, limit int) string {
+	if len(names) <= limit {
 		return strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
 }
 
-// stale is the age, in seconds, from which a machine's last report is shown as old. Hosts report
+// staleSeconds is the age, in seconds, from which a machine's last report is shown as old. Hosts report
 // once a second.
-const stale = 3
+const staleSeconds = 3
 
 func (p *page) machines(machines []client.Machine) {
 	rows := [][]string{{"machine", "address", "state", "leads", ""}}
@@ -185,8 +185,8 @@ func (p *page) machines(machines []client.Machine) {
 			leads = "votes"
 		}
 		note := m.Reason
-		if note == "" && m.SeenSeconds >= stale {
-			note = "seen " + screen.Span(time.Duration(m.SeenSeconds*float64(time.Second))) + " ago"
+		if note == "" && m.SeenSeconds >= staleSeconds {
+			note = "seen " + screen.FormatDuration(time.Duration(m.SeenSeconds*float64(time.Second))) + " ago"
 		}
 		if m.SeenSeconds < 0 && note == "" {
 			note = "never seen"
@@ -199,7 +199,7 @@ func (p *page) machines(machines []client.Machine) {
 func (p *page) databases(databases []client.Database) {
 	slices.SortStableFunc(databases, func(a, b client.Database) int { return rank(a) - rank(b) })
 	rows := [][]string{{"database", "replicas", "vgroups", "master", "safety"}}
-	for _, d := range databases[:min(len(databases), shownDatabases)] {
+	for _, d := range databases[:min(len(databases), maxShownDatabases)] {
 		name, master := cmp.Or(d.Name, "(metadata)"), strings.Join(d.Masters, ", ")
 		if missing := d.Vgroups - d.Led; missing > 0 {
 			master = strings.TrimPrefix(fmt.Sprintf("%s, none for %d", master, missing), ", ")
@@ -207,7 +207,7 @@ func (p *page) databases(databases []client.Database) {
 		rows = append(rows, []string{name, fmt.Sprint(d.Replicas), fmt.Sprint(d.Vgroups), master, d.Mode})
 	}
 	p.Table(rows)
-	if more := len(databases) - shownDatabases; more > 0 {
+	if more := len(databases) - maxShownDatabases; more > 0 {
 		p.Printf("and %d more, see SHOW VGROUPS\n", more)
 	}
 }
@@ -222,23 +222,23 @@ func rank(d client.Database) int {
 	return r
 }
 
-// shownTasks is the maximum number of tasks listed. A rebalance may move a thousand groups.
-const shownTasks = 6
+// maxShownTasks is the maximum number of tasks listed. A rebalance may move a thousand groups.
+const maxShownTasks = 6
 
 func (p *page) tasks(list []client.Task) {
 	if len(list) == 0 {
 		return
 	}
 	rows := [][]string{{"in progress", "", "for", "state"}}
-	for _, t := range list[:min(len(list), shownTasks)] {
+	for _, t := range list[:min(len(list), maxShownTasks)] {
 		since := ""
 		if !t.Since.IsZero() {
-			since = screen.Span(p.at.Sub(t.Since))
+			since = screen.FormatDuration(p.at.Sub(t.Since))
 		}
 		rows = append(rows, []string{t.Description, t.Object, since, t.Waiting})
 	}
 	p.Table(rows)
-	if more := len(list) - shownTasks; more > 0 {
+	if more := len(list) - maxShownTasks; more > 0 {
 		p.Printf("and %d more\n", more)
 	}
 }
@@ -264,14 +264,14 @@ func (p *page) alarms(list []client.Alarm) {
 	}
 	p.Printf("\nalarms    %d, the most urgent first\n", len(list))
 	for _, a := range GroupAlarms(list) {
-		p.Printf("\n%s %s, %s for %s\n", p.Paint.Level(a.Level, a.Code), a.Object, a.Level, screen.Span(p.at.Sub(a.Since)))
+		p.Printf("\n%s %s, %s for %s\n", p.Paint.Level(a.Level, a.Code), a.Object, a.Level, screen.FormatDuration(p.at.Sub(a.Since)))
 		p.Wrapped("  ", a.Description)
 		p.Wrapped("  next: ", a.Action)
 	}
 }
 
-// shownObjects limits how many objects a group of alarms names. SHOW ALARMS lists all.
-const shownObjects = 3
+// maxShownObjects limits how many objects a group of alarms names. SHOW ALARMS lists all.
+const maxShownObjects = 3
 
 // GroupAlarms merges the alarms that differ only in their object and start time.
 // A group takes the position and the start time of its first alarm.
@@ -287,7 +287,7 @@ func GroupAlarms(list []client.Alarm) []client.Alarm {
 	}
 	for i, a := range groups {
 		slices.Sort(objects[key(a)])
-		groups[i].Object = joinFirst(objects[key(a)], shownObjects)
+		groups[i].Object = joinFirst(objects[key(a)], maxShownObjects)
 	}
 	return groups
 }
@@ -303,7 +303,7 @@ func (p *page) pipes(list []client.Pipe) {
 			state += " " + x.Refused()
 		}
 		if x.RunwaySeconds != nil {
-			runway = screen.Span(time.Duration(*x.RunwaySeconds) * time.Second)
+			runway = screen.FormatDuration(time.Duration(*x.RunwaySeconds) * time.Second)
 		}
 		rows = append(rows, []string{x.Name, strings.TrimPrefix(joinFirst(x.Sink, 1), "http://"), state, x.Status, fmt.Sprint(x.Diff), runway})
 	}
@@ -315,9 +315,9 @@ func (p *page) pipes(list []client.Pipe) {
 	}
 }
 
-// sourcesFor is how long an inactive incoming pipe is shown. A sink is not notified when a pipe is
+// maxSourceIdle is how long an inactive incoming pipe is shown. A sink is not notified when a pipe is
 // dropped.
-const sourcesFor = 7 * 24 * time.Hour
+const maxSourceIdle = 7 * 24 * time.Hour
 
 // sources prints a row for each incoming pipe. The streams of a pipe must be adjacent in list.
 func (p *page) sources(list []client.PipeSource) {
@@ -332,8 +332,8 @@ func (p *page) sources(list []client.PipeSource) {
 				connected++
 			}
 		}
-		if ago := max(0, p.at.Sub(newest.Delivered)); ago < sourcesFor || connected > 0 {
-			rows = append(rows, []string{cmp.Or(newest.Pipe, "(unknown)"), newest.From, fmt.Sprint(connected), screen.Span(ago) + " ago"})
+		if ago := max(0, p.at.Sub(newest.Delivered)); ago < maxSourceIdle || connected > 0 {
+			rows = append(rows, []string{cmp.Or(newest.Pipe, "(unknown)"), newest.From, fmt.Sprint(connected), screen.FormatDuration(ago) + " ago"})
 		}
 	}
 	if len(rows) > 1 {

@@ -21,7 +21,7 @@ import (
 var at = time.Date(2026, 5, 1, 14, 2, 11, 0, time.UTC)
 
 // healthyStatus returns the status of two healthy hosts with an arbitrator.
-func well() *client.Status {
+func healthyStatus() *client.Status {
 	return &client.Status{
 		Dnode: 1, EndPoint: "a.example.com:6030", Version: "3.3.6.0-tarbitrator", At: at, Started: at.Add(-100 * time.Hour),
 		Cluster: "6917529027641081857", Level: 1, Service: "full", Mode: "sync", ModeSince: at.Add(-76*time.Hour - 5*time.Minute),
@@ -39,8 +39,8 @@ func well() *client.Status {
 
 func TestScreen(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		story func(*client.Status)
+		name   string
+		modify func(*client.Status)
 	}{
 		{"well", func(*client.Status) {}},
 		{"other_away", func(s *client.Status) {
@@ -117,8 +117,8 @@ func TestScreen(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := well()
-			c.story(s)
+			s := healthyStatus()
+			c.modify(s)
 			got := Screen(s, screen.Paint{})
 			for line := range strings.Lines(got) {
 				if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > screen.Width {
@@ -131,7 +131,7 @@ func TestScreen(t *testing.T) {
 }
 
 func TestEqualAlarmsAreGrouped(t *testing.T) {
-	s := well()
+	s := healthyStatus()
 	s.Alarms = []client.Alarm{{Code: "ASYNC", Level: "warning", Object: "metadata", Since: at, Description: "other", Action: "wait"}}
 	for i := range 107 {
 		s.Alarms = append(s.Alarms, client.Alarm{
@@ -155,7 +155,7 @@ ASYNC database d000, database d001, database d002 and 104 more, warning for 0 s
 
 // Colours appear only if they are enabled, and they do not change the text.
 func TestColours(t *testing.T) {
-	s := well()
+	s := healthyStatus()
 	if got := Screen(s, screen.Paint{}); strings.Contains(got, "\x1b") {
 		t.Errorf("escape sequences although colours are disabled:\n%q", got)
 	}
@@ -171,8 +171,8 @@ func TestColours(t *testing.T) {
 
 // Print shows the first host that returns a status. If none does, it prefers an error response to
 // a connection error.
-func TestWhoIsAsked(t *testing.T) {
-	answers := func(code int, body string) string {
+func TestHostSelection(t *testing.T) {
+	newHost := func(code int, body string) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(code)
 			fmt.Fprint(w, body)
@@ -186,9 +186,9 @@ func TestWhoIsAsked(t *testing.T) {
 	}
 	closed := l.Addr().String()
 	l.Close()
-	good := answers(http.StatusOK, `{"dnode":2,"service":"full","mode":"sync"}`)
-	starting := answers(http.StatusServiceUnavailable, `{"code":32,"desc":"this host is starting"}`)
-	stranger := answers(http.StatusUnauthorized, "Authentication failure")
+	good := newHost(http.StatusOK, `{"dnode":2,"service":"full","mode":"sync"}`)
+	starting := newHost(http.StatusServiceUnavailable, `{"code":32,"desc":"this host is starting"}`)
+	unauthorized := newHost(http.StatusUnauthorized, "Authentication failure")
 	for _, c := range []struct {
 		name  string
 		hosts []string
@@ -198,7 +198,7 @@ func TestWhoIsAsked(t *testing.T) {
 		{"one", []string{good}, "by   dnode 2", 0},
 		{"third host responds", []string{closed, starting, good}, "by   dnode 2", 0},
 		{"host is starting", []string{closed, starting}, "returned an error: this host is starting", client.CodeOutOfService},
-		{"authentication failure", []string{stranger, closed}, "returned an error: Authentication failure", client.CodeAuthFailure},
+		{"authentication failure", []string{unauthorized, closed}, "returned an error: Authentication failure", client.CodeAuthFailure},
 		{"no host reachable", []string{closed}, "refused", 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -212,8 +212,8 @@ func TestWhoIsAsked(t *testing.T) {
 			if !strings.Contains(out.String(), c.want) {
 				t.Errorf("got %q, want %q in it", out.String(), c.want)
 			}
-			var said *client.Error
-			if errors.As(err, &said) != (c.code != 0) || c.code != 0 && said.Code != c.code {
+			var serverErr *client.Error
+			if errors.As(err, &serverErr) != (c.code != 0) || c.code != 0 && serverErr.Code != c.code {
 				t.Errorf("got %v, want an error of code %#x", err, c.code)
 			}
 		})

@@ -17,7 +17,7 @@ import (
 // Print writes the status screen of the first host in config that returns a status. If all hosts
 // fail, it prefers an error response to a connection error.
 func Print(ctx context.Context, config client.Config, out io.Writer) error {
-	s, err := ask(ctx, config)
+	s, err := fetchStatus(ctx, config)
 	if err != nil {
 		return err
 	}
@@ -27,14 +27,14 @@ func Print(ctx context.Context, config client.Config, out io.Writer) error {
 
 // JSON is like Print, but writes the status as JSON.
 func JSON(ctx context.Context, config client.Config, out io.Writer) error {
-	s, err := ask(ctx, config)
+	s, err := fetchStatus(ctx, config)
 	if err != nil {
 		return err
 	}
 	return screen.JSON(out, s)
 }
 
-func ask(ctx context.Context, config client.Config) (*client.Status, error) {
+func fetchStatus(ctx context.Context, config client.Config) (*client.Status, error) {
 	c, err := client.New(config)
 	if err != nil {
 		return nil, err
@@ -46,11 +46,11 @@ func ask(ctx context.Context, config client.Config) (*client.Status, error) {
 		if err == nil {
 			return s, nil
 		}
-		var said *client.Error
-		if errors.As(err, &said) {
+		var serverErr *client.Error
+		if errors.As(err, &serverErr) {
 			err = fmt.Errorf("%s returned an error: %w", host, err)
 		}
-		if best == nil || said != nil && !errors.As(best, new(*client.Error)) {
+		if best == nil || serverErr != nil && !errors.As(best, new(*client.Error)) {
 			best = err
 		}
 	}
@@ -63,7 +63,7 @@ type Verdict int
 
 // The verdicts.
 const (
-	Fine     Verdict = 0
+	OK       Verdict = 0
 	Warning  Verdict = 1
 	Critical Verdict = 2
 	Unknown  Verdict = 3
@@ -78,7 +78,7 @@ func (v Verdict) String() string {
 // each group of equal alarms. It returns the overall verdict.
 func Check(ctx context.Context, config client.Config, out io.Writer) Verdict {
 	out = printable.NewWriter(out)
-	s, err := ask(ctx, config)
+	s, err := fetchStatus(ctx, config)
 	switch refusal, ok := errors.AsType[*client.Error](err); {
 	case ok && refusal.Code != client.CodeAuthFailure && refusal.Code != client.CodeDenied:
 		fmt.Fprintf(out, "%v: %v\n", Critical, err) // the host is reachable but not serving
@@ -87,7 +87,7 @@ func Check(ctx context.Context, config client.Config, out io.Writer) Verdict {
 		fmt.Fprintf(out, "%v: %v\n", Unknown, err)
 		return Unknown
 	}
-	v := judge(s)
+	v := verdictOf(s)
 	fmt.Fprintf(out, "%v: service %s, data %s, alarms: %d\n", v, s.Service, s.Mode, len(s.Alarms))
 	for _, a := range GroupAlarms(s.Alarms) {
 		fmt.Fprintf(out, "%s %s (%s): %s; next: %s\n", a.Code, a.Object, a.Level, a.Description, a.Action)
@@ -95,10 +95,10 @@ func Check(ctx context.Context, config client.Config, out io.Writer) Verdict {
 	return v
 }
 
-// judge returns the verdict of the worst alarm. A cluster without any master is critical even
+// verdictOf returns the verdict of the worst alarm. A cluster without any master is critical even
 // before an alarm fires. Notices are ignored, because they clear without intervention.
-func judge(s *client.Status) Verdict {
-	v := Fine
+func verdictOf(s *client.Status) Verdict {
+	v := OK
 	if s.Service == "none" {
 		v = Critical
 	}

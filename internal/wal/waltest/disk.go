@@ -56,17 +56,17 @@ type write struct {
 	bytes int
 }
 
-// each calls do with the offset and data of every write since the last sync, then clears the list.
-func (f *inode) each(do func(off int64, data []byte)) {
+// drainWrites calls do with the offset and data of every write since the last sync, then clears the list.
+func (f *inode) drainWrites(do func(off int64, data []byte)) {
 	rest := f.data
 	for _, w := range f.writes {
 		do(w.off, rest[:w.bytes])
 		rest = rest[w.bytes:]
 	}
-	f.forget()
+	f.clearWrites()
 }
 
-func (f *inode) forget() { f.writes, f.data = f.writes[:0], f.data[:0] }
+func (f *inode) clearWrites() { f.writes, f.data = f.writes[:0], f.data[:0] }
 
 // nameChange is a change of the directory that is not durable yet.
 type nameChange struct {
@@ -206,8 +206,8 @@ func (d *Disk) reviveLocked() { d.dead, d.opsUntilCrash = false, 0 }
 
 // loseLocked randomly selects the unsynced changes that survive a power failure.
 func (d *Disk) loseLocked() {
-	mood := d.random.IntN(4) // 0: keep nothing, 1: keep everything, otherwise: keep a random subset
-	keep := func() bool { return mood == 1 || mood > 1 && d.random.IntN(2) == 0 }
+	mode := d.random.IntN(4) // 0: keep nothing, 1: keep everything, otherwise: keep a random subset
+	keep := func() bool { return mode == 1 || mode > 1 && d.random.IntN(2) == 0 }
 	inOrder := d.random.IntN(2) == 0 // a journal loses only the latest directory changes
 	for _, n := range d.names {
 		if keep() {
@@ -225,7 +225,7 @@ func (d *Disk) loseLocked() {
 
 // lose discards the unsynced writes, except for the sectors for which keep returns true.
 func (f *inode) lose(keep func() bool) {
-	f.each(func(off int64, data []byte) {
+	f.drainWrites(func(off int64, data []byte) {
 		end := off + int64(len(data))
 		if end > int64(len(f.durable)) && keep() {
 			f.durable = extend(f.durable, end) // the length can be durable before the data
@@ -298,18 +298,18 @@ func (d *Disk) Lock() (io.Closer, error) {
 		return nil, errors.New("the disk is in use by another process")
 	}
 	d.locked = true
-	return &lock{disk: d, life: d.generation}, nil
+	return &lock{disk: d, generation: d.generation}, nil
 }
 
 type lock struct {
-	disk *Disk
-	life int
+	disk       *Disk
+	generation int
 }
 
 func (l *lock) Close() error {
 	l.disk.mu.Lock()
 	defer l.disk.mu.Unlock()
-	if l.life == l.disk.generation {
+	if l.generation == l.disk.generation {
 		l.disk.locked = false
 	}
 	return nil
@@ -343,7 +343,7 @@ func (d *Disk) Create(name string) (wal.File, error) {
 	}
 	f := &inode{}
 	d.renameLocked(nameChange{to: name, file: f})
-	return &handle{disk: d, life: d.generation, file: f, name: name}, nil
+	return &handle{disk: d, generation: d.generation, file: f, name: name}, nil
 }
 
 func (d *Disk) renameLocked(n nameChange) {
@@ -361,7 +361,7 @@ func (d *Disk) Open(name string) (wal.File, error) {
 	case d.files[name] == nil:
 		return nil, fmt.Errorf("open %s: %w", name, syscall.ENOENT)
 	}
-	return &handle{disk: d, life: d.generation, file: d.files[name], name: name}, nil
+	return &handle{disk: d, generation: d.generation, file: d.files[name], name: name}, nil
 }
 
 // Rename implements wal.FS.
@@ -411,13 +411,13 @@ func (d *Disk) Path(name string) string { return "disk/" + name }
 
 // handle is an open file. It is valid until the next crash.
 type handle struct {
-	disk *Disk
-	life int
-	file *inode
-	name string
+	disk       *Disk
+	generation int
+	file       *inode
+	name       string
 }
 
-func (h *handle) aliveLocked() bool { return !h.disk.dead && h.life == h.disk.generation }
+func (h *handle) aliveLocked() bool { return !h.disk.dead && h.generation == h.disk.generation }
 
 // ReadAt implements wal.File.
 func (h *handle) ReadAt(b []byte, off int64) (int, error) {
@@ -485,11 +485,11 @@ func (h *handle) Sync() error {
 	}
 	if d.failSyncs > 0 {
 		d.failSyncs--
-		h.file.forget() // the writes stay visible until a power failure, but never become durable
+		h.file.clearWrites() // the writes stay visible until a power failure, but never become durable
 		return fmt.Errorf("sync %s: %w", h.name, syscall.EIO)
 	}
 	f := h.file
-	f.each(func(off int64, data []byte) {
+	f.drainWrites(func(off int64, data []byte) {
 		f.durable = extend(f.durable, off+int64(len(data)))
 		copy(f.durable[off:], data)
 	})

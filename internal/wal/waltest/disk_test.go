@@ -24,7 +24,7 @@ func TestDirFS(t *testing.T) {
 
 // TestCrashKinds checks over many seeds that Kill and PowerOff lose only the data that they may
 // lose, and that each kind of loss occurs.
-func TestDeaths(t *testing.T) {
+func TestCrashKinds(t *testing.T) {
 	var lostName, lostData, lostSome, keptAll, zeros bool
 	for seed := range uint64(300) {
 		d := NewDisk(seed)

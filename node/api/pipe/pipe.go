@@ -33,13 +33,13 @@ type Host interface {
 	// URLs returns the value for Welcome.Hosts. RecordHandshake records a stream that has completed
 	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
-	Greeted(replication.Hello)
+	RecordHandshake(replication.Hello)
 }
 
 // Rights admits and authorizes the requests of an account, and logs its changes. *query.Engine implements it.
 type Rights interface {
-	AdmitPipe(ctx context.Context, s query.Session) (leave func(), err error)
-	AdmitList(ctx context.Context, s query.Session) (leave func(), err error)
+	AdmitPipe(ctx context.Context, s query.Session) (release func(), err error)
+	AdmitList(ctx context.Context, s query.Session) (release func(), err error)
 	AuditChange(s query.Session, action string, objects ...string)
 	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Permission) error
 }
@@ -55,28 +55,28 @@ type handler struct {
 // Serve registers the pipe endpoints on server.
 func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host, log *slog.Logger) {
 	h := &handler{server, auth, rights, host, log}
-	server.Handle(pipes.PathGreet, h.answering(h.greet))
-	server.Handle(pipes.PathDeliver, h.answering(h.deliver))
-	server.Handle(pipes.PathUsers, h.answering(h.users))
+	server.Handle(pipes.PathGreet, h.endpoint(h.greet))
+	server.Handle(pipes.PathDeliver, h.endpoint(h.deliver))
+	server.Handle(pipes.PathUsers, h.endpoint(h.importUsers))
 }
 
 // method handles an authenticated, decompressed request and returns the response value.
 type method func(ctx context.Context, s query.Session, body []byte) (any, error)
 
-func (h *handler) answering(run method) http.Handler {
+func (h *handler) endpoint(run method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
 			w.Header().Set("Allow", http.MethodPost)
 			http.Error(w, "method not allowed: use POST", http.StatusMethodNotAllowed)
 			return
 		}
-		answer, err := replication.EncodeAnswer(h.admit(r, run))
+		response, err := replication.EncodeResponse(h.admit(r, run))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json; charset=utf-8")
-		_, _ = w.Write(answer) // on failure the source retries
+		_, _ = w.Write(response) // on failure the source retries
 	})
 }
 
@@ -90,17 +90,17 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 		f.Login = true
 		return nil, f
 	}
-	packed, err := h.server.ReadBodyUpTo(r, s.User, replication.MaxRequestBytes)
+	compressed, err := h.server.ReadBodyUpTo(r, s.User, replication.MaxRequestBytes)
 	if err != nil {
 		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
 	}
-	defer packed.Release()
-	leave, err := h.rights.AdmitPipe(ctx, s)
+	defer compressed.Release()
+	release, err := h.rights.AdmitPipe(ctx, s)
 	if err != nil {
 		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
 	}
-	defer leave()
-	body, err := replication.Decompress(packed.Bytes())
+	defer release()
+	body, err := replication.Decompress(compressed.Bytes())
 	if err != nil {
 		return nil, err
 	}
@@ -113,11 +113,11 @@ type pipeRequest string
 
 func (database pipeRequest) String() string { return "a pipe into " + string(database) }
 
-func (h *handler) mayReplicate(ctx context.Context, s query.Session, database string) error {
+func (h *handler) checkReplicate(ctx context.Context, s query.Session, database string) error {
 	if err := h.rights.Allow(ctx, s, pipeRequest(database), sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: database}}); err != nil {
 		return err
 	}
-	if db, ok := h.host.View().Database(database); ok && db.Unpiped {
+	if db, ok := h.host.View().Database(database); ok && db.NoReplicate {
 		return fmt.Errorf("database %s has REPLICATE 0 at the sink. To keep the two databases separate, run ALTER DATABASE %[1]s REPLICATE 0 at the source; to merge them, set REPLICATE 1 at the sink", database)
 	}
 	return nil
@@ -139,14 +139,14 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	if hello.Stream.Source == h.host.Origin() {
 		return nil, errors.New("the sink is the source itself, or was cloned from its disks: specify the hosts of another cluster")
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, outcome.ErrWaited)
+	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, outcome.ErrWaitTimeout)
 	defer cancel()
 	if _, ok := h.host.View().Database(hello.Database); !ok {
-		if err := h.create(ctx, s, &hello); err != nil {
+		if err := h.createDatabase(ctx, s, &hello); err != nil {
 			return nil, err
 		}
 	}
-	if err := h.mayReplicate(ctx, s, hello.Database); err != nil {
+	if err := h.checkReplicate(ctx, s, hello.Database); err != nil {
 		return nil, err
 	}
 	w, err := replication.Receiver{Host: h.host}.Greet(ctx, hello)
@@ -156,8 +156,8 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 	if err := h.checkRestored(ctx, s, hello, w.Empty); err != nil {
 		return nil, err
 	}
-	h.host.Greeted(hello)
-	h.noteSchemaOwner(ctx, s, hello.Database, hello.SchemaOwner)
+	h.host.RecordHandshake(hello)
+	h.recordSchemaOwner(ctx, s, hello.Database, hello.SchemaOwner)
 	w.Hosts = h.host.URLs()
 	return w, nil
 }
@@ -188,9 +188,9 @@ func (h *handler) checkRestored(ctx context.Context, s query.Session, hello repl
 	return fmt.Errorf(restoredAdvice, hello.Database, "both the source and the sink")
 }
 
-// noteSchemaOwner records a newer schema owner. Replication must continue while the mnode has
+// recordSchemaOwner records a newer schema owner. Replication must continue while the mnode has
 // no leader, so a failure is only logged, and the next handshake retries.
-func (h *handler) noteSchemaOwner(ctx context.Context, s query.Session, database string, owner mnode.SchemaOwner) {
+func (h *handler) recordSchemaOwner(ctx context.Context, s query.Session, database string, owner mnode.SchemaOwner) {
 	if !owner.Supersedes(h.host.View().SchemaOwner(database)) {
 		return
 	}
@@ -212,15 +212,15 @@ func (h *handler) checkClusterID(to id.Cluster) error {
 	return nil
 }
 
-// create creates the source's database, with the replica count adapted to this cluster.
+// createDatabase creates the source's database, with the replica count adapted to this cluster.
 // An account without REPLICATE and CREATEDB gets the same error as for an existing database.
-func (h *handler) create(ctx context.Context, s query.Session, hello *replication.Hello) error {
+func (h *handler) createDatabase(ctx context.Context, s query.Session, hello *replication.Hello) error {
 	name, o := hello.Database, hello.Options
 	view := h.host.View()
 	account, _ := view.User(s.User)
 	dropped := slices.Contains(view.DroppedNames, name)
 	if mayKnow := dropped && view.LostReplicate(s.User, name) || !dropped && account.CreateDB; !mayKnow {
-		if err := h.mayReplicate(ctx, s, name); err != nil {
+		if err := h.checkReplicate(ctx, s, name); err != nil {
 			return err
 		}
 	}
@@ -232,7 +232,7 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 		return nil
 	}
 	if slices.Contains(view.DroppedNames, name) {
-		h.host.Greeted(*hello) // so that tnode restore can see the waiting stream
+		h.host.RecordHandshake(*hello) // so that tnode restore can see the waiting stream
 		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %[1]s REPLICATE 0 at the source", name)
 	}
 	if err := h.rights.Allow(ctx, s, pipeRequest(name), sql.Permission{Right: sql.RightCreateDB}); err != nil {
@@ -262,7 +262,7 @@ func (h *handler) create(ctx context.Context, s query.Session, hello *replicatio
 func (h *handler) deliver(ctx context.Context, s query.Session, body []byte) (any, error) {
 	r, err := replication.DecodeRequest(body)
 	if err == nil {
-		err = h.mayReplicate(ctx, s, r.Database)
+		err = h.checkReplicate(ctx, s, r.Database)
 	}
 	if err != nil {
 		return nil, err
@@ -271,18 +271,18 @@ func (h *handler) deliver(ctx context.Context, s query.Session, body []byte) (an
 	return replication.Receiver{Host: h.host}.Deliver(ctx, r)
 }
 
-// users creates those users and grants of a source that this cluster lacks. It ignores
+// importUsers creates those users and grants of a source that this cluster lacks. It ignores
 // grants that go beyond the databases that the pipe's own account may replicate.
-func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any, error) {
+func (h *handler) importUsers(ctx context.Context, s query.Session, body []byte) (any, error) {
 	if err := h.rights.Allow(ctx, s, pipeRequest("the list of users"), sql.Permission{Right: sql.RightImportUsers}); err != nil {
 		return nil, err
 	}
-	leave, err := h.rights.AdmitList(ctx, s)
+	release, err := h.rights.AdmitList(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
-	var offer pipes.Offer
+	defer release()
+	var offer pipes.UsersRequest
 	if err := json.Unmarshal(body, &offer); err != nil {
 		return nil, fmt.Errorf("read users: %w", err)
 	}
@@ -290,11 +290,11 @@ func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any,
 		return nil, err
 	}
 	importer, _ := h.host.View().User(s.User)
-	taken := 0
+	imported := 0
 	for _, offered := range offer.Users {
 		offered.Grants = slices.DeleteFunc(offered.Grants, func(g mnode.Grant) bool { return !importer.MayReplicate(g.Database) })
-		u, lacks := h.host.View().MissingUser(offered)
-		if !lacks {
+		u, missing := h.host.View().MissingUser(offered)
+		if !missing {
 			continue
 		}
 		if err := sql.CheckUserName(u.Name); err != nil {
@@ -303,8 +303,8 @@ func (h *handler) users(ctx context.Context, s query.Session, body []byte) (any,
 		if err := h.host.Exec(ctx, mnode.AdoptUser{User: u}); err != nil {
 			return nil, fmt.Errorf("import user %s: %w", u.Name, err)
 		}
-		taken++
+		imported++
 		h.rights.AuditChange(s, fmt.Sprint("pipe: import user with grants on ", u.Grants), u.Name)
 	}
-	return taken, nil
+	return imported, nil
 }

@@ -24,61 +24,61 @@ import (
 
 // fakeSink is a cluster of two hosts with a database d, whose vgroup has no leader. Every user's
 // password is "right", and only root has privileges.
-type sink struct {
+type fakeSink struct {
 	Host
 	view    mnode.View
 	created []mnode.Options
 }
 
-func (s *sink) View() *mnode.View       { return &s.view }
-func (*sink) Greeted(replication.Hello) {}
+func (s *fakeSink) View() *mnode.View               { return &s.view }
+func (*fakeSink) RecordHandshake(replication.Hello) {}
 
-func (s *sink) Refresh(context.Context) (*mnode.View, error) { return &s.view, nil }
-func (*sink) Now() time.Time                                 { return time.Now() }
-func (*sink) Origin() id.Cluster                             { return 2 }
-func (*sink) PasswordHash(string) (string, bool)             { return "hash", true }
-func (*sink) HasDefaultPassword(string) bool                 { return false }
-func (*sink) VerifyPassword(_, password string) bool         { return password == "right" }
+func (s *fakeSink) Refresh(context.Context) (*mnode.View, error) { return &s.view, nil }
+func (*fakeSink) Now() time.Time                                 { return time.Now() }
+func (*fakeSink) Origin() id.Cluster                             { return 2 }
+func (*fakeSink) PasswordHash(string) (string, bool)             { return "hash", true }
+func (*fakeSink) HasDefaultPassword(string) bool                 { return false }
+func (*fakeSink) VerifyPassword(_, password string) bool         { return password == "right" }
 
-func (*sink) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
+func (*fakeSink) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
 	return nil, &outcome.NoMasterError{Group: g}
 }
 
-func (s *sink) CreateDatabase(_ context.Context, _ string, o mnode.Options, _ string) error {
+func (s *fakeSink) CreateDatabase(_ context.Context, _ string, o mnode.Options, _ string) error {
 	s.created = append(s.created, o)
 	return nil
 }
 
-func (*sink) AuditChange(query.Session, string, ...string)             {}
-func (*sink) AdmitPipe(context.Context, query.Session) (func(), error) { return func() {}, nil }
-func (*sink) AdmitList(context.Context, query.Session) (func(), error) { return func() {}, nil }
+func (*fakeSink) AuditChange(query.Session, string, ...string)             {}
+func (*fakeSink) AdmitPipe(context.Context, query.Session) (func(), error) { return func() {}, nil }
+func (*fakeSink) AdmitList(context.Context, query.Session) (func(), error) { return func() {}, nil }
 
-func (*sink) Allow(_ context.Context, s query.Session, _ fmt.Stringer, _ ...sql.Permission) error {
+func (*fakeSink) Allow(_ context.Context, s query.Session, _ fmt.Stringer, _ ...sql.Permission) error {
 	if s.User != "root" {
 		return errors.New("denied")
 	}
 	return nil
 }
 
-func newSink() *sink {
-	return &sink{view: mnode.View{
+func newSink() *fakeSink {
+	return &fakeSink{view: mnode.View{
 		Level: level.Newest, DroppedNames: []string{"gone"}, Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
 		Dnodes:    []mnode.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}},
 		Databases: []mnode.Database{{Name: "d", Options: mnode.DefaultOptions(), Groups: []id.Group{2}}},
 	}}
 }
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLog = slog.New(slog.DiscardHandler)
 
-func TestWhoIsLetIn(t *testing.T) {
+func TestAuthenticationAndAuthorization(t *testing.T) {
 	s := newSink()
-	server, err := api.New(api.DefaultConfig(), quiet)
+	server, err := api.New(api.DefaultConfig(), discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
-	Serve(server, api.NewAuthenticator(s, nil, quiet), s, s, quiet)
-	port := httptest.NewServer(server)
-	defer port.Close()
+	Serve(server, api.NewAuthenticator(s, nil, discardLog), s, s, discardLog)
+	httpServer := httptest.NewServer(server)
+	defer httpServer.Close()
 	for _, c := range []struct {
 		user, password, database string
 		source                   id.Cluster
@@ -92,7 +92,7 @@ func TestWhoIsLetIn(t *testing.T) {
 		{"root", "right", "gone", 1, "refused: database gone was dropped", "stale"},
 		{"root", "right", "new", 1, "stale", "stale"}, // vgroup 2 belongs to another database
 	} {
-		client := pipes.NewClient(mnode.PipeSink{URLs: []string{port.URL}, User: c.user, Password: c.password})
+		client := pipes.NewClient(mnode.PipeSink{URLs: []string{httpServer.URL}, User: c.user, Password: c.password})
 		stream := vnode.StreamID{Source: c.source, Sink: 2}
 		_, greeted := client.Greet(t.Context(), replication.Hello{Stream: stream, Database: c.database, Options: mnode.DefaultOptions()})
 		_, delivered := client.Deliver(t.Context(), replication.Request{Database: c.database, Group: 2, Delivery: vnode.Delivery{Stream: stream}})
@@ -110,8 +110,8 @@ func TestWhoIsLetIn(t *testing.T) {
 
 func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	s := newSink()
-	h := &handler{rights: s, host: s, log: quiet}
-	for _, run := range []method{h.greet, h.users} {
+	h := &handler{rights: s, host: s, log: discardLog}
+	for _, run := range []method{h.greet, h.importUsers} {
 		_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
 		if err == nil || replication.FailureOf(err).Cause != replication.Unavailable || s.created != nil {
 			t.Errorf("got %v and databases %v, want Unavailable and none", err, s.created)
@@ -119,10 +119,10 @@ func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	}
 }
 
-func TestWhatEvenRootIsRefused(t *testing.T) {
+func TestRequestsRejectedForRoot(t *testing.T) {
 	s := newSink()
-	s.view.Databases[0].Unpiped = true
-	h := &handler{rights: s, host: s, log: quiet}
+	s.view.Databases[0].NoReplicate = true
+	h := &handler{rights: s, host: s, log: discardLog}
 	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "JSON header has": 64 << 10} {
 		for _, run := range []method{h.greet, h.deliver} {
 			_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
@@ -140,8 +140,8 @@ func FuzzBodies(f *testing.F) {
 	f.Add([]byte(`{"Database":"d","Group":2,"Stream":{"Sink":2}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := newSink()
-		h := &handler{rights: s, host: s, log: quiet}
-		for _, run := range []method{h.greet, h.deliver, h.users} {
+		h := &handler{rights: s, host: s, log: discardLog}
+		for _, run := range []method{h.greet, h.deliver, h.importUsers} {
 			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.checkClusterID(9).Error() || s.created != nil {
 				t.Errorf("got %v", err)
 			}
@@ -179,27 +179,27 @@ func TestCheckRestored(t *testing.T) {
 	}
 }
 
-func (s *sink) Exec(_ context.Context, c mnode.Command) error {
+func (s *fakeSink) Exec(_ context.Context, c mnode.Command) error {
 	if c, ok := c.(mnode.InheritRestoreMark); ok {
 		s.view.Databases[0].RestoreMark = mnode.RestoreMark{Restored: true, RestoreID: c.RestoreID}
 	}
 	return nil
 }
 
-func TestNamesThatSQLRefuses(t *testing.T) {
+func TestInvalidNamesAreRejected(t *testing.T) {
 	s := newSink()
-	h := &handler{rights: s, host: s, log: quiet}
+	h := &handler{rights: s, host: s, log: discardLog}
 	root := query.Session{User: "root"}
-	if err := h.create(t.Context(), root, &replication.Hello{Database: "a\nb", Options: mnode.DefaultOptions()}); err == nil {
+	if err := h.createDatabase(t.Context(), root, &replication.Hello{Database: "a\nb", Options: mnode.DefaultOptions()}); err == nil {
 		t.Error("a database with a newline in its name was created")
 	}
-	if _, err := h.users(t.Context(), root, []byte(`{"Users":[{"Name":"a\nb"}]}`)); err == nil {
+	if _, err := h.importUsers(t.Context(), root, []byte(`{"Users":[{"Name":"a\nb"}]}`)); err == nil {
 		t.Error("a user with a newline in its name was imported")
 	}
 }
 
 // A backup stores options as SQL, so options that SQL refuses could not be restored.
-func TestOptionsThatSQLRefuses(t *testing.T) {
+func TestInvalidOptionsAreRejected(t *testing.T) {
 	others := func(list ...mnode.Option) func(*mnode.Options) { return func(o *mnode.Options) { o.Others = list } }
 	comp := mnode.Option{Name: "comp", Value: "1"}
 	for name, c := range map[string]struct {
@@ -216,7 +216,7 @@ func TestOptionsThatSQLRefuses(t *testing.T) {
 	} {
 		s, hello := newSink(), replication.Hello{Database: "new", Options: mnode.DefaultOptions()}
 		c.change(&hello.Options)
-		err := (&handler{rights: s, host: s}).create(t.Context(), query.Session{User: "root"}, &hello)
+		err := (&handler{rights: s, host: s}).createDatabase(t.Context(), query.Session{User: "root"}, &hello)
 		if (err == nil) != c.valid || (s.created != nil) != c.valid {
 			t.Errorf("%s: got %v and databases %v", name, err, s.created)
 		}

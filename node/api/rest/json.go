@@ -17,17 +17,17 @@ import (
 
 // encoder holds the formatting options for one response.
 type encoder struct {
-	zone   timeZone // for formatting timestamps
-	asMaps bool     // row_with_meta: rows are objects
-	rowCap int      // restfulRowLimit; negative means unlimited
+	zone     timeZone // for formatting timestamps
+	asMaps   bool     // row_with_meta: rows are objects
+	rowLimit int      // restfulRowLimit; negative means unlimited
 }
 
 // chunkBytes is how much JSON is buffered before it is written to the connection.
 const chunkBytes = 64 << 10
 
-// appendChanged appends the response to a statement that returns only an affected row count.
+// appendAffected appends the response to a statement that returns only an affected row count.
 // appendTail must follow.
-func (a *encoder) appendChanged(b []byte, affected int64) []byte {
+func (a *encoder) appendAffected(b []byte, affected int64) []byte {
 	b = append(b, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[`...)
 	if a.asMaps {
 		b = append(b, `{"affected_rows":`...)
@@ -71,16 +71,16 @@ func typeName(c *sql.Column) string {
 // chunkBytes it calls flush, which writes the buffer and returns it emptied.
 func (a *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error)) (_ []byte, rows int, err error) {
 	keys := a.keys(r.Columns)
-	times := timeText{zone: a.zone, precision: r.Precision}
+	times := timeFormatter{zone: a.zone, precision: r.Precision}
 	for {
 		count := r.Rows
-		if a.rowCap >= 0 {
-			count = min(count, a.rowCap-rows)
+		if a.rowLimit >= 0 {
+			count = min(count, a.rowLimit-rows)
 		}
 		if b, err = a.appendRows(b, r, rows == 0, count, keys, &times, flush); err != nil {
 			return b, rows, err
 		}
-		if rows += count; rows == a.rowCap {
+		if rows += count; rows == a.rowLimit {
 			return b, rows, nil
 		}
 		more, err := r.Next(ctx)
@@ -94,7 +94,7 @@ func (a *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flus
 }
 
 // appendRows appends the first count rows of the current page.
-func (a *encoder) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeText, flush func([]byte) ([]byte, error)) ([]byte, error) {
+func (a *encoder) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error)) ([]byte, error) {
 	opening, closing := byte('['), byte(']')
 	if a.asMaps {
 		opening, closing = '{', '}'
@@ -135,7 +135,7 @@ func (a *encoder) keys(columns []sql.Values) [][]byte {
 	return keys
 }
 
-func appendCell(b []byte, v *sql.Values, row int, times *timeText) []byte {
+func appendCell(b []byte, v *sql.Values, row int, times *timeFormatter) []byte {
 	if v.Nulls.Get(row) || v.Type.Storage() == sql.StoreNone {
 		return append(b, "null"...)
 	}
@@ -242,10 +242,10 @@ func appendEscaped(b []byte, c byte) []byte {
 // timeZone is the zone in which timestamps are formatted; nil means UTC.
 type timeZone = *time.Location
 
-// timeText formats timestamps as RFC 3339, always with all fractional digits of the
+// timeFormatter formats timestamps as RFC 3339, always with all fractional digits of the
 // precision. Consecutive rows tend to be close in time, so it caches the text before and
 // after the fraction.
-type timeText struct {
+type timeFormatter struct {
 	zone      timeZone
 	precision sql.Precision
 
@@ -254,7 +254,7 @@ type timeText struct {
 	tail   []byte // Z" or +08:00" with the closing quote
 }
 
-func (t *timeText) append(b []byte, ts int64) []byte {
+func (t *timeFormatter) append(b []byte, ts int64) []byte {
 	perSecond := int64(time.Second / t.precision.Unit())
 	second, rest := ts/perSecond, ts%perSecond
 	if rest < 0 { // before 1970 the fraction must still be positive
@@ -272,7 +272,7 @@ func (t *timeText) append(b []byte, ts int64) []byte {
 }
 
 // setSecond recomputes head and tail for a new second.
-func (t *timeText) setSecond(second int64) {
+func (t *timeFormatter) setSecond(second int64) {
 	at := time.Unix(second, 0).UTC()
 	if t.zone != nil {
 		at = at.In(t.zone)

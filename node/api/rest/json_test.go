@@ -12,7 +12,7 @@ import (
 )
 
 // render returns the complete response that the handler would send for r.
-func whole(t *testing.T, a *encoder, r *query.Result) string {
+func render(t *testing.T, a *encoder, r *query.Result) string {
 	t.Helper()
 	b := appendHead(nil, r.Columns)
 	b, rows, err := a.appendAll(t.Context(), b, r, func(b []byte) ([]byte, error) { return b, nil })
@@ -40,7 +40,7 @@ func sample() *query.Result {
 	}}
 }
 
-func TestAnswers(t *testing.T) {
+func TestEncodeResult(t *testing.T) {
 	shanghai, err := time.LoadLocation("Asia/Shanghai")
 	if err != nil {
 		t.Skip("no time zone data here:", err)
@@ -50,29 +50,29 @@ func TestAnswers(t *testing.T) {
 		a    encoder
 		want string
 	}{
-		{"rows", encoder{rowCap: -1}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+		{"rows", encoder{rowLimit: -1}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
 			`"data":[["2024-05-01T08:00:00.000Z",21.5,"roof","ok",7],["2024-05-01T08:00:01.000Z",null,"roof",null,8]],"rows":2}`},
-		{"a zone", encoder{rowCap: 1, zone: shanghai}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+		{"a zone", encoder{rowLimit: 1, zone: shanghai}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
 			`"data":[["2024-05-01T16:00:00.000+08:00",21.5,"roof","ok",7]],"rows":1}`},
-		{"objects", encoder{rowCap: 1, asMaps: true}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+		{"objects", encoder{rowLimit: 1, asMaps: true}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
 			`"data":[{"ts":"2024-05-01T08:00:00.000Z","temp":21.5,"site":"roof","note":"ok","n":7}],"rows":1}`},
-		{"no rows", encoder{rowCap: 0}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],"data":[],"rows":0}`},
+		{"no rows", encoder{rowLimit: 0}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],"data":[],"rows":0}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := whole(t, &c.a, sample()); got != c.want {
+			if got := render(t, &c.a, sample()); got != c.want {
 				t.Errorf("got  %s\nwant %s", got, c.want)
 			}
 		})
 	}
 }
 
-func TestChanged(t *testing.T) {
+func TestEncodeAffectedRows(t *testing.T) {
 	a := &encoder{}
-	if got, want := string(appendTail(a.appendChanged(nil, 3), -1, false, 0)), `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[3]],"rows":1}`; got != want {
+	if got, want := string(appendTail(a.appendAffected(nil, 3), -1, false, 0)), `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[3]],"rows":1}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	a.asMaps = true
-	if got, want := string(appendTail(a.appendChanged(nil, 3), -1, true, 5)), `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[{"affected_rows":3}],"rows":1,"timing":5}`; got != want {
+	if got, want := string(appendTail(a.appendAffected(nil, 3), -1, true, 5)), `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[{"affected_rows":3}],"rows":1,"timing":5}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -106,7 +106,7 @@ func TestTimes(t *testing.T) {
 		{sql.Millisecond, 0, `"1970-01-01T00:00:00.000Z"`},
 		{sql.Millisecond, -1, `"1969-12-31T23:59:59.999Z"`},
 	} {
-		text := timeText{precision: c.precision}
+		text := timeFormatter{precision: c.precision}
 		text.append(nil, 5) // the text cached for another row must not be reused
 		if got := string(text.append(nil, c.ts)); got != c.want {
 			t.Errorf("%d %s: got %s, want %s", c.ts, c.precision, got, c.want)
@@ -142,7 +142,7 @@ func BenchmarkRows(b *testing.B) {
 		}
 		r.Rows *= 2
 	}
-	a := &encoder{rowCap: -1}
+	a := &encoder{rowLimit: -1}
 	var buffer []byte
 	b.ReportAllocs()
 	for b.Loop() {

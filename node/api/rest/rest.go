@@ -62,7 +62,7 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 	}
 	p, err := parseParams(r)
 	if err != nil {
-		h.refuse(w, http.StatusBadRequest, 0xFFFF, err.Error())
+		h.sendCode(w, http.StatusBadRequest, 0xFFFF, err.Error())
 		return
 	}
 	session, err := h.auth.Authenticate(r)
@@ -79,13 +79,13 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 	statement := bytes.TrimSpace(body.Bytes())
 	switch {
 	case len(body.Bytes()) == 0:
-		h.refuse(w, http.StatusBadRequest, 0x1106, "request is empty")
+		h.sendCode(w, http.StatusBadRequest, 0x1106, "request is empty")
 		return
 	case len(statement) == 0:
-		h.refuse(w, http.StatusBadRequest, 0x1107, "no sql input")
+		h.sendCode(w, http.StatusBadRequest, 0x1107, "no sql input")
 		return
 	}
-	session.Database, session.Zone = database, p.literals
+	session.Database, session.Zone = database, p.literalZone
 	result, err := h.runner.Run(r.Context(), session, statement)
 	if err != nil {
 		if r.Context().Err() != nil {
@@ -97,7 +97,7 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer result.Close()
-	a := encoder{zone: p.text, asMaps: p.asMaps, rowCap: h.config.RowLimit}
+	a := encoder{zone: p.outputZone, asMaps: p.asMaps, rowLimit: h.config.RowLimit}
 	a.write(w, r, result, p.timing, start)
 }
 
@@ -110,22 +110,22 @@ func (h *Handler) login(w http.ResponseWriter, r *http.Request) {
 	}
 	user, password, err := loginPath(r.URL.EscapedPath())
 	if err != nil {
-		h.refuse(w, http.StatusBadRequest, 0x110A, err.Error())
+		h.sendCode(w, http.StatusBadRequest, 0x110A, err.Error())
 		return
 	}
 	if err := h.auth.Check(r.Context(), user, password); errors.Is(err, api.ErrOverloaded) {
 		h.fail(w, err, time.Now())
 		return
 	} else if err != nil {
-		h.refuse(w, http.StatusUnauthorized, 3, err.Error())
+		h.sendCode(w, http.StatusUnauthorized, 3, err.Error())
 		return
 	}
 	token, err := h.auth.Token(r.Context(), user)
 	if err != nil {
-		h.refuse(w, http.StatusUnauthorized, 3, err.Error())
+		h.sendCode(w, http.StatusUnauthorized, 3, err.Error())
 		return
 	}
-	h.refuse(w, http.StatusOK, 0, token)
+	h.sendCode(w, http.StatusOK, 0, token)
 }
 
 // maxUserBytes bounds the user name in a login path.
@@ -154,9 +154,9 @@ func (h *Handler) fail(w http.ResponseWriter, err error, start time.Time) {
 	send(w, status, append(b, '}'))
 }
 
-// refuse sends a response with only a code and a description. It is used for invalid
+// sendCode sends a response with only a code and a description. It is used for invalid
 // requests and for login responses.
-func (h *Handler) refuse(w http.ResponseWriter, status int, code uint16, desc string) {
+func (h *Handler) sendCode(w http.ResponseWriter, status int, code uint16, desc string) {
 	send(w, status, append(appendError(nil, code, desc), '}'))
 }
 
@@ -192,34 +192,34 @@ func appendTail(b []byte, rows int, timing bool, took time.Duration) []byte {
 	return append(b, '}')
 }
 
-// buffers pools response buffers with a capacity of up to maxKept.
+// buffers pools response buffers with a capacity of up to maxPooledBytes.
 var buffers = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
-const maxKept = 2 * chunkBytes
+const maxPooledBytes = 2 * chunkBytes
 
 // write sends a result. It stops silently if a write to the connection fails. If a later
 // page cannot be fetched, it appends the error and aborts the connection.
 func (a *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Result, timing bool, start time.Time) {
 	w.Header()["Content-Type"] = jsonType
-	kept := buffers.Get().(*[]byte)
-	b := (*kept)[:0]
+	pooled := buffers.Get().(*[]byte)
+	b := (*pooled)[:0]
 	defer func() {
-		if cap(b) <= maxKept {
-			*kept = b
-			buffers.Put(kept)
+		if cap(b) <= maxPooledBytes {
+			*pooled = b
+			buffers.Put(pooled)
 		}
 	}()
 	if result.Changed() {
-		b = a.appendChanged(b, result.Affected)
+		b = a.appendAffected(b, result.Affected)
 		b = appendTail(b, -1, timing, time.Since(start))
 		w.Write(b) //nolint:errcheck // the client has disconnected
 		return
 	}
 	control := http.NewResponseController(w)
 	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
-	written := result.OnEnd(func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
-	defer written()
-	to, finish, release := compressed(w, r, result)
+	stopOnEnd := result.OnEnd(func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
+	defer stopOnEnd()
+	to, finish, release := maybeCompress(w, r, result)
 	defer release()
 	flush := func(chunk []byte) ([]byte, error) {
 		_, err := to.Write(chunk)
@@ -227,10 +227,10 @@ func (a *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 	}
 	b = appendHead(b, result.Columns)
 	b, rows, err := a.appendAll(r.Context(), b, result, flush)
-	if broken, ok := errors.AsType[*truncatedError](err); ok {
-		written()
+	if truncated, ok := errors.AsType[*truncatedError](err); ok {
+		stopOnEnd()
 		_ = control.SetWriteDeadline(time.Time{})
-		b = appendBroken(b, broken.err)
+		b = appendTruncationError(b, truncated.err)
 		if _, err := flush(b); err == nil {
 			finish()
 			_ = control.Flush() // the connection is aborted anyway
@@ -251,54 +251,54 @@ type truncatedError struct{ err error }
 
 func (b *truncatedError) Error() string { return "the response is incomplete: " + b.err.Error() }
 
-// appendBroken terminates a response that has been partly sent with status 200. To keep
+// appendTruncationError terminates a response that has been partly sent with status 200. To keep
 // clients from treating it as complete, the body is left as invalid JSON and the caller aborts
 // the connection. The last line holds the error, for users and for the Go client.
-func appendBroken(b []byte, err error) []byte {
+func appendTruncationError(b []byte, err error) []byte {
 	e := api.Describe(err)
 	return append(appendError(append(b, '\n'), e.Code, e.Text), '}')
 }
 
-// worthCompressing is the number of cells below which a response is sent uncompressed.
-const worthCompressing = 100
+// minCompressedCells is the number of cells below which a response is sent uncompressed.
+const minCompressedCells = 100
 
-var zippers = sync.Pool{New: func() any {
+var gzipWriters = sync.Pool{New: func() any {
 	z, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
 	return z
 }}
 
-// compressing has an element for each answer that is being compressed. A gzip writer takes about
+// gzipSlots has an element for each answer that is being compressed. A gzip writer takes about
 // 1 MiB until its client has read the answer, so further answers are sent uncompressed.
-var compressing = make(chan struct{}, 32)
+var gzipSlots = make(chan struct{}, 32)
 
-// compressed returns the writer for an answer. finish completes the answer. release must be
+// maybeCompress returns the writer for an answer. finish completes the answer. release must be
 // called in any case, once the writer is no longer used.
-func compressed(w http.ResponseWriter, r *http.Request, result *query.Result) (to io.Writer, finish, release func()) {
-	if result.Rows*len(result.Columns) < worthCompressing || !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+func maybeCompress(w http.ResponseWriter, r *http.Request, result *query.Result) (to io.Writer, finish, release func()) {
+	if result.Rows*len(result.Columns) < minCompressedCells || !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		return w, func() {}, func() {}
 	}
 	select {
-	case compressing <- struct{}{}:
+	case gzipSlots <- struct{}{}:
 	default:
 		return w, func() {}, func() {}
 	}
 	w.Header().Set("Content-Encoding", "gzip")
 	w.Header().Add("Vary", "Accept-Encoding")
-	z := zippers.Get().(*gzip.Writer)
+	z := gzipWriters.Get().(*gzip.Writer)
 	z.Reset(w)
 	finish = func() { z.Close() } //nolint:errcheck // the client has disconnected
 	return z, finish, func() {
-		zippers.Put(z)
-		<-compressing
+		gzipWriters.Put(z)
+		<-gzipSlots
 	}
 }
 
 // params are the query parameters of a request. Unknown ones are ignored.
 type params struct {
-	text     timeZone // for returned timestamps: conn_tz, else tz, else UTC
-	literals timeZone // for time literals without a zone: conn_tz, else nil for the host's zone
-	asMaps   bool
-	timing   bool
+	outputZone  timeZone // for returned timestamps: conn_tz, else tz, else UTC
+	literalZone timeZone // for time literals without a zone: conn_tz, else nil for the host's zone
+	asMaps      bool
+	timing      bool
 }
 
 func parseParams(r *http.Request) (p params, err error) {
@@ -309,14 +309,14 @@ func parseParams(r *http.Request) (p params, err error) {
 	if err != nil {
 		return p, fmt.Errorf("illegal param, %w", err)
 	}
-	if p.text, err = zoneOf(values.Get("tz")); err != nil {
+	if p.outputZone, err = zoneOf(values.Get("tz")); err != nil {
 		return p, err
 	}
-	if p.literals, err = zoneOf(values.Get("conn_tz")); err != nil {
+	if p.literalZone, err = zoneOf(values.Get("conn_tz")); err != nil {
 		return p, err
 	}
-	if p.literals != nil {
-		p.text = p.literals
+	if p.literalZone != nil {
+		p.outputZone = p.literalZone
 	}
 	if s := values.Get("req_id"); s != "" {
 		if _, err = strconv.ParseInt(s, 10, 64); err != nil {

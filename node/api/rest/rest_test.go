@@ -43,7 +43,7 @@ func (r *runner) Run(_ context.Context, s query.Session, statement []byte) (*que
 	return r.result, r.err
 }
 
-func open(t testing.TB, config Config) (*runner, http.Handler) {
+func newTestServer(t testing.TB, config Config) (*runner, http.Handler) {
 	t.Helper()
 	server, err := api.New(api.DefaultConfig(), slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -88,8 +88,8 @@ func TestExchanges(t *testing.T) {
 		{name: "an unknown encoding", path: "/rest/sql", encoding: "br", status: 400, want: `{"code":4385,`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, h := open(t, Config{RowLimit: -1})
-			status, body := ask(t, h, c)
+			_, h := newTestServer(t, Config{RowLimit: -1})
+			status, body := roundTrip(t, h, c)
 			if status != c.status || !strings.HasPrefix(body, c.want) {
 				t.Errorf("got %d %s\nwant %d %s", status, body, c.status, c.want)
 			}
@@ -99,7 +99,7 @@ func TestExchanges(t *testing.T) {
 
 func basicAuth(pair string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(pair)) }
 
-func ask(t *testing.T, h http.Handler, c exchange) (int, string) {
+func roundTrip(t *testing.T, h http.Handler, c exchange) (int, string) {
 	t.Helper()
 	method, body, auth := c.method, c.body, c.auth
 	if method == "" {
@@ -128,8 +128,8 @@ func ask(t *testing.T, h http.Handler, c exchange) (int, string) {
 }
 
 func TestSession(t *testing.T) {
-	r, h := open(t, Config{RowLimit: -1})
-	ask(t, h, exchange{path: "/rest/sql/plant?req_id=-7&conn_tz=UTC"})
+	r, h := newTestServer(t, Config{RowLimit: -1})
+	roundTrip(t, h, exchange{path: "/rest/sql/plant?req_id=-7&conn_tz=UTC"})
 	s := r.session
 	if s.User != "root" || s.Database != "plant" || s.Zone == nil || s.Zone.String() != "UTC" {
 		t.Errorf("got session %+v", s)
@@ -156,9 +156,9 @@ func TestErrorsOfTheSQLLayer(t *testing.T) {
 			for _, strict := range []bool{false, true} {
 				config := Config{RowLimit: -1}
 				config.StrictStatus = strict
-				r, h := open(t, config)
+				r, h := newTestServer(t, config)
 				r.err = c.err
-				status, body := ask(t, h, exchange{path: "/rest/sql"})
+				status, body := roundTrip(t, h, exchange{path: "/rest/sql"})
 				want := 200
 				if strict {
 					want = c.status
@@ -172,7 +172,7 @@ func TestErrorsOfTheSQLLayer(t *testing.T) {
 }
 
 func TestGzip(t *testing.T) {
-	r, h := open(t, Config{RowLimit: -1})
+	r, h := newTestServer(t, Config{RowLimit: -1})
 	r.result = sample()
 	for range 7 {
 		for i := range r.result.Columns {
@@ -203,23 +203,23 @@ func TestGzip(t *testing.T) {
 	}
 }
 
-func TestUnreadAnswersHoldFewGzipWriters(t *testing.T) {
+func TestGzipWritersAreBounded(t *testing.T) {
 	req, result := httptest.NewRequest(http.MethodPost, "/rest/sql", nil), sample()
 	req.Header.Set("Accept-Encoding", "gzip")
-	result.Rows = worthCompressing
-	for i := range cap(compressing) + 1 {
+	result.Rows = minCompressedCells
+	for i := range cap(gzipSlots) + 1 {
 		w := httptest.NewRecorder()
-		_, _, release := compressed(w, req, result)
+		_, _, release := maybeCompress(w, req, result)
 		defer release()
-		if got, want := w.Header().Get("Content-Encoding") == "gzip", i < cap(compressing); got != want {
+		if got, want := w.Header().Get("Content-Encoding") == "gzip", i < cap(gzipSlots); got != want {
 			t.Fatalf("answer %d: compressed is %t, want %t", i, got, want)
 		}
 	}
 }
 
 func TestBodyLimit(t *testing.T) {
-	_, h := open(t, Config{RowLimit: -1})
-	status, body := ask(t, h, exchange{path: "/rest/sql", body: strings.Repeat("x", 2<<20)})
+	_, h := newTestServer(t, Config{RowLimit: -1})
+	status, body := roundTrip(t, h, exchange{path: "/rest/sql", body: strings.Repeat("x", 2<<20)})
 	if status != 200 || !strings.HasPrefix(body, `{"code":537,`) {
 		t.Errorf("got %d %s, want SQL statement too long", status, body)
 	}
@@ -227,7 +227,7 @@ func TestBodyLimit(t *testing.T) {
 
 // A 401 response includes a challenge, because many clients send credentials only after one.
 func TestChallenge(t *testing.T) {
-	_, h := open(t, Config{RowLimit: -1})
+	_, h := newTestServer(t, Config{RowLimit: -1})
 	for _, path := range []string{"/rest/sql", "/rest/login/root/wrong"} {
 		method := http.MethodPost
 		if strings.Contains(path, "login") {
@@ -242,9 +242,9 @@ func TestChallenge(t *testing.T) {
 }
 
 func TestLogin(t *testing.T) {
-	_, h := open(t, Config{RowLimit: -1})
+	_, h := newTestServer(t, Config{RowLimit: -1})
 	login := func(path string) (int, string) {
-		return ask(t, h, exchange{method: http.MethodGet, path: path, auth: "-"})
+		return roundTrip(t, h, exchange{method: http.MethodGet, path: path, auth: "-"})
 	}
 	status, body := login("/rest/login/root/taosdata")
 	token, ok := strings.CutPrefix(body, `{"code":0,"desc":"`)
@@ -252,7 +252,7 @@ func TestLogin(t *testing.T) {
 	if status != 200 || !ok || token == "" {
 		t.Fatalf("got %d %s", status, body)
 	}
-	if status, body := ask(t, h, exchange{path: "/rest/sql", auth: "Taosd " + token}); status != 200 || !strings.HasPrefix(body, `{"code":0,`) {
+	if status, body := roundTrip(t, h, exchange{path: "/rest/sql", auth: "Taosd " + token}); status != 200 || !strings.HasPrefix(body, `{"code":0,`) {
 		t.Errorf("the token is refused: %d %s", status, body)
 	}
 	if status, body := login("/rest/login/root/wrong"); status != 401 || body != `{"code":3,"desc":"Authentication failure"}` {
@@ -266,9 +266,9 @@ func TestLogin(t *testing.T) {
 }
 
 // hungRunner blocks every statement until its context is cancelled.
-type hung struct{ begun chan struct{} }
+type hungRunner struct{ begun chan struct{} }
 
-func (h hung) Run(ctx context.Context, _ query.Session, _ []byte) (*query.Result, error) {
+func (h hungRunner) Run(ctx context.Context, _ query.Session, _ []byte) (*query.Result, error) {
 	close(h.begun)
 	<-ctx.Done()
 	return nil, ctx.Err()
@@ -276,25 +276,25 @@ func (h hung) Run(ctx context.Context, _ query.Session, _ []byte) (*query.Result
 
 // A statement that is cancelled because its host stops must abort the connection. An empty
 // response with status 200 would look like success.
-func TestGivenUpIsNoAnswer(t *testing.T) {
+func TestCancelledStatementAbortsConnection(t *testing.T) {
 	server, err := api.New(api.DefaultConfig(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := hung{make(chan struct{})}
+	h := hungRunner{make(chan struct{})}
 	New(Config{RowLimit: -1}, server, api.NewAuthenticator(users{}, func() []byte { return nil }, slog.New(slog.DiscardHandler)), h)
 	r := httptest.NewRequest(http.MethodPost, "/rest/sql", strings.NewReader("INSERT INTO t VALUES (1, 1)"))
 	r.Header.Set("Authorization", rootAuth)
 	ctx, stop := context.WithCancel(t.Context())
 	w := httptest.NewRecorder()
-	cut := make(chan any, 1)
+	panicked := make(chan any, 1)
 	go func() {
-		defer func() { cut <- recover() }()
+		defer func() { panicked <- recover() }()
 		server.ServeHTTP(w, r.WithContext(ctx))
 	}()
 	<-h.begun
 	stop()
-	if got := <-cut; got != http.ErrAbortHandler { //nolint:errorlint // net/http compares like this
+	if got := <-panicked; got != http.ErrAbortHandler { //nolint:errorlint // net/http compares like this
 		t.Errorf("the handler ended with %v and status %d, want http.ErrAbortHandler", got, w.Code)
 	}
 }
@@ -304,7 +304,7 @@ func FuzzQuery(f *testing.F) {
 	f.Add("tz=Europe/Berlin&conn_tz=UTC&req_id=7&row_with_meta=true&timing=true&token=x")
 	f.Add("tz=../../etc/passwd")
 	f.Add("tz=%zz;a=b&req_id=9223372036854775808")
-	_, h := open(f, Config{RowLimit: -1})
+	_, h := newTestServer(f, Config{RowLimit: -1})
 	f.Fuzz(func(t *testing.T, query string) {
 		r := httptest.NewRequest(http.MethodPost, "/rest/sql", strings.NewReader("show databases"))
 		r.URL.RawQuery = query

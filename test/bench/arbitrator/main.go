@@ -56,21 +56,21 @@ func measure(ctx context.Context) (err error) {
 		done.Go(func() { write(ctx, r, c, &written) })
 	}
 	time.Sleep(8 * time.Second) // wait for start-up and the first pulse of every group
-	before, err := look(r)
+	before, err := takeSample(r)
 	if err != nil {
 		cancel()
 		return err
 	}
 	rows := written.Load()
 	time.Sleep(*length)
-	after, err := look(r)
+	after, err := takeSample(r)
 	rows = written.Load() - rows
 	cancel()
 	done.Wait()
 	if err != nil {
 		return err
 	}
-	return judge(before, after, rows)
+	return checkLimits(before, after, rows)
 }
 
 func prepare(ctx context.Context, r *rig.Rig) error {
@@ -95,7 +95,7 @@ func write(ctx context.Context, r *rig.Rig, c int, written *atomic.Int64) {
 	h := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 2}, Timeout: 5 * time.Second}
 	host := r.EndPoint([]string{rig.A, rig.B}[c%2])
 	for i := int64(0); ctx.Err() == nil; i++ {
-		body, err := rig.Ask(ctx, h, host, fmt.Sprintf("INSERT INTO d.t%d VALUES (%d, %d)", c, 1_700_000_000_000+i, i))
+		body, err := rig.PostSQL(ctx, h, host, fmt.Sprintf("INSERT INTO d.t%d VALUES (%d, %d)", c, 1_700_000_000_000+i, i))
 		if err == nil && strings.HasPrefix(body, `{"code":0`) {
 			written.Add(1)
 		}
@@ -103,7 +103,7 @@ func write(ctx context.Context, r *rig.Rig, c int, written *atomic.Int64) {
 }
 
 // sample holds the counters at one moment.
-type sight struct {
+type sample struct {
 	at        time.Time
 	wire      uint64
 	syncs     uint64
@@ -114,7 +114,7 @@ type sight struct {
 
 var syncsLine = regexp.MustCompile(`(?m)^tarbitrator_generation (\d+)`)
 
-func look(r *rig.Rig) (s sight, err error) {
+func takeSample(r *rig.Rig) (s sample, err error) {
 	s.at = time.Now()
 	if s.wire, err = r.WireBytes(rig.Arbitrator); err != nil {
 		return s, err
@@ -142,7 +142,7 @@ func look(r *rig.Rig) (s sight, err error) {
 	return s, nil
 }
 
-func judge(before, after sight, rows int64) error {
+func checkLimits(before, after sample, rows int64) error {
 	took := after.at.Sub(before.at).Seconds()
 	rate := float64(after.wire-before.wire) / took
 	syncs := float64(after.syncs-before.syncs) / took

@@ -60,10 +60,10 @@ func run(ctx context.Context) error {
 	if err := b.onCluster(ctx, "here", b.take); err != nil {
 		return err
 	}
-	calm := []steady.Phase{b.before, b.after}
+	baseline := []steady.Phase{b.before, b.after}
 	return errors.Join(
-		steady.Judge("a backup", []steady.Phase{b.full}, calm),
-		steady.Judge("an incremental backup", []steady.Phase{b.incremental}, calm),
+		steady.CheckP99("a backup", []steady.Phase{b.full}, baseline),
+		steady.CheckP99("an incremental backup", []steady.Phase{b.incremental}, baseline),
 		b.onCluster(ctx, "elsewhere", b.restore),
 	)
 }
@@ -105,13 +105,13 @@ func (b *bench) take(ctx context.Context, r *rig.Rig) (err error) {
 		return err
 	}
 	fmt.Printf("%d million rows written in %.0f s\n", *million, time.Since(begun).Seconds())
-	if err := steady.InSync(ctx, r, vgroups); err != nil {
+	if err := steady.AwaitSync(ctx, r, vgroups); err != nil {
 		return err
 	}
 	if err := b.measure(ctx, r); err != nil {
 		return err
 	}
-	steady.PrintHead()
+	steady.PrintHeader()
 	b.before.Print("before")
 	b.full.Print("backup")
 	b.incremental.Print("--base")
@@ -126,15 +126,15 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	defer l.Stop()
-	calm := func() error { return l.During(*window) }
+	baseline := func() error { return l.Wait(*window) }
 	backup := func(args ...string) (steady.Phase, error) {
 		b.acknowledged = l.Acknowledged()
-		return l.Watch(r, rig.Everybody, func() error { return b.tool(ctx, "backup", r.EndPoint(*from), args...) })
+		return l.Watch(r, rig.AllMachines, func() error { return b.tool(ctx, "backup", r.EndPoint(*from), args...) })
 	}
-	if err := calm(); err != nil { // let the stores flush and compact the bulk load
+	if err := baseline(); err != nil { // let the stores flush and compact the bulk load
 		return err
 	}
-	if b.before, err = l.Watch(r, rig.Everybody, calm); err != nil {
+	if b.before, err = l.Watch(r, rig.AllMachines, baseline); err != nil {
 		return err
 	}
 	if b.full, err = backup(b.path("first")); err != nil {
@@ -143,7 +143,7 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 	if b.incremental, err = backup("--base", b.path("first"), b.path("second")); err != nil {
 		return err
 	}
-	b.after, err = l.Watch(r, rig.Everybody, calm)
+	b.after, err = l.Watch(r, rig.AllMachines, baseline)
 	return err
 }
 

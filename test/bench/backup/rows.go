@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	fillTables = 100
-	fillRows   = 10_000 // per statement; one statement per table makes a million
-	fillAtOnce = 4
+	fillTables      = 100
+	fillRows        = 10_000 // per statement; one statement per table makes a million
+	fillConcurrency = 4
 )
 
 // fill writes sensor-like rows, one per second, that end where the load's timestamps begin.
@@ -28,8 +28,8 @@ func fill(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	all, ctx := errgroup.WithContext(ctx)
-	all.SetLimit(fillAtOnce)
-	c := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: fillAtOnce}}
+	all.SetLimit(fillConcurrency)
+	c := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: fillConcurrency}}
 	for i := 0; i < *million*fillTables && ctx.Err() == nil; i++ {
 		all.Go(func() error { return steady.Insert(ctx, c, r.EndPoint(rig.A), statement(i)) })
 	}

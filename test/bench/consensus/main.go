@@ -34,16 +34,16 @@ import (
 )
 
 var (
-	bin     = flag.String("bin", "bin", "directory of tarbitrator")
-	groups  = flag.Int("groups", 1, "groups")
-	flight  = flag.Int("flight", 1024, "proposals in flight, all groups together")
-	length  = flag.Duration("for", 5*time.Second, "length of one measurement")
-	rounds  = flag.Int("rounds", 5, "measurements; the median is reported")
-	lag     = flag.Int("lag", 0, "instead measure the time to engage an arbitrator that missed this many entries")
-	total   = flag.Int("total", 0, "with -lag: entries committed in all, those before the lag with the arbitrator; default -lag")
-	profile = flag.String("cpuprofile", "", "write the leader's profile to this file")
-	role    = flag.String("role", "", "internal use")
-	dirFlag = flag.String("dir", "", "internal use")
+	bin      = flag.String("bin", "bin", "directory of tarbitrator")
+	groups   = flag.Int("groups", 1, "groups")
+	inFlight = flag.Int("flight", 1024, "proposals in flight, all groups together")
+	length   = flag.Duration("for", 5*time.Second, "length of one measurement")
+	rounds   = flag.Int("rounds", 5, "measurements; the median is reported")
+	lag      = flag.Int("lag", 0, "instead measure the time to engage an arbitrator that missed this many entries")
+	total    = flag.Int("total", 0, "with -lag: entries committed in all, those before the lag with the arbitrator; default -lag")
+	profile  = flag.String("cpuprofile", "", "write the leader's profile to this file")
+	role     = flag.String("role", "", "internal use")
+	dirFlag  = flag.String("dir", "", "internal use")
 )
 
 // The identities of the processes are fixed, as are their loopback ports below.
@@ -97,15 +97,15 @@ func follow(ctx context.Context) error {
 	}
 	defer s.stop()
 	for g := range *groups {
-		if err := s.host.Create(ctx, spec(id.Group(g+2), 2, witness), newNothing()); err != nil {
+		if err := s.host.Create(ctx, spec(id.Group(g+2), 2, witness), newNoopMachine()); err != nil {
 			return err
 		}
 	}
-	return giveAway(ctx, s.host)
+	return transferLeadership(ctx, s.host)
 }
 
 // transferLeadership transfers every group that this process leads to the leader's process.
-func giveAway(ctx context.Context, h *consensus.Host) error {
+func transferLeadership(ctx context.Context, h *consensus.Host) error {
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	for {
@@ -143,15 +143,15 @@ func lead(ctx context.Context) (err error) {
 	if *lag > 0 {
 		return measureLags(ctx, dir)
 	}
-	cast, err := newCast(ctx, dir)
+	cl, err := newCluster(ctx, dir)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, cast.stop()) }()
+	defer func() { err = errors.Join(err, cl.stop()) }()
 	defer startProfile()()
 	var rates, medians []float64
 	for range *rounds {
-		rate, median, err := measure(ctx, cast.host)
+		rate, median, err := measure(ctx, cl.host)
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func lead(ctx context.Context) (err error) {
 	slices.Sort(rates)
 	slices.Sort(medians)
 	fmt.Printf("%d groups, %d in flight: %.0f proposals/s, median latency %.3f ms (medians of %d)\n",
-		*groups, *flight, rates[len(rates)/2], medians[len(medians)/2], *rounds)
+		*groups, *inFlight, rates[len(rates)/2], medians[len(medians)/2], *rounds)
 	return nil
 }
 
@@ -171,8 +171,8 @@ func measure(ctx context.Context, h *consensus.Host) (rate, medianMs float64, er
 	var count atomic.Int64
 	var failed atomic.Pointer[error]
 	var done sync.WaitGroup
-	samples := make([][]time.Duration, *flight)
-	for p := range *flight {
+	samples := make([][]time.Duration, *inFlight)
+	for p := range *inFlight {
 		done.Go(func() {
 			data := make([]byte, payload)
 			g := id.Group(p%*groups + 2)
@@ -227,7 +227,7 @@ func measureLag(ctx context.Context, dir string) (ms float64, err error) {
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
-	c, err := newCast(ctx, dir)
+	c, err := newCluster(ctx, dir)
 	if err != nil {
 		return 0, err
 	}
@@ -247,7 +247,7 @@ func measureLag(ctx context.Context, dir string) (ms float64, err error) {
 		return 0, err
 	}
 	for ctx.Err() == nil { // until this host has received a message from the arbitrator
-		if age, ok := c.host.Heard(c.witness); ok && age < time.Since(back) {
+		if age, ok := c.host.SinceHeard(c.witness); ok && age < time.Since(back) {
 			break
 		}
 		time.Sleep(time.Millisecond)
@@ -267,7 +267,7 @@ func commit(ctx context.Context, h *consensus.Host, n int) error {
 	var left atomic.Int64
 	left.Store(int64(n))
 	var workers errgroup.Group
-	for range *flight {
+	for range *inFlight {
 		workers.Go(func() error {
 			for left.Add(-1) >= 0 {
 				if _, err := h.Propose(ctx, 2, make([]byte, payload)); err != nil {
@@ -281,7 +281,7 @@ func commit(ctx context.Context, h *consensus.Host, n int) error {
 }
 
 // cluster is the three processes: this one, the follower and the arbitrator.
-type cast struct {
+type cluster struct {
 	*stack
 	dir        string
 	witness    id.UUID
@@ -289,8 +289,8 @@ type cast struct {
 	follower   *exec.Cmd
 }
 
-func newCast(ctx context.Context, dir string) (c *cast, err error) {
-	c = &cast{dir: dir}
+func newCluster(ctx context.Context, dir string) (c *cluster, err error) {
+	c = &cluster{dir: dir}
 	if err := c.startArbitrator(ctx); err != nil {
 		return nil, err
 	}
@@ -308,7 +308,7 @@ func newCast(ctx context.Context, dir string) (c *cast, err error) {
 		if err := c.host.Enroll(ctx, gid, 3, c.witness); err != nil {
 			return nil, err
 		}
-		if err := c.host.Create(ctx, spec(gid, 1, c.witness), newNothing()); err != nil {
+		if err := c.host.Create(ctx, spec(gid, 1, c.witness), newNoopMachine()); err != nil {
 			return nil, err
 		}
 	}
@@ -316,7 +316,7 @@ func newCast(ctx context.Context, dir string) (c *cast, err error) {
 }
 
 // waitForLead waits until this process leads every group and all are in sync.
-func (c *cast) waitForLead(ctx context.Context) error {
+func (c *cluster) waitForLead(ctx context.Context) error {
 	for ctx.Err() == nil {
 		ready := 0
 		for _, s := range c.host.Statuses() {
@@ -332,12 +332,12 @@ func (c *cast) waitForLead(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (c *cast) stop() error {
+func (c *cluster) stop() error {
 	c.stack.stop()
 	return errors.Join(c.killFollower(), c.killArbitrator())
 }
 
-func (c *cast) killFollower() error {
+func (c *cluster) killFollower() error {
 	if c.follower == nil {
 		return nil
 	}
@@ -349,7 +349,7 @@ func (c *cast) killFollower() error {
 }
 
 // startArbitrator starts the real program and fetches its UUID.
-func (c *cast) startArbitrator(ctx context.Context) error {
+func (c *cluster) startArbitrator(ctx context.Context) error {
 	_, port, _ := net.SplitHostPort(addr(arbitratorPort)) // a constant
 	c.arbitrator = exec.Command(filepath.Join(*bin, "tarbitrator"), "--bind", "127.0.0.1", "--port", port,
 		"--http", addr(arbitratorHTTP), "--data-dir", filepath.Join(c.dir, "arbitrator"))
@@ -378,7 +378,7 @@ func (c *cast) startArbitrator(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(c.dir, "witness"), []byte(u.String()), 0o600)
 }
 
-func (c *cast) killArbitrator() error {
+func (c *cluster) killArbitrator() error {
 	if c.arbitrator == nil {
 		return nil
 	}

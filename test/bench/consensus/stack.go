@@ -47,7 +47,7 @@ func newStack(ctx context.Context, dir string, self peer.Key, port string, other
 		Key: self, Addr: addr(port),
 		OnFrame: func(from peer.Remote, class peer.Class, msgs []peer.Message) { s.host.Receive(from.UUID, class, msgs) },
 		OnLink: func(r peer.Remote, state peer.LinkState) {
-			s.host.Linked(r.UUID, state)
+			s.host.LinkChanged(r.UUID, state)
 		},
 	}, identity, logger)
 	s.host = consensus.New(consensus.DefaultConfig(), self.UUID(), consensus.Log{LogReader: log, Appender: writer}, s.net, logger)
@@ -74,24 +74,24 @@ func (s *stack) stop() {
 
 // noopMachine is a state machine without state. Its checkpoint stays at the start of the log, so the
 // log is never truncated.
-type nothing struct {
+type noopMachine struct {
 	consensus.Snapshotter // never called, because no host needs a snapshot
 	results               []any
 }
 
-func newNothing() *nothing { return &nothing{} }
+func newNoopMachine() *noopMachine { return &noopMachine{} }
 
-func (n *nothing) Apply(entries []consensus.Entry) ([]any, error) {
+func (n *noopMachine) Apply(entries []consensus.Entry) ([]any, error) {
 	if len(n.results) < len(entries) {
 		n.results = make([]any, 2*len(entries))
 	}
 	return n.results[:len(entries)], nil
 }
 
-func (n *nothing) Applied() id.Index                            { return 1 }
-func (n *nothing) Checkpoint(context.Context) (id.Index, error) { return 1, nil }
-func (n *nothing) LeaderChanged(id.Term, id.UUID, bool)         {}
-func (n *nothing) Close() error                                 { return nil }
+func (n *noopMachine) Applied() id.Index                            { return 1 }
+func (n *noopMachine) Checkpoint(context.Context) (id.Index, error) { return 1, nil }
+func (n *noopMachine) LeaderChanged(id.Term, id.UUID, bool)         {}
+func (n *noopMachine) Close() error                                 { return nil }
 
 func startProfile() (stop func()) {
 	if *profile == "" {

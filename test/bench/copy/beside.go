@@ -12,24 +12,24 @@ import (
 
 // measureWithBackgroundLoad measures with both hosts in sync, first without and then with a
 // background load of larger statements.
-func measureBeside(ctx context.Context, r *rig.Rig) error {
+func measureWithBackgroundLoad(ctx context.Context, r *rig.Rig) error {
 	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
 	if err != nil {
 		return err
 	}
 	defer l.Stop()
-	time.Sleep(steady.Settle)
-	alone, err := l.Watch(r, rig.Everybody, func() error { return l.During(*window) })
+	time.Sleep(steady.SettleTime)
+	alone, err := l.Watch(r, rig.AllMachines, func() error { return l.Wait(*window) })
 	if err != nil {
 		return err
 	}
 	alone.Print("alone")
-	pressing, stop := context.WithCancel(ctx)
-	pressed := make(chan error, 1)
-	go func() { pressed <- press(pressing, r.EndPoint(rig.A)) }()
-	both, err := l.Watch(r, rig.Everybody, func() error { return l.During(*window) })
+	loadCtx, stop := context.WithCancel(ctx)
+	loadErr := make(chan error, 1)
+	go func() { loadErr <- writeBackgroundLoad(loadCtx, r.EndPoint(rig.A)) }()
+	both, err := l.Watch(r, rig.AllMachines, func() error { return l.Wait(*window) })
 	stop()
-	if err := errors.Join(err, <-pressed); err != nil {
+	if err := errors.Join(err, <-loadErr); err != nil {
 		return err
 	}
 	both.Print(fmt.Sprintf("%d MB/s", *beside))
@@ -37,7 +37,7 @@ func measureBeside(ctx context.Context, r *rig.Rig) error {
 }
 
 // writeBackgroundLoad writes *beside MB per second until ctx is done.
-func press(ctx context.Context, host string) error {
+func writeBackgroundLoad(ctx context.Context, host string) error {
 	ticker := time.NewTicker(time.Second / time.Duration(*beside))
 	defer ticker.Stop()
 	for {

@@ -18,14 +18,14 @@ const (
 	fillBytes = 1000 // length of the text in each row
 	fillRows  = 200  // per statement
 	// fillConcurrency keeps the disk busy and the group's queue short.
-	fillAtOnce = 4
+	fillConcurrency = 4
 )
 
 // fill writes size bytes of rows with random text.
 func fill(ctx context.Context, host string, size int) error {
 	all, ctx := errgroup.WithContext(ctx)
-	all.SetLimit(fillAtOnce)
-	c := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: fillAtOnce}}
+	all.SetLimit(fillConcurrency)
+	c := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: fillConcurrency}}
 	for i := range size / (fillBytes * fillRows) {
 		all.Go(func() error {
 			var b strings.Builder

@@ -62,7 +62,7 @@ func run(ctx context.Context) (err error) {
 	} else {
 		defer os.RemoveAll(dir)
 	}
-	options := rig.Options{Bin: *bin, Disks: true, DiskMB: diskMB(), Memory: !*disk && *beside == 0, Apart: rig.B}
+	options := rig.Options{Bin: *bin, Disks: true, DiskMB: diskMB(), Memory: !*disk && *beside == 0, Isolated: rig.B}
 	if *missed == 0 {
 		options.Config = []string{"walKeepForReplica 64KiB"}
 	}
@@ -77,7 +77,7 @@ func run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if *wire > 0 {
-		if err := r.Slow(rig.B, *wire); err != nil {
+		if err := r.LimitBandwidth(rig.B, *wire); err != nil {
 			return err
 		}
 	}
@@ -93,9 +93,9 @@ func measureAll(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	defer letSleep()
-	steady.PrintHead()
+	steady.PrintHeader()
 	if *beside > 0 {
-		return measureBeside(ctx, r)
+		return measureWithBackgroundLoad(ctx, r)
 	}
 	if *grow {
 		return measureGrowth(ctx, r)
@@ -112,7 +112,7 @@ func measureAll(ctx context.Context, r *rig.Rig) error {
 		one.print()
 		all = append(all, one)
 	}
-	return judge(all)
+	return checkLimit(all)
 }
 
 // diskMB returns a disk size that fits the uncompacted data, a snapshot of it, and the WAL.
@@ -135,26 +135,26 @@ func prepare(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	fmt.Printf("%d MB of rows written in %.0f s\n", *stateMB, time.Since(begun).Seconds())
-	if err := steady.InSync(up, r, *vgroups); err != nil {
+	if err := steady.AwaitSync(up, r, *vgroups); err != nil {
 		return err
 	}
-	return digested(up, r)
+	return awaitCompaction(up, r)
 }
 
 // awaitCompaction waits until the stores have flushed and compacted the data, that is, until the
 // disk is nearly idle.
-func digested(ctx context.Context, r *rig.Rig) error {
-	const look, little = 5 * time.Second, 2e6 // an idle cluster writes fewer bytes per interval
+func awaitCompaction(ctx context.Context, r *rig.Rig) error {
+	const pollInterval, idleBytes = 5 * time.Second, 2e6 // an idle cluster writes fewer bytes per interval
 	before, err := rig.DiskWritten(filepath.Dir(r.Log(rig.A)))
 	for err == nil {
 		select {
-		case <-time.After(look):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 		var now uint64
 		now, err = rig.DiskWritten(filepath.Dir(r.Log(rig.A)))
-		if now-before < little {
+		if now-before < idleBytes {
 			break
 		}
 		before = now
@@ -163,7 +163,7 @@ func digested(ctx context.Context, r *rig.Rig) error {
 }
 
 // compactionDelay is the time that a store gets to flush and compact a bulk load.
-const digest = 10 * time.Second
+const compactionDelay = 10 * time.Second
 
 // round holds the phases before, during and after one snapshot transfer.
 type round struct{ before, alone, during, after steady.Phase }
@@ -174,8 +174,8 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 		return one, err
 	}
 	defer l.Stop()
-	time.Sleep(steady.Settle)
-	if one.before, err = l.Watch(r, rig.Everybody, func() error { return l.During(*window) }); err != nil {
+	time.Sleep(steady.SettleTime)
+	if one.before, err = l.Watch(r, rig.AllMachines, func() error { return l.Wait(*window) }); err != nil {
 		return one, err
 	}
 	if _, err := r.Terminate(rig.B); err != nil {
@@ -185,40 +185,40 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 		if err := fill(ctx, r.EndPoint(rig.A), *missed<<20); err != nil {
 			return one, err
 		}
-		time.Sleep(digest)
+		time.Sleep(compactionDelay)
 	}
-	time.Sleep(steady.Settle)
-	if one.alone, err = l.Watch(r, []string{rig.A, rig.Arbitrator}, func() error { return l.During(*window) }); err != nil {
+	time.Sleep(steady.SettleTime)
+	if one.alone, err = l.Watch(r, []string{rig.A, rig.Arbitrator}, func() error { return l.Wait(*window) }); err != nil {
 		return one, err
 	}
-	was, err := installed(r)
+	was, err := snapshotsInstalled(r)
 	if err != nil {
 		return one, err
 	}
 	if err := r.Start(rig.B); err != nil {
 		return one, err
 	}
-	one.during, err = l.Watch(r, rig.Everybody, func() error {
+	one.during, err = l.Watch(r, rig.AllMachines, func() error {
 		if *missed > 0 {
-			return steady.InSync(ctx, r, *vgroups)
+			return steady.AwaitSync(ctx, r, *vgroups)
 		}
 		return l.Until(func() (bool, error) {
-			n, err := installed(r)
+			n, err := snapshotsInstalled(r)
 			return n >= was+*vgroups, err
 		})
 	})
 	if err != nil {
 		return one, err
 	}
-	if err := steady.InSync(ctx, r, *vgroups); err != nil {
+	if err := steady.AwaitSync(ctx, r, *vgroups); err != nil {
 		return one, err
 	}
-	one.after, err = l.Watch(r, rig.Everybody, func() error { return l.During(*window) })
+	one.after, err = l.Watch(r, rig.AllMachines, func() error { return l.Wait(*window) })
 	return one, err
 }
 
 // snapshotsInstalled returns the number of snapshots that B has installed so far.
-func installed(r *rig.Rig) (int, error) {
+func snapshotsInstalled(r *rig.Rig) (int, error) {
 	log, err := os.ReadFile(r.Log(rig.B))
 	return strings.Count(string(log), "snapshot installed"), err
 }
@@ -231,10 +231,10 @@ func (o round) print() {
 	fmt.Printf("%-9s %.1f MB/s\n", "", float64(cmp.Or(*missed, *stateMB))*1.048576/o.during.Took.Seconds())
 }
 
-func judge(all []round) error {
-	var calm, copying []steady.Phase
+func checkLimit(all []round) error {
+	var baseline, copying []steady.Phase
 	for _, o := range all {
-		calm, copying = append(calm, o.before, o.after), append(copying, o.during)
+		baseline, copying = append(baseline, o.before, o.after), append(copying, o.during)
 	}
-	return steady.Judge("a snapshot transfer", copying, calm)
+	return steady.CheckP99("a snapshot transfer", copying, baseline)
 }

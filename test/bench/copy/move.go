@@ -17,13 +17,13 @@ import (
 // withThirdHost configures the rig so that C is the host that receives the snapshots.
 func withThirdHost(o *rig.Options, dir string) error {
 	key := filepath.Join(dir, "join.key")
-	o.Spares, o.Apart, o.Config = true, rig.C, []string{"joinKey " + key}
+	o.Spares, o.Isolated, o.Config = true, rig.C, []string{"joinKey " + key}
 	if *move {
 		o.Config = append(o.Config, "balance 0")
 	} else if *interval > 0 {
 		o.Config = append(o.Config, fmt.Sprint("balanceInterval ", *interval))
 	}
-	return keyfile.Make(key)
+	return keyfile.Create(key)
 }
 
 // measureMoves adds a host and moves a replica of each vgroup to it, alternately from A and from B.
@@ -41,26 +41,26 @@ func measureMoves(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	defer l.Stop()
-	time.Sleep(digest)
-	var calm, moving []steady.Phase
+	time.Sleep(compactionDelay)
+	var baseline, moving []steady.Phase
 	watch := func(name string, list *[]steady.Phase, during func() error) {
 		if err == nil {
 			var p steady.Phase
-			p, err = l.Watch(r, rig.Everybody, during)
+			p, err = l.Watch(r, rig.AllMachines, during)
 			p.Print(name)
 			*list = append(*list, p)
 		}
 	}
-	rest := func() error { return l.During(*window) }
-	watch("calm", &calm, rest)
+	idle := func() error { return l.Wait(*window) }
+	watch("calm", &baseline, idle)
 	for i := range *vgroups {
 		watch("move", &moving, func() error { return moveGroup(ctx, r, l, 2+i, 2-i%2) })
-		watch("calm", &calm, rest)
+		watch("calm", &baseline, idle)
 	}
 	if err != nil {
 		return err
 	}
-	return steady.Judge("a move", moving, calm)
+	return steady.CheckP99("a move", moving, baseline)
 }
 
 func moveGroup(ctx context.Context, r *rig.Rig, l *steady.Load, vgroup, stays int) error {
@@ -72,7 +72,7 @@ func moveGroup(ctx context.Context, r *rig.Rig, l *steady.Load, vgroup, stays in
 
 func hasTasks(ctx context.Context, r *rig.Rig) (bool, error) {
 	time.Sleep(time.Second / 2)
-	tasks, err := rig.Ask(ctx, &http.Client{Timeout: 10 * time.Second}, r.EndPoint(rig.A), "SHOW TRANSACTIONS")
+	tasks, err := rig.PostSQL(ctx, &http.Client{Timeout: 10 * time.Second}, r.EndPoint(rig.A), "SHOW TRANSACTIONS")
 	return !strings.Contains(tasks, `"rows":0`), err
 }
 
@@ -85,7 +85,7 @@ func awaitTasks(ctx context.Context, r *rig.Rig, l *steady.Load) error {
 	if err != nil {
 		return err
 	}
-	return l.During(time.Second) // the old replica is removed when the move is over
+	return l.Wait(time.Second) // the old replica is removed when the move is over
 }
 
 // measureGrowth measures the automatic moves that follow CREATE DNODE and DROP DNODE, including the
@@ -99,30 +99,30 @@ func measureGrowth(ctx context.Context, r *rig.Rig) error {
 		return err
 	}
 	defer l.Stop()
-	time.Sleep(digest)
+	time.Sleep(compactionDelay)
 	var phases []steady.Phase
 	for _, step := range []struct {
 		name   string
 		during func() error
 	}{
 		{"calm", func() error {
-			if err := errors.Join(l.During(*window), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), l.During(3*time.Second)); err != nil {
+			if err := errors.Join(l.Wait(*window), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), l.Wait(3*time.Second)); err != nil {
 				return err
 			}
 			return l.Until(func() (bool, error) { return hasTasks(ctx, r) })
 		}},
 		{"added", func() error { return awaitTasks(ctx, r, l) }},
-		{"calm", func() error { return l.During(*window) }},
+		{"calm", func() error { return l.Wait(*window) }},
 		{"dropped", func() error { return errors.Join(r.SQL(ctx, rig.A, "DROP DNODE 3"), awaitTasks(ctx, r, l)) }},
-		{"calm", func() error { return l.During(*window) }},
+		{"calm", func() error { return l.Wait(*window) }},
 	} {
-		p, err := l.Watch(r, rig.Everybody, step.during)
+		p, err := l.Watch(r, rig.AllMachines, step.during)
 		if err != nil {
 			return err
 		}
 		p.Print(step.name)
 		phases = append(phases, p)
 	}
-	calm := []steady.Phase{phases[0], phases[2], phases[4]}
-	return errors.Join(steady.Judge("an addition", phases[1:2], calm), steady.Judge("a drop", phases[3:4], calm))
+	baseline := []steady.Phase{phases[0], phases[2], phases[4]}
+	return errors.Join(steady.CheckP99("an addition", phases[1:2], baseline), steady.CheckP99("a drop", phases[3:4], baseline))
 }

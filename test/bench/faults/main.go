@@ -33,9 +33,9 @@ var (
 
 // fault is a failure to inject, with the limit for the resulting wait.
 type fault struct {
-	name  string
-	limit time.Duration // the median must be below this
-	hurt  func(r *rig.Rig, master, other string) error
+	name   string
+	limit  time.Duration // the median must be below this
+	inject func(r *rig.Rig, master, other string) error
 }
 
 var faults = []fault{
@@ -138,7 +138,7 @@ func watch(ctx context.Context, r *rig.Rig, f fault, master, other string) (afte
 	done.Go(func() { w.run(ctx) })
 	time.Sleep(2*time.Second + *window) // two seconds to warm up
 	event := time.Now()
-	err = f.hurt(r, master, other)
+	err = f.inject(r, master, other)
 	time.Sleep(*window)
 	end := time.Now()
 	cancel()
@@ -150,7 +150,7 @@ func watch(ctx context.Context, r *rig.Rig, f fault, master, other string) (afte
 func findMaster(ctx context.Context, r *rig.Rig) (master, other string, err error) {
 	c := &http.Client{Timeout: time.Second}
 	for ctx.Err() == nil {
-		if body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS"); err == nil && strings.Contains(body, `"shut"`) {
+		if body, err := rig.PostSQL(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS"); err == nil && strings.Contains(body, `"shut"`) {
 			// IDs are assigned in order of joining, so dnode 1 is A.
 			if strings.Contains(body, `1,"master"`) {
 				return rig.A, rig.B, nil
@@ -172,17 +172,17 @@ func newWriter(master, other string) *writer {
 	return &writer{hosts: []string{master, other}}
 }
 
-const tryFor = 250 * time.Millisecond
+const attemptTimeout = 250 * time.Millisecond
 
 func (w *writer) run(ctx context.Context) {
 	c := &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 2,
-		DialContext:         (&net.Dialer{Timeout: tryFor}).DialContext,
+		DialContext:         (&net.Dialer{Timeout: attemptTimeout}).DialContext,
 	}}
 	for i, host := int64(0), 0; ctx.Err() == nil; {
 		statement := fmt.Sprintf("INSERT INTO d.t VALUES (%d, %d)", 1_700_000_000_000+i, i)
-		try, cancel := context.WithTimeout(ctx, tryFor)
-		body, err := rig.Ask(try, c, w.hosts[host%2], statement)
+		try, cancel := context.WithTimeout(ctx, attemptTimeout)
+		body, err := rig.PostSQL(try, c, w.hosts[host%2], statement)
 		cancel()
 		if err == nil && strings.HasPrefix(body, `{"code":0`) {
 			w.acked = append(w.acked, time.Now())

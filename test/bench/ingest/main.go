@@ -85,7 +85,7 @@ func run(ctx context.Context) (err error) {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
 	}
-	syncs, err := sender.Floor(ctx, dir, time.Second, 0)
+	syncs, err := sender.SyncLatencies(ctx, dir, time.Second, 0)
 	if err != nil {
 		return err
 	}
@@ -120,14 +120,14 @@ type bench struct {
 }
 
 // result is the result of one measurement.
-type figures struct {
+type result struct {
 	rowsPerSecond float64
 	p50, p99      time.Duration
 	cpu           [4]float64 // us per statement: leader, other, arbitrator, client
 }
 
 func (b *bench) measure(ctx context.Context, l load) error {
-	var all []figures
+	var all []result
 	for range *rounds {
 		f, err := b.once(ctx, l)
 		if err != nil {
@@ -136,17 +136,17 @@ func (b *bench) measure(ctx context.Context, l load) error {
 		all = append(all, f)
 	}
 	fmt.Printf("%-24s %10.0f %9s %9s", l.name,
-		median(all, func(f figures) float64 { return f.rowsPerSecond }),
-		ms(median(all, func(f figures) time.Duration { return f.p50 })),
-		ms(median(all, func(f figures) time.Duration { return f.p99 })))
+		median(all, func(f result) float64 { return f.rowsPerSecond }),
+		ms(median(all, func(f result) time.Duration { return f.p50 })),
+		ms(median(all, func(f result) time.Duration { return f.p99 })))
 	for i := range all[0].cpu {
-		fmt.Printf(" %8.1f", median(all, func(f figures) float64 { return f.cpu[i] }))
+		fmt.Printf(" %8.1f", median(all, func(f result) float64 { return f.cpu[i] }))
 	}
 	fmt.Println()
 	return nil
 }
 
-func median[T float64 | time.Duration](all []figures, of func(figures) T) T {
+func median[T float64 | time.Duration](all []result, of func(result) T) T {
 	values := make([]T, len(all))
 	for i, f := range all {
 		values[i] = of(f)
@@ -160,14 +160,14 @@ func ms(d time.Duration) string { return fmt.Sprintf("%.3f ms", float64(d.Micros
 // warmUp comes before every measurement.
 const warmUp = time.Second
 
-func (b *bench) once(ctx context.Context, l load) (figures, error) {
+func (b *bench) once(ctx context.Context, l load) (result, error) {
 	host := b.leader
 	if l.other {
 		host = b.other
 	}
 	senders, err := sender.Dial(ctx, b.rig.EndPoint(host), "/rest/sql", l.connections)
 	if err != nil {
-		return figures{}, err
+		return result{}, err
 	}
 	defer senders.Close()
 	insert := func(text []byte, table int) []byte {
@@ -181,24 +181,24 @@ func (b *bench) once(ctx context.Context, l load) (figures, error) {
 		return text
 	}
 	if _, err := senders.Send(ctx, warmUp, insert); err != nil {
-		return figures{}, err
+		return result{}, err
 	}
 	before, err := b.cpuTimes()
 	if err != nil {
-		return figures{}, err
+		return result{}, err
 	}
 	start := time.Now()
 	times, err := senders.Send(ctx, *length, insert)
 	took := time.Since(start)
 	if err != nil {
-		return figures{}, err
+		return result{}, err
 	}
 	after, err := b.cpuTimes()
 	if err != nil {
-		return figures{}, err
+		return result{}, err
 	}
 	n := len(times)
-	f := figures{
+	f := result{
 		rowsPerSecond: float64(n*l.rows) / took.Seconds(), p50: times[n/2], p99: times[n*99/100],
 	}
 	for i := range f.cpu {

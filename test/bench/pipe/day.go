@@ -11,15 +11,15 @@ import (
 
 // This is the example in DolphinDB's replication guide: one row for each security and minute.
 const (
-	securities, minutes = 5000, 242
-	securitiesAtOnce    = 20
-	opening             = 1_700_000_000_000
+	securities, minutes    = 5000, 242
+	securitiesPerStatement = 20
+	opening                = 1_700_000_000_000
 )
 
 // tradingDay measures the time from the first INSERT until the sink has all rows. The INSERTs also
 // create the tables.
 func (b *bench) tradingDay(ctx context.Context) error {
-	err := b.define(ctx, "CREATE STABLE "+piped+".bars (ts TIMESTAMP, opened DOUBLE, high DOUBLE, low DOUBLE, closed DOUBLE, volume INT) TAGS (security INT)")
+	err := b.execAndSync(ctx, "CREATE STABLE "+piped+".bars (ts TIMESTAMP, opened DOUBLE, high DOUBLE, low DOUBLE, closed DOUBLE, volume INT) TAGS (security INT)")
 	if err != nil {
 		return err
 	}
@@ -37,10 +37,10 @@ func (b *bench) tradingDay(ctx context.Context) error {
 		return err
 	}
 	written := time.Since(began)
-	if err := b.inSync(ctx); err != nil {
+	if err := b.awaitSync(ctx); err != nil {
 		return err
 	}
-	if err := b.complete(ctx, "bars", securities*minutes); err != nil {
+	if err := b.checkRowCount(ctx, "bars", securities*minutes); err != nil {
 		return err
 	}
 	fmt.Printf("  %d rows acknowledged %.2f s, and counted at the sink %.2f s after the first INSERT\n", securities*minutes, written.Seconds(), time.Since(began).Seconds())
@@ -49,9 +49,9 @@ func (b *bench) tradingDay(ctx context.Context) error {
 
 func bars() (statements []string) {
 	random := rand.New(rand.NewPCG(1, 0))
-	for first := 0; first < securities; first += securitiesAtOnce {
+	for first := 0; first < securities; first += securitiesPerStatement {
 		text := []byte("INSERT INTO")
-		for s := first; s < first+securitiesAtOnce; s++ {
+		for s := first; s < first+securitiesPerStatement; s++ {
 			text = fmt.Appendf(text, " %s.s%d USING %[1]s.bars TAGS (%[2]d) VALUES ", piped, s)
 			for m := range int64(minutes) {
 				price := 100 + 10*random.Float64()

@@ -25,16 +25,16 @@ type load struct {
 }
 
 // sample is the result of one or more periods of writing.
-type turn struct {
+type sample struct {
 	rows               int64
 	took, behind       time.Duration // time spent writing, and from then until the sink caught up
 	sourceCPU, sinkCPU time.Duration // of the data hosts, over both times
 }
 
-func (t turn) rate() float64 { return float64(t.rows) / t.took.Seconds() }
+func (t sample) rate() float64 { return float64(t.rows) / t.took.Seconds() }
 
-func (t turn) plus(o turn) turn {
-	return turn{t.rows + o.rows, t.took + o.took, max(t.behind, o.behind), t.sourceCPU + o.sourceCPU, t.sinkCPU + o.sinkCPU}
+func (t sample) plus(o sample) sample {
+	return sample{t.rows + o.rows, t.took + o.took, max(t.behind, o.behind), t.sourceCPU + o.sourceCPU, t.sinkCPU + o.sinkCPU}
 }
 
 func (l *load) measure(ctx context.Context) error {
@@ -43,10 +43,10 @@ func (l *load) measure(ctx context.Context) error {
 		for t := range connections * l.tables {
 			tables = fmt.Appendf(tables, " %s.%s%d USING %[1]s.%[2]s TAGS (%[3]d)", db, l.stable, t)
 		}
-		if err := l.define(ctx, fmt.Sprintf("CREATE STABLE %s.%s (ts TIMESTAMP, v DOUBLE, n BIGINT) TAGS (place INT)", db, l.stable), string(tables)); err != nil {
+		if err := l.execAndSync(ctx, fmt.Sprintf("CREATE STABLE %s.%s (ts TIMESTAMP, v DOUBLE, n BIGINT) TAGS (place INT)", db, l.stable), string(tables)); err != nil {
 			return err
 		}
-		if _, err := l.turn(ctx, db, *length/2); err != nil { // to warm up
+		if _, err := l.takeSample(ctx, db, *length/2); err != nil { // to warm up
 			return err
 		}
 	}
@@ -60,14 +60,14 @@ func (l *load) measure(ctx context.Context) error {
 	if err := l.catchUp(ctx, full); err != nil {
 		return err
 	}
-	return l.complete(ctx, l.stable, l.shipped)
+	return l.checkRowCount(ctx, l.stable, l.shipped)
 }
 
 // write writes rate rows per second, or as fast as possible if rate is zero.
-func (l *load) write(ctx context.Context, db string, length time.Duration, rate float64) (turn, error) {
+func (l *load) write(ctx context.Context, db string, length time.Duration, rate float64) (sample, error) {
 	senders, err := sender.Dial(ctx, l.source.EndPoint(l.leader), "/rest/sql/"+db, connections)
 	if err != nil {
-		return turn{}, err
+		return sample{}, err
 	}
 	defer senders.Close()
 	var rows atomic.Int64
@@ -81,7 +81,7 @@ func (l *load) write(ctx context.Context, db string, length time.Duration, rate 
 	if db == piped {
 		l.shipped += rows.Load()
 	}
-	return turn{rows: rows.Load(), took: time.Since(began)}, err
+	return sample{rows: rows.Load(), took: time.Since(began)}, err
 }
 
 func (l *load) statement(text []byte, connection int) []byte {
@@ -100,14 +100,14 @@ func (l *load) statement(text []byte, connection int) []byte {
 }
 
 // takeSample writes at full speed and waits for the sink to catch up.
-func (l *load) turn(ctx context.Context, db string, length time.Duration) (turn, error) {
+func (l *load) takeSample(ctx context.Context, db string, length time.Duration) (sample, error) {
 	source, sink, err := l.cpuTimes()
 	if err != nil {
-		return turn{}, err
+		return sample{}, err
 	}
 	t, err := l.write(ctx, db, length, 0)
 	written := time.Now()
-	if err := errors.Join(err, l.inSync(ctx)); err != nil {
+	if err := errors.Join(err, l.awaitSync(ctx)); err != nil {
 		return t, err
 	}
 	t.behind = time.Since(written)
@@ -125,20 +125,20 @@ func (b *bench) cpuTimes() (source, sink time.Duration, _ error) {
 
 // throughput compares the ingest rates with and without a stream, and returns the latter.
 func (l *load) throughput(ctx context.Context) (float64, error) {
-	var with, without turn
+	var with, without sample
 	var ratios []float64
 	order := []string{plain, piped}
 	for range *rounds {
-		turns := map[string]turn{}
+		samples := map[string]sample{}
 		for _, db := range order {
 			var err error
-			if turns[db], err = l.turn(ctx, db, *length); err != nil {
+			if samples[db], err = l.takeSample(ctx, db, *length); err != nil {
 				return 0, err
 			}
 		}
 		slices.Reverse(order) // a sample inherits the flushes of the previous one
-		with, without = with.plus(turns[piped]), without.plus(turns[plain])
-		ratios = append(ratios, 100*turns[piped].rate()/turns[plain].rate())
+		with, without = with.plus(samples[piped]), without.plus(samples[plain])
+		ratios = append(ratios, 100*samples[piped].rate()/samples[plain].rate())
 	}
 	fmt.Printf("  without a stream %9.0f rows/s; CPU per row %d ns at the source\n", without.rate(), int64(without.sourceCPU)/without.rows)
 	fmt.Printf("  with a stream    %9.0f rows/s; CPU per row %d ns at the source, %d ns at the sink, which was done at most %d ms later\n",
@@ -156,15 +156,15 @@ func (l *load) catchUp(ctx context.Context, full float64) error {
 	if _, err := l.write(ctx, piped, 8**length, 0); err != nil {
 		return err
 	}
-	has, err := l.arrived(ctx, l.stable)
+	has, err := l.countAtSink(ctx, l.stable)
 	if err != nil {
 		return err
 	}
 	began := time.Now()
-	if err := l.define(ctx, "START PIPE p"); err != nil {
+	if err := l.execAndSync(ctx, "START PIPE p"); err != nil {
 		return err
 	}
-	t := turn{rows: l.shipped - has, took: time.Since(began)}
+	t := sample{rows: l.shipped - has, took: time.Since(began)}
 	fmt.Printf("  catching up      %9.0f rows/s (%d rows, writers stopped): %.1f x half of full ingest, %.1f x full ingest\n",
 		t.rate(), t.rows, 2*t.rate()/full, t.rate()/full)
 	return nil

@@ -51,7 +51,7 @@ func run(ctx context.Context) (err error) {
 	}
 	defer os.RemoveAll(dir)
 	b := &bench{}
-	if b.sink, err = rig.New(filepath.Join(dir, "sink"), rig.Options{Bin: *bin, Disks: true, DiskMB: 4096, Memory: true, Apart: rig.A}); err != nil {
+	if b.sink, err = rig.New(filepath.Join(dir, "sink"), rig.Options{Bin: *bin, Disks: true, DiskMB: 4096, Memory: true, Isolated: rig.A}); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, b.sink.Close()) }()
@@ -101,22 +101,22 @@ func (b *bench) prepare(ctx context.Context) (err error) {
 	if b.atSink, err = b.sink.Client(rig.A); err != nil {
 		return err
 	}
-	return b.define(ctx, fmt.Sprintf(create, plain, 2, vgroups), fmt.Sprintf(
+	return b.execAndSync(ctx, fmt.Sprintf(create, plain, 2, vgroups), fmt.Sprintf(
 		"CREATE PIPE p WITH SOURCE ('source.databases'='%s') WITH SINK ('sink.node-urls'='%s', 'sink.password'='%s')", piped, b.sink.EndPoint(rig.A), rig.Password))
 }
 
 // execAndSync runs statements at the source and waits for the sink to catch up.
-func (b *bench) define(ctx context.Context, statements ...string) error {
+func (b *bench) execAndSync(ctx context.Context, statements ...string) error {
 	for _, statement := range statements {
 		if _, err := b.atSource.Exec(ctx, statement); err != nil {
 			return fmt.Errorf("%.80s: %w", statement, err)
 		}
 	}
-	return b.inSync(ctx)
+	return b.awaitSync(ctx)
 }
 
 // awaitSync waits until the sink has the whole log.
-func (b *bench) inSync(ctx context.Context) error {
+func (b *bench) awaitSync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	for {
@@ -140,7 +140,7 @@ func (b *bench) inSync(ctx context.Context) error {
 }
 
 // countAtSink counts the rows of a table at the sink.
-func (b *bench) arrived(ctx context.Context, table string) (int64, error) {
+func (b *bench) countAtSink(ctx context.Context, table string) (int64, error) {
 	rows, err := b.atSink.Query(ctx, "SELECT COUNT(*) FROM "+piped+"."+table)
 	if err != nil || len(rows.Data) == 0 {
 		return 0, err
@@ -150,8 +150,8 @@ func (b *bench) arrived(ctx context.Context, table string) (int64, error) {
 }
 
 // checkRowCount checks the row count at the sink, so that no result includes lost rows.
-func (b *bench) complete(ctx context.Context, table string, want int64) error {
-	got, err := b.arrived(ctx, table)
+func (b *bench) checkRowCount(ctx context.Context, table string, want int64) error {
+	got, err := b.countAtSink(ctx, table)
 	if err == nil && got != want {
 		return fmt.Errorf("the sink has %d rows of %s, want %d", got, table, want)
 	}

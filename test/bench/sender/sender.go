@@ -26,10 +26,10 @@ type Senders []*sender
 type Body func(dst []byte, connection int) []byte
 
 type sender struct {
-	conn  net.Conn
-	in    *bufio.Reader
-	head  []byte // start of every request, up to the Content-Length value
-	times []time.Duration
+	conn   net.Conn
+	in     *bufio.Reader
+	header []byte // start of every request, up to the Content-Length value
+	times  []time.Duration
 }
 
 // Dial opens connections for requests to a path.
@@ -43,7 +43,7 @@ func Dial(ctx context.Context, host, path string, connections int) (Senders, err
 			all.Close()
 			return nil, err
 		}
-		all = append(all, &sender{conn: conn, in: bufio.NewReader(conn), head: head})
+		all = append(all, &sender{conn: conn, in: bufio.NewReader(conn), header: head})
 	}
 	return all, nil
 }
@@ -80,12 +80,12 @@ func (s *sender) send(end time.Time, connection int, next Body) error {
 	s.times = s.times[:0]
 	for now := time.Now(); now.Before(end); {
 		body = next(body[:0], connection)
-		request = strconv.AppendInt(append(request[:0], s.head...), int64(len(body)), 10)
+		request = strconv.AppendInt(append(request[:0], s.header...), int64(len(body)), 10)
 		request = append(append(request, "\r\n\r\n"...), body...)
 		if _, err := s.conn.Write(request); err != nil {
 			return err
 		}
-		if err := s.answer(); err != nil {
+		if err := s.readResponse(); err != nil {
 			return fmt.Errorf("read response: %w", err)
 		}
 		was := now
@@ -96,7 +96,7 @@ func (s *sender) send(end time.Time, connection int, next Body) error {
 }
 
 // readResponse reads one response. Success is code 0, or status 204 for the line protocol.
-func (s *sender) answer() error {
+func (s *sender) readResponse() error {
 	length, noContent := 0, false
 	for {
 		line, err := s.in.ReadSlice('\n')

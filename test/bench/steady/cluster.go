@@ -28,15 +28,15 @@ func Prepare(ctx context.Context, r *rig.Rig, vgroups int) error {
 }
 
 // AwaitSync waits until every vgroup has been in sync for SettleTime.
-func InSync(ctx context.Context, r *rig.Rig, vgroups int) error {
+func AwaitSync(ctx context.Context, r *rig.Rig, vgroups int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	c := &http.Client{Timeout: time.Second}
 	for since := time.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		body, err := rig.Ask(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
+		body, err := rig.PostSQL(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
 		if err != nil || strings.Count(body, `"shut"`) != vgroups {
 			since = time.Now()
-		} else if time.Since(since) > Settle {
+		} else if time.Since(since) > SettleTime {
 			return nil
 		}
 	}
@@ -44,4 +44,4 @@ func InSync(ctx context.Context, r *rig.Rig, vgroups int) error {
 }
 
 // SettleTime is how long the cluster must be stable before a measurement.
-const Settle = 3 * time.Second
+const SettleTime = 3 * time.Second

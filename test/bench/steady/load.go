@@ -27,7 +27,7 @@ const (
 
 // Insert runs one statement, which must succeed.
 func Insert(ctx context.Context, c *http.Client, host, statement string) error {
-	body, err := rig.Ask(ctx, c, host, statement)
+	body, err := rig.PostSQL(ctx, c, host, statement)
 	if err == nil && !strings.HasPrefix(body, `{"code":0,`) {
 		err = fmt.Errorf("statement failed: %.200s", body)
 	}
@@ -49,13 +49,13 @@ type Load struct {
 
 	mu struct {
 		sync.Mutex
-		done []answered
+		done []completion
 		err  error // errors of the failed statements
 	}
 }
 
 // completion records one successful statement.
-type answered struct {
+type completion struct {
 	row  int64 // its first row
 	due  time.Time
 	took time.Duration
@@ -66,7 +66,7 @@ type answered struct {
 const senders = 1024
 
 // nextLoadRow is the first row of the next load, so that no two loads write the same rows.
-var started int64
+var nextLoadRow int64
 
 // Start starts a load that sends rate statements per second to host, each with the given number of
 // rows.
@@ -78,10 +78,10 @@ func Start(ctx context.Context, host string, rate, rows int) (*Load, error) {
 	l := &Load{host: host, rate: rate, rows: rows, cancel: cancel, client: &http.Client{
 		Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: senders},
 	}}
-	l.first = started
-	l.next.Store(started)
+	l.first = nextLoadRow
+	l.next.Store(nextLoadRow)
 	due := make(chan time.Time, senders)
-	l.wait.Go(func() { l.clock(ctx, due) })
+	l.wait.Go(func() { l.schedule(ctx, due) })
 	for range senders {
 		l.wait.Go(func() {
 			for at := range due {
@@ -93,7 +93,7 @@ func Start(ctx context.Context, host string, rate, rows int) (*Load, error) {
 }
 
 // schedule sends the time at which each statement is due, and closes due when ctx is done.
-func (l *Load) clock(ctx context.Context, due chan<- time.Time) {
+func (l *Load) schedule(ctx context.Context, due chan<- time.Time) {
 	defer close(due)
 	step := time.Second / time.Duration(l.rate)
 	timer := time.NewTimer(0)
@@ -127,7 +127,7 @@ func (l *Load) send(ctx context.Context, due time.Time) {
 		l.mu.err = errors.Join(l.mu.err, err)
 		return
 	}
-	l.mu.done = append(l.mu.done, answered{row: row, due: due, took: took})
+	l.mu.done = append(l.mu.done, completion{row: row, due: due, took: took})
 }
 
 // statement returns an INSERT of sensor-like values that starts at row.
@@ -151,17 +151,17 @@ func (l *Load) Stop() {
 	l.cancel()
 	l.wait.Wait()
 	l.client.CloseIdleConnections()
-	started = l.next.Load()
+	nextLoadRow = l.next.Load()
 }
 
 // Wait waits for d. It returns early with an error if a statement fails.
-func (l *Load) During(d time.Duration) error {
+func (l *Load) Wait(d time.Duration) error {
 	end := time.Now().Add(d)
 	return l.Until(func() (bool, error) { return time.Now().After(end), nil })
 }
 
 // Until waits until cond returns true or an error, a statement fails, or 20 minutes pass.
-func (l *Load) Until(so func() (bool, error)) error {
+func (l *Load) Until(cond func() (bool, error)) error {
 	for end := time.Now().Add(20 * time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		l.mu.Lock()
 		err := l.mu.err
@@ -169,7 +169,7 @@ func (l *Load) Until(so func() (bool, error)) error {
 		if err != nil {
 			return err
 		}
-		if ok, err := so(); ok || err != nil {
+		if ok, err := cond(); ok || err != nil {
 			return err
 		}
 	}

@@ -18,14 +18,14 @@ import (
 type Phase struct {
 	Took          time.Duration
 	p50, p99, max time.Duration
-	leftOut       float64 // share of statements excluded from these; see watchStolen
+	excluded      float64 // share of statements excluded from these; see watchStolen
 	p99OfAll      time.Duration
-	written       uint64 // bytes written to the disk
-	used          []used // by process
+	written       uint64  // bytes written to the disk
+	used          []usage // by process
 }
 
 // usage is the resource usage of one process.
-type used struct {
+type usage struct {
 	cpu           float64 // in cores
 	resident, own uint64  // peak memory in bytes
 }
@@ -36,7 +36,7 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 	if err != nil {
 		return Phase{}, err
 	}
-	memory := startMemory(r, names)
+	memory := startMemorySampler(r, names)
 	watching, stop := context.WithCancel(context.Background())
 	var stolen spans
 	var watcher errgroup.Group
@@ -64,10 +64,10 @@ func (l *Load) Watch(r *rig.Rig, names []string, f func() error) (Phase, error) 
 	p := Phase{
 		Took: to.Sub(from), written: after.written - before.written,
 		p50: times[len(times)/2], p99: times[len(times)*99/100], max: times[len(times)-1],
-		leftOut: 1 - float64(len(times))/float64(len(all)), p99OfAll: all[len(all)*99/100],
+		excluded: 1 - float64(len(times))/float64(len(all)), p99OfAll: all[len(all)*99/100],
 	}
 	for i := range names {
-		p.used = append(p.used, used{
+		p.used = append(p.used, usage{
 			cpu: (after.cpu[i] - before.cpu[i]).Seconds() / p.Took.Seconds(), resident: resident[i], own: own[i],
 		})
 	}
@@ -93,13 +93,13 @@ func count(r *rig.Rig, names []string) (c counts, err error) {
 }
 
 // memorySampler periodically samples the memory usage of processes.
-type memory struct {
+type memorySampler struct {
 	end, done     chan struct{} // closed once
 	resident, own []uint64      // peaks; owned by the goroutine until done is closed
 }
 
-func startMemory(r *rig.Rig, names []string) *memory {
-	m := &memory{end: make(chan struct{}), done: make(chan struct{}), resident: make([]uint64, len(names)), own: make([]uint64, len(names))}
+func startMemorySampler(r *rig.Rig, names []string) *memorySampler {
+	m := &memorySampler{end: make(chan struct{}), done: make(chan struct{}), resident: make([]uint64, len(names)), own: make([]uint64, len(names))}
 	pids := make([]int, len(names))
 	for i, name := range names {
 		pids[i] = r.Pid(name)
@@ -124,14 +124,14 @@ func startMemory(r *rig.Rig, names []string) *memory {
 	return m
 }
 
-func (m *memory) stop() (resident, own []uint64) {
+func (m *memorySampler) stop() (resident, own []uint64) {
 	close(m.end)
 	<-m.done
 	return m.resident, m.own
 }
 
 // PrintHeader prints the column names for Print.
-func PrintHead() {
+func PrintHeader() {
 	fmt.Printf("%-9s %6s %9s %9s %9s %9s %11s %10s  %-22s %s\n", "", "s", "p50", "p99", "max", "left out", "p99 of all",
 		"MB to disk", "cores used by a b w", "MB of memory (own) of a b w")
 }
@@ -143,7 +143,7 @@ func (p Phase) Print(name string) {
 		cpu = append(cpu, fmt.Sprintf("%.2f", u.cpu))
 		memory = append(memory, fmt.Sprintf("%d (%d)", u.resident>>20, u.own>>20))
 	}
-	fmt.Printf("%-9s %6.1f %9s %9s %9s %7.0f %% %11s %10d  %-22s %s\n", name, p.Took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max), 100*p.leftOut, ms(p.p99OfAll),
+	fmt.Printf("%-9s %6.1f %9s %9s %9s %7.0f %% %11s %10d  %-22s %s\n", name, p.Took.Seconds(), ms(p.p50), ms(p.p99), ms(p.max), 100*p.excluded, ms(p.p99OfAll),
 		p.written/1e6, strings.Join(cpu, " "), strings.Join(memory, " "))
 }
 
@@ -154,9 +154,9 @@ const maxRatio = 1.5
 
 // CheckP99 returns an error if the p99 of during exceeds that of baseline by more than maxRatio. It
 // compares medians, because one disk stall can move the p99 of a single phase past the limit.
-func Judge(what string, during, calm []Phase) error {
-	ratio := float64(medianP99(during)) / float64(medianP99(calm))
-	fmt.Printf("p99 during %s: %.2f times that of the pair in sync (medians of %d and %d, limit %.1f)\n", what, ratio, len(during), len(calm), maxRatio)
+func CheckP99(what string, during, baseline []Phase) error {
+	ratio := float64(medianP99(during)) / float64(medianP99(baseline))
+	fmt.Printf("p99 during %s: %.2f times that of the pair in sync (medians of %d and %d, limit %.1f)\n", what, ratio, len(during), len(baseline), maxRatio)
 	if ratio > maxRatio {
 		return fmt.Errorf("p99 during %s is above the limit", what)
 	}

@@ -14,8 +14,8 @@ import (
 // around such a moment are therefore excluded, regardless of their latency.
 
 const (
-	stolenEvery = 50 * time.Millisecond // how often the kernel's counter is read
-	stolenStep  = 10 * time.Millisecond // its unit; a single step may be the sum of many short waits
+	stealPollInterval = 50 * time.Millisecond // how often the kernel's counter is read
+	stealResolution   = 10 * time.Millisecond // its unit; a single step may be the sum of many short waits
 )
 
 // span is a time interval.
@@ -32,12 +32,12 @@ func (list spans) cover(t time.Time) bool {
 // that saw the steal, extended by the same length so that queued statements can finish.
 func watchStolen(ctx context.Context) (found spans, _ error) {
 	asked := time.Now()
-	before, err := rig.Stolen()
-	for err == nil && loop.Pause(ctx, stolenEvery) == nil {
+	before, err := rig.StealTime()
+	for err == nil && loop.Pause(ctx, stealPollInterval) == nil {
 		var stolen time.Duration
-		stolen, err = rig.Stolen()
+		stolen, err = rig.StealTime()
 		now := time.Now()
-		if stolen > before+stolenStep {
+		if stolen > before+stealResolution {
 			found = append(found, span{asked, now.Add(now.Sub(asked))})
 		}
 		asked, before = now, stolen

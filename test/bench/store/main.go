@@ -80,16 +80,16 @@ func run(ctx context.Context) error {
 		wanted  bool
 		rounds  int
 		among   []contender
-		measure func(*turn, context.Context) error
+		measure func(*trial, context.Context) error
 	}{
-		{slices.ContainsFunc(loads, func(l load) bool { return wanted(l.name) }), *rounds, all, (*turn).rates},
-		{wanted("longest"), *longRounds, ours, (*turn).longest},
-		{wanted("create"), *longRounds, ours, (*turn).create},
-		{wanted("autocreate"), *longRounds, ours, (*turn).autocreate},
+		{slices.ContainsFunc(loads, func(l load) bool { return wanted(l.name) }), *rounds, all, (*trial).rates},
+		{wanted("longest"), *longRounds, ours, (*trial).longest},
+		{wanted("create"), *longRounds, ours, (*trial).create},
+		{wanted("autocreate"), *longRounds, ours, (*trial).autocreate},
 	} {
 		for n := 0; m.wanted && n < m.rounds*len(m.among) && ctx.Err() == nil; n++ {
-			t := &turn{contender: m.among[n%len(m.among)], results: results}
-			if err := t.take(ctx, m.measure); err != nil {
+			t := &trial{contender: m.among[n%len(m.among)], results: results}
+			if err := t.run(ctx, m.measure); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", t.name, err))
 			}
 		}

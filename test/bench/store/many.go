@@ -14,7 +14,7 @@ import (
 func manyTables() string { return fmt.Sprintf("%d,000 tables: ", *thousands) }
 
 // forAll runs one statement for every thousand tables.
-func (t *turn) forAll(ctx context.Context, statement func(first int64) []byte) error {
+func (t *trial) forAll(ctx context.Context, statement func(first int64) []byte) error {
 	for n := range int64(*thousands) {
 		if err := t.exec(ctx, statement(n*series)); err != nil {
 			return err
@@ -24,21 +24,21 @@ func (t *turn) forAll(ctx context.Context, statement func(first int64) []byte) e
 }
 
 // fill gives each table a row.
-func (t *turn) fill(ctx context.Context, l load) error {
+func (t *trial) fill(ctx context.Context, l load) error {
 	t.rows += int64(*thousands) * series
 	return t.forAll(ctx, func(first int64) []byte { return l.appendInsert(nil, first, 0) })
 }
 
-func (t *turn) autocreate(ctx context.Context) error {
+func (t *trial) autocreate(ctx context.Context) error {
 	start := time.Now()
 	if err := t.fill(ctx, using); err != nil {
 		return err
 	}
-	t.note(manyTables()+"made by INSERT ... USING, s", time.Since(start).Seconds())
+	t.record(manyTables()+"made by INSERT ... USING, s", time.Since(start).Seconds())
 	return nil
 }
 
-func (t *turn) create(ctx context.Context) error {
+func (t *trial) create(ctx context.Context) error {
 	start := time.Now()
 	err := t.forAll(ctx, func(first int64) []byte {
 		b := []byte("CREATE TABLE")
@@ -50,7 +50,7 @@ func (t *turn) create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.note(manyTables()+"made by CREATE TABLE, s", time.Since(start).Seconds())
+	t.record(manyTables()+"made by CREATE TABLE, s", time.Since(start).Seconds())
 	if err := t.fill(ctx, wide); err != nil {
 		return err
 	}
@@ -59,13 +59,13 @@ func (t *turn) create(ctx context.Context) error {
 	if err := errors.Join(errA, errB); err != nil {
 		return err
 	}
-	t.note(manyTables()+"resident with a row in each, the larger host, MB", float64(max(a, b))/1e6)
+	t.record(manyTables()+"resident with a row in each, the larger host, MB", float64(max(a, b))/1e6)
 	return t.restart(ctx)
 }
 
 // restart kills both hosts and measures the time until the newest tables, in all vgroups, accept
 // rows again.
-func (t *turn) restart(ctx context.Context) error {
+func (t *trial) restart(ctx context.Context) error {
 	if err := errors.Join(t.rig.Kill(rig.A), t.rig.Kill(rig.B)); err != nil {
 		return err
 	}
@@ -74,10 +74,10 @@ func (t *turn) restart(ctx context.Context) error {
 		return err
 	}
 	insert := wide.appendInsert(nil, int64(*thousands-1)*series, 1)
-	if err := until(ctx, func() error { return t.exec(ctx, insert) }); err != nil {
+	if err := retry(ctx, func() error { return t.exec(ctx, insert) }); err != nil {
 		return err
 	}
 	t.rows += series
-	t.note(manyTables()+"back after kill -9 of both, s", time.Since(start).Seconds())
+	t.record(manyTables()+"back after kill -9 of both, s", time.Since(start).Seconds())
 	return nil
 }

@@ -40,7 +40,7 @@ var peers = []peer{
 }
 
 // runWhile runs the peer on the rig's first host until do returns.
-func (p *peer) during(ctx context.Context, r *rig.Rig, dir string, do func() error) error {
+func (p *peer) runWhile(ctx context.Context, r *rig.Rig, dir string, do func() error) error {
 	args, env := p.configure(filepath.Join(dir, "peer"), r.EndPoint(rig.A))
 	cmd := r.Command(rig.A, append([]string{p.program}, args...)...)
 	cmd.Env = append(os.Environ(), env...)
@@ -51,7 +51,7 @@ func (p *peer) during(ctx context.Context, r *rig.Rig, dir string, do func() err
 		_ = cmd.Process.Kill() // it may have exited
 		_ = cmd.Wait()         // the error only reports the kill
 	}()
-	if err := until(ctx, func() error { return post(ctx, "http://"+r.EndPoint(rig.A)+p.prepare) }); err != nil {
+	if err := retry(ctx, func() error { return post(ctx, "http://"+r.EndPoint(rig.A)+p.prepare) }); err != nil {
 		return fmt.Errorf("start %s: %w", cmd, err)
 	}
 	return do()

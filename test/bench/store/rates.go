@@ -18,12 +18,12 @@ import (
 const warmUp = 500 * time.Millisecond
 
 // rates measures one load after the other.
-func (t *turn) rates(ctx context.Context) error {
-	syncs, err := sender.Floor(ctx, t.dir, 200*time.Millisecond, 0)
+func (t *trial) rates(ctx context.Context) error {
+	syncs, err := sender.SyncLatencies(ctx, t.dir, 200*time.Millisecond, 0)
 	if err != nil {
 		return err
 	}
-	t.note("a bare write and fdatasync: median, ms", ms(syncs[len(syncs)/2]))
+	t.record("a bare write and fdatasync: median, ms", ms(syncs[len(syncs)/2]))
 	if err := t.makeSeries(ctx); err != nil {
 		return err
 	}
@@ -39,14 +39,14 @@ func (t *turn) rates(ctx context.Context) error {
 }
 
 // makeSeries creates the tables of all loads by inserting a few rows.
-func (t *turn) makeSeries(ctx context.Context) error {
+func (t *trial) makeSeries(ctx context.Context) error {
 	alone := using
 	alone.clients = 1
 	_, err := t.send(ctx, alone, 100*time.Millisecond)
 	return err
 }
 
-func (t *turn) rate(ctx context.Context, l load) error {
+func (t *trial) rate(ctx context.Context, l load) error {
 	if _, err := t.send(ctx, l, warmUp); err != nil {
 		return err
 	}
@@ -61,20 +61,20 @@ func (t *turn) rate(ctx context.Context, l load) error {
 	}
 	sent := float64(t.rows - rowsBefore)
 	if l.clients == 1 {
-		t.note(l.title+": median, ms", ms(times[len(times)/2]))
+		t.record(l.title+": median, ms", ms(times[len(times)/2]))
 	} else {
-		t.note(l.title+": rows/s", sent/time.Since(start).Seconds())
-		t.note(l.title+": p99, ms", ms(times[len(times)*99/100]))
+		t.record(l.title+": rows/s", sent/time.Since(start).Seconds())
+		t.record(l.title+": p99, ms", ms(times[len(times)*99/100]))
 	}
 	cpu, err := t.cpuTime()
 	if cpu > 0 {
-		t.note(l.title+": CPU of both hosts, µs a row", float64((cpu-cpuBefore).Microseconds())/sent)
+		t.record(l.title+": CPU of both hosts, µs a row", float64((cpu-cpuBefore).Microseconds())/sent)
 	}
 	return err
 }
 
 // cpuTime returns the CPU time that our two hosts have used so far, or zero for a peer.
-func (t *turn) cpuTime() (time.Duration, error) {
+func (t *trial) cpuTime() (time.Duration, error) {
 	if t.peer != nil {
 		return 0, nil
 	}
@@ -84,7 +84,7 @@ func (t *turn) cpuTime() (time.Duration, error) {
 }
 
 // send sends new rows for length, and returns the response times in ascending order.
-func (t *turn) send(ctx context.Context, l load, length time.Duration) ([]time.Duration, error) {
+func (t *trial) send(ctx context.Context, l load, length time.Duration) ([]time.Duration, error) {
 	path, appendBody := "/rest/sql", l.appendInsert
 	if t.peer != nil {
 		path, appendBody = linePath, l.appendLines
@@ -106,25 +106,28 @@ func (t *turn) send(ctx context.Context, l load, length time.Duration) ([]time.D
 
 // syncProbePause keeps the sync probe from being a load itself. The probe underestimates a stall by
 // at most this much.
-const floorRest = 5 * time.Millisecond
+const syncProbePause = 5 * time.Millisecond
 
 // longest measures the longest response time under full ingest, and the longest bare sync in the
 // same period.
-func (t *turn) longest(ctx context.Context) error {
+func (t *trial) longest(ctx context.Context) error {
 	if err := t.makeSeries(ctx); err != nil {
 		return err
 	}
 	var answers, syncs []time.Duration
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() (err error) { answers, err = t.send(ctx, batch, *longestFor); return err })
-	both.Go(func() (err error) { syncs, err = sender.Floor(ctx, t.dir, *longestFor, floorRest); return err })
+	both.Go(func() (err error) {
+		syncs, err = sender.SyncLatencies(ctx, t.dir, *longestFor, syncProbePause)
+		return err
+	})
 	if err := both.Wait(); err != nil {
 		return err
 	}
 	title := fmt.Sprintf("%g s of full ingest: ", longestFor.Seconds())
-	t.note(title+"rows/s", float64(int64(len(answers))*batch.rows)/longestFor.Seconds())
-	t.note(title+"longest answer, ms", ms(slices.Max(answers)))
-	t.note(title+"longest bare write and fdatasync beside it, ms", ms(slices.Max(syncs)))
+	t.record(title+"rows/s", float64(int64(len(answers))*batch.rows)/longestFor.Seconds())
+	t.record(title+"longest answer, ms", ms(slices.Max(answers)))
+	t.record(title+"longest bare write and fdatasync beside it, ms", ms(slices.Max(syncs)))
 	return nil
 }
 

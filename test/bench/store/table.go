@@ -15,14 +15,14 @@ type table struct {
 
 type cell struct{ row, column string }
 
-func (t *table) add(row, column string, figure float64) {
+func (t *table) add(row, column string, value float64) {
 	if t.cells == nil {
 		t.cells = map[cell][]float64{}
 	}
 	if !slices.Contains(t.rows, row) {
 		t.rows = append(t.rows, row)
 	}
-	t.cells[cell{row, column}] = append(t.cells[cell{row, column}], figure)
+	t.cells[cell{row, column}] = append(t.cells[cell{row, column}], value)
 }
 
 // print prints the medians as Markdown.
@@ -45,10 +45,10 @@ func (t *table) print(columns []contender) {
 }
 
 // rounded formats value with three significant digits and thousands separators.
-func rounded(figure float64) string {
-	figure, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", figure), 64) // cannot fail
-	text := strconv.FormatFloat(figure, 'f', -1, 64)
-	for at := len(text) - 3; at > 0 && figure >= 1000; at -= 3 {
+func rounded(value float64) string {
+	value, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", value), 64) // cannot fail
+	text := strconv.FormatFloat(value, 'f', -1, 64)
+	for at := len(text) - 3; at > 0 && value >= 1000; at -= 3 {
 		text = text[:at] + "," + text[at:]
 	}
 	return text

@@ -15,7 +15,7 @@ import (
 )
 
 // trial is one run of a contender, starting from an empty directory.
-type turn struct {
+type trial struct {
 	contender
 	results *table
 	dir     string
@@ -26,13 +26,13 @@ type turn struct {
 }
 
 // startTimeout is how long a start may take.
-const patience = time.Minute
+const startTimeout = time.Minute
 
 // preallocationDelay is the time that a new host gets to zero its first WAL segments.
-const settle = 2 * time.Second
+const preallocationDelay = 2 * time.Second
 
 // run starts the contender, measures it, and cleans up.
-func (t *turn) take(ctx context.Context, measure func(*turn, context.Context) error) (err error) {
+func (t *trial) run(ctx context.Context, measure func(*trial, context.Context) error) (err error) {
 	syscall.Sync() // flush the dirty pages of the previous trial
 	if t.dir, err = os.MkdirTemp("", "store"); err != nil {
 		return err
@@ -44,7 +44,7 @@ func (t *turn) take(ctx context.Context, measure func(*turn, context.Context) er
 	defer func() { err = errors.Join(err, t.rig.Close()) }()
 	if t.peer != nil {
 		t.host = rig.A
-		return t.peer.during(ctx, t.rig, t.dir, func() error { return measure(t, ctx) })
+		return t.peer.runWhile(ctx, t.rig, t.dir, func() error { return measure(t, ctx) })
 	}
 	if err := t.start(ctx); err != nil {
 		return err
@@ -56,8 +56,8 @@ func (t *turn) take(ctx context.Context, measure func(*turn, context.Context) er
 }
 
 // start starts a pair and creates a super table.
-func (t *turn) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (t *trial) start(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if err := t.rig.Up(ctx); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (t *turn) start(ctx context.Context) error {
 			return err
 		}
 	}
-	time.Sleep(settle)
+	time.Sleep(preallocationDelay)
 	leader, other, err := sender.Leader(ctx, t.rig, *vgroups)
 	if t.host = leader; *forwarded {
 		t.host = other
@@ -79,12 +79,12 @@ func (t *turn) start(ctx context.Context) error {
 }
 
 // exec runs a statement once.
-func (t *turn) exec(ctx context.Context, statement []byte) error {
+func (t *trial) exec(ctx context.Context, statement []byte) error {
 	return t.expect(ctx, string(statement), `{"code":0,`)
 }
 
-func (t *turn) expect(ctx context.Context, statement, want string) error {
-	got, err := rig.Ask(ctx, http.DefaultClient, t.rig.EndPoint(t.host), statement)
+func (t *trial) expect(ctx context.Context, statement, want string) error {
+	got, err := rig.PostSQL(ctx, http.DefaultClient, t.rig.EndPoint(t.host), statement)
 	if err == nil && !strings.Contains(got, want) {
 		err = fmt.Errorf("%.60s: got %s, want %s", statement, got, want)
 	}
@@ -92,15 +92,15 @@ func (t *turn) expect(ctx context.Context, statement, want string) error {
 }
 
 // record adds a result of this trial to the table.
-func (t *turn) note(row string, figure float64) {
-	fmt.Fprintf(os.Stderr, "%s: %s: %s\n", t.name, row, rounded(figure))
-	t.results.add(row, t.name, figure)
+func (t *trial) record(row string, value float64) {
+	fmt.Fprintf(os.Stderr, "%s: %s: %s\n", t.name, row, rounded(value))
+	t.results.add(row, t.name, value)
 }
 
 // retry calls try until it succeeds or startTimeout passes.
-func until(ctx context.Context, try func() error) error {
+func retry(ctx context.Context, try func() error) error {
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		if err := try(); err == nil || ctx.Err() != nil || time.Since(start) > patience {
+		if err := try(); err == nil || ctx.Err() != nil || time.Since(start) > startTimeout {
 			return err
 		}
 	}

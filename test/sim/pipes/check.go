@@ -15,9 +15,9 @@ import (
 
 // contents is what clients see in a vgroup or a cluster.
 type contents struct {
-	tables  map[table]string // the sorted fields of each table and super table
-	values  map[place]int    // excludes NULL
-	summary vnode.Summary    // set only for a cluster
+	tables   map[table]string // the sorted fields of each table and super table
+	values   map[place]int    // excludes NULL
+	checksum vnode.Summary    // set only for a cluster
 }
 
 func newContents() contents { return contents{tables: map[table]string{}, values: map[place]int{}} }
@@ -79,7 +79,7 @@ func (c contents) places() []place {
 func (g *group) values(name, field string) valueSet {
 	found, elsewhere, has := valueSet{}, valueSet{}, newContents()
 	for _, t := range g.master.Tables() {
-		if x := tableOf(t); x.name == name || x.under == name {
+		if x := tableOf(t); x.name == name || x.stable == name {
 			has.readTable(g.master, t)
 		}
 	}
@@ -119,7 +119,7 @@ func (c *cluster) mirrors(o *cluster, time int64) bool {
 
 // check checks all clusters. The streams must be quiescent.
 func (w *world) check() {
-	all, united := map[*cluster]contents{}, true
+	all, connected := map[*cluster]contents{}, true
 	for _, c := range w.clusters {
 		all[c] = c.checkGroups()
 		w.tracef("%s has %v %v", c, all[c].tables, all[c].values)
@@ -128,13 +128,13 @@ func (w *world) check() {
 		c.checkPresent(all[c])
 		c.checkAbsent(all[c])
 		for _, o := range w.clusters {
-			if united = united && c.joinedWith(o, tagTime); c != o && c.mirrors(o, tagTime) {
+			if connected = connected && c.joinedWith(o, tagTime); c != o && c.mirrors(o, tagTime) {
 				c.checkEqual(o, all[c], all[o])
 			}
 		}
 	}
-	if united {
-		w.model.settled = append(w.model.settled, w.number())
+	if connected {
+		w.model.settled = append(w.model.settled, w.nextSerial())
 	}
 }
 
@@ -143,7 +143,7 @@ func (c *cluster) checkGroups() contents {
 	all := newContents()
 	for _, g := range c.groups {
 		all.read(g.master)
-		all.summary.Add(g.summary(g.master))
+		all.checksum.Add(g.checksum(g.master))
 		if a, b := c.groups[0].stables(), g.stables(); a != b {
 			c.w.failf("vgroups", "%s has the super tables %s, and %s has %s", c.groups[0], a, g, b)
 		}
@@ -156,7 +156,7 @@ func (c *cluster) checkGroups() contents {
 
 // checkReplicas checks at the end of a run that the two replicas of each vgroup are equal.
 func (w *world) checkReplicas() {
-	defer w.catch()
+	defer w.recoverPanic()
 	for _, c := range w.clusters {
 		for _, g := range c.groups {
 			if a, b := g.state(g.master), g.state(g.follower()); a != b {
@@ -167,13 +167,13 @@ func (w *world) checkReplicas() {
 }
 
 func (g *group) state(r *replica) string {
-	latest, _ := r.Latest()
+	latest, _ := r.LastPipeEntry()
 	retained, _ := r.Retained()
 	counts := uint64(0)
-	for _, receipt := range r.StreamCheckpoints() {
-		counts += receipt.Count + uint64(receipt.Index)
+	for _, checkpoint := range r.StreamCheckpoints() {
+		counts += checkpoint.Count + uint64(checkpoint.Index)
 	}
-	return fmt.Sprintf("%x %x %d %d %d %d", must(r.Digest(ctx)).Sum, g.summary(r), len(r.Trashed()), latest, retained, counts)
+	return fmt.Sprintf("%x %x %d %d %d %d", must(r.Digest(ctx)).Sum, g.checksum(r), len(r.Trashed()), latest, retained, counts)
 }
 
 func (g *group) stables() string {
@@ -184,7 +184,7 @@ func (g *group) stables() string {
 	return fmt.Sprint(list)
 }
 
-func (g *group) summary(r *replica) (sum vnode.Summary) {
+func (g *group) checksum(r *replica) (sum vnode.Summary) {
 	for at := (vnode.Cursor{}); !at.End; {
 		sum.Add(must(r.Summarize(ctx, &at, vnode.Range{From: timeOf(oldSlots), To: math.MaxInt64}, 2000, func(name string) bool { return g.c.groupOf(name) == g })))
 	}
@@ -219,11 +219,11 @@ func (c *cluster) checkAbsent(has contents) {
 		if x.cluster == nil || x.lost || !x.cluster.reaches(c, x.time) {
 			continue
 		}
-		stands := slices.ContainsFunc(m.names(x), func(field string) bool {
+		present := slices.ContainsFunc(m.names(x), func(field string) bool {
 			value, ok := has.values[place{x.table, x.time, field}]
-			return ok && !x.above(m.writes[value].version)
+			return ok && !x.newerThan(m.writes[value].version)
 		})
-		if !stands && !m.explains(x, c) {
+		if !present && !m.explains(x, c) {
 			c.w.failf("P4", "%s lacks %s", c, x)
 		}
 	}
@@ -233,7 +233,7 @@ func (c *cluster) checkAbsent(has contents) {
 func (m *model) explains(x *write, in *cluster) bool {
 	removed := func(x *write) bool { return m.any(func(by *change) bool { return m.mayRemove(by, x, in) }) }
 	return removed(x) || slices.ContainsFunc(m.writes, func(o *write) bool {
-		return o.time == x.time && o.table == x.table && o.above(x.version) && slices.Contains(m.names(x), o.field) && removed(o) &&
+		return o.time == x.time && o.table == x.table && o.newerThan(x.version) && slices.Contains(m.names(x), o.field) && removed(o) &&
 			(o.cluster == x.cluster || !m.any(func(by *change) bool { return by.private && m.mayRemove(by, o, in) }))
 	})
 }
@@ -248,7 +248,7 @@ func (c *cluster) checkEqual(o *cluster, own, theirs contents) {
 			c.w.failf("P2", "%s has %s = %d, but %s does not", c, at, own.values[at], o)
 		}
 	}
-	if c.name > o.name && own.summary != theirs.summary {
-		c.w.failf("P10", "%s has the checksum %+v, and %s has %+v", c, own.summary, o, theirs.summary)
+	if c.name > o.name && own.checksum != theirs.checksum {
+		c.w.failf("P10", "%s has the checksum %+v, and %s has %+v", c, own.checksum, o, theirs.checksum)
 	}
 }

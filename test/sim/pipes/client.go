@@ -33,12 +33,14 @@ func columnOf(field string) (c sql.Column, tag bool) {
 }
 
 // broadcast runs a statement on all vgroups. A refusal appears only in the trace.
-func (c *cluster) spread(name string, run func(*group, order) error) { _ = c.mnode.define(name, run) }
+func (c *cluster) broadcast(name string, run func(*group, order) error) {
+	_ = c.mnode.define(name, run)
+}
 
 // runOnTable runs a statement on the table or super table with the given name, if it exists.
-func (c *cluster) about(name string, run func(g *group, o order, stable bool) error) {
+func (c *cluster) runOnTable(name string, run func(g *group, o order, stable bool) error) {
 	if g := c.groupOf(name); g.master.Stable(name) != nil {
-		c.spread(name, func(g *group, o order) error { return run(g, o, true) })
+		c.broadcast(name, func(g *group, o order) error { return run(g, o, true) })
 	} else if g.master.Table(name) != nil {
 		piped, _ := g.master.Piped()
 		_ = run(g, order{Date: vnode.Date{Piped: piped}}, false)
@@ -72,7 +74,7 @@ func (c *cluster) create(name string, fields []string) {
 		_ = c.groupOf(name).change(order{}, vnode.CreateTable{Name: name, Columns: columns}, meaning)
 		return
 	}
-	c.spread(name, func(g *group, o order) error {
+	c.broadcast(name, func(g *group, o order) error {
 		return g.change(o, vnode.CreateStable{Name: name, Columns: columns, Tags: tags, IfNotExists: o.lenient, Numbered: o.Numbered}, meaning)
 	})
 }
@@ -139,7 +141,7 @@ func (c *cluster) insert(name, stable string, slot, n, bits int, twice bool) {
 	if values.end(e, err); err != nil {
 		return
 	}
-	if m.offer(c, nil, int64(n)); hlc.At(g.master.Table(name).Created) == e.stamp { // no other statement created it first
+	if m.offer(c, nil, int64(n)); hlc.At(g.master.Table(name).Created) == e.timestamp { // no other statement created it first
 		tags.end(e, nil)
 		m.created(e, name)
 	}
@@ -153,7 +155,7 @@ func (c *cluster) restore(name string, slot, n, bits int) {
 		return
 	}
 	before.readTable(g.master, t)
-	values, e, reserved := c.w.model.draft(tableOf(t)), event{cluster: c, began: c.w.number()}, g.last()
+	values, e, reserved := c.w.model.draft(tableOf(t)), event{cluster: c, began: c.w.nextSerial()}, g.last()
 	g.restoring = true
 	err := g.master.Restore(ctx, []vnode.TableRows{{Table: name, Rows: values.rows(t.Schema(), slot, n, bits)}})
 	if g.restoring = false; err != nil {
@@ -171,7 +173,7 @@ func (c *cluster) restore(name string, slot, n, bits int) {
 		}
 		return live
 	})
-	e.version = version{vnode.PositionOf(g.log[reserved]).Stamp, c.origin}
+	e.version = version{vnode.PositionOf(g.log[reserved]).HLCTime, c.origin}
 	values.end(e, nil)
 	c.w.model.offer(c, nil, int64(n))
 }
@@ -186,10 +188,10 @@ func (c *cluster) setTag(name string, n int) {
 }
 
 func (c *cluster) delete(name string, span vnode.Range) {
-	c.about(name, func(g *group, o order, stable bool) error {
+	c.runOnTable(name, func(g *group, o order, stable bool) error {
 		var meaning []change
 		for _, t := range g.master.Tables() {
-			if x := tableOf(t); x.name == name || x.under == name {
+			if x := tableOf(t); x.name == name || x.stable == name {
 				meaning = append(meaning, change{kind: deleted, table: x, span: span, seen: g.values(x.name, "")})
 			}
 		}
@@ -203,7 +205,7 @@ func (c *cluster) drop(name string, trash bool) {
 	if !trash {
 		grace = vnode.Grace{}
 	}
-	c.about(name, func(g *group, o order, stable bool) error {
+	c.runOnTable(name, func(g *group, o order, stable bool) error {
 		meaning := change{kind: droppedStable, table: table{name: name}, seen: g.values(name, ""), final: !trash}
 		if !stable {
 			meaning.kind, meaning.table = droppedTable, tableOf(g.master.Table(name))
@@ -223,7 +225,7 @@ func (c *cluster) untrash(name string, n int, purge bool) {
 		if purge {
 			return g.change(o, vnode.Purge(op), change{kind: purged, table: table{name: name}, final: true})
 		}
-		meaning := change{kind: undropped, table: table{name: name}, seen: back, chosen: len(list) > 1 || c.w.model.droppedNamesake(c, name, t.Dropped)}
+		meaning := change{kind: undropped, table: table{name: name}, seen: back, chosen: len(list) > 1 || c.w.model.droppedSameName(c, name, t.Dropped)}
 		err := g.change(o, op, append(g.displaced(name), meaning)...)
 		if err == nil {
 			maps.Copy(back, g.values(name, ""))
@@ -231,7 +233,7 @@ func (c *cluster) untrash(name string, n int, purge bool) {
 		return err
 	}
 	if t.Stable != nil {
-		c.spread(name, run)
+		c.broadcast(name, run)
 	} else {
 		_ = run(c.groupOf(name), order{})
 	}
@@ -242,7 +244,7 @@ func (c *cluster) untrash(name string, n int, purge bool) {
 func (g *group) displaced(stable string) (drops []change) {
 	children := map[table]bool{}
 	for _, x := range g.c.w.model.writes {
-		if x.under != stable || children[x.table] || g.c.groupOf(x.name) != g {
+		if x.stable != stable || children[x.table] || g.c.groupOf(x.name) != g {
 			continue
 		}
 		children[x.table] = true
@@ -260,7 +262,7 @@ func (c *cluster) alter(name string, action sql.AlterAction, field, newName stri
 }
 
 func (c *cluster) alterBy(name string, x sql.Alteration) {
-	c.about(name, func(g *group, o order, stable bool) error {
+	c.runOnTable(name, func(g *group, o order, stable bool) error {
 		meaning := change{kind: created, table: table{name: name}, field: x.Column.Name, to: x.NewName}
 		switch x.Action {
 		case sql.AlterRename:

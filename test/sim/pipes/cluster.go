@@ -15,18 +15,18 @@ const database = "d"
 
 // cluster is a simulated cluster with one database. It implements replication.Host.
 type cluster struct {
-	w          *world
-	name       string
-	id, origin id.Cluster
-	keep, skew time.Duration
-	groups     []*group
-	pipes      []*pipe // outgoing pipes
-	mnode      definitions
-	view       mnode.View
-	backup     *backup
-	failIn     int  // counts down to the stream proposal that is lost
-	harmed     bool // its incoming pipes must resync
-	joined     bool // it has ever been the source or sink of a pipe
+	w           *world
+	name        string
+	id, origin  id.Cluster
+	keep, skew  time.Duration
+	groups      []*group
+	pipes       []*pipe // outgoing pipes
+	mnode       definitions
+	view        mnode.View
+	backup      *backup
+	failIn      int  // counts down to the stream proposal that is lost
+	needsResync bool // its incoming pipes must resync
+	joined      bool // it has ever been the source or sink of a pipe
 }
 
 // backup holds the logs of a cluster at one point in time.
@@ -36,14 +36,14 @@ type backup struct {
 }
 
 func (w *world) addCluster(name string, vgroups, keepDays int, skew time.Duration) {
-	c := &cluster{w: w, name: name, id: id.Cluster(w.number()), keep: time.Duration(keepDays) * 24 * time.Hour, skew: skew}
+	c := &cluster{w: w, name: name, id: id.Cluster(w.nextSerial()), keep: time.Duration(keepDays) * 24 * time.Hour, skew: skew}
 	c.origin, c.mnode.c, c.groups = c.id, c, c.newGroups(vgroups)
 	w.clusters = append(w.clusters, c)
 }
 
 func (c *cluster) newGroups(n int) (list []*group) {
 	for range n {
-		list = append(list, c.newGroup(id.Group(c.w.number()), nil))
+		list = append(list, c.newGroup(id.Group(c.w.nextSerial()), nil))
 	}
 	return list
 }
@@ -63,7 +63,7 @@ func (c *cluster) Origin() id.Cluster          { return c.origin }
 func (c *cluster) Now() time.Time              { return epoch.Add(c.w.now + c.skew) }
 
 func (c *cluster) Grace() mnode.Grace {
-	return mnode.Grace{Dropped: int64(c.w.number()), Until: math.MaxInt64}
+	return mnode.Grace{Dropped: int64(c.w.nextSerial()), Until: math.MaxInt64}
 }
 
 func (c *cluster) View() *mnode.View {
@@ -99,14 +99,14 @@ func (c *cluster) Define(_ context.Context, d mnode.Define) error {
 	c.w.interrupt()
 	defer c.w.interrupt()
 	return c.mnode.define(d.Table, func(g *group, o order) error {
-		return g.change(o, vnode.MergeStable{Definition: d.Unite, Grace: vnode.Grace(d.Grace), Numbered: o.Numbered})
+		return g.change(o, vnode.MergeStable{Definition: d.Merge, Grace: vnode.Grace(d.Grace), Numbered: o.Numbered})
 	})
 }
 
 func (c *cluster) backUp() {
 	c.mnode.finish()
-	c.tell()
-	c.backup = &backup{taken: c.w.number()}
+	c.notifyGroups()
+	c.backup = &backup{taken: c.w.nextSerial()}
 	for _, g := range c.groups {
 		c.backup.groups = append(c.backup.groups, *g)
 	}
@@ -114,12 +114,12 @@ func (c *cluster) backUp() {
 
 // rollBack discards everything after the backup. It models restored directories or, with
 // recovered, tnode recover on a host that had no later entries.
-func (c *cluster) goBack(recovered bool) {
+func (c *cluster) rollBack(recovered bool) {
 	if c.backup == nil {
 		return
 	}
 	if recovered {
-		c.origin = id.Cluster(c.w.number())
+		c.origin = id.Cluster(c.w.nextSerial())
 	} else {
 		for _, g := range c.groups { // otherwise P1 does not hold: see the limits in docs/pipes.md
 			c.w.now += max(0, g.master.Newest().Time().Sub(c.Now())+time.Second)
@@ -141,13 +141,13 @@ func (c *cluster) split() {
 		return
 	}
 	c.mnode.finish()
-	c.w.amid, c.failIn = nil, 0 // successors are filled concurrently
+	c.w.interleaved, c.failIn = nil, 0 // successors are filled concurrently
 	next := c.newGroups(2 * n)
 	for i, g := range c.groups {
-		round := c.w.number()
+		round := c.w.nextSerial()
 		check(g.master.Seal(ctx, round))
 		shipper := g.master.NewShipper(vnode.Route{
-			Successors: 2, Throttle: unpaced,
+			Successors: 2, Throttle: noThrottle,
 			Of: func(table string) int { return mnode.Shard(table, 2*n) / n },
 			Send: func(ctx context.Context, to int, request []byte) ([]byte, error) {
 				return next[i+to*n].master.Adopt(ctx, request)
@@ -160,4 +160,4 @@ func (c *cluster) split() {
 	c.groups = next
 }
 
-func unpaced(context.Context, int) error { return nil }
+func noThrottle(context.Context, int) error { return nil }

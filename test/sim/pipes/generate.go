@@ -28,9 +28,9 @@ const (
 		"slow spread amid race race mistake fail lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
 	// resyncVerbs make streams compare all rows, which hides shipping bugs. A third of the runs
 	// exclude them.
-	repairVerbs = "harm rename mistake undrop cut putback recover split unpipe"
+	resyncVerbs = "harm rename mistake undrop cut putback recover split unpipe"
 	// interleavedVerbs can run while another step is in progress.
-	amidVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
+	interleavedVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
 )
 
 // themes are sets of verbs that interfere with each other. Half of the runs favor one theme.
@@ -44,7 +44,7 @@ type generator struct {
 	*rand.Rand
 	clusters, pipes, verbs []string
 	tables                 []string // p: plain; s: super table; sN: its children
-	discord                bool     // a name may get two types, or be two kinds of table
+	conflicts              bool     // a name may get two types, or be two kinds of table
 	// oneWriter sends all statements to A, so that one-way sinks must equal it.
 	oneWriter bool
 	lines     []string
@@ -53,7 +53,7 @@ type generator struct {
 func generate(seed uint64) (_ script, layout string) {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 19)), clusters: []string{"A", "B"}, verbs: strings.Fields(usualVerbs)}
 	l := layouts[g.IntN(len(layouts))]
-	if g.pipes, g.discord = strings.Fields(l.pipes), g.IntN(4) == 0; strings.Contains(l.pipes, "C") {
+	if g.pipes, g.conflicts = strings.Fields(l.pipes), g.IntN(4) == 0; strings.Contains(l.pipes, "C") {
 		g.clusters = append(g.clusters, "C")
 	}
 	g.tables = strings.Fields(g.pick("p", "s s1", "s s1 s2 s3", "p s s1 s2", "p q s s1 s2 u u1"))
@@ -68,7 +68,7 @@ func generate(seed uint64) (_ script, layout string) {
 		g.verbs = append(g.verbs, slices.Repeat(strings.Fields(g.pick(themes...)), 3)...)
 	}
 	if g.IntN(3) == 0 {
-		g.verbs = slices.DeleteFunc(g.verbs, func(verb string) bool { return slices.Contains(strings.Fields(repairVerbs), verb) })
+		g.verbs = slices.DeleteFunc(g.verbs, func(verb string) bool { return slices.Contains(strings.Fields(resyncVerbs), verb) })
 	}
 	for _, c := range g.clusters {
 		g.add("cluster", c, g.pick("1", "1", "2", "2", "3"), g.pick("3650", "3650", "100"), g.pick("0s", "0s", "0s", "3ms", "-2s", "20s", "-25m", "40m"))
@@ -92,7 +92,7 @@ func generate(seed uint64) (_ script, layout string) {
 
 func (g *generator) pick(from ...string) string { return from[g.IntN(len(from))] }
 func (g *generator) add(words ...any)           { g.lines = append(g.lines, fmt.Sprintln(words...)) }
-func (g *generator) discords() bool             { return g.discord && g.IntN(6) == 0 }
+func (g *generator) drawConflict() bool         { return g.conflicts && g.IntN(6) == 0 }
 
 func (g *generator) steps(n int) {
 	for range n {
@@ -108,7 +108,7 @@ func (g *generator) step(verb string) {
 	case "wait":
 		g.add(verb, g.pick("1s", "6s", "11s", "11s", "11m", "2h", "72h"))
 	case "amid":
-		for !slices.Contains(strings.Fields(amidVerbs), verb) {
+		for !slices.Contains(strings.Fields(interleavedVerbs), verb) {
 			verb = g.pick(g.verbs...)
 		}
 		g.step(verb)
@@ -194,7 +194,7 @@ func (g *generator) statement(verb, c string) {
 	if isStable(table) {
 		table += "1"
 	}
-	if g.discords() {
+	if g.drawConflict() {
 		defined, table = g.pick(g.tables...), g.pick(g.tables...)
 	}
 	switch verb {
@@ -233,7 +233,7 @@ func (g *generator) alter(verb, c, table string) {
 		g.add(verb, c, table, g.field(names[3]))
 	case verb == "add":
 		g.add(verb, c, table, g.field(g.pick(names...)))
-	case g.discords():
+	case g.drawConflict():
 		g.add(verb, c, table, g.pick("ts", "ts", "t2", names[3]), g.pick("ts", "t2", "t3", names[0]))
 	default:
 		g.add(verb, c, table, g.pick(names[:3]...), g.pick(names[:3]...))
@@ -244,7 +244,7 @@ func isStable(name string) bool { return name == "s" || name == "u" }
 
 // field adds a type to a name; see columnOf.
 func (g *generator) field(name string) string {
-	if (name == "d" || name == "z") != g.discords() {
+	if (name == "d" || name == "z") != g.drawConflict() {
 		return fmt.Sprint(name, ":", 8+g.IntN(8))
 	}
 	return name

@@ -87,12 +87,12 @@ func (g *group) Read(context.Context, id.Group) error { return nil }
 
 // Propose implements vnode.Replicator.
 func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
-	defer g.c.w.catch()
-	client, between := g.client, g.proposing
+	defer g.c.w.recoverPanic()
+	client, nested := g.client, g.proposing
 	if g.client, g.proposing = nil, true; g.restoring {
 		client = vnode.SetTags{} // stands for any statement that cannot be interrupted
 	}
-	defer func() { g.proposing = between }()
+	defer func() { g.proposing = nested }()
 	if _, inserts := client.(vnode.Insert); inserts || client == nil {
 		before := g.last()
 		if g.c.w.interrupt(); g.last() > before { // it would have had a later HLC timestamp than those: docs/format/log-entry.md
@@ -106,7 +106,7 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	}
 	g.log = append(g.log, consensus.Entry{Index: g.last() + 1, Data: data})
 	results := must(g.master.Apply(g.log[g.last()-1:]))
-	if between {
+	if nested {
 		g.follower()
 	}
 	retained, _ := g.master.Retained()
@@ -120,7 +120,7 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 // ID and share its entry.
 func (g *group) write(op vnode.Op, repetitions ...vnode.Op) (event, error) {
 	w := g.c.w
-	e := event{cluster: g.c, began: w.number()}
+	e := event{cluster: g.c, began: w.nextSerial()}
 	var list []vnode.Statement
 	for _, op := range slices.Insert(repetitions, 0, op) {
 		list = append(list, vnode.Statement{ID: vnode.StatementID{Boot: 1, Seq: e.began}, Op: op})
@@ -131,7 +131,7 @@ func (g *group) write(op vnode.Op, repetitions ...vnode.Op) (event, error) {
 		w.tracef("    %s refuses: %v", g, err)
 		return e, err
 	}
-	e.version = version{vnode.PositionOf(g.log[g.last()-1]).Stamp, g.c.origin}
+	e.version = version{vnode.PositionOf(g.log[g.last()-1]).HLCTime, g.c.origin}
 	w.tracef("    %s entry %d at %s", g, g.last(), e.version)
 	return e, nil
 }
@@ -162,15 +162,15 @@ func (g *group) restart(flush bool) {
 }
 
 // replaceFromSnapshot replaces the leader with a new replica built from its snapshot.
-func (g *group) copyOver() {
+func (g *group) replaceFromSnapshot() {
 	if g.last() == 0 {
 		return
 	}
 	from, to := must(g.master.Snapshot()), g.open(g.newDir(), 0)
-	in := must(to.Receive(consensus.SnapshotID{1}, consensus.Image{Index: g.last(), Term: 1}))
-	for piece, next, err := from.Read(nil); !errors.Is(err, io.EOF); piece, next, err = from.Read(next) {
+	in := must(to.Receive(consensus.SnapshotID{1}, consensus.SnapshotMeta{Index: g.last(), Term: 1}))
+	for chunk, next, err := from.Read(nil); !errors.Is(err, io.EOF); chunk, next, err = from.Read(next) {
 		check(err)
-		check(in.Write(piece, next))
+		check(in.Write(chunk, next))
 	}
 	check(errors.Join(in.Finish(ctx, must(from.Digest(ctx))), in.Close(), from.Close(), to.Install(g.last())))
 	g.master.close()

@@ -37,7 +37,7 @@ func (m *definitions) define(name string, run func(*group, order) error) error {
 	c := m.c
 	first := mnode.Shard(name, len(c.groups))
 	d := &definition{name: name, left: slices.Concat(c.groups[first:], c.groups[:first]), run: run}
-	d.Date, d.Number = vnode.Date{Stamp: hlc.At(c.Now()), Piped: c.View().Piped(database)}, c.w.number()
+	d.Date, d.Number = vnode.Date{HLCTime: hlc.At(c.Now()), Piped: c.View().Piped(database)}, c.w.nextSerial()
 	m.queue = append(m.queue, d)
 	for len(d.left) > 0 {
 		m.advance(slices.IndexFunc(m.queue, func(o *definition) bool { return o.name == name }))

@@ -47,15 +47,15 @@ func (m *model) wrote(c *cluster) {
 func (m *model) mix() { m.writer, m.mixed = nil, true }
 
 type version struct {
-	stamp  hlc.Timestamp
-	origin id.Cluster
+	timestamp hlc.Timestamp
+	origin    id.Cluster
 }
 
-func (v version) above(o version) bool {
-	return cmp.Or(cmp.Compare(v.stamp, o.stamp), cmp.Compare(v.origin, o.origin)) > 0
+func (v version) newerThan(o version) bool {
+	return cmp.Or(cmp.Compare(v.timestamp, o.timestamp), cmp.Compare(v.origin, o.origin)) > 0
 }
 
-func (v version) String() string { return v.stamp.Time().Sub(epoch).String() }
+func (v version) String() string { return v.timestamp.Time().Sub(epoch).String() }
 
 // event is a statement that was acknowledged.
 type event struct {
@@ -66,7 +66,7 @@ type event struct {
 }
 
 // table is a plain table, or a child of a super table.
-type table struct{ name, under string }
+type table struct{ name, stable string }
 
 func tableOf(t *vnode.Table) table {
 	if t.Stable == nil {
@@ -76,7 +76,7 @@ func tableOf(t *vnode.Table) table {
 }
 
 // schemaOwner returns the name of the table or super table that defines the columns of t.
-func (t table) definer() string { return cmp.Or(t.under, t.name) }
+func (t table) schemaOwner() string { return cmp.Or(t.stable, t.name) }
 
 // tagTime is the time in the place of a tag.
 const tagTime = math.MaxInt64
@@ -106,7 +106,7 @@ type write struct {
 // valueSet is a set of values.
 type valueSet map[int]bool
 
-func (s valueSet) meets(o valueSet) bool {
+func (s valueSet) intersects(o valueSet) bool {
 	for value := range s {
 		if o[value] {
 			return true
@@ -186,23 +186,23 @@ func (m *model) created(e event, name string) {
 }
 
 // lose records that a cluster has rolled back to the serial number seq.
-func (m *model) lose(c *cluster, moment uint64) {
+func (m *model) lose(c *cluster, seq uint64) {
 	for _, x := range m.writes {
-		x.lost = x.lost || x.cluster == c && x.began > moment
+		x.lost = x.lost || x.cluster == c && x.began > seq
 	}
 	for _, x := range m.changes {
-		x.lost = x.lost || x.cluster == c && x.began > moment
+		x.lost = x.lost || x.cluster == c && x.began > seq
 	}
-	m.settled = slices.DeleteFunc(m.settled, func(at uint64) bool { return at > moment })
+	m.settled = slices.DeleteFunc(m.settled, func(at uint64) bool { return at > seq })
 	clear(m.deliveries)
-	if m.part(c); m.writer == c {
+	if m.disconnect(c); m.writer == c {
 		m.mix()
 	}
 }
 
 // disconnect records that a cluster may have fewer pipes than its logs indicate. Without any pipe
 // it forgets all drops.
-func (m *model) part(c *cluster) {
+func (m *model) disconnect(c *cluster) {
 	if m.disturbed = true; len(c.pipes) == 0 {
 		for _, x := range m.changes {
 			x.binding = false
@@ -223,7 +223,7 @@ func (m *model) names(x *write) []string {
 	names := []string{x.field}
 	for i := 0; i < len(names); i++ {
 		for _, c := range m.changes {
-			if c.kind != renamed || c.name != x.definer() {
+			if c.kind != renamed || c.name != x.schemaOwner() {
 				continue
 			}
 			if c.field == names[i] && !slices.Contains(names, c.to) {
@@ -239,16 +239,16 @@ func (m *model) names(x *write) []string {
 
 // drops reports whether a change is a DROP of the table of a value, or of its super table.
 func (c *change) drops(x *write) bool {
-	return c.kind == droppedTable && c.table == x.table || c.kind == droppedStable && c.name == x.under
+	return c.kind == droppedTable && c.table == x.table || c.kind == droppedStable && c.name == x.stable
 }
 
 // deletes reports whether a change is a DELETE whose range and version cover a value.
 func (c *change) deletes(x *write) bool {
-	return c.kind == deleted && c.table == x.table && c.span.From <= x.time && x.time < c.span.To && !x.above(c.version)
+	return c.kind == deleted && c.table == x.table && c.span.From <= x.time && x.time < c.span.To && !x.newerThan(c.version)
 }
 
 // refersTo reports whether a change names the table of a value, or its super table.
-func (c *change) about(x *write) bool { return c.name == x.name || c.name == x.under }
+func (c *change) refersTo(x *write) bool { return c.name == x.name || c.name == x.stable }
 
 func (c *change) createsTable() bool { return c.kind == created && c.field == "" }
 
@@ -260,7 +260,7 @@ func (m *model) mayRemove(c *change, x *write, in *cluster) bool {
 	case c.private && c.cluster != x.cluster:
 		return false
 	case c.kind == droppedField:
-		return c.name == x.definer() && slices.Contains(m.names(x), c.field) && (!m.outlives(x, c) || m.crossed(c) || m.delayed(c, x))
+		return c.name == x.schemaOwner() && slices.Contains(m.names(x), c.field) && (!m.outlives(x, c) || m.crossed(c) || m.delayed(c, x))
 	case c.drops(x):
 		return !m.outlives(x, c) && !m.any(func(u *change) bool { return m.undoes(u, c, x) && u.cluster.reaches(in, x.time) })
 	}
@@ -278,7 +278,7 @@ func (m *model) undoes(u, drop *change, x *write) bool {
 	if u.kind != undropped || u.name != drop.name || u.lost || !drop.binding && !drop.private || !m.before(drop.event, u.event) {
 		return false
 	}
-	return u.seen[x.value] || drop.binding && u.seen.meets(x.with) && m.revives(u, x.cluster, x, x.event) && !m.choseOlderCopy(u, x, x.event)
+	return u.seen[x.value] || drop.binding && u.seen.intersects(x.with) && m.revives(u, x.cluster, x, x.event) && !m.choseOlderCopy(u, x, x.event)
 }
 
 // choseOlderCopy reports whether an UNDROP may have restored another copy of a value's table than the
@@ -294,7 +294,7 @@ func (m *model) choseOlderCopy(u *change, x *write, changed event) bool {
 
 // droppedSameName reports whether a cluster has permanently dropped or purged a table with the
 // given name since the serial number after.
-func (m *model) droppedNamesake(c *cluster, name string, after int64) bool {
+func (m *model) droppedSameName(c *cluster, name string, after int64) bool {
 	return m.any(func(o *change) bool { return o.cluster == c && o.name == name && o.final && o.began > uint64(after) })
 }
 
@@ -314,8 +314,8 @@ func (m *model) merged(name string) bool {
 func (m *model) revives(u *change, at *cluster, x *write, had event) bool {
 	ambiguous := u.chosen && m.merged(u.name)
 	return u.cluster.reaches(at, tagTime) && !m.disturbed && !ambiguous && !m.any(func(o *change) bool {
-		namesake := o.chosen && o.name == u.name && o.cluster != u.cluster && at != u.cluster && m.concurrent(o.event, u.event)
-		return o.about(x) && !m.before(o.event, had) && o.began != had.began && (o.final && o.cluster == at || o.createsTable() || namesake)
+		sameName := o.chosen && o.name == u.name && o.cluster != u.cluster && at != u.cluster && m.concurrent(o.event, u.event)
+		return o.refersTo(x) && !m.before(o.event, had) && o.began != had.began && (o.final && o.cluster == at || o.createsTable() || sameName)
 	})
 }
 
@@ -334,7 +334,7 @@ func (m *model) forbids(c *change, x *write) bool {
 	}
 	switch {
 	case c.drops(x):
-		return (c.seen[x.value] || c.seen.meets(x.with) && !m.before(c.event, x.event)) && !m.mayReturn(c, x) && !m.precedesRelay(c)
+		return (c.seen[x.value] || c.seen.intersects(x.with) && !m.before(c.event, x.event)) && !m.mayReturn(c, x) && !m.precedesRelay(c)
 	case c.deletes(x):
 		return x.time != tagTime && (c.seen[x.value] || m.sameTable(c, x)) && !m.mayBeLost(c, x)
 	case c.kind == droppedField && c.seen[x.value]:
@@ -365,7 +365,7 @@ func (m *model) precedesRelay(drop *change) bool {
 
 // sameTable reports whether a DELETE certainly refers to the table of a value that it has not seen.
 func (m *model) sameTable(c *change, x *write) bool {
-	return c.seen.meets(x.with) || !m.any(func(d *change) bool {
+	return c.seen.intersects(x.with) || !m.any(func(d *change) bool {
 		return d.drops(x) && (!m.before(d.event, c.event) || !m.before(d.event, x.event))
 	})
 }
@@ -375,7 +375,7 @@ func (m *model) sameTable(c *change, x *write) bool {
 func (m *model) mayReturn(drop *change, x *write) bool {
 	return m.any(func(o *change) bool {
 		switch {
-		case !o.about(x) || m.before(o.event, drop.event):
+		case !o.refersTo(x) || m.before(o.event, drop.event):
 			return false
 		case o.name != drop.name && drop.kind == droppedTable && !m.createdTwice(drop.name):
 			return false // UNDROP STABLE does not undo the DROP of a child
@@ -422,7 +422,7 @@ func (m *model) overtakes(drop, c *change, x *write) bool {
 // and reached the cluster of a value only after that value was written.
 func (m *model) delayed(c *change, x *write) bool {
 	return x.cluster != c.cluster && m.any(func(d *change) bool { return m.overtakes(d, c, x) }) && m.any(func(u *change) bool {
-		return u.kind == undropped && u.about(x) && !m.before(u.event, c.event) && !m.before(x.event, u.event) &&
+		return u.kind == undropped && u.refersTo(x) && !m.before(u.event, c.event) && !m.before(x.event, u.event) &&
 			!slices.ContainsFunc(m.settled, func(at uint64) bool { return u.began < at && at < x.began })
 	})
 }
@@ -432,7 +432,7 @@ func (m *model) delayed(c *change, x *write) bool {
 func (m *model) mayBeLost(c *change, x *write) bool {
 	return m.any(func(d *change) bool {
 		return m.overtakes(d, c, x) && m.any(func(o *change) bool {
-			return o.about(x) && (o.createsTable() && m.concurrent(o.event, d.event) ||
+			return o.refersTo(x) && (o.createsTable() && m.concurrent(o.event, d.event) ||
 				o.kind == undropped && !m.before(o.event, c.event) && m.choseOlderCopy(o, x, c.event) ||
 				o.kind == undropped && (o.cluster != c.cluster || o.lost) && !m.before(o.event, c.event) && !m.revives(o, c.cluster, x, c.event))
 		})

@@ -38,37 +38,37 @@ func (c *cluster) pipeTo(sink *cluster) *pipe {
 }
 
 func (c *cluster) addPipe(sink *cluster) {
-	c.tell()
+	c.notifyGroups()
 	if len(c.pipes) == 0 {
-		c.w.model.firstPipes = append(c.w.model.firstPipes, event{cluster: c, began: c.w.number()})
+		c.w.model.firstPipes = append(c.w.model.firstPipes, event{cluster: c, began: c.w.nextSerial()})
 	}
 	p := &pipe{source: c, sink: sink, senders: map[*group]*sender{}}
-	p.Pipe, p.link.p = mnode.Pipe{Name: c.name + ">" + sink.name, Number: c.w.number(), All: true}, p
+	p.Pipe, p.link.p = mnode.Pipe{Name: c.name + ">" + sink.name, Number: c.w.nextSerial(), All: true}, p
 	c.pipes, c.joined, sink.joined = append(c.pipes, p), true, true
 }
 
 func (c *cluster) removePipe(p *pipe) {
-	c.tell() // every vgroup must learn of a pipe before its removal: see the limits in docs/pipes.md
+	c.notifyGroups() // every vgroup must learn of a pipe before its removal: see the limits in docs/pipes.md
 	c.pipes = slices.DeleteFunc(c.pipes, func(o *pipe) bool { return o == p })
-	c.w.model.part(c)
+	c.w.model.disconnect(c)
 	c.w.model.mix()
 }
 
-func (c *cluster) tell() {
+func (c *cluster) notifyGroups() {
 	for _, g := range c.groups {
-		g.tell()
+		g.notifyPipes()
 	}
 }
 
 // waitsForDefinition reports whether a queued definition delays the creation of the first pipe or
 // the removal of the last.
-func (c *cluster) waits() bool {
+func (c *cluster) waitsForDefinition() bool {
 	return len(c.mnode.queue) > 0 && c.View().Piped(database) != (len(c.pipes) > 0)
 }
 
 // notifyPipes sends the current list of pipes to a vgroup, unless it is up to date.
-func (g *group) tell() {
-	if g.c.waits() {
+func (g *group) notifyPipes() {
+	if g.c.waitsForDefinition() {
 		return
 	}
 	var numbers []uint64
@@ -84,13 +84,13 @@ func (g *group) tell() {
 }
 
 func (p *pipe) newSender(g *group) *sender {
-	c, s, sink := p.source, &sender{}, &answers{&p.link, map[replication.Action]vnode.RowCounts{}}
+	c, s, sink := p.source, &sender{}, &countingSink{&p.link, map[replication.Action]vnode.RowCounts{}}
 	s.Sender = replication.NewSender(replication.Config{
 		Hello: replication.Hello{
 			Pipe: p.Name, Cluster: c.id, Database: database, Stream: vnode.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
 		},
 		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
-		Sink: sink, Throttle: unpaced, Now: c.Now, Parallel: 1, Log: quiet,
+		Sink: sink, Throttle: noThrottle, Now: c.Now, Parallel: 1, Log: quiet,
 		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
 			if after < g.compacted && s.act == replication.Ship && g.master.RetentionPin(p.Number).Pipe != 0 {
 				c.w.failf("P6", "%s needs the log of %s after %d, but it is compacted up to %d", p, g, after, g.compacted)
@@ -102,13 +102,13 @@ func (p *pipe) newSender(g *group) *sender {
 			return g.log[after:min(g.last(), after+id.Index(s.entries))], nil
 		},
 		Done: func(t replication.Task) {
-			if t.Act == replication.Ship && t.Sent != t.Stored+t.TooOld+t.Dropped {
+			if t.Action == replication.Ship && t.Sent != t.Stored+t.TooOld+t.Dropped {
 				c.w.failf("P9", "%s has not counted all rows: %+v", p, t.Counts)
 			}
-			if t.RowCounts != sink.told[t.Act] {
-				c.w.failf("P9", "%s has counted %+v, but the sink reported %+v", p, t.RowCounts, sink.told[t.Act])
+			if t.RowCounts != sink.reported[t.Action] {
+				c.w.failf("P9", "%s has counted %+v, but the sink reported %+v", p, t.RowCounts, sink.reported[t.Action])
 			}
-			delete(sink.told, t.Act)
+			delete(sink.reported, t.Action)
 		},
 	})
 	return s
@@ -116,20 +116,20 @@ func (p *pipe) newSender(g *group) *sender {
 
 // countingSink wraps the link of one sender. It sums the row counts that the sink has reported
 // since the sender's last task of each kind.
-type answers struct {
+type countingSink struct {
 	*link
-	told map[replication.Action]vnode.RowCounts
+	reported map[replication.Action]vnode.RowCounts
 }
 
-func (a *answers) Deliver(ctx context.Context, r replication.Request) (vnode.Delivered, error) {
+func (a *countingSink) Deliver(ctx context.Context, r replication.Request) (vnode.DeliveryResult, error) {
 	done, err := a.link.Deliver(ctx, r)
 	act := replication.Ship
 	if r.Cut != 0 {
 		act = replication.Compare
 	}
-	sum := a.told[act]
+	sum := a.reported[act]
 	sum.Add(done.RowCounts)
-	a.told[act] = sum
+	a.reported[act] = sum
 	return done, err
 }
 
@@ -142,10 +142,10 @@ func (p *pipe) ship() {
 // run has one stream perform up to acts actions. It waits out a timer only before the first action,
 // and otherwise returns when the stream has to wait.
 func (p *pipe) run(g *group, acts, entries int) {
-	if g.proposing || g.c.waits() {
+	if g.proposing || g.c.waitsForDefinition() {
 		return
 	}
-	if g.tell(); p.Stopped {
+	if g.notifyPipes(); p.Stopped {
 		return
 	}
 	if p.senders[g] == nil {
@@ -162,7 +162,7 @@ func (p *pipe) run(g *group, acts, entries int) {
 			return
 		}
 		if w.trace != nil && e.Action != replication.Greet && e.Action != replication.SaveProgress && e.Action != replication.Confirm {
-			w.tracef("  %s>%s %s after %d (%s)", g, p.sink, e.Action, s.Status().Current, s.Status().Repair.Why)
+			w.tracef("  %s>%s %s after %d (%s)", g, p.sink, e.Action, s.Status().Current, s.Status().Resync.Why)
 		}
 		if e.Action != replication.Greet {
 			w.acts++
@@ -190,18 +190,18 @@ func (l *link) Greet(ctx context.Context, h replication.Hello) (replication.Welc
 	return replication.Receiver{Host: l.p.sink}.Greet(ctx, h)
 }
 
-func (l *link) Deliver(_ context.Context, r replication.Request) (vnode.Delivered, error) {
+func (l *link) Deliver(_ context.Context, r replication.Request) (vnode.DeliveryResult, error) {
 	l.p.sink.w.interrupt()
 	lost := ""
 	if l.sent, l.loseIn = append(l.sent, r), l.loseIn-1; l.loseIn == -1 {
 		lost = l.lose
 	}
 	if lost == "request" {
-		return vnode.Delivered{}, errLost
+		return vnode.DeliveryResult{}, errLost
 	}
 	done, err := l.arrive(r)
 	if lost == "answer" {
-		return vnode.Delivered{}, errLost
+		return vnode.DeliveryResult{}, errLost
 	}
 	return done, err
 }
@@ -212,11 +212,11 @@ func (l *link) late(n int) {
 	}
 }
 
-func (l *link) arrive(r replication.Request) (vnode.Delivered, error) {
+func (l *link) arrive(r replication.Request) (vnode.DeliveryResult, error) {
 	w := l.p.sink.w
-	defer w.catch()
+	defer w.recoverPanic()
 	done, err := replication.Receiver{Host: l.p.sink}.Deliver(ctx, r)
-	if len(r.Parcel) > 0 || err != nil {
+	if len(r.Payload) > 0 || err != nil {
 		w.tracef("    %s/%d: %+v, differ %v, error %v", l.p.sink, r.Group, done.RowCounts, done.Differ, err)
 	}
 	if err == nil {

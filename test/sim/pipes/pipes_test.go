@@ -21,7 +21,7 @@ func TestScripts(t *testing.T) {
 	}
 }
 
-func TestEqualSeedsGiveEqualRuns(t *testing.T) {
+func TestRunsAreDeterministic(t *testing.T) {
 	for seed := uint64(1); seed <= 10; seed++ {
 		var traces [2]strings.Builder
 		for i := range traces {

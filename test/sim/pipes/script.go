@@ -80,7 +80,7 @@ func (s script) shrink(f *failure) (script, *failure) {
 
 // do executes one step.
 func (w *world) do(s step) {
-	defer w.catch()
+	defer w.recoverPanic()
 	w.tracef("%s", s)
 	switch s[0] {
 	case "cluster": // NAME VGROUPS KEEP-DAYS SKEW
@@ -88,7 +88,7 @@ func (w *world) do(s step) {
 	case "wait": // DURATION
 		w.now += s.duration(1)
 	case "amid": // N STEP: see world.interrupt
-		w.amid, w.amidIn = s[2:], s.number(1)
+		w.interleaved, w.interleaveIn = s[2:], s.number(1)
 	case "settle":
 		w.settle()
 	default:
@@ -96,7 +96,7 @@ func (w *world) do(s step) {
 		case c == nil:
 		case c.statement(s):
 			w.model.wrote(c)
-		case !c.accident(s):
+		case !c.injectFault(s):
 			c.operate(s)
 		}
 	}
@@ -137,7 +137,7 @@ func (c *cluster) statement(s step) bool {
 }
 
 // injectFault executes s and returns true if it is an event in one cluster: VERB CLUSTER ...
-func (c *cluster) accident(s step) bool {
+func (c *cluster) injectFault(s step) bool {
 	group := func() *group { return c.groups[s.number(2)%len(c.groups)] }
 	switch s[0] {
 	case "slow": // the next definition reaches its first vgroup only
@@ -147,22 +147,22 @@ func (c *cluster) accident(s step) bool {
 	case "fail": // N: the Nth entry from now that a stream proposes is lost, as in an election
 		c.failIn = s.number(2)
 	case "tell": // VGROUP receives the list of pipes
-		group().tell()
+		group().notifyPipes()
 	case "elect": // VGROUP
 		group().elect()
 	case "restart", "powercut": // VGROUP
 		group().restart(s[0] == "restart")
 	case "copy": // VGROUP
-		group().copyOver()
+		group().replaceFromSnapshot()
 	case "cut": // VGROUP
 		group().cut = group().last()
 	case "backup":
 		c.backUp()
 	case "putback", "recover": // to the backup
-		c.goBack(s[0] == "recover")
+		c.rollBack(s[0] == "recover")
 	case "harm": // STATEMENT: an accidental removal in a cluster without outgoing pipes; settle resyncs it
 		if len(c.pipes) == 0 && c != c.w.model.writer {
-			c.harmed = c.statement(s[2:])
+			c.needsResync = c.statement(s[2:])
 		}
 	case "split":
 		c.split()

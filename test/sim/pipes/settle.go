@@ -14,26 +14,26 @@ import (
 
 // settle ends all faults, runs the streams until they are quiescent, and checks the clusters.
 func (w *world) settle() {
-	w.amid = nil
+	w.interleaved = nil
 	for _, c := range w.clusters {
 		c.failIn = 0
 		c.mnode.finish()
-		c.tell()
+		c.notifyGroups()
 	}
 	for _, p := range w.pipes() {
-		if p.Stopped, p.link.lose = false, ""; p.sink.harmed {
+		if p.Stopped, p.link.lose = false, ""; p.sink.needsResync {
 			p.Resyncs++
 			clear(p.senders)
 		}
 	}
 	for _, c := range w.clusters {
-		c.harmed = false
+		c.needsResync = false
 	}
-	w.rest()
+	w.quiesce()
 	if w.model.disturbed && len(w.clusters) > 2 { // a stream relies on a third cluster for an hour
 		for range 2 {
 			w.now += 35 * time.Minute
-			w.rest()
+			w.quiesce()
 		}
 	}
 	w.check()
@@ -41,16 +41,16 @@ func (w *world) settle() {
 
 const (
 	// roundInterval is long enough for every stream to greet its sink and advance its retention pin.
-	round = 11 * time.Second
+	roundInterval = 11 * time.Second
 	// maxRounds is several times what any run has needed.
-	mostRounds = 150
+	maxRounds = 150
 )
 
 // quiesce runs all streams until each reports that it is in sync and sends only greetings. It also
 // resolves conflicts as an operator would.
-func (w *world) rest() {
+func (w *world) quiesce() {
 	for n := 0; !w.failed(); n++ {
-		w.now += round
+		w.now += roundInterval
 		before := w.acts
 		for _, p := range w.pipes() {
 			p.ship()
@@ -62,7 +62,7 @@ func (w *world) rest() {
 		switch {
 		case p == nil && w.acts == before:
 			return
-		case n == mostRounds:
+		case n == maxRounds:
 			w.failf("rest", "the streams do not become quiescent; %v reports %+v", p, status)
 		case status.Failure.Cause == replication.Ahead:
 			w.now += 5 * time.Minute
@@ -80,7 +80,7 @@ func (w *world) laggard() (found *pipe, status replication.Status) {
 			if s.Failure.Table != "" || s.Failure.Cause == replication.Ahead {
 				return p, s
 			}
-			if !s.Joined || s.Current < s.Latest || s.Repair.Pass > 0 || s.Failure.Cause != "" {
+			if !s.Joined || s.Current < s.Latest || s.Resync.Pass > 0 || s.Failure.Cause != "" {
 				found, status = p, s
 			}
 		}
@@ -97,7 +97,7 @@ func (p *pipe) followAdvice(f replication.Failure, turn int) {
 		side, other = other, side
 	}
 	w.tracef("the operator of %s reads: %s", side, f.Text)
-	own, theirs, fresh := side.schema(f.Table), other.schema(f.Table), strconv.FormatUint(w.number(), 10)
+	own, theirs, fresh := side.schema(f.Table), other.schema(f.Table), strconv.FormatUint(w.nextSerial(), 10)
 	switch field := twoTypes.FindStringSubmatch(f.Text); {
 	case own == nil || theirs == nil:
 	case field != nil:

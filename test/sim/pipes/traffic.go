@@ -27,7 +27,7 @@ func (m *model) offer(at, from *cluster, rows int64) {
 	}
 }
 
-func (m *model) delivered(p *pipe, r replication.Request, done vnode.Delivered) {
+func (m *model) delivered(p *pipe, r replication.Request, done vnode.DeliveryResult) {
 	w, d := p.sink.w, delivery{r.Stream, r.Group, r.Count}
 	if m.deliveries[d] {
 		w.failf("P3", "two deliveries of %s have had effect at count %d", p, r.Count)
@@ -42,13 +42,13 @@ func (m *model) delivered(p *pipe, r replication.Request, done vnode.Delivered) 
 // checkEcho checks P5: among three clusters, a row passes through each pipe at most once, and never
 // returns to a cluster that it came from.
 func (m *model) checkEcho(p *pipe) {
-	var news int64
+	var newRows int64
 	for _, o := range m.offers {
 		if o.at != p.sink && o.from != p.sink {
-			news += o.rows
+			newRows += o.rows
 		}
 	}
-	if p.link.shipped > news && !m.disturbed {
-		p.sink.w.failf("P5", "%s has shipped %d rows, and only %d were new to %s", p, p.link.shipped, news, p.sink)
+	if p.link.shipped > newRows && !m.disturbed {
+		p.sink.w.failf("P5", "%s has shipped %d rows, and only %d were new to %s", p, p.link.shipped, newRows, p.sink)
 	}
 }

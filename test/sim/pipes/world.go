@@ -29,8 +29,8 @@ type world struct {
 	acts     int    // actions of all streams, excluding greetings
 	serial   uint64 // the last number returned by nextSerial
 
-	amid   step // see interrupt
-	amidIn int
+	interleaved  step // see interrupt
+	interleaveIn int
 
 	trace   io.Writer // nil disables tracing
 	failure atomic.Pointer[failure]
@@ -59,7 +59,7 @@ func (w *world) close() {
 	check(os.RemoveAll(w.dir))
 }
 
-func (w *world) number() uint64 {
+func (w *world) nextSerial() uint64 {
 	w.serial++
 	return w.serial
 }
@@ -83,9 +83,9 @@ func (w *world) pipes() (all []*pipe) {
 // interrupt is called wherever another step can interleave with a stream action or an insert. The
 // step after "amid N" skips N such points and runs at the next.
 func (w *world) interrupt() {
-	if s := w.amid; s != nil {
-		if w.amidIn--; w.amidIn < 0 {
-			w.amid = nil
+	if s := w.interleaved; s != nil {
+		if w.interleaveIn--; w.interleaveIn < 0 {
+			w.interleaved = nil
 			w.do(s)
 		}
 	}
@@ -106,7 +106,7 @@ func (w *world) failf(rule, format string, args ...any) {
 func (w *world) failed() bool { return w.failure.Load() != nil }
 
 // recoverPanic turns a panic into a failure. It must be deferred.
-func (w *world) catch() {
+func (w *world) recoverPanic() {
 	if p := recover(); p != nil {
 		w.failf("panic", "%v", p)
 		w.tracef("%s", debug.Stack())

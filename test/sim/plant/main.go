@@ -28,9 +28,9 @@ import (
 
 // skippedDirs lists the directories that a patched tree does not need. Everything else is copied,
 // so that a new package cannot be forgotten.
-var uncopied = []string{"bin", "tools"}
+var skippedDirs = []string{"bin", "tools"}
 
-const patches = "test/sim/planted"
+const patchDir = "test/sim/planted"
 
 func main() {
 	only := flag.String("only", "*", "plant only the names that match this `pattern`")
@@ -45,12 +45,12 @@ func main() {
 }
 
 func run(only string, from, seeds int, record string) error {
-	files, err := filepath.Glob(filepath.Join(patches, "*.patch"))
+	files, err := filepath.Glob(filepath.Join(patchDir, "*.patch"))
 	if err != nil {
 		return fmt.Errorf("list patches: %w", err)
 	}
 	if len(files) == 0 {
-		return fmt.Errorf("no patches in %s: run it from the root of the tree", patches)
+		return fmt.Errorf("no patches in %s: run it from the root of the tree", patchDir)
 	}
 	var table bytes.Buffer
 	out := io.MultiWriter(os.Stdout, &table)
@@ -101,8 +101,8 @@ type finding struct {
 }
 
 var (
-	failed = regexp.MustCompile(`FAILED seed (\d+) \(([^)]+)\) after [\d.]+ s: ([^:]+):`)
-	byTest = regexp.MustCompile(`(?m)^test (\S+) (\S+)$`)
+	failedSeedRE = regexp.MustCompile(`FAILED seed (\d+) \(([^)]+)\) after [\d.]+ s: ([^:]+):`)
+	testLineRE   = regexp.MustCompile(`(?m)^test (\S+) (\S+)$`)
 )
 
 // plant applies one patch to a copy of the tree and runs the copy.
@@ -127,10 +127,10 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 	if err != nil {
 		return "", found, fmt.Errorf("find the patch: %w", err)
 	}
-	if err := in(dir, "git", "apply", "-C1", "--whitespace=nowarn", absolute); err != nil {
+	if err := runIn(dir, "git", "apply", "-C1", "--whitespace=nowarn", absolute); err != nil {
 		return "", found, fmt.Errorf("the patch no longer applies: %w", err)
 	}
-	if test := byTest.FindStringSubmatch(string(text)); test != nil {
+	if test := testLineRE.FindStringSubmatch(string(text)); test != nil {
 		found, err = runTest(dir, test[1], test[2])
 		return rule, found, err
 	}
@@ -138,7 +138,7 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 	if err != nil || found.seed == 0 {
 		return rule, found, err
 	}
-	if err := in(".", "go", "run", "-trimpath", simulationOf(patch), "-seed", fmt.Sprint(found.seed)); err != nil {
+	if err := runIn(".", "go", "run", "-trimpath", simulationOf(patch), "-seed", fmt.Sprint(found.seed)); err != nil {
 		return rule, found, fmt.Errorf("seed %d also fails without the patch: %w", found.seed, err)
 	}
 	return rule, found, nil
@@ -154,17 +154,17 @@ func simulationOf(patch string) string {
 
 // simulate runs a simulation of a tree until a seed fails.
 func simulate(dir, simulation string, from, seeds int) (found finding, err error) {
-	if err := in(dir, "go", "build", "-trimpath", "-o", "sim", simulation); err != nil {
+	if err := runIn(dir, "go", "build", "-trimpath", "-o", "sim", simulation); err != nil {
 		return found, err
 	}
 	cmd := exec.Command(filepath.Join(dir, "sim"), "-procs", "1", "-from", fmt.Sprint(from), "-seeds", fmt.Sprint(seeds))
 	cmd.Dir = dir
-	said, err := cmd.Output()
+	output, err := cmd.Output()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		return found, fmt.Errorf("run the simulation: %w", err)
 	}
-	if m := failed.FindStringSubmatch(string(said)); m != nil {
+	if m := failedSeedRE.FindStringSubmatch(string(output)); m != nil {
 		if _, err := fmt.Sscan(m[1], &found.seed); err != nil {
 			return found, fmt.Errorf("read the failing seed %q: %w", m[1], err)
 		}
@@ -178,12 +178,12 @@ func simulate(dir, simulation string, from, seeds int) (found finding, err error
 func runTest(dir, pkg, name string) (found finding, err error) {
 	cmd := exec.Command("go", "test", "-trimpath", "-vet=off", "-count=1", "-run", "^"+name+"$", "./"+pkg)
 	cmd.Dir = dir
-	said, err := cmd.CombinedOutput()
+	output, err := cmd.CombinedOutput()
 	switch {
 	case err == nil:
 		return found, nil
-	case !bytes.Contains(said, []byte("--- FAIL: "+name+" ")):
-		return found, fmt.Errorf("%s of %s did not run: %w\n%s", name, pkg, err, said)
+	case !bytes.Contains(output, []byte("--- FAIL: "+name+" ")):
+		return found, fmt.Errorf("%s of %s did not run: %w\n%s", name, pkg, err, output)
 	}
 	found.by = name + " of " + pkg
 	return found, nil
@@ -197,7 +197,7 @@ func copyTree(root, dir string) error {
 		return fmt.Errorf("list the tree: %w", err)
 	}
 	for _, e := range entries {
-		if slices.Contains(uncopied, e.Name()) || strings.HasPrefix(e.Name(), ".") {
+		if slices.Contains(skippedDirs, e.Name()) || strings.HasPrefix(e.Name(), ".") {
 			continue
 		}
 		if err := copyEntry(filepath.Join(root, e.Name()), filepath.Join(dir, e.Name())); err != nil {
@@ -222,7 +222,7 @@ func copyEntry(from, to string) error {
 	return os.WriteFile(to, b, 0o644)
 }
 
-func in(dir, name string, args ...string) error {
+func runIn(dir, name string, args ...string) error {
 	cmd := exec.Command(name, args...)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -13,28 +13,28 @@ func TestEveryPatchApplies(t *testing.T) {
 	if err := copyTree("../../..", dir); err != nil {
 		t.Fatal(err)
 	}
-	files, err := filepath.Glob(filepath.Join(dir, patches, "*.patch"))
+	files, err := filepath.Glob(filepath.Join(dir, patchDir, "*.patch"))
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no patches in %s: %v", patches, err)
+		t.Fatalf("no patches in %s: %v", patchDir, err)
 	}
 	list := []string{"list", "-deps", "-test", "./test/sim"}
 	for _, f := range files {
-		if err := in(dir, "git", "apply", "--check", "-C1", f); err != nil {
+		if err := runIn(dir, "git", "apply", "--check", "-C1", f); err != nil {
 			t.Error(err)
 		}
 		text, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if test := byTest.FindStringSubmatch(string(text)); test != nil {
+		if test := testLineRE.FindStringSubmatch(string(text)); test != nil {
 			pkg, name := test[1], test[2]
 			list = append(list, "./"+pkg)
-			if err := in(dir, "grep", "-rqF", "func "+name+"(", pkg); err != nil {
+			if err := runIn(dir, "grep", "-rqF", "func "+name+"(", pkg); err != nil {
 				t.Errorf("%s: %s has no %s", filepath.Base(f), pkg, name)
 			}
 		}
 	}
-	if err := in(dir, "go", list...); err != nil {
+	if err := runIn(dir, "go", list...); err != nil {
 		t.Error(err)
 	}
 }
