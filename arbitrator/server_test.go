@@ -160,9 +160,9 @@ func status(t *testing.T, s *Server) Status {
 
 var hostOne = peer.Identity{Cluster: testCluster, Host: 1, Secret: peer.Secret{42}}
 
-// TestVoteSurvivesPowerCut checks that a cluster can enrol and vote, that the status reflects
+// TestVoteSurvivesPowerLoss checks that a cluster can enrol and vote, that the status reflects
 // this, and that the vote is still there after a power cut.
-func TestVoteSurvivesPowerCut(t *testing.T) {
+func TestVoteSurvivesPowerLoss(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := serve(t, disk)
 	uuid := s.store.UUID()

@@ -33,7 +33,7 @@ func TestRetiredWords(t *testing.T) {
 var searchesText = regexp.MustCompile(`strings\.(Contains|Has|Cut|Index)\w*\([\w.]*\b(?i:error\(\)|reason|why|what|fault),`)
 
 // wirePhrasesFile is the one exception: two phrases are part of the wire format of level 0.
-const wirePhrasesFile = "consensus/peer/copycause.go"
+const wirePhrasesFile = "consensus/peer/stalecause.go"
 
 // Code must branch on values, not on message text, so that messages are free to change.
 func TestReasonsAreNotParsed(t *testing.T) {
