@@ -93,7 +93,7 @@ stale: build ## plant stale reads into a copy of the programs: chaos must find t
 	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s; \
 	else echo "stale: skipped, it needs root (network namespaces, disks)"; fi
 
-faults: ## every row of docs/operate/faults.md on real programs (root)
+faults: ## every row of docs/reference/faults.md on real programs (root)
 	$(GO) test -count=1 ./test/faults -rig -parallel 3
 
 doctors: ## each mistake of a set-up is made, and has to be found (root, strace)

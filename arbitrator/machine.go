@@ -12,7 +12,7 @@
 // Otherwise it is engaged: it receives heartbeats, and feeds, which carry log positions in place of
 // appends. It refuses its vote to a candidate whose log is behind those positions.
 //
-// [Machine] is a pure state machine that implements the rules of docs/quorum.md (R6, R8, R11b, R12,
+// [Machine] is a pure state machine that implements the rules of docs/internals/quorum.md (R6, R8, R11b, R12,
 // R13, R24 to R30, R35). [Store] maps its state to a WAL. [Server] connects both to the disk and
 // the network.
 package arbitrator

@@ -376,7 +376,7 @@ func (s *Store) memberLimitLocked() int {
 	return maxMembers
 }
 
-// The code below implements the format in docs/format/votes.md.
+// The code below implements the format in docs/internals/format/votes.md.
 
 // The slot kinds, stored in the first byte of a slot's Meta.
 const (

@@ -1,5 +1,5 @@
 // Package backup implements the backup format, which holds table definitions and rows with their
-// versions. docs/format/backup.md specifies the encoding.
+// versions. docs/internals/format/backup.md specifies the encoding.
 //
 // A backup is a sequence of parts. Each part is a magic string followed by checksummed frames. The
 // part of a vgroup is followed by one part for each day of rows that it lists. A final part, the

@@ -7,7 +7,7 @@
 //	Due            reports whether the imbalance justifies automatic balancing
 //
 // All three use the same measure. The load of a host is its share of the cluster's bytes, relative
-// to its disk size, plus its share of the write rate. See docs/decisions/0014-balance.md.
+// to its disk size, plus its share of the write rate. See docs/internals/decisions/0014-balance.md.
 //
 // The package keeps these invariants; package mnode keeps the others:
 //

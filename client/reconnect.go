@@ -17,7 +17,7 @@ import (
 )
 
 // Reconnect configures retries and failover to a secondary cluster that is connected to the primary
-// by pipes. See docs/operate/clients.md.
+// by pipes. See docs/guides/replication-operations.md#clients-of-two-clusters.
 type Reconnect struct {
 	// Enabled activates the other fields. If it is false, the default, EndPoints are retried until
 	// Timeout with a backoff of up to 200 ms.

@@ -13,7 +13,7 @@
 // snapshot is verified and made durable before the WAL refers to it, and the old state is deleted
 // only after that. There is therefore always one complete state that matches the WAL's
 // checkpoint. An interrupted transfer resumes if the source still has the snapshot open. The
-// source lowers the transfer rate when its own writes slow down. See docs/copies.md.
+// source lowers the transfer rate when its own writes slow down. See docs/internals/snapshots.md.
 //
 // This package does not implement the arbitrator. The two share only consensus/peer.
 package consensus

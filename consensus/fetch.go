@@ -257,7 +257,7 @@ func (r *replica) fetchContext(ctx context.Context) (_ context.Context, done fun
 }
 
 const (
-	// callReadLog is the method that runs Committed for another member; see docs/format/wire.md.
+	// callReadLog is the method that runs Committed for another member; see docs/internals/format/wire.md.
 	callReadLog = "log.read"
 	// readLogTimeout is the timeout for callReadLog. maxReadLogBytes limits its response, beyond the
 	// first entry.

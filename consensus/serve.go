@@ -383,7 +383,7 @@ func (r *replica) outgoingSnapshots() []*outgoingSnapshot {
 	return slices.Collect(maps.Values(r.mu.transfers))
 }
 
-// The methods of a snapshot transfer; see docs/format/wire.md. The receiver pulls the chunks, so
+// The methods of a snapshot transfer; see docs/internals/format/wire.md. The receiver pulls the chunks, so
 // it never gets more data than it has requested.
 const (
 	callOpenSnapshot   = "copy.open"

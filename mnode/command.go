@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// A Command is one change to the metadata, as stored in the log (docs/format/mnode.md). It is
+// A Command is one change to the metadata, as stored in the log (docs/internals/format/mnode.md). It is
 // validated when it is applied, against the state that all replicas have at that entry, so the log
 // order resolves conflicts between commands. Every command is listed in kinds.
 type Command interface {

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// A Split is the state of resharding a database into more vgroups (docs/decisions/0015-split.md).
+// A Split is the state of resharding a database into more vgroups (docs/internals/decisions/0015-split.md).
 // The leaders of the old vgroups copy their data to the new ones, which stay hidden from clients
 // until all of them take over atomically.
 //

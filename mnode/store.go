@@ -24,7 +24,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// fileMagic is the magic number of the state file; see docs/format/mnode.md.
+// fileMagic is the magic number of the state file; see docs/internals/format/mnode.md.
 var fileMagic = checkfile.Magic{'T', 'A', 'R', 'M', 'N', 'O', 'D', '1'}
 
 const fileName = "state"

@@ -95,7 +95,7 @@ func (a *alarmMonitor) logChange(now time.Time, c alarm.Change) {
 // collect writes the alarms as metrics.
 func (a *alarmMonitor) collect(t *api.MetricText) {
 	list := a.Alarms()
-	t.Family("tnode_alarm", "gauge", "1 for each active alarm; docs/operate/alerts.md explains the codes.")
+	t.Family("tnode_alarm", "gauge", "1 for each active alarm; docs/reference/alarms.md explains the codes.")
 	count := map[alarm.Level]int{}
 	for _, x := range list {
 		count[x.Level]++
@@ -291,7 +291,7 @@ func (t *notifier) findings(host string) []alarm.Finding {
 
 // alertCommand is the path of the program that delivers alerts. It runs without a shell or
 // arguments. It receives the alert in environment variables, and as readable text on standard
-// input. Scripts depend on the variable names, which docs/operate/alerts.md lists.
+// input. Scripts depend on the variable names, which docs/reference/alarms.md lists.
 type alertCommand string
 
 const (

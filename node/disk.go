@@ -23,7 +23,7 @@ import (
 )
 
 // spaceLevel is the free space level of a disk. As the disk fills, the host sheds work in stages, so
-// that there is always space for the statements that free space (docs/decisions/0018-room.md).
+// that there is always space for the statements that free space (docs/internals/decisions/0018-room.md).
 type spaceLevel uint8
 
 const (
@@ -85,7 +85,7 @@ const (
 const (
 	remedyFreeDisk   = "make the disk larger, or free space on it, but delete nothing in dataDir itself"
 	remedyDeleteRows = remedyFreeDisk + "; or delete rows permanently: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
-		"DROP TABLE or DROP DATABASE; see docs/operate/disk-full.md"
+		"DROP TABLE or DROP DATABASE; see docs/guides/disks.md#the-disk-is-full-of-my-data"
 )
 
 // diskMonitor monitors the free space of the data disk and notifies the components that write to it.
@@ -215,11 +215,11 @@ func (s *diskMonitor) findings(host string) []alarm.Finding {
 	case spaceFull:
 		f.What += " is full: rows are refused"
 	case spaceNone:
-		f.What, f.Next = f.What+" is full: this host has stopped all writes", remedyFreeDisk+"; see docs/operate/disk-full.md"
+		f.What, f.Next = f.What+" is full: this host has stopped all writes", remedyFreeDisk+"; see docs/guides/disks.md#the-disk-is-full-of-my-data"
 	}
 	if time.Since(st.snapshotRejectedAt) < snapshotRetryWindow {
 		f.What += ", and there is no space for a snapshot that this host needs to catch up"
-		f.Next = remedyFreeDisk + "; or see docs/operate/disk-full.md#a-host-that-was-away"
+		f.Next = remedyFreeDisk + "; or see docs/guides/disks.md#a-host-that-was-away"
 	}
 	return []alarm.Finding{f}
 }

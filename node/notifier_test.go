@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/test/docs"
 )
 
 // writeAlertScript creates an alertCommand that runs the given shell lines. The returned function
@@ -203,11 +204,7 @@ func processGroupAlive(group string) bool {
 // TestAlertExamples runs the example scripts in the manual, with fake sendmail and curl programs
 // that record their input.
 func TestAlertExamples(t *testing.T) {
-	page, err := os.ReadFile("../docs/operate/being-told.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	blocks := strings.Split(string(page), "```sh\n")[1:]
+	blocks := strings.Split(docs.Read(t, "guides/monitoring.md#alert-notifications"), "```sh\n")[1:]
 	if len(blocks) != 3 {
 		t.Fatalf("%d examples, want 3", len(blocks))
 	}

@@ -33,7 +33,7 @@ const (
 	quotaInterval = 250 * time.Millisecond
 )
 
-const catalogRemedy = "DROP and PURGE tables or databases, or raise catalogMemory on that host; see docs/operate/limits.md"
+const catalogRemedy = "DROP and PURGE tables or databases, or raise catalogMemory on that host; see docs/reference/limitations.md#limits-on-tables-and-vgroups"
 
 // quotaLimits returns the configured limits, or their defaults for a host with so much usable memory.
 func quotaLimits(c conf.Config, usable int64) mnode.Quota {
@@ -162,7 +162,7 @@ func quotaFindings(host string, limits mnode.Quota, catalogBytes int64, vnodes i
 		found = append(found, alarm.Finding{
 			Code: alarm.VnodesNearlyFull, Object: host,
 			What: fmt.Sprintf("its vgroups use at least %d%% of supportVnodes (%d); at the limit new databases are refused", quotaAlarmPercent, limits.MaxVnodes),
-			Next: "DROP and PURGE databases, add a host, or raise supportVnodes on that host; see docs/operate/limits.md",
+			Next: "DROP and PURGE databases, add a host, or raise supportVnodes on that host; see docs/reference/limitations.md#limits-on-tables-and-vgroups",
 		})
 	}
 	return found

@@ -20,7 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// methodPatch fetches repair data for damaged ranges from any replica. See docs/format/store.md.
+// methodPatch fetches repair data for damaged ranges from any replica. See docs/internals/format/store.md.
 const methodPatch = "vgroup.patch"
 
 // peersOf returns a methodPatch client for each data replica of g on another host.
@@ -87,15 +87,15 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (what, n
 	switch {
 	case !singleReplica && d.SnapshotBlocked:
 		next = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
-			"save its data directory before you delete anything; see docs/operate/damaged-files.md#each-host-waits-for-the-other"
+			"save its data directory before you delete anything; see docs/guides/disks.md#each-host-waits-for-the-other"
 	case !singleReplica:
 		next = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. " +
-			"If no host has them, see docs/operate/damaged-files.md"
+			"If no host has them, see docs/guides/disks.md#a-disk-has-changed-or-lost-rows"
 	case l.Dropped:
 		next = "nothing: the table is dropped, and this alarm clears when it is purged (SHOW DROPPED TABLES)"
 	default:
 		next = fmt.Sprintf("there is no other replica of this vgroup. If the disk does not recover, give up that range and restore it from a backup "+
-			"(docs/operate/damaged-files.md): DELETE FROM `%s`.`%s` WHERE `%s` >= '%s' AND `%s` <= '%s'", database, l.Table, l.Time, l.First, l.Time, l.Last)
+			"(docs/guides/disks.md#a-disk-has-changed-or-lost-rows): DELETE FROM `%s`.`%s` WHERE `%s` >= '%s' AND `%s` <= '%s'", database, l.Table, l.Time, l.First, l.Time, l.Last)
 	}
 	return what, next
 }

@@ -14,7 +14,7 @@
 // Between batches it compares checksums of the older rows with the sink and sends the ranges that
 // differ.
 //
-// Invariants (docs/pipes.md explains how each is maintained):
+// Invariants (docs/internals/pipes.md explains how each is maintained):
 //
 //   - P1. A version of a value always identifies the same content.
 //   - P2. The resulting data depends on the set of deliveries, not on their order, repetition or

@@ -73,7 +73,7 @@ type Client struct{ User, Address string }
 const MaxRequestBytes = 4 << 20
 
 // Encode returns the wire encoding of r: a line of JSON followed by the batch data. See
-// docs/format/pipe.md.
+// docs/internals/format/pipe.md.
 func (r *Request) Encode() ([]byte, error) {
 	header, err := json.Marshal(r)
 	return slices.Concat(header, []byte{'\n'}, r.Payload), err

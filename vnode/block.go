@@ -10,7 +10,7 @@ import (
 )
 
 // A block is an encoded sequence of rows of one table. The log and the store use the same
-// encoding, which docs/format/block.md describes.
+// encoding, which docs/internals/format/block.md describes.
 //
 // Invariant: timestamps are strictly increasing within a block. The decoder does not check this.
 // For a forged block it only returns rows in the wrong order.

@@ -108,7 +108,7 @@ type executed struct {
 
 const executedVersion = 1
 
-// append appends the record of the statement. See docs/format/vnode.md.
+// append appends the record of the statement. See docs/internals/format/vnode.md.
 func (d *executed) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, executedVersion), d.Floor)
 	dst = binary.AppendUvarint(dst, uint64(d.pos))

@@ -126,7 +126,7 @@ func (s rowSum) append(dst []byte) []byte {
 // rowHasher computes the row checksum of one table, which backups, splits, pipes and replica
 // digests all use. It is the sum of a hash for each row and for each value that is not absent.
 // The hashes cover the table name, timestamp, column name, version and value. The checksum
-// detects accidents, not forgeries. docs/format/pipe.md has the formula.
+// detects accidents, not forgeries. docs/internals/format/pipe.md has the formula.
 type rowHasher struct {
 	rowSum
 	cut     hlc.Timestamp // newer versions are excluded

@@ -26,7 +26,7 @@ var (
 	// Errors of Undrop and Purge.
 	ErrNotInTrash    = errors.New("table is not in the trash: see SHOW DROPPED TABLES; use UNDROP STABLE to restore the child tables of a dropped super table")
 	ErrStableInTrash = errors.New("its super table is also dropped: UNDROP the super table first")
-	ErrNameTaken     = errors.New("another table has that name now: copy the dropped table with UNDROP TABLE ... AS; for a super table, see docs/operate/undo.md")
+	ErrNameTaken     = errors.New("another table has that name now: copy the dropped table with UNDROP TABLE ... AS; for a super table, see docs/guides/undo.md")
 	// ErrExpiredHere is returned by Restore for rows that expired here under a shorter KEEP.
 	ErrExpiredHere = errors.New("these rows expired here under a shorter KEEP, and a pipe would overwrite newer values with the restored ones " +
 		"on the other cluster. A pipe from that cluster refills them; otherwise restore with --as, or leave them out with --from")

@@ -105,7 +105,7 @@ func (d *decoder) incarnation() incarnation {
 }
 
 // tableTombstone summarises all shared drops of a name. The zero value covers nothing. After
-// concurrent drops, of and at may come from different drops; see Limits in docs/pipes.md.
+// concurrent drops, of and at may come from different drops; see Limits in docs/internals/pipes.md.
 type tableTombstone struct {
 	of hlc.Timestamp // incarnation.since of the dropped table
 	at hlc.Timestamp // when it was dropped
@@ -212,7 +212,7 @@ func (ident identity) key() []byte {
 	return appendBytes(appendBool(dropsOf(ident.name), ident.stable), ident.under)
 }
 
-// dropRecord is a tableTombstone in the store. See docs/format/pipe.md.
+// dropRecord is a tableTombstone in the store. See docs/internals/format/pipe.md.
 type dropRecord struct {
 	identity
 	tableTombstone

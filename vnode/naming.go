@@ -17,7 +17,7 @@ import (
 // any order. See Schema.merge.
 
 // naming records when the columns and tags of a schema got their names. It is immutable.
-// See docs/format/pipe.md.
+// See docs/internals/format/pipe.md.
 type naming struct {
 	created hlc.Timestamp          // when the schema was created
 	later   map[string]incarnation // columns and tags that were added or renamed since

@@ -10,7 +10,7 @@ import (
 )
 
 // This file encodes the records of tables and super tables, and loads the catalog
-// from them. See docs/format/vnode.md.
+// from them. See docs/internals/format/vnode.md.
 
 const (
 	objectVersion  = 1
@@ -208,7 +208,7 @@ func loadCatalog(records store.Records) (*catalog, error) {
 	})
 }
 
-// The key prefixes of the records. docs/format/vnode.md describes the keys and their values.
+// The key prefixes of the records. docs/internals/format/vnode.md describes the keys and their values.
 // Numbers in keys are big-endian, so keys sort in numeric order.
 const (
 	keyApplied         = 'a' // the applied log position

@@ -27,7 +27,7 @@ func countBlocks(t testing.TB, v *Vnode) (n int) {
 	dump := v.current.Load().view().Dump()
 	defer dump.Close()
 	must(t, dump.Walk(t.Context(), nil, func(key, _ []byte) error {
-		if key[0] == 2 { // docs/format/store.md
+		if key[0] == 2 { // docs/internals/format/store.md
 			n++
 		}
 		return nil

@@ -12,7 +12,7 @@ import (
 )
 
 // pipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
-// tables and columns by name, so ids need not match between clusters. See docs/format/pipe.md.
+// tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
 //
 // Rows are sent as they appear in the log. For definitions, tags, drops and range tombstones, a
 // batch carries the current state and not the statements. Applying a batch twice, late or out of

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// The statements of pipes are described in docs/format/pipe.md.
+// The statements of pipes are described in docs/internals/format/pipe.md.
 const (
 	opDated       opKind = 27
 	opMergeStable opKind = 28

@@ -40,7 +40,7 @@ type splitState struct {
 
 const splitVersion = 1
 
-// append encodes the record. See docs/format/vnode.md.
+// append encodes the record. See docs/internals/format/vnode.md.
 func (s *splitState) append(dst []byte) []byte {
 	dst = appendBool(binary.AppendUvarint(append(dst, splitVersion), s.round), s.sealed)
 	return binary.AppendUvarint(binary.AppendUvarint(s.last.append(dst), uint64(s.pos)), s.closed)

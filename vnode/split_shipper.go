@@ -306,7 +306,7 @@ func (s *state) compareRows(ctx context.Context, d *decoder) (response []byte, e
 	return response, nil
 }
 
-// A split's request to a successor is one byte followed by a body; see docs/format/split.md. The
+// A split's request to a successor is one byte followed by a body; see docs/internals/format/split.md. The
 // byte is one of these queries, or the kind of statement that the body becomes in the successor's
 // log: opAdoptTables, opAdoptRows, opAdoptTombstones or opAdoptDrops.
 const (

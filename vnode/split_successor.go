@@ -342,7 +342,7 @@ func (x *comparison) send(ctx context.Context) error {
 // sends all of them, and later passes send those of the tables that have changed.
 
 // tombstoneBatch is a batch of range tombstones, the body of opAdoptTombstones. See
-// docs/format/split.md.
+// docs/internals/format/split.md.
 type tombstoneBatch struct {
 	fencingToken
 	tombstones []shippedTombstone

@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// The names in the directory of a replica. See docs/format/vnode.md.
+// The names in the directory of a replica. See docs/internals/format/vnode.md.
 const (
 	statePrefix     = "state-" // a complete state; followed by the index of its snapshot, or 0
 	partialName     = "copy"   // a snapshot that is being received

@@ -196,7 +196,7 @@ func isBarrier(statement []byte) bool {
 }
 
 // A log entry is a batch of statements, to which the leader has assigned HLC timestamps. See
-// docs/format/log-entry.md.
+// docs/internals/format/log-entry.md.
 //
 //	byte     version | hasSkips
 //	[uint64  checksum of the entries that the leader has skipped]

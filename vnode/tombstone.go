@@ -26,7 +26,7 @@ type rangeTombstones []rangeTombstone
 
 const rangeTombstonesVersion = 1
 
-// append appends the record of the list. See docs/format/vnode.md.
+// append appends the record of the list. See docs/internals/format/vnode.md.
 func (list rangeTombstones) append(dst []byte) []byte {
 	dst = append(dst, rangeTombstonesVersion)
 	for _, e := range list {

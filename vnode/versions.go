@@ -153,7 +153,7 @@ func (s *rowVersions) slice(lo, hi int) (part rowVersions, oldest hlc.Timestamp)
 }
 
 // appendCells encodes the version of each value of a column as a delta from the version of its
-// row. See docs/format/block.md.
+// row. See docs/internals/format/block.md.
 func (e *encoder) appendCells(dst []byte, s *rowVersions, j int) []byte {
 	own := s.column(j)
 	e.ints = resize(e.ints, 3*len(own))

@@ -30,7 +30,7 @@ type Config struct {
 	SnapshotBytesPerSecond uint64
 }
 
-// DefaultConfig returns the values that were simulated (docs/quorum.md, R1 and R18).
+// DefaultConfig returns the values that were simulated (docs/internals/quorum.md, R1 and R18).
 func DefaultConfig() Config {
 	return Config{
 		Tick: 50 * time.Millisecond, ElectionTick: 10,

@@ -1,5 +1,5 @@
 // Package core implements the Raft groups of one host as a pure state machine: [Machine.Step]
-// takes events and returns effects. It implements every rule of docs/quorum.md that applies to a
+// takes events and returns effects. It implements every rule of docs/internals/quorum.md that applies to a
 // data host; R1, I7 and similar references point to that document.
 //
 // The package reads no clock, starts no goroutine and opens no file or connection. A shell does

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// record is a group's metadata in the WAL (wal.Op.Meta). See docs/format/group.md:
+// record is a group's metadata in the WAL (wal.Op.Meta). See docs/internals/format/group.md:
 //
 //	u8 version, u8 flags (bit 0: formed), uvarint own replica, uvarint index of
 //	the configuration, uvarint length of the ConfState, ConfState (protobuf),

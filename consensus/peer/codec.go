@@ -23,7 +23,7 @@ const (
 	maxBeats = splitBeatsBytes / 32
 )
 
-// AppendMessages appends the wire form of msgs to dst (docs/format/wire.md).
+// AppendMessages appends the wire form of msgs to dst (docs/internals/format/wire.md).
 func AppendMessages(dst []byte, msgs []Message) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(msgs)))
 	for i := range msgs {

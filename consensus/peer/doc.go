@@ -1,5 +1,5 @@
 // Package peer is the transport between the hosts of a cluster and its arbitrator. It defines the
-// messages, their encoding (docs/format/wire.md) and the connections.
+// messages, their encoding (docs/internals/format/wire.md) and the connections.
 //
 // It makes no Raft decisions. It may drop, delay or duplicate messages, but never alters them.
 //

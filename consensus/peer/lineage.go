@@ -150,7 +150,7 @@ func (s *LastSeen) ObserveSequence(x Start, sequence uint64) bool {
 	return true
 }
 
-// ---- encoding (docs/format/wire.md) ----
+// ---- encoding (docs/internals/format/wire.md) ----
 
 // AppendLineage appends the encoding of l, which must pass Check, to dst. An arbitrator also uses
 // it to store its own lineage.

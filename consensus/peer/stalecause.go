@@ -3,7 +3,7 @@ package peer
 import "strings"
 
 // StaleCause is the reason why a data directory is rejected as stale. A verdict encodes it as the
-// prefix of its text (docs/format/wire.md), so the rest of the text may vary between versions.
+// prefix of its text (docs/internals/format/wire.md), so the rest of the text may vary between versions.
 type StaleCause uint8
 
 const (

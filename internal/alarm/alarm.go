@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// A Code identifies a kind of alarm in SQL, metrics, logs and the manual. docs/operate/alerts.md
+// A Code identifies a kind of alarm in SQL, metrics, logs and the manual. docs/reference/alarms.md
 // describes each code.
 type Code string
 

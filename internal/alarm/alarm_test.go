@@ -74,7 +74,7 @@ func TestOrder(t *testing.T) {
 
 // The manual has a section for every alarm, and for no undefined one.
 func TestEveryAlarmIsInTheManual(t *testing.T) {
-	b, err := os.ReadFile("../../docs/operate/alerts.md")
+	b, err := os.ReadFile("../../docs/reference/alarms.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,12 +86,12 @@ func TestEveryAlarmIsInTheManual(t *testing.T) {
 	}
 	for _, k := range kinds {
 		if !documented[k.code] {
-			t.Errorf("docs/operate/alerts.md has no paragraph ### %s", k.code)
+			t.Errorf("docs/reference/alarms.md has no paragraph ### %s", k.code)
 		}
 	}
 	for code := range documented {
 		if code.rank() < 0 {
-			t.Errorf("docs/operate/alerts.md describes %s, which is not a defined alarm", code)
+			t.Errorf("docs/reference/alarms.md describes %s, which is not a defined alarm", code)
 		}
 	}
 }

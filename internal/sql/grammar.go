@@ -18,7 +18,7 @@ type Topic struct {
 	Unsupported []string
 }
 
-// Grammar is the SQL reference manual. The shell's help and docs/sql.md are generated from it. Tests
+// Grammar is the SQL reference manual. The shell's help and docs/reference/sql.md are generated from it. Tests
 // check that it covers every statement and keyword of the parser, and run its examples on a host
 // in this order.
 var Grammar = []Topic{{

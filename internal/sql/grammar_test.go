@@ -84,10 +84,10 @@ func TestGrammarHasEveryKeyword(t *testing.T) {
 }
 
 func TestManualMatchesGrammar(t *testing.T) {
-	golden.Check(t, "../../../docs/sql.md", []byte(manual()))
+	golden.Check(t, "../../../docs/reference/sql.md", []byte(manual()))
 }
 
-// manual returns the expected content of docs/sql.md.
+// manual returns the expected content of docs/reference/sql.md.
 func manual() string {
 	var b strings.Builder
 	b.WriteString("# SQL\n\n<!-- From internal/sql/grammar.go, by: go test ./internal/sql -run Manual -golden -->\n\n" +

@@ -25,5 +25,5 @@
 //   - After a crash, data that may exist only in the page cache is copied to a fresh segment and
 //     synced before it is used.
 //
-// docs/format/wal.md describes the format.
+// docs/internals/format/wal.md describes the format.
 package wal

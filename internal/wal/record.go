@@ -18,7 +18,7 @@ import (
 //	crc32c  length  kind  flags  zero  group  body ... zero padding
 //	4       4       1     1      2     4      length
 //
-// All numbers are little-endian. See docs/format/wal.md.
+// All numbers are little-endian. See docs/internals/format/wal.md.
 const (
 	recordHeader = 16
 	recordAlign  = 8

@@ -72,7 +72,7 @@ const (
 	maxUnknown = 64
 )
 
-// msgLoginRefused is a message of the audit log. See docs/operate/security.md.
+// msgLoginRefused is a message of the audit log. See docs/reference/security.md.
 const msgLoginRefused = "login refused"
 
 // Authenticator checks passwords and tokens. It is safe for concurrent use.

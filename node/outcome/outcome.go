@@ -115,7 +115,7 @@ func (e *NoMasterError) Error() string {
 
 func (e *NoMasterError) Unwrap() error { return e.Err }
 
-// reply is the first byte of a response between hosts (docs/format/host.md). A cluster may run two
+// reply is the first byte of a response between hosts (docs/internals/format/host.md). A cluster may run two
 // versions at once, so a value never changes its meaning, and an unrecognized value is treated as an
 // unknown outcome.
 type reply uint8

@@ -26,7 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// The HTTP paths of a sink. See docs/format/pipe.md.
+// The HTTP paths of a sink. See docs/internals/format/pipe.md.
 const (
 	PathGreet   = "/pipe/v1/greet"
 	PathDeliver = "/pipe/v1/deliver"

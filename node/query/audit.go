@@ -20,7 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// The messages of the audit log. See docs/operate/security.md.
+// The messages of the audit log. See docs/reference/security.md.
 const (
 	msgChanged    = "changed by a client"
 	msgRefused    = "permission denied"

@@ -241,7 +241,7 @@ func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 // so every step can be retried and no live value is overwritten. The dropped table is not changed.
 
 var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of a super table does not take AS. " +
-	"To keep the rows of both, follow the steps in docs/operate/undo.md"}
+	"To keep the rows of both, follow the steps in docs/guides/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As.
 func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u sql.UndropOrPurge) error {

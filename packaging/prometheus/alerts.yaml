@@ -1,6 +1,6 @@
 # Alert rules for a cluster: data loss and outages, current or one failure away.
 #
-# docs/operate/alerts.md explains each rule and has the scrape configuration: the data
+# docs/reference/alarms.md explains each rule and has the scrape configuration: the data
 # hosts as job "tnode", the arbitrator as job "tarbitrator". Every data host exports the alarms of the whole cluster, so "without (instance)" merges
 # them into one alert. If clusters share a Prometheus server, give each a "cluster" label.
 groups:
@@ -13,7 +13,7 @@ groups:
         annotations: &alarm
           summary: "{{ $labels.object }}: {{ $labels.code }}"
           description: "Run tnode status on a data host for the cause and the remedy."
-          runbook: "docs/operate/alerts.md#{{ $labels.code | toLower }}"
+          runbook: "docs/reference/alarms.md#{{ $labels.code | toLower }}"
       - alert: AllHostsDown
         expr: max without (instance) (up{job="tnode"}) == 0
         for: 30s
@@ -21,7 +21,7 @@ groups:
         annotations:
           summary: "no data host is reachable: the cluster may be down, and its alarms cannot be collected"
           description: "Check that tnode is running on the data hosts and that Prometheus can reach them."
-          runbook: "docs/operate/alerts.md#nobodyanswers"
+          runbook: "docs/reference/alarms.md#allhostsdown"
       - alert: HostRejectsWrites
         expr: max without (instance) (tnode_alarm{code=~"DISK_FULL|DISK_HUNG"}) == 1
         labels: {severity: critical}
@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "statements fail repeatedly, and no alarm explains the failures"
           description: "Check the client logs for the error message."
-          runbook: "docs/operate/alerts.md#statementsfail"
+          runbook: "docs/reference/alarms.md#statementsfail"
 
       # ---- reduced redundancy ----
       - alert: RowsOnOneDisk
@@ -88,14 +88,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} will reject writes within four days if its disk keeps filling at this rate"
           description: "{{ $value | humanize1024 }}B would be free in four days. Enlarge the disk, or shorten the KEEP of a database."
-          runbook: "docs/operate/alerts.md#diskfullinfourdays"
+          runbook: "docs/reference/alarms.md#diskfullinfourdays"
       - alert: ArbitratorDiskFull
         expr: tarbitrator_disk_full == 1
         labels: {severity: warning}
         annotations:
           summary: "the arbitrator's disk is full: it still votes, but would be unable to reinitialize its data directory"
           description: "Free space on the disk of {{ $labels.instance }}, but delete nothing in its data directory."
-          runbook: "docs/operate/alerts.md#arbitratordiskfull"
+          runbook: "docs/reference/alarms.md#arbitratordiskfull"
       - alert: ClientsWillBeRefused
         expr: max without (instance) (tnode_alarm{code=~"CERTIFICATE_BROKEN|CERTIFICATE_EXPIRES"}) == 1
         labels: {severity: warning}

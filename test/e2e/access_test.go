@@ -30,10 +30,10 @@ type accessRule struct {
 
 var accessRuleRow = regexp.MustCompile("(?m)^\\| `([^`]+)`[^|]*((?:\\| (?:yes|no) )+)\\|$")
 
-// readAccessRules reads the table in docs/operate/security.md.
+// readAccessRules reads the table in docs/reference/security.md.
 func readAccessRules(t *testing.T) []accessRule {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operate/security.md")
+	page, err := os.ReadFile("../../docs/reference/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	}
 	for _, name := range slices.Concat(routes, statementTypes(t)) {
 		if !covered[name] {
-			t.Errorf("%s has no row in the table of docs/operate/security.md", name)
+			t.Errorf("%s has no row in the table of docs/reference/security.md", name)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// TestDocumentedStatements checks that a host runs the examples in help and docs/sql.md, and
+// TestDocumentedStatements checks that a host runs the examples in help and docs/reference/sql.md, and
 // rejects the statements that they list as unsupported. Statements that need other machines are
 // left to other tests.
 func TestDocumentedStatements(t *testing.T) {

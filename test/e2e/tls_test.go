@@ -1,22 +1,19 @@
 package e2e
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/docs"
 )
 
-// TestTLSGuide runs the commands in docs/operate/tls.md for the host name localhost, and connects
+// TestTLSGuide runs the commands in docs/guides/tls-and-passwords.md#enable-tls for the host name localhost, and connects
 // to that host.
 func TestTLSGuide(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/operate/tls.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, script, _ := strings.Cut(string(page), "```sh\n")
+	_, script, _ := strings.Cut(docs.Read(t, "guides/tls-and-passwords.md#enable-tls"), "```sh\n")
 	script, _, ok := strings.Cut(script, "```")
 	if !ok {
 		t.Fatal("the manual has no commands")

@@ -76,7 +76,7 @@ func TestUndropAs(t *testing.T) {
 	wantGrants(t, c, "d.p1_old")
 
 	query(t, c, "DROP STABLE d.pumps")
-	checkRejected(t, c, "UNDROP STABLE d.pumps AS old", 0x0100, "docs/operate/undo.md")
+	checkRejected(t, c, "UNDROP STABLE d.pumps AS old", 0x0100, "docs/guides/undo.md")
 	checkRejected(t, c, "UNDROP TABLE d.p1 AS again", 0x0362, "UNDROP the super table first")
 }
 

@@ -1,5 +1,5 @@
 // Package faults tests the faults that two servers and an arbitrator can encounter. It runs the real
-// programs, each in its own network namespace and some on their own disks. docs/operate/faults.md
+// programs, each in its own network namespace and some on their own disks. docs/reference/faults.md
 // lists the faults.
 //
 // It needs root and runs only on request: go test ./test/faults -rig.

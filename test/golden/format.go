@@ -21,7 +21,7 @@ func CheckFormat(t testing.TB, name string, got []byte) (want []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Errorf("%s records a stable format, and -golden does not change it: keep a test that reads it, and record the new version of the format under another name (docs/format/README.md): %s",
+	t.Errorf("%s records a stable format, and -golden does not change it: keep a test that reads it, and record the new version of the format under another name (docs/internals/format/README.md): %s",
 		name, difference(got, want))
 	return want
 }

@@ -18,10 +18,10 @@ var riskyAdvice = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURG
 // excerpt matches the first column of a row in the manual's table of such advice.
 var excerpt = regexp.MustCompile("^\\| `([^`]+)`")
 
-// docs/operate/advice.md lists every risky message of the product, with the checks that precede it,
+// docs/internals/advice.md lists every risky message of the product, with the checks that precede it,
 // and lists no message that the product lacks.
 func TestAdviceIsExplained(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/operate/advice.md")
+	manual, err := os.ReadFile("../../docs/internals/advice.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,12 +42,12 @@ func TestAdviceIsExplained(t *testing.T) {
 			}
 		}
 		if !found {
-			t.Errorf("%s: docs/operate/advice.md does not say what is checked before this is shown: %q", text.pos, text.value)
+			t.Errorf("%s: docs/internals/advice.md does not say what is checked before this is shown: %q", text.pos, text.value)
 		}
 	}
 	for phrase, used := range explained {
 		if !used {
-			t.Errorf("docs/operate/advice.md explains %q, which no message contains", phrase)
+			t.Errorf("docs/internals/advice.md explains %q, which no message contains", phrase)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-const faultsTable = "../../docs/operate/faults.md"
+const faultsTable = "../../docs/reference/faults.md"
 
 // Every row of the fault table names tests that exist, and every test in test/faults has a row.
 func TestEveryFaultHasItsTest(t *testing.T) {
@@ -41,7 +41,7 @@ func TestEveryFaultHasItsTest(t *testing.T) {
 	}
 	for _, name := range testsIn(t, "../faults") {
 		if !named["test test/faults "+name] {
-			t.Errorf("test/faults %s has no row in docs/operate/faults.md", name)
+			t.Errorf("test/faults %s has no row in docs/reference/faults.md", name)
 		}
 	}
 }

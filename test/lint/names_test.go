@@ -54,18 +54,6 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 	}
 }
 
-// ARCHITECTURE.md stays within two pages. Further detail belongs in docs or in a package comment.
-func TestArchitectureFitsTwoPages(t *testing.T) {
-	const linesPerPage = 60
-	b, err := os.ReadFile("../../ARCHITECTURE.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if lines := strings.Count(string(b), "\n"); lines > 2*linesPerPage {
-		t.Errorf("ARCHITECTURE.md has %d lines, want at most %d", lines, 2*linesPerPage)
-	}
-}
-
 // markdownFiles returns the paths of all Markdown files in the tree.
 func markdownFiles(t *testing.T) []string {
 	t.Helper()

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-const securityPage = "../../docs/operate/security.md"
+const securityPage = "../../docs/reference/security.md"
 
 var (
 	handleCall = regexp.MustCompile(`\.Handle\((?:"(/[^"]*)"|(\w+)),`)
@@ -51,7 +51,7 @@ func TestEveryPathIsInTheManual(t *testing.T) {
 			}
 			found++
 			if !strings.Contains(string(page), path) {
-				t.Errorf("%s serves %s, but docs/operate/security.md does not document its access", file, path)
+				t.Errorf("%s serves %s, but docs/reference/security.md does not document its access", file, path)
 			}
 		}
 	}

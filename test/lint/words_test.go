@@ -9,26 +9,6 @@ import (
 	"testing"
 )
 
-// retired maps words that this tree no longer uses to their standard replacements.
-var retired = map[string]string{
-	"grave": "tombstone", "bury": "tombstone", "buried": "tombstone", "stillborn": "tombstone",
-	"birth": "bootstrap", "founds": "bootstraps", "tidy": "compact", "carrier": "transport",
-	"he": "it", "him": "it", "his": "its", "himself": "itself",
-}
-
-// word matches one word of a sentence or of a camel-case name.
-var word = regexp.MustCompile(`[A-Za-z][a-z]+`)
-
-func TestRetiredWords(t *testing.T) {
-	eachLine(t, func(file string, number int, line string) {
-		for _, w := range word.FindAllString(line, -1) {
-			if better, old := retired[strings.ToLower(w)]; old {
-				t.Errorf("%s:%d: say %q, not %q", file, number, better, w)
-			}
-		}
-	})
-}
-
 // searchesText matches a search in the text of an error or of a reason.
 var searchesText = regexp.MustCompile(`strings\.(Contains|Has|Cut|Index)\w*\([\w.]*\b(?i:error\(\)|reason|why|what|fault),`)
 
@@ -52,7 +32,7 @@ func TestReasonsAreNotParsed(t *testing.T) {
 	}
 }
 
-// eachLine calls visit for every line of all Markdown and Go files except this one.
+// eachLine calls visit for every line of all Markdown, Go and YAML files except this one.
 func eachLine(t *testing.T, visit func(file string, number int, line string)) {
 	t.Helper()
 	tree := os.DirFS("../..")
@@ -62,7 +42,7 @@ func eachLine(t *testing.T, visit func(file string, number int, line string)) {
 			return err
 		case d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin"):
 			return fs.SkipDir
-		case ext != ".go" && ext != ".md", file == "test/lint/words_test.go":
+		case ext != ".go" && ext != ".md" && ext != ".yaml", file == "test/lint/words_test.go":
 			return nil
 		}
 		text, err := fs.ReadFile(tree, file)

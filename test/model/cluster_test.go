@@ -62,7 +62,7 @@ func (c *cluster) connect(host *programs.Process) {
 }
 
 // maxFeedHold is how long a leader keeps the arbitrator engaged for a replica that has failed many
-// times in a row (rule R18 of docs/quorum.md).
+// times in a row (rule R18 of docs/internals/quorum.md).
 const maxFeedHold = 30 * time.Second
 
 // awaitHealthy waits until every host reports that any one process may fail.

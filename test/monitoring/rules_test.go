@@ -16,7 +16,7 @@ import (
 const (
 	rules     = "../../packaging/prometheus/alerts.yaml"
 	dashboard = "../../packaging/grafana/dashboard.json"
-	manual    = "../../docs/operate/alerts.md"
+	manual    = "../../docs/reference/alarms.md"
 )
 
 func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }

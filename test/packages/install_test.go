@@ -25,7 +25,7 @@ func installed(t *testing.T) (*machines, *client.Client) {
 	t.Helper()
 	b := boot(t)
 	began, typed := time.Now(), map[string]int{}
-	for _, k := range b.page("install.md") {
+	for _, k := range b.page("getting-started/install.md#install-the-packages") {
 		b.follow(k)
 		if typed[k.machine] += len(k.lines); k.heading == "Install" && typed[k.machine] > maxCommands {
 			t.Errorf("%d commands on %s, want %d at most", typed[k.machine], k.machine, maxCommands)
@@ -62,9 +62,9 @@ func TestManual(t *testing.T) {
 	for _, name := range rig.AllMachines {
 		b.awaitOutput(name, program(name)+" doctor && echo nothing found", "nothing found")
 	}
-	b.follow(b.page("monday.md")...)
+	b.follow(b.page("guides/monitoring.md#routine-checks")...)
 
-	b.follow(b.page("move.md")...)
+	b.follow(b.page("guides/maintenance.md#change-the-name-or-address-of-a-host")...)
 	b.awaitHealthy(clients)
 	b.awaitOutput(rig.A, "tnode sql -s 'SHOW DNODES'", "b2.example.com:6030")
 	b.checkAlertCommand(clients)
@@ -88,7 +88,7 @@ func (b *machines) checkServices() {
 func (b *machines) followArbitrator(clients *client.Client) {
 	const w = rig.Arbitrator
 	awaitHealthy := func() { b.awaitHealthy(clients) }
-	b.followChecked("arbitrator.md",
+	b.followChecked("guides/arbitrator.md",
 		func() { // only root can read the key file, but the service still gets the key
 			b.awaitOutput(w, "stat -c '%U %a' /etc/tarbitrator/enrol.key", "root 600")
 			b.awaitOutput(w, "tarbitrator status", "key required")
@@ -120,7 +120,7 @@ func (b *machines) followBackup(clients *client.Client) {
 	// There is no fourth machine, so replace ssh with a script that runs the command locally.
 	b.sh(rig.A, `printf '#!/bin/sh\nexec sh -c "$2"\n' >/usr/bin/ssh; chmod +x /usr/bin/ssh`)
 	mistakes := 0
-	for _, k := range b.page("backup.md") {
+	for _, k := range b.page("guides/backup.md") {
 		if m := mistake.FindStringSubmatch(k.intro); m != nil {
 			must(b.t, clients, m[1])
 			mistakes++

@@ -1,10 +1,10 @@
 package packages
 
 import (
-	"os"
 	"regexp"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/test/docs"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
@@ -22,15 +22,11 @@ var (
 	onMachine  = regexp.MustCompile("On `([abw])`")
 )
 
-// page returns all shell blocks of a page in docs/operate.
+// page returns all shell blocks of a page or section; see docs.Read.
 func (b *machines) page(name string) (blocks []block) {
 	b.t.Helper()
-	text, err := os.ReadFile("../../docs/operate/" + name)
-	if err != nil {
-		b.t.Fatal(err)
-	}
 	k := block{machine: rig.A}
-	for _, m := range shellBlock.FindAllStringSubmatch(string(text), -1) {
+	for _, m := range shellBlock.FindAllStringSubmatch(docs.Read(b.t, name), -1) {
 		k.intro, k.lines = m[1], strings.Split(strings.TrimSpace(m[2]), "\n")
 		for _, h := range heading.FindAllStringSubmatch(k.intro, -1) {
 			k.heading = h[1]

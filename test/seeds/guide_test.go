@@ -9,10 +9,11 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/docs"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// guide runs the commands on pages of docs/operate, one code block at a time. The first line of a
+// guide runs the commands on pages of docs/guides, one code block at a time. The first line of a
 // block names the host to run it on.
 type guide struct {
 	a, b   *site
@@ -20,11 +21,11 @@ type guide struct {
 	blocks map[string][]string // blocks not yet run, by section heading
 }
 
-func newGuide(t *testing.T, pages ...string) *guide {
+func newGuide(t *testing.T) *guide {
 	g := &guide{dir: t.TempDir(), blocks: map[string][]string{}}
 	g.a, g.b = twoSites(t)
-	for _, page := range pages {
-		for section := range strings.SplitSeq(readFile(t, "../../docs/operate/"+page), "\n## ") {
+	for _, page := range []string{"guides/replication.md", "guides/replication-operations.md"} {
+		for _, section := range regexp.MustCompile(`\n##+ `).Split(docs.Read(t, page), -1) {
 			heading, _, _ := strings.Cut(section, "\n")
 			for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
 				g.blocks[heading] = append(g.blocks[heading], m[1])
@@ -61,7 +62,7 @@ func (g *guide) follow(t *testing.T, heading string, words ...string) string {
 
 func TestGuides(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t, "two-clusters.md", "pipes-status.md", "pipes-outage.md", "pipes-schema.md")
+	g := newGuide(t)
 	a, b := g.a, g.b
 	a.create(t, "plant", "VGROUPS 1")
 	a.write(t, "plant", 0, 100)
@@ -152,7 +153,7 @@ func TestExamples(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	step(t, "D17 D18 D29 the scripts ship 1,210,000 rows", func(t *testing.T) {
-		const examples = "../../docs/operate/examples/"
+		const examples = "../../docs/guides/examples/"
 		checkCommand(t, command(t, examples+"source.sh", b.HTTP, writeFile(t, a.Dir, "password", "taosdata"), "-h", a.HTTP), 0, "1210000")
 		settle(t, a)
 		checkCommand(t, command(t, examples+"sink.sh", "-h", b.HTTP), 0, "price", "1210000")

@@ -209,7 +209,7 @@ func TestRestoredRowsReachBothClusters(t *testing.T) {
 	}
 }
 
-// TestOverwriteRestoresTags follows "After a wrong SET TAG or DROP TAG" in docs/operate/undo.md.
+// TestOverwriteRestoresTags follows "After a wrong SET TAG or DROP TAG" in docs/guides/undo.md.
 func TestOverwriteRestoresTags(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)

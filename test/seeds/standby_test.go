@@ -12,10 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// TestReadOnlyStandby follows docs/operate/pipes-standby.md.
+// TestReadOnlyStandby follows docs/guides/replication-operations.md#two-clusters-run-a-read-only-standby.
 func TestReadOnlyStandby(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t, "two-clusters.md", "pipes-standby.md")
+	g := newGuide(t)
 	a, b := g.a, g.b
 	password := " --password-file " + g.dir + "/root.txt "
 	a.create(t, "plant", "VGROUPS 1")

@@ -58,7 +58,7 @@ func (h *host) allowForcedCompaction(events []core.Event) {
 	}
 }
 
-// checkCompaction checks P6 of docs/pipes.md.
+// checkCompaction checks P6 of docs/internals/pipes.md.
 func (h *host) checkCompaction(w core.Write) {
 	for _, op := range w.Ops {
 		after := h.cluster.pinnedAfter(h.pins.applied[op.Group])

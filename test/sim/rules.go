@@ -12,7 +12,7 @@ import (
 )
 
 // rulesFile states the rules and names the test of each.
-const rulesFile = "docs/quorum.md"
+const rulesFile = "docs/internals/quorum.md"
 
 // allRules lists the required rules: R1 to R48, R10b and R11b.
 func allRules() []string {

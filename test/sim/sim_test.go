@@ -56,7 +56,7 @@ func TestEveryPlantedBugHasARule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	named, err := os.ReadFile("../../docs/pipes.md")
+	named, err := os.ReadFile("../../docs/internals/pipes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestEveryPlantedBugHasARule(t *testing.T) {
 	for _, f := range files {
 		name := "planted/" + f[len("planted/"):len(f)-len(".patch")] + ", "
 		if !bytes.Contains(named, []byte(name)) {
-			t.Errorf("%s guards no rule in %s or docs/pipes.md", f, rulesFile)
+			t.Errorf("%s guards no rule in %s or docs/internals/pipes.md", f, rulesFile)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // Command transportbench compares ways to carry small messages between hosts: a
 // gRPC stream, the frames of package peer, and bare frames over TCP as the
-// floor; and what it costs to seal a frame. docs/decisions/0005-transport.md
+// floor; and what it costs to seal a frame. docs/internals/decisions/0005-transport.md
 // quotes it.
 //
 //	cd tools/transportbench && go run . [-for 2s]

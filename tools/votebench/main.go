@@ -1,6 +1,6 @@
 // Command votebench compares stores for the arbitrator's votes: bbolt, and the
 // log of package wal with one slot per record, beside a bare write and sync as
-// the floor. docs/decisions/0004-vote-store.md quotes it.
+// the floor. docs/internals/decisions/0004-vote-store.md quotes it.
 //
 //	cd tools/votebench && go run . [-dir DIR] [-for 2s]
 package main

@@ -13,7 +13,7 @@
 // rows. A [View] is a snapshot that keeps its files on disk until it is closed.
 //
 // Files are immutable and never memory-mapped, so a full or failing disk causes an error and not
-// a signal. docs/format/store.md describes the format.
+// a signal. docs/internals/format/store.md describes the format.
 //
 // Invariants:
 //

@@ -268,7 +268,7 @@ func (f *file) findDamage(known *loss, p *throttle) error {
 	return r.files[0].verify(func(int) error { return p.step() })
 }
 
-// A RepairRequest asks another replica for its blocks in damaged ranges. See docs/format/store.md.
+// A RepairRequest asks another replica for its blocks in damaged ranges. See docs/internals/format/store.md.
 type RepairRequest struct {
 	Applied id.Index // the replica must have applied this entry
 	Ranges  []DamagedRange

@@ -164,7 +164,7 @@ func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any,
 
 const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]s, which could replace newer data of the other cluster. " +
 	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; then run tnode replica start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
-	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See docs/operate/backup.md"
+	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See docs/guides/backup.md"
 
 // checkRestored refuses a source whose restore mark does not match that of the sink. An empty,
 // unmarked sink first inherits the mark. A marked one does not: a restore may be about to fill it.

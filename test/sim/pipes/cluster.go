@@ -121,7 +121,7 @@ func (c *cluster) rollBack(recovered bool) {
 	if recovered {
 		c.origin = id.Cluster(c.w.nextSerial())
 	} else {
-		for _, g := range c.groups { // otherwise P1 does not hold: see the limits in docs/pipes.md
+		for _, g := range c.groups { // otherwise P1 does not hold: see the limits in docs/internals/pipes.md
 			c.w.now += max(0, g.master.Newest().Time().Sub(c.Now())+time.Second)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// model records the acknowledged statements and what docs/pipes.md promises about them. It does not
+// model records the acknowledged statements and what docs/internals/pipes.md promises about them. It does not
 // model incarnations or retirements. It only decides which statements may explain a missing value
 // and which forbid a present one. Everything else must be equal in all clusters.
 type model struct {
@@ -310,7 +310,7 @@ func (m *model) merged(name string) bool {
 
 // revives reports whether an UNDROP is certain to make a cluster show the copy of a value's table
 // that it had at an event. The copy must not have been purged, nor its name reused by a CREATE or
-// by the UNDROP of another table. See the limits in docs/pipes.md.
+// by the UNDROP of another table. See the limits in docs/internals/pipes.md.
 func (m *model) revives(u *change, at *cluster, x *write, had event) bool {
 	ambiguous := u.chosen && m.merged(u.name)
 	return u.cluster.reaches(at, tagTime) && !m.disturbed && !ambiguous && !m.any(func(o *change) bool {
@@ -320,7 +320,7 @@ func (m *model) revives(u *change, at *cluster, x *write, had event) bool {
 }
 
 // crossed reports whether a field may have got a name in one cluster while a change dropped that
-// name in another. See the limits in docs/pipes.md.
+// name in another. See the limits in docs/internals/pipes.md.
 func (m *model) crossed(c *change) bool {
 	return m.any(func(r *change) bool {
 		return r.kind == renamed && r.name == c.name && r.to == c.field && m.concurrent(r.event, c.event)
@@ -348,7 +348,7 @@ func (m *model) forbids(c *change, x *write) bool {
 
 // precedesRelay reports whether a name was dropped and used again before a relay got its first pipe
 // to a third cluster. The drop is local at the relay, which may therefore ship the new table or
-// field without it. See "Shared and local removals" in docs/pipes.md.
+// field without it. See "Shared and local removals" in docs/internals/pipes.md.
 func (m *model) precedesRelay(drop *change) bool {
 	return slices.ContainsFunc(m.firstPipes, func(first event) bool {
 		relay := first.cluster

@@ -48,7 +48,7 @@ func (c *cluster) addPipe(sink *cluster) {
 }
 
 func (c *cluster) removePipe(p *pipe) {
-	c.notifyGroups() // every vgroup must learn of a pipe before its removal: see the limits in docs/pipes.md
+	c.notifyGroups() // every vgroup must learn of a pipe before its removal: see the limits in docs/internals/pipes.md
 	c.pipes = slices.DeleteFunc(c.pipes, func(o *pipe) bool { return o == p })
 	c.w.model.disconnect(c)
 	c.w.model.mix()
