@@ -54,7 +54,7 @@ func (g *group) change(o order, op vnode.Op, meaning ...change) error {
 		return err
 	}
 	for _, x := range meaning {
-		x.event, x.binding, x.private = e, o.Piped && len(g.c.pipes) > 0, !g.c.joined
+		x.event, x.number, x.binding, x.private = e, o.Number, o.Piped && len(g.c.pipes) > 0, !g.c.joined
 		g.c.w.model.changes = append(g.c.w.model.changes, &x)
 	}
 	return nil

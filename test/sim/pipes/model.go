@@ -139,6 +139,7 @@ type change struct {
 	table
 	span      vnode.Range
 	field, to string
+	number    uint64 // of the statement, if it is about a super table; the same in all vgroups
 	// seen holds the table's values before a DROP or DELETE, or after an UNDROP. For a dropped field
 	// it holds only the values of that field.
 	seen    valueSet
@@ -396,7 +397,7 @@ func (m *model) createdTwice(name string) bool {
 // otherTable reports whether an UNDROP certainly restored a table other than that of a value.
 func (m *model) otherTable(u *change, x *write) bool {
 	separates := func(d *change, first, second *write) bool {
-		return d.name == u.name && d.drops(first) && d.binding && m.before(first.event, d.event) && m.before(d.event, second.event) &&
+		return d.name == u.name && d.drops(first) && d.binding && m.before(first.event, d.event) && m.completedBefore(d, second) &&
 			!m.any(func(o *change) bool {
 				between := !m.before(o.event, d.event) && !m.before(second.event, o.event)
 				return o.name == d.name && (o.kind == undropped && between || o.createsTable() && m.concurrent(o.event, d.event))
@@ -409,6 +410,14 @@ func (m *model) otherTable(u *change, x *write) bool {
 		}
 	}
 	return len(u.seen) > 0
+}
+
+// completedBefore reports whether a DROP preceded a write. A DROP STABLE reaches the vgroups one
+// by one, and those that it has not reached yet still accept writes to the old table.
+func (m *model) completedBefore(drop *change, x *write) bool {
+	return m.before(drop.event, x.event) && !m.any(func(o *change) bool {
+		return drop.kind == droppedStable && o.kind == droppedStable && o.cluster == drop.cluster && o.number == drop.number && o.seen[x.value]
+	})
 }
 
 // overtakes reports whether a DROP may have hidden the table of a value before a change of that
