@@ -23,7 +23,7 @@ type ReportResponse struct {
 	// ArbitratorSilence is the time since the arbitrator last responded to the master. It is negative if
 	// the arbitrator never has.
 	ArbitratorSilence time.Duration  `json:"AnswersAgo"`
-	DnodeProblems     []DnodeProblem // by `json:"Remarks"` dnode
+	DnodeProblems     []DnodeProblem `json:"Remarks"` // by dnode
 	Tasks             []Task         // the first maxTasks unfinished tasks
 	// Notified lists the alarms for which notifications were sent, so that the next master does not
 	// send them again. The master's host fills it in. It is nil if the master is an older version.

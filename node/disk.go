@@ -219,7 +219,7 @@ func (s *diskMonitor) findings(host string) []alarm.Finding {
 	}
 	if time.Since(st.snapshotRejectedAt) < snapshotRetryWindow {
 		f.What += ", and there is no space for a snapshot that this host needs to catch up"
-		f.Next = remedyFreeDisk + "; or see docs/guides/disks.md#a-host-that-was-away"
+		f.Next = remedyFreeDisk + "; or see docs/guides/disks.md#a-host-that-was-offline"
 	}
 	return []alarm.Finding{f}
 }

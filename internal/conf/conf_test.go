@@ -208,6 +208,10 @@ func FuzzParse(f *testing.F) {
 // manual returns the table of keys in Markdown, for the operator's manual.
 func manual() string {
 	var b strings.Builder
+	b.WriteString("# Configuration\n\n<!-- From internal/conf/keys.go, by: go test ./internal/conf -run Manual -golden -->\n\n" +
+		"`tnode` reads `/etc/tnode/tnode.cfg` when it starts. Each line has a key and its value.\n" +
+		"`tnode init` writes the file, and `tnode start -C` prints the effective configuration.\n" +
+		"For the settings of the arbitrator, run `tarbitrator --help`.\n\n")
 	b.WriteString("| key | default | range | meaning |\n| --- | --- | --- | --- |\n")
 	def := Default()
 	for _, k := range keysOf(&def) {

@@ -36,8 +36,8 @@ func TestReadRejectsInvalidFiles(t *testing.T) {
 		"hexadecimal":       {hex + "\n", 0o600, ""},
 		"readable by all":   {hex, 0o644, "chmod 600"},
 		"readable by group": {hex, 0o640, "chmod 600"},
-		"too short":         {hex[2:], 0o600, "32 bytes"},
-		"empty":             {"", 0o600, "32 bytes"},
+		"too short":         {hex[2:], 0o600, "32-byte key"},
+		"empty":             {"", 0o600, "32-byte key"},
 	} {
 		path := filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(path, []byte(c.text), c.mode); err != nil {

@@ -45,7 +45,7 @@ func TestGrammarHasEveryStatement(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range findInSource(t, `\*(\w+)\) Needs\(\)`) {
+	for _, name := range findInSource(t, `\*(\w+)\) Permissions\(\)`) {
 		if !statements["*sql."+name] {
 			t.Errorf("Grammar has no example of %s", name)
 		}

@@ -109,7 +109,7 @@ func TestFindings(t *testing.T) {
 		{"its only replica is on a dead host that is being dropped", func(o *Overview) {
 			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, EndPoint: "c:6030", Status: DnodeDropping, Unready: mnode.Unready{Reason: "status msg timeout"}})
 			o.Groups[0].Members, o.Groups[0].Mode = []MemberRow{{Dnode: 3}}, consensus.ModeUnknown
-		}, "NO_MASTER database plant", "bring back dnode 3 (c:6030) with its directory"},
+		}, "NO_MASTER database plant", "bring back dnode 3 (c:6030) with its data directory"},
 		{"a database that is being created", func(o *Overview) {
 			o.Groups[0].Members[0].Role, o.Groups[0].Mode, o.Groups[0].Status = consensus.RoleOffline, consensus.ModeUnknown, mnode.Creating
 		}, "", ""},

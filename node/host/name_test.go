@@ -48,7 +48,7 @@ func TestNameOfAMember(t *testing.T) {
 		tc.mu.Unlock()
 		c.start()
 		tc.waitFor("the host reports the name conflict", func() bool {
-			return c.readinessContains("dnode 1 runs at a:6030") && c.readinessContains("set fqdn here")
+			return c.readinessContains("dnode 1 is already running at a:6030") && c.readinessContains("set fqdn here")
 		})
 		time.Sleep(5 * time.Second)
 		if d := b.Overview().Dnodes[0]; d.Status != DnodeReady {

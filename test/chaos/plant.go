@@ -30,11 +30,7 @@ func plant(patch string) (code int) {
 			return err
 		}
 		args := []string{"-bin", filepath.Join(workDir, "bin"), "-dir", filepath.Join(workDir, "run")}
-		for _, a := range os.Args[1:] {
-			if name := strings.TrimLeft(a, "-"); !strings.HasPrefix(name, "plant=") {
-				args = append(args, a)
-			}
-		}
+		args = append(append(args, os.Args[1:]...), "-plant=") // the last value wins, so the child does not plant again
 		cmd := exec.Command(os.Args[0], args...)
 		output, err := cmd.CombinedOutput()
 		var exit *exec.ExitError

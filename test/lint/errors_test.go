@@ -19,11 +19,11 @@ var (
 
 // unclassifiedErrors maps each error that needs no row in those tables to the reason.
 var unclassifiedErrors = map[string]string{
-	"peer.ErrSelf":         handshakeOnly,
-	"peer.ErrNeedsKey":     handshakeOnly,
-	"peer.ErrOtherKey":     handshakeOnly,
-	"peer.ErrOtherSecret":  handshakeOnly,
-	"api.ErrFirstPassword": "it is an ErrAuthFailed",
+	"peer.ErrSelf":           handshakeOnly,
+	"peer.ErrNeedsKey":       handshakeOnly,
+	"peer.ErrOtherKey":       handshakeOnly,
+	"peer.ErrOtherSecret":    handshakeOnly,
+	"api.ErrDefaultPassword": "it is an ErrAuthFailed",
 }
 
 const handshakeOnly = "it prevents a connection, before any call is made"

@@ -48,7 +48,7 @@ var forbiddenDeps = map[string][]string{
 	"mnode":          {module + "vnode"},
 	"consensus/peer": {module + "consensus"},
 	"client":         {module},
-	"balance":        {module + "internal/wal", "vnode/store", module + "internal/sql", module + "internal/conf"},
+	"balance":        {module + "internal/wal", module + "vnode/store", module + "internal/sql", module + "internal/conf"},
 }
 
 // allowedImporters lists, for some third-party libraries, the only packages that may import them.

@@ -69,22 +69,22 @@ func TestGuides(t *testing.T) {
 	a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann")
 	var join string
 	step(t, "B1 B33 join", func(t *testing.T) {
-		join = g.follow(t, "Join", "pipe twin", "copied 100 rows")
-		g.follow(t, "Join", "running", "100 rows")
-		g.follow(t, "Does it ship?", a.Peer, b.Peer)
-		g.follow(t, "How far behind is it?", "lag_ms")
-		g.follow(t, "Do both hold the same?", "100 rows")
+		join = g.follow(t, "Start replication", "pipe twin", "copied 100 rows")
+		g.follow(t, "Start replication", "running", "100 rows")
+		g.follow(t, "Check the status", a.Peer, b.Peer)
+		g.follow(t, "Check the lag", "lag_ms")
+		g.follow(t, "Compare the clusters", "100 rows")
 	})
 	step(t, "one side down", func(t *testing.T) {
-		g.follow(t, "Take one side down")
-		g.follow(t, "Take one side down", "stopped")
+		g.follow(t, "Take one cluster offline")
+		g.follow(t, "Take one cluster offline", "stopped")
 		b.Stop()
 		a.write(t, "plant", 100, 200)
 		g.follow(t, "Change the schema")
-		g.follow(t, "How long may it stay away?", "runway_seconds")
+		g.follow(t, "WAL retention", "runway_seconds")
 		b.boot(t)
-		g.follow(t, "Take one side down", "started")
-		g.follow(t, "Come back after too long", "Running")
+		g.follow(t, "Take one cluster offline", "started")
+		g.follow(t, "Resync after a long outage", "Running")
 		converge(t, a, b, "plant", 200)
 	})
 	step(t, "one side is reinstalled", func(t *testing.T) {
@@ -93,8 +93,8 @@ func TestGuides(t *testing.T) {
 			t.Fatal(err)
 		}
 		siteOf(t, b.Start()).ready(t).run(t, "ALTER USER root PASS 'something better'")
-		g.blocks["Join"] = append(g.blocks["Join"], join)
-		g.follow(t, "Join", "started", "created")
+		g.blocks["Start replication"] = append(g.blocks["Start replication"], join)
+		g.follow(t, "Start replication", "started", "created")
 		converge(t, a, b, "plant", 200)
 	})
 	step(t, "a conflict", g.conflict)
@@ -103,22 +103,22 @@ func TestGuides(t *testing.T) {
 		g.follow(t, "Drop or rename a column", "local")
 	})
 	step(t, "a dedicated account, and removing the pipes", func(t *testing.T) {
-		g.follow(t, "An account of its own")
+		g.follow(t, "Pipe accounts")
 		a.awaitRows(t, "SHOW GRANTS", "user_name=mirror") // otherwise check would report a difference
 		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
-		g.follow(t, "An account of its own", "Running")
+		g.follow(t, "Pipe accounts", "Running")
 		a.create(t, "later", "") // the pipe's account creates it at the sink
 		b.awaitRows(t, "SHOW DATABASES", "name=later")
 		a.write(t, "later", 0, 1)
 		converge(t, a, b, "later", 1)
 		settle(t, a, b)
-		g.follow(t, "Part them again", "removed")
+		g.follow(t, "Remove replication", "removed")
 		a.show(t, "SHOW PIPES").want(t, 0)
 		b.show(t, "SHOW PIPES").want(t, 0)
 		converge(t, a, b, "plant", 202)
 	})
 	for heading, left := range g.blocks {
-		if len(left) > 0 {
+		if len(left) > 0 && heading != "Make it read-only" && heading != "Fail over" { // TestReadOnlyStandby runs those
 			t.Errorf("blocks under %q were not run: %q", heading, left)
 		}
 	}
@@ -138,7 +138,7 @@ func (g *guide) conflict(t *testing.T) {
 	skip[0] = strings.Replace(skip[0], "2-938", task, 1)
 	g.follow(t, "Skip an entry", "SKIPPED")
 	settle(t, a)
-	g.follow(t, "A conflict")
+	g.follow(t, "Resolve a schema conflict")
 	settle(t, b, a)
 	password := filepath.Join(g.dir, "root.txt")
 	a.replica(t, 1, "check --password-file "+password, "the source password is not sent to it", "--sink-password-file")

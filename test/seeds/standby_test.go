@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// TestReadOnlyStandby follows docs/guides/replication-operations.md#two-clusters-run-a-read-only-standby.
+// TestReadOnlyStandby follows docs/guides/replication-operations.md#run-a-read-only-standby.
 func TestReadOnlyStandby(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t)

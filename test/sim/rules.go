@@ -29,7 +29,7 @@ func allRules() []string {
 // printRules prints the table of rules and their tests. It returns an error if a rule is not
 // stated, has no test, or names a test that does not exist.
 func printRules(out io.Writer, file string) error {
-	root := filepath.Dir(filepath.Dir(file))
+	root := filepath.Join(filepath.Dir(file), "../..")
 	stated, guards, err := readRules(file)
 	if err != nil {
 		return err

@@ -94,8 +94,10 @@ func (h *host) checkSentFeed(g *group, m *peer.Message) {
 		cl.fail("R11", "%s: %v", h.name, err)
 	}
 	s := h.store.durable[g.id]
-	if s == nil || f.Last > s.last().Index {
-		cl.fail("R10", "%s tells the witness of entry %d of group %d, durable is %v", h.name, f.Last, g.id, s.last())
+	if s == nil {
+		cl.fail("R10", "%s feeds group %d, of which nothing is durable", h.name, g.id)
+	} else if f.Last > s.last().Index {
+		cl.fail("R10", "%s sends the witness entry %d of group %d, but only %v is durable", h.name, f.Last, g.id, s.last())
 	}
 	term := f.BaseTerm
 	for i, next := f.Base, 0; i <= f.Last; i++ {

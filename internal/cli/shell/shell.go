@@ -157,7 +157,7 @@ func command(text string) string {
 // because it is a command of another shell and cannot be SQL.
 func complete(text string) bool {
 	text = strings.TrimSpace(text)
-	_, isHelp := parseHelp(text)
+	_, isHelp := helpArgument(text)
 	return text == "" || isHelp || strings.HasSuffix(text, ";") || strings.HasPrefix(text, `\`) || command(text) != ""
 }
 
@@ -176,7 +176,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	if !utf8.ValidString(statement) {
 		return errNotUTF8
 	}
-	if about, ok := parseHelp(statement); ok {
+	if about, ok := helpArgument(statement); ok {
 		fmt.Fprint(s.out, help(about))
 		return nil
 	}
@@ -291,8 +291,8 @@ whole cluster on one screen.
 
 var helpWord = regexp.MustCompile(`\w+`)
 
-// parseHelp reports whether text starts with a help command, and returns the rest of it.
-func parseHelp(text string) (about string, ok bool) {
+// helpArgument reports whether text starts with a help command, and returns the rest of it.
+func helpArgument(text string) (about string, ok bool) {
 	first, about, _ := strings.Cut(strings.TrimSpace(text), " ")
 	return about, commands[strings.ToLower(first)] == cmdHelp
 }
