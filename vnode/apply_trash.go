@@ -161,6 +161,7 @@ func (a *applier) showUndroppedChild(ident identity, last tableTombstone) {
 // child, it also adds the UNDROP to the drop record.
 func (a *applier) undropIncarnation(ident identity, under *Stable, old incarnation, shared bool) incarnation {
 	next := a.newIncarnation(ident, under)
+	next.since = max(next.since, old.since) // a later DROP must cover the copies of a cluster whose clock is ahead
 	if shared {
 		next.generation, next.span, next.undropped = old.generation, old.span, true
 		if under != nil {
