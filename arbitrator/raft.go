@@ -137,7 +137,7 @@ func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Messag
 		MaxInflightMsgs: 1,
 		// Committed entries are not used, so load as few as possible.
 		MaxCommittedSizePerReady: 1,
-		Logger:                   panicLogger{},
+		Logger:                   peer.RaftLogger{},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("build node: %w", err)
@@ -189,21 +189,3 @@ func (r *replica) applyReady(rd *raft.Ready, f *peer.Feed) {
 	}
 	r.Record = next
 }
-
-// panicLogger is a raft.Logger that discards all output. It panics on Fatal and Panic, which indicate
-// broken state, and run turns the panic into an error.
-type panicLogger struct{}
-
-func (panicLogger) Debug(...any)            {}
-func (panicLogger) Debugf(string, ...any)   {}
-func (panicLogger) Info(...any)             {}
-func (panicLogger) Infof(string, ...any)    {}
-func (panicLogger) Warning(...any)          {}
-func (panicLogger) Warningf(string, ...any) {}
-func (panicLogger) Error(...any)            {}
-func (panicLogger) Errorf(string, ...any)   {}
-
-func (panicLogger) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (panicLogger) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
-func (panicLogger) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (panicLogger) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }

@@ -113,9 +113,7 @@ func (e *ApplyError) Unwrap() error { return e.Err }
 func DefaultConfig() Config { return core.DefaultConfig() }
 
 // ReadRecoveryStates lists the groups in the WAL of a stopped host, ordered by group.
-func ReadRecoveryStates(log core.LogReader) ([]RecoveryState, error) {
-	return core.ReadRecoveryStates(log)
-}
+func ReadRecoveryStates(l core.LogReader) ([]RecoveryState, error) { return core.ReadRecoveryStates(l) }
 
 // Errors that callers must distinguish. The aliases are documented in package core.
 var (

@@ -128,9 +128,7 @@ func (h *Host) Receive(from id.UUID, _ peer.Class, msgs []peer.Message) {
 }
 
 // LinkChanged records the state of the transport's link to a directory.
-func (h *Host) LinkChanged(u id.UUID, state peer.LinkState) {
-	h.inbox.put(core.Link{Peer: u, State: state})
-}
+func (h *Host) LinkChanged(u id.UUID, s peer.LinkState) { h.inbox.put(core.Link{Peer: u, State: s}) }
 
 // Run drives all groups until ctx ends. When it returns, all its goroutines have exited, all state
 // machines are closed, and all waiting callers have been released.

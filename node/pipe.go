@@ -69,9 +69,7 @@ func (h pipeHost) Now() time.Time { return h.node.clock.Now() }
 func (h pipeHost) ObserveClock(t time.Time) { h.node.guard.Observe(t) }
 func (h pipeHost) Grace() mnode.Grace       { return h.node.engine.Grace() }
 
-func (h pipeHost) Throttle(ctx context.Context, bytes int) error {
-	return h.node.groups.Throttle(ctx, bytes)
-}
+func (h pipeHost) Throttle(ctx context.Context, n int) error { return h.node.groups.Throttle(ctx, n) }
 
 func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
 	entries, err := h.node.groups.CommittedAnywhere(ctx, g, after, bytes)
@@ -79,10 +77,6 @@ func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, byt
 		return nil, fmt.Errorf("%w: the WAL was truncated at its size limit (WAL_RETENTION_SIZE) or to reclaim disk space, or no host that has the entries is reachable", vnode.ErrGap)
 	}
 	return entries, err
-}
-
-func (h pipeHost) RetentionBudget(g id.Group, after id.Index) pipes.RetentionBudget {
-	return h.node.retentionBudget(g, after)
 }
 
 func (h pipeHost) RecordHandshake(hello replication.Hello) { h.node.streams.RecordHandshake(hello) }

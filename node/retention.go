@@ -77,9 +77,10 @@ func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
 	return db.Options.RetentionBytes(n.disk.disk().DiskBytes), known
 }
 
-// retentionBudget returns the retention budget that remains on this host for a stream that needs the
+// RetentionBudget returns the retention budget that remains on this host for a stream that needs the
 // entries after the given index. It does not block.
-func (n *Node) retentionBudget(g id.Group, after id.Index) (r pipes.RetentionBudget) {
+func (h pipeHost) RetentionBudget(g id.Group, after id.Index) (r pipes.RetentionBudget) {
+	n := h.node
 	r.BudgetBytes, _ = n.logBudget(g)
 	if _, err := n.wal.Term(g, after); errors.Is(err, wal.ErrCompacted) {
 		return r

@@ -210,21 +210,3 @@ func (c Cause) String() string {
 		"members changed", "start", "no quorum",
 	}[c]
 }
-
-// panicLogger discards the Raft library's log output, which is of no use to operators. It keeps
-// the panics, which indicate a broken invariant in the group (R5).
-type panicLogger struct{}
-
-func (panicLogger) Debug(...any)            {}
-func (panicLogger) Debugf(string, ...any)   {}
-func (panicLogger) Info(...any)             {}
-func (panicLogger) Infof(string, ...any)    {}
-func (panicLogger) Warning(...any)          {}
-func (panicLogger) Warningf(string, ...any) {}
-func (panicLogger) Error(...any)            {}
-func (panicLogger) Errorf(string, ...any)   {}
-
-func (panicLogger) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (panicLogger) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
-func (panicLogger) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
-func (panicLogger) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }

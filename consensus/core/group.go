@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -185,7 +186,7 @@ func (m *Machine) raftConfig(g *group) *raft.Config {
 		AsyncStorageWrites: true, DisableProposalForwarding: true, StepDownOnRemoval: true,
 		MaxInflightMsgs: 256, MaxInflightBytes: maxInflightBytes, MaxSizePerMsg: 512 << 10,
 		MaxCommittedSizePerReady: 8 << 20, MaxUncommittedEntriesSize: m.conf.MaxUncommittedBytes,
-		Logger: panicLogger{},
+		Logger: peer.RaftLogger{},
 	}
 }
 

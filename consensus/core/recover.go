@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -80,7 +81,7 @@ func confAt(log LogReader, g id.Group, rec record, from, last id.Index) (cs *raf
 	first := wal.Position{Index: 1, Term: 1}
 	l := &groupLog{start: first, last: first, hard: wal.HardState{Term: 1, Commit: 1}, initial: cs}
 	node, err := raft.NewRawNode(&raft.Config{
-		ID: uint64(rec.self), Storage: l, Applied: 1, ElectionTick: 10, HeartbeatTick: 1, MaxInflightMsgs: 1, Logger: panicLogger{},
+		ID: uint64(rec.self), Storage: l, Applied: 1, ElectionTick: 10, HeartbeatTick: 1, MaxInflightMsgs: 1, Logger: peer.RaftLogger{},
 	})
 	for i := from + 1; err == nil && i <= last; {
 		var stored []wal.Entry

@@ -413,9 +413,8 @@ func (m method) run(ctx context.Context, from Remote, req []byte) ([]byte, error
 // reply builds the response to a call from its handler's result.
 func reply(number uint64, body []byte, err error) *outgoing {
 	o := &outgoing{kind: frameReply, id: number, body: body}
-	var refusal *CallError
-	switch {
-	case errors.As(err, &refusal):
+	switch refusal, ok := errors.AsType[*CallError](err); {
+	case ok:
 		o.fail, o.code, o.body = failHandler, refusal.Code, []byte(refusal.Text)
 	case err != nil:
 		o.fail, o.body = failHandler, []byte(err.Error())

@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// tune does nothing on this platform. The keep-alive frames detect a dead peer.
-func tune(net.Conn, time.Duration) {}
+// setSocketOptions does nothing on this platform. The keep-alive frames detect a dead peer.
+func setSocketOptions(net.Conn, time.Duration) {}

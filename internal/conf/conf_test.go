@@ -44,7 +44,9 @@ func TestFiles(t *testing.T) {
 	})
 }
 
-func TestManual(t *testing.T) { golden.Check(t, "../../../docs/reference/configuration.md", []byte(manual())) }
+func TestManual(t *testing.T) {
+	golden.Check(t, "../../../docs/reference/configuration.md", []byte(manual()))
+}
 
 func TestDefault(t *testing.T) {
 	c := Default()

@@ -273,9 +273,7 @@ func (s *Use) Permissions() []Permission {
 }
 
 // Permissions implements Statement.
-func (s *CreateTable) Permissions() []Permission {
-	return []Permission{s.Table.databasePermission(RightWrite)}
-}
+func (s *CreateTable) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
 
 // Permissions implements Statement.
 func (s *CreateChildTables) Permissions() []Permission {
@@ -290,13 +288,13 @@ func (s *CreateChildTables) Permissions() []Permission {
 func (s *DropTable) Permissions() []Permission {
 	perms := make([]Permission, 0, len(s.Tables))
 	for _, t := range s.Tables {
-		perms = append(perms, t.Table.databasePermission(RightWrite))
+		perms = append(perms, t.Table.onDatabase(RightWrite))
 	}
 	return perms
 }
 
-// databasePermission returns a Permission for right r on the entire database of t.
-func (t TableName) databasePermission(r Right) Permission {
+// onDatabase returns a Permission for right r on the entire database of t.
+func (t TableName) onDatabase(r Right) Permission {
 	return Permission{Right: r, On: TableName{Database: t.Database}}
 }
 

@@ -133,20 +133,14 @@ func (s *Delete) String() string {
 }
 
 // Permissions implements Statement.
-func (s *AlterTable) Permissions() []Permission {
-	return []Permission{s.Table.databasePermission(RightWrite)}
-}
+func (s *AlterTable) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
 
 // Permissions implements Statement.
-func (s *SetTags) Permissions() []Permission {
-	return []Permission{s.Table.databasePermission(RightWrite)}
-}
+func (s *SetTags) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
 
 // Permissions implements Statement. Like DROP, DELETE requires WRITE on the whole database, so a gateway
 // account that may write to one table cannot empty it.
-func (s *Delete) Permissions() []Permission {
-	return []Permission{s.Table.databasePermission(RightWrite)}
-}
+func (s *Delete) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
 
 // Change is a statement that modifies one existing table or super table: AlterTable, SetTags or
 // Delete. Its Target method returns the name of that table.
@@ -237,5 +231,5 @@ func (s *UndropOrPurge) Permissions() []Permission {
 	if s.Purge || s.Object.Name == "" {
 		return superUserOnly
 	}
-	return []Permission{s.Object.databasePermission(RightWrite), s.Object.databasePermission(RightRead)}
+	return []Permission{s.Object.onDatabase(RightWrite), s.Object.onDatabase(RightRead)}
 }

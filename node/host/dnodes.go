@@ -295,8 +295,8 @@ func otherClusterReason(c id.Cluster, founder bool) mnode.Unready {
 
 // unresolved returns the reason for a DNS failure, or zero if err is not one.
 func unresolved(err error) mnode.Unready {
-	var dns *net.DNSError
-	if !errors.As(err, &dns) {
+	dns, ok := errors.AsType[*net.DNSError](err)
+	if !ok {
 		return mnode.Unready{}
 	}
 	return mnode.Unready{Cause: mnode.Unresolved, Detail: dns.Name, Reason: "the name " + dns.Name + " does not resolve"}

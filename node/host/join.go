@@ -177,13 +177,12 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 		return
 	}
 	logged[addr] = text
-	var refused *peer.CallError
-	switch {
-	case errors.As(err, &refused) && refused.Code == mnode.CodeNoDnode:
+	switch refused, ok := errors.AsType[*peer.CallError](err); {
+	case ok && refused.Code == mnode.CodeNoDnode:
 		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run %s on %s", h.cfg.EndPoint, h.createDnodeStatement(), addr)
 		h.setWaiting(Unadmitted, text)
 		log.Warn("this host is not in the cluster yet", "run", h.createDnodeStatement(), "on", addr)
-	case errors.As(err, &refused):
+	case ok:
 		state := Outside
 		if refused.Code != 0 {
 			state = Unadmitted

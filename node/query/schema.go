@@ -67,9 +67,7 @@ func localSchema(v *vnode.Vnode, target *sql.Target) (tableSchema, bool) {
 	return tableSchema{}, false
 }
 
-func newTableSchema(s *vnode.Schema) tableSchema {
-	return tableSchema{id: s.Hash(), columns: s.All(), tags: s.Tags()}
-}
+func newTableSchema(s *vnode.Schema) tableSchema { return tableSchema{s.Hash(), s.All(), s.Tags()} }
 
 // fetchSchema fetches a table's schema from the leader of g.
 func (e *Engine) fetchSchema(ctx context.Context, db mnode.Database, g id.Group, table string) (tableSchema, error) {

@@ -428,26 +428,24 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*part, error)
 	return found, nil
 }
 
+// filterIndexed returns the elements of list whose indexes keep accepts.
+func filterIndexed[T any](list []T, keep func(int) bool) (kept []T) {
+	for i, x := range list {
+		if keep(i) {
+			kept = append(kept, x)
+		}
+	}
+	return kept
+}
+
 // tablesWhere returns a CREATE TABLE or DROP TABLE with only the tables that keep accepts. It
 // returns nil if keep rejects the table of a single-table CREATE TABLE.
 func tablesWhere(parsed sql.Statement, keep func(position int, t sql.TableName) bool) sql.Statement {
 	switch q := parsed.(type) {
 	case *sql.CreateChildTables:
-		rest := &sql.CreateChildTables{}
-		for i, t := range q.Tables {
-			if keep(i, t.Table) {
-				rest.Tables = append(rest.Tables, t)
-			}
-		}
-		return rest
+		return &sql.CreateChildTables{Tables: filterIndexed(q.Tables, func(i int) bool { return keep(i, q.Tables[i].Table) })}
 	case *sql.DropTable:
-		rest := &sql.DropTable{}
-		for i, t := range q.Tables {
-			if keep(i, t.Table) {
-				rest.Tables = append(rest.Tables, t)
-			}
-		}
-		return rest
+		return &sql.DropTable{Tables: filterIndexed(q.Tables, func(i int) bool { return keep(i, q.Tables[i].Table) })}
 	case *sql.CreateTable:
 		if keep(0, q.Table) {
 			return q

@@ -36,11 +36,9 @@ type Tool struct {
 	noRetry bool
 }
 
-// New returns a Tool that writes progress to progressOut, with live updates if that is a terminal.
+// New returns a Tool that writes progress to out, with live updates if that is a terminal.
 // If c is nil, only Verify may be called.
-func New(c *client.Client, progressOut *os.File) *Tool {
-	return &Tool{client: c, progressOut: progressOut}
-}
+func New(c *client.Client, out *os.File) *Tool { return &Tool{client: c, progressOut: out} }
 
 // isTerminal reports whether progress goes to a terminal.
 func (t *Tool) isTerminal() bool { return term.IsTerminal(int(t.progressOut.Fd())) }

@@ -257,11 +257,11 @@ func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Findi
 		return nil
 	}
 	at := lookupFirst(ctx, hostOf(c.Arbitrator))
-	if OnThisMachine(ctx, c.Arbitrator) || loopback(at) && OnThisMachine(ctx, c.EndPoint()) {
+	if OnThisMachine(ctx, c.Arbitrator) || at.IsLoopback() && OnThisMachine(ctx, c.EndPoint()) {
 		return []Finding{SharedMachine(c.EndPoint())}
 	}
 	for _, endPoint := range otherHosts(c) {
-		if at != nil && !loopback(at) && at.Equal(lookupFirst(ctx, hostOf(endPoint))) {
+		if at != nil && !at.IsLoopback() && at.Equal(lookupFirst(ctx, hostOf(endPoint))) {
 			return []Finding{SharedMachine(endPoint)}
 		}
 	}
@@ -299,7 +299,7 @@ func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took ti
 // addresses do not count, because a cluster that uses them runs on one machine by design.
 func OnThisMachine(ctx context.Context, endPoint string) bool {
 	at := lookupFirst(ctx, hostOf(endPoint))
-	return at != nil && !loopback(at) && isLocal(at)
+	return at != nil && !at.IsLoopback() && isLocal(at)
 }
 
 // SharedMachine returns the finding that the arbitrator shares a machine with dataHost.

@@ -34,7 +34,7 @@ func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
 		switch {
 		case err != nil:
 			list = append(list, critical("names", "add the name to DNS, or to /etc/hosts on all machines", "cannot resolve %s: %v", name, err))
-		case name == c.FQDN && len(others) > 0 && !loopback(lookupFirst(ctx, hostOf(others[0]))) && loopback(addresses[0]):
+		case name == c.FQDN && len(others) > 0 && !lookupFirst(ctx, hostOf(others[0])).IsLoopback() && addresses[0].IsLoopback():
 			list = append(list, critical("names", "remove the name from the loopback line of /etc/hosts, and map it to the address that other machines use",
 				"%s (this host) resolves to %s here: with that address, other machines would connect to themselves", name, addresses[0]))
 		case name == c.FQDN && !slices.ContainsFunc(addresses, isLocal):
@@ -174,8 +174,6 @@ func lookupFirst(ctx context.Context, name string) net.IP {
 	}
 	return found[0]
 }
-
-func loopback(a net.IP) bool { return a.IsLoopback() }
 
 // isLocal reports whether a is an address of this machine. It returns true if the addresses cannot
 // be listed.

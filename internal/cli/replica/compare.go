@@ -63,9 +63,7 @@ func (c *comparison) add(v Verdict, subject string, r remedy, format string, arg
 
 // addAlternative adds an alternative remedy to the last finding. An object that one side lacks may have been
 // removed on purpose.
-func (c *comparison) addAlternative(statement string) {
-	c.findings[len(c.findings)-1].alternative = statement
-}
+func (c *comparison) addAlternative(sql string) { c.findings[len(c.findings)-1].alternative = sql }
 
 // formatBoth formats the source's value a and the sink's value b with their hosts.
 func (c *comparison) formatBoth(a, b string) string {
