@@ -1,4 +1,4 @@
-# The targets people type. Run "make" to list them.
+# Run "make" to list the targets.
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 GO     ?= go
@@ -23,39 +23,43 @@ demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, 
 demo-pair: build ## two pairs joined by pipes, both take writes, one is killed; half a minute: SINGLE=1 for two single hosts
 	bin/tnode demo --pair $(if $(SINGLE),--single)
 
-test: ## fast tests: no root, no network, up to seven minutes on two slow cores
+test: ## quick tests: unit tests with a tenth of their long loops, the tree's checks, one real failover; no root
+	$(GO) test -short -parallel 4 -skip PowerCut $(PRODUCT) ./test/lint
+	$(GO) test ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
+
+e2e: ## all tests that need no root, with real processes and whole loops; about seven minutes on two cores
 	$(GO) test -parallel 4 -skip PowerCut ./...
 
-# Tests of whole clusters mostly wait. What only computes, and has no deadline, gets the time
-# that they leave. Tests that judge how long something takes have the machine to themselves.
-check: build ## what CI runs
+# Tests of whole clusters mostly wait. Targets that only compute, and have no deadline, use the
+# idle time. Tests that measure durations have the machine to themselves.
+check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) -j2 check-waiting check-computing
-	$(MAKE) -j1 race powercut faults doctors chaos chaos-grow chaos-pair stale
+	$(MAKE) -j1 $(addprefix timed-,race powercut faults doctors chaos chaos-grow chaos-pair stale)
 
 check-waiting:
-	$(MAKE) test
-	$(MAKE) demo
-	$(MAKE) demo-pair
-	$(MAKE) replace
-	$(MAKE) upgrade
-	$(MAKE) test-packages
+	$(MAKE) -j1 $(addprefix timed-,test e2e demo demo-pair replace upgrade test-packages)
 
 check-computing:
-	nice -n 19 $(MAKE) lint
-	nice -n 19 $(MAKE) sim
-	nice -n 19 $(GO) list -race -test -export $(RACED) >/dev/null # compiles for "race"
+	nice -n 19 $(MAKE) -j1 timed-lint timed-sim
+	nice -n 19 $(GO) list -race -test -export $(PRODUCT) >/dev/null # compiles for "race"
 
-# Those below test/ are left out: they run the programs as users have them, or one thread.
-RACED = $$($(GO) list ./... | grep -v /test/)
+timed-%:
+	@start=$$(date +%s); $(MAKE) $* && echo "make $*: $$(($$(date +%s) - start)) s"
 
-race: ## the same tests under the race detector; of long loops a random tenth
-	$(GO) test -race -short -vet=off -skip PowerCut $(RACED)
+# AS_ROOT precedes a command that needs root. Without root the target is skipped, except in CI.
+AS_ROOT = @[ "$$(id -u)" = 0 ] || { echo "$@: skipped, it needs root"; [ -z "$$CI" ]; exit; };
+
+# The packages of the product. Those below test/ run the programs as users have them, or one thread.
+PRODUCT = $$($(GO) list ./... | grep -v /test/)
+
+race: ## the unit tests of "make test" under the race detector
+	$(GO) test -race -short -vet=off -skip PowerCut $(PRODUCT)
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
 	$(GO) test -count=1 ./test/lint
 
-sim: ## seeded simulations of quorum and pipes: FROM= SEEDS= for a range, else 200 s of each core and every seed that ever failed
+sim: ## seeded simulations of quorum and pipes: FROM= SEEDS= for a range, else 200 s of fresh seeds and every seed that ever failed
 	$(GO) run ./test/sim $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 160s)
 	$(GO) run ./test/sim/pipes $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 40s)
 
@@ -67,36 +71,30 @@ fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each co
 		echo "ok   $$0 $$1: $$(echo "$$out" | grep execs: | tail -1)" || { echo "FAIL $$0 $$1"; echo "$$out" | tail -40; exit 1; }'
 
 powercut: ## cut the power of a real file system under the log and the stores (root)
-	@if [ "$$(id -u)" = 0 ]; then $(GO) test -count=1 -run PowerCut ./internal/wal/... ./vnode/...; \
-	else echo "powercut: skipped, it needs root (loop devices)"; fi
+	$(AS_ROOT) $(GO) test -count=1 -run PowerCut ./internal/wal/... ./vnode/...
 
-failovers: ## hurt the master in every way, and ask why it switched: ROUNDS= (root)
+failovers: ## inject every fault into the master, and check the recorded cause of the failover: ROUNDS= (root)
 	$(GO) test -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
 
 chaos: build ## break real processes under load; histories, rows and digests are checked: DURATION= (or ROUNDS=) SEED= (root)
-	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos $(if $(ROUNDS),-rounds $(ROUNDS),-for $(or $(DURATION),60s)) $(if $(SEED),-seed $(SEED)); \
-	else echo "chaos: skipped, it needs root (network namespaces, disks)"; fi
+	$(AS_ROOT) $(GO) run ./test/chaos $(if $(ROUNDS),-rounds $(ROUNDS),-for $(or $(DURATION),60s)) $(if $(SEED),-seed $(SEED))
 
-chaos-grow: build ## the same with four hosts that are added, dropped and heated: DURATION= (else one round) SEED= (root)
-	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED)); \
-	else echo "chaos-grow: skipped, it needs root (network namespaces, disks)"; fi
+chaos-grow: build ## the same with four hosts that are added, dropped and unevenly loaded: DURATION= (else one round) SEED= (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED))
 
 chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) SEED= (root)
-	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -hurts 10,-rounds 1 -hurts 2) $(if $(SEED),-seed $(SEED)); \
-	else echo "chaos-pair: skipped, it needs root (network namespaces, disks)"; fi
+	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -hurts 10,-rounds 1 -hurts 2) $(if $(SEED),-seed $(SEED))
 
-chaos-room: build ## the same with small disks and a KEEP of a minute; the room in use must stay the same: DURATION= SEED= (root)
-	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -room -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED)); \
-	else echo "chaos-room: skipped, it needs root (network namespaces, disks)"; fi
+chaos-room: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= SEED= (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -room -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED))
 
 stale: build ## plant stale reads into a copy of the programs: chaos must find them (root)
-	@if [ "$$(id -u)" = 0 ]; then $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s; \
-	else echo "stale: skipped, it needs root (network namespaces, disks)"; fi
+	$(AS_ROOT) $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s
 
 faults: ## every row of docs/reference/faults.md on real programs (root)
 	$(GO) test -count=1 ./test/faults -rig -parallel 3
 
-doctors: ## each mistake of a set-up is made, and has to be found (root, strace)
+doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
 	$(GO) test -count=1 ./test/doctor -rig -parallel 4
 
 replace: ## hosts, disks, arbitrators and replicas replaced, on real programs
@@ -112,16 +110,15 @@ deb rpm: ## packages of both programs for amd64 and arm64, in bin/packages
 	packaging/build bin/packages $@
 
 install: PROGRAMS = bin
-install: build ## the files of both packages; a configuration that is there stays: DESTDIR=
+install: build ## the files of both packages; an existing configuration is kept: DESTDIR=
 	packaging/stage tnode "$(PROGRAMS)" "$(DESTDIR)"
 	packaging/stage tarbitrator "$(PROGRAMS)" "$(DESTDIR)"
 	@echo "next, for the users and the services: systemd-sysusers && systemctl daemon-reload"
 
 test-packages: ## install, crash, upgrade and remove the packages on three machines with systemd (root, Debian)
-	@if [ "$$(id -u)" = 0 ]; then packaging/test; \
-	else echo "test-packages: skipped, it needs root (containers)"; fi
+	$(AS_ROOT) packaging/test
 
-bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, copies, a backup, pipes, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
+bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, snapshots, a backup, pipes, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
 	$(GO) test -run xxx -bench . -benchtime 1s ./balance ./internal/sql ./internal/wal ./consensus ./vnode ./node/api/rest
 	$(GO) build -o bin/bench/ ./test/bench/...
 	bin/bench/consensus
@@ -145,5 +142,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair test check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-room stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-room stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 func blobColumn(name string) sql.Column {
@@ -397,9 +398,7 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 }
 
 func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a million tombstones take a minute under the race detector")
-	}
+	sample.SkipBulk(t)
 	_, sink := newSites(t)
 	now, columns := version{hlc.At(testNow), testCluster + 5}, widestColumns()[:2]
 	_, err := sink.deliver(craftedDelivery(columns, []string{"t"}))

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 // fakeHost is a member of a simulated cluster.
@@ -113,6 +114,7 @@ const maxResidentMiB = 128
 // Untrusted clusters create as many records as they can. Existing and new clusters must still get
 // their share, and memory must stay bounded, also after a restart.
 func TestUntrustedClustersCannotExhaustCapacity(t *testing.T) {
+	sample.SkipBulk(t)
 	p := programs.NewArbitrator(t).Start()
 	w := lookupUUID(t, p.Peer)
 	honest := connectHost(t, p.Peer, w, 1)
@@ -150,6 +152,7 @@ func TestUntrustedClustersCannotExhaustCapacity(t *testing.T) {
 
 // Memory must stay bounded when many untrusted clusters send requests as fast as they can.
 func TestFloodIsBounded(t *testing.T) {
+	sample.SkipBulk(t)
 	p := programs.NewArbitrator(t).Start()
 	w := lookupUUID(t, p.Peer)
 	done := make(chan struct{})

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 const dirKey = "BECOME_THE_OWNER_OF"
@@ -29,7 +31,7 @@ func TestMain(m *testing.M) {
 
 func TestBecome(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("only root can switch to another user")
+		prereq.Missing(t, "only root can switch to another user")
 	}
 	const unusedID = 54321 // belongs to no account
 	for _, c := range []struct {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 // evaluate runs SELECT expr without FROM and prints its only cell.
@@ -162,7 +163,7 @@ func TestFilterStopsWhenCancelled(t *testing.T) {
 func TestWindows(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
-		t.Skip("no time zone data here:", err)
+		prereq.Missing(t, "no time zone data here:", err)
 	}
 	at := func(s string) int64 {
 		ts, err := sql.ParseTime(s, berlin, sql.Millisecond)

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 func TestConfigurationSetsDatabaseDefaults(t *testing.T) {
@@ -56,7 +58,7 @@ func TestSingleReplicaAlarm(t *testing.T) {
 func TestEffectiveTimeZoneIsCompared(t *testing.T) {
 	const shanghai = "/usr/share/zoneinfo/Asia/Shanghai"
 	if _, err := os.Stat(shanghai); err != nil {
-		t.Skip(err)
+		prereq.Missing(t, err)
 	}
 	unnamed := filepath.Join(t.TempDir(), "zone")
 	if err := os.Symlink(shanghai, unnamed); err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 // TestRootPreservesFileOwner runs a host, an arbitrator and a tool as root in directories of the
@@ -16,7 +17,7 @@ import (
 func TestRootPreservesFileOwner(t *testing.T) {
 	t.Parallel()
 	if os.Getuid() != 0 {
-		t.Skip("requires root")
+		prereq.Missing(t, "requires root")
 	}
 	const service = 54321 // no account has this UID
 	chownToService := func(p *process) {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
@@ -22,7 +23,7 @@ import (
 // Each fault must fire exactly its own alerts, which must resolve when the fault ends.
 func TestFaultsFireTheirAlerts(t *testing.T) {
 	if _, err := exec.LookPath("prometheus"); err != nil {
-		t.Skip("prometheus is not installed: apt-get install prometheus")
+		prereq.Missing(t, "prometheus is not installed: apt-get install prometheus")
 	}
 	cl := newCluster(t, rig.Options{Disks: true, Flags: []string{"--http", ":6043"}})
 	p := startPrometheus(cl)

@@ -12,7 +12,7 @@ var (
 	longPattern = regexp.MustCompile(`\./test/e2e -run "([^"]+)" -long`)
 )
 
-// "make replace" runs every test that "make test" skips as too long.
+// "make replace" runs every test that "make e2e" skips as too long.
 func TestEveryLongTestRuns(t *testing.T) {
 	makefile, err := os.ReadFile("../../Makefile")
 	if err != nil {

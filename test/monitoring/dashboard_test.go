@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
@@ -101,7 +102,7 @@ func TestMetricsExist(t *testing.T) {
 func lint(t *testing.T, text string) {
 	t.Helper()
 	if _, err := exec.LookPath("promtool"); err != nil {
-		t.Skip("promtool is not installed: apt-get install prometheus")
+		prereq.Missing(t, "promtool is not installed: apt-get install prometheus")
 	}
 	cmd := exec.Command("promtool", "check", "metrics")
 	cmd.Stdin = strings.NewReader(text)

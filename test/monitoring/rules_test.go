@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
@@ -25,7 +26,7 @@ func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
 func promtool(t *testing.T, content string, args ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("promtool"); err != nil {
-		t.Skip("promtool is not installed: apt-get install prometheus")
+		prereq.Missing(t, "promtool is not installed: apt-get install prometheus")
 	}
 	file := filepath.Join(t.TempDir(), "file.yaml")
 	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"unsafe"
+
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 // Mode selects what reaches the disk before the power is cut.
@@ -43,10 +45,10 @@ type Volume struct {
 func NewVolume(t testing.TB, megabytes int) *Volume {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("a power cut needs root: it mounts a file system on a loop device")
+		prereq.Missing(t, "a power cut needs root: it mounts a file system on a loop device")
 	}
 	if _, err := os.Stat("/dev/loop-control"); err != nil {
-		t.Skipf("a power cut needs loop devices: %v", err)
+		prereq.Missing(t, "a power cut needs loop devices:", err)
 	}
 	base := t.TempDir()
 	v := &Volume{t: t, image: filepath.Join(base, "image"), dir: filepath.Join(base, "mount")}

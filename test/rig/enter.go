@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 // Environment variables. insideKey marks a process whose network namespace can reach the hosts of
@@ -59,6 +61,9 @@ func Tests(m interface{ Run() int }) int {
 	case !*wanted:
 		fmt.Println("skipped: these tests run whole clusters in network namespaces; they need root and -rig")
 		return 0
+	case os.Geteuid() != 0 && prereq.Required():
+		fmt.Println("FAIL: network namespaces and private disks need root")
+		return 1
 	case os.Geteuid() != 0:
 		fmt.Println("skipped: network namespaces and private disks need root")
 		return 0

@@ -1,6 +1,5 @@
-// Package sample shortens test loops under -short, which "make race" passes. The race detector makes
-// each case ten times slower, and gains little from many similar cases. "make test" still runs
-// every case.
+// Package sample shortens tests under -short, which "make test" and "make race" pass. "make e2e"
+// runs every case.
 package sample
 
 import (
@@ -27,10 +26,10 @@ func Of(t testing.TB, first, n uint64) []uint64 {
 	return cases
 }
 
-// SkipBulk skips the test under -short. It is for tests that use much data but only one goroutine.
+// SkipBulk skips the test under -short. It is for tests that use much data and gain nothing from the race detector.
 func SkipBulk(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("-short: much data and one caller; make test runs it")
+		t.Skip("-short: much data; make e2e runs it")
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 // render returns the complete response that the handler would send for r.
@@ -43,7 +44,7 @@ func sample() *query.Result {
 func TestEncodeResult(t *testing.T) {
 	shanghai, err := time.LoadLocation("Asia/Shanghai")
 	if err != nil {
-		t.Skip("no time zone data here:", err)
+		prereq.Missing(t, "no time zone data here:", err)
 	}
 	for _, c := range []struct {
 		name string
