@@ -10,6 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file bounds the arbitrator's memory in two places: the records, which Machine owns, and the
+// queue of received frames (intake, at the end), which has its own mutex.
+//
 // All records share one memory budget, which holds even if a client invents clusters. Each cluster
 // has a reserved share (Config.Share). Beyond it, clusters use a common pool (Config.Common), first
 // come, first served. MaxClusters therefore bounds the total.

@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file reports the condition of the arbitrator's disk for status output and the log. No vote
+// depends on it. Server.disk combines the age of the oldest pending batch, which the server's loop
+// owns, with the atomic fields of diskMonitor.
+
 // hungSyncThreshold is how long a sync may take before the disk is considered hung (R43).
 const hungSyncThreshold = 500 * time.Millisecond
 

@@ -8,6 +8,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file has two subjects. The Machine methods find, enrol and retire records; they run inside
+// Step. Only an enrolment creates a record that can vote, and retiring it leaves a tombstone (R24
+// and R25 in docs/internals/quorum.md).
+//
+// The Store methods at the end rotate the keys that authenticate a cluster's hosts. Store.mu guards
+// those keys.
+
 // lookup returns the record for k. If there is none, it returns the group's newest tombstone with a
 // higher replica id, which covers all earlier ids, or else nil.
 func (m *Machine) lookup(k Key) *replica {

@@ -6,6 +6,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file infers, for status output only, whether each group is in sync, runs on one data host or
+// has no leader. The evidence is the timing of the messages that reach the arbitrator. The state
+// belongs to Machine, so only the goroutine that calls Step may use it. Rules such as R9 are in
+// docs/internals/quorum.md.
+
 // activity records when this process last saw leader and election activity in a group. Times are on the
 // clock of Step, and zero means never. It is used only for status output and is not stored.
 //
@@ -70,7 +75,7 @@ type connView struct {
 	now          time.Duration // as in Step
 	lastFrame    time.Duration // the last frame of any host; zero: none yet
 	connected    map[id.UUID]bool
-	allConnected bool          // allConnected hosts of the cluster are connected
+	allConnected bool          // all hosts of the cluster are connected
 	retryWindow  time.Duration // Machine.voteRetryWindow; set by dataStatus
 }
 
@@ -114,6 +119,9 @@ const (
 	groupInSync
 )
 
+// inferState returns the state of r's group. The first matching case wins: no usable evidence,
+// repeated vote requests without a leader, no connected leader, recent heartbeats or feeds, and a
+// leader that may have been replaced unnoticed. Otherwise the group is in sync.
 func (r *replica) inferState(s *connView) groupState {
 	switch t := &r.activity; {
 	case r.Tainted, s.lastFrame == 0, s.now-s.lastFrame > hostTimeout:

@@ -11,6 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// These Store methods detect stale data directories, which were restored from a copy or cloned (R42
+// in docs/internals/quorum.md). A lineage is a directory's history of process starts. The store
+// records its own lineage and, for each host, the last start and WAL sequence number seen.
+//
+// The transport's goroutines update the hosts' state under Store.mu and do no I/O. The server's
+// loop writes the changes later (UnsavedHosts), so a crash can lose the newest observations.
+
 // Begin durably records this start of the directory, with the current generation, which hosts
 // receive in responses (R30). It must be called exactly once, before any message is sent (R42) and
 // before anything else is appended to the WAL.

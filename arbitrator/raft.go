@@ -13,6 +13,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file handles votes, heartbeats and feeds inside Machine.Step. No Raft node outlives a
+// message: run builds one from the record, steps the message and copies the changes back. Every
+// response goes through respond, which holds it until the record is durable.
+//
+// A leader's heartbeat or feed may request a lease, during which requests for a vote in a later
+// term are ignored. Rules such as R26 are in docs/internals/quorum.md.
+
 // campaignTransfer is the Context that the library sets on the vote requests of a leader transfer.
 // Such requests bypass the lease.
 var campaignTransfer = []byte("CampaignTransfer")

@@ -12,6 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file implements the log of a Record, whose invariants are listed in event.go, and presents
+// it to the Raft library as a raft.Storage. The log has no data. It is a committed position
+// followed by runs, which are ranges of entries with the same term. Only the newest runs are
+// stored; the comment above termDiscarded explains why that is safe.
+
 // Check returns an error for the first invariant that r violates. The store checks every record
 // that it reads, so the machine can assume valid records.
 func (r *Record) Check() error {

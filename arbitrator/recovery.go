@@ -9,6 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file decides, inside Machine.Step, whether tnode recover may let one host continue without
+// the others (R35 in docs/internals/quorum.md). Hosts are identified by the UUIDs of their data
+// directories. Permission is refused while another host is connected. It is durable before it is
+// granted, and a cluster has at most one survivor at a time.
+
 // A Survivor is the host of a cluster that was last granted a forced recovery, that is, permission
 // to continue without the other hosts (R35).
 type Survivor struct {

@@ -8,6 +8,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file delays the machine's responses until the Write that they depend on is durable, and
+// answers pings. That state belongs to Machine.
+//
+// It also defines refusals, which is unrelated to peer.Refusal: it tracks the hosts that reject
+// this data directory as stale. The server's loop owns it.
+
 // pendingResponses tracks the responses of one record or cluster that wait for the disk.
 type pendingResponses struct {
 	due        uint64 // Seq of the Write that they wait for

@@ -15,6 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file builds the arbitrator's Status, serves it over HTTP and derives alarms from it
+// (Findings). Only the server's loop reads the machine, so other goroutines request a copy through
+// Server.statusRequests. Everything else here works on that copy.
+
 // Status is the arbitrator's state for operators. /status serves it as JSON.
 type Status struct {
 	Identity   string          `json:"uuid"`

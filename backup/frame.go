@@ -11,6 +11,11 @@ import (
 	"time"
 )
 
+// This file defines the frame, from which every part of a backup is built: a kind (1 byte), the
+// payload length (4), a CRC-32C of these two and the payload (4), and the payload. It also defines
+// days and their digests, which let a backup omit the rows that an earlier one holds, and the JSON
+// form of users.
+
 // magic is the first bytes of every part. It identifies the file type and the format version.
 const (
 	magic  = "TARBKUP2"

@@ -10,6 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file has two helpers for a restore. Joiner merges small frames into larger ones, and
+// Stable.Merge merges two schemas of a super table.
+
 // smallFrameBytes is the payload size below which a Joiner merges frames.
 const smallFrameBytes = 8 << 10
 

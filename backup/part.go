@@ -14,6 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file describes the parts of a backup, and reads and verifies a single part; reader.go checks
+// their sequence. After its magic string, a part has one of three forms. The part of a vgroup has a
+// KindShard frame, super tables, tables, the list of its days and a KindEnd frame. The part of a
+// day has a KindDay frame, tables and a KindEnd frame. The last part is one KindManifest frame.
+
 // Shard identifies the source of a part: one vgroup of a database at one log index.
 type Shard struct {
 	Database string     `json:"database"`

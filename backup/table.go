@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file encodes and decodes the payloads of KindStable and KindTables frames. A KindTables
+// payload has the counts of its tables and rows, followed by the tables, compressed with DEFLATE.
+// Each table carries its own columns and tags, so a frame can be decoded without any other.
+// values.go encodes the columns.
+
 // Stable is the definition of a super table.
 type Stable struct {
 	Name    string

@@ -11,6 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file encodes the values of one column: a NULL bitmap, followed by delta-encoded integers, by
+// floats, or by the lengths and bytes of strings. The encoding is lossless. Decoding treats its
+// input as untrusted: a payloadReader keeps the first error, and the caller checks it at the end.
+
 // appendDeltas appends list to dst as delta-encoded varints. Evenly increasing values compress well in
 // this form.
 func appendDeltas[T ~int64 | ~uint64](dst []byte, list []T) []byte {

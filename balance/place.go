@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file chooses the hosts of replicas (Layout.Place). It also defines Move, the result type of
+// Plan and Due.
+
 // Candidate is a host that Place may choose.
 type Candidate struct {
 	ID   id.Host

@@ -7,6 +7,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file plans moves with a greedy search. A planner applies each move to its own Layout, so
+// later moves see the effect of earlier ones. A mover looks for one kind of move: a leader
+// transfer, a replica move, or an exchange of one large replica for several small ones. A criterion
+// (useful, direct or robust) decides whether the gain in load justifies the move. Weight and
+// crowding are defined in layout.go.
+
 // MinHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all
 // groups (R44).
 const MinHosts = 3

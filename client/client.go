@@ -137,8 +137,8 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 }
 
 // run sends the statement to one host after another until consume succeeds on a response or the
-// retry policy ends the attempts. If consume returns an error, it must close the exchange. ctx is
-// caller with the statement timeout applied.
+// retry policy ends the attempts. If consume returns an error, it must close the exchange. caller
+// is the caller's context, and ctx is that context with the statement timeout applied.
 func (c *Client) run(ctx, caller context.Context, statement string, consume func(*exchange) error) error {
 	r := c.primary
 	if forEitherCluster(statement) {

@@ -10,6 +10,10 @@ import (
 	"time"
 )
 
+// This file defines the JSON form of the replication status, which the server also uses, and the
+// checksum requests that compare two clusters. A pipe replicates databases from a source cluster to
+// a sink. It has one stream per vgroup, and a task is one batch of a stream.
+
 // Replication is the status of a cluster's outgoing pipes and incoming streams.
 type Replication struct {
 	Pipes   []Pipe       `json:"pipes,omitempty"` // sorted by name

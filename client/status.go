@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// This file defines the JSON form of the cluster status, which the server also uses, and the
+// requests for it. Each request goes to the host that the caller names, without retry or failover.
+
 // Status is one host's view of the cluster. The host builds it from local state, so it is available
 // even when there is no master.
 type Status struct {

@@ -15,6 +15,10 @@ import (
 	"time"
 )
 
+// This file has the requests whose responses are read incrementally: Stream for the rows of a
+// statement, and Get and Post for other API paths, such as backups. They fail over to another host
+// only until they return. A later error goes to the caller.
+
 // Stream iterates over the rows of a result as they arrive, so the result can be of any size:
 //
 //	for s.Next() {

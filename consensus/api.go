@@ -9,6 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file declares the interfaces that a replicated state machine implements (StateMachine and
+// the snapshot types), and re-exports the types of package core that callers need. The methods of
+// Host are mainly in host.go and call.go. Rules such as R46 are in docs/internals/quorum.md.
+
 // These types are defined and documented in package core.
 type (
 	Config       = core.Config

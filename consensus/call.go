@@ -11,6 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file has the blocking requests of a Host: proposals, reads, membership changes and the like.
+// They may be called from any goroutine. A caller registers a ticket, puts an event into the inbox
+// and waits. The goroutine of Run passes the machine's response to the ticket's channel or, if an
+// entry must be applied first, hands the channel to the replica (replica.go). Each channel has a
+// buffer and receives at most one outcome, so a caller that has left never blocks the sender. Rules
+// such as R24 are in docs/internals/quorum.md.
+
 // replies routes the machine's responses to the waiting callers. A ticket is a request ID.
 type replies struct {
 	mu struct {

@@ -12,6 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file has two subjects. The first is reading committed entries back from the WAL (Committed),
+// and pinning the log so that they stay readable (Retainer). Committed runs on the caller's
+// goroutine, and the group's worker reports changes of the pin.
+//
+// The second is the History of recent leader changes. The goroutine of Run updates it under
+// Host.shared, and replaces its slices instead of modifying them.
+
 // ErrLogCompacted means that the requested entries precede the start of this replica's log.
 var ErrLogCompacted = errors.New("the entries were removed from the WAL")
 

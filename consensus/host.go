@@ -19,6 +19,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file has the Host and its loop, which takes events from the inbox, steps the machine and
+// performs the effects. State machines apply entries on workers (replica.go), and snapshots are
+// transferred on other goroutines (fetch.go, serve.go). Other goroutines read only the status that
+// the loop publishes in Host.shared. A directory is the UUID of a data directory, which identifies
+// a host or an arbitrator. Rules such as R40 are in docs/internals/quorum.md.
+
 // Log is the WAL as a Host uses it: a *wal.Log for reading and a *wal.Writer for appending.
 type Log struct {
 	core.LogReader
@@ -43,7 +49,7 @@ type Transport interface {
 // machine's WAL writes and sends, and calls the state machines. It contains no protocol rules.
 //
 // The goroutine of Run owns the machine. All other goroutines put events into the inbox.
-// Lock order: no lock is held while another is acquired.
+// Lock order: only replica.busy and outgoingSnapshot.sem are held while another lock is acquired.
 type Host struct {
 	conf      Config
 	self      id.UUID

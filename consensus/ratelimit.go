@@ -11,6 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file has two helpers for snapshot transfers, each with its own mutex. rateLimiter limits the
+// total rate at which this host sends snapshots, and lowers it while they slow down writes.
+// progressTracker counts the transferred bytes for Status.
+
 const (
 	// minSnapshotRate is the minimum transfer rate in bytes per second, however slow writes are. It
 	// ensures that every transfer ends: a terabyte takes at most six days.

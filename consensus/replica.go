@@ -14,6 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file calls the state machines outside the goroutine of Run. A group always uses the same
+// worker, so its Apply, Capture and Install effects run in the order in which the machine emitted
+// them. One further goroutine checkpoints all groups. Both report back through the inbox.
+
 // replica holds a group's state machine on this host and the callers that wait for it.
 type replica struct {
 	group    id.Group

@@ -12,6 +12,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file defines the actions that Plan returns, and executes them for the Master. Each action
+// runs in its own goroutine, and at most one runs per key. That goroutine changes the Master's
+// state only through updateFacts. It sends its result to the goroutine of Master.Run, which owns
+// the running, retry and failed maps. A failed action runs again only if a later plan still returns
+// it.
+
 // An Action is one step for the master to execute. Its key identifies it for deduplication, retries
 // and logging.
 type Action interface{ key() string }

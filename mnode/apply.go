@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
+// This file holds the parts that all commands share: the Envelope and its encoding in the log
+// (docs/internals/format/mnode.md), the deduplication of retried requests, and the error codes. It
+// also applies BootstrapCluster, the first command of every log. Apply is deterministic: its result
+// depends only on the entry and the previous View.
+
 const (
 	// maxRecentResults is the number of results cached to deduplicate retried requests. Metadata
 	// changes about once a second at most and a gateway retries for 20 s, so this is far more

@@ -7,6 +7,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file applies SetArbitrator. The command records the arbitrator, but changes the members only
+// of groups that are still being created. Plan replaces the witnesses of the other groups
+// (plan_members.go). Until then, an arbitrator at a previous end point stays in View.Former.
+
 func (c SetArbitrator) apply(v *View, now time.Time) Result {
 	if c.EndPoint != "" {
 		if err := checkEndPoint(c.EndPoint); err != nil {

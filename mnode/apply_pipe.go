@@ -9,6 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file holds the commands that create, change and drop pipes (see Pipe), and those that set
+// how pipes treat a database. They only change the View. Package node/pipes runs the streams that
+// the View describes.
+
 // Limits on pipes. Their metadata is sent to every host on every change, and each pipe reads the
 // logs separately.
 const (

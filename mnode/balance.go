@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file holds the replicated state and the commands of balancing rounds (Balance) and of moves
+// between hosts (Move). Package balance chooses the moves, and plan_balance.go executes them.
+
 // Balance is the replicated state of load balancing, which runs in rounds. A round starts only at a
 // large imbalance (balance.Due) and continues until little is left (balance.Plan).
 //

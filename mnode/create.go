@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file runs CREATE DATABASE on the master, in the goroutine that called Master.Exec. It
+// chooses the hosts, proposes the command and waits until the vgroups are in service. Plan forms
+// the vgroups (planner.create), so the creation continues if the caller stops waiting.
+
 // createDatabase creates a database and waits until it is usable, for at most createTimeout.
 func (s *Master) createDatabase(ctx context.Context, request Request, c CreateDatabase) (Result, error) {
 	waiting, cancel := context.WithTimeout(ctx, createTimeout)

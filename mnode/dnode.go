@@ -10,6 +10,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file applies the commands about dnodes: first their life cycle, then labels and drains.
+//
+//	CreateDnode ──▶ created ── AdmitDnode ──▶ joined ── DropDnode ──▶ dropping
+//	                                                                     │ RemoveDnode
+//	                                                                     ▼
+//	                                                                 tombstone
+//
+// A "directory" is a host's identity: the UUID of its data directory. AdmitDnode binds one to a
+// dnode, and replaces it only after RestoreDnode. Dnode IDs are never reused.
+
 // checkEndPoint checks that endPoint has the form host:port. It does not resolve the name.
 func checkEndPoint(endPoint string) error {
 	i := strings.LastIndexByte(endPoint, ':')

@@ -24,5 +24,7 @@
 // statement, a move or a balancing round. The new master collects everything else again.
 //
 // A host is identified by the UUID of its data directory, not by its address. A witness is the
-// arbitrator's membership in one group.
+// arbitrator's membership in one group. Tags such as R40 cite docs/internals/quorum.md, and tags
+// such as P1 cite docs/internals/pipes.md. The invariants M1 to M6 are stated at [Balance], at
+// [Move] and in package balance.
 package mnode

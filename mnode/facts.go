@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file holds the master's observations of the cluster, and the queries that Plan makes on
+// them: which hosts are alive, which host leads a group, and whether balancing is due. Master.mu
+// guards the master's Facts, which are reset in each term. The methods of Facts take no lock: they
+// run under Master.mu, or on a copy from Master.Facts.
+
 // ReceivedReport is a report with its arrival time.
 type ReceivedReport struct {
 	Report Report

@@ -9,6 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file keeps the history of leader changes in View.Failovers. The new leader reports a
+// consensus.Failover, and the former leader reports a consensus.Deposition. The planner merges both
+// into one record. The history is for operators; elections belong to package consensus.
+
 // A Failover is one leader change, covering all groups that moved from one host to another within a
 // second. It merges the observations of both hosts. The former leader reports once it is back.
 type Failover struct {
@@ -29,7 +33,7 @@ type Failover struct {
 	OldLeaderReported bool `json:"Told"`
 }
 
-// maxFailovers bounds View.Failovers. It covers years of normal operation plus one bad night.
+// maxFailovers bounds View.Failovers. It covers years of normal operation plus a long outage.
 const maxFailovers = 100
 
 // NoteFailover records a leader change or updates its record.

@@ -8,6 +8,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file defines groups and their members. It applies the commands that create and drop
+// databases and groups, and those that record membership changes.
+//
+//	group:   Creating ── FormGroup ──▶ Formed ──▶ Dropping ── RemoveGroup ──▶ deleted
+//	member:  AddMember ──▶ joining ── SetVoters ──▶ voter ── SetVoters ──▶ leaving
+//
+// ForgetMember deletes a member that is joining or leaving. These commands change only the View;
+// the Raft configuration is changed separately (plan_members.go). Group IDs, and the replica IDs of
+// a group, are never reused.
+
 // GroupState is the stage of a group's life cycle (R40).
 type GroupState uint8
 

@@ -14,6 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file holds the Master: the loop that calls Plan and starts its actions, and Exec, which runs
+// statements. The loop is the goroutine of Run. Statements and reports run in their callers'
+// goroutines, and share the Facts and the tasks with the loop under Master.mu.
+
 // An Executor performs the I/O of a Master. Every call is bounded by its ctx and may be retried.
 type Executor interface {
 	Proposer

@@ -49,7 +49,8 @@ type Options struct {
 	DurationMinutes int64
 }
 
-// Option is an option that is stored and shown but has no effect.
+// An Option is a database option without a field in Options. Only wal_retention_size has an effect
+// (see RetentionBytes). The others are stored and shown.
 type Option struct {
 	Name  string
 	Value string

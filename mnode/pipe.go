@@ -16,6 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file holds the metadata of pipes (docs/internals/pipes.md): their settings and the known
+// hosts of their sinks, then the schema owner of a database, and last the encryption of sink
+// passwords. Most commands about pipes are in apply_pipe.go.
+
 // A Pipe replicates databases of this cluster to another cluster, the sink (package replication).
 // Its slices are shared between Views and must be replaced, not modified.
 type Pipe struct {
@@ -171,7 +175,7 @@ func (c LearnSink) apply(v *View, _ time.Time) Result {
 // SchemaOwner names the one cluster that accepts DROP and RENAME of columns and
 // tags in a database that pipes ship in both directions.
 //
-// Every greeting of a pipe carries the source's record, and the sink keeps it if
+// A pipe's opening request, the greeting, carries the source's record. The sink keeps it if
 // it supersedes its own. Records only travel in the direction of a pipe, so a
 // cluster that only sends is never restricted. Until the greetings arrive, two
 // clusters can both act as the owner. That is safe, because the vgroups still

@@ -9,6 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file holds Plan, its steps for creating and dropping groups, and the input for replica
+// placement. The other steps are methods of planner, mostly in the plan_*.go files. A planner lives
+// for one call and needs no lock. It only reads the View and the Facts, and appends actions, which
+// the Master executes, and tasks, which SHOW TRANSACTIONS displays.
+
 // caughtUpEntries is the maximum lag, in entries, at which a learner is promoted (R23).
 const caughtUpEntries = 50
 

@@ -14,6 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file is the part of Plan that runs balancing rounds and moves; see Balance and Move for
+// their states. A round starts one move at a time, and only while the cluster is healthy. The end
+// of the file computes SHOW BALANCE PLAN from the same rules.
+
 const taskBalance = "balance"
 
 // balance starts a round when one is due and runs its moves one at a time. It plans again after

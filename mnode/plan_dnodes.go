@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file is the part of Plan that concerns whole dnodes: address changes, restores, drops,
+// automatic removal after offlineThreshold, and drains. A drain moves only leaders off a dnode. An
+// evacuation moves the replicas off a dnode that is being dropped; this file sets its pace, and
+// reconcileMembers replaces the replicas.
+
 // moveDnodes records address changes. A dnode is identified by its directory, not by its address
 // (R31). An address that another member still reports from is not reassigned.
 func (p *planner) moveDnodes() {

@@ -8,6 +8,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file is the part of Plan that changes the members of a formed group, and that follows a
+// change of the arbitrator. A member is first added to the View as joining, then becomes a voter in
+// Raft, and is then recorded as a voter. A removal begins in Raft, and the View follows. The
+// parameter report is the status from the group's leader, and t is the target number of data
+// replicas. plan_voters.go chooses the voters.
+
 // reconcileMembers reconciles the voters of a formed group. They should be the data replicas in the View,
 // plus the witness if their number is even (R7). All differences are applied in one joint consensus
 // change (R22). It waits until learners have caught up (R23), the witness is enrolled (R39) and the

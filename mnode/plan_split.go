@@ -9,6 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file is the part of Plan that advances a split; see Split for the phases. The leader of each
+// old vgroup copies its data to the new vgroups in repeated passes. Once a pass is short enough,
+// the planner seals the old vgroups, which blocks clients during a final pass. It then switches to
+// the new vgroups, or lifts the seal if the final pass exceeds sealTimeout.
+
 const (
 	taskSplit = "split vgroups"
 

@@ -9,6 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file is the part of Plan that chooses the members of a group for reconcileMembers: the host
+// of a missing replica, the learners to promote and the voters to remove. A departing voter stays
+// until its replacement has caught up, and the leader is never removed. The parameter report is the
+// status from the group's leader, and t is the target number of data replicas.
+
 // staying returns the data members that will remain in g, including joining ones.
 func (p *planner) staying(g Group) []Member {
 	return slices.DeleteFunc(g.Data(), p.v.mustLeave)

@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
+// This file defines the status report that each host sends to the master; report_handler.go
+// receives it. The second half, from Quota on, checks the placement of new vgroups against the
+// limits that the hosts report.
+
 // A Report is the status that a host sends to the master every status interval, and immediately
 // when its replicas change. Reports are kept only in memory.
 type Report struct {

@@ -14,6 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
+// This file handles the two requests that hosts send to the master about themselves: status reports
+// and joins. The handlers run concurrently in their callers' goroutines. Reports are stored in the
+// Facts under Master.mu and are not replicated. Each response relays the reports of the other
+// hosts, so that every host can display the cluster's status.
+
 // A ReportResponse is the master's response to a Report.
 type ReportResponse struct {
 	Master  id.UUID

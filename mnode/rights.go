@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file holds the grants of accounts: the access checks, GRANT and REVOKE, and the grants that
+// are saved while their database or table is in the trash. User.Grants is sorted and has at most
+// one Grant per database and table. Removing a privilege records a GrantTombstone, so that a pipe
+// does not import it again (user_import.go).
+
 // A Grant gives an account privileges on one table, one database or all databases.
 type Grant struct {
 	Database string `json:",omitempty"` // empty: all current and future databases

@@ -12,6 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file has two subjects: the rotation of the cluster secret, with which peers authenticate,
+// and the proofs that admit a new host.
+
 // The cluster secret is rotated online. Both secrets are valid during a rotation, so that a peer
 // with the old one can still connect and receive the new one:
 //

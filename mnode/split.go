@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file holds the replicated state and the commands of a split, and the master's placement of
+// the new vgroups. plan_split.go decides when to change the phase, and package node/split copies
+// the data. To seal the old vgroups is to block their clients while the last changes are copied.
+
 // A Split is the state of resharding a database into more vgroups (docs/internals/decisions/0015-split.md).
 // The leaders of the old vgroups copy their data to the new ones, which stay hidden from clients
 // until all of them take over atomically.

@@ -24,6 +24,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
+// This file encodes and validates a View, and stores it for the Mnode. The checkpoint is one file
+// that holds the whole View. A Raft snapshot has the same encoding. A received snapshot is saved
+// under its own name, and is renamed over the checkpoint only after the WAL has recorded it. Open
+// completes a rename that a crash has prevented.
+
 // fileMagic is the magic number of the state file; see docs/internals/format/mnode.md.
 var fileMagic = checkfile.Magic{'T', 'A', 'R', 'M', 'N', 'O', 'D', '1'}
 

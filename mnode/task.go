@@ -8,6 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file publishes and logs the tasks of the last plan, which SHOW TRANSACTIONS displays. Tasks
+// only describe work, and every plan computes them again. Master.mu guards the published list. The
+// goroutine of Master.Run replaces it, and owns Master.taskLogs.
+
 // A Task describes an unfinished cluster change and the reason it is waiting.
 type Task struct {
 	ID      uint64   `json:",omitzero"` // for KILL TRANSACTION; zero if it cannot be cancelled

@@ -7,6 +7,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file imports users from a pipe. At its end are two commands for backups: NoteBackup and
+// RestoreUser.
+
 // A pipe repeatedly offers all users and grants to its sink, and the sink imports the missing ones.
 // An import never changes or removes anything.
 //

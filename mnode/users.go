@@ -14,6 +14,10 @@ import (
 	"golang.org/x/crypto/argon2"
 )
 
+// This file applies the commands about accounts, and hashes and verifies passwords. Commands and
+// Views hold only the hash of an account's password, as a PHC string ("$argon2id$v=..."). Grants
+// are in rights.go.
+
 // Account holds the account settings to change. A nil field leaves the setting unchanged.
 type Account struct {
 	Enable   *bool `json:",omitempty"`

@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
+// This file defines the View, its main records and their lookups. Exported lookups return shallow
+// copies. The unexported ones return pointers into the View, through which only a command may
+// write, and only to an unpublished clone. The end of the file covers the recovery History and the
+// cluster's feature level, which Master.propose checks for every command.
+
 // A View is the metadata as of one log entry. A published View is immutable and may be retained and
 // read without a lock. Its slices have a fixed order, so iteration is the same on every host.
 type View struct {

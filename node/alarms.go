@@ -26,6 +26,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
+// This file has two subjects: raising alarms (alarmMonitor), and sending alerts about them
+// (notifier and alertCommand). A finding is a problem seen in one check. An alarm is a finding that
+// has lasted long enough. An alert notifies the operator that an alarm was raised or cleared.
+//
+// The monitor and the notifier each run in their own goroutine and publish their state through
+// atomic pointers, so a slow alertCommand does not delay the checks.
+
 // alarmInterval is the interval between alarm checks.
 const alarmInterval = time.Second
 
@@ -226,7 +233,7 @@ func (t *notifier) sendPending(ctx context.Context) bool {
 	if t.command != "" {
 		if !t.leaderSince.IsZero() && now.Sub(t.leaderSince) >= alertLeaderDelay {
 			busy = t.send(ctx, &t.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
-				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // if this could be sent, it would be over
+				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // a successful send would disprove this alarm
 			}))
 		}
 		busy = t.send(ctx, &t.leaderlessLedger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {

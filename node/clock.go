@@ -24,6 +24,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file supplies a host's time in two layers. A clock is the median of the wall clocks of the
+// cluster's machines. A clockGuard wraps it and withholds a jump ahead until a second clock
+// confirms it. Package hlc has the rules of both; this file polls the other clocks and saves the
+// trusted time. Both types publish their state through atomic pointers. See
+// docs/internals/decisions/0024-clock-jumps.md.
+//
+// The end of the file resolves the host's time zone, which is independent of both layers.
+
 const (
 	// The arbitrator is polled less often, because each request opens a new connection.
 	hostClockInterval, arbitratorClockInterval = 2 * time.Second, 10 * time.Second

@@ -17,6 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
+// This file converts this host's view of the cluster (host.Overview) into the client.Status that
+// tnode status prints. It keeps no state and runs in the goroutine of the HTTP request. Before a
+// response is sent, the names of databases that the account may not see are removed or masked.
+
 // statusSource supplies the cluster summary for api.Status and api.Safe.
 type statusSource struct{ *Node }
 

@@ -22,6 +22,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file keeps the data disk from filling up completely. A diskMonitor maps the free space to a
+// spaceLevel. The level determines whether the host frees space or rejects writes.
+//
+// The monitor's goroutine records the measurements, and the WAL writer reports failed writes. Both
+// change the state under diskMonitor.mu, and onChange is called with that lock held.
+
 // spaceLevel is the free space level of a disk. As the disk fills, the host sheds work in stages, so
 // that there is always space for the statements that free space (docs/internals/decisions/0018-room.md).
 type spaceLevel uint8
@@ -156,7 +162,7 @@ func (s *diskMonitor) record(free, size uint64) {
 	})
 }
 
-// walFull records whether the WAL writer has run out of space.
+// setWALFull records whether the WAL writer has run out of space.
 func (s *diskMonitor) setWALFull(full bool) { s.update(func(st *diskState) { st.walFull = full }) }
 
 // update applies change under the lock. If the level changes, it notifies the stores and calls

@@ -24,6 +24,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file has two subjects, and both help a host to find the others. The gossip type connects
+// internal/membership to the host. The addressBook, at the end, remembers IP addresses for use
+// while DNS is down. Both only provide hints: the handshake of consensus/peer authenticates every
+// peer. Each type guards its maps with its own mutex.
+//
+// A "directory" is a host, identified by the UUID of its data directory. A "start" is one run of a
+// process on that directory.
+
 // callGossip asks a connected host for its gossip port and key fingerprint. The request is
 // empty and the response is a gossipInfo.
 const callGossip = "gossip.place"
@@ -47,7 +55,7 @@ type gossip struct {
 	config conf.Config
 	ports  *membership.Ports
 	log    *slog.Logger
-	wake   loop.Waker // rung when a link changes or a host answers callGossip
+	wake   loop.Waker // signalled when a link changes or a host answers callGossip
 
 	keys       atomic.Pointer[gossipKeys]        // nil until this host is in a cluster
 	membership atomic.Pointer[membership.Gossip] // nil until gossip has started

@@ -13,6 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file derives the limits for statement memory, the Go heap and client connections from the
+// resources that the operating system grants to this process. quota.go has the limits on tables and
+// replicas.
+
 // minStatementMemory is the minimum memory budget for statements, in bytes.
 const minStatementMemory = 64 << 20
 

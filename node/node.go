@@ -31,6 +31,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
+// This file is the life cycle of a data host. Run calls open (ports, data directory and WAL),
+// build, start, serve and shutDown, in that order. Components stop in the reverse of the order in
+// start.
+//
+// The goroutine of Run sets the plain fields of Node before the first component starts. They do not
+// change afterwards, so Node has no lock. Each component synchronizes its own state.
+
 // Config configures a host. Ready must not be nil.
 type Config struct {
 	conf.Config

@@ -16,6 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file enforces catalogMemory, and reports the use of that limit and of supportVnodes. The
+// catalog of a host is the memory that its replicas use for table definitions, including those in
+// the trash. Statements reserve catalog memory from their own goroutines, and watchQuotas refreshes
+// the estimates for the other hosts. catalogQuota.mu guards the reservations and the estimates.
+
 const (
 	// catalogShare is the part of the usable memory that the catalog gets by default. The garbage
 	// collector lets the heap grow to twice its live size, so an eighth costs a quarter.
@@ -35,7 +40,7 @@ const (
 
 const catalogRemedy = "DROP and PURGE tables or databases, or raise catalogMemory on that host; see docs/reference/limitations.md#limits-on-tables-and-vgroups"
 
-// quotaLimits returns the configured limits, or their defaults for a host with so much usable memory.
+// quotaLimits returns the configured limits, or their defaults for the given usable memory.
 func quotaLimits(c conf.Config, usable int64) mnode.Quota {
 	q := mnode.Quota{MaxVnodes: c.SupportVnodes, MaxCatalogBytes: int64(c.CatalogMemory)}
 	if q.MaxVnodes == 0 {
@@ -56,7 +61,7 @@ func quotaLimits(c conf.Config, usable int64) mnode.Quota {
 // as this host's current one plus an offset for the vgroups that only one of the two has.
 //
 // Reservations are local. Hosts that admit statements at the same moment can together exceed a
-// limit by what the others have in flight.
+// limit by the size of the other hosts' statements in flight.
 type catalogQuota struct {
 	limit int64
 	used  func() int64 // this host's catalog now

@@ -20,6 +20,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file has the host's share of finding and repairing damaged files. The vnodes do the repairs.
+// The first half lets them fetch data from other replicas, and raises alarms for damage. The second
+// half is the scrubber, which reads all stored data in one goroutine; scrubber.mu guards its
+// progress.
+
 // methodPatch fetches repair data for damaged ranges from any replica. See docs/internals/format/store.md.
 const methodPatch = "vgroup.patch"
 

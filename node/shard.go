@@ -11,6 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file connects the host to its vnodes, which node/host knows only as host.Shard. It opens
+// them, looks them up for statements, and periodically lets their rows expire.
+
 // openShard opens a replica for node/host.
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{

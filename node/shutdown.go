@@ -16,6 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
+// This file has two independent components that concern a host giving up leadership.
+// transferDamaged moves leadership away from damaged replicas while the host runs. lastHolder warns
+// at shutdown if other hosts lack entries that this one has. The shutdown sequence itself is
+// Node.shutDown in node.go. R44 is a rule of docs/internals/quorum.md.
+
 // transferInterval is how often a host with damaged replicas tries to transfer their leadership.
 const transferInterval = 5 * time.Second
 

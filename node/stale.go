@@ -11,7 +11,7 @@ import (
 // A stale data directory is an outdated one, such as one restored from a disk image. Its host has
 // forgotten acknowledgements and votes, so its vote or its log could undo committed writes (R42).
 // The whole host therefore permanently stops participating in the cluster. The process keeps
-// running so that an operator can read the reason.
+// running so that an operator can read the reason. R35 and R42 are in docs/internals/quorum.md.
 //
 //	          rejected by a host, or at startup by the arbitrator
 //	serving ──────────────────────────────────────────────────────▶ stale
@@ -25,6 +25,8 @@ import (
 // recovered without this one. This keeps a compromised arbitrator from stopping serving hosts. At
 // startup its rejection counts: if the other host was down, the arbitrator may be the only witness
 // of writes that this directory lacks.
+//
+// The network's callbacks only queue a rejection. The goroutine of Run makes the transition.
 
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.

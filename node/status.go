@@ -19,6 +19,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
+// This file adapts a Node to the interfaces of node/api: account lookup for authentication, the
+// list of local replicas, and the metrics of groups and statements. The code runs in the goroutines
+// of HTTP requests, and its only state is the counters of timedRunner. The cluster-wide status is
+// in clusterstatus.go.
+
 // users looks up accounts in this host's View.
 type users struct{ host *host.Host }
 

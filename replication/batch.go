@@ -13,7 +13,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file implements the actions of a Sender that deliver data to the sink.
+// This file implements the actions of a Sender that deliver data to the sink. Ship sends log
+// entries, Compare runs one step of a resync, and Confirm advances checkpoints without sending
+// rows. A batch holds a list of payloads for each vgroup of the sink, and one delivery carries one
+// payload. The vgroups are served in parallel, and the payloads of each in order.
+//
+// An action works on a copy of the stream's checkpoints, and returns it in its event. After a
+// failure the copy is discarded, and the next handshake fetches the checkpoints again.
 
 // A Task describes one batch, for status and metrics.
 type Task struct {
@@ -105,8 +111,10 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	return Shipped{Read: read, Upto: b.Upto, Omitted: b.Omitted, More: read < latest, Checkpoints: t.checkpoints}, nil
 }
 
-// setHorizon sends the horizon of a batch to every vgroup of the sink. If the source is later
-// restored to a point between the batch and the DROP, the stream notices that and resyncs.
+// setHorizon sends the horizon of a batch to every vgroup of the sink. A batch has a horizon if it
+// leaves out the rows of a dropped table; the horizon is an entry at or after the DROP. If the
+// source is later restored to a point between the batch and the DROP, the stream notices that and
+// resyncs.
 func (t *transfer) setHorizon(ctx context.Context, b *vnode.Batch) error {
 	entries, err := t.cfg.Committed(ctx, b.Horizon-1, 1)
 	if err != nil {
@@ -147,7 +155,7 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 	b := &vnode.Batch{Payloads: make([][]vnode.Payload, len(t.checkpoints)), Upto: s.stream.At}
 	for _, i := range vgroups {
 		if b.Payloads[i] = make([]vnode.Payload, 1); s.stream.Phase == Resetting {
-			t.checkpoints[i].Position, t.checkpoints[i].Horizon = vnode.Position{}, vnode.Position{} // it may be of another history, and further
+			t.checkpoints[i].Position, t.checkpoints[i].Horizon = vnode.Position{}, vnode.Position{} // the old position may be from a diverged log, at a higher index
 		}
 	}
 	_, err := t.deliver(ctx, b)
@@ -207,7 +215,7 @@ func (t *transfer) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.
 	return differ, err
 }
 
-// deliverTo sends one vgroup its parts of b. The last part advances the vgroup's position.
+// deliverTo sends one vgroup its payloads of b. The last one advances the vgroup's position.
 func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (result vgroupResult) {
 	for i, p := range b.Payloads[vgroup] {
 		d := vnode.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}

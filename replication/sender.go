@@ -17,6 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file is the shell around the Stream state machine, on the leader of a source vgroup. One
+// goroutine alternates between Next and Do, and owns all state. After each step it publishes an
+// immutable Status for other goroutines. batch.go has the actions that deliver data.
+
 // Config configures a Sender. It is immutable after NewSender; a changed pipe needs a new Sender.
 type Config struct {
 	Hello  Hello

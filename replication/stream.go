@@ -232,6 +232,10 @@ func (s *Stream) compared(now time.Duration, e Compared) {
 	r.Cursor, r.Found, s.due.confirm = vnode.Cursor{}, false, now
 }
 
+// failed records a failure and schedules a new handshake after an exponential backoff. There are
+// four special cases. A log gap starts a resync. The first failure that calls for table definitions
+// is retried at once, with them. A refusal has a fixed backoff. An unavailable sink also reduces the
+// batch size, in case the link is slow.
 func (s *Stream) failed(now time.Duration, f *Failure) {
 	t := &s.Retry
 	if t.Tries == 0 {
@@ -257,6 +261,9 @@ func (s *Stream) failed(now time.Duration, f *Failure) {
 	s.due.any = now + pause
 }
 
+// next returns the most urgent action that is due. The cases are in order of priority: backoff,
+// handshake, starting a resync, confirming and saving progress, and then data. During a resync,
+// Compare and Ship alternate, so that neither starves the other.
 func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	ships := s.Read < latest && now >= s.due.ship
 	switch {

@@ -16,6 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file defines the messages from a source to a sink, the handshake and the delivery, with
+// their responses and encoding. Field names and JSON tags are part of the wire format; see
+// docs/internals/format/pipe.md.
+
 // A Sink is the receiving cluster. Both methods are safe to retry. FailureOf classifies their errors.
 type Sink interface {
 	Greet(ctx context.Context, h Hello) (Welcome, error)
@@ -79,7 +83,7 @@ func (r *Request) Encode() ([]byte, error) {
 	return slices.Concat(header, []byte{'\n'}, r.Payload), err
 }
 
-// DecodeRequest decodes the output of Request.Encode. r.Parcel aliases b and is not validated.
+// DecodeRequest decodes the output of Request.Encode. r.Payload aliases b and is not validated.
 func DecodeRequest(b []byte) (r Request, err error) {
 	header, batch, _ := bytes.Cut(b, []byte{'\n'})
 	if err := decodeHeader(header, &r); err != nil {

@@ -5,6 +5,11 @@ import (
 	"slices"
 )
 
+// This file makes the super tables of a database equal in all its vgroups again. The caller
+// collects StableStates from each vgroup, passes them to PlanAlignment, and writes each state of
+// the plan to every vgroup as an AlignStable. A serial identifies a super table in all vgroups, and
+// a revision identifies its last change. Both are statement numbers (see Numbered).
+
 // After tnode recover, the logs of a database's vgroups may end at different statements about a
 // super table. All vgroups apply those in one order, so a vgroup that is behind has an earlier
 // revision of the same schema, with the same column IDs and tag slots. It can adopt the newest

@@ -14,6 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file applies committed log entries: it decodes each entry, skips duplicate statements (R46
+// in docs/internals/quorum.md), dispatches the others by kind, and records the applied position.
+//
+// All methods of applier, in any file, run in the caller of Apply with the store's lock held. They
+// must give the same result on every replica. A refused statement yields a fault, which is returned
+// to its client. An error stops the replica (skip.go).
+
 // outcome is the result of one statement. Apply returns it to the batcher.
 type outcome struct {
 	result  Result

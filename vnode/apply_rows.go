@@ -9,7 +9,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file applies inserts. Blocks go from the log into the store without being re-encoded.
+// This file applies inserts, under the store's lock (see apply.go). Blocks go from the log into the
+// store without being re-encoded. The tail of a series is its newest small blocks in memory. When
+// the store requests it, packTail combines them into large blocks (packer.go).
 
 // insert stores all blocks of an insert or none, so the caller can retry a refused statement
 // unchanged.

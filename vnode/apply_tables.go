@@ -8,7 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file applies the statements that create and alter tables.
+// This file applies the statements that create and alter tables, under the store's lock (see
+// apply.go). Each change updates both the in-memory catalog and the table's record in the store,
+// from which a restart rebuilds the catalog. Tables and super tables share one namespace.
 
 // checkParent reports why a child table cannot be created under s, the current
 // super table of the requested name. want is the id of the super table that the

@@ -4,6 +4,10 @@ import "github.com/tarbitrator/tarbitrator/internal/hlc"
 
 // This file applies DROP, UNDROP and PURGE of tables. DROP and UNDROP change no row, tag or
 // range tombstone. PURGE deletes all records of a table, and compaction then discards its rows.
+//
+// The code runs under the store's lock (see apply.go). To hide a table is to move it to the trash
+// (trash.go), and to show it is to restore it. A drop is shared if pipes ship it to other clusters.
+// generation.go explains incarnations and drop records.
 
 // trash applies DROP TABLE and DROP STABLE. With a zero Grace nothing is kept.
 func (a *applier) trash(op Trash) outcome {

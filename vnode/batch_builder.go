@@ -8,6 +8,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file builds the batches that a stream sends to the sink of a pipe. Log shipping (extract.go)
+// and resync (resync.go) select the tables and rows. A batchBuilder routes them to the sink's
+// vgroups by table name, and divides them into payloads of bounded size (pipe_batch.go).
+//
+// A batchBuilder belongs to one call, and takes the store's lock only briefly. A table is added to
+// a payload before its rows: either described, with its tags and range tombstones, or by name only.
+
 // Sink describes the destination of a batch.
 type Sink struct {
 	Stream StreamID
@@ -32,7 +39,7 @@ type Sink struct {
 	Cache *TableCache
 }
 
-// Batch is the set of changes that a stream sends to its sink in one round.
+// Batch is the set of changes that a stream sends to its sink at one time.
 type Batch struct {
 	Payloads [][]Payload // for each vgroup of the sink, in delivery order
 	// Since is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
@@ -56,7 +63,7 @@ type Payload struct {
 
 // batchBuilder builds the payloads of one batch. It does not block Apply, so it may see a table that
 // is dropped a moment later. It reads the table tombstone after the table, so a table is never
-// sent with an older tombstone than the one that it has outlived.
+// sent without the drops of its name that preceded it.
 type batchBuilder struct {
 	Sink
 	Batch
@@ -286,7 +293,7 @@ func (r *TableCache) begin(c *catalog, vgroups int) {
 
 // find returns the entry of a table, or nil. The pointer is valid until the next call of findOrAdd.
 func (r *TableCache) find(table objectID) *cachedTable {
-	at := r.next // collectors write their tables in the same order each time
+	at := r.next // clients usually write their tables in the same order each time
 	if at == len(r.entries) || r.entries[at].table != table {
 		var known bool
 		if at, known = r.indexes[table]; !known {

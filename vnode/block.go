@@ -14,6 +14,11 @@ import (
 //
 // Invariant: timestamps are strictly increasing within a block. The decoder does not check this.
 // For a forged block it only returns rows in the wrong order.
+//
+// This file parses the header of a block and its directory, which has the codec, size and
+// aggregates of each column. blockwrite.go and blockread.go encode and decode the values. A value
+// is absent if its write omitted the column; unlike NULL, it does not overwrite an older value.
+
 const (
 	blockVersion = 1
 	// partialVersion marks a block with absent values, or with values older than their row.

@@ -6,6 +6,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file decodes blocks into columns; blockwrite.go is its inverse, and block.go has the format.
+// The input may be untrusted, so malformed bytes must yield an ErrCorrupt and not a panic. A
+// blockDecoder reuses its buffers and is not safe for concurrent use.
+
 // blockDecoder decodes blocks into rows. It holds only scratch memory.
 type blockDecoder struct {
 	dir      directory

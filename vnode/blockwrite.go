@@ -9,6 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file encodes rows into blocks (block.go), and chooses a codec for each column: packed values
+// or deltas for integers, scaled decimals or Gorilla for floats, and plain or dictionary encoding
+// for texts. All codecs are lossless. An encoder reuses its buffers and is not safe for concurrent
+// use.
+
 // encoder encodes rows into blocks. It holds only scratch memory.
 type encoder struct {
 	deltas    []int64

@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file holds the part of a reader (reader.go) that works on single blocks: it loads and
+// decodes them, maps their schema version to the wanted columns, applies range tombstones, and
+// combines rows with equal timestamps. The wanted columns are those that the reader's caller
+// selected. A cursor belongs to one reader, which reuses it after release.
+
 // cursor is a reader's handle on one block. It starts with the block's index entry. The bytes are
 // loaded, and the rows decoded, on demand.
 //

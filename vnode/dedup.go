@@ -12,6 +12,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file has the two mechanisms that keep a retried statement from running twice. Statement IDs
+// cover a client's retries for DedupTTL (R46 in docs/internals/quorum.md). Statement numbers
+// (Numbered) cover the statements that all vgroups of a database must execute, and do not expire
+// with time. Only Apply adds to either, and it stores their records together with the effects of
+// the statement.
+
 // DedupTTL is how long a statement id is remembered, measured by the log's HLC timestamps (R46).
 const DedupTTL = dedup.TTL
 

@@ -9,6 +9,11 @@ import (
 	"slices"
 )
 
+// This file implements DELETE, from the selection of tables to Apply. The leader evaluates the
+// table filter, so the log holds only table IDs. Apply removes no rows: it adds a range tombstone
+// to each table (tombstone.go), and compaction discards the rows later. A DELETE of many tables
+// takes several log entries, and is then not atomic.
+
 // Delete deletes the rows in a time range that were written before it, including rows that
 // arrive later from another cluster.
 type Delete struct {

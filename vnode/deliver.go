@@ -12,6 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file is the sink side of a pipe. Deliver runs on the leader, in the caller's goroutine, and
+// changes the replica only by proposing statements. It validates a batch, merges its super tables
+// and tables (merge.go), bypasses local DELETEs (tombstone.go), converts its rows (translate.go),
+// and stores them with the stream checkpoint. Every step is safe to repeat.
+//
+// The end of the file detects write conflicts. P9 is a property in docs/internals/pipes.md.
+
 // Delivery is a request that carries one batch of a stream's changes to one vgroup of the sink.
 type Delivery struct {
 	Stream StreamID
@@ -23,8 +30,9 @@ type Delivery struct {
 	Cut hlc.Timestamp `json:",omitzero"`
 	// LaterPass is set in the later passes of a resync. The first pass has counted the conflicts.
 	LaterPass bool `json:"Again,omitzero"`
-	// SourceLost reports that the source may have lost rows that it has delivered. In a ring
-	// their origin may have lost them too, and only this vgroup's streams can restore them.
+	// SourceLost reports that the source may have lost rows that it has delivered. If the pipes
+	// form a cycle, their origin may have lost them too, and only this vgroup's streams can
+	// restore them.
 	SourceLost bool   `json:",omitzero"`
 	Payload    []byte `json:"-"` // if empty, only the checkpoint changes
 }

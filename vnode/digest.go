@@ -17,6 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file computes checksums of a replica's logical contents, which do not depend on how rows are
+// laid out in blocks. A Digest compares the replicas of one group, and a Summary compares two
+// clusters. Both are built on rowHasher, at the end of the file.
+
 // Digest is a checksum of the tables and rows of a replica. Two replicas of a group with the
 // same Applied have the same digest.
 type Digest struct {

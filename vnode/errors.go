@@ -82,8 +82,8 @@ func OtherStableError(table, stable string) error {
 	return fmt.Errorf("%s USING %s: %w", table, stable, ErrOtherStable)
 }
 
-// fault is the result code of a statement, as stored in the dedup window (R46). Zero is success.
-// The numbers are part of the on-disk format.
+// fault is the result code of a statement, as stored in the dedup window (dedup.go). Zero is
+// success. The numbers are part of the on-disk format.
 type fault uint8
 
 const (

@@ -18,6 +18,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file reads a whole replica as of one log entry, for backups and digests. A backup calls Days
+// to get a checksum for each day, and then Rows for the days that it needs. Pipes and splits build
+// an Export on a view of their own, and use it only to read and checksum rows.
+
 // Export is a consistent view of a replica's tables and rows at one log index. Later writes are
 // not visible. Its memory use does not grow with the number of rows. It is not safe for
 // concurrent use.

@@ -11,6 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file is the source side of log shipping for a pipe: it turns applied log entries into a
+// Batch (batch_builder.go). Rows are copied from the entries. For any other statement, the batch
+// carries the current state of the tables that it names. Extract runs in the caller's goroutine,
+// concurrently with Apply, and does not change the replica.
+//
+// The path of a block lists the clusters that it has passed through. Extract never sends it to a
+// cluster on its path (P5 in docs/internals/pipes.md).
+
 // Extract builds a batch for a pipe from log entries. The entries must follow the index after, and
 // this replica must have applied them. Rows are copied without decoding. Rows of a table that has
 // since been dropped are omitted; the DROP follows them in the log. Extract returns ErrGap if the
@@ -138,7 +146,7 @@ func (x *extraction) forward(d *decoder) {
 	for read := (pipedBlock{}); d.pipedBlock(&read); {
 		b := read
 		if x.mayHaveLost(&b) {
-			d.stop(ErrGap) // the rows came around a ring, and our resync may have missed them
+			d.stop(ErrGap) // the sink wrote these rows and may have lost them; only a resync returns them
 			return
 		}
 		switch {

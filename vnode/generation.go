@@ -27,6 +27,9 @@ import (
 //
 // Only shared drops are recorded: those made while the database had an outgoing pipe, and those
 // that a pipe delivered. Other drops are local. See pipeState.
+//
+// The tombstones are stored as drop records, which only Apply writes. The suffix Locked means that
+// the caller holds the store's lock. The end of the file copies the records in a split.
 
 // incarnation identifies a table, column or tag from its CREATE, ADD, RENAME or
 // UNDROP until the next DROP or RENAME.

@@ -15,10 +15,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// Expiry depends only on the log, so all replicas agree. SetKeep sets the
-// retention period, and the leader periodically writes the time to the log (Age).
-// HLC timestamps cannot serve as that time, because they never decrease after a
-// clock jump.
+// This file implements retention (KEEP): rows that are older than the retention period are hidden,
+// and then deleted. The horizon holds the two bounds, and only Apply moves it.
+//
+// Expiry depends only on the log, so all replicas agree. SetKeep sets the retention period, and the
+// leader periodically writes the time to the log (Age). HLC timestamps cannot serve as that time,
+// because they never decrease after a clock jump.
 
 const (
 	opSetKeep opKind = 25

@@ -11,6 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file merges the definitions that a pipe delivers into the local catalog. It has three parts:
+// schemas, tables and super tables. A field is the timestamp, a column or a tag (naming.go), and
+// generation.go explains incarnations and table tombstones.
+//
+// The result must not depend on the order or repetition of deliveries (P2 in
+// docs/internals/pipes.md). The plan functions compute the next step without changing the catalog,
+// and only Apply performs it. The suffix Locked means that the caller holds the store's lock.
+
 // ConflictError reports that two clusters have definitions of one name that cannot be merged.
 type ConflictError struct {
 	Table        string // or super table

@@ -11,10 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Clusters identify a column or tag by its name, its type and its incarnation. A shared DROP or
-// RENAME leaves a retirement, which applies to the columns that it covers, by the same rule as a
-// table tombstone. A schema therefore describes all its changes, and two schemas can be merged in
-// any order. See Schema.merge.
+// This file tracks the names of columns and tags over time, so that clusters that are connected by
+// a pipe can match them although each may add, drop and rename them.
+//
+// Clusters identify a column or tag by its name, its type and its incarnation (generation.go). A
+// DROP or RENAME that pipes ship leaves a record, called a retirement. It applies to the columns
+// that it covers, by the same rule as a table tombstone. A schema therefore describes all its
+// changes, and two schemas can be merged in any order. See Schema.merge.
 
 // naming records when the columns and tags of a schema got their names. It is immutable.
 // See docs/internals/format/pipe.md.

@@ -216,7 +216,7 @@ const (
 	keyExecuted        = 'e' // number: a numbered statement that was executed
 	keySeries          = 'j' // id, series: an additional series of a table
 	keySkips           = 'k' // the checksum of the skipped entries (see skip.go)
-	keyDedup           = 'r' // index: the statement ids of an entry (R46)
+	keyDedup           = 'r' // index: the statement ids of an entry (see dedup.go)
 	keySplit           = 's' // the seal and the last batch of a split (see seal.go)
 	keyRangeTombstones = 'z' // series: its range tombstones
 

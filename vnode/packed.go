@@ -6,6 +6,9 @@ import (
 	"math/bits"
 )
 
+// This file has the numeric codecs of a block: packed integers and deltas, doubles as scaled
+// decimals, and doubles as XORs (Gorilla). All are lossless. blockwrite.go chooses among them.
+
 // Integers are packed with patched frame-of-reference coding (PFOR): a base (the smallest value),
 // a bit width, and each value's difference from the base in that width. A difference that does
 // not fit is an exception: its low bits are packed with the others, and its high bits follow in a

@@ -9,6 +9,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file packs rows: it rewrites many small or overlapping blocks as a few large ones, without
+// changing any live value or its version. A builder encodes the blocks, and a packer feeds it from
+// a reader (reader.go). Apply uses a packer for the rows in memory. Flushes and compactions use a
+// storeCatalog, which also identifies garbage: rows that were deleted or whose table was purged.
+// None of these types is safe for concurrent use.
+
 // builder combines runs, given in ascending time order, into large blocks. Every value keeps its
 // version.
 type builder struct {

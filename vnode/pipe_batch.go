@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file defines the wire format of the payload that a pipe delivers. The source encodes it with
+// a pipeBatchWriter (see batch_builder.go), and the sink decodes it into a pipeBatch (see
+// deliver.go). The payload comes from another cluster, so the decoder checks every count and index.
+// P2 is a property in docs/internals/pipes.md.
+
 // pipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
 // tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
 //

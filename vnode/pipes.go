@@ -15,6 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file holds a vgroup's replicated state as the source of pipes: whether its database has
+// outgoing pipes, which log entries they still need (RetentionPin), and which streams must resync.
+// docs/internals/pipes.md describes the protocol.
+//
+// Only Apply changes state.pipes, under the store's lock. It then publishes an immutable copy,
+// which readers use without the lock.
+
 // The statements of pipes are described in docs/internals/format/pipe.md.
 const (
 	opDated       opKind = 27
@@ -89,7 +96,7 @@ func (s *state) loadPipeState(records store.Records) (err error) {
 // pipeStateView is an immutable copy of a pipeState, for readers that do not hold the store's lock.
 type pipeStateView struct {
 	pipeState
-	outdated chan struct{} // closed when a newer snapshot is published
+	outdated chan struct{} // closed when a newer view is published
 }
 
 func (s *state) publishPipeState() {
@@ -118,7 +125,7 @@ func (v *Vnode) Piped() (on bool, pipes []uint64) {
 }
 
 // SetPipes records the outgoing pipes of the database, and releases the retention pins of all
-// other pipes. The caller's View must be the newest.
+// other pipes. The caller's view of the metadata must be the newest.
 func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 	body := []byte{pipesSet}
 	for _, n := range pipes {

@@ -11,6 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file is the read path. A reader merges the blocks of a table into runs of live rows: it
+// drops the values that range tombstones cover, and keeps the newest version of each remaining
+// value. A series is the store's unit of rows; a table has one or more (tombstone.go). The
+// operations on single blocks are in cursor.go.
+//
+// The end of the file opens a querySnapshot. It takes the store's lock, so that the tables and the
+// rows are those of the same log entry. The rows are then read without the lock.
+
 // reader returns the live rows of one table at a time, in ascending time order. It reads blocks
 // in order of their first timestamp, and keeps only overlapping blocks in memory. Queries, flushes
 // and compactions all use it, so they agree on which values exist.

@@ -14,6 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file repairs rows that the local disk has lost, by fetching them from another replica. It
+// also serves such requests (RepairData), and reports the damage that remains. A damaged range is a
+// time range of one series in which rows may be missing.
+//
+// Repairs do not pass through the log, and must change nothing except the lost rows. A background
+// goroutine and any read that encounters damage may start one; repairs.sem admits one at a time.
+
 // Damage describes the unrepaired corruption in the files of a replica.
 type Damage struct {
 	Problem string // the first problem found; empty if there is none

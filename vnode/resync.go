@@ -16,10 +16,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file implements the source side of a resync, which finds the data that a sink lacks from
-// before the stream's resync start. A resync visits the table tombstones and then the tables in
-// order of id, in bounded steps. ResyncStep sends the state of each table and a checksum for each
-// row range. Fetch sends the rows of the ranges that differ.
+// When the log cannot bring the sink of a pipe up to date, as for a new pipe or after a gap, the
+// source compares its stored data with the sink's and sends the difference. That is a resync, and
+// this file is its source side. The resync start is a log entry (see StartResync): the resync
+// covers the versions up to that entry, and log shipping (extract.go) covers the later ones.
+//
+// A resync visits the table tombstones and then the tables in order of id, in bounded steps.
+// ResyncStep returns the state of each table and a checksum for each row range. Fetch returns the
+// rows of the ranges that differ at the sink. Both only read; the caller keeps the Cursor.
 
 // Cursor is the position of an incremental scan of a vgroup. It is valid on any replica of the
 // vgroup. The zero value is the start.

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file has two parts. The first implements Scan, which batches, filters, limits and, if
+// requested, reverses the runs of a reader (reader.go). A scan runs in the caller's goroutine on an
+// immutable view of the store. After a repair it continues on a new view, and yields no row twice.
+// The second part declares the requests and results of both Scan and Aggregate (aggregate.go).
+
 // errStop stops a scan or walk early. It does not indicate a failure.
 var errStop = errors.New("enough rows")
 

@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file defines the objects in the catalog: tables, super tables (Stable), their schemas and
+// their tag values. Only Apply changes them, and queries read them concurrently. Apply therefore
+// replaces a Schema or tagValues and never modifies a published one. A schema keeps its dropped
+// columns, so it can decode the blocks of every earlier version.
+
 // objectID identifies a table or super table for the life of the group. It is the position of the
 // object's creation in the log. A newer object therefore has a larger id, and a replay assigns
 // the same ids again.

@@ -24,6 +24,10 @@ import (
 //
 // The seal is recorded in the log. The superseded state is recorded in the metadata, so Supersede
 // is called on each replica after every start.
+//
+// The mnode numbers the steps of a split, called rounds, and a seal belongs to one round. This file
+// also tracks the rows that change between the passes of a Shipper (changes), and applies its
+// batches on a successor. Only Apply writes splitState; the store's lock guards changes.
 
 // splitState is a replica's persistent state of splits. Only barriers change it, so a replay never
 // sees a state from after the statement that it applies.

@@ -15,6 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file sends and installs snapshots, which bring a replica up to date when the log cannot.
+// snapshot_receive.go receives them, and docs/internals/snapshots.md describes the protocol.
+//
+// A snapshot is a sequence of key-value pairs in strictly ascending key order (store.Dump), split
+// into chunks. A transfer can therefore resume after any key. Install makes a received snapshot the
+// current state, and a goroutine of Run removes the old state once its last user has left.
+
 var (
 	_ consensus.Snapshotter = (*Vnode)(nil)
 	_ consensus.SpacePinner = (*snapshot)(nil)
@@ -146,8 +153,6 @@ func (n *snapshot) Close() error {
 	delete(n.state.use.snapshots, n)
 	return nil
 }
-
-// A snapshot is a sequence of key-value pairs in key order (store.Dump), split into chunks.
 
 // chunkBytes limits the size of a snapshot chunk. A single larger pair exceeds it.
 const chunkBytes = 64 << 10

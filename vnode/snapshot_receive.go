@@ -19,6 +19,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file receives a snapshot (snapshot.go) into a directory of its own, and does not touch the
+// current state. A progress file records the durable part, so a transfer can resume after a
+// restart. A snapshot is marked as finished only after its checksum matches and it opens as a
+// state.
+//
+// stateDirs admits one snapshotReceiver at a time, which is not safe for concurrent use. The image
+// of a snapshot is its metadata (consensus.SnapshotMeta).
+
 // progressName is the file in an incoming snapshot's directory that identifies the snapshot and
 // records how much of it was received.
 const progressName = "progress"

@@ -16,6 +16,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// A split copies a vgroup to new vgroups, its successors, while it keeps serving clients. This file
+// has the Shipper, which drives the copy on the old vgroup's leader; Adopt, which handles its
+// requests on a successor's leader; and the formats of those requests. split_successor.go has the
+// work for one successor, and seal.go has the final switch and its rounds.
+//
+// Each pass reads one splitSnapshot. Every request that changes a successor carries a fencingToken,
+// so that a former leader cannot undo the work of the current one.
+
 // Route connects a Shipper to the successors of a split. Its functions are called concurrently.
 type Route struct {
 	Successors int

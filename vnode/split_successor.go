@@ -11,6 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file performs one pass of a Shipper (split_shipper.go) for one successor. Except for
+// adoptTombstones, it runs on the old vgroup's leader. During a pass, one goroutine owns each
+// successor value.
+//
+// A pass removes the tables that are obsolete there, and then sends super tables, tables,
+// tombstones and rows, in that order. Rows keep their versions, so sending one twice is harmless.
+// An item is the definition of a table or super table as of the pass.
+
 // successor is a Shipper's state for one of the new vgroups of a split.
 type successor struct {
 	*Shipper

@@ -19,6 +19,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file manages the subdirectories of a replica: its states (state.go) and the snapshot that is
+// being received. Each transition is one rename, so a crash leaves no incomplete state. The image
+// of a snapshot is its metadata (consensus.SnapshotMeta). stateDirs documents the invariant.
+//
+//	copy (partial) ──▶ state-N (finished, then current) ──▶ gone-* (discarded)
+
 // The names in the directory of a replica. See docs/internals/format/vnode.md.
 const (
 	statePrefix     = "state-" // a complete state; followed by the index of its snapshot, or 0

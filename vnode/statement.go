@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file declares the statements that Write accepts, and defines the format of a log entry (see
+// entryVersion). Some statements, such as Alter, Delete and SetKeep, are declared next to the code
+// that applies them. The opKind numbers and the encodings are stored in the log, so they must not
+// change. R46 is a rule in docs/internals/quorum.md.
+
 // The limits of a statement.
 const (
 	// MaxStatementBytes limits one encoded statement. SQL text is at most 1 MiB, and a block is
@@ -180,9 +185,9 @@ func (Trash) kind() opKind        { return opTrash }
 func (Undrop) kind() opKind       { return opUndrop }
 func (Purge) kind() opKind        { return opPurge }
 
-// A barrier is a statement that must be alone in its log entry. Barriers are the
-// statements about the trash, splits and pipes, and those that cannot know in
-// advance how many object ids they will allocate.
+// A barrier is a statement that must be alone in its log entry. Barriers are the statements about
+// the trash, those that change the state of a split or of the outgoing pipes, Dated statements, and
+// those that allocate a number of object ids that is not known in advance.
 
 // barrier reports whether statements of this kind are barriers.
 func (k opKind) barrier() bool {

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file holds a vgroup's replicated state as the sink of pipes: one checkpoint for each
+// incoming stream. Only Apply writes the checkpoints, and readers take the store's lock. A delivery
+// is applied only if its count follows the stored one, so it takes effect at most once (P3 in
+// docs/internals/pipes.md). The end of the file encodes the blocks of a delivery (pipedBlock).
+
 // StreamID identifies a stream: one pipe at one vgroup of its source. Clusters are identified by
 // their origins, so tnode recover on either side starts a new stream without a checkpoint.
 type StreamID struct {

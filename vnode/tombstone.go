@@ -13,6 +13,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file has two subjects: range tombstones, which record DELETEs, and the additional series
+// that a table gets when a pipe delivers rows that a local tombstone would hide (see seriesKey). A
+// series is the store's unit of rows, and has its own tombstones.
+//
+// Both are kept as records of the store, which only Apply writes. A tombstone is shared if pipes
+// ship it to other clusters, and local otherwise (see pipeState).
+
 // rangeTombstone records a DELETE. It hides the values of a series in a time range whose version is
 // upTo or older, whenever they arrive. It hides a whole row if all writes to the row are that old.
 type rangeTombstone struct {

@@ -14,6 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file performs the last step of Deliver (deliver.go) before the rows are proposed. It maps
+// the source's tables and columns to the local ones by name, and leaves out rows that are older
+// than KEEP or whose table was dropped. In a resync it also compares checksums, and leaves out rows
+// that are already here. A translation belongs to one call, and does not change the replica.
+
 // translation converts the blocks of a delivered batch into blocks of this vgroup. Every block is
 // validated, because one that Apply cannot read would stop all replicas. Most blocks are then
 // stored unchanged.

@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
+// This file has two subjects. The first is the versions of rows and values, with their encoding. A
+// cell is the value of one column in one row; it is older than its row if a later write omitted
+// that column. The second is sparseRows, which holds the rows of an insert that names only some
+// columns.
+
 // version identifies the write that a value comes from. If two values have the same table,
 // timestamp and column, the larger version wins. So a row does not depend on the order in which
 // its writes arrive or are merged.

@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file is the entry point for writes on the leader. In the caller's goroutine, a statement is
+// checked against the catalog and encoded (prepare), reserves catalog memory (quota.go), and is
+// validated (validate.go). It then waits for the batcher (batcher.go) to propose it. Nothing here
+// changes tables or rows; only Apply does.
+
 // Write executes a statement on the group's leader, and returns once it is committed and applied
 // there. If ctx ends before the statement is proposed, it is never executed.
 //

@@ -28,7 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/version"
 )
 
-// Exit codes, as specified in DESIGN. Scripts use them to distinguish failures.
+// Exit codes. Scripts use them to distinguish failures.
 const (
 	exitFailed      = 1
 	exitUsage       = 2

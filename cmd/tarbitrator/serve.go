@@ -30,6 +30,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file runs the arbitrator process: it opens the port and the vote store, serves HTTP, and
+// notifies systemd. The end of the file determines which arbitrator on this machine the status and
+// doctor commands examine.
+
 // memoryLimit is the soft memory limit of the Go runtime. A thousand clusters fit within it.
 const memoryLimit = 96 << 20
 
@@ -206,7 +210,7 @@ var systemdSockets = sync.OnceValue(func() []*os.File { return activation.Files(
 // listen opens the port, or takes the one that systemd has opened (tarbitratord.socket).
 func listen(addr string) (net.Listener, error) {
 	if given := systemdSockets(); len(given) > 0 {
-		return net.FileListener(given[0]) // duplicates the socket, so a renewed directory can reuse it
+		return net.FileListener(given[0]) // duplicates the socket, so it survives a reinitialization
 	}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {

@@ -19,6 +19,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
+// This file implements tarbitrator status and tarbitrator doctor. Both run in a separate process
+// and read the state of a running arbitrator from its HTTP endpoint /status.
+
 // status prints the status of the arbitrator whose HTTP address is addr.
 func status(ctx context.Context, w io.Writer, addr string) error {
 	st, err := fetchStatus(ctx, addr)

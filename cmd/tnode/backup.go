@@ -15,6 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file defines the flags of tnode backup and tnode restore. Package internal/cli/backups does
+// the work.
+
 func databaseFlag(usage string) cli.Flag {
 	return &cli.StringSliceFlag{Name: "database", Aliases: []string{"d"}, Usage: usage}
 }

@@ -28,6 +28,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
+// This file implements two commands that an operator runs on a data host: tnode init, which edits
+// the configuration file, and tnode password, which resets a password through the local Unix
+// socket. It also has the password prompt that the other commands use.
+
 // initCommand returns the command that writes the cluster settings to the configuration file.
 func initCommand() *cli.Command {
 	return &cli.Command{

@@ -25,6 +25,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file implements two commands of last resort, and both can lose data. tnode recover shows the
+// loss, asks for confirmation, and runs the steps of node/recovery on a stopped host (rule R35 of
+// docs/internals/quorum.md). tnode skip-entry, at the end, skips a log entry that a replica cannot
+// apply.
+
 // recoverCommand returns the command that lets the last surviving host serve alone (R35).
 func recoverCommand() *cli.Command {
 	return &cli.Command{

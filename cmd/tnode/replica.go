@@ -16,6 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
+// This file defines the subcommands and flags of tnode replica, and builds the credentials for the
+// source and the sink. Package internal/cli/replica does the work. As in TDengine, the command
+// calls a pipe between two clusters a "replica"; it does not manage the replicas of a vgroup.
+
 // exitUndecided is the exit code of tnode replica check when concurrent writes prevent a verdict.
 const exitUndecided = 4
 

@@ -22,6 +22,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
+// This file defines the commands sql, status, demo, safe, drain and undrain; packages under
+// internal/cli do their work. It also has the code that all client commands share: the flags that
+// select a host and its credentials (hostFlags, connectionConfig), and the mapping from errors to
+// exit codes (withExitCode).
+
 // hostFlags returns the flags that select a host and the credentials for it.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{

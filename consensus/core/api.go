@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file defines the values that the machine shares with its callers: members, status, errors
+// and membership changes. Events and effects are in event.go. Rules such as R29 are in
+// docs/internals/quorum.md.
+
 // A Member is one replica of a group, bound to the data directory that stores it. The binding is
 // part of the replicated Raft configuration (R29, R38).
 type Member struct {

@@ -2,7 +2,9 @@ package core
 
 import "time"
 
-// Config holds the Raft timeouts and limits of one host. It is fixed after NewMachine.
+// Config holds the Raft timeouts and limits of one host. It is fixed after NewMachine. D_open,
+// D_stall, D_hang and H are the names that comments in this package use for these values. Rules
+// such as R18 are in docs/internals/quorum.md.
 type Config struct {
 	Tick           time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
 	ElectionTick   int           // ticks without a leader before an election; default 10 (R1)

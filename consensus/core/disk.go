@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file tracks the machine's WAL writes. A Step emits at most one Write, which all groups
+// share, and Writes become durable in order. A Raft message that depends on a Write is held until
+// then. If the oldest pending Write is older than Config.HungAfter (D_hang), the disk counts as
+// hung and other replicas are asked to take over (R43 in docs/internals/quorum.md).
+
 // disk tracks pending writes and whether the disk hangs (R43).
 type disk struct {
 	writes []pendingWrite // emitted and not yet durable, oldest first

@@ -10,6 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file records the cause and the duration of leader changes for operators. It runs inside Step
+// and influences no election.
+//
 // Two hosts observe a leader change. The new leader has the time of the old leader's last message,
 // the trigger of the election and its duration, but no cause if the old leader just went silent.
 // The old leader, if it is alive, can determine whether it was paused, had a hung disk or was

@@ -9,6 +9,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file is the leader's side of the lazy arbitrator (see doc.go). The type feed decides whether
+// a group's arbitrator is idle, engaged or releasing. A feeder sends one arbitrator the log
+// positions, in peer.Feed messages, and handles its answers. Both are part of a group's leadership,
+// so they last for one term. H and D_stall are Config.HealthyFor and Config.StallAfter. Rules such
+// as R16 are in docs/internals/quorum.md.
+
 // feed decides whether the leader sends new log positions to the arbitrator.
 //
 // While the data replicas form a quorum by themselves, the arbitrator is idle: the leader withholds

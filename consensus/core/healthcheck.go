@@ -8,6 +8,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file predicts whether a machine (here a server, not a Machine) can be stopped without a loss
+// of availability (R48 in docs/internals/quorum.md). The first half, HealthReports.Without, is a
+// pure function of the reports of all data hosts. The second half produces this host's report
+// inside Step: it syncs the disk and then pings every other voter.
+
 // HealthReports holds the results of one round of health checks, started together, for each data
 // host that responded.
 type HealthReports map[id.UUID]HealthReport
@@ -157,7 +162,7 @@ const (
 	electionExchanges = 3
 )
 
-// stall returns the longest write delay when data data voters remain.
+// stall returns the longest write delay after the loss. data counts the remaining data voters.
 func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
 	wait := stallMargin + writeExchanges*t.exchange
 	election := 2*t.election + electionExchanges*t.exchange // randomized up to twice the timeout (R1)

@@ -13,6 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file has a leader's recurring work: it tracks which data replicas respond and how much of
+// the log they have, passes that to the feed (feed.go), allows compaction and ends joint
+// configurations. A half is the incoming or the outgoing voters of a configuration. D_open is
+// Config.SilentAfter. The file also sends this host's goodbye and handles link changes. Rules such
+// as R15 are in docs/internals/quorum.md.
+
 // leadership is the leader-only state of a replica. It is reset at each election, so that no state
 // carries over from an older term.
 type leadership struct {

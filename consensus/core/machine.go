@@ -9,6 +9,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file has the Machine and its Step, which works in three phases. It first handles the events,
+// which mark the groups that they affect (touch). It then settles each marked group, which turns
+// the output of the Raft library into effects (drain in ready.go). Finally, flush returns the
+// effects in order. Work on a group runs under guard, so that a panic stops only that group. Rules
+// such as R5 are in docs/internals/quorum.md.
+
 // Machine runs all Raft groups of one host as a pure state machine. The same events at the same
 // times produce identical effects, provided that crypto/rand returns the same values (the Raft
 // library draws election timeouts from it).

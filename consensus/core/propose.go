@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file handles the Propose and Read events inside Step. Only a leader that has applied an
+// entry of its own term serves them (group.ready). A proposal is accepted or refused immediately,
+// and the shell waits for its entry to be applied. A read waits here until a heartbeat round
+// confirms the leadership. Rules such as R39 are in docs/internals/quorum.md.
+
 // ErrDiskFull means that this host's WAL has no disk space. Nothing was proposed.
 var ErrDiskFull = errors.New("no disk space for the WAL: free space on the disk of dataDir, but delete nothing in dataDir itself")
 

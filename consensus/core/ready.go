@@ -11,6 +11,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file turns the output of the Raft library, its Ready values, into effects inside Step: WAL
+// writes, messages, entries to apply and leader changes. The library runs with AsyncStorageWrites,
+// so it requests appends and applies as messages with responses attached. Those responses are
+// delivered only once the write is durable or the entries are applied. Rules such as R4 are in
+// docs/internals/quorum.md.
+
 // drain turns all pending Ready values of the Raft library into effects.
 //
 // It delays vote requests until the candidate's own term and vote are durable (R4). The library

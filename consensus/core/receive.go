@@ -12,6 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file dispatches incoming messages inside Step. A message for a group is dropped if its
+// sender's replica id is bound to another directory (the UUID of a data directory).
+//
+// The second half has this host's own requests to arbitrators, which are called witnesses in
+// identifiers: enrolments, which are resent until they are answered, and pings. Rules such as R29
+// are in docs/internals/quorum.md.
+
 // receive handles the messages of one frame.
 func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)

@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file reads the groups in a WAL without a Machine. ReadStored lists them at startup. The rest
+// serves tnode recover, which makes the replicas of a stopped host continue without the other
+// members (R35 in docs/internals/quorum.md). Nothing here writes: ForceSingleMember returns an
+// operation for the caller to append.
+
 // Stored describes one group in the WAL.
 type Stored struct {
 	Group      id.Group

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file decides, inside Step, how far a group's log is compacted. Four things hold entries
+// back: the local checkpoint, members that lag or catch up after a snapshot, snapshots that are
+// being sent (snapshot_send.go), and the pin for pipes (P6 in docs/internals/pipes.md). When disk
+// space is low, all but the checkpoint give way.
+
 // retention determines how far a replica may compact its log.
 //
 // Invariant: an entry is retained until a local checkpoint covers it, and until either the leader,
@@ -125,7 +130,7 @@ type retentionPin struct {
 	budgetBytes uint64   // zero: there is no bound
 }
 
-// pinLimit lowers the compaction index to as far as the retention pin of g requires.
+// pinLimit returns the compaction index to, lowered as far as the retention pin of g requires.
 func (m *Machine) pinLimit(g *group, to id.Index) id.Index {
 	h := g.retention.pin
 	from := max(h.after, g.log.start.Index)

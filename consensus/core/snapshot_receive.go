@@ -12,6 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file is the receiver's side of a snapshot transfer, inside Step. It decides when to fetch
+// and install a snapshot; the shell moves the data. See docs/internals/snapshots.md, and
+// docs/internals/quorum.md for rules such as R3.
+
 // inbound is the state of a snapshot that this replica receives because its leader has compacted
 // the entries that it needs.
 //

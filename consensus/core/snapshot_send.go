@@ -14,6 +14,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file has two subjects. The first is the leader's side of a snapshot transfer: it grants
+// requests and pins the log after each snapshot until the receiver has installed it. The shell
+// sends the data, and snapshot_receive.go has the other side.
+//
+// The second, from the type effects on, is the output of every Step: collecting and ordering the
+// effects, and routing the Raft library's messages. Rules such as R3 are in
+// docs/internals/quorum.md.
+
 // pin prevents log compaction above a snapshot that another host is reading, so that the entries
 // after the snapshot can still be sent.
 type pin struct {
@@ -119,8 +127,8 @@ func (m *Machine) unpinCompacted(g *group) {
 	})
 }
 
-// pinned lowers the compaction index to to the oldest snapshot pin of g. When disk space is low,
-// pins are ignored, and their readers must start again.
+// pinned returns the compaction index to, or the oldest snapshot pin of g if that is lower. When
+// disk space is low, pins are ignored, and their readers must start again.
 func (m *Machine) pinned(g *group, to id.Index) id.Index {
 	if m.lowOnDisk() {
 		return to
@@ -221,7 +229,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
 	}
 	if msg.GetType() == raftpb.MsgPreVote && g.installingSnapshot() {
-		return // it could not serve yet; installed campaigns later
+		return // it could not serve yet; see campaignAfterSnapshot
 	}
 	if to.Witness {
 		m.toWitness(g, to, msg)

@@ -8,6 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file derives roles and modes from the machine's state on demand; they are never stored (R20
+// in docs/internals/quorum.md). Like Step, these methods may be called only by the owner of the
+// Machine.
+
 // Status returns every group as this host sees it, ordered by group.
 func (m *Machine) Status() []Status {
 	list := make([]Status, 0, len(m.order))

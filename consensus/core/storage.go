@@ -11,6 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file presents a group's part of the shared WAL to the Raft library (groupLog). It never
+// writes to the WAL: the machine emits Write effects, and keeps the entries in memory at least
+// until they are durable. Older entries are read through LogReader, inside Step.
+
 // LogReader gives read access to the WAL. *wal.Log implements it.
 type LogReader interface {
 	// Groups returns the state of every group, ordered by group.

@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file starts and cancels leader transfers inside Step. A leader transfers a group on request,
+// when its host stops (R33), when its disk is full (yield), when it is being removed (endJoint),
+// and to follow the mnode's leader (collocate, R44). The target refuses if it could not serve at
+// once (servesSoon). The rules are in docs/internals/quorum.md.
+
 // moved records when collocate last moved a group, and how long leadership must be stable before
 // the next move (R44).
 type moved struct {
@@ -106,8 +111,8 @@ func (m *Machine) othersCommit(g *group) bool {
 // anyGroup is a filter for transferAll that accepts every group.
 func anyGroup(*group) bool { return true }
 
-// transferAll starts a leader transfer for every group that this host leads and that may accepts
-// (R33). It reports whether it started any.
+// transferAll starts a leader transfer for every group that this host leads and for which may
+// returns true (R33). It reports whether it started any.
 func (m *Machine) transferAll(may func(*group) bool, why Cause) (moved bool) {
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.leading() || g.transferring() || !may(g) {

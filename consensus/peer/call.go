@@ -11,6 +11,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file multiplexes remote calls over one connection. Each call has a number, and its request
+// and response are sent in chunks, so that a large body does not delay other calls. The
+// connection's reader reassembles the bodies and passes each request to a handler goroutine.
+// Callers and handlers queue bodies for the writer under conn.mu. The limits below bound the memory
+// that a peer can make this side hold.
+
 // Limits for the calls on one connection.
 const (
 	maxRunning      = 256       // concurrent incoming calls; more are refused

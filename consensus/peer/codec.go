@@ -12,6 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file encodes and decodes the messages in a frame (docs/internals/format/wire.md); conn.go
+// adds the frame header and the encryption. The payload is a count followed by the messages. Each
+// starts with its kind, group, sender and recipient. The decoder treats its input as untrusted.
+
 // Limits for the messages in one frame. Senders split frames far below them (conn.go). A receiver
 // closes the connection if they are exceeded.
 const (

@@ -17,6 +17,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file establishes connections in both directions. It dials, accepts, decides which
+// credentials an incoming peer must prove (decide), enforces the connection limits, and registers
+// each member's connection with its link. handshake.go has the exchange itself, and link.go decides
+// when to dial.
+//
+// Each accepted connection has its own goroutine. Net.mu guards the links and the connection
+// counts, and is not held during a handshake.
+
 // dial connects to addr and performs the handshake as self. If p.UUID is zero, it accepts any
 // directory. The caller must serve the connection.
 func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity, p Peer) (*conn, error) {

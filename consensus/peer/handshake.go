@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
+// This file implements the handshake (docs/internals/format/wire.md). It runs on the goroutine that
+// dialled or serves the connection, before any other frame. A directory is a peer's identity: the
+// key pair of its data directory (key.go). A lineage is that directory's history of process starts
+// (lineage.go). A verdict accepts or rejects the other side.
+//
 // The handshake authenticates both directories and their cluster membership without revealing a
 // secret, and derives separate keys for each connection:
 //
@@ -33,7 +38,8 @@ import (
 //     ephemeral key with the cluster's VotesKey, because an arbitrator has no cluster secret;
 //   - for a non-member that has one, the admission key.
 //
-// Lineages and their verdicts (R42) are encrypted. Unauthenticated peers skip that exchange.
+// Lineages and their verdicts (R42 in docs/internals/quorum.md) are encrypted. Unauthenticated
+// peers skip that exchange.
 const (
 	proofBytes = 16
 	keyBytes   = 16

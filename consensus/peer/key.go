@@ -12,6 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file defines the credentials of the handshake. A Key identifies one data directory. A Secret
+// proves membership of a cluster to its hosts. A VotesKey is derived from the secret, and lets an
+// arbitrator verify that membership without knowing the secret.
+
 // A Key is the private key of a data directory. The directory's UUID is a hash of the public key,
 // so a process cannot impersonate a directory without its Key, and the UUID is enough to
 // authenticate it. The zero Key means no key.

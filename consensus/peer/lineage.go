@@ -11,6 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file detects a data directory that was restored from a copy or cloned. Such a directory may
+// have lost votes and acknowledged entries (R42 in docs/internals/quorum.md). In the handshake,
+// each side presents its Lineage, the history of its process starts, and the other side compares it
+// with its LastSeen record. These are plain values, which the owner of the Net stores.
+//
+// The end of the file detects a clone whose original is still running, with a liveness probe.
+
 // MaxHistory is the maximum number of earlier starts in a Lineage.
 const MaxHistory = 64
 

@@ -14,6 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file keeps a host connected to one peer, which is identified by its data directory. The
+// link's goroutine dials missing connections with backoff, probes whether a lost peer's process has
+// exited, and reports changes to Config.OnLink. It owns the dialler, and works on a view that it
+// copies from the link under Net.mu. Rules such as R32 are in docs/internals/quorum.md.
+
 // Timing of a link.
 const (
 	minRedialDelay    = 50 * time.Millisecond // jittered, doubled up to maxRedialDelay

@@ -23,6 +23,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
+// This file has the Net and its exported methods. A Net has one link per remote data directory
+// (link.go), and a link has one current connection per class (conn.go). Net.mu guards all links.
+// Connections are collected under it and closed after it is released.
+//
+// The end of the file has the last phase of the handshake (admission), in which both sides check
+// that the other's data directory is not stale (R42 in docs/internals/quorum.md).
+
 // Limits and timeouts of a Net.
 const (
 	handshakeTimeout    = 5 * time.Second

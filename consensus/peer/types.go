@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file defines the messages between data hosts and the arbitrator; codec.go encodes them. A
+// directory is the UUID of a data directory, which identifies a host or an arbitrator. A witness is
+// an arbitrator. Rules such as R11 are in docs/internals/quorum.md.
+
 // A Class selects which of the two message connections between two hosts carries a message.
 type Class uint8
 
@@ -29,7 +33,7 @@ type Kind uint8
 const (
 	KindRaft     Kind = 1  // Raft: a Raft library message between two replicas
 	KindFeed     Kind = 2  // Feed: leader to arbitrator (R11)
-	KindAnswer   Kind = 3  // Answer: arbitrator to leader, one per feed (R12)
+	KindAnswer   Kind = 3  // Answer: arbitrator to leader, at most one per feed (R12)
 	KindRefusal  Kind = 4  // Refusal: arbitrator to host, instead of a Raft response (R25)
 	KindHung     Kind = 5  // Term: the leader's disk hangs; the receiver should take over (R43)
 	KindGoodbye  Kind = 6  // the sender is shutting down; its groups may campaign at once (R32)
@@ -38,8 +42,8 @@ const (
 	KindEnroll   Kind = 9  // Enroll: mnode leader to arbitrator (R25)
 	KindEnrolled Kind = 10 // Enroll, echoed: the record is durable
 	KindRetire   Kind = 11 // Enroll: remove this replica permanently (R24)
-	KindRetired  Kind = 12 // Enroll, echoed: the record is deleted
-	KindCompact  Kind = 13 // Index: every member has the log up to here; older entries may be compacted
+	KindRetired  Kind = 12 // Enroll, echoed: the replica is retired
+	KindCompact  Kind = 13 // Index: the leader allows compaction of the log up to here
 	KindPosition Kind = 14 // Term, Index: host's query of the arbitrator's log position, and the response (R35)
 	KindUnready  Kind = 15 // Term: the target of a leader transfer cannot serve yet; the leader stays (R33)
 	KindSurvive  Kind = 16 // Survive: a stopped host asks the arbitrator for permission to run alone (R35)
@@ -154,7 +158,7 @@ func (f *Feed) Check() error {
 	return nil
 }
 
-// An Answer is the arbitrator's response to a Feed. Each feed gets one (R12).
+// An Answer is the arbitrator's response to a Feed. Each feed gets at most one (R12).
 type Answer struct {
 	Seq        uint64   // Seq of the feed
 	Term       id.Term  // the arbitrator's term; if above the feed's, the leader is deposed

@@ -39,8 +39,8 @@ type Config struct {
 	UUID     id.UUID
 	Dnode    id.Host
 	EndPoint string // the endpoint that other hosts dial: fqdn:serverPort
-	// Start counts the starts of the directory, so that updates from an earlier start can be
-	// ignored. Nonce distinguishes two starts with the same count.
+	// Start counts the starts on this data directory, so that updates from an earlier start can
+	// be ignored. Nonce distinguishes two starts with the same count.
 	Start, Nonce uint64
 	Key          Key // hosts with different keys cannot gossip with each other
 	// Changed, if not nil, is called by Run whenever the state of a host changes. It must not
@@ -179,7 +179,8 @@ const (
 
 func (s State) String() string { return [...]string{"unknown", "alive", "silent", "left"}[s] }
 
-// Host returns the state of a directory, or the zero Host if it is unknown.
+// Host returns the state of the host whose data directory has UUID u, or the zero Host if it is
+// unknown.
 func (g *Gossip) Host(u id.UUID) Host { return (*g.hosts.Load())[u] }
 
 func (g *Gossip) publish() {

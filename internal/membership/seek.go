@@ -15,6 +15,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file has the state behind Gossip: the table of known hosts, and the seeker, which schedules
+// attempts to join the missing ones. The goroutine of Gossip.Run owns both. A host is identified by
+// the UUID of its data directory, and a start is one run of a process on that directory.
+//
+// The end of the file encodes and validates the tags with which a host identifies itself in gossip.
+
 // maxHosts limits the size of a hostTable. Only hosts with the gossip key are recorded, and a
 // cluster has about four.
 const maxHosts = 64

@@ -17,6 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file replaces memberlist's network transport with one that limits the size of packets, and
+// the number and length of streams (TCP connections). Any machine can send to the gossip port, and
+// memberlist authenticates the traffic only after the transport has accepted it.
+
 // Limits on the resources that unauthenticated peers can use.
 const (
 	maxPacketBytes   = 2 << 10  // larger packets are dropped

@@ -2,6 +2,11 @@ package sql
 
 import "strings"
 
+// This file has two subjects. It parses and prints the statements for users and grants. It also
+// defines Permission, and the permissions that the statements of ast.go and INSERT require. A
+// Privilege is stored in a grant; a Right is required by a statement. The executor compares the
+// two.
+
 // createUser parses the rest of CREATE USER.
 func (p *parser) createUser() Statement {
 	p.secret = true

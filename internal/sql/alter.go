@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file holds the statements that change an existing table (ALTER TABLE and DELETE) and those
+// that act on the trash (UNDROP and PURGE). Each has its type, parser, String method and
+// permissions here.
+
 // AlterAction is the operation that ALTER TABLE performs on a column or tag. The numbers are
 // persisted in the Raft log.
 type AlterAction uint8

@@ -1,5 +1,9 @@
 package sql
 
+// This file declares Statement and the syntax trees of most statements. ddl.go, account.go and
+// query.go parse them, and print.go prints most of them. The other statements are declared next to
+// their parsers, in alter.go, balance.go, insert.go and pipe.go.
+
 // Statement is a parsed statement. Every implementation is a pointer to a struct of this package.
 type Statement interface {
 	// String returns the statement in a canonical form that parses to an equal statement, except

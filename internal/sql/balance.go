@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file holds the statements that control the placement of replicas and leaders, and those that
+// drain a machine for maintenance. Each has its type, parser, String method and permissions here.
+// All of them require a super user.
+
 // Balance is BALANCE VGROUP [LEADER [ON vgroup | DATABASE db]].
 type Balance struct {
 	Leader   bool

@@ -7,6 +7,10 @@ import (
 	"strings"
 )
 
+// This file converts the constants of a statement to the type of a column or tag. Tag values and
+// the slow path of INSERT share these rules, through coerce. A fraction is rounded for an integer
+// column. A value that is out of range or too long is an error; it is never clamped or truncated.
+
 // Scalar evaluates the constant expression e as a value of the column or tag c. Times are evaluated
 // at m in precision p.
 func (m TimeContext) Scalar(e Expr, c Column, p Precision) (Value, error) {

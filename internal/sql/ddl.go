@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file dispatches CREATE, DROP and ALTER, and parses the statements for dnodes, databases and
+// tables, with their endpoints and column types. It also checks the limits of a table's schema
+// (CheckTable). ast.go declares the resulting trees.
+
 // Limits on the schema of a table.
 const (
 	MaxColumns = 4096

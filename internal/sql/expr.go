@@ -1,5 +1,10 @@
 package sql
 
+// This file declares the expression tree and parses it by recursive descent. There is one method
+// for each precedence level, from the lowest to the highest: expr (OR), conjunction (AND), negation
+// (NOT), condition (comparisons), sum, product, signed and primary. The parser checks neither types
+// nor the names of columns and functions.
+
 // Expr is an expression: a pointer to one of the structs below, or a Duration.
 type Expr interface {
 	// String returns SQL text that parses to an equal expression.

@@ -8,8 +8,14 @@ import (
 	"strings"
 )
 
-// DatabaseOptions holds the options that have an effect, or that are checked against
-// each other. The other options exist only as a Setting.
+// This file parses and validates the options of CREATE DATABASE and ALTER DATABASE. The options
+// table drives the parser, the defaults and the manual. Most options are accepted only for
+// compatibility with TDengine. The end of the file skips TDengine's storage options for databases,
+// tables and columns.
+
+// DatabaseOptions holds the options that define the layout and retention of a database, or that are
+// checked against each other. The other options, including WAL_RETENTION_SIZE, exist only as a
+// Setting.
 type DatabaseOptions struct {
 	Replica         int64     // default 1
 	Quorum          int64     // default 1

@@ -6,6 +6,11 @@ import (
 	"unicode/utf8"
 )
 
+// This file holds the entry point, Parse, the dispatch on a statement's first keyword, and the
+// token-level methods that the other files build on. Of these, p.is tests the current token,
+// p.accept consumes it if it matches, and p.expect also records an error if it does not. Methods
+// return no errors: the parser keeps the first one.
+
 // Length limits for a statement, names and passwords, in bytes.
 const (
 	MaxStatement    = 1 << 20

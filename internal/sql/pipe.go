@@ -11,6 +11,11 @@ import (
 	"time"
 )
 
+// This file holds the statements that manage pipes, which replicate databases to another cluster
+// (the sink), and the forms of ALTER DATABASE that concern replication. Each has its type, parser,
+// String method and permissions here. A statement may contain the sink's password, so errors and
+// String must never include it.
+
 // MaxPipeName is the maximum length of a pipe name, in bytes.
 const MaxPipeName = 64
 

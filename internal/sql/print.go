@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file prints expressions, values and most statements of ast.go as SQL. The output is
+// canonical and parses to an equal tree. Parentheses and backquotes are added only where the parser
+// needs them, so the levels in ops must match the grammar in expr.go.
+
 // ops holds the text and precedence of each operator. A higher level binds more tightly.
 var ops = [...]struct {
 	text  string

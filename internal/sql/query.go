@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file parses SELECT and SHOW. It accepts some forms that this version does not run, such as
+// subqueries and FILL; the executor rejects those. The shows table also gives the right that each
+// SHOW requires, and its line in the manual.
+
 // unsupportedClauses are the clauses of a query that this version does not run.
 var unsupportedClauses = []string{
 	"session", "state_window", "event_window", "count_window", "anomaly_window",

@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// This file parses times and durations, and evaluates constant time expressions such as NOW - 1h. A
+// timestamp is an int64 count of units since 1970-01-01 UTC; the database's Precision gives the
+// unit.
+
 // TimeContext holds the value of NOW, and the zone for times that have no UTC offset. All parts of
 // a statement share one TimeContext.
 type TimeContext struct {

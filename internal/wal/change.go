@@ -9,6 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file encodes and decodes the body of a change record, the on-disk form of an Op; record.go
+// adds the header and the checksum. An Op takes several records if its entries are large or span
+// several terms. The code keeps no state.
+
 // Flags for the parts of a change record. The parts are encoded in this order.
 const (
 	hasDrop uint8 = 1 << iota

@@ -7,6 +7,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file implements the in-memory index that maps a group's entries to their locations in the
+// segments. An extent covers neighbouring entries of one term, and a run lists consecutive extents
+// in one segment. Log.mu guards the index of each group. Recovery rebuilds the indexes from the
+// segments, using one localIndex for each.
+
 // spanTarget limits the byte range that one extent covers. It is a trade-off: reading one entry
 // reads the whole range, and each extent takes 32 bytes of memory.
 const spanTarget = 16 << 10

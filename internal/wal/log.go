@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file holds the Log, the Ops that change it, and the in-memory state of each group, which
+// Log.mu guards. Append encodes an Op into the tail (tail.go) and applies it to its group at once,
+// before it is durable. Recovery replays records through the same code.
+
 // Options configures a Log. Zero values select the defaults.
 type Options struct {
 	// SegmentBytes is the size of a segment file. The default is 64 MiB. A segment grows beyond

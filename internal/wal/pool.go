@@ -7,6 +7,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file manages the disk space of the log: it creates, recycles and removes segments, and
+// detects a full disk. Log.mu guards the pool. After Open, only the goroutine that calls Maintain
+// does this I/O, without the lock. The reserve is the spare segments that entries may not use on a
+// full disk, so that other records, such as votes and compactions, can still be written.
+
 // pool holds the segments that are not part of the log.
 //
 //	made ──▶ spares ──▶ active ──▶ older ──▶ retiring ──▶ dead ──▶ spares

@@ -7,6 +7,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file reads entries, from any goroutine. A read finds an extent (index.go) under Log.mu and
+// pins its segment, so that Maintain cannot recycle it. It then decodes the bytes without the lock,
+// from a cached slab (tail.go) or from the file. An I/O error or a bad checksum poisons the log.
+
 // Term returns the term of an entry, or of the position after which the log
 // starts, without I/O.
 func (l *Log) Term(g id.Group, index id.Index) (id.Term, error) {

@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file defines the framing of a segment: its header, its records and their checksums. It also
+// holds the segment type, and the scanner with which recovery reads a segment. change.go and
+// summary.go define the bodies of the records.
+
 // A segment is a header followed by records, each aligned to 8 bytes:
 //
 //	crc32c  length  kind  flags  zero  group  body ... zero padding

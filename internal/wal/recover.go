@@ -12,6 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file implements Open. Recovery finds the newest segment that has a complete summary
+// (summary.go), rebuilds the groups from it, indexes the older segments that it lists, and replays
+// the records after it. Writing then continues in a fresh segment, never in the recovered one. All
+// of this runs in the caller's goroutine.
+
 // Open opens the log in fs, or creates one. It returns once all data in the log is durable.
 //
 // Open discards a torn tail, but only if it cannot contain acknowledged data. Each batch records

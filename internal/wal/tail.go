@@ -2,6 +2,13 @@ package wal
 
 import "fmt"
 
+// This file implements the write path: it buffers records in slabs, switches to the next segment (a
+// rollover), and writes and syncs the slabs. A batch is the records up to a commit mark, which a
+// Flush or a rollover appends. Batches are numbered in order. Log.mu guards the tail; Flush and
+// Sync release it during I/O.
+//
+// Invariant: a slab stays in memory until it is durable, and only one segment has unsynced writes.
+
 // slabBytes is the usual capacity of a slab: large enough that few records start a new one, and
 // small enough that an idle log holds little memory. If segments are smaller, their size is used.
 const slabBytes = 256 << 10

@@ -26,6 +26,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
+// This file authenticates clients by password, by token, or by their use of the Unix socket.
+// Package query checks their rights. The file has three parts: the Authenticator, which caches the
+// results of slow password hashing; tokens, which are signed and not stored; and loginThrottle,
+// which slows down guessing. All state is in memory and local to this host.
+
 // Authentication errors. The first four report a missing or malformed Authorization header.
 var (
 	ErrNoAuth     = errors.New("no auth info input")
@@ -99,12 +104,12 @@ type Authenticator struct {
 	// Lock order: mu, then throttle.mu.
 	mu struct {
 		sync.Mutex
-		logins    map[login]bool            // the known clients
-		verified  map[fingerprint]time.Time // expiry times
-		refused   map[fingerprint]time.Time // expiry times
-		counted   map[login]time.Time       // until when a refusal is not counted or logged again
-		compared  map[fingerprint]*comparison
-		unknownMu int // comparisons for unknown clients
+		logins   map[login]bool            // the known clients
+		verified map[fingerprint]time.Time // expiry times
+		refused  map[fingerprint]time.Time // expiry times
+		counted  map[login]time.Time       // until when a refusal is not counted or logged again
+		compared map[fingerprint]*comparison
+		unknown  int // comparisons for unknown clients
 	}
 }
 
@@ -257,7 +262,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, isOwner boo
 		if err := a.throttle.throttled(user, l.from); err != nil {
 			return nil, false, err
 		}
-		if a.mu.unknownMu >= maxUnknown {
+		if a.mu.unknown >= maxUnknown {
 			return nil, false, ErrOverloaded
 		}
 	}
@@ -272,7 +277,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, isOwner boo
 		return c, false, nil
 	case !known:
 		a.throttle.count(user, l.from)
-		a.mu.unknownMu++
+		a.mu.unknown++
 	}
 	c = &comparison{known: known, done: make(chan struct{})}
 	a.mu.compared[l.id] = c
@@ -285,7 +290,7 @@ func (a *Authenticator) finish(l login, c *comparison, correct bool) {
 	defer a.mu.Unlock()
 	delete(a.mu.compared, l.id)
 	if !c.known {
-		a.mu.unknownMu--
+		a.mu.unknown--
 	}
 	if correct {
 		a.rememberLocked(l)

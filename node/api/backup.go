@@ -19,6 +19,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
+// This file serves the HTTP endpoints for backup and restore and, at its end, for database
+// checksums. The handlers only authenticate, decode and encode. query.Engine checks the rights and
+// does the work.
+
 // Archiver creates and restores backups. *query.Engine implements it.
 type Archiver interface {
 	Shards(ctx context.Context, s query.Session, databases []string) ([]backup.Shard, error)

@@ -10,6 +10,10 @@ import (
 	"sync"
 )
 
+// This file reads request bodies into pooled buffers. A buffer is charged to its account in a
+// budget before it is allocated. If the budget is exhausted, the request fails at once with
+// ErrOverloaded; it never waits. The budget type also limits the requests in progress (conn.go).
+
 // The errors of ReadBody.
 var (
 	// ErrBodyTooLong means that one request is longer than the limit.

@@ -19,6 +19,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 )
 
+// This file manages client connections: their limit, their write deadlines, and each account's
+// share of the requests in progress. At the limit, a new connection evicts one that is waiting,
+// never a busy one. The connlimit.Limiter owns these states. The end of the file implements the
+// host's Unix socket.
+
 // The states of a waiting connection, in eviction order. A connection whose request is
 // being served is busy.
 //

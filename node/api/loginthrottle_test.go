@@ -157,7 +157,7 @@ func TestFullQueueComesBeforeCache(t *testing.T) {
 	if err := a.Check(contextFrom(t, "127.0.0.1"), "root", "taosdata"); err != nil {
 		t.Fatal(err)
 	}
-	a.mu.unknownMu = maxUnknown
+	a.mu.unknown = maxUnknown
 	for _, password := range []string{"wrong", "taosdata"} {
 		if err := a.Check(contextFrom(t, "127.0.0.9"), "root", password); !errors.Is(err, ErrOverloaded) {
 			t.Errorf("%q: got %v, want %v", password, err, ErrOverloaded)

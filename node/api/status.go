@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
+// This file serves the monitoring endpoints (see Status) and the check whether a machine can be
+// shut down (see Safe). /-/ping and /metrics need no authentication. The others need the SYSINFO
+// right.
+
 // Vnode is one replica of this host, as GET /api/v1/vnodes shows it.
 type Vnode = client.Vnode
 

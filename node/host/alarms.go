@@ -14,6 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file derives findings from an Overview. A finding is a problem that exists now, with its
+// remedy; package internal/alarm turns findings into alarms. The methods of Overview only read that
+// snapshot. The few methods of Host at the end supply the reason for a rejection by the arbitrator,
+// and the host that must send notifications.
+
 // maxClockSkew is the clock skew between hosts that raises an alarm. Ordering and elections do not
 // need synchronized clocks (HLC), but rows that are stored with NOW do.
 const maxClockSkew = 5 * time.Second

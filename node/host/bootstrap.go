@@ -17,7 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// The first host bootstraps a cluster, after checking that it does not already belong to one.
+// A host whose firstEp is its own endpoint bootstraps a new cluster. An empty data directory may
+// also mean a lost or unmounted disk, so the host first asks secondEp and the arbitrator whether it
+// already belongs to a cluster. These checks run in the goroutine of Host.Run, before any replica
+// starts. The new identity is then saved with Identity.Bootstrapping set, so that finishBootstrap
+// resumes after a crash.
 
 // beginBootstrap checks that no existing cluster has this endpoint, and then records this host
 // as the first member of a new cluster. If secondEp is in a cluster, it instead returns the

@@ -15,12 +15,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file computes the status of each data host and of the arbitrator for the Overview. It
+// combines the reports that the mnode leader relays, the leader's remarks (mnode.DnodeProblem),
+// this host's connections, Hints and probes. The status is computed on each call, in the caller's
+// goroutine. Only the probe results are stored here, by the probeDisconnected worker.
+
 // hostStatus is this host's combined information about one data host.
 type hostStatus struct {
 	report    mnode.Report
 	hasReport bool
 	online    bool          // it is online, so its report is current
-	unready   mnode.Unready // unready it is not ready; may be set even if it is online
+	unready   mnode.Unready // why it is not ready; may be set even if it is online
 	stale     bool          // its directory is rejected as stale
 	ahead     time.Duration
 	remark    mnode.DnodeProblem // from the mnode leader
@@ -49,7 +54,9 @@ type evidence struct {
 }
 
 // assess returns whether the other host is online, which makes its report current, and why it
-// is not ready. why is zero if it is ready.
+// is not ready. why is zero if it is ready. For an offline host it returns the most specific
+// reason. A probe result takes precedence over a remark without a specific cause, and a new
+// directory over a blocked removal. Then follow the leader's remark, a hint, and a generic timeout.
 func (s evidence) assess(interval time.Duration) (online bool, why mnode.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.

@@ -9,4 +9,7 @@
 // host's identity and the list of its replicas. If the Record lists a replica as created but the
 // WAL does not contain it, the replica is lost. It is never recreated under its old ID (R40); the
 // host reports the fault and serves its other replicas.
+//
+// A host is identified by the UUID of its data directory, so comments call that identity a
+// "directory". Tags such as R40 cite docs/internals/quorum.md.
 package host

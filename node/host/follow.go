@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file copies three values from the View to the Record: the feature level, the recovery
+// history and the cluster secrets. The host needs them at startup, when its cached View may be old
+// or missing. Only reconcileLoop calls the follow methods, and they never replace a value with an
+// older one.
+
 // followLevel saves the cluster's feature level in the Record, so that an older binary that
 // cannot read the new formats stops before it modifies anything. It returns false if the caller
 // must retry.

@@ -18,6 +18,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
+// This file forwards a request to the leader of a group, which may be this host. Forward runs in
+// the caller's goroutine and retries until it finds the leader. Two workers, inflightCalls.watch
+// and findLeaders, cancel calls to a host that no longer leads, so that Forward retries without
+// waiting for a timeout. The handlers, the calls in progress and the leader cache each have their
+// own mutex.
+//
+// The end of the file, from Hints on, chooses the peers and addresses that the network dials.
+
 // A Handler runs a forwarded request on the leader of group g. It must return a
 // *consensus.NotLeaderError if this host is not the leader. from is the forwarding host, which may
 // be this one. An error with an SQLCode method reaches the caller with its code and text.

@@ -21,6 +21,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file defines the Host, its dependencies and its startup. Run first makes the host a member
+// (bootstrap.go, join.go), then opens the stored replicas and starts the workers. One worker,
+// reconcileLoop, creates and removes replicas. Views arrive from the local mnode replica and from
+// other hosts, in any order; adopt keeps only the newest.
+
 // Config configures a Host. It must not change after New.
 type Config struct {
 	DataDir     string        // contains the Record, mnode/ and vnode/

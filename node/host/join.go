@@ -18,6 +18,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file holds both sides of joining a cluster. A new host has no cluster secret, so it repeats
+// an unauthenticated join call to firstEp and secondEp, in the goroutine of Host.Run. The receiver
+// forwards the call to the mnode leader, which admits the host once an operator has run CREATE
+// DNODE. The end of the file detects hosts that have formed separate clusters by mistake.
+
 // The calls that an unauthenticated peer may make.
 const (
 	callLookup = "cluster.lookup" // lookupRequest: asks whether a cluster has this endpoint

@@ -18,13 +18,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// A lineage (peer.Lineage) is the sequence of starts of a data directory. A directory that was
+// restored from a backup or cloned is stale: it may have lost votes and entries that it had
+// acknowledged. It cannot detect that itself, so each host saves the last lineage that it saw of
+// each peer, and rejects a peer whose lineage does not continue it.
+
 var lineagesMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'E', 'E', 'N', '1'}
 
 const (
 	lineagesName = "sightings"
 	// lineageInterval is how often a host announces its WAL sequence number and saves those of its
-	// peers. It matches the pulse interval (R19). A stale directory that is less than this far behind
-	// goes undetected if this host crashes too.
+	// peers. It matches the interval of a leader's messages to an idle arbitrator (R19). A stale
+	// directory that is less than this far behind goes undetected if this host crashes too.
 	lineageInterval = 5 * time.Second
 )
 

@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
+// This file holds both sides of the calls about metadata: the methods that run a command on the
+// mnode leader or fetch a View, and their serve handlers. It ends with masterCalls, through which
+// the local mnode.Master reaches other hosts. The file has no state of its own. Every View that it
+// receives goes through Host.adopt, so a caller of Exec sees its own change.
+
 // The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
 const (
 	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execResponse

@@ -12,6 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file makes the local replicas match the View. replica.next decides on each step, and the
+// methods here perform it. They run in one goroutine at a time: attachStored at startup, and
+// reconcileLoop afterwards. The Record notes each creation and removal before it begins, so that it
+// can be resumed after a crash.
+//
+// The end of the file holds a separate worker, which finds members whose address has changed.
+
 // reconcileRetryDelay is the delay before a failed reconciliation is retried.
 const reconcileRetryDelay = time.Second
 

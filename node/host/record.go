@@ -25,6 +25,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file manages three files in the data directory: the Record ("host"), the lock that keeps a
+// second process out ("lock"), and the cached View ("view"). Only the Record is essential. Besides
+// the identity and the replicas, it holds the lineage, which is the sequence of this directory's
+// starts (lineage.go), and the progress of tnode recover.
+
 var (
 	recordMagic = checkfile.Magic{'T', 'A', 'R', 'H', 'O', 'S', 'T', '3'}
 	viewMagic   = checkfile.Magic{'T', 'A', 'R', 'V', 'I', 'E', 'W', '1'}

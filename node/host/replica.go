@@ -135,7 +135,10 @@ const (
 	doMarkCreated        // mark it as created in the Record, and start it
 )
 
-// next compares r, a replica on host self, with v and returns the action that is due.
+// next compares r, a replica on host self, with v and returns the action that is due. A replica is
+// created only while the metadata awaits it: its group is being created, or it is a joining member.
+// It is removed if its group is dropped or no longer lists it. A missing voter of a formed group is
+// lost and is not created again, because it would have forgotten its votes and entries (R40).
 func (r replica) next(v *mnode.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.On(self)

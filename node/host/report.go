@@ -16,6 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file sends this host's status reports to the mnode leader, and receives them on the leader.
+// It also measures the write rates that the reports contain. Two workers own the state: reportLoop
+// writes Host.lastReply and Host.lastRemoteReply, and measure writes Host.meters. Both publish
+// immutable values through atomic pointers, so any goroutine may read them.
+
 // busyInterval is the report interval while groups or members are changing, because only reports
 // show a learner's progress.
 const busyInterval = 200 * time.Millisecond

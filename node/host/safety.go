@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file derives the cluster's fault tolerance from an Overview: the replication mode, the
+// effect of losing each machine, and the databases that reject writes because of a full or hung
+// disk. It keeps no state, and its results are only as recent as the last reports. The check before
+// a planned shutdown uses fresh information instead; see verdict.go.
+
 // missingReplicas returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
 func missingReplicas(g mnode.Group, v *mnode.View) (lacks, joining int) {
 	db, known := v.Database(g.Database)
@@ -209,7 +214,7 @@ func (h *Host) FullMembers() map[id.Group]id.Host {
 	return full
 }
 
-// anyDiskFull reports whether any host's last report has RefusesRows set.
+// anyDiskFull reports whether any host's last report has RejectsRows set.
 func (h *Host) anyDiskFull() bool {
 	for _, k := range h.lastReports(time.Now()) {
 		if k.report.RejectsRows {

@@ -16,6 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file implements tnode safe, which checks whether a machine can be switched off without
+// making a group unavailable (R48 in docs/internals/quorum.md). Host.Safe collects a fresh health
+// report from every data host, and the pure function checkSafety combines the reports with the
+// View. The check keeps no state, and does not drain or reserve the machine.
+
 // A Verdict is the result of checking whether a machine can be switched off safely.
 type Verdict struct {
 	Dnode    id.Host // zero for the arbitrator

@@ -26,6 +26,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file is the source's connection to a sink. Client sends the HTTP requests and fails over
+// between the sink's hosts. A stream begins with a handshake, or greeting: it sends a Hello, and
+// the sink responds with a Welcome that lists its hosts. The discovered hosts are stored in the
+// metadata. streamSink wraps a Client and checks each call against the current View.
+
 // The HTTP paths of a sink. See docs/internals/format/pipe.md.
 const (
 	PathGreet   = "/pipe/v1/greet"
@@ -50,7 +55,7 @@ const (
 type Client struct {
 	sink mnode.PipeSink
 	http *http.Client
-	// known returns the discovered hosts of the sink, and welcomed records them. By default both
+	// known returns the discovered hosts of the sink, and onWelcome records them. By default both
 	// do nothing.
 	known     func() mnode.KnownSink
 	onWelcome func(context.Context, replication.Welcome)

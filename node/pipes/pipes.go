@@ -51,7 +51,9 @@ type Key struct {
 	Group id.Group
 }
 
-// Streams starts and stops a host's streams to match the metadata View.
+// Streams starts and stops a host's streams to match the metadata View. Run polls the View and
+// keeps one goroutine per jobKey, so a change of any field of a key restarts its job. Streams is
+// safe for concurrent use.
 type Streams struct {
 	host     Host
 	endPoint string

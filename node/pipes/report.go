@@ -21,6 +21,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file collects the data for a pipe's status. A report describes the streams of the vgroups
+// that one host leads. gather fetches the reports of all hosts, and status.go merges them.
+//
+// The second half keeps this host's statistics about tasks; a task is one batch of a stream. A
+// meter has no lock of its own: Streams.mu guards it.
+
 // MethodReport is the RPC method that returns a host's pipe status. The request is a reportRequest
 // and the response a report, both in JSON.
 const MethodReport = "pipe.report"

@@ -17,6 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file merges the hosts' reports (report.go) into the status that SHOW PIPES and tnode status
+// display, with advice for the operator. The first part covers outgoing streams, and the second
+// incoming ones. Only RecordHandshake changes shared state, under Streams.mu.
+
 // clusterStatus derives the status shown to operators from the View and the hosts' reports. It is pure.
 //
 // Invariant: a stream is RUNNING only if its current leader has had a response from the sink, and the

@@ -14,6 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
+// This file caches the replication status for metrics and tnode status, and derives the alarms of
+// pipes from it. Only the goroutine of watch replaces the cached status.
+
 const (
 	// watchInterval is the refresh interval of the CachedStatus. A host with no incoming or
 	// outgoing pipes refreshes it only every idleRounds intervals.

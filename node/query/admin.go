@@ -15,6 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file runs the statements that change the cluster's metadata: dnodes, databases, users,
+// grants, replica placement and pipes. They become commands for the mnode, which owns that state.
+// Engine.Run has already authorized them.
+//
+// The file also answers DESCRIBE and SHOW GRANTS, and keeps grants in step with DROP TABLE, UNDROP
+// and PURGE. Grants refer to tables by name, so they must not outlive the table (see dropGrants).
+
 // administer runs a statement that changes the cluster's metadata. Statements about
 // balancing and pipes return once the change is recorded, before it has taken effect.
 func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement) error {

@@ -13,6 +13,7 @@ import (
 
 // An aggregate query runs in two phases. Each vgroup returns one row of partial aggregates
 // per window and partition. The coordinator merges these rows and evaluates the select list.
+// This file implements the first phase; the second is in merge.go and group.go.
 //
 //	columns of a part: partition keys | start end rows first last | per aggregated column:
 //	count sum sum_over min max first first_time last last_time

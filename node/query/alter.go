@@ -17,6 +17,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file runs ALTER TABLE and DELETE. It also has two helpers that retry other statements
+// if they race with an ALTER.
+//
 // ALTER TABLE and DELETE are sent to the vgroup that the table name hashes to. For an
 // ordinary table, that vgroup applies the change. For a super table it only sets part.super,
 // and the mnode then applies the statement in all vgroups (see define.go).
@@ -291,6 +294,7 @@ func (p *deletePlanCache) get(step mnode.DefinitionStep, floor uint64, plan func
 }
 
 // deleteOpForOrder returns the operation for one vgroup of a DELETE on a super table.
+// See define.go for orders.
 func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o mnode.DefinitionRequest, q *sql.Delete) (vnode.Op, error) {
 	zone, err := time.LoadLocation(o.Moment.Zone)
 	if err != nil {

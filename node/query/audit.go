@@ -20,6 +20,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
+// This file writes the audit log: one record for each change other than an INSERT or the creation
+// of child tables, and one for each denied request. Some repetitions are omitted (see auditLog). To
+// keep an account from flooding the log, its changes are delayed and its refusals are capped. The
+// super user is never delayed. auditLog.mu guards all state.
+
 // The messages of the audit log. See docs/reference/security.md.
 const (
 	msgChanged    = "changed by a client"
@@ -308,7 +313,7 @@ func objectName(s Session, t sql.TableName) string {
 	return t.String()
 }
 
-// shorten truncates s to most bytes at a character boundary, and appends "..." if it did.
+// shorten truncates s to maxBytes at a character boundary, and appends "..." if it did.
 func shorten(s string, maxBytes int) string {
 	if len(s) <= maxBytes {
 		return s

@@ -22,6 +22,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file serves the requests of tnode backup, saves and restores accounts and, at its end,
+// computes the checksums of a database. export.go encodes the data, and restore.go restores it.
+//
 // A backup is read one vgroup at a time, each as of one log index, from the local replica if
 // there is one. A follower can therefore serve a backup, which reduces the leader's load.
 

@@ -8,6 +8,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file handles non-aggregate queries whose rows the coordinator must buffer before it can
+// return any. It has three parts: collection, which buffers and sorts the rows; bufferedPages,
+// which serves a finished result in pages; and the limits of PARTITION BY, which the vgroups also
+// apply. Each value belongs to one statement and has no lock.
+
 // collection buffers the rows of a query that cannot be streamed because it sorts,
 // deduplicates or limits by partition. Hidden sort key columns follow the selected columns.
 type collection struct {

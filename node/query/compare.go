@@ -11,6 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file compiles comparisons, BETWEEN, IN and LIKE for the expression compiler in eval.go.
+// Predicates use SQL's three-valued logic and return the pair (is, known). If known is false, the
+// result is NULL and is has no meaning.
+
 // compareFunc compares v, the value of an operand at c, with another operand. Taking a value lets
 // the caller evaluate an operand once for several comparisons.
 type compareFunc func(v sql.Value, c *cursor) (is, known bool)

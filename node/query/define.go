@@ -19,6 +19,10 @@ import (
 
 // A super table exists in every vgroup of its database. The mnode leader coordinates changes
 // to it (see mnode.Definition). This file submits such changes and applies them in a vgroup.
+//
+// An order is the mnode leader's request to one vgroup to apply such a change
+// (mnode.DefinitionRequest). The mnode may repeat an order, so the vgroup's operation carries the
+// order's number (vnode.Numbered). In identifiers, "stable" means super table.
 
 // createStable creates a super table.
 func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable) error {
@@ -46,7 +50,7 @@ func (e *Engine) stableExists(ctx context.Context, db mnode.Database, name strin
 }
 
 // reserveAndDefine is define for a statement that adds so many bytes to the catalog of every vgroup.
-// It reserves them first, because a vgroup cannot refuse what the mnode has accepted.
+// It reserves them first, because a vgroup cannot refuse a change that the mnode has accepted.
 func (e *Engine) reserveAndDefine(ctx context.Context, db mnode.Database, d mnode.Define, bytes int64) error {
 	if bytes > 0 && e.config.Reserve != nil {
 		release, err := e.config.Reserve(db.Groups[0], bytes, true)

@@ -21,6 +21,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file defines the Engine, of which a host has one, and the path that every statement takes:
+// Run admits it (reserve.go), parses it, authorizes it (rights.go), dispatches it by type (run) and
+// logs it (audit.go). The Engine has no lock of its own. Each mutable field is atomic or
+// synchronizes itself, and the state of a statement is not shared with other statements.
+
 // Version is the result of SERVER_VERSION(). TDengine clients use its prefix to detect the
 // server generation.
 const Version = "3.3.6.0-tarbitrator"
@@ -65,7 +70,7 @@ type Cluster interface {
 type Config struct {
 	MaxWait time.Duration  // how long to wait for a leader (maxRetryWaitTime); default 20 s
 	Zone    *time.Location // for time literals without a zone (timezone); default time.Local
-	Boot    uint64         // id of this process; with a sequence number it forms a statement id (R46)
+	Boot    uint64         // id of this process, the first half of a statement id (R46 in docs/internals/quorum.md)
 	Memory  int64          // memory budget of all statements in bytes (statementMemory); default 1 GiB
 	// DatabaseDefaults apply to a CREATE DATABASE that does not give these options.
 	DatabaseDefaults []sql.Setting
@@ -97,7 +102,7 @@ type Engine struct {
 	audit       auditLog
 	lastRefresh atomic.Int64 // Unix nanoseconds of the last metadata refresh by recheckAfterRefresh
 	memory      *memory.Budget
-	relays      sync.Map // exports that other hosts read: the reader's random key to *relayed
+	relays      sync.Map // exports that other hosts read: the reader's random key to *relayedExport
 	schemas     schemaCache
 
 	statements  *memory.Gate // in bytes; see reserve.go

@@ -12,6 +12,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file compiles SQL expressions into closures, called operands, that are evaluated at a
+// cursor. A scope resolves the names: rowScope for table rows, groupScope for merged aggregates,
+// and listRow for information_schema. Comparisons are in compare.go, and JSON tags are at the end
+// of this file.
+//
+// Evaluation returns no errors: an invalid operation, such as a division by zero, yields NULL.
+// After cancellation it may yield wrong values, so callers must check the context (see causeOr).
+
 // cursor is the input of an expression: either one row in a batch of a table, or one merged
 // group of an aggregate query.
 type cursor struct {

@@ -18,6 +18,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file produces the backup of one vgroup for Engine.Backup. An exporter encodes a local
+// replica in the format of package backup. Here "part" means a section of that format, not the
+// partial result of a statement. The second half of the file relays an export from the leader to a
+// host that has no usable replica.
+
 const (
 	// backupByteWeight is the weight of a backup byte in the rate limit, relative to a snapshot byte.
 	// Backup data is decoded, checked and encoded again, which competes with writes for CPU.

@@ -20,6 +20,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file sends requests from the coordinator to vgroup leaders, and registers the handlers that
+// serve them. Engine.part tries the local replica, and forwards the request if another host leads
+// the vgroup or the outcome is unknown. A request carries the SQL text, which the leader parses
+// again.
+//
+// A write keeps its statement ID when it is resent, so it is applied at most once. If any attempt
+// may have taken effect, the error must not report that the statement was not run (see forward and
+// unknownIfPartial).
+
 // The RPC methods between hosts.
 const (
 	MethodPart       = "query.part"    // a statement, restricted to one group

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file merges the partial aggregates of vgroups (see aggregate.go) on the coordinator, and
+// compiles expressions over the merged values. Here a group is an SQL group, one time window of one
+// partition, and not a Raft group. The end of the file computes the windows of INTERVAL, which the
+// vgroup leaders use.
+
 // group holds the aggregates of one window of one partition, merged from all vgroups.
 type group struct {
 	keys        []sql.Value
@@ -181,7 +186,7 @@ func (s *groupScope) column(name string) int {
 	return -1
 }
 
-// aggregate compiles the function name over the column own. pick selects that column's
+// aggregate compiles the function name over the column input. pick selects that column's
 // aggregates from a group, and sum gives the type of SUM.
 func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*group) *columnAggregates) operand {
 	of := func(c sql.Column, f func(*columnAggregates) sql.Value) operand {

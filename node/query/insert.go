@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file runs INSERT. The coordinator parses the rows into one batch for each vgroup, and writes
+// the batches in parallel. An INSERT is not atomic across vgroups: a retry skips the tables that
+// are already stored, and a failure reports them in a PartialError. The state of the statement is
+// an insertion (insertion.go).
+
 // insert runs an INSERT. It parses all rows before it writes any, then sends each vgroup its
 // batch. The locally known schema of a table may be stale. If the rows do not match it, or a
 // leader rejects them because of it, insert fetches the schema from the leader and parses the

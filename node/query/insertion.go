@@ -15,6 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file supports insert.go with the state of an INSERT, the refresh of stale schemas between
+// attempts, and the wire format of a forwarded batch.
+//
+// An insertion belongs to the goroutine that runs the statement. During writeAll, each batch
+// belongs to the goroutine that writes it. Only a successful attempt returns its insertion to the
+// pool (see forRetry).
+
 // insertion holds the state and buffers of one INSERT. It is pooled.
 type insertion struct {
 	rows sql.Batches

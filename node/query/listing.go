@@ -13,6 +13,8 @@ import (
 )
 
 // This file implements SELECT from information_schema, whose tables have no time column.
+// The rows come either from a SHOW statement (showKinds) or from the vgroup leaders (catalogs).
+// In both cases, a listing on the coordinator filters, sorts and limits them.
 
 // showKinds maps information_schema tables to the SHOW statements that produce their rows.
 var showKinds = map[string]sql.ShowKind{

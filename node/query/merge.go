@@ -14,6 +14,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file is the coordinator's side of an aggregate query, which starts at Engine.aggregate. It
+// fetches the parts of all vgroups, merges them (group.go), and applies HAVING, the select list,
+// ORDER BY, DISTINCT and the limits. A part that is too large for one message is requested again in
+// smaller pieces, called slices. Other queries share the helpers for DISTINCT, LIMIT and the select
+// list.
+
 // errAltered reports that a super table was altered while a query was running.
 var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
 

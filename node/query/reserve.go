@@ -66,7 +66,7 @@ func (e *Engine) admit(ctx context.Context, s Session, statement []byte) (leave 
 
 // enter is Gate.Enter with the error that a client gets. what names the work of the gate.
 // The text starts with "Sync write stall" even for a query, because that is TDengine's text for
-// memory.CodeBusy. The code tells a client that nothing was run and that it may retry.
+// memory.CodeBusy. The code means that nothing was run and that the client may retry.
 func enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what string) (leave func(), err error) {
 	if leave, err = g.Enter(ctx, s.account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
 		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + what + " in progress: try again"}

@@ -17,6 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file restores tables from a backup, one frame (a unit of the backup format) at a time. The
+// coordinator sends the whole frame to each vgroup that holds one of its tables, and the leader
+// picks out its own tables by the hash of their names. A restore can be repeated safely, so its
+// writes have no statement IDs. UNDROP TABLE ... AS uses the same path (trash.go).
+
 // RestoreRequest is a request to restore one backup frame of tables into a database.
 type RestoreRequest struct {
 	Database  string

@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
+// This file defines Result, the helpers that build small results, and the coordinator's side of a
+// non-aggregate SELECT, which starts at Engine.rows. A Result and its pageStream are used by one
+// goroutine at a time. At most one other goroutine prefetches the next page and delivers it over a
+// channel; Close waits for it.
+
 // Result is the result of a statement. A long result holds one page at a time: the caller
 // consumes the rows and calls Next until it returns false. The caller must call Close.
 type Result struct {

@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file authorizes requests against the accounts and grants in this host's view of the
+// metadata. The entry point is Allow. A grant on a super table also covers its child tables, but
+// only the vgroups record which super table a table belongs to. The end of the file looks that up.
+// In identifiers, "stable" means super table.
+
 // CodeDenied is the error code for a missing permission.
 const CodeDenied = 0x2644
 

@@ -12,6 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file is the vgroup leader's side of a non-aggregate SELECT: it compiles a rowPlan and scans
+// one page of rows. The leader keeps no state between pages. Each request compiles the plan again
+// and resumes after a scanPosition, so tables must be scanned in name order. The end of the file
+// sorts and trims parts, which the coordinator also does.
+
 // pageBytes is the approximate size of one page of rows from a vgroup.
 const pageBytes = 1 << 20
 
@@ -182,7 +187,7 @@ var (
 	errPageFull     = errors.New("a page is full")
 )
 
-// run returns one page of a vgroup's rows, starting behind the position after. Across pages,
+// run returns one page of a vgroup's rows, starting after the given position. Across pages,
 // every row that exists for the whole query is returned exactly once.
 func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, reservation *memory.Reservation) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: make([]sql.Values, len(p.out)), keys: len(p.keys)}
@@ -255,7 +260,7 @@ func (p *rowPlan) fillsPage(result *part) bool {
 	return result.bytes() >= pageBytes/2
 }
 
-// requests returns the scans that resume behind the position after: one for the rest of that
+// requests returns the scans that resume after the given position: one for the rest of that
 // table and, for a super table, one for the following tables.
 func (p *rowPlan) requests(after *scanPosition) []vnode.ScanRequest {
 	all := vnode.ScanRequest{Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}

@@ -9,6 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file has the two entry points of a SELECT: query on the coordinator, and selectPart on a
+// vgroup's leader. Aggregate queries continue in merge.go and aggregate.go respectively, and other
+// queries in result.go and rows.go. The rest of the file serves both kinds on the leader, and also
+// DELETE: it resolves the names of a table (source, rowScope) and splits the WHERE clause (where).
+
 // query runs a SELECT.
 func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
 	k := &compiler{moment: m, session: s, cancelled: cancelCheck(ctx)}

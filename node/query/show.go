@@ -16,6 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file dispatches SHOW, and answers the statements about databases, users, variables and
+// tables. Those about the cluster's state are in showcluster.go, and those about pipes in
+// showpipes.go. Lists of databases, users and tables omit the rows that the account may not see.
+// The end of the file implements SELECT TAGS.
+
 // show runs SHOW. Cluster information mostly comes from this host's own state, without
 // waiting for a leader. Table information comes from the vgroup leaders.
 func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) (*Result, error) {

@@ -16,8 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// Cluster listings have a "seen" column with the age of each row, because a host without a
-// leader shows its last known state.
+// This file answers the SHOW statements about the state of the cluster. They use this host's last
+// known state, so that they work without a leader. The lists of dnodes, mnodes and vgroups
+// therefore have a "seen" column with the age of each row. Only SHOW BALANCE PLAN, and SHOW VGROUPS
+// for a database that is unknown here, contact the mnode leader.
 
 // formatAge formats the age of a row. A negative age means never.
 func formatAge(age time.Duration) sql.Value {

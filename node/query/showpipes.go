@@ -12,6 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file formats the results of SHOW PIPES and SHOW REPLICATION, and keeps no state. Settings
+// and skipped entries come from the metadata, and progress comes from a survey of all hosts. A
+// stream is the part of a pipe for one vgroup. A task is a range of a stream's log entries, named
+// by the vgroup and the first index.
+
 // Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
 type Pipes interface {
 	// Survey returns the replication status, with metrics for the given window, or for all time

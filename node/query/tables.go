@@ -14,6 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file runs CREATE TABLE and DROP TABLE. The coordinator sends the whole statement to each
+// vgroup involved, and the leader (see ddl) executes it for the tables that hash to that vgroup.
+// The ID of each operation derives from the table's position in the statement, so a resent request
+// repeats no operation. A statement with several tables is not atomic.
+//
+// The end of the file reroutes statements of all kinds after a split has replaced their vgroups.
+
 // tables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
 // to. A super table lives in every vgroup of its database; see define.
 func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
@@ -339,7 +346,8 @@ func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error 
 
 // The rest of this file handles statements that run during a split. While the old vgroup is
 // sealed, Forward retries them there under their ids. That ends with either their original
-// outcome or vnode.ErrSuperseded. Only in the second case are they sent to a new vgroup (R46).
+// outcome or vnode.ErrSuperseded. Only in the second case are they sent to a new vgroup
+// (R46 in docs/internals/quorum.md).
 
 // isSuperseded reports whether err is vnode.ErrSuperseded, from this host or another.
 func isSuperseded(err error) bool {

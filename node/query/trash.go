@@ -237,7 +237,7 @@ func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 }
 
 // UNDROP TABLE ... AS copies a dropped table, because the new name may hash to another vgroup.
-// The host that takes the statement reads one batch at a time and writes it as a restore does,
+// The coordinator reads one batch at a time and writes it as a restore does,
 // so every step can be retried and no live value is overwritten. The dropped table is not changed.
 
 var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of a super table does not take AS. " +

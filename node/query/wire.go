@@ -12,6 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file defines part, the result that a vgroup's leader returns for most requests, and its wire
+// format. The formats of requests (forward.go, insertion.go, restore.go) share its reader and
+// helpers. A reader remembers its first error, so a decoder must finish by calling end.
+
 // partVersion is the version of the wire format of a part. Parts are only exchanged between
 // hosts of one cluster and never stored; the version exists for upgrades.
 //

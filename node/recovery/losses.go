@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file estimates how many log entries a recovery loses, so that the operator can decide before
+// confirming it. The arbitrator has a replica, or witness, in each group that it votes in, which
+// records a log position. Comparing that position with this host's WAL bounds the loss.
+
 // A Loss describes which entries of one group a recovery keeps and which it may lose.
 type Loss struct {
 	Group    id.Group

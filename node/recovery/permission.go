@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file implements Fence, step 2 of a recovery (see StoppedHost). An arbitrator permits only
+// one host, the survivor, to continue alone, so that two recoveries cannot create two leaders. A
+// seat is an arbitrator's voting replica in one group. All requests run in the caller's goroutine,
+// which reads the responses from StoppedHost.frames.
+
 // ErrSuperseded means that other hosts may have continued without this one. Recovering this host
 // too would create two leaders.
 var ErrSuperseded = errors.New("other hosts continued without this host")

@@ -2,6 +2,7 @@
 // make it the only member of its cluster, after the other hosts are permanently lost.
 //
 // It never runs while the host is serving, and acts only on an operator's explicit decisions.
+// R30 and R35 are rules of docs/internals/quorum.md.
 package recovery
 
 import (

@@ -19,6 +19,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// A copy runs in passes. While clients still write, the passes repeat until one is short enough.
+// The mnode then starts a new round in which the old vgroups are sealed: they block clients, and a
+// final pass completes the copy. If that round ends without a switch to the successors, they are
+// unsealed. An epoch identifies one split. See docs/internals/decisions/0015-split.md.
+//
+// Each job runs in its own goroutine. A copy job ends when its leader's term or its split ends.
+
 // Method is the call that delivers a batch of data to the leader of a new vgroup.
 const Method = "vgroup.adopt"
 

@@ -22,7 +22,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// A damaged part of a file goes through these states:
+// This file tracks the data that the disk has lost; repair.go restores it. A part is a byte range
+// of a row file with one checksum: a block, an index page or the page list. Any reader may mark a
+// part as found, under the file's own mutex. The store's lock guards the registered damage,
+// Store.losses.
+//
+// A damaged part goes through these states:
 //
 //	       a read fails     RegisterDamage            Fill            flush, Compact
 //	intact ────────────▶ found ────────────▶ damaged ───────▶ filled ───────────────▶ file replaced
@@ -99,10 +104,10 @@ func (l *loss) has(offset int64) (lost bool) {
 	return lost
 }
 
-// without returns a copy of l without the files in gone.
-func (l losses) without(statErr []*file) losses {
+// without returns a copy of l without the given files.
+func (l losses) without(removed []*file) losses {
 	l = maps.Clone(l)
-	maps.DeleteFunc(l, func(f *file, _ *loss) bool { return slices.Contains(statErr, f) })
+	maps.DeleteFunc(l, func(f *file, _ *loss) bool { return slices.Contains(removed, f) })
 	return l
 }
 

@@ -16,6 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file has three subjects: the accounting of disk space and memory across the stores of a host
+// (Disk), the throttle of background work, and direct I/O for scrubs. The weight of unflushed data
+// is its cost in log space, replay and memory, in bytes; see head.go.
+
 // A Disk holds the resources shared by the stores of one host: disk space, the memory budget of
 // the heads, and the compaction token. It is safe for concurrent use.
 type Disk struct {

@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file defines the format of row files and writes them; cursor.go reads them. It also declares
+// the types in which callers see rows: Series, Span, Block and Catalog. A file never changes once
+// it is finished, so readers need no lock. A page holds the index entries of up to 64 blocks. Each
+// block, each page and the page list is a part: a byte range with its own checksum.
+
 // A row file holds blocks sorted by series and first timestamp, and a two-level index. Only the
 // upper level, the page list, is kept in memory. It takes about one byte per block.
 //

@@ -13,6 +13,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file decides when to flush and performs the flush. It freezes the head under the store's
+// lock. Without the lock, it then packs the rows, that is, combines them into large blocks, and
+// writes the row files, the records and the manifest. head.go defines the weight that makes a flush
+// due.
+//
+// The Store.flushing token allows one flush at a time. It runs in Run, Flush or Throttle. Views
+// read the frozen head until the manifest is replaced. After a failure the head stays frozen, and
+// the next flush retries it.
+
 // generation is a frozen head together with the records as of its last entry.
 type generation struct {
 	index   id.Index

@@ -11,6 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file implements the head, which holds unflushed rows in memory. The store's lock guards the
+// current head. A frozen head and a view's copy never change, so they are read without the lock.
+//
+// Each series has a list of blocks and a tail, a byte buffer of short blocks in arrival order. To
+// pack a tail is to combine its rows into larger blocks, which join the list. The weight of a head
+// estimates its cost in bytes: log space, replay, and the memory needed to decode it. The weight
+// determines when the head is flushed.
+
 // head holds the blocks that have not been flushed.
 type head map[Series]*memSeries
 
@@ -137,7 +145,7 @@ func (x *memSeries) appendBlocks(list []Block, span Span) []Block {
 // tail holds the short blocks of a series in arrival order, in memory only. Most are single rows
 // from the local cluster, so these have a fixed layout that needs no decoding:
 //
-//	uint16 size │ int64 timestamp │ uint64 stamp │ data       one row with the origin of base
+//	uint16 size │ int64 timestamp │ uint64 HLCTime │ data     one row with the origin of base
 //	uint16 0    │ entry, delta-encoded from base │ data       any other block
 type tail struct {
 	bytes []byte

@@ -13,6 +13,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file implements compaction. Garbage is rows that were deleted or dropped, or have expired. A
+// sweep rewrites one file without its garbage, and a merge combines several files of one time
+// window. Both use the records of the last flush (Store.saved), never newer ones.
+//
+// Each step holds the Disk.merging token, which also guards Store.garbageScan. It takes the store's
+// lock only to read and to replace the list of files.
+
 // garbageScan is the result of the last scan for garbage in the files.
 type garbageScan struct {
 	garbage  map[*file]int64 // bytes per file; nil before the first scan

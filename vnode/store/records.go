@@ -16,6 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
+// This file holds the records and their file format. The store's lock guards the current records.
+// Views and flushes use copy-on-write clones, which need no lock. Every flush writes all records to
+// a new file.
+
 // Records is an in-memory ordered map of small values: the catalog, statement IDs and range
 // tombstones. Every key begins with a letter. Returned keys and values must not be modified.
 type Records struct {

@@ -19,8 +19,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file implements the steps of a repair; damage.go shows their order. RegisterDamage, Fill and
-// Reread must not be called concurrently.
+// This file repairs damaged row files; damage.go defines the terms and shows the order of the
+// steps. The caller registers the lost parts, fetches their rows from another replica with a
+// RepairRequest, and passes them to Fill. After the next flush, Compact rewrites the file without
+// the lost parts. The end of this file has the wire format and the responding side.
+//
+// RegisterDamage, Fill and Reread take the store's lock themselves, but must not be called
+// concurrently.
 
 // Damage describes one damaged file.
 type Damage struct {

@@ -25,6 +25,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file holds the state of a Store, its background loops, and the manifest, which lists the
+// files that make up the store. Flushes and compactions change that list only through replace. An
+// obsolete file is removed after the last view that uses it is closed.
+
 // Config configures a store. All fields but RecordMemory are required.
 type Config struct {
 	Dir     string // must exist; unrelated files in it are ignored
@@ -178,7 +182,7 @@ func (s *Store) Run(ctx context.Context) {
 	both.Wait()
 }
 
-// repeat calls work every second and whenever bell rings. A failure loses no data, so the work
+// repeat calls work every second and whenever bell is woken. A failure loses no data, so the work
 // is simply retried.
 func (s *Store) repeat(ctx context.Context, name string, bell loop.Waker, work func(context.Context) error) {
 	ticker := time.NewTicker(time.Second)

@@ -21,6 +21,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file implements tnode restore. It walks the frames of a backup (source.go), creates the
+// databases and super tables with SQL, and posts the frames that hold rows to the cluster. Here a
+// part is all the data of one vgroup, and a "stable" is a super table.
+//
+// The goroutine of Load owns the restoreState. Up to maxInFlight other goroutines send frames and
+// change only restoreState.stored. They all finish before the next part begins.
+
 // Load restores a backup. If the backup lacks some of the chosen data or has damaged files, or
 // a database cannot be created, Load restores the rest and returns an error that lists the
 // missing data.

@@ -15,6 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/backup"
 )
 
+// This file reads a backup for restore and verify. It presents a directory and a stream as the same
+// sequence of frames. In a directory, it skips damaged data, records the loss in source.missing,
+// and continues. In a stream, damage ends the read. directory.go describes the files.
+
 // source is a backup that is being read: a directory or a stream.
 type source struct {
 	selection Selection

@@ -17,6 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file is the scenario of tnode demo --grow. It adds two hosts under a steady write load, and
+// prints the latency before, during and after rebalancing. It also defines the census, a list of
+// every host's replicas, which the default scenario uses for its verification too.
+
 const (
 	grownHosts  = 4
 	growVgroups = 8

@@ -17,6 +17,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file runs the live view of the default scenario. One goroutine polls the cluster and another
+// redraws the terminal; live.mu guards the results that they share. view.go renders the frames.
+
 const (
 	drawInterval       = 100 * time.Millisecond
 	statusPollInterval = 250 * time.Millisecond

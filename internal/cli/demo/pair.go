@@ -15,6 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file is the scenario of tnode demo --pair. Two clusters, east and west, replicate to each
+// other while both accept writes, and the west is killed and restarted. The scenario verifies that
+// no row is lost, delivered twice, or echoed, that is, sent back to the cluster that it came from.
+
 // pairScenario is the scenario of two clusters with pipes in both directions.
 type pairScenario struct {
 	*journal
@@ -322,8 +326,8 @@ func (j *pairScenario) verify(ctx context.Context) (err error) {
 	return j.printVerdict(found[0], found[1])
 }
 
-// printVerdict prints the verdict. A duplicate row overwrites itself, so judge also counts deliveries to
-// detect duplicates. That count may omit deliveries made at the moment of the kill.
+// printVerdict prints the verdict. A duplicate row overwrites itself, so deliveries are also counted
+// to detect duplicates. That count may omit deliveries made at the moment of the kill.
 func (j *pairScenario) printVerdict(east, west siteResults) error {
 	lost, echo, duplicates := east.lost+west.lost, east.echo.sent+west.echo.sent, int64(0)
 	for _, f := range []siteResults{east, west} {

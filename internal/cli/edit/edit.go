@@ -299,14 +299,14 @@ var sequences = map[string]key{
 	"b": wordLeft, "f": wordRight, "\x7f": cutWord,
 }
 
-// decoder converts terminal input into strokes. It buffers incomplete characters and escape
-// sequences, because bytes may arrive one at a time on a slow connection.
+// decoder converts terminal input into keystrokes. It buffers incomplete characters and
+// escape sequences, because bytes may arrive one at a time on a slow connection.
 type decoder struct {
 	bytes   []byte
 	afterCR bool // the last byte was CR, so a following LF is ignored
 }
 
-// next returns the next stroke. ok is false if more input is needed.
+// next returns the next keystroke. ok is false if more input is needed.
 func (d *decoder) next() (s keystroke, ok bool) {
 	if len(d.bytes) == 0 {
 		return s, false

@@ -21,6 +21,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file has two subjects: the addresses at which a pipe reaches its sink and, from superUser
+// on, the account with which it logs in there.
+
 // Operators know hosts by their server ports, from firstEp and SHOW DNODES, but pipes connect to
 // HTTP ports. The code below accepts either and finds the HTTP port.
 

@@ -12,6 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file drives tnode replica check. It reads both clusters, passes the data to a comparison
+// (compare.go), and prints the findings. With --fix, it runs the safe remedies and compares again.
+// A remedy is a statement that removes a difference. In every array of two, side 0 is the source
+// and side 1 is the sink.
+
 // pair is two clusters that are compared.
 type pair struct {
 	sides     [2]*cluster

@@ -13,6 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/cli/shell"
 )
 
+// This file has the helpers that all subcommands share: the connection to one cluster, whose errors
+// name that cluster and a remedy, and the result table that is printed as text or JSON.
+
 // Access holds the addresses and credentials of one cluster.
 type Access struct {
 	// Hosts lists host names, host:port pairs with the server or HTTP port, or URLs. If it is

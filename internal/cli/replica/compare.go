@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
+// This file has the rules of tnode replica check: which differences between two clusters matter,
+// and which statement fixes each. It compares settings, users, databases, table definitions and
+// finally the checksums of the rows. In every array of two, side 0 is the source and side 1 is the
+// sink.
+
 // A Verdict is the result of a comparison. The overall verdict is the maximum of all findings.
 type Verdict uint8
 

@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file implements tnode replica start. It first plans one step per pipe, which only reads from
+// the clusters. It then runs the steps and waits for the initial sync. A join connects the source
+// to a sink that was named with -t. An addition extends a pipe that was named only by its ID. A key
+// is an option of CREATE PIPE or ALTER PIPE, such as 'sink.user'='name'.
+
 // StartOptions holds the options of Start.
 type StartOptions struct {
 	ID        string   // pipe name; empty selects the existing pipe or generates a name

@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file implements tnode replica status and diff, and the wait for pipes to catch up. All three
+// read SHOW REPLICATION STREAMS, which has one row per pipe and vgroup. A flow groups the rows of
+// one database in one pipe.
+
 // streamsOf returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
 // databases means all.
 func streamsOf(ctx context.Context, pipes []pipe, databases []string) (all []flow, _ error) {

@@ -24,6 +24,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
+// This cluster is the sink, and the caller is the source. A stream of the source first sends a
+// handshake (greet), and then batches (deliver). The source may also offer its users (importUsers).
+// The handler keeps no state, and authenticates and authorizes every request. See
+// docs/internals/pipes.md.
+
 // Host is the interface to the local host.
 type Host interface {
 	replication.Host

@@ -12,6 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
+// This file encodes a query.Result as JSON, and flushes it in chunks while its pages arrive.
+//
 // Key order is part of the protocol: streaming clients need column_meta before data.
 // Responses are therefore encoded by hand, which is also several times faster than reflection.
 
