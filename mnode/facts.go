@@ -166,9 +166,9 @@ func (f *Facts) leader(now time.Time, v *View, g Group) (GroupReport, Dnode, boo
 // arbitratorSilent reports whether the arbitrator has not responded for more than maxMissedReports
 // status intervals, counting from needed at the earliest.
 func (f *Facts) arbitratorSilent(now time.Time, v *View, needed time.Time) bool {
-	last := needed
-	for _, at := range []time.Time{f.Began, v.Arbitrator.Since} {
-		if at.After(last) {
+	last := f.Began
+	for _, at := range []time.Time{needed, v.Arbitrator.Since} {
+		if at.After(last) && at.Sub(now) < f.Interval { // a later time is from a master whose clock was ahead
 			last = at
 		}
 	}
