@@ -293,6 +293,15 @@ func (m *model) choseOlderCopy(u *change, x *write, changed event) bool {
 	})
 }
 
+// choseUnmergedCopy reports whether, after a DELETE, another cluster undropped an older copy that
+// still had the value. Such a copy stays in the trash if its name is in use when an UNDROP arrives,
+// and a DELETE in the merged table does not change it. See the limits in docs/internals/pipes.md.
+func (m *model) choseUnmergedCopy(deletion *change, x *write) bool {
+	return m.merged(x.name) && m.any(func(u *change) bool {
+		return u.kind == undropped && u.name == x.name && u.chosen && u.cluster != deletion.cluster && u.seen[x.value] && u.began > deletion.began
+	})
+}
+
 // droppedSameName reports whether a cluster has permanently dropped or purged a table with the
 // given name since the serial number after.
 func (m *model) droppedSameName(c *cluster, name string, after int64) bool {
@@ -337,7 +346,7 @@ func (m *model) forbids(c *change, x *write) bool {
 	case c.drops(x):
 		return (c.seen[x.value] || c.seen.intersects(x.with) && !m.before(c.event, x.event)) && !m.mayReturn(c, x) && !m.precedesRelay(c)
 	case c.deletes(x):
-		return x.time != tagTime && (c.seen[x.value] || m.sameTable(c, x)) && !m.mayBeLost(c, x)
+		return x.time != tagTime && (c.seen[x.value] || m.sameTable(c, x)) && !m.mayBeLost(c, x) && !m.choseUnmergedCopy(c, x)
 	case c.kind == droppedField && c.seen[x.value]:
 		return !m.mayBeLost(c, x) && !m.precedesRelay(c) && !m.any(func(o *change) bool {
 			local := o.kind == renamed && (!o.binding || o.lost) // the other clusters keep the field under its former name
