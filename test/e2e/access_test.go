@@ -183,13 +183,13 @@ func statementTypes(t *testing.T) (names []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	needs := regexp.MustCompile(`(?m)^func \((?:\w+ )?\*(\w+)\) Needs\(\)`)
+	method := regexp.MustCompile(`(?m)^func \((?:\w+ )?\*(\w+)\) Permissions\(\)`)
 	for _, file := range files {
 		code, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range needs.FindAllSubmatch(code, -1) {
+		for _, m := range method.FindAllSubmatch(code, -1) {
 			names = append(names, string(m[1]))
 		}
 	}

@@ -229,7 +229,7 @@ func TestCommandLine(t *testing.T) {
 		{"status of an unreachable host", []string{"status", "-h", host, "-P", closed}, 3, "refused"},
 		{"effective configuration", append([]string{"start", "-C"}, h.Args[1:]...), 0, "numOfMnodes"},
 		{"a misspelt key", []string{"start", "-c", bad}, 2, "electionTimeout"},
-		{"an unknown time zone", []string{"start", "-C", "-c", mars}, 2, "timezone Mars/Olympus is not known"},
+		{"an unknown time zone", []string{"start", "-C", "-c", mars}, 2, "unknown timezone Mars/Olympus"},
 		{"no configuration", []string{"start", "-c", filepath.Join(t.TempDir(), "none")}, 2, "no such file or directory: run tnode init to create it"},
 		{"a port that is taken", h.Args, 1, "address already in use"},
 	} {

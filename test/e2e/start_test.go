@@ -123,7 +123,7 @@ func TestWrongDataDirectory(t *testing.T) {
 		words     []string
 	}{
 		{"a file", file, []string{"open data directory", file}},
-		{"data without the record of its host", noRecord, []string{noRecord, `but not the file "host"`, "restore that file"}},
+		{"data without the record of its host", noRecord, []string{noRecord, `but not the identity file "host"`, "restore that file"}},
 		{"a record that can't be read", garbled, []string{"open host record", filepath.Join(garbled, "host")}},
 		{"an arbitrator's directory", filepath.Join(arb.Dir, "data"), []string{filepath.Join(arb.Dir, "data"), "belongs to a tarbitrator", "dataDir"}},
 	} {
