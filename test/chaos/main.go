@@ -48,8 +48,8 @@ var (
 	only           = flag.String("fault", "", "only faults whose name contains this")
 	seed           = flag.Uint64("seed", 0, "seed for the order of faults; 0 picks a random one")
 	ddl            = flag.Bool("ddl", true, "create and drop databases concurrently")
-	dir            = flag.String("dir", "directory to keep data and logs in; by default a temporary one, kept only after a failure", "directory for data and logs, kept; a temporary one otherwise, kept after a failure")
-	plantFile      = flag.String("plant", "apply this patch to a copy of the tree, and fail unless the checks detect its bug", "put the bug of this patch into a copy of the tree, and fail unless a history shows it")
+	dir            = flag.String("dir", "", "directory to keep data and logs in; by default a temporary one, kept only after a failure")
+	plantFile      = flag.String("plant", "", "apply this patch to a copy of the tree, and fail unless the checks detect its bug")
 )
 
 func main() {
