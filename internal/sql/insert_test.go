@@ -39,10 +39,10 @@ var testTimeContext = TimeContext{
 // and the rows of each table.
 func readAll(statement string) (targets []string, batches []*Rows, err error) {
 	s, err := Parse(statement)
-	if err != nil {
+	insert, ok := s.(*Insert)
+	if err != nil || !ok { // another kind of statement has no rows
 		return nil, nil, err
 	}
-	insert := s.(*Insert)
 	for insert.Next() {
 		rows, _, err := insert.Read(everyType, testTimeContext, Millisecond, &Batches{})
 		if err != nil {
@@ -473,6 +473,7 @@ func FuzzInsert(f *testing.F) {
 	f.Add("INSERT INTO a.t USING st (x) TAGS (1) (s, ts) VALUES ('it''s', '2024-05-01 08:00:00') (NULL, NOW() + 1s), ('\\n', 0x1F) u (ts, f64) VALUES (1, -.5)")
 	f.Add("INSERT INTO t (ts, u64, n) VALUES (- 5, '18446744073709551615', '東京') -- x")
 	f.Add("INSERT INTO t (i64, f32, ts) VALUES (1234567890123456789, 1.00000000000000000001, 1.0)")
+	f.Add("USE R")
 	f.Fuzz(func(t *testing.T, statement string) {
 		_, batches, err := readAll(statement)
 		if err != nil {
