@@ -41,6 +41,7 @@ func (a *applier) hide(t *Trashed) {
 	a.putTrashed(t)
 	if t.Grace == (Grace{}) {
 		a.purgeTrashed(t)
+		a.keepSchema(t)
 	}
 }
 
@@ -64,7 +65,35 @@ func (a *applier) purge(op Purge) outcome {
 		return outcome{fault: faultNotInTrash}
 	}
 	a.purgeTrashed(t)
+	a.keepSchema(t)
 	return outcome{}
+}
+
+// keepSchema leaves an empty table with the schema of a purged one in the trash, if that schema
+// has retirements (naming.go). Another cluster may undrop the table before it has received them.
+// A one-way sink that has received them would then discard the column permanently, unless this
+// cluster still knows that the column was dropped or renamed.
+//
+// The entry has no Grace, so it is not listed and does not expire. It replaces the previous one of
+// its name, which bounds their number. It uses the object id of the current statement.
+func (a *applier) keepSchema(purged *Trashed) {
+	if purged.shared == 0 {
+		return
+	}
+	o, _ := parseObject(purged.record()) // the record was just encoded
+	if o.schema == nil || len(o.schema.naming.retired) == 0 {
+		return
+	}
+	previous := a.state.catalog.lastTrashed(func(t *Trashed) bool {
+		return t.schemaOnly() && t.Name == purged.Name && (t.Stable == nil) == (purged.Stable == nil)
+	})
+	if previous != nil {
+		a.purgeTrashed(previous)
+	}
+	// With position zero, an UNDROP prefers any copy that has rows.
+	o.serial, o.trashed = a.number, &Trashed{Name: purged.Name, shared: purged.shared}
+	a.state.catalog.addObject(a.pos, &o, nil)
+	a.putObject(a.pos, o.trashed.record())
 }
 
 // purgeTrashed removes a table or super table permanently. The records of a super table's

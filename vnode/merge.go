@@ -321,6 +321,7 @@ func (a *applier) applyRemoteDrop(in *tableState, p tablePlan, grace Grace) {
 	case a.state.liveLocked(in, p.last, p.own) && in.revives(p.own.incarnation):
 		a.showTable(p.own, in.incarnation) // DROP and UNDROP arrive together
 	default:
+		a.pos++ // for keepSchema
 		a.hideTable(p.own, grace, p.last.at)
 	}
 }
@@ -519,7 +520,9 @@ func (a *applier) mergeStable(op MergeStable) outcome {
 		}
 		switch done = p.step; done {
 		case stepDrop:
-			a.applyRemoteStableDrop(in, p, op.Grace)
+			if a.applyRemoteStableDrop(in, p, op.Grace); a.state.catalog.trash[a.pos] != nil {
+				return outcome{} // keepSchema has used the statement's object id; the source repeats the delivery
+			}
 		case stepCreate:
 			a.createRemoteStable(in, op.Grace)
 		default:

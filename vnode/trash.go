@@ -72,18 +72,15 @@ func (t *Trashed) record() (record []byte) {
 	return binary.AppendUvarint(appendGrace(binary.AppendUvarint(record, uint64(t.pos)), t.Grace), uint64(t.shared))
 }
 
-// Trashed lists the trash in the order of the drops.
-func (v *Vnode) Trashed() []*Trashed { return v.current.Load().catalog.trashed() }
+// schemaOnly reports whether t is the remainder of a purged table. See applier.keepSchema.
+func (t *Trashed) schemaOnly() bool { return t.Grace == Grace{} }
 
-func (c *catalog) trashed() []*Trashed {
+// Trashed lists the trash in the order of the drops.
+func (v *Vnode) Trashed() []*Trashed {
+	c := v.current.Load().catalog
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	list := make([]*Trashed, 0, len(c.trash))
-	for _, t := range c.trash {
-		list = append(list, t)
-	}
-	slices.SortFunc(list, byDrop)
-	return list
+	return slices.DeleteFunc(slices.SortedFunc(maps.Values(c.trash), byDrop), (*Trashed).schemaOnly)
 }
 
 func byDrop(a, b *Trashed) int {
