@@ -100,15 +100,15 @@ func (a *alarmMonitor) logChange(now time.Time, c alarm.Change) {
 }
 
 // collect writes the alarms as metrics.
-func (a *alarmMonitor) collect(t *api.MetricText) {
+func (a *alarmMonitor) collect(t *api.Scrape) {
 	list := a.Alarms()
-	t.Family("tnode_alarm", "gauge", "1 for each active alarm; docs/reference/alarms.md explains the codes.")
+	t.Gauge("tnode_alarm", "1 for each active alarm; docs/reference/alarms.md explains the codes.")
 	count := map[alarm.Level]int{}
 	for _, x := range list {
 		count[x.Level]++
 		t.Sample(1, "code", string(x.Code), "level", x.Level.String(), "object", x.Object)
 	}
-	t.Family("tnode_alarms", "gauge", "Active alarms, by level.")
+	t.Gauge("tnode_alarms", "Active alarms, by level.")
 	for _, level := range []alarm.Level{alarm.Critical, alarm.Warning, alarm.Notice} {
 		t.Sample(float64(count[level]), "level", level.String())
 	}

@@ -28,10 +28,10 @@ func TestAlarmsAreLoggedOnce(t *testing.T) {
 			}
 			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2", What: "it is offline", Next: "start it"}}, consensus.ModeAsync
 		}}
-		metrics := api.Metrics{a.collect}
+		metrics := api.Metrics(slog.New(slog.DiscardHandler), api.Collectors{a.collect})
 		scrape := func() string {
 			w := httptest.NewRecorder()
-			metrics.ServeHTTP(w, nil)
+			metrics.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 			return w.Body.String()
 		}
 		ctx, stop := context.WithCancel(context.Background())

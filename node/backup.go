@@ -61,12 +61,12 @@ func backupFindings(databases []mnode.Database, maxAge time.Duration, now time.T
 
 // collectBackups writes the time of the least recently saved database. It names no database,
 // because /metrics needs no account.
-func (n *Node) collectBackups(t *api.MetricText) {
+func (n *Node) collectBackups(t *api.Scrape) {
 	databases := n.host.View().Databases
 	if len(databases) == 0 {
 		return
 	}
 	oldest := slices.MinFunc(databases, func(a, b mnode.Database) int { return a.BackedUp.Compare(b.BackedUp) })
-	t.Family("tnode_backup_end_time_seconds", "gauge", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.")
+	t.Gauge("tnode_backup_end_time_seconds", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.")
 	t.Sample(float64(max(0, oldest.BackedUp.Unix())))
 }

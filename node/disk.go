@@ -231,17 +231,14 @@ func (s *diskMonitor) findings(host string) []alarm.Finding {
 }
 
 // collect writes the disk space metrics.
-func (s *diskMonitor) collect(t *api.MetricText) {
+func (s *diskMonitor) collect(t *api.Scrape) {
 	st := s.state()
 	if st.disk.DiskBytes == 0 {
 		return
 	}
-	t.Family("tnode_disk_free_bytes", "gauge", "Free space on the disk of dataDir.")
-	t.Sample(float64(st.disk.FreeBytes))
-	t.Family("tnode_disk_size_bytes", "gauge", "Size of the disk of dataDir.")
-	t.Sample(float64(st.disk.DiskBytes))
-	t.Family("tnode_disk_needed_bytes", "gauge", "Free space below which this host refuses rows.")
-	t.Sample(float64(st.marks.below[spaceFull]))
+	t.Gauge("tnode_disk_free_bytes", "Free space on the disk of dataDir.").Sample(float64(st.disk.FreeBytes))
+	t.Gauge("tnode_disk_size_bytes", "Size of the disk of dataDir.").Sample(float64(st.disk.DiskBytes))
+	t.Gauge("tnode_disk_needed_bytes", "Free space below which this host refuses rows.").Sample(float64(st.marks.below[spaceFull]))
 }
 
 // admitSnapshotChunk returns an error if there is not enough space for another snapshot chunk.

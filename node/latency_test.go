@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -21,30 +22,28 @@ func (f runnerFunc) Run(_ context.Context, _ query.Session, statement []byte) (*
 }
 
 func TestStatementsAreTimedByKind(t *testing.T) {
-	times := &timedRunner{runner: runnerFunc(func(s string) error {
+	times := newTimedRunner(runnerFunc(func(s string) error {
 		if strings.Contains(s, "wrong") {
 			return errors.New("wrong")
 		}
 		return nil
-	})}
+	}))
 	for _, s := range []string{"INSERT INTO t", "insert into u", "Select 1", "select wrong", "use d", ""} {
 		_, _ = times.Run(t.Context(), query.Session{}, []byte(s))
 	}
-	m := api.Metrics{times.collect}
+	m := api.Metrics(slog.New(slog.DiscardHandler), times.seconds)
 	w := httptest.NewRecorder()
-	m.ServeHTTP(w, nil)
+	m.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{
 		`tnode_statement_seconds_count{kind="insert",outcome="done"} 2`,
 		`tnode_statement_seconds_count{kind="select",outcome="done"} 1`,
 		`tnode_statement_seconds_count{kind="select",outcome="failed"} 1`,
 		`tnode_statement_seconds_count{kind="other",outcome="done"} 2`,
+		`tnode_statement_seconds_count{kind="drop",outcome="done"} 0`,
 	} {
 		if !strings.Contains(w.Body.String(), want+"\n") {
 			t.Errorf("missing %q in\n%s", want, w.Body)
 		}
-	}
-	if strings.Contains(w.Body.String(), `kind="drop"`) {
-		t.Error("metrics include a statement kind that never ran")
 	}
 }
 
@@ -58,7 +57,7 @@ func TestZone(t *testing.T) {
 
 // Failures caused by the cluster are counted separately from client errors.
 func TestUnservedStatements(t *testing.T) {
-	times := &timedRunner{runner: runnerFunc(func(s string) error {
+	times := newTimedRunner(runnerFunc(func(s string) error {
 		switch s {
 		case "wrong":
 			return errors.New("wrong")
@@ -66,7 +65,7 @@ func TestUnservedStatements(t *testing.T) {
 			return consensus.ErrBusy
 		}
 		return nil
-	})}
+	}))
 	for _, s := range []string{"right", "wrong", "full"} {
 		_, _ = times.Run(t.Context(), query.Session{}, []byte(s))
 	}

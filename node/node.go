@@ -354,12 +354,12 @@ func (n *Node) newHTTP() (err error) {
 		secret, _ := n.host.Secrets()
 		return secret[:]
 	}, n.log)
-	statements := &timedRunner{runner: n.engine}
-	metrics := api.Metrics{
-		n.collect, n.alarms.collect, statements.collect, statements.collectTotals,
+	statements := newTimedRunner(n.engine)
+	metrics := api.Metrics(n.log, statements.seconds, api.Collectors{
+		n.collect, n.alarms.collect, statements.collect,
 		n.disk.collect, n.collectQuota, n.collectRisk, n.collectScrub,
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
-	}
+	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.Safe(n.server, auth, n.engine, statusSource{n})

@@ -156,18 +156,18 @@ func creationTime(v *vnode.Vnode, name string) time.Time {
 }
 
 // collectPipes writes the cluster-wide pipe metrics.
-func (n *Node) collectPipes(t *api.MetricText) {
+func (n *Node) collectPipes(t *api.Scrape) {
 	o := n.streams.CachedStatus()
-	t.Family("tnode_pipe_info", "gauge", "1 for each outgoing pipe, with its state and status as in SHOW PIPES.")
+	t.Gauge("tnode_pipe_info", "1 for each outgoing pipe, with its state and status as in SHOW PIPES.")
 	for _, p := range o.Pipes {
 		t.Sample(1, "pipe", p.Name, "state", p.State, "status", p.Status)
 	}
-	t.Family("tnode_pipe_skips", "gauge", "Tasks of a pipe that operators have skipped.")
+	t.Gauge("tnode_pipe_skips", "Tasks of a pipe that operators have skipped.")
 	for _, p := range o.Pipes {
 		t.Sample(float64(p.Skips), "pipe", p.Name)
 	}
 	per := func(name, help string, of func(client.PipeStream) *int64) {
-		t.Family(name, "gauge", help)
+		t.Gauge(name, help)
 		for _, p := range o.Pipes {
 			for _, x := range p.Streams {
 				if value := of(x); value != nil && x.Source != "" {
@@ -186,15 +186,14 @@ func (n *Node) collectPipes(t *api.MetricText) {
 			connected++
 		}
 	}
-	t.Family("tnode_pipe_sources", "gauge", "Streams of other clusters that are connected to this one.")
-	t.Sample(float64(connected))
+	t.Gauge("tnode_pipe_sources", "Streams of other clusters that are connected to this one.").Sample(float64(connected))
 }
 
 // collectPipeTotals writes the pipe counters of this host.
-func (n *Node) collectPipeTotals(t *api.MetricText) {
+func (n *Node) collectPipeTotals(t *api.Scrape) {
 	o := n.streams.CachedStatus()
 	per := func(name, help string, of func(pipes.Totals) float64) {
-		t.Family(name, "counter", help)
+		t.Counter(name, help)
 		for _, p := range o.Pipes {
 			t.Sample(of(o.Totals[p.Name]), "pipe", p.Name)
 		}
@@ -204,7 +203,7 @@ func (n *Node) collectPipeTotals(t *api.MetricText) {
 	per("tnode_pipe_bytes_total", "Bytes of delivered batches, before compression.", func(x pipes.Totals) float64 { return float64(x.Bytes) })
 	per("tnode_pipe_shipped_tasks_total", "Batches that came from the WAL, not from a resync.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
 	per("tnode_pipe_lag_seconds_total", "Time from the first write of each batch from the WAL until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
-	t.Family("tnode_pipe_rows_total", "counter", "Rows by outcome, as in SHOW REPLICATION METRICS.")
+	t.Counter("tnode_pipe_rows_total", "Rows by outcome, as in SHOW REPLICATION METRICS.")
 	for _, p := range o.Pipes {
 		x, add := o.Totals[p.Name], func(outcome string, rows int64) { t.Sample(float64(rows), "pipe", p.Name, "outcome", outcome) }
 		add("sent", x.Sent)

@@ -229,13 +229,9 @@ func (n *Node) deleteOrphans(ctx context.Context) error {
 
 func (n *Node) vnodeCount() int { return n.host.View().Vnodes(n.host.Dnode()) }
 
-func (n *Node) collectQuota(t *api.MetricText) {
-	t.Family("tnode_catalog_bytes", "gauge", "Estimated memory of the tables on this host, including the trash.")
-	t.Sample(float64(n.catalog.used()))
-	t.Family("tnode_catalog_limit_bytes", "gauge", "Limit of tnode_catalog_bytes (catalogMemory).")
-	t.Sample(float64(n.limits.MaxCatalogBytes))
-	t.Family("tnode_vnodes", "gauge", "Vgroup replicas on this host, including the trash.")
-	t.Sample(float64(n.vnodeCount()))
-	t.Family("tnode_vnodes_limit", "gauge", "Limit of tnode_vnodes (supportVnodes).")
-	t.Sample(float64(n.limits.MaxVnodes))
+func (n *Node) collectQuota(t *api.Scrape) {
+	t.Gauge("tnode_catalog_bytes", "Estimated memory of the tables on this host, including the trash.").Sample(float64(n.catalog.used()))
+	t.Gauge("tnode_catalog_limit_bytes", "Limit of tnode_catalog_bytes (catalogMemory).").Sample(float64(n.limits.MaxCatalogBytes))
+	t.Gauge("tnode_vnodes", "Vgroup replicas on this host, including the trash.").Sample(float64(n.vnodeCount()))
+	t.Gauge("tnode_vnodes_limit", "Limit of tnode_vnodes (supportVnodes).").Sample(float64(n.limits.MaxVnodes))
 }

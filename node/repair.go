@@ -181,16 +181,13 @@ func (n *Node) scrubProgress() mnode.Scrub {
 	return p
 }
 
-func (n *Node) collectScrub(t *api.MetricText) {
+func (n *Node) collectScrub(t *api.Scrape) {
 	p := n.scrubProgress()
-	t.Family("tnode_scrub_bytes", "gauge", "Approximate total bytes that the running scrub has to read; 0 if none is running.")
-	t.Sample(float64(p.Bytes))
-	t.Family("tnode_scrub_done_bytes", "gauge", "Bytes that the running scrub has read.")
-	t.Sample(float64(p.Done))
-	t.Family("tnode_scrub_end_time_seconds", "gauge", "End time of the last complete scrub; 0 if none has completed since this process started.")
+	t.Gauge("tnode_scrub_bytes", "Approximate total bytes that the running scrub has to read; 0 if none is running.").Sample(float64(p.Bytes))
+	t.Gauge("tnode_scrub_done_bytes", "Bytes that the running scrub has read.").Sample(float64(p.Done))
+	t.Gauge("tnode_scrub_end_time_seconds", "End time of the last complete scrub; 0 if none has completed since this process started.")
 	t.Sample(float64(max(0, p.Ended.Unix())))
-	t.Family("tnode_repaired_files_total", "counter", "Damaged files that were rewritten.")
-	t.Sample(float64(p.Repaired))
+	t.Counter("tnode_repaired_files_total", "Damaged files that were rewritten.").Sample(float64(p.Repaired))
 }
 
 // vnodes returns the local replicas, sorted by group.

@@ -5,10 +5,11 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
-	"runtime"
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -93,40 +94,34 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 }
 
 // collect writes the metrics of this host.
-func (n *Node) collect(t *api.MetricText) {
-	t.Family("tnode_http_connections", "gauge", "Open client connections.")
-	t.Sample(float64(n.server.Connections()))
-	t.Family("tnode_goroutines", "gauge", "Goroutines of this process.")
-	t.Sample(float64(runtime.NumGoroutine()))
-	t.Family("tnode_stale_directory", "gauge", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.")
-	t.Sample(oneIf(n.isStale()))
+func (n *Node) collect(t *api.Scrape) {
+	t.Gauge("tnode_http_connections", "Open client connections.").Sample(float64(n.server.Connections()))
+	t.Gauge("tnode_stale_directory", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.").Sample(oneIf(n.isStale()))
 	statuses := n.groups.Statuses()
-	per := func(name, kind, help string, of func(i int) float64) {
-		t.Family(name, kind, help)
+	per := func(metric *api.Scrape, of func(i int) float64) {
 		for i := range statuses {
-			t.Sample(of(i), "group", groupLabel(statuses[i].Group))
+			metric.Sample(of(i), "group", groupLabel(statuses[i].Group))
 		}
 	}
-	per("tnode_group_role", "gauge", "Role of this host's replica: 0 offline, 1 unsynced, 2 slave, 3 master.", func(i int) float64 { return float64(statuses[i].Role) })
-	per("tnode_group_term", "counter", "Raft term of the group.", func(i int) float64 { return float64(statuses[i].Term) })
-	per("tnode_group_commit_index", "counter", "Last log entry known to be committed.", func(i int) float64 { return float64(statuses[i].Commit) })
-	per("tnode_group_applied_index", "counter", "Last log entry applied to the replica.", func(i int) float64 { return float64(statuses[i].Applied) })
-	per("tnode_group_last_index", "counter", "Last log entry of this host's log.", func(i int) float64 { return float64(statuses[i].Last) })
-	per("tnode_group_faulty", "gauge", "1 if the replica is stopped and needs operator action.", func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
+	per(t.Gauge("tnode_group_role", "Role of this host's replica: 0 offline, 1 unsynced, 2 slave, 3 master."), func(i int) float64 { return float64(statuses[i].Role) })
+	per(t.Counter("tnode_group_term", "Raft term of the group."), func(i int) float64 { return float64(statuses[i].Term) })
+	per(t.Counter("tnode_group_commit_index", "Last log entry known to be committed."), func(i int) float64 { return float64(statuses[i].Commit) })
+	per(t.Counter("tnode_group_applied_index", "Last log entry applied to the replica."), func(i int) float64 { return float64(statuses[i].Applied) })
+	per(t.Counter("tnode_group_last_index", "Last log entry of this host's log."), func(i int) float64 { return float64(statuses[i].Last) })
+	per(t.Gauge("tnode_group_faulty", "1 if the replica is stopped and needs operator action."), func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
 }
 
 // collectRisk writes the metrics about the effect of the next failure.
-func (n *Node) collectRisk(t *api.MetricText) {
-	t.Family("tnode_start_time_seconds", "gauge", "When this process started.")
-	t.Sample(float64(n.startTime.Unix()))
+func (n *Node) collectRisk(t *api.Scrape) {
+	t.Gauge("tnode_start_time_seconds", "When this process started.").Sample(float64(n.startTime.Unix()))
 	if n.isStale() {
 		return // it has no information about the other hosts
 	}
-	t.Family("tnode_next_failure_stops_service", "gauge", "1 if a failure of this machine, which is up, would leave a group without a master.")
+	t.Gauge("tnode_next_failure_stops_service", "1 if a failure of this machine, which is up, would leave a group without a master.")
 	for _, l := range n.host.Overview().Losses() {
 		t.Sample(oneIf(len(l.Stops) > 0), "machine", l.Name())
 	}
-	t.Family("tnode_group_lag_entries", "gauge", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
+	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
 			t.Sample(float64(lag(s)), "group", groupLabel(s.Group))
@@ -158,11 +153,23 @@ func oneIf(condition bool) float64 {
 // timedRunner wraps a rest.Runner and records statement latency by kind, including the time spent
 // waiting for a leader.
 type timedRunner struct {
-	runner rest.Runner
-	kinds  [len(statementKinds)]struct{ done, failed api.Latency }
+	runner  rest.Runner
+	seconds *prometheus.HistogramVec
+	kinds   [len(statementKinds)]struct{ done, failed prometheus.Observer } // the histograms in seconds
 
 	rows, bytes, unserved atomic.Uint64
 	lastUnserved          atomic.Int64 // Unix time in seconds; zero: never
+}
+
+func newTimedRunner(runner rest.Runner) *timedRunner {
+	t := &timedRunner{runner: runner, seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "tnode_statement_seconds", Help: "Statement duration on this host, by first keyword and outcome.",
+		Buckets: []float64{0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25},
+	}, []string{"kind", "outcome"})}
+	for i, kind := range statementKinds {
+		t.kinds[i].done, t.kinds[i].failed = t.seconds.WithLabelValues(kind, "done"), t.seconds.WithLabelValues(kind, "failed")
+	}
+	return t
 }
 
 // statementKinds lists the leading keywords that have their own metrics. The last element covers
@@ -186,11 +193,11 @@ func (t *timedRunner) Run(ctx context.Context, s query.Session, statement []byte
 	result, err := t.runner.Run(ctx, s, statement)
 	t.bytes.Add(uint64(len(statement)))
 	if err == nil {
-		kind.done.Observe(time.Since(start))
+		kind.done.Observe(time.Since(start).Seconds())
 		t.rows.Add(uint64(result.Affected))
 		return result, nil
 	}
-	kind.failed.Observe(time.Since(start))
+	kind.failed.Observe(time.Since(start).Seconds())
 	if ctx.Err() == nil && outcome.Of(err) != outcome.Refused {
 		t.unserved.Add(1)
 		t.lastUnserved.Store(time.Now().Unix())
@@ -198,29 +205,12 @@ func (t *timedRunner) Run(ctx context.Context, s query.Session, statement []byte
 	return result, err
 }
 
-// collect writes the latency histograms that have samples.
-func (t *timedRunner) collect(text *api.MetricText) {
-	text.Family("tnode_statement_seconds", "histogram", "Statement duration on this host, by first keyword and outcome.")
-	for i := range t.kinds {
-		for _, x := range []struct {
-			outcome string
-			times   *api.Latency
-		}{{"done", &t.kinds[i].done}, {"failed", &t.kinds[i].failed}} {
-			if x.times.Count() > 0 {
-				text.Histogram(x.times, "kind", statementKinds[i], "outcome", x.outcome)
-			}
-		}
-	}
-}
-
-// collectTotals writes the statement metrics that are not broken down by kind.
-func (t *timedRunner) collectTotals(text *api.MetricText) {
-	text.Family("tnode_rows_written_total", "counter", "Rows that were acknowledged to clients of this host.")
-	text.Sample(float64(t.rows.Load()))
-	text.Family("tnode_statement_bytes_total", "counter", "Bytes of the statements that clients sent.")
-	text.Sample(float64(t.bytes.Load()))
-	text.Family("tnode_statements_unserved_total", "counter", "Statements that failed because of the cluster, not the client: no master, no capacity, or a timeout.")
+// collect writes the statement metrics that are not broken down by kind.
+func (t *timedRunner) collect(text *api.Scrape) {
+	text.Counter("tnode_rows_written_total", "Rows that were acknowledged to clients of this host.").Sample(float64(t.rows.Load()))
+	text.Counter("tnode_statement_bytes_total", "Bytes of the statements that clients sent.").Sample(float64(t.bytes.Load()))
+	text.Counter("tnode_statements_unserved_total", "Statements that failed because of the cluster, not the client: no master, no capacity, or a timeout.")
 	text.Sample(float64(t.unserved.Load()))
-	text.Family("tnode_last_unserved_time_seconds", "gauge", "When the last unserved statement ended; 0 if there was none since this process started.")
+	text.Gauge("tnode_last_unserved_time_seconds", "When the last unserved statement ended; 0 if there was none since this process started.")
 	text.Sample(float64(t.lastUnserved.Load()))
 }

@@ -182,7 +182,7 @@ func (a *Authenticator) authenticate(ctx context.Context, header string) (s quer
 }
 
 // Collect writes the metrics for failed and throttled logins.
-func (a *Authenticator) Collect(t *MetricText) { a.throttle.collect(t) }
+func (a *Authenticator) Collect(t *Scrape) { a.throttle.collect(t) }
 
 // Check returns nil if the password is correct and may be used from the client's address.
 func (a *Authenticator) Check(ctx context.Context, user, password string) error {
@@ -563,13 +563,11 @@ func (t *loginThrottle) succeeded(user string, from netip.Prefix) {
 	}
 }
 
-func (t *loginThrottle) collect(text *MetricText) {
+func (t *loginThrottle) collect(text *Scrape) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	text.Family("tnode_wrong_passwords_total", "counter", "Client passwords that were checked and found wrong.")
-	text.Sample(float64(t.failures))
-	text.Family("tnode_rate_limited_logins_total", "counter", "Logins refused without a password check after too many wrong passwords.")
-	text.Sample(float64(t.throttledLogins))
+	text.Counter("tnode_wrong_passwords_total", "Client passwords that were checked and found wrong.").Sample(float64(t.failures))
+	text.Counter("tnode_rate_limited_logins_total", "Logins refused without a password check after too many wrong passwords.").Sample(float64(t.throttledLogins))
 }
 
 // clientAddress returns the address of a request, or the zero Prefix if it did not come over a network.

@@ -1,98 +1,85 @@
 package api
 
+// This file serves the two diagnostic endpoints of a host: Prometheus metrics and Go profiles.
+
 import (
+	"log/slog"
 	"net/http"
-	"sort"
-	"strconv"
-	"sync/atomic"
-	"time"
+	"net/http/pprof"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Metrics is a list of collectors that is served in the Prometheus text format. A scrape
-// calls them sequentially, so they must not block.
-type Metrics []func(*MetricText)
+// Metrics returns the handler of /metrics. It serves the metrics of the Go runtime, of the process
+// and of the given collectors. A duplicate sample is logged and omitted.
+func Metrics(log *slog.Logger, list ...prometheus.Collector) http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(append(list, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), ErrorHandling: promhttp.ContinueOnError,
+		DisableCompression: true, // anyone may scrape, and a compressor needs about 1 MiB
+	})
+}
 
-// ServeHTTP answers GET /metrics.
-func (m Metrics) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	var t MetricText
-	for _, collect := range m {
-		collect(&t)
+// Collectors is a prometheus.Collector for values that are read from the host's state during a
+// scrape. The functions must not block, and must be safe for concurrent use.
+type Collectors []func(*Scrape)
+
+// Describe describes no metric, because the set of metrics depends on the state of the host.
+func (Collectors) Describe(chan<- *prometheus.Desc) {}
+
+// Collect calls each function.
+func (list Collectors) Collect(out chan<- prometheus.Metric) {
+	for _, collect := range list {
+		collect(&Scrape{out: out})
 	}
-	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	w.Write(t.b) //nolint:errcheck // the scraper has disconnected
 }
 
-// MetricText collects metrics in the text format.
-type MetricText struct {
-	b    []byte
-	name string
+// Scrape receives the samples of one function of Collectors.
+type Scrape struct {
+	out        chan<- prometheus.Metric
+	name, help string
+	kind       prometheus.ValueType
 }
 
-// Family starts a metric; its samples follow. The kind is counter, gauge or
-// histogram.
-func (t *MetricText) Family(name, kind, help string) {
-	t.name = name
-	t.b = append(t.b, "# HELP "+name+" "+help+"\n# TYPE "+name+" "+kind+"\n"...)
+// Gauge starts a gauge and returns s. Its samples follow. A metric without samples is not served.
+func (s *Scrape) Gauge(name, help string) *Scrape {
+	s.name, s.help, s.kind = name, help, prometheus.GaugeValue
+	return s
 }
 
-// Sample adds a value with its labels, given as name, value, name, value.
-func (t *MetricText) Sample(value float64, labels ...string) { t.sample("", value, labels) }
+// Counter is like Gauge, but starts a counter.
+func (s *Scrape) Counter(name, help string) *Scrape {
+	s.name, s.help, s.kind = name, help, prometheus.CounterValue
+	return s
+}
 
-func (t *MetricText) sample(suffix string, value float64, labels []string) {
-	t.b = append(append(t.b, t.name...), suffix...)
+// Sample adds a value to the metric that was started last. labels alternates names and values.
+func (s *Scrape) Sample(value float64, labels ...string) {
+	pairs := prometheus.Labels{}
 	for i := 0; i+1 < len(labels); i += 2 {
-		open := byte(',')
-		if i == 0 {
-			open = '{'
-		}
-		t.b = append(t.b, open)
-		t.b = append(append(t.b, labels[i]...), '=')
-		t.b = strconv.AppendQuote(t.b, labels[i+1])
+		pairs[labels[i]] = strings.ToValidUTF8(labels[i+1], "\uFFFD")
 	}
-	if len(labels) > 0 {
-		t.b = append(t.b, '}')
-	}
-	t.b = append(t.b, ' ')
-	t.b = strconv.AppendFloat(t.b, value, 'g', -1, 64)
-	t.b = append(t.b, '\n')
+	s.out <- prometheus.MustNewConstMetric(prometheus.NewDesc(s.name, s.help, nil, pairs), s.kind, value)
 }
 
-// latencyBounds are the upper bounds of the buckets of a Latency, in seconds.
-var latencyBounds = []float64{0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25}
+// profilesPath is the path of the Go profiles. Like /metrics, it does not wait until the host is ready.
+const profilesPath = "/debug/pprof/"
 
-// Latency is a histogram of durations. The zero value is ready to use. It is safe for
-// concurrent use.
-type Latency struct {
-	buckets [17]atomic.Uint64 // the last one is the +Inf bucket
-	nanos   atomic.Int64
-}
-
-// Observe counts one duration.
-func (l *Latency) Observe(d time.Duration) {
-	i := sort.SearchFloat64s(latencyBounds, d.Seconds())
-	l.buckets[i].Add(1)
-	l.nanos.Add(int64(d))
-}
-
-// Count returns the number of observed durations.
-func (l *Latency) Count() (n uint64) {
-	for i := range l.buckets {
-		n += l.buckets[i].Load()
+// serveProfile serves package net/http/pprof, but only on the Unix socket: profiles cost CPU time
+// and describe the memory of the process.
+func serveProfile(w http.ResponseWriter, r *http.Request) {
+	switch {
+	case !overSocket(r.Context()):
+		http.Error(w, "profiles are served only on the Unix socket "+socketName+" in the data directory", http.StatusForbidden)
+	case r.URL.Path == profilesPath+"profile":
+		pprof.Profile(w, r)
+	case r.URL.Path == profilesPath+"trace":
+		pprof.Trace(w, r)
+	default:
+		pprof.Index(w, r)
 	}
-	return n
-}
-
-// Histogram adds the samples of l to the family that was started last.
-func (t *MetricText) Histogram(l *Latency, labels ...string) {
-	var total uint64
-	for i := range l.buckets {
-		total += l.buckets[i].Load()
-		bound := "+Inf"
-		if i < len(latencyBounds) {
-			bound = strconv.FormatFloat(latencyBounds[i], 'g', -1, 64)
-		}
-		t.sample("_bucket", float64(total), append(labels[:len(labels):len(labels)], "le", bound))
-	}
-	t.sample("_sum", time.Duration(l.nanos.Load()).Seconds(), labels)
-	t.sample("_count", float64(total), labels)
 }

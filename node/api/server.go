@@ -176,7 +176,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer conn.endRequest()
 		defer conn.Wait(connSlow) // the client may still be reading the response or sending an unused body
 	}
-	if s.ready != nil && r.URL.Path != "/metrics" {
+	if s.ready != nil && r.URL.Path != "/metrics" && !strings.HasPrefix(r.URL.Path, profilesPath) {
 		body, ok := s.waitReady(w, r)
 		if body != nil {
 			defer body.Release()
@@ -205,8 +205,8 @@ func (s *Server) paths() []string {
 }
 
 // SetReady sets the readiness check. While ready returns an error, every path except
-// /metrics responds with that error, including its SQL code if it has one, so that clients
-// retry or try another host. ready may block until its context is done. If the context is
+// /metrics and the profiles responds with that error, including its SQL code if it has one, so that
+// clients retry or try another host. ready may block until its context is done. If the context is
 // already done, it must return the current state. SetReady must be called before Run.
 func (s *Server) SetReady(ready func(context.Context) error) { s.ready = ready }
 

@@ -11,7 +11,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
@@ -95,22 +94,20 @@ func TestGracefulShutdown(t *testing.T) {
 	}
 }
 
-func TestMetricsText(t *testing.T) {
-	var l Latency
-	l.Observe(time.Millisecond)
-	l.Observe(time.Minute)
-	m := Metrics{func(t *MetricText) {
-		t.Family("a_total", "counter", "What a is.")
-		t.Sample(3, "group", "2", "why", `say "no"`)
-		t.Family("b_seconds", "histogram", "How long.")
-		t.Histogram(&l, "kind", "insert")
-	}}
+// Invalid UTF-8 or a duplicate sample does not hide the other metrics.
+func TestMetrics(t *testing.T) {
+	m := Metrics(slog.New(slog.DiscardHandler), Collectors{func(s *Scrape) {
+		s.Counter("a_total", "The number of a.")
+		s.Sample(1, "group", "\xff", "why", "invalid UTF-8")
+		s.Sample(3, "group", "2", "why", `say "no"`)
+		s.Sample(3, "group", "2", "why", `say "no"`)
+		s.Gauge("b", "The level of b.").Sample(7)
+	}})
 	w := httptest.NewRecorder()
-	m.ServeHTTP(w, nil)
+	m.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{
-		"# HELP a_total What a is.\n# TYPE a_total counter\n" + `a_total{group="2",why="say \"no\""} 3` + "\n",
-		`b_seconds_bucket{kind="insert",le="0.0005"} 0`, `b_seconds_bucket{kind="insert",le="0.001"} 1`,
-		`b_seconds_bucket{kind="insert",le="+Inf"} 2`, `b_seconds_sum{kind="insert"} 60.001`, `b_seconds_count{kind="insert"} 2`,
+		"# HELP a_total The number of a.\n# TYPE a_total counter\n" + `a_total{group="2",why="say \"no\""} 3` + "\n",
+		"# TYPE b gauge\nb 7\n", "\ngo_goroutines ", "\nprocess_resident_memory_bytes ",
 	} {
 		if !strings.Contains(w.Body.String(), want) {
 			t.Errorf("missing %q in\n%s", want, w.Body)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -41,11 +42,23 @@ func TestUnixSocket(t *testing.T) {
 				"":                  "root",
 				basic("root:wrong"): "error: " + ErrAuthFailed.Error(), // a client that names a user must prove it
 			} {
-				if got := getOverSocket(t, dir, header); got != want {
+				if got := getOverSocket(t, dir, "/", header); got != want {
 					t.Errorf("with header %q: got %q, want %q", header, got, want)
 				}
 			}
 		})
+	}
+}
+
+func TestProfilesOnlyOverTheSocket(t *testing.T) {
+	dir := t.TempDir()
+	serveSocket(t, dir)
+	if got := getOverSocket(t, dir, profilesPath+"goroutine?debug=1", ""); !strings.HasPrefix(got, "goroutine profile:") {
+		t.Errorf("over the socket: got %.100q, want a goroutine profile", got)
+	}
+	w := httptest.NewRecorder()
+	if serveProfile(w, httptest.NewRequest("GET", profilesPath+"heap", nil)); w.Code != http.StatusForbidden {
+		t.Errorf("without the socket: got status %d, want 403", w.Code)
 	}
 }
 
@@ -64,6 +77,7 @@ func serveSocket(t *testing.T, dir string) {
 	s := newTestServer(t, nil)
 	s.portBodies.free = 0 // the socket has its own reserve
 	auth := NewAuthenticator(newFakeUsers(), secret, discardLog)
+	s.Handle(profilesPath, http.HandlerFunc(serveProfile))
 	s.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		session, err := auth.Authenticate(r)
 		user := session.User
@@ -97,13 +111,13 @@ func serveSocket(t *testing.T, dir string) {
 	}
 }
 
-func getOverSocket(t *testing.T, dir, header string) string {
+func getOverSocket(t *testing.T, dir, path, header string) string {
 	t.Helper()
 	c := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return DialSocket(ctx, dir) },
 	}}
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://host/", nil)
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://host"+path, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

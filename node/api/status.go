@@ -68,12 +68,13 @@ func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseW
 const statusPath = "/api/v1/status"
 
 // Status registers the endpoints that are served from local state: /-/ping, /metrics,
-// /api/v1/vnodes and /api/v1/status.
-func Status(server *Server, auth *Authenticator, rights Rights, metrics Metrics, vnodes Vnodes, source StatusSource, dnode func() uint32) {
+// /debug/pprof/, /api/v1/vnodes and /api/v1/status.
+func Status(server *Server, auth *Authenticator, rights Rights, metrics http.Handler, vnodes Vnodes, source StatusSource, dnode func() uint32) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 	}))
 	server.Handle("/metrics", metrics)
+	server.Handle(profilesPath, http.HandlerFunc(serveProfile))
 	server.Handle(statusPath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
 		writeJSON(w, source.Cluster(user))
 	}))

@@ -53,7 +53,7 @@ func TestPipeStatusAndMetrics(t *testing.T) {
 	programs.AwaitSeen(t, "status and metrics show the pipe", func() (bool, string) {
 		seen := statusAndMetrics(t, one)
 		shown.WriteString(seen)
-		return strings.Contains(seen, `tnode_pipe_rows_total{pipe="ab",outcome="stored"} 1`) && strings.Contains(seen, `"RUNNING"`), seen
+		return strings.Contains(seen, `tnode_pipe_rows_total{outcome="stored",pipe="ab"} 1`) && strings.Contains(seen, `"RUNNING"`), seen
 	})
 
 	await(t, "the pipe knows the other host", func() bool { return one.CountLog("http://"+b.HTTP) > 0 })

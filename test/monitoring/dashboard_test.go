@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -80,6 +81,11 @@ func TestMetricsExist(t *testing.T) {
 	for _, m := range typeLine.FindAllStringSubmatch(text, -1) {
 		kinds[m[1]] = m[2]
 	}
+	for _, name := range []string{"tnode_pipe_resync_percent", "tnode_pipe_runway_seconds"} { // an idle pipe has no sample of these
+		if strings.Contains(read(t, "../../node/pipe.go"), `"`+name+`"`) {
+			kinds[name] = "gauge"
+		}
+	}
 	referenced := comment.ReplaceAllString(read(t, rules), "") + read(t, manual)
 	for _, p := range readDashboard(t).Panels {
 		for _, target := range p.Targets {
@@ -114,18 +120,22 @@ func lint(t *testing.T, text string) {
 	}
 }
 
-// metrics runs one data host and an arbitrator, and returns their metrics.
+// metrics runs a data host with a pipe, and an arbitrator. It returns their metrics.
 func metrics(t *testing.T) string {
 	t.Helper()
-	host, arb := programs.NewHost(t, "", "").Start(), programs.NewArbitrator(t).Start()
-	// The last metric family appears once the host has assessed the effect of the next failure.
-	return fetch(t, host, `tnode_next_failure_stops_service{machine="dnode 1"} 1`) + fetch(t, arb, "tarbitrator_clusters 0")
+	host, sink, arb := programs.NewHost(t, "", "").Start(), programs.NewHost(t, "", "").Start(), programs.NewArbitrator(t).Start()
+	c := programs.Dial(t, host)
+	programs.Query(t, programs.Dial(t, sink), "SHOW DATABASES") // waits until the sink is ready
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1")
+	programs.Query(t, c, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+sink.HTTP+"')")
+	// A metric appears with its first sample. These are the last ones.
+	return fetch(t, host, "tnode_next_failure_stops_service{", "tnode_alarm{", "tnode_pipe_diff_entries{") + fetch(t, arb, "tarbitrator_clusters 0")
 }
 
-// fetch waits until a program's metrics contain line, and returns them.
-func fetch(t *testing.T, p *programs.Process, line string) (text string) {
+// fetch waits until a program's metrics contain all of want, and returns them.
+func fetch(t *testing.T, p *programs.Process, want ...string) (text string) {
 	t.Helper()
-	programs.AwaitSeen(t, "the metrics have "+line, func() (bool, string) {
+	programs.AwaitSeen(t, fmt.Sprint("the metrics have ", want), func() (bool, string) {
 		resp, err := http.Get("http://" + p.HTTP + "/metrics")
 		if err != nil {
 			return false, err.Error()
@@ -133,7 +143,7 @@ func fetch(t *testing.T, p *programs.Process, line string) (text string) {
 		defer resp.Body.Close()
 		b, _ := io.ReadAll(resp.Body)
 		text = string(b)
-		return strings.Contains(text, line+"\n"), text
+		return !slices.ContainsFunc(want, func(s string) bool { return !strings.Contains(text, s) }), text
 	})
 	return text
 }
