@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"compress/flate"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -61,7 +62,10 @@ func (j *Joiner) Flush() error {
 // inflate decompresses the tables of a frame.
 func inflate(packed []byte) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxUncompressedBytes+1))
-	if err != nil || len(raw) > maxUncompressedBytes {
+	if len(raw) > maxUncompressedBytes {
+		err = errors.New("too long")
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
 	}
 	return raw, nil

@@ -93,6 +93,9 @@ func (r *replica) appliedBeyond(ctx context.Context, index id.Index) (id.Index, 
 				return 0, o.err
 			}
 		case <-ctx.Done():
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.mu.readers = slices.DeleteFunc(r.mu.readers, func(x reader) bool { return x.out == out }) // an idle group applies nothing
 			return 0, context.Cause(ctx)
 		}
 	}

@@ -101,6 +101,12 @@ func TestCommittedOmitsUncommittedEntries(t *testing.T) {
 		if got, err := master.Committed(ctx, 2, 3, 100); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("cut off: got %q, %v", values(got), err)
 		}
+		r := master.replica(2)
+		r.mu.Lock()
+		if n := len(r.mu.readers); n != 0 {
+			t.Errorf("a cancelled call has left %d waiters", n)
+		}
+		r.mu.Unlock()
 		cl.isolated.Store(nil)
 		if err := other.ChangeMembers(t.Context(), 2, Change{AddLearner: []Member{{Replica: 4, UUID: id.UUID{'c'}}}}); err != nil {
 			t.Fatal(err)

@@ -221,7 +221,7 @@ func (v *View) groupOn(n id.Host) (id.Group, bool) {
 	return 0, false
 }
 
-// Removal records whether a dnode was dropped automatically after offlineThreshold (A27), and
+// Removal records whether a dnode was dropped automatically after offlineThreshold, and
 // whether an operator has acknowledged that. It is stored in the tombstone, so every host raises
 // the alarm, even after the master changes.
 //

@@ -47,7 +47,7 @@ type MasterConfig struct {
 	Self        id.UUID
 	NumOfMnodes int               // desired number of metadata replicas; default 3
 	Interval    time.Duration     // status report interval; default 1 s
-	Settings    map[string]string // must be equal on all hosts (A38)
+	Settings    map[string]string // must be equal on all hosts
 	// OfflineThreshold is how long a dnode may be offline before it is removed, provided that
 	// other hosts can take its replicas. Zero disables removal.
 	OfflineThreshold time.Duration
@@ -342,7 +342,7 @@ func (s *Master) Newest(ctx context.Context) (*View, error) {
 }
 
 // warnEvenReplicas warns, once per term, if a group has an even number of replicas and the cluster has no
-// arbitrator (A31, A34).
+// arbitrator.
 func (s *Master) warnEvenReplicas(v *View) {
 	even := slices.ContainsFunc(v.Groups, func(g Group) bool { return len(g.Data())%2 == 0 })
 	if even && v.Arbitrator.EndPoint == "" && !s.warned {
@@ -353,7 +353,7 @@ func (s *Master) warnEvenReplicas(v *View) {
 
 // findArbitrator updates Facts.Arbitrator from this host's connection to the arbitrator, or
 // otherwise by querying its end point. It queries only if a group has a witness, if the UUID is
-// unknown and the cluster has several dnodes, or if this host is a Survivor (A39).
+// unknown and the cluster has several dnodes, or if this host is a Survivor.
 func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {

@@ -75,7 +75,7 @@ const (
 )
 
 // watchDnodes records when dnodes go offline and removes those that stay offline for longer than
-// offlineThreshold (A27).
+// offlineThreshold.
 func (p *planner) watchDnodes() {
 	threshold := p.f.OfflineThreshold
 	for _, d := range p.v.Live() {

@@ -32,7 +32,7 @@ type Report struct {
 	DiskBytes uint64 `json:",omitzero"` // total size of that disk
 	Balance   bool   `json:",omitzero"` // the configuration key balance
 	Started   time.Time
-	// Settings are the configuration keys that must be equal on all hosts (A38).
+	// Settings are the configuration keys that must be equal on all hosts.
 	Settings map[string]string
 	// Done is the index of the View that the host has reconciled its replicas with.
 	Done id.Index

@@ -119,7 +119,7 @@ func sameGroups(a, b Report) bool {
 	return true
 }
 
-// checkSettings returns the settings in r that differ from this host's, with both values (A38).
+// checkSettings returns the settings in r that differ from this host's, with both values.
 // The arbitrator setting may also equal the current arbitrator or the last adopted configuration,
 // which allows a rolling change. It also detects a host that claims another member's end point.
 func (s *Master) checkSettings(v *View, r Report) Unready {

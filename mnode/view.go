@@ -31,7 +31,7 @@ type View struct {
 	// Former lists replaced arbitrators that are still members of some group. Hosts stay
 	// connected to them until they have left all groups.
 	Former    []Arbitrator `json:",omitempty"`
-	Dnodes    []Dnode      // by ID; dropped ones stay as tombstones (A28)
+	Dnodes    []Dnode      // by ID; dropped ones stay as tombstones
 	Users     []User       // by Name
 	Databases []Database   // by Name
 	Groups    []Group      // by ID; the mnode group is first
@@ -231,7 +231,7 @@ func (v *View) Vgroups(database string) []Group {
 }
 
 // NeedsArbitrator reports whether any group has a witness. Groups with an odd number of data
-// replicas never cause a connection to the arbitrator (A39).
+// replicas never cause a connection to the arbitrator.
 func (v *View) NeedsArbitrator() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool {
 		return slices.ContainsFunc(g.Members, func(m Member) bool { return m.Witness })

@@ -47,9 +47,8 @@ type feed struct {
 	healthyFrom time.Duration
 	// hold is H, the healthy time required before the arbitrator is released. It doubles
 	// with every engagement within flapWindow of the previous one, up to maxHold (R18).
-	hold        time.Duration
-	engagedAt   time.Duration // last engagement; negative before the first
-	engagements int           // engagements in this term, for status
+	hold      time.Duration
+	engagedAt time.Duration // last engagement; negative before the first
 }
 
 const (
@@ -124,7 +123,6 @@ func (f *feed) step(conf Config, s quorumView) FeedState {
 			f.hold = conf.HealthyFor
 		}
 		f.engagedAt = s.now
-		f.engagements++
 	}
 	f.state, f.since = next, s.now
 	return next
@@ -281,7 +279,7 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	if err != nil {
 		return // the log is compacted above it; the next commit moves the base
 	}
-	runs, err := g.runs(base, baseTerm, last)
+	runs, err := g.runs(base, last)
 	if err != nil {
 		return
 	}
@@ -303,7 +301,7 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 }
 
 // runs lists the terms of the entries above base, up to last.
-func (g *group) runs(base id.Index, baseTerm id.Term, last id.Index) ([]peer.Run, error) {
+func (g *group) runs(base, last id.Index) ([]peer.Run, error) {
 	var runs []peer.Run
 	term := id.Term(0)
 	for i := base + 1; i <= last; i++ {

@@ -183,8 +183,8 @@ func dnodeRow(d mnode.Dnode, k hostStatus) DnodeRow {
 
 // arbitratorRow returns the arbitrator's status, or nil if none is configured. It is ready only
 // while a host is connected to it, because a connection is mutually authenticated and a mere
-// response from its address is not. Hosts do not connect to an arbitrator that no group needs
-// (A39); the reason then explains this, so that the arbitrator does not appear to have failed.
+// response from its address is not. Hosts do not connect to an arbitrator that no group needs;
+// the reason then explains this, so that the arbitrator does not appear to have failed.
 func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hostStatus) *DnodeRow {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {
@@ -318,7 +318,7 @@ func (h *Host) probeResult(d mnode.Dnode) mnode.Unready {
 }
 
 // unresolvedArbitrator returns a reason if the last attempt to reach the arbitrator failed in
-// DNS. The arbitrator is not probed, because it must not be contacted unless it is needed (A39).
+// DNS. The arbitrator is not probed, because it must not be contacted unless it is needed.
 func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
 	for _, l := range h.net.Links() {
 		if l.Remote.UUID == u {
@@ -357,7 +357,7 @@ func adviseName(name string) string {
 	return "make " + name + " resolve on every data host, in DNS or in /etc/hosts"
 }
 
-// findRemoved checks for dnodes that the cluster has dropped automatically (A27).
+// findRemoved checks for dnodes that the cluster has dropped automatically.
 func (o Overview) findRemoved(add addFinding) {
 	for _, d := range o.View.Dnodes {
 		if d.Removal != mnode.RemovalUnacknowledged {

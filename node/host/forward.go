@@ -489,7 +489,7 @@ func (h *Host) Addrs(d mnode.Dnode) []string {
 }
 
 // applyPeers sets the peers that the network stays connected to. They are all other members, and
-// the arbitrator while it is a member of any group (A39) or must learn a new secret. The survivor
+// the arbitrator while it is a member of any group or must learn a new secret. The survivor
 // of a recovery always connects to the arbitrator, so that no other host gets permission to recover
 // while it runs (R35). Without a View, the host dials the members that its configuration names.
 func (h *Host) applyPeers(v *mnode.View) {

@@ -325,7 +325,7 @@ func TestWipedArbitratorIsReplaced(t *testing.T) {
 	})
 }
 
-// A host that names another arbitrator does not count as ready (A38).
+// A host that names another arbitrator does not count as ready.
 func TestDifferentSettingsAreShown(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
@@ -463,7 +463,7 @@ func TestMemberMoves(t *testing.T) {
 	})
 }
 
-// A dropped dnode cannot rejoin with its old directory (A28).
+// A dropped dnode cannot rejoin with its old directory.
 func TestDroppedDnodeStaysOut(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)

@@ -40,7 +40,7 @@ func startTrio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c 
 	return tc, a, b, c
 }
 
-// A host that falls silent shows as offline within three status intervals (A26).
+// A host that falls silent shows as offline within three status intervals.
 func TestSilentHostGoesOffline(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, _ := startPair(t)
@@ -54,8 +54,8 @@ func TestSilentHostGoesOffline(t *testing.T) {
 	})
 }
 
-// The offlineThreshold timer and the removal alarm (A27) both survive a leader change. The removed
-// host learns why it was removed (A28).
+// The offlineThreshold timer and the removal alarm both survive a leader change. The removed
+// host learns why it was removed.
 func TestRemovalSurvivesLeaderChange(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const threshold = 30 * time.Second

@@ -283,7 +283,7 @@ func TestArbitratorIsSet(t *testing.T) {
 }
 
 // With exactly two hosts, a long outage removes no host, and the status explains why. With three,
-// the offline host is removed (A27).
+// the offline host is removed.
 func TestLongAbsence(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)

@@ -73,9 +73,9 @@ func (cl *cluster) checkNoMoves() {
 	}
 }
 
-// TestPairGrowsToFourHosts checks that new hosts automatically get replicas and leaders under load
-// (A21), that the plan shows the moves beforehand (A24), and that nothing moves with balance 0
-// (A25). The replicas of a dropped host move to the remaining ones (A22).
+// TestPairGrowsToFourHosts checks that new hosts automatically get replicas and leaders under load,
+// that the plan shows the moves beforehand, and that nothing moves with balance 0.
+// The replicas of a dropped host move to the remaining ones.
 func TestPairGrowsToFourHosts(t *testing.T) {
 	takesLong(t)
 	cl := startCluster(t, 2, "balanceInterval 1", "balance 0")
@@ -107,7 +107,7 @@ func TestPairGrowsToFourHosts(t *testing.T) {
 }
 
 // TestOneOfThreeHostsIsHot checks that replicas move off a host that has far more data than the
-// others (A23), but not with balance 0 (A25).
+// others, but not with balance 0.
 func TestOneOfThreeHostsIsHot(t *testing.T) {
 	takesLong(t)
 	cl := startCluster(t, 3, "balanceInterval 1")

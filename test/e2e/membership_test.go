@@ -93,7 +93,7 @@ func TestBothHostsMoveUnannounced(t *testing.T) {
 }
 
 // TestGossipDetectsOfflineHost checks that a dead or frozen host is shown as offline before its
-// reports time out, with a distinct reason for each case, and as ready once it recovers (A26).
+// reports time out, with a distinct reason for each case, and as ready once it recovers.
 func TestGossipDetectsOfflineHost(t *testing.T) {
 	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")

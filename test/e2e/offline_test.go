@@ -28,7 +28,7 @@ func awaitCell(t *testing.T, c *client.Client, statement, name string, words ...
 }
 
 // TestOfflineReasons checks that three mistakes in adding a host are reported, each with its
-// remedy. One of them is a different arbitrator in the host's configuration (A38).
+// remedy. One of them is a different arbitrator in the host's configuration.
 func TestOfflineReasons(t *testing.T) {
 	t.Parallel()
 	const typo = "no..where" // malformed, so no name server is asked
@@ -62,7 +62,7 @@ func TestOfflineReasons(t *testing.T) {
 }
 
 // TestArbitratorOnlyWhenEven checks that hosts connect to the arbitrator only while a group has an
-// even number of replicas (A39), and that its row in SHOW DNODES reflects its state (A40).
+// even number of replicas, and that its row in SHOW DNODES reflects its state.
 func TestArbitratorOnlyWhenEven(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, 3)
@@ -101,8 +101,8 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 }
 
 // TestTwoOfThreeReturn checks that after all three hosts were down, two are enough to serve data
-// and metadata (A30). The third host must catch up automatically, and must never answer without the
-// rows that it missed (A29).
+// and metadata. The third host must catch up automatically, and must never answer without the
+// rows that it missed.
 func TestTwoOfThreeReturn(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, 3)

@@ -241,7 +241,7 @@ func isDnodeReady(t *testing.T, c *client.Client, dnode string) bool {
 }
 
 // TestOfflineThreshold checks that a host that stays offline is removed only if its replicas can
-// move elsewhere (A27), and that a removed host does not rejoin automatically (A28).
+// move elsewhere, and that a removed host does not rejoin automatically.
 func TestOfflineThreshold(t *testing.T) {
 	takesLong(t)
 	arb, a, b, c := startPairWithTable(t, "offlineThreshold 5s")

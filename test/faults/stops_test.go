@@ -49,7 +49,7 @@ func (cl *cluster) checkWaitsFor(name, dnode string) {
 }
 
 // TestStaleHostRefuses lets A write with the arbitrator while B is down, and then kills A. B must
-// report that it waits for A. When A returns, nothing is missing (A29).
+// report that it waits for A. When A returns, nothing is missing.
 func TestStaleHostRefuses(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	cl.write(rig.A)
@@ -65,7 +65,7 @@ func TestStaleHostRefuses(t *testing.T) {
 
 // TestStaleHostRefusesAfterArbitratorWasWiped is like TestStaleHostRefuses, but also wipes the
 // arbitrator. An empty arbitrator grants no votes: if one member loses its log, all others must
-// return (A30).
+// return.
 func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	cl.write(rig.A)
@@ -81,7 +81,7 @@ func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 }
 
 // TestAllStoppedAtOnceInSync kills all three processes while the pair is in sync. Any two that
-// restart must serve (A30).
+// restart must serve.
 func TestAllStoppedAtOnceInSync(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	for _, offline := range rig.AllMachines {
