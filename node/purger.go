@@ -60,7 +60,7 @@ type trashItem struct {
 
 // purgeDelay returns how long k must be observed as expired before it is purged.
 func (k trashItem) purgeDelay() time.Duration {
-	grace := time.Duration(k.until-k.ID) * time.Millisecond
+	grace := time.Duration(k.until-k.ID) * time.Millisecond // ID is the time of the drop
 	if k.extraGrace {
 		return grace
 	}
@@ -124,18 +124,18 @@ func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 // starts with one and escalates while that does not help. It escalates faster while rows are being
 // rejected, as there is no time for many rounds.
 func (p *purger) due(elapsed time.Duration, local int) int {
-	const escalation = 30
-	now := p.spaceLevel()
-	if p.lowFor += elapsed; now < spaceTight || now == spaceNone { // at spaceNone the WAL could not take a PURGE
+	const escalation = 30 // on a full disk, the rounds purge 1, 31 and 961 items
+	level := p.spaceLevel()
+	if p.lowFor += elapsed; level < spaceTight || level == spaceNone { // at spaceNone the WAL could not take a PURGE
 		p.lowFor = 0
 	}
-	if now < spaceTight || local == 0 {
+	if level < spaceTight || local == 0 {
 		p.purged = 0
 	}
 	switch {
 	case p.lowFor < lowSpaceDelay:
 		return 0
-	case now == spaceFull:
+	case level == spaceFull:
 		return 1 + escalation*p.purged
 	}
 	return 1 + p.purged

@@ -41,7 +41,7 @@ func (a *applier) hide(t *Trashed) {
 	a.putTrashed(t)
 	if t.Grace == (Grace{}) {
 		a.purgeTrashed(t)
-		a.keepSchema(t)
+		a.leaveSchema(t)
 	}
 }
 
@@ -65,18 +65,18 @@ func (a *applier) purge(op Purge) outcome {
 		return outcome{fault: faultNotInTrash}
 	}
 	a.purgeTrashed(t)
-	a.keepSchema(t)
+	a.leaveSchema(t)
 	return outcome{}
 }
 
-// keepSchema leaves an empty table with the schema of a purged one in the trash, if that schema
-// has retirements (naming.go). Another cluster may undrop the table before it has received them.
-// A one-way sink that has received them would then discard the column permanently, unless this
-// cluster still knows that the column was dropped or renamed.
+// leaveSchema leaves an empty table with the schema of a purged one in the trash, if pipes have
+// shipped a DROP or RENAME of its columns or tags. Another cluster may undrop the table before it
+// has received that change. A one-way sink that has received it would then discard the column
+// permanently, unless this cluster still knows of the change.
 //
-// The entry has no Grace, so it is not listed and does not expire. It replaces the previous one of
-// its name, which bounds their number. It uses the object id of the current statement.
-func (a *applier) keepSchema(purged *Trashed) {
+// The empty table has no Grace, so it is not listed and does not expire. It replaces the previous
+// one of its name, which bounds their number. Its id is the log position of the current statement.
+func (a *applier) leaveSchema(purged *Trashed) {
 	if purged.shared == 0 {
 		return
 	}
@@ -106,8 +106,8 @@ func (a *applier) purgeTrashed(t *Trashed) {
 }
 
 // orphansPerEntry bounds how many orphans one log entry deletes, about 0.3 ms of work.
-// Deleting 100,000 at once would block the vgroup for a second. Their rows do not wait for
-// it: compaction discards a child's rows as soon as the super table has no record.
+// Deleting 100,000 at once would block the vgroup for a second. The limit does not delay
+// freeing their disk space: compaction discards a child's rows as soon as the super table has no record.
 const orphansPerEntry = 64
 
 func (a *applier) deleteOrphans() {

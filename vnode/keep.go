@@ -21,6 +21,9 @@ import (
 // Expiry depends only on the log, so all replicas agree. SetKeep sets the retention period, and the
 // leader periodically writes the time to the log (Age). HLC timestamps cannot serve as that time,
 // because they never decrease after a clock jump.
+//
+// "The log's time" is position.retentionTime. A leader accepts any time up to it without delay. It
+// decreases only if it came from a clock that was ahead; see logTimeAhead.
 
 const (
 	opSetKeep opKind = 25
@@ -62,8 +65,8 @@ func (d *decoder) setKeep() SetKeep {
 // visible again. oldest may therefore decrease, but not below retained. retained decreases only
 // in reopen, which first covers those rows with a range tombstone.
 //
-// A bound moves only once it passes a row. So a vgroup in which no row has expired accepts any
-// older rows after a longer KEEP, and is not harmed by a clock that was ahead.
+// A bound advances only if a stored row is older than its new value. So a vgroup in which no row has
+// expired accepts any older rows after a longer KEEP, and is not harmed by a clock that was ahead.
 type horizon struct {
 	keep     time.Duration // zero until the first SetKeep or Age; the next four fields are then unset
 	retain   time.Duration // the KEEP for deletion: longer than keep during a grace period
@@ -72,7 +75,7 @@ type horizon struct {
 	retained int64         // the smallest timestamp that every replica still stores
 
 	written bool  // a row has been stored
-	first   int64 // no row that has been stored is older, unless expired covers it
+	first   int64 // a lower bound of all stored timestamps, except those that expired covers
 
 	// expired holds the range tombstones that reopen has added. They are local, and apply to
 	// every series that existed then. Copies of a horizon share the slice, so it is never modified.
@@ -137,7 +140,7 @@ func (p position) retained() Range {
 }
 
 // Oldest returns the smallest timestamp that Write will accept after the duration
-// in. It is the later of the bound by the trusted time and the replicated bound.
+// in. It is the later of horizon.oldest and the trusted time, plus in, minus KEEP.
 func (v *Vnode) Oldest(in time.Duration) int64 {
 	at := v.position()
 	return max(v.cfg.Precision.Of(v.trustedTime().Add(in-v.cfg.keep(at))), v.cfg.oldest(at))
@@ -194,15 +197,30 @@ func (expired rangeTombstones) of(series store.Series) rangeTombstones {
 // have begun under a clock that was behind, so such a gap does not prove that it has passed.
 const MinGrace = 24 * time.Hour
 
+// logTimeAhead reports whether the log's time is later than now, and would expire rows that are
+// still stored. Those rows were accepted after the clock had been set back. The log's time must
+// then follow, or the next jump of a clock would delete them at once.
+//
+// A clock that is merely behind leaves the log's time alone, so that expiry resumes as soon as
+// that clock is corrected.
+func (c *Config) logTimeAhead(at position, now hlc.Timestamp) bool {
+	expiresBefore := c.Precision.Of(at.retentionTime.Time().Add(-c.retain(at)))
+	return now < at.retentionTime && at.horizon.written && max(at.horizon.first, at.retained().From) < expiresBefore
+}
+
 // age applies the time that Age proposed.
 func (a *applier) age(d *decoder) (outcome, error) {
 	now, mode := hlc.Timestamp(d.uint64()), d.byte()
 	if err := d.end(); err != nil {
 		return outcome{}, err
 	}
+	if a.state.cfg.logTimeAhead(a.at, now) {
+		a.at.retentionTime = now
+	}
 	keep, retain := a.state.cfg.keep(a.at), a.state.cfg.retain(a.at)
 	h, gap := &a.at.horizon, now-min(now, a.at.retentionTime)
-	if gap > hlc.Timestamp(hlc.MaxJump) && h.graceEnd > a.at.retentionTime { // a leader logs the time more often than that
+	// A running leader logs the time more often, so such a gap is an outage or a clock jump.
+	if gap > hlc.Timestamp(hlc.MaxJump) && h.graceEnd > a.at.retentionTime {
 		h.graceEnd = max(h.graceEnd, now+min(h.graceEnd-a.at.retentionTime, hlc.Timestamp(MinGrace)))
 	}
 	if mode == ageJump {
@@ -246,8 +264,8 @@ func (v *Vnode) diskFull() bool {
 }
 
 // Age advances the time by which rows expire. elapsed is the monotonic time since the last call.
-// The leader proposes a new time if the log's time is behind, a grace period is over, or a clock
-// that was ahead has hidden rows. Age must not be called concurrently.
+// The leader proposes a new time if the log's time is behind or ahead, a grace period is over, or
+// a clock that was ahead has hidden rows. Age must not be called concurrently.
 func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	term, at := v.LeaderTerm(), v.position()
 	if term == 0 || at.retentionTime == 0 || v.Sealed() != 0 {
@@ -270,7 +288,7 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	c.proposed = min(cmp.Or(c.proposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
 	hidesTooMuch := at.horizon.oldest > max(at.horizon.retained, v.cfg.Precision.Of(now.Time().Add(-at.horizon.keep)))
-	if at.horizon.keep != 0 && now < c.due(at) && !hidesTooMuch && !at.horizon.graceEnds(now, mode == ageLowDisk) {
+	if at.horizon.keep != 0 && now < c.due(at) && !hidesTooMuch && !v.cfg.logTimeAhead(at, now) && !at.horizon.graceEnds(now, mode == ageLowDisk) {
 		return nil
 	}
 	c.proposed = now
@@ -301,7 +319,7 @@ func ageStep(keep time.Duration) time.Duration {
 // leader for that long. It is accepted once it has stayed ahead for a tenth of
 // the gap: at once after an election, in six hours after a weekend, and in five
 // weeks after a year. Only the operator can skip that wait (ageJump): node's clock
-// guard also accepts two wrong clocks that agree.
+// guard also accepts two wrong clocks that agree. The caller of Age owns it.
 type steadyClock struct {
 	term       id.Term // the term in which this host leads
 	now        hlc.Timestamp

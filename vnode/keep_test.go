@@ -328,6 +328,55 @@ func TestKeepAfterCreationWithWrongClock(t *testing.T) {
 	}
 }
 
+// A clock is a year ahead when a database is created, and perhaps when it gets its first row. The
+// log has then seen that time, which must not make a second jump to it delete rows.
+func TestSecondClockJumpDeletesNothing(t *testing.T) {
+	const jump = 365 * 24 * time.Hour
+	for _, c := range []struct{ firstRow, confirmed bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			a := &agingLeader{t: t, wall: testNow.Add(jump)}
+			a.Vnode, a.log = leader(t, hourKeepConfig(t))
+			a.now = func() time.Time { return a.wall }
+			write(t, a.Vnode, createSensor("x"))
+			want := 3
+			if c.firstRow {
+				write(t, a.Vnode, insertInto("x", float64(jump.Milliseconds()), 1, 1))
+				want++
+			}
+			a.advance(time.Minute)
+			a.wall = testNow
+			a.advance(time.Second)
+			for ms := range 3 {
+				write(t, a.Vnode, insertInto("x", float64(ms), 1, 1))
+			}
+			a.advance(time.Second)
+
+			a.wall, a.steady = a.wall.Add(jump), steadyClock{}
+			if c.confirmed {
+				a.confirmClock()
+			}
+			a.advance(10 * time.Minute)
+			flushAndCompact(t, a.Vnode)
+			a.wall = a.wall.Add(-jump)
+			a.advance(time.Second)
+			wantRowCount(t, a.Vnode, want)
+			write(t, a.Vnode, insertInto("x", 1000, 1, 1))
+		})
+	}
+}
+
+// A leader that starts with its clock far behind does not delay expiry after the correction.
+func TestClockBehindDoesNotDelayExpiry(t *testing.T) {
+	const jump = 365 * 24 * time.Hour
+	a := newAgingLeader(t, hourKeepConfig(t))
+	a.advance(2 * time.Minute)
+	a.wall, a.steady = a.wall.Add(-jump), steadyClock{}
+	a.advance(10 * time.Minute)
+	a.wall = a.wall.Add(jump)
+	a.advance(2 * time.Minute)
+	wantRowCount(t, a.Vnode, 46)
+}
+
 // A full disk refuses new rows. It accepts a duplicate of an earlier insert, and statements that
 // free disk space.
 func TestWritesOnFullDisk(t *testing.T) {

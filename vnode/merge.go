@@ -321,7 +321,7 @@ func (a *applier) applyRemoteDrop(in *tableState, p tablePlan, grace Grace) {
 	case a.state.liveLocked(in, p.last, p.own) && in.revives(p.own.incarnation):
 		a.showTable(p.own, in.incarnation) // DROP and UNDROP arrive together
 	default:
-		a.pos++ // for keepSchema
+		a.pos++ // for leaveSchema
 		a.hideTable(p.own, grace, p.last.at)
 	}
 }
@@ -521,7 +521,7 @@ func (a *applier) mergeStable(op MergeStable) outcome {
 		switch done = p.step; done {
 		case stepDrop:
 			if a.applyRemoteStableDrop(in, p, op.Grace); a.state.catalog.trash[a.pos] != nil {
-				return outcome{} // keepSchema has used the statement's object id; the source repeats the delivery
+				return outcome{} // leaveSchema has used the statement's object id; the source repeats the delivery
 			}
 		case stepCreate:
 			a.createRemoteStable(in, op.Grace)

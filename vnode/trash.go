@@ -24,9 +24,14 @@ import (
 //
 // The children of a super table in the trash are hidden with it; their records do not change.
 // Nothing here reads a clock: the node proposes Purge when the grace period has ended.
+//
+// The trash is part of the catalog. Only Apply changes it; other goroutines read it under
+// catalog.mu. An orphan is a child of a purged super table whose records are not yet deleted. Only
+// Apply uses the list of orphans.
 
 // Grace holds when an object was dropped and until when it is kept, in Unix milliseconds. Dropped
-// distinguishes objects with the same name in the trash.
+// distinguishes objects with the same name in the trash. In a statement, the zero Grace purges the
+// object at once. In the trash, it marks the schema of a purged table (applier.leaveSchema).
 type Grace struct{ Dropped, Until int64 }
 
 func appendGrace(dst []byte, g Grace) []byte {
@@ -72,7 +77,7 @@ func (t *Trashed) record() (record []byte) {
 	return binary.AppendUvarint(appendGrace(binary.AppendUvarint(record, uint64(t.pos)), t.Grace), uint64(t.shared))
 }
 
-// schemaOnly reports whether t is the remainder of a purged table. See applier.keepSchema.
+// schemaOnly reports whether t is the remainder of a purged table. See applier.leaveSchema.
 func (t *Trashed) schemaOnly() bool { return t.Grace == Grace{} }
 
 // Trashed lists the trash in the order of the drops.
@@ -145,7 +150,7 @@ func (c *catalog) purge(t *Trashed) {
 		return
 	}
 	t.Stable.purged = true
-	c.orphans = append(c.orphans, c.children[t.Stable.id], map[objectID]*Table{})
+	c.orphans = append(c.orphans, c.children[t.Stable.id], map[objectID]*Table{}) // the second is for children in the trash
 	delete(c.children, t.Stable.id)
 	for of, child := range c.trash {
 		if child.Table != nil && child.Table.Stable == t.Stable {

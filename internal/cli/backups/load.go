@@ -70,7 +70,7 @@ func (t *Tool) Load(ctx context.Context, from string, c Selection) error {
 		t.printf("The count includes rows that already existed; their values were kept.")
 	}
 	if stored < l.rows {
-		t.printf("%s rows are older than KEEP and were skipped: to get them, create a database with a longer KEEP and restore into it with --as and --merge.", formatCount(l.rows-stored))
+		t.printf("%s rows are older than KEEP and were skipped: to get them, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatCount(l.rows-stored))
 	}
 	return missingErr()
 }
@@ -86,7 +86,7 @@ func (l *restoreState) restoreAll(ctx context.Context, in *source) error {
 	}
 	for _, name := range l.selection.Tables {
 		if !l.found[name] {
-			return fmt.Errorf("table %q is not in the backup; give its name without the database", name)
+			return fmt.Errorf("table %q is not in the backup; give its name as SHOW TABLES prints it, without the database", name)
 		}
 	}
 	return nil

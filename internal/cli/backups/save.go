@@ -150,7 +150,7 @@ func (t *Tool) report(parts []backup.Part, missing []string, remedy string) erro
 	tables, rows := sum(parts)
 	state := "is complete:"
 	if len(missing) > 0 {
-		state = "has only"
+		state = "is damaged or incomplete, and has"
 	}
 	t.printf("The backup %s %s.", state, rowsOfTables(rows, tables))
 	return incompleteError(missing, remedy)

@@ -227,7 +227,7 @@ func (g *groupReader) recordLostDays(days []backup.Day, read map[backup.Day]back
 		lost, all = lost+d.Rows-min(read[d].Rows, d.Rows), all+d.Rows
 	}
 	if len(days) > 0 {
-		g.recordLoss(fmt.Sprintf("%s of %s rows of %s", formatCount(lost), formatCount(all), dayRange(days, " to ")), cause)
+		g.recordLoss(fmt.Sprintf("lost %s of %s rows of %s", formatCount(lost), formatCount(all), dayRange(days, " to ")), cause)
 	}
 	return len(days) > 0
 }
