@@ -30,6 +30,18 @@ var (
 	column, columnHasOnly  = programs.Column, programs.ColumnHasOnly
 )
 
+// cluster lets the tests of this package add methods to a programs.Cluster.
+type cluster struct{ *programs.Cluster }
+
+// startCluster starts a cluster without databases and waits until it is ready.
+func startCluster(t *testing.T, hosts int, extraConfig ...string) *cluster {
+	t.Helper()
+	return &cluster{programs.NewCluster(t, hosts, extraConfig...).Start()}
+}
+
+// fastMoveConfig shortens the pause between the moves of a dropped dnode's vgroups.
+var fastMoveConfig = []string{"balanceInterval 1", "balance 0"}
+
 // startSingle starts a cluster of one host.
 func startSingle(t *testing.T, extraConfig ...string) (*process, *client.Client) {
 	t.Helper()

@@ -41,11 +41,11 @@ func newFaultCluster(t *testing.T, hosts int) *faultCluster {
 	}
 	t.Logf("replay: go test ./test/e2e -long -run '^%s$' -rounds %d -seed %d", t.Name(), *rounds, n)
 	f := &faultCluster{cluster: startCluster(t, hosts, fastMoveConfig...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}, seenActions: map[string]bool{}}
-	for i, h := range f.hosts {
+	for i, h := range f.Hosts {
 		f.dnodes[h] = fmt.Sprint(i + 1)
 	}
-	query(t, f.c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	f.load = startLoad(t, dial(t, f.hosts[:2]...)) // these hosts are never dropped
+	query(t, f.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
+	f.load = startLoad(t, dial(t, f.Hosts[:2]...)) // these hosts are never dropped
 	return f
 }
 
@@ -63,9 +63,9 @@ func startLoad(t *testing.T, c *client.Client) *load.Load {
 // execWithRetry retries a statement while its outcome is unknown or its error is temporary. An
 // earlier attempt may have succeeded, so an error that contains "exist" counts as success.
 func (f *faultCluster) execWithRetry(statement string) {
-	f.t.Helper()
-	await(f.t, statement, func() bool {
-		_, err := f.c.Query(context.Background(), statement)
+	f.T.Helper()
+	await(f.T, statement, func() bool {
+		_, err := f.Client.Query(context.Background(), statement)
 		var refused *client.Error
 		if err != nil && !errors.Is(err, client.ErrUnknownOutcome) && errors.As(err, &refused) && !refused.Temporary() {
 			return strings.Contains(err.Error(), "exist") || f.fatal(statement, err)
@@ -75,8 +75,8 @@ func (f *faultCluster) execWithRetry(statement string) {
 }
 
 func (f *faultCluster) fatal(statement string, err error) bool {
-	f.t.Helper()
-	f.t.Fatalf("%s: %v", statement, err)
+	f.T.Helper()
+	f.T.Fatalf("%s: %v", statement, err)
 	return false
 }
 
@@ -103,21 +103,21 @@ func (f *faultCluster) shuffledFaults() []processFault {
 // changeWithFault starts a change, injects a fault and waits until the cluster completes the change
 // without intervention. done reports whether the expected state is reached.
 func (f *faultCluster) changeWithFault(s processFault, change func(), what string, done func() bool) {
-	f.t.Helper()
+	f.T.Helper()
 	before, length := f.randomDuration(1500*time.Millisecond), 100*time.Millisecond+f.randomDuration(2*time.Second)
-	f.t.Logf("%s; %s after %v, for %v", what, s, before.Round(time.Millisecond), length.Round(time.Millisecond))
+	f.T.Logf("%s; %s after %v, for %v", what, s, before.Round(time.Millisecond), length.Round(time.Millisecond))
 	change()
 	f.watch(before)
 	victim := f.victim(s.target)
 	if s.freeze {
-		whileFrozen(f.t, victim, func() { f.watch(length) })
+		whileFrozen(f.T, victim, func() { f.watch(length) })
 	} else {
 		victim.StopWith(syscall.SIGKILL)
 		f.watch(length)
 		victim.Start()
 	}
 	f.awaitSettled(what)
-	await(f.t, what, done)
+	await(f.T, what, done)
 	f.checkIntact()
 }
 
@@ -136,7 +136,7 @@ func (f *faultCluster) watch(d time.Duration) {
 func (f *faultCluster) busy() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	rows, err := f.c.Query(ctx, "SHOW TRANSACTIONS")
+	rows, err := f.Client.Query(ctx, "SHOW TRANSACTIONS")
 	if err != nil {
 		return true
 	}
@@ -150,26 +150,26 @@ func (f *faultCluster) busy() bool {
 // and "host" is any other data host.
 func (f *faultCluster) victim(target string) *process {
 	if target == "arbitrator" {
-		return f.arb
+		return f.Arbitrator
 	}
 	var master *process
-	await(f.t, "there is a master", func() bool {
-		rows, err := f.c.Query(context.Background(), "SHOW d.VGROUPS")
+	await(f.T, "there is a master", func() bool {
+		rows, err := f.Client.Query(context.Background(), "SHOW d.VGROUPS")
 		if err != nil || len(rows.Data) == 0 {
 			return false
 		}
 		masters := members(rows, f.rng.IntN(len(rows.Data)), "master")
-		i := slices.IndexFunc(f.hosts, func(h *process) bool { return slices.Contains(masters, f.dnodes[h]) })
+		i := slices.IndexFunc(f.Hosts, func(h *process) bool { return slices.Contains(masters, f.dnodes[h]) })
 		if i < 0 {
 			return false
 		}
-		master = f.hosts[i]
+		master = f.Hosts[i]
 		return true
 	})
 	if target == "master" {
 		return master
 	}
-	others := slices.DeleteFunc(slices.Clone(f.hosts), func(h *process) bool { return h == master })
+	others := slices.DeleteFunc(slices.Clone(f.Hosts), func(h *process) bool { return h == master })
 	return others[f.rng.IntN(len(others))]
 }
 
@@ -189,9 +189,9 @@ func members(rows *client.Rows, row int, role string) (dnodes []string) {
 // awaitSettled waits until every host is ready, no change is in progress, and the expected number
 // of hosts store the metadata.
 func (f *faultCluster) awaitSettled(what string) {
-	f.t.Helper()
-	await(f.t, what+": no change is in progress and all hosts are ready", func() bool {
-		return !f.busy() && f.ready()
+	f.T.Helper()
+	await(f.T, what+": no change is in progress and all hosts are ready", func() bool {
+		return !f.busy() && f.Ready()
 	})
 }
 
@@ -200,19 +200,19 @@ func (f *faultCluster) awaitSettled(what string) {
 // exactly the groups with an even number of replicas, including the metadata group.
 func (f *faultCluster) hasReplicas(n int) bool {
 	votes := 2 * (1 - n%2)
-	if len(f.hosts) == 2 {
+	if len(f.Hosts) == 2 {
 		votes++
 	}
-	if st, err := f.arb.ArbitratorStatus(); err != nil || len(st.Clusters) != 1 || st.Clusters[0].Replicas != votes {
+	if st, err := f.Arbitrator.ArbitratorStatus(); err != nil || len(st.Clusters) != 1 || st.Clusters[0].Replicas != votes {
 		return false
 	}
-	rows, err := f.c.Query(context.Background(), "SHOW d.VGROUPS")
+	rows, err := f.Client.Query(context.Background(), "SHOW d.VGROUPS")
 	if err != nil || len(rows.Data) != 2 {
 		return false
 	}
 	held := map[string][]string{} // by group, the dnodes that report a replica
-	for _, h := range f.hosts {
-		own, err := f.c.Vnodes(context.Background(), h.HTTP)
+	for _, h := range f.Hosts {
+		own, err := f.Client.Vnodes(context.Background(), h.HTTP)
 		if err != nil {
 			return false
 		}
@@ -240,10 +240,10 @@ func sorted(list []string) []string {
 // checkIntact compares the stored rows with the acknowledged ones, and the replicas of each group
 // with each other.
 func (f *faultCluster) checkIntact() {
-	f.t.Helper()
-	f.load.CheckPaused(func() { checkSameReplicas(f.t, f.c, f.hosts) })
-	if f.t.Failed() {
-		f.t.FailNow()
+	f.T.Helper()
+	f.load.CheckPaused(func() { checkSameReplicas(f.T, f.Client, f.Hosts) })
+	if f.T.Failed() {
+		f.T.FailNow()
 	}
 }
 
@@ -285,42 +285,42 @@ func TestMembersUnderFire(t *testing.T) {
 
 // join adds another host to the cluster.
 func (f *faultCluster) join() {
-	f.t.Helper()
-	h := f.addHost()
+	f.T.Helper()
+	h := f.AddHost().Start()
 	f.dnodes[h] = fmt.Sprint(len(f.dnodes) + 1)
-	f.c = dial(f.t, f.hosts...)
+	f.Client = dial(f.T, f.Hosts...)
 	f.execWithRetry("CREATE DNODE '" + h.Peer + "'")
 }
 
 // leave drops a random host. The first two hosts are never dropped, because the load writes through
 // them.
 func (f *faultCluster) leave() {
-	f.t.Helper()
-	at := 2 + f.rng.IntN(len(f.hosts)-2)
-	gone := f.hosts[at]
-	await(f.t, "a host is dropped", func() bool {
-		_, err := f.c.Query(context.Background(), "DROP DNODE "+f.dnodes[gone])
+	f.T.Helper()
+	at := 2 + f.rng.IntN(len(f.Hosts)-2)
+	gone := f.Hosts[at]
+	await(f.T, "a host is dropped", func() bool {
+		_, err := f.Client.Query(context.Background(), "DROP DNODE "+f.dnodes[gone])
 		if err != nil && strings.Contains(err.Error(), "Cannot drop mnode which is leader") {
 			gone.StopWith(syscall.SIGTERM) // transfers the mnode leadership
 			gone.Start()
 		}
 		return err == nil || strings.Contains(err.Error(), "not exist") // "not exist" means that an earlier attempt succeeded but its response was lost.
 	})
-	f.hosts = slices.Delete(f.hosts, at, at+1)
-	f.c = dial(f.t, f.hosts...)
+	f.Hosts = slices.Delete(f.Hosts, at, at+1)
+	f.Client = dial(f.T, f.Hosts...)
 }
 
 // checkSawActions checks that SHOW TRANSACTIONS listed an operation with each of the given
 // prefixes. Other operations finish too quickly to be observed reliably.
 func (f *faultCluster) checkSawActions(actions ...string) {
-	f.t.Helper()
+	f.T.Helper()
 	for _, act := range actions {
 		seen := false
 		for line := range f.seenActions {
 			seen = seen || strings.HasPrefix(strings.Replace(line, ": waiting for ", ": ", 1), act)
 		}
 		if !seen {
-			f.t.Errorf("SHOW TRANSACTIONS never listed %q; it listed %q", act, slices.Sorted(maps.Keys(f.seenActions)))
+			f.T.Errorf("SHOW TRANSACTIONS never listed %q; it listed %q", act, slices.Sorted(maps.Keys(f.seenActions)))
 		}
 	}
 }

@@ -22,10 +22,10 @@ type largeCluster struct {
 func newLargeCluster(t *testing.T, hosts int) *largeCluster {
 	t.Helper()
 	g := &largeCluster{cluster: startCluster(t, hosts)}
-	g.c = dialLongTimeout(t, g.hosts...)
+	g.Client = dialLongTimeout(t, g.Hosts...)
 	for replicas := 1; replicas <= hosts; replicas++ {
-		query(t, g.c, fmt.Sprintf("CREATE DATABASE r%d REPLICA %d VGROUPS %d", replicas, replicas, hosts))
-		query(t, g.c, fmt.Sprintf("CREATE TABLE r%d.t (ts TIMESTAMP, n BIGINT)", replicas))
+		query(t, g.Client, fmt.Sprintf("CREATE DATABASE r%d REPLICA %d VGROUPS %d", replicas, replicas, hosts))
+		query(t, g.Client, fmt.Sprintf("CREATE TABLE r%d.t (ts TIMESTAMP, n BIGINT)", replicas))
 	}
 	g.awaitInSync()
 	return g
@@ -42,37 +42,37 @@ func dialLongTimeout(t *testing.T, hosts ...*process) *client.Client {
 
 // write inserts a row into every table whose database has at least the given number of replicas.
 func (g *largeCluster) write(replicas int) {
-	g.t.Helper()
-	for r := replicas; r <= len(g.hosts); r++ {
-		query(g.t, g.c, fmt.Sprintf("INSERT INTO r%d.t VALUES (%d, %d)", r, 1_700_000_000_000+g.rows, g.rows))
+	g.T.Helper()
+	for r := replicas; r <= len(g.Hosts); r++ {
+		query(g.T, g.Client, fmt.Sprintf("INSERT INTO r%d.t VALUES (%d, %d)", r, 1_700_000_000_000+g.rows, g.rows))
 	}
 	g.rows++
 }
 
 // awaitInSync waits until all replicas of all groups are in sync.
 func (g *largeCluster) awaitInSync() {
-	g.t.Helper()
-	await(g.t, "every host ready and every group in sync", func() bool {
-		return columnHasOnly(g.t, g.c, "SHOW DNODES", "status", "ready") && columnHasOnly(g.t, g.c, "SHOW VGROUPS", "mode", "sync") &&
-			columnHasOnly(g.t, g.c, "SHOW CLUSTER ALIVE", "status", "1")
+	g.T.Helper()
+	await(g.T, "every host ready and every group in sync", func() bool {
+		return columnHasOnly(g.T, g.Client, "SHOW DNODES", "status", "ready") && columnHasOnly(g.T, g.Client, "SHOW VGROUPS", "mode", "sync") &&
+			columnHasOnly(g.T, g.Client, "SHOW CLUSTER ALIVE", "status", "1")
 	})
 }
 
 // checkIntact compares the stored rows with the acknowledged ones, and the replicas of each group
 // with each other. missing is the number of rounds that skipped the single-replica table.
 func (g *largeCluster) checkIntact(missing int) {
-	g.t.Helper()
-	for r := 1; r <= len(g.hosts); r++ {
+	g.T.Helper()
+	for r := 1; r <= len(g.Hosts); r++ {
 		want := int64(g.rows)
 		if r == 1 {
 			want -= int64(missing)
 		}
-		if n, _ := query(g.t, g.c, fmt.Sprintf("SELECT COUNT(*) FROM r%d.t", r)).Int(0, 0); n != want {
-			g.t.Errorf("replica %d: %d rows, %d were acknowledged", r, n, want)
+		if n, _ := query(g.T, g.Client, fmt.Sprintf("SELECT COUNT(*) FROM r%d.t", r)).Int(0, 0); n != want {
+			g.T.Errorf("replica %d: %d rows, %d were acknowledged", r, n, want)
 		}
 	}
-	if groups, want := checkSameReplicas(g.t, g.c, g.hosts), len(g.hosts)*len(g.hosts); groups != want {
-		g.t.Errorf("%d groups, want %d", groups, want)
+	if groups, want := checkSameReplicas(g.T, g.Client, g.Hosts), len(g.Hosts)*len(g.Hosts); groups != want {
+		g.T.Errorf("%d groups, want %d", groups, want)
 	}
 }
 
@@ -112,9 +112,9 @@ func checkSameReplicas(t *testing.T, c *client.Client, hosts []*process) (groups
 // checkSurvivesEachKill kills each process in turn. Databases with at least two replicas must keep
 // accepting writes, and no acknowledged row may be missing after the process restarts.
 func (g *largeCluster) checkSurvivesEachKill() {
-	g.t.Helper()
+	g.T.Helper()
 	missing := 0
-	for _, victim := range append([]*process{g.arb}, g.hosts...) {
+	for _, victim := range append([]*process{g.Arbitrator}, g.Hosts...) {
 		g.write(1)
 		victim.StopWith(syscall.SIGKILL)
 		for range 5 {
@@ -135,6 +135,6 @@ func TestThreeHosts(t *testing.T) {
 func TestFourHosts(t *testing.T) {
 	takesLong(t)
 	g := newLargeCluster(t, 4)
-	checkRejected(t, g.c, "CREATE DATABASE r5 REPLICA 5", 0x2619, "1 to 4")
+	checkRejected(t, g.Client, "CREATE DATABASE r5 REPLICA 5", 0x2619, "1 to 4")
 	g.checkSurvivesEachKill()
 }

@@ -68,7 +68,7 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 	cl := startCluster(t, 3)
 	connected := func(want int) func() bool {
 		return func() bool {
-			st, err := cl.arb.ArbitratorStatus()
+			st, err := cl.Arbitrator.ArbitratorStatus()
 			n := 0
 			for _, c := range st.Clusters {
 				for _, h := range c.Hosts {
@@ -80,24 +80,24 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 			return err == nil && n == want
 		}
 	}
-	query(t, cl.c, "CREATE DATABASE one REPLICA 1 VGROUPS 1")
-	query(t, cl.c, "CREATE DATABASE three REPLICA 3 VGROUPS 1")
-	awaitCell(t, cl.c, "SHOW DNODES", "offline reason", "not in use")
+	query(t, cl.Client, "CREATE DATABASE one REPLICA 1 VGROUPS 1")
+	query(t, cl.Client, "CREATE DATABASE three REPLICA 3 VGROUPS 1")
+	awaitCell(t, cl.Client, "SHOW DNODES", "offline reason", "not in use")
 	await(t, "no host is connected", connected(0))
 
-	query(t, cl.c, "CREATE DATABASE two REPLICA 2 VGROUPS 1")
+	query(t, cl.Client, "CREATE DATABASE two REPLICA 2 VGROUPS 1")
 	await(t, "all hosts are connected", connected(3))
-	await(t, "it is ready", func() bool { return isDnodeReady(t, cl.c, "0") })
-	rows := query(t, cl.c, "SHOW DNODES")
-	for name, want := range map[string]string{"id": "0", "end_point": cl.arb.Peer, "vnodes": "0", "cores": "0", "role": "arb"} {
+	await(t, "it is ready", func() bool { return isDnodeReady(t, cl.Client, "0") })
+	rows := query(t, cl.Client, "SHOW DNODES")
+	for name, want := range map[string]string{"id": "0", "end_point": cl.Arbitrator.Peer, "vnodes": "0", "cores": "0", "role": "arb"} {
 		if got := column(t, rows, name)[3]; got != want {
 			t.Errorf("%s of the last row: got %s, want %s", name, got, want)
 		}
 	}
-	cl.arb.StopWith(syscall.SIGKILL)
-	await(t, "it is offline", func() bool { status, _ := dnodeStatus(t, cl.c, "0"); return status == "offline" })
-	cl.arb.Start()
-	await(t, "it is ready again", func() bool { return isDnodeReady(t, cl.c, "0") })
+	cl.Arbitrator.StopWith(syscall.SIGKILL)
+	await(t, "it is offline", func() bool { status, _ := dnodeStatus(t, cl.Client, "0"); return status == "offline" })
+	cl.Arbitrator.Start()
+	await(t, "it is ready again", func() bool { return isDnodeReady(t, cl.Client, "0") })
 }
 
 // TestTwoOfThreeReturn checks that after all three hosts were down, two are enough to serve data
@@ -106,19 +106,19 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 func TestTwoOfThreeReturn(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, 3)
-	query(t, cl.c, "CREATE DATABASE d REPLICA 3 VGROUPS 1")
-	query(t, cl.c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	insertRows(t, cl.c, 0, 10)
-	awaitIdle(t, cl.c)
-	for _, p := range append([]*process{cl.arb}, cl.hosts...) {
+	query(t, cl.Client, "CREATE DATABASE d REPLICA 3 VGROUPS 1")
+	query(t, cl.Client, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
+	insertRows(t, cl.Client, 0, 10)
+	awaitIdle(t, cl.Client)
+	for _, p := range append([]*process{cl.Arbitrator}, cl.Hosts...) {
 		p.StopWith(syscall.SIGKILL)
 	}
-	awaitServing(t, cl.hosts[1].Start())
-	awaitServing(t, cl.hosts[2].Start())
-	query(t, cl.c, "CREATE USER u PASS 'Long-enough-1'")
-	insertRows(t, cl.c, 10, 50)
+	awaitServing(t, cl.Hosts[1].Start())
+	awaitServing(t, cl.Hosts[2].Start())
+	query(t, cl.Client, "CREATE USER u PASS 'Long-enough-1'")
+	insertRows(t, cl.Client, 10, 50)
 
-	late := cl.hosts[0].Start()
+	late := cl.Hosts[0].Start()
 	onLate := dial(t, late)
 	await(t, "the third answers", func() bool {
 		rows, err := onLate.Query(t.Context(), "SELECT COUNT(*) FROM d.t")
@@ -127,5 +127,5 @@ func TestTwoOfThreeReturn(t *testing.T) {
 		}
 		return err == nil
 	})
-	checkSameDigests(t, cl.c, late, cl.hosts[1], 50)
+	checkSameDigests(t, cl.Client, late, cl.Hosts[1], 50)
 }

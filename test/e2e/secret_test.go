@@ -43,17 +43,17 @@ func TestSecretRotation(t *testing.T) {
 func TestSecretOfIdleArbitrator(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, 3)
-	arbitratorReady := func() bool { return isDnodeReady(t, cl.c, "0") }
-	query(t, cl.c, "CREATE DATABASE d REPLICA 2")
+	arbitratorReady := func() bool { return isDnodeReady(t, cl.Client, "0") }
+	query(t, cl.Client, "CREATE DATABASE d REPLICA 2")
 	await(t, "the arbitrator votes", arbitratorReady)
-	query(t, cl.c, "DROP DATABASE d")
-	query(t, cl.c, "PURGE DATABASE d")
-	awaitIdle(t, cl.c)
-	query(t, cl.c, "ALTER CLUSTER SECRET")
-	for _, h := range cl.hosts {
+	query(t, cl.Client, "DROP DATABASE d")
+	query(t, cl.Client, "PURGE DATABASE d")
+	awaitIdle(t, cl.Client)
+	query(t, cl.Client, "ALTER CLUSTER SECRET")
+	for _, h := range cl.Hosts {
 		await(t, "the old secret expires", func() bool { return h.CountLog("number=1 former_valid=false") > 0 })
 	}
-	query(t, cl.c, "CREATE DATABASE d REPLICA 2")
+	query(t, cl.Client, "CREATE DATABASE d REPLICA 2")
 	await(t, "the arbitrator votes again", arbitratorReady)
 }
 
@@ -93,7 +93,7 @@ func TestSecretUnderFire(t *testing.T) {
 	f := newFaultCluster(t, 2)
 	alter := func() {
 		await(t, "the secret is changed", func() bool {
-			_, err := f.c.Query(context.Background(), "ALTER CLUSTER SECRET")
+			_, err := f.Client.Query(context.Background(), "ALTER CLUSTER SECRET")
 			return err == nil || strings.Contains(err.Error(), "a secret change is already in progress") // A rotation is in progress if the response to an earlier attempt was lost.
 		})
 	}

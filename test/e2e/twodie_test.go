@@ -43,13 +43,13 @@ type multiDBCluster struct {
 func newMultiDBCluster(t *testing.T, hosts int) *multiDBCluster {
 	t.Helper()
 	cl := &multiDBCluster{cluster: startCluster(t, hosts, "maxRetryWaitTime 1s")} // Databases without a majority fail quickly.
-	cl.metadata.dnodes = column(t, query(t, cl.c, "SHOW MNODES"), "id")
+	cl.metadata.dnodes = column(t, query(t, cl.Client, "SHOW MNODES"), "id")
 	for replicas := 1; replicas <= hosts; replicas++ {
 		for i := range hosts {
 			db := &testDatabase{name: fmt.Sprintf("r%d%c", replicas, 'a'+i)}
-			query(t, cl.c, fmt.Sprintf("CREATE DATABASE %s REPLICA %d VGROUPS 1", db.name, replicas))
-			query(t, cl.c, fmt.Sprintf("CREATE TABLE %s.t (ts TIMESTAMP, n BIGINT)", db.name))
-			db.dnodes = members(query(t, cl.c, "SHOW "+db.name+".VGROUPS"), 0, "")
+			query(t, cl.Client, fmt.Sprintf("CREATE DATABASE %s REPLICA %d VGROUPS 1", db.name, replicas))
+			query(t, cl.Client, fmt.Sprintf("CREATE TABLE %s.t (ts TIMESTAMP, n BIGINT)", db.name))
+			db.dnodes = members(query(t, cl.Client, "SHOW "+db.name+".VGROUPS"), 0, "")
 			cl.all = append(cl.all, db)
 		}
 	}
@@ -60,18 +60,18 @@ func newMultiDBCluster(t *testing.T, hosts int) *multiDBCluster {
 // database with a majority must accept writes, every other database must reject them, and the
 // remaining hosts must show this in SHOW VGROUPS.
 func (cl *multiDBCluster) killAndRestart(victims ...int) {
-	cl.t.Helper()
+	cl.T.Helper()
 	var dead []string
 	for _, v := range victims {
-		cl.hosts[v].StopWith(syscall.SIGKILL)
+		cl.Hosts[v].StopWith(syscall.SIGKILL)
 		dead = append(dead, fmt.Sprint(v+1))
 		var left []*process
-		for i, h := range cl.hosts {
+		for i, h := range cl.Hosts {
 			if !slices.Contains(dead, fmt.Sprint(i+1)) {
 				left = append(left, h)
 			}
 		}
-		cl.c = dialLongTimeout(cl.t, left...)
+		cl.Client = dialLongTimeout(cl.T, left...)
 		for i, db := range cl.all {
 			if db.hasMajority(dead) {
 				cl.write(db)
@@ -79,7 +79,7 @@ func (cl *multiDBCluster) killAndRestart(victims ...int) {
 			}
 			cl.awaitRejected(db, left[i%len(left)])
 		}
-		for i, h := range cl.hosts {
+		for i, h := range cl.Hosts {
 			if slices.Contains(left, h) {
 				cl.awaitMastersShown(h, fmt.Sprint(i+1), dead)
 			}
@@ -91,16 +91,16 @@ func (cl *multiDBCluster) killAndRestart(victims ...int) {
 		}
 	}
 	for _, v := range victims {
-		cl.hosts[v].Start()
+		cl.Hosts[v].Start()
 	}
-	cl.c = dialLongTimeout(cl.t, cl.hosts...)
+	cl.Client = dialLongTimeout(cl.T, cl.Hosts...)
 	cl.checkIntact()
 }
 
 func (cl *multiDBCluster) write(db *testDatabase) {
-	cl.t.Helper()
+	cl.T.Helper()
 	for range 3 {
-		query(cl.t, cl.c, fmt.Sprintf("INSERT INTO %s.t VALUES (%d, %d)", db.name, 1_700_000_000_000+db.rows, db.rows))
+		query(cl.T, cl.Client, fmt.Sprintf("INSERT INTO %s.t VALUES (%d, %d)", db.name, 1_700_000_000_000+db.rows, db.rows))
 		db.rows++
 	}
 }
@@ -108,11 +108,11 @@ func (cl *multiDBCluster) write(db *testDatabase) {
 // awaitRejected waits until a host rejects an INSERT into db for lack of a master. Until the host
 // detects that, the outcome of an INSERT may be unknown.
 func (cl *multiDBCluster) awaitRejected(db *testDatabase, h *process) {
-	cl.t.Helper()
-	await(cl.t, fmt.Sprintf("%s on %v refuses at %s", db.name, db.dnodes, h.Peer), func() bool {
-		_, body := post(cl.t, h, "/rest/sql", "INSERT INTO "+db.name+".t VALUES (1600000000000, -1)")
+	cl.T.Helper()
+	await(cl.T, fmt.Sprintf("%s on %v refuses at %s", db.name, db.dnodes, h.Peer), func() bool {
+		_, body := post(cl.T, h, "/rest/sql", "INSERT INTO "+db.name+".t VALUES (1600000000000, -1)")
 		if strings.HasPrefix(body, `{"code":0,`) {
-			cl.t.Fatalf("%s on dnodes %v accepted a row at %s without a majority", db.name, db.dnodes, h.Peer)
+			cl.T.Fatalf("%s on dnodes %v accepted a row at %s without a majority", db.name, db.dnodes, h.Peer)
 		}
 		sure := strings.HasPrefix(body, `{"code":32,`) || strings.HasPrefix(body, `{"code":11,`)
 		db.outcomeUnknown = db.outcomeUnknown || !sure
@@ -124,15 +124,15 @@ func (cl *multiDBCluster) awaitRejected(db *testDatabase, h *process) {
 // with a majority, and shows the dead replicas as offline. Without an mnode master, a host knows
 // remote replicas only from old reports, and shows the age of those reports.
 func (cl *multiDBCluster) awaitMastersShown(h *process, dnode string, dead []string) {
-	cl.t.Helper()
-	c := dial(cl.t, h)
+	cl.T.Helper()
+	c := dial(cl.T, h)
 	wrong := ""
 	defer func() {
-		if cl.t.Failed() {
-			cl.t.Logf("%s shows %s", h.Peer, wrong)
+		if cl.T.Failed() {
+			cl.T.Logf("%s shows %s", h.Peer, wrong)
 		}
 	}()
-	await(cl.t, "SHOW VGROUPS at "+h.Peer+" has masters where there is a majority", func() bool {
+	await(cl.T, "SHOW VGROUPS at "+h.Peer+" has masters where there is a majority", func() bool {
 		for _, db := range cl.all {
 			rows, err := c.Query(context.Background(), "SHOW "+db.name+".VGROUPS")
 			if err != nil {
@@ -155,19 +155,19 @@ func (cl *multiDBCluster) awaitMastersShown(h *process, dnode string, dead []str
 // checkIntact waits until the cluster is healthy. It then compares the stored rows with the
 // acknowledged ones, and the replicas of each group with each other.
 func (cl *multiDBCluster) checkIntact() {
-	cl.t.Helper()
-	await(cl.t, "every host ready and every group in sync", func() bool {
-		return cl.ready() && columnHasOnly(cl.t, cl.c, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(cl.t, cl.c, "SHOW CLUSTER ALIVE", "status", "1")
+	cl.T.Helper()
+	await(cl.T, "every host ready and every group in sync", func() bool {
+		return cl.Ready() && columnHasOnly(cl.T, cl.Client, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(cl.T, cl.Client, "SHOW CLUSTER ALIVE", "status", "1")
 	})
 	for _, db := range cl.all {
-		if n, _ := query(cl.t, cl.c, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts >= 1700000000000").Int(0, 0); n != int64(db.rows) {
-			cl.t.Errorf("%s on dnodes %v has %d rows, %d were acknowledged", db.name, db.dnodes, n, db.rows)
+		if n, _ := query(cl.T, cl.Client, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts >= 1700000000000").Int(0, 0); n != int64(db.rows) {
+			cl.T.Errorf("%s on dnodes %v has %d rows, %d were acknowledged", db.name, db.dnodes, n, db.rows)
 		}
-		if n, _ := query(cl.t, cl.c, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts < 1700000000000").Int(0, 0); n != 0 && !db.outcomeUnknown {
-			cl.t.Errorf("%s on dnodes %v has stored a row that was certainly refused", db.name, db.dnodes)
+		if n, _ := query(cl.T, cl.Client, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts < 1700000000000").Int(0, 0); n != 0 && !db.outcomeUnknown {
+			cl.T.Errorf("%s on dnodes %v has stored a row that was certainly refused", db.name, db.dnodes)
 		}
 	}
-	checkSameReplicas(cl.t, cl.c, cl.hosts)
+	checkSameReplicas(cl.T, cl.Client, cl.Hosts)
 }
 
 // TestTwoOfThreeHostsDie kills two of three data hosts, one after the other. Vgroups that still

@@ -29,8 +29,8 @@ func (r *run) sinkIsBehind() bool {
 func (r *run) breakClock() {
 	if r.wrong == nil {
 		c := pick(r, r.clusters())
-		r.wrong = &wrongClock{c, pick(r, c.hosts), pick(r, clockOffsets)}
-		r.t.Logf("%s: the clock at %s is off by %v from its next start", c.name, r.wrong.host.Peer, r.wrong.offset)
+		r.wrong = &wrongClock{c, pick(r, c.Hosts), pick(r, clockOffsets)}
+		r.T.Logf("%s: the clock at %s is off by %v from its next start", c.name, r.wrong.host.Peer, r.wrong.offset)
 		r.wrong.host.SetClock(r.wrong.offset)
 	}
 	r.wrong.cluster.reboot(r.wrong.host)
@@ -38,7 +38,7 @@ func (r *run) breakClock() {
 
 func (r *run) correctClock() {
 	if w := r.wrong; w != nil {
-		r.t.Logf("%s: the clock at %s is right from its next start", w.cluster.name, w.host.Peer)
+		r.T.Logf("%s: the clock at %s is right from its next start", w.cluster.name, w.host.Peer)
 		w.host.BinDir = programs.Path("") // the unchanged program
 		w.cluster.reboot(w.host)
 		r.wrong = nil

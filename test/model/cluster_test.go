@@ -14,14 +14,11 @@ import (
 
 // A cluster is the set of processes under test. At most one of them is down.
 type cluster struct {
-	t          *testing.T
-	name       string // in the log of the test
-	hosts      []*programs.Process
-	arbitrator *programs.Process // nil for a single host
-	down       *programs.Process // nil if all processes run
+	*programs.Cluster
+	name string            // in the log of the test
+	down *programs.Process // nil if all processes run
 
-	gateway *programs.Process // the running host that receives statements
-	client  *client.Client    // connected to gateway
+	gateway *programs.Process // the running host that receives statements; Client is connected to it
 
 	wasSplit bool
 	backups  string    // directory of the series of incremental backups
@@ -31,61 +28,28 @@ type cluster struct {
 // startCluster starts the given number of data hosts, and an arbitrator if
 // there are several.
 func startCluster(t *testing.T, name string, hosts int, config ...string) *cluster {
-	c := &cluster{t: t, name: name, backups: t.TempDir()}
-	first, arbitrator := "", ""
-	if hosts > 1 {
-		c.arbitrator = programs.NewArbitrator(t).Start()
-		arbitrator = c.arbitrator.Peer
-	}
-	for range hosts {
-		c.hosts = append(c.hosts, programs.NewHost(t, first, arbitrator, config...).Start())
-		first = c.hosts[0].Peer
-	}
-	c.connect(c.hosts[0])
-	for _, h := range c.hosts[1:] {
-		c.exec("CREATE DNODE '%s'", h.Peer)
-	}
-	c.awaitHealthy()
+	c := &cluster{Cluster: programs.NewCluster(t, hosts, config...), name: name, backups: t.TempDir()}
+	c.Start()
+	c.connect(c.Hosts[0])
+	c.AwaitHealthy()
 	return c
 }
 
 // connect sends all further statements to host, once the cluster answers there.
 func (c *cluster) connect(host *programs.Process) {
-	c.gateway, c.client = host, programs.Dial(c.t, host)
-	programs.AwaitSeen(c.t, "the host serves", func() (bool, string) {
-		s, err := c.client.Status(c.t.Context(), host.HTTP)
+	c.gateway, c.Client = host, programs.Dial(c.T, host)
+	programs.AwaitSeen(c.T, "the host serves", func() (bool, string) {
+		s, err := c.Client.Status(c.T.Context(), host.HTTP)
 		if err == nil {
-			err = c.client.Ping(c.t.Context(), host.HTTP)
+			err = c.Client.Ping(c.T.Context(), host.HTTP)
 		}
 		return err == nil && s.Service != "none", fmt.Sprintf("%+v, %v", s, err)
 	})
 }
 
-// maxFeedHold is how long a leader keeps the arbitrator engaged for a replica that has failed many
-// times in a row (rule R18 of docs/internals/quorum.md).
-const maxFeedHold = 30 * time.Second
-
-// awaitHealthy waits until every host reports that any one process may fail.
-func (c *cluster) awaitHealthy() {
-	for _, h := range c.hosts {
-		programs.AwaitAfter(c.t, maxFeedHold, "the cluster is healthy", func() (bool, string) {
-			s, err := c.client.Status(c.t.Context(), h.HTTP)
-			if err != nil {
-				return false, err.Error()
-			}
-			healthy := s.Service == "full"
-			if c.arbitrator != nil {
-				atRisk := func(m client.Machine) bool { return m.State != "ready" || len(m.Stops) > 0 }
-				healthy = healthy && s.Mode == "sync" && len(s.Machines) == len(c.hosts)+1 && !slices.ContainsFunc(s.Machines, atRisk)
-			}
-			return healthy, fmt.Sprintf("%+v", s)
-		})
-	}
-}
-
 // crash sends SIGKILL to a process and leaves it down.
 func (c *cluster) crash(p *programs.Process) {
-	c.t.Logf("%s: kill %s at %s", c.name, p.Name, p.Peer)
+	c.T.Logf("%s: kill %s at %s", c.name, p.Name, p.Peer)
 	p.StopWith(syscall.SIGKILL)
 	c.down = p
 }
@@ -94,23 +58,23 @@ func (c *cluster) crash(p *programs.Process) {
 // host is restarted at once.
 func (c *cluster) kill(p *programs.Process) {
 	c.crash(p)
-	if c.arbitrator == nil {
+	if c.Arbitrator == nil {
 		c.restart()
 		return
 	}
-	c.connect(c.hosts[slices.IndexFunc(c.hosts, func(h *programs.Process) bool { return h != p })])
+	c.connect(c.Hosts[slices.IndexFunc(c.Hosts, func(h *programs.Process) bool { return h != p })])
 }
 
 // restart starts the process that is down, if any, and waits until it has caught up.
 func (c *cluster) restart() {
 	if p := c.down; p != nil {
-		c.t.Logf("%s: start %s at %s", c.name, p.Name, p.Peer)
+		c.T.Logf("%s: start %s at %s", c.name, p.Name, p.Peer)
 		c.down = nil
-		if p.Start() != c.arbitrator {
+		if p.Start() != c.Arbitrator {
 			c.connect(p)
 		}
 	}
-	c.awaitHealthy()
+	c.AwaitHealthy()
 }
 
 // reboot kills a host, starts it again and connects to it. A host that is down
@@ -125,30 +89,30 @@ func (c *cluster) reboot(host *programs.Process) {
 
 // exec runs a statement that must succeed and returns the number of affected rows.
 func (c *cluster) exec(format string, args ...any) int {
-	c.t.Helper()
+	c.T.Helper()
 	statement := fmt.Sprintf(format, args...)
-	c.t.Logf("%s: %s", c.name, statement)
-	affected, err := c.client.Exec(c.t.Context(), statement)
+	c.T.Logf("%s: %s", c.name, statement)
+	affected, err := c.Client.Exec(c.T.Context(), statement)
 	if err != nil {
-		c.t.Fatalf("%s: %v", statement, err)
+		c.T.Fatalf("%s: %v", statement, err)
 	}
 	return int(affected)
 }
 
 // refuses runs a statement that must fail with an error that contains want.
 func (c *cluster) refuses(want, format string, args ...any) {
-	c.t.Helper()
+	c.T.Helper()
 	statement := fmt.Sprintf(format, args...)
-	c.t.Logf("%s: %s (must be refused)", c.name, statement)
-	if _, err := c.client.Exec(c.t.Context(), statement); err == nil || !strings.Contains(err.Error(), want) {
-		c.t.Fatalf("%s: got %v, want an error with %q", statement, err, want)
+	c.T.Logf("%s: %s (must be refused)", c.name, statement)
+	if _, err := c.Client.Exec(c.T.Context(), statement); err == nil || !strings.Contains(err.Error(), want) {
+		c.T.Fatalf("%s: got %v, want an error with %q", statement, err, want)
 	}
 }
 
 // dropped returns the ids of the tables in the trash of database d, by name.
 func (c *cluster) dropped() map[string][]string {
-	rows, ids := programs.Query(c.t, c.client, "SHOW d.DROPPED TABLES"), map[string][]string{}
-	for i, name := range programs.Column(c.t, rows, "name") {
+	rows, ids := programs.Query(c.T, c.Client, "SHOW d.DROPPED TABLES"), map[string][]string{}
+	for i, name := range programs.Column(c.T, rows, "name") {
 		ids[name] = append(ids[name], rows.Text(i, rows.Index("id")))
 	}
 	return ids
@@ -170,42 +134,42 @@ func (c *cluster) splitWhile(during func()) {
 	c.restart()
 	c.exec("ALTER DATABASE d VGROUPS 4")
 	during()
-	programs.Await(c.t, "the new vgroups serve", func() bool {
-		return programs.ColumnHasOnly(c.t, c.client, "SELECT `vgroups` FROM information_schema.ins_databases WHERE name = 'd'", "vgroups", "4")
+	programs.Await(c.T, "the new vgroups serve", func() bool {
+		return programs.ColumnHasOnly(c.T, c.Client, "SELECT `vgroups` FROM information_schema.ins_databases WHERE name = 'd'", "vgroups", "4")
 	})
 }
 
 // tool runs a subcommand of tnode that must succeed.
 func (c *cluster) tool(command string, args ...string) {
-	c.t.Helper()
+	c.T.Helper()
 	c.toolExits(0, command, args...)
 }
 
 // toolExits runs a subcommand of tnode that must exit with the given code.
 func (c *cluster) toolExits(want int, command string, args ...string) {
-	c.t.Helper()
-	c.t.Logf("%s: tnode %s %s", c.name, command, args)
-	if code, out := programs.Run(c.t, "", "tnode", append([]string{command, "-h", c.gateway.HTTP}, args...)...); code != want {
-		c.t.Fatalf("tnode %s: exit code %d: %s", command, code, out)
+	c.T.Helper()
+	c.T.Logf("%s: tnode %s %s", c.name, command, args)
+	if code, out := programs.Run(c.T, "", "tnode", append([]string{command, "-h", c.gateway.HTTP}, args...)...); code != want {
+		c.T.Fatalf("tnode %s: exit code %d: %s", command, code, out)
 	}
 }
 
 // lines returns the content of a database in the format of database.lines.
 func (c *cluster) lines(database string) ([]string, error) {
-	tables, err := c.client.Query(c.t.Context(), "SHOW "+database+".TABLES")
+	tables, err := c.Client.Query(c.T.Context(), "SHOW "+database+".TABLES")
 	if err != nil {
 		return nil, err
 	}
 	var lines []string
 	queries := map[string]string{"": "SELECT tbname, * FROM " + database + "." + superTable}
-	for _, name := range programs.Column(c.t, tables, "table_name") {
+	for _, name := range programs.Column(c.T, tables, "table_name") {
 		lines = append(lines, "table "+name)
 		if slices.Contains(plainNames, name) {
 			queries[name] = "SELECT * FROM " + database + "." + name
 		}
 	}
 	for prefix, query := range queries {
-		rows, err := c.client.Query(c.t.Context(), query)
+		rows, err := c.Client.Query(c.T.Context(), query)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", query, err)
 		}
@@ -227,7 +191,7 @@ func (c *cluster) rowLines(prefix string, rows *client.Rows) (lines []string) {
 			case column.Name == "ts":
 				ts, err := time.Parse(time.RFC3339Nano, text)
 				if err != nil {
-					c.t.Fatal(err)
+					c.T.Fatal(err)
 				}
 				fmt.Fprintf(&line, " ts=%d", ts.UnixMilli())
 			case cells[j] == nil:
@@ -253,16 +217,16 @@ func (c *cluster) compare(database string, want []string) (equal bool, differenc
 
 // check fails the test unless a database has exactly the wanted content.
 func (c *cluster) check(database string, want []string) {
-	c.t.Helper()
+	c.T.Helper()
 	if equal, difference := c.compare(database, want); !equal {
-		c.t.Fatalf("%s: database %s differs from the model: %s", c.name, database, difference)
+		c.T.Fatalf("%s: database %s differs from the model: %s", c.name, database, difference)
 	}
 }
 
 // await is like check, but gives a pipe time to deliver.
 func (c *cluster) await(database string, want []string) {
-	c.t.Helper()
-	programs.AwaitSeen(c.t, c.name+": database "+database+" equals the model", func() (bool, string) { return c.compare(database, want) })
+	c.T.Helper()
+	programs.AwaitSeen(c.T, c.name+": database "+database+" equals the model", func() (bool, string) { return c.compare(database, want) })
 }
 
 func without(lines, others []string) []string {

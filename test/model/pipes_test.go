@@ -43,7 +43,7 @@ var twoWaySteps = []step{
 
 // join starts the remote cluster and creates the pipes.
 func (r *run) join(twoWay bool) {
-	r.remote = startCluster(r.t, "b", 1)
+	r.remote = startCluster(r.T, "b", 1)
 	connect := func(source, sink *cluster) {
 		source.exec("CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='%s')", sink.gateway.HTTP)
 		r.sources = append(r.sources, source)
@@ -108,10 +108,10 @@ func (r *run) settle() {
 	r.remote.await("d", want)
 	r.await("d", want)
 	// A delivery can give the reverse pipe something to ship, so two polls must agree.
-	programs.AwaitSeen(r.t, "the pipes have nothing left to ship", func() (bool, string) {
+	programs.AwaitSeen(r.T, "the pipes have nothing left to ship", func() (bool, string) {
 		idle, seen := true, ""
 		for _, c := range r.sources {
-			streams := programs.Query(r.t, c.client, "SHOW REPLICATION STREAMS")
+			streams := programs.Query(r.T, c.Client, "SHOW REPLICATION STREAMS")
 			idle = idle && len(streams.Data) > 0
 			for i := range streams.Data {
 				cell := func(column string) string { return streams.Text(i, streams.Index(column)) }
@@ -172,8 +172,8 @@ func (r *run) switchSides() {
 	}
 	r.settle()
 	r.cluster, r.remote = r.remote, r.cluster
-	programs.Await(r.t, "the cluster knows the schema owner", func() bool {
-		return programs.ColumnHasOnly(r.t, r.client, "SHOW REPLICATION DATABASES", "schema_owner", "local") == (r.owner == r.cluster)
+	programs.Await(r.T, "the cluster knows the schema owner", func() bool {
+		return programs.ColumnHasOnly(r.T, r.Client, "SHOW REPLICATION DATABASES", "schema_owner", "local") == (r.owner == r.cluster)
 	})
 }
 

@@ -135,7 +135,7 @@ func runSteps(t *testing.T, l layout) {
 	r.checkTrash()
 	// Killing each host in turn makes the queries read the other hosts' replicas.
 	for _, c := range r.clusters() {
-		for _, h := range c.hosts {
+		for _, h := range c.Hosts {
 			c.restart()
 			c.kill(h)
 			c.check("d", r.db.lines())
@@ -276,7 +276,7 @@ func (r *run) deleteFromSuperTable() {
 
 func (r *run) checkDeleted(got, want int) {
 	if got != want {
-		r.t.Fatalf("DELETE reports %d rows, want %d", got, want)
+		r.T.Fatalf("DELETE reports %d rows, want %d", got, want)
 	}
 }
 
@@ -419,7 +419,7 @@ func (r *run) checkTrash() {
 		got = without(got, without(got, want))
 	}
 	if !slices.Equal(got, want) {
-		r.t.Fatalf("the trash holds %q, want %q", got, want)
+		r.T.Fatalf("the trash holds %q, want %q", got, want)
 	}
 }
 
@@ -513,9 +513,9 @@ func (r *run) killOrRestart() {
 	if wasDown {
 		return
 	}
-	victims := slices.Clone(r.hosts)
-	if r.arbitrator != nil {
-		victims = append(victims, r.arbitrator)
+	victims := slices.Clone(r.Hosts)
+	if r.Arbitrator != nil {
+		victims = append(victims, r.Arbitrator)
 	}
 	r.kill(pick(r, victims))
 }

@@ -2,158 +2,137 @@ package programs
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"net"
-	"net/http"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// LocalAddr returns the loopback address with the given port.
-func LocalAddr(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+// A Cluster is one or more data hosts, and an arbitrator if there are several. Up to three hosts
+// store the metadata. Tests embed it to add their own data and faults.
+type Cluster struct {
+	T          *testing.T
+	Arbitrator *Process // nil for a single host
+	Hosts      []*Process
+	Client     *client.Client // connected to all hosts by Start; a test may replace it
 
-// NewHost configures a data host but does not start it. first is the endpoint of the cluster's
-// first host, or empty if this host is the first. more holds additional configuration lines.
-func NewHost(t *testing.T, first, arbitrator string, more ...string) *Process {
+	config []string
+}
+
+// NewCluster configures a cluster but does not start it. config holds additional configuration
+// lines for every host.
+func NewCluster(t *testing.T, hosts int, config ...string) *Cluster {
 	t.Helper()
-	port, http := FreePort(t), FreePort(t)
-	p := newProcess(t, "tnode", port, http)
-	if first == "" {
-		first = p.Peer
+	c := &Cluster{T: t, config: config}
+	if hosts > 1 {
+		c.Arbitrator = NewArbitrator(t)
 	}
-	lines := []string{
-		"firstEp " + first, "fqdn 127.0.0.1", "bind 127.0.0.1", fmt.Sprint("serverPort ", port), fmt.Sprint("httpPort ", http), fmt.Sprint("gossipPort ", FreePort(t)),
-		"dataDir " + filepath.Join(p.Dir, "data"), "logDir " + filepath.Join(p.Dir, "log"), "numOfMnodes 2",
+	for range hosts {
+		c.AddHost()
 	}
-	if arbitrator != "" {
-		lines = append(lines, "arbitrator "+arbitrator)
-	}
-	p.Conf = filepath.Join(p.Dir, "tnode.cfg")
-	p.Args = []string{"start", "-c", p.Conf}
-	if err := os.WriteFile(p.Conf, []byte(strings.Join(append(lines, more...), "\n")+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return p
-}
-
-// Configure edits a data host's configuration for its next start. Each "key value" line replaces
-// the line with that key, or is added.
-func (p *Process) Configure(lines ...string) {
-	p.t.Helper()
-	b, err := os.ReadFile(p.Conf)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	text := string(b)
-	for _, line := range lines {
-		key, _, _ := strings.Cut(line, " ")
-		old := regexp.MustCompile(`(?m)^` + key + ` .*\n`)
-		text = old.ReplaceAllString(text, "") + line + "\n"
-	}
-	if err := os.WriteFile(p.Conf, []byte(text), 0o600); err != nil {
-		p.t.Fatal(err)
-	}
-}
-
-// NewArbitrator configures an arbitrator but does not start it.
-func NewArbitrator(t *testing.T) *Process {
-	t.Helper()
-	port := FreePort(t)
-	p := newProcess(t, "tarbitrator", port, port+1)
-	p.Args = []string{"-p", strconv.Itoa(port), "--bind", "127.0.0.1", "--data-dir", filepath.Join(p.Dir, "data")}
-	return p
-}
-
-// SetFlag changes the value of one of an arbitrator's flags.
-func (p *Process) SetFlag(flag, value string) { p.Args[slices.Index(p.Args, flag)+1] = value }
-
-// ArbitratorStatus fetches an arbitrator's /status page.
-func (p *Process) ArbitratorStatus() (arbitrator.Status, error) {
-	var st arbitrator.Status
-	resp, err := http.Get("http://" + p.HTTP + "/status")
-	if err != nil {
-		return st, err
-	}
-	defer resp.Body.Close()
-	return st, json.NewDecoder(resp.Body).Decode(&st)
-}
-
-// Dial returns a client for the given hosts, in order.
-func Dial(t *testing.T, hosts ...*Process) *client.Client {
-	t.Helper()
-	return DialWith(t, client.DefaultConfig(), hosts...)
-}
-
-// DialWith is like Dial, but uses config instead of the default configuration.
-func DialWith(t *testing.T, config client.Config, hosts ...*Process) *client.Client {
-	t.Helper()
-	config.EndPoints = nil
-	for _, h := range hosts {
-		config.EndPoints = append(config.EndPoints, h.HTTP)
-	}
-	c, err := client.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
 	return c
 }
 
-// Query runs a statement that must succeed.
-func Query(t *testing.T, c *client.Client, statement string) *client.Rows {
-	t.Helper()
-	rows, err := c.Query(context.Background(), statement)
-	if err != nil {
-		t.Fatalf("%s: %v", statement, err)
+// AddHost configures another data host. It neither starts the host nor runs CREATE DNODE.
+func (c *Cluster) AddHost() *Process {
+	c.T.Helper()
+	var first, arbitrator string
+	if len(c.Hosts) > 0 {
+		first = c.Hosts[0].Peer
 	}
-	return rows
+	if c.Arbitrator != nil {
+		arbitrator = c.Arbitrator.Peer
+	}
+	h := NewHost(c.T, first, arbitrator, c.config...)
+	h.Configure("numOfMnodes 3")
+	c.Hosts = append(c.Hosts, h)
+	return h
 }
 
-// Column returns the named column of a result, as text.
-func Column(t *testing.T, rows *client.Rows, name string) []string {
-	t.Helper()
-	at := rows.Index(name)
-	if at < 0 {
-		t.Fatalf("no column %s in %v", name, rows.Columns)
+// Processes returns the arbitrator, if there is one, and the hosts.
+func (c *Cluster) Processes() []*Process {
+	if c.Arbitrator == nil {
+		return slices.Clone(c.Hosts)
 	}
-	var cells []string
-	for row := range rows.Data {
-		cells = append(cells, rows.Text(row, at))
-	}
-	return cells
+	return append([]*Process{c.Arbitrator}, c.Hosts...)
 }
 
-// ColumnHasOnly reports whether statement returns at least one row, and the named column contains
-// only the given values.
-func ColumnHasOnly(t *testing.T, c *client.Client, statement, name string, values ...string) bool {
-	t.Helper()
-	rows, err := c.Query(context.Background(), statement)
-	if err != nil || len(rows.Data) == 0 {
-		return false
+// Start starts all processes, and waits until every host has joined and serves clients. It returns c.
+func (c *Cluster) Start() *Cluster {
+	c.T.Helper()
+	for _, p := range c.Processes() {
+		p.Start()
 	}
-	return !slices.ContainsFunc(Column(t, rows, name), func(cell string) bool { return !slices.Contains(values, cell) })
+	c.join()
+	return c
 }
 
-// Join forms a cluster from two running hosts. It waits until both serve clients and have a replica
-// of the mnode, and all dnodes are ready.
+// Join forms a cluster from two running hosts that a test has configured itself. It waits as
+// Cluster.Start does, and returns a client for both.
 func Join(t *testing.T, a, b *Process) *client.Client {
 	t.Helper()
-	c := Dial(t, a, b)
-	Await(t, "the first host serves", func() bool { return c.Ping(context.Background(), a.HTTP) == nil })
-	Query(t, c, "CREATE DNODE '"+b.Peer+"'")
-	Await(t, "the second host joins", func() bool {
-		mnodes, err := c.Query(context.Background(), "SHOW MNODES")
-		return err == nil && len(mnodes.Data) == 2 && ColumnHasOnly(t, c, "SHOW MNODES", "role", "master", "slave") &&
-			ColumnHasOnly(t, c, "SHOW DNODES", "status", "ready") && c.Ping(context.Background(), b.HTTP) == nil
+	c := &Cluster{T: t, Hosts: []*Process{a, b}}
+	c.join()
+	return c.Client
+}
+
+func (c *Cluster) join() {
+	c.T.Helper()
+	c.Client = Dial(c.T, c.Hosts...)
+	serves := func(h *Process) bool { return c.Client.Ping(context.Background(), h.HTTP) == nil }
+	Await(c.T, "the first host serves", func() bool { return serves(c.Hosts[0]) })
+	for _, h := range c.Hosts[1:] {
+		Query(c.T, c.Client, "CREATE DNODE '"+h.Peer+"'")
+	}
+	Await(c.T, "all hosts have joined", func() bool {
+		return c.Ready() && !slices.ContainsFunc(c.Hosts, func(h *Process) bool { return !serves(h) })
 	})
-	return c
+}
+
+// Ready reports whether all hosts are members and ready, and up to three of them store the metadata.
+// The arbitrator must be ready too, unless more than two hosts do not use it.
+func (c *Cluster) Ready() bool {
+	mnodes, err := c.Client.Query(context.Background(), "SHOW MNODES")
+	if err != nil || len(mnodes.Data) != min(3, len(c.Hosts)) || !ColumnHasOnly(c.T, c.Client, "SHOW MNODES", "role", "master", "slave") {
+		return false
+	}
+	dnodes, err := c.Client.Query(context.Background(), "SHOW DNODES")
+	if err != nil {
+		return false
+	}
+	hosts := 0
+	role, why := Column(c.T, dnodes, "role"), Column(c.T, dnodes, "offline reason")
+	for i, status := range Column(c.T, dnodes, "status") {
+		switch {
+		case role[i] != "arb" && status != "offline" && (status == "ready" || len(c.Hosts) > 2): // larger tests drop and drain hosts
+			hosts++
+		case status != "ready" && (len(c.Hosts) <= 2 || !strings.HasPrefix(why[i], "not in use")):
+			return false
+		}
+	}
+	return hosts == len(c.Hosts)
+}
+
+// maxFeedHold is how long a leader keeps the arbitrator engaged for a replica that has failed many
+// times in a row (rule R18 of docs/internals/quorum.md).
+const maxFeedHold = 30 * time.Second
+
+// AwaitHealthy waits until every host reports that everything is available and, unless it is a
+// single host, that all replicas are in sync and any one machine may fail.
+func (c *Cluster) AwaitHealthy() {
+	c.T.Helper()
+	atRisk := func(m client.Machine) bool { return m.State != "ready" || len(m.Stops) > 0 }
+	for _, h := range c.Hosts {
+		AwaitAfter(c.T, maxFeedHold, "the cluster is healthy", func() (bool, string) {
+			s, err := c.Client.Status(c.T.Context(), h.HTTP)
+			if err != nil {
+				return false, err.Error()
+			}
+			redundant := s.Mode == "sync" && len(s.Machines) == len(c.Hosts)+1 && !slices.ContainsFunc(s.Machines, atRisk)
+			return s.Service == "full" && (c.Arbitrator == nil || redundant), fmt.Sprintf("%+v", s)
+		})
+	}
 }

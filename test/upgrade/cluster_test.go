@@ -13,23 +13,15 @@ import (
 )
 
 // cluster is a pair and its arbitrator. Each keeps its directory and its address across versions.
-type cluster struct {
-	t       *testing.T
-	arb     *programs.Process
-	hosts   [2]*programs.Process
-	clients *client.Client
-}
+type cluster struct{ *programs.Cluster }
 
 // newCluster starts a cluster with the programs in the directory version.
 func newCluster(t *testing.T, version string) *cluster {
-	arb := programs.NewArbitrator(t)
-	first := programs.NewHost(t, "", arb.Peer)
-	c := &cluster{t: t, arb: arb, hosts: [2]*programs.Process{first, programs.NewHost(t, first.Peer, arb.Peer)}}
-	for _, p := range []*programs.Process{c.arb, c.hosts[0], c.hosts[1]} {
+	c := &cluster{programs.NewCluster(t, 2)}
+	for _, p := range c.Processes() {
 		p.BinDir = version
-		p.Start()
 	}
-	c.clients = programs.Join(t, c.hosts[0], c.hosts[1])
+	c.Start()
 	c.must("CREATE DATABASE d REPLICA 2")
 	c.must("CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	c.awaitHealthy()
@@ -44,17 +36,17 @@ func restartWith(p *programs.Process, version string) {
 }
 
 func (c *cluster) must(statement string) *client.Rows {
-	c.t.Helper()
-	return programs.Query(c.t, c.clients, statement)
+	c.T.Helper()
+	return programs.Query(c.T, c.Client, statement)
 }
 
 // awaitHealthy waits for what an operator checks before upgrading the next machine. Both hosts must
 // be connected to the arbitrator, and each must report that everything is available and in sync
 // and that any machine may fail.
 func (c *cluster) awaitHealthy() {
-	c.t.Helper()
-	programs.AwaitSeen(c.t, "the arbitrator has both hosts", func() (bool, string) {
-		s, err := c.arb.ArbitratorStatus()
+	c.T.Helper()
+	programs.AwaitSeen(c.T, "the arbitrator has both hosts", func() (bool, string) {
+		s, err := c.Arbitrator.ArbitratorStatus()
 		if err != nil || len(s.Clusters) != 1 {
 			return false, fmt.Sprintf("%+v, %v", s, err)
 		}
@@ -62,19 +54,7 @@ func (c *cluster) awaitHealthy() {
 		disconnected := func(h arbitrator.HostStatus) bool { return !h.Connected }
 		return len(hosts) == 2 && !slices.ContainsFunc(hosts, disconnected), fmt.Sprintf("%+v", hosts)
 	})
-	for _, h := range c.hosts {
-		programs.AwaitSeen(c.t, "any machine may fail", func() (bool, string) {
-			s, err := c.clients.Status(c.t.Context(), h.HTTP)
-			if err != nil {
-				return false, err.Error()
-			}
-			ready := s.Service == "full" && s.Mode == "sync" && len(s.Machines) == 3
-			for _, m := range s.Machines {
-				ready = ready && m.State == "ready" && len(m.Stops) == 0
-			}
-			return ready, fmt.Sprintf("%+v", s)
-		})
-	}
+	c.AwaitHealthy()
 }
 
 // level returns the feature level of the cluster.

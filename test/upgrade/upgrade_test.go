@@ -36,20 +36,20 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	before, now := buildPrevious(t), programs.Path("")
 	c := newCluster(t, before)
-	a, b := c.hosts[0], c.hosts[1]
+	a, b := c.Hosts[0], c.Hosts[1]
 	old, was := c.versions(), c.level()
-	l := load.Start(t, c.clients, "d.t")
+	l := load.Start(t, c.Client, "d.t")
 	for _, step := range []struct {
 		what    string
 		machine *programs.Process
 		version string
 	}{
-		{"the arbitrator", c.arb, now},
+		{"the arbitrator", c.Arbitrator, now},
 		{"the host that leads nothing", b, now},
 		{"the older one restarts, the newer one leads it", a, before},
 		{"back", b, before},
-		{"the arbitrator back", c.arb, before},
-		{"the arbitrator again", c.arb, now},
+		{"the arbitrator back", c.Arbitrator, before},
+		{"the arbitrator again", c.Arbitrator, now},
 		{"the host again", b, now},
 		{"the host that leads", a, now},
 	} {
@@ -66,7 +66,7 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Errorf("%s: a client waited %v", step.what, longest)
 		}
 	}
-	programs.AwaitSeen(c.t, "the level rises", func() (bool, string) { return c.level() == level.Newest, fmt.Sprint(c.level()) })
+	programs.AwaitSeen(c.T, "the level rises", func() (bool, string) { return c.level() == level.Newest, fmt.Sprint(c.level()) })
 	c.checkLeaderTransfers(3)
 	b.Stop()
 	b.BinDir = before
@@ -87,22 +87,22 @@ func TestRollingUpgrade(t *testing.T) {
 // runAllStatementKinds sends each host statements that change databases, tables, rows and users, so
 // that they are tested whichever version receives them, leads or follows.
 func (c *cluster) runAllStatementKinds() {
-	c.t.Helper()
-	for _, h := range c.hosts {
-		on := programs.Dial(c.t, h)
+	c.T.Helper()
+	for _, h := range c.Hosts {
+		on := programs.Dial(c.T, h)
 		for _, s := range []string{
 			"CREATE DATABASE e REPLICA 2 VGROUPS 2", "CREATE STABLE e.s (ts TIMESTAMP, n INT) TAGS (k INT)",
 			"CREATE TABLE e.x USING e.s TAGS (1) e.y USING e.s TAGS (2)", "INSERT INTO e.z USING e.s TAGS (3) VALUES (NOW, 3) e.x VALUES (NOW, 1)",
 			"CREATE USER u PASS 'something'", "GRANT READ ON e.s TO u", "ALTER USER u PASS 'another one'", "REVOKE READ ON e.s FROM u", "DROP USER u",
 			"DROP TABLE e.x", "DROP STABLE e.s", "DROP DATABASE e",
 		} {
-			if _, err := on.Exec(c.t.Context(), s); err != nil {
-				c.t.Errorf("%s at %s: %v", s, h.HTTP, err)
+			if _, err := on.Exec(c.T.Context(), s); err != nil {
+				c.T.Errorf("%s at %s: %v", s, h.HTTP, err)
 			}
 		}
 	}
-	programs.AwaitSeen(c.t, "the cluster gets another secret", func() (bool, string) { // succeeds once every host has the previous secret
-		_, err := c.clients.Exec(c.t.Context(), "ALTER CLUSTER SECRET")
+	programs.AwaitSeen(c.T, "the cluster gets another secret", func() (bool, string) { // succeeds once every host has the previous secret
+		_, err := c.Client.Exec(c.T.Context(), "ALTER CLUSTER SECRET")
 		return err == nil, fmt.Sprint(err)
 	})
 }
@@ -110,23 +110,23 @@ func (c *cluster) runAllStatementKinds() {
 // checkLeaderTransfers checks that the master changed exactly stops times, each time because the
 // leader was stopped. It skips the check if a machine stalled, which is not the upgrade's fault.
 func (c *cluster) checkLeaderTransfers(stops int) {
-	c.t.Helper()
-	causes := programs.Column(c.t, c.must("SHOW FAILOVERS"), "cause")
+	c.T.Helper()
+	causes := programs.Column(c.T, c.must("SHOW FAILOVERS"), "cause")
 	switch stalled := func(cause string) bool { return cause == "frozen" || cause == "disk hung" }; {
 	case slices.ContainsFunc(causes, stalled):
-		c.t.Logf("this machine is too busy to count the failovers of the upgrade: %q", causes)
+		c.T.Logf("this machine is too busy to count the failovers of the upgrade: %q", causes)
 	case !slices.Equal(causes, slices.Repeat([]string{"stopped"}, stops)):
-		c.t.Errorf("changes of master: %q, want %d, of hosts that led and were stopped", causes, stops)
+		c.T.Errorf("changes of master: %q, want %d, of hosts that led and were stopped", causes, stops)
 	}
 }
 
 // compareDigests waits until both hosts have equal replicas, which both versions have written to.
 func (c *cluster) compareDigests() {
-	c.t.Helper()
-	programs.AwaitSeen(c.t, "both hosts have equal digests", func() (bool, string) {
+	c.T.Helper()
+	programs.AwaitSeen(c.T, "both hosts have equal digests", func() (bool, string) {
 		var digests [2]string
-		for i, h := range c.hosts {
-			own, err := c.clients.Vnodes(c.t.Context(), h.HTTP)
+		for i, h := range c.Hosts {
+			own, err := c.Client.Vnodes(c.T.Context(), h.HTTP)
 			if err != nil {
 				return false, err.Error()
 			}
