@@ -8,6 +8,11 @@ BUILD  := $(shell git describe --always --tags --dirty --abbrev=12 2>/dev/null)
 # One set of flags, so that tests, programs and linter share what is compiled, in any clone.
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
+# These targets share the programs in bin, instead of building them once for each test package.
+WITH_PROGRAMS := test e2e replace upgrade faults failovers doctors
+$(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
+$(WITH_PROGRAMS): build
+
 help: ## list targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
 

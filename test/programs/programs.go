@@ -4,6 +4,7 @@
 package programs
 
 import (
+	"context"
 	"fmt"
 	"io/fs"
 	"os"
@@ -21,21 +22,34 @@ var (
 	sources []string // the files and directories that they are built from
 )
 
-// Main builds everything below cmd and runs the tests. It returns the exit code.
+// Build returns a directory with the programs of this module. That is the directory in the
+// environment variable TEST_BIN, which make sets so that all test packages share one build.
+// Otherwise Build compiles the programs into a temporary directory, which remove deletes.
+func Build(ctx context.Context) (dir string, remove func(), err error) {
+	if dir := os.Getenv("TEST_BIN"); dir != "" {
+		return dir, func() {}, nil
+	}
+	if dir, err = os.MkdirTemp("", "programs-"); err != nil {
+		return "", nil, err
+	}
+	remove = func() { _ = os.RemoveAll(dir) } // a leftover temporary directory is harmless
+	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", dir, "github.com/tarbitrator/tarbitrator/cmd/...")
+	if out, err := build.CombinedOutput(); err != nil {
+		remove()
+		return "", nil, fmt.Errorf("build the programs: %w: %s", err, out)
+	}
+	return dir, remove, nil
+}
+
+// Main builds the programs and runs the tests. root is the module's directory. It returns the exit code.
 func Main(m *testing.M, root string) int {
-	dir, err := os.MkdirTemp("", "programs-")
+	dir, remove, err := Build(context.Background())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	defer os.RemoveAll(dir)
+	defer remove()
 	binDir = dir
-	build := exec.Command("go", "build", "-trimpath", "-o", binDir, "./cmd/...")
-	build.Dir = root
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "%s%v\n", out, err)
-		return 1
-	}
 	names, err := os.ReadDir(root)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

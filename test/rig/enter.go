@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
 // Environment variables. insideKey marks a process whose network namespace can reach the hosts of
@@ -78,22 +79,16 @@ func Tests(m interface{ Run() int }) int {
 func buildAndEnter() (int, error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	dir, err := os.MkdirTemp("", "rig-bin-")
+	dir, remove, err := programs.Build(ctx)
 	if err != nil {
 		return 1, err
 	}
-	defer os.RemoveAll(dir)
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", dir, module+"/cmd/...")
-	if out, err := build.CombinedOutput(); err != nil {
-		return 1, fmt.Errorf("build the programs: %w: %s", err, out)
-	}
+	defer remove()
 	if err := os.Setenv(binKey, dir); err != nil {
 		return 1, err
 	}
 	return Enter(ctx)
 }
-
-const module = "github.com/tarbitrator/tarbitrator"
 
 // Bin returns the directory of the programs that Tests has built.
 func Bin() string { return os.Getenv(binKey) }
