@@ -40,14 +40,25 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 	case <-ctx.Done():
 		return Result{}, fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
 	}
+	return s.proposePlaced(ctx, request, func(v *View, f *Facts, hosts []id.Host) (_ Command, err error) {
+		// For a retry or a command that fails anyway, apply determines the result.
+		if c.Hosts, err = c.place(v, f, hosts); err != nil && c.check(v) == nil && !v.hasResult(request) {
+			return nil, err
+		}
+		return c, nil
+	})
+}
+
+// proposePlaced proposes the command that place returns, or rejects the request with its error. It
+// repeats both steps if the placement is stale by the time it is applied.
+func (s *Master) proposePlaced(ctx context.Context, request Request, place func(*View, *Facts, []id.Host) (Command, error)) (Result, error) {
 	for {
 		hosts, err := s.awaitReports(ctx)
 		if err != nil {
 			return Result{}, err
 		}
-		v, f := s.mnode.View(), s.Facts()
-		// For a retry or a command that fails anyway, apply determines the result.
-		if c.Hosts, err = c.place(v, &f, hosts); err != nil && c.check(v) == nil && !v.hasResult(request) {
+		c, err := place(s.mnode.View(), new(s.Facts()), hosts)
+		if err != nil {
 			return rejectWith(err), nil
 		}
 		result, err := s.propose(ctx, request, c)

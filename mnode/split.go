@@ -2,7 +2,6 @@ package mnode
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -202,22 +201,12 @@ func splitReserve(r DiskPressure, replicas int) uint64 {
 
 // splitDatabase chooses the hosts of the new vgroups and returns once the split has started.
 func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitDatabase) (Result, error) {
-	for {
-		hosts, err := s.awaitReports(ctx)
-		if err != nil {
-			return Result{}, err
-		}
-		v, f := s.mnode.View(), s.Facts()
+	return s.proposePlaced(ctx, request, func(v *View, f *Facts, hosts []id.Host) (_ Command, err error) {
 		if needed, _ := c.check(v); needed { // otherwise apply determines the result
-			if c.Hosts, err = c.place(v, &f, hosts); err != nil {
-				return rejectWith(err), nil
-			}
+			c.Hosts, err = c.place(v, f, hosts)
 		}
-		result, err := s.propose(ctx, request, c)
-		if err != nil || !errors.Is(result.Error(), errStale) {
-			return result, err
-		}
-	}
+		return c, err
+	})
 }
 
 // place chooses the hosts as if the old vgroups were gone. It fails if a host is not ready or lacks

@@ -180,13 +180,7 @@ func (d *decoder) message(m *Message) {
 	}
 }
 
-func (d *decoder) group() id.Group {
-	g := d.Uvarint()
-	if g > math.MaxUint32 {
-		d.Fail(fmt.Errorf("group %d", g))
-	}
-	return id.Group(g)
-}
+func (d *decoder) group() id.Group { return id.Group(d.UpTo(math.MaxUint32)) }
 
 func (d *decoder) duration() time.Duration {
 	v := d.Uvarint()
@@ -197,13 +191,7 @@ func (d *decoder) duration() time.Duration {
 	return time.Duration(v)
 }
 
-func (d *decoder) host() id.Host {
-	h := d.Uvarint()
-	if h > math.MaxUint32 {
-		d.Fail(fmt.Errorf("dnode %d", h))
-	}
-	return id.Host(h)
-}
+func (d *decoder) host() id.Host { return id.Host(d.UpTo(math.MaxUint32)) }
 
 func (d *decoder) uuid() (u id.UUID) {
 	d.Fill(u[:])

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"crypto/ecdh"
 	"crypto/hkdf"
 	"crypto/hmac"
@@ -328,34 +329,23 @@ const (
 	verdictOtherSecret  verdict = 24 // the arbitrator knows this cluster ID with a different secret
 )
 
+var verdictTexts = map[verdict]string{
+	verdictMember:          "member",
+	verdictUnauthenticated: "unauthenticated peer",
+	verdictIntroduce:       "cluster is not enrolled at the arbitrator",
+	verdictVersion:         "uses a different protocol version",
+	verdictOtherCluster:    "belongs to another cluster",
+	verdictNoCluster:       "belongs to no cluster yet",
+	verdictOtherUUID:       "another data directory answers at this address",
+	verdictSelf:            "the address belongs to this host",
+	verdictFull:            "has reached its connection limit",
+	verdictNeedsKey:        "requires the enrolment key: set enrolKey to the key file",
+	verdictOldSecret:       "the cluster's secret was changed without this host: the host was dropped, or its data directory is stale",
+	verdictOtherSecret:     "the arbitrator has a different secret for this cluster ID",
+}
+
 func (v verdict) String() string {
-	switch v {
-	case verdictMember:
-		return "member"
-	case verdictUnauthenticated:
-		return "unauthenticated peer"
-	case verdictIntroduce:
-		return "cluster is not enrolled at the arbitrator"
-	case verdictVersion:
-		return "uses a different protocol version"
-	case verdictOtherCluster:
-		return "belongs to another cluster"
-	case verdictNoCluster:
-		return "belongs to no cluster yet"
-	case verdictOtherUUID:
-		return "another data directory answers at this address"
-	case verdictSelf:
-		return "the address belongs to this host"
-	case verdictFull:
-		return "has reached its connection limit"
-	case verdictNeedsKey:
-		return "requires the enrolment key: set enrolKey to the key file"
-	case verdictOldSecret:
-		return "the cluster's secret was changed without this host: the host was dropped, or its data directory is stale"
-	case verdictOtherSecret:
-		return "the arbitrator has a different secret for this cluster ID"
-	}
-	return fmt.Sprintf("verdict %d", uint8(v))
+	return cmp.Or(verdictTexts[v], fmt.Sprintf("verdict %d", uint8(v)))
 }
 
 // hello is the first message from each side.

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"time"
 
@@ -181,22 +182,17 @@ const (
 	Full         Refusal = 6 // no capacity for another record of this cluster
 )
 
+var refusalNames = map[Refusal]string{
+	WrongWitness: "wrong witness",
+	UnknownGroup: "unknown group",
+	Tainted:      "tainted",
+	TooLong:      "feed too long",
+	Retired:      "retired",
+	Full:         "capacity exhausted",
+}
+
 func (r Refusal) String() string {
-	switch r {
-	case WrongWitness:
-		return "wrong witness"
-	case UnknownGroup:
-		return "unknown group"
-	case Tainted:
-		return "tainted"
-	case TooLong:
-		return "feed too long"
-	case Retired:
-		return "retired"
-	case Full:
-		return "capacity exhausted"
-	}
-	return fmt.Sprintf("refusal %d", uint8(r))
+	return cmp.Or(refusalNames[r], fmt.Sprintf("refusal %d", uint8(r)))
 }
 
 // Enroll asks the arbitrator to keep a record for one replica ID of one group, bound to the

@@ -72,16 +72,10 @@ const (
 	Critical                  // service or data safety is affected now
 )
 
+var levelNames = map[Level]string{Notice: "notice", Warning: "warning", Critical: "critical"}
+
 func (l Level) String() string {
-	switch l {
-	case Notice:
-		return "notice"
-	case Warning:
-		return "warning"
-	case Critical:
-		return "critical"
-	}
-	return fmt.Sprintf("level %d", uint8(l))
+	return cmp.Or(levelNames[l], fmt.Sprintf("level %d", uint8(l)))
 }
 
 // kind holds the properties of one code.

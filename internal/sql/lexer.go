@@ -314,6 +314,15 @@ var pow10 = [...]float64{
 // nearest float64 (Clinger's fast path).
 const maxExactDigits = 15
 
+// appendDigits extends n by the decimal digits at s[i:], and returns the offset after them. The
+// caller detects an overflow from their number. The compiler inlines it.
+func appendDigits(n int64, s string, i int) (_ int64, stop int) {
+	for ; i < len(s) && s[i]-'0' <= 9; i++ {
+		n = n*10 + int64(s[i]-'0')
+	}
+	return n, i
+}
+
 // fastInt parses an optional minus sign and 1 to 18 digits at s[i:], which cannot overflow an
 // int64. It returns the value and the offset after it. If there is no such number, stop is i.
 func fastInt(s string, i int) (n int64, stop int) {
@@ -323,14 +332,7 @@ func fastInt(s string, i int) (n int64, stop int) {
 		j++
 	}
 	first := j
-	for j < len(s) {
-		d := s[j] - '0'
-		if d > 9 {
-			break
-		}
-		n = n*10 + int64(d)
-		j++
-	}
+	n, j = appendDigits(n, s, j)
 	if j == first || j-first > 18 {
 		return 0, i
 	}
@@ -349,28 +351,13 @@ func fastFloat(s string, i int) (f float64, stop int) {
 	if minus {
 		j++
 	}
-	var n int64
 	first := j
-	for j < len(s) {
-		d := s[j] - '0'
-		if d > 9 {
-			break
-		}
-		n = n*10 + int64(d)
-		j++
-	}
+	n, j := appendDigits(0, s, j)
 	digits, decimals := j-first, 0
 	if digits > 0 && j < len(s) && s[j] == '.' {
 		j++
 		first = j
-		for j < len(s) {
-			d := s[j] - '0'
-			if d > 9 {
-				break
-			}
-			n = n*10 + int64(d)
-			j++
-		}
+		n, j = appendDigits(n, s, j)
 		decimals = j - first
 		digits += decimals
 	}

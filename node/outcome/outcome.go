@@ -6,6 +6,7 @@
 package outcome
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -37,18 +38,10 @@ const (
 	Refused
 )
 
+var names = map[Outcome]string{Unknown: "unknown", Elsewhere: "elsewhere", Later: "later", Refused: "refused"}
+
 func (o Outcome) String() string {
-	switch o {
-	case Unknown:
-		return "unknown"
-	case Elsewhere:
-		return "elsewhere"
-	case Later:
-		return "later"
-	case Refused:
-		return "refused"
-	}
-	return fmt.Sprintf("outcome %d", uint8(o))
+	return cmp.Or(names[o], fmt.Sprintf("outcome %d", uint8(o)))
 }
 
 // Of returns the Outcome of err. An error that is not in the table, such as one for a malformed
