@@ -49,7 +49,7 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 	var (
 		newest    = map[uint64]*object{} // by serial
 		revisions = map[string]uint64{}  // the largest revision of each name
-		drops     = map[string]tableTombstone{}
+		drops     = map[string]dropRecord{}
 		holders   = map[any]int{} // how many vgroups have a drop record, or a serial and revision
 	)
 	for _, state := range slices.Concat(groups...) {
@@ -59,7 +59,7 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 		}
 		if o.name == "" {
 			r.index = 0 // the index differs among vgroups
-			drops[r.name] = drops[r.name].merge(r.tableTombstone)
+			drops[r.name] = drops[r.name].merge(r)
 			holders[r]++
 			continue
 		}
@@ -70,7 +70,7 @@ func PlanAlignment(groups [][][]byte, grace Grace) (plan [][]byte, err error) {
 		holders[[2]uint64{o.serial, o.schema.revision}]++
 	}
 	for _, name := range slices.Sorted(maps.Keys(drops)) {
-		if r := (dropRecord{identity: identity{name: name, stable: true}, tableTombstone: drops[name]}); holders[r] < len(groups) {
+		if r := drops[name]; holders[r] < len(groups) {
 			plan = append(plan, append(r.key(), r.value()...))
 		}
 	}
@@ -122,7 +122,7 @@ func (a *applier) alignStable(op AlignStable) outcome {
 	}
 	a.forceResync()
 	if o.name == "" {
-		a.mergeDrop(r.identity, r.tableTombstone)
+		a.mergeDropRecord(r)
 		return outcome{}
 	}
 	var own *Stable

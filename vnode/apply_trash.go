@@ -39,9 +39,13 @@ func (a *applier) hide(t *Trashed) {
 		a.putStable(t.Stable, t.Stable.Schema()) // advances the revision
 	}
 	a.putTrashed(t)
+	if t.shared != 0 && t.Stable != nil {
+		a.recordRetirements(t.Stable.identity(), t.Stable.Schema(), t.Stable.Schema().incarnation)
+	} else if t.shared != 0 && t.Table.Stable == nil {
+		a.recordRetirements(t.Table.identity(), t.Table.Schema(), t.Table.incarnation)
+	}
 	if t.Grace == (Grace{}) {
 		a.purgeTrashed(t)
-		a.leaveSchema(t)
 	}
 }
 
@@ -65,35 +69,7 @@ func (a *applier) purge(op Purge) outcome {
 		return outcome{fault: faultNotInTrash}
 	}
 	a.purgeTrashed(t)
-	a.leaveSchema(t)
 	return outcome{}
-}
-
-// leaveSchema leaves an empty table with the schema of a purged one in the trash, if pipes have
-// shipped a DROP or RENAME of its columns or tags. Another cluster may undrop the table before it
-// has received that change. A one-way sink that has received it would then discard the column
-// permanently, unless this cluster still knows of the change.
-//
-// The empty table has no Grace, so it is not listed and does not expire. It replaces the previous
-// one of its name, which bounds their number. Its id is the log position of the current statement.
-func (a *applier) leaveSchema(purged *Trashed) {
-	if purged.shared == 0 {
-		return
-	}
-	o, _ := parseObject(purged.record()) // the record was just encoded
-	if o.schema == nil || len(o.schema.naming.retired) == 0 {
-		return
-	}
-	previous := a.state.catalog.lastTrashed(func(t *Trashed) bool {
-		return t.schemaOnly() && t.Name == purged.Name && (t.Stable == nil) == (purged.Stable == nil)
-	})
-	if previous != nil {
-		a.purgeTrashed(previous)
-	}
-	// With position zero, an UNDROP prefers any copy that has rows.
-	o.serial, o.trashed = a.number, &Trashed{Name: purged.Name, shared: purged.shared}
-	a.state.catalog.addObject(a.pos, &o, nil)
-	a.putObject(a.pos, o.trashed.record())
 }
 
 // purgeTrashed removes a table or super table permanently. The records of a super table's

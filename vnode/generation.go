@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -220,32 +221,123 @@ type dropRecord struct {
 	identity
 	tableTombstone
 	index id.Index // of the entry that wrote it
+	// retired holds encoded droppedRetirements; a string keeps records comparable. Pipes do not ship it.
+	retired string
 }
 
-func (r dropRecord) value() []byte { return binary.AppendUvarint(r.append(nil), uint64(r.index)) }
+// retiredMarker prefixes the value of a dropRecord that has retirements. Like undropMarker, it is
+// not a valid tableTombstone.
+var retiredMarker = []byte{0, 2}
+
+func (r dropRecord) value() (dst []byte) {
+	if r.retired != "" {
+		dst = appendBytes(append(dst, retiredMarker...), r.retired)
+	}
+	return binary.AppendUvarint(r.append(dst), uint64(r.index))
+}
 
 // dropRecord reads a key and its value.
 func (d *decoder) dropRecord() dropRecord {
 	d.byte()
-	return dropRecord{identity{d.name(), d.byte() != 0, d.text()}, d.tableTombstone(), id.Index(d.uvarint())}
+	return d.dropValue(identity{d.name(), d.byte() != 0, d.text()})
 }
 
-// dropRecordOf returns the record of an identity. Its tableTombstone is zero if there is none.
+func (d *decoder) dropValue(ident identity) dropRecord {
+	var retired string
+	if rest, ok := bytes.CutPrefix(d.rest(), retiredMarker); ok {
+		d.skipTo(rest)
+		retired = string(d.bytes())
+	}
+	return dropRecord{ident, d.tableTombstone(), id.Index(d.uvarint()), retired}
+}
+
+// dropRecordOf returns the record of an identity. It is zero if there is none.
 func dropRecordOf(records store.Records, ident identity) dropRecord {
 	record := records.Get(ident.key())
 	if record == nil {
 		return dropRecord{}
 	}
 	d := newDecoder(record) // state.load has checked all records
-	return dropRecord{ident, d.tableTombstone(), id.Index(d.uvarint())}
+	return d.dropValue(ident)
+}
+
+// merge returns r with the drops and the retirements of o added.
+func (r dropRecord) merge(o dropRecord) dropRecord {
+	list := parseRetired(r.retired + o.retired)
+	slices.SortFunc(list, func(a, b droppedRetirement) int {
+		return cmp.Or(byRetirement(a.retirement, b.retirement), bytes.Compare(a.table.append(nil), b.table.append(nil)))
+	})
+	list = slices.Compact(list)
+	var retired []byte
+	for _, x := range list[max(0, len(list)-maxDroppedRetirements):] {
+		retired = x.append(x.table.append(retired))
+	}
+	return dropRecord{o.identity, r.tableTombstone.merge(o.tableTombstone), o.index, string(retired)}
+}
+
+// droppedRetirement is a retirement (naming.go) of a dropped table, which outlives PURGE.
+//
+// Another cluster may undrop the table before it has received the retirement. A one-way sink that
+// has received it would then discard that column permanently, unless this cluster still knows it.
+type droppedRetirement struct {
+	table incarnation
+	retirement
+}
+
+// maxDroppedRetirements bounds the retirements of one drop record. It keeps the newest, because the
+// other clusters are least likely to have them.
+const maxDroppedRetirements = 64
+
+func parseRetired(retired string) (list []droppedRetirement) {
+	for d := newDecoder([]byte(retired)); len(d.rest()) > 0; {
+		if x := (droppedRetirement{d.incarnation(), d.retirement()}); d.err() == nil {
+			list = append(list, x)
+		}
+	}
+	return list
+}
+
+// recordRetirements adds the retirements of a plain or super table to the record of its shared drop.
+func (a *applier) recordRetirements(ident identity, schema *Schema, of incarnation) {
+	var retired []byte
+	for _, r := range schema.naming.retired {
+		retired = r.append(of.append(retired))
+	}
+	if retired != nil {
+		a.mergeDropRecord(dropRecord{identity: ident, retired: string(retired)})
+	}
+}
+
+// withRetirements returns the schema of an undropped table that this cluster has purged, with the
+// retirements that its own copy had. It returns the schema unchanged if they cannot be applied.
+func (a *applier) withRetirements(ident identity, schema *Schema, undrop incarnation) *Schema {
+	known := *schema
+	known.naming.retired = nil
+	for _, x := range parseRetired(a.state.dropRecordLocked(ident).retired) {
+		if undrop.revives(x.table) {
+			known.naming.retired = append(known.naming.retired, x.retirement)
+		}
+	}
+	if len(known.naming.retired) > 0 {
+		if merged, _ := schema.merge(ident.name, &known); merged.next != nil {
+			a.forceResync() // the other clusters need them
+			return merged.next
+		}
+	}
+	return schema
+}
+
+// dropRecordLocked returns the record of the shared drops of an identity, or zero.
+func (s *state) dropRecordLocked(ident identity) dropRecord {
+	if r := dropRecordOf(s.store.Records(), ident); s.pipes.shares(r.index) {
+		return r
+	}
+	return dropRecord{}
 }
 
 // tableTombstoneLocked returns the shared drops of an identity.
 func (s *state) tableTombstoneLocked(ident identity) tableTombstone {
-	if r := dropRecordOf(s.store.Records(), ident); s.pipes.shares(r.index) {
-		return r.tableTombstone
-	}
-	return tableTombstone{}
+	return s.dropRecordLocked(ident).tableTombstone
 }
 
 // walkDrops calls do for the drop records whose keys have a prefix, from a key on.
@@ -275,8 +367,13 @@ func (p *pipeState) sharedDrops(records store.Records, prefix []byte, wanted fun
 
 // mergeDrop adds a drop to the record of an identity.
 func (a *applier) mergeDrop(ident identity, l tableTombstone) {
+	a.mergeDropRecord(dropRecord{identity: ident, tableTombstone: l})
+}
+
+func (a *applier) mergeDropRecord(r dropRecord) {
 	a.state.catalog.removals.Add(1) // a TableCache holds a copy of the record
-	a.state.store.Set(ident.key(), dropRecord{ident, a.state.tableTombstoneLocked(ident).merge(l), a.index()}.value())
+	r.index = a.index()
+	a.state.store.Set(r.key(), a.state.dropRecordLocked(r.identity).merge(r).value())
 }
 
 // now returns the time of the current statement, and whether its removals are shared.
@@ -360,7 +457,7 @@ func (a *applier) adoptDrops(d *decoder) (outcome, error) {
 	}
 	a.state.pipes.used, a.state.pipes.on = true, piped // bypass setPiped: records adopted so far stay shared
 	for _, r := range list {
-		a.mergeDrop(r.identity, r.tableTombstone)
+		a.mergeDropRecord(r)
 	}
 	return outcome{}, nil
 }

@@ -321,7 +321,6 @@ func (a *applier) applyRemoteDrop(in *tableState, p tablePlan, grace Grace) {
 	case a.state.liveLocked(in, p.last, p.own) && in.revives(p.own.incarnation):
 		a.showTable(p.own, in.incarnation) // DROP and UNDROP arrive together
 	default:
-		a.pos++ // for leaveSchema
 		a.hideTable(p.own, grace, p.last.at)
 	}
 }
@@ -335,7 +334,7 @@ func (a *applier) createRemoteTable(in *tableState) {
 		return
 	}
 	a.pos++
-	schema := *in.def.schema
+	schema := *a.withRetirements(in.identity(), in.def.schema, as)
 	schema.changed = a.pos
 	o := object{name: in.name, created: in.created.hlcTime, schema: &schema, history: history{origin: in.created.origin, incarnation: in.incarnation}}
 	t := newTable(a.pos, &o, stable)
@@ -520,9 +519,7 @@ func (a *applier) mergeStable(op MergeStable) outcome {
 		}
 		switch done = p.step; done {
 		case stepDrop:
-			if a.applyRemoteStableDrop(in, p, op.Grace); a.state.catalog.trash[a.pos] != nil {
-				return outcome{} // leaveSchema has used the statement's object id; the source repeats the delivery
-			}
+			a.applyRemoteStableDrop(in, p, op.Grace)
 		case stepCreate:
 			a.createRemoteStable(in, op.Grace)
 		default:
@@ -553,7 +550,7 @@ func (a *applier) createRemoteStable(in *definition, grace Grace) {
 	as := a.state.tableTombstoneLocked(in.identity()).withUndrop(in.schema.incarnation)
 	old := a.state.catalog.revivedBy(in.identity(), nil, as)
 	if old == nil {
-		schema := *in.schema
+		schema := *a.withRetirements(in.identity(), in.schema, as)
 		schema.changed = a.pos
 		a.newStable(in.name, &schema)
 		return

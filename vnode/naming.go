@@ -223,6 +223,14 @@ func (r retirement) append(dst []byte) []byte {
 	return r.next.append(appendBytes(r.incarnation.append(append(appendColumn(dst, r.Column), byte(r.role))), r.to))
 }
 
+func (d *decoder) retirement() retirement {
+	r := retirement{field{d.column(), role(d.byte()), d.incarnation()}, d.text(), d.incarnation()}
+	if r.to != "" && checkColumnName(r.to) != nil || r.role == roleTime && r.to == "" || r.next.undropped {
+		d.fail("invalid record of a dropped or renamed column")
+	}
+	return r
+}
+
 func appendNaming(dst []byte, s *Schema) []byte {
 	dst = binary.AppendUvarint(dst, uint64(s.naming.created))
 	for _, f := range s.fields() {
@@ -244,13 +252,8 @@ func (d *decoder) naming(s *Schema) {
 	count := d.countUpTo(maxRetirements, columnBytes+3)
 	n.retired = slices.Grow(n.retired, count)
 	for range count {
-		r := retirement{field{d.column(), role(d.byte()), d.incarnation()}, d.text(), d.incarnation()}
-		if r.to != "" && checkColumnName(r.to) != nil || r.role == roleTime && r.to == "" || r.next.undropped {
-			d.fail("invalid record of a dropped or renamed column")
-		}
-		n.retired = append(n.retired, r)
+		n.retired = append(n.retired, d.retirement())
 	}
-	slices.SortFunc(n.retired, byRetirement)
-	n.retired = slices.Compact(n.retired)
+	n.retired = n.retired.with(nil) // sorts them
 	s.naming = n
 }

@@ -30,8 +30,7 @@ import (
 // Apply uses the list of orphans.
 
 // Grace holds when an object was dropped and until when it is kept, in Unix milliseconds. Dropped
-// distinguishes objects with the same name in the trash. In a statement, the zero Grace purges the
-// object at once. In the trash, it marks the schema of a purged table (applier.leaveSchema).
+// distinguishes objects with the same name in the trash. The zero Grace purges the object at once.
 type Grace struct{ Dropped, Until int64 }
 
 func appendGrace(dst []byte, g Grace) []byte {
@@ -77,15 +76,12 @@ func (t *Trashed) record() (record []byte) {
 	return binary.AppendUvarint(appendGrace(binary.AppendUvarint(record, uint64(t.pos)), t.Grace), uint64(t.shared))
 }
 
-// schemaOnly reports whether t is the remainder of a purged table. See applier.leaveSchema.
-func (t *Trashed) schemaOnly() bool { return t.Grace == Grace{} }
-
 // Trashed lists the trash in the order of the drops.
 func (v *Vnode) Trashed() []*Trashed {
 	c := v.current.Load().catalog
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return slices.DeleteFunc(slices.SortedFunc(maps.Values(c.trash), byDrop), (*Trashed).schemaOnly)
+	return slices.SortedFunc(maps.Values(c.trash), byDrop)
 }
 
 func byDrop(a, b *Trashed) int {
