@@ -144,15 +144,24 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID)
 	}
 	tables, stables := v.Counts()
 	s := vgroupStatus{Checkpoint: v.StreamCheckpoint(of), Oldest: v.Oldest(0), Lost: v.LostBefore(), Empty: tables+stables == 0}
-	for stream, checkpoint := range v.StreamCheckpoints() {
+	checkpoints := v.StreamCheckpoints()
+	for stream := range checkpoints {
 		if stream.Source == of.Source {
 			s.Newest = max(s.Newest, stream.Group)
 		}
-		if stream.Sink == of.Sink && r.Host.Now().Sub(checkpoint.LastDelivery.Time()).Abs() < directTimeout {
-			s.Direct = union(s.Direct, []id.Cluster{stream.Source})
+	}
+	s.Direct = directSources(checkpoints, of.Sink, r.Host.Now())
+	return s, nil
+}
+
+// directSources returns the origins that have recently delivered to a vgroup of the cluster sink.
+func directSources(checkpoints map[vnode.StreamID]vnode.StreamCheckpoint, sink id.Cluster, now time.Time) (origins []id.Cluster) {
+	for stream, checkpoint := range checkpoints {
+		if stream.Sink == sink && now.Sub(checkpoint.LastDelivery.Time()).Abs() < directTimeout {
+			origins = union(origins, []id.Cluster{stream.Source})
 		}
 	}
-	return s, nil
+	return origins
 }
 
 func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vnode.DeliveryResult, error) {

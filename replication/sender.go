@@ -140,6 +140,10 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	if err := s.cfg.Vnode.ReadIgnoringSeal(ctx); err != nil {
 		return g, err
 	}
+	// An origin may lose rows before it has sent them to the sink. Only its stream to this vgroup
+	// can detect that, so its rows are omitted only while that stream exists.
+	own := directSources(s.cfg.Vnode.StreamCheckpoints(), s.cfg.Hello.Stream.Source, s.cfg.Now())
+	w.Direct = slices.DeleteFunc(w.Direct, func(c id.Cluster) bool { return !slices.Contains(own, c) })
 	s.welcome = w
 	g = Greeted{
 		Pin: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),

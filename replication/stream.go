@@ -188,7 +188,7 @@ func (s *Stream) resyncReason(g *Greeted) string {
 		}
 	}
 	if slices.ContainsFunc(s.Omitted, func(c id.Cluster) bool { return !slices.Contains(g.Direct, c) }) {
-		return "a third cluster no longer replicates directly to the sink"
+		return "a third cluster no longer replicates directly to both the source and the sink"
 	}
 	return ""
 }
