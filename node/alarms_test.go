@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
@@ -31,7 +32,7 @@ func TestAlarmsAreLoggedOnce(t *testing.T) {
 		metrics := api.Metrics(slog.New(slog.DiscardHandler), api.Collectors{a.collect})
 		scrape := func() string {
 			w := httptest.NewRecorder()
-			metrics.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+			metrics.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 			return w.Body.String()
 		}
 		ctx, stop := context.WithCancel(context.Background())

@@ -67,6 +67,5 @@ func (n *Node) collectBackups(t *api.Scrape) {
 		return
 	}
 	oldest := slices.MinFunc(databases, func(a, b mnode.Database) int { return a.BackedUp.Compare(b.BackedUp) })
-	t.Gauge("tnode_backup_end_time_seconds", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.")
-	t.Sample(float64(max(0, oldest.BackedUp.Unix())))
+	t.Gauge("tnode_backup_end_time_seconds", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.").Sample(float64(max(0, oldest.BackedUp.Unix())))
 }

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	_ "time/tzdata" // a statement brings its zone along, and this machine may have no list of them
+	_ "time/tzdata" // statements name a time zone, and this machine may have no zone database
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file supplies a host's time in two layers. A clock is the median of the wall clocks of the
@@ -84,7 +85,8 @@ func (c *clock) readLocal() (time.Time, hlc.Offset) {
 	return now, c.offsetOf(now)
 }
 
-// offsetOf returns the offset of a clock that shows t now.
+// offsetOf returns t minus the monotonic time since the start. For a clock that shows t now, it
+// stays constant unless that clock jumps.
 func (c *clock) offsetOf(t time.Time) hlc.Offset {
 	return time.Duration(t.UnixNano()) - time.Since(c.start)
 }
@@ -236,6 +238,7 @@ type clockGuard struct {
 	state    atomic.Pointer[hlc.Guard]
 	jump     atomic.Pointer[string] // describes the unconfirmed jump; nil if there is none
 	trustEnd atomic.Int64           // when JustTrusted ends, in nanoseconds since clock.start
+	sinkEnd  atomic.Int64           // until when a pipe's sink contradicts a jump; like trustEnd
 }
 
 // newClockGuard loads the last trusted time from dir. Without one, the guard
@@ -278,14 +281,29 @@ func (g *clockGuard) Observe(t time.Time) {
 	g.step(g.clock.offsetOf(g.clock.Now()), []hlc.Reading{{Least: other, Most: other}})
 }
 
-// Trust confirms the current time; run saves it within clockCheckInterval. It implements ALTER CLUSTER TRUST CLOCK.
-// It also lowers a trusted time that is ahead, which undoes the confirmation of a wrong clock.
-func (g *clockGuard) Trust() {
-	g.Observe(g.clock.Now())
-	g.trustEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
+// ObserveSink is Observe for the clock of a pipe's sink. If that clock is far behind, Trust
+// refuses a jump for the next minute.
+func (g *clockGuard) ObserveSink(t time.Time) {
+	if g.Observe(t); g.clock.Now().Sub(t) > hlc.MaxJump {
+		g.sinkEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
+	}
 }
 
-// JustTrusted reports whether Trust was called within the last minute, which outlasts an election.
+// Trust confirms the current time; run saves it within clockCheckInterval. It implements ALTER CLUSTER TRUST CLOCK.
+// It also lowers a trusted time that is ahead, which undoes the confirmation of a wrong clock.
+func (g *clockGuard) Trust() error {
+	if g.Excess() > 0 && int64(time.Since(g.clock.start)) < g.sinkEnd.Load() {
+		// HLC timestamps never decrease, so a wrong confirmation would stop the pipe for the length of the jump.
+		return &sql.Error{Code: sql.CodeOutOfRange, Text: "TRUST CLOCK refused: the sink of a pipe shows a much earlier time than this host; " +
+			"correct the wrong clock, or run STOP PIPE and try again after a minute"}
+	}
+	g.Observe(g.clock.Now())
+	g.trustEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
+	return nil
+}
+
+// JustTrusted reports whether Trust was called within the last minute. The minute lets a
+// leader that is elected just afterwards see the confirmation.
 func (g *clockGuard) JustTrusted() bool { return int64(time.Since(g.clock.start)) < g.trustEnd.Load() }
 
 // step advances the guard with the cluster's median clock and the readings of other clocks.
@@ -298,7 +316,8 @@ func (g *clockGuard) step(median hlc.Offset, others []hlc.Reading) {
 	}
 }
 
-// run asks the time service, reports jumps and saves the trusted time, until ctx ends.
+// run reads the last synchronization of systemd-timesyncd, reports jumps and saves the trusted time,
+// until ctx ends.
 func (g *clockGuard) run(ctx context.Context) error {
 	var saved time.Time
 	for range loop.NowAndEvery(ctx, clockCheckInterval) {

@@ -40,7 +40,7 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 		confirm func(*clockGuard)
 	}{
 		"arbitrator": {others: []remoteClock{correct}, confirm: func(*clockGuard) {}},
-		"operator":   {confirm: (*clockGuard).Trust},
+		"operator":   {confirm: func(g *clockGuard) { mustTrust(t, g) }},
 		"pipe":       {confirm: func(g *clockGuard) { g.Observe(time.Now()) }},
 		"time service": {confirm: func(g *clockGuard) {
 			if err := os.WriteFile(g.timesyncPath, nil, 0o600); err != nil {
@@ -79,7 +79,7 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 func TestLowerTrustedTimeIsSaved(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for name, confirm := range map[string]func(*clockGuard){
-		"operator":     (*clockGuard).Trust,
+		"operator":     func(g *clockGuard) { mustTrust(t, g) },
 		"second clock": func(g *clockGuard) { g.Observe(time.Now()) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 				dir := t.TempDir()
 				runGuard(t, dir, 0, nil, func(*clockGuard) {})
 				runGuard(t, dir, year, nil, func(g *clockGuard) {
-					g.Trust()
+					mustTrust(t, g)
 					time.Sleep(2 * clockCheckInterval)
 				})
 				runGuard(t, dir, year, nil, func(g *clockGuard) {
@@ -111,6 +111,34 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 			})
 		})
 	}
+}
+
+func mustTrust(t *testing.T, g *clockGuard) {
+	t.Helper()
+	if err := g.Trust(); err != nil {
+		t.Error(err)
+	}
+}
+
+// The operator cannot confirm a jump while the sink of a pipe shows the earlier time.
+func TestTrustIsRefusedWhileASinkDisagrees(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		runGuard(t, dir, 0, nil, func(g *clockGuard) {
+			g.ObserveSink(time.Now().Add(-time.Hour))
+			mustTrust(t, g) // there is no jump to confirm
+		})
+		runGuard(t, dir, 365*24*time.Hour, nil, func(g *clockGuard) {
+			g.ObserveSink(time.Now())
+			if err := g.Trust(); err == nil || g.Excess() == 0 || g.JustTrusted() {
+				t.Errorf("got error %v and excess %v, want a refusal that changes nothing", err, g.Excess())
+			}
+			time.Sleep(time.Minute) // the pipe is stopped
+			if mustTrust(t, g); g.Excess() != 0 {
+				t.Errorf("got excess %v after the confirmation", g.Excess())
+			}
+		})
+	})
 }
 
 // FuzzClockFile checks that a host starts with any content in the clock file.

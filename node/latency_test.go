@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -33,7 +34,7 @@ func TestStatementsAreTimedByKind(t *testing.T) {
 	}
 	m := api.Metrics(slog.New(slog.DiscardHandler), times.seconds)
 	w := httptest.NewRecorder()
-	m.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	m.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for _, want := range []string{
 		`tnode_statement_seconds_count{kind="insert",outcome="done"} 2`,
 		`tnode_statement_seconds_count{kind="select",outcome="done"} 1`,

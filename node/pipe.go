@@ -71,7 +71,7 @@ type pipeHost struct {
 func (h pipeHost) Now() time.Time { return h.node.clock.Now() }
 
 // ObserveClock implements pipes.Host.
-func (h pipeHost) ObserveClock(t time.Time) { h.node.guard.Observe(t) }
+func (h pipeHost) ObserveClock(t time.Time) { h.node.guard.ObserveSink(t) }
 func (h pipeHost) Grace() mnode.Grace       { return h.node.engine.Grace() }
 
 func (h pipeHost) Throttle(ctx context.Context, n int) error { return h.node.groups.Throttle(ctx, n) }

@@ -113,7 +113,6 @@ func (n *Node) collect(t *api.Scrape) {
 
 // collectRisk writes the metrics about the effect of the next failure.
 func (n *Node) collectRisk(t *api.Scrape) {
-	t.Gauge("tnode_start_time_seconds", "When this process started.").Sample(float64(n.startTime.Unix()))
 	if n.isStale() {
 		return // it has no information about the other hosts
 	}
@@ -209,8 +208,6 @@ func (t *timedRunner) Run(ctx context.Context, s query.Session, statement []byte
 func (t *timedRunner) collect(text *api.Scrape) {
 	text.Counter("tnode_rows_written_total", "Rows that were acknowledged to clients of this host.").Sample(float64(t.rows.Load()))
 	text.Counter("tnode_statement_bytes_total", "Bytes of the statements that clients sent.").Sample(float64(t.bytes.Load()))
-	text.Counter("tnode_statements_unserved_total", "Statements that failed because of the cluster, not the client: no master, no capacity, or a timeout.")
-	text.Sample(float64(t.unserved.Load()))
-	text.Gauge("tnode_last_unserved_time_seconds", "When the last unserved statement ended; 0 if there was none since this process started.")
-	text.Sample(float64(t.lastUnserved.Load()))
+	text.Counter("tnode_statements_unserved_total", "Statements that failed because of the cluster, not the client: no master, no capacity, or a timeout.").Sample(float64(t.unserved.Load()))
+	text.Gauge("tnode_last_unserved_time_seconds", "When the last unserved statement ended; 0 if there was none since this process started.").Sample(float64(t.lastUnserved.Load()))
 }

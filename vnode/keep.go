@@ -232,7 +232,10 @@ func (a *applier) age(d *decoder) (outcome, error) {
 		retain = keep
 		a.state.store.MarkGarbage()
 	}
-	a.moveHorizon(keep, retain, now)
+	before := a.state.cfg.oldest(a.at)
+	if a.moveHorizon(keep, retain, now); h.oldest < before {
+		a.forceResync() // the clock was ahead, so pipes have skipped current rows as too old
+	}
 	return outcome{}, nil
 }
 

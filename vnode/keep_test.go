@@ -309,6 +309,24 @@ func TestLongerKeepAtSink(t *testing.T) {
 	}
 }
 
+// A sink whose operator has confirmed a wrong clock skips current rows as too old. It gets them
+// after the correction.
+func TestCorrectedClockAtSink(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(0, 1, 1))
+	a.must(exchange(a, b))
+	ahead := 20 * 365 * 24 * time.Hour
+	b.now = func() time.Time { return b.clock.Add(ahead) }
+	_, err := b.propose(t.Context(), opAge, appendAge(hlc.At(b.now()), ageJump))
+	must(t, err)
+	a.run(pump(1, 2, 2))
+	a.must(exchange(a, b))
+	ahead = 0
+	must(t, b.Age(t.Context(), time.Second))
+	a.must(exchange(a, b))
+	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 0 1 1", "p 1 2 2")
+}
+
 // The clock is a year wrong while a database is created, and is corrected before its first row.
 func TestKeepAfterCreationWithWrongClock(t *testing.T) {
 	for _, years := range []int{-1, 1} {

@@ -66,9 +66,6 @@ func (s *Scrape) Sample(value float64, labels ...string) {
 	s.out <- prometheus.MustNewConstMetric(prometheus.NewDesc(s.name, s.help, nil, pairs), s.kind, value)
 }
 
-// profilesPath is the path of the Go profiles. Like /metrics, it does not wait until the host is ready.
-const profilesPath = "/debug/pprof/"
-
 // serveProfile serves package net/http/pprof, but only on the Unix socket: profiles cost CPU time
 // and describe the memory of the process.
 func serveProfile(w http.ResponseWriter, r *http.Request) {

@@ -104,7 +104,7 @@ func TestMetrics(t *testing.T) {
 		s.Gauge("b", "The level of b.").Sample(7)
 	}})
 	w := httptest.NewRecorder()
-	m.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	m.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for _, want := range []string{
 		"# HELP a_total The number of a.\n# TYPE a_total counter\n" + `a_total{group="2",why="say \"no\""} 3` + "\n",
 		"# TYPE b gauge\nb 7\n", "\ngo_goroutines ", "\nprocess_resident_memory_bytes ",

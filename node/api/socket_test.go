@@ -57,7 +57,7 @@ func TestProfilesOnlyOverTheSocket(t *testing.T) {
 		t.Errorf("over the socket: got %.100q, want a goroutine profile", got)
 	}
 	w := httptest.NewRecorder()
-	if serveProfile(w, httptest.NewRequest("GET", profilesPath+"heap", nil)); w.Code != http.StatusForbidden {
+	if serveProfile(w, httptest.NewRequest(http.MethodGet, profilesPath+"heap", nil)); w.Code != http.StatusForbidden {
 		t.Errorf("without the socket: got status %d, want 403", w.Code)
 	}
 }

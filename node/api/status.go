@@ -67,6 +67,9 @@ func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseW
 // statusPath never waits for readiness. A host that is not ready responds with the reason.
 const statusPath = "/api/v1/status"
 
+// profilesPath is the path of the Go profiles. Like /metrics, it does not wait until the host is ready.
+const profilesPath = "/debug/pprof/"
+
 // Status registers the endpoints that are served from local state: /-/ping, /metrics,
 // /debug/pprof/, /api/v1/vnodes and /api/v1/status.
 func Status(server *Server, auth *Authenticator, rights Rights, metrics http.Handler, vnodes Vnodes, source StatusSource, dnode func() uint32) {

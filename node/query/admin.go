@@ -42,8 +42,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 	case *sql.AlterSecret:
 		return e.cluster.ChangeSecret(ctx)
 	case *sql.TrustClock:
-		e.config.TrustClock()
-		return nil
+		return e.config.TrustClock()
 	case *sql.AlterArbitrator:
 		at := ""
 		if q.EndPoint != (sql.EndPoint{}) {
@@ -65,9 +64,9 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 
 	// Users and grants.
 	case *sql.CreateUser:
-		return e.withHashingGate(ctx, s, func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
 	case *sql.AlterUser:
-		return e.withHashingGate(ctx, s, func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
 	case *sql.DropUser:
 		return e.cluster.Exec(ctx, mnode.DropUser{Name: q.Name})
 	case *sql.Grant:
@@ -132,16 +131,6 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 		return e.cluster.Exec(ctx, mnode.SetSchemaOwner{Database: q.Database})
 	}
 	return unsupported(parsed.String())
-}
-
-// withHashingGate runs a statement that may hash a password. An account runs one at a time.
-func (e *Engine) withHashingGate(ctx context.Context, s Session, run func() error) error {
-	leave, err := enter(ctx, e.hashing, s, 1, "account changes")
-	if err != nil {
-		return err
-	}
-	defer leave()
-	return run()
 }
 
 // endPoint formats e as host:port, the form in which hosts record their own endpoints.

@@ -87,7 +87,7 @@ type Config struct {
 	// Pipes serves the statements about replication streams, which require it.
 	Pipes Pipes
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK, which requires it.
-	TrustClock func()
+	TrustClock func() error
 	// Variables are this host's settings. Shared are the settings that must be equal on all hosts.
 	Variables, Shared []conf.Variable
 }

@@ -54,12 +54,17 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Time
 // withCompileGate runs compile, which evaluates the constants of a query that needs no grant. One
 // account gets half of the cores for that. compile must not wait for anything, so the gate cannot deadlock.
 func (e *Engine) withCompileGate(ctx context.Context, s Session, compile func() error) error {
-	leave, err := enter(ctx, e.compiling, s, 1, "queries")
+	return withGate(ctx, e.compiling, s, "queries", compile)
+}
+
+// withGate calls run while it holds one unit of g. what is as for enter.
+func withGate(ctx context.Context, g *memory.Gate, s Session, what string, run func() error) error {
+	leave, err := enter(ctx, g, s, 1, what)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	return compile()
+	return run()
 }
 
 // causeOr returns the cause of ctx if it is done, and otherwise err. After cancellation,

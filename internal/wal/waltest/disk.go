@@ -372,25 +372,14 @@ func (d *Disk) Rename(from, to string) error {
 	case d.dead || !d.changeLocked():
 		return ErrDead
 	case d.files[from] == nil:
-		return fmt.Errorf("rename %s: %w", from, syscall.ENOENT)
+		return fmt.Errorf("rename or remove %s: %w", from, syscall.ENOENT)
 	}
 	d.renameLocked(nameChange{from: from, to: to, file: d.files[from]})
 	return nil
 }
 
 // Remove implements wal.FS.
-func (d *Disk) Remove(name string) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	switch {
-	case d.dead || !d.changeLocked():
-		return ErrDead
-	case d.files[name] == nil:
-		return fmt.Errorf("remove %s: %w", name, syscall.ENOENT)
-	}
-	d.renameLocked(nameChange{from: name, file: d.files[name]})
-	return nil
-}
+func (d *Disk) Remove(name string) error { return d.Rename(name, "") }
 
 // SyncDir implements wal.FS.
 func (d *Disk) SyncDir() error {
