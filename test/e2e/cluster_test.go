@@ -33,10 +33,11 @@ var (
 // cluster lets the tests of this package add methods to a programs.Cluster.
 type cluster struct{ *programs.Cluster }
 
-// startCluster starts a cluster without databases and waits until it is ready.
+// startCluster starts a cluster without databases and waits until it is ready. Up to three hosts
+// store the metadata.
 func startCluster(t *testing.T, hosts int, extraConfig ...string) *cluster {
 	t.Helper()
-	return &cluster{programs.NewCluster(t, hosts, extraConfig...).Start()}
+	return &cluster{programs.NewCluster(t, hosts, append([]string{"numOfMnodes 3"}, extraConfig...)...).Start()}
 }
 
 // fastMoveConfig shortens the pause between the moves of a dropped dnode's vgroups.

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// A Cluster is one or more data hosts, and an arbitrator if there are several. Up to three hosts
-// store the metadata. Tests embed it to add their own data and faults.
+// A Cluster is one or more data hosts, and an arbitrator if there are several. Two hosts store the
+// metadata, unless the configuration has "numOfMnodes 3". Tests embed it to add their own data and faults.
 type Cluster struct {
 	T          *testing.T
 	Arbitrator *Process // nil for a single host
@@ -46,8 +46,8 @@ func (c *Cluster) AddHost() *Process {
 	if c.Arbitrator != nil {
 		arbitrator = c.Arbitrator.Peer
 	}
-	h := NewHost(c.T, first, arbitrator, c.config...)
-	h.Configure("numOfMnodes 3")
+	h := NewHost(c.T, first, arbitrator)
+	h.Configure(c.config...)
 	c.Hosts = append(c.Hosts, h)
 	return h
 }
@@ -92,11 +92,15 @@ func (c *Cluster) join() {
 	})
 }
 
-// Ready reports whether all hosts are members and ready, and up to three of them store the metadata.
+// Ready reports whether all hosts are members and ready, and enough of them store the metadata.
 // The arbitrator must be ready too, unless more than two hosts do not use it.
 func (c *Cluster) Ready() bool {
+	want := 2
+	if slices.Contains(c.config, "numOfMnodes 3") {
+		want = 3
+	}
 	mnodes, err := c.Client.Query(context.Background(), "SHOW MNODES")
-	if err != nil || len(mnodes.Data) != min(3, len(c.Hosts)) || !ColumnHasOnly(c.T, c.Client, "SHOW MNODES", "role", "master", "slave") {
+	if err != nil || len(mnodes.Data) != min(want, len(c.Hosts)) || !ColumnHasOnly(c.T, c.Client, "SHOW MNODES", "role", "master", "slave") {
 		return false
 	}
 	dnodes, err := c.Client.Query(context.Background(), "SHOW DNODES")

@@ -106,6 +106,10 @@ func testMirroring(t *testing.T, a, b *site) {
 		defer resp.Body.Close()
 		metrics, err := io.ReadAll(resp.Body)
 		shown := regexp.MustCompile(`tnode_pipe_\w+`).FindAllString(readFile(t, "../../packaging/grafana/dashboard.json"), -1)
+		// A running pipe that keeps up has no sample of these two.
+		shown = slices.DeleteFunc(shown, func(name string) bool {
+			return name == "tnode_pipe_resync_percent" || name == "tnode_pipe_runway_seconds"
+		})
 		if err != nil || len(shown) == 0 || slices.ContainsFunc(shown, func(name string) bool { return !strings.Contains(string(metrics), name+" ") }) {
 			t.Errorf("the dashboard has %q; got %v\n%s", shown, err, metrics)
 		}
