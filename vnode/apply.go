@@ -163,6 +163,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	a.at.index = max(a.at.index, e.Index)
 	a.at.hlcTime = max(a.at.hlcTime, a.header.first+hlc.Timestamp(a.header.count-1))
 	a.at.advanceRetentionTime(before)
+	a.lowerRetentionTime()
 	a.state.pipes.advancePins(e.Index, hasData)
 	a.at.dedupFrom = max(a.at.dedupFrom, a.header.dedupFrom)
 	if len(a.ids) > 0 {

@@ -23,7 +23,7 @@ import (
 // because they never decrease after a clock jump.
 //
 // "The log's time" is position.retentionTime. A leader accepts any time up to it without delay. It
-// decreases only if it came from a clock that was ahead; see logTimeAhead.
+// decreases only if it came from a clock that was ahead; see lowerRetentionTime.
 
 const (
 	opSetKeep opKind = 25
@@ -197,15 +197,17 @@ func (expired rangeTombstones) of(series store.Series) rangeTombstones {
 // have begun under a clock that was behind, so such a gap does not prove that it has passed.
 const MinGrace = 24 * time.Hour
 
-// logTimeAhead reports whether the log's time is later than now, and would expire rows that are
-// still stored. Those rows were accepted after the clock had been set back. The log's time must
-// then follow, or the next jump of a clock would delete them at once.
+// lowerRetentionTime runs after each entry. If the log's time would have expired a stored row long
+// ago, that row was accepted after a clock had been set back. The log's time then falls to that of
+// the row, or the next jump of a clock would delete the row at once.
 //
 // A clock that is merely behind leaves the log's time alone, so that expiry resumes as soon as
 // that clock is corrected.
-func (c *Config) logTimeAhead(at position, now hlc.Timestamp) bool {
-	expiresBefore := c.Precision.Of(at.retentionTime.Time().Add(-c.retain(at)))
-	return now < at.retentionTime && at.horizon.written && max(at.horizon.first, at.retained().From) < expiresBefore
+func (a *applier) lowerRetentionTime() {
+	h, precision := &a.at.horizon, a.state.cfg.Precision
+	if first := max(h.first, h.retained); h.written && h.keep != 0 && first < precision.Of(a.at.retentionTime.Time().Add(-hlc.MaxJump).Add(-h.retain)) {
+		a.at.retentionTime = max(1, hlc.At(precision.Time(max(0, first)))) // zero would mean an empty log
+	}
 }
 
 // age applies the time that Age proposed.
@@ -213,9 +215,6 @@ func (a *applier) age(d *decoder) (outcome, error) {
 	now, mode := hlc.Timestamp(d.uint64()), d.byte()
 	if err := d.end(); err != nil {
 		return outcome{}, err
-	}
-	if a.state.cfg.logTimeAhead(a.at, now) {
-		a.at.retentionTime = now
 	}
 	keep, retain := a.state.cfg.keep(a.at), a.state.cfg.retain(a.at)
 	h, gap := &a.at.horizon, now-min(now, a.at.retentionTime)
@@ -267,8 +266,8 @@ func (v *Vnode) diskFull() bool {
 }
 
 // Age advances the time by which rows expire. elapsed is the monotonic time since the last call.
-// The leader proposes a new time if the log's time is behind or ahead, a grace period is over, or
-// a clock that was ahead has hidden rows. Age must not be called concurrently.
+// The leader proposes a new time if the log's time is behind, a grace period is over, or a clock
+// that was ahead has hidden rows. Age must not be called concurrently.
 func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	term, at := v.LeaderTerm(), v.position()
 	if term == 0 || at.retentionTime == 0 || v.Sealed() != 0 {
@@ -291,7 +290,7 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	c.proposed = min(cmp.Or(c.proposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
 	hidesTooMuch := at.horizon.oldest > max(at.horizon.retained, v.cfg.Precision.Of(now.Time().Add(-at.horizon.keep)))
-	if at.horizon.keep != 0 && now < c.due(at) && !hidesTooMuch && !v.cfg.logTimeAhead(at, now) && !at.horizon.graceEnds(now, mode == ageLowDisk) {
+	if at.horizon.keep != 0 && now < c.due(at) && !hidesTooMuch && !at.horizon.graceEnds(now, mode == ageLowDisk) {
 		return nil
 	}
 	c.proposed = now

@@ -367,7 +367,6 @@ func TestSecondClockJumpDeletesNothing(t *testing.T) {
 			for ms := range 3 {
 				write(t, a.Vnode, insertInto("x", float64(ms), 1, 1))
 			}
-			a.advance(time.Second)
 
 			a.wall, a.steady = a.wall.Add(jump), steadyClock{}
 			if c.confirmed {
