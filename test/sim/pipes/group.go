@@ -127,6 +127,7 @@ func (g *group) write(op vnode.Op, repetitions ...vnode.Op) (event, error) {
 	}
 	g.client = op
 	err := g.proposer().WriteMany(ctx, list)[0]
+	e.ended = w.serial
 	if g.client = nil; err != nil {
 		w.tracef("    %s refuses: %v", g, err)
 		return e, err

@@ -61,6 +61,7 @@ func (v version) String() string { return v.timestamp.Time().Sub(epoch).String()
 type event struct {
 	cluster *cluster
 	began   uint64 // from world.nextSerial
+	ended   uint64 // the last serial when it returned; above began if another step was interleaved
 	version
 	lost bool // its cluster has lost it; it may still have reached others
 }
@@ -408,7 +409,7 @@ func (m *model) otherTable(u *change, x *write) bool {
 	separates := func(d *change, first, second *write) bool {
 		return d.name == u.name && d.drops(first) && d.binding && m.before(first.event, d.event) && m.completedBefore(d, second) &&
 			!m.any(func(o *change) bool {
-				between := !m.before(o.event, d.event) && !m.before(second.event, o.event)
+				between := !m.before(o.event, d.event) && (!m.before(second.event, o.event) || o.began <= second.ended)
 				return o.name == d.name && (o.kind == undropped && between || o.createsTable() && m.concurrent(o.event, d.event))
 			})
 	}
