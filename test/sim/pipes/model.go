@@ -438,9 +438,10 @@ func (m *model) overtakes(drop, c *change, x *write) bool {
 }
 
 // delayed reports whether a change may have waited in the trash until an UNDROP in another cluster,
-// and reached the cluster of a value only after that value was written.
+// and reached the cluster of a value only after that value was written. The change's own cluster
+// can lack it only in another table of that name, which a third cluster has merged with the changed one.
 func (m *model) delayed(c *change, x *write) bool {
-	return x.cluster != c.cluster && m.any(func(d *change) bool { return m.overtakes(d, c, x) }) && m.any(func(u *change) bool {
+	return (x.cluster != c.cluster || m.merged(c.name)) && m.any(func(d *change) bool { return m.overtakes(d, c, x) }) && m.any(func(u *change) bool {
 		return u.kind == undropped && u.refersTo(x) && !m.before(u.event, c.event) && !m.before(x.event, u.event) &&
 			!slices.ContainsFunc(m.settled, func(at uint64) bool { return u.began < at && at < x.began })
 	})
