@@ -297,7 +297,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "ALTER CLUSTER",
 	Syntax: "ALTER CLUSTER ARBITRATOR {'host:port' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST CLOCK",
 	Text: "ARBITRATOR sets another arbitrator, or none. SECRET generates a new secret with which the hosts authenticate each other. " +
-		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_JUMP alarm, and KEEP follows its clock at once.",
+		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_JUMP alarm, and KEEP follows its clock at once. It is refused while the sink of a pipe shows a much earlier time. After correcting the clock of a running host, wait a minute before you run it.",
 	Examples: []string{"ALTER CLUSTER ARBITRATOR 'w2.example.com:6042'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST CLOCK"},
 }}
 
