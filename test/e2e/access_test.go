@@ -90,7 +90,7 @@ func TestAccessControlTable(t *testing.T) {
 			}
 		}
 	}
-	for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200} {
+	for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200, "/debug/pprof/": 403} {
 		resp, err := http.Post("http://"+h.HTTP+path, "", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -151,9 +151,9 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	if err != nil || !listed {
 		t.Fatalf("no list of paths in %q: %v", answer, err)
 	}
-	// These paths need no account, or stand for all statements. TestAccessControlTable checks them
-	// separately from the table.
-	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/rest/login/": true, "/rest/sql": true}
+	// Access to these paths does not depend on the account, or they stand for all statements.
+	// TestAccessControlTable checks them separately from the table.
+	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/debug/pprof/": true, "/rest/login/": true, "/rest/sql": true}
 	routes := strings.Fields(paths)
 	for _, d := range table {
 		_, path, body := asRequest(strings.ReplaceAll(d.statement, "$me", "joe"))
