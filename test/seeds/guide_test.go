@@ -2,9 +2,12 @@ package seeds
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -46,18 +49,46 @@ func newGuide(t *testing.T) *guide {
 // follow runs the next block under a heading, expects words in its output and returns the block.
 func (g *guide) follow(t *testing.T, heading string, words ...string) string {
 	t.Helper()
-	if len(g.blocks[heading]) == 0 {
+	block := g.next(t, heading)
+	checkCommand(t, g.command(t, block), 0, words...)
+	return block
+}
+
+// await repeats the next block under a heading until it succeeds with words in its output. The
+// block must not change anything.
+func (g *guide) await(t *testing.T, heading string, words ...string) {
+	t.Helper()
+	block := g.next(t, heading)
+	programs.AwaitSeen(t, fmt.Sprintf("the output has %q", words), func() (bool, string) {
+		out, err := g.command(t, block).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", block, err, out)
+		}
+		return !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(string(out), w) }), string(out)
+	})
+}
+
+// next removes and returns the next block under a heading.
+func (g *guide) next(t *testing.T, heading string) string {
+	t.Helper()
+	blocks := g.blocks[heading]
+	if len(blocks) == 0 {
 		t.Fatalf("no commands are left under %q", heading)
 	}
-	block, on := g.blocks[heading][0], g.a
-	if g.blocks[heading] = g.blocks[heading][1:]; strings.HasPrefix(block, "# on b") {
+	g.blocks[heading] = blocks[1:]
+	return blocks[0]
+}
+
+// command returns a shell that runs a block on the site that its first line names.
+func (g *guide) command(t *testing.T, block string) *exec.Cmd {
+	on := g.a
+	if strings.HasPrefix(block, "# on b") {
 		on = g.b
 	}
 	wrapper := `tnode() { case "$*" in *" -f "*) command tnode "$@";; *) command tnode "$@" -c ` + on.Conf + ";; esac; }\n"
 	cmd := command(t, "sh", "-ec", wrapper+strings.NewReplacer("a.example.com:6030", g.a.Peer, "b.example.com:6030", g.b.Peer).Replace(block))
 	cmd.Dir = g.dir
-	checkCommand(t, cmd, 0, words...)
-	return block
+	return cmd
 }
 
 func TestGuides(t *testing.T) {
@@ -70,7 +101,8 @@ func TestGuides(t *testing.T) {
 	var join string
 	step(t, "B1 B33 join", func(t *testing.T) {
 		join = g.follow(t, "Start replication", "pipe twin", "copied 100 rows")
-		g.follow(t, "Start replication", "running", "100 rows")
+		// The pipe from b starts second. That makes the pipe from a resync once more, at its next handshake.
+		g.await(t, "Start replication", "running", "100 rows")
 		g.follow(t, "Check the status", a.Peer, b.Peer)
 		g.follow(t, "Check the lag", "lag_ms")
 		g.follow(t, "Compare the clusters", "100 rows")
