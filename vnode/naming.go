@@ -249,11 +249,11 @@ func (d *decoder) naming(s *Schema) {
 	for _, f := range s.fields() {
 		n.set(f.Name, incarnation{generation: hlc.Timestamp(d.uvarint()), since: n.created + hlc.Timestamp(d.varint())})
 	}
-	count := d.countUpTo(maxRetirements, columnBytes+3)
-	n.retired = slices.Grow(n.retired, count)
-	for range count {
-		n.retired = append(n.retired, d.retirement())
+	n.retired = make(retirements, d.countUpTo(maxRetirements, columnBytes+3))
+	for i := range n.retired {
+		n.retired[i] = d.retirement()
 	}
-	n.retired = n.retired.with(nil) // sorts them
+	slices.SortFunc(n.retired, byRetirement)
+	n.retired = slices.Compact(n.retired)
 	s.naming = n
 }
