@@ -14,9 +14,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
+	"github.com/tarbitrator/tarbitrator/cli/doctor"
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/cli/doctor"
-	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
 // This file implements tarbitrator status and tarbitrator doctor. Both run in a separate process

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
-	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 )
 
 // Clusters with problems are listed first, and each alarm has a remedy.

@@ -10,12 +10,12 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
+	"github.com/tarbitrator/tarbitrator/cli/backups"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/cli/backups"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file defines the flags of tnode backup and tnode restore. Package internal/cli/backups does
+// This file defines the flags of tnode backup and tnode restore. Package cli/backups does
 // the work.
 
 func databaseFlag(usage string) cli.Flag {

@@ -11,13 +11,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/replica"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/cli/replica"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file defines the subcommands and flags of tnode replica, and builds the credentials for the
-// source and the sink. Package internal/cli/replica does the work. As in TDengine, the command
+// source and the sink. Package cli/replica does the work. As in TDengine, the command
 // calls a pipe between two clusters a "replica"; it does not manage the replicas of a vgroup.
 
 // exitUndecided is the exit code of tnode replica check when concurrent writes prevent a verdict.

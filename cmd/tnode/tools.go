@@ -13,17 +13,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/demo"
+	"github.com/tarbitrator/tarbitrator/cli/maintenance"
+	"github.com/tarbitrator/tarbitrator/cli/shell"
+	"github.com/tarbitrator/tarbitrator/cli/status"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/cli/demo"
-	"github.com/tarbitrator/tarbitrator/internal/cli/maintenance"
-	"github.com/tarbitrator/tarbitrator/internal/cli/shell"
-	"github.com/tarbitrator/tarbitrator/internal/cli/status"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
 // This file defines the commands sql, status, demo, safe, drain and undrain; packages under
-// internal/cli do their work. It also has the code that all client commands share: the flags that
+// cli do their work. It also has the code that all client commands share: the flags that
 // select a host and its credentials (hostFlags, connectionConfig), and the mapping from errors to
 // exit codes (withExitCode).
 

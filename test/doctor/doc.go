@@ -2,5 +2,5 @@
 // tarbitrator doctor report.
 //
 // It needs root and runs only on request: go test ./test/doctor -rig. Faults that need neither a
-// second machine nor root are tested in internal/cli/doctor.
+// second machine nor root are tested in cli/doctor.
 package doctor

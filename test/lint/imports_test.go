@@ -27,7 +27,7 @@ var layers = [][]string{
 	{"node/api"},
 	{"node/api/rest", "node/api/pipe", "node/api/ws", "node/api/line", "node/api/console"},
 	{"node"},
-	{"internal/cli/..."},
+	{"cli/..."},
 	{"cmd/tnode", "cmd/tarbitrator"},
 }
 

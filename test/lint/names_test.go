@@ -44,7 +44,7 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 	words := strings.Fields(string(b))
 	for _, p := range listPackages(t) {
 		name := strings.TrimPrefix(p.ImportPath, module)
-		if strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "internal/cli/") || name == "internal/wal/waltest" {
+		if strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "cli/") || name == "internal/wal/waltest" {
 			continue // test helpers, and packages that are named as a subtree
 		}
 		short := strings.TrimPrefix(name, "internal/")

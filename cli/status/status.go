@@ -9,8 +9,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 )
 
 // This file has the output of the demo. The first half renders a view into lines of text and

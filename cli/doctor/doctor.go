@@ -17,10 +17,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/cli/status"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
-	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
-	"github.com/tarbitrator/tarbitrator/internal/cli/status"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/cli/shell"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/cli/shell"
 )
 
 // This file has the helpers that all subcommands share: the connection to one cluster, whose errors

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 

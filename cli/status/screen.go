@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/cli/screen"
 )
 
 // maxShownDatabases is the maximum number of databases listed. Unhealthy ones come first.
