@@ -29,7 +29,7 @@ import (
 // change the state under diskMonitor.mu, and onChange is called with that lock held.
 
 // spaceLevel is the free space level of a disk. As the disk fills, the host sheds work in stages, so
-// that there is always space for the statements that free space (docs/internals/decisions/0018-room.md).
+// that there is always space for the statements that free space (docs/internals/decisions/0018-disk-space.md).
 type spaceLevel uint8
 
 const (

@@ -20,7 +20,7 @@ var (
 // TestEveryRow checks that every requirement row appears in the name of a test, or that decision
 // 0022 explains why it has no test.
 func TestEveryRow(t *testing.T) {
-	exemptions, _, found := strings.Cut(readFile(t, "../../docs/internals/decisions/0022-seeds.md"), "These are tested")
+	exemptions, _, found := strings.Cut(readFile(t, "../../docs/internals/decisions/0022-replication-comparison.md"), "These are tested")
 	files, err := filepath.Glob("*_test.go")
 	if err != nil || !found {
 		t.Fatalf("decision 0022 has both tables: %v; listing test files: %v", found, err)
