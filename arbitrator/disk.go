@@ -133,7 +133,7 @@ func (r *diskMonitor) note(free uint64) {
 	}
 	r.low.Store(low)
 	if low {
-		r.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "wanted_mib", minFreeBytes*5/4>>20)
+		r.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "needed_mib", minFreeBytes*5/4>>20)
 	} else {
 		r.log.Info("disk space available again", "free_mib", free>>20)
 	}

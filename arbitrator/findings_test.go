@@ -62,8 +62,8 @@ func TestFindings(t *testing.T) {
 			var got []string
 			for _, f := range s.Findings() {
 				got = append(got, fmt.Sprintf("%s %s", f.Code, f.Object))
-				if f.What == "" || f.Next == "" {
-					t.Errorf("%s: incomplete finding: What %q, Next %q", f.Code, f.What, f.Next)
+				if f.Description == "" || f.Action == "" {
+					t.Errorf("%s: incomplete finding: What %q, Next %q", f.Code, f.Description, f.Action)
 				}
 			}
 			if g := strings.Join(got, ", "); g != c.want {

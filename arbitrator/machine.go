@@ -66,8 +66,8 @@ type Counts struct {
 	Votes      uint64 `json:"votes"`        // votes and pre-votes considered
 	Leased     uint64 `json:"votes_leased"` // vote requests ignored because of a lease (R26)
 	Heartbeats uint64 `json:"heartbeats"`
-	Feeds      uint64 `json:"feeds"`
-	Superseded uint64 `json:"feeds_superseded"` // dropped for a newer one in the same batch (R12)
+	Feeds      uint64 `json:"position_updates"`
+	Superseded uint64 `json:"position_updates_superseded"` // dropped for a newer one in the same batch (R12)
 	Refusals   uint64 `json:"refusals"`
 	Dropped    uint64 `json:"responses_dropped"` // responses dropped because maxPendingResponses was reached
 }

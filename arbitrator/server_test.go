@@ -399,11 +399,11 @@ func TestStatusOfStaleDirectory(t *testing.T) {
 		}
 	}
 	// Without an enrolment key, any machine could have enrolled that cluster.
-	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.UnverifiedClaim || strings.Contains(found[0].Next, "aside") {
+	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.UnverifiedClaim || strings.Contains(found[0].Action, "aside") {
 		t.Errorf("with open enrolment: found %+v", found)
 	}
 	st.Open = false
-	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.StaleDirectory || !strings.Contains(found[0].Next, "stop the arbitrator, move the contents of its directory aside and start it again") {
+	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.StaleDirectory || !strings.Contains(found[0].Action, "stop the arbitrator, move the contents of its directory aside and start it again") {
 		t.Errorf("found %+v", found)
 	}
 	if c := st.Clusters; !c[0].Hosts[1].Refuses || c[0].Tainted != 1 || c[1].Stale || c[1].Tainted != 0 {
@@ -467,7 +467,7 @@ func TestMetrics(t *testing.T) {
 	rec := httptest.NewRecorder()
 	s.Handler().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 	body, _ := io.ReadAll(rec.Body)
-	for _, want := range []string{"# HELP tarbitrator_clusters ", "# TYPE tarbitrator_feeds_total counter\ntarbitrator_feeds_total 0\n", "tarbitrator_disk_ok 1\n", "tarbitrator_disk_full 0\n"} {
+	for _, want := range []string{"# HELP tarbitrator_clusters ", "# TYPE tarbitrator_position_updates_total counter\ntarbitrator_position_updates_total 0\n", "tarbitrator_disk_ok 1\n", "tarbitrator_disk_full 0\n"} {
 		if !strings.Contains(string(body), want) {
 			t.Errorf("metrics lack %q:\n%s", want, body)
 		}

@@ -41,7 +41,7 @@ type ClusterStatus struct {
 	Replicas    int          `json:"replicas"`
 	Retired     int          `json:"retired"`
 	Tainted     int          `json:"tainted"`
-	LastContact *time.Time   `json:"heard,omitempty"` // last frame; nil if none since this process started
+	LastContact *time.Time   `json:"last_contact,omitempty"` // last frame; nil if none since this process started
 	Data        DataStatus   `json:"data"`
 	Stale       bool         `json:"stale_directory,omitempty"` // a host has reported this arbitrator's directory as stale
 	Hosts       []HostStatus `json:"hosts"`
@@ -194,8 +194,8 @@ func writeMetrics(w io.Writer, st Status) {
 		{"votes_total", "counter", "Vote and pre-vote requests processed.", st.Counts.Votes},
 		{"votes_leased_total", "counter", "Vote requests ignored because the master is healthy.", st.Counts.Leased},
 		{"heartbeats_total", "counter", "Heartbeats answered.", st.Counts.Heartbeats},
-		{"feeds_total", "counter", "Log position updates from masters that were processed.", st.Counts.Feeds},
-		{"feeds_superseded_total", "counter", "Log position updates dropped in favour of a newer one.", st.Counts.Superseded},
+		{"position_updates_total", "counter", "Log position updates from masters that were processed.", st.Counts.Feeds},
+		{"position_updates_superseded_total", "counter", "Log position updates dropped in favour of a newer one.", st.Counts.Superseded},
 		{"refusals_total", "counter", "Messages refused.", st.Counts.Refusals},
 		{"responses_dropped_total", "counter", "Responses dropped while the disk was slow.", st.Counts.Dropped},
 		{"sent_bytes", "gauge", "Bytes sent over the currently open connections.", st.Sent},
@@ -213,7 +213,7 @@ func writeMetrics(w io.Writer, st Status) {
 func (st Status) Findings() []alarm.Finding {
 	var out []alarm.Finding
 	add := func(code alarm.Code, object, what, next string) {
-		out = append(out, alarm.Finding{Code: code, Object: object, What: what, Next: next})
+		out = append(out, alarm.Finding{Code: code, Object: object, Description: what, Action: next})
 	}
 	const freeSpaceAdvice = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; the arbitrator recovers automatically"
 	switch st.Disk.State {
@@ -250,16 +250,16 @@ func (st *Status) staleFindings() []alarm.Finding {
 			fmt.Sprintf("cluster %d reports this data directory as stale, but other clusters do not", st.Clusters[first].Cluster))}
 	}
 	return []alarm.Finding{{
-		Code: alarm.StaleDirectory, Object: "arbitrator", What: "data directory is stale and may have lost votes: hosts refuse it",
-		Next: "wait until hosts of all its clusters have refused it: it then reinitializes automatically; if the alarm persists, stop the arbitrator, move the contents of its directory aside and start it again",
+		Code: alarm.StaleDirectory, Object: "arbitrator", Description: "data directory is stale and may have lost votes: hosts refuse it",
+		Action: "wait until hosts of all its clusters have refused it: it then reinitializes automatically; if the alarm persists, stop the arbitrator, move the contents of its directory aside and start it again",
 	}}
 }
 
 // unverified is the notice for a claim by a cluster that has proved no enrolment key.
 func unverified(object, what string) alarm.Finding {
 	return alarm.Finding{
-		Code: alarm.UnverifiedClaim, Object: object, What: what + "; this is not verified, because enrolment is open",
-		Next: `if that cluster is yours, follow the advice of tnode status there; otherwise find its address in the log ("cluster enrolled") and close enrolment with tarbitrator key`,
+		Code: alarm.UnverifiedClaim, Object: object, Description: what + "; this is not verified, because enrolment is open",
+		Action: `if that cluster is yours, follow the advice of tnode status there; otherwise find its address in the log ("cluster enrolled") and close enrolment with tarbitrator key`,
 	}
 }
 
@@ -285,8 +285,8 @@ func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	if c.Tainted > 0 && !c.Stale && !awaited {
 		out = append(out, alarm.Finding{
 			Code: alarm.Tainted, Object: fmt.Sprintf("cluster %d", c.Cluster),
-			What: fmt.Sprintf("%d of its vote records have lost acknowledged state and can no longer vote", c.Tainted),
-			Next: "keep both data hosts of that cluster up: they enrol new records automatically",
+			Description: fmt.Sprintf("%d of its vote records have lost acknowledged state and can no longer vote", c.Tainted),
+			Action:      "keep both data hosts of that cluster up: they enrol new records automatically",
 		})
 	}
 	for _, h := range c.Hosts {
@@ -295,13 +295,13 @@ func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 		case h.Stale && open: // an impostor may have claimed a healthy host's endpoint
 			f = unverified(f.Object, "the host is refused because its data directory is stale")
 		case h.Stale:
-			f.Code, f.What = alarm.StaleDirectory, "the data directory at "+h.EndPoint+" is stale and is refused"
-			f.Next = "stop that host and restore its current data directory from the disk or machine that has it; only if that is permanently lost, see the alarms of the other host"
+			f.Code, f.Description = alarm.StaleDirectory, "the data directory at "+h.EndPoint+" is stale and is refused"
+			f.Action = "stop that host and restore its current data directory from the disk or machine that has it; only if that is permanently lost, see the alarms of the other host"
 		case h.Connected, h.Refuses, h.Awaited:
 			continue
 		default:
-			f.Code, f.What = alarm.HostOffline, h.EndPoint+" is not connected to this arbitrator"
-			f.Next = "check tnode status on that cluster: the host is down or cannot reach this arbitrator"
+			f.Code, f.Description = alarm.HostOffline, h.EndPoint+" is not connected to this arbitrator"
+			f.Action = "check tnode status on that cluster: the host is down or cannot reach this arbitrator"
 		}
 		out = append(out, f)
 	}

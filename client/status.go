@@ -74,10 +74,9 @@ type Database struct {
 	Led      int      `json:"led"`     // number of groups that have a master
 	Masters  []string `json:"masters"` // machines that lead at least one group
 	Mode     string   `json:"mode"`    // mode of the least durable group
-	// Feed is the arbitrator's state in the group where it is most involved: "shut" (idle),
-	// "closing" (releasing) or "open" (engaged). It is empty if there is no master or if no group
-	// has an arbitrator.
-	Feed string `json:"feed,omitempty"`
+	// Arbitrator is the arbitrator's state in the group where it is most involved: idle, releasing
+	// or engaged. It is empty if there is no master or if no group has an arbitrator.
+	Arbitrator string `json:"arbitrator,omitempty"`
 	// BackedUp is when its last complete backup finished; zero if there was none.
 	BackedUp time.Time `json:"backed_up,omitzero"`
 }
@@ -88,14 +87,14 @@ type Alarm struct {
 	Level       string    `json:"level"` // critical, warning, notice
 	Object      string    `json:"object"`
 	Since       time.Time `json:"since"`
-	Description string    `json:"what"`
-	Action      string    `json:"next"`
+	Description string    `json:"description"`
+	Action      string    `json:"action"`
 }
 
 // Task is a cluster change in progress.
 type Task struct {
 	Object      string    `json:"object"` // "vgroup 3", "dnode 2"
-	Description string    `json:"what"`
+	Description string    `json:"description"`
 	Waiting     string    `json:"waiting,omitempty"` // the condition that blocks the task; empty if none
 	Since       time.Time `json:"since,omitzero"`    // zero if the task has just started
 }
@@ -148,18 +147,18 @@ func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Du
 
 // Vnode is the state of one replica, as reported by its host.
 type Vnode struct {
-	Group    uint32 `json:"vgroup"`
-	Database string `json:"database"`
-	Role     string `json:"role"`
-	Mode     string `json:"mode,omitempty"`
-	Feed     string `json:"feed,omitempty"`
-	Term     uint64 `json:"term"`
-	Commit   uint64 `json:"commit"`
-	Applied  uint64 `json:"applied"`
-	Tables   int    `json:"tables"`
-	Rows     uint64 `json:"rows"`
-	Digest   string `json:"digest,omitempty"` // checksum of all rows; equal on all replicas at the same applied index
-	Fault    string `json:"fault,omitempty"`
+	Group      uint32 `json:"vgroup"`
+	Database   string `json:"database"`
+	Role       string `json:"role"`
+	Mode       string `json:"mode,omitempty"`
+	Arbitrator string `json:"arbitrator,omitempty"`
+	Term       uint64 `json:"term"`
+	Commit     uint64 `json:"commit"`
+	Applied    uint64 `json:"applied"`
+	Tables     int    `json:"tables"`
+	Rows       uint64 `json:"rows"`
+	Digest     string `json:"digest,omitempty"` // checksum of all rows; equal on all replicas at the same applied index
+	Fault      string `json:"fault,omitempty"`
 }
 
 // Vnodes returns the replicas on one host. The request is never forwarded to another host.

@@ -22,11 +22,11 @@ type (
 	Entry        = core.Entry
 	SnapshotMeta = core.SnapshotMeta
 
-	Status       = core.Status
-	MemberStatus = core.MemberStatus
-	Role         = core.Role
-	Mode         = core.Mode
-	FeedState    = core.FeedState
+	Status          = core.Status
+	MemberStatus    = core.MemberStatus
+	Role            = core.Role
+	Mode            = core.Mode
+	ArbitratorState = core.ArbitratorState
 
 	Stored        = core.Stored
 	RecoveryState = core.RecoveryState
@@ -39,7 +39,7 @@ type (
 	NotLeaderError = core.NotLeaderError
 )
 
-// These roles, modes, feed states and causes are documented in package core.
+// These roles, modes, arbitrator states and causes are documented in package core.
 const (
 	RoleOffline  = core.RoleOffline
 	RoleUnsynced = core.RoleUnsynced
@@ -51,7 +51,7 @@ const (
 	ModeSyncRecover = core.ModeSyncRecover
 	ModeSync        = core.ModeSync
 
-	FeedNone            = core.FeedNone
+	ArbitratorNone      = core.ArbitratorNone
 	ArbitratorIdle      = core.ArbitratorIdle
 	ArbitratorReleasing = core.ArbitratorReleasing
 	ArbitratorEngaged   = core.ArbitratorEngaged

@@ -230,7 +230,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 		case core.Report:
 			changed = true
 			h.report(e)
-		case core.FeedChange:
+		case core.ArbitratorChange:
 			changed = true
 			h.log.Info("arbitrator state changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
 		case core.FailedOver:

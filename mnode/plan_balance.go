@@ -131,7 +131,7 @@ func (p *planner) groupBalanceBlocker(g Group) string {
 		return "is changing its master"
 	case arbitrated && (!p.arbitratorReachable(w) || p.v.Drained(0)):
 		return "has no available arbitrator"
-	case report.Feed > consensus.ArbitratorIdle, slices.ContainsFunc(g.Data(), func(m Member) bool { return !inSync(report, m) }):
+	case report.Arbitrator > consensus.ArbitratorIdle, slices.ContainsFunc(g.Data(), func(m Member) bool { return !inSync(report, m) }):
 		return "is not in sync"
 	}
 	return ""

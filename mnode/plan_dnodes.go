@@ -175,7 +175,7 @@ func (p *planner) drain() {
 func (p *planner) transferFromDrained(g Group, leads map[id.Host]int) (waiting string) {
 	report, from, _ := p.f.leader(p.now, p.v, g)
 	eligible := slices.DeleteFunc(g.Data(), func(m Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
-	if len(eligible) == 0 || report.Feed > consensus.ArbitratorIdle {
+	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle {
 		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
 	}
 	to := slices.MinFunc(eligible, func(a, b Member) int { return leads[a.Dnode] - leads[b.Dnode] })

@@ -16,7 +16,7 @@ func TestGroupReportOnTheWire(t *testing.T) {
 		`"Members":[{"Replica":4,"UUID":"01000000000000000000000000000000","Witness":false,"Learner":false,"Role":3,"Match":9,"CopyBytes":0,"CopyDone":0}],"Refusal":1,"Unanswered":2}`
 	want := GroupReport{Epoch: 8, Tables: 5, Fault: "open: bad block", Status: consensus.Status{
 		Group: 2, Self: 4, Formed: true, Role: consensus.RoleMaster, Leader: id.UUID{1}, Term: 3, Last: 9, Applied: 7, Mode: consensus.ModeAsync,
-		Feed: consensus.ArbitratorEngaged, Refusal: 1, Unanswered: 2,
+		Arbitrator: consensus.ArbitratorEngaged, Refusal: 1, Unanswered: 2,
 		Members: []consensus.MemberStatus{{Member: consensus.Member{Replica: 4, UUID: id.UUID{1}}, Role: consensus.RoleMaster, Match: 9}},
 	}}
 	var got GroupReport

@@ -96,7 +96,7 @@ func (a *alarmMonitor) logChange(now time.Time, c alarm.Change) {
 	case alarm.Warning:
 		log = a.log.Warn
 	}
-	log("alarm raised", "code", c.Code, "object", c.Object, "detail", c.What, "action", c.Next)
+	log("alarm raised", "code", c.Code, "object", c.Object, "description", c.Description, "action", c.Action)
 }
 
 // collect writes the alarms as metrics.
@@ -119,9 +119,9 @@ func (a *alarmMonitor) collect(t *api.Scrape) {
 func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	switch r := n.host.Readiness(); r.State {
 	case host.Stale:
-		return []alarm.Finding{{Code: alarm.StaleDirectory, Object: n.name(), What: r.What, Next: r.Next}}, consensus.ModeUnknown
+		return []alarm.Finding{{Code: alarm.StaleDirectory, Object: n.name(), Description: r.What, Action: r.Next}}, consensus.ModeUnknown
 	case host.Dropped:
-		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), What: r.What, Next: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
+		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.What, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
 	}
 	o := n.host.Overview()
 	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.Mode()
@@ -149,15 +149,15 @@ func (n *Node) localFindings() []alarm.Finding {
 	}
 	if n.groups.DiskHung() > 0 {
 		found = append(found, alarm.Finding{
-			Code: alarm.DiskHung, Object: n.name(), What: "its disk is not responding: the WAL in " + n.config.DataDir + " cannot be synced",
-			Next: "check dmesg and the underlying storage; if the disk does not recover and the other host is healthy, kill this one: the other continues to serve",
+			Code: alarm.DiskHung, Object: n.name(), Description: "its disk is not responding: the WAL in " + n.config.DataDir + " cannot be synced",
+			Action: "check dmesg and the underlying storage; if the disk does not recover and the other host is healthy, kill this one: the other continues to serve",
 		})
 	}
 	if n.groups.WitnessTooFar() {
 		found = append(found, alarm.Finding{
 			Code: alarm.ArbitratorFar, Object: "arbitrator",
-			What: "its responses take more than a second to reach " + n.name() + ": failover to that host is unreliable",
-			Next: "check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine",
+			Description: "its responses take more than a second to reach " + n.name() + ": failover to that host is unreliable",
+			Action:      "check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine",
 		})
 	}
 	return found
@@ -291,8 +291,8 @@ func (t *notifier) findings(host string) []alarm.Finding {
 		return nil
 	}
 	return []alarm.Finding{{
-		Code: alarm.AlertFails, Object: host, What: "this host cannot send alerts: alertCommand " + string(t.command) + " " + *why,
-		Next: "check the log of that host, and run the command manually as the user that runs tnode",
+		Code: alarm.AlertFails, Object: host, Description: "this host cannot send alerts: alertCommand " + string(t.command) + " " + *why,
+		Action: "check the log of that host, and run the command manually as the user that runs tnode",
 	}}
 }
 
@@ -314,25 +314,25 @@ const (
 
 // alertMessage is the alert that is passed to the command.
 type alertMessage struct {
-	State   string    `json:"state"` // raised or cleared
-	Code    string    `json:"code"`
-	Object  string    `json:"object"`
-	Level   string    `json:"level"`
-	Since   time.Time `json:"since"`
-	Text    string    `json:"text"`
-	Next    string    `json:"next"`
-	From    string    `json:"from"` // the sending host
-	Subject string    `json:"subject"`
+	State       string    `json:"state"` // raised or cleared
+	Code        string    `json:"code"`
+	Object      string    `json:"object"`
+	Level       string    `json:"level"`
+	Since       time.Time `json:"since"`
+	Description string    `json:"description"`
+	Action      string    `json:"action"`
+	From        string    `json:"from"` // the sending host
+	Subject     string    `json:"subject"`
 }
 
 func newAlertMessage(changes []alarm.Change, from id.Host) alertMessage {
 	c := changes[0]
 	m := alertMessage{
 		State: "cleared", Code: string(c.Code), Object: sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
-		Text: "the alarm has cleared", Next: "nothing", From: dnodeName(from),
+		Description: "the alarm has cleared", Action: "nothing", From: dnodeName(from),
 	}
 	if c.Raised {
-		m.State, m.Text, m.Next = "raised", sanitize(c.What), sanitize(c.Next)
+		m.State, m.Description, m.Action = "raised", sanitize(c.Description), sanitize(c.Action)
 	}
 	m.Subject = fmt.Sprintf("%s: %s %s (%s)", m.State, m.Code, m.Object, m.Level)
 	return m
@@ -366,13 +366,13 @@ func (m alertMessage) environment() []string {
 	})
 	asJSON, _ := json.Marshal(m) // cannot fail for strings and a time
 	return append(env, "ALERT_STATE="+m.State, "ALERT_CODE="+m.Code, "ALERT_OBJECT="+m.Object, "ALERT_LEVEL="+m.Level,
-		"ALERT_SINCE="+m.Since.Format(time.RFC3339), "ALERT_TEXT="+m.Text, "ALERT_NEXT="+m.Next, "ALERT_FROM="+m.From,
+		"ALERT_SINCE="+m.Since.Format(time.RFC3339), "ALERT_DESCRIPTION="+m.Description, "ALERT_ACTION="+m.Action, "ALERT_FROM="+m.From,
 		"ALERT_SUBJECT="+m.Subject, "ALERT_JSON="+string(asJSON))
 }
 
 // String returns the message as readable text.
 func (m alertMessage) String() string {
-	return fmt.Sprintf("%s\n\n%s\nWhat to do: %s\n\nSince %s. Sent by %s.\n", m.Subject, m.Text, m.Next, m.Since.Format(time.RFC3339), m.From)
+	return fmt.Sprintf("%s\n\n%s\nAction: %s\n\nSince %s. Sent by %s.\n", m.Subject, m.Description, m.Action, m.Since.Format(time.RFC3339), m.From)
 }
 
 // run sends one notification for changes, which must share the same text. It returns the end of

@@ -27,7 +27,7 @@ func TestAlarmsAreLoggedOnce(t *testing.T) {
 			if !offline.Load() {
 				return nil, consensus.ModeSync
 			}
-			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2", What: "it is offline", Next: "start it"}}, consensus.ModeAsync
+			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2", Description: "it is offline", Action: "start it"}}, consensus.ModeAsync
 		}}
 		metrics := api.Metrics(slog.New(slog.DiscardHandler), api.Collectors{a.collect})
 		scrape := func() string {

@@ -54,8 +54,8 @@ func backupFindings(databases []mnode.Database, maxAge time.Duration, now time.T
 	}
 	return []alarm.Finding{{
 		Code: alarm.BackupOverdue, Object: "cluster",
-		What: "no complete backup within backupMaxAge for: " + strings.Join(overdue, ", "),
-		Next: "find out why the scheduled backup fails (journalctl -u tnode-backup), then run tnode backup; see docs/guides/backup.md",
+		Description: "no complete backup within backupMaxAge for: " + strings.Join(overdue, ", "),
+		Action:      "find out why the scheduled backup fails (journalctl -u tnode-backup), then run tnode backup; see docs/guides/backup.md",
 	}}
 }
 

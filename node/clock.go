@@ -362,8 +362,8 @@ func (g *clockGuard) findings(host string) []alarm.Finding {
 		return nil
 	}
 	return []alarm.Finding{{
-		Code: alarm.ClockJump, Object: host, What: *jump,
-		Next: "run date on that host. If the time is wrong, correct it. If it is right (for example, the host was switched off), run ALTER CLUSTER TRUST CLOCK there",
+		Code: alarm.ClockJump, Object: host, Description: *jump,
+		Action: "run date on that host. If the time is wrong, correct it. If it is right (for example, the host was switched off), run ALTER CLUSTER TRUST CLOCK there",
 	}}
 }
 

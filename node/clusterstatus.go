@@ -115,7 +115,7 @@ func buildStatus(o host.Overview, alarms alarmState, s client.Status) client.Sta
 	s.Alarms = []client.Alarm{} // not null in JSON
 	for _, a := range alarms.alarms {
 		s.Alarms = append(s.Alarms, client.Alarm{
-			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Since: a.Since, Description: a.What, Action: a.Next,
+			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Since: a.Since, Description: a.Description, Action: a.Action,
 		})
 	}
 	return s
@@ -191,7 +191,7 @@ func tasks(all []mnode.Task) []client.Task {
 
 // databases aggregates the groups of each database. The first row is the metadata group.
 func databases(o host.Overview) []client.Database {
-	list, modes, feeds := []client.Database{}, map[string]consensus.Mode{}, map[string]consensus.FeedState{}
+	list, modes, states := []client.Database{}, map[string]consensus.Mode{}, map[string]consensus.ArbitratorState{}
 	for _, g := range append([]host.GroupRow{o.Metadata}, o.Groups...) {
 		i := slices.IndexFunc(list, func(d client.Database) bool { return d.Name == g.Database })
 		if i < 0 {
@@ -202,8 +202,8 @@ func databases(o host.Overview) []client.Database {
 		}
 		d := &list[i]
 		d.Vgroups++
-		feeds[g.Database] = max(feeds[g.Database], g.Feed) // the group that involves the arbitrator most
-		d.Feed = feeds[g.Database].String()
+		states[g.Database] = max(states[g.Database], g.Arbitrator) // the group that involves the arbitrator most
+		d.Arbitrator = states[g.Database].String()
 		d.Replicas = max(d.Replicas, len(g.Members))
 		modes[g.Database] = min(modes[g.Database], g.Safety()) // the least safe group
 		d.Mode = modes[g.Database].String()

@@ -19,7 +19,7 @@ func TestBuildStatus(t *testing.T) {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	members := []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
 	async := func(g id.Group, database string) host.GroupRow {
-		return host.GroupRow{Group: g, Database: database, Status: mnode.Formed, Mode: consensus.ModeAsync, Feed: consensus.ArbitratorEngaged, Members: []host.MemberRow{
+		return host.GroupRow{Group: g, Database: database, Status: mnode.Formed, Mode: consensus.ModeAsync, Arbitrator: consensus.ArbitratorEngaged, Members: []host.MemberRow{
 			{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2},
 		}}
 	}
@@ -38,7 +38,7 @@ func TestBuildStatus(t *testing.T) {
 		Arbitrator: &host.DnodeRow{EndPoint: "w:6042", Status: host.DnodeReady},
 	}
 	state := alarmState{mode: consensus.ModeAsync, since: at.Add(-time.Minute), alarms: []alarm.Alarm{
-		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", What: "some are away", Next: "bring them back"}, Level: alarm.Warning, Since: at},
+		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", Description: "some are away", Action: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
 	status := buildStatus(o, state, client.Status{EndPoint: "a:6030", At: at, Started: at})
 	status.Failovers = failovers([]mnode.Failover{{
@@ -104,7 +104,7 @@ func TestBuildStatus(t *testing.T) {
     "dnode 1"
    ],
    "mode": "async",
-   "feed": "open"
+   "arbitrator": "engaged"
   },
   {
    "name": "plant",
@@ -115,7 +115,7 @@ func TestBuildStatus(t *testing.T) {
     "dnode 1"
    ],
    "mode": "async",
-   "feed": "open"
+   "arbitrator": "engaged"
   }
  ],
  "alarms": [
@@ -124,20 +124,20 @@ func TestBuildStatus(t *testing.T) {
    "level": "warning",
    "object": "database plant",
    "since": "2026-05-01T12:00:00Z",
-   "what": "some are away",
-   "next": "bring them back"
+   "description": "some are away",
+   "action": "bring them back"
   }
  ],
  "tasks": [
   {
    "object": "vgroup 3",
-   "what": "add replica",
+   "description": "add replica",
    "waiting": "dnode 2 has 7 of 100 entries",
    "since": "2026-05-01T12:00:00Z"
   },
   {
    "object": "metadata",
-   "what": "change members",
+   "description": "change members",
    "since": "2026-05-01T12:00:00Z"
   }
  ],

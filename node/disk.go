@@ -212,20 +212,20 @@ func (s *diskMonitor) report() mnode.DiskPressure {
 // findings returns the disk space finding for the named host, if there is one.
 func (s *diskMonitor) findings(host string) []alarm.Finding {
 	st := s.state()
-	f := alarm.Finding{Code: alarm.DiskFull, Object: host, What: "the disk of " + s.dir, Next: remedyDeleteRows}
+	f := alarm.Finding{Code: alarm.DiskFull, Object: host, Description: "the disk of " + s.dir, Action: remedyDeleteRows}
 	switch st.level() {
 	case spaceAmple:
 		return nil
 	case spaceLow, spaceTight:
-		f.Code, f.What = alarm.DiskNearlyFull, f.What+" is nearly full"
+		f.Code, f.Description = alarm.DiskNearlyFull, f.Description+" is nearly full"
 	case spaceFull:
-		f.What += " is full: rows are refused"
+		f.Description += " is full: rows are refused"
 	case spaceNone:
-		f.What, f.Next = f.What+" is full: this host has stopped all writes", remedyFreeDisk+"; see docs/guides/disks.md#the-disk-is-full-of-my-data"
+		f.Description, f.Action = f.Description+" is full: this host has stopped all writes", remedyFreeDisk+"; see docs/guides/disks.md#the-disk-is-full-of-my-data"
 	}
 	if time.Since(st.snapshotRejectedAt) < snapshotRetryWindow {
-		f.What += ", and there is no space for a snapshot that this host needs to catch up"
-		f.Next = remedyFreeDisk + "; or see docs/guides/disks.md#a-host-that-was-offline"
+		f.Description += ", and there is no space for a snapshot that this host needs to catch up"
+		f.Action = remedyFreeDisk + "; or see docs/guides/disks.md#a-host-that-was-offline"
 	}
 	return []alarm.Finding{f}
 }

@@ -52,7 +52,7 @@ func TestDiskMonitor(t *testing.T) {
 	} {
 		step.change()
 		f := append(s.findings("dnode 1"), alarm.Finding{})[0]
-		if f.Code != step.code || strings.Contains(f.Next, "DELETE") != step.delete || s.report().RejectsRows != step.refuses {
+		if f.Code != step.code || strings.Contains(f.Action, "DELETE") != step.delete || s.report().RejectsRows != step.refuses {
 			t.Errorf("step %d: got %+v and %+v, want %+v", i, f, s.report(), step)
 		}
 	}

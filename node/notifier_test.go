@@ -125,7 +125,7 @@ func TestAlertCommandFails(t *testing.T) {
 		p.set(1, alarm.HostOffline)
 		time.Sleep(time.Minute)
 		found := p.notifiers[1].findings("dnode 1")
-		if len(found) != 1 || found[0].Code != alarm.AlertFails || !strings.Contains(found[0].What, "exit status 3") {
+		if len(found) != 1 || found[0].Code != alarm.AlertFails || !strings.Contains(found[0].Description, "exit status 3") {
 			t.Errorf("found %+v", found)
 		}
 		if err := os.WriteFile(filepath.Join(filepath.Dir(string(command)), "said.mended"), nil, 0o600); err != nil {
@@ -139,7 +139,7 @@ func TestAlertCommandFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * alarmInterval)
-		if found := p.notifiers[2].findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].What, "no such file") {
+		if found := p.notifiers[2].findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].Description, "no such file") {
 			t.Errorf("found %+v", found)
 		}
 		stop()
@@ -148,9 +148,9 @@ func TestAlertCommandFails(t *testing.T) {
 
 // The alert text reaches the program unchanged, even if it contains shell syntax.
 func TestAlertTextIsNotInterpreted(t *testing.T) {
-	command, received := writeAlertScript(t, `{ echo "$#|$ALERT_TEXT|$ALERT_NEXT|$ALERT_JSON"; cat; } >"$out"`)
+	command, received := writeAlertScript(t, `{ echo "$#|$ALERT_DESCRIPTION|$ALERT_ACTION|$ALERT_JSON"; cat; } >"$out"`)
 	const evil = "`touch /tmp/x` $(id) \"; rm -rf '"
-	changes := []alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.Async, Object: "database a", What: evil, Next: "wait"}, Level: alarm.Warning}, Raised: true}}
+	changes := []alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.Async, Object: "database a", Description: evil, Action: "wait"}, Level: alarm.Warning}, Raised: true}}
 	for range maxAlertObjects + 4 {
 		changes = append(changes, changes[0])
 	}
@@ -158,11 +158,11 @@ func TestAlertTextIsNotInterpreted(t *testing.T) {
 		t.Fatal(output, err)
 	}
 	long := changes[0]
-	long.What, long.Object = strings.Repeat("é", 1<<20), "x\nBcc: all"
-	if m := newAlertMessage([]alarm.Change{long}, 1); len(m.Text) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
-		t.Errorf("a text of %d bytes about %q", len(m.Text), m.Subject)
+	long.Description, long.Object = strings.Repeat("é", 1<<20), "x\nBcc: all"
+	if m := newAlertMessage([]alarm.Change{long}, 1); len(m.Description) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
+		t.Errorf("a text of %d bytes about %q", len(m.Description), m.Subject)
 	}
-	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nWhat to do: wait\n", "Sent by dnode 1."} {
+	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nAction: wait\n", "Sent by dnode 1."} {
 		if !strings.Contains(received(), want) {
 			t.Errorf("%q is not in\n%s", want, received())
 		}
@@ -216,8 +216,8 @@ func TestAlertExamples(t *testing.T) {
 		}
 	}
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
-	full := alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull, Object: "dnode 1", What: "no room", Next: "free some"}, Level: alarm.Critical}
-	for i, want := range []string{"Subject: raised: DISK_FULL dnode 1 (critical)\n\nraised", `"next":"free some"`, "text=raised: DISK_FULL dnode 1"} {
+	full := alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull, Object: "dnode 1", Description: "no room", Action: "free some"}, Level: alarm.Critical}
+	for i, want := range []string{"Subject: raised: DISK_FULL dnode 1 (critical)\n\nraised", `"action":"free some"`, "text=raised: DISK_FULL dnode 1"} {
 		text, _, _ := strings.Cut(blocks[i], "```")
 		example := filepath.Join(bin, "example")
 		if err := os.WriteFile(example, []byte(text), 0o755); err != nil {

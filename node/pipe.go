@@ -256,8 +256,8 @@ func lateDropFinding(database string, t *vnode.Trashed) alarm.Finding {
 	d := sql.Dropped{Object: sql.TableName{Database: database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
 	return alarm.Finding{
 		Code: alarm.DropHidNewerRows, Object: "database " + database,
-		What: fmt.Sprintf("a DROP of %s that was run at %s arrived late, and moved newer rows to the trash; they are kept until %s",
+		Description: fmt.Sprintf("a DROP of %s that was run at %s arrived late, and moved newer rows to the trash; they are kept until %s",
 			d.Object, t.DropTime().Format(time.RFC3339), time.UnixMilli(t.Until).UTC().Format(time.RFC3339)),
-		Next: fmt.Sprintf("to keep the rows, run UNDROP %s (if the name is in use, see docs/reference/alarms.md#drop_hid_newer_rows); to accept the loss, run PURGE %[1]s", d),
+		Action: fmt.Sprintf("to keep the rows, run UNDROP %s (if the name is in use, see docs/reference/alarms.md#drop_hid_newer_rows); to accept the loss, run PURGE %[1]s", d),
 	}
 }

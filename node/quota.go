@@ -159,15 +159,15 @@ func (q *catalogQuota) release(need map[id.Host]int64) {
 func quotaFindings(host string, limits mnode.Quota, catalogBytes int64, vnodes int) (found []alarm.Finding) {
 	if catalogBytes*100 >= limits.MaxCatalogBytes*quotaAlarmPercent {
 		found = append(found, alarm.Finding{
-			Code: alarm.CatalogNearlyFull, Object: host, Next: catalogRemedy,
-			What: fmt.Sprintf("its tables use at least %d%% of catalogMemory (%d MiB); at the limit new tables are refused", quotaAlarmPercent, limits.MaxCatalogBytes>>20),
+			Code: alarm.CatalogNearlyFull, Object: host, Action: catalogRemedy,
+			Description: fmt.Sprintf("its tables use at least %d%% of catalogMemory (%d MiB); at the limit new tables are refused", quotaAlarmPercent, limits.MaxCatalogBytes>>20),
 		})
 	}
 	if vnodes*100 >= limits.MaxVnodes*quotaAlarmPercent {
 		found = append(found, alarm.Finding{
 			Code: alarm.VnodesNearlyFull, Object: host,
-			What: fmt.Sprintf("its vgroups use at least %d%% of supportVnodes (%d); at the limit new databases are refused", quotaAlarmPercent, limits.MaxVnodes),
-			Next: "DROP and PURGE databases, add a host, or raise supportVnodes on that host; see docs/reference/limitations.md#limits-on-tables-and-vgroups",
+			Description: fmt.Sprintf("its vgroups use at least %d%% of supportVnodes (%d); at the limit new databases are refused", quotaAlarmPercent, limits.MaxVnodes),
+			Action:      "DROP and PURGE databases, add a host, or raise supportVnodes on that host; see docs/reference/limitations.md#limits-on-tables-and-vgroups",
 		})
 	}
 	return found

@@ -70,7 +70,7 @@ func (n *Node) damageFindings() (found []alarm.Finding) {
 		if d := v.Damage(); d.Problem != "" {
 			g, _ := n.host.View().Group(v.Group())
 			f := alarm.Finding{Code: alarm.DiskDamaged, Object: fmt.Sprintf("vgroup %d on %s", v.Group(), n.name())}
-			f.What, f.Next = explainDamage(d, g.Database, len(n.peersOf(v.Group())) == 0)
+			f.Description, f.Action = explainDamage(d, g.Database, len(n.peersOf(v.Group())) == 0)
 			found = append(found, f)
 		}
 	}

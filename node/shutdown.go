@@ -63,7 +63,7 @@ func planTransfers(damaged []id.Group, led []consensus.Status, healthy []id.UUID
 			return m.Role == consensus.RoleSlave && !m.Witness && !m.Learner && slices.Contains(healthy, m.UUID)
 		})
 		// Without an arbitrator, the Raft library ensures that the target is up to date.
-		safe := s.Mode == consensus.ModeSync || s.Feed == consensus.FeedNone
+		safe := s.Mode == consensus.ModeSync || s.Arbitrator == consensus.ArbitratorNone
 		if slices.Contains(damaged, s.Group) && safe && to >= 0 {
 			list = append(list, leaderTransfer{s, s.Members[to]})
 		}

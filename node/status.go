@@ -68,7 +68,7 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 			continue
 		}
 		row := api.Vnode{
-			Group: uint32(s.Group), Role: s.Role.String(), Feed: s.Feed.String(), Term: uint64(s.Term), Commit: uint64(s.Commit),
+			Group: uint32(s.Group), Role: s.Role.String(), Arbitrator: s.Arbitrator.String(), Term: uint64(s.Term), Commit: uint64(s.Commit),
 			Applied: uint64(v.Applied()), Database: g.Database,
 		}
 		readable := account.MayRead(g.Database, "", "")

@@ -18,9 +18,9 @@ func TestPlanTransfers(t *testing.T) {
 	group := func(g id.Group, role consensus.Role, mode consensus.Mode, others ...consensus.MemberStatus) consensus.Status {
 		feed := consensus.ArbitratorIdle
 		if len(others) == 2 {
-			feed = consensus.FeedNone // an odd group has no arbitrator
+			feed = consensus.ArbitratorNone // an odd group has no arbitrator
 		}
-		return consensus.Status{Group: g, Role: role, Mode: mode, Feed: feed, Members: append(others, member(1, here, role))}
+		return consensus.Status{Group: g, Role: role, Mode: mode, Arbitrator: feed, Members: append(others, member(1, here, role))}
 	}
 	const leads, follows = consensus.RoleMaster, consensus.RoleSlave
 	onB, lags := member(2, b, follows), member(2, b, consensus.RoleUnsynced)

@@ -300,7 +300,7 @@ func (s *scenario) awaitHealthy(ctx context.Context) error {
 		if _, err := s.rig.arbitrator.get(ctx, "/healthz"); err != nil {
 			return false, err
 		}
-		return len(groups.Data) > 0 && allRowsMatch(groups, "mode", "sync") && allRowsMatch(groups, "feed", "shut") && allRowsMatch(groups, "onlines", "2") &&
+		return len(groups.Data) > 0 && allRowsMatch(groups, "mode", "sync") && allRowsMatch(groups, "arbitrator", "idle") && allRowsMatch(groups, "onlines", "2") &&
 			allRowsMatch(dnodes, "status", "ready"), nil
 	})
 }

@@ -141,7 +141,7 @@ func (l *live) view(width int) *view {
 		v.service, v.mode = status.Service, status.Mode
 		for _, d := range status.Databases {
 			if d.Name == database {
-				v.feed = d.Feed
+				v.arbitratorState = d.Arbitrator
 			}
 		}
 	}

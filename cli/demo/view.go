@@ -21,19 +21,19 @@ import (
 
 // view is one snapshot of the live view. All values are measured; unknown values are empty.
 type view struct {
-	now            time.Time
-	elapsed        time.Duration
-	processes      []shownProcess
-	service        string // full, degraded or none; empty if no host responds
-	mode           string // sync, async, ...
-	feed           string // shut, open, closing
-	rows           int64  // acknowledged so far
-	stall          time.Duration
-	stallSinceKill time.Duration // longest stall since the last kill; negative before the first
-	arbBytes       float64       // arbitrator traffic per second; negative if unknown
-	columns        []int64       // rows acknowledged per columnSpan, newest last
-	processEvents  []processEvent
-	events         []event
+	now             time.Time
+	elapsed         time.Duration
+	processes       []shownProcess
+	service         string // full, degraded or none; empty if no host responds
+	mode            string // sync, async, ...
+	arbitratorState string // idle, engaged or releasing
+	rows            int64  // acknowledged so far
+	stall           time.Duration
+	stallSinceKill  time.Duration // longest stall since the last kill; negative before the first
+	arbBytes        float64       // arbitrator traffic per second; negative if unknown
+	columns         []int64       // rows acknowledged per columnSpan, newest last
+	processEvents   []processEvent
+	events          []event
 }
 
 type shownProcess struct {
@@ -101,8 +101,8 @@ func (v *view) safety(paint screen.Paint) string {
 		mode = paint.Good(v.mode)
 	}
 	text := mode
-	if v.feed != "" {
-		text += ", arbitrator " + map[string]string{"shut": "idle", "open": "engaged", "closing": "releasing"}[v.feed]
+	if v.arbitratorState != "" {
+		text += ", arbitrator " + v.arbitratorState
 	}
 	switch v.service {
 	case "none":

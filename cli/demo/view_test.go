@@ -15,7 +15,7 @@ import (
 func recoveredView() *view {
 	now := time.Date(2026, 5, 1, 12, 0, 20, 0, time.UTC)
 	v := &view{
-		now: now, elapsed: 20 * time.Second, service: "degraded", mode: "sync-recover", feed: "closing",
+		now: now, elapsed: 20 * time.Second, service: "degraded", mode: "sync-recover", arbitratorState: "releasing",
 		rows: 31_800, stall: 131 * time.Millisecond, stallSinceKill: 131 * time.Millisecond, arbBytes: 412.4,
 		processes: []shownProcess{
 			{"host A", "127.0.0.1:34567", 4712, "slave"}, {"host B", "127.0.0.1:34569", 4713, "master"}, {"arbitrator", "127.0.0.1:34571", 0, ""},
@@ -50,7 +50,7 @@ func TestFrame(t *testing.T) {
 		{"begin", 80, 24, func(v *view) {
 			*v = view{now: v.now, arbBytes: -1, stallSinceKill: -1, processes: []shownProcess{{"host A", "127.0.0.1:34567", 4712, ""}}, events: v.events[:1]}
 		}},
-		{"no_master", 80, 24, func(v *view) { v.service, v.mode, v.feed = "none", "unknown", "" }},
+		{"no_master", 80, 24, func(v *view) { v.service, v.mode, v.arbitratorState = "none", "unknown", "" }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v := recoveredView()

@@ -45,14 +45,14 @@ func (l Level) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
 // A Finding is the result of one check.
 type Finding struct {
-	Check string `json:"check"` // the subject: names, ports, arbitrator, clock, disk, ...
-	Level Level  `json:"level"`
-	What  string `json:"what"`
-	Next  string `json:"next,omitempty"` // the remedy
+	Check       string `json:"check"` // the subject: names, ports, arbitrator, clock, disk, ...
+	Level       Level  `json:"level"`
+	Description string `json:"description"`
+	Action      string `json:"action,omitempty"` // the remedy
 }
 
 func okFinding(check, format string, args ...any) Finding {
-	return Finding{Check: check, What: fmt.Sprintf(format, args...)}
+	return Finding{Check: check, Description: fmt.Sprintf(format, args...)}
 }
 
 func warning(check, next, format string, args ...any) Finding {
@@ -79,9 +79,9 @@ func Print(out io.Writer, list []Finding, asJSON bool) error {
 	}
 	var p screen.Page
 	for _, f := range list {
-		p.Wrapped(fmt.Sprintf("%-11s %-9s ", f.Check, f.Level), f.What)
-		if f.Next != "" {
-			p.Wrapped(fmt.Sprintf("%-11s %-9s ", "", "next:"), f.Next)
+		p.Wrapped(fmt.Sprintf("%-11s %-9s ", f.Check, f.Level), f.Description)
+		if f.Action != "" {
+			p.Wrapped(fmt.Sprintf("%-11s %-9s ", "", "action:"), f.Action)
 		}
 	}
 	_, err := io.WriteString(out, p.String())

@@ -33,7 +33,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	if err != nil {
 		return 0, err
 	}
-	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "what", "at", "statement", "alternative")
+	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "description", "at", "statement", "alternative")
 	for _, p := range pairs {
 		fmt.Fprintf(t.Log, "Comparing %s with %s. This reads all rows, with the same rate limit as a backup.\n", p.sides[0].name, p.sides[1].name)
 		findings, err := p.compare(ctx, nil)

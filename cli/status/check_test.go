@@ -27,7 +27,7 @@ func TestCheck(t *testing.T) {
 		words  string
 	}{
 		{"healthy", 200, client.Status{Service: "full", Mode: "sync"}, OK, "OK: service full, data sync, alarms: 0"},
-		{"a notice", 200, client.Status{Service: "full", Alarms: alarms("notice")}, OK, "X dnode 2 (notice): w; next: n"},
+		{"a notice", 200, client.Status{Service: "full", Alarms: alarms("notice")}, OK, "X dnode 2 (notice): w; action: n"},
 		{"equal alarms", 200, client.Status{Service: "full", Alarms: alarms("notice", "notice")}, OK, "alarms: 2\nX dnode 2, dnode 2 (notice)"},
 		{"a warning", 200, client.Status{Service: "degraded", Alarms: alarms("warning", "notice")}, Warning, "WARNING"},
 		{"the worst first", 200, client.Status{Service: "full", Alarms: alarms("critical", "warning")}, Critical, "CRITICAL"},

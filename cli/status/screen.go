@@ -266,7 +266,7 @@ func (p *page) alarms(list []client.Alarm) {
 	for _, a := range GroupAlarms(list) {
 		p.Printf("\n%s %s, %s for %s\n", p.Paint.Level(a.Level, a.Code), a.Object, a.Level, screen.FormatDuration(p.at.Sub(a.Since)))
 		p.Wrapped("  ", a.Description)
-		p.Wrapped("  next: ", a.Action)
+		p.Wrapped("  action: ", a.Action)
 	}
 }
 

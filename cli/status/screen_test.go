@@ -142,11 +142,11 @@ func TestEqualAlarmsAreGrouped(t *testing.T) {
 
 ASYNC metadata, warning for 0 s
   other
-  next: wait
+  action: wait
 
 ASYNC database d000, database d001, database d002 and 104 more, warning for 0 s
   same
-  next: wait
+  action: wait
 `
 	if got := Screen(s, screen.Paint{}); !strings.HasSuffix(got, want) {
 		t.Errorf("got\n%s\nwant it to end with\n%s", got, want)

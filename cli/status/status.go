@@ -90,7 +90,7 @@ func Check(ctx context.Context, config client.Config, out io.Writer) Verdict {
 	v := verdictOf(s)
 	fmt.Fprintf(out, "%v: service %s, data %s, alarms: %d\n", v, s.Service, s.Mode, len(s.Alarms))
 	for _, a := range GroupAlarms(s.Alarms) {
-		fmt.Fprintf(out, "%s %s (%s): %s; next: %s\n", a.Code, a.Object, a.Level, a.Description, a.Action)
+		fmt.Fprintf(out, "%s %s (%s): %s; action: %s\n", a.Code, a.Object, a.Level, a.Description, a.Action)
 	}
 	return v
 }

@@ -196,8 +196,8 @@ func printFindings(p *screen.Page, found []alarm.Finding) {
 	p.Printf("\nalarms      %d\n", len(found))
 	for _, f := range found[:min(len(found), maxShownFindings)] {
 		p.Printf("\n%s %s\n", p.Paint.Bad(string(f.Code)), f.Object)
-		p.Wrapped("  ", f.What)
-		p.Wrapped("  next: ", f.Next)
+		p.Wrapped("  ", f.Description)
+		p.Wrapped("  action: ", f.Action)
 	}
 	if more := len(found) - maxShownFindings; more > 0 {
 		p.Printf("\nand %d more\n", more)
@@ -234,11 +234,11 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 	var list []doctor.Finding
 	switch st, err := fetchStatus(ctx, conf.http); {
 	case err != nil: // not running, or another program has the port
-		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, What: "tarbitrator is not running on this machine", Next: "systemctl enable --now tarbitratord"})
+		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, Description: "tarbitrator is not running on this machine", Action: "systemctl enable --now tarbitratord"})
 	default:
-		list = append(list, doctor.Finding{Check: "service", What: statusLine(st)})
+		list = append(list, doctor.Finding{Check: "service", Description: statusLine(st)})
 		if st.Open {
-			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, What: "any client that can reach " + conf.listen + " can enrol a cluster", Next: "run tarbitrator key and follow its instructions"})
+			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, Description: "any client that can reach " + conf.listen + " can enrol a cluster", Action: "run tarbitrator key and follow its instructions"})
 		}
 		list = append(list, clusterFindings(ctx, st)...)
 	}
@@ -254,7 +254,7 @@ func clusterFindings(ctx context.Context, st arbitrator.Status) (list []doctor.F
 		if f.Code.Level() == alarm.Critical {
 			level = doctor.Critical
 		}
-		list = append(list, doctor.Finding{Check: "clusters", Level: level, What: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.What), Next: f.Next})
+		list = append(list, doctor.Finding{Check: "clusters", Level: level, Description: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.Description), Action: f.Action})
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()

@@ -49,13 +49,13 @@ alarms      2
 
 TAINTED cluster 6
   1 of its vote records have lost acknowledged state and can no longer vote
-  next: keep both data hosts of that cluster up: they enrol new records
-        automatically
+  action: keep both data hosts of that cluster up: they enrol new records
+          automatically
 
 HOST_OFFLINE dnode 2 of cluster 6
   d.example.com:6030 is not connected to this arbitrator
-  next: check tnode status on that cluster: the host is down or cannot reach
-        this arbitrator
+  action: check tnode status on that cluster: the host is down or cannot reach
+          this arbitrator
 `
 	if got := statusScreen(st, now, screen.Paint{}); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

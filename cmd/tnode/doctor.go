@@ -42,10 +42,10 @@ func doctorCommand() *cli.Command {
 				Status: func(ctx context.Context) (*client.Status, error) { return localStatus(ctx, config) },
 			}.Examine(c.Context)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, What: err.Error(), Next: "run tnode start for instructions"})
+				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, Description: err.Error(), Action: "run tnode start for instructions"})
 			}
 			if what, next := exposedSecret(c.String("config"), config); what != "" {
-				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, What: what, Next: next})
+				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, Description: what, Action: next})
 			}
 			if err := doctor.Print(c.App.Writer, list, c.Bool("json")); err != nil {
 				return err

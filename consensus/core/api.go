@@ -81,30 +81,31 @@ func (m Mode) String() string {
 	return [...]string{"unknown", "async", "sync-recover", "sync"}[m]
 }
 
-// FeedState is the arbitrator's state in a group: idle, releasing or engaged. It determines which
+// ArbitratorState is the arbitrator's state in a group: idle, releasing or engaged. It determines which
 // log positions the leader sends to the arbitrator. See the package documentation.
-type FeedState uint8
+type ArbitratorState uint8
 
-// The feed states, in order of increasing involvement of the arbitrator.
+// The states, in order of increasing involvement of the arbitrator.
 const (
-	FeedNone            FeedState = iota // no arbitrator, or another host leads
-	ArbitratorIdle                       // no uncommitted positions are sent
-	ArbitratorReleasing                  // nothing new is sent while data replicas catch up
-	ArbitratorEngaged                    // all positions are sent
+	ArbitratorNone      ArbitratorState = iota // no arbitrator, or another host leads
+	ArbitratorIdle                             // no uncommitted positions are sent
+	ArbitratorReleasing                        // nothing new is sent while data replicas catch up
+	ArbitratorEngaged                          // all positions are sent
 )
 
-var feedStates = [...]string{"", "shut", "closing", "open"}
+// String returns the name that users see. It is empty for ArbitratorNone.
+func (s ArbitratorState) String() string { return [...]string{"", "idle", "releasing", "engaged"}[s] }
 
-func (s FeedState) String() string { return feedStates[s] }
+// arbitratorWireNames are the names of the states in the protocol between hosts. They must not change.
+var arbitratorWireNames = [...]string{"", "shut", "closing", "open"}
 
-// MarshalText implements encoding.TextMarshaler. The names are part of the protocol between hosts
-// and must not change.
-func (s FeedState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+// MarshalText implements encoding.TextMarshaler. It returns the wire name, which differs from String.
+func (s ArbitratorState) MarshalText() ([]byte, error) { return []byte(arbitratorWireNames[s]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler. An unknown name, from a newer version,
-// decodes as FeedNone.
-func (s *FeedState) UnmarshalText(b []byte) error {
-	*s = FeedState(max(slices.Index(feedStates[:], string(b)), 0))
+// decodes as ArbitratorNone.
+func (s *ArbitratorState) UnmarshalText(b []byte) error {
+	*s = ArbitratorState(max(slices.Index(arbitratorWireNames[:], string(b)), 0))
 	return nil
 }
 
@@ -122,19 +123,19 @@ type MemberStatus struct {
 // Status is the status of one group as seen by this host. Hosts exchange it as JSON, so the JSON
 // field names must not change.
 type Status struct {
-	Group   id.Group
-	Self    id.Replica `json:"Replica"`
-	Role    Role
-	Leader  id.UUID // zero: none known
-	Term    id.Term
-	Commit  id.Index `json:"-"`
-	Applied id.Index
-	Last    id.Index
-	Mode    Mode // ModeUnknown unless this host leads
-	Feed    FeedState
-	Members []MemberStatus
-	Faulty  error `json:"-"` // if not nil, why the group is stopped on this host (R5)
-	Formed  bool
+	Group      id.Group
+	Self       id.Replica `json:"Replica"`
+	Role       Role
+	Leader     id.UUID // zero: none known
+	Term       id.Term
+	Commit     id.Index `json:"-"`
+	Applied    id.Index
+	Last       id.Index
+	Mode       Mode            // ModeUnknown unless this host leads
+	Arbitrator ArbitratorState `json:"Feed"`
+	Members    []MemberStatus
+	Faulty     error `json:"-"` // if not nil, why the group is stopped on this host (R5)
+	Formed     bool
 	// Refusal is the reason why the arbitrator no longer votes in this group. It is zero
 	// unless this host leads and was refused.
 	Refusal peer.Refusal `json:",omitzero"`
@@ -210,7 +211,7 @@ func (c Cause) String() string {
 		return "unknown"
 	}
 	return [numCauses]string{
-		"unknown", "silent", "killed", "stopped", "frozen", "cut off", "disk hung", "disk full", "moved back", "asked for",
+		"unknown", "silent", "killed", "stopped", "frozen", "cut off", "disk hung", "disk full", "moved back", "requested",
 		"members changed", "start", "no quorum",
 	}[c]
 }

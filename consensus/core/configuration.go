@@ -242,7 +242,7 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 			g.feed = newFeed(m.conf, m.now)
 		}
 		if g.feed.recheck(m.now) {
-			m.out.reports = append(m.out.reports, FeedChange{Group: g.id, From: ArbitratorIdle, To: ArbitratorReleasing, Index: index})
+			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: ArbitratorIdle, To: ArbitratorReleasing, Index: index})
 		}
 	}
 	m.out.report(g.id, false, "members changed", "index", index,

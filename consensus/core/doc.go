@@ -14,7 +14,7 @@
 //
 // The leader therefore withholds appends from the arbitrator while the data replicas form a
 // quorum by themselves. Raft cannot distinguish this from a slow network, so Raft's safety
-// argument holds unchanged. For each group, the arbitrator is in one of three states ([FeedState]):
+// argument holds unchanged. For each group, the arbitrator is in one of three states ([ArbitratorState]):
 //
 //	idle       It receives votes, and the commit index every 5 s (a pulse).
 //	engaged    It receives all log positions and counts towards commits.

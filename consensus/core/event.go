@@ -327,10 +327,10 @@ type (
 		Bad     bool   // an operator must intervene
 	}
 
-	// FeedChange reports that this leader has changed the arbitrator's state in Group.
-	FeedChange struct {
+	// ArbitratorChange reports that this leader has changed the arbitrator's state in Group.
+	ArbitratorChange struct {
 		Group    id.Group
-		From, To FeedState
+		From, To ArbitratorState
 		Index    id.Index // the commit index at the time
 	}
 
@@ -343,19 +343,19 @@ type (
 	}
 )
 
-func (Write) effect()        {}
-func (Send) effect()         {}
-func (Apply) effect()        {}
-func (Capture) effect()      {}
-func (Dismiss) effect()      {}
-func (AbortFetch) effect()   {}
-func (Install) effect()      {}
-func (Fetch) effect()        {}
-func (Halt) effect()         {}
-func (FeedChange) effect()   {}
-func (Accepted) effect()     {}
-func (Refused) effect()      {}
-func (ReadReady) effect()    {}
-func (Enrolled) effect()     {}
-func (Report) effect()       {}
-func (LeaderChange) effect() {}
+func (Write) effect()            {}
+func (Send) effect()             {}
+func (Apply) effect()            {}
+func (Capture) effect()          {}
+func (Dismiss) effect()          {}
+func (AbortFetch) effect()       {}
+func (Install) effect()          {}
+func (Fetch) effect()            {}
+func (Halt) effect()             {}
+func (ArbitratorChange) effect() {}
+func (Accepted) effect()         {}
+func (Refused) effect()          {}
+func (ReadReady) effect()        {}
+func (Enrolled) effect()         {}
+func (Report) effect()           {}
+func (LeaderChange) effect()     {}

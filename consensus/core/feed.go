@@ -40,7 +40,7 @@ import (
 // feed is a pure value: it reads no clock and sends nothing. The machine calls step on every tick
 // and after any progress.
 type feed struct {
-	state FeedState
+	state ArbitratorState
 	since time.Duration // when state was entered
 	// healthyFrom is the start of the current period in which the data quorum has
 	// responded and kept up. It is negative if the quorum is unhealthy.
@@ -92,7 +92,7 @@ func newFeed(conf Config, now time.Duration) feed {
 }
 
 // step updates the state from s and returns the new state.
-func (f *feed) step(conf Config, s quorumView) FeedState {
+func (f *feed) step(conf Config, s quorumView) ArbitratorState {
 	switch {
 	case !s.keepsUp || s.stalled:
 		f.healthyFrom = -1

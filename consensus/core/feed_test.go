@@ -58,7 +58,7 @@ func FuzzFeed(f *testing.F) {
 			was := fd.state
 			now := fd.step(conf, s)
 			if now == ArbitratorIdle && (!s.answering || s.stalled) {
-				t.Fatalf("step %d: shut, answering %v, stalled %v", i, s.answering, s.stalled)
+				t.Fatalf("step %d: idle, answering %v, stalled %v", i, s.answering, s.stalled)
 			}
 			if now == ArbitratorIdle && was != ArbitratorIdle && !s.drained {
 				t.Fatalf("step %d: became idle before it was drained", i)
@@ -70,10 +70,10 @@ func FuzzFeed(f *testing.F) {
 	})
 }
 
-// FuzzFeedState checks that a known name survives a round trip. Any other name, such as one from a
-// newer version, decodes as FeedNone.
-func FuzzFeedState(f *testing.F) {
-	for _, word := range append(feedStates[:], "ajar") {
+// FuzzArbitratorState checks that a known name survives a round trip. Any other name, such as one from a
+// newer version, decodes as ArbitratorNone.
+func FuzzArbitratorState(f *testing.F) {
+	for _, word := range append(arbitratorWireNames[:], "ajar") {
 		f.Add(word)
 	}
 	f.Fuzz(func(t *testing.T, word string) {
@@ -81,10 +81,14 @@ func FuzzFeedState(f *testing.F) {
 		if err := s.UnmarshalText([]byte(word)); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.String(); got != word && s != FeedNone {
+		text, err := s.MarshalText()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := string(text); got != word && s != ArbitratorNone {
 			t.Errorf("%q is read as %q", word, got)
 		}
-		if slices.Contains(feedStates[:], word) && s.String() != word {
+		if slices.Contains(arbitratorWireNames[:], word) && string(text) != word {
 			t.Errorf("%q is read as %q", word, s)
 		}
 	})

@@ -94,7 +94,7 @@ func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealt
 	arbitrated := len(data) < len(rest)
 	// Unless the arbitrator is idle, acknowledged entries are only guaranteed to be on the
 	// majority formed by the leader and the arbitrator (I5, I7).
-	lacking := lead.Feed > ArbitratorIdle && (elect || !arbitrated)
+	lacking := lead.Arbitrator > ArbitratorIdle && (elect || !arbitrated)
 	t := timing{resend: lead.Resend}
 	for _, m := range data {
 		if o := reports.obstacle(m, lead, lacking); o != ObstacleNone {

@@ -66,7 +66,7 @@ func (m *Machine) lead(g *group) {
 	if len(g.feeders) > 0 {
 		was := g.feed.state
 		if now := g.feed.step(m.conf, m.quorumView(g, commit)); now != was {
-			m.out.reports = append(m.out.reports, FeedChange{Group: g.id, From: was, To: now, Index: commit})
+			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: was, To: now, Index: commit})
 		}
 		m.feedWitnesses(g)
 	}

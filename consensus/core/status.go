@@ -23,10 +23,10 @@ func (m *Machine) Status() []Status {
 
 // View is the subset of a group's Status that is cheap to compute.
 type View struct {
-	Term   id.Term
-	Leader id.UUID // zero: none known
-	Feed   FeedState
-	Formed bool
+	Term       id.Term
+	Leader     id.UUID // zero: none known
+	Arbitrator ArbitratorState
+	Formed     bool
 }
 
 // View returns this host's view of a group, and false if the host has no replica of it.
@@ -44,7 +44,7 @@ func (g *group) view() View {
 		v.Leader = g.conf.members[g.leader].UUID
 	}
 	if g.leading() && len(g.feeders) > 0 {
-		v.Feed = g.feed.state
+		v.Arbitrator = g.feed.state
 	}
 	return v
 }
@@ -52,7 +52,7 @@ func (g *group) view() View {
 func (m *Machine) status(g *group) Status {
 	v := g.view()
 	s := Status{
-		Group: g.id, Self: g.self, Term: v.Term, Leader: v.Leader, Feed: v.Feed, Formed: v.Formed,
+		Group: g.id, Self: g.self, Term: v.Term, Leader: v.Leader, Arbitrator: v.Arbitrator, Formed: v.Formed,
 		Applied: g.applied, Faulty: g.fault,
 	}
 	if g.log != nil {

@@ -183,8 +183,8 @@ func (cl *cluster) perform(a *host, effects []Effect) {
 				e.Groups, cl.nameOf(e.From), e.Cause, e.Detection, e.Vote, e.FirstWrite, e.Mode))
 		case Deposed:
 			a.history = append(a.history, fmt.Sprintf("%s led %v: %v %v", a.name, e.Ended, e.Cause, e.StalledFor))
-		case FeedChange:
-			fmt.Fprintf(&cl.log, "%s: feed changed from=%v to=%v\n", a.name, e.From, e.To)
+		case ArbitratorChange:
+			fmt.Fprintf(&cl.log, "%s: arbitrator state changed from=%v to=%v\n", a.name, e.From, e.To)
 		case Report:
 			if e.Bad {
 				fmt.Fprintf(&cl.log, "%s: %s %s\n", a.name, e.Message, args(e.Args))
@@ -339,8 +339,8 @@ func (cl *cluster) status(g id.Group) {
 		}
 		for _, st := range cl.hosts[n].m.Status() {
 			if st.Group == g {
-				fmt.Fprintf(&cl.log, "%s %s feed=%s mode=%s applied=%d %s\n",
-					n, st.Role, st.Feed, st.Mode, st.Applied, strings.Join(cl.hosts[n].applied, " "))
+				fmt.Fprintf(&cl.log, "%s %s arbitrator=%s mode=%s applied=%d %s\n",
+					n, st.Role, st.Arbitrator, st.Mode, st.Applied, strings.Join(cl.hosts[n].applied, " "))
 			}
 		}
 	}

@@ -130,7 +130,7 @@ func (n *Net) handleConn(nc net.Conn, slot *connlimit.Slot) {
 		switch {
 		case errors.As(err, &clone):
 			n.notifyIfStale(err)
-			n.warnLimited("cloned data directory refused: the original is running", "copy_at", nc.RemoteAddr().String(), "runs_at", clone.first,
+			n.warnLimited("cloned data directory refused: the original is running", "clone_addr", nc.RemoteAddr().String(), "original_addr", clone.first,
 				"action", "stop tnode on the machine with the copy")
 		case errors.Is(err, io.EOF): // a probe of whether the port is open
 		case errors.Is(err, ErrSelf): // the dialler logs it

@@ -90,7 +90,7 @@ type kind struct {
 const (
 	failoverDelay  = 3 * time.Second  // longer than a typical election (Board.Election) or host restart
 	reenrolDelay   = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
-	sustainedDelay = 10 * time.Second // R36; two pulses of the feed
+	sustainedDelay = 10 * time.Second // R36; two position updates to an idle arbitrator
 	restartDelay   = time.Minute      // longer than another cluster takes to restart
 )
 
@@ -119,12 +119,13 @@ func (c Code) kind() kind {
 func (c Code) Level() Level { return c.kind().level }
 
 // A Finding is a problem seen in one check. Its texts must not contain numbers that change over
-// time, so that the text of a persistent alarm is stable.
+// time, so that the text of a persistent alarm is stable. Hosts exchange findings as JSON, so the
+// JSON names must not change.
 type Finding struct {
-	Code   Code   `json:"code"`
-	Object string `json:"object"` // the affected object: "dnode 2", "arbitrator", "database plant", ...
-	What   string `json:"what"`   // the problem, as one sentence without a full stop
-	Next   string `json:"next"`   // the remedy, in the same form
+	Code        Code   `json:"code"`
+	Object      string `json:"object"` // the affected object: "dnode 2", "arbitrator", "database plant", ...
+	Description string `json:"what"`   // the problem, as one sentence without a full stop
+	Action      string `json:"next"`   // the remedy, in the same form
 }
 
 // Limits for the texts of an alarm. The longest legitimate text quotes 2,000 characters
@@ -137,10 +138,10 @@ const (
 // sanitized returns f with each text as one printable line of bounded length.
 func (f Finding) sanitized() Finding {
 	return Finding{
-		Code:   Code(printable.Line(string(f.Code), maxObjectBytes)),
-		Object: printable.Line(f.Object, maxObjectBytes),
-		What:   printable.Line(f.What, maxTextBytes),
-		Next:   printable.Line(f.Next, maxTextBytes),
+		Code:        Code(printable.Line(string(f.Code), maxObjectBytes)),
+		Object:      printable.Line(f.Object, maxObjectBytes),
+		Description: printable.Line(f.Description, maxTextBytes),
+		Action:      printable.Line(f.Action, maxTextBytes),
 	}
 }
 

@@ -70,7 +70,7 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 }
 
 func sameText(a, b Change) bool {
-	return a.Raised == b.Raised && a.Code == b.Code && a.What == b.What && a.Next == b.Next
+	return a.Raised == b.Raised && a.Code == b.Code && a.Description == b.Description && a.Action == b.Action
 }
 
 // update brings the entries in line with the active alarms.
@@ -113,7 +113,7 @@ func (l *Ledger) Done(changes []Change) {
 	for _, c := range changes {
 		if x := l.entries[alarmKey{c.Code, c.Object}]; x != nil {
 			x.notified, x.due, x.backoff = c.Raised, time.Time{}, 0
-			x.What, x.Next = "", ""
+			x.Description, x.Action = "", ""
 		}
 	}
 }

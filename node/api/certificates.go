@@ -140,8 +140,8 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 	var found []alarm.Finding
 	if reason := c.reloadError.Load(); reason != nil {
 		found = append(found, alarm.Finding{
-			Code: alarm.CertificateBroken, Object: host, What: "the certificate files cannot be loaded, and the previous certificate is still in use: " + *reason,
-			Next: "install valid files, which are reloaded automatically; the host cannot start with the current ones",
+			Code: alarm.CertificateBroken, Object: host, Description: "the certificate files cannot be loaded, and the previous certificate is still in use: " + *reason,
+			Action: "install valid files, which are reloaded automatically; the host cannot start with the current ones",
 		})
 	}
 	until := c.current.Load().expires
@@ -151,8 +151,8 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 			what = "its certificate expired on " + until.UTC().Format(time.DateOnly) + ": clients reject it"
 		}
 		found = append(found, alarm.Finding{
-			Code: alarm.CertificateExpires, Object: host, What: what,
-			Next: "write a new certificate to " + c.files.cert + " and its key to " + c.files.key + ": they are reloaded automatically",
+			Code: alarm.CertificateExpires, Object: host, Description: what,
+			Action: "write a new certificate to " + c.files.cert + " and its key to " + c.files.key + ": they are reloaded automatically",
 		})
 	}
 	return found

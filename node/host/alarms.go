@@ -28,7 +28,7 @@ const maxClockSkew = 5 * time.Second
 func (o Overview) Findings() []alarm.Finding {
 	var out []alarm.Finding
 	add := func(code alarm.Code, object, what, next string) {
-		out = append(out, alarm.Finding{Code: code, Object: object, What: what, Next: next})
+		out = append(out, alarm.Finding{Code: code, Object: object, Description: what, Action: next})
 	}
 	o.findHosts(add)
 	o.findRemoved(add)

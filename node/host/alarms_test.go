@@ -35,8 +35,8 @@ func healthy() *Overview {
 			{ID: 1, EndPoint: "a:6030", Status: DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: DnodeReady, ReachesArbitrator: true},
 		},
 		Arbitrator: &DnodeRow{EndPoint: "w:6042", Status: DnodeReady, Role: "arb"},
-		Metadata:   GroupRow{Group: id.Mnode, Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Feed: consensus.ArbitratorIdle},
-		Groups:     []GroupRow{{Group: 2, Database: "plant", Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Feed: consensus.ArbitratorIdle}},
+		Metadata:   GroupRow{Group: id.Mnode, Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Arbitrator: consensus.ArbitratorIdle},
+		Groups:     []GroupRow{{Group: 2, Database: "plant", Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Arbitrator: consensus.ArbitratorIdle}},
 	}
 }
 
@@ -51,14 +51,14 @@ func (o *Overview) groups(change func(*GroupRow)) {
 func (o *Overview) otherDies() {
 	o.Dnodes[1].Status, o.Dnodes[1].Reason = DnodeOffline, "status msg timeout"
 	o.groups(func(g *GroupRow) {
-		g.Members[1].Role, g.Mode, g.Feed, g.Onlines = consensus.RoleOffline, consensus.ModeAsync, consensus.ArbitratorEngaged, 1
+		g.Members[1].Role, g.Mode, g.Arbitrator, g.Onlines = consensus.RoleOffline, consensus.ModeAsync, consensus.ArbitratorEngaged, 1
 	})
 }
 
 // noMaster updates o to show that no group has a leader.
 func (o *Overview) noMaster() {
 	o.groups(func(g *GroupRow) {
-		g.Members[0].Role, g.Mode, g.Feed, g.Onlines = consensus.RoleUnsynced, consensus.ModeUnknown, consensus.FeedNone, 0
+		g.Members[0].Role, g.Mode, g.Arbitrator, g.Onlines = consensus.RoleUnsynced, consensus.ModeUnknown, consensus.ArbitratorNone, 0
 	})
 	o.Master = 0
 }
@@ -154,7 +154,7 @@ func TestFindings(t *testing.T) {
 		{"default password", func(o *Overview) { o.View.Users[0].Default = true },
 			"DEFAULT_PASSWORD user root", "ALTER USER root PASS"},
 		{"the other host's disk is full", func(o *Overview) {
-			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskFull, Object: "dnode 2", What: "full", Next: "free space"}}
+			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskFull, Object: "dnode 2", Description: "full", Action: "free space"}}
 		}, "DISK_FULL dnode 2", "free space"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -164,15 +164,15 @@ func TestFindings(t *testing.T) {
 			var got []string
 			for _, f := range found {
 				got = append(got, fmt.Sprintf("%s %s", f.Code, f.Object))
-				if f.What == "" || f.Next == "" {
-					t.Errorf("%s has text %q, remedy %q", f.Code, f.What, f.Next)
+				if f.Description == "" || f.Action == "" {
+					t.Errorf("%s has text %q, remedy %q", f.Code, f.Description, f.Action)
 				}
 			}
 			if g := strings.Join(got, ", "); g != c.want {
 				t.Errorf("got %q, want %q", g, c.want)
 			}
-			if len(found) > 0 && !strings.Contains(found[0].Next, c.next) {
-				t.Errorf("next is %q, want %q in it", found[0].Next, c.next)
+			if len(found) > 0 && !strings.Contains(found[0].Action, c.next) {
+				t.Errorf("next is %q, want %q in it", found[0].Action, c.next)
 			}
 		})
 	}
@@ -184,8 +184,8 @@ func TestNoMasterAdviceNamesOfflineHost(t *testing.T) {
 	o.otherDies()
 	o.noMaster()
 	i := slices.IndexFunc(o.Findings(), func(f alarm.Finding) bool { return f.Code == alarm.NoMaster })
-	if f := o.Findings()[i]; f.Next != "bring back dnode 2 (b:6030)" {
-		t.Errorf("got %q", f.Next)
+	if f := o.Findings()[i]; f.Action != "bring back dnode 2 (b:6030)" {
+		t.Errorf("got %q", f.Action)
 	}
 }
 
@@ -254,7 +254,7 @@ func TestReportsCarryFindingsAndClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
 		b.kill()
-		full := alarm.Finding{Code: alarm.DiskFull, Object: "dnode 2", What: "its disk is full", Next: "free space"}
+		full := alarm.Finding{Code: alarm.DiskFull, Object: "dnode 2", Description: "its disk is full", Action: "free space"}
 		var isFull atomic.Bool
 		b.edit = func(c *Config) {
 			c.FillReport = func(r *mnode.Report) {

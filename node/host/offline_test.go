@@ -16,7 +16,7 @@ import (
 // hasFinding reports whether h has a finding with the given code whose text or advice contains words.
 func hasFinding(h *testHost, code alarm.Code, words string) bool {
 	return slices.ContainsFunc(h.Overview().Findings(), func(f alarm.Finding) bool {
-		return f.Code == code && strings.Contains(f.What+"\n"+f.Next, words)
+		return f.Code == code && strings.Contains(f.Description+"\n"+f.Action, words)
 	})
 }
 

@@ -81,17 +81,17 @@ type MnodeRow struct {
 
 // GroupRow is one line of SHOW VGROUPS.
 type GroupRow struct {
-	Group    id.Group
-	Database string
-	Status   mnode.GroupState
-	Tables   int64
-	Onlines  int // members that are master or slave
-	Members  []MemberRow
-	Mode     consensus.Mode // considers only voting replicas; see Safety
-	Missing  int            // configured data replicas that are absent or do not vote
-	Joining  int            // data replicas that are being added
-	Feed     consensus.FeedState
-	Refusal  peer.Refusal // why the arbitrator no longer votes in this group
+	Group      id.Group
+	Database   string
+	Status     mnode.GroupState
+	Tables     int64
+	Onlines    int // members that are master or slave
+	Members    []MemberRow
+	Mode       consensus.Mode // considers only voting replicas; see Safety
+	Missing    int            // configured data replicas that are absent or do not vote
+	Joining    int            // data replicas that are being added
+	Arbitrator consensus.ArbitratorState
+	Refusal    peer.Refusal // why the arbitrator no longer votes in this group
 	// Unanswered is how long the leader has been waiting for a response from the arbitrator.
 	Unanswered time.Duration
 	WaitingFor string // the machines that the group is waiting for, if it has no leader
@@ -217,7 +217,7 @@ func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
 	if local && own.Role == consensus.RoleMaster {
 		master = own
 	}
-	row.Mode, row.Feed, row.Refusal, row.Unanswered = master.Mode, master.Feed, master.Refusal, master.Unanswered
+	row.Mode, row.Arbitrator, row.Refusal, row.Unanswered = master.Mode, master.Arbitrator, master.Refusal, master.Unanswered
 	row.Missing, row.Joining = missingReplicas(g, h.View())
 	if leader.IsZero() && !row.hasLeader() {
 		row.WaitingFor = h.waitsFor(g)

@@ -27,14 +27,14 @@ func healthySafetyInput() *safetyInput {
 		Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}, Groups: []id.Group{2}}},
 		Groups:    []mnode.Group{{ID: 2, Database: "d", State: mnode.Formed}},
 	}}
-	s := core.Status{Group: 2, Self: 1, Term: 5, Leader: id.UUID{1}, Role: core.RoleMaster, Feed: core.ArbitratorIdle}
+	s := core.Status{Group: 2, Self: 1, Term: 5, Leader: id.UUID{1}, Role: core.RoleMaster, Arbitrator: core.ArbitratorIdle}
 	for i, d := range machines(q.View) {
 		m := core.Member{Replica: id.Replica(i + 1), UUID: d.UUID, Witness: d.ID == 0}
 		s.Members = append(s.Members, core.MemberStatus{Member: m, Role: core.RoleSlave})
 		q.Groups[0].Members = append(q.Groups[0].Members, mnode.Member{Replica: m.Replica, Dnode: d.ID, UUID: d.UUID, Witness: m.Witness})
 	}
 	q.lead = core.GroupHealth{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
-	s.Self, s.Role, s.Feed = 2, core.RoleSlave, core.FeedNone
+	s.Self, s.Role, s.Arbitrator = 2, core.RoleSlave, core.ArbitratorNone
 	q.follow = core.GroupHealth{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
 	return q
 }
@@ -55,9 +55,9 @@ func TestJudge(t *testing.T) {
 		{"stale view", "2", func(q *safetyInput) { q.stale = true }, "cannot reach the mnode master"},
 		{"another is drained", "2", func(q *safetyInput) { q.Drain.Since = time.Now() }, "tnode undrain arbitrator"},
 		{"itself is drained", "2", func(q *safetyInput) { q.Drain.Dnode = 2 }, "yes"},
-		{"arbitrator engaged, master", "1", func(q *safetyInput) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
-		{"arbitrator engaged, arbitrator", "arbitrator", func(q *safetyInput) { q.lead.Feed = core.ArbitratorEngaged }, "not in sync on dnode 2"},
-		{"arbitrator engaged, slave", "2", func(q *safetyInput) { q.lead.Feed = core.ArbitratorEngaged }, "yes"},
+		{"arbitrator engaged, master", "1", func(q *safetyInput) { q.lead.Arbitrator = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"arbitrator engaged, arbitrator", "arbitrator", func(q *safetyInput) { q.lead.Arbitrator = core.ArbitratorEngaged }, "not in sync on dnode 2"},
+		{"arbitrator engaged, slave", "2", func(q *safetyInput) { q.lead.Arbitrator = core.ArbitratorEngaged }, "yes"},
 		{"much to apply", "1", func(q *safetyInput) { q.follow.Behind = true }, "not in sync on dnode 2"},
 		{"survivor is unfit", "1", func(q *safetyInput) { q.unfit = "has a full disk" }, "dnode 2 has a full disk"},
 		{"itself is unfit", "2", func(q *safetyInput) { q.unfit = "has a full disk" }, "yes"},

@@ -81,7 +81,7 @@ func TestStatusAndAlarmTexts(t *testing.T) {
 			fmt.Fprintln(&b, "  task", task.Task, task.Kind, task.State)
 		}
 		for _, f := range s.findings(noon.Add(time.Hour), s.findings(noon, nil)) {
-			fmt.Fprintf(&b, "  %s %s: %s\n    next: %s\n", f.Code, f.Object, f.What, f.Next)
+			fmt.Fprintf(&b, "  %s %s: %s\n    next: %s\n", f.Code, f.Object, f.Description, f.Action)
 		}
 	}
 	golden.Check(t, "told.golden", []byte(b.String()))

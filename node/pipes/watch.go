@@ -62,7 +62,7 @@ func (s *Streams) watch(ctx context.Context) {
 func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
 	for _, p := range s.view.Pipes {
 		add := func(code alarm.Code, what, next string) {
-			f := alarm.Finding{Code: code, Object: "pipe " + p.Name, What: what, Next: next}
+			f := alarm.Finding{Code: code, Object: "pipe " + p.Name, Description: what, Action: next}
 			same := func(o alarm.Finding) bool { return o.Code == code && o.Object == f.Object }
 			if i := slices.IndexFunc(before, same); i >= 0 && code == alarm.ClockSkew {
 				f = before[i]

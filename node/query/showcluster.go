@@ -90,7 +90,7 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 	for i := range replicas {
 		columns = append(columns, column(fmt.Sprintf("v%d_dnode", i+1), sql.TypeSmallInt), varchar(fmt.Sprintf("v%d_status", i+1), 9))
 	}
-	t := newTable(append(columns, varchar("mode", 12), varchar("feed", 8), varchar("db_name", 64), varchar("waits_for", 256), varchar("copied", 64), seenColumn)...)
+	t := newTable(append(columns, varchar("mode", 12), varchar("arbitrator", 9), varchar("db_name", 64), varchar("waits_for", 256), varchar("snapshot_progress", 64), seenColumn)...)
 	for _, g := range rows {
 		row := []sql.Value{integer(int64(g.Group)), integer(g.Tables), text(g.Status.String()), integer(int64(g.Onlines))}
 		for i := range replicas {
@@ -100,7 +100,7 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 				row = append(row, sql.Value{}, sql.Value{})
 			}
 		}
-		t.add(append(row, mode(g.Safety()), text(g.Feed.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
+		t.add(append(row, mode(g.Safety()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
 	}
 	return t.result(), nil
 }
@@ -165,10 +165,10 @@ func (e *Engine) tableCounts() map[id.Group]int64 {
 // showAlarms runs SHOW ALARMS, which TDengine does not have.
 func (e *Engine) showAlarms(s Session) *Result {
 	t := newTable(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
-		varchar("what", 512), varchar("next_step", 512))
+		varchar("description", 512), varchar("action", 512))
 	mask := e.cluster.View().Masker(s.User)
 	for _, a := range e.cluster.Alarms() {
-		t.add(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), milliseconds(a.Since), text(mask(a.What)), text(mask(a.Next)))
+		t.add(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), milliseconds(a.Since), text(mask(a.Description)), text(mask(a.Action)))
 	}
 	return t.result()
 }

@@ -122,7 +122,7 @@ func listStreams(pipes []client.Pipe, maySee func(string) bool) *part {
 
 func listTasks(pipes []client.Pipe, maySee func(string) bool) *part {
 	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"), bigint("rows"),
-		column("end_time", sql.TypeTimestamp), column("took_ms", sql.TypeDouble), varchar("details", 4096))
+		column("end_time", sql.TypeTimestamp), column("duration_ms", sql.TypeDouble), varchar("details", 4096))
 	for _, p := range pipes {
 		for _, x := range p.Tasks {
 			var rows, took sql.Value

@@ -53,7 +53,7 @@ func TestTally(t *testing.T) {
 	for hosts := range strings.FieldsSeq("ab abc ab ba bac bc ad") {
 		seen.observe(layoutWithHosts(hosts))
 	}
-	seen.countLogEvents(`msg="master changed" groups=2 from=70913808 cause="asked for" detection=0s
+	seen.countLogEvents(`msg="master changed" groups=2 from=70913808 cause="requested" detection=0s
 msg="master changed" groups=5 from=70913808 cause=killed detection=0s
 msg="vgroup move started" group=2 reason="dnode 3 is empty"
 msg="vgroup move started" group=2 reason="dnode 1 takes more writes than dnode 3"`)

@@ -141,7 +141,7 @@ func groupOf(r row, names map[string]string) group {
 			g.master = name
 		}
 	}
-	g.healthy = len(g.hosts) == 2 && g.master != "" && r["onlines"] == "2" && r["mode"] == "sync" && r["feed"] == "shut"
+	g.healthy = len(g.hosts) == 2 && g.master != "" && r["onlines"] == "2" && r["mode"] == "sync" && r["arbitrator"] == "idle"
 	return g
 }
 

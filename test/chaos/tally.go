@@ -45,7 +45,7 @@ func (t *tally) observe(l layout) {
 
 var (
 	movedForLoad = regexp.MustCompile(`msg="vgroup move started" .*takes more writes`)
-	handedOver   = regexp.MustCompile(`msg="master changed" groups=(\d+) .*cause="asked for"`)
+	handedOver   = regexp.MustCompile(`msg="master changed" groups=(\d+) .*cause="requested"`)
 )
 
 // countLogEvents counts the events that only the logs show: to a client, a leader move looks like a

@@ -82,7 +82,7 @@ func newKey(t *testing.T) (path string) {
 }
 
 // finding is an element of the output of doctor --json.
-type finding struct{ Check, Level, What, Next string }
+type finding struct{ Check, Level, Description, Action string }
 
 // runDoctor runs doctor on a machine, under the wrapper command if there is one. It checks that the
 // exit code matches the worst finding.
@@ -114,7 +114,7 @@ func (s site) awaitFinding(name, level, what string, wrapper ...string) {
 	programs.AwaitSeen(s.t, name+": "+level+": "+what, func() (bool, string) {
 		list, printed := s.runDoctor(name, wrapper...)
 		return slices.ContainsFunc(list, func(f finding) bool {
-			return f.Level == level && strings.Contains(f.What, what) && (level == "ok" || f.Next != "")
+			return f.Level == level && strings.Contains(f.Description, what) && (level == "ok" || f.Action != "")
 		}), printed
 	})
 }

@@ -39,9 +39,9 @@ func TestAlarms(t *testing.T) {
 		got := activeAlarms(t, c)
 		return strings.Contains(got, "HOST_OFFLINE dnode 2") && strings.Contains(got, "ASYNC database d") && strings.Contains(got, "ASYNC metadata")
 	})
-	next := column(t, query(t, c, "SHOW ALARMS"), "next_step")
+	next := column(t, query(t, c, "SHOW ALARMS"), "action")
 	if want := fmt.Sprintf("bring back dnode 2 (%s)", b.Peer); !strings.Contains(strings.Join(next, "\n"), want) {
-		t.Errorf("no next_step contains %q:\n%s", want, strings.Join(next, "\n"))
+		t.Errorf("no action contains %q:\n%s", want, strings.Join(next, "\n"))
 	}
 	resp, err := http.Get("http://" + a.HTTP + "/metrics")
 	if err != nil {

@@ -49,7 +49,7 @@ func TestClone(t *testing.T) {
 		copied.Start()
 		await(t, "the clone reports that it is a clone", func() bool {
 			_, out := statusOf(t, copied)
-			return strings.Contains(out, original.Peer) && strings.Contains(out, "stop tnode here")
+			return strings.Contains(out, original.Peer) && strings.Contains(strings.Join(strings.Fields(out), " "), "stop tnode here")
 		})
 		if _, out := statusOf(t, copied); strings.Contains(out, "empty") {
 			t.Errorf("the clone advises emptying a directory: %s", out)

@@ -91,7 +91,7 @@ func awaitServing(t *testing.T, p *process) {
 func awaitInSync(t *testing.T, c *client.Client) {
 	t.Helper()
 	await(t, "both hosts are in sync and the arbitrator is idle", func() bool {
-		return columnHasOnly(t, c, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(t, c, "SHOW VGROUPS", "feed", "shut") &&
+		return columnHasOnly(t, c, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(t, c, "SHOW VGROUPS", "arbitrator", "idle") &&
 			columnHasOnly(t, c, "SHOW VGROUPS", "onlines", "2") && columnHasOnly(t, c, "SHOW DNODES", "status", "ready")
 	})
 }

@@ -137,7 +137,7 @@ func TestCorruptionWithoutRedundancy(t *testing.T) {
 	}
 	var advice string
 	await(t, "the alarm suggests a DELETE", func() bool {
-		advice = regexp.MustCompile(`DELETE FROM .*Z'`).FindString(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "next_step"), "\n"))
+		advice = regexp.MustCompile(`DELETE FROM .*Z'`).FindString(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "action"), "\n"))
 		return advice != ""
 	})
 	query(t, c, advice)

@@ -84,5 +84,5 @@ func TestEffectiveTimeZoneIsCompared(t *testing.T) {
 	b.Stop()
 	b.Configure(`timezone ""`)
 	b.Start()
-	awaitCell(t, dial(t, a), "SHOW ALARMS", "next_step", "timezone 'UTC (+0000)' (master: 'Local (+0800)')")
+	awaitCell(t, dial(t, a), "SHOW ALARMS", "action", "timezone 'UTC (+0000)' (master: 'Local (+0800)')")
 }

@@ -48,7 +48,7 @@ func TestOfflineReasons(t *testing.T) {
 		"the name " + typo + " does not resolve": {"DROP DNODE 4", "make " + typo + " resolve"},
 	} {
 		awaitCell(t, c, "SHOW DNODES", "offline reason", why)
-		awaitCell(t, c, "SHOW ALARMS", "next_step", advice...)
+		awaitCell(t, c, "SHOW ALARMS", "action", advice...)
 	}
 	if got := activeAlarms(t, onFounder); strings.Contains(got, "TWO_CLUSTERS") || strings.Contains(got, "UNVERIFIED_CLAIM") {
 		t.Errorf("the other cluster has %s for a mistake that was made here", got)

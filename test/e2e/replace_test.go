@@ -279,7 +279,7 @@ func TestOfflineThreshold(t *testing.T) {
 	await(t, "it raises an alarm about itself", func() bool { return third.CountLog("code=HOST_REMOVED") > 0 })
 	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too early: the directory has not been wiped
 	awaitCell(t, c, "SHOW DNODES", "offline reason", "the data directory of a dropped dnode")
-	awaitCell(t, c, "SHOW ALARMS", "next_step", "move the contents of its dataDir aside and start it")
+	awaitCell(t, c, "SHOW ALARMS", "action", "move the contents of its dataDir aside and start it")
 	if third.CountLog("code=NO_MASTER") > 0 {
 		t.Error("a removed host has raised an alarm about the cluster")
 	}
@@ -311,7 +311,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 		if err != nil {
 			return false
 		}
-		codes, next := column(t, rows, "code"), column(t, rows, "next_step")
+		codes, next := column(t, rows, "code"), column(t, rows, "action")
 		at := slices.Index(codes, "WRONG_ARBITRATOR")
 		return at >= 0 && strings.Contains(next[at], b.Peer) && slices.Contains(codes, "NO_MASTER") &&
 			!slices.Contains(codes, "CUT_OFF") && !slices.Contains(codes, "ARBITRATOR_UNREACHABLE")

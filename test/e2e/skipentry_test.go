@@ -58,7 +58,7 @@ func TestSkipEntry(t *testing.T) {
 	awaitServing(t, a)
 	onA, command := dial(t, a), fmt.Sprintf("skip-entry --vgroup %s --entry %d", vgroup, index)
 	await(t, "the alarms of both replicas give the command", func() bool {
-		return strings.Count(strings.Join(column(t, query(t, onA, "SHOW ALARMS"), "next_step"), " "), "tnode "+command) == 2
+		return strings.Count(strings.Join(column(t, query(t, onA, "SHOW ALARMS"), "action"), " "), "tnode "+command) == 2
 	})
 	for _, p := range hosts {
 		mustRunTnode(t, append(strings.Fields(command), "-c", p.Conf)...)

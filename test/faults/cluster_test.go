@@ -217,7 +217,7 @@ func (cl *cluster) awaitHealthy() {
 	cl.t.Helper()
 	c := cl.both()
 	cl.await("all vgroups in sync, the arbitrator idle", func() bool {
-		return cl.all(c, "SHOW VGROUPS", "mode", "sync") && cl.all(c, "SHOW VGROUPS", "feed", "shut") &&
+		return cl.all(c, "SHOW VGROUPS", "mode", "sync") && cl.all(c, "SHOW VGROUPS", "arbitrator", "idle") &&
 			cl.all(c, "SHOW VGROUPS", "onlines", "2") && cl.all(c, "SHOW DNODES", "status", "ready") && len(cl.column(c, "SHOW MNODES", "role")) == 2
 	})
 }

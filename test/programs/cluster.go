@@ -120,9 +120,9 @@ func (c *Cluster) Ready() bool {
 	return hosts == len(c.Hosts)
 }
 
-// maxFeedHold is how long a leader keeps the arbitrator engaged for a replica that has failed many
+// maxEngagedTime is how long a leader keeps the arbitrator engaged for a replica that has failed many
 // times in a row (rule R18 of docs/internals/quorum.md).
-const maxFeedHold = 30 * time.Second
+const maxEngagedTime = 30 * time.Second
 
 // AwaitHealthy waits until every host reports that everything is available and, unless it is a
 // single host, that all replicas are in sync and any one machine may fail.
@@ -130,7 +130,7 @@ func (c *Cluster) AwaitHealthy() {
 	c.T.Helper()
 	atRisk := func(m client.Machine) bool { return m.State != "ready" || len(m.Stops) > 0 }
 	for _, h := range c.Hosts {
-		AwaitAfter(c.T, maxFeedHold, "the cluster is healthy", func() (bool, string) {
+		AwaitAfter(c.T, maxEngagedTime, "the cluster is healthy", func() (bool, string) {
 			s, err := c.Client.Status(c.T.Context(), h.HTTP)
 			if err != nil {
 				return false, err.Error()

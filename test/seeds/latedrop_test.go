@@ -29,8 +29,8 @@ func TestLateDropAlarm(t *testing.T) {
 	const code = "code=DROP_HID_NEWER_ROWS"
 	advice := func(t *testing.T, db, table, verb string) string {
 		t.Helper()
-		alarm := b.awaitRows(t, "SHOW ALARMS", code, "object=database "+db, "what=a DROP of "+db+"."+table+" that was run at 20.* kept until 20.*")
-		return regexp.MustCompile(verb + ` S?TABLE \S+ ID \d+`).FindString(alarm.cell("next_step"))
+		alarm := b.awaitRows(t, "SHOW ALARMS", code, "object=database "+db, "description=a DROP of "+db+"."+table+" that was run at 20.* kept until 20.*")
+		return regexp.MustCompile(verb + ` S?TABLE \S+ ID \d+`).FindString(alarm.cell("action"))
 	}
 	step(t, "it is raised, also after a restart", func(t *testing.T) {
 		advice(t, "d", "m1", "PURGE")

@@ -55,7 +55,7 @@ func TestRefusals(t *testing.T) {
 		b.run(t, advice.cell("statement"))
 		a.run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // there is no reverse pipe
 		settle(t, a)
-		a.replica(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "what=101 rows.*")
+		a.replica(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "description=101 rows.*")
 		a.replica(t, 0, "remove p --force")
 		a.show(t, "SHOW REPLICATION SKIPS").want(t, 1)
 	})

@@ -34,7 +34,7 @@ func TestResync(t *testing.T) {
 	})
 	step(t, "B8 an alarm precedes the retention limit, and the sink catches up from the WAL", func(t *testing.T) {
 		more(t, 50_000) // each value takes eight bytes
-		a.awaitRows(t, "SHOW ALARMS", "code=RUNWAY_LOW", "what=at most 25 %.*")
+		a.awaitRows(t, "SHOW ALARMS", "code=RUNWAY_LOW", "description=at most 25 %.*")
 		b.boot(t)
 		a.replica(t, 0, "restart")
 		converge(t, a, b, "plant", rows)
@@ -74,7 +74,7 @@ func TestResync(t *testing.T) {
 	step(t, "DROP DATABASE is not replicated", func(t *testing.T) {
 		a.run(t, "DROP DATABASE plant", "CREATE DATABASE later VGROUPS 1")
 		settle(t, a)
-		a.replica(t, 1, "check").want(t, 1, "subject=database plant", "what=dropped at "+a.Peer+" only.*")
+		a.replica(t, 1, "check").want(t, 1, "subject=database plant", "description=dropped at "+a.Peer+" only.*")
 		b.awaitCount(t, "plant", rows)
 	})
 	step(t, "a purged database is refilled from the other side", func(t *testing.T) {

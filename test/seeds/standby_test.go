@@ -104,14 +104,14 @@ func TestFixRefillsStandby(t *testing.T) {
 	original := fmt.Sprint(a.show(t, all))
 	refill := func(t *testing.T) {
 		t.Helper()
-		a.fix(t, 0).want(t, 1, "subject=rows of d", "verdict=equal", "what=20 rows.*")
+		a.fix(t, 0).want(t, 1, "subject=rows of d", "verdict=equal", "description=20 rows.*")
 		if x, y := fmt.Sprint(a.show(t, all)), fmt.Sprint(b.show(t, all)); x != original || y != original {
 			t.Fatalf("got %s at the source and %s at the sink, want %s", x, y, original)
 		}
 	}
 	advice := func(t *testing.T, table, pattern string) listing {
 		t.Helper()
-		return a.fix(t, 1).want(t, 1, "subject=table "+table, "what="+pattern)
+		return a.fix(t, 1).want(t, 1, "subject=table "+table, "description="+pattern)
 	}
 	ownRow := fmt.Sprintf("INSERT INTO d.m0 VALUES (%d, 1)", yesterday-1)
 
@@ -160,7 +160,7 @@ func TestFixRefillsStandby(t *testing.T) {
 		step(t, "the standby has also purged "+table, func(t *testing.T) {
 			forgetDrop(t)
 			b.run(t, "PURGE TABLE d."+table)
-			_, statements, _ := strings.Cut(advice(t, "d."+table, "hidden at http://"+b.HTTP+".*").cell("what"), "run there: ")
+			_, statements, _ := strings.Cut(advice(t, "d."+table, "hidden at http://"+b.HTTP+".*").cell("description"), "run there: ")
 			a.run(t, strings.Split(statements, "; ")...)
 			refill(t)
 		})
@@ -187,7 +187,7 @@ func TestFixRefillsRelay(t *testing.T) {
 	converge(t, b, last, "d", 18)
 	a.write(t, "d", 20, 28)
 	found := a.fix(t, 1)
-	found.want(t, 1, "subject=table d.m0", "what=.*DELETE the rows that only the sink has")
+	found.want(t, 1, "subject=table d.m0", "description=.*DELETE the rows that only the sink has")
 	b.run(t, found.want(t, 1, "subject=table d.m1").cell("statement"), fmt.Sprint("DELETE FROM d.m0 WHERE ts = ", yesterday-1))
 	a.fix(t, 0)
 	converge(t, a, b, "d", 28)

@@ -149,7 +149,7 @@ func (h *host) step() {
 // send in the same step may predate the change.
 func (h *host) markFeedChanges(effects []core.Effect) {
 	for _, e := range effects {
-		if e, ok := e.(core.FeedChange); ok && h.replicas[e.Group] != nil {
+		if e, ok := e.(core.ArbitratorChange); ok && h.replicas[e.Group] != nil {
 			r := h.replicas[e.Group]
 			r.prevIdleTerm, r.idleTerm = r.idleTerm, 0
 		}
@@ -202,7 +202,7 @@ func (h *host) performEffect(e core.Effect) {
 		h.leaderChanged(e)
 	case core.Halt:
 		h.cluster.checkHalt(h, e)
-	case core.FeedChange:
+	case core.ArbitratorChange:
 		h.feedChanged(e)
 	case core.Report:
 		h.cluster.tracef("%s group %d: %s %v", h.name, e.Group, e.Message, e.Args)
@@ -215,17 +215,17 @@ func (h *host) enqueue(g id.Group, e core.Effect) {
 	}
 }
 
-func (h *host) feedChanged(e core.FeedChange) {
+func (h *host) feedChanged(e core.ArbitratorChange) {
 	h.cluster.tracef("%s group %d: feed from %s to %s", h.name, e.Group, e.From, e.To)
 	r := h.replicas[e.Group]
 	if r == nil {
 		return
 	}
 	s, _ := h.view(e.Group)
-	if r.prevIdleTerm == s.Term && s.Feed == core.ArbitratorEngaged {
+	if r.prevIdleTerm == s.Term && s.Arbitrator == core.ArbitratorEngaged {
 		r.group.engagements[s.Term]++
 	}
-	if r.prevIdleTerm = 0; s.Feed == core.ArbitratorIdle {
+	if r.prevIdleTerm = 0; s.Arbitrator == core.ArbitratorIdle {
 		r.idleTerm = s.Term
 	}
 }

@@ -169,7 +169,7 @@ func slowLearner(cl *cluster) {
 // machineLeads reports whether h is the Raft leader of a group, even if it cannot serve yet.
 func (h *host) machineLeads(gid id.Group) bool {
 	s, _ := h.view(gid)
-	return s.Feed != core.FeedNone
+	return s.Arbitrator != core.ArbitratorNone
 }
 
 // replicaIDOf returns the replica ID of a host, or zero.

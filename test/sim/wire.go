@@ -208,9 +208,9 @@ func (g *group) recent(a answer, age time.Duration) bool {
 }
 
 // feed returns the state of a group's feed as its leader reports it.
-func (g *group) feed(h *host) core.FeedState {
+func (g *group) feed(h *host) core.ArbitratorState {
 	s, _ := h.view(g.id)
-	return s.Feed
+	return s.Arbitrator
 }
 
 func (h *host) view(g id.Group) (core.View, bool) {

@@ -104,12 +104,12 @@ func write(ctx context.Context, r *rig.Rig, c int, written *atomic.Int64) {
 
 // sample holds the counters at one moment.
 type sample struct {
-	at        time.Time
-	wire      uint64
-	syncs     uint64
-	resident  uint64
-	elections int
-	openings  int
+	at          time.Time
+	wire        uint64
+	syncs       uint64
+	resident    uint64
+	elections   int
+	engagements int
 }
 
 var syncsLine = regexp.MustCompile(`(?m)^tarbitrator_generation (\d+)`)
@@ -137,7 +137,7 @@ func takeSample(r *rig.Rig) (s sample, err error) {
 			return s, err
 		}
 		s.elections += strings.Count(string(log), "became leader")
-		s.openings += strings.Count(string(log), "to=open")
+		s.engagements += strings.Count(string(log), "to=engaged")
 	}
 	return s, nil
 }
@@ -150,7 +150,7 @@ func checkLimits(before, after sample, rows int64) error {
 	fmt.Printf("on the arbitrator's wire %.0f bytes/s (limit %d)\n", rate, maxBytesPerSecond)
 	fmt.Printf("syncs                    %.2f/s (limit 0.4: one per pulse and host)\n", syncs)
 	fmt.Printf("resident memory          %.1f MB (limit %d)\n", float64(after.resident)/1e6, maxResidentBytes>>20)
-	fmt.Printf("elections %d, feed openings %d (limit 0)\n", after.elections-before.elections, after.openings-before.openings)
+	fmt.Printf("elections %d, arbitrator engagements %d (limit 0)\n", after.elections-before.elections, after.engagements-before.engagements)
 	var errs []error
 	if rate >= maxBytesPerSecond {
 		errs = append(errs, errors.New("too many bytes"))
@@ -161,7 +161,7 @@ func checkLimits(before, after sample, rows int64) error {
 	if after.resident >= maxResidentBytes {
 		errs = append(errs, errors.New("too much memory"))
 	}
-	if after.elections != before.elections || after.openings != before.openings {
+	if after.elections != before.elections || after.engagements != before.engagements {
 		errs = append(errs, errors.New("there was an election, or the arbitrator was engaged"))
 	}
 	if rows == 0 {

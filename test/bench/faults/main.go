@@ -150,7 +150,7 @@ func watch(ctx context.Context, r *rig.Rig, f fault, master, other string) (afte
 func findMaster(ctx context.Context, r *rig.Rig) (master, other string, err error) {
 	c := &http.Client{Timeout: time.Second}
 	for ctx.Err() == nil {
-		if body, err := rig.PostSQL(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS"); err == nil && strings.Contains(body, `"shut"`) {
+		if body, err := rig.PostSQL(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS"); err == nil && strings.Contains(body, `"idle"`) {
 			// IDs are assigned in order of joining, so dnode 1 is A.
 			if strings.Contains(body, `1,"master"`) {
 				return rig.A, rig.B, nil

@@ -16,7 +16,7 @@ func Leader(ctx context.Context, r *rig.Rig, vgroups int) (leader, other string,
 	c := &http.Client{Timeout: time.Second}
 	for ctx.Err() == nil {
 		body, err := rig.PostSQL(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
-		if err == nil && strings.Count(body, `"shut"`) == vgroups {
+		if err == nil && strings.Count(body, `"idle"`) == vgroups {
 			switch vgroups { // IDs are assigned in order of joining, so dnode 1 is A
 			case strings.Count(body, `1,"master"`):
 				return rig.A, rig.B, nil

@@ -34,7 +34,7 @@ func AwaitSync(ctx context.Context, r *rig.Rig, vgroups int) error {
 	c := &http.Client{Timeout: time.Second}
 	for since := time.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		body, err := rig.PostSQL(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS")
-		if err != nil || strings.Count(body, `"shut"`) != vgroups {
+		if err != nil || strings.Count(body, `"idle"`) != vgroups {
 			since = time.Now()
 		} else if time.Since(since) > SettleTime {
 			return nil
