@@ -211,12 +211,24 @@ func FuzzParse(f *testing.F) {
 func manual() string {
 	var b strings.Builder
 	b.WriteString("# Configuration\n\n<!-- From internal/conf/keys.go, by: go test ./internal/conf -run Manual -golden -->\n\n" +
+		"This page lists the configuration keys of a data host.\n" +
 		"`tnode` reads `/etc/tnode/tnode.cfg` when it starts. Each line has a key and its value.\n" +
 		"`tnode init` writes the file, and `tnode start -C` prints the effective configuration.\n" +
-		"For the settings of the arbitrator, run `tarbitrator --help`.\n\n")
-	b.WriteString("| key | default | range | meaning |\n| --- | --- | --- | --- |\n")
+		"For the settings of the arbitrator, run `tarbitrator --help`.\n" +
+		"[Set up a cluster](../getting-started/set-up.md#steps) has an example file, and\n" +
+		"[Concepts](../getting-started/overview.md#parts-of-a-cluster) defines terms such as vgroup, master and mnode.\n")
+	sections := map[string]string{ // by their first key
+		"firstEp":          "Addresses, ports and keys",
+		"dataDir":          "Directories and database defaults",
+		"numOfMnodes":      "Replicas, balancing and failover",
+		"dropGrace":        "Data protection",
+		"maxRetryWaitTime": "Limits, alerts and other settings",
+	}
 	def := Default()
 	for _, k := range keysOf(&def) {
+		if title, ok := sections[k.name]; ok {
+			fmt.Fprintf(&b, "\n## %s\n\n| key | default | range | meaning |\n| --- | --- | --- | --- |\n", title)
+		}
 		defaultValue := k.get()
 		if defaultValue == "" {
 			defaultValue = "empty"

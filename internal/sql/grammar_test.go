@@ -91,12 +91,26 @@ func TestManualMatchesGrammar(t *testing.T) {
 func manual() string {
 	var b strings.Builder
 	b.WriteString("# SQL\n\n<!-- From internal/sql/grammar.go, by: go test ./internal/sql -run Manual -golden -->\n\n" +
-		"`help` in `tnode sql` shows the same. `[x]` may be left out, `{x | y}` is one of them, `...` is more of the same.\n\n")
-	var links []string
-	for _, topic := range Grammar {
-		links = append(links, fmt.Sprintf("[%s](#%s)", topic.Name, strings.ReplaceAll(fold(topic.Name), " ", "-")))
+		"This page gives the syntax of every statement, with examples. The dialect is a subset of that of TDengine 3.x; see the\n" +
+		"[limitations](limitations.md#sql-and-clients). Run statements in the shell `tnode sql`, whose `help` shows the same text,\n" +
+		"or post them to `/rest/sql`. [Concepts](../getting-started/overview.md#parts-of-a-cluster) defines terms such as vgroup, dnode and pipe.\n\n" +
+		"In the syntax, `[x]` is optional, `{x | y}` is a choice, and `...` repeats the preceding item.\n")
+	groups := map[string]string{ // of the table of contents, by their first topic
+		"CREATE DATABASE": "Databases and tables",
+		"INSERT":          "Writing and reading",
+		"DELETE":          "Changing and deleting",
+		"CREATE USER":     "Accounts",
+		"CREATE PIPE":     "Replication between clusters",
+		"CREATE DNODE":    "Cluster administration",
 	}
-	b.WriteString(strings.Join(links, ",\n") + "\n")
+	for _, topic := range Grammar {
+		separator := ","
+		if title, ok := groups[topic.Name]; ok {
+			separator = "\n- **" + title + ":**"
+		}
+		fmt.Fprintf(&b, "%s\n  [%s](#%s)", separator, topic.Name, strings.ReplaceAll(fold(topic.Name), " ", "-"))
+	}
+	b.WriteString("\n")
 	for _, topic := range Grammar {
 		fmt.Fprintf(&b, "\n## %s\n\n%s%s\n", topic.Name, when(topic.Syntax != "", "```\n"+topic.Syntax+"\n```\n\n"), topic.Text)
 		if topic.Table != nil {
