@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -91,70 +87,6 @@ func (h pipeHost) LeadsMetadata() bool {
 	return s.Role == consensus.RoleMaster
 }
 
-// grantUpdateTimeout bounds the update of grants after a delivery, which continues if the source disconnects.
-const grantUpdateTimeout = 30 * time.Second
-
-// watchGrants is called before a delivery to a group, and its result afterwards. The result ends
-// the grants on tables that the delivery has dropped, and restores those on tables that it has undropped.
-func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
-	view, created := h.View(), map[string]time.Time{}
-	group, _ := view.Group(g)
-	v, here := h.Vnode(g)
-	if !here || v.LeaderTerm() == 0 {
-		return func(context.Context) {}
-	}
-	for _, u := range view.Users {
-		for _, grant := range u.Grants {
-			if grant.Database == group.Database && grant.Table != "" {
-				created[grant.Table], created[grant.Of] = creationTime(v, grant.Table), creationTime(v, grant.Of)
-			}
-		}
-	}
-	var trash []*vnode.Trashed
-	if len(view.SavedGrants) > 0 {
-		trash = v.Trashed()
-	}
-	return func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grantUpdateTimeout)
-		defer cancel()
-		err := h.revokeGrants(ctx, v, group.Database, created)
-		for _, t := range trash {
-			if t.Created().Equal(creationTime(v, t.Name)) {
-				err = errors.Join(err, h.node.engine.RestoreGrants(ctx, group.Database, t.Name, t.Dropped))
-			}
-		}
-		if err != nil {
-			h.node.log.Error("updating grants after a pipe dropped or undropped tables failed; check SHOW GRANTS", "database", group.Database, "err", err)
-		}
-	}
-}
-
-// revokeGrants ends the grants on the tables that no longer have their creation times, and
-// saves the grants of those that are in the trash.
-func (h pipeHost) revokeGrants(ctx context.Context, v *vnode.Vnode, database string, created map[string]time.Time) (err error) {
-	maps.DeleteFunc(created, func(name string, at time.Time) bool { return at.IsZero() || at.Equal(creationTime(v, name)) })
-	if len(created) == 0 {
-		return nil
-	}
-	for _, t := range v.Trashed() {
-		if t.Created().Equal(created[t.Name]) {
-			err = errors.Join(err, h.Exec(ctx, mnode.ForgetTables{Database: database, Tables: []string{t.Name}, Grace: mnode.Grace(t.Grace)}))
-		}
-	}
-	return errors.Join(err, h.Exec(ctx, mnode.ForgetTables{Database: database, Tables: slices.Sorted(maps.Keys(created))}))
-}
-
-// creationTime returns when the table or super table of a name was created, or zero if there is none.
-func creationTime(v *vnode.Vnode, name string) time.Time {
-	if t := v.Table(name); t != nil {
-		return t.Created
-	}
-	if s := v.Stable(name); s != nil {
-		return s.Created
-	}
-	return time.Time{}
-}
-
 // collectPipes writes the cluster-wide pipe metrics.
 func (n *Node) collectPipes(t *api.Scrape) {
 	o := n.streams.CachedStatus()
@@ -214,50 +146,5 @@ func (n *Node) collectPipeTotals(t *api.Scrape) {
 		add("dropped", x.Dropped+x.Partial)
 		add("skipped", x.Skipped)
 		add("conflict", x.Conflicts)
-	}
-}
-
-// lateDropMargin is how long a DROP may take to arrive from another cluster. Rows that
-// are written in that time raise no alarm: a busy table always gets some.
-const lateDropMargin = time.Minute
-
-// watchLateDrops maintains n.lateDrops: one finding for each database whose trash has rows
-// that are newer than their DROP. It reads each trash entry once, and again only after an error.
-func (n *Node) watchLateDrops(ctx context.Context) error {
-	var known map[*vnode.Trashed]bool
-	for loop.Pause(ctx, alarmInterval) == nil {
-		var found []alarm.Finding
-		view, next, reported := n.host.View(), map[*vnode.Trashed]bool{}, map[string]bool{}
-		for _, g := range view.Vgroups("") {
-			v, ok := cluster{Host: n.host}.Vnode(g.ID)
-			if !ok || !view.Serves(g) {
-				continue
-			}
-			for _, t := range v.Trashed() {
-				late, ok := known[t]
-				if !ok {
-					var err error
-					if late, err = v.HidesNewerRows(t, lateDropMargin); err != nil {
-						continue
-					}
-				}
-				if next[t] = late; late && !reported[g.Database] {
-					found, reported[g.Database] = append(found, lateDropFinding(g.Database, t)), true
-				}
-			}
-		}
-		known = next
-		n.lateDrops.Store(&found)
-	}
-	return nil
-}
-
-func lateDropFinding(database string, t *vnode.Trashed) alarm.Finding {
-	d := sql.Dropped{Object: sql.TableName{Database: database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
-	return alarm.Finding{
-		Code: alarm.DropHidNewerRows, Object: "database " + database,
-		Description: fmt.Sprintf("a DROP of %s that was run at %s arrived late, and moved newer rows to the trash; they are kept until %s",
-			d.Object, t.DropTime().Format(time.RFC3339), time.UnixMilli(t.Until).UTC().Format(time.RFC3339)),
-		Action: fmt.Sprintf("to keep the rows, run UNDROP %s (if the name is in use, see docs/reference/alarms.md#drop_hid_newer_rows); to accept the loss, run PURGE %[1]s", d),
 	}
 }

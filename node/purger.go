@@ -1,14 +1,11 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -139,45 +136,4 @@ func (p *purger) due(elapsed time.Duration, local int) int {
 		return 1 + escalation*p.purged
 	}
 	return 1 + p.purged
-}
-
-// trash lists the dropped databases, and the dropped tables of this host's replicas.
-func (n *Node) trash() []trashItem {
-	leads := func(g id.Group) bool {
-		s, _ := n.groups.Status(g)
-		return s.Role == consensus.RoleMaster
-	}
-	has := func(g id.Group) bool {
-		_, ok := n.host.Shard(g)
-		return ok
-	}
-	var list []trashItem
-	view := n.host.View()
-	for _, t := range view.Trash {
-		d := sql.Dropped{Object: sql.TableName{Database: t.Name}, ID: t.Dropped}
-		list = append(list, trashItem{Dropped: d, until: t.Until, isLeader: leads(id.Mnode), local: slices.ContainsFunc(t.Groups, has)})
-	}
-	indexes := map[sql.Dropped]int{} // a super table is in every vgroup
-	for _, g := range view.Vgroups("") {
-		v, ok := cluster{Host: n.host}.Vnode(g.ID)
-		if !ok || !view.Serves(g) {
-			continue
-		}
-		led := leads(g.ID)
-		for _, t := range v.Trashed() {
-			d := sql.Dropped{Object: sql.TableName{Database: g.Database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
-			if i, listed := indexes[d]; listed {
-				list[i].isLeader = list[i].isLeader || led
-				continue
-			}
-			indexes[d] = len(list)
-			list = append(list, trashItem{Dropped: d, until: t.Until, isLeader: led, local: true})
-		}
-	}
-	_, survived := n.record.Recovery()
-	for i := range list {
-		list[i].extraGrace = survived && list[i].ID < n.startTime.UnixMilli()
-	}
-	slices.SortStableFunc(list, func(a, b trashItem) int { return cmp.Compare(a.ID, b.ID) })
-	return list
 }

@@ -2,12 +2,9 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -105,73 +102,6 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (what, n
 	return what, next
 }
 
-const (
-	// scrubRate is the scrub's read rate in bytes per second. It is unnoticeable even on a
-	// memory card, and covers 100 GB in seven hours.
-	scrubRate = 4 << 20
-	// firstScrubDelay delays the first scrub, so that it does not compete with catching up after a start.
-	firstScrubDelay = 10 * time.Minute
-)
-
-// scrubber periodically reads all data of this host's replicas, to detect silent corruption
-// while another host still has a good copy. The replicas repair the damage that it finds.
-type scrubber struct {
-	interval time.Duration // pause between scrubs; zero disables scrubbing
-	replicas func() map[id.Group]host.Shard
-	log      *slog.Logger
-
-	mu struct {
-		sync.Mutex
-		mnode.Scrub
-	}
-}
-
-// run scrubs until ctx ends.
-func (s *scrubber) run(ctx context.Context) error {
-	if s.interval == 0 {
-		<-ctx.Done()
-		return nil
-	}
-	for wait := min(s.interval, firstScrubDelay); loop.Pause(ctx, wait) == nil; wait = s.interval {
-		s.scrub(ctx)
-	}
-	return nil
-}
-
-// scrub reads all replicas once.
-func (s *scrubber) scrub(ctx context.Context) {
-	list, bytes, complete := s.vnodes(), uint64(0), true
-	for _, v := range list {
-		stored, _ := v.Size()
-		bytes += stored
-	}
-	s.update(func(p *mnode.Scrub) { p.Bytes = bytes })
-	for _, v := range list {
-		err := v.Scrub(ctx, func(ctx context.Context, bytes int) error {
-			s.update(func(p *mnode.Scrub) { p.Done = min(p.Done+uint64(bytes), p.Bytes) })
-			return loop.Pause(ctx, time.Duration(bytes)*time.Second/scrubRate)
-		})
-		if ctx.Err() != nil {
-			return
-		}
-		if err != nil && !errors.Is(err, vnode.ErrClosed) && !errors.Is(err, vnode.ErrReplaced) {
-			s.log.Warn("scrub did not complete", "group", v.Group(), "err", err)
-			complete = false
-		}
-	}
-	s.update(func(p *mnode.Scrub) {
-		if p.Done, p.Bytes = 0, 0; complete {
-			p.Ended = time.Now()
-		}
-	})
-}
-
-func (s *scrubber) update(change func(*mnode.Scrub)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	change(&s.mu.Scrub)
-}
-
 // scrubProgress returns this host's scrub progress.
 func (n *Node) scrubProgress() mnode.Scrub {
 	n.scrubber.mu.Lock()
@@ -197,4 +127,71 @@ func (s *scrubber) vnodes() []*vnode.Vnode {
 		list = append(list, replicas[g].(*vnode.Vnode)) // openShard returns no other type
 	}
 	return list
+}
+
+// transferInterval is how often a host with damaged replicas tries to transfer their leadership.
+const transferInterval = 5 * time.Second
+
+// transferDamaged transfers leadership away while local replicas have damaged ranges that they cannot
+// repair, for example because the disk rejects writes. If no other host is healthy, this host
+// remains the leader.
+func (n *Node) transferDamaged(ctx context.Context) error {
+	for loop.Pause(ctx, transferInterval) == nil {
+		damaged := n.damagedGroups()
+		if len(damaged) == 0 {
+			continue
+		}
+		for _, t := range planTransfers(damaged, n.groups.Statuses(), n.healthyHosts()) {
+			n.log.Warn("disk damaged; transferring leadership to another host", "group", t.Group, "to", t.to.UUID.Short())
+			if err := n.groups.Transfer(ctx, t.Group, t.to.Replica); err != nil && ctx.Err() == nil {
+				n.log.Warn("leader transfer failed", "group", t.Group, "err", err)
+			}
+		}
+	}
+	return nil
+}
+
+// leaderTransfer is a planned leader transfer: a group that this host leads, and the target member.
+type leaderTransfer struct {
+	consensus.Status
+	to consensus.MemberStatus
+}
+
+// planTransfers plans the leader transfers of damaged groups to the healthy hosts. With two data
+// hosts, all leaders follow the mnode leader (R44). If this host leads the mnode, only that group
+// is transferred, because any group transferred earlier would move back.
+func planTransfers(damaged []id.Group, led []consensus.Status, healthy []id.UUID) []leaderTransfer {
+	led = slices.DeleteFunc(slices.Clone(led), func(s consensus.Status) bool { return s.Role != consensus.RoleMaster })
+	if slices.ContainsFunc(led, func(s consensus.Status) bool { return s.Group == id.Mnode }) {
+		damaged = []id.Group{id.Mnode}
+	}
+	var list []leaderTransfer
+	for _, s := range led {
+		to := slices.IndexFunc(s.Members, func(m consensus.MemberStatus) bool {
+			return m.Role == consensus.RoleSlave && !m.Witness && !m.Learner && slices.Contains(healthy, m.UUID)
+		})
+		// Without an arbitrator, the Raft library ensures that the target is up to date.
+		safe := s.Mode == consensus.ModeSync || s.Arbitrator == consensus.ArbitratorNone
+		if slices.Contains(damaged, s.Group) && safe && to >= 0 {
+			list = append(list, leaderTransfer{s, s.Members[to]})
+		}
+	}
+	return list
+}
+
+// healthyHosts returns the directories of the hosts that are ready and report no disk failure.
+func (n *Node) healthyHosts() []id.UUID {
+	v := n.host.View()
+	var list []id.UUID
+	for _, row := range n.host.Overview().Dnodes {
+		if d, ok := v.Dnode(row.ID); ok && row.Status == host.DnodeReady && !diskFailing(row) {
+			list = append(list, d.UUID)
+		}
+	}
+	return list
+}
+
+// diskFailing reports whether d has a failing disk.
+func diskFailing(d host.DnodeRow) bool {
+	return slices.ContainsFunc(d.Findings, alarm.Finding.IsDiskFailure)
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
 func TestMachineZoneHasAName(t *testing.T) {
@@ -21,5 +23,13 @@ func TestMachineZoneHasAName(t *testing.T) {
 	}
 	if got, want := fmt.Sprint(byVariable, machineZone(link), machineZone(link+".none")), "Asia/Tokyo Europe/Berlin Local"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestZone(t *testing.T) {
+	for name, ok := range map[string]bool{"": true, "UTC": true, "Mars/Olympus": false} {
+		if _, err := Zone(conf.Config{Timezone: name}); (err == nil) != ok {
+			t.Errorf("timezone %q: got %v, want valid: %v", name, err, ok)
+		}
 	}
 }

@@ -253,3 +253,12 @@ func (a lookupResponse) describe() string {
 	}
 	return fmt.Sprintf("a tnode of cluster %d", a.Cluster)
 }
+
+// bootstrapConflict returns a message if secondEp, which sent a, is also configured to bootstrap a cluster.
+// Otherwise it returns "".
+func (h *Host) bootstrapConflict(a lookupResponse) string {
+	if a.Cluster != 0 || a.First != h.cfg.SecondEP {
+		return ""
+	}
+	return fmt.Sprintf("this host (%s) and %s both have themselves as firstEp, and would bootstrap two clusters: set the same firstEp on both, and restart tnode", h.cfg.EndPoint, h.cfg.SecondEP)
+}

@@ -1,17 +1,12 @@
 package host
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"net"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -80,23 +75,6 @@ func (s evidence) assess(interval time.Duration) (online bool, why mnode.Unready
 	return online, mnode.Unready{Reason: "status msg timeout"}
 }
 
-// lastReports returns the last report of each host. The reports come from the mnode leader's
-// memory, directly if this host leads, or else from the leader's last response.
-func (h *Host) lastReports(now time.Time) map[id.Host]hostStatus {
-	out := map[id.Host]hostStatus{}
-	if t := h.lastReply.Load(); t != nil {
-		for _, x := range t.response.Others {
-			out[x.Report.Dnode] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: now.Sub(t.at) + x.Ago}
-		}
-	}
-	if m := h.leadingMetadata(); m != nil {
-		for n, x := range m.Facts().Hosts {
-			out[n] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: now.Sub(x.At)}
-		}
-	}
-	return out
-}
-
 // hostStatuses returns the status of all hosts. This host's own report is generated on the spot.
 func (h *Host) hostStatuses(now time.Time, v *mnode.View) map[id.Host]hostStatus {
 	out, self := h.lastReports(now), h.Dnode()
@@ -127,32 +105,6 @@ func (h *Host) hostStatuses(now time.Time, v *mnode.View) map[id.Host]hostStatus
 		out[d.ID] = k
 	}
 	return out
-}
-
-// remarks returns the mnode leader's remarks on hosts and its pending tasks, directly if this
-// host leads, or else from the leader's last response.
-func (h *Host) remarks() (map[id.Host]mnode.DnodeProblem, []mnode.Task) {
-	var list []mnode.DnodeProblem
-	var tasks []mnode.Task
-	if m := h.leadingMetadata(); m != nil {
-		list, tasks = m.DnodeProblems(), m.Tasks()
-	} else if t := h.lastReply.Load(); t != nil && !h.noMaster(time.Now()) {
-		list, tasks = t.response.DnodeProblems, t.response.Tasks
-	}
-	out := map[id.Host]mnode.DnodeProblem{}
-	for _, r := range list {
-		out[r.Dnode] = r
-	}
-	return out, tasks
-}
-
-// isStale reports whether this host rejects directory u as stale.
-func (h *Host) isStale(u id.UUID) bool { return h.cfg.Stale != nil && h.cfg.Stale(u) != nil }
-
-// noMaster reports whether this host's reports have gone unanswered for three intervals.
-func (h *Host) noMaster(now time.Time) bool {
-	t := h.lastReply.Load()
-	return t == nil || now.Sub(t.at) > 3*h.cfg.Interval
 }
 
 func dnodeRow(d mnode.Dnode, k hostStatus) DnodeRow {
@@ -233,90 +185,6 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hos
 	return row
 }
 
-// A dnode that sends no reports cannot explain its absence, so each host probes the endpoints of
-// the dnodes that it is not connected to. The results are for display only.
-
-// probeInterval is below the time after which HOST_OFFLINE is raised, so that the first message
-// usually has the cause.
-const probeInterval = 2 * time.Second
-
-// probeTarget is the state of a dnode that the result of a probe depends on. The result
-// no longer applies once that state changes.
-type probeTarget struct {
-	endPoint  string
-	directory id.UUID
-	restoring bool
-}
-
-func targetOf(d mnode.Dnode) probeTarget { return probeTarget{d.EndPoint, d.UUID, d.Restoring} }
-
-// probeDisconnected periodically probes the disconnected dnodes and stores the results in h.probed.
-func (h *Host) probeDisconnected(ctx context.Context) error {
-	for loop.Pause(ctx, probeInterval) == nil {
-		dnodes, links := h.View().Live(), h.linkStates()
-		causes := make([]mnode.Unready, len(dnodes))
-		var probes sync.WaitGroup
-		for i, d := range dnodes {
-			if d.UUID != h.Self() && !links.connected(d.UUID) {
-				probes.Go(func() { causes[i] = h.probe(ctx, d) })
-			}
-		}
-		probes.Wait()
-		found := map[probeTarget]mnode.Unready{}
-		for i, d := range dnodes {
-			found[targetOf(d)] = causes[i]
-		}
-		h.probed.Store(&found)
-	}
-	return nil
-}
-
-// probe identifies the process at d's endpoint. The request names no cluster, so that a mistyped
-// CREATE DNODE does not raise an alarm in another cluster.
-//
-// The advice for an absent dnode depends only on this answer. A request to join that names
-// the same end point is no evidence, because any machine can send one.
-func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	var a lookupResponse
-	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
-	switch {
-	case err != nil || a.Witness != "":
-		return unresolved(err)
-	case a.Cluster != 0 && a.Cluster != h.record.Identity().Cluster:
-		return otherClusterReason(a.Cluster, a.First == d.EndPoint)
-	case a.Cluster == 0 && !d.UUID.IsZero() && !d.Restoring && a.Host != d.UUID.String():
-		return mnode.FoundNewDirectory()
-	}
-	return mnode.Unready{}
-}
-
-func otherClusterReason(c id.Cluster, founder bool) mnode.Unready {
-	what := "it is in another cluster"
-	if founder {
-		what = "it has bootstrapped its own cluster"
-	}
-	return mnode.Unready{Cause: mnode.OtherCluster, Reason: fmt.Sprintf("%s (%d)", what, c)}
-}
-
-// unresolved returns the reason for a DNS failure, or zero if err is not one.
-func unresolved(err error) mnode.Unready {
-	dns, ok := errors.AsType[*net.DNSError](err)
-	if !ok {
-		return mnode.Unready{}
-	}
-	return mnode.Unready{Cause: mnode.Unresolved, Detail: dns.Name, Reason: "the name " + dns.Name + " does not resolve"}
-}
-
-// probeResult returns the result of the last probe of d. It is zero if the probe found no cause.
-func (h *Host) probeResult(d mnode.Dnode) mnode.Unready {
-	if found := h.probed.Load(); found != nil {
-		return (*found)[targetOf(d)]
-	}
-	return mnode.Unready{}
-}
-
 // unresolvedArbitrator returns a reason if the last attempt to reach the arbitrator failed in
 // DNS. The arbitrator is not probed, because it must not be contacted unless it is needed.
 func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
@@ -331,46 +199,37 @@ func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
 	return mnode.Unready{}
 }
 
-// adviseOffline returns the remedy for an offline dnode.
-func (o Overview) adviseOffline(d DnodeRow) string {
-	record, _ := o.View.Dnode(d.ID)
-	joined := !record.UUID.IsZero()
-	mistyped := fmt.Sprintf("if its endpoint was mistyped, run DROP DNODE %d; otherwise ", d.ID)
-	switch {
-	case d.Cause == mnode.NewDirectory:
-		return fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, run RESTORE DNODE %d", d.ID)
-	case d.Cause == mnode.DroppedDirectory:
-		return "its replicas were moved to other hosts: stop it, move the contents of its dataDir aside and start it"
-	case d.Cause == mnode.Unresolved && joined:
-		return adviseName(d.Detail)
-	case d.Cause == mnode.Unresolved:
-		return mistyped + adviseName(d.Detail)
-	case d.Cause == mnode.OtherCluster && joined:
-		return "its name resolves to another machine, or it runs with a different data directory: back up what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
-	case d.Cause == mnode.OtherCluster:
-		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), stop tnode there, move the contents of its dataDir aside, set its firstEp to a host of this cluster and start it"
+// outdated reports whether u is connected and runs a binary with a lower feature level.
+func (h *Host) outdated(u id.UUID) bool {
+	for _, l := range h.net.Links() {
+		if l.Remote.UUID == u && l.State == peer.LinkUp {
+			return !l.Remote.Level.Has(level.Newest)
+		}
 	}
-	return "start tnode there; if it is running, check its log and the network between the hosts"
+	return false
 }
 
-func adviseName(name string) string {
-	return "make " + name + " resolve on every data host, in DNS or in /etc/hosts"
-}
+// errNotConnected is the fallback reason for an arbitrator that answers unauthenticated lookups
+// but is not connected to any data host.
+var errNotConnected = errors.New("no data host is connected to it")
 
-// findRemoved checks for dnodes that the cluster has dropped automatically.
-func (o Overview) findRemoved(add addFinding) {
-	for _, d := range o.View.Dnodes {
-		if d.Removal != mnode.RemovalUnacknowledged {
-			continue
+// arbitratorRejection returns why arbitrator u does not serve this cluster, or nil if no reason is
+// known. answers means that it has recently answered an unauthenticated lookup.
+func (h *Host) arbitratorRejection(u id.UUID, answers bool) error {
+	if err := h.arbitratorErr.Load(); err != nil {
+		if why := authError(*err); why != nil {
+			return why
 		}
-		what := d.EndPoint + " was offline for longer than offlineThreshold and "
-		next := "keep the other hosts up; run SHOW TRANSACTIONS to see the progress"
-		if d.Dropped {
-			what += "was removed: its replicas are on other hosts"
-			next = fmt.Sprintf("to continue without it, run DROP DNODE %d; to add it again, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'; either clears this alarm", d.ID, d.EndPoint)
-		} else {
-			what += "is being removed: its replicas are being rebuilt on other hosts"
-		}
-		add(alarm.HostRemoved, fmt.Sprintf("dnode %d", d.ID), what, next)
 	}
+	if !u.IsZero() {
+		for _, l := range h.net.Links() {
+			if why := authError(l.Cause); why != nil && l.Remote.UUID == u {
+				return why
+			}
+		}
+	}
+	if answers {
+		return errNotConnected
+	}
+	return nil
 }

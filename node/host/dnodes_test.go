@@ -4,6 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -35,4 +38,28 @@ func TestOtherHostIsAssessed(t *testing.T) {
 			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, online, why, c.online, c.why)
 		}
 	}
+}
+
+// An outdated arbitrator blocks nothing, so its status row must point out the missing upgrade.
+func TestOlderArbitratorIsShown(t *testing.T) {
+	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
+	hosts := map[id.Host]hostStatus{1: {online: true, report: mnode.Report{Arbitrator: arb.UUID}}}
+	for l, want := range map[level.Level]string{level.None: "older version: upgrade it", level.Newest: ""} {
+		h := hostWith(Config{Interval: time.Second}, &mnode.View{Arbitrator: arb})
+		h.net = arbitratorAt{uuid: arb.UUID, level: l}
+		if row := h.arbitratorRow(time.Now(), h.View(), hosts); row.Status != DnodeReady || row.Reason != want {
+			t.Errorf("level %d: %s, %q, want ready, %q", l, row.Status, row.Reason, want)
+		}
+	}
+}
+
+// arbitratorAt is a network with one connected arbitrator at the given feature level.
+type arbitratorAt struct {
+	fakeNet
+	uuid  id.UUID
+	level level.Level
+}
+
+func (a arbitratorAt) Links() []peer.Link {
+	return []peer.Link{{Remote: peer.Remote{UUID: a.uuid, Level: a.level}, State: peer.LinkUp}}
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -29,16 +28,6 @@ func (h *Host) followLevel(v *mnode.View) bool {
 	}
 	h.log.Info("cluster feature level raised; older versions can no longer start on this host", "level", v.Level)
 	return true
-}
-
-// outdated reports whether u is connected and runs a binary with a lower feature level.
-func (h *Host) outdated(u id.UUID) bool {
-	for _, l := range h.net.Links() {
-		if l.Remote.UUID == u && l.State == peer.LinkUp {
-			return !l.Remote.Level.Has(level.Newest)
-		}
-	}
-	return false
 }
 
 // Origin returns the origin of the HLC timestamps that this cluster issues now. It does not block.
@@ -74,11 +63,6 @@ func (h *Host) ChangeSecret(ctx context.Context) error {
 	var secret peer.Secret
 	rand.Read(secret[:]) // never fails (crypto/rand, Go 1.24)
 	return h.Exec(ctx, mnode.ChangeSecret{Secret: secret})
-}
-
-// copySecrets copies the cluster secrets from v.
-func (i *Identity) copySecrets(v *mnode.View) {
-	i.Secret, i.SecretNumber, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
 }
 
 // Secrets returns the cluster's newest secret that this host knows, and the previous one

@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -432,99 +430,4 @@ func (h *Host) serveLeads(_ context.Context, _ id.UUID, g id.Group, _ []byte) ([
 		return nil, &consensus.NotLeaderError{Group: g, Leader: s.Leader}
 	}
 	return nil, nil
-}
-
-// Hints supplies information about other hosts from outside reports and the log, such as gossip.
-// Hints may be late, wrong or missing. They speed up status updates and reconnection, and
-// correctness never depends on them.
-type Hints interface {
-	// EndPoint returns the endpoint that u last advertised, or "" if there is none.
-	EndPoint(u id.UUID) string
-	// Gone returns since when and why u appears to be gone. why is empty if it does not.
-	Gone(u id.UUID) (since time.Time, why string)
-}
-
-// HintsChanged notifies the host that its Hints have changed.
-func (h *Host) HintsChanged() { h.wakeReconcile.Wake() }
-
-// goneReason returns why u appears to have gone after lastContact, or "" if no hint suggests that.
-// Contact after a hint refutes the hint.
-func (h *Host) goneReason(u id.UUID, lastContact time.Time) string {
-	if h.cfg.Hints == nil {
-		return ""
-	}
-	since, why := h.cfg.Hints.Gone(u)
-	if !since.After(lastContact) {
-		return ""
-	}
-	return why
-}
-
-// Addrs returns the addresses at which d may be dialled: its advertised endpoint, its endpoint in
-// the View, and any endpoints from the configuration or the arbitrator that belong to no other
-// member. The last let hosts find each other after they have all moved; the handshake verifies
-// the peer's identity.
-func (h *Host) Addrs(d mnode.Dnode) []string {
-	var list []string
-	add := func(ep string) {
-		if ep != "" && ep != h.cfg.EndPoint && !slices.Contains(list, ep) {
-			list = append(list, ep)
-		}
-	}
-	if h.cfg.Hints != nil {
-		add(h.cfg.Hints.EndPoint(d.UUID))
-	}
-	add(d.EndPoint)
-	elsewhere := []string{h.cfg.FirstEP, h.cfg.SecondEP}
-	if others := h.memberEndPoints.Load(); others != nil {
-		elsewhere = append(elsewhere, *others...)
-	}
-	for _, ep := range elsewhere {
-		of, taken := h.View().DnodeAt(ep)
-		if !taken || of.ID == h.Dnode() { // another host may now have this host's old address
-			add(ep)
-		}
-	}
-	return list
-}
-
-// applyPeers sets the peers that the network stays connected to. They are all other members, and
-// the arbitrator while it is a member of any group or must learn a new secret. The survivor
-// of a recovery always connects to the arbitrator, so that no other host gets permission to recover
-// while it runs (R35). Without a View, the host dials the members that its configuration names.
-func (h *Host) applyPeers(v *mnode.View) {
-	var peers []peer.Peer
-	if seeds := h.seeds.Load(); seeds != nil && v.Cluster.ID == 0 {
-		peers = slices.Clone(*seeds)
-	}
-	for _, d := range v.Live() {
-		if !d.UUID.IsZero() && d.UUID != h.Self() {
-			peers = append(peers, peer.Peer{UUID: d.UUID, Addrs: h.Addrs(d)})
-		}
-	}
-	_, survived := h.record.Recovery()
-	if arb := v.Arbitrator; !arb.UUID.IsZero() && arb.EndPoint != "" && (survived || v.NeedsArbitrator() || v.Cluster.Former != peer.Secret{}) {
-		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
-	}
-	for _, arb := range slices.Concat(v.Former, displacedArbitrators(v)) { // until every group uses the new one
-		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
-	}
-	h.net.SetPeers(peers)
-}
-
-// displacedArbitrators returns the arbitrator directories that are still voters although another directory
-// has answered at the arbitrator's address. If one is restored, it may be the only way to a quorum.
-func displacedArbitrators(v *mnode.View) (list []mnode.Arbitrator) {
-	if v.Arbitrator.EndPoint == "" {
-		return nil
-	}
-	for _, g := range v.Groups {
-		for _, m := range g.Members {
-			is := func(a mnode.Arbitrator) bool { return a.UUID == m.UUID }
-			if m.Witness && !m.Joining && !m.Leaving && !is(v.Arbitrator) && !slices.ContainsFunc(v.Former, is) && !slices.ContainsFunc(list, is) {
-				list = append(list, mnode.Arbitrator{UUID: m.UUID, EndPoint: v.Arbitrator.EndPoint})
-			}
-		}
-	}
-	return list
 }

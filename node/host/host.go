@@ -178,12 +178,6 @@ type Host struct {
 	viewChanged loop.Signal
 }
 
-// reportReply is a response of the mnode leader to a status report, with the time of the request.
-type reportReply struct {
-	response mnode.ReportResponse
-	at       time.Time
-}
-
 // New returns a Host and registers its handlers with net, which must not be running yet.
 func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Shard, error), log *slog.Logger) (*Host, error) {
 	if err := cfg.Check(); err != nil {

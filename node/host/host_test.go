@@ -355,60 +355,6 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 	})
 }
 
-// FuzzDecodeRecord checks that every accepted record has a UUID.
-func FuzzDecodeRecord(f *testing.F) {
-	f.Add([]byte(`{"Identity":{"UUID":"0a000000000000000000000000000000"},"Starts":{"Boot":1,"Nonce":7,"Sequence":0}}`))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if c, err := decodeRecord(b); err == nil && c.Identity.UUID.IsZero() {
-			t.Fatal("accepted a record without a UUID")
-		}
-	})
-}
-
-func TestOneProcessPerDirectory(t *testing.T) {
-	dir := t.TempDir()
-	r, err := OpenRecord(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "in use") {
-		t.Errorf("second process: got %v, want an in-use error", err)
-	}
-	was := r.Identity()
-	if err := r.Begin(7); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.Close(); err != nil {
-		t.Fatal(err)
-	}
-	again, err := OpenRecord(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := again.Begin(6); err == nil || !strings.Contains(err.Error(), "part of the data directory is stale") {
-		t.Errorf("WAL older than the record: %v", err)
-	}
-	if err := again.Begin(8); err != nil {
-		t.Fatal(err)
-	}
-	o := again.Lineage()
-	if got := again.Identity(); got.UUID != was.UUID || o.Boot != 2 || o.Sequence != 8 || len(o.History) != 1 || o.History[0].Nonce != r.Boot() {
-		t.Errorf("got %+v, %+v after a restart, want the same directory at start 2", got, o)
-	}
-	if err := again.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Remove(dir + "/host"); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Mkdir(dir+"/wal", 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "restore that file") {
-		t.Errorf("data without a record: got %v, want a refusal", err)
-	}
-}
-
 // After a partition, one host keeps serving. The other rejects statements in time, and a statement
 // that it could not forward is not run later.
 func TestCutBetweenHosts(t *testing.T) {

@@ -2,32 +2,10 @@ package host
 
 import (
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
 )
-
-// While every group has an odd number of replicas, no host connects to the arbitrator. Its row
-// gives that reason instead of only showing it as offline.
-func TestUnusedArbitratorStatus(t *testing.T) {
-	v := &mnode.View{
-		Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
-		Groups:     []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}}}},
-	}
-	for _, c := range []struct{ what, want string }{
-		{"every group is odd", "not in use: no group has an even number of replicas"},
-		{"a group has it as a member", ""},
-	} {
-		h, _ := isolatedHost(v)
-		row := h.arbitratorRow(time.Now(), v, nil)
-		if row.Status != DnodeOffline || row.Reason != c.want {
-			t.Errorf("%s: %s, %q, want offline, %q", c.what, row.Status, row.Reason, c.want)
-		}
-		v.Groups[0].Members = append(v.Groups[0].Members, mnode.Member{Replica: 2, Witness: true})
-	}
-}
 
 // The progress of a snapshot transfer is shown only for the replica that receives it.
 func TestSnapshotProgress(t *testing.T) {
@@ -42,17 +20,6 @@ func TestSnapshotProgress(t *testing.T) {
 		if got := snapshotProgress(r, members); got != (SnapshotProgress{}) {
 			t.Errorf("replica %d receives no snapshot, got %+v", r, got)
 		}
-	}
-}
-
-// The age of a task does not depend on the clock of the host that reports it.
-func TestAgeOfATask(t *testing.T) {
-	h := hostWith(Config{Interval: time.Second}, &mnode.View{})
-	asked := time.Now()
-	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), Age: 5 * time.Second}}}, asked)
-	_, tasks := h.remarks()
-	if len(tasks) != 1 || !tasks[0].Since.Equal(asked.Add(-5*time.Second)) {
-		t.Errorf("got %+v, want it to have begun 5 s ago", tasks)
 	}
 }
 

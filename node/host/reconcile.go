@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -279,45 +278,4 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 	h.replicas.put(r.step(eventGone))
 	h.log.Info("replica removed", "group", r.Group)
 	return true
-}
-
-// Backoff for asking the arbitrator about disconnected members. A member that has only crashed
-// soon returns at the same address, so the requests become less frequent.
-const (
-	minLocateBackoff = 2 * time.Second // doubled up to maxLocateBackoff
-	maxLocateBackoff = time.Minute
-)
-
-// locateLostMembers asks the arbitrator for the addresses of disconnected members. The arbitrator
-// has a fixed address and stores the last endpoint of each host, so two hosts that have both moved
-// can find each other through it.
-func (h *Host) locateLostMembers(ctx context.Context) error {
-	wait := minLocateBackoff
-	for {
-		if err := loop.Pause(ctx, wait); err != nil {
-			return nil
-		}
-		v := h.View()
-		if !h.anyMemberLost(v) {
-			wait = minLocateBackoff
-			continue
-		}
-		wait = min(2*wait, maxLocateBackoff)
-		a, err := h.lookupArbitrator(ctx, v.Arbitrator.EndPoint)
-		if err != nil || a.Cluster != v.Cluster.ID {
-			continue // the connection status already shows the problem
-		}
-		if was := h.memberEndPoints.Load(); was == nil || !slices.Equal(*was, a.Others) {
-			h.memberEndPoints.Store(&a.Others)
-			h.HintsChanged()
-		}
-	}
-}
-
-// anyMemberLost reports whether the arbitrator is connected and a member is not.
-func (h *Host) anyMemberLost(v *mnode.View) bool {
-	links := h.linkStates()
-	return links.connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d mnode.Dnode) bool {
-		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.connected(d.UUID)
-	})
 }

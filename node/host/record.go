@@ -12,7 +12,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -206,51 +205,6 @@ func (r *Record) read(dir string) error {
 	return err
 }
 
-// Begin records this start in the lineage. sequence is the number of the last batch found in the
-// WAL; Begin fails if an earlier start found a later one. The host must not send any message until
-// Begin has returned (R42).
-func (r *Record) Begin(sequence uint64) error {
-	if last := r.Lineage(); sequence < last.Sequence {
-		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: part of the data directory is stale; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
-			sequence, last.Boot, last.Sequence)
-	}
-	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.boot, sequence) })
-}
-
-// Lineage returns the history of this directory's starts.
-func (r *Record) Lineage() peer.Lineage { return r.get().Starts }
-
-// StaleReason returns why this directory was marked as stale, or "" if it was not. A stale directory
-// must not serve.
-func (r *Record) StaleReason() string { return r.get().StaleReason }
-
-// DetectedBy returns the arbitrator that detected this directory as stale. It is zero if a data host
-// did, or if the directory is not stale.
-func (r *Record) DetectedBy() id.UUID { return r.get().DetectedBy }
-
-// MarkStale durably marks the directory as stale, because the peer that detected it may be
-// down at the next start. The first reason is kept. arbitrator is that peer, or zero for a data host.
-func (r *Record) MarkStale(why string, arbitrator id.UUID) error {
-	if r.StaleReason() != "" {
-		return nil
-	}
-	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy = why, arbitrator })
-}
-
-// Trust clears the stale mark at an operator's request, if an arbitrator set it. It returns an
-// error if a data host set it, because a data host has rows to compare with.
-func (r *Record) Trust() error {
-	now := r.get()
-	why, detectedBy := now.StaleReason, now.DetectedBy
-	switch {
-	case why == "":
-		return nil
-	case detectedBy.IsZero():
-		return fmt.Errorf("a data host found that this data directory is stale (%s): this cannot be overridden; restore the current data directory", why)
-	}
-	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy, c.IgnoredArbitrator = "", id.UUID{}, detectedBy })
-}
-
 // checkEmpty rejects a directory that has data but no Record: treating it as a new host would
 // forget acknowledged writes. It also rejects an arbitrator's directory, which holds only a WAL.
 func checkEmpty(dir string) error {
@@ -355,131 +309,13 @@ func (r *Record) forget(g id.Group) error {
 	})
 }
 
-// loadView reads the cached View. It returns an empty View if the file is missing, and an empty
-// View with an error if it is unreadable. The file is only a cache.
-func loadView(dir string) (*mnode.View, error) {
-	b, err := checkfile.Read(filepath.Join(dir, viewName), viewMagic)
-	if errors.Is(err, fs.ErrNotExist) {
-		return &mnode.View{}, nil
-	}
-	if err == nil {
-		var v *mnode.View
-		if v, err = mnode.DecodeView(b); err == nil {
-			return v, nil
-		}
-	}
-	return &mnode.View{}, fmt.Errorf("read the cached view: %w", err)
-}
-
-func saveView(dir string, v *mnode.View) error {
-	b, err := mnode.EncodeView(v)
-	if err == nil {
-		err = checkfile.Write(filepath.Join(dir, viewName), viewMagic, b)
-	}
-	if err != nil {
-		return fmt.Errorf("write the cached view: %w", err)
-	}
-	return nil
-}
-
 func randomUint64() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails (crypto/rand, Go 1.24)
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// A Recovery records an operator's decision that this host continues alone and abandons the other
-// data hosts (R35). Their directories are never admitted again.
-type Recovery struct {
-	At        time.Time
-	On        string // this host's end point
-	Survivor  id.Host
-	Replicas  []mnode.Renumbered
-	Abandoned []id.UUID     `json:"GivenUp"`
-	History   mnode.History `json:",omitzero"` // the history that this recovery starts
-	// Overrides means that another host had been recovered earlier, and an operator declared it lost.
-	// That host has abandoned this one too, so its rejections are ignored if it returns.
-	Overrides bool `json:"Over,omitempty"`
-	// Done is false while the WAL is being rewritten. The host must not start from a partly
-	// recovered directory.
-	Done bool
-}
-
-// maxAbandoned limits the number of abandoned directories that are stored. The newest are kept.
-const maxAbandoned = 64
-
-// Recovery returns the last recovery, and whether there was one.
-func (r *Record) Recovery() (Recovery, bool) {
-	last := r.get().Recovery
-	if last == nil {
-		return Recovery{}, false
-	}
-	return *last, true
-}
-
-// BeginRecovery saves the plan for rewriting the WAL. The host cannot start again until
-// EndRecovery has returned.
-func (r *Record) BeginRecovery(plan Recovery) error {
-	return r.update(func(c *recordData) {
-		if c.Recovery != nil {
-			plan.Abandoned = append(plan.Abandoned, c.Recovery.Abandoned...)
-		}
-		plan.Abandoned = plan.Abandoned[:min(len(plan.Abandoned), maxAbandoned)]
-		plan.Done = false
-		c.Recovery = &plan
-	})
-}
-
-// EndRecovery records that the WAL has been rewritten, and renumbers the replicas. Its argument
-// sets Recovery.Overrides.
-func (r *Record) EndRecovery(overrides bool) error {
-	return r.update(func(c *recordData) {
-		done := *c.Recovery
-		done.Done, done.Overrides = true, overrides
-		c.Recovery, c.History = &done, c.History.Later(done.History)
-		c.StaleReason = "" // CheckRecoverable allows this mark only on an abandoned directory
-		for i, x := range c.Replicas {
-			at := slices.IndexFunc(done.Replicas, func(n mnode.Renumbered) bool { return n.Group == x.Group && n.From == x.Replica })
-			if at >= 0 {
-				c.Replicas[i].Replica = done.Replicas[at].To
-			}
-		}
-	})
-}
-
-// CheckRecoverable returns an error if the directory is stale. A directory that was only abandoned by
-// another recovery may be recovered with the arbitrator's permission.
-func (r *Record) CheckRecoverable() error {
-	if why := r.StaleReason(); why != "" && peer.CauseOf(why) != peer.Abandoned {
-		return fmt.Errorf("this data directory is stale (%s): it cannot be recovered", why)
-	}
-	return nil
-}
-
-// CheckRecovered returns an error if a recovery of this directory was interrupted.
-func (r *Record) CheckRecovered() error {
-	if plan, was := r.Recovery(); was && !plan.Done {
-		return fmt.Errorf("tnode recover was interrupted on %s: run it again to finish the recovery", plan.At.Format(time.RFC3339))
-	}
-	return nil
-}
-
-// IgnoresRejection reports whether this host ignores a rejection by u. It does if u is an
-// arbitrator that the operator has overridden, or a directory abandoned by a recovery with
-// Overrides set.
-func (r *Record) IgnoresRejection(u id.UUID) bool {
-	if !u.IsZero() && u == r.get().IgnoredArbitrator {
-		return true
-	}
-	plan, _ := r.Recovery()
-	return plan.Overrides && r.CheckAbandoned(u) != nil
-}
-
-// CheckAbandoned returns an error if a recovery on this host abandoned directory u.
-func (r *Record) CheckAbandoned(u id.UUID) error {
-	plan, was := r.Recovery()
-	if !was || !plan.Done || !slices.Contains(plan.Abandoned, u) {
-		return nil
-	}
-	return fmt.Errorf("%s on %s at %s", peer.AbandonedPrefix, plan.On, plan.At.UTC().Format(time.RFC3339))
+// copySecrets copies the cluster secrets from v.
+func (i *Identity) copySecrets(v *mnode.View) {
+	i.Secret, i.SecretNumber, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
 }

@@ -1,8 +1,13 @@
 package host
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // Readers of the Record do not block while a write hangs on the disk. Otherwise the watchdog would
@@ -27,5 +32,98 @@ func TestRecordIsReadWhileItIsWritten(t *testing.T) {
 	})
 	if err != nil {
 		t.Error(err)
+	}
+}
+
+// FuzzDecodeRecord checks that every accepted record has a UUID.
+func FuzzDecodeRecord(f *testing.F) {
+	f.Add([]byte(`{"Identity":{"UUID":"0a000000000000000000000000000000"},"Starts":{"Boot":1,"Nonce":7,"Sequence":0}}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if c, err := decodeRecord(b); err == nil && c.Identity.UUID.IsZero() {
+			t.Fatal("accepted a record without a UUID")
+		}
+	})
+}
+
+func TestOneProcessPerDirectory(t *testing.T) {
+	dir := t.TempDir()
+	r, err := OpenRecord(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "in use") {
+		t.Errorf("second process: got %v, want an in-use error", err)
+	}
+	was := r.Identity()
+	if err := r.Begin(7); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.Close(); err != nil {
+		t.Fatal(err)
+	}
+	again, err := OpenRecord(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := again.Begin(6); err == nil || !strings.Contains(err.Error(), "part of the data directory is stale") {
+		t.Errorf("WAL older than the record: %v", err)
+	}
+	if err := again.Begin(8); err != nil {
+		t.Fatal(err)
+	}
+	o := again.Lineage()
+	if got := again.Identity(); got.UUID != was.UUID || o.Boot != 2 || o.Sequence != 8 || len(o.History) != 1 || o.History[0].Nonce != r.Boot() {
+		t.Errorf("got %+v, %+v after a restart, want the same directory at start 2", got, o)
+	}
+	if err := again.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(dir + "/host"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(dir+"/wal", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "restore that file") {
+		t.Errorf("data without a record: got %v, want a refusal", err)
+	}
+}
+
+// A binary refuses to open a directory with a feature level that it does not support.
+func TestRecordRefusesOlderPrograms(t *testing.T) {
+	dir := t.TempDir()
+	raise := func(l level.Level) {
+		r, err := OpenRecord(dir)
+		if err != nil {
+			t.Fatalf("before level %d: %v", l, err)
+		}
+		defer r.Close()
+		if err := r.update(func(c *recordData) { c.Level = l }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	raise(level.Newest)
+	if _, err := ReadIdentity(dir); err != nil {
+		t.Error(err)
+	}
+	path := filepath.Join(dir, recordName)
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b[len(b)-1]++
+	if err := os.WriteFile(path, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ReadIdentity(dir); err == nil || !strings.Contains(err.Error(), "checksum") {
+		t.Errorf("a damaged record: got %v, want it to name the checksum", err)
+	}
+	b[len(b)-1]--
+	if err := os.WriteFile(path, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	raise(level.Newest + 1)
+	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "install the version that the other hosts run") {
+		t.Errorf("a program that is too old: got %v", err)
 	}
 }

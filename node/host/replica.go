@@ -340,3 +340,11 @@ func removeDir(dir string) error {
 	}
 	return nil
 }
+
+// master returns the local mnode replica, or a *consensus.NotLeaderError if there is none.
+func (h *Host) master() (*metadata, error) {
+	if m := h.metadata(); m != nil {
+		return m, nil
+	}
+	return nil, &consensus.NotLeaderError{Group: id.Mnode}
+}

@@ -173,14 +173,6 @@ func (h *Host) Report() mnode.Report {
 	return r
 }
 
-// master returns the local mnode replica, or a *consensus.NotLeaderError if there is none.
-func (h *Host) master() (*metadata, error) {
-	if m := h.metadata(); m != nil {
-		return m, nil
-	}
-	return nil, &consensus.NotLeaderError{Group: id.Mnode}
-}
-
 func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []byte) ([]byte, error) {
 	var r mnode.Report
 	if err := json.Unmarshal(body, &r); err != nil {
@@ -278,33 +270,11 @@ func (h *Host) splitProgress(g id.Group) mnode.Shipped {
 	return s
 }
 
-// Others returns the other data hosts that this host is connected to.
-func (h *Host) Others() (list []id.UUID) {
-	links := h.linkStates()
-	for _, d := range h.View().Live() {
-		if d.UUID != h.Self() && links.connected(d.UUID) {
-			list = append(list, d.UUID)
-		}
-	}
-	return list
-}
+// ReportSoon triggers a status report before the next interval. It does not block.
+func (h *Host) ReportSoon() { h.wakeReport.Wake() }
 
-// URLs returns the client URL of each data host. It is empty for a host without a report.
-func (h *Host) URLs() map[id.Host]string {
-	urls := map[id.Host]string{}
-	reports := h.lastReports(time.Now())
-	for _, d := range h.View().Live() {
-		urls[d.ID] = reports[d.ID].report.URL
-	}
-	urls[h.Dnode()] = h.cfg.URL
-	return urls
-}
-
-// Quotas returns the last reported limits of each host, however old the report is.
-func (h *Host) Quotas() map[id.Host]mnode.Quota {
-	quotas := map[id.Host]mnode.Quota{}
-	for n, k := range h.lastReports(time.Now()) {
-		quotas[n] = k.report.Quota
-	}
-	return quotas
+// reportReply is a response of the mnode leader to a status report, with the time of the request.
+type reportReply struct {
+	response mnode.ReportResponse
+	at       time.Time
 }

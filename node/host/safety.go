@@ -3,7 +3,6 @@ package host
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -192,36 +191,6 @@ func clusterAlive(o Overview) int {
 		return 1
 	}
 	return 2
-}
-
-// ReportSoon triggers a status report before the next interval. It does not block.
-func (h *Host) ReportSoon() { h.wakeReport.Wake() }
-
-// FullMembers maps each vgroup that has an in-sync replica on another host that rejects rows to
-// such a host. It is cheap if no host rejects rows.
-func (h *Host) FullMembers() map[id.Group]id.Host {
-	if !h.anyDiskFull() {
-		return nil
-	}
-	o, full := h.Overview(), map[id.Group]id.Host{}
-	for _, d := range o.Dnodes {
-		for _, g := range o.Groups {
-			if d.ID != o.Self && d.stopsRows(g) {
-				full[g.Group] = d.ID
-			}
-		}
-	}
-	return full
-}
-
-// anyDiskFull reports whether any host's last report has RejectsRows set.
-func (h *Host) anyDiskFull() bool {
-	for _, k := range h.lastReports(time.Now()) {
-		if k.report.RejectsRows {
-			return true
-		}
-	}
-	return false
 }
 
 // stopsRows reports whether vgroup g rejects rows because of d's disk. A member that is offline

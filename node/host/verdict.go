@@ -1,17 +1,13 @@
 package host
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
@@ -168,79 +164,4 @@ func explainObstacle(v *mnode.View, g mnode.Group, reports core.HealthReports, v
 		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(verdict.Host), name(verdict.Peer))
 	}
 	return what + " has no master right now: if this persists, run tnode status"
-}
-
-const (
-	methodHealthCheck = "host.rollcall" // nothing -> core.HealthReport, to any host
-	// safetyCallTimeout is the timeout of each call to another host: its health check plus network time.
-	safetyCallTimeout = core.HealthCheckTimeout + time.Second
-)
-
-// Safe checks whether the named machine can be switched off now. A positive verdict relies only on
-// information gathered during the call. Safe returns an error only if name does not identify exactly
-// one machine.
-func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
-	v, current := h.refreshView(ctx)
-	machine, err := findMachine(v, name)
-	if err != nil {
-		return Verdict{}, err
-	}
-	var verdict Verdict
-	for range core.SafeRounds {
-		reports := h.checkHealth(ctx, v)
-		if current { // refresh afterwards, as another operator may have drained a machine meanwhile
-			v, current = h.refreshView(ctx)
-		}
-		before := verdict.Stall
-		if verdict = checkSafety(v, current, reports, machine); len(verdict.Reasons) > 0 {
-			break
-		}
-		verdict.Stall = max(verdict.Stall, before)
-	}
-	return verdict, nil
-}
-
-// refreshView refreshes and returns the View, and reports whether the mnode leader has confirmed it.
-func (h *Host) refreshView(ctx context.Context) (*mnode.View, bool) {
-	ctx, cancel := context.WithTimeout(ctx, safetyCallTimeout)
-	defer cancel()
-	_, err := h.Refresh(ctx)
-	return h.View(), err == nil
-}
-
-// checkHealth runs a health check on all data hosts in parallel. Hosts that fail are omitted.
-func (h *Host) checkHealth(ctx context.Context, v *mnode.View) core.HealthReports {
-	ctx, cancel := context.WithTimeout(ctx, safetyCallTimeout)
-	defer cancel()
-	reports := core.HealthReports{}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, d := range v.Live() {
-		calls.Go(func() {
-			var report core.HealthReport
-			if reply, err := h.try(ctx, d.UUID, 0, methodHealthCheck, nil); err == nil && json.Unmarshal(reply, &report) == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				reports[d.UUID] = report
-			}
-		})
-	}
-	calls.Wait()
-	return reports
-}
-
-// serveHealthCheck runs the groups' health check, and adds this host's readiness and disk damage.
-func (h *Host) serveHealthCheck(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
-	report, err := h.groups.CheckHealth(ctx)
-	if err != nil {
-		return nil, err
-	}
-	damaged := func(f alarm.Finding) bool { return f.Code == alarm.DiskDamaged }
-	switch state := h.Readiness().State; {
-	case state != Serving:
-		report.Unfit = "is not serving (" + state.String() + ")"
-	case slices.ContainsFunc(h.Report().Findings, damaged):
-		report.Unfit = "has a damaged disk"
-	}
-	return json.Marshal(report)
 }

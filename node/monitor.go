@@ -17,8 +17,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -230,17 +228,6 @@ func (s *diskMonitor) findings(host string) []alarm.Finding {
 	return []alarm.Finding{f}
 }
 
-// collect writes the disk space metrics.
-func (s *diskMonitor) collect(t *api.Scrape) {
-	st := s.state()
-	if st.disk.DiskBytes == 0 {
-		return
-	}
-	t.Gauge("tnode_disk_free_bytes", "Free space on the disk of dataDir.").Sample(float64(st.disk.FreeBytes))
-	t.Gauge("tnode_disk_size_bytes", "Size of the disk of dataDir.").Sample(float64(st.disk.DiskBytes))
-	t.Gauge("tnode_disk_needed_bytes", "Free space below which this host refuses rows.").Sample(float64(st.marks.below[spaceFull]))
-}
-
 // admitSnapshotChunk returns an error if there is not enough space for another snapshot chunk.
 func (s *diskMonitor) admitSnapshotChunk() (err error) {
 	s.update(func(st *diskState) {
@@ -261,39 +248,3 @@ func (s *diskMonitor) backupDisk() backup.Disk {
 }
 
 func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
-
-// spaceChanged passes a new level on to the groups and the other hosts.
-func (n *Node) spaceChanged(now spaceLevel) {
-	var keepBytes uint64
-	if now >= spaceTight { // half a segment in total, which the WAL occupies anyway
-		keepBytes = n.disk.segment / 2 / uint64(len(n.wal.Groups())+1)
-	}
-	n.groups.DiskTight(keepBytes)
-	n.groups.DiskSpace(now == spaceNone)
-	n.host.ReportSoon()
-}
-
-// watchPeerDisks keeps fullMembers up to date.
-func (n *Node) watchPeerDisks(ctx context.Context) error {
-	for loop.Pause(ctx, peerDiskInterval) == nil {
-		full := n.host.FullMembers()
-		n.disk.fullMembers.Store(&full)
-	}
-	return nil
-}
-
-// admitRows returns an error if vgroup g, which this host leads, must reject rows for lack of
-// disk space. A full disk on an in-sync follower counts too: if that follower fell behind, it
-// would never receive the statement that frees space.
-func (n *Node) admitRows(g id.Group) error {
-	var full id.Host
-	if n.disk.level() == spaceFull {
-		full = n.host.Dnode()
-	} else if members := n.disk.fullMembers.Load(); members != nil {
-		full = (*members)[g]
-	}
-	if full == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w: the disk of dnode %d is full: %s", vnode.ErrDiskSpace, full, remedyDeleteRows)
-}

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -44,14 +43,6 @@ func TestStatementsAreTimedByKind(t *testing.T) {
 	} {
 		if !strings.Contains(w.Body.String(), want+"\n") {
 			t.Errorf("missing %q in\n%s", want, w.Body)
-		}
-	}
-}
-
-func TestZone(t *testing.T) {
-	for name, ok := range map[string]bool{"": true, "UTC": true, "Mars/Olympus": false} {
-		if _, err := Zone(conf.Config{Timezone: name}); (err == nil) != ok {
-			t.Errorf("timezone %q: got %v, want valid: %v", name, err, ok)
 		}
 	}
 }

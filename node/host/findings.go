@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -360,28 +359,6 @@ func (g GroupRow) hasLeader() bool {
 	return slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Role == consensus.RoleMaster })
 }
 
-// errNotConnected is the fallback reason for an arbitrator that answers unauthenticated lookups
-// but is not connected to any data host.
-var errNotConnected = errors.New("no data host is connected to it")
-
-// recordArbitratorLookup records the result of a lookup call if addr is the current arbitrator.
-func (h *Host) recordArbitratorLookup(addr string, err error) {
-	if addr == h.View().Arbitrator.EndPoint {
-		h.arbitratorErr.Store(&err)
-	}
-}
-
-// authError returns the key or secret mismatch that err wraps, or nil if there is none. These are
-// the errors that an operator can fix.
-func authError(err error) error {
-	for _, why := range []error{peer.ErrNeedsKey, peer.ErrOtherKey, peer.ErrOtherSecret} {
-		if errors.Is(err, why) {
-			return why
-		}
-	}
-	return nil
-}
-
 // explainRejection returns why the arbitrator rejects this cluster, and how to fix that.
 func explainRejection(why error) (what, next string) {
 	switch {
@@ -399,48 +376,52 @@ func explainRejection(why error) (what, next string) {
 		"run tarbitrator status there, and check the log of this host for the connection error"
 }
 
-// arbitratorRejection returns why arbitrator u does not serve this cluster, or nil if no reason is
-// known. answers means that it has recently answered an unauthenticated lookup.
-func (h *Host) arbitratorRejection(u id.UUID, answers bool) error {
-	if err := h.arbitratorErr.Load(); err != nil {
-		if why := authError(*err); why != nil {
-			return why
-		}
-	}
-	if !u.IsZero() {
-		for _, l := range h.net.Links() {
-			if why := authError(l.Cause); why != nil && l.Remote.UUID == u {
-				return why
-			}
-		}
-	}
-	if answers {
-		return errNotConnected
-	}
-	return nil
-}
-
 // findRejection adds the finding for an arbitrator that rejects this cluster.
 func (o Overview) findRejection(add addFinding) {
 	what, next := explainRejection(o.Arbitrator.Rejection)
 	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+what+"; no effect now, but the next failure stops service", next)
 }
 
-// An AlertDuty determines which host sends alert notifications: the mnode leader, or every host if
-// there is no leader.
-type AlertDuty struct {
-	Master id.Host // the mnode leader; zero if none is known
-	Self   id.Host
-	// Notified lists the notified alarms in the last response from another leader. It may be nil.
-	Notified   []alarm.Notified
-	NotifiedAt time.Time // time of that response
+// adviseOffline returns the remedy for an offline dnode.
+func (o Overview) adviseOffline(d DnodeRow) string {
+	record, _ := o.View.Dnode(d.ID)
+	joined := !record.UUID.IsZero()
+	mistyped := fmt.Sprintf("if its endpoint was mistyped, run DROP DNODE %d; otherwise ", d.ID)
+	switch {
+	case d.Cause == mnode.NewDirectory:
+		return fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, run RESTORE DNODE %d", d.ID)
+	case d.Cause == mnode.DroppedDirectory:
+		return "its replicas were moved to other hosts: stop it, move the contents of its dataDir aside and start it"
+	case d.Cause == mnode.Unresolved && joined:
+		return adviseName(d.Detail)
+	case d.Cause == mnode.Unresolved:
+		return mistyped + adviseName(d.Detail)
+	case d.Cause == mnode.OtherCluster && joined:
+		return "its name resolves to another machine, or it runs with a different data directory: back up what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
+	case d.Cause == mnode.OtherCluster:
+		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), stop tnode there, move the contents of its dataDir aside, set its firstEp to a host of this cluster and start it"
+	}
+	return "start tnode there; if it is running, check its log and the network between the hosts"
 }
 
-// AlertDuty returns the current notification duty. It does not block.
-func (h *Host) AlertDuty() AlertDuty {
-	d := AlertDuty{Master: h.masterOf(time.Now(), h.View()), Self: h.Dnode()}
-	if t := h.lastRemoteReply.Load(); t != nil {
-		d.Notified, d.NotifiedAt = t.response.Notified, t.at
+func adviseName(name string) string {
+	return "make " + name + " resolve on every data host, in DNS or in /etc/hosts"
+}
+
+// findRemoved checks for dnodes that the cluster has dropped automatically.
+func (o Overview) findRemoved(add addFinding) {
+	for _, d := range o.View.Dnodes {
+		if d.Removal != mnode.RemovalUnacknowledged {
+			continue
+		}
+		what := d.EndPoint + " was offline for longer than offlineThreshold and "
+		next := "keep the other hosts up; run SHOW TRANSACTIONS to see the progress"
+		if d.Dropped {
+			what += "was removed: its replicas are on other hosts"
+			next = fmt.Sprintf("to continue without it, run DROP DNODE %d; to add it again, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'; either clears this alarm", d.ID, d.EndPoint)
+		} else {
+			what += "is being removed: its replicas are being rebuilt on other hosts"
+		}
+		add(alarm.HostRemoved, fmt.Sprintf("dnode %d", d.ID), what, next)
 	}
-	return d
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -246,45 +245,4 @@ func TestLosses(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A host shows the findings that the other host reports about itself. Equal clocks show no skew,
-// regardless of the age of the report.
-func TestReportsCarryFindingsAndClock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		tc, a, b := startPair(t)
-		b.kill()
-		full := alarm.Finding{Code: alarm.DiskFull, Object: "dnode 2", Description: "its disk is full", Action: "free space"}
-		var isFull atomic.Bool
-		b.edit = func(c *Config) {
-			c.FillReport = func(r *mnode.Report) {
-				if isFull.Load() {
-					r.Findings = []alarm.Finding{full}
-				}
-			}
-		}
-		b.start()
-		shown := func() bool { return slices.Contains(a.Overview().Findings(), full) }
-		tc.waitFor("b is back", func() bool {
-			o := a.Overview()
-			return o.Dnodes[1].Status == DnodeReady && o.Mode() == consensus.ModeSync
-		})
-		if shown() {
-			t.Error("a shows a finding that b has not reported")
-		}
-		isFull.Store(true)
-		tc.waitFor("a shows that b's disk is full", shown)
-		isFull.Store(false)
-		tc.waitFor("a no longer shows the finding", func() bool { return !shown() })
-		for range 20 {
-			time.Sleep(100 * time.Millisecond)
-			for _, h := range []*testHost{a, b} {
-				for _, d := range h.Overview().Dnodes {
-					if max(d.ClockOffset, -d.ClockOffset) > 20*time.Millisecond {
-						t.Errorf("dnode %d's clock is shown as %v ahead, but the clocks are equal", d.ID, d.ClockOffset)
-					}
-				}
-			}
-		}
-	})
 }

@@ -3,8 +3,6 @@ package node
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
-	"encoding/hex"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -15,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
@@ -24,74 +21,6 @@ import (
 // list of local replicas, and the metrics of groups and statements. The code runs in the goroutines
 // of HTTP requests, and its only state is the counters of timedRunner. The cluster-wide status is
 // in clusterstatus.go.
-
-// users looks up accounts in this host's View.
-type users struct{ host *host.Host }
-
-// PasswordHash implements api.Users. The result changes not only with the password, but also
-// when the account is disabled, or is dropped and then restored from a backup.
-func (u users) PasswordHash(name string) (string, bool) {
-	user, _ := u.host.View().User(name)
-	if !user.Enabled {
-		return "", false
-	}
-	b := append(make([]byte, 0, 128), user.Hash...)
-	b = binary.BigEndian.AppendUint32(b, user.TokenGeneration)
-	return string(binary.BigEndian.AppendUint64(b, uint64(user.Created.UnixMilli()))), true
-}
-
-// HasDefaultPassword reports whether a user still has the initial password.
-func (u users) HasDefaultPassword(name string) bool {
-	user, _ := u.host.View().User(name)
-	return user.Default
-}
-
-// VerifyPassword compares a password with the stored one.
-func (u users) VerifyPassword(name, password string) bool {
-	_, err := u.host.View().Verify(name, password)
-	return err == nil
-}
-
-// vnodes lists this host's own replicas.
-type vnodes struct{ *Node }
-
-// Vnodes implements api.Vnodes. Counts and digests describe all tables of a database, so
-// they need READ on all of it.
-func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vnode, error) {
-	view := n.host.View()
-	account, _ := view.User(user)
-	list := []api.Vnode{} // not null in JSON
-	for _, s := range n.groups.Statuses() {
-		v, ok := cluster{n.host, n.alarms}.Vnode(s.Group)
-		g, _ := view.Group(s.Group)
-		if !ok || !account.MaySee(g.Database, "", "") || view.InTrash(s.Group) && !account.Super {
-			continue
-		}
-		row := api.Vnode{
-			Group: uint32(s.Group), Role: s.Role.String(), Arbitrator: s.Arbitrator.String(), Term: uint64(s.Term), Commit: uint64(s.Commit),
-			Applied: uint64(v.Applied()), Database: g.Database,
-		}
-		readable := account.MayRead(g.Database, "", "")
-		if readable {
-			row.Tables, _ = v.Counts()
-		}
-		if s.Mode != consensus.ModeUnknown {
-			row.Mode = s.Mode.String()
-		}
-		if s.Faulty != nil {
-			row.Fault = s.Faulty.Error()
-		}
-		if digest && readable {
-			d, err := v.Digest(ctx)
-			if err != nil {
-				return nil, err
-			}
-			row.Applied, row.Rows, row.Digest = uint64(d.Applied), uint64(d.Rows), hex.EncodeToString(d.Sum[:])
-		}
-		list = append(list, row)
-	}
-	return list, nil
-}
 
 // collect writes the metrics of this host.
 func (n *Node) collect(t *api.Scrape) {

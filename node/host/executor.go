@@ -1,0 +1,99 @@
+package host
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+)
+
+// masterCalls is the mnode.Executor of this host's master. Propose, Read, Enroll and Retire
+// are those of Groups.
+type masterCalls struct {
+	*Host
+	Groups
+}
+
+var _ mnode.Executor = masterCalls{}
+
+func (h *Host) masterConfig() mnode.MasterConfig {
+	_, survived := h.record.Recovery()
+	return mnode.MasterConfig{
+		Self: h.Self(), NumOfMnodes: h.cfg.NumOfMnodes, Interval: h.cfg.Interval, Settings: h.cfg.Settings,
+		OfflineThreshold: h.cfg.OfflineThreshold, Survivor: survived, BalanceInterval: h.cfg.Balance.Interval, Now: h.cfg.Now,
+	}
+}
+
+// ChangeMembers calls leader directly, without retries. If leadership has changed, the mnode
+// leader's next planning round uses the new one.
+func (m masterCalls) ChangeMembers(ctx context.Context, leader id.UUID, g id.Group, c consensus.Change) error {
+	body, err := json.Marshal(c)
+	if err != nil {
+		return fmt.Errorf("change members of group %d: %w", g, err)
+	}
+	_, err = m.try(ctx, leader, g, methodChange, body)
+	return err
+}
+
+func (h *Host) serveChange(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	var c consensus.Change
+	if err := json.Unmarshal(body, &c); err != nil {
+		return nil, fmt.Errorf("read change of members: %w", err)
+	}
+	return nil, h.groups.ChangeMembers(ctx, g, c)
+}
+
+// Transfer asks leader to transfer leadership. Like ChangeMembers, it does not retry.
+func (m masterCalls) Transfer(ctx context.Context, leader id.UUID, g id.Group, to id.Replica) error {
+	_, err := m.try(ctx, leader, g, methodTransfer, binary.LittleEndian.AppendUint64(nil, uint64(to)))
+	return err
+}
+
+func (h *Host) serveTransfer(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	if len(body) != 8 {
+		return nil, errors.New("read transfer: want 8 bytes")
+	}
+	return nil, h.groups.Transfer(ctx, g, id.Replica(binary.LittleEndian.Uint64(body)))
+}
+
+// MethodDefine asks a vgroup's leader to execute an mnode.DefinitionRequest. The response is empty, or an
+// error with a code.
+const MethodDefine = "vgroup.define"
+
+func (m masterCalls) Define(ctx context.Context, g id.Group, order mnode.DefinitionRequest) (*mnode.Error, error) {
+	body, err := json.Marshal(order)
+	if err != nil {
+		return nil, fmt.Errorf("define a super table in vgroup %d: %w", g, err)
+	}
+	_, err = m.Forward(ctx, g, MethodDefine, body)
+	var refusal interface{ SQLCode() uint16 }
+	if errors.As(err, &refusal) && outcome.Of(err) == outcome.Refused {
+		return &mnode.Error{Code: refusal.SQLCode(), Text: err.Error()}, nil
+	}
+	return nil, err
+}
+
+func (m masterCalls) Push(ctx context.Context, to id.UUID, v *mnode.View) error {
+	b, err := mnode.EncodeView(v)
+	if err != nil {
+		return err
+	}
+	_, err = m.net.Call(ctx, to, callPush, b)
+	return err
+}
+
+func (m masterCalls) ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error) {
+	a, err := m.lookupArbitrator(ctx, endPoint)
+	if err != nil {
+		return id.UUID{}, err
+	}
+	return id.ParseUUID(a.Witness)
+}
+
+func (m masterCalls) Linked(u id.UUID) bool { return m.linkStates().connected(u) }

@@ -1,0 +1,100 @@
+package host
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// displayedMembers returns the data members of g, one for each dnode. If a lost replica is being replaced,
+// it returns the replacement.
+func displayedMembers(g mnode.Group) []mnode.Member {
+	data := g.Data()
+	var out []mnode.Member
+	for i, m := range data {
+		if !slices.ContainsFunc(data[i+1:], func(x mnode.Member) bool { return x.Dnode == m.Dnode }) {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// groupRow returns the status of g. It prefers the local replica's status to reports, so that
+// a leader change shows at once.
+func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
+	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Age: -1}
+	own, local := h.groups.Status(g.ID)
+	leader := own.Leader
+	var master consensus.Status // the leader's own status
+	for _, m := range displayedMembers(g) {
+		k := hosts[m.Dnode]
+		report, has := k.report.Group(g.ID)
+		has = has && report.Self == m.Replica
+		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: snapshotProgress(m.Replica, own.Members)}
+		for _, x := range hosts {
+			if other, has := x.report.Group(g.ID); has && x.online && member.Snapshot.Bytes == 0 {
+				member.Snapshot = snapshotProgress(m.Replica, other.Members)
+			}
+		}
+		switch {
+		case !k.online, !has, report.Fault != "", !report.Formed:
+		case local && m.UUID == h.Self():
+			member.Role = own.Role
+		case local && !leader.IsZero():
+			member.Role = observedRole(own, m, report)
+		default:
+			member.Role = report.Role
+		}
+		if member.Role == consensus.RoleMaster || member.Role == consensus.RoleSlave {
+			row.Onlines++
+		}
+		if has {
+			row.Tables = max(row.Tables, report.Tables)
+			if row.Age < 0 || k.age < row.Age {
+				row.Age = k.age
+			}
+		}
+		if member.Role == consensus.RoleMaster {
+			master = report.Status
+		}
+		row.Members = append(row.Members, member)
+	}
+	if local && own.Role == consensus.RoleMaster {
+		master = own
+	}
+	row.Mode, row.Arbitrator, row.Refusal, row.Unanswered = master.Mode, master.Arbitrator, master.Refusal, master.Unanswered
+	row.Missing, row.Joining = missingReplicas(g, h.View())
+	if leader.IsZero() && !row.hasLeader() {
+		row.WaitingFor = h.waitsFor(g)
+	}
+	return row
+}
+
+// snapshotProgress returns the progress of a snapshot transfer to replica r, given one host's member
+// statuses. Only the sender and the receiver have this information.
+func snapshotProgress(r id.Replica, members []consensus.MemberStatus) SnapshotProgress {
+	for _, m := range members {
+		if m.Replica == r {
+			return SnapshotProgress{m.CopyDone, m.CopyBytes}
+		}
+	}
+	return SnapshotProgress{}
+}
+
+// observedRole returns another member's role as seen by the local replica. After a leader change,
+// that is more recent than the member's report.
+func observedRole(own consensus.Status, m mnode.Member, report mnode.GroupReport) consensus.Role {
+	if m.UUID == own.Leader {
+		return consensus.RoleMaster
+	}
+	i := slices.IndexFunc(own.Members, func(x consensus.MemberStatus) bool { return x.Replica == m.Replica })
+	if i >= 0 && own.Role == consensus.RoleMaster {
+		return own.Members[i].Role
+	}
+	if report.Role == consensus.RoleMaster {
+		return consensus.RoleUnsynced // it has just lost leadership
+	}
+	return report.Role
+}

@@ -1,0 +1,85 @@
+package host
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// The age of a task does not depend on the clock of the host that reports it.
+func TestAgeOfATask(t *testing.T) {
+	h := hostWith(Config{Interval: time.Second}, &mnode.View{})
+	asked := time.Now()
+	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), Age: 5 * time.Second}}}, asked)
+	_, tasks := h.remarks()
+	if len(tasks) != 1 || !tasks[0].Since.Equal(asked.Add(-5*time.Second)) {
+		t.Errorf("got %+v, want it to have begun 5 s ago", tasks)
+	}
+}
+
+// A host shows the findings that the other host reports about itself. Equal clocks show no skew,
+// regardless of the age of the report.
+func TestReportsCarryFindingsAndClock(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, b := startPair(t)
+		b.kill()
+		full := alarm.Finding{Code: alarm.DiskFull, Object: "dnode 2", Description: "its disk is full", Action: "free space"}
+		var isFull atomic.Bool
+		b.edit = func(c *Config) {
+			c.FillReport = func(r *mnode.Report) {
+				if isFull.Load() {
+					r.Findings = []alarm.Finding{full}
+				}
+			}
+		}
+		b.start()
+		shown := func() bool { return slices.Contains(a.Overview().Findings(), full) }
+		tc.waitFor("b is back", func() bool {
+			o := a.Overview()
+			return o.Dnodes[1].Status == DnodeReady && o.Mode() == consensus.ModeSync
+		})
+		if shown() {
+			t.Error("a shows a finding that b has not reported")
+		}
+		isFull.Store(true)
+		tc.waitFor("a shows that b's disk is full", shown)
+		isFull.Store(false)
+		tc.waitFor("a no longer shows the finding", func() bool { return !shown() })
+		for range 20 {
+			time.Sleep(100 * time.Millisecond)
+			for _, h := range []*testHost{a, b} {
+				for _, d := range h.Overview().Dnodes {
+					if max(d.ClockOffset, -d.ClockOffset) > 20*time.Millisecond {
+						t.Errorf("dnode %d's clock is shown as %v ahead, but the clocks are equal", d.ID, d.ClockOffset)
+					}
+				}
+			}
+		}
+	})
+}
+
+// While every group has an odd number of replicas, no host connects to the arbitrator. Its row
+// gives that reason instead of only showing it as offline.
+func TestUnusedArbitratorStatus(t *testing.T) {
+	v := &mnode.View{
+		Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
+		Groups:     []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}}}},
+	}
+	for _, c := range []struct{ what, want string }{
+		{"every group is odd", "not in use: no group has an even number of replicas"},
+		{"a group has it as a member", ""},
+	} {
+		h, _ := isolatedHost(v)
+		row := h.arbitratorRow(time.Now(), v, nil)
+		if row.Status != DnodeOffline || row.Reason != c.want {
+			t.Errorf("%s: %s, %q, want offline, %q", c.what, row.Status, row.Reason, c.want)
+		}
+		v.Groups[0].Members = append(v.Groups[0].Members, mnode.Member{Replica: 2, Witness: true})
+	}
+}

@@ -1,0 +1,175 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// A dnode that sends no reports cannot explain its absence, so each host probes the endpoints of
+// the dnodes that it is not connected to. The results are for display only.
+
+// probeInterval is below the time after which HOST_OFFLINE is raised, so that the first message
+// usually has the cause.
+const probeInterval = 2 * time.Second
+
+// probeTarget is the state of a dnode that the result of a probe depends on. The result
+// no longer applies once that state changes.
+type probeTarget struct {
+	endPoint  string
+	directory id.UUID
+	restoring bool
+}
+
+func targetOf(d mnode.Dnode) probeTarget { return probeTarget{d.EndPoint, d.UUID, d.Restoring} }
+
+// probeDisconnected periodically probes the disconnected dnodes and stores the results in h.probed.
+func (h *Host) probeDisconnected(ctx context.Context) error {
+	for loop.Pause(ctx, probeInterval) == nil {
+		dnodes, links := h.View().Live(), h.linkStates()
+		causes := make([]mnode.Unready, len(dnodes))
+		var probes sync.WaitGroup
+		for i, d := range dnodes {
+			if d.UUID != h.Self() && !links.connected(d.UUID) {
+				probes.Go(func() { causes[i] = h.probe(ctx, d) })
+			}
+		}
+		probes.Wait()
+		found := map[probeTarget]mnode.Unready{}
+		for i, d := range dnodes {
+			found[targetOf(d)] = causes[i]
+		}
+		h.probed.Store(&found)
+	}
+	return nil
+}
+
+// probe identifies the process at d's endpoint. The request names no cluster, so that a mistyped
+// CREATE DNODE does not raise an alarm in another cluster.
+//
+// The advice for an absent dnode depends only on this answer. A request to join that names
+// the same end point is no evidence, because any machine can send one.
+func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	var a lookupResponse
+	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
+	switch {
+	case err != nil || a.Witness != "":
+		return unresolved(err)
+	case a.Cluster != 0 && a.Cluster != h.record.Identity().Cluster:
+		return otherClusterReason(a.Cluster, a.First == d.EndPoint)
+	case a.Cluster == 0 && !d.UUID.IsZero() && !d.Restoring && a.Host != d.UUID.String():
+		return mnode.FoundNewDirectory()
+	}
+	return mnode.Unready{}
+}
+
+func otherClusterReason(c id.Cluster, founder bool) mnode.Unready {
+	what := "it is in another cluster"
+	if founder {
+		what = "it has bootstrapped its own cluster"
+	}
+	return mnode.Unready{Cause: mnode.OtherCluster, Reason: fmt.Sprintf("%s (%d)", what, c)}
+}
+
+// probeResult returns the result of the last probe of d. It is zero if the probe found no cause.
+func (h *Host) probeResult(d mnode.Dnode) mnode.Unready {
+	if found := h.probed.Load(); found != nil {
+		return (*found)[targetOf(d)]
+	}
+	return mnode.Unready{}
+}
+
+// Two hosts that were meant to form one cluster can each bootstrap their own, if each has itself
+// as firstEp or they could not reach each other. Clients that use both then write to two clusters.
+// Each host therefore polls firstEp and secondEp for their cluster ID, and includes its own in the
+// request. Both hosts detect the problem, whichever one is misconfigured.
+//
+// Only a response from a configured address raises TWO_CLUSTERS. Any machine can send the request,
+// so the host that receives it shows only a notice with the source address.
+
+const (
+	// unknownHostsInterval is the polling interval. A response remains valid for unknownHostsTTL,
+	// which covers three polls.
+	unknownHostsInterval = 10 * time.Second
+	unknownHostsTTL      = 35 * time.Second
+	// maxClaims bounds the source addresses that UNVERIFIED_CLAIM names.
+	maxClaims = 4
+)
+
+// ttlMap holds the last value of each key for unknownHostsTTL. It ignores new keys while it
+// has maxClaims. The zero value is empty, and it is safe for concurrent use.
+type ttlMap[K comparable, V any] struct {
+	mu      sync.Mutex
+	entries map[K]ttlEntry[V]
+}
+
+type ttlEntry[V any] struct {
+	value V
+	at    time.Time
+}
+
+func (r *ttlMap[K, V]) put(key K, value V) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	if r.entries == nil {
+		r.entries = map[K]ttlEntry[V]{}
+	}
+	if _, known := r.entries[key]; known || len(r.entries) < maxClaims {
+		r.entries[key] = ttlEntry[V]{value, time.Now()}
+	}
+}
+
+// values returns the values that have not expired, in no particular order.
+func (r *ttlMap[K, V]) values() (list []V) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	for _, e := range r.entries {
+		list = append(list, e.value)
+	}
+	return list
+}
+
+func (r *ttlMap[K, V]) expireLocked() {
+	maps.DeleteFunc(r.entries, func(_ K, e ttlEntry[V]) bool { return time.Since(e.at) > unknownHostsTTL })
+}
+
+// watchUnknownHosts polls firstEp and secondEp, unless they are connected members. It records
+// hosts of other clusters. If this host has no View, it uses the members that it finds as seeds.
+func (h *Host) watchUnknownHosts(ctx context.Context) error {
+	for {
+		var seeds []peer.Peer
+		for _, addr := range []string{h.cfg.FirstEP, h.cfg.SecondEP} {
+			d, _ := h.View().DnodeAt(addr)
+			if addr == "" || addr == h.cfg.EndPoint || h.linkStates().connected(d.UUID) {
+				continue
+			}
+			a, err := h.lookup(ctx, addr)
+			if err != nil || a.Witness != "" || a.Cluster == 0 {
+				continue
+			}
+			if a.Cluster != h.record.Identity().Cluster {
+				h.unknownHosts.put(addr, UnknownHost{addr, a.Cluster})
+			} else if u, err := id.ParseUUID(a.Host); err == nil {
+				seeds = append(seeds, peer.Peer{UUID: u, Addrs: []string{addr}})
+			}
+		}
+		if len(seeds) > 0 && h.View().Cluster.ID == 0 {
+			h.seeds.Store(&seeds)
+			h.HintsChanged()
+		}
+		if err := loop.Pause(ctx, unknownHostsInterval); err != nil {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package host
+
+import (
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// Begin records this start in the lineage. sequence is the number of the last batch found in the
+// WAL; Begin fails if an earlier start found a later one. The host must not send any message until
+// Begin has returned (R42).
+func (r *Record) Begin(sequence uint64) error {
+	if last := r.Lineage(); sequence < last.Sequence {
+		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: part of the data directory is stale; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
+			sequence, last.Boot, last.Sequence)
+	}
+	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.boot, sequence) })
+}
+
+// Lineage returns the history of this directory's starts.
+func (r *Record) Lineage() peer.Lineage { return r.get().Starts }
+
+// StaleReason returns why this directory was marked as stale, or "" if it was not. A stale directory
+// must not serve.
+func (r *Record) StaleReason() string { return r.get().StaleReason }
+
+// DetectedBy returns the arbitrator that detected this directory as stale. It is zero if a data host
+// did, or if the directory is not stale.
+func (r *Record) DetectedBy() id.UUID { return r.get().DetectedBy }
+
+// MarkStale durably marks the directory as stale, because the peer that detected it may be
+// down at the next start. The first reason is kept. arbitrator is that peer, or zero for a data host.
+func (r *Record) MarkStale(why string, arbitrator id.UUID) error {
+	if r.StaleReason() != "" {
+		return nil
+	}
+	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy = why, arbitrator })
+}
+
+// Trust clears the stale mark at an operator's request, if an arbitrator set it. It returns an
+// error if a data host set it, because a data host has rows to compare with.
+func (r *Record) Trust() error {
+	now := r.get()
+	why, detectedBy := now.StaleReason, now.DetectedBy
+	switch {
+	case why == "":
+		return nil
+	case detectedBy.IsZero():
+		return fmt.Errorf("a data host found that this data directory is stale (%s): this cannot be overridden; restore the current data directory", why)
+	}
+	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy, c.IgnoredArbitrator = "", id.UUID{}, detectedBy })
+}

@@ -1,0 +1,38 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// loadView reads the cached View. It returns an empty View if the file is missing, and an empty
+// View with an error if it is unreadable. The file is only a cache.
+func loadView(dir string) (*mnode.View, error) {
+	b, err := checkfile.Read(filepath.Join(dir, viewName), viewMagic)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &mnode.View{}, nil
+	}
+	if err == nil {
+		var v *mnode.View
+		if v, err = mnode.DecodeView(b); err == nil {
+			return v, nil
+		}
+	}
+	return &mnode.View{}, fmt.Errorf("read the cached view: %w", err)
+}
+
+func saveView(dir string, v *mnode.View) error {
+	b, err := mnode.EncodeView(v)
+	if err == nil {
+		err = checkfile.Write(filepath.Join(dir, viewName), viewMagic, b)
+	}
+	if err != nil {
+		return fmt.Errorf("write the cached view: %w", err)
+	}
+	return nil
+}
