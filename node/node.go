@@ -26,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/split"
@@ -62,8 +63,8 @@ type Node struct {
 	log       *slog.Logger
 	startTime time.Time
 
-	record      *host.Record
-	lineages    *host.Lineages
+	record      *record.Record
+	lineages    *record.Lineages
 	wal         *wal.Log
 	writer      *wal.Writer
 	disk        *diskMonitor
@@ -144,7 +145,7 @@ func (n *Node) open() error {
 		return conf.ListenError(err, "gossipPort", "bind") // the error names the port and its configuration key
 	}
 	n.gossip = newGossip(c.Config, ports, n.log)
-	if n.record, err = host.OpenRecord(c.DataDir); err != nil {
+	if n.record, err = record.Open(c.DataDir); err != nil {
 		return err
 	}
 	if err := n.record.CheckRecovered(); err != nil {
@@ -163,7 +164,7 @@ func (n *Node) open() error {
 	if n.wal, err = wal.Open(fs, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
-	n.lineages = host.OpenLineages(c.DataDir, n.log)
+	n.lineages = record.OpenLineages(c.DataDir, n.log)
 	return n.record.Begin(n.wal.StartSequence())
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // A rejection by a data host always stops a host. A rejection by an arbitrator does so only if that
@@ -26,11 +26,11 @@ func TestStaleRejectionSources(t *testing.T) {
 		"another arbitrator":          {other, peer.Remote{UUID: arb}, "old", true},
 		"the arbitrator later, after another host's recovery": {arb, peer.Remote{UUID: arb}, peer.AbandonedPrefix + " on b", true},
 	} {
-		record, err := host.OpenRecord(t.TempDir())
+		rec, err := record.Open(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
-		n := &Node{record: record, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
+		n := &Node{record: rec, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
 		if !c.acceptedBy.IsZero() {
 			n.acceptedBy.Store(&c.acceptedBy)
 		}
@@ -38,7 +38,7 @@ func TestStaleRejectionSources(t *testing.T) {
 		if got := len(n.rejections) == 1; got != c.stops {
 			t.Errorf("%s: it stops: %v, want %v", name, got, c.stops)
 		}
-		if err := record.Close(); err != nil {
+		if err := rec.Close(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -47,22 +47,22 @@ func TestStaleRejectionSources(t *testing.T) {
 // An operator can override a stale mark set by an arbitrator, but not one set by a data host.
 func TestTrustDirectory(t *testing.T) {
 	for _, arbitrator := range []id.UUID{{9}, {}} {
-		record, err := host.OpenRecord(t.TempDir())
+		rec, err := record.Open(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := record.MarkStale("found by somebody", arbitrator); err != nil {
+		if err := rec.MarkStale("found by somebody", arbitrator); err != nil {
 			t.Fatal(err)
 		}
-		err = record.Trust()
+		err = rec.Trust()
 		if arbitrator.IsZero() {
-			if err == nil || record.StaleReason() == "" || !strings.Contains(err.Error(), "a data host found") {
+			if err == nil || rec.StaleReason() == "" || !strings.Contains(err.Error(), "a data host found") {
 				t.Errorf("a data host's stale mark was overridden: %v", err)
 			}
-		} else if err != nil || record.StaleReason() != "" || !record.IgnoresRejection(arbitrator) || record.IgnoresRejection(id.UUID{8}) {
-			t.Errorf("an arbitrator's stale mark was not overridden: %v, %q", err, record.StaleReason())
+		} else if err != nil || rec.StaleReason() != "" || !rec.IgnoresRejection(arbitrator) || rec.IgnoresRejection(id.UUID{8}) {
+			t.Errorf("an arbitrator's stale mark was not overridden: %v, %q", err, rec.StaleReason())
 		}
-		if err := record.Close(); err != nil {
+		if err := rec.Close(); err != nil {
 			t.Error(err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // shardAt is a state machine with a fixed applied index.
@@ -24,7 +25,7 @@ func TestShutdownIsNotReplicaFault(t *testing.T) {
 	h := &Host{log: slog.New(slog.NewTextHandler(&log, nil))}
 	ctx, stop := context.WithCancel(t.Context())
 	stored := func(g id.Group) replica {
-		return initialReplica(replicaRecord{Group: g, Replica: 1, Phase: phaseCreated}, true)
+		return initialReplica(record.Entry{Group: g, Replica: 1, Phase: record.PhaseCreated}, true)
 	}
 	h.fail(ctx, stored(2), "open: no such file")
 	if r := h.replicas.get(2); r.fault == "" {

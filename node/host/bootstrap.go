@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // A host whose firstEp is its own endpoint bootstraps a new cluster. An empty data directory may
@@ -37,11 +38,9 @@ func (h *Host) beginBootstrap(ctx context.Context) (seeds []string, err error) {
 	}
 	var secret peer.Secret
 	rand.Read(secret[:]) // never fails (crypto/rand, Go 1.24)
-	cluster := id.Cluster(randomUint64()>>1 | 1)
+	cluster := record.NewClusterID()
 	h.log.Info("bootstrapping a new cluster", "cluster", cluster, "end_point", h.cfg.EndPoint)
-	return nil, h.record.update(func(c *recordData) {
-		c.Identity.Cluster, c.Identity.Dnode, c.Identity.Secret, c.Identity.Bootstrapping = cluster, 1, secret, true
-	})
+	return nil, h.record.BeginBootstrap(cluster, secret)
 }
 
 // askSecondEP returns secondEp if that host is in a cluster. It blocks while that host is also
@@ -99,7 +98,7 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 		changed := h.groups.Changed()
 		err := mnode.Bootstrap(ctx, h.groups, first)
 		if err == nil {
-			return h.record.update(func(c *recordData) { c.Identity.Bootstrapping = false })
+			return h.record.EndBootstrap()
 		}
 		if text := err.Error(); !errors.As(err, new(*consensus.NotLeaderError)) && text != logged {
 			logged = text

@@ -134,7 +134,7 @@ func (c *chaos) statements(seed uint64, stop <-chan struct{}) {
 func (c *chaos) check(a, b *testHost) {
 	defer func() {
 		if c.t.Failed() {
-			c.t.Logf("a: %+v\n%+v\nb: %+v\n%+v", a.Overview(), a.record.replicas(), b.Overview(), b.record.replicas())
+			c.t.Logf("a: %+v\n%+v\nb: %+v\n%+v", a.Overview(), a.record.Replicas(), b.Overview(), b.record.Replicas())
 		}
 	}()
 	c.waitFor("the cluster converges", func() bool { return c.converged(a) && c.converged(b) && a.View().Index == b.View().Index })
@@ -154,7 +154,7 @@ func (c *chaos) check(a, b *testHost) {
 // caught up.
 func (c *chaos) converged(h *testHost) bool {
 	v, o := h.View(), h.Overview()
-	if len(v.Groups) != len(o.Groups)+1 || len(h.record.replicas()) != len(v.Groups) || o.Alive != 1 {
+	if len(v.Groups) != len(o.Groups)+1 || len(h.record.Replicas()) != len(v.Groups) || o.Alive != 1 {
 		return false
 	}
 	for _, g := range v.Groups {

@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 const (
@@ -110,7 +111,7 @@ func (tc *testCluster) addHost(addr string, seed uint64) *testHost {
 func (h *testHost) start() {
 	t := h.cluster.t
 	t.Helper()
-	record, err := OpenRecord(h.dir)
+	rec, err := record.Open(h.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,14 +123,14 @@ func (h *testHost) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := record.Begin(file.StartSequence()); err != nil {
+	if err := rec.Begin(file.StartSequence()); err != nil {
 		t.Fatal(err)
 	}
 	var groups *consensus.Host
 	writer := wal.NewWriter(file, wal.WriterConfig{Done: func(seq uint64) { groups.Durable(seq) }})
-	groups = consensus.New(consensus.DefaultConfig(), record.Identity().UUID, consensus.Log{LogReader: file, Appender: writer}, h, log)
+	groups = consensus.New(consensus.DefaultConfig(), rec.Identity().UUID, consensus.Log{LogReader: file, Appender: writer}, h, log)
 	h.mu.Lock()
-	h.uuid, h.identity, h.peers, h.handlers = record.Identity().UUID, peer.Identity{}, nil, map[string]registered{}
+	h.uuid, h.identity, h.peers, h.handlers = rec.Identity().UUID, peer.Identity{}, nil, map[string]registered{}
 	h.dialled = time.Time{}
 	h.mu.Unlock()
 	for method, run := range groups.Methods() {
@@ -142,7 +143,7 @@ func (h *testHost) start() {
 	if h.edit != nil {
 		h.edit(&cfg)
 	}
-	host, err := New(cfg, record, h, groups, h.openShard, log)
+	host, err := New(cfg, rec, h, groups, h.openShard, log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +163,7 @@ func (h *testHost) start() {
 	go func() {
 		wg.Wait()
 		_ = file.Abandon()
-		_ = record.Close()
+		_ = rec.Close()
 		close(ended)
 	}()
 }

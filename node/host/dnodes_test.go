@@ -45,7 +45,7 @@ func TestOlderArbitratorIsShown(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
 	hosts := map[id.Host]hostStatus{1: {online: true, report: mnode.Report{Arbitrator: arb.UUID}}}
 	for l, want := range map[level.Level]string{level.None: "older version: upgrade it", level.Newest: ""} {
-		h := hostWith(Config{Interval: time.Second}, &mnode.View{Arbitrator: arb})
+		h := hostWith(memberRecord(t), Config{Interval: time.Second}, &mnode.View{Arbitrator: arb})
 		h.net = arbitratorAt{uuid: arb.UUID, level: l}
 		if row := h.arbitratorRow(time.Now(), h.View(), hosts); row.Status != DnodeReady || row.Reason != want {
 			t.Errorf("level %d: %s, %q, want ready, %q", l, row.Status, row.Reason, want)

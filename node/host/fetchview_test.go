@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // cacheFaults are the ways in which a member can lose its cached View.
@@ -19,8 +20,8 @@ var cacheFaults = map[string]func(path string) error{
 // checks that the host serves again soon, with the replicas and the secret that it had.
 func restartWithoutView(t *testing.T, h *testHost, fault func(path string) error) {
 	t.Helper()
-	before, replicas := h.View(), len(h.record.replicas())
-	if err := fault(filepath.Join(h.dir, viewName)); err != nil {
+	before, replicas := h.View(), len(h.record.Replicas())
+	if err := fault(filepath.Join(h.dir, "view")); err != nil {
 		t.Fatal(err)
 	}
 	h.start()
@@ -28,14 +29,14 @@ func restartWithoutView(t *testing.T, h *testHost, fault func(path string) error
 		t.Error("the host does not use the cluster's secret before it has a View")
 	}
 	took := h.cluster.waitFor("the host serves with a cached View", func() bool {
-		cached, _ := loadView(h.dir)
+		cached, _ := record.LoadView(h.dir)
 		return h.Readiness().State == Serving && !before.After(cached)
 	})
 	if took > 3*time.Second {
 		t.Errorf("the host served after %v, want at most 3s", took)
 	}
 	h.cluster.waitFor("the master answers its report", func() bool { return h.lastReply.Load() != nil })
-	if got := len(h.record.replicas()); got != replicas {
+	if got := len(h.record.Replicas()); got != replicas {
 		t.Errorf("the host has %d replicas, want %d", got, replicas)
 	}
 }
@@ -117,7 +118,7 @@ func TestDroppedHostWithoutViewLearnsOfRemoval(t *testing.T) {
 		}
 		tc.waitFor("dropped", func() bool { d, _ := a.View().Dnode(n); return d.Dropped })
 		c.kill()
-		if err := os.Remove(filepath.Join(c.dir, viewName)); err != nil {
+		if err := os.Remove(filepath.Join(c.dir, "view")); err != nil {
 			t.Fatal(err)
 		}
 		c.start()

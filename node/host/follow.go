@@ -19,10 +19,10 @@ import (
 // cannot read the new formats stops before it modifies anything. It returns false if the caller
 // must retry.
 func (h *Host) followLevel(v *mnode.View) bool {
-	if v.Level <= h.record.level() {
+	if v.Level <= h.record.Level() {
 		return true
 	}
-	if err := h.record.update(func(c *recordData) { c.Level = max(c.Level, v.Level) }); err != nil {
+	if err := h.record.RaiseLevel(v.Level); err != nil {
 		h.log.Error("saving the cluster feature level failed", "level", v.Level, "err", err)
 		return false
 	}
@@ -37,20 +37,16 @@ func (h *Host) followLevel(v *mnode.View) bool {
 // the recovery, and a joining host before it creates its first replica. The recovery abandoned all
 // other hosts.
 func (h *Host) Origin() id.Cluster {
-	c := h.record.get()
-	return cmp.Or(c.History.Later(h.View().History).Origin, c.Identity.Cluster)
+	return cmp.Or(h.record.History().Later(h.View().History).Origin, h.record.Identity().Cluster)
 }
 
 // followHistory saves the cluster's recovery history in the Record. It returns false if the
 // caller must retry.
 func (h *Host) followHistory(v *mnode.View) bool {
-	if v.History.Number <= h.record.get().History.Number {
+	if v.History.Number <= h.record.History().Number {
 		return true
 	}
-	err := h.record.update(func(c *recordData) {
-		c.Level = max(c.Level, v.Level)
-		c.History = v.History
-	})
+	err := h.record.SaveHistory(v)
 	if err != nil {
 		h.log.Error("saving the cluster's recovery history failed", "err", err)
 	}
@@ -71,7 +67,7 @@ func (h *Host) ChangeSecret(ctx context.Context) error {
 func (h *Host) Secrets() (newest, former peer.Secret) {
 	self := h.record.Identity()
 	if v := h.View(); v.Cluster.ID == self.Cluster && v.Cluster.SecretNumber >= self.SecretNumber {
-		self.copySecrets(v) // followSecret may not have recorded them yet
+		self.CopySecrets(v) // followSecret may not have recorded them yet
 	}
 	return self.Secret, self.Former
 }
@@ -82,11 +78,11 @@ func (h *Host) Secrets() (newest, former peer.Secret) {
 func (h *Host) followSecret(v *mnode.View) bool {
 	self := h.record.Identity()
 	next := self
-	next.copySecrets(v)
+	next.CopySecrets(v)
 	if v.Cluster.ID != self.Cluster || next == self || next.SecretNumber < self.SecretNumber {
 		return true // an old View, from before the last start
 	}
-	if err := h.record.update(func(c *recordData) { c.Identity.copySecrets(v) }); err != nil {
+	if err := h.record.SaveSecrets(v); err != nil {
 		h.log.Error("saving the new cluster secret failed; this host would be locked out once the old one is retired", "err", err)
 		return false
 	}

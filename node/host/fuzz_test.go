@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -35,8 +36,8 @@ func (n fakeNet) Handle(method string, run peer.Handler) {
 func (n fakeNet) HandleAll(method string, run peer.OpenHandler) { n.calls[method] = run }
 
 // isolatedHost returns a host that has no replicas and no connections.
-func isolatedHost(v *mnode.View) (*Host, fakeNet) {
-	h, net := hostWith(Config{EndPoint: "a:1"}, v), fakeNet{calls: map[string]peer.OpenHandler{}}
+func isolatedHost(rec *record.Record, v *mnode.View) (*Host, fakeNet) {
+	h, net := hostWith(rec, Config{EndPoint: "a:1"}, v), fakeNet{calls: map[string]peer.OpenHandler{}}
 	h.net, h.log, h.wakeReconcile = net, slog.New(slog.DiscardHandler), loop.NewWaker()
 	h.groups = consensus.New(consensus.DefaultConfig(), id.UUID{1}, consensus.Log{}, nil, h.log)
 	h.handlers.init()
@@ -66,8 +67,9 @@ func FuzzCalls(f *testing.F) {
 	add(joinForward{EndPoint: "b:1", UUID: id.UUID{2}, Vouched: true})
 	add(mnode.View{Index: 3})
 	members := []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}}
+	rec := memberRecord(f)
 	f.Fuzz(func(t *testing.T, body []byte) {
-		_, net := isolatedHost(&mnode.View{Dnodes: members})
+		_, net := isolatedHost(rec, &mnode.View{Dnodes: members})
 		for method, run := range net.calls {
 			if method == callPush {
 				continue // called last, because the pushed View may remove all members
@@ -113,12 +115,13 @@ func FuzzHear(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(b)
+	rec := memberRecord(f)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var a mnode.ReportResponse
 		if json.Unmarshal(b, &a) != nil {
 			return
 		}
-		h, _ := isolatedHost(&mnode.View{Dnodes: v.Dnodes, Groups: v.Groups})
+		h, _ := isolatedHost(rec, &mnode.View{Dnodes: v.Dnodes, Groups: v.Groups})
 		h.handleReportReply(a, time.Now())
 		o := h.Overview()
 		if len(o.Dnodes) != len(h.View().Live()) {

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // fakeHints implements Hints with fixed values.
@@ -19,10 +21,24 @@ type fakeHints struct {
 
 func (h fakeHints) EndPoint(id.UUID) string          { return h.endPoint }
 func (h fakeHints) Gone(id.UUID) (time.Time, string) { return h.since, h.why }
-func hostWith(cfg Config, v *mnode.View) *Host {
-	r := &Record{}
-	r.current.Store(&recordData{Identity: Identity{UUID: id.UUID{1}, Cluster: 7, Dnode: 1}})
-	h := &Host{cfg: cfg, record: r}
+
+// memberRecord returns the Record of dnode 1 of cluster 7.
+func memberRecord(t testing.TB) *record.Record {
+	t.Helper()
+	rec, err := record.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { rec.Close() })
+	if err := rec.Join(1, &mnode.View{Cluster: mnode.Cluster{ID: 7}}); err != nil {
+		t.Fatal(err)
+	}
+	return rec
+}
+
+// hostWith returns a host that is not running. The UUID of its directory is {1}.
+func hostWith(rec *record.Record, cfg Config, v *mnode.View) *Host {
+	h := &Host{cfg: cfg, self: id.UUID{1}, record: rec}
 	h.view.Store(v)
 	return h
 }
@@ -44,17 +60,17 @@ func TestAddrs(t *testing.T) {
 		{"the two have swapped", "b:1", "a:1", "b:1", "", []string{"a:1"}},
 		{"hint has a third host's old address", "a:1", "a:1", "", "c:1", []string{"c:1", "b:1"}},
 	} {
-		h := hostWith(Config{EndPoint: c.own, FirstEP: c.first, SecondEP: c.second, Hints: fakeHints{endPoint: c.heard}}, v)
+		h := hostWith(memberRecord(t), Config{EndPoint: c.own, FirstEP: c.first, SecondEP: c.second, Hints: fakeHints{endPoint: c.heard}}, v)
 		if got := h.Addrs(v.Dnodes[1]); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
-	h := hostWith(Config{EndPoint: "a:2", FirstEP: "a:1"}, v)
+	h := hostWith(memberRecord(t), Config{EndPoint: "a:2", FirstEP: "a:1"}, v)
 	h.memberEndPoints.Store(&[]string{"b:2", "c:1"})
 	if got, want := h.Addrs(v.Dnodes[1]), []string{"b:1", "a:1", "b:2"}; !slices.Equal(got, want) {
 		t.Errorf("with endpoints from the arbitrator: %q, want %q", got, want)
 	}
-	if got := hostWith(Config{EndPoint: "a:1", FirstEP: "a:1"}, v).Addrs(v.Dnodes[1]); !slices.Equal(got, []string{"b:1"}) {
+	if got := hostWith(memberRecord(t), Config{EndPoint: "a:1", FirstEP: "a:1"}, v).Addrs(v.Dnodes[1]); !slices.Equal(got, []string{"b:1"}) {
 		t.Errorf("without hints: %q", got)
 	}
 }
@@ -73,7 +89,7 @@ func TestGoneReason(t *testing.T) {
 		{"gone after its last report", fakeHints{since: now, why: "it does not answer"}, now.Add(-time.Second), "it does not answer"},
 		{"contact after the hint", fakeHints{since: now, why: "it does not answer"}, now.Add(time.Second), ""},
 	} {
-		if got := hostWith(Config{Hints: c.hints}, &mnode.View{}).goneReason(id.UUID{2}, c.heard); got != c.want {
+		if got := hostWith(memberRecord(t), Config{Hints: c.hints}, &mnode.View{}).goneReason(id.UUID{2}, c.heard); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -92,12 +108,14 @@ func (w *peerRecorder) SetPeers(peers []peer.Peer) { w.peers = peers }
 func TestSurvivorDialsArbitrator(t *testing.T) {
 	v := &mnode.View{Arbitrator: mnode.Arbitrator{EndPoint: "w:1", UUID: id.UUID{9}}, Dnodes: []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}}}
 	w := &peerRecorder{}
-	h := hostWith(Config{}, v)
+	h := hostWith(memberRecord(t), Config{}, v)
 	h.net = w
 	if h.applyPeers(v); len(w.peers) > 0 {
 		t.Errorf("a single host dials %+v", w.peers)
 	}
-	h.record.current.Store(&recordData{Identity: h.record.Identity(), Recovery: &Recovery{Done: true}})
+	if err := errors.Join(h.record.BeginRecovery(record.Recovery{}), h.record.EndRecovery(false)); err != nil {
+		t.Fatal(err)
+	}
 	if h.applyPeers(v); len(w.peers) != 1 || w.peers[0].UUID != v.Arbitrator.UUID {
 		t.Errorf("a survivor dials %+v, want the arbitrator", w.peers)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file defines the Host, its dependencies and its startup. Run first makes the host a member
@@ -140,7 +141,8 @@ type Spec struct {
 // Lock order: no two locks are held at once, and no external code is called under a lock.
 type Host struct {
 	cfg    Config
-	record *Record
+	self   id.UUID // the UUID of the data directory, which never changes
+	record *record.Record
 	net    Net
 	groups Groups
 	open   func(Spec) (Shard, error)
@@ -179,16 +181,16 @@ type Host struct {
 }
 
 // New returns a Host and registers its handlers with net, which must not be running yet.
-func New(cfg Config, record *Record, net Net, groups Groups, open func(Spec) (Shard, error), log *slog.Logger) (*Host, error) {
+func New(cfg Config, rec *record.Record, net Net, groups Groups, open func(Spec) (Shard, error), log *slog.Logger) (*Host, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
-	v, err := loadView(cfg.DataDir)
+	v, err := record.LoadView(cfg.DataDir)
 	if err != nil {
 		log.Warn("cached view is unusable; it will be fetched from another member", "err", err)
 	}
 	h := &Host{
-		cfg: cfg, record: record, net: net, groups: groups, open: open, log: log,
+		cfg: cfg, self: rec.Identity().UUID, record: rec, net: net, groups: groups, open: open, log: log,
 		wakeReconcile: loop.NewWaker(), wakeReport: loop.NewWaker(), started: make(chan struct{}),
 	}
 	h.view.Store(v)
@@ -321,7 +323,7 @@ func (h *Host) Shards() map[id.Group]Shard {
 func (h *Host) Boot() uint64 { return h.record.Boot() }
 
 // Self returns the UUID of this host's data directory.
-func (h *Host) Self() id.UUID { return h.record.Identity().UUID }
+func (h *Host) Self() id.UUID { return h.self }
 
 // Dnode returns this host's dnode ID, or zero if it is not a member yet.
 func (h *Host) Dnode() id.Host { return h.record.Identity().Dnode }

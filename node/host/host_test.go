@@ -81,7 +81,7 @@ func TestCreateAndDropDatabase(t *testing.T) {
 			t.Fatal(err)
 		}
 		tc.waitFor("nothing is left", func() bool {
-			return len(a.View().Groups) == 1 && len(a.record.replicas()) == 1 && len(b.record.replicas()) == 1
+			return len(a.View().Groups) == 1 && len(a.record.Replicas()) == 1 && len(b.record.Replicas()) == 1
 		})
 		for _, h := range []*testHost{a, b} {
 			if left, _ := os.ReadDir(h.dir + "/vnode"); len(left) > 0 {

@@ -210,12 +210,7 @@ func (h *Host) finishJoin(a joinResponse) error {
 	if v.Cluster.ID == 0 || a.Dnode == 0 {
 		return errors.New("join the cluster: the response has no cluster ID or dnode ID")
 	}
-	err = h.record.update(func(c *recordData) {
-		c.Identity.Cluster, c.Identity.Dnode = v.Cluster.ID, a.Dnode
-		c.Identity.copySecrets(v)
-		c.Level = max(c.Level, v.Level)
-	})
-	if err != nil {
+	if err := h.record.Join(a.Dnode, v); err != nil {
 		return err
 	}
 	h.adopt(v)

@@ -14,7 +14,7 @@ import (
 
 // The age of a task does not depend on the clock of the host that reports it.
 func TestAgeOfATask(t *testing.T) {
-	h := hostWith(Config{Interval: time.Second}, &mnode.View{})
+	h := hostWith(memberRecord(t), Config{Interval: time.Second}, &mnode.View{})
 	asked := time.Now()
 	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), Age: 5 * time.Second}}}, asked)
 	_, tasks := h.remarks()
@@ -75,7 +75,7 @@ func TestUnusedArbitratorStatus(t *testing.T) {
 		{"every group is odd", "not in use: no group has an even number of replicas"},
 		{"a group has it as a member", ""},
 	} {
-		h, _ := isolatedHost(v)
+		h, _ := isolatedHost(memberRecord(t), v)
 		row := h.arbitratorRow(time.Now(), v, nil)
 		if row.Status != DnodeOffline || row.Reason != c.want {
 			t.Errorf("%s: %s, %q, want offline, %q", c.what, row.Status, row.Reason, c.want)

@@ -117,7 +117,7 @@ func (u unreachable) Links() []peer.Link { return []peer.Link{u.link} }
 
 func TestArbitratorWhoseNameDoesNotResolve(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
-	h, _ := isolatedHost(&mnode.View{Arbitrator: arb, Groups: []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Witness: true, UUID: arb.UUID}}}}})
+	h, _ := isolatedHost(memberRecord(t), &mnode.View{Arbitrator: arb, Groups: []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Witness: true, UUID: arb.UUID}}}}})
 	h.net = unreachable{link: peer.Link{Remote: peer.Remote{UUID: arb.UUID}, Cause: &net.OpError{Err: &net.DNSError{Name: "w"}}}}
 	if got, want := h.arbitratorRow(time.Now(), h.View(), nil).Reason, "the name w does not resolve"; got != want {
 		t.Errorf("got %q, want %q", got, want)

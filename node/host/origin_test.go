@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 func TestOriginIsKnownBeforeTheViewHasIt(t *testing.T) {
@@ -14,13 +15,13 @@ func TestOriginIsKnownBeforeTheViewHasIt(t *testing.T) {
 	recovered := &mnode.View{Index: 80, Level: level.Newest, History: lost.NextHistory()}
 	for name, learn := range map[string]func(*Host) bool{
 		"the survivor": func(h *Host) bool {
-			return errors.Join(h.record.BeginRecovery(Recovery{History: recovered.History}), h.record.EndRecovery(false)) == nil
+			return errors.Join(h.record.BeginRecovery(record.Recovery{History: recovered.History}), h.record.EndRecovery(false)) == nil
 		},
 		"a host that joins": func(h *Host) bool { return h.followHistory(recovered) },
 	} {
 		dir := t.TempDir()
 		start := func() *Host {
-			r, err := OpenRecord(dir)
+			r, err := record.Open(dir)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file makes the local replicas match the View. replica.next decides on each step, and the
@@ -32,7 +33,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 	for _, s := range stored {
 		checkpoints[s.Group] = s.Checkpoint
 	}
-	for _, x := range h.record.replicas() {
+	for _, x := range h.record.Replicas() {
 		checkpointed, inLog := checkpoints[x.Group]
 		delete(checkpoints, x.Group)
 		switch r := initialReplica(x, inLog); r.state {
@@ -55,7 +56,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 
 // attach opens a stored replica. According to the WAL, its state is durable up to checkpointed.
 func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
-	sm, err := h.openMachine(r.replicaRecord, checkpointed)
+	sm, err := h.openMachine(r.Entry, checkpointed)
 	if err == nil {
 		if err = checkApplied(sm, checkpointed); err != nil {
 			err = errors.Join(err, sm.Close())
@@ -117,7 +118,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		v := h.View()
 		if v.After(saved) {
 			// The cache is not needed for safety, so a write error is only logged.
-			if err := saveView(h.cfg.DataDir, v); err != nil {
+			if err := record.SaveView(h.cfg.DataDir, v); err != nil {
 				h.log.Warn("caching the view failed", "err", err)
 			} else {
 				saved = v
@@ -188,12 +189,12 @@ func (h *Host) bootstrapView() *mnode.View {
 // create creates the listed replicas from the initial membership of their groups, and reports
 // whether all succeeded. Status reports omit them until markCreated has recorded them.
 func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done bool) {
-	records := make([]replicaRecord, len(list))
+	records := make([]record.Entry, len(list))
 	for i, r := range list {
 		list[i] = r.assignedBy(v, h.Self()).step(eventBegun)
-		records[i] = list[i].replicaRecord
+		records[i] = list[i].Entry
 	}
-	if err := h.record.put(records...); err != nil {
+	if err := h.record.PutReplicas(records...); err != nil {
 		h.log.Error("creating replicas failed", "err", err)
 		return false
 	}
@@ -201,7 +202,7 @@ func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done 
 	for _, r := range list {
 		g, _ := v.Group(r.Group)
 		var err error
-		if r.open, err = h.createMachine(ctx, r.replicaRecord, g); err != nil {
+		if r.open, err = h.createMachine(ctx, r.Entry, g); err != nil {
 			h.fail(ctx, r, fmt.Sprintf("create: %v", err))
 			done = false
 			continue
@@ -214,12 +215,12 @@ func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done 
 // markCreated marks the replicas as created in one write of the Record, and starts them. If the write
 // fails they stay open, because a store can be opened only once.
 func (h *Host) markCreated(ctx context.Context, created []replica) (done bool) {
-	running, records := slices.Clone(created), make([]replicaRecord, len(created))
+	running, records := slices.Clone(created), make([]record.Entry, len(created))
 	for i, r := range created {
 		running[i] = r.step(eventNoted)
-		records[i] = running[i].replicaRecord
+		records[i] = running[i].Entry
 	}
-	if err := h.record.put(records...); err != nil {
+	if err := h.record.PutReplicas(records...); err != nil {
 		for _, r := range created {
 			h.fail(ctx, r, fmt.Sprintf("create: %v", err))
 		}
@@ -258,7 +259,7 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 			r.open.shard.Abandon()
 		}
 		r = r.step(eventDropped)
-		if err = h.record.put(r.replicaRecord); err == nil {
+		if err = h.record.PutReplicas(r.Entry); err == nil {
 			h.replicas.put(r)
 		}
 	}
@@ -269,7 +270,7 @@ func (h *Host) remove(ctx context.Context, r replica) (done bool) {
 		err = removeDir(h.dirOf(r.Group))
 	}
 	if err == nil {
-		err = h.record.forget(r.Group)
+		err = h.record.DeleteReplica(r.Group)
 	}
 	if err != nil {
 		h.log.Error("removing replica failed", "group", r.Group, "err", err)

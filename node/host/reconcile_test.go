@@ -1,19 +1,13 @@
 package host
 
 import (
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 )
-
-// moveTo redirects all later writes of the Record to path, and returns the previous path.
-func (r *Record) moveTo(path string) (was string) {
-	r.writeMu.Lock()
-	defer r.writeMu.Unlock()
-	was, r.path = r.path, path
-	return was
-}
 
 // A new replica survives a disk that is briefly full when the Record marks it as created. Its store
 // is already open at that point, and must not be opened twice.
@@ -24,8 +18,7 @@ func TestReplicaSurvivesRecordWriteFailure(t *testing.T) {
 		open := b.Host.open
 		b.Host.open = func(s Spec) (Shard, error) {
 			if opened.Add(1) == 1 {
-				path := b.record.moveTo(t.TempDir() + "/gone/host")
-				time.AfterFunc(3*time.Second, func() { b.record.moveTo(path) })
+				time.AfterFunc(3*time.Second, b.failRecordWrites())
 			}
 			return open(s)
 		}
@@ -46,14 +39,16 @@ func TestReplicaSurvivesRecordWriteFailure(t *testing.T) {
 func TestUnrecordedReplicaIsRecreated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
+		var repair func()
 		b.Host.open = func(s Spec) (Shard, error) {
-			b.record.moveTo(t.TempDir() + "/gone/host")
+			repair = b.failRecordWrites()
 			return openFakeShard(s)
 		}
 		created := make(chan error, 1)
 		go func() { created <- a.CreateDatabase(t.Context(), "demo", twoReplicas(1), "") }()
 		tc.waitFor("b has opened the replica", func() bool { return b.replicas.get(2).state == stateMade })
 		b.kill()
+		repair()
 		var opened atomic.Int64
 		b.openShard = func(s Spec) (Shard, error) {
 			if opened.Add(1) == 1 {
@@ -67,4 +62,14 @@ func TestUnrecordedReplicaIsRecreated(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// failRecordWrites makes all writes of h's Record fail until repair is called. It puts a directory
+// in the place of the temporary file.
+func (h *testHost) failRecordWrites() (repair func()) {
+	temp := filepath.Join(h.dir, "host.new")
+	if err := os.Mkdir(temp, 0o700); err != nil {
+		h.cluster.t.Error(err)
+	}
+	return func() { os.Remove(temp) }
 }

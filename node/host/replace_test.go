@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // wipe restarts a host with an empty directory on a new disk.
@@ -198,7 +199,7 @@ func TestAlterReplica(t *testing.T) {
 					for _, h := range []*testHost{a, b, c} {
 						if strings.Join(rows(h, g), " ") == written {
 							have++
-						} else if _, holds := h.record.replica(g); holds {
+						} else if slices.ContainsFunc(h.record.Replicas(), func(x record.Entry) bool { return x.Group == g }) {
 							return false
 						}
 					}

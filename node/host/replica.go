@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // replicaState is the life cycle state of a local replica.
@@ -61,21 +62,21 @@ func (e replicaEvent) String() string {
 // replica is the local state of one group. It is a value with pure methods: next returns the
 // action that is due, and step applies its result. Host.reconcile performs the actions.
 type replica struct {
-	replicaRecord
+	record.Entry
 	state replicaState
 	fault string  // why it is not running, or why the last step failed
 	open  machine // set in stateMade and stateRunning
 }
 
 // initialReplica returns the initial state of a replica in the Record. inLog is whether the WAL has it.
-func initialReplica(x replicaRecord, inLog bool) replica {
-	r := replica{replicaRecord: x, state: stateCreating}
+func initialReplica(x record.Entry, inLog bool) replica {
+	r := replica{Entry: x, state: stateCreating}
 	switch {
-	case x.Phase == phaseRemoving:
+	case x.Phase == record.PhaseRemoving:
 		r.state = stateRemoving
 	case inLog:
 		r.state = stateStored
-	case x.Phase == phaseCreated:
+	case x.Phase == record.PhaseCreated:
 		r.state, r.fault = stateFaulty, "this replica is missing from the WAL: it must be replaced, not recreated (R40)"
 	}
 	return r
@@ -94,14 +95,14 @@ func (r replica) assignedBy(v *mnode.View, self id.UUID) replica {
 func (r replica) step(e replicaEvent) replica {
 	switch {
 	case e == eventBegun && (r.state == stateAbsent || r.state == stateCreating):
-		r.state, r.Phase = stateCreating, phaseCreating
+		r.state, r.Phase = stateCreating, record.PhaseCreating
 		return r // keep the last fault until an attempt succeeds
-	case e == eventOpened && (r.state == stateCreating || r.state == stateStored && r.Phase == phaseCreating):
+	case e == eventOpened && (r.state == stateCreating || r.state == stateStored && r.Phase == record.PhaseCreating):
 		r.state = stateMade
 	case e == eventOpened && r.state == stateStored, e == eventNoted && r.state == stateMade:
-		r.state, r.Phase = stateRunning, phaseCreated
+		r.state, r.Phase = stateRunning, record.PhaseCreated
 	case e == eventDropped && r.state != stateAbsent:
-		r.state, r.Phase, r.open = stateRemoving, phaseRemoving, machine{}
+		r.state, r.Phase, r.open = stateRemoving, record.PhaseRemoving, machine{}
 	case e == eventGone && r.state == stateRemoving:
 		return absentReplica(r.Group)
 	default:
@@ -121,7 +122,7 @@ func (r replica) failed(reason string) replica {
 }
 
 // absentReplica returns the state of a group that has no local replica.
-func absentReplica(g id.Group) replica { return replica{replicaRecord: replicaRecord{Group: g}} }
+func absentReplica(g id.Group) replica { return replica{Entry: record.Entry{Group: g}} }
 
 // action is the next reconciliation step for a replica.
 type action uint8
@@ -168,7 +169,7 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 			return doMarkCreated
 		case r.state == stateRunning && known && g.State == mnode.Formed:
 			return doForm
-		case r.state == stateFaulty && r.Phase == phaseCreating && awaited:
+		case r.state == stateFaulty && r.Phase == record.PhaseCreating && awaited:
 			return doRemove // it was never reported, so recreating it is safe
 		}
 	}
@@ -278,7 +279,7 @@ func checkApplied(sm consensus.StateMachine, checkpoint id.Index) error {
 
 // openMachine opens the state machine of a replica. According to the WAL, its state is durable up
 // to checkpoint.
-func (h *Host) openMachine(x replicaRecord, checkpoint id.Index) (machine, error) {
+func (h *Host) openMachine(x record.Entry, checkpoint id.Index) (machine, error) {
 	if x.Group == id.Mnode {
 		m, err := mnode.Open(h.dirOf(x.Group), checkpoint)
 		if err != nil {
@@ -307,7 +308,7 @@ func ReplicaDir(dataDir string, g id.Group) string {
 }
 
 // createMachine creates a replica's state machine and its log.
-func (h *Host) createMachine(ctx context.Context, x replicaRecord, g mnode.Group) (machine, error) {
+func (h *Host) createMachine(ctx context.Context, x record.Entry, g mnode.Group) (machine, error) {
 	spec := consensus.GroupSpec{Group: g.ID, Replica: x.Replica, Formed: g.State == mnode.Formed}
 	for _, m := range g.Founders {
 		spec.Members = append(spec.Members, consensus.Member{Replica: m.Replica, UUID: m.UUID, Witness: m.Witness})

@@ -31,7 +31,7 @@ func TestReplicaScripts(t *testing.T) {
 				r = r.failed(strings.TrimSpace(d.Input))
 			case "restart": // restart [log]: log means that the WAL has the replica
 				if r.state != stateAbsent {
-					r = initialReplica(r.replicaRecord, d.HasArg("log"))
+					r = initialReplica(r.Entry, d.HasArg("log"))
 				}
 			default:
 				e, known := events[d.Cmd]

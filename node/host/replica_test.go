@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // A replica's next action depends only on its state and the metadata.
@@ -38,16 +39,16 @@ func TestReplicaNext(t *testing.T) {
 			stateAbsent: c.absent, stateCreating: c.creating, stateMade: c.made, stateRunning: c.running, stateFaulty: c.faulty,
 			stateRemoving: doRemove, // regardless of the metadata
 		} {
-			r := replica{replicaRecord: replicaRecord{Group: 2, Replica: replicaID, Epoch: 8}, state: state}
+			r := replica{Entry: record.Entry{Group: 2, Replica: replicaID, Epoch: 8}, state: state}
 			if state == stateRunning || state == stateFaulty {
-				r.Phase = phaseCreated // testdata/replica/unnoted covers a faulty replica in phaseCreating
+				r.Phase = record.PhaseCreated // testdata/replica/unnoted covers a faulty replica in PhaseCreating
 			}
 			if got := r.next(&mnode.View{Index: 9, Groups: c.groups}, self); got != want {
 				t.Errorf("%s: next for a replica that is %v: got %v, want %v", c.name, state, got, want)
 			}
 		}
 	}
-	r := replica{replicaRecord: replicaRecord{Group: 2, Replica: replicaID, Epoch: 9}, state: stateRunning}
+	r := replica{Entry: record.Entry{Group: 2, Replica: replicaID, Epoch: 9}, state: stateRunning}
 	if got := r.next(&mnode.View{Index: 9, Groups: group(creating)}, self); got != doNothing {
 		t.Errorf("a View that is older than the replica: got %v, want %v", got, doNothing)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file sends this host's status reports to the mnode leader, and receives them on the leader.
@@ -152,7 +153,7 @@ func (h *Host) Report() mnode.Report {
 		statuses[s.Group] = s
 	}
 	for _, x := range h.replicas.list() {
-		if x.Phase == phaseCreating {
+		if x.Phase == record.PhaseCreating {
 			continue // not reported until it is sure to survive a restart
 		}
 		group := mnode.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}

@@ -18,7 +18,7 @@ func TestSavingSecretIsRetried(t *testing.T) {
 		a.start()
 		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 && countVoters(a, id.Mnode) == 1 })
 		time.Sleep(10 * time.Second)
-		file, aside := filepath.Join(a.dir, recordName), filepath.Join(a.dir, "aside")
+		file, aside := filepath.Join(a.dir, "host"), filepath.Join(a.dir, "aside")
 		if err := os.Rename(file, aside); err != nil {
 			t.Fatal(err)
 		}

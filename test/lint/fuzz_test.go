@@ -25,7 +25,7 @@ var (
 // notFuzzed maps each decoder that needs no fuzz test to the reason.
 var notFuzzed = map[string]string{
 	"arbitrator.Server.Run":                        random,
-	"node/host.randomUint64":                       random,
+	"node/host/record.randomUint64":                random,
 	"consensus/core.Machine.readsConfirmed":        "a number that it passed to Raft itself",
 	"internal/level.OfField":                       "struct tags in the program itself",
 	"mnode.Mnode.snapshotIndexes":                  "names of its own files",

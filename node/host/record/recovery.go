@@ -1,4 +1,4 @@
-package host
+package record
 
 import (
 	"fmt"
@@ -104,4 +104,17 @@ func (r *Record) CheckAbandoned(u id.UUID) error {
 		return nil
 	}
 	return fmt.Errorf("%s on %s at %s", peer.AbandonedPrefix, plan.On, plan.At.UTC().Format(time.RFC3339))
+}
+
+// History returns the newest recovery history that this host has saved. Each recovery of the
+// cluster, on any host, starts a new one.
+func (r *Record) History() mnode.History { return r.get().History }
+
+// SaveHistory stores the recovery history and the feature level of v. The caller must check that
+// the history is newer than the stored one.
+func (r *Record) SaveHistory(v *mnode.View) error {
+	return r.update(func(c *recordData) {
+		c.Level = max(c.Level, v.Level)
+		c.History = v.History
+	})
 }

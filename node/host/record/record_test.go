@@ -1,4 +1,4 @@
-package host
+package record
 
 import (
 	"os"
@@ -13,7 +13,7 @@ import (
 // Readers of the Record do not block while a write hangs on the disk. Otherwise the watchdog would
 // treat the host itself as hung.
 func TestRecordIsReadWhileItIsWritten(t *testing.T) {
-	r, err := OpenRecord(t.TempDir())
+	r, err := Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,11 +47,11 @@ func FuzzDecodeRecord(f *testing.F) {
 
 func TestOneProcessPerDirectory(t *testing.T) {
 	dir := t.TempDir()
-	r, err := OpenRecord(dir)
+	r, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "in use") {
+	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("second process: got %v, want an in-use error", err)
 	}
 	was := r.Identity()
@@ -61,7 +61,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 	if err := r.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, err := OpenRecord(dir)
+	again, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +84,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 	if err := os.Mkdir(dir+"/wal", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "restore that file") {
+	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "restore that file") {
 		t.Errorf("data without a record: got %v, want a refusal", err)
 	}
 }
@@ -93,7 +93,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 func TestRecordRefusesOlderPrograms(t *testing.T) {
 	dir := t.TempDir()
 	raise := func(l level.Level) {
-		r, err := OpenRecord(dir)
+		r, err := Open(dir)
 		if err != nil {
 			t.Fatalf("before level %d: %v", l, err)
 		}
@@ -123,7 +123,7 @@ func TestRecordRefusesOlderPrograms(t *testing.T) {
 		t.Fatal(err)
 	}
 	raise(level.Newest + 1)
-	if _, err := OpenRecord(dir); err == nil || !strings.Contains(err.Error(), "install the version that the other hosts run") {
+	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "install the version that the other hosts run") {
 		t.Errorf("a program that is too old: got %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package host
+package record
 
 import (
 	"strings"
@@ -20,14 +20,14 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r, err := OpenRecord(dir)
+		r, err := Open(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return r
 	}
 	r := reopen(nil)
-	if err := r.put(replicaRecord{Group: 1, Replica: 2, Phase: phaseCreated}, replicaRecord{Group: 5, Replica: 2, Phase: phaseCreating}); err != nil {
+	if err := r.PutReplicas(Entry{Group: 1, Replica: 2, Phase: PhaseCreated}, Entry{Group: 5, Replica: 2, Phase: PhaseCreating}); err != nil {
 		t.Fatal(err)
 	}
 	plan := Recovery{At: time.Unix(1e9, 0), On: "b:6030", Replicas: []mnode.Renumbered{{Group: 1, From: 2, To: 1004}}, Abandoned: []id.UUID{lost}}
@@ -91,11 +91,11 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	}
 }
 
-func (r *Record) replica(g id.Group) (replicaRecord, bool) {
+func (r *Record) replica(g id.Group) (Entry, bool) {
 	for _, x := range r.get().Replicas {
 		if x.Group == g {
 			return x, true
 		}
 	}
-	return replicaRecord{}, false
+	return Entry{}, false
 }

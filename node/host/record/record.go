@@ -1,4 +1,4 @@
-package host
+package record
 
 import (
 	"crypto/rand"
@@ -40,41 +40,21 @@ const (
 	viewName   = "view"
 )
 
-// An Identity identifies a host. Key is generated when the data directory is created. The cluster
-// fields are zero until the host has bootstrapped or joined a cluster.
-type Identity struct {
-	Key           peer.Key
-	UUID          id.UUID `json:"-"` // derived from Key
-	Cluster       id.Cluster
-	Dnode         id.Host
-	Secret        peer.Secret
-	SecretNumber  uint32      `json:"Number,omitempty"` // version number of Secret
-	Former        peer.Secret `json:",omitzero"`        // the previous secret, while it is valid
-	Bootstrapping bool        `json:"Founding"`         // the first command is not yet known to be in the log
-}
-
-// Peer returns the identity in the form that the transport uses.
-func (i *Identity) Peer() peer.Identity {
-	return peer.Identity{
-		Cluster: i.Cluster, Host: i.Dnode, Secret: i.Secret, Number: i.SecretNumber, Former: i.Former,
-	}
-}
-
-// phase is the durable life cycle stage of a local replica.
-type phase uint8
+// Phase is the durable life cycle stage of a local replica.
+type Phase uint8
 
 const (
-	phaseCreating phase = 0 // being created; not reported yet
-	phaseCreated  phase = 1 // created and durable; if it is missing, it is lost
-	phaseRemoving phase = 2 // being removed; parts may remain
+	PhaseCreating Phase = 0 // being created; not reported yet
+	PhaseCreated  Phase = 1 // created and durable; if it is missing, it is lost
+	PhaseRemoving Phase = 2 // being removed; parts may remain
 )
 
-// replicaRecord is the Record's entry for one local replica.
-type replicaRecord struct {
+// Entry is the Record's entry for one local replica.
+type Entry struct {
 	Group   id.Group
 	Replica id.Replica
 	Epoch   uint64
-	Phase   phase
+	Phase   Phase
 	// Database and Options allow opening the shard without a View.
 	Database string
 	Options  mnode.Options
@@ -83,14 +63,14 @@ type replicaRecord struct {
 // recordData is the JSON payload of the Record's file.
 type recordData struct {
 	Identity          Identity
-	Level             level.Level     `json:",omitzero"` // cluster feature level; older binaries refuse to start
-	Starts            peer.Lineage    // this start and earlier ones (R42)
-	StaleReason       string          `json:"OldCopy,omitempty"` // why this directory is stale, and which peer detected it
-	DetectedBy        id.UUID         `json:"Finder,omitzero"`   // the arbitrator that detected it; zero for a data host
-	IgnoredArbitrator id.UUID         `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
-	Replicas          []replicaRecord // sorted by Group
-	Recovery          *Recovery       `json:",omitempty"` // the last one (R35)
-	History           mnode.History   `json:",omitzero"`  // see Host.Origin
+	Level             level.Level   `json:",omitzero"` // cluster feature level; older binaries refuse to start
+	Starts            peer.Lineage  // this start and earlier ones (R42)
+	StaleReason       string        `json:"OldCopy,omitempty"` // why this directory is stale, and which peer detected it
+	DetectedBy        id.UUID       `json:"Finder,omitzero"`   // the arbitrator that detected it; zero for a data host
+	IgnoredArbitrator id.UUID       `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
+	Replicas          []Entry       // sorted by Group
+	Recovery          *Recovery     `json:",omitempty"` // the last one (R35)
+	History           mnode.History `json:",omitzero"`  // see Host.Origin
 }
 
 // A Record is the file that stores a host's identity and its list of replicas. The host must not
@@ -114,10 +94,10 @@ func (r *Record) get() *recordData {
 	return &recordData{}
 }
 
-// OpenRecord locks the data directory dir and reads its Record. In an empty directory it creates
+// Open locks the data directory dir and reads its Record. In an empty directory it creates
 // a Record with a new UUID. It must be called before anything else accesses dir, and be followed
 // by Begin.
-func OpenRecord(dir string) (*Record, error) {
+func Open(dir string) (*Record, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
@@ -245,18 +225,12 @@ func decodeRecord(b []byte) (recordData, error) {
 		}
 	}
 	for i, r := range c.Replicas {
-		if r.Group == 0 || r.Replica == 0 || r.Phase > phaseRemoving || i > 0 && r.Group <= c.Replicas[i-1].Group {
+		if r.Group == 0 || r.Replica == 0 || r.Phase > PhaseRemoving || i > 0 && r.Group <= c.Replicas[i-1].Group {
 			return c, fmt.Errorf("read host record: replica %d of group %d is invalid or out of order", r.Replica, r.Group)
 		}
 	}
 	return c, nil
 }
-
-// Identity returns this host's identity.
-func (r *Record) Identity() Identity { return r.get().Identity }
-
-// level returns the cluster feature level stored in this directory.
-func (r *Record) level() level.Level { return r.get().Level }
 
 // Boot returns the random number of this start. With a counter, it forms statement IDs (R46).
 func (r *Record) Boot() uint64 { return r.boot }
@@ -280,19 +254,19 @@ func (r *Record) update(edit func(c *recordData)) error {
 	return nil
 }
 
-// replicas returns the local replicas, sorted by group.
-func (r *Record) replicas() []replicaRecord {
+// Replicas returns the local replicas, sorted by group.
+func (r *Record) Replicas() []Entry {
 	return slices.Clone(r.get().Replicas)
 }
 
-// put adds or updates replicas in one write.
-func (r *Record) put(list ...replicaRecord) error {
+// PutReplicas adds or updates replicas in one write.
+func (r *Record) PutReplicas(list ...Entry) error {
 	if len(list) == 0 {
 		return nil
 	}
 	return r.update(func(c *recordData) {
 		for _, x := range list {
-			i, found := slices.BinarySearchFunc(c.Replicas, x.Group, func(r replicaRecord, g id.Group) int { return int(r.Group) - int(g) })
+			i, found := slices.BinarySearchFunc(c.Replicas, x.Group, func(r Entry, g id.Group) int { return int(r.Group) - int(g) })
 			if found {
 				c.Replicas[i] = x
 			} else {
@@ -302,10 +276,10 @@ func (r *Record) put(list ...replicaRecord) error {
 	})
 }
 
-// forget removes the entry of a replica whose data has been deleted.
-func (r *Record) forget(g id.Group) error {
+// DeleteReplica removes the entry of a replica whose data has been deleted.
+func (r *Record) DeleteReplica(g id.Group) error {
 	return r.update(func(c *recordData) {
-		c.Replicas = slices.DeleteFunc(c.Replicas, func(x replicaRecord) bool { return x.Group == g })
+		c.Replicas = slices.DeleteFunc(c.Replicas, func(x Entry) bool { return x.Group == g })
 	})
 }
 
@@ -313,9 +287,4 @@ func randomUint64() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails (crypto/rand, Go 1.24)
 	return binary.LittleEndian.Uint64(b[:])
-}
-
-// copySecrets copies the cluster secrets from v.
-func (i *Identity) copySecrets(v *mnode.View) {
-	i.Secret, i.SecretNumber, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
 }

@@ -1,4 +1,4 @@
-package host
+package record
 
 import (
 	"errors"
@@ -10,9 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// loadView reads the cached View. It returns an empty View if the file is missing, and an empty
+// LoadView reads the cached View. It returns an empty View if the file is missing, and an empty
 // View with an error if it is unreadable. The file is only a cache.
-func loadView(dir string) (*mnode.View, error) {
+func LoadView(dir string) (*mnode.View, error) {
 	b, err := checkfile.Read(filepath.Join(dir, viewName), viewMagic)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &mnode.View{}, nil
@@ -26,7 +26,7 @@ func loadView(dir string) (*mnode.View, error) {
 	return &mnode.View{}, fmt.Errorf("read the cached view: %w", err)
 }
 
-func saveView(dir string, v *mnode.View) error {
+func SaveView(dir string, v *mnode.View) error {
 	b, err := mnode.EncodeView(v)
 	if err == nil {
 		err = checkfile.Write(filepath.Join(dir, viewName), viewMagic, b)

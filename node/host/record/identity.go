@@ -1,0 +1,75 @@
+package record
+
+import (
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// An Identity identifies a host. Key is generated when the data directory is created. The cluster
+// fields are zero until the host has bootstrapped or joined a cluster.
+type Identity struct {
+	Key           peer.Key
+	UUID          id.UUID `json:"-"` // derived from Key
+	Cluster       id.Cluster
+	Dnode         id.Host
+	Secret        peer.Secret
+	SecretNumber  uint32      `json:"Number,omitempty"` // version number of Secret
+	Former        peer.Secret `json:",omitzero"`        // the previous secret, while it is valid
+	Bootstrapping bool        `json:"Founding"`         // the first command is not yet known to be in the log
+}
+
+// Peer returns the identity in the form that the transport uses.
+func (i *Identity) Peer() peer.Identity {
+	return peer.Identity{
+		Cluster: i.Cluster, Host: i.Dnode, Secret: i.Secret, Number: i.SecretNumber, Former: i.Former,
+	}
+}
+
+// CopySecrets copies the cluster secrets from v.
+func (i *Identity) CopySecrets(v *mnode.View) {
+	i.Secret, i.SecretNumber, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
+}
+
+// Identity returns this host's identity.
+func (r *Record) Identity() Identity { return r.get().Identity }
+
+// NewClusterID returns a random cluster ID. It is never zero, and fits in an int64.
+func NewClusterID() id.Cluster { return id.Cluster(randomUint64()>>1 | 1) }
+
+// BeginBootstrap makes this host dnode 1 of a new cluster, and sets Identity.Bootstrapping.
+func (r *Record) BeginBootstrap(cluster id.Cluster, secret peer.Secret) error {
+	return r.update(func(c *recordData) {
+		c.Identity.Cluster, c.Identity.Dnode, c.Identity.Secret, c.Identity.Bootstrapping = cluster, 1, secret, true
+	})
+}
+
+// EndBootstrap records that the new cluster's first command is committed.
+func (r *Record) EndBootstrap() error {
+	return r.update(func(c *recordData) { c.Identity.Bootstrapping = false })
+}
+
+// Join makes this host the given dnode of v's cluster, with v's secrets and feature level.
+func (r *Record) Join(dnode id.Host, v *mnode.View) error {
+	return r.update(func(c *recordData) {
+		c.Identity.Cluster, c.Identity.Dnode = v.Cluster.ID, dnode
+		c.Identity.CopySecrets(v)
+		c.Level = max(c.Level, v.Level)
+	})
+}
+
+// SaveSecrets stores the cluster secrets of v. The caller must check that they are not older than
+// the stored ones.
+func (r *Record) SaveSecrets(v *mnode.View) error {
+	return r.update(func(c *recordData) { c.Identity.CopySecrets(v) })
+}
+
+// Level returns the cluster feature level stored in this directory.
+func (r *Record) Level() level.Level { return r.get().Level }
+
+// RaiseLevel stores the feature level l, unless the stored one is higher. A binary that does not
+// support the level can no longer open the directory.
+func (r *Record) RaiseLevel(l level.Level) error {
+	return r.update(func(c *recordData) { c.Level = max(c.Level, l) })
+}
