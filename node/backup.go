@@ -10,15 +10,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // backupService serves backups and restores. It keeps a restore from filling a disk.
 type backupService struct {
 	*query.Engine
-	overview func() host.Overview
+	overview func() status.Overview
 }
 
 // Restore refuses rows once a host of the database has raised DISK_NEARLY_FULL. That is well

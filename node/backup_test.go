@@ -10,21 +10,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
 	for _, code := range []alarm.Code{alarm.DiskNearlyFull, alarm.DiskFull} {
-		o := host.Overview{
-			Dnodes: []host.DnodeRow{{ID: 1}, {ID: 2, Findings: []alarm.Finding{{Code: code}}}},
-			Groups: []host.GroupRow{
-				{Database: "both", Members: []host.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2, Role: consensus.RoleSlave}}},
-				{Database: "first", Members: []host.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}},
-				{Database: "behind", Members: []host.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2}}},
+		o := status.Overview{
+			Dnodes: []status.DnodeRow{{ID: 1}, {ID: 2, Findings: []alarm.Finding{{Code: code}}}},
+			Groups: []status.GroupRow{
+				{Database: "both", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2, Role: consensus.RoleSlave}}},
+				{Database: "first", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}},
+				{Database: "behind", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2}}},
 			},
 		}
-		_, err := backupService{overview: func() host.Overview { return o }}.Restore(t.Context(), query.Session{}, query.RestoreRequest{Database: "both"})
+		_, err := backupService{overview: func() status.Overview { return o }}.Restore(t.Context(), query.Session{}, query.RestoreRequest{Database: "both"})
 		f := api.Describe(err)
 		if !strings.Contains(f.Text, "dnode 2 is nearly full") || (&client.Error{Code: int(f.Code)}).Temporary() {
 			t.Errorf("%s: got %+v, want a final refusal that names dnode 2", code, f)

@@ -14,10 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
-// This file converts this host's view of the cluster (host.Overview) into the client.Status that
+// This file converts this host's view of the cluster (status.Overview) into the client.Status that
 // tnode status prints. It keeps no state and runs in the goroutine of the HTTP request. Before a
 // response is sent, the names of databases that the account may not see are removed or masked.
 
@@ -34,7 +34,7 @@ func (n statusSource) Cluster(user string) client.Status {
 }
 
 // Safe implements api.SafetyChecker.
-func (n statusSource) Safe(ctx context.Context, user, machine string) (host.Verdict, error) {
+func (n statusSource) Safe(ctx context.Context, user, machine string) (status.Verdict, error) {
 	v, err := n.host.Safe(ctx, machine)
 	v.Reasons = maskAll(v.Reasons, n.host.View().Masker(user))
 	return v, err
@@ -100,7 +100,7 @@ func failovers(all []mnode.Failover) []client.Failover {
 func dnodeName(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 
 // buildStatus adds cluster-wide information to s, which describes only this host.
-func buildStatus(o host.Overview, alarms alarmState, s client.Status) client.Status {
+func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
@@ -122,7 +122,7 @@ func buildStatus(o host.Overview, alarms alarmState, s client.Status) client.Sta
 }
 
 // machines lists the data hosts and the arbitrator.
-func machines(o host.Overview) []client.Machine {
+func machines(o status.Overview) []client.Machine {
 	stops := map[id.Host][]string{}
 	for _, l := range o.Losses() {
 		stops[l.Dnode] = l.Stops
@@ -158,7 +158,7 @@ func machines(o host.Overview) []client.Machine {
 }
 
 // diskReason returns why a running host cannot store new data, with a remedy, or "".
-func diskReason(d host.DnodeRow) string {
+func diskReason(d status.DnodeRow) string {
 	for _, f := range d.Findings {
 		switch f.Code {
 		case alarm.DiskFull:
@@ -190,9 +190,9 @@ func tasks(all []mnode.Task) []client.Task {
 }
 
 // databases aggregates the groups of each database. The first row is the metadata group.
-func databases(o host.Overview) []client.Database {
+func databases(o status.Overview) []client.Database {
 	list, modes, states := []client.Database{}, map[string]consensus.Mode{}, map[string]consensus.ArbitratorState{}
-	for _, g := range append([]host.GroupRow{o.Metadata}, o.Groups...) {
+	for _, g := range append([]status.GroupRow{o.Metadata}, o.Groups...) {
 		i := slices.IndexFunc(list, func(d client.Database) bool { return d.Name == g.Database })
 		if i < 0 {
 			i = len(list)

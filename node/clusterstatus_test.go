@@ -11,40 +11,40 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // The status shows every consequence of the second host being offline.
 func TestBuildStatus(t *testing.T) {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	members := []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
-	async := func(g id.Group, database string) host.GroupRow {
-		return host.GroupRow{Group: g, Database: database, Status: mnode.Formed, Mode: consensus.ModeAsync, Arbitrator: consensus.ArbitratorEngaged, Members: []host.MemberRow{
+	async := func(g id.Group, database string) status.GroupRow {
+		return status.GroupRow{Group: g, Database: database, Status: mnode.Formed, Mode: consensus.ModeAsync, Arbitrator: consensus.ArbitratorEngaged, Members: []status.MemberRow{
 			{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2},
 		}}
 	}
-	alone := host.GroupRow{Group: 4, Database: "plant", Status: mnode.Formed, Mode: consensus.ModeSync, Members: []host.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}
-	o := host.Overview{
-		Self: 1, Alive: 2, Metadata: async(id.Mnode, ""), Groups: []host.GroupRow{async(3, "plant"), alone},
+	alone := status.GroupRow{Group: 4, Database: "plant", Status: mnode.Formed, Mode: consensus.ModeSync, Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}
+	o := status.Overview{
+		Self: 1, Alive: 2, Metadata: async(id.Mnode, ""), Groups: []status.GroupRow{async(3, "plant"), alone},
 		View: &mnode.View{Cluster: mnode.Cluster{ID: 7}, Groups: []mnode.Group{
 			{ID: id.Mnode, Members: members}, {ID: 3, Members: members}, {ID: 4, Members: members[:1]},
 		}},
-		Dnodes: []host.DnodeRow{
-			{ID: 1, EndPoint: "a:6030", Status: host.DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: host.DnodeOffline, Unready: mnode.Unready{Reason: "status msg timeout"}, Age: time.Minute},
+		Dnodes: []status.DnodeRow{
+			{ID: 1, EndPoint: "a:6030", Status: status.DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: status.DnodeOffline, Unready: mnode.Unready{Reason: "status msg timeout"}, Age: time.Minute},
 		},
 		Tasks: []mnode.Task{
 			{Group: 3, What: "add replica", Waiting: "dnode 2 has 7 of 100 entries", Since: at}, {Group: id.Mnode, What: "change members", Since: at},
 		},
-		Arbitrator: &host.DnodeRow{EndPoint: "w:6042", Status: host.DnodeReady},
+		Arbitrator: &status.DnodeRow{EndPoint: "w:6042", Status: status.DnodeReady},
 	}
 	state := alarmState{mode: consensus.ModeAsync, since: at.Add(-time.Minute), alarms: []alarm.Alarm{
 		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", Description: "some are away", Action: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
-	status := buildStatus(o, state, client.Status{EndPoint: "a:6030", At: at, Started: at})
-	status.Failovers = failovers([]mnode.Failover{{
+	built := buildStatus(o, state, client.Status{EndPoint: "a:6030", At: at, Started: at})
+	built.Failovers = failovers([]mnode.Failover{{
 		At: at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
 	}})
-	got, err := json.MarshalIndent(status, "", " ")
+	got, err := json.MarshalIndent(built, "", " ")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -184,7 +184,7 @@ func (n *Node) healthyHosts() []id.UUID {
 	v := n.host.View()
 	var list []id.UUID
 	for _, row := range n.host.Overview().Dnodes {
-		if d, ok := v.Dnode(row.ID); ok && row.Status == host.DnodeReady && !diskFailing(row) {
+		if d, ok := v.Dnode(row.ID); ok && row.Status == status.DnodeReady && !diskFailing(row) {
 			list = append(list, d.UUID)
 		}
 	}
@@ -192,6 +192,6 @@ func (n *Node) healthyHosts() []id.UUID {
 }
 
 // diskFailing reports whether d has a failing disk.
-func diskFailing(d host.DnodeRow) bool {
+func diskFailing(d status.DnodeRow) bool {
 	return slices.ContainsFunc(d.Findings, alarm.Finding.IsDiskFailure)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // A host whose firstEp is its own endpoint bootstraps a new cluster. An empty data directory may
@@ -186,8 +187,8 @@ const maxOthersBytes = 512
 // explainBootstrapWait returns the state and a message that explains why no cluster is bootstrapped, with
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
 func (h *Host) explainBootstrapWait(a lookupResponse, err error) (s ReadyState, text string) {
-	if why := authError(err); why != nil {
-		what, next := explainRejection(why)
+	if why := status.AuthError(err); why != nil {
+		what, next := status.ExplainRejection(why)
 		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", h.cfg.Arbitrator, what, next)
 		return Unadmitted, text
 	}

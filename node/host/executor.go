@@ -96,4 +96,4 @@ func (m masterCalls) ProbeArbitrator(ctx context.Context, endPoint string) (id.U
 	return id.ParseUUID(a.Witness)
 }
 
-func (m masterCalls) Linked(u id.UUID) bool { return m.linkStates().connected(u) }
+func (m masterCalls) Linked(u id.UUID) bool { return m.linkStates().Connected(u) }

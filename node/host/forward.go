@@ -335,8 +335,9 @@ func (s *leaderSearch) finalError(method string, err error) error {
 
 // noMasterError returns the error for a search that ended with ctx.
 func (s *leaderSearch) noMasterError(ctx context.Context) error {
-	g, _ := s.h.View().Group(s.group)
-	e := &outcome.NoMasterError{Group: s.group, CutOff: s.h.cutOff(), WaitingFor: s.h.waitsFor(g), Err: s.last}
+	v, links := s.h.View(), s.h.linkStates()
+	g, _ := v.Group(s.group)
+	e := &outcome.NoMasterError{Group: s.group, CutOff: links.CutOff(v, s.h.Self()), WaitingFor: links.WaitingFor(g, v, s.h.Self()), Err: s.last}
 	switch {
 	case s.mayHaveRun:
 		e.Err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, s.last)

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 const (
@@ -22,20 +23,20 @@ const (
 // Safe checks whether the named machine can be switched off now. A positive verdict relies only on
 // information gathered during the call. Safe returns an error only if name does not identify exactly
 // one machine.
-func (h *Host) Safe(ctx context.Context, name string) (Verdict, error) {
+func (h *Host) Safe(ctx context.Context, name string) (status.Verdict, error) {
 	v, current := h.refreshView(ctx)
-	machine, err := findMachine(v, name)
+	machine, err := status.FindMachine(v, name)
 	if err != nil {
-		return Verdict{}, err
+		return status.Verdict{}, err
 	}
-	var verdict Verdict
+	var verdict status.Verdict
 	for range core.SafeRounds {
 		reports := h.checkHealth(ctx, v)
 		if current { // refresh afterwards, as another operator may have drained a machine meanwhile
 			v, current = h.refreshView(ctx)
 		}
 		before := verdict.Stall
-		if verdict = checkSafety(v, current, reports, machine); len(verdict.Reasons) > 0 {
+		if verdict = status.CheckSafety(v, current, reports, machine, slowCallThreshold+maxForwardBackoff); len(verdict.Reasons) > 0 {
 			break
 		}
 		verdict.Stall = max(verdict.Stall, before)

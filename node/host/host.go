@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file defines the Host, its dependencies and its startup. Run first makes the host a member
@@ -163,7 +164,7 @@ type Host struct {
 	memberEndPoints atomic.Pointer[[]string]                      // endpoints of other members, from the arbitrator
 	seeds           atomic.Pointer[[]peer.Peer]                   // the members at firstEp and secondEp; dialled while there is no View
 	probed          atomic.Pointer[map[probeTarget]mnode.Unready] // probe results for disconnected dnodes
-	unknownHosts    ttlMap[string, UnknownHost]                   // answers from firstEp and secondEp that named another cluster
+	unknownHosts    ttlMap[string, status.UnknownHost]            // answers from firstEp and secondEp that named another cluster
 	claims          ttlMap[netip.Addr, netip.Addr]                // addresses of callers that claimed to be in another cluster
 
 	// Request forwarding.

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 func TestBootstrapAndJoin(t *testing.T) {
@@ -48,7 +49,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 		}
 		tc.waitFor("b shows all machines as ready", func() bool {
 			o := b.Overview()
-			return o.Dnodes[0].Status == DnodeReady && o.Dnodes[1].Status == DnodeReady && o.Arbitrator.Status == DnodeReady &&
+			return o.Dnodes[0].Status == status.DnodeReady && o.Dnodes[1].Status == status.DnodeReady && o.Arbitrator.Status == status.DnodeReady &&
 				o.Mnodes[0].Role == consensus.RoleMaster && o.Mnodes[1].Role == consensus.RoleSlave && o.Alive == 1
 		})
 	})
@@ -221,7 +222,7 @@ func TestFailover(t *testing.T) {
 		}
 		tc.waitFor("b shows that a is gone", func() bool {
 			o := b.Overview()
-			return o.Dnodes[0].Status == DnodeOffline && o.Master == 2 && o.Mnodes[0].Role == consensus.RoleOffline && o.Alive == 2
+			return o.Dnodes[0].Status == status.DnodeOffline && o.Master == 2 && o.Mnodes[0].Role == consensus.RoleOffline && o.Alive == 2
 		})
 		a.start()
 		tc.waitFor("a has caught up", func() bool {
@@ -230,7 +231,7 @@ func TestFailover(t *testing.T) {
 		})
 		tc.waitFor("the cluster is healthy", func() bool {
 			o := a.Overview()
-			return o.Dnodes[0].Status == DnodeReady && o.Dnodes[1].Status == DnodeReady && len(o.Groups) == 1 && o.Groups[0].Onlines == 2
+			return o.Dnodes[0].Status == status.DnodeReady && o.Dnodes[1].Status == status.DnodeReady && len(o.Groups) == 1 && o.Groups[0].Onlines == 2
 		})
 	})
 }
@@ -250,7 +251,7 @@ func TestCutOffHostReportsStatus(t *testing.T) {
 		}
 		tc.waitFor("b shows the outage", func() bool {
 			o := b.Overview()
-			return o.Alive == 0 && o.Master == 0 && o.Dnodes[0].Status == DnodeOffline && o.Dnodes[1].Status == DnodeReady
+			return o.Alive == 0 && o.Master == 0 && o.Dnodes[0].Status == status.DnodeOffline && o.Dnodes[1].Status == status.DnodeReady
 		})
 	})
 }
@@ -334,13 +335,13 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 		b.start()
 		tc.waitFor("reason is shown", func() bool {
 			d := a.Overview().Dnodes[1]
-			return d.Status == DnodeOffline && d.Reason == "cfg parameters inconsistent: arbitrator 'elsewhere:6042' (master: 'w:6042')"
+			return d.Status == status.DnodeOffline && d.Reason == "cfg parameters inconsistent: arbitrator 'elsewhere:6042' (master: 'w:6042')"
 		})
 		// Its replicas still serve and vote, and both hosts show that.
 		safe := func(h *testHost) bool {
 			o := h.Overview()
 			return o.Mode() == consensus.ModeSync && o.Metadata.Onlines == 2 && len(o.Losses()) > 1 &&
-				!slices.ContainsFunc(o.Losses(), func(l Loss) bool { return len(l.Stops) > 0 })
+				!slices.ContainsFunc(o.Losses(), func(l status.Loss) bool { return len(l.Stops) > 0 })
 		}
 		tc.waitFor("nothing stops if one machine fails", func() bool { return safe(a) && safe(b) })
 		for _, h := range []*testHost{a, b} {
@@ -378,7 +379,7 @@ func TestCutBetweenHosts(t *testing.T) {
 		}
 		tc.waitFor("b shows a as offline", func() bool {
 			o := b.Overview()
-			return o.Dnodes[0].Status == DnodeOffline && o.Alive == 0
+			return o.Dnodes[0].Status == status.DnodeOffline && o.Alive == 0
 		})
 		tc.mu.Lock()
 		clear(tc.cut)
@@ -404,7 +405,7 @@ func TestMemberMoves(t *testing.T) {
 		b.start()
 		tc.waitFor("a knows the new address", func() bool {
 			d, ok := a.View().DnodeAt(addrC)
-			return ok && d.ID == 2 && a.Overview().Dnodes[1].Status == DnodeReady
+			return ok && d.ID == 2 && a.Overview().Dnodes[1].Status == status.DnodeReady
 		})
 	})
 }

@@ -230,7 +230,7 @@ func (h *Host) handleLookup(_ context.Context, from peer.Remote, body []byte) ([
 	v := h.View()
 	a := lookupResponse{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String()}
 	if d, ok := v.DnodeAt(q.EndPoint); ok && !d.UUID.IsZero() {
-		a.Known, a.Dnode, a.Taken = true, d.ID, d.UUID == h.Self() || h.linkStates().connected(d.UUID)
+		a.Known, a.Dnode, a.Taken = true, d.ID, d.UUID == h.Self() || h.linkStates().Connected(d.UUID)
 	}
 	return json.Marshal(a)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // readinessContains reports whether h is not serving and its readiness error contains text.
@@ -51,7 +52,7 @@ func TestNameOfAMember(t *testing.T) {
 			return c.readinessContains("dnode 1 is already running at a:6030") && c.readinessContains("set fqdn here")
 		})
 		time.Sleep(5 * time.Second)
-		if d := b.Overview().Dnodes[0]; d.Status != DnodeReady {
+		if d := b.Overview().Dnodes[0]; d.Status != status.DnodeReady {
 			t.Errorf("the real host is shown as %s, %s", d.Status, d.Reason)
 		}
 	})

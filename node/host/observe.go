@@ -7,20 +7,55 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
+
+// Overview returns the cluster's status as seen from this host. It does not block.
+func (h *Host) Overview() status.Overview {
+	now, v := time.Now(), h.View()
+	in := status.Inputs{
+		Now: now, View: v, Interval: h.cfg.Interval,
+		Self: h.Dnode(), Directory: h.Self(), OwnReport: h.Report, LocalStatus: h.groups.Status,
+		Master: h.masterOf(now, v), NoMaster: h.noMaster(now), Reports: h.lastReports(now), ArbitratorAge: h.arbitratorAge(now),
+		Links: h.net.Links(), UnknownHosts: h.unknownHosts.values(), Claims: h.claims.values(),
+		Stale: h.isStale, Gone: h.goneReason, Probed: h.probeResult,
+	}
+	in.Problems, in.Tasks = h.remarks()
+	if t := h.lastReply.Load(); t != nil {
+		in.OwnUnready = t.response.Unready
+	}
+	if err := h.arbitratorErr.Load(); err != nil {
+		in.ArbitratorErr = *err
+	}
+	return status.Build(&in)
+}
+
+// arbitratorAge returns the time since the mnode leader heard from the arbitrator, or -1 if that
+// is unknown.
+func (h *Host) arbitratorAge(now time.Time) time.Duration {
+	if m := h.leadingMetadata(); m != nil {
+		if at := m.Facts().Arbitrator.At; !at.IsZero() {
+			return now.Sub(at)
+		}
+	}
+	if t := h.lastReply.Load(); t != nil && t.response.ArbitratorSilence >= 0 {
+		return now.Sub(t.at) + t.response.ArbitratorSilence
+	}
+	return -1
+}
 
 // lastReports returns the last report of each host. The reports come from the mnode leader's
 // memory, directly if this host leads, or else from the leader's last response.
-func (h *Host) lastReports(now time.Time) map[id.Host]hostStatus {
-	out := map[id.Host]hostStatus{}
+func (h *Host) lastReports(now time.Time) map[id.Host]mnode.Relayed {
+	out := map[id.Host]mnode.Relayed{}
 	if t := h.lastReply.Load(); t != nil {
 		for _, x := range t.response.Others {
-			out[x.Report.Dnode] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: now.Sub(t.at) + x.Ago}
+			out[x.Report.Dnode] = mnode.Relayed{Report: x.Report, Unready: x.Unready, Ago: now.Sub(t.at) + x.Ago}
 		}
 	}
 	if m := h.leadingMetadata(); m != nil {
 		for n, x := range m.Facts().Hosts {
-			out[n] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: now.Sub(x.At)}
+			out[n] = mnode.Relayed{Report: x.Report, Unready: x.Unready, Ago: now.Sub(x.At)}
 		}
 	}
 	return out
@@ -80,7 +115,7 @@ func (h *Host) URLs() map[id.Host]string {
 	urls := map[id.Host]string{}
 	reports := h.lastReports(time.Now())
 	for _, d := range h.View().Live() {
-		urls[d.ID] = reports[d.ID].report.URL
+		urls[d.ID] = reports[d.ID].Report.URL
 	}
 	urls[h.Dnode()] = h.cfg.URL
 	return urls
@@ -90,32 +125,23 @@ func (h *Host) URLs() map[id.Host]string {
 func (h *Host) Quotas() map[id.Host]mnode.Quota {
 	quotas := map[id.Host]mnode.Quota{}
 	for n, k := range h.lastReports(time.Now()) {
-		quotas[n] = k.report.Quota
+		quotas[n] = k.Report.Quota
 	}
 	return quotas
 }
 
-// FullMembers maps each vgroup that has an in-sync replica on another host that rejects rows to
-// such a host. It is cheap if no host rejects rows.
+// FullMembers is like Overview().FullMembers(), but cheap if no host rejects rows.
 func (h *Host) FullMembers() map[id.Group]id.Host {
 	if !h.anyDiskFull() {
 		return nil
 	}
-	o, full := h.Overview(), map[id.Group]id.Host{}
-	for _, d := range o.Dnodes {
-		for _, g := range o.Groups {
-			if d.ID != o.Self && d.stopsRows(g) {
-				full[g.Group] = d.ID
-			}
-		}
-	}
-	return full
+	return h.Overview().FullMembers()
 }
 
 // anyDiskFull reports whether any host's last report has RejectsRows set.
 func (h *Host) anyDiskFull() bool {
 	for _, k := range h.lastReports(time.Now()) {
-		if k.report.RejectsRows {
+		if k.Report.RejectsRows {
 			return true
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // The age of a task does not depend on the clock of the host that reports it.
@@ -42,7 +43,7 @@ func TestReportsCarryFindingsAndClock(t *testing.T) {
 		shown := func() bool { return slices.Contains(a.Overview().Findings(), full) }
 		tc.waitFor("b is back", func() bool {
 			o := a.Overview()
-			return o.Dnodes[1].Status == DnodeReady && o.Mode() == consensus.ModeSync
+			return o.Dnodes[1].Status == status.DnodeReady && o.Mode() == consensus.ModeSync
 		})
 		if shown() {
 			t.Error("a shows a finding that b has not reported")
@@ -76,8 +77,8 @@ func TestUnusedArbitratorStatus(t *testing.T) {
 		{"a group has it as a member", ""},
 	} {
 		h, _ := isolatedHost(memberRecord(t), v)
-		row := h.arbitratorRow(time.Now(), v, nil)
-		if row.Status != DnodeOffline || row.Reason != c.want {
+		row := h.Overview().Arbitrator
+		if row.Status != status.DnodeOffline || row.Reason != c.want {
 			t.Errorf("%s: %s, %q, want offline, %q", c.what, row.Status, row.Reason, c.want)
 		}
 		v.Groups[0].Members = append(v.Groups[0].Members, mnode.Member{Replica: 2, Witness: true})

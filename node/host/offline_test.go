@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // hasFinding reports whether h has a finding with the given code whose text or advice contains words.
@@ -44,11 +45,11 @@ func startTrio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c 
 func TestSilentHostGoesOffline(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, _ := startPair(t)
-		tc.waitFor("ready", func() bool { return a.Overview().Dnodes[1].Status == DnodeReady })
+		tc.waitFor("ready", func() bool { return a.Overview().Dnodes[1].Status == status.DnodeReady })
 		tc.mu.Lock()
 		tc.cut[[2]string{addrA, addrB}] = true
 		tc.mu.Unlock()
-		if took := tc.waitFor("offline", func() bool { return a.Overview().Dnodes[1].Status == DnodeOffline }); took > 3*time.Second {
+		if took := tc.waitFor("offline", func() bool { return a.Overview().Dnodes[1].Status == status.DnodeOffline }); took > 3*time.Second {
 			t.Errorf("offline after %v, want at most 3s", took)
 		}
 	})
@@ -119,7 +120,7 @@ func TestArbitratorWhoseNameDoesNotResolve(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
 	h, _ := isolatedHost(memberRecord(t), &mnode.View{Arbitrator: arb, Groups: []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Witness: true, UUID: arb.UUID}}}}})
 	h.net = unreachable{link: peer.Link{Remote: peer.Remote{UUID: arb.UUID}, Cause: &net.OpError{Err: &net.DNSError{Name: "w"}}}}
-	if got, want := h.arbitratorRow(time.Now(), h.View(), nil).Reason, "the name w does not resolve"; got != want {
+	if got, want := h.Overview().Arbitrator.Reason, "the name w does not resolve"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

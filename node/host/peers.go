@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // Hints supplies information about other hosts from outside reports and the log, such as gossip.
@@ -142,8 +143,8 @@ func (h *Host) locateLostMembers(ctx context.Context) error {
 // anyMemberLost reports whether the arbitrator is connected and a member is not.
 func (h *Host) anyMemberLost(v *mnode.View) bool {
 	links := h.linkStates()
-	return links.connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d mnode.Dnode) bool {
-		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.connected(d.UUID)
+	return links.Connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d mnode.Dnode) bool {
+		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.Connected(d.UUID)
 	})
 }
 
@@ -151,9 +152,12 @@ func (h *Host) anyMemberLost(v *mnode.View) bool {
 func (h *Host) Others() (list []id.UUID) {
 	links := h.linkStates()
 	for _, d := range h.View().Live() {
-		if d.UUID != h.Self() && links.connected(d.UUID) {
+		if d.UUID != h.Self() && links.Connected(d.UUID) {
 			list = append(list, d.UUID)
 		}
 	}
 	return list
 }
+
+// linkStates returns the current reachability of all peers.
+func (h *Host) linkStates() status.Links { return status.NewLinks(h.net.Links()) }

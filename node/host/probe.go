@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // A dnode that sends no reports cannot explain its absence, so each host probes the endpoints of
@@ -37,7 +38,7 @@ func (h *Host) probeDisconnected(ctx context.Context) error {
 		causes := make([]mnode.Unready, len(dnodes))
 		var probes sync.WaitGroup
 		for i, d := range dnodes {
-			if d.UUID != h.Self() && !links.connected(d.UUID) {
+			if d.UUID != h.Self() && !links.Connected(d.UUID) {
 				probes.Go(func() { causes[i] = h.probe(ctx, d) })
 			}
 		}
@@ -63,7 +64,7 @@ func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
 	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
 	switch {
 	case err != nil || a.Witness != "":
-		return unresolved(err)
+		return status.DNSFailure(err)
 	case a.Cluster != 0 && a.Cluster != h.record.Identity().Cluster:
 		return otherClusterReason(a.Cluster, a.First == d.EndPoint)
 	case a.Cluster == 0 && !d.UUID.IsZero() && !d.Restoring && a.Host != d.UUID.String():
@@ -151,7 +152,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 		var seeds []peer.Peer
 		for _, addr := range []string{h.cfg.FirstEP, h.cfg.SecondEP} {
 			d, _ := h.View().DnodeAt(addr)
-			if addr == "" || addr == h.cfg.EndPoint || h.linkStates().connected(d.UUID) {
+			if addr == "" || addr == h.cfg.EndPoint || h.linkStates().Connected(d.UUID) {
 				continue
 			}
 			a, err := h.lookup(ctx, addr)
@@ -159,7 +160,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 				continue
 			}
 			if a.Cluster != h.record.Identity().Cluster {
-				h.unknownHosts.put(addr, UnknownHost{addr, a.Cluster})
+				h.unknownHosts.put(addr, status.UnknownHost{addr, a.Cluster})
 			} else if u, err := id.ParseUUID(a.Host); err == nil {
 				seeds = append(seeds, peer.Peer{UUID: u, Addrs: []string{addr}})
 			}

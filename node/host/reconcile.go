@@ -235,7 +235,7 @@ func (h *Host) markCreated(ctx context.Context, created []replica) (done bool) {
 
 // form lets a replica participate in Raft once its group is formed.
 func (h *Host) form(ctx context.Context, r replica) (done bool) {
-	if status, ok := h.groups.Status(r.Group); !ok || status.Formed {
+	if s, ok := h.groups.Status(r.Group); !ok || s.Formed {
 		return true
 	}
 	if err := h.groups.Form(ctx, r.Group); err != nil {

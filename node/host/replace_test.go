@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // wipe restarts a host with an empty directory on a new disk.
@@ -55,7 +56,7 @@ func TestRestoredHost(t *testing.T) {
 		b.wipe(77)
 		tc.waitFor("a detects the new directory", func() bool {
 			d := a.Overview().Dnodes[1]
-			return d.Status == DnodeOffline && d.Cause == mnode.NewDirectory
+			return d.Status == status.DnodeOffline && d.Cause == mnode.NewDirectory
 		})
 		if err := a.DropDnode(t.Context(), 2); !errors.Is(err, &mnode.Error{Code: mnode.CodeOutOfDnodes}) || !strings.Contains(err.Error(), "RESTORE DNODE 2") {
 			t.Errorf("drop of the only other host: got %v, want 0x0334 and RESTORE", err)
@@ -111,7 +112,7 @@ func TestRestoreResumesAfterCrashes(t *testing.T) {
 			db := createDemo(t, a, 2)
 			write(t, a, db.Groups[0], "one")
 			b.wipe(77)
-			tc.waitFor("a is alone", func() bool { return a.Overview().Dnodes[1].Status == DnodeOffline })
+			tc.waitFor("a is alone", func() bool { return a.Overview().Dnodes[1].Status == status.DnodeOffline })
 			if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {
 				t.Fatal(err)
 			}
@@ -157,7 +158,7 @@ func TestReplacedDirectoryStaysOut(t *testing.T) {
 		if d, _ := a.View().Dnode(2); d.UUID != now {
 			t.Errorf("dnode 2 is %v, want %v", d.UUID, now)
 		}
-		if o := a.Overview(); o.Dnodes[1].Status != DnodeOffline {
+		if o := a.Overview(); o.Dnodes[1].Status != status.DnodeOffline {
 			t.Errorf("the old directory counts as %+v", o.Dnodes[1])
 		}
 	})

@@ -145,7 +145,7 @@ func (h *Host) Report() mnode.Report {
 	if h.cfg.FillReport != nil {
 		h.cfg.FillReport(&r)
 	}
-	if arb := h.View().Arbitrator.UUID; h.linkStates().connected(arb) {
+	if arb := h.View().Arbitrator.UUID; h.linkStates().Connected(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
 	}
 	statuses := map[id.Group]consensus.Status{}

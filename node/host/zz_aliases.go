@@ -1,6 +1,9 @@
 package host
 
-import "github.com/tarbitrator/tarbitrator/node/host/record"
+import (
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/status"
+)
 
 // These aliases remain until the callers import the new packages.
 
@@ -10,3 +13,12 @@ type Recovery = record.Recovery
 var OpenLineages = record.OpenLineages
 var OpenRecord = record.Open
 var ReadIdentity = record.ReadIdentity
+
+const DnodeReady = status.DnodeReady
+
+type DnodeRow = status.DnodeRow
+type GroupRow = status.GroupRow
+type MemberRow = status.MemberRow
+type Overview = status.Overview
+type SnapshotProgress = status.SnapshotProgress
+type Verdict = status.Verdict

@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"errors"
@@ -76,31 +76,28 @@ func (s evidence) assess(interval time.Duration) (online bool, why mnode.Unready
 }
 
 // hostStatuses returns the status of all hosts. This host's own report is generated on the spot.
-func (h *Host) hostStatuses(now time.Time, v *mnode.View) map[id.Host]hostStatus {
-	out, self := h.lastReports(now), h.Dnode()
-	var own mnode.Unready // the leader's objection to this host
-	if t := h.lastReply.Load(); t != nil {
-		own = t.response.Unready
+func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
+	out, links := map[id.Host]hostStatus{}, NewLinks(in.Links)
+	for n, x := range in.Reports {
+		out[n] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: x.Ago}
 	}
-	remarks, _ := h.remarks()
-	links, noMaster := h.linkStates(), h.noMaster(now)
-	for _, d := range v.Live() {
+	for _, d := range in.View.Live() {
 		k := out[d.ID]
-		k.remark = remarks[d.ID]
-		s := evidence{reported: k.hasReport, age: k.age, linked: links.connected(d.UUID), noMaster: noMaster, objection: k.unready, remark: k.remark.Unready}
-		s.probed = h.probeResult(d)
-		s.stale = !s.linked && h.isStale(d.UUID) // a connected directory has passed verification
+		k.remark = in.Problems[d.ID]
+		s := evidence{reported: k.hasReport, age: k.age, linked: links.Connected(d.UUID), noMaster: in.NoMaster, objection: k.unready, remark: k.remark.Unready}
+		s.probed = in.Probed(d)
+		s.stale = !s.linked && in.Stale(d.UUID) // a connected directory has passed verification
 
 		if s.reported && (!s.linked || !s.noMaster) { // otherwise no new report could refute the hint
-			s.gone = h.goneReason(d.UUID, now.Add(-k.age))
+			s.gone = in.Gone(d.UUID, in.Now.Add(-k.age))
 		}
-		k.online, k.unready = s.assess(h.cfg.Interval)
+		k.online, k.unready = s.assess(in.Interval)
 		k.stale = s.stale
 		if clock := k.report.Clock; k.ready() && !clock.IsZero() {
-			k.ahead = clock.Add(k.age).Sub(now)
+			k.ahead = clock.Add(k.age).Sub(in.Now)
 		}
-		if d.ID == self {
-			k = hostStatus{report: h.Report(), hasReport: true, online: true, unready: own}
+		if d.ID == in.Self {
+			k = hostStatus{report: in.OwnReport(), hasReport: true, online: true, unready: in.OwnUnready}
 		}
 		out[d.ID] = k
 	}
@@ -137,47 +134,39 @@ func dnodeRow(d mnode.Dnode, k hostStatus) DnodeRow {
 // while a host is connected to it, because a connection is mutually authenticated and a mere
 // response from its address is not. Hosts do not connect to an arbitrator that no group needs;
 // the reason then explains this, so that the arbitrator does not appear to have failed.
-func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hostStatus) *DnodeRow {
-	arb := v.Arbitrator
+func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
+	v, arb := in.View, in.View.Arbitrator
 	if arb.EndPoint == "" {
 		return nil
 	}
-	row := &DnodeRow{EndPoint: arb.EndPoint, Status: DnodeOffline, Role: "arb", Created: arb.Since, Age: -1}
-	if t := h.lastReply.Load(); t != nil && t.response.ArbitratorSilence >= 0 {
-		row.Age = now.Sub(t.at) + t.response.ArbitratorSilence
-	}
-	if m := h.leadingMetadata(); m != nil {
-		if at := m.Facts().Arbitrator.At; !at.IsZero() {
-			row.Age = now.Sub(at)
-		}
-	}
+	row := &DnodeRow{EndPoint: arb.EndPoint, Status: DnodeOffline, Role: "arb", Created: arb.Since, Age: in.ArbitratorAge}
 	var online reachability
 	if !arb.UUID.IsZero() {
-		online = h.linkStates()[arb.UUID]
+		online = NewLinks(in.Links)[arb.UUID]
 	}
-	answers, serves := row.Age >= 0 && row.Age <= 3*h.cfg.Interval, false
+	answers, serves := row.Age >= 0 && row.Age <= 3*in.Interval, false
 	for _, k := range hosts {
 		if k.reachesArbitrator(arb) {
 			serves, row.Age = true, min(max(row.Age, 0), k.age)
 		}
 	}
 	switch {
-	case h.isStale(arb.UUID):
+	case in.Stale(arb.UUID):
 		row.Stale, row.Reason = true, "stale data directory: it resets itself, or must be emptied"
 	case online == reachOtherDirectory:
 		row.Emptied, row.Reason = true, "different data directory: it cannot vote yet"
 	case serves:
 		row.Status = DnodeReady
-		if h.outdated(arb.UUID) {
+		if in.outdated(arb.UUID) {
 			row.Reason = "older version: upgrade it"
 		}
 	case !v.NeedsArbitrator():
 		row.Reason = "not in use: no group has an even number of replicas"
 	default:
-		row.Unready = h.unresolvedArbitrator(arb.UUID)
+		row.Unready = in.unresolvedArbitrator(arb.UUID)
 	}
 	if row.Status == DnodeOffline && !row.Stale {
-		row.Rejection = h.arbitratorRejection(arb.UUID, answers && !row.Emptied && v.NeedsArbitrator())
+		row.Rejection = in.arbitratorRejection(arb.UUID, answers && !row.Emptied && v.NeedsArbitrator())
 	}
 	if row.Rejection != nil {
 		row.Reason = "it does not serve this cluster: " + row.Rejection.Error()
@@ -187,21 +176,18 @@ func (h *Host) arbitratorRow(now time.Time, v *mnode.View, hosts map[id.Host]hos
 
 // unresolvedArbitrator returns a reason if the last attempt to reach the arbitrator failed in
 // DNS. The arbitrator is not probed, because it must not be contacted unless it is needed.
-func (h *Host) unresolvedArbitrator(u id.UUID) mnode.Unready {
-	for _, l := range h.net.Links() {
+func (in *Inputs) unresolvedArbitrator(u id.UUID) mnode.Unready {
+	for _, l := range in.Links {
 		if l.Remote.UUID == u {
-			return unresolved(l.Cause)
+			return DNSFailure(l.Cause)
 		}
 	}
-	if err := h.arbitratorErr.Load(); err != nil {
-		return unresolved(*err)
-	}
-	return mnode.Unready{}
+	return DNSFailure(in.ArbitratorErr)
 }
 
 // outdated reports whether u is connected and runs a binary with a lower feature level.
-func (h *Host) outdated(u id.UUID) bool {
-	for _, l := range h.net.Links() {
+func (in *Inputs) outdated(u id.UUID) bool {
+	for _, l := range in.Links {
 		if l.Remote.UUID == u && l.State == peer.LinkUp {
 			return !l.Remote.Level.Has(level.Newest)
 		}
@@ -215,15 +201,13 @@ var errNotConnected = errors.New("no data host is connected to it")
 
 // arbitratorRejection returns why arbitrator u does not serve this cluster, or nil if no reason is
 // known. answers means that it has recently answered an unauthenticated lookup.
-func (h *Host) arbitratorRejection(u id.UUID, answers bool) error {
-	if err := h.arbitratorErr.Load(); err != nil {
-		if why := authError(*err); why != nil {
-			return why
-		}
+func (in *Inputs) arbitratorRejection(u id.UUID, answers bool) error {
+	if why := AuthError(in.ArbitratorErr); why != nil {
+		return why
 	}
 	if !u.IsZero() {
-		for _, l := range h.net.Links() {
-			if why := authError(l.Cause); why != nil && l.Remote.UUID == u {
+		for _, l := range in.Links {
+			if why := AuthError(l.Cause); why != nil && l.Remote.UUID == u {
 				return why
 			}
 		}

@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"testing"
@@ -45,21 +45,12 @@ func TestOlderArbitratorIsShown(t *testing.T) {
 	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
 	hosts := map[id.Host]hostStatus{1: {online: true, report: mnode.Report{Arbitrator: arb.UUID}}}
 	for l, want := range map[level.Level]string{level.None: "older version: upgrade it", level.Newest: ""} {
-		h := hostWith(memberRecord(t), Config{Interval: time.Second}, &mnode.View{Arbitrator: arb})
-		h.net = arbitratorAt{uuid: arb.UUID, level: l}
-		if row := h.arbitratorRow(time.Now(), h.View(), hosts); row.Status != DnodeReady || row.Reason != want {
+		in := Inputs{
+			View: &mnode.View{Arbitrator: arb}, Interval: time.Second, ArbitratorAge: -1, Stale: func(id.UUID) bool { return false },
+			Links: []peer.Link{{Remote: peer.Remote{UUID: arb.UUID, Level: l}, State: peer.LinkUp}},
+		}
+		if row := in.arbitratorRow(hosts); row.Status != DnodeReady || row.Reason != want {
 			t.Errorf("level %d: %s, %q, want ready, %q", l, row.Status, row.Reason, want)
 		}
 	}
-}
-
-// arbitratorAt is a network with one connected arbitrator at the given feature level.
-type arbitratorAt struct {
-	fakeNet
-	uuid  id.UUID
-	level level.Level
-}
-
-func (a arbitratorAt) Links() []peer.Link {
-	return []peer.Link{{Remote: peer.Remote{UUID: a.uuid, Level: a.level}, State: peer.LinkUp}}
 }

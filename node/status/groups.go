@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"slices"
@@ -23,9 +23,9 @@ func displayedMembers(g mnode.Group) []mnode.Member {
 
 // groupRow returns the status of g. It prefers the local replica's status to reports, so that
 // a leader change shows at once.
-func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
+func (in *Inputs) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
 	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Age: -1}
-	own, local := h.groups.Status(g.ID)
+	own, local := in.LocalStatus(g.ID)
 	leader := own.Leader
 	var master consensus.Status // the leader's own status
 	for _, m := range displayedMembers(g) {
@@ -40,7 +40,7 @@ func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
 		}
 		switch {
 		case !k.online, !has, report.Fault != "", !report.Formed:
-		case local && m.UUID == h.Self():
+		case local && m.UUID == in.Directory:
 			member.Role = own.Role
 		case local && !leader.IsZero():
 			member.Role = observedRole(own, m, report)
@@ -65,9 +65,9 @@ func (h *Host) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
 		master = own
 	}
 	row.Mode, row.Arbitrator, row.Refusal, row.Unanswered = master.Mode, master.Arbitrator, master.Refusal, master.Unanswered
-	row.Missing, row.Joining = missingReplicas(g, h.View())
+	row.Missing, row.Joining = missingReplicas(g, in.View)
 	if leader.IsZero() && !row.hasLeader() {
-		row.WaitingFor = h.waitsFor(g)
+		row.WaitingFor = NewLinks(in.Links).WaitingFor(g, in.View, in.Directory)
 	}
 	return row
 }

@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"net/netip"
@@ -110,22 +110,55 @@ type MemberRow struct {
 // total, Bytes, is an estimate.
 type SnapshotProgress struct{ Done, Bytes uint64 }
 
-// Overview returns the cluster's status as seen from this host. It does not block.
-func (h *Host) Overview() Overview {
-	now, v := time.Now(), h.View()
-	o := Overview{View: v, Self: h.Dnode(), UnknownHosts: h.unknownHosts.values(), Claims: h.claims.values()}
+// Inputs holds all that one host knows about the cluster at one moment. The functions must not be
+// nil, and must not block.
+type Inputs struct {
+	Now      time.Time
+	View     *mnode.View
+	Interval time.Duration // between status reports
+
+	// The observing host.
+	Self        id.Host // zero until it is a member
+	Directory   id.UUID // the UUID of its data directory
+	OwnReport   func() mnode.Report
+	LocalStatus func(id.Group) (consensus.Status, bool) // of its replica of a group, if it has one
+
+	// Information from the mnode leader.
+	Master        id.Host                   // the leader; zero if none is known
+	NoMaster      bool                      // this host's reports go unanswered
+	Reports       map[id.Host]mnode.Relayed // the last report of each host, and its age at Now
+	OwnUnready    mnode.Unready             // why the leader considers this host not ready
+	Problems      map[id.Host]mnode.DnodeProblem
+	Tasks         []mnode.Task
+	ArbitratorAge time.Duration // time since the leader heard from the arbitrator; negative if unknown
+
+	// This host's own observations of other machines.
+	Links         []peer.Link
+	ArbitratorErr error         // result of the last lookup call to the arbitrator
+	UnknownHosts  []UnknownHost // as in Overview
+	Claims        []netip.Addr  // as in Overview; Build sorts it in place
+	// Stale reports whether this host rejects a directory as stale.
+	Stale func(id.UUID) bool
+	// Gone returns why a host appears to have gone after lastContact, or "".
+	Gone func(u id.UUID, lastContact time.Time) string
+	// Probed returns the problem that a call to a disconnected dnode's endpoint found, or zero.
+	Probed func(mnode.Dnode) mnode.Unready
+}
+
+// Build returns the cluster's status as seen from the host that supplied in.
+func Build(in *Inputs) Overview {
+	v, hosts := in.View, in.hostStatuses()
+	o := Overview{View: v, Self: in.Self, Master: in.Master, UnknownHosts: in.UnknownHosts, Claims: in.Claims}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
-	hosts := h.hostStatuses(now, v)
-	o.Master = h.masterOf(now, v)
 	for _, d := range v.Live() {
 		row := dnodeRow(d, hosts[d.ID])
 		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		o.Dnodes = append(o.Dnodes, row)
 	}
-	o.Arbitrator = h.arbitratorRow(now, v, hosts)
+	o.Arbitrator = in.arbitratorRow(hosts)
 	for _, g := range v.Groups {
-		row := h.groupRow(g, hosts)
+		row := in.groupRow(g, hosts)
 		if g.ID != id.Mnode {
 			if g.State != mnode.Dropping && !v.InTrash(g.ID) {
 				o.Groups = append(o.Groups, row)
@@ -139,8 +172,7 @@ func (h *Host) Overview() Overview {
 		}
 	}
 	o.Alive = clusterAlive(o)
-	_, tasks := h.remarks()
-	o.Tasks = v.WithRecorded(now, tasks)
+	o.Tasks = v.WithRecorded(in.Now, in.Tasks)
 	return o
 }
 

@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// safetyInput holds all inputs of checkSafety. The first host leads and the second follows.
+// safetyInput holds all inputs of CheckSafety. The first host leads and the second follows.
 type safetyInput struct {
 	*mnode.View
 	stale        bool
@@ -86,8 +86,8 @@ func TestJudge(t *testing.T) {
 		report := func(g core.GroupHealth, unfit string) core.HealthReport {
 			return core.HealthReport{Unfit: unfit, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupHealth{2: g}}
 		}
-		machine, _ := findMachine(q.View, c.machine)
-		v := checkSafety(q.View, !q.stale, core.HealthReports{{1}: report(q.lead, ""), {2}: report(q.follow, q.unfit)}, machine)
+		machine, _ := FindMachine(q.View, c.machine)
+		v := CheckSafety(q.View, !q.stale, core.HealthReports{{1}: report(q.lead, ""), {2}: report(q.follow, q.unfit)}, machine, 250*time.Millisecond)
 		got := strings.Join(v.Reasons, "; ")
 		if got == "" {
 			got = fmt.Sprint("yes ", v.Stall)
@@ -103,7 +103,7 @@ func TestFindMachine(t *testing.T) {
 		"1": "dnode 1", "A": "dnode 1", "a.example.com": "dnode 1", "10.0.0.9:6030": "dnode 2", "10.0.0.9:6042": "the arbitrator",
 		"10.0.0.9": "2 members run on", "10": "this cluster has no machine", "": "this cluster has no machine",
 	} {
-		d, err := findMachine(healthySafetyInput().View, name)
+		d, err := FindMachine(healthySafetyInput().View, name)
 		got := mnode.MachineName(d.ID)
 		if err != nil {
 			got = err.Error()

@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"fmt"
@@ -13,13 +13,13 @@ func TestMissingMembers(t *testing.T) {
 	pair := mnode.Group{Members: []mnode.Member{{Replica: 1, UUID: a, Dnode: 1}, {Replica: 2, UUID: b, Dnode: 2}, {Replica: 3, UUID: w, Witness: true}}}
 	for _, c := range []struct {
 		name   string
-		linked links
+		linked Links
 		want   string
 	}{
-		{"all connected", links{a: reachConnected, w: reachConnected}, ""},
-		{"the other host is offline", links{w: reachConnected}, "dnode 1 (h1:6030)"},
-		{"the arbitrator is offline", links{a: reachConnected}, "the arbitrator (h9:6042)"},
-		{"the arbitrator was emptied", links{w: reachOtherDirectory}, "dnode 1 (h1:6030) or the original data directory of the arbitrator (h9:6042)"},
+		{"all connected", Links{a: reachConnected, w: reachConnected}, ""},
+		{"the other host is offline", Links{w: reachConnected}, "dnode 1 (h1:6030)"},
+		{"the arbitrator is offline", Links{a: reachConnected}, "the arbitrator (h9:6042)"},
+		{"the arbitrator was emptied", Links{w: reachOtherDirectory}, "dnode 1 (h1:6030) or the original data directory of the arbitrator (h9:6042)"},
 		{"cut off", nil, "dnode 1 (h1:6030) or the arbitrator (h9:6042)"},
 	} {
 		got := missingMembers(pair, b, c.linked, func(d id.Host) string { return fmt.Sprintf("h%d:6030", d) }, "h9:6042")

@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"errors"
@@ -359,8 +359,8 @@ func (g GroupRow) hasLeader() bool {
 	return slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Role == consensus.RoleMaster })
 }
 
-// explainRejection returns why the arbitrator rejects this cluster, and how to fix that.
-func explainRejection(why error) (what, next string) {
+// ExplainRejection returns why the arbitrator rejects this cluster, and how to fix that.
+func ExplainRejection(why error) (what, next string) {
 	switch {
 	case errors.Is(why, peer.ErrNeedsKey):
 		return "requires an enrolment key, and this host has none",
@@ -378,7 +378,7 @@ func explainRejection(why error) (what, next string) {
 
 // findRejection adds the finding for an arbitrator that rejects this cluster.
 func (o Overview) findRejection(add addFinding) {
-	what, next := explainRejection(o.Arbitrator.Rejection)
+	what, next := ExplainRejection(o.Arbitrator.Rejection)
 	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+what+"; no effect now, but the next failure stops service", next)
 }
 

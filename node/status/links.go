@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"errors"
@@ -20,45 +20,45 @@ const (
 	reachRejected                               // the arbitrator answers, but rejects this cluster
 )
 
-// links maps each peer's directory to its reachability.
-type links map[id.UUID]reachability
+// Links maps each peer's directory to its reachability.
+type Links map[id.UUID]reachability
 
-// connected reports whether the directory itself is connected.
-func (l links) connected(u id.UUID) bool { return l[u] == reachConnected }
-
-// linkStates returns the current reachability of all peers.
-func (h *Host) linkStates() links {
-	out := links{}
-	for _, l := range h.net.Links() {
+// NewLinks summarizes the connections of the transport.
+func NewLinks(list []peer.Link) Links {
+	out := Links{}
+	for _, l := range list {
 		switch {
 		case l.State == peer.LinkUp:
 			out[l.Remote.UUID] = reachConnected
 		case !l.Answered.IsZero():
 			out[l.Remote.UUID] = reachOtherDirectory
-		case authError(l.Cause) != nil:
+		case AuthError(l.Cause) != nil:
 			out[l.Remote.UUID] = reachRejected
 		}
 	}
 	return out
 }
 
-// waitsFor returns the names of the members that a leaderless group is waiting for: those that
+// Connected reports whether the directory itself is connected.
+func (l Links) Connected(u id.UUID) bool { return l[u] == reachConnected }
+
+// WaitingFor returns the names of the members that a leaderless group is waiting for: those that
 // are not connected to this host. It returns "" if all are connected and only an election is needed.
 //
 // If the arbitrator is connected, the named host is certainly needed: the arbitrator would have
 // voted for this host if it had all acknowledged entries.
-func (h *Host) waitsFor(g mnode.Group) string {
-	return missingMembers(g, h.Self(), h.linkStates(), func(d id.Host) string {
-		at, _ := h.View().Dnode(d)
+func (l Links) WaitingFor(g mnode.Group, v *mnode.View, self id.UUID) string {
+	return missingMembers(g, self, l, func(d id.Host) string {
+		at, _ := v.Dnode(d)
 		return at.EndPoint
-	}, h.View().Arbitrator.EndPoint)
+	}, v.Arbitrator.EndPoint)
 }
 
-func missingMembers(g mnode.Group, self id.UUID, linked links, endPoint func(id.Host) string, arbitrator string) string {
+func missingMembers(g mnode.Group, self id.UUID, linked Links, endPoint func(id.Host) string, arbitrator string) string {
 	var missing []string
 	for _, m := range g.Members {
 		switch {
-		case m.UUID == self || linked.connected(m.UUID):
+		case m.UUID == self || linked.Connected(m.UUID):
 		case m.Witness:
 			missing = append(missing, arbitratorName(arbitrator, linked[m.UUID] == reachOtherDirectory))
 		default:
@@ -77,29 +77,28 @@ func arbitratorName(endPoint string, emptied bool) string {
 	return fmt.Sprintf("the arbitrator (%s)", endPoint)
 }
 
-// cutOff reports whether there are other hosts, and nothing answers at their addresses or at the
+// CutOff reports whether there are other hosts, and nothing answers at their addresses or at the
 // arbitrator's.
-func (h *Host) cutOff() bool {
-	at := h.linkStates()
+func (l Links) CutOff(v *mnode.View, self id.UUID) bool {
 	others := false
-	for _, d := range h.View().Live() {
-		if d.UUID.IsZero() || d.UUID == h.Self() {
+	for _, d := range v.Live() {
+		if d.UUID.IsZero() || d.UUID == self {
 			continue
 		}
-		if at[d.UUID] != 0 {
+		if l[d.UUID] != 0 {
 			return false
 		}
 		others = true
 	}
-	if at[h.View().Arbitrator.UUID] != 0 {
+	if l[v.Arbitrator.UUID] != 0 {
 		return false
 	}
 	return others
 }
 
-// authError returns the key or secret mismatch that err wraps, or nil if there is none. These are
+// AuthError returns the key or secret mismatch that err wraps, or nil if there is none. These are
 // the errors that an operator can fix.
-func authError(err error) error {
+func AuthError(err error) error {
 	for _, why := range []error{peer.ErrNeedsKey, peer.ErrOtherKey, peer.ErrOtherSecret} {
 		if errors.Is(err, why) {
 			return why
@@ -108,8 +107,8 @@ func authError(err error) error {
 	return nil
 }
 
-// unresolved returns the reason for a DNS failure, or zero if err is not one.
-func unresolved(err error) mnode.Unready {
+// DNSFailure returns the reason for a DNS failure, or zero if err is not one.
+func DNSFailure(err error) mnode.Unready {
 	dns, ok := errors.AsType[*net.DNSError](err)
 	if !ok {
 		return mnode.Unready{}

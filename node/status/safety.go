@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"fmt"
@@ -191,6 +191,20 @@ func clusterAlive(o Overview) int {
 		return 1
 	}
 	return 2
+}
+
+// FullMembers returns the vgroups that reject rows because an in-sync replica is on another host
+// with a full disk. It maps each to one such host.
+func (o Overview) FullMembers() map[id.Group]id.Host {
+	full := map[id.Group]id.Host{}
+	for _, d := range o.Dnodes {
+		for _, g := range o.Groups {
+			if d.ID != o.Self && d.stopsRows(g) {
+				full[g.Group] = d.ID
+			}
+		}
+	}
+	return full
 }
 
 // stopsRows reports whether vgroup g rejects rows because of d's disk. A member that is offline

@@ -1,4 +1,4 @@
-package host
+package status
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 
 // This file implements tnode safe, which checks whether a machine can be switched off without
 // making a group unavailable (R48 in docs/internals/quorum.md). Host.Safe collects a fresh health
-// report from every data host, and the pure function checkSafety combines the reports with the
+// report from every data host, and the pure function CheckSafety combines the reports with the
 // View. The check keeps no state, and does not drain or reserve the machine.
 
 // A Verdict is the result of checking whether a machine can be switched off safely.
@@ -36,9 +36,9 @@ func machines(v *mnode.View) []mnode.Dnode {
 	return all
 }
 
-// findMachine returns the machine that name identifies. name is a dnode ID, an endpoint, a host
+// FindMachine returns the machine that name identifies. name is a dnode ID, an endpoint, a host
 // name with or without its domain, or "arbitrator". It is an error unless exactly one matches.
-func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
+func FindMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	var found []mnode.Dnode
 	var choices []string
 	for _, d := range machines(v) {
@@ -69,9 +69,9 @@ func findMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	}
 }
 
-// checkSafety applies R48 to every group of which machine is a member, and adds the obstacles that only
+// CheckSafety applies R48 to every group of which machine is a member, and adds the obstacles that only
 // the metadata shows. current is whether the mnode leader has confirmed v. It is a pure function.
-func checkSafety(v *mnode.View, current bool, reports core.HealthReports, machine mnode.Dnode) Verdict {
+func CheckSafety(v *mnode.View, current bool, reports core.HealthReports, machine mnode.Dnode, leaderSearch time.Duration) Verdict {
 	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
 	addReason := func(reason string) {
 		if !slices.Contains(out.Reasons, reason) {
@@ -99,7 +99,7 @@ func checkSafety(v *mnode.View, current bool, reports core.HealthReports, machin
 			out.Leads++
 		}
 		if verdict.Leads && len(g.Data()) < len(v.Live()) {
-			verdict.Stall += slowCallThreshold + maxForwardBackoff // a host without a replica sees no election, and has to find the new leader
+			verdict.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
 		}
 		if changePlanned(v, g, machine.UUID) && verdict.Obstacle != core.ObstacleMinority {
 			verdict.Obstacle = core.ObstacleChanging

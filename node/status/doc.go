@@ -1,0 +1,13 @@
+// Package status derives the state of a cluster from the information that one data host has.
+//
+// [Build] combines the metadata, the hosts' status reports and the local connections into an
+// [Overview], which SHOW DNODES, SHOW VGROUPS and tnode status display. The methods of Overview
+// derive the problems that become alarms, and the effect of the next failure. [CheckSafety] decides
+// from fresh health reports whether a machine can be switched off.
+//
+// The package has no state, goroutine, clock or I/O; node/host collects its inputs. An Overview can
+// be seconds old, and two hosts can disagree. Elections and commits never depend on it.
+//
+// A host is identified by the UUID of its data directory, so comments call that identity a
+// "directory". Tags such as R48 cite docs/internals/quorum.md.
+package status
