@@ -194,7 +194,7 @@ func (v *View) hasPendingDefinition(database string) bool {
 
 // splitReserve returns the disk space that a split must leave free on a host with this number of
 // replicas. It exceeds the thresholds at which the host empties the trash and then rejects rows
-// (node/disk.go).
+// (node/disk/monitor.go).
 func splitReserve(r DiskPressure, replicas int) uint64 {
 	return max(r.ReserveBytes, 512<<20+uint64(replicas)*(64<<20))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/status"
@@ -27,7 +28,7 @@ type backupService struct {
 func (a backupService) Restore(ctx context.Context, s query.Session, r query.RestoreRequest) (int64, error) {
 	if d := a.overview().ShortOfSpace(r.Database); d != 0 {
 		return 0, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
-			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), remedyFreeDisk)}
+			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
 	}
 	return a.Engine.Restore(ctx, s, r)
 }

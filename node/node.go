@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
+	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
@@ -67,13 +68,13 @@ type Node struct {
 	lineages    *record.Lineages
 	wal         *wal.Log
 	writer      *wal.Writer
-	disk        *diskMonitor
+	disk        *disk.Monitor
 	limits      mnode.Quota // without CatalogBytes
 	catalog     *catalogQuota
 	clock       *clock
 	guard       *clockGuard
 	lastHolder  *lastHolder
-	scrubber    *scrubber
+	scrubber    *disk.Scrubber
 	alarms      *alarmMonitor
 	notifier    *notifier
 	net         *peer.Net
@@ -88,6 +89,7 @@ type Node struct {
 
 	retainedWALs atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
 	lateDrops    atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
+	fullMembers  atomic.Pointer[map[id.Group]id.Host]     // written by watchPeerDisks
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
@@ -159,8 +161,8 @@ func (n *Node) open() error {
 		return err
 	}
 	options := wal.OptionsFor(c.DataDir)
-	n.disk = newDiskMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
-	n.disk.stores.LogBytes = c.WALKeepForReplica
+	n.disk = disk.NewMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
+	n.disk.Stores().LogBytes = c.WALKeepForReplica
 	if n.wal, err = wal.Open(fs, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
@@ -201,7 +203,7 @@ func (n *Node) build() {
 	identity := n.record.Identity()
 	n.writer = wal.NewWriter(n.wal, wal.WriterConfig{
 		Done: func(seq uint64) { n.groups.Durable(seq) },
-		Full: n.disk.setWALFull,
+		Full: n.disk.SetWALFull,
 		Log:  log,
 	})
 	n.buildQuota()
@@ -222,10 +224,7 @@ func (n *Node) build() {
 		n.net.Handle(method, h)
 	}
 	n.lastHolder = &lastHolder{groups: n.groups.Statuses}
-	n.scrubber = &scrubber{
-		interval: c.ScrubInterval, log: log,
-		replicas: func() map[id.Group]host.Shard { return n.host.Shards() },
-	}
+	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
 }
 
 // groupConfig derives the consensus configuration from the user's settings.
@@ -253,7 +252,7 @@ func (n *Node) start() error {
 		n.startStale(staleRejection{why, n.record.DetectedBy()})
 		return nil
 	}
-	n.disk.record(n.disk.measure()) // measure before the first row is accepted
+	n.disk.Refresh() // measure before the first row is accepted
 	n.components.start("WAL", n.writer.Run)
 	n.components.start("address book", n.addressBook.run)
 	n.components.start("network", n.runNet)
@@ -261,18 +260,18 @@ func (n *Node) start() error {
 	n.components.start("clock", n.clock.run)
 	n.components.start("clock guard", n.guard.run)
 	n.components.start("groups", n.groups.Run)
-	n.components.start("disk space", n.disk.run)
+	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("peer disk space", n.watchPeerDisks)
 	n.components.start("quotas", n.watchQuotas)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.ageRows)
 	n.components.start("last holder", n.lastHolder.run)
-	n.components.start("scrub", n.scrubber.run)
+	n.components.start("scrub", n.scrubber.Run)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)
-	n.components.start("purger", (&purger{now: n.guard.Now, trash: n.trash, spaceLevel: n.disk.level, purge: n.engine.Purge, log: n.log, dropGrace: n.config.DropGrace}).run)
+	n.components.start("purger", (&disk.Purger{Now: n.guard.Now, Trash: n.trash, SpaceLevel: n.disk.Level, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
 	n.components.start("late drops", n.watchLateDrops)
 	n.components.start("leader transfer", n.transferDamaged)
 	n.components.start("gossip", n.runGossip)
@@ -313,8 +312,8 @@ func (n *Node) newHost() (err error) {
 
 // fillReport implements host.Config.FillReport.
 func (n *Node) fillReport(r *mnode.Report) {
-	disk := n.disk.disk()
-	r.DiskBytes, r.FreeBytes, r.DiskPressure = disk.DiskBytes, disk.FreeBytes, n.disk.report()
+	usage := n.disk.Usage()
+	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
 }
 
@@ -358,13 +357,13 @@ func (n *Node) newHTTP() (err error) {
 	statements := newTimedRunner(n.engine)
 	metrics := api.Metrics(n.log, statements.seconds, api.Collectors{
 		n.collect, n.alarms.collect, statements.collect,
-		n.disk.collect, n.collectQuota, n.collectRisk, n.collectScrub,
+		n.collectDisk, n.collectQuota, n.collectRisk, n.collectScrub,
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.Safe(n.server, auth, n.engine, statusSource{n})
-	api.Backups(n.server, auth, backupService{n.engine, n.host.Overview}, n.disk.backupDisk)
+	api.Backups(n.server, auth, backupService{n.engine, n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	api.Summaries(n.server, auth, n.engine)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })

@@ -177,7 +177,7 @@ func quotaFindings(host string, limits mnode.Quota, catalogBytes int64, vnodes i
 func (n *Node) buildQuota() {
 	n.limits = quotaLimits(n.config.Config, usableMemory("/"))
 	n.catalog = &catalogQuota{
-		limit: n.limits.MaxCatalogBytes, used: n.disk.stores.RecordMemory, reserved: map[id.Host]int64{},
+		limit: n.limits.MaxCatalogBytes, used: n.disk.Stores().RecordMemory, reserved: map[id.Host]int64{},
 		reportDelay: 2*n.config.StatusInterval + quotaInterval, // to the mnode master, and from there to this host
 	}
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -53,7 +52,7 @@ func (n *Node) servePatch(_ context.Context, _ id.UUID, g id.Group, request []by
 
 // damagedGroups returns the groups whose local replicas have damaged ranges that they cannot fetch.
 func (n *Node) damagedGroups() (list []id.Group) {
-	for _, v := range n.scrubber.vnodes() {
+	for _, v := range n.localVnodes() {
 		if d := v.Damage(); d.Ranges > 0 {
 			list = append(list, v.Group())
 		}
@@ -63,7 +62,7 @@ func (n *Node) damagedGroups() (list []id.Group) {
 
 // damageFindings returns a finding for each local replica with damaged files.
 func (n *Node) damageFindings() (found []alarm.Finding) {
-	for _, v := range n.scrubber.vnodes() {
+	for _, v := range n.localVnodes() {
 		if d := v.Damage(); d.Problem != "" {
 			g, _ := n.host.View().Group(v.Group())
 			f := alarm.Finding{Code: alarm.DiskDamaged, Object: fmt.Sprintf("vgroup %d on %s", v.Group(), n.name())}
@@ -104,10 +103,8 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (what, n
 
 // scrubProgress returns this host's scrub progress.
 func (n *Node) scrubProgress() mnode.Scrub {
-	n.scrubber.mu.Lock()
-	defer n.scrubber.mu.Unlock()
-	p := n.scrubber.mu.Scrub
-	p.Off, p.Repaired = n.scrubber.interval == 0, n.disk.stores.Repaired()
+	p := n.scrubber.Progress()
+	p.Repaired = n.disk.Stores().Repaired()
 	return p
 }
 
@@ -117,16 +114,6 @@ func (n *Node) collectScrub(t *api.Scrape) {
 	t.Gauge("tnode_scrub_done_bytes", "Bytes that the running scrub has read.").Sample(float64(p.Done))
 	t.Gauge("tnode_scrub_end_time_seconds", "End time of the last complete scrub; 0 if none has completed since this process started.").Sample(float64(max(0, p.Ended.Unix())))
 	t.Counter("tnode_repaired_files_total", "Damaged files that were rewritten.").Sample(float64(p.Repaired))
-}
-
-// vnodes returns the local replicas, sorted by group.
-func (s *scrubber) vnodes() []*vnode.Vnode {
-	replicas := s.replicas()
-	var list []*vnode.Vnode
-	for _, g := range slices.Sorted(maps.Keys(replicas)) {
-		list = append(list, replicas[g].(*vnode.Vnode)) // openShard returns no other type
-	}
-	return list
 }
 
 // transferInterval is how often a host with damaged replicas tries to transfer their leadership.

@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,7 +20,7 @@ import (
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
-		Disk: n.disk.stores, CheckSnapshotSpace: n.disk.admitSnapshotChunk, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
+		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
 		Peers:           func() []vnode.Peer { return n.peersOf(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
@@ -78,4 +80,14 @@ func (n *Node) ageRows(ctx context.Context) error {
 		cancel()
 	}
 	return nil
+}
+
+// localVnodes returns the local replicas, sorted by group.
+func (n *Node) localVnodes() []*vnode.Vnode {
+	replicas := n.host.Shards()
+	var list []*vnode.Vnode
+	for _, g := range slices.Sorted(maps.Keys(replicas)) {
+		list = append(list, replicas[g].(*vnode.Vnode)) // openShard returns no other type
+	}
+	return list
 }

@@ -79,7 +79,7 @@ func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
 	view := n.host.View()
 	group, known := view.Group(g)
 	db, _ := view.Database(group.Database) // a database in the trash accepts no rows, so any budget works
-	return db.Options.RetentionBytes(n.disk.disk().DiskBytes), known
+	return db.Options.RetentionBytes(n.disk.Usage().DiskBytes), known
 }
 
 // RetentionBudget returns the retention budget that remains on this host for a stream that needs the

@@ -1,4 +1,4 @@
-package node
+package disk
 
 import (
 	"context"
@@ -6,8 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // The first scrub begins soon after startup, and later ones follow at the interval. A zero interval
@@ -19,10 +18,10 @@ func TestScrubTimes(t *testing.T) {
 	}{{0, 0}, {time.Minute, 3 * 24 * 60}, {24 * time.Hour, 3}} {
 		synctest.Test(t, func(t *testing.T) {
 			scrubs := 0
-			s := &scrubber{interval: c.every, replicas: func() map[id.Group]host.Shard { scrubs++; return nil }}
+			s := &Scrubber{Interval: c.every, Replicas: func() []*vnode.Vnode { scrubs++; return nil }}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*24*time.Hour+time.Second)
 			defer cancel()
-			if err := s.run(ctx); err != nil || ctx.Err() == nil {
+			if err := s.Run(ctx); err != nil || ctx.Err() == nil {
 				t.Errorf("every %v: run returned %v before its context ended", c.every, err)
 			}
 			if scrubs != c.want {

@@ -1,4 +1,4 @@
-package node
+package disk
 
 import (
 	"context"
@@ -22,20 +22,20 @@ const (
 	lowSpaceDelay = 5 * time.Second
 )
 
-// purger purges dropped databases and tables when their grace period expires, or earlier if this
+// Purger purges dropped databases and tables when their grace period expires, or earlier if this
 // host is low on disk space. It removes data only by issuing PURGE.
 //
 // The end of a grace period is a wall clock time, which is too early if the clock was behind at the
 // DROP. An item therefore expires only after this process has also seen it in the trash for
-// dropGrace or vnode.MinGrace, whichever is shorter, by the monotonic clock.
-type purger struct {
-	now        func() time.Time   // without unconfirmed clock jumps
-	trash      func() []trashItem // oldest drop first
-	spaceLevel func() spaceLevel  // the free space level of this host's disk
-	purge      func(context.Context, sql.Dropped) error
-	log        *slog.Logger
+// DropGrace or vnode.MinGrace, whichever is shorter, by the monotonic clock.
+type Purger struct {
+	Now        func() time.Time   // without unconfirmed clock jumps
+	Trash      func() []TrashItem // oldest drop first
+	SpaceLevel func() SpaceLevel  // the free space level of this host's disk
+	Purge      func(context.Context, sql.Dropped) error
+	Log        *slog.Logger
 
-	dropGrace time.Duration
+	DropGrace time.Duration
 
 	// ---- owned by run ----
 	waits   map[sql.Dropped]time.Duration // how much longer each item must be observed
@@ -44,30 +44,30 @@ type purger struct {
 	failing map[string]bool               // databases in which a purge failed in the last check
 }
 
-// trashItem is a database or table in the trash, as seen from this host.
-type trashItem struct {
+// TrashItem is a database or table in the trash, as seen from this host.
+type TrashItem struct {
 	sql.Dropped
-	until    int64 // end of the grace period, in Unix milliseconds
-	isLeader bool  // this host leads the group that records it, so its clock decides
-	local    bool  // it uses disk space on this host
-	// extraGrace means that log entries lost in tnode recover may have undropped it. The operator
+	Until    int64 // end of the grace period, in Unix milliseconds
+	IsLeader bool  // this host leads the group that records it, so its clock decides
+	Local    bool  // it uses disk space on this host
+	// ExtraGrace means that log entries lost in tnode recover may have undropped it. The operator
 	// gets another full grace period to notice.
-	extraGrace bool
+	ExtraGrace bool
 }
 
 // purgeDelay returns how long k must be observed as expired before it is purged.
-func (k trashItem) purgeDelay() time.Duration {
-	grace := time.Duration(k.until-k.ID) * time.Millisecond // ID is the time of the drop
-	if k.extraGrace {
+func (k TrashItem) purgeDelay() time.Duration {
+	grace := time.Duration(k.Until-k.ID) * time.Millisecond // ID is the time of the drop
+	if k.ExtraGrace {
 		return grace
 	}
 	return min(grace/10, maxPurgeDelay)
 }
 
-func (p *purger) run(ctx context.Context) error {
+func (p *Purger) Run(ctx context.Context) error {
 	for last := time.Now(); loop.Pause(ctx, purgeInterval) == nil; {
 		now := time.Now()
-		p.purgeDue(ctx, p.now(), now.Sub(last))
+		p.purgeDue(ctx, p.Now(), now.Sub(last))
 		last = now
 	}
 	return nil
@@ -75,34 +75,34 @@ func (p *purger) run(ctx context.Context) error {
 
 // purgeDue purges the items that are due. now is the wall clock time, and elapsed is the monotonic
 // time since the previous call.
-func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
+func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
-	purge := func(k trashItem, level slog.Level, why string) bool {
+	purge := func(k TrashItem, level slog.Level, why string) bool {
 		if failed[k.Object.Database] { // each attempt may block waiting for a leader
 			return false
 		}
-		err := p.purge(ctx, k.Dropped)
+		err := p.Purge(ctx, k.Dropped)
 		if failed[k.Object.Database] = err != nil; err == nil {
-			p.log.Log(ctx, level, "dropped data purged", "object", k.Dropped, "reason", why)
+			p.Log.Log(ctx, level, "dropped data purged", "object", k.Dropped, "reason", why)
 		} else if !p.failing[k.Object.Database] && ctx.Err() == nil {
-			p.log.Warn("purging dropped data failed", "object", k.Dropped, "err", err)
+			p.Log.Warn("purging dropped data failed", "object", k.Dropped, "err", err)
 		}
 		return err == nil
 	}
-	var databases, tables []trashItem // items that remain and use space on this host
+	var databases, tables []TrashItem // items that remain and use space on this host
 	waits := map[sql.Dropped]time.Duration{}
-	for _, k := range p.trash() {
+	for _, k := range p.Trash() {
 		if wait, seen := p.waits[k.Dropped]; !seen {
-			waits[k.Dropped] = max(k.purgeDelay(), min(p.dropGrace, vnode.MinGrace))
-		} else if waits[k.Dropped] = wait - elapsed; now.UnixMilli() < k.until {
+			waits[k.Dropped] = max(k.purgeDelay(), min(p.DropGrace, vnode.MinGrace))
+		} else if waits[k.Dropped] = wait - elapsed; now.UnixMilli() < k.Until {
 			waits[k.Dropped] = max(k.purgeDelay(), wait-elapsed)
 		}
 		switch {
-		case k.isLeader && waits[k.Dropped] < 0:
+		case k.IsLeader && waits[k.Dropped] < 0:
 			purge(k, slog.LevelInfo, "dropGrace expired")
-		case k.local && k.Object.Name == "":
+		case k.Local && k.Object.Name == "":
 			databases = append(databases, k)
-		case k.local:
+		case k.Local:
 			tables = append(tables, k)
 		}
 	}
@@ -120,19 +120,19 @@ func (p *purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 // due returns how many items to purge now for disk space; local is the number of candidates. It
 // starts with one and escalates while that does not help. It escalates faster while rows are being
 // rejected, as there is no time for many rounds.
-func (p *purger) due(elapsed time.Duration, local int) int {
+func (p *Purger) due(elapsed time.Duration, local int) int {
 	const escalation = 30 // on a full disk, the rounds purge 1, 31 and 961 items
-	level := p.spaceLevel()
-	if p.lowFor += elapsed; level < spaceTight || level == spaceNone { // at spaceNone the WAL could not take a PURGE
+	level := p.SpaceLevel()
+	if p.lowFor += elapsed; level < SpaceTight || level == SpaceNone { // at SpaceNone the WAL could not take a PURGE
 		p.lowFor = 0
 	}
-	if level < spaceTight || local == 0 {
+	if level < SpaceTight || local == 0 {
 		p.purged = 0
 	}
 	switch {
 	case p.lowFor < lowSpaceDelay:
 		return 0
-	case level == spaceFull:
+	case level == SpaceFull:
 		return 1 + escalation*p.purged
 	}
 	return 1 + p.purged

@@ -1,4 +1,4 @@
-package node
+package disk
 
 import (
 	"context"
@@ -7,10 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -22,12 +20,12 @@ const (
 	firstScrubDelay = 10 * time.Minute
 )
 
-// scrubber periodically reads all data of this host's replicas, to detect silent corruption
+// Scrubber periodically reads all data of this host's replicas, to detect silent corruption
 // while another host still has a good copy. The replicas repair the damage that it finds.
-type scrubber struct {
-	interval time.Duration // pause between scrubs; zero disables scrubbing
-	replicas func() map[id.Group]host.Shard
-	log      *slog.Logger
+type Scrubber struct {
+	Interval time.Duration // pause between scrubs; zero disables scrubbing
+	Replicas func() []*vnode.Vnode
+	Log      *slog.Logger
 
 	mu struct {
 		sync.Mutex
@@ -35,21 +33,21 @@ type scrubber struct {
 	}
 }
 
-// run scrubs until ctx ends.
-func (s *scrubber) run(ctx context.Context) error {
-	if s.interval == 0 {
+// Run scrubs until ctx ends.
+func (s *Scrubber) Run(ctx context.Context) error {
+	if s.Interval == 0 {
 		<-ctx.Done()
 		return nil
 	}
-	for wait := min(s.interval, firstScrubDelay); loop.Pause(ctx, wait) == nil; wait = s.interval {
+	for wait := min(s.Interval, firstScrubDelay); loop.Pause(ctx, wait) == nil; wait = s.Interval {
 		s.scrub(ctx)
 	}
 	return nil
 }
 
 // scrub reads all replicas once.
-func (s *scrubber) scrub(ctx context.Context) {
-	list, bytes, complete := s.vnodes(), uint64(0), true
+func (s *Scrubber) scrub(ctx context.Context) {
+	list, bytes, complete := s.Replicas(), uint64(0), true
 	for _, v := range list {
 		stored, _ := v.Size()
 		bytes += stored
@@ -64,7 +62,7 @@ func (s *scrubber) scrub(ctx context.Context) {
 			return
 		}
 		if err != nil && !errors.Is(err, vnode.ErrClosed) && !errors.Is(err, vnode.ErrReplaced) {
-			s.log.Warn("scrub did not complete", "group", v.Group(), "err", err)
+			s.Log.Warn("scrub did not complete", "group", v.Group(), "err", err)
 			complete = false
 		}
 	}
@@ -75,8 +73,18 @@ func (s *scrubber) scrub(ctx context.Context) {
 	})
 }
 
-func (s *scrubber) update(change func(*mnode.Scrub)) {
+func (s *Scrubber) update(change func(*mnode.Scrub)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.mu.Scrub)
+}
+
+// Progress returns the state of the running scrub, and the end of the last complete one. It leaves
+// Repaired zero. It is safe for concurrent use.
+func (s *Scrubber) Progress() mnode.Scrub {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.mu.Scrub
+	p.Off = s.Interval == 0
+	return p
 }

@@ -1,0 +1,255 @@
+package disk
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file keeps the data disk from filling up completely. A Monitor maps the free space to a
+// SpaceLevel. The level determines whether the host frees space or rejects writes.
+//
+// The monitor's goroutine records the measurements, and the WAL writer reports failed writes. Both
+// change the state under Monitor.mu, and onChange is called with that lock held.
+
+// SpaceLevel is the free space level of a disk. As the disk fills, the host sheds work in stages, so
+// that there is always space for the statements that free space (docs/internals/decisions/0018-disk-space.md).
+type SpaceLevel uint8
+
+const (
+	SpaceAmple SpaceLevel = iota // enough space, or not measured yet
+	SpaceLow                     // an alarm is raised
+	SpaceTight                   // retained WAL and the trash are freed; stores reclaim space sooner
+	SpaceFull                    // rows are rejected for every vgroup with an in-sync replica here
+	SpaceNone                    // no log entry is accepted; the groups continue without this host
+)
+
+// watermarks holds the thresholds of a disk: a level begins when the free bytes fall below its mark.
+type watermarks struct {
+	below [SpaceNone + 1]uint64
+	// step is how many bytes may still arrive until a level takes effect on all hosts.
+	step uint64
+}
+
+// watermarksFor returns the watermarks for a disk of the given size. segment is the WAL segment size,
+// and stores is the space that the stores need for their next flush and compaction, all in bytes.
+func watermarksFor(size, segment, stores uint64) watermarks {
+	const smallFiles = 16 << 20 // metadata, manifests
+	m := watermarks{step: min(max(size/32, 16<<20), 256<<20)}
+	m.below[SpaceNone] = smallFiles + 3*segment // one for the WAL, two to flush its contents
+	m.below[SpaceFull] = m.below[SpaceNone] + stores + m.step
+	m.below[SpaceTight] = m.below[SpaceFull] + 3*m.step // freeing the WAL takes a few seconds
+	m.below[SpaceLow] = max(m.below[SpaceTight]*3/2, size/20)
+	return m
+}
+
+// recoveryMark returns the free bytes at which level r ends. It is above the mark at which r begins;
+// the hysteresis prevents flapping.
+func (m watermarks) recoveryMark(r SpaceLevel) uint64 { return m.below[r] + m.below[r]/8 }
+
+// level returns the level for the given free bytes and previous level.
+func (m watermarks) level(free uint64, prev SpaceLevel) SpaceLevel {
+	for r := SpaceNone; r > SpaceAmple; r-- {
+		if free < m.below[r] || r <= prev && free < m.recoveryMark(r) {
+			return r
+		}
+	}
+	return SpaceAmple
+}
+
+// snapshotReserve returns the bytes that an incoming snapshot must leave free, so that it does not cause
+// rows to be rejected.
+func (m watermarks) snapshotReserve() uint64 { return m.below[SpaceFull] + m.step }
+
+const (
+	// checkInterval is the interval between disk measurements. Another program that writes 1 GB/s
+	// uses only a fraction of the reserve in that time.
+	checkInterval = 25 * time.Millisecond
+	// snapshotRetryWindow is longer than the pause between two attempts to send a snapshot.
+	snapshotRetryWindow = 90 * time.Second
+)
+
+// Remedies for a full disk, used in alarms and errors.
+const (
+	RemedyFreeDisk   = "make the disk larger, or free space on it, but delete nothing in dataDir itself"
+	RemedyDeleteRows = RemedyFreeDisk + "; or delete rows permanently: ALTER DATABASE db KEEP days, DELETE FROM tb WHERE ts < time, " +
+		"DROP TABLE or DROP DATABASE; see docs/guides/disks.md#the-disk-is-full-of-my-data"
+)
+
+// Monitor monitors the free space of the data disk and notifies the components that write to it.
+type Monitor struct {
+	dir      string
+	segment  uint64 // WAL segment size in bytes
+	stores   *store.Disk
+	onChange func(SpaceLevel) // called on each level change, in order; must not block
+	log      *slog.Logger
+
+	mu struct {
+		sync.Mutex
+		diskState
+	}
+}
+
+// diskState is the last known state of a disk. It is zero until the first measurement.
+type diskState struct {
+	disk               balance.Disk
+	marks              watermarks
+	measured           SpaceLevel
+	walFull            bool      // the WAL writer reports a full disk
+	snapshotRejectedAt time.Time // when a snapshot chunk was rejected; zero if the last one fitted
+}
+
+func (s diskState) level() SpaceLevel {
+	if s.walFull {
+		return SpaceNone
+	}
+	return s.measured
+}
+
+func NewMonitor(dir string, segment uint64, onChange func(SpaceLevel), log *slog.Logger) *Monitor {
+	s := &Monitor{dir: dir, segment: segment, onChange: onChange, log: log}
+	s.stores = store.NewDisk(s.measure)
+	return s
+}
+
+// measure returns the free and total bytes of the disk, or zeros on error. Like df, it excludes
+// the space reserved for root.
+func (s *Monitor) measure() (free, size uint64) {
+	var fs unix.Statfs_t
+	if unix.Statfs(s.dir, &fs) != nil {
+		return 0, 0
+	}
+	return fs.Bavail * uint64(fs.Bsize), (fs.Blocks - fs.Bfree + fs.Bavail) * uint64(fs.Bsize)
+}
+
+func (s *Monitor) Run(ctx context.Context) error {
+	for loop.Pause(ctx, checkInterval) == nil {
+		s.Refresh()
+	}
+	return nil
+}
+
+// Refresh measures the disk now.
+func (s *Monitor) Refresh() { s.record(s.measure()) }
+
+// record records a measurement. A failed measurement leaves the state unchanged; the WAL still
+// reports a full disk.
+func (s *Monitor) record(free, size uint64) {
+	if size == 0 {
+		return
+	}
+	m := watermarksFor(size, s.segment, s.stores.Needed())
+	s.update(func(st *diskState) {
+		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, m, m.level(free, st.measured)
+	})
+}
+
+// SetWALFull records whether the WAL writer has run out of space.
+func (s *Monitor) SetWALFull(full bool) { s.update(func(st *diskState) { st.walFull = full }) }
+
+// update applies change under the lock. If the level changes, it notifies the stores and calls
+// s.onChange.
+func (s *Monitor) update(change func(*diskState)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	prev := s.mu.level()
+	change(&s.mu.diskState)
+	if now := s.mu.level(); now != prev {
+		s.stores.SetLowSpace(now >= SpaceTight)
+		s.onChange(now)
+		s.logChange(prev, s.mu.diskState)
+	}
+}
+
+// logChange logs a level change.
+func (s *Monitor) logChange(prev SpaceLevel, st diskState) {
+	log := s.log.With("data_dir", s.dir, "free", mib(st.disk.FreeBytes))
+	switch now := st.level(); {
+	case now == SpaceNone:
+		log.Error("disk full: this host has stopped all writes; "+RemedyFreeDisk, "needed", mib(st.marks.recoveryMark(SpaceFull)))
+	case now == SpaceFull:
+		log.Error("disk full: rows are refused; "+RemedyDeleteRows, "needed", mib(st.marks.recoveryMark(SpaceFull)))
+	case prev >= SpaceFull:
+		log.Info("disk space recovered: rows are accepted again")
+	case now == SpaceTight:
+		log.Warn("disk nearly full: deleting WAL retained for offline hosts and pipes, then the trash")
+	}
+}
+
+func (s *Monitor) state() diskState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.diskState
+}
+
+func (s *Monitor) Level() SpaceLevel   { return s.state().level() }
+func (s *Monitor) Usage() balance.Disk { return s.state().disk }
+
+// FullBelowBytes returns the free space below which this host rejects rows.
+func (s *Monitor) FullBelowBytes() uint64 { return s.state().marks.below[SpaceFull] }
+
+// SegmentBytes returns the WAL segment size that was passed to NewMonitor.
+func (s *Monitor) SegmentBytes() uint64 { return s.segment }
+
+// Stores returns the accounting that all stores on this disk share.
+func (s *Monitor) Stores() *store.Disk { return s.stores }
+
+// Pressure returns the disk state for this host's status report.
+func (s *Monitor) Pressure() mnode.DiskPressure {
+	st := s.state()
+	return mnode.DiskPressure{RejectsRows: st.level() == SpaceFull, ReserveBytes: st.marks.recoveryMark(SpaceTight)}
+}
+
+// Findings returns the disk space finding for the named host, if there is one.
+func (s *Monitor) Findings(host string) []alarm.Finding {
+	st := s.state()
+	f := alarm.Finding{Code: alarm.DiskFull, Object: host, Description: "the disk of " + s.dir, Action: RemedyDeleteRows}
+	switch st.level() {
+	case SpaceAmple:
+		return nil
+	case SpaceLow, SpaceTight:
+		f.Code, f.Description = alarm.DiskNearlyFull, f.Description+" is nearly full"
+	case SpaceFull:
+		f.Description += " is full: rows are refused"
+	case SpaceNone:
+		f.Description, f.Action = f.Description+" is full: this host has stopped all writes", RemedyFreeDisk+"; see docs/guides/disks.md#the-disk-is-full-of-my-data"
+	}
+	if time.Since(st.snapshotRejectedAt) < snapshotRetryWindow {
+		f.Description += ", and there is no space for a snapshot that this host needs to catch up"
+		f.Action = RemedyFreeDisk + "; or see docs/guides/disks.md#a-host-that-was-offline"
+	}
+	return []alarm.Finding{f}
+}
+
+// AdmitSnapshotChunk returns an error if there is not enough space for another snapshot chunk.
+func (s *Monitor) AdmitSnapshotChunk() (err error) {
+	s.update(func(st *diskState) {
+		st.snapshotRejectedAt = time.Time{}
+		if free, want := st.disk.FreeBytes, st.marks.snapshotReserve(); free < want {
+			st.snapshotRejectedAt = time.Now()
+			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s", mib(free), s.dir, mib(want), RemedyFreeDisk)
+		}
+	})
+	return err
+}
+
+// BackupDisk returns the space that a backup must leave free on this disk. A backup stops where
+// DISK_NEARLY_FULL would begin, which is well before the trash is purged.
+func (s *Monitor) BackupDisk() backup.Disk {
+	dir, _ := filepath.Abs(s.dir) // fails only without a working directory; the tool then finds no disk
+	return backup.Disk{DataDir: dir, ReserveBytes: s.state().marks.below[SpaceLow]}
+}
+
+func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
