@@ -118,7 +118,7 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 // localFindings returns the problems that only this host can detect. They reach the other hosts
 // in its status report.
 func (n *Node) localFindings() []alarm.Finding {
-	found := slices.Concat(n.disk.Findings(n.name()), n.damageFindings(), n.guard.findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
+	found := slices.Concat(n.disk.Findings(n.name()), n.damageFindings(), n.guard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalog.used(), n.vnodeCount())...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)

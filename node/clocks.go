@@ -4,9 +4,10 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/node/clock"
 )
 
-func (n *Node) hostClocks() (list []remoteClock) {
+func (n *Node) hostClocks() (list []clock.Remote) {
 	for _, d := range n.host.View().Live() {
 		if !d.UUID.IsZero() && d.UUID != n.host.Self() {
 			list = append(list, func(ctx context.Context) ([]byte, error) { return n.net.Call(ctx, d.UUID, peer.CallClock, nil) })
@@ -15,7 +16,7 @@ func (n *Node) hostClocks() (list []remoteClock) {
 	return list
 }
 
-func (n *Node) arbitratorClock() []remoteClock {
+func (n *Node) arbitratorClock() []clock.Remote {
 	view := n.host.View()
 	at := view.Arbitrator.EndPoint
 	if view.Index == 0 { // the first start
@@ -24,7 +25,7 @@ func (n *Node) arbitratorClock() []remoteClock {
 	if at == "" {
 		return nil
 	}
-	return []remoteClock{func(ctx context.Context) ([]byte, error) {
+	return []clock.Remote{func(ctx context.Context) ([]byte, error) {
 		return n.net.CallAddr(ctx, at, n.config.Secrets.Enrol, peer.CallClock, nil)
 	}}
 }

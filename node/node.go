@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
+	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
@@ -71,8 +72,8 @@ type Node struct {
 	disk        *disk.Monitor
 	limits      mnode.Quota // without CatalogBytes
 	catalog     *catalogQuota
-	clock       *clock
-	guard       *clockGuard
+	clock       *clock.Clock
+	guard       *clock.Guard
 	lastHolder  *lastHolder
 	scrubber    *disk.Scrubber
 	alarms      *alarmMonitor
@@ -213,8 +214,8 @@ func (n *Node) build() {
 		Lineage: n.record.Lineage(), Verify: n.verify, OnRejectedAsStale: n.onRejected, OnSequence: n.lineages.ObserveSequence,
 		OnFrame: n.receive, OnLink: n.onLinkChange, Dial: n.addressBook.dial,
 	}, identity.Peer(), log)
-	n.clock = newClock(time.Now, n.hostClocks, n.arbitratorClock, log)
-	n.guard = newClockGuard(n.clock, c.DataDir, log)
+	n.clock = clock.New(time.Now, n.hostClocks, n.arbitratorClock, log)
+	n.guard = clock.NewGuard(n.clock, c.DataDir, log)
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
 	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
 	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
@@ -257,8 +258,8 @@ func (n *Node) start() error {
 	n.components.start("address book", n.addressBook.run)
 	n.components.start("network", n.runNet)
 	n.components.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.AnnounceSequence) })
-	n.components.start("clock", n.clock.run)
-	n.components.start("clock guard", n.guard.run)
+	n.components.start("clock", n.clock.Run)
+	n.components.start("clock guard", n.guard.Run)
 	n.components.start("groups", n.groups.Run)
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)

@@ -122,7 +122,7 @@ func (n *Node) startStale(r staleRejection) {
 	n.net.MarkStale()
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.start("network", n.runNet)
-	n.components.start("clock", n.clock.run)
+	n.components.start("clock", n.clock.Run)
 	n.components.start("alarms", n.alarms.run)
 	n.components.start("notifier", n.notifier.run)
 	n.components.start("http", n.runHTTP)

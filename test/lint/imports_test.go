@@ -20,7 +20,7 @@ var layers = [][]string{
 	{"consensus/core", "arbitrator", "internal/probe"},
 	{"consensus"},
 	{"mnode", "vnode"},
-	{"node/outcome", "node/host/record", "node/status", "node/disk"},
+	{"node/outcome", "node/host/record", "node/status", "node/disk", "node/clock"},
 	{"node/host", "node/memory"},
 	{"node/query", "node/recovery", "node/split", "replication"},
 	{"node/pipes"},

@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"context"
@@ -20,28 +20,28 @@ import (
 )
 
 const (
-	// clockFile holds the last trusted time, so that a restart can detect a jump.
-	clockFile = "clock"
-	// clockSaveInterval must be well below hlc.MaxJump, or a quick restart would look like a jump.
-	clockSaveInterval = 5 * time.Minute
+	// fileName holds the last trusted time, so that a restart can detect a jump.
+	fileName = "clock"
+	// saveInterval must be well below hlc.MaxJump, or a quick restart would look like a jump.
+	saveInterval = 5 * time.Minute
 	// timesyncFile is touched by systemd-timesyncd at each synchronization; see systemd-timesyncd(8).
 	// adjtimex(2) would also cover other time services, but the sandbox of the service forbids it.
 	timesyncFile = "/run/systemd/timesync/synchronized"
-	// clockCheckInterval is the interval at which run polls timesyncFile and updates the alarm.
-	clockCheckInterval = time.Second
+	// checkInterval is the interval at which run polls timesyncFile and updates the alarm.
+	checkInterval = time.Second
 )
 
-var clockMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
+var fileMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
 
-// A clockGuard supplies the time for decisions that cannot be undone: HLC
+// A Guard supplies the time for decisions that cannot be undone: HLC
 // timestamps, which never decrease, expiring rows, and purging the trash. It is the I/O shell
 // around hlc.Guard, and is safe for concurrent use.
 //
 // The second clock that confirms a jump may be that of another host or of the
 // arbitrator, that of a pipe's sink, systemd-timesyncd, or the operator
 // (ALTER CLUSTER TRUST CLOCK).
-type clockGuard struct {
-	clock        *clock
+type Guard struct {
+	clock        *Clock
 	timesyncPath string
 	path         string
 	log          *slog.Logger
@@ -52,12 +52,12 @@ type clockGuard struct {
 	sinkEnd  atomic.Int64           // until when a pipe's sink contradicts a jump; like trustEnd
 }
 
-// newClockGuard loads the last trusted time from dir. Without one, the guard
+// NewGuard loads the last trusted time from dir. Without one, the guard
 // trusts the first reading of c. Call it before c runs.
-func newClockGuard(c *clock, dir string, log *slog.Logger) *clockGuard {
-	g := &clockGuard{clock: c, timesyncPath: timesyncFile, path: filepath.Join(dir, clockFile), log: log}
+func NewGuard(c *Clock, dir string, log *slog.Logger) *Guard {
+	g := &Guard{clock: c, timesyncPath: timesyncFile, path: filepath.Join(dir, fileName), log: log}
 	var state hlc.Guard
-	if b, err := checkfile.Read(g.path, clockMagic); err == nil && len(b) == 8 {
+	if b, err := checkfile.Read(g.path, fileMagic); err == nil && len(b) == 8 {
 		state = hlc.Trusting(c.offsetOf(hlc.Timestamp(binary.BigEndian.Uint64(b)).Time()))
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("cannot read the last trusted time; trusting the current clock", "file", g.path, "bytes", len(b), "err", err)
@@ -68,41 +68,41 @@ func newClockGuard(c *clock, dir string, log *slog.Logger) *clockGuard {
 }
 
 // Now returns the cluster's median time, without any unconfirmed jump ahead.
-func (g *clockGuard) Now() time.Time {
+func (g *Guard) Now() time.Time {
 	now := g.clock.Now()
 	return now.Add(-g.state.Load().Excess(g.clock.offsetOf(now)))
 }
 
 // Excess returns the size of the unconfirmed jump ahead, or zero if there is none.
-func (g *clockGuard) Excess() time.Duration {
+func (g *Guard) Excess() time.Duration {
 	return g.state.Load().Excess(g.clock.offsetOf(g.clock.Now()))
 }
 
 // Trusted returns the last trusted time plus the time that has elapsed since. Unlike Now,
 // it also ignores an unconfirmed jump back. After an outage it is behind the real time, so a
 // deadline must add Excess.
-func (g *clockGuard) Trusted() time.Time {
+func (g *Guard) Trusted() time.Time {
 	now := g.clock.Now()
 	return now.Add(g.state.Load().Trusted() - g.clock.offsetOf(now))
 }
 
 // Observe reports that an independent clock shows t now.
-func (g *clockGuard) Observe(t time.Time) {
+func (g *Guard) Observe(t time.Time) {
 	other := g.clock.offsetOf(t)
 	g.step(g.clock.offsetOf(g.clock.Now()), []hlc.Reading{{Least: other, Most: other}})
 }
 
 // ObserveSink is Observe for the clock of a pipe's sink. If that clock is far behind, Trust
 // refuses a jump for the next minute.
-func (g *clockGuard) ObserveSink(t time.Time) {
+func (g *Guard) ObserveSink(t time.Time) {
 	if g.Observe(t); g.clock.Now().Sub(t) > hlc.MaxJump {
 		g.sinkEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
 	}
 }
 
-// Trust confirms the current time; run saves it within clockCheckInterval. It implements ALTER CLUSTER TRUST CLOCK.
+// Trust confirms the current time; run saves it within checkInterval. It implements ALTER CLUSTER TRUST CLOCK.
 // It also lowers a trusted time that is ahead, which undoes the confirmation of a wrong clock.
-func (g *clockGuard) Trust() error {
+func (g *Guard) Trust() error {
 	if g.Excess() > 0 && int64(time.Since(g.clock.start)) < g.sinkEnd.Load() {
 		// HLC timestamps never decrease, so a wrong confirmation would stop the pipe for the length of the jump.
 		return &sql.Error{Code: sql.CodeOutOfRange, Text: "TRUST CLOCK refused: the sink of a pipe shows a much earlier time than this host; " +
@@ -115,10 +115,10 @@ func (g *clockGuard) Trust() error {
 
 // JustTrusted reports whether Trust was called within the last minute. The minute lets a
 // leader that is elected just afterwards see the confirmation.
-func (g *clockGuard) JustTrusted() bool { return int64(time.Since(g.clock.start)) < g.trustEnd.Load() }
+func (g *Guard) JustTrusted() bool { return int64(time.Since(g.clock.start)) < g.trustEnd.Load() }
 
 // step advances the guard with the cluster's median clock and the readings of other clocks.
-func (g *clockGuard) step(median hlc.Offset, others []hlc.Reading) {
+func (g *Guard) step(median hlc.Offset, others []hlc.Reading) {
 	for {
 		old := g.state.Load()
 		if next := old.Step(median, others); g.state.CompareAndSwap(old, &next) {
@@ -127,23 +127,23 @@ func (g *clockGuard) step(median hlc.Offset, others []hlc.Reading) {
 	}
 }
 
-// run reads the last synchronization of systemd-timesyncd, reports jumps and saves the trusted time,
+// Run reads the last synchronization of systemd-timesyncd, reports jumps and saves the trusted time,
 // until ctx ends.
-func (g *clockGuard) run(ctx context.Context) error {
+func (g *Guard) Run(ctx context.Context) error {
 	var saved time.Time
-	for range loop.NowAndEvery(ctx, clockCheckInterval) {
+	for range loop.NowAndEvery(ctx, checkInterval) {
 		if info, err := os.Stat(g.timesyncPath); err == nil { // the file exists only after a synchronization
 			g.Observe(info.ModTime())
 		}
 		// Save before the alarm ends, so that it does not return after a crash. A failed save is
-		// repeated after clockSaveInterval.
+		// repeated after saveInterval.
 		now := g.clock.Now().UTC()
 		excess := g.state.Load().Excess(g.clock.offsetOf(now))
 		changed := (excess > 0) != (g.jump.Load() != nil)
 		// The trusted time moves as time passes, and in either direction when a jump is confirmed.
-		if trusted := g.Trusted().Round(0); changed || trusted.Sub(saved).Abs() >= clockSaveInterval {
+		if trusted := g.Trusted().Round(0); changed || trusted.Sub(saved).Abs() >= saveInterval {
 			saved = trusted
-			if err := checkfile.Write(g.path, clockMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(trusted)))); err != nil {
+			if err := checkfile.Write(g.path, fileMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(trusted)))); err != nil {
 				g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)
 			}
 		}
@@ -155,7 +155,7 @@ func (g *clockGuard) run(ctx context.Context) error {
 }
 
 // report raises the CLOCK_JUMP alarm if excess is positive, and clears it otherwise. It logs the change.
-func (g *clockGuard) report(now time.Time, excess time.Duration) {
+func (g *Guard) report(now time.Time, excess time.Duration) {
 	from, to := now.Add(-excess).Format(time.RFC3339), now.Format(time.RFC3339)
 	if excess == 0 {
 		g.log.Info("clock is trusted again", "clock", to)
@@ -166,8 +166,8 @@ func (g *clockGuard) report(now time.Time, excess time.Duration) {
 	g.jump.Store(new(fmt.Sprintf("its clock went from %s to %s, and no second clock confirms the new time", from, to)))
 }
 
-// findings returns the alarm for an unconfirmed jump on the named host.
-func (g *clockGuard) findings(host string) []alarm.Finding {
+// Findings returns the alarm for an unconfirmed jump on the named host.
+func (g *Guard) Findings(host string) []alarm.Finding {
 	jump := g.jump.Load()
 	if jump == nil {
 		return nil

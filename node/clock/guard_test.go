@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"context"
@@ -15,18 +15,18 @@ import (
 )
 
 // runGuard runs a guard whose wall clock is off by offset, and stops it when check returns.
-func runGuard(t *testing.T, dir string, offset time.Duration, others []remoteClock, check func(*clockGuard)) {
+func runGuard(t *testing.T, dir string, offset time.Duration, others []Remote, check func(*Guard)) {
 	log := slog.New(slog.DiscardHandler)
-	c := newClock(func() time.Time { return time.Now().Add(offset) }, func() []remoteClock { return nil }, func() []remoteClock { return others }, log)
-	g := newClockGuard(c, dir, log)
+	c := New(func() time.Time { return time.Now().Add(offset) }, func() []Remote { return nil }, func() []Remote { return others }, log)
+	g := NewGuard(c, dir, log)
 	g.timesyncPath = filepath.Join(dir, "synchronized")
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = c.run(ctx) })
-	running.Go(func() { _ = g.run(ctx) })
+	running.Go(func() { _ = c.Run(ctx) })
+	running.Go(func() { _ = g.Run(ctx) })
 	defer running.Wait()
 	defer stop()
-	time.Sleep(3 * clockCheckInterval)
+	time.Sleep(3 * checkInterval)
 	check(g)
 }
 
@@ -36,13 +36,13 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 	const weekend = 60 * time.Hour
 	correct := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
 	for name, c := range map[string]struct {
-		others  []remoteClock
-		confirm func(*clockGuard)
+		others  []Remote
+		confirm func(*Guard)
 	}{
-		"arbitrator": {others: []remoteClock{correct}, confirm: func(*clockGuard) {}},
-		"operator":   {confirm: func(g *clockGuard) { mustTrust(t, g) }},
-		"pipe":       {confirm: func(g *clockGuard) { g.Observe(time.Now()) }},
-		"time service": {confirm: func(g *clockGuard) {
+		"arbitrator": {others: []Remote{correct}, confirm: func(*Guard) {}},
+		"operator":   {confirm: func(g *Guard) { mustTrust(t, g) }},
+		"pipe":       {confirm: func(g *Guard) { g.Observe(time.Now()) }},
+		"time service": {confirm: func(g *Guard) {
 			if err := os.WriteFile(g.timesyncPath, nil, 0o600); err != nil {
 				t.Error(err)
 			}
@@ -53,21 +53,21 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			runGuard(t, dir, 0, nil, func(*clockGuard) {})
+			runGuard(t, dir, 0, nil, func(*Guard) {})
 			time.Sleep(weekend)
 			for range 2 {
-				runGuard(t, dir, 0, nil, func(g *clockGuard) {
+				runGuard(t, dir, 0, nil, func(g *Guard) {
 					g.Observe(time.Now().Add(-time.Hour)) // a clock that disagrees
-					if behind := time.Since(g.Now()); behind < weekend || len(g.findings("h")) != 1 {
-						t.Errorf("%s: before the confirmation: %v behind, alarms %v", name, behind, g.findings("h"))
+					if behind := time.Since(g.Now()); behind < weekend || len(g.Findings("h")) != 1 {
+						t.Errorf("%s: before the confirmation: %v behind, alarms %v", name, behind, g.Findings("h"))
 					}
 				})
 			}
-			runGuard(t, dir, 0, c.others, func(g *clockGuard) {
+			runGuard(t, dir, 0, c.others, func(g *Guard) {
 				c.confirm(g)
-				time.Sleep(2 * clockCheckInterval)
-				if behind := time.Since(g.Now()); behind != 0 || len(g.findings("h")) != 0 {
-					t.Errorf("%s: after the confirmation: %v behind, alarms %v", name, behind, g.findings("h"))
+				time.Sleep(2 * checkInterval)
+				if behind := time.Since(g.Now()); behind != 0 || len(g.Findings("h")) != 0 {
+					t.Errorf("%s: after the confirmation: %v behind, alarms %v", name, behind, g.Findings("h"))
 				}
 			})
 		})
@@ -78,33 +78,33 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 // saved time, so that a restart detects the same jump again.
 func TestLowerTrustedTimeIsSaved(t *testing.T) {
 	const year = 365 * 24 * time.Hour
-	for name, confirm := range map[string]func(*clockGuard){
-		"operator":     func(g *clockGuard) { mustTrust(t, g) },
-		"second clock": func(g *clockGuard) { g.Observe(time.Now()) },
+	for name, confirm := range map[string]func(*Guard){
+		"operator":     func(g *Guard) { mustTrust(t, g) },
+		"second clock": func(g *Guard) { g.Observe(time.Now()) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := t.TempDir()
-				runGuard(t, dir, 0, nil, func(*clockGuard) {})
-				runGuard(t, dir, year, nil, func(g *clockGuard) {
+				runGuard(t, dir, 0, nil, func(*Guard) {})
+				runGuard(t, dir, year, nil, func(g *Guard) {
 					mustTrust(t, g)
-					time.Sleep(2 * clockCheckInterval)
+					time.Sleep(2 * checkInterval)
 				})
-				runGuard(t, dir, year, nil, func(g *clockGuard) {
+				runGuard(t, dir, year, nil, func(g *Guard) {
 					if excess := g.Excess(); excess != 0 {
 						t.Errorf("the confirmation was lost: excess %v", excess)
 					}
 				})
-				runGuard(t, dir, 0, nil, func(g *clockGuard) {
-					time.Sleep(clockCheckInterval / 2) // between two checks of run
+				runGuard(t, dir, 0, nil, func(g *Guard) {
+					time.Sleep(checkInterval / 2) // between two checks of run
 					confirm(g)
-					time.Sleep(2 * clockCheckInterval)
+					time.Sleep(2 * checkInterval)
 					if ahead := time.Until(g.Trusted()); ahead > time.Minute {
 						t.Errorf("the trusted time is still %v ahead", ahead)
 					}
 				})
-				runGuard(t, dir, year, nil, func(g *clockGuard) {
-					if len(g.findings("a")) == 0 {
+				runGuard(t, dir, year, nil, func(g *Guard) {
+					if len(g.Findings("a")) == 0 {
 						t.Error("the second jump raised no alarm")
 					}
 				})
@@ -113,7 +113,7 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 	}
 }
 
-func mustTrust(t *testing.T, g *clockGuard) {
+func mustTrust(t *testing.T, g *Guard) {
 	t.Helper()
 	if err := g.Trust(); err != nil {
 		t.Error(err)
@@ -124,11 +124,11 @@ func mustTrust(t *testing.T, g *clockGuard) {
 func TestTrustIsRefusedWhileASinkDisagrees(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		runGuard(t, dir, 0, nil, func(g *clockGuard) {
+		runGuard(t, dir, 0, nil, func(g *Guard) {
 			g.ObserveSink(time.Now().Add(-time.Hour))
 			mustTrust(t, g) // there is no jump to confirm
 		})
-		runGuard(t, dir, 365*24*time.Hour, nil, func(g *clockGuard) {
+		runGuard(t, dir, 365*24*time.Hour, nil, func(g *Guard) {
 			g.ObserveSink(time.Now())
 			if err := g.Trust(); err == nil || g.Excess() == 0 || g.JustTrusted() {
 				t.Errorf("got error %v and excess %v, want a refusal that changes nothing", err, g.Excess())
@@ -147,11 +147,11 @@ func FuzzClockFile(f *testing.F) {
 	f.Add([]byte("\xff\xff\xff\xff\xff\xff\xff\xff"))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
-		if err := checkfile.Write(filepath.Join(dir, clockFile), clockMagic, content); err != nil {
+		if err := checkfile.Write(filepath.Join(dir, fileName), fileMagic, content); err != nil {
 			t.Fatal(err)
 		}
-		c := newClock(time.Now, nil, nil, log)
-		g := newClockGuard(c, dir, log)
+		c := New(time.Now, nil, nil, log)
+		g := NewGuard(c, dir, log)
 		c.step(nil, 0)
 		if ahead := time.Until(g.Now()); ahead > time.Minute {
 			t.Errorf("the guard is %v ahead of the clock", ahead)

@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"context"
@@ -17,7 +17,7 @@ func TestTimestampsIgnoreWrongClock(t *testing.T) {
 	older := func(context.Context) ([]byte, error) { return nil, peer.ErrNoMethod }
 	silent := func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
 	for name, c := range map[string]struct {
-		host, arbitrator remoteClock
+		host, arbitrator Remote
 		atStart, waits   time.Duration
 		hostsAgree       bool
 	}{
@@ -30,10 +30,10 @@ func TestTimestampsIgnoreWrongClock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var ahead, asked atomic.Int64
 			ahead.Store(int64(c.atStart))
-			clock := newClock(func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) },
-				func() []remoteClock { return []remoteClock{c.host} },
-				func() []remoteClock { asked.Add(1); return []remoteClock{c.arbitrator} }, slog.New(slog.DiscardHandler))
-			go func() { _ = clock.run(t.Context()) }()
+			clock := New(func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) },
+				func() []Remote { return []Remote{c.host} },
+				func() []Remote { asked.Add(1); return []Remote{c.arbitrator} }, slog.New(slog.DiscardHandler))
+			go func() { _ = clock.Run(t.Context()) }()
 			if got := clock.Now().Sub(clock.start); got != c.waits {
 				t.Errorf("%s: the first timestamp is %v after the start, want %v", name, got, c.waits)
 			}

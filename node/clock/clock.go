@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 )
 
 // This file supplies a host's time in two layers. A clock is the median of the wall clocks of the
-// cluster's machines. A clockGuard wraps it and withholds a jump ahead until a second clock
+// cluster's machines. A Guard wraps it and withholds a jump ahead until a second clock
 // confirms it. Package hlc has the rules of both; this file polls the other clocks and saves the
 // trusted time. Both types publish their state through atomic pointers. See
 // docs/internals/decisions/0024-clock-jumps.md.
@@ -24,23 +24,23 @@ import (
 const (
 	// The arbitrator is polled less often, because each request opens a new connection.
 	hostClockInterval, arbitratorClockInterval = 2 * time.Second, 10 * time.Second
-	// clockRequestTimeout is the request timeout. It allows for connecting to a distant arbitrator.
-	clockRequestTimeout = 8 * time.Second
+	// requestTimeout is the request timeout. It allows for connecting to a distant arbitrator.
+	requestTimeout = 8 * time.Second
 	// After a start, HLC timestamps wait at most initialClockTimeout for other clocks, which is about
 	// as long as an election. Meanwhile hosts are polled often, as connections are still being set up.
 	initialClockTimeout, initialClockInterval = time.Second, 20 * time.Millisecond
 )
 
-// remoteClock reads the clock of another machine with peer.CallClock.
-type remoteClock func(context.Context) ([]byte, error)
+// Remote reads the clock of another machine with peer.CallClock.
+type Remote func(context.Context) ([]byte, error)
 
-// clock is the median of the wall clocks of this host, the other hosts and the arbitrator. HLC
-// timestamps follow it through a clockGuard. Elections, commits and the order within a log do not
+// Clock is the median of the wall clocks of this host, the other hosts and the arbitrator. HLC
+// timestamps follow it through a Guard. Elections, commits and the order within a log do not
 // depend on it.
-type clock struct {
+type Clock struct {
 	wall       func() time.Time
-	hosts      func() []remoteClock
-	arbitrator func() []remoteClock // returns at most one
+	hosts      func() []Remote
+	arbitrator func() []Remote // returns at most one
 	log        *slog.Logger
 	start      time.Time
 	onStep     func(median hlc.Offset, others []hlc.Reading) // called by run before it publishes a median
@@ -51,8 +51,8 @@ type clock struct {
 	correcting     bool                       // a correction was last logged as active; owned by run
 }
 
-func newClock(wall func() time.Time, hosts, arbitrator func() []remoteClock, log *slog.Logger) *clock {
-	return &clock{
+func New(wall func() time.Time, hosts, arbitrator func() []Remote, log *slog.Logger) *Clock {
+	return &Clock{
 		wall: wall, hosts: hosts, arbitrator: arbitrator, log: log, start: time.Now(), settled: make(chan struct{}),
 		onStep: func(hlc.Offset, []hlc.Reading) {},
 	}
@@ -60,7 +60,7 @@ func newClock(wall func() time.Time, hosts, arbitrator func() []remoteClock, log
 
 // Now returns the median time. It blocks until the first median is known, at most for the first
 // second of run.
-func (c *clock) Now() time.Time {
+func (c *Clock) Now() time.Time {
 	if c.median.Load() == nil {
 		<-c.settled
 	}
@@ -68,20 +68,20 @@ func (c *clock) Now() time.Time {
 	return now.Add(c.median.Load().Correction(own))
 }
 
-func (c *clock) readLocal() (time.Time, hlc.Offset) {
+func (c *Clock) readLocal() (time.Time, hlc.Offset) {
 	now := c.wall()
 	return now, c.offsetOf(now)
 }
 
 // offsetOf returns t minus the monotonic time since the start. For a clock that shows t now, it
 // stays constant unless that clock jumps.
-func (c *clock) offsetOf(t time.Time) hlc.Offset {
+func (c *Clock) offsetOf(t time.Time) hlc.Offset {
 	return time.Duration(t.UnixNano()) - time.Since(c.start)
 }
 
-// run updates the median until ctx ends. It polls the hosts and the arbitrator in separate
+// Run updates the median until ctx ends. It polls the hosts and the arbitrator in separate
 // goroutines, so that a timeout of one does not delay the other.
-func (c *clock) run(ctx context.Context) error {
+func (c *Clock) Run(ctx context.Context) error {
 	fromHosts, fromArbitrator := make(chan []hlc.Reading), make(chan []hlc.Reading)
 	var pollers sync.WaitGroup
 	defer pollers.Wait()
@@ -110,7 +110,7 @@ func (c *clock) run(ctx context.Context) error {
 }
 
 // step publishes a new median, and logs when a correction of the local clock begins or ends.
-func (c *clock) step(others []hlc.Reading, elapsed time.Duration) {
+func (c *Clock) step(others []hlc.Reading, elapsed time.Duration) {
 	var median hlc.Median
 	if last := c.median.Load(); last != nil {
 		median = *last
@@ -130,7 +130,7 @@ func (c *clock) step(others []hlc.Reading, elapsed time.Duration) {
 	c.correcting = median.Correction(own) != 0
 }
 
-func (c *clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
+func (c *Clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
 		c.poll(ctx, c.hosts(), out)
 		if pause = hostClockInterval; c.median.Load() == nil {
@@ -141,9 +141,9 @@ func (c *clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
 
 // pollArbitrator polls the arbitrator's clock. It skips the request while the hosts agree,
 // because the reading would not change the median.
-func (c *clock) pollArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
+func (c *Clock) pollArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = arbitratorClockInterval {
-		var clocks []remoteClock
+		var clocks []Remote
 		if c.needArbitrator.Load() {
 			clocks = c.arbitrator()
 		}
@@ -152,8 +152,8 @@ func (c *clock) pollArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
 }
 
 // poll reads the given clocks in parallel and sends the successful readings to out.
-func (c *clock) poll(ctx context.Context, clocks []remoteClock, out chan<- []hlc.Reading) {
-	round, cancel := context.WithTimeout(ctx, clockRequestTimeout)
+func (c *Clock) poll(ctx context.Context, clocks []Remote, out chan<- []hlc.Reading) {
+	round, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	readings := make([][]hlc.Reading, len(clocks))
 	var all sync.WaitGroup
