@@ -288,7 +288,13 @@ func (t *retryState) pause() time.Duration {
 	case t.config.Reconnect.Enabled:
 		return t.config.Reconnect.Interval
 	}
-	return min(minBackoff<<min(t.failed/t.hosts-1, 10), maxBackoff)
+	return backoff(t.failed / t.hosts)
+}
+
+// backoff returns the pause after all hosts have failed the given number of times, which must be
+// positive. The client imports no other package of this module, so it does not use internal/rate.
+func backoff(rounds int) time.Duration {
+	return min(minBackoff<<min(rounds-1, 10), maxBackoff)
 }
 
 // maxLostHosts is the number of hosts that may go down during a statement before the statement is

@@ -145,7 +145,7 @@ func (c *Client) PostOnce(ctx context.Context, path string, body []byte) (io.Rea
 // cluster, because the requests refer to that cluster's vgroups and log entries. When it runs out of
 // retries, it prefers a host's rejection to the error of a host that is down.
 func (c *Client) transfer(ctx context.Context, method, path string, body []byte, keepRetrying bool) (io.ReadCloser, error) {
-	began, pause := time.Now(), minBackoff
+	began := time.Now()
 	var refusal error
 	for try := 1; ; try++ {
 		host, at := c.primary.current()
@@ -166,8 +166,7 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 		}
 		c.advanceRoute(ctx, c.primary, at, err)
 		if round {
-			wait(ctx, pause)
-			pause = min(2*pause, maxBackoff)
+			wait(ctx, backoff(try/len(c.config.EndPoints)))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file has two helpers for snapshot transfers, each with its own mutex. rateLimiter limits the
@@ -66,7 +67,7 @@ type rateLimiter struct {
 
 	mu struct {
 		sync.Mutex
-		next     time.Time   // when the next byte may be sent
+		bucket   rate.Bucket // its burst size is rateCredit
 		rate     float64     // bytes per second; zero if no transfer has started
 		profile  rateProfile // of the most urgent transfer
 		urgentAt time.Time   // time of the last request with urgentProfile
@@ -94,16 +95,14 @@ func (p *rateLimiter) take(n int, g rateProfile) time.Duration {
 	if g == urgentProfile || now.Sub(p.mu.urgentAt) >= baselineDelay {
 		p.mu.profile = g
 	}
-	at := p.mu.next
-	if earliest := now.Add(-rateCredit); at.Before(earliest) {
-		at = earliest
-	}
 	if p.mu.rate == 0 {
-		p.mu.rate, at = p.initialRate(p.mu.profile), now
+		p.mu.rate, p.mu.bucket = p.initialRate(p.mu.profile), rate.Bucket{}
+		p.mu.bucket.Take(now, rateCredit) // a new transfer has no time to make up for
 	}
-	p.mu.next = at.Add(time.Duration(float64(n) / p.mu.rate * float64(time.Second)))
-	p.mu.sent = at
-	return at.Sub(now)
+	delay := p.mu.bucket.Debt(now) - rateCredit
+	p.mu.bucket.Take(now, time.Duration(float64(n)/p.mu.rate*float64(time.Second)))
+	p.mu.sent = now.Add(delay)
+	return delay
 }
 
 // profileFor returns the profile for a snapshot of a group that this host leads. It is

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file is the leader's side of the lazy arbitrator (see doc.go). The type feed decides whether
@@ -156,7 +157,7 @@ type feeder struct {
 // that a slow arbitrator is not flooded before its first response updates the response time.
 func (f *feeder) resendAfter() time.Duration {
 	first := 20*time.Millisecond + 2*f.responseTime
-	return min(first<<min(f.resends, 6), max(first, maxResendDelay))
+	return rate.Backoff{Min: first, Max: max(first, maxResendDelay)}.Delay(f.resends)
 }
 
 const maxResendDelay = time.Second // exceeded only if responses are that slow

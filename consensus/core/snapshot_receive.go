@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
@@ -259,7 +260,7 @@ func (m *Machine) fetched(g *group, e Fetched) {
 
 // abortWithBackoff aborts the inbound snapshot. The first offer after a backoff starts another.
 func (m *Machine) abortWithBackoff(in *inbound) {
-	wait := min(minFetchBackoff<<min(in.failures, 6), maxFetchBackoff)
+	wait := rate.Backoff{Min: minFetchBackoff, Max: maxFetchBackoff}.Delay(in.failures)
 	*in = inbound{rejected: in.rejected, failures: in.failures + 1, retryAt: m.now + wait}
 }
 

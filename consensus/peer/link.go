@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file keeps a host connected to one peer, which is identified by its data directory. The
@@ -343,7 +344,7 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 		return
 	}
 	if d.next++; d.next >= len(addrs) {
-		d.backoff = min(max(2*d.backoff, minRedialDelay), maxRedialDelay)
+		d.backoff = rate.Backoff{Min: minRedialDelay, Max: maxRedialDelay}.Next(d.backoff)
 		d.due = time.Now().Add(d.backoff/2 + rand.N(d.backoff/2))
 	}
 }

@@ -3,6 +3,8 @@ package alarm
 import (
 	"slices"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // A Ledger records which alarms have been notified, and selects the next notification.
@@ -122,7 +124,7 @@ func (l *Ledger) Done(changes []Change) {
 func (l *Ledger) Failed(now time.Time, changes []Change) {
 	for _, c := range changes {
 		if x := l.entries[alarmKey{c.Code, c.Object}]; x != nil {
-			x.backoff = min(max(2*x.backoff, minBackoff), maxBackoff)
+			x.backoff = rate.Backoff{Min: minBackoff, Max: maxBackoff}.Next(x.backoff)
 			x.due = now.Add(x.backoff)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // Each message may be logged burst times at once, and then once per interval.
@@ -53,10 +55,10 @@ type limits struct {
 	byMessage map[string]*limit
 }
 
-// limit is a token bucket.
+// limit is the state of one message.
 type limit struct {
-	fullAt  time.Time // when all tokens are back
-	skipped int       // records dropped since the last one that passed
+	bucket  rate.Bucket
+	skipped int // records dropped since the last one that passed
 }
 
 // allow takes a token for message. If there is one, it also returns the number of
@@ -66,15 +68,14 @@ func (ls *limits) allow(message string, now time.Time) (skipped int, ok bool) {
 	defer ls.mu.Unlock()
 	l := ls.byMessage[message]
 	if l == nil {
-		l = &limit{fullAt: now}
+		l = &limit{}
 		ls.byMessage[message] = l
 	}
-	debt := max(l.fullAt.Sub(now), 0) + interval
-	if debt > burst*interval {
+	if l.bucket.Debt(now)+interval > burst*interval {
 		l.skipped++
 		return 0, false
 	}
-	skipped = l.skipped
-	l.fullAt, l.skipped = now.Add(debt), 0
+	l.bucket.Take(now, interval)
+	skipped, l.skipped = l.skipped, 0
 	return skipped, true
 }

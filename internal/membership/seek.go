@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/serf/serf"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file has the state behind Gossip: the table of known hosts, and the seeker, which schedules
@@ -128,7 +129,7 @@ func (s *seeker) addrsToJoin(now time.Time, alive func(id.UUID) bool) []string {
 		return nil
 	}
 	s.due = now.Add(s.backoff)
-	s.backoff = min(2*s.backoff, maxJoinBackoff)
+	s.backoff = rate.Backoff{Min: minJoinBackoff, Max: maxJoinBackoff}.Next(s.backoff)
 	return addrs
 }
 

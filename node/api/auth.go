@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -534,7 +535,7 @@ func (t *loginThrottle) countLocked(key throttleKey, free int) {
 	c.tries++
 	c.last = now
 	if over := c.tries - free; over >= 0 {
-		c.next = now.Add(min(maxBackoff, initialBackoff<<min(over, 10)))
+		c.next = now.Add(rate.Backoff{Min: initialBackoff, Max: maxBackoff}.Delay(over))
 		if over == 0 {
 			t.log.Warn("too many wrong passwords, address rate limited", "user", key.user, "from", formatAddress(key.from))
 		}

@@ -14,7 +14,7 @@ const module = "github.com/tarbitrator/tarbitrator/"
 // layers lists the packages from the bottom up. A package may import only packages in lower layers.
 // A name that ends in /... stands for a whole subtree, whose packages may import each other.
 var layers = [][]string{
-	{"internal/id", "internal/printable", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "balance", "client"},
+	{"internal/id", "internal/printable", "internal/rate", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "balance", "client"},
 	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/loglimit", "internal/jobs", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
 	{"internal/wal/...", "internal/membership", "consensus/peer", "vnode/store"},
 	{"consensus/core", "arbitrator", "internal/probe"},
@@ -32,7 +32,7 @@ var layers = [][]string{
 }
 
 // basePackages lists the packages that all other packages in layer 0 may import.
-var basePackages = []string{"internal/id", "internal/printable"}
+var basePackages = []string{"internal/id", "internal/printable", "internal/rate"}
 
 // forbiddenDeps holds rules that apply however the layers are arranged: a package must not depend
 // on any of those listed for it, even indirectly.
