@@ -188,7 +188,7 @@ func (p *parser) setting(o *option, written string) Setting {
 			break
 		}
 		s.Text = fold(s.Text)
-		if !strings.Contains(" "+o.choices+" ", " "+s.Text+" ") {
+		if !slices.Contains(strings.Fields(o.choices), s.Text) {
 			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s '%s': must be one of %s", written, clip(s.Text), o.choices))
 		}
 	case o.name() == "keep":

@@ -303,3 +303,11 @@ func FuzzNesting(f *testing.F) {
 		}
 	})
 }
+
+func TestOptionAcceptsOnlyOneChoice(t *testing.T) {
+	for _, option := range []string{"PRECISION 'us ns'", "PRECISION ''", "STRICT 'on off'", "CACHEMODEL 'none last_row'"} {
+		if _, err := Parse("CREATE DATABASE d " + option); err == nil {
+			t.Errorf("%s was accepted", option)
+		}
+	}
+}
