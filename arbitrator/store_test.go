@@ -21,9 +21,9 @@ import (
 
 var smallSegments = wal.Options{SegmentBytes: 16 << 10, CacheBytes: 4 << 10}
 
-// TestStoreSurvivesPowerCuts crashes the store at random writes. Synced records must survive. An
+// TestStoreSurvivesPowerLoss crashes the store at random writes. Synced records must survive. An
 // unsynced version of a record may or may not survive, but never partly.
-func TestStoreSurvivesPowerCuts(t *testing.T) {
+func TestStoreSurvivesPowerLoss(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 300) {
 		o := messageGen{rand.New(rand.NewPCG(seed, 3))}
 		fs := waltest.NewDisk(seed)
