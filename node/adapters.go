@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
+	"fmt"
+	"net"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -76,4 +78,13 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 		list = append(list, row)
 	}
 	return list, nil
+}
+
+// url returns the HTTP address at which the pipes of other clusters reach this host.
+func (n *Node) url() string {
+	at := net.JoinHostPort(n.config.FQDN, fmt.Sprint(n.config.HTTPPort))
+	if n.certificates != nil {
+		return "https://" + at
+	}
+	return "http://" + at
 }

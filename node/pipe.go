@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -47,15 +46,6 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 		objects[i] = sql.TableName{Database: database, Name: name}.String()
 	}
 	n.engine.AuditChange(query.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
-}
-
-// url returns the HTTP address at which the pipes of other clusters reach this host.
-func (n *Node) url() string {
-	at := net.JoinHostPort(n.config.FQDN, fmt.Sprint(n.config.HTTPPort))
-	if n.certificates != nil {
-		return "https://" + at
-	}
-	return "http://" + at
 }
 
 // pipeHost adapts a Node to the host interfaces of a pipe's source and sink.

@@ -91,3 +91,19 @@ func (n *Node) localVnodes() []*vnode.Vnode {
 	}
 	return list
 }
+
+// deleteOrphans frees the memory of purged super tables in the vgroups that this host leads.
+// It takes one vgroup at a time, which limits the load on the log.
+func (n *Node) deleteOrphans(ctx context.Context) error {
+	const interval = time.Second
+	for loop.Pause(ctx, interval) == nil {
+		for g, shard := range n.host.Shards() {
+			turn, cancel := context.WithTimeout(ctx, interval)
+			if err := shard.(*vnode.Vnode).DeleteOrphans(turn); err != nil {
+				n.log.Debug("purged tables remain in memory until the next round", "group", g, "err", err)
+			}
+			cancel()
+		}
+	}
+	return nil
+}

@@ -41,7 +41,7 @@ func TestReplicaNext(t *testing.T) {
 		} {
 			r := replica{Entry: record.Entry{Group: 2, Replica: replicaID, Epoch: 8}, state: state}
 			if state == stateRunning || state == stateFaulty {
-				r.Phase = record.PhaseCreated // testdata/replica/unnoted covers a faulty replica in PhaseCreating
+				r.Phase = record.PhaseCreated // testdata/replica/unrecorded covers a faulty replica in PhaseCreating
 			}
 			if got := r.next(&mnode.View{Index: 9, Groups: c.groups}, self); got != want {
 				t.Errorf("%s: next for a replica that is %v: got %v, want %v", c.name, state, got, want)

@@ -90,13 +90,3 @@ func (h *Host) followSecret(v *mnode.View) bool {
 	h.log.Info("cluster secret changed", "number", next.SecretNumber, "former_valid", next.Former != peer.Secret{})
 	return true
 }
-
-// secretOf returns the number of the secret with which peer u authenticated.
-func (h *Host) secretOf(u id.UUID) uint32 {
-	for _, l := range h.net.Links() {
-		if l.Remote.UUID == u {
-			return l.Secret
-		}
-	}
-	return 0
-}

@@ -1,0 +1,66 @@
+package host
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// meter is a moving average of one replica's write rate. It is an immutable value.
+//
+// Invariant: entries that are applied while catching up are not counted, as they were written earlier.
+type meter struct {
+	last sample
+	// Both sums decay at the same rate, so their ratio is unbiased from the first reading.
+	bytes, seconds float64
+	watched        time.Duration
+}
+
+// sample is one sample of a replica's size.
+type sample struct {
+	at              time.Time
+	stored, applied uint64 // as Shard.Size
+	upToDate        bool
+}
+
+// update returns m updated with r. The average is exponentially weighted, with the same mean sample
+// age as a simple average over window.
+func (m meter) update(r sample, window time.Duration) meter {
+	if span := r.at.Sub(m.last.at); m.last.upToDate && r.upToDate && r.applied >= m.last.applied && span > 0 {
+		decay := math.Exp(-2 * span.Seconds() / window.Seconds())
+		m.bytes = decay*m.bytes + float64(r.applied-m.last.applied)
+		m.seconds = decay*m.seconds + span.Seconds()
+		m.watched += span
+	}
+	m.last = r
+	return m
+}
+
+func (m meter) usage() mnode.Usage {
+	u := mnode.Usage{Bytes: m.last.stored, Watched: m.watched}
+	if m.seconds > 0 {
+		u.WrittenPerSecond = uint64(math.Round(m.bytes / m.seconds))
+	}
+	return u
+}
+
+// measure samples every replica once per interval. Reports use the latest samples, because
+// sampling a store may block on the disk and a report must not.
+func (h *Host) measure(ctx context.Context) error {
+	for {
+		was, meters := *h.meters.Load(), map[id.Group]meter{}
+		for g, s := range h.Shards() {
+			r := sample{at: time.Now(), upToDate: h.UpToDate(g)}
+			r.stored, r.applied = s.Size()
+			meters[g] = was[g].update(r, h.cfg.Balance.Window())
+		}
+		h.meters.Store(&meters)
+		if loop.Pause(ctx, h.cfg.Interval) != nil {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package host
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/status"
+)
+
+// Two hosts that were meant to form one cluster can each bootstrap their own, if each has itself
+// as firstEp or they could not reach each other. Clients that use both then write to two clusters.
+// Each host therefore polls firstEp and secondEp for their cluster ID, and includes its own in the
+// request. Both hosts detect the problem, whichever one is misconfigured.
+//
+// Only a response from a configured address raises TWO_CLUSTERS. Any machine can send the request,
+// so the host that receives it shows only a notice with the source address.
+
+const (
+	// unknownHostsInterval is the polling interval. A response remains valid for unknownHostsTTL,
+	// which covers three polls.
+	unknownHostsInterval = 10 * time.Second
+	unknownHostsTTL      = 35 * time.Second
+	// maxClaims bounds the source addresses that UNVERIFIED_CLAIM names.
+	maxClaims = 4
+)
+
+// ttlMap holds the last value of each key for unknownHostsTTL. It ignores new keys while it
+// has maxClaims. The zero value is empty, and it is safe for concurrent use.
+type ttlMap[K comparable, V any] struct {
+	mu      sync.Mutex
+	entries map[K]ttlEntry[V]
+}
+
+type ttlEntry[V any] struct {
+	value V
+	at    time.Time
+}
+
+func (r *ttlMap[K, V]) put(key K, value V) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	if r.entries == nil {
+		r.entries = map[K]ttlEntry[V]{}
+	}
+	if _, known := r.entries[key]; known || len(r.entries) < maxClaims {
+		r.entries[key] = ttlEntry[V]{value, time.Now()}
+	}
+}
+
+// values returns the values that have not expired, in no particular order.
+func (r *ttlMap[K, V]) values() (list []V) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	for _, e := range r.entries {
+		list = append(list, e.value)
+	}
+	return list
+}
+
+func (r *ttlMap[K, V]) expireLocked() {
+	maps.DeleteFunc(r.entries, func(_ K, e ttlEntry[V]) bool { return time.Since(e.at) > unknownHostsTTL })
+}
+
+// watchUnknownHosts polls firstEp and secondEp, unless they are connected members. It records
+// hosts of other clusters. If this host has no View, it uses the members that it finds as seeds.
+func (h *Host) watchUnknownHosts(ctx context.Context) error {
+	for {
+		var seeds []peer.Peer
+		for _, addr := range []string{h.cfg.FirstEP, h.cfg.SecondEP} {
+			d, _ := h.View().DnodeAt(addr)
+			if addr == "" || addr == h.cfg.EndPoint || h.linkStates().Connected(d.UUID) {
+				continue
+			}
+			a, err := h.lookup(ctx, addr)
+			if err != nil || a.Witness != "" || a.Cluster == 0 {
+				continue
+			}
+			if a.Cluster != h.record.Identity().Cluster {
+				h.unknownHosts.put(addr, status.UnknownHost{addr, a.Cluster})
+			} else if u, err := id.ParseUUID(a.Host); err == nil {
+				seeds = append(seeds, peer.Peer{UUID: u, Addrs: []string{addr}})
+			}
+		}
+		if len(seeds) > 0 && h.View().Cluster.ID == 0 {
+			h.seeds.Store(&seeds)
+			h.HintsChanged()
+		}
+		if err := loop.Pause(ctx, unknownHostsInterval); err != nil {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,128 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+)
+
+// machine is the open state machine of a replica.
+type machine struct {
+	consensus.StateMachine
+	shard Shard     // the StateMachine, if it is a vgroup replica
+	meta  *metadata // the StateMachine and its Master, if it is the mnode replica
+}
+
+// metadata is the local mnode replica. Its Master checks for itself whether this host leads.
+type metadata struct {
+	*mnode.Master
+	mnode *mnode.Mnode
+}
+
+// metadata returns the local mnode replica, or nil if none is running.
+func (h *Host) metadata() *metadata {
+	if r := h.replicas.get(id.Mnode); r.state == stateRunning {
+		return r.open.meta
+	}
+	return nil
+}
+
+// leadingMetadata returns this host's replica of the mnode if it is the leader, or nil.
+func (h *Host) leadingMetadata() *metadata {
+	if m := h.metadata(); m != nil {
+		if _, leads := m.mnode.Leads(); leads {
+			return m
+		}
+	}
+	return nil
+}
+
+// checkApplied returns an error if sm has not applied the entries up to checkpoint, which means that
+// its directory was lost or replaced. Replay starts after checkpoint, so the loss would otherwise
+// go unnoticed.
+func checkApplied(sm consensus.StateMachine, checkpoint id.Index) error {
+	if at := max(sm.Applied(), 1); at < checkpoint { // entry 1 is the initial record
+		return fmt.Errorf("the data ends at entry %d but was durable up to entry %d: data was lost, and the replica must be replaced", at, checkpoint)
+	}
+	return nil
+}
+
+// openMachine opens the state machine of a replica. According to the WAL, its state is durable up
+// to checkpoint.
+func (h *Host) openMachine(x record.Entry, checkpoint id.Index) (machine, error) {
+	if x.Group == id.Mnode {
+		m, err := mnode.Open(h.dirOf(x.Group), checkpoint)
+		if err != nil {
+			return machine{}, err
+		}
+		return machine{StateMachine: m, meta: &metadata{mnode.NewMaster(h.masterConfig(), m, masterCalls{h, h.groups}, h.log), m}}, nil
+	}
+	s, err := h.open(Spec{
+		Dir: h.dirOf(x.Group), Group: x.Group, Cluster: h.record.Identity().Cluster,
+		Options: x.Options, Checkpoint: checkpoint,
+	})
+	if err != nil {
+		return machine{}, err
+	}
+	return machine{StateMachine: s, shard: s}, nil
+}
+
+func (h *Host) dirOf(g id.Group) string { return ReplicaDir(h.cfg.DataDir, g) }
+
+// ReplicaDir returns the directory of a group's replica in a data directory.
+func ReplicaDir(dataDir string, g id.Group) string {
+	if g == id.Mnode {
+		return filepath.Join(dataDir, "mnode")
+	}
+	return filepath.Join(dataDir, "vnode", fmt.Sprintf("vnode%d", g))
+}
+
+// createMachine creates a replica's state machine and its log.
+func (h *Host) createMachine(ctx context.Context, x record.Entry, g mnode.Group) (machine, error) {
+	spec := consensus.GroupSpec{Group: g.ID, Replica: x.Replica, Formed: g.State == mnode.Formed}
+	for _, m := range g.Founders {
+		spec.Members = append(spec.Members, consensus.Member{Replica: m.Replica, UUID: m.UUID, Witness: m.Witness})
+	}
+	sm, err := h.openMachine(x, 0)
+	if err != nil {
+		return machine{}, err
+	}
+	if err = h.groups.Create(ctx, spec, sm.StateMachine); err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrStopped) {
+		err = errors.Join(err, sm.Close())
+	}
+	if err != nil {
+		return machine{}, err
+	}
+	return sm, nil
+}
+
+// removeDir renames dir before deleting it, so that a crash cannot leave a partial store under
+// the original name.
+func removeDir(dir string) error {
+	trash := dir + ".removed"
+	if err := os.RemoveAll(trash); err != nil {
+		return fmt.Errorf("remove %s: %w", trash, err)
+	}
+	if err := os.Rename(dir, trash); err != nil && !os.IsNotExist(err) {
+		return fmt.Errorf("remove %s: %w", dir, err)
+	}
+	if err := os.RemoveAll(trash); err != nil {
+		return fmt.Errorf("remove %s: %w", trash, err)
+	}
+	return nil
+}
+
+// master returns the local mnode replica, or a *consensus.NotLeaderError if there is none.
+func (h *Host) master() (*metadata, error) {
+	if m := h.metadata(); m != nil {
+		return m, nil
+	}
+	return nil, &consensus.NotLeaderError{Group: id.Mnode}
+}
