@@ -107,9 +107,9 @@ func (a *alarmMonitor) collect(t *api.Scrape) {
 func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	switch r := n.host.Readiness(); r.State {
 	case host.Stale:
-		return []alarm.Finding{{Code: alarm.StaleDirectory, Object: n.name(), Description: r.What, Action: r.Next}}, consensus.ModeUnknown
+		return []alarm.Finding{{Code: alarm.StaleDirectory, Object: n.name(), Description: r.Description, Action: r.Action}}, consensus.ModeUnknown
 	case host.Dropped:
-		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.What, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
+		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
 	}
 	o := n.host.Overview()
 	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.Mode()

@@ -25,12 +25,12 @@ type backupService struct {
 // Restore refuses rows once a host of the database has raised DISK_NEARLY_FULL. That is well
 // before the host purges its trash or refuses ordinary writes. The error is not temporary,
 // so the tool stops.
-func (a backupService) Restore(ctx context.Context, s query.Session, r query.RestoreRequest) (int64, error) {
-	if d := a.overview().ShortOfSpace(r.Database); d != 0 {
+func (b backupService) Restore(ctx context.Context, s query.Session, r query.RestoreRequest) (int64, error) {
+	if d := b.overview().ShortOfSpace(r.Database); d != 0 {
 		return 0, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
 	}
-	return a.Engine.Restore(ctx, s, r)
+	return b.Engine.Restore(ctx, s, r)
 }
 
 // backupFindings reports the databases without a complete backup within maxAge, unless maxAge

@@ -25,18 +25,18 @@ import (
 type statusSource struct{ *Node }
 
 // Cluster implements api.StatusSource.
-func (n statusSource) Cluster(user string) client.Status {
-	s := buildStatus(n.host.Overview(), n.alarms.current(), client.Status{
-		EndPoint: n.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: n.startTime,
+func (src statusSource) Cluster(user string) client.Status {
+	s := buildStatus(src.host.Overview(), src.alarms.current(), client.Status{
+		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
 	})
-	s.Failovers, s.Replication = failovers(n.host.Failovers()), n.streams.CachedStatus().Replication
-	return restrict(s, n.host.View(), user)
+	s.Failovers, s.Replication = failovers(src.host.Failovers()), src.streams.CachedStatus().Replication
+	return restrict(s, src.host.View(), user)
 }
 
 // Safe implements api.SafetyChecker.
-func (n statusSource) Safe(ctx context.Context, user, machine string) (status.Verdict, error) {
-	v, err := n.host.Safe(ctx, machine)
-	v.Reasons = maskAll(v.Reasons, n.host.View().Masker(user))
+func (src statusSource) Safe(ctx context.Context, user, machine string) (status.Verdict, error) {
+	v, err := src.host.Safe(ctx, machine)
+	v.Reasons = maskAll(v.Reasons, src.host.View().Masker(user))
 	return v, err
 }
 

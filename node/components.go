@@ -32,10 +32,10 @@ func newComponents(log *slog.Logger, flush func()) *components {
 }
 
 // start runs a component until it is stopped. If the component returns earlier, its error is
-// sent to l.failed, which shuts the host down.
-func (l *components) start(name string, run func(context.Context) error) {
+// sent to cs.failed, which shuts the host down.
+func (cs *components) start(name string, run func(context.Context) error) {
 	stop := loop.Go(context.Background(), func(ctx context.Context) {
-		err := l.run(ctx, run)
+		err := cs.run(ctx, run)
 		if ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			return
 		}
@@ -43,20 +43,20 @@ func (l *components) start(name string, run func(context.Context) error) {
 			err = errors.New("exited unexpectedly")
 		}
 		select {
-		case l.failed <- fmt.Errorf("%s: %w", name, err):
+		case cs.failed <- fmt.Errorf("%s: %w", name, err):
 		default:
-			l.log.Error("component failed", "component", name, "err", err)
+			cs.log.Error("component failed", "component", name, "err", err)
 		}
 	})
-	l.list = append(l.list, component{name, stop})
+	cs.list = append(cs.list, component{name, stop})
 }
 
 // run runs a component. If it panics, run flushes the log before the process ends.
-func (l *components) run(ctx context.Context, c func(context.Context) error) error {
+func (cs *components) run(ctx context.Context, c func(context.Context) error) error {
 	returned := false
 	defer func() {
-		if !returned && l.flush != nil {
-			l.flush()
+		if !returned && cs.flush != nil {
+			cs.flush()
 		}
 	}()
 	err := c(ctx)
@@ -65,18 +65,18 @@ func (l *components) run(ctx context.Context, c func(context.Context) error) err
 }
 
 // stop stops all components in reverse start order.
-func (l *components) stop() {
-	for _, c := range slices.Backward(l.list) {
+func (cs *components) stop() {
+	for _, c := range slices.Backward(cs.list) {
 		c.stop()
 	}
-	l.list = nil
+	cs.list = nil
 }
 
 // stopOnly stops the named components in reverse start order and leaves the others running.
-func (l *components) stopOnly(names ...string) {
-	for _, c := range slices.Backward(l.list) {
+func (cs *components) stopOnly(names ...string) {
+	for _, c := range slices.Backward(cs.list) {
 		if slices.Contains(names, c.name) {
-			c.stop() // idempotent, so l.stop may call it again
+			c.stop() // idempotent, so cs.stop may call it again
 		}
 	}
 }

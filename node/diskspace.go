@@ -84,7 +84,7 @@ func (n *Node) trash() []disk.TrashItem {
 	}
 	indexes := map[sql.Dropped]int{} // a super table is in every vgroup
 	for _, g := range view.Vgroups("") {
-		v, ok := cluster{Host: n.host}.Vnode(g.ID)
+		v, ok := queryCluster{Host: n.host}.Vnode(g.ID)
 		if !ok || !view.Serves(g) {
 			continue
 		}

@@ -28,7 +28,7 @@ func (n *Node) heartbeat() {
 // activity returns the status line for the service manager.
 func (n *Node) activity() string {
 	if r := n.host.Readiness(); r.State != host.Serving {
-		return cmp.Or(r.Next, r.What)
+		return cmp.Or(r.Action, r.Description)
 	}
 	leads, statuses := 0, n.groups.Statuses()
 	for _, s := range statuses {

@@ -22,8 +22,8 @@ import (
 // of HTTP requests, and its only state is the counters of timedRunner. The cluster-wide status is
 // in clusterstatus.go.
 
-// collect writes the metrics of this host.
-func (n *Node) collect(t *api.Scrape) {
+// collectHost writes the metrics of this host.
+func (n *Node) collectHost(t *api.Scrape) {
 	t.Gauge("tnode_http_connections", "Open client connections.").Sample(float64(n.server.Connections()))
 	t.Gauge("tnode_stale_directory", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.").Sample(oneIf(n.isStale()))
 	statuses := n.groups.Statuses()

@@ -266,7 +266,7 @@ func (n *Node) start() error {
 	n.components.start("peer disk space", n.watchPeerDisks)
 	n.components.start("quotas", n.watchQuotas)
 	n.components.start("orphans", n.deleteOrphans)
-	n.components.start("keep", n.ageRows)
+	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lastHolder.run)
 	n.components.start("scrub", n.scrubber.Run)
 	n.components.start("splitter", n.splitter.Run)
@@ -321,7 +321,7 @@ func (n *Node) fillReport(r *mnode.Report) {
 func (n *Node) newHTTP() (err error) {
 	c := n.config
 	memory := statementMemory(c.StatementMemory)
-	n.streams = pipes.New(pipeHost{cluster{Host: n.host}, n}, c.EndPoint(), n.log)
+	n.streams = pipes.New(pipeHost{queryCluster{Host: n.host}, n}, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
 		TrustClock: n.guard.Trust,
@@ -337,13 +337,13 @@ func (n *Node) newHTTP() (err error) {
 			{Option: "replica", Ints: []int64{int64(c.Replica)}},
 			{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
 		},
-	}, cluster{n.host, n.alarms}, n.log)
+	}, queryCluster{n.host, n.alarms}, n.log)
 	for method, h := range n.engine.Handlers() {
 		n.host.Handle(method, h)
 	}
-	n.splitter = split.New(cluster{Host: n.host}, n.groups.Throttle, n.log)
+	n.splitter = split.New(queryCluster{Host: n.host}, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
-	n.host.Handle(methodPatch, n.servePatch)
+	n.host.Handle(methodRepair, n.serveRepair)
 	httpConfig := api.DefaultConfig()
 	httpConfig.Certificates = n.certificates
 	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)
@@ -357,7 +357,7 @@ func (n *Node) newHTTP() (err error) {
 	}, n.log)
 	statements := newTimedRunner(n.engine)
 	metrics := api.Metrics(n.log, statements.seconds, api.Collectors{
-		n.collect, n.alarms.collect, statements.collect,
+		n.collectHost, n.alarms.collect, statements.collect,
 		n.collectDisk, n.collectQuota, n.collectRisk, n.collectScrub,
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})

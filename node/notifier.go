@@ -42,17 +42,17 @@ type notifier struct {
 }
 
 // Notified returns the notified alarms in this host's copy of the mnode leader's ledger.
-func (t *notifier) Notified() []alarm.Notified {
-	if notified := t.notified.Load(); notified != nil {
+func (n *notifier) Notified() []alarm.Notified {
+	if notified := n.notified.Load(); notified != nil {
 		return *notified
 	}
 	return nil
 }
 
 // run sends notifications until ctx ends.
-func (t *notifier) run(ctx context.Context) error {
+func (n *notifier) run(ctx context.Context) error {
 	for range loop.NowAndEvery(ctx, alarmInterval) {
-		for t.sendPending(ctx) && ctx.Err() == nil { // sending can be slow, so check again at once
+		for n.sendPending(ctx) && ctx.Err() == nil { // sending can be slow, so check again at once
 		}
 	}
 	return nil
@@ -60,81 +60,81 @@ func (t *notifier) run(ctx context.Context) error {
 
 // sendPending sends the most urgent pending notification of each ledger, and reports whether there
 // was one.
-func (t *notifier) sendPending(ctx context.Context) bool {
-	now, duty, list := time.Now(), t.duty(), t.alarms()
+func (n *notifier) sendPending(ctx context.Context) bool {
+	now, duty, list := time.Now(), n.duty(), n.alarms()
 	switch leads := duty.Master != 0 && duty.Master == duty.Self; {
-	case leads && t.leaderSince.IsZero():
-		t.leaderSince = now
+	case leads && n.leaderSince.IsZero():
+		n.leaderSince = now
 	case !leads:
-		t.leaderSince = time.Time{}
+		n.leaderSince = time.Time{}
 	}
-	if duty.Notified != nil && duty.NotifiedAt.After(t.adoptedAt) { // even if that leader has died since the last check
-		t.ledger.Adopt(duty.Notified)
-		t.adoptedAt = duty.NotifiedAt
+	if duty.Notified != nil && duty.NotifiedAt.After(n.adoptedAt) { // even if that leader has died since the last check
+		n.ledger.Adopt(duty.Notified)
+		n.adoptedAt = duty.NotifiedAt
 	}
 	busy := false
-	if t.command != "" {
-		if !t.leaderSince.IsZero() && now.Sub(t.leaderSince) >= alertLeaderDelay {
-			busy = t.send(ctx, &t.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
+	if n.command != "" {
+		if !n.leaderSince.IsZero() && now.Sub(n.leaderSince) >= alertLeaderDelay {
+			busy = n.send(ctx, &n.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
 				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // a successful send would disprove this alarm
 			}))
 		}
-		busy = t.send(ctx, &t.leaderlessLedger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
+		busy = n.send(ctx, &n.leaderlessLedger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
 			return duty.Master != 0 || a.Code != alarm.NoMaster && a.Code != alarm.CutOff && a.Code != alarm.StaleDirectory
 		})) || busy
-		t.check()
+		n.check()
 	}
-	notified := t.ledger.Notified()
-	t.notified.Store(&notified)
+	notified := n.ledger.Notified()
+	n.notified.Store(&notified)
 	return busy
 }
 
 // send sends the most urgent pending notification of l, and reports whether there was one.
-func (t *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm) bool {
+func (n *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm) bool {
 	next := l.Next(time.Now(), raised)
 	if len(next) == 0 {
 		return false
 	}
-	output, err := t.command.run(ctx, next, t.duty().Self)
+	output, err := n.command.run(ctx, next, n.duty().Self)
 	switch {
 	case ctx.Err() != nil: // shutting down; the next leader sends it
 	case err != nil:
 		l.Failed(time.Now(), next)
-		if t.failure.Load() == nil {
+		if n.failure.Load() == nil {
 			why := err.Error()
-			t.failure.Store(&why)
-			t.log.Error("alert not sent: alertCommand failed; retrying", "command", t.command, "code", next[0].Code, "err", err, "output", output)
+			n.failure.Store(&why)
+			n.log.Error("alert not sent: alertCommand failed; retrying", "command", n.command, "code", next[0].Code, "err", err, "output", output)
 		}
 	default:
 		l.Done(next)
-		t.log.Info("alert sent", "code", next[0].Code, "object", joinObjects(next), "raised", next[0].Raised)
+		n.log.Info("alert sent", "code", next[0].Code, "object", joinObjects(next), "raised", next[0].Raised)
 	}
 	return true
 }
 
-// check updates t.failure. Every host verifies that the command is executable, so that a
+// check updates n.failure. Every host verifies that the command is executable, so that a
 // problem shows before the host has to send an alert.
-func (t *notifier) check() {
-	if err := unix.Access(string(t.command), unix.X_OK); err != nil {
+func (n *notifier) check() {
+	if err := unix.Access(string(n.command), unix.X_OK); err != nil {
 		why := "cannot be run: " + err.Error()
-		if prev := t.failure.Swap(&why); prev == nil {
-			t.log.Error("alerts cannot be sent: alertCommand cannot be run", "command", t.command, "err", err)
+		if prev := n.failure.Swap(&why); prev == nil {
+			n.log.Error("alerts cannot be sent: alertCommand cannot be run", "command", n.command, "err", err)
 		}
 		return
 	}
-	if !t.ledger.RetryPending() && !t.leaderlessLedger.RetryPending() && t.failure.Swap(nil) != nil {
-		t.log.Info("alertCommand problem cleared; no alerts are pending", "command", t.command)
+	if !n.ledger.RetryPending() && !n.leaderlessLedger.RetryPending() && n.failure.Swap(nil) != nil {
+		n.log.Info("alertCommand problem cleared; no alerts are pending", "command", n.command)
 	}
 }
 
 // findings returns an AlertFails finding for the named host if it cannot send alerts.
-func (t *notifier) findings(host string) []alarm.Finding {
-	why := t.failure.Load()
+func (n *notifier) findings(host string) []alarm.Finding {
+	why := n.failure.Load()
 	if why == nil {
 		return nil
 	}
 	return []alarm.Finding{{
-		Code: alarm.AlertFails, Object: host, Description: "this host cannot send alerts: alertCommand " + string(t.command) + " " + *why,
+		Code: alarm.AlertFails, Object: host, Description: "this host cannot send alerts: alertCommand " + string(n.command) + " " + *why,
 		Action: "check the log of that host, and run the command manually as the user that runs tnode",
 	}}
 }

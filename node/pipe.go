@@ -27,7 +27,7 @@ import (
 // servePipes registers the handlers for incoming streams from other clusters, and for other
 // hosts' requests for the status of this host's streams.
 func (n *Node) servePipes(auth *api.Authenticator) {
-	h := pipeHost{cluster{Host: n.host}, n}
+	h := pipeHost{queryCluster{Host: n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
 	n.host.Handle(pipes.MethodReport, n.streams.Serve)
 	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
@@ -50,7 +50,7 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 
 // pipeHost adapts a Node to the host interfaces of a pipe's source and sink.
 type pipeHost struct {
-	cluster
+	queryCluster
 	node *Node
 }
 

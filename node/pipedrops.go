@@ -92,7 +92,7 @@ func (n *Node) watchLateDrops(ctx context.Context) error {
 		var found []alarm.Finding
 		view, next, reported := n.host.View(), map[*vnode.Trashed]bool{}, map[string]bool{}
 		for _, g := range view.Vgroups("") {
-			v, ok := cluster{Host: n.host}.Vnode(g.ID)
+			v, ok := queryCluster{Host: n.host}.Vnode(g.ID)
 			if !ok || !view.Serves(g) {
 				continue
 			}

@@ -21,18 +21,18 @@ import (
 // half is the scrubber, which reads all stored data in one goroutine; scrubber.mu guards its
 // progress.
 
-// methodPatch fetches repair data for damaged ranges from any replica. See docs/internals/format/store.md.
-const methodPatch = "vgroup.patch"
+// methodRepair fetches repair data for damaged ranges from any replica. See docs/internals/format/store.md.
+const methodRepair = "vgroup.patch"
 
-// peersOf returns a methodPatch client for each data replica of g on another host.
-func (n *Node) peersOf(g id.Group) (list []vnode.Peer) {
+// repairPeers returns a methodRepair client for each data replica of g on another host.
+func (n *Node) repairPeers(g id.Group) (list []vnode.Peer) {
 	group, _ := n.host.View().Group(g)
 	for _, m := range group.Members {
 		if m.Witness || m.UUID == n.host.Self() {
 			continue
 		}
 		list = append(list, func(ctx context.Context, request []byte) ([]byte, error) {
-			answer, err := n.host.Ask(ctx, m.UUID, g, methodPatch, request)
+			answer, err := n.host.Ask(ctx, m.UUID, g, methodRepair, request)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", dnodeName(m.Dnode), err)
 			}
@@ -42,7 +42,7 @@ func (n *Node) peersOf(g id.Group) (list []vnode.Peer) {
 	return list
 }
 
-func (n *Node) servePatch(_ context.Context, _ id.UUID, g id.Group, request []byte) ([]byte, error) {
+func (n *Node) serveRepair(_ context.Context, _ id.UUID, g id.Group, request []byte) ([]byte, error) {
 	s, ok := n.host.Shard(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup
@@ -66,7 +66,7 @@ func (n *Node) damageFindings() (found []alarm.Finding) {
 		if d := v.Damage(); d.Problem != "" {
 			g, _ := n.host.View().Group(v.Group())
 			f := alarm.Finding{Code: alarm.DiskDamaged, Object: fmt.Sprintf("vgroup %d on %s", v.Group(), n.name())}
-			f.Description, f.Action = explainDamage(d, g.Database, len(n.peersOf(v.Group())) == 0)
+			f.Description, f.Action = explainDamage(d, g.Database, len(n.repairPeers(v.Group())) == 0)
 			found = append(found, f)
 		}
 	}
@@ -75,30 +75,30 @@ func (n *Node) damageFindings() (found []alarm.Finding) {
 
 // explainDamage returns the alarm text and remedy for a damaged replica. It suggests a DELETE
 // only if there is no other replica, because a DELETE applies to all replicas.
-func explainDamage(d vnode.Damage, database string, singleReplica bool) (what, next string) {
+func explainDamage(d vnode.Damage, database string, singleReplica bool) (description, action string) {
 	if d.Ranges == 0 {
 		return d.Problem, "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
 	}
 	l := d.First
-	what = l.String()
+	description = l.String()
 	if d.Ranges > 1 {
-		what += fmt.Sprintf(", and %d more such ranges,", d.Ranges-1)
+		description += fmt.Sprintf(", and %d more such ranges,", d.Ranges-1)
 	}
-	what += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Reason, d.Problem)
+	description += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Reason, d.Problem)
 	switch {
 	case !singleReplica && d.SnapshotBlocked:
-		next = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
+		action = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
 			"save its data directory before you delete anything; see docs/guides/disks.md#each-host-waits-for-the-other"
 	case !singleReplica:
-		next = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. " +
+		action = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. " +
 			"If no host has them, see docs/guides/disks.md#a-disk-has-changed-or-lost-rows"
 	case l.Dropped:
-		next = "nothing: the table is dropped, and this alarm clears when it is purged (SHOW DROPPED TABLES)"
+		action = "nothing: the table is dropped, and this alarm clears when it is purged (SHOW DROPPED TABLES)"
 	default:
-		next = fmt.Sprintf("there is no other replica of this vgroup. If the disk does not recover, give up that range and restore it from a backup "+
+		action = fmt.Sprintf("there is no other replica of this vgroup. If the disk does not recover, give up that range and restore it from a backup "+
 			"(docs/guides/disks.md#a-disk-has-changed-or-lost-rows): DELETE FROM `%s`.`%s` WHERE `%s` >= '%s' AND `%s` <= '%s'", database, l.Table, l.Time, l.First, l.Time, l.Last)
 	}
-	return what, next
+	return description, action
 }
 
 // scrubProgress returns this host's scrub progress.

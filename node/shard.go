@@ -21,7 +21,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
 		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
-		Peers:           func() []vnode.Peer { return n.peersOf(s.Group) },
+		Peers:           func() []vnode.Peer { return n.repairPeers(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
 			return n.reserveCatalog(s.Group, bytes, allGroups)
@@ -33,15 +33,15 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	return v, nil
 }
 
-// cluster adapts a host to the interface that node/query needs.
-type cluster struct {
+// queryCluster adapts a host to the interface that node/query needs.
+type queryCluster struct {
 	*host.Host
 	*alarmMonitor
 }
 
 // Vnode returns this host's replica of g, if it has one that serves clients. A replica in the
 // trash does not, even if the forwarding host's View still lists its database.
-func (c cluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
+func (c queryCluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
 	s, ok := c.Shard(g)
 	if !ok || c.View().InTrash(g) {
 		return nil, false
@@ -56,10 +56,10 @@ const (
 	ageTimeout = 5 * time.Second
 )
 
-// ageRows advances each replica's retention (KEEP) time, so that rows expire even without writes.
+// expireRows advances each replica's retention (KEEP) time, so that rows expire even without writes.
 // It skips the new vgroups of a split until they serve, because the old vgroups determine the age
 // of their rows.
-func (n *Node) ageRows(ctx context.Context) error {
+func (n *Node) expireRows(ctx context.Context) error {
 	for last := time.Now(); loop.Pause(ctx, ageInterval) == nil; {
 		elapsed := time.Since(last)
 		last = last.Add(elapsed)

@@ -78,7 +78,7 @@ func (n *Node) isStale() bool { return n.host.Readiness().State == host.Stale }
 // staleTexts returns the description and the remedy for a stale directory. The remedy never
 // suggests deleting anything: the host cannot determine which of two directories is current, or
 // whether the current one is lost.
-func staleTexts(d id.Host, r staleRejection) (what, next string) {
+func staleTexts(d id.Host, r staleRejection) (description, action string) {
 	if peer.CauseOf(r.reason) == peer.Cloned {
 		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.reason),
 			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)

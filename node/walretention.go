@@ -36,14 +36,14 @@ type retainedWAL struct {
 	bytesPerSecond float64
 }
 
-// next returns h updated with a new sample. newBytes is the WAL pinned by the entries since the
+// next returns r updated with a new sample. newBytes is the WAL pinned by the entries since the
 // previous sample. While a stream keeps up the retained WAL does not grow, but it would grow by
 // newBytes if the stream stalled.
-func (h retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) retainedWAL {
-	grown := max(newBytes, bytes-min(bytes, h.bytes))
-	h.applied, h.bytes, h.samples = applied, bytes, min(h.samples+1, growthSamples)
-	h.bytesPerSecond += (float64(grown)/elapsed.Seconds() - h.bytesPerSecond) / float64(h.samples)
-	return h
+func (r retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) retainedWAL {
+	grown := max(newBytes, bytes-min(bytes, r.bytes))
+	r.applied, r.bytes, r.samples = applied, bytes, min(r.samples+1, growthSamples)
+	r.bytesPerSecond += (float64(grown)/elapsed.Seconds() - r.bytesPerSecond) / float64(r.samples)
+	return r
 }
 
 // watchRetainedWAL keeps the retention budgets and n.retainedWALs up to date. It does not set the
@@ -55,7 +55,7 @@ func (n *Node) watchRetainedWAL(ctx context.Context) error {
 		for g, shard := range n.host.Shards() {
 			v := shard.(*vnode.Vnode) // openShard returns no other type
 			after, held := v.Retained()
-			budget, known := n.logBudget(g)
+			budget, known := n.walBudget(g)
 			if !held || !known {
 				continue
 			}
@@ -73,9 +73,9 @@ func (n *Node) watchRetainedWAL(ctx context.Context) error {
 	return nil
 }
 
-// logBudget returns how many bytes of WAL group g may pin for pipes on this host, and whether
+// walBudget returns how many bytes of WAL group g may pin for pipes on this host, and whether
 // the View contains g.
-func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
+func (n *Node) walBudget(g id.Group) (bytes uint64, known bool) {
 	view := n.host.View()
 	group, known := view.Group(g)
 	db, _ := view.Database(group.Database) // a database in the trash accepts no rows, so any budget works
@@ -86,7 +86,7 @@ func (n *Node) logBudget(g id.Group) (bytes uint64, known bool) {
 // entries after the given index. It does not block.
 func (h pipeHost) RetentionBudget(g id.Group, after id.Index) (r pipes.RetentionBudget) {
 	n := h.node
-	r.BudgetBytes, _ = n.logBudget(g)
+	r.BudgetBytes, _ = n.walBudget(g)
 	if _, err := n.wal.Term(g, after); errors.Is(err, wal.ErrCompacted) {
 		return r
 	}

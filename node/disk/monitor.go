@@ -55,15 +55,15 @@ func watermarksFor(size, segment, stores uint64) watermarks {
 	return m
 }
 
-// recoveryMark returns the free bytes at which level r ends. It is above the mark at which r begins;
+// recoveryMark returns the free bytes at which level level ends. It is above the mark at which level begins;
 // the hysteresis prevents flapping.
-func (m watermarks) recoveryMark(r SpaceLevel) uint64 { return m.below[r] + m.below[r]/8 }
+func (w watermarks) recoveryMark(level SpaceLevel) uint64 { return w.below[level] + w.below[level]/8 }
 
 // level returns the level for the given free bytes and previous level.
-func (m watermarks) level(free uint64, prev SpaceLevel) SpaceLevel {
-	for r := SpaceNone; r > SpaceAmple; r-- {
-		if free < m.below[r] || r <= prev && free < m.recoveryMark(r) {
-			return r
+func (w watermarks) level(free uint64, prev SpaceLevel) SpaceLevel {
+	for level := SpaceNone; level > SpaceAmple; level-- {
+		if free < w.below[level] || level <= prev && free < w.recoveryMark(level) {
+			return level
 		}
 	}
 	return SpaceAmple
@@ -71,7 +71,7 @@ func (m watermarks) level(free uint64, prev SpaceLevel) SpaceLevel {
 
 // snapshotReserve returns the bytes that an incoming snapshot must leave free, so that it does not cause
 // rows to be rejected.
-func (m watermarks) snapshotReserve() uint64 { return m.below[SpaceFull] + m.step }
+func (w watermarks) snapshotReserve() uint64 { return w.below[SpaceFull] + w.step }
 
 const (
 	// checkInterval is the interval between disk measurements. Another program that writes 1 GB/s
@@ -119,30 +119,30 @@ func (s diskState) level() SpaceLevel {
 }
 
 func NewMonitor(dir string, segment uint64, onChange func(SpaceLevel), log *slog.Logger) *Monitor {
-	s := &Monitor{dir: dir, segment: segment, onChange: onChange, log: log}
-	s.stores = store.NewDisk(s.measure)
-	return s
+	m := &Monitor{dir: dir, segment: segment, onChange: onChange, log: log}
+	m.stores = store.NewDisk(m.measure)
+	return m
 }
 
 // measure returns the free and total bytes of the disk, or zeros on error. Like df, it excludes
 // the space reserved for root.
-func (s *Monitor) measure() (free, size uint64) {
+func (m *Monitor) measure() (free, size uint64) {
 	var fs unix.Statfs_t
-	if unix.Statfs(s.dir, &fs) != nil {
+	if unix.Statfs(m.dir, &fs) != nil {
 		return 0, 0
 	}
 	return fs.Bavail * uint64(fs.Bsize), (fs.Blocks - fs.Bfree + fs.Bavail) * uint64(fs.Bsize)
 }
 
-func (s *Monitor) Run(ctx context.Context) error {
+func (m *Monitor) Run(ctx context.Context) error {
 	for loop.Pause(ctx, checkInterval) == nil {
-		s.Refresh()
+		m.Refresh()
 	}
 	return nil
 }
 
 // Refresh measures the disk now.
-func (s *Monitor) Refresh() { s.record(s.measure()) }
+func (m *Monitor) Refresh() { m.record(m.measure()) }
 
 // record records a measurement. A failed measurement leaves the state unchanged; the WAL still
 // reports a full disk.
@@ -150,32 +150,32 @@ func (s *Monitor) record(free, size uint64) {
 	if size == 0 {
 		return
 	}
-	m := watermarksFor(size, s.segment, s.stores.Needed())
+	marks := watermarksFor(size, s.segment, s.stores.Needed())
 	s.update(func(st *diskState) {
-		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, m, m.level(free, st.measured)
+		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, marks, marks.level(free, st.measured)
 	})
 }
 
 // SetWALFull records whether the WAL writer has run out of space.
-func (s *Monitor) SetWALFull(full bool) { s.update(func(st *diskState) { st.walFull = full }) }
+func (m *Monitor) SetWALFull(full bool) { m.update(func(st *diskState) { st.walFull = full }) }
 
 // update applies change under the lock. If the level changes, it notifies the stores and calls
-// s.onChange.
-func (s *Monitor) update(change func(*diskState)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	prev := s.mu.level()
-	change(&s.mu.diskState)
-	if now := s.mu.level(); now != prev {
-		s.stores.SetLowSpace(now >= SpaceTight)
-		s.onChange(now)
-		s.logChange(prev, s.mu.diskState)
+// m.onChange.
+func (m *Monitor) update(change func(*diskState)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	prev := m.mu.level()
+	change(&m.mu.diskState)
+	if now := m.mu.level(); now != prev {
+		m.stores.SetLowSpace(now >= SpaceTight)
+		m.onChange(now)
+		m.logChange(prev, m.mu.diskState)
 	}
 }
 
 // logChange logs a level change.
-func (s *Monitor) logChange(prev SpaceLevel, st diskState) {
-	log := s.log.With("data_dir", s.dir, "free", mib(st.disk.FreeBytes))
+func (m *Monitor) logChange(prev SpaceLevel, st diskState) {
+	log := m.log.With("data_dir", m.dir, "free", mib(st.disk.FreeBytes))
 	switch now := st.level(); {
 	case now == SpaceNone:
 		log.Error("disk full: this host has stopped all writes; "+RemedyFreeDisk, "needed", mib(st.marks.recoveryMark(SpaceFull)))
@@ -188,34 +188,34 @@ func (s *Monitor) logChange(prev SpaceLevel, st diskState) {
 	}
 }
 
-func (s *Monitor) state() diskState {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.diskState
+func (m *Monitor) state() diskState {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.diskState
 }
 
-func (s *Monitor) Level() SpaceLevel   { return s.state().level() }
-func (s *Monitor) Usage() balance.Disk { return s.state().disk }
+func (m *Monitor) Level() SpaceLevel   { return m.state().level() }
+func (m *Monitor) Usage() balance.Disk { return m.state().disk }
 
 // FullBelowBytes returns the free space below which this host rejects rows.
-func (s *Monitor) FullBelowBytes() uint64 { return s.state().marks.below[SpaceFull] }
+func (m *Monitor) FullBelowBytes() uint64 { return m.state().marks.below[SpaceFull] }
 
 // SegmentBytes returns the WAL segment size that was passed to NewMonitor.
-func (s *Monitor) SegmentBytes() uint64 { return s.segment }
+func (m *Monitor) SegmentBytes() uint64 { return m.segment }
 
 // Stores returns the accounting that all stores on this disk share.
-func (s *Monitor) Stores() *store.Disk { return s.stores }
+func (m *Monitor) Stores() *store.Disk { return m.stores }
 
 // Pressure returns the disk state for this host's status report.
-func (s *Monitor) Pressure() mnode.DiskPressure {
-	st := s.state()
+func (m *Monitor) Pressure() mnode.DiskPressure {
+	st := m.state()
 	return mnode.DiskPressure{RejectsRows: st.level() == SpaceFull, ReserveBytes: st.marks.recoveryMark(SpaceTight)}
 }
 
 // Findings returns the disk space finding for the named host, if there is one.
-func (s *Monitor) Findings(host string) []alarm.Finding {
-	st := s.state()
-	f := alarm.Finding{Code: alarm.DiskFull, Object: host, Description: "the disk of " + s.dir, Action: RemedyDeleteRows}
+func (m *Monitor) Findings(host string) []alarm.Finding {
+	st := m.state()
+	f := alarm.Finding{Code: alarm.DiskFull, Object: host, Description: "the disk of " + m.dir, Action: RemedyDeleteRows}
 	switch st.level() {
 	case SpaceAmple:
 		return nil
@@ -234,12 +234,12 @@ func (s *Monitor) Findings(host string) []alarm.Finding {
 }
 
 // AdmitSnapshotChunk returns an error if there is not enough space for another snapshot chunk.
-func (s *Monitor) AdmitSnapshotChunk() (err error) {
-	s.update(func(st *diskState) {
+func (m *Monitor) AdmitSnapshotChunk() (err error) {
+	m.update(func(st *diskState) {
 		st.snapshotRejectedAt = time.Time{}
 		if free, want := st.disk.FreeBytes, st.marks.snapshotReserve(); free < want {
 			st.snapshotRejectedAt = time.Now()
-			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s", mib(free), s.dir, mib(want), RemedyFreeDisk)
+			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s", mib(free), m.dir, mib(want), RemedyFreeDisk)
 		}
 	})
 	return err
@@ -247,9 +247,9 @@ func (s *Monitor) AdmitSnapshotChunk() (err error) {
 
 // BackupDisk returns the space that a backup must leave free on this disk. A backup stops where
 // DISK_NEARLY_FULL would begin, which is well before the trash is purged.
-func (s *Monitor) BackupDisk() backup.Disk {
-	dir, _ := filepath.Abs(s.dir) // fails only without a working directory; the tool then finds no disk
-	return backup.Disk{DataDir: dir, ReserveBytes: s.state().marks.below[SpaceLow]}
+func (m *Monitor) BackupDisk() backup.Disk {
+	dir, _ := filepath.Abs(m.dir) // fails only without a working directory; the tool then finds no disk
+	return backup.Disk{DataDir: dir, ReserveBytes: m.state().marks.below[SpaceLow]}
 }
 
 func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }

@@ -55,10 +55,10 @@ type TrashItem struct {
 	ExtraGrace bool
 }
 
-// purgeDelay returns how long k must be observed as expired before it is purged.
-func (k TrashItem) purgeDelay() time.Duration {
-	grace := time.Duration(k.Until-k.ID) * time.Millisecond // ID is the time of the drop
-	if k.ExtraGrace {
+// purgeDelay returns how long t must be observed as expired before it is purged.
+func (t TrashItem) purgeDelay() time.Duration {
+	grace := time.Duration(t.Until-t.ID) * time.Millisecond // ID is the time of the drop
+	if t.ExtraGrace {
 		return grace
 	}
 	return min(grace/10, maxPurgeDelay)
@@ -77,39 +77,39 @@ func (p *Purger) Run(ctx context.Context) error {
 // time since the previous call.
 func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
-	purge := func(k TrashItem, level slog.Level, why string) bool {
-		if failed[k.Object.Database] { // each attempt may block waiting for a leader
+	purge := func(item TrashItem, level slog.Level, why string) bool {
+		if failed[item.Object.Database] { // each attempt may block waiting for a leader
 			return false
 		}
-		err := p.Purge(ctx, k.Dropped)
-		if failed[k.Object.Database] = err != nil; err == nil {
-			p.Log.Log(ctx, level, "dropped data purged", "object", k.Dropped, "reason", why)
-		} else if !p.failing[k.Object.Database] && ctx.Err() == nil {
-			p.Log.Warn("purging dropped data failed", "object", k.Dropped, "err", err)
+		err := p.Purge(ctx, item.Dropped)
+		if failed[item.Object.Database] = err != nil; err == nil {
+			p.Log.Log(ctx, level, "dropped data purged", "object", item.Dropped, "reason", why)
+		} else if !p.failing[item.Object.Database] && ctx.Err() == nil {
+			p.Log.Warn("purging dropped data failed", "object", item.Dropped, "err", err)
 		}
 		return err == nil
 	}
 	var databases, tables []TrashItem // items that remain and use space on this host
 	waits := map[sql.Dropped]time.Duration{}
-	for _, k := range p.Trash() {
-		if wait, seen := p.waits[k.Dropped]; !seen {
-			waits[k.Dropped] = max(k.purgeDelay(), min(p.DropGrace, vnode.MinGrace))
-		} else if waits[k.Dropped] = wait - elapsed; now.UnixMilli() < k.Until {
-			waits[k.Dropped] = max(k.purgeDelay(), wait-elapsed)
+	for _, item := range p.Trash() {
+		if wait, seen := p.waits[item.Dropped]; !seen {
+			waits[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, vnode.MinGrace))
+		} else if waits[item.Dropped] = wait - elapsed; now.UnixMilli() < item.Until {
+			waits[item.Dropped] = max(item.purgeDelay(), wait-elapsed)
 		}
 		switch {
-		case k.IsLeader && waits[k.Dropped] < 0:
-			purge(k, slog.LevelInfo, "dropGrace expired")
-		case k.Local && k.Object.Name == "":
-			databases = append(databases, k)
-		case k.Local:
-			tables = append(tables, k)
+		case item.IsLeader && waits[item.Dropped] < 0:
+			purge(item, slog.LevelInfo, "dropGrace expired")
+		case item.Local && item.Object.Name == "":
+			databases = append(databases, item)
+		case item.Local:
+			tables = append(tables, item)
 		}
 	}
 	local := slices.Concat(databases, tables) // databases free their space soonest
-	due := p.due(elapsed, len(local))
-	for _, k := range local {
-		if due > 0 && purge(k, slog.LevelWarn, "low disk space") {
+	due := p.countForSpace(elapsed, len(local))
+	for _, item := range local {
+		if due > 0 && purge(item, slog.LevelWarn, "low disk space") {
 			due--
 			p.lowFor, p.purged = 0, p.purged+1
 		}
@@ -117,10 +117,10 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 	p.waits, p.failing = waits, failed
 }
 
-// due returns how many items to purge now for disk space; local is the number of candidates. It
+// countForSpace returns how many items to purge now for disk space; local is the number of candidates. It
 // starts with one and escalates while that does not help. It escalates faster while rows are being
 // rejected, as there is no time for many rounds.
-func (p *Purger) due(elapsed time.Duration, local int) int {
+func (p *Purger) countForSpace(elapsed time.Duration, local int) int {
 	const escalation = 30 // on a full disk, the rounds purge 1, 31 and 961 items
 	level := p.SpaceLevel()
 	if p.lowFor += elapsed; level < SpaceTight || level == SpaceNone { // at SpaceNone the WAL could not take a PURGE

@@ -188,8 +188,8 @@ const maxOthersBytes = 512
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
 func (h *Host) explainBootstrapWait(a lookupResponse, err error) (s ReadyState, text string) {
 	if why := status.AuthError(err); why != nil {
-		what, next := status.ExplainRejection(why)
-		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", h.cfg.Arbitrator, what, next)
+		description, action := status.ExplainRejection(why)
+		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", h.cfg.Arbitrator, description, action)
 		return Unadmitted, text
 	}
 	if err != nil {

@@ -13,14 +13,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// masterCalls is the mnode.Executor of this host's master. Propose, Read, Enroll and Retire
+// masterExecutor is the mnode.Executor of this host's master. Propose, Read, Enroll and Retire
 // are those of Groups.
-type masterCalls struct {
+type masterExecutor struct {
 	*Host
 	Groups
 }
 
-var _ mnode.Executor = masterCalls{}
+var _ mnode.Executor = masterExecutor{}
 
 func (h *Host) masterConfig() mnode.MasterConfig {
 	_, survived := h.record.Recovery()
@@ -32,7 +32,7 @@ func (h *Host) masterConfig() mnode.MasterConfig {
 
 // ChangeMembers calls leader directly, without retries. If leadership has changed, the mnode
 // leader's next planning round uses the new one.
-func (m masterCalls) ChangeMembers(ctx context.Context, leader id.UUID, g id.Group, c consensus.Change) error {
+func (m masterExecutor) ChangeMembers(ctx context.Context, leader id.UUID, g id.Group, c consensus.Change) error {
 	body, err := json.Marshal(c)
 	if err != nil {
 		return fmt.Errorf("change members of group %d: %w", g, err)
@@ -50,7 +50,7 @@ func (h *Host) serveChange(ctx context.Context, _ id.UUID, g id.Group, body []by
 }
 
 // Transfer asks leader to transfer leadership. Like ChangeMembers, it does not retry.
-func (m masterCalls) Transfer(ctx context.Context, leader id.UUID, g id.Group, to id.Replica) error {
+func (m masterExecutor) Transfer(ctx context.Context, leader id.UUID, g id.Group, to id.Replica) error {
 	_, err := m.try(ctx, leader, g, methodTransfer, binary.LittleEndian.AppendUint64(nil, uint64(to)))
 	return err
 }
@@ -66,7 +66,7 @@ func (h *Host) serveTransfer(ctx context.Context, _ id.UUID, g id.Group, body []
 // error with a code.
 const MethodDefine = "vgroup.define"
 
-func (m masterCalls) Define(ctx context.Context, g id.Group, order mnode.DefinitionRequest) (*mnode.Error, error) {
+func (m masterExecutor) Define(ctx context.Context, g id.Group, order mnode.DefinitionRequest) (*mnode.Error, error) {
 	body, err := json.Marshal(order)
 	if err != nil {
 		return nil, fmt.Errorf("define a super table in vgroup %d: %w", g, err)
@@ -79,7 +79,7 @@ func (m masterCalls) Define(ctx context.Context, g id.Group, order mnode.Definit
 	return nil, err
 }
 
-func (m masterCalls) Push(ctx context.Context, to id.UUID, v *mnode.View) error {
+func (m masterExecutor) Push(ctx context.Context, to id.UUID, v *mnode.View) error {
 	b, err := mnode.EncodeView(v)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (m masterCalls) Push(ctx context.Context, to id.UUID, v *mnode.View) error 
 	return err
 }
 
-func (m masterCalls) ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error) {
+func (m masterExecutor) ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error) {
 	a, err := m.lookupArbitrator(ctx, endPoint)
 	if err != nil {
 		return id.UUID{}, err
@@ -96,4 +96,4 @@ func (m masterCalls) ProbeArbitrator(ctx context.Context, endPoint string) (id.U
 	return id.ParseUUID(a.Witness)
 }
 
-func (m masterCalls) Linked(u id.UUID) bool { return m.linkStates().Connected(u) }
+func (m masterExecutor) Linked(u id.UUID) bool { return m.linkStates().Connected(u) }

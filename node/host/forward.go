@@ -101,41 +101,41 @@ type inflightCalls struct {
 	all map[*call]struct{}
 }
 
-func (f *inflightCalls) init() { f.all = map[*call]struct{}{} }
+func (c *inflightCalls) init() { c.all = map[*call]struct{}{} }
 
-func (f *inflightCalls) add(x *call) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.all[x] = struct{}{}
+func (c *inflightCalls) add(x *call) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.all[x] = struct{}{}
 }
 
-func (f *inflightCalls) remove(x *call) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.all, x)
+func (c *inflightCalls) remove(x *call) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.all, x)
 }
 
 // cancelStale cancels the calls whose target differs from the given leader of their group.
-func (f *inflightCalls) cancelStale(leaders map[id.Group]id.UUID) {
-	f.mu.Lock()
+func (c *inflightCalls) cancelStale(leaders map[id.Group]id.UUID) {
+	c.mu.Lock()
 	var stale []*call
-	for x := range maps.Keys(f.all) {
+	for x := range maps.Keys(c.all) {
 		if leader := leaders[x.group]; !leader.IsZero() && leader != x.target {
 			stale = append(stale, x)
 		}
 	}
-	f.mu.Unlock()
+	c.mu.Unlock()
 	for _, x := range stale {
 		x.cancel()
 	}
 }
 
 // slow returns the groups with a call that has taken at least slowCallThreshold, and the call's target.
-func (f *inflightCalls) slow() map[id.Group]id.UUID {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (c *inflightCalls) slow() map[id.Group]id.UUID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	targets := map[id.Group]id.UUID{}
-	for x := range f.all {
+	for x := range c.all {
 		if time.Since(x.began) >= slowCallThreshold {
 			targets[x.group] = x.target
 		}
@@ -144,14 +144,14 @@ func (f *inflightCalls) slow() map[id.Group]id.UUID {
 }
 
 // watch cancels calls to former leaders until ctx ends.
-func (f *inflightCalls) watch(ctx context.Context, groups Groups) error {
+func (c *inflightCalls) watch(ctx context.Context, groups Groups) error {
 	for {
 		changed := groups.Changed()
 		leaders := map[id.Group]id.UUID{}
 		for _, s := range groups.Statuses() {
 			leaders[s.Group] = s.Leader
 		}
-		f.cancelStale(leaders)
+		c.cancelStale(leaders)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -330,7 +330,7 @@ func (s *leaderSearch) finalError(method string, err error) error {
 	case s.mayHaveRun:
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
-	return Readiness{State: Dropped, What: err.Error(), Next: "connect to another host"}.Err()
+	return Readiness{State: Dropped, Description: err.Error(), Action: "connect to another host"}.Err()
 }
 
 // noMasterError returns the error for a search that ended with ctx.
@@ -355,26 +355,26 @@ type leaderCache struct {
 	of map[id.Group]id.UUID
 }
 
-func (l *leaderCache) get(g id.Group) id.UUID {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.of[g]
+func (c *leaderCache) get(g id.Group) id.UUID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.of[g]
 }
 
-func (l *leaderCache) set(g id.Group, u id.UUID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.of == nil {
-		l.of = map[id.Group]id.UUID{}
+func (c *leaderCache) set(g id.Group, u id.UUID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of == nil {
+		c.of = map[id.Group]id.UUID{}
 	}
-	l.of[g] = u
+	c.of[g] = u
 }
 
 // prune removes the cached leaders that are no longer members of their groups.
-func (l *leaderCache) prune(v *mnode.View) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	maps.DeleteFunc(l.of, func(n id.Group, u id.UUID) bool {
+func (c *leaderCache) prune(v *mnode.View) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.of, func(n id.Group, u id.UUID) bool {
 		g, _ := v.Group(n)
 		_, member := g.On(u)
 		return !member

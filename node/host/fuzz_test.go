@@ -93,8 +93,8 @@ func FuzzCalls(f *testing.F) {
 	})
 }
 
-// FuzzHear checks that a host can build its Overview after any response to a status report.
-func FuzzHear(f *testing.F) {
+// FuzzReportReply checks that a host can build its Overview after any response to a status report.
+func FuzzReportReply(f *testing.F) {
 	v := &mnode.View{
 		Index: 3, NextDnode: 3, NextGroup: 2,
 		Dnodes: []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}},

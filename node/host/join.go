@@ -268,7 +268,7 @@ func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("read join: %w", err)
 	}
-	m, err := h.master()
+	m, err := h.requireMnode()
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // This file holds both sides of the calls about metadata: the methods that run a command on the
-// mnode leader or fetch a View, and their serve handlers. It ends with masterCalls, through which
+// mnode leader or fetch a View, and their serve handlers. It ends with masterExecutor, through which
 // the local mnode.Master reaches other hosts. The file has no state of its own. Every View that it
 // receives goes through Host.adopt, so a caller of Exec sees its own change.
 
@@ -92,7 +92,7 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if err != nil {
 		return nil, fmt.Errorf("read statement: %w", err)
 	}
-	m, err := h.master()
+	m, err := h.requireMnode()
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (h *Host) serveView(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if len(body) != 8 {
 		return nil, errors.New("read request for the view: want 8 bytes")
 	}
-	m, err := h.master()
+	m, err := h.requireMnode()
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +297,7 @@ func (h *Host) BalancePlan(ctx context.Context) (rows []mnode.PlanRow, err error
 }
 
 func (h *Host) servePlan(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
-	m, err := h.master()
+	m, err := h.requireMnode()
 	if err != nil {
 		return nil, err
 	}

@@ -16,13 +16,13 @@ func (h *Host) Overview() status.Overview {
 	in := status.Inputs{
 		Now: now, View: v, Interval: h.cfg.Interval,
 		Self: h.Dnode(), Directory: h.Self(), OwnReport: h.Report, LocalStatus: h.groups.Status,
-		Master: h.masterOf(now, v), NoMaster: h.noMaster(now), Reports: h.lastReports(now), ArbitratorAge: h.arbitratorAge(now),
+		Master: h.mnodeLeader(now, v), NoMaster: h.noMaster(now), Reports: h.lastReports(now), ArbitratorAge: h.arbitratorAge(now),
 		Links: h.net.Links(), UnknownHosts: h.unknownHosts.values(), Claims: h.claims.values(),
 		Stale: h.isStale, Gone: h.goneReason, Probed: h.probeResult,
 	}
-	in.Problems, in.Tasks = h.remarks()
-	if t := h.lastReply.Load(); t != nil {
-		in.OwnUnready = t.response.Unready
+	in.Problems, in.Tasks = h.problemsAndTasks()
+	if reply := h.lastReply.Load(); reply != nil {
+		in.OwnUnready = reply.response.Unready
 	}
 	if err := h.arbitratorErr.Load(); err != nil {
 		in.ArbitratorErr = *err
@@ -33,13 +33,13 @@ func (h *Host) Overview() status.Overview {
 // arbitratorAge returns the time since the mnode leader heard from the arbitrator, or -1 if that
 // is unknown.
 func (h *Host) arbitratorAge(now time.Time) time.Duration {
-	if m := h.leadingMetadata(); m != nil {
+	if m := h.leadingMnode(); m != nil {
 		if at := m.Facts().Arbitrator.At; !at.IsZero() {
 			return now.Sub(at)
 		}
 	}
-	if t := h.lastReply.Load(); t != nil && t.response.ArbitratorSilence >= 0 {
-		return now.Sub(t.at) + t.response.ArbitratorSilence
+	if reply := h.lastReply.Load(); reply != nil && reply.response.ArbitratorSilence >= 0 {
+		return now.Sub(reply.at) + reply.response.ArbitratorSilence
 	}
 	return -1
 }
@@ -48,12 +48,12 @@ func (h *Host) arbitratorAge(now time.Time) time.Duration {
 // memory, directly if this host leads, or else from the leader's last response.
 func (h *Host) lastReports(now time.Time) map[id.Host]mnode.Relayed {
 	out := map[id.Host]mnode.Relayed{}
-	if t := h.lastReply.Load(); t != nil {
-		for _, x := range t.response.Others {
-			out[x.Report.Dnode] = mnode.Relayed{Report: x.Report, Unready: x.Unready, Ago: now.Sub(t.at) + x.Ago}
+	if reply := h.lastReply.Load(); reply != nil {
+		for _, x := range reply.response.Others {
+			out[x.Report.Dnode] = mnode.Relayed{Report: x.Report, Unready: x.Unready, Ago: now.Sub(reply.at) + x.Ago}
 		}
 	}
-	if m := h.leadingMetadata(); m != nil {
+	if m := h.leadingMnode(); m != nil {
 		for n, x := range m.Facts().Hosts {
 			out[n] = mnode.Relayed{Report: x.Report, Unready: x.Unready, Ago: now.Sub(x.At)}
 		}
@@ -61,15 +61,15 @@ func (h *Host) lastReports(now time.Time) map[id.Host]mnode.Relayed {
 	return out
 }
 
-// remarks returns the mnode leader's remarks on hosts and its pending tasks, directly if this
+// problemsAndTasks returns the mnode leader's remarks on hosts and its pending tasks, directly if this
 // host leads, or else from the leader's last response.
-func (h *Host) remarks() (map[id.Host]mnode.DnodeProblem, []mnode.Task) {
+func (h *Host) problemsAndTasks() (map[id.Host]mnode.DnodeProblem, []mnode.Task) {
 	var list []mnode.DnodeProblem
 	var tasks []mnode.Task
-	if m := h.leadingMetadata(); m != nil {
+	if m := h.leadingMnode(); m != nil {
 		list, tasks = m.DnodeProblems(), m.Tasks()
-	} else if t := h.lastReply.Load(); t != nil && !h.noMaster(time.Now()) {
-		list, tasks = t.response.DnodeProblems, t.response.Tasks
+	} else if reply := h.lastReply.Load(); reply != nil && !h.noMaster(time.Now()) {
+		list, tasks = reply.response.DnodeProblems, reply.response.Tasks
 	}
 	out := map[id.Host]mnode.DnodeProblem{}
 	for _, r := range list {
@@ -78,13 +78,13 @@ func (h *Host) remarks() (map[id.Host]mnode.DnodeProblem, []mnode.Task) {
 	return out, tasks
 }
 
-// masterOf returns the mnode leader, or zero if none is known.
-func (h *Host) masterOf(now time.Time, v *mnode.View) id.Host {
+// mnodeLeader returns the mnode leader, or zero if none is known.
+func (h *Host) mnodeLeader(now time.Time, v *mnode.View) id.Host {
 	var master id.UUID
 	if s, ok := h.groups.Status(id.Mnode); ok {
 		master = s.Leader
-	} else if t := h.lastReply.Load(); t != nil && now.Sub(t.at) < 3*h.cfg.Interval {
-		master = t.response.Master
+	} else if reply := h.lastReply.Load(); reply != nil && now.Sub(reply.at) < 3*h.cfg.Interval {
+		master = reply.response.Master
 	}
 	if master.IsZero() {
 		return 0
@@ -95,8 +95,8 @@ func (h *Host) masterOf(now time.Time, v *mnode.View) id.Host {
 
 // noMaster reports whether this host's reports have gone unanswered for three intervals.
 func (h *Host) noMaster(now time.Time) bool {
-	t := h.lastReply.Load()
-	return t == nil || now.Sub(t.at) > 3*h.cfg.Interval
+	reply := h.lastReply.Load()
+	return reply == nil || now.Sub(reply.at) > 3*h.cfg.Interval
 }
 
 // isStale reports whether this host rejects directory u as stale.
@@ -124,8 +124,8 @@ func (h *Host) URLs() map[id.Host]string {
 // Quotas returns the last reported limits of each host, however old the report is.
 func (h *Host) Quotas() map[id.Host]mnode.Quota {
 	quotas := map[id.Host]mnode.Quota{}
-	for n, k := range h.lastReports(time.Now()) {
-		quotas[n] = k.Report.Quota
+	for n, last := range h.lastReports(time.Now()) {
+		quotas[n] = last.Report.Quota
 	}
 	return quotas
 }
@@ -140,8 +140,8 @@ func (h *Host) FullMembers() map[id.Group]id.Host {
 
 // anyDiskFull reports whether any host's last report has RejectsRows set.
 func (h *Host) anyDiskFull() bool {
-	for _, k := range h.lastReports(time.Now()) {
-		if k.Report.RejectsRows {
+	for _, last := range h.lastReports(time.Now()) {
+		if last.Report.RejectsRows {
 			return true
 		}
 	}
@@ -160,9 +160,9 @@ type AlertDuty struct {
 
 // AlertDuty returns the current notification duty. It does not block.
 func (h *Host) AlertDuty() AlertDuty {
-	d := AlertDuty{Master: h.masterOf(time.Now(), h.View()), Self: h.Dnode()}
-	if t := h.lastRemoteReply.Load(); t != nil {
-		d.Notified, d.NotifiedAt = t.response.Notified, t.at
+	d := AlertDuty{Master: h.mnodeLeader(time.Now(), h.View()), Self: h.Dnode()}
+	if reply := h.lastRemoteReply.Load(); reply != nil {
+		d.Notified, d.NotifiedAt = reply.response.Notified, reply.at
 	}
 	return d
 }

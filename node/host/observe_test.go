@@ -18,7 +18,7 @@ func TestAgeOfATask(t *testing.T) {
 	h := hostWith(memberRecord(t), Config{Interval: time.Second}, &mnode.View{})
 	asked := time.Now()
 	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), Age: 5 * time.Second}}}, asked)
-	_, tasks := h.remarks()
+	_, tasks := h.problemsAndTasks()
 	if len(tasks) != 1 || !tasks[0].Since.Equal(asked.Add(-5*time.Second)) {
 		t.Errorf("got %+v, want it to have begun 5 s ago", tasks)
 	}

@@ -86,7 +86,7 @@ func TestRemovalSurvivesLeaderChange(t *testing.T) {
 		}
 		tc.waitFor("the alarm ends", func() bool { return !alarmed(a) && !alarmed(b) })
 		c.start()
-		tc.waitFor("the removed host reports the reason", func() bool { return strings.Contains(c.Readiness().What, "longer than offlineThreshold") })
+		tc.waitFor("the removed host reports the reason", func() bool { return strings.Contains(c.Readiness().Description, "longer than offlineThreshold") })
 	})
 }
 

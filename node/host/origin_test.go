@@ -17,7 +17,7 @@ func TestOriginIsKnownBeforeTheViewHasIt(t *testing.T) {
 		"the survivor": func(h *Host) bool {
 			return errors.Join(h.record.BeginRecovery(record.Recovery{History: recovered.History}), h.record.EndRecovery(false)) == nil
 		},
-		"a host that joins": func(h *Host) bool { return h.followHistory(recovered) },
+		"a host that joins": func(h *Host) bool { return h.persistHistory(recovered) },
 	} {
 		dir := t.TempDir()
 		start := func() *Host {

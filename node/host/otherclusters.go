@@ -41,31 +41,31 @@ type ttlEntry[V any] struct {
 	at    time.Time
 }
 
-func (r *ttlMap[K, V]) put(key K, value V) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.expireLocked()
-	if r.entries == nil {
-		r.entries = map[K]ttlEntry[V]{}
+func (m *ttlMap[K, V]) put(key K, value V) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expireLocked()
+	if m.entries == nil {
+		m.entries = map[K]ttlEntry[V]{}
 	}
-	if _, known := r.entries[key]; known || len(r.entries) < maxClaims {
-		r.entries[key] = ttlEntry[V]{value, time.Now()}
+	if _, known := m.entries[key]; known || len(m.entries) < maxClaims {
+		m.entries[key] = ttlEntry[V]{value, time.Now()}
 	}
 }
 
 // values returns the values that have not expired, in no particular order.
-func (r *ttlMap[K, V]) values() (list []V) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.expireLocked()
-	for _, e := range r.entries {
+func (m *ttlMap[K, V]) values() (list []V) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expireLocked()
+	for _, e := range m.entries {
 		list = append(list, e.value)
 	}
 	return list
 }
 
-func (r *ttlMap[K, V]) expireLocked() {
-	maps.DeleteFunc(r.entries, func(_ K, e ttlEntry[V]) bool { return time.Since(e.at) > unknownHostsTTL })
+func (m *ttlMap[K, V]) expireLocked() {
+	maps.DeleteFunc(m.entries, func(_ K, e ttlEntry[V]) bool { return time.Since(e.at) > unknownHostsTTL })
 }
 
 // watchUnknownHosts polls firstEp and secondEp, unless they are connected members. It records

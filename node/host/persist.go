@@ -15,10 +15,10 @@ import (
 // or missing. Only reconcileLoop calls the follow methods, and they never replace a value with an
 // older one.
 
-// followLevel saves the cluster's feature level in the Record, so that an older binary that
+// persistLevel saves the cluster's feature level in the Record, so that an older binary that
 // cannot read the new formats stops before it modifies anything. It returns false if the caller
 // must retry.
-func (h *Host) followLevel(v *mnode.View) bool {
+func (h *Host) persistLevel(v *mnode.View) bool {
 	if v.Level <= h.record.Level() {
 		return true
 	}
@@ -40,9 +40,9 @@ func (h *Host) Origin() id.Cluster {
 	return cmp.Or(h.record.History().Later(h.View().History).Origin, h.record.Identity().Cluster)
 }
 
-// followHistory saves the cluster's recovery history in the Record. It returns false if the
+// persistHistory saves the cluster's recovery history in the Record. It returns false if the
 // caller must retry.
-func (h *Host) followHistory(v *mnode.View) bool {
+func (h *Host) persistHistory(v *mnode.View) bool {
 	if v.History.Number <= h.record.History().Number {
 		return true
 	}
@@ -67,15 +67,15 @@ func (h *Host) ChangeSecret(ctx context.Context) error {
 func (h *Host) Secrets() (newest, former peer.Secret) {
 	self := h.record.Identity()
 	if v := h.View(); v.Cluster.ID == self.Cluster && v.Cluster.SecretNumber >= self.SecretNumber {
-		self.CopySecrets(v) // followSecret may not have recorded them yet
+		self.CopySecrets(v) // persistSecrets may not have recorded them yet
 	}
 	return self.Secret, self.Former
 }
 
-// followSecret switches this host to the secrets in v. It saves them in the Record before it
+// persistSecrets switches this host to the secrets in v. It saves them in the Record before it
 // announces them, because a host that lost them in a crash would be locked out. It returns false
 // if the caller must retry.
-func (h *Host) followSecret(v *mnode.View) bool {
+func (h *Host) persistSecrets(v *mnode.View) bool {
 	self := h.record.Identity()
 	next := self
 	next.CopySecrets(v)

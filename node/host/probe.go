@@ -73,11 +73,11 @@ func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
 }
 
 func otherClusterReason(c id.Cluster, founder bool) mnode.Unready {
-	what := "it is in another cluster"
+	reason := "it is in another cluster"
 	if founder {
-		what = "it has bootstrapped its own cluster"
+		reason = "it has bootstrapped its own cluster"
 	}
-	return mnode.Unready{Cause: mnode.OtherCluster, Reason: fmt.Sprintf("%s (%d)", what, c)}
+	return mnode.Unready{Cause: mnode.OtherCluster, Reason: fmt.Sprintf("%s (%d)", reason, c)}
 }
 
 // probeResult returns the result of the last probe of d. It is zero if the probe found no cause.

@@ -26,9 +26,9 @@ import (
 //
 // It is an immutable value. Writers replace it with readiness.step, and readers never block.
 type Readiness struct {
-	State ReadyState
-	What  string // readable explanation; empty while serving
-	Next  string // the remedy, unless What includes it
+	State       ReadyState
+	Description string // readable explanation; empty while serving
+	Action      string // the remedy, unless Description includes it
 }
 
 // A ReadyState is a host's stage on the way to serving clients.
@@ -52,9 +52,9 @@ func (s ReadyState) String() string {
 // Err returns the error for clients, or nil if the host serves. In the states Unadmitted and
 // Dropped, which need an operator, the error has the code mnode.CodeNoDnode.
 func (r Readiness) Err() error {
-	text := r.What
-	if r.Next != "" {
-		text += ": " + r.Next
+	text := r.Description
+	if r.Action != "" {
+		text += ": " + r.Action
 	}
 	switch r.State {
 	case Serving:
@@ -69,11 +69,11 @@ func (r Readiness) Err() error {
 func (r Readiness) transient() bool { return r.State == Starting || r.State == Bootstrapping }
 
 // joinFailed returns the state after a failed attempt to enter a cluster. s is Outside or Unadmitted.
-func (r Readiness) joinFailed(s ReadyState, what string) Readiness {
+func (r Readiness) joinFailed(s ReadyState, description string) Readiness {
 	if r.State > Unadmitted {
 		return r
 	}
-	return Readiness{State: s, What: what}
+	return Readiness{State: s, Description: description}
 }
 
 // admitted returns the state after the host has become a member.
@@ -81,7 +81,7 @@ func (r Readiness) admitted() Readiness {
 	if r.State > Unadmitted {
 		return r
 	}
-	return Readiness{State: Starting, What: "this host is starting"}
+	return Readiness{State: Starting, Description: "this host is starting"}
 }
 
 // replicasStarted returns the state after the host's replicas have started.
@@ -89,7 +89,7 @@ func (r Readiness) replicasStarted() Readiness {
 	if r.State != Starting {
 		return r
 	}
-	return Readiness{State: Bootstrapping, What: "this host is waiting for the cluster's metadata"}
+	return Readiness{State: Bootstrapping, Description: "this host is waiting for the cluster's metadata"}
 }
 
 // withView moves from Bootstrapping to Serving if v contains the cluster's initial metadata. The
@@ -107,7 +107,7 @@ func (r Readiness) reported(refusal string) Readiness {
 	switch {
 	case r.State <= Unadmitted, r.State == Stale:
 	case refusal != "":
-		return Readiness{State: Dropped, What: refusal}
+		return Readiness{State: Dropped, Description: refusal}
 	case r.State == Dropped:
 		return Readiness{State: Serving}
 	}
@@ -115,11 +115,11 @@ func (r Readiness) reported(refusal string) Readiness {
 }
 
 // stale returns the final state Stale. The first reason is kept.
-func (r Readiness) stale(what, next string) Readiness {
+func (r Readiness) stale(description, action string) Readiness {
 	if r.State == Stale {
 		return r
 	}
-	return Readiness{State: Stale, What: what, Next: next}
+	return Readiness{State: Stale, Description: description, Action: action}
 }
 
 // readiness holds the current Readiness. It is safe for concurrent use.
@@ -171,9 +171,9 @@ func (h *Host) AwaitReady(ctx context.Context, timeout time.Duration) error {
 }
 
 // MarkStale permanently stops this host from serving clients because its data directory is
-// stale. The arguments set Readiness.What and Readiness.Next.
-func (h *Host) MarkStale(what, next string) {
-	h.readiness.step(func(r Readiness) Readiness { return r.stale(what, next) })
+// stale. The arguments set Readiness.Description and Readiness.Action.
+func (h *Host) MarkStale(description, action string) {
+	h.readiness.step(func(r Readiness) Readiness { return r.stale(description, action) })
 }
 
 // initialReadiness returns the initial state of this host.
@@ -182,13 +182,13 @@ func (h *Host) initialReadiness() Readiness {
 	case h.Dnode() != 0:
 		return Readiness{}.admitted()
 	case h.cfg.EndPoint == h.cfg.FirstEP:
-		return Readiness{What: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint)}
+		return Readiness{Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint)}
 	}
-	return Readiness{What: fmt.Sprintf("this host (%s) is not in a cluster yet: it is contacting %s; if it is not admitted, run %s there",
+	return Readiness{Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is contacting %s; if it is not admitted, run %s there",
 		h.cfg.EndPoint, h.cfg.FirstEP, h.createDnodeStatement())}
 }
 
 // setWaiting records why this host has not entered a cluster yet.
-func (h *Host) setWaiting(s ReadyState, what string) {
-	h.readiness.step(func(r Readiness) Readiness { return r.joinFailed(s, what) })
+func (h *Host) setWaiting(s ReadyState, description string) {
+	h.readiness.step(func(r Readiness) Readiness { return r.joinFailed(s, description) })
 }

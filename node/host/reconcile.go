@@ -126,9 +126,9 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		}
 		h.groups.DataHosts(v.DataHosts())
 		h.applyPeers(v) // the hints may be all that has changed
-		complete := h.followSecret(v) && h.followLevel(v)
+		complete := h.persistSecrets(v) && h.persistLevel(v)
 		activeArbitrator = h.logArbitratorMismatch(v, activeArbitrator)
-		if h.followHistory(v) && h.reconcile(ctx, v) {
+		if h.persistHistory(v) && h.reconcile(ctx, v) {
 			h.reconciledIndex.Store(uint64(v.Index))
 		} else {
 			complete = false
@@ -217,7 +217,7 @@ func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done 
 func (h *Host) markCreated(ctx context.Context, created []replica) (done bool) {
 	running, records := slices.Clone(created), make([]record.Entry, len(created))
 	for i, r := range created {
-		running[i] = r.step(eventNoted)
+		running[i] = r.step(eventRecorded)
 		records[i] = running[i].Entry
 	}
 	if err := h.record.PutReplicas(records...); err != nil {

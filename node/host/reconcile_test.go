@@ -46,7 +46,7 @@ func TestUnrecordedReplicaIsRecreated(t *testing.T) {
 		}
 		created := make(chan error, 1)
 		go func() { created <- a.CreateDatabase(t.Context(), "demo", twoReplicas(1), "") }()
-		tc.waitFor("b has opened the replica", func() bool { return b.replicas.get(2).state == stateMade })
+		tc.waitFor("b has opened the replica", func() bool { return b.replicas.get(2).state == stateUnrecorded })
 		b.kill()
 		repair()
 		var opened atomic.Int64

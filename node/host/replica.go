@@ -14,11 +14,11 @@ import (
 
 // replicaState is the life cycle state of a local replica.
 //
-//	absent ── begun ──▶ creating ── opened ──▶ made ── noted ──▶ running
-//	   ▲                                        ▲                   ▲
-//	   │ gone                                   └────── opened ─────┤
-//	   │                                                            │
-//	removing ◀── dropped, from any state      faulty ◀── failed ── stored
+//	absent ── begun ──▶ creating ── opened ──▶ unrecorded ── recorded ──▶ running
+//	   ▲                                           ▲                         ▲
+//	   │ gone                                      └───────── opened ────────┤
+//	   │                                                                     │
+//	removing ◀── dropped, from any state               faulty ◀── failed ── stored
 //
 // At startup, the replicas in the WAL are in state stored. A failed step is retried in every other
 // state. A faulty replica stays faulty until the next start or its removal, except that one which
@@ -26,32 +26,32 @@ import (
 type replicaState uint8
 
 const (
-	stateAbsent   replicaState = iota
-	stateCreating              // being created; not reported yet
-	stateMade                  // durable and open, but not yet marked as created in the Record
-	stateStored                // durable, but not yet opened by this process
+	stateAbsent     replicaState = iota
+	stateCreating                // being created; not reported yet
+	stateUnrecorded              // durable and open, but not yet marked as created in the Record
+	stateStored                  // durable, but not yet opened by this process
 	stateRunning
 	stateFaulty   // was durable, but failed to open or is lost
 	stateRemoving // being removed; parts may remain
 )
 
 func (s replicaState) String() string {
-	return [...]string{"absent", "creating", "made", "stored", "running", "faulty", "removing"}[s]
+	return [...]string{"absent", "creating", "unrecorded", "stored", "running", "faulty", "removing"}[s]
 }
 
 // replicaEvent is the successful completion of a life cycle step.
 type replicaEvent uint8
 
 const (
-	eventBegun   replicaEvent = iota // the Record marks it as being created
-	eventOpened                      // its state and its log are durable and open
-	eventNoted                       // the Record marks it as created
-	eventDropped                     // the Record marks it as being removed
-	eventGone                        // it is completely deleted
+	eventBegun    replicaEvent = iota // the Record marks it as being created
+	eventOpened                       // its state and its log are durable and open
+	eventRecorded                     // the Record marks it as created
+	eventDropped                      // the Record marks it as being removed
+	eventGone                         // it is completely deleted
 )
 
 func (e replicaEvent) String() string {
-	return [...]string{"begun", "opened", "noted", "dropped", "gone"}[e]
+	return [...]string{"begun", "opened", "recorded", "dropped", "gone"}[e]
 }
 
 // replica is the local state of one group. It is a value with pure methods: next returns the
@@ -59,8 +59,8 @@ func (e replicaEvent) String() string {
 type replica struct {
 	record.Entry
 	state replicaState
-	fault string  // why it is not running, or why the last step failed
-	open  machine // set in stateMade and stateRunning
+	fault string       // why it is not running, or why the last step failed
+	open  stateMachine // set in stateUnrecorded and stateRunning
 }
 
 // initialReplica returns the initial state of a replica in the Record. inLog is whether the WAL has it.
@@ -93,11 +93,11 @@ func (r replica) step(e replicaEvent) replica {
 		r.state, r.Phase = stateCreating, record.PhaseCreating
 		return r // keep the last fault until an attempt succeeds
 	case e == eventOpened && (r.state == stateCreating || r.state == stateStored && r.Phase == record.PhaseCreating):
-		r.state = stateMade
-	case e == eventOpened && r.state == stateStored, e == eventNoted && r.state == stateMade:
+		r.state = stateUnrecorded
+	case e == eventOpened && r.state == stateStored, e == eventRecorded && r.state == stateUnrecorded:
 		r.state, r.Phase = stateRunning, record.PhaseCreated
 	case e == eventDropped && r.state != stateAbsent:
-		r.state, r.Phase, r.open = stateRemoving, record.PhaseRemoving, machine{}
+		r.state, r.Phase, r.open = stateRemoving, record.PhaseRemoving, stateMachine{}
 	case e == eventGone && r.state == stateRemoving:
 		return absentReplica(r.Group)
 	default:
@@ -156,11 +156,11 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 		case stays && g.State == mnode.Formed:
 			return doWait
 		}
-	case stateMade, stateRunning, stateFaulty:
+	case stateUnrecorded, stateRunning, stateFaulty:
 		switch {
 		case dropping, replaced:
 			return doRemove
-		case r.state == stateMade:
+		case r.state == stateUnrecorded:
 			return doMarkCreated
 		case r.state == stateRunning && known && g.State == mnode.Formed:
 			return doForm

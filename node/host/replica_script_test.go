@@ -68,5 +68,5 @@ func groupOf(t *testing.T, d *datadriven.TestData, self id.UUID) mnode.Group {
 }
 
 func (a action) String() string {
-	return [...]string{"nothing", "remove", "form", "wait to be replaced", "create", "note"}[a]
+	return [...]string{"nothing", "remove", "form", "wait to be replaced", "create", "mark created"}[a]
 }

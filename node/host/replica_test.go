@@ -36,7 +36,7 @@ func TestReplicaNext(t *testing.T) {
 		{"it is dropped", group(dropping, here), doNothing, doRemove, doRemove, doRemove, doRemove},
 	} {
 		for state, want := range map[replicaState]action{
-			stateAbsent: c.absent, stateCreating: c.creating, stateMade: c.made, stateRunning: c.running, stateFaulty: c.faulty,
+			stateAbsent: c.absent, stateCreating: c.creating, stateUnrecorded: c.made, stateRunning: c.running, stateFaulty: c.faulty,
 			stateRemoving: doRemove, // regardless of the metadata
 		} {
 			r := replica{Entry: record.Entry{Group: 2, Replica: replicaID, Epoch: 8}, state: state}

@@ -90,7 +90,7 @@ func (h *Host) report(ctx context.Context) error {
 	r := h.Report()
 	sentAt := time.Now()
 	var answer mnode.ReportResponse
-	if m, err := h.master(); err == nil {
+	if m, err := h.requireMnode(); err == nil {
 		if answer, err = m.Report(r); err == nil {
 			h.handleReportReply(answer, sentAt)
 			return nil
@@ -127,7 +127,7 @@ func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 	if a.Master != h.Self() {
 		h.lastRemoteReply.Store(h.lastReply.Load())
 	}
-	if m := h.metadata(); m != nil && a.Master != h.Self() {
+	if m := h.localMnode(); m != nil && a.Master != h.Self() {
 		m.SeedReports(a.Others, a.Tasks, at)
 	}
 }
@@ -181,7 +181,7 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 	if r.UUID != from {
 		return nil, errors.New("read report: UUID does not match the sender")
 	}
-	m, err := h.master()
+	m, err := h.requireMnode()
 	if err != nil {
 		return nil, err
 	}

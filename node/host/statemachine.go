@@ -13,30 +13,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// machine is the open state machine of a replica.
-type machine struct {
+// stateMachine is the open state machine of a replica.
+type stateMachine struct {
 	consensus.StateMachine
-	shard Shard     // the StateMachine, if it is a vgroup replica
-	meta  *metadata // the StateMachine and its Master, if it is the mnode replica
+	shard Shard         // the StateMachine, if it is a vgroup replica
+	meta  *mnodeReplica // the StateMachine and its Master, if it is the mnode replica
 }
 
-// metadata is the local mnode replica. Its Master checks for itself whether this host leads.
-type metadata struct {
+// mnodeReplica is the local mnode replica. Its Master checks for itself whether this host leads.
+type mnodeReplica struct {
 	*mnode.Master
 	mnode *mnode.Mnode
 }
 
-// metadata returns the local mnode replica, or nil if none is running.
-func (h *Host) metadata() *metadata {
+// localMnode returns the local mnode replica, or nil if none is running.
+func (h *Host) localMnode() *mnodeReplica {
 	if r := h.replicas.get(id.Mnode); r.state == stateRunning {
 		return r.open.meta
 	}
 	return nil
 }
 
-// leadingMetadata returns this host's replica of the mnode if it is the leader, or nil.
-func (h *Host) leadingMetadata() *metadata {
-	if m := h.metadata(); m != nil {
+// leadingMnode returns this host's replica of the mnode if it is the leader, or nil.
+func (h *Host) leadingMnode() *mnodeReplica {
+	if m := h.localMnode(); m != nil {
 		if _, leads := m.mnode.Leads(); leads {
 			return m
 		}
@@ -56,22 +56,22 @@ func checkApplied(sm consensus.StateMachine, checkpoint id.Index) error {
 
 // openMachine opens the state machine of a replica. According to the WAL, its state is durable up
 // to checkpoint.
-func (h *Host) openMachine(x record.Entry, checkpoint id.Index) (machine, error) {
+func (h *Host) openMachine(x record.Entry, checkpoint id.Index) (stateMachine, error) {
 	if x.Group == id.Mnode {
 		m, err := mnode.Open(h.dirOf(x.Group), checkpoint)
 		if err != nil {
-			return machine{}, err
+			return stateMachine{}, err
 		}
-		return machine{StateMachine: m, meta: &metadata{mnode.NewMaster(h.masterConfig(), m, masterCalls{h, h.groups}, h.log), m}}, nil
+		return stateMachine{StateMachine: m, meta: &mnodeReplica{mnode.NewMaster(h.masterConfig(), m, masterExecutor{h, h.groups}, h.log), m}}, nil
 	}
 	s, err := h.open(Spec{
 		Dir: h.dirOf(x.Group), Group: x.Group, Cluster: h.record.Identity().Cluster,
 		Options: x.Options, Checkpoint: checkpoint,
 	})
 	if err != nil {
-		return machine{}, err
+		return stateMachine{}, err
 	}
-	return machine{StateMachine: s, shard: s}, nil
+	return stateMachine{StateMachine: s, shard: s}, nil
 }
 
 func (h *Host) dirOf(g id.Group) string { return ReplicaDir(h.cfg.DataDir, g) }
@@ -85,20 +85,20 @@ func ReplicaDir(dataDir string, g id.Group) string {
 }
 
 // createMachine creates a replica's state machine and its log.
-func (h *Host) createMachine(ctx context.Context, x record.Entry, g mnode.Group) (machine, error) {
+func (h *Host) createMachine(ctx context.Context, x record.Entry, g mnode.Group) (stateMachine, error) {
 	spec := consensus.GroupSpec{Group: g.ID, Replica: x.Replica, Formed: g.State == mnode.Formed}
 	for _, m := range g.Founders {
 		spec.Members = append(spec.Members, consensus.Member{Replica: m.Replica, UUID: m.UUID, Witness: m.Witness})
 	}
 	sm, err := h.openMachine(x, 0)
 	if err != nil {
-		return machine{}, err
+		return stateMachine{}, err
 	}
 	if err = h.groups.Create(ctx, spec, sm.StateMachine); err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrStopped) {
 		err = errors.Join(err, sm.Close())
 	}
 	if err != nil {
-		return machine{}, err
+		return stateMachine{}, err
 	}
 	return sm, nil
 }
@@ -119,9 +119,9 @@ func removeDir(dir string) error {
 	return nil
 }
 
-// master returns the local mnode replica, or a *consensus.NotLeaderError if there is none.
-func (h *Host) master() (*metadata, error) {
-	if m := h.metadata(); m != nil {
+// requireMnode returns the local mnode replica, or a *consensus.NotLeaderError if there is none.
+func (h *Host) requireMnode() (*mnodeReplica, error) {
+	if m := h.localMnode(); m != nil {
 		return m, nil
 	}
 	return nil, &consensus.NotLeaderError{Group: id.Mnode}

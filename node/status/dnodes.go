@@ -17,22 +17,22 @@ import (
 
 // hostStatus is this host's combined information about one data host.
 type hostStatus struct {
-	report    mnode.Report
-	hasReport bool
-	online    bool          // it is online, so its report is current
-	unready   mnode.Unready // why it is not ready; may be set even if it is online
-	stale     bool          // its directory is rejected as stale
-	ahead     time.Duration
-	remark    mnode.DnodeProblem // from the mnode leader
-	age       time.Duration
+	report      mnode.Report
+	hasReport   bool
+	online      bool          // it is online, so its report is current
+	unready     mnode.Unready // why it is not ready; may be set even if it is online
+	stale       bool          // its directory is rejected as stale
+	clockOffset time.Duration
+	problem     mnode.DnodeProblem // from the mnode leader
+	age         time.Duration
 }
 
 // ready reports whether the host is online and compatible with the cluster.
-func (k hostStatus) ready() bool { return k.online && k.unready == mnode.Unready{} }
+func (h hostStatus) ready() bool { return h.online && h.unready == mnode.Unready{} }
 
 // reachesArbitrator reports whether the host is online and connected to the arbitrator.
-func (k hostStatus) reachesArbitrator(arb mnode.Arbitrator) bool {
-	return k.online && !arb.UUID.IsZero() && k.report.Arbitrator == arb.UUID
+func (h hostStatus) reachesArbitrator(arb mnode.Arbitrator) bool {
+	return h.online && !arb.UUID.IsZero() && h.report.Arbitrator == arb.UUID
 }
 
 // evidence holds the inputs from which assess derives another host's status.
@@ -44,7 +44,7 @@ type evidence struct {
 	stale     bool          // its directory is rejected as stale
 	gone      string        // why a hint considers it gone since its report; empty if none does
 	objection mnode.Unready // the leader's objection to its report
-	remark    mnode.Unready // additional information from the leader
+	problem   mnode.Unready // additional information from the leader
 	probed    mnode.Unready // the result of probing its endpoint
 }
 
@@ -52,24 +52,24 @@ type evidence struct {
 // is not ready. why is zero if it is ready. For an offline host it returns the most specific
 // reason. A probe result takes precedence over a remark without a specific cause, and a new
 // directory over a blocked removal. Then follow the leader's remark, a hint, and a generic timeout.
-func (s evidence) assess(interval time.Duration) (online bool, why mnode.Unready) {
+func (e evidence) assess(interval time.Duration) (online bool, why mnode.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
-	online = s.linked && (s.reported || s.noMaster) || s.reported && s.age <= interval
-	online = online && s.gone == "" && !s.stale
+	online = e.linked && (e.reported || e.noMaster) || e.reported && e.age <= interval
+	online = online && e.gone == "" && !e.stale
 	switch {
-	case s.stale:
+	case e.stale:
 		return online, mnode.Unready{Reason: "stale data directory, see SHOW ALARMS"}
 	case online:
-		return online, s.objection
-	case s.probed.Reason != "" && s.remark.Cause == mnode.OtherCause,
-		s.probed.Cause == mnode.NewDirectory && s.remark.Cause == mnode.RemovalBlocked:
-		return online, s.probed
-	case s.remark.Reason != "": // the remark includes the remedy
-		return online, s.remark
-	case s.gone != "":
-		return online, mnode.Unready{Reason: s.gone}
-	case !s.reported:
+		return online, e.objection
+	case e.probed.Reason != "" && e.problem.Cause == mnode.OtherCause,
+		e.probed.Cause == mnode.NewDirectory && e.problem.Cause == mnode.RemovalBlocked:
+		return online, e.probed
+	case e.problem.Reason != "": // the remark includes the remedy
+		return online, e.problem
+	case e.gone != "":
+		return online, mnode.Unready{Reason: e.gone}
+	case !e.reported:
 		return online, mnode.Unready{Reason: "status not received"}
 	}
 	return online, mnode.Unready{Reason: "status msg timeout"}
@@ -82,50 +82,50 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		out[n] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: x.Ago}
 	}
 	for _, d := range in.View.Live() {
-		k := out[d.ID]
-		k.remark = in.Problems[d.ID]
-		s := evidence{reported: k.hasReport, age: k.age, linked: links.Connected(d.UUID), noMaster: in.NoMaster, objection: k.unready, remark: k.remark.Unready}
-		s.probed = in.Probed(d)
-		s.stale = !s.linked && in.Stale(d.UUID) // a connected directory has passed verification
+		host := out[d.ID]
+		host.problem = in.Problems[d.ID]
+		e := evidence{reported: host.hasReport, age: host.age, linked: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: host.problem.Unready}
+		e.probed = in.Probed(d)
+		e.stale = !e.linked && in.Stale(d.UUID) // a connected directory has passed verification
 
-		if s.reported && (!s.linked || !s.noMaster) { // otherwise no new report could refute the hint
-			s.gone = in.Gone(d.UUID, in.Now.Add(-k.age))
+		if e.reported && (!e.linked || !e.noMaster) { // otherwise no new report could refute the hint
+			e.gone = in.Gone(d.UUID, in.Now.Add(-host.age))
 		}
-		k.online, k.unready = s.assess(in.Interval)
-		k.stale = s.stale
-		if clock := k.report.Clock; k.ready() && !clock.IsZero() {
-			k.ahead = clock.Add(k.age).Sub(in.Now)
+		host.online, host.unready = e.assess(in.Interval)
+		host.stale = e.stale
+		if clock := host.report.Clock; host.ready() && !clock.IsZero() {
+			host.clockOffset = clock.Add(host.age).Sub(in.Now)
 		}
 		if d.ID == in.Self {
-			k = hostStatus{report: in.OwnReport(), hasReport: true, online: true, unready: in.OwnUnready}
+			host = hostStatus{report: in.OwnReport(), hasReport: true, online: true, unready: in.OwnUnready}
 		}
-		out[d.ID] = k
+		out[d.ID] = host
 	}
 	return out
 }
 
-func dnodeRow(d mnode.Dnode, k hostStatus) DnodeRow {
+func dnodeRow(d mnode.Dnode, host hostStatus) DnodeRow {
 	row := DnodeRow{
-		ID: d.ID, EndPoint: d.EndPoint, Cores: k.report.Cores, Status: DnodeOffline, Role: "any",
-		Created: d.Created, Labels: d.Labels, Unready: k.unready, Version: k.report.Version, Stale: k.stale, ClockOffset: k.ahead, Age: k.age,
+		ID: d.ID, EndPoint: d.EndPoint, Cores: host.report.Cores, Status: DnodeOffline, Role: "any",
+		Created: d.Created, Labels: d.Labels, Unready: host.unready, Version: host.report.Version, Stale: host.stale, ClockOffset: host.clockOffset, Age: host.age,
 	}
-	for _, g := range k.report.Groups {
+	for _, g := range host.report.Groups {
 		if g.Group != id.Mnode {
 			row.Vnodes++
 		}
 	}
-	row.RemovalBlocked = k.remark.RemovalBlocked
-	if !k.hasReport {
+	row.RemovalBlocked = host.problem.RemovalBlocked
+	if !host.hasReport {
 		row.Age = -1
 	}
 	switch {
 	case d.Dropping:
 		row.Status = DnodeDropping
-	case k.ready():
+	case host.ready():
 		row.Status = DnodeReady
 	}
-	if k.online {
-		row.Findings, row.Scrub = k.report.Findings, k.report.Scrub
+	if host.online {
+		row.Findings, row.Scrub = host.report.Findings, host.report.Scrub
 	}
 	return row
 }
@@ -140,20 +140,20 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 		return nil
 	}
 	row := &DnodeRow{EndPoint: arb.EndPoint, Status: DnodeOffline, Role: "arb", Created: arb.Since, Age: in.ArbitratorAge}
-	var online reachability
+	var reach reachability
 	if !arb.UUID.IsZero() {
-		online = NewLinks(in.Links)[arb.UUID]
+		reach = NewLinks(in.Links)[arb.UUID]
 	}
 	answers, serves := row.Age >= 0 && row.Age <= 3*in.Interval, false
-	for _, k := range hosts {
-		if k.reachesArbitrator(arb) {
-			serves, row.Age = true, min(max(row.Age, 0), k.age)
+	for _, host := range hosts {
+		if host.reachesArbitrator(arb) {
+			serves, row.Age = true, min(max(row.Age, 0), host.age)
 		}
 	}
 	switch {
 	case in.Stale(arb.UUID):
 		row.Stale, row.Reason = true, "stale data directory: it resets itself, or must be emptied"
-	case online == reachOtherDirectory:
+	case reach == reachOtherDirectory:
 		row.Emptied, row.Reason = true, "different data directory: it cannot vote yet"
 	case serves:
 		row.Status = DnodeReady

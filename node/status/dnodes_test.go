@@ -29,9 +29,9 @@ func TestOtherHostIsAssessed(t *testing.T) {
 		{"it has never reported", evidence{linked: true}, false, reason("status not received")},
 		{"never reported, and there is no leader", evidence{linked: true, noMaster: true}, true, mnode.Unready{}},
 		{"it is incompatible with the cluster", evidence{linked: true, reported: true, objection: misfit}, true, misfit},
-		{"it was emptied", evidence{reported: true, age: time.Minute, remark: emptied}, false, emptied},
+		{"it was emptied", evidence{reported: true, age: time.Minute, problem: emptied}, false, emptied},
 		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, reason("stopped")},
-		{"it has stopped, and the leader has a remark", evidence{reported: true, gone: "stopped", remark: emptied}, false, emptied},
+		{"it has stopped, and the leader has a remark", evidence{reported: true, gone: "stopped", problem: emptied}, false, emptied},
 		{"its directory is stale", evidence{reported: true, stale: true}, false, reason("stale data directory, see SHOW ALARMS")},
 	} {
 		if online, why := c.evidence.assess(interval); online != c.online || why != c.why {

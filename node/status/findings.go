@@ -26,14 +26,14 @@ const maxClockSkew = 5 * time.Second
 // a pure function of the Overview.
 func (o Overview) Findings() []alarm.Finding {
 	var out []alarm.Finding
-	add := func(code alarm.Code, object, what, next string) {
-		out = append(out, alarm.Finding{Code: code, Object: object, Description: what, Action: next})
+	add := func(code alarm.Code, object, description, action string) {
+		out = append(out, alarm.Finding{Code: code, Object: object, Description: description, Action: action})
 	}
 	o.findHosts(add)
 	o.findRemoved(add)
 	o.findArbitrator(add)
 	o.findUnknownHosts(add)
-	o.findMasters(add)
+	o.findLeaderless(add)
 	o.findReplicas(add)
 	o.findSingleReplicas(add)
 	for _, u := range o.View.Users {
@@ -49,7 +49,7 @@ func (o Overview) Findings() []alarm.Finding {
 }
 
 // addFinding is a callback that collects one finding.
-type addFinding func(code alarm.Code, object, what, next string)
+type addFinding func(code alarm.Code, object, description, action string)
 
 // findHosts checks each data host.
 func (o Overview) findHosts(add addFinding) {
@@ -81,8 +81,8 @@ func (o Overview) findHosts(add addFinding) {
 // findUnknownHosts looks for hosts that should be in this cluster and are in another.
 func (o Overview) findUnknownHosts(add addFinding) {
 	for _, s := range o.UnknownHosts {
-		what := fmt.Sprintf("firstEp or secondEp is %s, which is in another cluster (%d)", s.EndPoint, s.Cluster)
-		add(alarm.TwoClusters, s.EndPoint, what+": clients that use both hosts write to two different clusters",
+		description := fmt.Sprintf("firstEp or secondEp is %s, which is in another cluster (%d)", s.EndPoint, s.Cluster)
+		add(alarm.TwoClusters, s.EndPoint, description+": clients that use both hosts write to two different clusters",
 			"keep the cluster with the rows that you want (SHOW DATABASES on both), and back up what you need from the other; on the other cluster's host, stop tnode, move the contents of its dataDir aside, correct firstEp and start it; then run CREATE DNODE with its endpoint on the host that you keep")
 	}
 	if len(o.Claims) == 0 {
@@ -118,21 +118,21 @@ func (o Overview) findArbitrator(add addFinding) {
 	case arb.Rejection != nil:
 		o.findRejection(add)
 	case arb.Emptied && o.View.NeedsArbitrator():
-		next := reenrolAdvice
+		action := reenrolAdvice
 		if offline := o.offlineHosts(); len(offline) > 0 {
-			next = "bring back " + strings.Join(offline, " and ") + ": the arbitrator is re-enrolled automatically once all data hosts are up; or restore its data directory, if that was not lost"
+			action = "bring back " + strings.Join(offline, " and ") + ": the arbitrator is re-enrolled automatically once all data hosts are up; or restore its data directory, if that was not lost"
 		}
-		add(alarm.WrongArbitrator, object, at+" runs with a different data directory than the enrolled one: it cannot vote", next)
+		add(alarm.WrongArbitrator, object, at+" runs with a different data directory than the enrolled one: it cannot vote", action)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
-		what := at + " is unreachable: no effect now, but the next failure stops service"
+		description := at + " is unreachable: no effect now, but the next failure stops service"
 		if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.Status == DnodeOffline }) {
-			what = at + " is unreachable, and a data host is offline"
+			description = at + " is unreachable, and a data host is offline"
 		}
-		next := "start tarbitrator there; if it is running, check the network path to its port"
+		action := "start tarbitrator there; if it is running, check the network path to its port"
 		if arb.Cause == mnode.Unresolved {
-			next = adviseName(arb.Detail)
+			action = adviseName(arb.Detail)
 		}
-		add(alarm.ArbitratorUnreachable, object, what, next)
+		add(alarm.ArbitratorUnreachable, object, description, action)
 	case o.arbitratorSilent():
 		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond: no effect now, but the next failure stops service",
 			"run tarbitrator status there: its disk is full or hung, or its machine is frozen")
@@ -163,13 +163,13 @@ const arbitratorSilenceLimit = 2 * time.Second
 
 // arbitratorSilent reports whether any leader has waited at least arbitratorSilenceLimit for the arbitrator's response.
 func (o Overview) arbitratorSilent() bool {
-	return slices.ContainsFunc(o.all(), func(g GroupRow) bool { return g.Unanswered >= arbitratorSilenceLimit })
+	return slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return g.Unanswered >= arbitratorSilenceLimit })
 }
 
 // rejectedGroups returns the names of the groups that the arbitrator rejects for one of the given reasons.
 func (o Overview) rejectedGroups(why ...peer.Refusal) string {
 	var groups []string
-	for _, g := range o.all() {
+	for _, g := range o.allGroups() {
 		if slices.Contains(why, g.Refusal) {
 			groups = append(groups, fmt.Sprintf("vgroup %d", g.Group))
 		}
@@ -177,17 +177,17 @@ func (o Overview) rejectedGroups(why ...peer.Refusal) string {
 	return strings.Join(groups, ", ")
 }
 
-// findMasters checks for groups without a leader.
-func (o Overview) findMasters(add addFinding) {
+// findLeaderless checks for groups without a leader.
+func (o Overview) findLeaderless(add addFinding) {
 	masterless := func(g GroupRow) bool { return g.Status == mnode.Formed && !g.hasLeader() }
 	objects := o.objects(masterless)
 	if len(objects) == 0 {
 		return
 	}
 	offline := append(o.neededDroppingHosts(), o.offlineMachines()...)
-	next := "two of three are enough: bring back " + strings.Join(offline, " or ")
+	action := "two of three are enough: bring back " + strings.Join(offline, " or ")
 	if len(offline) == 1 {
-		next = "bring back " + offline[0]
+		action = "bring back " + offline[0]
 	}
 	switch {
 	case o.isCutOff():
@@ -195,13 +195,13 @@ func (o Overview) findMasters(add addFinding) {
 			"check the network of this machine, then "+strings.Join(offline, " and "))
 		return
 	case len(offline) == 0:
-		next = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
+		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
 	}
-	if !slices.ContainsFunc(o.all(), func(g GroupRow) bool { return !masterless(g) }) {
+	if !slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return !masterless(g) }) {
 		objects = []string{"cluster"}
 	}
 	for _, object := range objects {
-		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", next)
+		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", action)
 	}
 }
 
@@ -212,7 +212,7 @@ func (o Overview) neededDroppingHosts() (names []string) {
 		misses := func(g GroupRow) bool {
 			return !g.hasLeader() && slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID })
 		}
-		if d.Status == DnodeDropping && d.Reason != "" && slices.ContainsFunc(o.all(), misses) {
+		if d.Status == DnodeDropping && d.Reason != "" && slices.ContainsFunc(o.allGroups(), misses) {
 			names = append(names, fmt.Sprintf("dnode %d (%s) with its data directory, although it is being dropped", d.ID, d.EndPoint))
 		}
 	}
@@ -255,7 +255,7 @@ func (o Overview) offlineMachines() []string {
 func (o Overview) findReplicas(add addFinding) {
 	modes, lacks := map[string]consensus.Mode{}, map[string]bool{}
 	var objects []string
-	for _, g := range o.all() {
+	for _, g := range o.allGroups() {
 		for _, m := range g.Members {
 			if m.Fault != "" {
 				add(alarm.Faulty, fmt.Sprintf("vgroup %d on dnode %d", g.Group, m.Dnode), "this replica is stopped: "+m.Fault, adviseFaulty(g, m))
@@ -325,8 +325,8 @@ func (o Overview) offlineHosts() []string {
 	return o.offlineMachines()
 }
 
-// all returns all groups, starting with the metadata group.
-func (o Overview) all() []GroupRow {
+// allGroups returns all groups, starting with the metadata group.
+func (o Overview) allGroups() []GroupRow {
 	if o.Metadata.Group == 0 {
 		return o.Groups
 	}
@@ -337,7 +337,7 @@ func (o Overview) all() []GroupRow {
 // once, in the order of the groups.
 func (o Overview) objects(match func(GroupRow) bool) (names []string) {
 	named := map[string]bool{}
-	for _, g := range o.all() {
+	for _, g := range o.allGroups() {
 		if name := objectOf(g); !named[name] && match(g) {
 			named[name] = true
 			names = append(names, name)
@@ -360,7 +360,7 @@ func (g GroupRow) hasLeader() bool {
 }
 
 // ExplainRejection returns why the arbitrator rejects this cluster, and how to fix that.
-func ExplainRejection(why error) (what, next string) {
+func ExplainRejection(why error) (description, action string) {
 	switch {
 	case errors.Is(why, peer.ErrNeedsKey):
 		return "requires an enrolment key, and this host has none",
@@ -378,8 +378,8 @@ func ExplainRejection(why error) (what, next string) {
 
 // findRejection adds the finding for an arbitrator that rejects this cluster.
 func (o Overview) findRejection(add addFinding) {
-	what, next := ExplainRejection(o.Arbitrator.Rejection)
-	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+what+"; no effect now, but the next failure stops service", next)
+	description, action := ExplainRejection(o.Arbitrator.Rejection)
+	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+description+"; no effect now, but the next failure stops service", action)
 }
 
 // adviseOffline returns the remedy for an offline dnode.
@@ -414,14 +414,14 @@ func (o Overview) findRemoved(add addFinding) {
 		if d.Removal != mnode.RemovalUnacknowledged {
 			continue
 		}
-		what := d.EndPoint + " was offline for longer than offlineThreshold and "
-		next := "keep the other hosts up; run SHOW TRANSACTIONS to see the progress"
+		description := d.EndPoint + " was offline for longer than offlineThreshold and "
+		action := "keep the other hosts up; run SHOW TRANSACTIONS to see the progress"
 		if d.Dropped {
-			what += "was removed: its replicas are on other hosts"
-			next = fmt.Sprintf("to continue without it, run DROP DNODE %d; to add it again, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'; either clears this alarm", d.ID, d.EndPoint)
+			description += "was removed: its replicas are on other hosts"
+			action = fmt.Sprintf("to continue without it, run DROP DNODE %d; to add it again, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'; either clears this alarm", d.ID, d.EndPoint)
 		} else {
-			what += "is being removed: its replicas are being rebuilt on other hosts"
+			description += "is being removed: its replicas are being rebuilt on other hosts"
 		}
-		add(alarm.HostRemoved, fmt.Sprintf("dnode %d", d.ID), what, next)
+		add(alarm.HostRemoved, fmt.Sprintf("dnode %d", d.ID), description, action)
 	}
 }

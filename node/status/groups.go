@@ -29,8 +29,8 @@ func (in *Inputs) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow
 	leader := own.Leader
 	var master consensus.Status // the leader's own status
 	for _, m := range displayedMembers(g) {
-		k := hosts[m.Dnode]
-		report, has := k.report.Group(g.ID)
+		host := hosts[m.Dnode]
+		report, has := host.report.Group(g.ID)
 		has = has && report.Self == m.Replica
 		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: snapshotProgress(m.Replica, own.Members)}
 		for _, x := range hosts {
@@ -39,7 +39,7 @@ func (in *Inputs) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow
 			}
 		}
 		switch {
-		case !k.online, !has, report.Fault != "", !report.Formed:
+		case !host.online, !has, report.Fault != "", !report.Formed:
 		case local && m.UUID == in.Directory:
 			member.Role = own.Role
 		case local && !leader.IsZero():
@@ -52,8 +52,8 @@ func (in *Inputs) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow
 		}
 		if has {
 			row.Tables = max(row.Tables, report.Tables)
-			if row.Age < 0 || k.age < row.Age {
-				row.Age = k.age
+			if row.Age < 0 || host.age < row.Age {
+				row.Age = host.age
 			}
 		}
 		if member.Role == consensus.RoleMaster {

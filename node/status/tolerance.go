@@ -105,8 +105,8 @@ func (o Overview) loss(lost id.Host) Loss {
 func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	record, _ := o.View.Group(g.Group)
 	voters, alive, upToDate, hasVote := 0, 0, false, false
-	w, has := record.Witness()
-	has = has && !w.Joining
+	w, hasWitness := record.Witness()
+	hasWitness = hasWitness && !w.Joining
 	learners := learners(record)
 	for _, m := range g.Members {
 		if learners[m.Dnode] {
@@ -117,11 +117,11 @@ func (o Overview) survives(g GroupRow, lost id.Host) bool {
 			continue
 		}
 		alive++
-		if m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave && (g.Mode == consensus.ModeSync || !has) {
+		if m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave && (g.Mode == consensus.ModeSync || !hasWitness) {
 			upToDate, hasVote = true, hasVote || o.reachesArbitrator(m.Dnode)
 		}
 	}
-	if has {
+	if hasWitness {
 		voters++
 		if lost != 0 && hasVote && o.arbitratorVotes() && g.Refusal == 0 {
 			alive++

@@ -136,32 +136,32 @@ func explainObstacle(v *mnode.View, g mnode.Group, reports core.HealthReports, v
 		}
 		return mnode.MachineName(0)
 	}
-	what, more := "the metadata", "add a host, with numOfMnodes above 1"
+	object, addReplica := "the metadata", "add a host, with numOfMnodes above 1"
 	if g.ID != id.Mnode {
-		what, more = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2, which needs a second host"
+		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2, which needs a second host"
 	}
 	switch verdict.Obstacle {
 	case core.ObstacleChanging:
-		return what + " is changing its members or its master: wait; run SHOW TRANSACTIONS for details"
+		return object + " is changing its members or its master: wait; run SHOW TRANSACTIONS for details"
 	case core.ObstacleOnlyVoter:
-		return fmt.Sprintf("%s has its only replica there, and is unavailable until the machine is back: to avoid that, %s", what, more)
+		return fmt.Sprintf("%s has its only replica there, and is unavailable until the machine is back: to avoid that, %s", object, addReplica)
 	case core.ObstacleMinority:
 		if v.Arbitrator.EndPoint != "" {
-			return what + " has no majority without it, because the arbitrator does not vote there yet: run SHOW TRANSACTIONS for the reason"
+			return object + " has no majority without it, because the arbitrator does not vote there yet: run SHOW TRANSACTIONS for the reason"
 		}
-		return what + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
+		return object + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
 	case core.ObstacleSilent:
 		return name(verdict.Host) + " is unreachable: bring it back first"
 	case core.ObstacleUnfit:
 		return fmt.Sprintf("%s %s: run tnode status there", name(verdict.Host), reports[verdict.Host].Unfit)
 	case core.ObstacleStopped:
-		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", what, name(verdict.Host))
+		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", object, name(verdict.Host))
 	case core.ObstacleBehind:
-		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", what, name(verdict.Host))
+		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", object, name(verdict.Host))
 	case core.ObstacleSlow:
 		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(verdict.Host), name(verdict.Peer))
 	case core.ObstacleUnreachable:
 		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(verdict.Host), name(verdict.Peer))
 	}
-	return what + " has no master right now: if this persists, run tnode status"
+	return object + " has no master right now: if this persists, run tnode status"
 }

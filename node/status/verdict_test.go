@@ -39,7 +39,7 @@ func healthySafetyInput() *safetyInput {
 	return q
 }
 
-func TestJudge(t *testing.T) {
+func TestCheckSafety(t *testing.T) {
 	for _, c := range []struct {
 		name, machine string
 		change        func(*safetyInput)

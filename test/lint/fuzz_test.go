@@ -52,7 +52,7 @@ var notFuzzed = map[string]string{
 	"node/query.Engine.handleAlign":                plainJSON,
 	"node/query.Engine.alignStables":               plainJSON,
 	"node/host.Host.exec":                          plainJSON + ", and FuzzDecodeView covers the view in it",
-	"node/host.Host.report":                        plainJSON + ", and FuzzHear covers the rest",
+	"node/host.Host.report":                        plainJSON + ", and FuzzReportReply covers the rest",
 }
 
 const (

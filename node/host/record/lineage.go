@@ -96,44 +96,44 @@ func decodeLineages(b []byte) ([]lineageEntry, error) {
 
 // Verify returns an error if l does not continue the last seen lineage of u, and otherwise
 // records l. It implements peer.Config.Verify.
-func (s *Lineages) Verify(_ id.Cluster, u id.UUID, l peer.Lineage) error {
-	s.mu.Lock()
-	was := s.mu.seen[u]
+func (ls *Lineages) Verify(_ id.Cluster, u id.UUID, l peer.Lineage) error {
+	ls.mu.Lock()
+	was := ls.mu.seen[u]
 	now, err := was.Verify(l)
-	before := s.mu.stale[u]
+	before := ls.mu.stale[u]
 	if err == nil {
-		s.mu.seen[u] = now
-		s.mu.changed = s.mu.changed || now != was
-		delete(s.mu.stale, u)
+		ls.mu.seen[u] = now
+		ls.mu.changed = ls.mu.changed || now != was
+		delete(ls.mu.stale, u)
 	} else {
-		s.mu.stale[u] = err
+		ls.mu.stale[u] = err
 	}
-	s.mu.Unlock()
+	ls.mu.Unlock()
 	if now.Start != was.Start {
-		s.wake.Wake()
+		ls.wake.Wake()
 	}
 	switch {
 	case err != nil && before == nil:
-		s.log.Error("peer rejected: its data directory does not continue the last seen lineage", "peer", u, "err", err)
+		ls.log.Error("peer rejected: its data directory does not continue the last seen lineage", "peer", u, "err", err)
 	case err == nil && before != nil:
-		s.log.Info("peer's data directory accepted again", "peer", u, "start", l.Boot)
+		ls.log.Info("peer's data directory accepted again", "peer", u, "start", l.Boot)
 	}
 	return err
 }
 
 // ObserveSequence records a peer's WAL sequence number. It implements peer.Config.OnSequence.
-func (s *Lineages) ObserveSequence(from peer.Remote, sequence uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	x := s.mu.seen[from.UUID]
+func (ls *Lineages) ObserveSequence(from peer.Remote, sequence uint64) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	x := ls.mu.seen[from.UUID]
 	if x.ObserveSequence(from.Start, sequence) {
-		s.mu.seen[from.UUID] = x
-		s.mu.changed = true
+		ls.mu.seen[from.UUID] = x
+		ls.mu.changed = true
 	}
 }
 
 // ObserveGeneration records the arbitrator's generation, which all its responses carry (R30).
-func (s *Lineages) ObserveGeneration(from peer.Remote, msgs []peer.Message) {
+func (ls *Lineages) ObserveGeneration(from peer.Remote, msgs []peer.Message) {
 	generation := uint64(0)
 	for i := range msgs {
 		if a := msgs[i].Answer; a != nil {
@@ -141,23 +141,23 @@ func (s *Lineages) ObserveGeneration(from peer.Remote, msgs []peer.Message) {
 		}
 	}
 	if generation > 0 {
-		s.ObserveSequence(from, generation)
+		ls.ObserveSequence(from, generation)
 	}
 }
 
 // Stale returns why directory u is rejected as stale, or nil if it is not.
-func (s *Lineages) Stale(u id.UUID) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.stale[u]
+func (ls *Lineages) Stale(u id.UUID) error {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return ls.mu.stale[u]
 }
 
 // LinkLost makes Run save at once, because the disconnected peer may return with a stale directory.
-func (s *Lineages) LinkLost() { s.wake.Wake() }
+func (ls *Lineages) LinkLost() { ls.wake.Wake() }
 
 // Run periodically announces this host's WAL sequence number by calling announce, and saves those
 // of the peers. When ctx ends, it does both once more and returns.
-func (s *Lineages) Run(ctx context.Context, sequence func() uint64, announce func(sequence uint64)) error {
+func (ls *Lineages) Run(ctx context.Context, sequence func() uint64, announce func(sequence uint64)) error {
 	tick := time.NewTicker(lineageInterval)
 	defer tick.Stop()
 	announced := uint64(0)
@@ -165,49 +165,49 @@ func (s *Lineages) Run(ctx context.Context, sequence func() uint64, announce fun
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-		case <-s.wake:
-			s.save()
+		case <-ls.wake:
+			ls.save()
 			continue
 		}
 		if now := sequence(); now > announced {
 			announced = now
 			announce(now)
 		}
-		s.save()
+		ls.save()
 	}
 	return nil
 }
 
 // save rewrites the file if anything has changed. A failure is logged and retried on the next call.
-func (s *Lineages) save() {
-	s.mu.Lock()
-	if !s.mu.changed {
-		s.mu.Unlock()
+func (ls *Lineages) save() {
+	ls.mu.Lock()
+	if !ls.mu.changed {
+		ls.mu.Unlock()
 		return
 	}
-	s.mu.changed = false
-	list := make([]lineageEntry, 0, len(s.mu.seen))
-	for u, x := range s.mu.seen {
+	ls.mu.changed = false
+	list := make([]lineageEntry, 0, len(ls.mu.seen))
+	for u, x := range ls.mu.seen {
 		list = append(list, lineageEntry{u, x})
 	}
-	s.mu.Unlock()
+	ls.mu.Unlock()
 	slices.SortFunc(list, func(a, b lineageEntry) int { return slices.Compare(a.UUID[:], b.UUID[:]) })
 	b, err := json.Marshal(list)
 	if err == nil {
-		err = checkfile.Write(s.path, lineagesMagic, b)
+		err = checkfile.Write(ls.path, lineagesMagic, b)
 	}
 	if err != nil {
-		if !s.saveFailed {
-			s.log.Warn("saving peer lineages failed", "err", err)
+		if !ls.saveFailed {
+			ls.log.Warn("saving peer lineages failed", "err", err)
 		}
-		s.saveFailed = true
-		s.mu.Lock()
-		s.mu.changed = true
-		s.mu.Unlock()
+		ls.saveFailed = true
+		ls.mu.Lock()
+		ls.mu.changed = true
+		ls.mu.Unlock()
 		return
 	}
-	if s.saveFailed {
-		s.log.Info("saving peer lineages succeeded again")
+	if ls.saveFailed {
+		ls.log.Info("saving peer lineages succeeded again")
 	}
-	s.saveFailed = false
+	ls.saveFailed = false
 }
