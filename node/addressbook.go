@@ -16,6 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file keeps a cluster connected while DNS is down, by remembering the IP address of each
+// peer. The transport's goroutines update the addresses under addressBook.mu, and one goroutine
+// saves them.
+
 // maxAddresses bounds the address book. Further end points are not remembered.
 const maxAddresses = 1024
 

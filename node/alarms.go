@@ -14,12 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// This file has two subjects: raising alarms (alarmMonitor), and sending alerts about them
-// (notifier and alertCommand). A finding is a problem seen in one check. An alarm is a finding that
-// has lasted long enough. An alert notifies the operator that an alarm was raised or cleared.
-//
-// The monitor and the notifier each run in their own goroutine and publish their state through
-// atomic pointers, so a slow alertCommand does not delay the checks.
+// This file raises and clears alarms. A finding is a problem seen in one check, and an alarm is a
+// finding that has lasted long enough. The alarmMonitor checks in its own goroutine, and publishes
+// the active alarms through an atomic pointer. The methods of Node gather the findings of all
+// components. notifier.go sends the alerts.
 
 // alarmInterval is the interval between alarm checks.
 const alarmInterval = time.Second

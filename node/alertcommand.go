@@ -18,6 +18,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
+// This file formats one alert and runs the operator's program (the setting alertCommand) to deliver
+// it. It keeps no state; notifier.go decides when to send, and retries. Alert texts may come from
+// other machines, so they are sanitized and never pass through a shell.
+
 // alertCommand is the path of the program that delivers alerts. It runs without a shell or
 // arguments. It receives the alert in environment variables, and as readable text on standard
 // input. Scripts depend on the variable names, which docs/reference/alarms.md lists.

@@ -16,6 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
+// This file adds the host-wide checks around backups: it stops a restore before it fills a disk,
+// and raises an alarm and exports a metric for overdue backups. It keeps no state. The time of each
+// database's last backup is in the cluster metadata.
+
 // backupService serves backups and restores. It keeps a restore from filling a disk.
 type backupService struct {
 	*query.Engine

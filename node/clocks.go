@@ -7,6 +7,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/clock"
 )
 
+// This file supplies node/clock with the remote clocks of which it takes the median. The lists are
+// built from the current metadata for each round of polling.
+
+// hostClocks returns the clocks of the other data hosts that have joined.
 func (n *Node) hostClocks() (list []clock.Remote) {
 	for _, d := range n.host.View().Live() {
 		if !d.UUID.IsZero() && d.UUID != n.host.Self() {
@@ -16,6 +20,8 @@ func (n *Node) hostClocks() (list []clock.Remote) {
 	return list
 }
 
+// arbitratorClock returns the arbitrator's clock, or nothing if the cluster has no arbitrator. It
+// calls by address, because a host is not always connected to the arbitrator.
 func (n *Node) arbitratorClock() []clock.Remote {
 	view := n.host.View()
 	at := view.Arbitrator.EndPoint

@@ -11,6 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file starts and stops the components of a host. A component is a named function, such as the
+// WAL writer or the HTTP server, that runs in its own goroutine until it is cancelled. If one
+// returns early, the whole host shuts down.
+
 // components runs the components of a host. Each has its own context, so they can be stopped in
 // reverse start order, each after the components that depend on it.
 //

@@ -16,6 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file connects node/disk to the rest of the host. It passes changes of the free space on to
+// the Raft groups, rejects rows while a disk is full, and lists the trash (dropped databases and
+// tables) for the purger. Its only state is Node.fullMembers, which watchPeerDisks publishes as an
+// immutable map.
+
 // spaceChanged passes a new level on to the groups and the other hosts.
 func (n *Node) spaceChanged(now disk.SpaceLevel) {
 	var keepBytes uint64
@@ -30,7 +35,8 @@ func (n *Node) spaceChanged(now disk.SpaceLevel) {
 // peerDiskInterval is the interval between checks of the other hosts' reports.
 const peerDiskInterval = 100 * time.Millisecond
 
-// watchPeerDisks keeps fullMembers up to date.
+// watchPeerDisks keeps n.fullMembers up to date, which maps each vgroup that rejects rows to the
+// other host whose disk is full.
 func (n *Node) watchPeerDisks(ctx context.Context) error {
 	for loop.Pause(ctx, peerDiskInterval) == nil {
 		full := n.host.FullMembers()

@@ -19,10 +19,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// This file has two subjects, and both help a host to find the others. The gossip type connects
-// internal/membership to the host. The addressBook, at the end, remembers IP addresses for use
-// while DNS is down. Both only provide hints: the handshake of consensus/peer authenticates every
-// peer. Each type guards its maps with its own mutex.
+// This file connects the gossip protocol (internal/membership) to the host. Gossip notices quickly
+// that another host has stopped or moved. It only provides hints: elections and commits never
+// depend on it. The callbacks of the network and the goroutines of runGossip share the maps under
+// gossip.mu.
 //
 // A "directory" is a host, identified by the UUID of its data directory. A "start" is one run of a
 // process on that directory.

@@ -9,6 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
+// This file sends heartbeats and a status line to the watchdog of a service manager such as
+// systemd. They are unrelated to Raft's heartbeats. The code keeps no state, and runs in the
+// goroutine of Run.
+
 // heartbeatInterval is the interval between calls of Config.Heartbeat. A service manager restarts the
 // process if it misses many heartbeats in a row.
 const heartbeatInterval = time.Second

@@ -14,10 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file has two independent components that concern a host giving up leadership.
-// transferDamaged moves leadership away from damaged replicas while the host runs. lastHolder warns
-// at shutdown if other hosts lack entries that this one has. The shutdown sequence itself is
-// Node.shutDown in node.go. R44 is a rule of docs/internals/quorum.md.
+// This file warns at shutdown if this host holds committed entries that other hosts lack, so that
+// the operator knows which host to start first. One goroutine samples the groups, and Node.shutDown
+// logs the warning; lastHolder.mu guards the samples.
 
 // lastHolder records which replicas lacked committed entries when this host last led their
 // groups. If this host stops in that state, the others wait for it, so it must be started first.

@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// This file writes the diagnostic log of tnode to logDir, and limits its size. It is unrelated to
+// the WAL and the Raft logs.
+
 // maxLogBytes is the size at which the log file is rotated. One previous file is kept.
 const maxLogBytes = 64 << 20
 

@@ -17,10 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// This file adapts a Node to the interfaces of node/api: account lookup for authentication, the
-// list of local replicas, and the metrics of groups and statements. The code runs in the goroutines
-// of HTTP requests, and its only state is the counters of timedRunner. The cluster-wide status is
-// in clusterstatus.go.
+// This file exports the Prometheus metrics of the Raft groups and of statements. Other metrics are
+// next to the code that they describe, and Node.newHTTP registers them all. The code runs in the
+// goroutines of HTTP requests. Its only state is the counters of timedRunner, which are safe for
+// concurrent use.
 
 // collectHost writes the metrics of this host.
 func (n *Node) collectHost(t *api.Scrape) {

@@ -14,6 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
+// This file decides when this host sends an alert, which notifies the operator that an alarm was
+// raised or cleared. A ledger (alarm.Ledger) records the alerts that have been sent. The notifier's
+// goroutine owns the ledgers, so a slow alertCommand does not delay the alarm checks.
+
 // alertLeaderDelay is how long this host must have been the mnode leader before it sends alerts. Until
 // then its information about the other hosts is incomplete, and the previous leader may still be
 // sending alerts.
@@ -79,6 +83,7 @@ func (n *notifier) sendPending(ctx context.Context) bool {
 				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // a successful send would disprove this alarm
 			}))
 		}
+		// Without a leader, each host sends only the alarms that explain why it has none.
 		busy = n.send(ctx, &n.leaderlessLedger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
 			return duty.Master != 0 || a.Code != alarm.NoMaster && a.Code != alarm.CutOff && a.Code != alarm.StaleDirectory
 		})) || busy

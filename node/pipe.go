@@ -19,10 +19,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file connects pipes to the rest of the host. It registers the handlers of the sink, adapts
-// Node to the interfaces of node/pipes and replication (pipeHost), and exports the pipe metrics. It
-// also handles two effects of a DROP that arrives through a pipe: the grants on the table end
-// (watchGrants), and an alarm is raised if the DROP hides newer rows (watchLateDrops).
+// This file connects pipes to the rest of the host. A pipe replicates databases from a source
+// cluster to a sink cluster, with one stream for each vgroup. The file registers the handlers of
+// the sink, adapts Node to the interfaces of node/pipes and replication (pipeHost), and exports the
+// pipe metrics. It keeps no state.
 
 // servePipes registers the handlers for incoming streams from other clusters, and for other
 // hosts' requests for the status of this host's streams.

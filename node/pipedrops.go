@@ -16,6 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file handles two effects of a DROP that arrives from another cluster through a pipe. The
+// grants on the table end, as they do after a local DROP; watchGrants does that in the goroutine of
+// the delivery. And if the DROP arrives late and moves newer rows to the trash, an alarm is raised
+// while UNDROP can still restore them. Only watchLateDrops writes those findings.
+
 // grantUpdateTimeout bounds the update of grants after a delivery, which continues if the source disconnects.
 const grantUpdateTimeout = 30 * time.Second
 

@@ -16,10 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file has the host's share of finding and repairing damaged files. The vnodes do the repairs.
-// The first half lets them fetch data from other replicas, and raises alarms for damage. The second
-// half is the scrubber, which reads all stored data in one goroutine; scrubber.mu guards its
-// progress.
+// This file has the host's share of handling damaged ranges, which are rows that a disk has lost.
+// The vnodes do the repairs. The host lets them fetch data from other replicas, reports the damage
+// and the scrub's progress, and moves leadership away from replicas that cannot be repaired. The
+// file keeps no state. R44 is a rule of docs/internals/quorum.md.
 
 // methodRepair fetches repair data for damaged ranges from any replica. See docs/internals/format/store.md.
 const methodRepair = "vgroup.patch"

@@ -13,8 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file connects the host to its vnodes, which node/host knows only as host.Shard. It opens
-// them, looks them up for statements, and periodically lets their rows expire.
+// This file connects the host to its vnodes, the local replicas of database shards, which node/host
+// knows only as host.Shard. It opens them and looks them up for statements. Two goroutines visit
+// them periodically, to expire old rows and to free the memory of purged tables. node/host owns the
+// set of vnodes.
 
 // openShard opens a replica for node/host.
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {

@@ -13,10 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file limits the WAL that a host retains for pipes; it is unrelated to KEEP. A stream pins
-// the entries that it has not yet delivered, up to a budget per vgroup (WAL_RETENTION_SIZE). The
-// file also estimates how long the rest of a budget will last. Only watchRetainedWAL writes the
-// samples, and it publishes them as an immutable map.
+// This file limits the WAL that a host retains for pipes, which replicate databases to another
+// cluster. A pipe has one stream per vgroup. The stream pins the entries that it has not yet
+// delivered, up to a budget (WAL_RETENTION_SIZE). The file also estimates how long the rest of a
+// budget will last. Only watchRetainedWAL writes the samples, and it publishes them as an immutable
+// map.
 
 const (
 	// retentionInterval is the interval at which the WAL retained for pipes is measured and its budgets

@@ -10,6 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
+// This file resolves the host's time zone at startup, from the setting timezone or else from the
+// operating system.
+
 // Zone returns the time zone that applies to timestamps without an explicit zone.
 func Zone(c conf.Config) (*time.Location, error) {
 	if c.Timezone == "" {

@@ -13,13 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file supplies a host's time in two layers. A clock is the median of the wall clocks of the
-// cluster's machines. A Guard wraps it and withholds a jump ahead until a second clock
-// confirms it. Package hlc has the rules of both; this file polls the other clocks and saves the
-// trusted time. Both types publish their state through atomic pointers. See
-// docs/internals/decisions/0024-clock-jumps.md.
-//
-// The end of the file resolves the host's time zone, which is independent of both layers.
+// This file polls the clocks of the other machines and maintains their median, so that the others
+// outvote one wrong wall clock. hlc.Median has the rules. Only the goroutine of Clock.Run updates
+// the median, which it publishes through an atomic pointer.
 
 const (
 	// The arbitrator is polled less often, because each request opens a new connection.
@@ -43,14 +39,16 @@ type Clock struct {
 	arbitrator func() []Remote // returns at most one
 	log        *slog.Logger
 	start      time.Time
-	onStep     func(median hlc.Offset, others []hlc.Reading) // called by run before it publishes a median
+	onStep     func(median hlc.Offset, others []hlc.Reading) // called by Run before it publishes a median
 
 	median         atomic.Pointer[hlc.Median] // nil until settled
 	settled        chan struct{}              // closed once there is a median
 	needArbitrator atomic.Bool                // the other hosts do not confirm this clock, so ask the arbitrator
-	correcting     bool                       // a correction was last logged as active; owned by run
+	correcting     bool                       // a correction was last logged as active; owned by Run
 }
 
+// New returns a Clock. wall reads the local wall clock. hosts and arbitrator return the remote
+// clocks to poll in each round. Now blocks until Run has started.
 func New(wall func() time.Time, hosts, arbitrator func() []Remote, log *slog.Logger) *Clock {
 	return &Clock{
 		wall: wall, hosts: hosts, arbitrator: arbitrator, log: log, start: time.Now(), settled: make(chan struct{}),
@@ -59,7 +57,7 @@ func New(wall func() time.Time, hosts, arbitrator func() []Remote, log *slog.Log
 }
 
 // Now returns the median time. It blocks until the first median is known, at most for the first
-// second of run.
+// second of Run.
 func (c *Clock) Now() time.Time {
 	if c.median.Load() == nil {
 		<-c.settled
@@ -103,6 +101,7 @@ func (c *Clock) Run(ctx context.Context) error {
 		_, own := c.readLocal()
 		c.needArbitrator.Store(!hlc.Confirmed(own, hosts))
 		others := slices.Concat(hosts, arbitrator)
+		// The first median waits until this clock is confirmed, all others have answered, or the deadline.
 		if waiting = waiting && !hlc.Confirmed(own, others) && len(others) < len(c.hosts())+len(c.arbitrator()); !waiting {
 			c.step(others, time.Since(last))
 		}

@@ -19,6 +19,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file protects a host from a clock that jumps ahead. The host keeps a trusted time, which
+// advances with the monotonic clock and is saved across restarts. A large jump beyond it is
+// withheld, and raises an alarm, until a second clock confirms it. Any goroutine may update the
+// state by compare-and-swap; only Guard.Run writes the file and the alarm.
+
 const (
 	// fileName holds the last trusted time, so that a restart can detect a jump.
 	fileName = "clock"
@@ -27,7 +32,7 @@ const (
 	// timesyncFile is touched by systemd-timesyncd at each synchronization; see systemd-timesyncd(8).
 	// adjtimex(2) would also cover other time services, but the sandbox of the service forbids it.
 	timesyncFile = "/run/systemd/timesync/synchronized"
-	// checkInterval is the interval at which run polls timesyncFile and updates the alarm.
+	// checkInterval is the interval at which Run polls timesyncFile and updates the alarm.
 	checkInterval = time.Second
 )
 
@@ -100,7 +105,7 @@ func (g *Guard) ObserveSink(t time.Time) {
 	}
 }
 
-// Trust confirms the current time; run saves it within checkInterval. It implements ALTER CLUSTER TRUST CLOCK.
+// Trust confirms the current time; Run saves it within checkInterval. It implements ALTER CLUSTER TRUST CLOCK.
 // It also lowers a trusted time that is ahead, which undoes the confirmation of a wrong clock.
 func (g *Guard) Trust() error {
 	if g.Excess() > 0 && int64(time.Since(g.clock.start)) < g.sinkEnd.Load() {

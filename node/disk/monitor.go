@@ -28,6 +28,7 @@ import (
 // that there is always space for the statements that free space (docs/internals/decisions/0018-disk-space.md).
 type SpaceLevel uint8
 
+// The levels, in order of decreasing free space.
 const (
 	SpaceAmple SpaceLevel = iota // enough space, or not measured yet
 	SpaceLow                     // an alarm is raised
@@ -55,7 +56,7 @@ func watermarksFor(size, segment, stores uint64) watermarks {
 	return m
 }
 
-// recoveryMark returns the free bytes at which level level ends. It is above the mark at which level begins;
+// recoveryMark returns the free bytes at which a level ends. It is above the mark at which it begins;
 // the hysteresis prevents flapping.
 func (w watermarks) recoveryMark(level SpaceLevel) uint64 { return w.below[level] + w.below[level]/8 }
 
@@ -88,7 +89,8 @@ const (
 		"DROP TABLE or DROP DATABASE; see docs/guides/disks.md#the-disk-is-full-of-my-data"
 )
 
-// Monitor monitors the free space of the data disk and notifies the components that write to it.
+// A Monitor measures the free space of the data disk and notifies the components that write to it.
+// It is safe for concurrent use.
 type Monitor struct {
 	dir      string
 	segment  uint64 // WAL segment size in bytes
@@ -118,6 +120,9 @@ func (s diskState) level() SpaceLevel {
 	return s.measured
 }
 
+// NewMonitor returns a Monitor for the disk that holds dir. segment is the WAL segment size in
+// bytes. onChange is called on each level change with the Monitor's lock held, so it must not block
+// or read the Monitor's state.
 func NewMonitor(dir string, segment uint64, onChange func(SpaceLevel), log *slog.Logger) *Monitor {
 	m := &Monitor{dir: dir, segment: segment, onChange: onChange, log: log}
 	m.stores = store.NewDisk(m.measure)
@@ -134,6 +139,7 @@ func (m *Monitor) measure() (free, size uint64) {
 	return fs.Bavail * uint64(fs.Bsize), (fs.Blocks - fs.Bfree + fs.Bavail) * uint64(fs.Bsize)
 }
 
+// Run measures the disk periodically until ctx ends. It always returns nil.
 func (m *Monitor) Run(ctx context.Context) error {
 	for loop.Pause(ctx, checkInterval) == nil {
 		m.Refresh()
@@ -194,7 +200,10 @@ func (m *Monitor) state() diskState {
 	return m.mu.diskState
 }
 
-func (m *Monitor) Level() SpaceLevel   { return m.state().level() }
+// Level returns the current level. It is SpaceNone while the WAL writer reports a full disk.
+func (m *Monitor) Level() SpaceLevel { return m.state().level() }
+
+// Usage returns the last measured size and free space. Both are zero before the first measurement.
 func (m *Monitor) Usage() balance.Disk { return m.state().disk }
 
 // FullBelowBytes returns the free space below which this host rejects rows.

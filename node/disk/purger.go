@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file empties the trash: the dropped databases and tables that UNDROP can still restore. An
+// item stays there for a grace period, the setting dropGrace. A purge cannot be undone, so a wrong
+// clock or a brief shortage of space must not cause one. The goroutine of Purger.Run owns all
+// state.
+
 const (
 	// purgeInterval is the interval between checks of the trash.
 	purgeInterval = time.Second
@@ -35,9 +40,9 @@ type Purger struct {
 	Purge      func(context.Context, sql.Dropped) error
 	Log        *slog.Logger
 
-	DropGrace time.Duration
+	DropGrace time.Duration // the configured grace period
 
-	// ---- owned by run ----
+	// ---- owned by Run ----
 	waits   map[sql.Dropped]time.Duration // how much longer each item must be observed
 	lowFor  time.Duration                 // how long disk space has been low since the last purge
 	purged  int                           // items purged for space during this shortage
@@ -64,6 +69,8 @@ func (t TrashItem) purgeDelay() time.Duration {
 	return min(grace/10, maxPurgeDelay)
 }
 
+// Run checks the trash periodically until ctx ends, and then returns nil. All exported fields must
+// be set, and must not change afterwards.
 func (p *Purger) Run(ctx context.Context) error {
 	for last := time.Now(); loop.Pause(ctx, purgeInterval) == nil; {
 		now := time.Now()
@@ -92,6 +99,7 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 	var databases, tables []TrashItem // items that remain and use space on this host
 	waits := map[sql.Dropped]time.Duration{}
 	for _, item := range p.Trash() {
+		// The wait counts down, but stays at purgeDelay or more until the grace period has ended.
 		if wait, seen := p.waits[item.Dropped]; !seen {
 			waits[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, vnode.MinGrace))
 		} else if waits[item.Dropped] = wait - elapsed; now.UnixMilli() < item.Until {

@@ -12,6 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file schedules and throttles the scrub, which verifies the checksums of all stored data. The
+// goroutine of Scrubber.Run reads one replica at a time, and Scrubber.mu guards its progress.
+
 const (
 	// scrubRate is the scrub's read rate in bytes per second. It is unnoticeable even on a
 	// memory card, and covers 100 GB in seven hours.

@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
+// This file performs the actions that the mnode leader has planned: it changes a group's members,
+// transfers its leadership, defines super tables and pushes the metadata to other hosts. Most
+// actions are calls to the leader of the affected group, where the serve methods receive them. The
+// file has no state; mnode.Master calls it from its own goroutines.
+
 // masterExecutor is the mnode.Executor of this host's master. Propose, Read, Enroll and Retire
 // are those of Groups.
 type masterExecutor struct {

@@ -20,9 +20,7 @@ import (
 // the caller's goroutine and retries until it finds the leader. Two workers, inflightCalls.watch
 // and findLeaders, cancel calls to a host that no longer leads, so that Forward retries without
 // waiting for a timeout. The handlers, the calls in progress and the leader cache each have their
-// own mutex.
-//
-// The end of the file, from Hints on, chooses the peers and addresses that the network dials.
+// own mutex. R46 is a rule of docs/internals/quorum.md.
 
 // A Handler runs a forwarded request on the leader of group g. It must return a
 // *consensus.NotLeaderError if this host is not the leader. from is the forwarding host, which may

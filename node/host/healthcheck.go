@@ -14,6 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
+// This file does the I/O of tnode safe, which checks whether a machine can be switched off without
+// making a group unavailable. Host.Safe collects fresh metadata and a health report from every data
+// host, and status.CheckSafety evaluates them. The check keeps no state, and does not drain or
+// reserve the machine.
+
 const (
 	methodHealthCheck = "host.rollcall" // nothing -> core.HealthReport, to any host
 	// safetyCallTimeout is the timeout of each call to another host: its health check plus network time.

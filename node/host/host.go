@@ -25,8 +25,11 @@ import (
 
 // This file defines the Host, its dependencies and its startup. Run first makes the host a member
 // (bootstrap.go, join.go), then opens the stored replicas and starts the workers. One worker,
-// reconcileLoop, creates and removes replicas. Views arrive from the local mnode replica and from
-// other hosts, in any order; adopt keeps only the newest.
+// reconcileLoop, creates and removes replicas.
+//
+// A View is an immutable copy of the metadata, which the Raft group called mnode replicates. Views
+// arrive from the local mnode replica and from other hosts, in any order; adopt keeps only the
+// newest. R42 is a rule of docs/internals/quorum.md.
 
 // Config configures a Host. It must not change after New.
 type Config struct {
@@ -47,7 +50,7 @@ type Config struct {
 	Version          string      // for display only
 	Cores            int         // for display only
 	// Stale returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
-	// Lineages.Stale. If the field is nil, no directory counts as stale.
+	// record.Lineages.Stale. If the field is nil, no directory counts as stale.
 	Stale func(u id.UUID) error
 	// FillReport sets the fields of a report that describe the machine: its disk, DiskPressure,
 	// Quota, Scrub and Findings. It must not block. If it is nil, they stay zero.

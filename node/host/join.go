@@ -19,7 +19,10 @@ import (
 // This file holds both sides of joining a cluster. A new host has no cluster secret, so it repeats
 // an unauthenticated join call to firstEp and secondEp, in the goroutine of Host.Run. The receiver
 // forwards the call to the mnode leader, which admits the host once an operator has run CREATE
-// DNODE. The end of the file detects hosts that have formed separate clusters by mistake.
+// DNODE. The other unauthenticated call, the lookup, asks a machine for its cluster and whether
+// that cluster has a member with the caller's endpoint.
+//
+// A "directory" is the identity of a host or an arbitrator: the UUID of its data directory.
 
 // The calls that an unauthenticated peer may make.
 const (
@@ -39,6 +42,8 @@ type lookupRequest struct {
 	Cluster  id.Cluster `json:"cluster,omitempty,string"` // the caller's cluster, if any
 }
 
+// lookupResponse is the response to callLookup. If Known is set, the caller's endpoint belongs to
+// the given Dnode of Cluster.
 type lookupResponse struct {
 	Known   bool       `json:"known"`
 	Cluster id.Cluster `json:"cluster,string"`
@@ -98,6 +103,7 @@ func (h *Host) ensureMember(ctx context.Context) error {
 	return nil
 }
 
+// lookup sends callLookup to the data host at addr.
 func (h *Host) lookup(ctx context.Context, addr string) (lookupResponse, error) {
 	return h.lookupWithTimeout(ctx, addr, peer.Secret{}, lookupTimeout)
 }

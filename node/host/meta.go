@@ -16,9 +16,9 @@ import (
 )
 
 // This file holds both sides of the calls about metadata: the methods that run a command on the
-// mnode leader or fetch a View, and their serve handlers. It ends with masterExecutor, through which
-// the local mnode.Master reaches other hosts. The file has no state of its own. Every View that it
-// receives goes through Host.adopt, so a caller of Exec sees its own change.
+// leader of the metadata group (the mnode) or fetch a View, and their serve handlers. A View is an
+// immutable copy of the metadata. The file has no state of its own. Every View that it receives
+// goes through Host.adopt, so a caller of Exec sees its own change.
 
 // The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
 const (

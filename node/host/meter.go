@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file measures the size and the write rate of each local replica. The status reports carry
+// them to the mnode leader, which uses them for load balancing. Only the measure worker writes
+// Host.meters. It publishes an immutable map, so any goroutine may read it.
+
 // meter is a moving average of one replica's write rate. It is an immutable value.
 //
 // Invariant: entries that are applied while catching up are not counted, as they were written earlier.
@@ -17,7 +21,7 @@ type meter struct {
 	last sample
 	// Both sums decay at the same rate, so their ratio is unbiased from the first reading.
 	bytes, seconds float64
-	watched        time.Duration
+	watched        time.Duration // total time that has been measured
 }
 
 // sample is one sample of a replica's size.

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
+// This file collects this host's information about the rest of the cluster, mainly as input for
+// package node/status. All hosts send status reports to the leader of the metadata group (the
+// mnode). If this host is that leader, the methods read its memory; otherwise they read its last
+// response. They change nothing and make no network calls, so their results can be seconds old.
+
 // Overview returns the cluster's status as seen from this host. It does not block.
 func (h *Host) Overview() status.Overview {
 	now, v := time.Now(), h.View()
@@ -61,8 +66,8 @@ func (h *Host) lastReports(now time.Time) map[id.Host]mnode.Relayed {
 	return out
 }
 
-// problemsAndTasks returns the mnode leader's remarks on hosts and its pending tasks, directly if this
-// host leads, or else from the leader's last response.
+// problemsAndTasks returns the problems that the mnode leader has found with hosts, and its pending
+// tasks. Both are empty if the leader has not responded recently.
 func (h *Host) problemsAndTasks() (map[id.Host]mnode.DnodeProblem, []mnode.Task) {
 	var list []mnode.DnodeProblem
 	var tasks []mnode.Task

@@ -12,6 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
+// This file detects hosts that have formed separate clusters by mistake. The results expire, and
+// are kept in two ttlMaps of the Host, each with its own mutex.
+//
 // Two hosts that were meant to form one cluster can each bootstrap their own, if each has itself
 // as firstEp or they could not reach each other. Clients that use both then write to two clusters.
 // Each host therefore polls firstEp and secondEp for their cluster ID, and includes its own in the

@@ -12,6 +12,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
+// This file chooses the peers that the network stays connected to, and the addresses at which it
+// dials them. A peer is identified by the UUID of its data directory, so its address may change.
+// Candidates come from the metadata, the configuration, gossip and the arbitrator. A wrong address
+// is harmless, because the handshake verifies the peer's identity.
+//
+// After startup only reconcileLoop calls applyPeers; other goroutines wake it with HintsChanged.
+// R35 is a rule of docs/internals/quorum.md.
+
 // Hints supplies information about other hosts from outside reports and the log, such as gossip.
 // Hints may be late, wrong or missing. They speed up status updates and reconnection, and
 // correctness never depends on them.

@@ -10,10 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// This file copies three values from the View to the Record: the feature level, the recovery
-// history and the cluster secrets. The host needs them at startup, when its cached View may be old
-// or missing. Only reconcileLoop calls the follow methods, and they never replace a value with an
-// older one.
+// This file copies three values from the cluster metadata (the View) to the host's identity file
+// (the Record): the feature level, the recovery history and the cluster secrets. The host needs
+// them at startup, when its cached View may be old or missing. Only reconcileLoop calls the persist
+// methods, and they never replace a value with an older one.
 
 // persistLevel saves the cluster's feature level in the Record, so that an older binary that
 // cannot read the new formats stops before it modifies anything. It returns false if the caller
@@ -30,7 +30,8 @@ func (h *Host) persistLevel(v *mnode.View) bool {
 	return true
 }
 
-// Origin returns the origin of the HLC timestamps that this cluster issues now. It does not block.
+// Origin returns the origin of the HLC timestamps that this cluster issues now. The origin is the
+// cluster ID, until tnode recover assigns a new one. Origin does not block.
 //
 // Invariant: no local replica runs with an origin from before the last tnode recover. The View may
 // be older than that, or lost, so the Record also stores the origin. The survivor stores it during

@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
+// This file tracks whether the host may serve clients. The transitions are pure methods of
+// Readiness, and any goroutine may apply one under readiness.mu. R42 is a rule of
+// docs/internals/quorum.md.
+
 // Readiness describes whether a host may serve clients, and if not, why.
 //
 //	outside ◀─── retries ───▶ unadmitted
@@ -45,6 +49,7 @@ const (
 	Stale   // its data directory is stale (R42)
 )
 
+// String returns the name of the state in lower case.
 func (s ReadyState) String() string {
 	return [...]string{"outside", "unadmitted", "starting", "bootstrapping", "serving", "dropped", "stale"}[s]
 }

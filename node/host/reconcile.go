@@ -12,12 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// This file makes the local replicas match the View. replica.next decides on each step, and the
-// methods here perform it. They run in one goroutine at a time: attachStored at startup, and
-// reconcileLoop afterwards. The Record notes each creation and removal before it begins, so that it
-// can be resumed after a crash.
+// This file makes the local replicas match the cluster metadata (the View). replica.next decides on
+// each step, and the methods here perform it. They run in one goroutine at a time: attachStored at
+// startup, and reconcileLoop afterwards. Each creation and removal is saved in the host's identity
+// file (the Record) before it begins, so that it can be resumed after a crash.
 //
-// The end of the file holds a separate worker, which finds members whose address has changed.
+// A new group is "formed" once its initial members have been created. Its replicas take part in
+// Raft only from then on.
 
 // reconcileRetryDelay is the delay before a failed reconciliation is retried.
 const reconcileRetryDelay = time.Second

@@ -12,6 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
+// This file defines the life cycle of a local replica as a pure state machine, and the set of all
+// local replicas. The inputs are the cluster metadata (the View) and the host's durable list of its
+// replicas (the Record). reconcile.go performs the steps.
+//
+// Invariant: a replica that may have voted is never created again under the same ID (R40 in
+// docs/internals/quorum.md).
+
 // replicaState is the life cycle state of a local replica.
 //
 //	absent ── begun ──▶ creating ── opened ──▶ unrecorded ── recorded ──▶ running

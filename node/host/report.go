@@ -16,10 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// This file sends this host's status reports to the mnode leader, and receives them on the leader.
-// It also measures the write rates that the reports contain. Two workers own the state: reportLoop
-// writes Host.lastReply and Host.lastRemoteReply, and measure writes Host.meters. Both publish
-// immutable values through atomic pointers, so any goroutine may read them.
+// This file sends this host's status reports to the leader of the metadata group (the mnode), and
+// receives them on the leader. A report describes the host and each of its replicas. The response
+// brings newer metadata and the reports of the other hosts. Only reportLoop writes Host.lastReply
+// and Host.lastRemoteReply. It publishes immutable values, so any goroutine may read them.
 
 // busyInterval is the report interval while groups or members are changing, because only reports
 // show a learner's progress.

@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
+// This file opens, creates and deletes the state machine of a local replica, which is either the
+// cluster metadata (the mnode) or a Shard of a database. Only the reconciling goroutine does so.
+// Any goroutine may look up the running mnode replica.
+
 // stateMachine is the open state machine of a replica.
 type stateMachine struct {
 	consensus.StateMachine

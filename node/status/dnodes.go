@@ -10,19 +10,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// This file computes the status of each data host and of the arbitrator for the Overview. It
-// combines the reports that the mnode leader relays, the leader's remarks (mnode.DnodeProblem),
-// this host's connections, Hints and probes. The status is computed on each call, in the caller's
-// goroutine. Only the probe results are stored here, by the probeDisconnected worker.
+// This file computes the Overview's row for each data host (dnode) and for the arbitrator: whether
+// it is online, and if not, why. The sources can disagree. They are the status reports that the
+// metadata (mnode) leader relays, the problems that the leader has found, this host's connections,
+// hints from gossip, and calls to the endpoints of disconnected hosts (probes). The functions only
+// read their Inputs.
 
 // hostStatus is this host's combined information about one data host.
 type hostStatus struct {
 	report      mnode.Report
 	hasReport   bool
-	online      bool          // it is online, so its report is current
-	unready     mnode.Unready // why it is not ready; may be set even if it is online
-	stale       bool          // its directory is rejected as stale
-	clockOffset time.Duration
+	online      bool               // it is online, so its report is current
+	unready     mnode.Unready      // why it is not ready; may be set even if it is online
+	stale       bool               // its directory is rejected as stale
+	clockOffset time.Duration      // its clock minus this host's
 	problem     mnode.DnodeProblem // from the mnode leader
 	age         time.Duration
 }
@@ -50,8 +51,8 @@ type evidence struct {
 
 // assess returns whether the other host is online, which makes its report current, and why it
 // is not ready. why is zero if it is ready. For an offline host it returns the most specific
-// reason. A probe result takes precedence over a remark without a specific cause, and a new
-// directory over a blocked removal. Then follow the leader's remark, a hint, and a generic timeout.
+// reason. A probe result takes precedence over a problem without a specific cause, and a new
+// directory over a blocked removal. Then follow the leader's problem, a hint, and a generic timeout.
 func (e evidence) assess(interval time.Duration) (online bool, why mnode.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
@@ -65,7 +66,7 @@ func (e evidence) assess(interval time.Duration) (online bool, why mnode.Unready
 	case e.probed.Reason != "" && e.problem.Cause == mnode.OtherCause,
 		e.probed.Cause == mnode.NewDirectory && e.problem.Cause == mnode.RemovalBlocked:
 		return online, e.probed
-	case e.problem.Reason != "": // the remark includes the remedy
+	case e.problem.Reason != "": // the problem includes the remedy
 		return online, e.problem
 	case e.gone != "":
 		return online, mnode.Unready{Reason: e.gone}

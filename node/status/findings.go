@@ -14,9 +14,9 @@ import (
 )
 
 // This file derives findings from an Overview. A finding is a problem that exists now, with its
-// remedy; package internal/alarm turns findings into alarms. The methods of Overview only read that
-// snapshot. The few methods of Host at the end supply the reason for a rejection by the arbitrator,
-// and the host that must send notifications.
+// remedy; package internal/alarm turns the findings that persist into alarms. Each find method
+// checks one area and only reads the Overview. docs/reference/alarms.md explains the codes, and R36
+// is a rule of docs/internals/quorum.md.
 
 // maxClockSkew is the clock skew between hosts that raises an alarm. Ordering and elections do not
 // need synchronized clocks (HLC), but rows that are stored with NOW do.

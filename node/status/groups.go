@@ -8,6 +8,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file computes the Overview's row for each Raft group: the role of each member, and the
+// replication mode. Roles come from the local replica if it knows a leader, and otherwise from the
+// members' status reports. The mode comes from the group's leader. The functions only read their
+// Inputs.
+
 // displayedMembers returns the data members of g, one for each dnode. If a lost replica is being replaced,
 // it returns the replacement.
 func displayedMembers(g mnode.Group) []mnode.Member {
@@ -39,7 +44,7 @@ func (in *Inputs) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow
 			}
 		}
 		switch {
-		case !host.online, !has, report.Fault != "", !report.Formed:
+		case !host.online, !has, report.Fault != "", !report.Formed: // shown as offline
 		case local && m.UUID == in.Directory:
 			member.Role = own.Role
 		case local && !leader.IsZero():

@@ -11,6 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file interprets the state of a host's connections: which peers it reaches, which ones a
+// group without a leader is waiting for, and why a connection has failed. It keeps no state. A peer
+// is identified by the UUID of its data directory, so a process at the right address can still be
+// the wrong peer. R41 is a rule of docs/internals/quorum.md.
+
 // reachability describes the response at a member's address. Zero means that there is none.
 type reachability uint8
 

@@ -12,6 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file defines the Overview, from which SHOW DNODES, SHOW VGROUPS, tnode status and the alarms
+// are derived, and builds it from one host's Inputs. It keeps no state. A dnode is a data host, a
+// vgroup is the Raft group of one shard, and the mnode is the group that holds the metadata.
+
 // An Overview is a snapshot of the cluster's status as seen from this host. The roles of a group
 // come from the local replica if there is one. The rest comes from the mnode leader's last
 // response, and is shown with its age.
@@ -66,6 +70,7 @@ const (
 	DnodeDropping // it is being removed from the cluster
 )
 
+// String returns the status as SHOW DNODES prints it.
 func (s DnodeStatus) String() string { return [...]string{"offline", "ready", "dropping"}[s] }
 
 // MnodeRow is one line of SHOW MNODES.
@@ -110,7 +115,7 @@ type MemberRow struct {
 // total, Bytes, is an estimate.
 type SnapshotProgress struct{ Done, Bytes uint64 }
 
-// Inputs holds all that one host knows about the cluster at one moment. The functions must not be
+// Inputs holds one host's information about the cluster at one moment. The functions must not be
 // nil, and must not block.
 type Inputs struct {
 	Now      time.Time

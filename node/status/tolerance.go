@@ -100,7 +100,7 @@ func (o Overview) loss(lost id.Host) Loss {
 
 // survives reports whether a group that has a leader now would have one after losing a machine.
 // That needs a majority of voters, including a replica with all acknowledged entries. While the
-// arbitrator is engaged a follower may lack some, so only the leader is sure to have them. The
+// arbitrator is engaged (it stands in for a follower), only the leader is sure to have them. The
 // arbitrator's vote counts only if such a replica can reach it.
 func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	record, _ := o.View.Group(g.Group)

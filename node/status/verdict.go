@@ -12,10 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// This file implements tnode safe, which checks whether a machine can be switched off without
-// making a group unavailable (R48 in docs/internals/quorum.md). Host.Safe collects a fresh health
-// report from every data host, and the pure function CheckSafety combines the reports with the
-// View. The check keeps no state, and does not drain or reserve the machine.
+// This file makes the decision of tnode safe: whether a machine can be switched off without making
+// a group unavailable (R48 in docs/internals/quorum.md). Package node/host collects a fresh health
+// report from every data host, and CheckSafety combines the reports with the cluster metadata. All
+// functions are pure.
 
 // A Verdict is the result of checking whether a machine can be switched off safely.
 type Verdict struct {
@@ -69,8 +69,9 @@ func FindMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	}
 }
 
-// CheckSafety applies R48 to every group of which machine is a member, and adds the obstacles that only
-// the metadata shows. current is whether the mnode leader has confirmed v. It is a pure function.
+// CheckSafety applies R48 to every group of which machine is a member, and adds the obstacles that
+// only the metadata shows. current is whether the mnode leader has confirmed v. leaderSearch is the
+// longest time that a host without a replica of a group needs to find its new leader.
 func CheckSafety(v *mnode.View, current bool, reports core.HealthReports, machine mnode.Dnode, leaderSearch time.Duration) Verdict {
 	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
 	addReason := func(reason string) {

@@ -7,6 +7,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file holds the part of the Record that identifies a host: its key, its place in a cluster,
+// and that cluster's secrets and feature level. The key never changes. The cluster and dnode IDs
+// are set once, by BeginBootstrap or Join. Each change is durable when its method returns.
+
 // An Identity identifies a host. Key is generated when the data directory is created. The cluster
 // fields are zero until the host has bootstrapped or joined a cluster.
 type Identity struct {

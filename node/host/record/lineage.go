@@ -18,6 +18,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file detects the stale data directories of peers. R19, R30 and R42 are rules of
+// docs/internals/quorum.md.
+//
 // A lineage (peer.Lineage) is the sequence of starts of a data directory. A directory that was
 // restored from a backup or cloned is stale: it may have lost votes and entries that it had
 // acknowledged. It cannot detect that itself, so each host saves the last lineage that it saw of

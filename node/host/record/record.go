@@ -24,10 +24,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
-// This file manages three files in the data directory: the Record ("host"), the lock that keeps a
-// second process out ("lock"), and the cached View ("view"). Only the Record is essential. Besides
-// the identity and the replicas, it holds the lineage, which is the sequence of this directory's
-// starts (lineage.go), and the progress of tnode recover.
+// This file reads and writes the Record, and locks the data directory against a second process.
+// Every change goes through Record.update, which publishes the new contents only once they are
+// durable. Rules such as R42 are in docs/internals/quorum.md.
 
 var (
 	recordMagic = checkfile.Magic{'T', 'A', 'R', 'H', 'O', 'S', 'T', '3'}
@@ -43,6 +42,7 @@ const (
 // Phase is the durable life cycle stage of a local replica.
 type Phase uint8
 
+// The phases of a replica. Their values are stored on disk.
 const (
 	PhaseCreating Phase = 0 // being created; not reported yet
 	PhaseCreated  Phase = 1 // created and durable; if it is missing, it is lost
@@ -53,7 +53,7 @@ const (
 type Entry struct {
 	Group   id.Group
 	Replica id.Replica
-	Epoch   uint64
+	Epoch   uint64 // the epoch of its group in the metadata when the replica was created
 	Phase   Phase
 	// Database and Options allow opening the shard without a View.
 	Database string
@@ -70,7 +70,7 @@ type recordData struct {
 	IgnoredArbitrator id.UUID       `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
 	Replicas          []Entry       // sorted by Group
 	Recovery          *Recovery     `json:",omitempty"` // the last one (R35)
-	History           mnode.History `json:",omitzero"`  // see Host.Origin
+	History           mnode.History `json:",omitzero"`  // see Record.History
 }
 
 // A Record is the file that stores a host's identity and its list of replicas. The host must not
@@ -204,6 +204,7 @@ func checkEmpty(dir string) error {
 	return mounts.Check(dir)
 }
 
+// decodeRecord parses and validates the payload of the Record's file.
 func decodeRecord(b []byte) (recordData, error) {
 	var c recordData
 	if err := json.Unmarshal(b, &c); err != nil {

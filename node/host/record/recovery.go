@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file holds the part of the Record that concerns tnode recover, with which one surviving host
+// continues without the others (R35 in docs/internals/quorum.md). The tool saves its plan with
+// BeginRecovery, rewrites the WAL and calls EndRecovery. The host refuses to start in between, so a
+// recovery takes effect completely or not at all.
+
 // A Recovery records an operator's decision that this host continues alone and abandons the other
 // data hosts (R35). Their directories are never admitted again.
 type Recovery struct {

@@ -7,6 +7,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file holds the part of the Record that guards against running from a stale data directory:
+// one that was restored or cloned, and may lack acknowledged votes and entries (R42 in
+// docs/internals/quorum.md). Each start extends the directory's lineage, the sequence of its
+// starts, which peers verify. If a peer rejects the lineage, the directory is marked, and the mark
+// survives restarts.
+
 // Begin records this start in the lineage. sequence is the number of the last batch found in the
 // WAL; Begin fails if an earlier start found a later one. The host must not send any message until
 // Begin has returned (R42).

@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
+// This file caches the newest cluster metadata (the View) on disk, so that a restarted host knows
+// its peers before it has reached any of them. A host that loses the file fetches a View from
+// another member.
+
 // LoadView reads the cached View. It returns an empty View if the file is missing, and an empty
 // View with an error if it is unreadable. The file is only a cache.
 func LoadView(dir string) (*mnode.View, error) {
@@ -26,6 +30,7 @@ func LoadView(dir string) (*mnode.View, error) {
 	return &mnode.View{}, fmt.Errorf("read the cached view: %w", err)
 }
 
+// SaveView atomically replaces the cached View in the data directory dir. Calls must not overlap.
 func SaveView(dir string, v *mnode.View) error {
 	b, err := mnode.EncodeView(v)
 	if err == nil {
