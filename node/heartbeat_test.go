@@ -26,7 +26,7 @@ func TestStaleHostSendsHeartbeats(t *testing.T) {
 		if n.heartbeat(); status != "" {
 			t.Errorf("sent a heartbeat although the consensus loop hangs: %s", status)
 		}
-		n.host.MarkStale("an old copy", "put the true one back\nMAINPID=1")
+		n.host.MarkStale("a stale directory", "restore the current one\nMAINPID=1")
 		if n.heartbeat(); status == "" {
 			t.Error("a stale host sent no heartbeat")
 		}

@@ -22,7 +22,7 @@ import (
 func writeAlertScript(t *testing.T, lines string) (command alertCommand, received func() string) {
 	t.Helper()
 	dir := t.TempDir()
-	path, out := filepath.Join(dir, "tell"), filepath.Join(dir, "said")
+	path, out := filepath.Join(dir, "notify"), filepath.Join(dir, "received")
 	if err := os.WriteFile(path, []byte("#!/bin/sh\nout='"+out+"'\n"+lines+"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}

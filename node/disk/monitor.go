@@ -152,12 +152,12 @@ func (m *Monitor) Refresh() { m.record(m.measure()) }
 
 // record records a measurement. A failed measurement leaves the state unchanged; the WAL still
 // reports a full disk.
-func (s *Monitor) record(free, size uint64) {
+func (m *Monitor) record(free, size uint64) {
 	if size == 0 {
 		return
 	}
-	marks := watermarksFor(size, s.segment, s.stores.Needed())
-	s.update(func(st *diskState) {
+	marks := watermarksFor(size, m.segment, m.stores.Needed())
+	m.update(func(st *diskState) {
 		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, marks, marks.level(free, st.measured)
 	})
 }

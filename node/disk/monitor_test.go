@@ -57,6 +57,6 @@ func TestDiskMonitor(t *testing.T) {
 		}
 	}
 	if want := []SpaceLevel{SpaceLow, SpaceFull, SpaceNone, SpaceAmple}; !slices.Equal(changes, want) {
-		t.Errorf("told %v, want %v", changes, want)
+		t.Errorf("got changes %v, want %v", changes, want)
 	}
 }

@@ -92,7 +92,7 @@ func TestDamagedLineages(t *testing.T) {
 	var logged strings.Builder
 	s := OpenLineages(dir, slog.New(slog.NewTextHandler(&logged, nil)))
 	if !strings.Contains(logged.String(), "level=ERROR") {
-		t.Errorf("said %q", logged.String())
+		t.Errorf("logged %q", logged.String())
 	}
 	if err := s.Verify(1, id.UUID{2}, peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 1}}); err != nil {
 		t.Error(err)

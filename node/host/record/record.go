@@ -53,7 +53,7 @@ const (
 type Entry struct {
 	Group   id.Group
 	Replica id.Replica
-	Epoch   uint64 // the epoch of its group in the metadata when the replica was created
+	Epoch   uint64 // index of the metadata entry that created its group
 	Phase   Phase
 	// Database and Options allow opening the shard without a View.
 	Database string
