@@ -25,7 +25,6 @@ const (
 	// changes about once a second at most and a gateway retries for 20 s, so this is far more
 	// than R46 requires.
 	maxRecentResults = 256
-	maxEndPoint      = 255 + 6
 	maxUser          = 23
 	maxDnodes        = 4096
 	maxDatabases     = 4096
@@ -308,3 +307,6 @@ func fail(code uint16, format string, args ...any) *Error {
 
 // SQLCode returns the error code for clients.
 func (e *Error) SQLCode() uint16 { return e.Code }
+
+// maxEndPoint is the maximum length of an end point in bytes: a DNS name, a colon and a port.
+const maxEndPoint = 255 + 6

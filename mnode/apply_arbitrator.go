@@ -25,17 +25,17 @@ func (c SetArbitrator) apply(v *View, now time.Time) Result {
 	v.Arbitrator = next
 	if was.EndPoint != next.EndPoint {
 		v.Former = append(v.Former, was)
-		v.undrain(0)
+		undrain(v, 0)
 	}
-	v.pruneFormerArbitrators()
-	v.bindWitnesses()
+	pruneFormerArbitrators(v)
+	bindWitnesses(v)
 	return Result{}
 }
 
 // pruneFormerArbitrators removes the former arbitrators that no longer belong to any group.
-func (v *View) pruneFormerArbitrators() {
+func pruneFormerArbitrators(v *View) {
 	v.Former = slices.DeleteFunc(v.Former, func(a Arbitrator) bool {
-		return a.UUID.IsZero() || a.UUID == v.Arbitrator.UUID || !v.hasWitness(a.UUID)
+		return a.UUID.IsZero() || a.UUID == v.Arbitrator.UUID || !hasWitness(v, a.UUID)
 	})
 	if len(v.Former) == 0 {
 		v.Former = nil // equal states must have equal encodings
@@ -43,7 +43,7 @@ func (v *View) pruneFormerArbitrators() {
 }
 
 // hasWitness reports whether an arbitrator's directory is a member of any group.
-func (v *View) hasWitness(u id.UUID) bool {
+func hasWitness(v *View, u id.UUID) bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool {
 		return slices.ContainsFunc(g.Members, func(m Member) bool { return m.Witness && m.UUID == u })
 	})
@@ -52,7 +52,7 @@ func (v *View) hasWitness(u id.UUID) bool {
 // bindWitnesses fills in the arbitrator's UUID in groups that were placed before it first
 // responded. If the cluster no longer has an arbitrator, it removes their witnesses instead. These
 // groups have no replicas yet.
-func (v *View) bindWitnesses() {
+func bindWitnesses(v *View) {
 	for i := range v.Groups {
 		g := &v.Groups[i]
 		unbound := func(m Member) bool { return m.Witness && m.UUID.IsZero() }

@@ -18,7 +18,6 @@ import (
 const (
 	maxPipes         = 16
 	maxPipeDatabases = 1024
-	maxSinkHosts     = 16
 	maxSinkBytes     = 32 << 10
 	maxSkips         = 1024
 	maxSkipReason    = 512
@@ -115,11 +114,11 @@ func (v *View) findPipe(name string) (int, bool) {
 }
 
 // changePipe applies change to a copy of the named pipe and stores the result if it is valid.
-func (v *View) changePipe(name string, change func(*Pipe)) Result {
+func changePipe(v *View, name string, change func(*Pipe)) Result {
 	p, err := v.Pipe(name)
 	if err == nil {
 		change(&p)
-		err = p.check()
+		err = checkPipe(p)
 	}
 	if err != nil {
 		return rejectWith(err)
@@ -129,7 +128,7 @@ func (v *View) changePipe(name string, change func(*Pipe)) Result {
 	return Result{}
 }
 
-func (p Pipe) check() error {
+func checkPipe(p Pipe) error {
 	s, invalid := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
 	switch {
 	case invalid(p.Name) || slices.ContainsFunc(p.Databases, invalid):
@@ -202,7 +201,7 @@ func (c CreatePipe) apply(v *View, now time.Time) Result {
 	}
 	c.Change.set(&p)
 	i, taken := v.findPipe(c.Name)
-	switch err := p.check(); {
+	switch err := checkPipe(p); {
 	case taken && c.Lenient:
 		return Result{}
 	case taken:
@@ -233,11 +232,11 @@ func (c AlterPipe) apply(v *View, _ time.Time) Result {
 		return reject(CodeParameter, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
 			"Add 'sink.password', or run tnode replica start with --sink-user", c.Name)
 	}
-	return v.changePipe(c.Name, func(stored *Pipe) { *stored = p })
+	return changePipe(v, c.Name, func(stored *Pipe) { *stored = p })
 }
 
 func (c RepairPipe) apply(v *View, _ time.Time) Result {
-	return v.changePipe(c.Name, func(p *Pipe) { p.Resyncs++ })
+	return changePipe(v, c.Name, func(p *Pipe) { p.Resyncs++ })
 }
 
 func (c SwitchPipe) apply(v *View, _ time.Time) Result {
@@ -250,7 +249,7 @@ func (c SwitchPipe) apply(v *View, _ time.Time) Result {
 			return reject(CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
 		}
 	}
-	return v.changePipe(c.Name, func(p *Pipe) {
+	return changePipe(v, c.Name, func(p *Pipe) {
 		switch {
 		case len(c.Databases) == 0:
 			p.Stopped, p.Except = c.Stop, nil
@@ -300,14 +299,14 @@ func (c SkipEntries) apply(v *View, now time.Time) Result {
 }
 
 func (c SetReplicate) apply(v *View, _ time.Time) Result {
-	return v.changeDatabase(c.Database, func(db *Database) {
+	return changeDatabase(v, c.Database, func(db *Database) {
 		db.NoReplicate = !c.On
 		db.Restored = db.Restored && !c.On
 	})
 }
 
 func (c InheritRestoreMark) apply(v *View, _ time.Time) Result {
-	return v.changeDatabase(c.Database, func(db *Database) {
+	return changeDatabase(v, c.Database, func(db *Database) {
 		if !db.Restored {
 			db.RestoreMark = RestoreMark{Restored: true, RestoreID: c.RestoreID}
 		}
@@ -315,14 +314,17 @@ func (c InheritRestoreMark) apply(v *View, _ time.Time) Result {
 }
 
 func (c SetReadOnly) apply(v *View, _ time.Time) Result {
-	return v.changeDatabase(c.Database, func(db *Database) { db.ReadOnly = c.On })
+	return changeDatabase(v, c.Database, func(db *Database) { db.ReadOnly = c.On })
 }
 
-func (v *View) changeDatabase(name string, change func(*Database)) Result {
-	db := v.databaseNamed(name)
+func changeDatabase(v *View, name string, change func(*Database)) Result {
+	db := mutableDatabase(v, name)
 	if db == nil {
 		return reject(CodeNoDatabase, "Database not exist: %s", name)
 	}
 	change(db)
 	return Result{}
 }
+
+// maxSinkHosts is the maximum number of hosts that a pipe stores for its sink.
+const maxSinkHosts = 16

@@ -116,7 +116,7 @@ func (c BeginRound) apply(v *View, now time.Time) Result {
 	switch {
 	case c.Database != "" && !known:
 		return reject(CodeNoDatabase, "Database not exist: %s", c.Database)
-	case c.Group != 0 && v.group(c.Group) == nil:
+	case c.Group != 0 && mutableGroup(v, c.Group) == nil:
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	case len(v.eligibleHosts()) < balance.MinHosts:
 		return reject(CodeOutOfDnodes, "more dnodes are needed: %s", tooFewHosts)
@@ -134,8 +134,8 @@ func (c EndRound) apply(v *View, _ time.Time) Result {
 	return Result{}
 }
 
-// stop cancels the round with this number and reports whether it was in progress.
-func (b *Balance) stop(round uint64, now time.Time, why string) bool {
+// stopRound cancels the round with this number and reports whether it was in progress.
+func stopRound(b *Balance, round uint64, now time.Time, why string) bool {
 	if round == 0 || b.Round.Number != round {
 		return false
 	}
@@ -233,9 +233,9 @@ func (v *View) anyGroupMoving() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.IsMoving() && g.State == Formed })
 }
 
-// checkWithFacts extends check with the master's facts, so that a move that would be cancelled
+// checkMoveFeasible extends check with the master's facts, so that a move that would be cancelled
 // later is rejected immediately.
-func (c MoveGroup) checkWithFacts(now time.Time, v *View, f *Facts) error {
+func checkMoveFeasible(c MoveGroup, now time.Time, v *View, f *Facts) error {
 	if err := c.check(v); err != nil {
 		return err
 	}
@@ -262,17 +262,17 @@ func (c MoveGroup) apply(v *View, _ time.Time) Result {
 	if err := c.check(v); err != nil {
 		return rejectWith(err)
 	}
-	v.group(c.Group).Move = Move{Number: uint64(v.Index), Hosts: c.Hosts, Reason: c.Reason, Round: c.Round}
+	mutableGroup(v, c.Group).Move = Move{Number: uint64(v.Index), Hosts: c.Hosts, Reason: c.Reason, Round: c.Round}
 	return Result{Number: uint64(v.Index)}
 }
 
 func (c EndMove) apply(v *View, now time.Time) Result {
-	g := v.group(c.Group)
+	g := mutableGroup(v, c.Group)
 	if g == nil || g.Move.Number != c.Number {
 		return Result{} // duplicate command
 	}
 	if c.Lasting {
-		v.Balance.stop(g.Move.Round, now, c.Failure)
+		stopRound(&v.Balance, g.Move.Round, now, c.Failure)
 	}
 	g.Move = Move{}
 	return Result{}
@@ -280,10 +280,10 @@ func (c EndMove) apply(v *View, now time.Time) Result {
 
 func (c Kill) apply(v *View, now time.Time) Result {
 	const why = "KILL TRANSACTION was typed"
-	killed := v.Balance.stop(c.Number, now, why) || v.killSplit(c.Number)
+	killed := stopRound(&v.Balance, c.Number, now, why) || killSplit(v, c.Number)
 	for i := range v.Groups {
 		if m := &v.Groups[i].Move; c.Number != 0 && (m.Number == c.Number || m.Round == c.Number) {
-			v.Balance.stop(m.Round, now, why)
+			stopRound(&v.Balance, m.Round, now, why)
 			*m, killed = Move{}, true
 		}
 	}

@@ -55,7 +55,7 @@ func (w *testCluster) catchUpLearners() {
 
 func (w *testCluster) balanceLeader(a BalanceLeader) {
 	w.facts.Balance.recordTransfer(w.now, a)
-	if m, _ := w.v.group(a.Group).memberOnDnode(w.load.rejectsTransfers); m.Replica == a.To {
+	if m, _ := existingGroup(w.v, a.Group).memberOnDnode(w.load.rejectsTransfers); m.Replica == a.To {
 		fmt.Fprintf(w.log, "transfer group %d: to %d, which does not take it\n", a.Group, a.To)
 		return
 	}
@@ -64,7 +64,7 @@ func (w *testCluster) balanceLeader(a BalanceLeader) {
 
 // checkMove checks M2 after a membership change that removed a voter.
 func (w *testCluster) checkMove(raft *testRaft) {
-	g, good := w.v.group(raft.group), 0
+	g, good := existingGroup(w.v, raft.group), 0
 	for _, m := range raft.members {
 		if !m.Witness && !m.Learner && w.hasLiveReplica(raft, m.UUID) {
 			good++
@@ -143,7 +143,7 @@ func (w *testCluster) redistribute(d *datadriven.TestData, group id.Group) strin
 		c.Hosts = append(c.Hosts, id.Host(n))
 	}
 	w.reconcile()
-	if err := c.checkWithFacts(w.now, w.v, &w.facts); err != nil { // as Master.Exec does
+	if err := checkMoveFeasible(c, w.now, w.v, &w.facts); err != nil { // as Master.Exec does
 		return formatResult(rejectWith(err))
 	}
 	return formatResult(w.commit(c))

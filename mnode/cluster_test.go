@@ -445,7 +445,7 @@ func (w *testCluster) change(a Change) {
 	if !w.quorum(raft) {
 		w.t.Fatalf("group %d lost its quorum: too few of its new voters are up", a.Group)
 	}
-	if slices.ContainsFunc(w.v.group(a.Group).Data(), func(m Member) bool { return !m.Joining && slices.Contains(a.Change.Remove, m.Replica) }) {
+	if slices.ContainsFunc(existingGroup(w.v, a.Group).Data(), func(m Member) bool { return !m.Joining && slices.Contains(a.Change.Remove, m.Replica) }) {
 		w.checkMove(raft)
 	}
 	data, witnesses := 0, 0

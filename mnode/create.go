@@ -42,7 +42,7 @@ func (s *Master) proposeDatabase(ctx context.Context, request Request, c CreateD
 	}
 	return s.proposePlaced(ctx, request, func(v *View, f *Facts, hosts []id.Host) (_ Command, err error) {
 		// For a retry or a command that fails anyway, apply determines the result.
-		if c.Hosts, err = c.place(v, f, hosts); err != nil && c.check(v) == nil && !v.hasResult(request) {
+		if c.Hosts, err = placeDatabase(c, v, f, hosts); err != nil && c.check(v) == nil && !v.hasResult(request) {
 			return nil, err
 		}
 		return c, nil
@@ -93,7 +93,7 @@ func (s *Master) awaitDnodes(ctx context.Context, c CreateDatabase) error {
 			return err
 		}
 		v := s.mnode.View()
-		unjoined = v.unjoinedDnodes()
+		unjoined = unjoinedDnodes(v)
 		missing := c.Options.Replica - len(v.eligibleHosts())
 		if !errors.Is(c.check(v), &Error{Code: CodeOutOfDnodes}) || len(unjoined) < missing {
 			return nil
@@ -107,7 +107,7 @@ func (s *Master) awaitDnodes(ctx context.Context, c CreateDatabase) error {
 }
 
 // unjoinedDnodes returns the display names of the dnodes that were created but have never joined.
-func (v *View) unjoinedDnodes() []string {
+func unjoinedDnodes(v *View) []string {
 	var names []string
 	for _, d := range v.Live() {
 		if d.UUID.IsZero() && !d.Dropping {

@@ -86,8 +86,8 @@ type Moment struct {
 	Zone string
 }
 
-// taskName returns the name of the definition's kind for SHOW TRANSACTIONS.
-func (d *Definition) taskName() string {
+// definitionTaskName returns the name of the definition's kind for SHOW TRANSACTIONS.
+func definitionTaskName(d Definition) string {
 	switch {
 	case len(d.Align) > 0:
 		return "align super tables after recovery"
@@ -164,7 +164,7 @@ func (c Define) apply(v *View, now time.Time) Result {
 		return reject(CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
 	}
 	if c.KeepMinutes != 0 {
-		if err := v.alterKeep(c.Database, c.KeepMinutes); err != nil {
+		if err := alterKeep(v, c.Database, c.KeepMinutes); err != nil {
 			return rejectWith(err)
 		}
 	}
@@ -278,7 +278,7 @@ func (p *planner) sendDefinition(d Definition, n id.Group, first bool) {
 
 // addDefinitionTask adds the task for definition d.
 func (p *planner) addDefinitionTask(d Definition, g id.Group, waiting string, args ...any) {
-	p.addTask(Group{ID: g}, d.taskName(), waiting, args...)
+	p.addTask(Group{ID: g}, definitionTaskName(d), waiting, args...)
 	t := &p.tasks[len(p.tasks)-1]
 	t.Database, t.Table, t.Since = d.Database, d.Table, d.Created
 }

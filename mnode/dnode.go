@@ -39,7 +39,7 @@ func (c CreateDnode) apply(v *View, now time.Time) Result {
 	}
 	if d, ok := v.DnodeAt(c.EndPoint); ok {
 		if d.UUID.IsZero() && proof != "" && proof != d.Proof {
-			v.dnode(d.ID).Proof = proof
+			mutableDnode(v, d.ID).Proof = proof
 			return Result{Number: uint64(d.ID)}
 		}
 		return reject(CodeDnodeExists, "Dnode already exists: %s is dnode %d", c.EndPoint, d.ID)
@@ -47,7 +47,7 @@ func (c CreateDnode) apply(v *View, now time.Time) Result {
 	if len(v.Dnodes) >= maxDnodes {
 		return reject(CodeOutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
 	}
-	v.acknowledgeRemovalAt(c.EndPoint)
+	acknowledgeRemovalAt(v, c.EndPoint)
 	d := Dnode{ID: v.NextDnode, EndPoint: c.EndPoint, Proof: proof, Created: now}
 	v.NextDnode++
 	v.Dnodes = append(v.Dnodes, d)
@@ -74,13 +74,16 @@ func (c AdmitDnode) apply(v *View, _ time.Time) Result {
 	if !d.UUID.IsZero() && !d.Restoring {
 		return reject(CodeRefused, "%s", v.MissingDirectoryMessage(d, c.UUID))
 	}
-	if err := d.checkAdmission(c.UUID, c.Vouched); err != nil {
+	if err := checkAdmission(d, c.UUID, c.Vouched); err != nil {
 		return rejectWith(err)
 	}
-	p := v.dnode(d.ID)
+	p := mutableDnode(v, d.ID)
 	p.UUID, p.Proof, p.Restoring, p.OfflineSince = c.UUID, "", false, time.Time{}
 	return Result{Number: uint64(d.ID)}
 }
+
+// Check returns the error with which v would reject c, or nil. It does not modify v.
+func (c AdmitDnode) Check(v *View) *Error { return c.apply(v.clone(), time.Time{}).Err }
 
 func (c MoveDnode) apply(v *View, _ time.Time) Result {
 	if err := checkEndPoint(c.EndPoint); err != nil {
@@ -93,34 +96,34 @@ func (c MoveDnode) apply(v *View, _ time.Time) Result {
 	// Two members never share an end point. The previous holder of this one must have moved too,
 	// so it gets the vacated end point until it reports its new one.
 	if other, taken := v.DnodeAt(c.EndPoint); taken {
-		v.dnode(other.ID).EndPoint = d.EndPoint
+		mutableDnode(v, other.ID).EndPoint = d.EndPoint
 	}
-	v.dnode(d.ID).EndPoint = c.EndPoint
+	mutableDnode(v, d.ID).EndPoint = c.EndPoint
 	return Result{Number: uint64(d.ID)}
 }
 
 func (c DropDnode) apply(v *View, _ time.Time) Result {
 	d, ok := v.Dnode(c.Dnode)
 	if d.Removal == RemovalUnacknowledged && !c.Overdue {
-		v.dnode(d.ID).Removal = RemovalAcknowledged
+		mutableDnode(v, d.ID).Removal = RemovalAcknowledged
 		return Result{Number: uint64(d.ID)}
 	}
 	if !ok || d.Dropped {
 		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
-	if err := v.checkDroppable(d); err != nil {
+	if err := checkDroppable(v, d); err != nil {
 		return rejectWith(err)
 	}
 	if c.Overdue && !d.Dropping {
-		v.dnode(d.ID).Removal = RemovalUnacknowledged
+		mutableDnode(v, d.ID).Removal = RemovalUnacknowledged
 	}
-	v.dnode(d.ID).Dropping = true
+	mutableDnode(v, d.ID).Dropping = true
 	return Result{Number: uint64(d.ID)}
 }
 
 // checkDroppable returns an error if too few hosts would remain without d. It considers all groups,
 // because the replicas of other dnodes that are being dropped also need a host.
-func (v *View) checkDroppable(d Dnode) (trashErr error) {
+func checkDroppable(v *View, d Dnode) (trashErr error) {
 	all := v.eligibleHosts()
 	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
 	for _, g := range v.Groups {
@@ -132,7 +135,7 @@ func (v *View) checkDroppable(d Dnode) (trashErr error) {
 		case g.ID == id.Mnode && len(others) == 0:
 			return fail(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d is the only one", d.ID)
 		case len(others) < v.desiredReplicas(g) && v.InTrash(g.ID):
-			trashErr = v.trashedWith(g.ID).dnodeNeededError(d.ID)
+			trashErr = dnodeNeededError(v.trashedWith(g.ID), d.ID)
 		case len(others) < v.desiredReplicas(g) && here:
 			return fail(CodeOutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and run RESTORE DNODE %d",
 				g.ID, d.ID, d.ID)
@@ -151,9 +154,9 @@ func (c RemoveDnode) apply(v *View, _ time.Time) Result {
 	if g, busy := v.groupOn(d.ID); busy {
 		return reject(CodeConflict, "dnode %d still holds a replica of group %d", d.ID, g)
 	}
-	p := v.dnode(d.ID)
+	p := mutableDnode(v, d.ID)
 	p.Dropped, p.Dropping, p.Restoring = true, false, false
-	v.undrain(d.ID)
+	undrain(v, d.ID)
 	return Result{Number: uint64(d.ID)}
 }
 
@@ -171,7 +174,7 @@ func (c RestoreDnode) apply(v *View, _ time.Time) Result {
 	if c.Proof != "" && err != nil { // the proof is optional
 		return rejectWith(err)
 	}
-	p := v.dnode(d.ID)
+	p := mutableDnode(v, d.ID)
 	p.Restoring, p.Proof = true, proof
 	return Result{Number: uint64(d.ID)}
 }
@@ -180,7 +183,7 @@ func (c KeepDnode) apply(v *View, _ time.Time) Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
 		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
-	v.dnode(c.Dnode).Restoring = false
+	mutableDnode(v, c.Dnode).Restoring = false
 	return Result{Number: uint64(c.Dnode)}
 }
 
@@ -188,13 +191,13 @@ func (c MarkOffline) apply(v *View, _ time.Time) Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
 		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
-	v.dnode(c.Dnode).OfflineSince = c.Since
+	mutableDnode(v, c.Dnode).OfflineSince = c.Since
 	return Result{Number: uint64(c.Dnode)}
 }
 
 // checkRestorable returns an error if the directory of dnode n cannot be abandoned because it
 // holds the only replica of a vgroup.
-func (v *View) checkRestorable(n id.Host) (trashErr *Error) {
+func checkRestorable(v *View, n id.Host) (trashErr *Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {
 		here := slices.ContainsFunc(g.Data(), func(m Member) bool { return m.UUID == d.UUID && !m.Joining })
@@ -202,7 +205,7 @@ func (v *View) checkRestorable(n id.Host) (trashErr *Error) {
 		switch {
 		case g.ID == id.Mnode || g.State != Formed || !here || elsewhere:
 		case v.InTrash(g.ID):
-			trashErr = v.trashedWith(g.ID).dnodeNeededError(n)
+			trashErr = dnodeNeededError(v.trashedWith(g.ID), n)
 		default:
 			return fail(CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
 				n, g.Database)
@@ -237,7 +240,7 @@ const (
 )
 
 // acknowledgeRemovalAt acknowledges all automatic removals of dnodes at endPoint.
-func (v *View) acknowledgeRemovalAt(endPoint string) {
+func acknowledgeRemovalAt(v *View, endPoint string) {
 	for i, d := range v.Dnodes {
 		if d.EndPoint == endPoint && d.Removal == RemovalUnacknowledged {
 			v.Dnodes[i].Removal = RemovalAcknowledged
@@ -300,7 +303,7 @@ func (c SetLabels) apply(v *View, _ time.Time) Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
 		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
-	v.dnode(c.Dnode).Labels = c.Labels
+	mutableDnode(v, c.Dnode).Labels = c.Labels
 	return Result{}
 }
 
@@ -341,7 +344,7 @@ type (
 )
 
 func (c DrainMachine) apply(v *View, now time.Time) Result {
-	switch err := v.checkMachine(c.Dnode); {
+	switch err := checkMachine(v, c.Dnode); {
 	case err != nil:
 		return rejectWith(err)
 	case v.Drain == Drain{}:
@@ -353,21 +356,21 @@ func (c DrainMachine) apply(v *View, now time.Time) Result {
 }
 
 func (c UndrainMachine) apply(v *View, _ time.Time) Result {
-	if err := v.checkMachine(c.Dnode); err != nil {
+	if err := checkMachine(v, c.Dnode); err != nil {
 		return rejectWith(err)
 	}
-	v.undrain(c.Dnode)
+	undrain(v, c.Dnode)
 	return Result{Number: uint64(c.Dnode)}
 }
 
-func (v *View) undrain(n id.Host) {
+func undrain(v *View, n id.Host) {
 	if v.Drained(n) {
 		v.Drain = Drain{}
 	}
 }
 
 // checkMachine returns an error if the cluster has no dnode n, or no arbitrator if n is zero.
-func (v *View) checkMachine(n id.Host) error {
+func checkMachine(v *View, n id.Host) error {
 	switch d, known := v.Dnode(n); {
 	case n == 0 && v.Arbitrator.EndPoint == "":
 		return fail(CodeNoDnode, "this cluster has no arbitrator: SHOW DNODES lists its machines")

@@ -66,11 +66,12 @@ type Facts struct {
 // prune updates Known, and deletes the facts about groups, dnodes and definitions that
 // no longer exist. It replaces Known, because snapshots of the facts share that map.
 func (f *Facts) prune(now time.Time, v *View) {
+	removed := func(n id.Group) bool { _, ok := v.Group(n); return !ok }
 	for _, records := range []map[Enrollment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
-		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return v.group(e.Group) == nil })
+		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return removed(e.Group) })
 	}
-	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
-	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return v.group(n) == nil })
+	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return removed(n) })
+	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return removed(n) })
 	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
 	maps.DeleteFunc(f.Hosts, func(n id.Host, _ ReceivedReport) bool { return gone(n) })
 	maps.DeleteFunc(f.RefusedJoins, func(n id.Host, _ time.Time) bool { return gone(n) })
@@ -238,6 +239,9 @@ func (b *BalanceFacts) recordTransfer(now time.Time, a BalanceLeader) {
 	b.transfers = all
 }
 
+// CopyTransfers replaces the recorded transfers of b with those of from.
+func (b *BalanceFacts) CopyTransfers(from BalanceFacts) { b.transfers = from.transfers }
+
 // inCooldown reports whether at is within cooldownIntervals of now. It uses the absolute difference,
 // because at may come from a clock that was far ahead.
 func (b *BalanceFacts) inCooldown(now, at time.Time) bool {
@@ -281,7 +285,7 @@ func (s *Master) refreshBalanceFacts(now time.Time, v *View, f *Facts) {
 	f.updateBalance(now, v)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.Balance.transfers = s.mu.facts.Balance.transfers
+	f.Balance.CopyTransfers(s.mu.facts.Balance)
 	s.mu.facts.Balance = f.Balance
 }
 

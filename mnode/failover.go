@@ -40,7 +40,7 @@ const maxFailovers = 100
 type NoteFailover struct{ Failover Failover }
 
 func (c NoteFailover) apply(v *View, _ time.Time) Result {
-	if err := c.Failover.check(); err != nil {
+	if err := checkFailover(c.Failover); err != nil {
 		return rejectWith(err)
 	}
 	if i := failoverIndex(v.Failovers, c.Failover.Name); i >= 0 {
@@ -57,7 +57,7 @@ func (c NoteFailover) apply(v *View, _ time.Time) Result {
 // maxEnded bounds Failover.Ended. A new leader reports fewer entries.
 const maxEnded = 64
 
-func (f Failover) check() error {
+func checkFailover(f Failover) error {
 	if f.Name.Group == 0 || f.Name.Term == 0 || f.To == 0 || len(f.Ended) > maxEnded {
 		return fmt.Errorf("invalid master change: term %d, group %d, to dnode %d, %d ended terms", f.Name.Term, f.Name.Group, f.To, len(f.Ended))
 	}
@@ -70,7 +70,7 @@ func failoverIndex(list []Failover, name consensus.Leadership) int {
 
 // withNewLeaderReport returns f updated with the new leader's report. It keeps a cause that the
 // former leader reported or that was inferred from its restart.
-func (f Failover) withNewLeaderReport(c consensus.Failover) Failover {
+func withNewLeaderReport(f Failover, c consensus.Failover) Failover {
 	f.Groups, f.Ended, f.Mode = c.Groups, c.Ended, c.Mode
 	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
 	if !f.OldLeaderReported && c.Cause != consensus.CauseSilent || f.Cause == consensus.CauseUnknown {
@@ -81,7 +81,7 @@ func (f Failover) withNewLeaderReport(c consensus.Failover) Failover {
 
 // withOldLeaderReport returns f updated with the former leader's report. That report explains a
 // silence and rules out a crash. A cause that was announced before the change is kept.
-func (f Failover) withOldLeaderReport(d consensus.Deposition) Failover {
+func withOldLeaderReport(f Failover, d consensus.Deposition) Failover {
 	f.OldLeaderReported = true
 	if f.From == f.To {
 		return f
@@ -95,11 +95,11 @@ func (f Failover) withOldLeaderReport(d consensus.Deposition) Failover {
 }
 
 // matchesDeposition reports whether d, reported by the host from, describes this failover.
-func (f Failover) matchesDeposition(from id.Host, d consensus.Deposition) bool {
+func matchesDeposition(f Failover, from id.Host, d consensus.Deposition) bool {
 	return f.From == from && slices.ContainsFunc(d.Ended, func(l consensus.Leadership) bool { return slices.Contains(f.Ended, l) })
 }
 
-func (f Failover) equal(o Failover) bool {
+func sameFailover(f, o Failover) bool {
 	ended := slices.Equal(f.Ended, o.Ended)
 	return ended && f.At.Equal(o.At) && f.LastContact.Equal(o.LastContact) && f.Name == o.Name && f.Groups == o.Groups && f.From == o.From && f.To == o.To && f.Cause == o.Cause &&
 		f.Mode == o.Mode && f.Detection == o.Detection && f.Vote == o.Vote && f.FirstWrite == o.FirstWrite && f.Stood == o.Stood &&
@@ -161,15 +161,15 @@ func (f Failover) Info() string {
 }
 
 // UnrecordedHistory returns the part of a host's history that is not in v yet.
-func (v *View) UnrecordedHistory(host id.Host, h consensus.History) consensus.History {
+func UnrecordedHistory(v *View, host id.Host, h consensus.History) consensus.History {
 	var unrecorded consensus.History
 	for _, f := range h.Failovers {
-		if i := failoverIndex(v.Failovers, f.Leadership); i < 0 || !v.Failovers[i].equal(v.Failovers[i].withNewLeaderReport(f)) {
+		if i := failoverIndex(v.Failovers, f.Leadership); i < 0 || !sameFailover(v.Failovers[i], withNewLeaderReport(v.Failovers[i], f)) {
 			unrecorded.Failovers = append(unrecorded.Failovers, f)
 		}
 	}
 	for _, d := range h.Depositions {
-		if !slices.ContainsFunc(v.Failovers, func(f Failover) bool { return f.OldLeaderReported && f.matchesDeposition(host, d) }) {
+		if !slices.ContainsFunc(v.Failovers, func(f Failover) bool { return f.OldLeaderReported && matchesDeposition(f, host, d) }) {
 			unrecorded.Depositions = append(unrecorded.Depositions, d)
 		}
 	}
@@ -205,8 +205,8 @@ func (p *planner) failovers() {
 			continue
 		}
 		for _, d := range r.History.Depositions {
-			if !f.OldLeaderReported && f.matchesDeposition(f.From, d) {
-				list[i] = f.withOldLeaderReport(d)
+			if !f.OldLeaderReported && matchesDeposition(f, f.From, d) {
+				list[i] = withOldLeaderReport(f, d)
 			}
 		}
 		if list[i].Cause == consensus.CauseSilent && f.Boot > 0 && r.Boot > f.Boot {
@@ -214,7 +214,7 @@ func (p *planner) failovers() {
 		}
 	}
 	for _, f := range list {
-		if i := failoverIndex(p.v.Failovers, f.Name); i < 0 || !p.v.Failovers[i].equal(f) {
+		if i := failoverIndex(p.v.Failovers, f.Name); i < 0 || !sameFailover(p.v.Failovers[i], f) {
 			p.addAction(Propose{NoteFailover{f}})
 		}
 	}
@@ -223,7 +223,7 @@ func (p *planner) failovers() {
 // mergeFailover merges the report of a new leader into list.
 func (p *planner) mergeFailover(list []Failover, to Dnode, c consensus.Failover) []Failover {
 	if i := failoverIndex(list, c.Leadership); i >= 0 {
-		list[i] = list[i].withNewLeaderReport(c)
+		list[i] = withNewLeaderReport(list[i], c)
 		return list
 	}
 	if len(list) >= maxFailovers && c.At.Before(list[0].At) {
@@ -234,5 +234,5 @@ func (p *planner) mergeFailover(list []Failover, to Dnode, c consensus.Failover)
 	if h, ok := p.f.Hosts[from.ID]; ok {
 		f.Boot = h.Report.Boot
 	}
-	return append(list, f.withNewLeaderReport(c))
+	return append(list, withNewLeaderReport(f, c))
 }

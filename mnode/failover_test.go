@@ -36,7 +36,7 @@ func (w *failoverFixture) newMaster() {
 // View.
 func (w *failoverFixture) report(n id.Host, boot uint64, h consensus.History) {
 	d, _ := w.v.Dnode(n)
-	r := Report{Dnode: n, UUID: d.UUID, Boot: boot, History: w.v.UnrecordedHistory(n, h)}
+	r := Report{Dnode: n, UUID: d.UUID, Boot: boot, History: UnrecordedHistory(w.v, n, h)}
 	w.facts.Hosts[n] = ReceivedReport{Report: r, At: t0}
 }
 
@@ -133,7 +133,7 @@ func TestFailoverIsRecordedOnce(t *testing.T) {
 	if n := w.plan(); n != 1 {
 		t.Fatalf("recorded %d times, want once", n)
 	}
-	if h := w.v.UnrecordedHistory(2, first); !h.Empty() {
+	if h := UnrecordedHistory(w.v, 2, first); !h.Empty() {
 		t.Errorf("the host would report %+v again", h)
 	}
 	first.Failovers[0].FirstWrite = time.Second

@@ -126,11 +126,11 @@ func (c CreateDatabase) check(v *View) error {
 	if len(v.Databases) >= maxDatabases || len(v.Groups)+c.Options.Vgroups > maxGroups {
 		return fail(CodeOptions, "Invalid database options: too many databases or vgroups")
 	}
-	return v.checkHostCount(c.Options.Replica)
+	return checkHostCount(v, c.Options.Replica)
 }
 
 // checkHostCount returns an error if the cluster has too few hosts for this number of replicas.
-func (v *View) checkHostCount(replicas int) error {
+func checkHostCount(v *View, replicas int) error {
 	if n := len(v.eligibleHosts()); n < replicas {
 		return fail(CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
 	}
@@ -142,42 +142,42 @@ func (c CreateDatabase) apply(v *View, now time.Time) Result {
 		return rejectWith(err)
 	}
 	db := Database{Name: c.Name, Options: c.Options.canonical(), Created: now, NoReplicate: c.NoReplicate}
-	if len(c.Hosts) != db.Options.Vgroups || !v.validPlacement(c.Hosts, db.Options.Replica) {
+	if len(c.Hosts) != db.Options.Vgroups || !validPlacement(v, c.Hosts, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
 	for _, hosts := range c.Hosts {
-		db.Groups = append(db.Groups, v.addGroup(c.Name, hosts, true, now))
+		db.Groups = append(db.Groups, addGroup(v, c.Name, hosts, true, now))
 	}
 	if c.Restored { // cluster IDs are random, and vgroup IDs are never reused
 		db.RestoreMark = RestoreMark{Restored: true, RestoreID: uint64(v.Cluster.ID) + uint64(db.Groups[0])}
 	}
-	v.addDatabase(db)
+	addDatabase(v, db)
 	if c.Owner != "" {
 		GrantRights{User: c.Owner, Grant: Grant{Database: c.Name, Read: true, Write: true, Replicate: true}}.apply(v, now)
 	}
 	return Result{Number: uint64(db.Groups[0])}
 }
 
-func (v *View) addDatabase(db Database) {
-	v.setDroppedName(db.Name, false)
+func addDatabase(v *View, db Database) {
+	setDroppedName(v, db.Name, false)
 	at, _ := slices.BinarySearchFunc(v.Databases, db.Name, func(d Database, n string) int { return cmp.Compare(d.Name, n) })
 	v.Databases = slices.Insert(v.Databases, at, db)
 }
 
 func (c PlaceGroup) apply(v *View, now time.Time) Result {
-	old := v.group(c.Group)
+	old := mutableGroup(v, c.Group)
 	if old == nil || old.Epoch != c.Epoch || old.State != Creating {
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d is not being created", c.Group, c.Epoch)
 	}
 	if len(v.Groups) >= maxGroups {
 		return reject(CodeOptions, "Invalid database options: too many vgroups")
 	}
-	db := v.databaseNamed(old.Database)
-	if !v.validPlacement([][]id.Host{c.Hosts}, db.Options.Replica) {
+	db := mutableDatabase(v, old.Database)
+	if !validPlacement(v, [][]id.Host{c.Hosts}, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
 	old.State, old.DropIndex = Dropping, uint64(v.Index)
-	n := v.addGroup(db.Name, c.Hosts, !c.Unarbitrated, now)
+	n := addGroup(v, db.Name, c.Hosts, !c.Unarbitrated, now)
 	places := db.Siblings(c.Group)
 	places[slices.Index(places, c.Group)] = n // keep the shard position
 	return Result{Number: uint64(n)}
@@ -185,7 +185,7 @@ func (c PlaceGroup) apply(v *View, now time.Time) Result {
 
 // addGroup adds the initial record of a vgroup to v (R40). If arbitrated is set and the
 // cluster has an arbitrator, an even number of data replicas gets it as a further voter (R7).
-func (v *View) addGroup(database string, hosts []id.Host, arbitrated bool, now time.Time) id.Group {
+func addGroup(v *View, database string, hosts []id.Host, arbitrated bool, now time.Time) id.Group {
 	g := Group{ID: v.NextGroup, Database: database, State: Creating, Epoch: uint64(v.Index), NextReplica: 1}
 	v.NextGroup++
 	for _, n := range hosts {
@@ -203,7 +203,7 @@ func (v *View) addGroup(database string, hosts []id.Host, arbitrated bool, now t
 }
 
 func (c AlterReplica) apply(v *View, _ time.Time) Result {
-	db := v.databaseNamed(c.Name)
+	db := mutableDatabase(v, c.Name)
 	if db == nil {
 		return reject(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
@@ -212,7 +212,7 @@ func (c AlterReplica) apply(v *View, _ time.Time) Result {
 	if err := options.Check(); err != nil {
 		return rejectWith(err)
 	}
-	if err := v.checkHostCount(c.Replica); err != nil {
+	if err := checkHostCount(v, c.Replica); err != nil {
 		return rejectWith(err)
 	}
 	db.Options = options
@@ -224,30 +224,30 @@ func (c DropDatabase) apply(v *View, now time.Time) Result {
 	if i < 0 {
 		return reject(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}
-	v.endSplit(&v.Databases[i])
+	endSplit(v, &v.Databases[i])
 	db, kept := v.Databases[i], Grace{}
 	if db.Ready && c.Grace != (Grace{}) {
-		kept = v.trash(db, c.Grace)
+		kept = moveToTrash(v, db, c.Grace)
 	} else {
-		v.dropGroups(db)
+		dropGroups(v, db)
 	}
 	v.Databases = slices.Delete(v.Databases, i, i+1)
-	v.setDroppedName(c.Name, true)
-	v.removeGrants(db, kept, true, now, func(g Grant) bool { return g.Database == c.Name })
+	setDroppedName(v, c.Name, true)
+	removeGrants(v, db, kept, true, now, func(g Grant) bool { return g.Database == c.Name })
 	v.Definitions = slices.DeleteFunc(v.Definitions, func(d Definition) bool { return d.Database == c.Name })
 	return Result{}
 }
 
 // dropGroups marks the vgroups of db as Dropping, so that the hosts remove their replicas.
-func (v *View) dropGroups(db Database) {
+func dropGroups(v *View, db Database) {
 	for _, n := range db.Groups {
-		g := v.group(n)
+		g := mutableGroup(v, n)
 		g.State, g.DropIndex = Dropping, uint64(v.Index)
 	}
 }
 
 func (c FormGroup) apply(v *View, _ time.Time) Result {
-	g := v.group(c.Group)
+	g := mutableGroup(v, c.Group)
 	switch {
 	case g == nil || g.Epoch != c.Epoch || g.State == Dropping:
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d of epoch %d", c.Group, c.Epoch)
@@ -255,24 +255,24 @@ func (c FormGroup) apply(v *View, _ time.Time) Result {
 		return reject(CodeConflict, "vgroup %d: the arbitrator has never responded", c.Group)
 	}
 	g.State = Formed
-	if db := v.databaseNamed(g.Database); db != nil {
-		db.Ready = !slices.ContainsFunc(db.Groups, func(n id.Group) bool { return v.group(n).State != Formed })
+	if db := mutableDatabase(v, g.Database); db != nil {
+		db.Ready = !slices.ContainsFunc(db.Groups, func(n id.Group) bool { return mutableGroup(v, n).State != Formed })
 	}
 	return Result{}
 }
 
 func (c RemoveGroup) apply(v *View, _ time.Time) Result {
-	g := v.group(c.Group)
+	g := mutableGroup(v, c.Group)
 	if g == nil || g.Epoch != c.Epoch || g.State != Dropping {
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
 	}
 	v.Groups = slices.DeleteFunc(v.Groups, func(x Group) bool { return x.ID == c.Group })
-	v.pruneFormerArbitrators()
+	pruneFormerArbitrators(v)
 	return Result{}
 }
 
 func (c AddMember) apply(v *View, now time.Time) Result {
-	g := v.group(c.Group)
+	g := mutableGroup(v, c.Group)
 	if g == nil || g.State != Formed {
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
@@ -300,7 +300,7 @@ func (c AddMember) apply(v *View, now time.Time) Result {
 }
 
 func (c SetVoters) apply(v *View, _ time.Time) Result {
-	g := v.group(c.Group)
+	g := mutableGroup(v, c.Group)
 	if g == nil || g.State != Formed {
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
@@ -325,7 +325,7 @@ func (c SetVoters) apply(v *View, _ time.Time) Result {
 }
 
 func (c ForgetMember) apply(v *View, _ time.Time) Result {
-	g := v.group(c.Group)
+	g := mutableGroup(v, c.Group)
 	if g == nil {
 		return reject(CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
@@ -337,6 +337,6 @@ func (c ForgetMember) apply(v *View, _ time.Time) Result {
 		return reject(CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)
 	}
 	g.Members = slices.Delete(g.Members, i, i+1)
-	v.pruneFormerArbitrators()
+	pruneFormerArbitrators(v)
 	return Result{}
 }

@@ -79,6 +79,14 @@ func hasMarshaler(of reflect.Type) bool {
 	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
+func TestLaterCommandRequiresItsLevel(t *testing.T) {
+	commandLevels[kindOf(DropUser{})] = level.First
+	defer delete(commandLevels, kindOf(DropUser{}))
+	if got := requiredLevel(DropUser{}); got != level.First {
+		t.Errorf("got level %d, want %d", got, level.First)
+	}
+}
+
 // readableExecutor is a flakyExecutor whose reads succeed.
 type readableExecutor struct{ flakyExecutor }
 
@@ -93,8 +101,7 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 	out := &readableExecutor{}
 	log := new(bytes.Buffer)
 	s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, out, slog.New(slog.NewTextHandler(log, nil)))
-	commandLevels[kindOf(DropUser{})] = level.First
-	defer delete(commandLevels, kindOf(DropUser{}))
+	s.requiredLevel = func(Command) level.Level { return level.First }
 	exec := func() Result {
 		r, _ := s.Exec(t.Context(), Request{}, DropUser{Name: "u"}) // the executor's error is irrelevant here
 		return r

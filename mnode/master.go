@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
@@ -60,8 +61,7 @@ type MasterConfig struct {
 }
 
 const (
-	actionTimeout = 5 * time.Second        // timeout of one attempt
-	retryDelay    = 200 * time.Millisecond // delay before a failed action is retried
+	retryDelay = 200 * time.Millisecond // delay before a failed action is retried
 	// repeatDelay is the delay before a successful action may run again if Plan still returns
 	// it. It gives the effect time to appear in a report.
 	repeatDelay = 200 * time.Millisecond
@@ -83,6 +83,8 @@ type Master struct {
 	log      *slog.Logger
 	reported loop.Signal   // notified when a report contains a change
 	placing  chan struct{} // semaphore that serializes database placement
+
+	requiredLevel func(Command) level.Level // replaced in tests
 
 	mu struct {
 		sync.Mutex
@@ -106,7 +108,7 @@ type Master struct {
 
 // NewMaster returns a Master for the replica m. The caller must call Run.
 func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) *Master {
-	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1)}
+	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1), requiredLevel: requiredLevel}
 	s.mu.outdated = map[string]bool{}
 	s.mu.facts = s.newFacts()
 	return s
@@ -312,12 +314,12 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 		if d, there := s.dnodeRunning(x.Dnode); there {
 			return reject(CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
 		}
-		if err := s.mnode.View().checkRestorable(x.Dnode); err != nil {
+		if err := checkRestorable(s.mnode.View(), x.Dnode); err != nil {
 			return Result{Err: err}, nil
 		}
 	case MoveGroup:
 		if f := s.Facts(); !s.mnode.View().hasResult(request) {
-			if err := x.checkWithFacts(time.Now(), s.mnode.View(), &f); err != nil {
+			if err := checkMoveFeasible(x, time.Now(), s.mnode.View(), &f); err != nil {
 				return rejectWith(err), nil
 			}
 		}
@@ -326,7 +328,7 @@ func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, 
 	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, StepSplit, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
 		return reject(CodeParameter, "Invalid parameters: %T is an internal command", c), nil
 	}
-	return s.propose(ctx, request, s.mnode.View().Cluster.encryptPassword(c))
+	return s.propose(ctx, request, encryptPassword(s.mnode.View().Cluster, c))
 }
 
 // Newest performs a linearizable read: the returned View includes every change that was visible on
@@ -421,3 +423,7 @@ func (s *Master) recordEnrollment(a Enroll) {
 		}
 	})
 }
+
+// actionTimeout bounds one attempt at an action. The planner relies on it: an action that was
+// started longer ago is no longer running.
+const actionTimeout = 5 * time.Second

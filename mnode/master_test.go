@@ -141,8 +141,8 @@ func TestResponseOfFormerArbitratorIsIgnored(t *testing.T) {
 	}
 }
 
-// Dropped databases and failed actions must not leak memory in a long-lived master.
-func TestMasterPrunesObsoleteState(t *testing.T) {
+// Dropped databases must not leak memory in a long-lived master.
+func TestObsoleteFactsArePruned(t *testing.T) {
 	w := newTestCluster(t, true)
 	w.commit(CreateDnode{EndPoint: "b:6030"})
 	w.addHost(2, uuidB, "b:6030")
@@ -168,7 +168,10 @@ func TestMasterPrunesObsoleteState(t *testing.T) {
 	if n := len(w.facts.Hosts); n != 2 {
 		t.Errorf("reports of %d hosts are kept, want 2", n)
 	}
+}
 
+// Failed actions must not leak memory in a long-lived master.
+func TestMasterPrunesPastActions(t *testing.T) {
 	s := &Master{running: map[string]bool{}, retry: map[string]time.Time{}, failed: map[string]actionFailure{}, log: slog.New(slog.DiscardHandler)}
 	synctest.Test(t, func(t *testing.T) {
 		for i := range 100 * maxActions {

@@ -165,8 +165,8 @@ func KeepOf(minutes int64) time.Duration {
 }
 
 // alterKeep changes the KEEP of a database, which must exist.
-func (v *View) alterKeep(database string, minutes int64) error {
-	db := v.databaseNamed(database)
+func alterKeep(v *View, database string, minutes int64) error {
+	db := mutableDatabase(v, database)
 	o := db.Options
 	if minutes < minutesPerDay && o.KeepMinutes >= minutesPerDay { // "6m" meant as six months would delete everything
 		return fail(CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: specify at least 1 day", minutes, database)
@@ -213,7 +213,7 @@ type AlterRetention struct {
 }
 
 func (c AlterRetention) apply(v *View, _ time.Time) Result {
-	db := v.databaseNamed(c.Name)
+	db := mutableDatabase(v, c.Name)
 	if db == nil {
 		return reject(CodeNoDatabase, "Database not exist: %s", c.Name)
 	}

@@ -120,7 +120,7 @@ func (v *View) Piped(database string) bool {
 const maxDroppedNames = 256
 
 // setDroppedName adds name to v.DroppedNames if dropped is set, and removes it otherwise.
-func (v *View) setDroppedName(name string, dropped bool) {
+func setDroppedName(v *View, name string, dropped bool) {
 	names := slices.DeleteFunc(slices.Clone(v.DroppedNames), func(n string) bool { return n == name })
 	if dropped {
 		names = append(names, name)
@@ -165,7 +165,7 @@ type LearnSink struct {
 }
 
 func (c LearnSink) apply(v *View, _ time.Time) Result {
-	return v.changePipe(c.Name, func(p *Pipe) {
+	return changePipe(v, c.Name, func(p *Pipe) {
 		if slices.Equal(p.Sink.URLs, c.Given) {
 			p.Known = c.Known.Bounded()
 		}
@@ -181,7 +181,7 @@ func (c LearnSink) apply(v *View, _ time.Time) Result {
 // clusters can both act as the owner. That is safe, because the vgroups still
 // merge concurrent changes; ownership only keeps the results predictable.
 type SchemaOwner struct {
-	Term    uint64 // rises with each claim: see nextTerm
+	Term    uint64 // rises with each claim: see nextOwnerTerm
 	Created int64  // when the owner created the database, in Unix milliseconds
 	Cluster id.Cluster
 	Host    string // an end point of the owner, for messages
@@ -193,10 +193,10 @@ func (o SchemaOwner) Supersedes(old SchemaOwner) bool {
 	return o.Cluster != 0 && cmp.Or(cmp.Compare(o.Term, old.Term), cmp.Compare(old.Created, o.Created), cmp.Compare(o.Cluster, old.Cluster)) > 0
 }
 
-// nextTerm returns the term with which a cluster claims ownership. A takeover gets the next even
+// nextOwnerTerm returns the term with which a cluster claims ownership. A takeover gets the next even
 // term. The owner's own claim gets an odd term, which does not increase if it is repeated. A
 // takeover therefore also wins over claims of the former owner that the new owner has not received.
-func (o SchemaOwner) nextTerm(claimant id.Cluster) uint64 {
+func nextOwnerTerm(o SchemaOwner, claimant id.Cluster) uint64 {
 	if claimant == o.Cluster {
 		return o.Term | 1
 	}
@@ -235,10 +235,10 @@ type SetSchemaOwner struct {
 }
 
 func (c SetSchemaOwner) apply(v *View, _ time.Time) Result {
-	return v.changeDatabase(c.Database, func(db *Database) {
+	return changeDatabase(v, c.Database, func(db *Database) {
 		switch old := v.SchemaOwner(db.Name); {
 		case c.Owner == SchemaOwner{}:
-			db.SchemaOwner = v.localOwner(*db, old.nextTerm(v.Cluster.ID))
+			db.SchemaOwner = v.localOwner(*db, nextOwnerTerm(old, v.Cluster.ID))
 		case c.Owner.Supersedes(old) && len(c.Owner.Host) <= maxEndPoint:
 			db.SchemaOwner = c.Owner
 		}
@@ -288,7 +288,7 @@ func (c Cluster) decrypt(encrypted []byte) string {
 }
 
 // encryptPassword returns a command in which the password of a pipe is encrypted.
-func (c Cluster) encryptPassword(command Command) Command {
+func encryptPassword(c Cluster, command Command) Command {
 	hide := func(change PipeChange) PipeChange {
 		if change.Password != "" {
 			change.Password, change.Encrypted = "", c.encrypt(change.Password)
@@ -307,7 +307,7 @@ func (c Cluster) encryptPassword(command Command) Command {
 }
 
 // reencryptPasswords encrypts the pipe passwords with the new secret after a rotation.
-func (v *View) reencryptPasswords() {
+func reencryptPasswords(v *View) {
 	for i := range v.Pipes {
 		if s := &v.Pipes[i].Sink; len(s.Encrypted) > 0 {
 			s.Encrypted = v.Cluster.encrypt(v.Cluster.decrypt(s.Encrypted))

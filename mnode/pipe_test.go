@@ -200,7 +200,7 @@ func TestPipeDoesNotRestoreRemovedUsersOrGrants(t *testing.T) {
 	}
 	b.mustReject(AdoptUser{User{Name: "v", Hash: testHash, Grants: []Grant{{Table: "t", Read: true}}}}, "the grant has no privileges")
 	for i := range maxGrantTombstones + 1 {
-		b.addGrantTombstone(User{Name: fmt.Sprint(i)}, Grant{}, b.now)
+		addGrantTombstone(b.View, User{Name: fmt.Sprint(i)}, Grant{}, b.now)
 	}
 	if _, lacks := b.MissingUser(a.ExportedUsers("ab")[0]); lacks || len(b.GrantTombstones) != maxGrantTombstones {
 		t.Errorf("with %d tombstones, the user would be imported again: %t", len(b.GrantTombstones), lacks)

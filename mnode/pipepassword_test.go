@@ -12,7 +12,7 @@ func TestPipePasswordIsEncrypted(t *testing.T) {
 	c := newPipeFixture(t, t0)
 	c.Cluster.Secret = peer.Secret{1}
 	alter := func(password string) Command {
-		return c.Cluster.encryptPassword(AlterPipe{"ab", PipeChange{Password: password}})
+		return encryptPassword(c.Cluster, AlterPipe{"ab", PipeChange{Password: password}})
 	}
 	want := func(password string) {
 		t.Helper()
@@ -36,7 +36,7 @@ func TestPipePasswordIsEncrypted(t *testing.T) {
 	c.mustReject(late, "retry the statement")
 
 	c.mustApply(ChangeSecret{peer.Secret{3}}, EndSecret{2})
-	recovery, err := c.RecoverCommand(uuidA)
+	recovery, err := RecoverCommand(c.View, uuidA)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -240,7 +240,7 @@ func (f *Facts) balanceGroup(v *View, g Group) balance.Group {
 
 // validPlacement reports whether every host list in places has between one and replicas distinct
 // hosts, all of which may hold replicas.
-func (v *View) validPlacement(places [][]id.Host, replicas int) bool {
+func validPlacement(v *View, places [][]id.Host, replicas int) bool {
 	return !slices.ContainsFunc(places, func(hosts []id.Host) bool {
 		different := slices.Compact(slices.Sorted(slices.Values(hosts)))
 		return len(hosts) < 1 || len(hosts) > replicas || len(different) < len(hosts) ||

@@ -234,7 +234,12 @@ func (s *Master) BalancePlan(ctx context.Context) ([]PlanRow, error) {
 		return nil, err
 	}
 	f := s.Facts()
-	return (&planner{now: time.Now(), v: v, f: &f}).planRows(), nil
+	return balanceRows(time.Now(), v, &f), nil
+}
+
+// balanceRows returns the lines of SHOW BALANCE PLAN. There is always at least one.
+func balanceRows(now time.Time, v *View, f *Facts) []PlanRow {
+	return (&planner{now: now, v: v, f: f}).planRows()
 }
 
 func (p *planner) planRows() (rows []PlanRow) {

@@ -128,10 +128,10 @@ func (p *planner) removalBlocker(d Dnode) string {
 			return fmt.Sprintf("its replica of vgroup %d cannot be moved to another host", g.ID)
 		}
 		if _, _, led := p.f.leader(p.now, p.v, g); !led {
-			return p.v.noLeaderMessage(g.ID) + " without it"
+			return noLeaderMessage(p.v, g.ID) + " without it"
 		}
 	}
-	if p.v.checkDroppable(d) != nil {
+	if checkDroppable(p.v, d) != nil {
 		return "too few hosts would remain for the REPLICA setting of a database"
 	}
 	return ""
@@ -202,7 +202,7 @@ const evacuationThrottledReason = "vgroups are moved off a healthy dnode one at 
 // dnode is being dropped.
 func (p *planner) throttledEvacuation(g Group, t int) bool {
 	lacking := func(m Member) bool { return m.Joining || p.v.directoryLost(m) || !p.reachable(m) }
-	return p.v.needsEvacuation(g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
+	return needsEvacuation(p.v, g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
 }
 
 // tryStartEvacuation reports whether a throttled evacuation may start its move now. Only the first
@@ -219,7 +219,7 @@ func (b *BalanceFacts) inMovePause(now time.Time) bool {
 }
 
 // needsEvacuation reports whether a vgroup has a replica on a dnode that is being dropped.
-func (v *View) needsEvacuation(g Group) bool {
+func needsEvacuation(v *View, g Group) bool {
 	return g.ID != id.Mnode && g.State != Dropping && slices.ContainsFunc(g.Data(), func(m Member) bool {
 		d, _ := v.Dnode(m.Dnode)
 		return d.Dropping
@@ -229,7 +229,7 @@ func (v *View) needsEvacuation(g Group) bool {
 // evacuating reports whether a replica on a dnode that is being dropped is being replaced.
 func (f *Facts) evacuating(now time.Time, v *View) bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool {
-		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining && !m.Witness }) || !v.needsEvacuation(g) {
+		if !slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining && !m.Witness }) || !needsEvacuation(v, g) {
 			return false
 		}
 		_, _, led := f.leader(now, v, g)

@@ -55,7 +55,7 @@ func (p *planner) removeUnneededWitness(g Group, report GroupReport) {
 			continue
 		}
 		if !p.noChangeInFlight(g) || !p.ensureRetired(g, m) {
-			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.arbitratorEndPoint(m.UUID))
+			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.v, m.UUID))
 			return
 		}
 		p.addAction(Propose{ForgetMember{Group: g.ID, Replica: m.Replica}})
@@ -93,7 +93,7 @@ func (p *planner) leaderless(g Group) {
 	case !p.v.InTrash(g.ID) && !slices.ContainsFunc(data, func(m Member) bool { return !m.Joining && !p.v.directoryLost(m) }):
 		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
 	case slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || p.v.mustLeave(m) }):
-		p.addTask(g, "change members", "%s", p.v.noLeaderMessage(g.ID))
+		p.addTask(g, "change members", "%s", noLeaderMessage(p.v, g.ID))
 	}
 }
 
@@ -181,7 +181,7 @@ func (p *planner) deleteLeavingMembers(g Group) bool {
 			}
 		}
 		if m.Witness && !p.ensureRetired(g, m) {
-			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", p.v.arbitratorEndPoint(m.UUID))
+			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.v, m.UUID))
 			continue
 		}
 		p.addAction(Propose{ForgetMember{Group: g.ID, Replica: m.Replica}})
@@ -299,7 +299,7 @@ func (p *planner) ensureRetired(g Group, m Member) bool {
 }
 
 // arbitratorEndPoint returns the end point of the arbitrator with this UUID.
-func (v *View) arbitratorEndPoint(witness id.UUID) string {
+func arbitratorEndPoint(v *View, witness id.UUID) string {
 	for _, a := range v.Former {
 		if a.UUID == witness {
 			return a.EndPoint

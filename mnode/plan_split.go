@@ -42,7 +42,7 @@ type Shipped struct {
 func (p *planner) splits() {
 	for _, db := range p.v.Databases {
 		if db.Split.Phase != NoSplit {
-			task := db.splitTask(p.now)
+			task := splitTask(db, p.now)
 			task.Waiting = p.split(db)
 			p.tasks = append(p.tasks, task)
 		}
@@ -50,7 +50,7 @@ func (p *planner) splits() {
 }
 
 // splitTask returns the task for the split of db. It has an ID while the split can be cancelled.
-func (db Database) splitTask(since time.Time) Task {
+func splitTask(db Database, since time.Time) Task {
 	t := Task{Group: db.Groups[0], What: taskSplit, Since: since}
 	if db.Split.Filling() {
 		t.ID = db.Split.Epoch
@@ -67,7 +67,7 @@ func (p *planner) split(db Database) (waitReason string) {
 	lasted := p.now.Sub(s.Since).Abs() // the clock of another master may be ahead
 	if s.Phase == Switched {
 		for _, n := range db.Groups {
-			if _, _, led := p.f.leader(p.now, p.v, *p.v.group(n)); !led {
+			if _, _, led := p.f.leader(p.now, p.v, existingGroup(p.v, n)); !led {
 				return fmt.Sprintf("the new vgroup %d has no master: the old vgroups are kept until it has one", n)
 			}
 		}
@@ -112,7 +112,7 @@ func (p *planner) split(db Database) (waitReason string) {
 func (p *planner) shippingStatus(db Database) (behind string, final bool) {
 	final = true
 	for _, n := range db.Groups {
-		report, _, _ := p.f.leader(p.now, p.v, *p.v.group(n))
+		report, _, _ := p.f.leader(p.now, p.v, existingGroup(p.v, n))
 		s := report.Shipped
 		final = final && s.Final && s.Round == db.Split.Round
 		switch {
@@ -131,11 +131,11 @@ func (p *planner) shippingStatus(db Database) (behind string, final bool) {
 // switchBlocker returns the reason a switch is unsafe, or "" if it is safe. It is unsafe if it
 // would reduce redundancy, or if one more failure would leave the database sealed.
 func (p *planner) switchBlocker(db Database) string {
-	if why := p.v.sealRisk(db); why != "" {
+	if why := sealRisk(p.v, db); why != "" {
 		return why
 	}
 	for _, n := range slices.Concat(db.Split.Groups, db.Groups, []id.Group{id.Mnode}) {
-		g := *p.v.group(n)
+		g := existingGroup(p.v, n)
 		report, _, led := p.f.leader(p.now, p.v, g)
 		if !led {
 			return fmt.Sprintf("vgroup %d has no master yet", n)
@@ -157,10 +157,16 @@ func (p *planner) switchBlocker(db Database) string {
 
 // sealRisk returns a reason if the database would survive the loss of a host but the mnode
 // group would not. Only the mnode can lift a seal, so the database could stay sealed indefinitely.
-func (v *View) sealRisk(db Database) string {
+func sealRisk(v *View, db Database) string {
 	const minVoters = 3 // voters needed to survive one failure
-	if len(v.group(id.Mnode).Members) < minVoters && len(v.group(db.Groups[0]).Members) >= minVoters {
+	if len(existingGroup(v, id.Mnode).Members) < minVoters && len(existingGroup(v, db.Groups[0]).Members) >= minVoters {
 		return "the mnode would not survive the loss of a host, which would also block the database: set numOfMnodes 3 on all hosts"
 	}
 	return ""
+}
+
+// existingGroup returns group n, which the caller knows to exist in v.
+func existingGroup(v *View, n id.Group) Group {
+	g, _ := v.Group(n)
+	return g
 }

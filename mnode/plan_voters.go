@@ -216,7 +216,10 @@ func inSync(report GroupReport, m Member) bool {
 
 // successor returns a voter that can take over leadership.
 func (p *planner) successor(keep []Member, report GroupReport) (Member, bool) {
-	return find(keep, func(m Member) bool { return inSync(report, m) && p.reachable(m) && !p.v.Drained(m.Dnode) })
+	if i := slices.IndexFunc(keep, func(m Member) bool { return inSync(report, m) && p.reachable(m) && !p.v.Drained(m.Dnode) }); i >= 0 {
+		return keep[i], true
+	}
+	return Member{}, false
 }
 
 // caughtUp reports whether a joining data replica is ready for promotion. If not, it plans the next

@@ -54,7 +54,7 @@ func TestCheckAdmission(t *testing.T) {
 		"its proof, and vouched for": {u.String()[:20], true, true},
 	} {
 		d := Dnode{ID: 2, EndPoint: "b:6030", Proof: c.typed}
-		if got := d.checkAdmission(u, c.vouched) == nil; got != c.want {
+		if got := checkAdmission(d, u, c.vouched) == nil; got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}

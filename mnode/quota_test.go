@@ -59,11 +59,11 @@ func TestTrashCountsTowardsSupportVnodes(t *testing.T) {
 	f := Facts{Hosts: map[id.Host]ReceivedReport{1: {Report: Report{Quota: Quota{MaxVnodes: w.v.Vnodes(1)}}}}}
 	next := CreateDatabase{Name: "next", Options: DefaultOptions()}
 	w.commit(DropDatabase{Name: "d", Grace: Grace{1, 2}})
-	if _, err := next.place(w.v, &f, []id.Host{1}); !errors.Is(err, &Error{Code: CodeOutOfVnodes}) {
+	if _, err := placeDatabase(next, w.v, &f, []id.Host{1}); !errors.Is(err, &Error{Code: CodeOutOfVnodes}) {
 		t.Errorf("after DROP: got %v, want CodeOutOfVnodes", err)
 	}
 	w.commit(PurgeDatabase{Name: "d", Dropped: 1})
-	if _, err := next.place(w.v, &f, []id.Host{1}); err != nil {
+	if _, err := placeDatabase(next, w.v, &f, []id.Host{1}); err != nil {
 		t.Errorf("after PURGE: %v", err)
 	}
 }

@@ -31,12 +31,12 @@ func (c Recover) apply(v *View, now time.Time) Result {
 		return reject(CodeNoDnode, "Dnode does not exist: %d", c.Survivor)
 	}
 	for _, r := range c.Replicas {
-		if err := v.checkRenumber(c.Survivor, r); err != nil {
+		if err := checkRenumber(v, c.Survivor, r); err != nil {
 			return rejectWith(err)
 		}
 	}
 	for _, r := range c.Replicas {
-		g := v.group(r.Group)
+		g := mutableGroup(v, r.Group)
 		members := slices.Clone(g.Members)
 		g.Members = nil
 		for _, m := range members {
@@ -53,10 +53,10 @@ func (c Recover) apply(v *View, now time.Time) Result {
 	}
 	for i := range v.Databases { // old and new vgroups may have lost different entries
 		if db := &v.Databases[i]; db.Split.Filling() {
-			v.endSplit(db)
+			endSplit(v, db)
 		}
 	}
-	v.dnode(c.Survivor).Dropping = false
+	mutableDnode(v, c.Survivor).Dropping = false
 	v.Drain = Drain{}
 	v.History = v.History.Later(c.History)
 	v.LastDefinition += definitionNumberGap
@@ -112,8 +112,8 @@ func (p *planner) align(d Definition) {
 }
 
 // checkRenumber returns an error if r is not a valid renumbering of one of the survivor's replicas.
-func (v *View) checkRenumber(survivor id.Host, r Renumbered) error {
-	g := v.group(r.Group)
+func checkRenumber(v *View, survivor id.Host, r Renumbered) error {
+	g := mutableGroup(v, r.Group)
 	if g == nil {
 		return fmt.Errorf("unknown group %d", r.Group)
 	}
@@ -130,7 +130,7 @@ const replicaIDGap = 1000
 
 // RecoverCommand returns the command that makes the dnode with this directory the sole survivor. It
 // includes only formed groups, because a group that was being created holds no data.
-func (v *View) RecoverCommand(directory id.UUID) (Recover, error) {
+func RecoverCommand(v *View, directory id.UUID) (Recover, error) {
 	d, ok := v.DnodeOf(directory)
 	if !ok || d.Dropped {
 		return Recover{}, fmt.Errorf("the metadata has no dnode with this data directory (%s)", directory.Short())

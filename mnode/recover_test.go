@@ -36,7 +36,7 @@ func pairView() *View {
 
 func TestRecoverLeavesSoleSurvivor(t *testing.T) {
 	v := pairView()
-	c, err := v.RecoverCommand(uuidB)
+	c, err := RecoverCommand(v, uuidB)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestInvalidRecoverIsRejected(t *testing.T) {
 			t.Errorf("%s: rejected, but partly applied: %+v", name, g.Members)
 		}
 	}
-	if _, err := pairView().RecoverCommand(uuidC); err == nil {
+	if _, err := RecoverCommand(pairView(), uuidC); err == nil {
 		t.Error("a directory that is not a member was accepted as the survivor")
 	}
 	s := &Master{mnode: &Mnode{}, cfg: MasterConfig{Self: uuidA}}
@@ -132,11 +132,11 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 	}
 	v.NextGroup = 9
 	v.Databases[0].Groups = []id.Group{2, 5, 6}
-	v.group(6).Members = v.group(4).Members // lost with the other host
+	mutableGroup(v, 6).Members = mutableGroup(v, 4).Members // lost with the other host
 	v.Trash = []Trashed{{Database: Database{Name: "old", Groups: []id.Group{7, 8}}}}
 	Define{Database: "d", Table: "st", Alter: true, Text: "ALTER"}.apply(v, t0)
 	Define{Database: "d", Table: "st", Delete: Moment{Now: 1}, Text: "DELETE"}.apply(v, t0)
-	c, err := v.RecoverCommand(uuidB)
+	c, err := RecoverCommand(v, uuidB)
 	if err != nil {
 		t.Fatal(err)
 	}

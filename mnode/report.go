@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/balance"
@@ -97,7 +98,10 @@ type Usage struct {
 
 // Group returns the status of the host's replica of g.
 func (r *Report) Group(g id.Group) (GroupReport, bool) {
-	return deref(search(r.Groups, func(i int) int { return cmp.Compare(g, r.Groups[i].Group) }))
+	if i, ok := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(g, r.Groups[i].Group) }); ok {
+		return r.Groups[i], true
+	}
+	return GroupReport{}, false
 }
 
 // voters returns the replicas that vote in the configuration that the replica
@@ -113,7 +117,10 @@ func (g GroupReport) voters() []id.Replica {
 }
 
 func (g GroupReport) member(r id.Replica) (consensus.MemberStatus, bool) {
-	return find(g.Members, func(m consensus.MemberStatus) bool { return m.Replica == r })
+	if i := slices.IndexFunc(g.Members, func(m consensus.MemberStatus) bool { return m.Replica == r }); i >= 0 {
+		return g.Members[i], true
+	}
+	return consensus.MemberStatus{}, false
 }
 
 // Unready is the reason a dnode is not ready. The zero value means that there is none.
@@ -214,8 +221,8 @@ func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
 	return chosen, nil
 }
 
-// place chooses the hosts of all vgroups of a new database.
-func (c CreateDatabase) place(v *View, f *Facts, hosts []id.Host) (places [][]id.Host, err error) {
+// placeDatabase chooses the hosts of all vgroups of a new database.
+func placeDatabase(c CreateDatabase, v *View, f *Facts, hosts []id.Host) (places [][]id.Host, err error) {
 	p := f.placer(v, hosts)
 	places = make([][]id.Host, c.Options.Vgroups)
 	for i := range places {

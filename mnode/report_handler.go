@@ -57,7 +57,7 @@ func (s *Master) Report(r Report) (ReportResponse, error) {
 		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
 			s.updateFacts(func(f *Facts) { f.RefusedJoins[next.ID] = now })
 		}
-		return ReportResponse{}, fail(CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), v.nonMemberReason(r))
+		return ReportResponse{}, fail(CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
 	}
 	if refusal := s.checkHostLevel(d.EndPoint, r.Level); refusal != nil {
 		return ReportResponse{}, refusal
@@ -144,7 +144,7 @@ func (s *Master) checkSettings(v *View, r Report) Unready {
 }
 
 // nonMemberReason returns the reason the sender of r is no longer a member, and the remedy.
-func (v *View) nonMemberReason(r Report) string {
+func nonMemberReason(v *View, r Report) string {
 	d, ok := v.Dnode(r.Dnode)
 	if ok && !d.Dropped {
 		return fmt.Sprintf("restored with another directory, which replaces this one: dnode %d is at %s; stop tnode here, and keep this directory until you have verified that no data is missing", d.ID, d.EndPoint)
@@ -187,8 +187,8 @@ func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 			return Dnode{}, nil, fail(CodeRefused, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
 		}
 	}
-	if result := admit.apply(v.clone(), time.Time{}); result.Err != nil {
-		return Dnode{}, nil, result.Err // record nothing: any caller can claim any end point
+	if refusal := admit.Check(v); refusal != nil {
+		return Dnode{}, nil, refusal // record nothing: any caller can claim any end point
 	}
 	if refusal := s.checkHostLevel(endPoint, hostLevel); refusal != nil {
 		return Dnode{}, nil, refusal

@@ -159,7 +159,7 @@ func (u User) ByTable(database string) bool {
 }
 
 func (c GrantRights) apply(v *View, _ time.Time) Result {
-	u := v.user(c.User)
+	u := mutableUser(v, c.User)
 	_, known := v.Database(c.Database)
 	at := Grant{Database: c.Database, Table: c.Table, Of: c.Of}
 	switch {
@@ -174,7 +174,7 @@ func (c GrantRights) apply(v *View, _ time.Time) Result {
 	}
 	i, found := slices.BinarySearchFunc(u.Grants, at, compareGrants)
 	if !found {
-		if v.grants() >= maxGrants {
+		if countGrants(v) >= maxGrants {
 			return reject(CodeInvalidUser, "too many grants: there are %d; grant whole databases instead of tables", maxGrants)
 		}
 		u.Grants = slices.Insert(u.Grants, i, at)
@@ -183,7 +183,7 @@ func (c GrantRights) apply(v *View, _ time.Time) Result {
 	return Result{}
 }
 
-func (v *View) grants() int {
+func countGrants(v *View) int {
 	n := 0
 	for _, u := range v.Users {
 		n += len(u.Grants)
@@ -194,7 +194,7 @@ func (v *View) grants() int {
 // apply removes the privileges from all grants in the scope. It fails if the account would keep one
 // through a wider grant, so a successful REVOKE always takes effect.
 func (c RevokeRights) apply(v *View, now time.Time) Result {
-	u := v.user(c.User)
+	u := mutableUser(v, c.User)
 	switch {
 	case u == nil:
 		return reject(CodeInvalidUser, "Invalid user: %s", c.User)
@@ -212,20 +212,20 @@ func (c RevokeRights) apply(v *View, now time.Time) Result {
 		if g := &u.Grants[i]; g.within(from) {
 			rest := g.without(c.privileges())
 			if lost := g.allows() &^ rest.allows(); lost != 0 {
-				v.addGrantTombstone(*u, g.With(lost), now)
+				addGrantTombstone(v, *u, g.With(lost), now)
 			}
 			*g = rest
 		}
 	}
 	u.Grants = slices.DeleteFunc(u.Grants, func(g Grant) bool { return g.privileges() == 0 })
-	v.revokeSaved(c)
+	revokeSaved(v, c)
 	return Result{}
 }
 
 // apply removes the grants on the dropped tables and on their child tables.
 func (c ForgetTables) apply(v *View, now time.Time) Result {
 	db, _ := v.Database(c.Database)
-	v.removeGrants(db, c.Grace, false, now, func(g Grant) bool {
+	removeGrants(v, db, c.Grace, false, now, func(g Grant) bool {
 		return g.Database == c.Database && g.Table != "" && (slices.Contains(c.Tables, g.Table) || slices.Contains(c.Tables, g.Of))
 	})
 	return Result{}
@@ -254,14 +254,14 @@ type SavedGrant struct {
 // removeGrants removes the grants in db that match selects, and saves them if the drop has a grace
 // period. It also discards saved grants whose grace period has ended, and the oldest ones
 // beyond maxGrants: the mnode does not see every purge of a table.
-func (v *View) removeGrants(db Database, grace Grace, withDatabase bool, now time.Time, match func(Grant) bool) {
+func removeGrants(v *View, db Database, grace Grace, withDatabase bool, now time.Time, match func(Grant) bool) {
 	saved := slices.DeleteFunc(v.SavedGrants, func(s SavedGrant) bool { return s.Until < grace.Dropped })
 	for i, u := range v.Users {
 		for _, g := range u.Grants {
 			if !match(g) {
 				continue
 			}
-			v.addGrantTombstone(u, g.With(g.allows()), now)
+			addGrantTombstone(v, u, g.With(g.allows()), now)
 			if grace != (Grace{}) {
 				saved = append(saved, SavedGrant{u.Name, g, grace, withDatabase, db.Created})
 			}
@@ -280,7 +280,7 @@ func (s SavedGrant) EndedBy(db Database, table string, dropped int64) bool {
 
 // restoreDatabaseGrants restores the grants that ended with t, which is live again under the
 // name as. The grants of the tables in its own trash stay saved, under that name.
-func (v *View) restoreDatabaseGrants(t Trashed, as string, now time.Time) {
+func restoreDatabaseGrants(v *View, t Trashed, as string, now time.Time) {
 	var rest []SavedGrant
 	for _, s := range v.SavedGrants {
 		if s.in(t.Database) && (!s.WithDatabase || s.Dropped == t.Dropped) {
@@ -321,7 +321,7 @@ func (c ReleaseGrants) apply(v *View, now time.Time) Result {
 
 // revokeSaved removes a privilege from the saved grants that overlap the scope of a REVOKE.
 // A wider saved grant loses it too, as it must not return with UNDROP.
-func (v *View) revokeSaved(c RevokeRights) {
+func revokeSaved(v *View, c RevokeRights) {
 	for i := range v.SavedGrants {
 		if s := &v.SavedGrants[i]; s.User == c.User && (s.within(c.Grant) || s.covers(c.Database, c.Table, c.Of)) {
 			s.Grant = s.without(c.privileges())

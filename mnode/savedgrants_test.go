@@ -71,7 +71,7 @@ func TestSavedGrants(t *testing.T) {
 				}
 			}
 			var got []string
-			for _, g := range v.user("joe").Grants {
+			for _, g := range mutableUser(v, "joe").Grants {
 				got = append(got, g.String()+map[[2]bool]string{{true, true}: ":rw", {true, false}: ":r"}[[2]bool{g.Read, g.Write}])
 			}
 			if strings.Join(got, " ") != c.want || len(v.SavedGrants) != c.saved {

@@ -41,7 +41,7 @@ func (c ChangeSecret) apply(v *View, _ time.Time) Result {
 	default:
 		now.Secret, now.Former = c.Secret, now.Secret
 		now.SecretNumber++
-		v.reencryptPasswords()
+		reencryptPasswords(v)
 		return Result{Number: uint64(now.SecretNumber)}
 	}
 }
@@ -143,7 +143,7 @@ func ProofClause(endPoint string, u id.UUID) string {
 }
 
 // checkAdmission returns an error if directory u may not join as d.
-func (d *Dnode) checkAdmission(u id.UUID, vouched bool) error {
+func checkAdmission(d Dnode, u id.UUID, vouched bool) error {
 	switch {
 	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):
 		return fail(CodeRefused, "dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement", d.ID, d.EndPoint, Proof(u))

@@ -126,26 +126,26 @@ func (c SplitDatabase) apply(v *View, now time.Time) Result {
 	if needed, err := c.check(v); !needed {
 		return Result{Err: err}
 	}
-	db := v.databaseNamed(c.Name)
-	if len(c.Hosts) != c.Vgroups || !v.validPlacement(c.Hosts, db.Options.Replica) {
+	db := mutableDatabase(v, c.Name)
+	if len(c.Hosts) != c.Vgroups || !validPlacement(v, c.Hosts, db.Options.Replica) {
 		return Result{Err: errStale}
 	}
 	db.Split = Split{Epoch: uint64(v.Index)}
 	for _, hosts := range c.Hosts {
-		db.Split.Groups = append(db.Split.Groups, v.addGroup(c.Name, hosts, true, now))
+		db.Split.Groups = append(db.Split.Groups, addGroup(v, c.Name, hosts, true, now))
 	}
-	v.nextRound(db, Shipping, now)
+	nextSplitRound(v, db, Shipping, now)
 	return Result{}
 }
 
 func (c StepSplit) apply(v *View, now time.Time) Result {
-	db := v.databaseNamed(c.Name)
+	db := mutableDatabase(v, c.Name)
 	if db == nil || db.Split.Phase == NoSplit || db.Split.Round != c.Round {
 		return reject(CodeConflict, "database %s is not in round %d of a split", c.Name, c.Round)
 	}
 	switch from := db.Split.Phase; {
 	case c.To == NoSplit:
-		v.endSplit(db)
+		endSplit(v, db)
 		return Result{}
 	case from == Shipping && c.To == Sealed && !v.hasPendingDefinition(c.Name):
 		db.Split.Seals++
@@ -161,26 +161,26 @@ func (c StepSplit) apply(v *View, now time.Time) Result {
 	default:
 		return reject(CodeConflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
 	}
-	v.nextRound(db, c.To, now)
+	nextSplitRound(v, db, c.To, now)
 	return Result{}
 }
 
-func (v *View) nextRound(db *Database, to SplitPhase, now time.Time) {
+func nextSplitRound(v *View, db *Database, to SplitPhase, now time.Time) {
 	v.LastDefinition++
 	db.Split.Phase, db.Split.Round, db.Split.Since = to, v.LastDefinition, now
 }
 
 // endSplit drops the vgroups of a database that serve no client, if there are any.
-func (v *View) endSplit(db *Database) {
-	v.dropGroups(Database{Groups: db.Split.Groups})
+func endSplit(v *View, db *Database) {
+	dropGroups(v, Database{Groups: db.Split.Groups})
 	db.Split = Split{}
 }
 
 // killSplit cancels the split with this epoch and reports whether it did.
-func (v *View) killSplit(epoch uint64) bool {
+func killSplit(v *View, epoch uint64) bool {
 	i := slices.IndexFunc(v.Databases, func(d Database) bool { return d.Split.Filling() && d.Split.Epoch == epoch })
 	if i >= 0 {
-		v.endSplit(&v.Databases[i])
+		endSplit(v, &v.Databases[i])
 	}
 	return i >= 0
 }
@@ -203,17 +203,17 @@ func splitReserve(r DiskPressure, replicas int) uint64 {
 func (s *Master) splitDatabase(ctx context.Context, request Request, c SplitDatabase) (Result, error) {
 	return s.proposePlaced(ctx, request, func(v *View, f *Facts, hosts []id.Host) (_ Command, err error) {
 		if needed, _ := c.check(v); needed { // otherwise apply determines the result
-			c.Hosts, err = c.place(v, f, hosts)
+			c.Hosts, err = placeSplit(c, v, f, hosts)
 		}
 		return c, err
 	})
 }
 
-// place chooses the hosts as if the old vgroups were gone. It fails if a host is not ready or lacks
+// placeSplit chooses the hosts as if the old vgroups were gone. It fails if a host is not ready or lacks
 // disk space or catalog memory.
-func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
+func placeSplit(c SplitDatabase, v *View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
 	db, _ := v.Database(c.Name)
-	why := v.sealRisk(db)
+	why := sealRisk(v, db)
 	for _, n := range v.eligibleHosts() {
 		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no share
 			why = fmt.Sprintf("dnode %d is not ready, see SHOW DNODES", n)
@@ -225,7 +225,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 	p, parts := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
 	var shares []balance.Size
 	for _, n := range db.Groups {
-		old := f.balanceGroup(v, *v.group(n))
+		old := f.balanceGroup(v, existingGroup(v, n))
 		p.layout.Remove(old)
 		shares = append(shares, balance.Size{Bytes: old.Bytes / parts, WrittenPerSecond: old.WrittenPerSecond / parts})
 	}
@@ -255,7 +255,7 @@ func (c SplitDatabase) place(v *View, f *Facts, hosts []id.Host) ([][]id.Host, e
 // memory, and "" otherwise.
 func (p *planner) exhaustedResource(db Database) string {
 	for _, n := range db.Split.Groups {
-		for _, m := range p.v.group(n).Data() {
+		for _, m := range existingGroup(p.v, n).Data() {
 			if r, ok := p.f.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
 				return fmt.Sprintf("dnode %d has only %d MiB left on its disk", m.Dnode, r.FreeBytes>>20)
 			} else if ok && r.Quota.overrun() {

@@ -37,7 +37,7 @@ func (w *testCluster) split(vgroups int) (err error) {
 	c := SplitDatabase{Name: "d", Vgroups: vgroups}
 	if needed, _ := c.check(w.v); needed {
 		hosts, _ := w.facts.availableHosts(w.now, w.v)
-		if c.Hosts, err = c.place(w.v, &w.facts, hosts); err != nil {
+		if c.Hosts, err = placeSplit(c, w.v, &w.facts, hosts); err != nil {
 			return err
 		}
 	}
@@ -102,8 +102,8 @@ func TestAbortedSealExpires(t *testing.T) {
 			w.commit(DropDatabase{Name: "d", Grace: Grace{1, 2}})
 			w.commit(UndropDatabase{Name: "d", Dropped: 1, As: "d"})
 		},
-		"kill":    func(w *testCluster) { w.commit(Kill{w.v.WithRecorded(w.now, nil)[0].ID}) },
-		"recover": func(w *testCluster) { c, _ := w.v.RecoverCommand(uuidA); w.commit(c) },
+		"kill":    func(w *testCluster) { w.commit(Kill{WithRecorded(w.v, w.now, nil)[0].ID}) },
+		"recover": func(w *testCluster) { c, _ := RecoverCommand(w.v, uuidA); w.commit(c) },
 		"a disk fills": func(w *testCluster) {
 			w.setFreeBytes(2, 100<<20)
 			actions, _ := Plan(w.now, w.v, &w.facts)

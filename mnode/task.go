@@ -41,7 +41,7 @@ func (s *Master) Tasks() []Task {
 // WithRecorded returns the tasks reported by the master, plus the moves, splits and balancing
 // round recorded in v. The reported list lags by one report, so without them an operation that has
 // just started would appear to be finished.
-func (v *View) WithRecorded(now time.Time, reported []Task) []Task {
+func WithRecorded(v *View, now time.Time, reported []Task) []Task {
 	tasks := slices.Clip(reported)
 	add := func(t Task) {
 		if t.ID != 0 && !slices.ContainsFunc(reported, func(x Task) bool { return x.ID == t.ID }) {
@@ -55,7 +55,7 @@ func (v *View) WithRecorded(now time.Time, reported []Task) []Task {
 	}
 	for _, db := range v.Databases {
 		if db.Split.Filling() {
-			add(db.splitTask(now))
+			add(splitTask(db, now))
 		}
 	}
 	add(Task{ID: v.Balance.Round.Number, What: taskBalance, Since: now})

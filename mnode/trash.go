@@ -36,9 +36,9 @@ const (
 )
 
 // lifetime returns the time between the creation of the database and its drop.
-func (t Trashed) lifetime() time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
+func lifetime(t Trashed) time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
 
-func (t Trashed) isScratch() bool { return t.lifetime() < time.Hour }
+func isScratch(t Trashed) bool { return lifetime(t) < time.Hour }
 
 type (
 	// UndropDatabase restores the database identified by Name and Dropped under the name As.
@@ -55,16 +55,16 @@ type (
 	}
 )
 
-// trash moves db to the trash. It returns g with Dropped made unique for the name.
-func (v *View) trash(db Database, g Grace) Grace {
-	for v.trashIndex(db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
+// moveToTrash moves db to the trash. It returns g with Dropped made unique for the name.
+func moveToTrash(v *View, db Database, g Grace) Grace {
+	for trashIndex(v, db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
 		g.Dropped++
 	}
 	t := Trashed{Database: db, Grace: g}
-	scratch := len(v.Trash) - len(slices.DeleteFunc(slices.Clone(v.Trash), Trashed.isScratch))
-	if len(v.Trash) >= maxTrashed || t.isScratch() && scratch >= maxScratch {
-		shortest := slices.MinFunc(v.Trash, func(a, b Trashed) int { return cmp.Compare(a.lifetime(), b.lifetime()) })
-		v.purge(v.trashIndex(shortest.Name, shortest.Dropped))
+	scratch := len(v.Trash) - len(slices.DeleteFunc(slices.Clone(v.Trash), isScratch))
+	if len(v.Trash) >= maxTrashed || isScratch(t) && scratch >= maxScratch {
+		shortest := slices.MinFunc(v.Trash, func(a, b Trashed) int { return cmp.Compare(lifetime(a), lifetime(b)) })
+		purge(v, trashIndex(v, shortest.Name, shortest.Dropped))
 	}
 	for _, d := range v.Definitions {
 		if d.Database == db.Name {
@@ -76,7 +76,7 @@ func (v *View) trash(db Database, g Grace) Grace {
 }
 
 // trashIndex returns the index of a database in v.Trash, or -1.
-func (v *View) trashIndex(name string, dropped int64) int {
+func trashIndex(v *View, name string, dropped int64) int {
 	return slices.IndexFunc(v.Trash, func(t Trashed) bool { return t.Name == name && t.Dropped == dropped })
 }
 
@@ -86,7 +86,7 @@ func NotInTrash(name string) *Error {
 }
 
 func (c UndropDatabase) apply(v *View, now time.Time) Result {
-	i := v.trashIndex(c.Name, c.Dropped)
+	i := trashIndex(v, c.Name, c.Dropped)
 	if i < 0 {
 		return Result{Err: NotInTrash(c.Name)}
 	}
@@ -100,10 +100,10 @@ func (c UndropDatabase) apply(v *View, now time.Time) Result {
 	v.Trash = slices.Delete(v.Trash, i, i+1)
 	db := t.Database
 	db.Name, db.NoReplicate = c.As, db.NoReplicate || c.As != c.Name // as with restore --as, pipes skip a renamed copy
-	v.addDatabase(db)
-	v.restoreDatabaseGrants(t, c.As, now)
+	addDatabase(v, db)
+	restoreDatabaseGrants(v, t, c.As, now)
 	for _, n := range t.Groups {
-		v.group(n).Database = c.As
+		mutableGroup(v, n).Database = c.As
 	}
 	for _, d := range t.Definitions {
 		d.Database = c.As
@@ -114,17 +114,17 @@ func (c UndropDatabase) apply(v *View, now time.Time) Result {
 }
 
 func (c PurgeDatabase) apply(v *View, _ time.Time) Result {
-	i := v.trashIndex(c.Name, c.Dropped)
+	i := trashIndex(v, c.Name, c.Dropped)
 	if i < 0 {
 		return Result{Err: NotInTrash(c.Name)}
 	}
-	v.purge(i)
+	purge(v, i)
 	return Result{}
 }
 
-func (v *View) purge(i int) {
+func purge(v *View, i int) {
 	db := v.Trash[i].Database
-	v.dropGroups(db)
+	dropGroups(v, db)
 	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s SavedGrant) bool { return s.in(db) })
 	v.Trash = slices.Delete(v.Trash, i, i+1)
 }
@@ -151,7 +151,7 @@ func (v *View) DatabaseOf(g Group) (Database, bool) {
 
 // noLeaderMessage returns the message for a group without a leader. Users do not see groups in the
 // trash, so for those it also explains how to end the wait.
-func (v *View) noLeaderMessage(g id.Group) string {
+func noLeaderMessage(v *View, g id.Group) string {
 	if t := v.trashedWith(g); t != nil {
 		return fmt.Sprintf("group %d of the dropped database %s (if it is no longer needed, run PURGE DATABASE %[2]s ID %d) has no master", g, t.Name, t.Dropped)
 	}
@@ -160,7 +160,7 @@ func (v *View) noLeaderMessage(g id.Group) string {
 
 // dnodeNeededError returns the error for dropping or restoring a dnode that t depends on. The message includes
 // the ID of the drop, because a live database may have the same name.
-func (t *Trashed) dnodeNeededError(n id.Host) *Error {
+func dnodeNeededError(t *Trashed, n id.Host) *Error {
 	return fail(CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
 }

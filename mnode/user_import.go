@@ -15,11 +15,8 @@ import (
 //
 // Invariant: a pipe never restores a user or a privilege that this cluster has removed.
 
-const (
-	maxGrantTombstones = 4096
-	// maxGrantsPerImport keeps a command within MaxCommand. Later offers import the remaining grants.
-	maxGrantsPerImport = 256
-)
+// maxGrantTombstones bounds View.GrantTombstones.
+const maxGrantTombstones = 4096
 
 // A GrantTombstone records the removal of a user or of one grant. It applies to accounts of that
 // name that were created at or before At. An account created later is a different user.
@@ -30,7 +27,7 @@ type GrantTombstone struct {
 }
 
 // addGrantTombstone records a tombstone for grant g of u, or for u itself if g is zero.
-func (v *View) addGrantTombstone(u User, g Grant, now time.Time) {
+func addGrantTombstone(v *View, u User, g Grant, now time.Time) {
 	list := slices.DeleteFunc(v.GrantTombstones, func(w GrantTombstone) bool { return w.User == u.Name && (w.Grant == g || g == Grant{}) })
 	if len(list) >= maxGrantTombstones {
 		list = slices.Replace(list, 0, 2, GrantTombstone{At: later(list[0].At, list[1].At)})
@@ -112,17 +109,17 @@ func (c AdoptUser) apply(v *View, _ time.Time) Result {
 		return Result{}
 	}
 	var steps []Command
-	if v.user(u.Name) == nil {
+	if mutableUser(v, u.Name) == nil {
 		steps = append(steps, CreateUser{Name: u.Name, Hash: u.Hash, Default: u.Default, Account: Account{Enable: &u.Enabled, Sysinfo: &u.Sysinfo, CreateDB: &u.CreateDB}})
 	}
 	for _, g := range u.Grants {
 		steps = append(steps, GrantRights{u.Name, g})
 	}
-	return v.applyToUsers(steps, u.Created.UTC())
+	return applyToUsers(v, steps, u.Created.UTC())
 }
 
 // applyToUsers applies commands that change only v.Users. If one is refused, none has any effect.
-func (v *View) applyToUsers(steps []Command, now time.Time) Result {
+func applyToUsers(v *View, steps []Command, now time.Time) Result {
 	next := v.clone()
 	for _, step := range steps {
 		if r := step.apply(next, now); r.Err != nil {
@@ -157,5 +154,9 @@ func (c RestoreUser) apply(v *View, now time.Time) Result {
 	for _, g := range c.Grants {
 		steps = append(steps, GrantRights{c.User.Name, g})
 	}
-	return v.applyToUsers(steps, now)
+	return applyToUsers(v, steps, now)
 }
+
+// maxGrantsPerImport keeps a command within its size limit. Later offers import the remaining
+// grants.
+const maxGrantsPerImport = 256

@@ -56,7 +56,7 @@ func (c CreateUser) apply(v *View, now time.Time) Result {
 }
 
 func (c AlterUser) apply(v *View, _ time.Time) Result {
-	u := v.user(c.Name)
+	u := mutableUser(v, c.Name)
 	if u == nil {
 		return reject(CodeInvalidUser, "Invalid user: %s", c.Name)
 	}
@@ -84,7 +84,7 @@ func (c DropUser) apply(v *View, now time.Time) Result {
 	case v.Users[i].Super:
 		return reject(CodeInvalidUser, "Invalid user: %s cannot be dropped", c.Name)
 	}
-	v.addGrantTombstone(v.Users[i], Grant{}, now)
+	addGrantTombstone(v, v.Users[i], Grant{}, now)
 	v.Users = slices.Delete(v.Users, i, i+1)
 	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s SavedGrant) bool { return s.User == c.Name })
 	return Result{}

@@ -167,11 +167,13 @@ type Recent struct {
 }
 
 // Dnode returns the data host with this number, tombstones included.
-func (v *View) Dnode(n id.Host) (Dnode, bool) { return deref(v.dnode(n)) }
-
-// dnode returns the data host inside v, or nil if there is none.
-func (v *View) dnode(n id.Host) *Dnode {
+func (v *View) Dnode(n id.Host) (Dnode, bool) {
 	return search(v.Dnodes, func(i int) int { return cmp.Compare(n, v.Dnodes[i].ID) })
+}
+
+// mutableDnode returns the data host inside v, or nil if there is none.
+func mutableDnode(v *View, n id.Host) *Dnode {
+	return searchMutable(v.Dnodes, func(i int) int { return cmp.Compare(n, v.Dnodes[i].ID) })
 }
 
 // DnodeAt returns the member with this end point.
@@ -195,27 +197,33 @@ func (v *View) DataHosts() int {
 }
 
 // User returns the user of this name.
-func (v *View) User(name string) (User, bool) { return deref(v.user(name)) }
-
-// user returns the account inside v, or nil if there is none.
-func (v *View) user(name string) *User {
+func (v *View) User(name string) (User, bool) {
 	return search(v.Users, func(i int) int { return cmp.Compare(name, v.Users[i].Name) })
 }
 
-// Database returns the database of this name.
-func (v *View) Database(name string) (Database, bool) { return deref(v.databaseNamed(name)) }
+// mutableUser returns the account inside v, or nil if there is none.
+func mutableUser(v *View, name string) *User {
+	return searchMutable(v.Users, func(i int) int { return cmp.Compare(name, v.Users[i].Name) })
+}
 
-// databaseNamed returns the database inside v, or nil if there is none.
-func (v *View) databaseNamed(name string) *Database {
+// Database returns the database of this name.
+func (v *View) Database(name string) (Database, bool) {
 	return search(v.Databases, func(i int) int { return cmp.Compare(name, v.Databases[i].Name) })
 }
 
-// Group returns the group with this number.
-func (v *View) Group(g id.Group) (Group, bool) { return deref(v.group(g)) }
+// mutableDatabase returns the database inside v, or nil if there is none.
+func mutableDatabase(v *View, name string) *Database {
+	return searchMutable(v.Databases, func(i int) int { return cmp.Compare(name, v.Databases[i].Name) })
+}
 
-// group returns the group inside v, or nil if there is none.
-func (v *View) group(g id.Group) *Group {
+// Group returns the group with this number.
+func (v *View) Group(g id.Group) (Group, bool) {
 	return search(v.Groups, func(i int) int { return cmp.Compare(g, v.Groups[i].ID) })
+}
+
+// mutableGroup returns the group inside v, or nil if there is none.
+func mutableGroup(v *View, g id.Group) *Group {
+	return searchMutable(v.Groups, func(i int) int { return cmp.Compare(g, v.Groups[i].ID) })
 }
 
 // Vgroups returns the vgroups of one database, or of all with an empty name,
@@ -273,21 +281,22 @@ func find[T any](list []T, match func(T) bool) (found T, ok bool) {
 	return found, false
 }
 
-// search returns a pointer to an element of a sorted list, or nil if it is missing.
+// searchMutable returns a pointer to an element of a sorted list, or nil if it is missing.
 // As in [sort.Find], compare compares the wanted key with that of element i.
-func search[T any](list []T, compare func(i int) int) *T {
+func searchMutable[T any](list []T, compare func(i int) int) *T {
 	if i, ok := sort.Find(len(list), compare); ok {
 		return &list[i]
 	}
 	return nil
 }
 
-// deref returns a copy of *p, or false if p is nil.
-func deref[T any](p *T) (value T, ok bool) {
-	if p == nil {
-		return value, false
+// search returns an element of a sorted list. As in [sort.Find], compare compares the wanted key
+// with that of element i.
+func search[T any](list []T, compare func(i int) int) (found T, ok bool) {
+	if i, ok := sort.Find(len(list), compare); ok {
+		return list[i], true
 	}
-	return *p, true
+	return found, false
 }
 
 // History identifies the period since the last tnode recover. A recovery may lose the tail of a log
@@ -354,7 +363,7 @@ func requiredLevel(c Command) level.Level {
 
 // propose appends c to the log. It rejects c if the cluster's feature level is too low for it.
 func (s *Master) propose(ctx context.Context, request Request, c Command) (Result, error) {
-	if now, need := s.mnode.View().Level, requiredLevel(c); !now.Has(need) {
+	if now, need := s.mnode.View().Level, s.requiredLevel(c); !now.Has(need) {
 		return reject(CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, now), nil
 	}
 	return propose(ctx, s.executor, Envelope{Request: request, At: s.proposalTime(c).UTC(), Command: c})

@@ -138,7 +138,7 @@ func (h *Host) Report() mnode.Report {
 	r := mnode.Report{
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.SecretNumber,
-		History: h.View().UnrecordedHistory(self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
+		History: mnode.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL,
 	}
 	if h.cfg.FillReport != nil {

@@ -225,7 +225,7 @@ func (r *StoppedHost) isReachable(ctx context.Context, d mnode.Dnode) bool {
 func (r *StoppedHost) Rewrite(now time.Time) error {
 	plan, begun := r.record.Recovery()
 	if !begun || plan.Done {
-		command, err := r.view.RecoverCommand(r.record.Identity().UUID)
+		command, err := mnode.RecoverCommand(r.view, r.record.Identity().UUID)
 		if err != nil {
 			return err
 		}

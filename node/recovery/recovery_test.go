@@ -85,7 +85,7 @@ func TestRecoveryResumesAfterCrash(t *testing.T) {
 			s := newStoppedHost(t)
 			var plan host.Recovery
 			s.open(func(r *StoppedHost) {
-				c, err := r.view.RecoverCommand(r.record.Identity().UUID)
+				c, err := mnode.RecoverCommand(r.view, r.record.Identity().UUID)
 				if err != nil {
 					t.Fatal(err)
 				}

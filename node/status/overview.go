@@ -177,7 +177,7 @@ func Build(in *Inputs) Overview {
 		}
 	}
 	o.Alive = clusterAlive(o)
-	o.Tasks = v.WithRecorded(in.Now, in.Tasks)
+	o.Tasks = mnode.WithRecorded(v, in.Now, in.Tasks)
 	return o
 }
 
