@@ -3,90 +3,21 @@ package mnode
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
-// This file defines the actions that Plan returns, and executes them for the Master. Each action
-// runs in its own goroutine, and at most one runs per key. That goroutine changes the Master's
-// state only through updateFacts. It sends its result to the goroutine of Master.Run, which owns
-// the running, retry and failed maps. A failed action runs again only if a later plan still returns
-// it.
-
-// An Action is one step for the master to execute. Its key identifies it for deduplication, retries
-// and logging.
-type Action interface{ key() string }
-
-// The actions. Each is idempotent. Plan observes its effect in the View or in the Facts.
-type (
-	// Propose proposes a command.
-	Propose struct{ Command Command }
-
-	// Enroll asks the arbitrator to create a witness record, or to retire it permanently.
-	Enroll struct {
-		Enrollment
-		Retire bool
-	}
-
-	// Change asks the leader of a group to change its members.
-	Change struct {
-		Group  id.Group
-		Leader id.UUID
-		Change consensus.Change
-	}
-
-	// Transfer asks the leader of a group to transfer leadership to another voter.
-	Transfer struct {
-		Group  id.Group
-		Leader id.UUID
-		To     id.Replica
-	}
-
-	// BalanceLeader is a Transfer for load balancing. The master records it to avoid retrying, because a
-	// failed attempt briefly stalls the group's writes.
-	BalanceLeader struct {
-		Transfer
-		Term id.Term // the term of the current leader
-	}
-
-	// ApplyDefinition asks the leader of a vgroup to apply a definition.
-	ApplyDefinition struct {
-		Group id.Group
-		Order DefinitionRequest
-	}
-
-	// ProbeArbitrator queries the UUID of the arbitrator at an end point.
-	ProbeArbitrator struct{ EndPoint string }
-)
-
-func (a Propose) key() string {
-	return fmt.Sprintf("note %s %+v", strings.TrimPrefix(fmt.Sprintf("%T", a.Command), "mnode."), a.Command)
-}
-
-func (a Enroll) key() string {
-	verb := "enroll"
-	if a.Retire {
-		verb = "retire"
-	}
-	return fmt.Sprintf("%s replica %d of group %d at arbitrator %s", verb, a.Replica, a.Group, a.Witness.Short())
-}
-
-func (a Change) key() string { return fmt.Sprintf("change members of group %d", a.Group) }
-
-func (a Transfer) key() string {
-	return fmt.Sprintf("transfer leadership of group %d to replica %d", a.Group, a.To)
-}
-
-func (a ApplyDefinition) key() string {
-	return fmt.Sprintf("definition %d in vgroup %d", a.Order.Number, a.Group)
-}
-
-func (a ProbeArbitrator) key() string { return "contact arbitrator at " + a.EndPoint }
+// This file executes the actions that plan.Next returns. Each action runs in its own goroutine, and
+// at most one runs per key. That goroutine changes the Master's state only through updateFacts. It
+// sends its result to the goroutine of Master.Run, which owns the running, retry and failed maps. A
+// failed action runs again only if a later plan still returns it.
 
 // actionResult is the result of one action.
 type actionResult struct {
@@ -118,7 +49,7 @@ func (s *Master) startAction(ctx context.Context, now time.Time, key string, act
 	s.running[key] = true
 	done := s.done
 	s.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+		ctx, cancel := context.WithTimeout(ctx, plan.ActionTimeout)
 		defer cancel()
 		after, err := act(ctx)
 		// The transport already logs unreachable hosts.
@@ -127,15 +58,15 @@ func (s *Master) startAction(ctx context.Context, now time.Time, key string, act
 }
 
 // execute executes one action. If it succeeds, the master loop calls after, unless that is nil.
-func (s *Master) execute(ctx context.Context, a Action) (after func(), err error) {
+func (s *Master) execute(ctx context.Context, a plan.Action) (after func(), err error) {
 	switch a := a.(type) {
-	case Propose:
-		result, err := s.propose(ctx, Request{}, a.Command)
+	case plan.Propose:
+		result, err := s.propose(ctx, meta.Request{}, a.Command)
 		if err == nil {
 			err = result.Error()
 		}
 		return func() { s.logCommand(a.Command) }, err
-	case Enroll:
+	case plan.Enroll:
 		if !s.executor.Linked(a.Witness) {
 			return nil, errors.New("the arbitrator is not connected")
 		}
@@ -148,52 +79,26 @@ func (s *Master) execute(ctx context.Context, a Action) (after func(), err error
 			a.Retire, err = true, nil // the witness is already retired: record that instead
 		}
 		if full := errors.Is(err, consensus.ErrWitnessFull); full || err == nil {
-			s.updateFacts(func(f *Facts) { f.ArbitratorFull[a.Enrollment] = full })
+			s.updateFacts(func(f *plan.Facts) { f.ArbitratorFull[a.Enrollment] = full })
 		}
 		return func() { s.recordEnrollment(a) }, err
-	case Change:
-		s.updateFacts(func(f *Facts) { f.Changing[a.Group] = time.Now() })
+	case plan.Change:
+		s.updateFacts(func(f *plan.Facts) { f.Changing[a.Group] = time.Now() })
 		return nil, s.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
-	case Transfer:
-		s.updateFacts(func(f *Facts) { f.Transferred[a.Group] = time.Now() })
+	case plan.Transfer:
+		s.updateFacts(func(f *plan.Facts) { f.Transferred[a.Group] = time.Now() })
 		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
-	case BalanceLeader:
-		s.updateFacts(func(f *Facts) { f.Balance.recordTransfer(time.Now(), a) })
+	case plan.BalanceLeader:
+		s.updateFacts(func(f *plan.Facts) { f.Balance.RecordTransfer(time.Now(), a) })
 		return s.execute(ctx, a.Transfer)
-	case ApplyDefinition:
+	case plan.ApplyDefinition:
 		refusal, err := s.executor.Define(ctx, a.Group, a.Order)
-		return func() { s.recordDefinitionStep(DefinitionStep{a.Order.Number, a.Group}, refusal) }, err
-	case ProbeArbitrator:
+		return func() { s.recordDefinitionStep(plan.DefinitionStep{Number: a.Order.Number, Group: a.Group}, refusal) }, err
+	case plan.ProbeArbitrator:
 		u, err := s.executor.ProbeArbitrator(ctx, a.EndPoint)
 		return func() { s.recordProbe(a.EndPoint, u) }, err
 	}
 	panic(a) // every Action is above
-}
-
-// logCommand logs the notable commands that the master has proposed.
-func (s *Master) logCommand(c Command) {
-	switch c := c.(type) {
-	case SetArbitrator:
-		s.log.Info("arbitrator set", "end_point", c.EndPoint, "uuid", c.UUID)
-	case StepSplit:
-		s.logSplit(c)
-	case NoteFailover:
-		s.logFailover(c.Failover)
-	case SetLevel:
-		s.log.Info("cluster feature level raised: hosts with older versions are no longer admitted", "level", c.Level)
-	case BeginRound:
-		s.log.Info("balancing started", "reason", c.Reason, "leaders_only", c.Leaders)
-	case EndRound:
-		s.log.Info("balancing finished")
-	case MoveGroup:
-		s.log.Info("vgroup move started", "group", c.Group, "to", c.Hosts, "reason", c.Reason)
-	case EndMove:
-		if c.Failure != "" {
-			s.log.Warn("vgroup move canceled", "group", c.Group, "reason", c.Failure)
-		}
-	case DropDnode:
-		s.log.Error("dnode removed: offline for longer than offlineThreshold; its replicas will be rebuilt on other hosts", "host", c.Dnode)
-	}
 }
 
 // finishAction records the outcome of an action. It logs a persistent failure once.
@@ -233,4 +138,75 @@ func (s *Master) pruneRetries() {
 	now := time.Now()
 	maps.DeleteFunc(s.retry, func(_ string, at time.Time) bool { return now.After(at) })
 	maps.DeleteFunc(s.failed, func(key string, _ actionFailure) bool { _, recent := s.retry[key]; return !recent })
+}
+
+// recordProbe records the directory that responded at the end point of a prospective arbitrator.
+// Only one end point is probed at a time, so the response replaces all earlier ones.
+func (s *Master) recordProbe(endPoint string, u id.UUID) {
+	response := plan.ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
+	s.updateFacts(func(f *plan.Facts) { f.Probed = map[string]plan.ArbitratorResponse{endPoint: response} })
+}
+
+// recordEnrollment records that the arbitrator has confirmed an Enroll.
+func (s *Master) recordEnrollment(a plan.Enroll) {
+	s.updateFacts(func(f *plan.Facts) {
+		if a.Retire {
+			f.Retired[a.Enrollment] = true
+		} else {
+			f.Enrolled[a.Enrollment] = true
+		}
+	})
+}
+
+// recordDefinitionStep records that a vgroup has applied or rejected a definition.
+func (s *Master) recordDefinitionStep(step plan.DefinitionStep, refusal *meta.Error) {
+	s.updateFacts(func(f *plan.Facts) { f.Defined[step] = refusal })
+}
+
+// logCommand logs the notable commands that the master has proposed.
+func (s *Master) logCommand(c command.Command) {
+	switch c := c.(type) {
+	case command.SetArbitrator:
+		s.log.Info("arbitrator set", "end_point", c.EndPoint, "uuid", c.UUID)
+	case command.StepSplit:
+		s.logSplit(c)
+	case command.NoteFailover:
+		s.logFailover(c.Failover)
+	case command.SetLevel:
+		s.log.Info("cluster feature level raised: hosts with older versions are no longer admitted", "level", c.Level)
+	case command.BeginRound:
+		s.log.Info("balancing started", "reason", c.Reason, "leaders_only", c.Leaders)
+	case command.EndRound:
+		s.log.Info("balancing finished")
+	case command.MoveGroup:
+		s.log.Info("vgroup move started", "group", c.Group, "to", c.Hosts, "reason", c.Reason)
+	case command.EndMove:
+		if c.Failure != "" {
+			s.log.Warn("vgroup move canceled", "group", c.Group, "reason", c.Failure)
+		}
+	case command.DropDnode:
+		s.log.Error("dnode removed: offline for longer than offlineThreshold; its replicas will be rebuilt on other hosts", "host", c.Dnode)
+	}
+}
+
+func (s *Master) logSplit(c command.StepSplit) {
+	switch {
+	case c.Why == "":
+		s.log.Info("database split changed phase", "database", c.Name, "phase", c.To.String())
+	case c.To == meta.NoSplit:
+		s.log.Error("database split canceled: provide more disk space or catalogMemory, then run ALTER DATABASE again", "database", c.Name, "reason", c.Why)
+	default:
+		s.log.Warn("switch to new vgroups postponed", "database", c.Name, "reason", c.Why)
+	}
+}
+
+// logFailover logs the cause and the timing of a leader change.
+func (s *Master) logFailover(f meta.Failover) {
+	lastHealthy, detection, write := f.Times()
+	log := s.log
+	if !lastHealthy.IsZero() {
+		log = log.With("last_contact", lastHealthy)
+	}
+	log.Info("master change recorded", "from", f.From, "to", f.To, "cause", f.Cause.String(), "info", f.Info(), "groups", f.Groups,
+		"detection", detection.Round(time.Millisecond), "vote", f.Vote.Round(time.Millisecond), "first_write", write.Round(time.Millisecond), "mode", f.Mode.String())
 }

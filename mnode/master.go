@@ -2,7 +2,6 @@ package mnode
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,11 +12,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
-// This file holds the Master: the loop that calls Plan and starts its actions, and Exec, which runs
-// statements. The loop is the goroutine of Run. Statements and reports run in their callers'
-// goroutines, and share the Facts and the tasks with the loop under Master.mu.
+// This file holds the Master and its loop, which calls plan.Next and starts the resulting actions.
+// The loop is the goroutine of Run. Statements (statement.go) and reports (report.go) run in their
+// callers' goroutines, and share the Facts and the tasks with the loop under Master.mu.
 
 // An Executor performs the I/O of a Master. Every call is bounded by its ctx and may be retried.
 type Executor interface {
@@ -34,9 +36,9 @@ type Executor interface {
 	// show whether the transfer succeeded.
 	Transfer(ctx context.Context, leader id.UUID, group id.Group, to id.Replica) error
 	// Define asks a vgroup to apply a definition. refusal is set if the vgroup rejected it.
-	Define(ctx context.Context, group id.Group, o DefinitionRequest) (refusal *Error, err error)
+	Define(ctx context.Context, group id.Group, o plan.DefinitionRequest) (refusal *meta.Error, err error)
 	// Push sends a View to a host.
-	Push(ctx context.Context, to id.UUID, v *View) error
+	Push(ctx context.Context, to id.UUID, v *meta.View) error
 	// ProbeArbitrator returns the UUID of the arbitrator at endPoint.
 	ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
 	// Linked reports whether a directory is connected to this host.
@@ -84,12 +86,12 @@ type Master struct {
 	reported loop.Signal   // notified when a report contains a change
 	placing  chan struct{} // semaphore that serializes database placement
 
-	requiredLevel func(Command) level.Level // replaced in tests
+	requiredLevel func(command.Command) level.Level // replaced in tests
 
 	mu struct {
 		sync.Mutex
-		facts      Facts
-		tasks      []Task
+		facts      plan.Facts
+		tasks      []plan.Task
 		taskStarts map[string]time.Time // task start times from the previous master
 		outdated   map[string]bool      // end points of dnodes whose binary is too old
 	}
@@ -108,19 +110,19 @@ type Master struct {
 
 // NewMaster returns a Master for the replica m. The caller must call Run.
 func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) *Master {
-	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1), requiredLevel: requiredLevel}
+	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1), requiredLevel: command.RequiredLevel}
 	s.mu.outdated = map[string]bool{}
 	s.mu.facts = s.newFacts()
 	return s
 }
 
-func (s *Master) newFacts() Facts {
-	return Facts{
+func (s *Master) newFacts() plan.Facts {
+	return plan.Facts{
 		NumOfMnodes: s.cfg.NumOfMnodes, Interval: s.cfg.Interval, OfflineThreshold: s.cfg.OfflineThreshold, Began: time.Now(),
-		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrollment]bool{}, Retired: map[Enrollment]bool{},
-		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{},
-		Changing: map[id.Group]time.Time{}, Balance: BalanceFacts{Interval: s.cfg.BalanceInterval},
-		Transferred: map[id.Group]time.Time{}, ArbitratorFull: map[Enrollment]bool{}, Defined: map[DefinitionStep]*Error{},
+		Hosts: map[id.Host]plan.ReceivedReport{}, Enrolled: map[plan.Enrollment]bool{}, Retired: map[plan.Enrollment]bool{},
+		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]plan.ArbitratorResponse{}, Linked: map[id.UUID]bool{},
+		Changing: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{Interval: s.cfg.BalanceInterval},
+		Transferred: map[id.Group]time.Time{}, ArbitratorFull: map[plan.Enrollment]bool{}, Defined: map[plan.DefinitionStep]*meta.Error{},
 	}
 }
 
@@ -207,7 +209,7 @@ func (s *Master) reconcile(ctx context.Context) time.Duration {
 	s.nextPlanAt = now.Add(s.cfg.Interval)
 	v := s.mnode.View()
 	s.findArbitrator(ctx, now, v)
-	s.updateFacts(func(f *Facts) { f.prune(now, v) })
+	s.updateFacts(func(f *plan.Facts) { f.Prune(now, v) })
 	facts := s.Facts()
 	for _, a := range v.Former {
 		facts.Linked[a.UUID] = s.executor.Linked(a.UUID)
@@ -218,13 +220,13 @@ func (s *Master) reconcile(ctx context.Context) time.Duration {
 		}
 	}
 	s.refreshBalanceFacts(now, v, &facts)
-	actions, tasks := Plan(now, v, &facts)
+	actions, tasks := plan.Next(now, v, &facts)
 	for _, a := range actions {
-		s.startAction(ctx, now, a.key(), func(ctx context.Context) (func(), error) { return s.execute(ctx, a) })
+		s.startAction(ctx, now, a.Key(), func(ctx context.Context) (func(), error) { return s.execute(ctx, a) })
 	}
 	for i := range tasks {
 		if tasks[i].Waiting == "" && tasks[i].Table == "" {
-			tasks[i].Waiting = s.failed[Change{Group: tasks[i].Group}.key()].err
+			tasks[i].Waiting = s.failed[plan.Change{Group: tasks[i].Group}.Key()].err
 		}
 	}
 	s.storeTasks(now, tasks)
@@ -235,7 +237,7 @@ func (s *Master) reconcile(ctx context.Context) time.Duration {
 
 // push sends v to every other host that does not have it yet. Hosts with a metadata replica also
 // receive it through the log.
-func (s *Master) push(ctx context.Context, now time.Time, v *View, f *Facts) {
+func (s *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.Facts) {
 	for _, d := range v.Dnodes {
 		if d.Dropped || d.UUID.IsZero() || d.UUID == s.cfg.Self || s.pushed[d.ID] >= v.Index {
 			continue
@@ -253,7 +255,7 @@ func (s *Master) push(ctx context.Context, now time.Time, v *View, f *Facts) {
 
 // Facts returns a snapshot of the facts, for Plan and for the SHOW statements. It copies
 // every map that the master changes in place.
-func (s *Master) Facts() Facts {
+func (s *Master) Facts() plan.Facts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.mu.facts
@@ -266,7 +268,7 @@ func (s *Master) Facts() Facts {
 
 // updateFacts changes the facts under their lock. It does not wake the master's loop, which
 // plans again after every action anyway.
-func (s *Master) updateFacts(change func(f *Facts)) {
+func (s *Master) updateFacts(change func(f *plan.Facts)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.mu.facts)
@@ -282,71 +284,10 @@ func (s *Master) checkLeader() error {
 	return &consensus.NotLeaderError{Group: id.Mnode, Leader: s.mnode.mu.leader}
 }
 
-// checkLeaderAfterPropose is like checkLeader, for a statement that is already in the log. Its
-// error also wraps consensus.ErrUnknownOutcome, because the next master completes the statement.
-func (s *Master) checkLeaderAfterPropose() error {
-	if err := s.checkLeader(); err != nil {
-		return fmt.Errorf("%w: the statement was accepted: %w", consensus.ErrUnknownOutcome, err)
-	}
-	return nil
-}
-
-// Exec runs one statement on the master. CREATE DATABASE waits until the database is usable.
-//
-// A *consensus.NotLeaderError or consensus.ErrLost means that the statement was not applied. After
-// consensus.ErrUnknownOutcome, which takes precedence, retry with the same Request.
-func (s *Master) Exec(ctx context.Context, request Request, c Command) (Result, error) {
-	if err := s.checkLeader(); err != nil {
-		return Result{}, err
-	}
-	switch x := c.(type) {
-	case CreateDatabase:
-		return s.createDatabase(ctx, request, x)
-	case SplitDatabase:
-		return s.splitDatabase(ctx, request, x)
-	case Define:
-		return s.define(ctx, request, x)
-	case DropDnode:
-		if d, ok := s.mnode.View().Dnode(x.Dnode); ok && d.UUID == s.cfg.Self {
-			return reject(CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
-		}
-	case RestoreDnode:
-		if d, there := s.dnodeRunning(x.Dnode); there {
-			return reject(CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
-		}
-		if err := checkRestorable(s.mnode.View(), x.Dnode); err != nil {
-			return Result{Err: err}, nil
-		}
-	case MoveGroup:
-		if f := s.Facts(); !s.mnode.View().hasResult(request) {
-			if err := checkMoveFeasible(x, time.Now(), s.mnode.View(), &f); err != nil {
-				return rejectWith(err), nil
-			}
-		}
-	case SetArbitrator:
-		return s.setArbitrator(ctx, request, x.EndPoint)
-	case BootstrapCluster, AddMember, SetVoters, ForgetMember, FormGroup, PlaceGroup, EndDefinition, StepSplit, RemoveGroup, RemoveDnode, KeepDnode, MarkOffline, NoteFailover, Recover, EndSecret, SetLevel, EndMove, EndRound:
-		return reject(CodeParameter, "Invalid parameters: %T is an internal command", c), nil
-	}
-	return s.propose(ctx, request, encryptPassword(s.mnode.View().Cluster, c))
-}
-
-// Newest performs a linearizable read: the returned View includes every change that was visible on
-// any host before the call.
-func (s *Master) Newest(ctx context.Context) (*View, error) {
-	if err := s.checkLeader(); err != nil {
-		return nil, err
-	}
-	if err := s.executor.Read(ctx, id.Mnode); err != nil {
-		return nil, fmt.Errorf("read metadata: %w", err)
-	}
-	return s.mnode.View(), nil
-}
-
 // warnEvenReplicas warns, once per term, if a group has an even number of replicas and the cluster has no
 // arbitrator.
-func (s *Master) warnEvenReplicas(v *View) {
-	even := slices.ContainsFunc(v.Groups, func(g Group) bool { return len(g.Data())%2 == 0 })
+func (s *Master) warnEvenReplicas(v *meta.View) {
+	even := slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return len(g.Data())%2 == 0 })
 	if even && v.Arbitrator.EndPoint == "" && !s.warned {
 		s.warned = true
 		s.log.Warn("groups with an even number of replicas have no arbitrator: they become unavailable if half of their hosts are down; set arbitrator in every host's configuration")
@@ -356,7 +297,7 @@ func (s *Master) warnEvenReplicas(v *View) {
 // findArbitrator updates Facts.Arbitrator from this host's connection to the arbitrator, or
 // otherwise by querying its end point. It queries only if a group has a witness, if the UUID is
 // unknown and the cluster has several dnodes, or if this host is a Survivor.
-func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
+func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View) {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {
 		return
@@ -380,50 +321,15 @@ func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *View) {
 }
 
 func (s *Master) recordArbitrator(from string, u id.UUID, at time.Time) {
-	s.updateFacts(func(f *Facts) { f.Arbitrator = ArbitratorResponse{EndPoint: from, UUID: u, At: at} })
+	s.updateFacts(func(f *plan.Facts) { f.Arbitrator = plan.ArbitratorResponse{EndPoint: from, UUID: u, At: at} })
 }
 
-// setArbitrator switches to the arbitrator at endPoint, provided that it responds. An empty
-// endPoint removes the arbitrator.
-func (s *Master) setArbitrator(ctx context.Context, request Request, endPoint string) (Result, error) {
-	set := SetArbitrator{EndPoint: endPoint, Configured: s.mnode.View().Arbitrator.Configured}
-	if endPoint != "" {
-		if err := checkEndPoint(endPoint); err != nil {
-			return rejectWith(err), nil
-		}
-		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
-		defer cancel()
-		u, err := s.executor.ProbeArbitrator(ctx, endPoint)
-		if err != nil {
-			return reject(CodeConflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
-		}
-		set.UUID = u
-	}
-	result, err := s.propose(ctx, request, set)
-	if err == nil && result.Err == nil {
-		s.logCommand(set)
-	}
-	return result, err
+// refreshBalanceFacts updates the balancing facts. It computes on the copy f so that it does not block
+// incoming reports.
+func (s *Master) refreshBalanceFacts(now time.Time, v *meta.View, f *plan.Facts) {
+	f.UpdateBalance(now, v)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f.Balance.CopyTransfers(s.mu.facts.Balance)
+	s.mu.facts.Balance = f.Balance
 }
-
-// recordProbe records the directory that responded at the end point of a prospective arbitrator.
-// Only one end point is probed at a time, so the response replaces all earlier ones.
-func (s *Master) recordProbe(endPoint string, u id.UUID) {
-	response := ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
-	s.updateFacts(func(f *Facts) { f.Probed = map[string]ArbitratorResponse{endPoint: response} })
-}
-
-// recordEnrollment records that the arbitrator has confirmed an Enroll.
-func (s *Master) recordEnrollment(a Enroll) {
-	s.updateFacts(func(f *Facts) {
-		if a.Retire {
-			f.Retired[a.Enrollment] = true
-		} else {
-			f.Enrolled[a.Enrollment] = true
-		}
-	})
-}
-
-// actionTimeout bounds one attempt at an action. The planner relies on it: an action that was
-// started longer ago is no longer running.
-const actionTimeout = 5 * time.Second

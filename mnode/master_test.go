@@ -1,10 +1,12 @@
 package mnode
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // flakyExecutor is an Executor whose first proposal fails. It implements only the methods that a
@@ -26,7 +31,7 @@ func (o *flakyExecutor) Propose(context.Context, id.Group, []byte) (any, error) 
 	if len(o.proposed) == 1 {
 		return nil, errors.New("not this time")
 	}
-	return Result{}, nil
+	return meta.Result{}, nil
 }
 
 func (o *flakyExecutor) Linked(id.UUID) bool { return true }
@@ -36,8 +41,8 @@ func TestFailedActionIsRetried(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		m := openTest(t, dir)
-		applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
-			CreateDnode{EndPoint: "b:6030"}, DropDnode{Dnode: 2})
+		applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
+			command.CreateDnode{EndPoint: "b:6030"}, command.DropDnode{Dnode: 2})
 		out := &flakyExecutor{}
 		cfg := MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Hour}
 		s := NewMaster(cfg, m, out, slog.New(slog.DiscardHandler))
@@ -80,7 +85,7 @@ func TestSurvivorProbesArbitrator(t *testing.T) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			m := openTest(t, dir)
-			applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Arbitrator: "w:6042", Witness: uuidW})
+			applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Arbitrator: "w:6042", Witness: uuidW})
 			out := &wipedArbitratorExecutor{}
 			s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second, Survivor: survivor}, m, out, slog.New(slog.DiscardHandler))
 			ctx, cancel := context.WithCancel(t.Context())
@@ -105,12 +110,12 @@ func TestTwoHostsAtOneEndPoint(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		m := openTest(t, dir)
-		applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
-			CreateDnode{EndPoint: "b:6030"}, AdmitDnode{EndPoint: "b:6030", UUID: uuidB, Vouched: true})
+		applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
+			command.CreateDnode{EndPoint: "b:6030"}, command.AdmitDnode{EndPoint: "b:6030", UUID: uuidB, Vouched: true})
 		m.LeaderChanged(2, uuidA, true)
 		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &flakyExecutor{}, slog.New(slog.DiscardHandler))
 		report := func(n id.Host, u id.UUID, endPoint string) string {
-			a, err := s.Report(Report{Dnode: n, UUID: u, EndPoint: endPoint, Seen: m.View().Index})
+			a, err := s.Report(plan.Report{Dnode: n, UUID: u, EndPoint: endPoint, Seen: m.View().Index})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -127,47 +132,6 @@ func TestTwoHostsAtOneEndPoint(t *testing.T) {
 			t.Errorf("after the other host moved: got %q, want no reason", got)
 		}
 	})
-}
-
-// After the arbitrator is changed, the last response of the former one must not be attributed to
-// the new end point.
-func TestResponseOfFormerArbitratorIsIgnored(t *testing.T) {
-	w := newTestCluster(t, true)
-	w.settle(nil)
-	w.commit(SetArbitrator{EndPoint: "w2:6042", UUID: id.UUID{0xe2}, Configured: "w:6042"})
-	actions, _ := Plan(w.now, w.v, &w.facts)
-	if len(actions) > 0 {
-		t.Errorf("got the actions %+v, want none", actions)
-	}
-}
-
-// Dropped databases must not leak memory in a long-lived master.
-func TestObsoleteFactsArePruned(t *testing.T) {
-	w := newTestCluster(t, true)
-	w.commit(CreateDnode{EndPoint: "b:6030"})
-	w.addHost(2, uuidB, "b:6030")
-	w.settle(nil)
-	o := DefaultOptions()
-	o.Replica = 2
-	for range 5 {
-		w.create("demo", o, w.v.eligibleHosts())
-		w.settle(nil)
-		w.commit(DropDatabase{Name: "demo"})
-		w.settle(nil)
-	}
-	w.facts.Hosts[9] = ReceivedReport{At: w.now}
-	w.reconcile()
-	for e := range w.facts.Enrolled {
-		if e.Group != id.Mnode {
-			t.Errorf("enrollment %+v of a removed group was not pruned", e)
-		}
-	}
-	if n := len(w.facts.Retired); n > 0 {
-		t.Errorf("%d retired replicas of removed groups were not pruned", n)
-	}
-	if n := len(w.facts.Hosts); n != 2 {
-		t.Errorf("reports of %d hosts are kept, want 2", n)
-	}
 }
 
 // Failed actions must not leak memory in a long-lived master.
@@ -199,20 +163,68 @@ func (o *deposingExecutor) Propose(_ context.Context, _ id.Group, data []byte) (
 // The next master completes a statement that is in the log. A master that loses leadership after
 // proposing it must therefore report an unknown outcome, not a failure.
 func TestLeaderLossAfterProposeIsUnknownOutcome(t *testing.T) {
-	for _, c := range []Command{
-		Define{Database: "demo", Table: "st", Text: "CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (x INT)"},
+	for _, c := range []command.Command{
+		command.Define{Database: "demo", Table: "st", Text: "CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (x INT)"},
 		onFirstDnode("next", ""),
 	} {
 		m := openTest(t, t.TempDir())
-		applyAll(t, m, 2, BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest},
+		applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest},
 			onFirstDnode("demo", ""))
 		m.LeaderChanged(2, uuidA, true)
 		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &deposingExecutor{m: m}, slog.New(slog.DiscardHandler))
-		if _, err := s.Report(Report{Dnode: 1, UUID: uuidA, EndPoint: "a:6030", Level: level.Newest}); err != nil {
+		if _, err := s.Report(plan.Report{Dnode: 1, UUID: uuidA, EndPoint: "a:6030", Level: level.Newest}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.Exec(t.Context(), Request{Boot: 1, Seq: 1}, c); !errors.Is(err, consensus.ErrUnknownOutcome) {
+		if _, err := s.Exec(t.Context(), meta.Request{Boot: 1, Seq: 1}, c); !errors.Is(err, consensus.ErrUnknownOutcome) {
 			t.Errorf("%T: got %v, want ErrUnknownOutcome", c, err)
 		}
+	}
+}
+
+// readableExecutor is a flakyExecutor whose reads succeed.
+type readableExecutor struct{ flakyExecutor }
+
+func (*readableExecutor) Read(context.Context, id.Group) error { return nil }
+
+// A command above the cluster's feature level is not proposed, and a host below that level is not
+// admitted.
+func TestFeatureLevelIsEnforced(t *testing.T) {
+	m := openTest(t, t.TempDir())
+	applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash}, command.CreateDnode{EndPoint: "b:6030"})
+	m.LeaderChanged(2, uuidA, true)
+	out := &readableExecutor{}
+	log := new(bytes.Buffer)
+	s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, out, slog.New(slog.NewTextHandler(log, nil)))
+	s.requiredLevel = func(command.Command) level.Level { return level.First }
+	exec := func() meta.Result {
+		r, _ := s.Exec(t.Context(), meta.Request{}, command.DropUser{Name: "u"}) // the executor's error is irrelevant here
+		return r
+	}
+	if r := exec(); !errors.Is(r.Error(), &meta.Error{Code: meta.CodeConflict}) || len(out.proposed) > 0 {
+		t.Errorf("at level 0: got %v and %d proposals, want a refusal", r.Error(), len(out.proposed))
+	}
+	if got := command.RequiredLevel(command.SetLevel{Level: level.Newest}); got != level.None {
+		t.Errorf("SetLevel requires level %d, so the level could never be raised", got)
+	}
+	applyAll(t, m, 4, command.SetLevel{Level: level.First})
+	if exec(); len(out.proposed) != 1 {
+		t.Error("the level has risen, and the command is not proposed")
+	}
+	if _, _, err := s.Join(t.Context(), "b:6030", uuidB, true, level.None); !errors.Is(err, &meta.Error{Code: meta.CodeRefused}) {
+		t.Errorf("join with an older binary: got %v, want a refusal", err)
+	}
+	report := plan.Report{Dnode: 1, UUID: uuidA, EndPoint: "a:6030"}
+	if _, err := s.Report(report); !errors.Is(err, &meta.Error{Code: meta.CodeRefused}) {
+		t.Errorf("report with an older binary: got %v, want a refusal", err)
+	}
+	if r := s.DnodeProblems(); len(r) == 0 || r[0].Reason != plan.OutdatedBinaryReason {
+		t.Errorf("got the problems %+v, want an outdated binary", r)
+	}
+	report.Level = level.First
+	if _, err := s.Report(report); err != nil || len(s.DnodeProblems()) > 0 && s.DnodeProblems()[0].Dnode == 1 {
+		t.Errorf("after the upgrade: got %v and %+v", err, s.DnodeProblems())
+	}
+	if n := strings.Count(log.String(), plan.OutdatedBinaryReason); n != 2 {
+		t.Errorf("the log names %d hosts, want each of 2 once:\n%s", n, log)
 	}
 }

@@ -15,14 +15,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
+
+// This file connects the metadata to its Raft group. Mnode applies committed commands to a clone of
+// the current View and then publishes the clone atomically, so readers need no lock. Mnode.mu
+// guards only the identity of the leader. store.go holds the files and the snapshots.
 
 // Mnode is this host's replica of the metadata. It is a consensus.StateMachine that publishes each
 // state as a View. Calls to Apply and Install must be serialized; all other methods are safe for
 // concurrent use.
 type Mnode struct {
 	dir     string
-	view    atomic.Pointer[View]
+	view    atomic.Pointer[meta.View]
 	saved   atomic.Uint64 // index of the last View saved to disk
 	changed loop.Signal   // notified when the View or the leader changes
 
@@ -67,7 +73,7 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 func (m *Mnode) Applied() id.Index { return m.view.Load().Index }
 
 // View returns the newest state that this host has applied. It is immutable.
-func (m *Mnode) View() *View { return m.view.Load() }
+func (m *Mnode) View() *meta.View { return m.view.Load() }
 
 // Watch returns a channel that is closed at the next change of the View or the leader. Call it
 // before reading the state, or a change may be missed.
@@ -85,16 +91,16 @@ func (m *Mnode) Leads() (id.Term, bool) {
 func (m *Mnode) Apply(entries []consensus.Entry) ([]any, error) {
 	results := make([]any, len(entries))
 	was := m.view.Load()
-	next := was.clone()
+	next := was.Clone()
 	for i, e := range entries {
 		if e.Index <= was.Index {
 			continue // replayed after a restart
 		}
-		envelope, err := DecodeEnvelope(e.Data)
+		envelope, err := command.DecodeEnvelope(e.Data)
 		if err != nil {
 			return nil, fmt.Errorf("apply metadata entry %d: %w", e.Index, err)
 		}
-		results[i] = envelope.apply(next, e.Index, e.Term)
+		results[i] = envelope.Apply(next, e.Index, e.Term)
 	}
 	if next.Index != was.Index {
 		m.publish(next)
@@ -102,7 +108,7 @@ func (m *Mnode) Apply(entries []consensus.Entry) ([]any, error) {
 	return results, nil
 }
 
-func (m *Mnode) publish(v *View) {
+func (m *Mnode) publish(v *meta.View) {
 	m.view.Store(v)
 	m.changed.Notify()
 }
@@ -145,35 +151,35 @@ type Proposer interface {
 }
 
 // propose appends one command to the log and returns its result.
-func propose(ctx context.Context, log Proposer, e Envelope) (Result, error) {
+func propose(ctx context.Context, log Proposer, e command.Envelope) (meta.Result, error) {
 	data, err := e.Encode()
 	if err != nil {
-		return Result{}, err
+		return meta.Result{}, err
 	}
 	applied, err := log.Propose(ctx, id.Mnode, data)
 	if err != nil {
-		return Result{}, fmt.Errorf("propose metadata: %w", err)
+		return meta.Result{}, fmt.Errorf("propose metadata: %w", err)
 	}
-	result, ok := applied.(Result)
+	result, ok := applied.(meta.Result)
 	if !ok { // the entry arrived in a snapshot, so its result is unknown
-		return Result{}, fmt.Errorf("propose metadata: %w", consensus.ErrUnknownOutcome)
+		return meta.Result{}, fmt.Errorf("propose metadata: %w", consensus.ErrUnknownOutcome)
 	}
 	return result, nil
 }
 
 // Bootstrap proposes the first command of a cluster, on its first host. It is idempotent, so the
 // caller may retry until it succeeds.
-func Bootstrap(ctx context.Context, log Proposer, c BootstrapCluster) error {
-	hash, err := HashPassword(DefaultPassword)
+func Bootstrap(ctx context.Context, log Proposer, c command.BootstrapCluster) error {
+	hash, err := meta.HashPassword(meta.DefaultPassword)
 	if err != nil {
 		return err
 	}
 	c.RootHash, c.Level = hash, level.Newest
-	result, err := propose(ctx, log, Envelope{At: time.Now().UTC(), Command: c})
+	result, err := propose(ctx, log, command.Envelope{At: time.Now().UTC(), Command: c})
 	if err != nil {
 		return fmt.Errorf("bootstrap the cluster: %w", err)
 	}
-	if result.Err != nil && !errors.Is(result.Err, &Error{Code: CodeConflict}) {
+	if result.Err != nil && !errors.Is(result.Err, &meta.Error{Code: meta.CodeConflict}) {
 		return fmt.Errorf("bootstrap the cluster: %w", result.Err)
 	}
 	return nil

@@ -2,261 +2,241 @@ package mnode
 
 import (
 	"cmp"
-	"maps"
+	"context"
+	"fmt"
 	"slices"
-	"sort"
+	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/balance"
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
-// This file defines the status report that each host sends to the master; report_handler.go
-// receives it. The second half, from Quota on, checks the placement of new vgroups against the
-// limits that the hosts report.
+// This file handles the two requests that hosts send to the master about themselves: status reports
+// and joins. The handlers run concurrently in their callers' goroutines. Reports are stored in the
+// Facts under Master.mu and are not replicated. Each response relays the reports of the other
+// hosts, so that every host can display the cluster's status.
 
-// A Report is the status that a host sends to the master every status interval, and immediately
-// when its replicas change. Reports are kept only in memory.
-type Report struct {
-	Dnode     id.Host
-	UUID      id.UUID
-	EndPoint  string
-	URL       string `json:",omitempty"` // URL for clients
-	Boot      uint64 // counts the starts of this host
-	Version   string
-	Level     level.Level `json:",omitzero"` // feature level of its binary
-	Cores     int
-	FreeBytes uint64 `json:",omitzero"` // free space on the disk of dataDir; zero if unknown
-	DiskBytes uint64 `json:",omitzero"` // total size of that disk
-	Balance   bool   `json:",omitzero"` // the configuration key balance
-	Started   time.Time
-	// Settings are the configuration keys that must be equal on all hosts.
-	Settings map[string]string
-	// Done is the index of the View that the host has reconciled its replicas with.
-	Done id.Index
-	// Seen is the index of the newest View that the host has.
-	Seen   id.Index
-	Groups []GroupReport // by Group
-	// Arbitrator is the UUID of the arbitrator that the host is connected to, or zero.
-	Arbitrator id.UUID
-	// Secret is the number of the newest cluster secret that the host has. ArbitratorSecret is
-	// the number of the secret that the arbitrator has.
-	Secret           uint32 `json:",omitempty"`
-	ArbitratorSecret uint32 `json:",omitempty"`
-	// History holds the leader changes that the host has observed and that its View lacks.
-	History consensus.History `json:",omitzero"`
-	// Clock is the host's wall clock time when it made the report.
-	Clock time.Time
-	// Findings are local problems that only the host itself can detect.
-	Findings []alarm.Finding `json:"Found,omitempty"`
-	Scrub    Scrub           `json:",omitzero"`
-	Quota    Quota           `json:",omitzero"`
-	DiskPressure
+// A ReportResponse is the master's response to a Report.
+type ReportResponse struct {
+	Master       id.UUID
+	View         []byte    // encoded View, if newer than the host's
+	plan.Unready           // why the host does not count as ready
+	Others       []Relayed // the reports of the other hosts
+	// ArbitratorSilence is the time since the arbitrator last responded to the master. It is negative if
+	// the arbitrator never has.
+	ArbitratorSilence time.Duration  `json:"AnswersAgo"`
+	DnodeProblems     []DnodeProblem `json:"Remarks"` // by dnode
+	Tasks             []plan.Task    // the first maxTasks unfinished tasks
+	// Notified lists the alarms for which notifications were sent, so that the next master does not
+	// send them again. The master's host fills it in. It is nil if the master is an older version.
+	Notified []alarm.Notified `json:"Told,omitzero"`
 }
 
-// Scrub is the progress of a host's file verification since it started.
-type Scrub struct {
-	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
-	Done     uint64    `json:"done_bytes,omitzero"`
-	Bytes    uint64    `json:"bytes,omitzero"`          // approximate total of the running scrub; zero if idle
-	Ended    time.Time `json:"ended,omitzero"`          // end of the last complete scrub
-	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub
+// maxTasks bounds ReportResponse.Tasks, which is sent to every host in response to every report.
+const maxTasks = 100
+
+// Relayed is another host's report, forwarded by the master, with its age.
+type Relayed struct {
+	Report plan.Report
+	plan.Unready
+	Ago time.Duration
 }
 
-// DiskPressure describes the disk space constraints of a host.
-type DiskPressure struct {
-	// RejectsRows is set if the disk is too full for rows, so the host's vgroups must reject
-	// them. Other entries still fit.
-	RejectsRows bool `json:"RefusesRows,omitzero"`
-	// ReserveBytes is the space to keep free. Well below it, the host empties the trash.
-	ReserveBytes uint64 `json:",omitzero"`
-}
-
-// GroupReport is the status of one replica, as reported by its host.
-type GroupReport struct {
-	consensus.Status
-	Epoch  uint64
-	Tables int64
-	Fault  string // why the replica is stopped; empty if it is running
-	// FailedEntry is the index of the log entry that the replica cannot apply, if that is the
-	// reason.
-	FailedEntry id.Index `json:",omitzero"`
-	Usage
-	// Shipped is set by the leader of a vgroup that is being split.
-	Shipped Shipped `json:",omitzero"`
-}
-
-// Usage is the disk usage and write rate of a vgroup replica.
-type Usage struct {
-	Bytes            uint64        `json:",omitzero"` // size on disk
-	WrittenPerSecond uint64        `json:",omitzero"` // entry bytes, averaged over BalanceConfig.Window
-	Watched          time.Duration `json:",omitzero"` // how long the rate has been measured
-}
-
-// Group returns the status of the host's replica of g.
-func (r *Report) Group(g id.Group) (GroupReport, bool) {
-	if i, ok := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(g, r.Groups[i].Group) }); ok {
-		return r.Groups[i], true
+// Report records a host's report and returns the response. It fails if this host is not the master,
+// if the sender is not a member, or if the sender's binary is too old.
+func (s *Master) Report(r plan.Report) (ReportResponse, error) {
+	if err := s.checkLeader(); err != nil {
+		return ReportResponse{}, err
 	}
-	return GroupReport{}, false
-}
-
-// voters returns the replicas that vote in the configuration that the replica
-// has applied.
-func (g GroupReport) voters() []id.Replica {
-	var out []id.Replica
-	for _, m := range g.Members {
-		if !m.Learner {
-			out = append(out, m.Replica)
+	now, v := time.Now(), s.mnode.View()
+	d, ok := v.DnodeOf(r.UUID)
+	if !ok || d.Dropped || d.ID != r.Dnode {
+		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
+			s.updateFacts(func(f *plan.Facts) { f.RefusedJoins[next.ID] = now })
+		}
+		return ReportResponse{}, meta.Errorf(meta.CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
+	}
+	if refusal := s.checkHostLevel(d.EndPoint, r.Level); refusal != nil {
+		return ReportResponse{}, refusal
+	}
+	h := plan.ReceivedReport{Report: r, At: now, Unready: s.checkSettings(v, r)}
+	if s.storeReport(d, h) {
+		s.log.Warn("host settings check result changed", "host", d.ID, "reason", h.Reason)
+	}
+	response := ReportResponse{Master: s.cfg.Self, Unready: h.Unready, ArbitratorSilence: -1, DnodeProblems: s.DnodeProblems(), Tasks: s.Tasks()}
+	response.Tasks = slices.Clone(response.Tasks[:min(len(response.Tasks), maxTasks)])
+	for i := range response.Tasks {
+		response.Tasks[i].Age = now.Sub(response.Tasks[i].Since)
+	}
+	if r.Seen < v.Index {
+		b, err := meta.EncodeView(v)
+		if err != nil {
+			return ReportResponse{}, err
+		}
+		response.View = b
+	}
+	f := s.Facts()
+	for n, other := range f.Hosts {
+		if n != d.ID {
+			response.Others = append(response.Others, Relayed{Report: other.Report, Unready: other.Unready, Ago: now.Sub(other.At)})
 		}
 	}
-	return out
-}
-
-func (g GroupReport) member(r id.Replica) (consensus.MemberStatus, bool) {
-	if i := slices.IndexFunc(g.Members, func(m consensus.MemberStatus) bool { return m.Replica == r }); i >= 0 {
-		return g.Members[i], true
+	slices.SortFunc(response.Others, func(a, b Relayed) int { return cmp.Compare(a.Report.Dnode, b.Report.Dnode) })
+	if !f.Arbitrator.At.IsZero() {
+		response.ArbitratorSilence = now.Sub(f.Arbitrator.At)
 	}
-	return consensus.MemberStatus{}, false
+	return response, nil
 }
 
-// Unready is the reason a dnode is not ready. The zero value means that there is none.
-type Unready struct {
-	Reason string // message with the remedy; versions without Cause read only this
-	Cause  Cause  `json:",omitzero"`
-	Detail string `json:",omitempty"` // depends on Cause
-}
-
-// Cause is the machine-readable form of Unready.Reason.
-type Cause uint8
-
-// The causes; their numbers are part of the wire format.
-const (
-	OtherCause       Cause = iota // see Reason
-	SettingsDiffer                // Detail names the keys, with both values
-	RemovalBlocked                // offline beyond offlineThreshold but not removable; Detail gives the reason
-	NewDirectory                  // a host with a new directory and no cluster responds at its end point
-	OutdatedBinary                // its binary is below the cluster's feature level
-	Unresolved                    // Detail is a name that the reporting host cannot resolve
-	OtherCluster                  // a host of another cluster responds at its end point
-	DroppedDirectory              // never joined; a dropped dnode's directory reports from its end point
-)
-
-// FoundNewDirectory describes a dnode with the cause NewDirectory.
-func FoundNewDirectory() Unready { return newUnready(NewDirectory, "") }
-
-// newUnready returns the Unready for a cause, including its user-visible message.
-func newUnready(c Cause, detail string) Unready {
-	text := ""
-	switch c {
-	case SettingsDiffer:
-		text = "cfg parameters inconsistent: "
-	case RemovalBlocked:
-		text = "REMOVAL_BLOCKED: offline for longer than offlineThreshold, but "
-	case NewDirectory:
-		text = "new directory: is its disk mounted? see SHOW ALARMS"
-	case DroppedDirectory:
-		text = "the host uses the data directory of a dropped dnode"
-	case OutdatedBinary:
-		text = outdatedBinaryReason
+// storeReport stores a report and wakes the master loop if the report contains a relevant change.
+// It reports whether the host's Unready reason has changed.
+func (s *Master) storeReport(d meta.Dnode, h plan.ReceivedReport) (changed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	was, known := s.mu.facts.Hosts[d.ID]
+	s.mu.facts.Hosts[d.ID] = h
+	if !known || was.Relayed || !sameGroups(was.Report, h.Report) || !h.Report.History.Empty() {
+		s.reported.Notify()
 	}
-	return Unready{Reason: text + detail, Cause: c, Detail: detail}
+	return was.Reason != h.Reason
 }
 
-// The master checks the limits of the hosts before it proposes new vgroups. Apply does not
-// check them, and neither does the repair of a vgroup that has lost a replica.
-
-// Quota holds the limits that protect a host's memory, and the size of its catalog. A zero limit
-// is unknown and is not enforced.
-type Quota struct {
-	MaxVnodes       int                `json:",omitzero"`  // the configuration key supportVnodes
-	MaxCatalogBytes int64              `json:",omitzero"`  // the configuration key catalogMemory
-	CatalogBytes    map[id.Group]int64 `json:",omitempty"` // catalog size of each replica
-}
-
-// CatalogTotal returns the catalog bytes of all replicas of the host.
-func (q Quota) CatalogTotal() (total int64) {
-	for _, bytes := range q.CatalogBytes {
-		total += bytes
+// sameGroups reports whether two reports describe the same replica states, ignoring log positions.
+func sameGroups(a, b plan.Report) bool {
+	if a.Done != b.Done || a.EndPoint != b.EndPoint || len(a.Groups) != len(b.Groups) {
+		return false
 	}
-	return total
-}
-
-func (q Quota) allowsVnodes(n int) bool { return q.MaxVnodes == 0 || n <= q.MaxVnodes }
-
-func (f *Facts) quota(n id.Host) Quota { return f.Hosts[n].Report.Quota }
-
-// Vnodes returns the number of vgroup replicas on a dnode, including those in the trash.
-func (v *View) Vnodes(n id.Host) int { return v.replicaCounts()[n] }
-
-// placer chooses the hosts of new vgroups within their supportVnodes.
-type placer struct {
-	f      *Facts
-	layout *balance.Layout
-	hosts  []id.Host       // available hosts
-	load   map[id.Host]int // replicas, including those placed so far
-}
-
-func (f *Facts) placer(v *View, hosts []id.Host) *placer {
-	return &placer{f: f, layout: f.layout(v), hosts: hosts, load: v.replicaCounts()}
-}
-
-// place chooses the hosts of one vgroup. It skips full hosts, and fails if the vgroup would get
-// fewer replicas because of that.
-func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
-	full := func(n id.Host) bool { return !p.f.quota(n).allowsVnodes(p.load[n] + 1) }
-	free := slices.DeleteFunc(slices.Clone(p.hosts), full)
-	if len(free) < min(replicas, len(p.hosts)) {
-		n := p.hosts[slices.IndexFunc(p.hosts, full)]
-		return nil, fail(CodeOutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
-			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see docs/reference/limitations.md#limits-on-tables-and-vgroups", n, p.f.quota(n).MaxVnodes)
-	}
-	chosen := p.layout.Place(g, replicas, candidates(free))
-	for _, n := range chosen {
-		p.load[n]++
-	}
-	return chosen, nil
-}
-
-// placeDatabase chooses the hosts of all vgroups of a new database.
-func placeDatabase(c CreateDatabase, v *View, f *Facts, hosts []id.Host) (places [][]id.Host, err error) {
-	p := f.placer(v, hosts)
-	places = make([][]id.Host, c.Options.Vgroups)
-	for i := range places {
-		if places[i], err = p.place(balance.Group{}, c.Options.Replica); err != nil {
-			return nil, err
+	for i, x := range a.Groups {
+		y := b.Groups[i]
+		if x.Group != y.Group || x.Role != y.Role || x.Leader != y.Leader || x.Formed != y.Formed ||
+			x.Fault != y.Fault || x.Shipped.Round != y.Shipped.Round || !slices.Equal(x.Members, y.Members) {
+			return false
 		}
 	}
-	return places, nil
+	return true
 }
 
-// checkSplitCatalog refuses a split of db into places if a host cannot hold the tables of its
-// new vgroups beside those of the old ones.
-func (f *Facts) checkSplitCatalog(db Database, places [][]id.Host) error {
-	added, parts := map[id.Host]int64{}, int64(len(places)/len(db.Groups))
-	for i, hosts := range places {
-		var old int64
-		for n := range f.Hosts {
-			old = max(old, f.quota(n).CatalogBytes[db.Groups[i%len(db.Groups)]])
+// checkSettings returns the settings in r that differ from this host's, with both values.
+// The arbitrator setting may also equal the current arbitrator or the last adopted configuration,
+// which allows a rolling change. It also detects a host that claims another member's end point.
+func (s *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
+	var keys []string
+	for k, want := range s.cfg.Settings {
+		got, ok := r.Settings[k]
+		if k == plan.SettingArbitrator && (got == v.Arbitrator.EndPoint || got == v.Arbitrator.Configured) {
+			continue
 		}
-		for _, n := range hosts {
-			added[n] += old / parts
-		}
-	}
-	for _, n := range slices.Sorted(maps.Keys(added)) {
-		if q := f.quota(n); q.MaxCatalogBytes > 0 && q.CatalogTotal()+added[n] > q.MaxCatalogBytes {
-			return fail(CodeOutOfMemory, "not enough memory to split %s: until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
-				"raise catalogMemory, or add a host; see docs/reference/limitations.md#limits-on-tables-and-vgroups", db.Name, n, (q.CatalogTotal()+added[n])>>20+1, q.MaxCatalogBytes>>20)
+		if ok && !conf.SameValue(k, got, want) {
+			keys = append(keys, fmt.Sprintf("%s '%s' (master: '%s')", k, got, want))
 		}
 	}
-	return nil
+	if f := s.Facts(); len(keys) == 0 {
+		if other, there := f.ConfirmedAt(time.Now(), v, r.EndPoint); there && other.ID != r.Dnode {
+			return plan.NewUnready(plan.OtherCause, fmt.Sprintf("fqdn and serverPort give the endpoint %s, which belongs to dnode %d", r.EndPoint, other.ID))
+		}
+		return plan.Unready{}
+	}
+	slices.Sort(keys)
+	return plan.NewUnready(plan.SettingsDiffer, strings.Join(keys, ", "))
 }
 
-// overrun reports whether the catalog is more than a quarter over its limit. A split can cause
-// that, because every new vgroup gets a copy of all super tables.
-func (q Quota) overrun() bool {
-	return q.MaxCatalogBytes > 0 && q.CatalogTotal() > q.MaxCatalogBytes+q.MaxCatalogBytes/4
+// nonMemberReason returns the reason the sender of r is no longer a member, and the remedy.
+func nonMemberReason(v *meta.View, r plan.Report) string {
+	d, ok := v.Dnode(r.Dnode)
+	if ok && !d.Dropped {
+		return fmt.Sprintf("restored with another directory, which replaces this one: dnode %d is at %s; stop tnode here, and keep this directory until you have verified that no data is missing", d.ID, d.EndPoint)
+	}
+	return d.DroppedMessage(r.EndPoint)
+}
+
+// SeedReports fills the facts with the reports and tasks last received from the master. If this
+// host takes over, it then neither shows all hosts as offline for a second nor loses task start
+// times.
+func (s *Master) SeedReports(relayed []Relayed, tasks []plan.Task, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.taskStarts = make(map[string]time.Time, len(tasks))
+	for _, t := range tasks {
+		s.mu.taskStarts[t.Key()] = t.Since
+	}
+	for _, t := range relayed {
+		if was, ok := s.mu.facts.Hosts[t.Report.Dnode]; ok && !was.Relayed && was.At.After(at) {
+			continue
+		}
+		s.mu.facts.Hosts[t.Report.Dnode] = plan.ReceivedReport{Report: t.Report, At: at.Add(-t.Ago), Relayed: true, Unready: t.Unready}
+	}
+}
+
+// Join admits a host by binding its directory u to the dnode created for endPoint. It is
+// idempotent, so a host may retry after a lost response. vouched is set if the host has the joinKey
+// or runs on the machine that it contacted. hostLevel is the feature level of its binary.
+func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level) (meta.Dnode, *meta.View, error) {
+	if _, err := s.Newest(ctx); err != nil {
+		return meta.Dnode{}, nil, err
+	}
+	admit := command.AdmitDnode{EndPoint: endPoint, UUID: u, Vouched: vouched}
+	// Try the command on a copy first, so that a host that retries twice a second does not fill
+	// the log with rejected commands.
+	v := s.mnode.View()
+	d, taken := v.DnodeAt(endPoint)
+	if taken && !d.UUID.IsZero() && d.UUID != u {
+		if d, there := s.dnodeRunning(d.ID); there {
+			return meta.Dnode{}, nil, meta.Errorf(meta.CodeRefused, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
+		}
+	}
+	if refusal := admit.Check(v); refusal != nil {
+		return meta.Dnode{}, nil, refusal // record nothing: any caller can claim any end point
+	}
+	if refusal := s.checkHostLevel(endPoint, hostLevel); refusal != nil {
+		return meta.Dnode{}, nil, refusal
+	}
+	result, err := s.propose(ctx, meta.Request{}, admit)
+	if err == nil {
+		err = result.Error()
+	}
+	if err != nil {
+		return meta.Dnode{}, nil, err
+	}
+	v = s.mnode.View()
+	d, _ = v.DnodeOf(u)
+	return d, v, nil
+}
+
+// dnodeRunning reports whether the directory of dnode n is connected and reporting, in which case it
+// must not be replaced.
+func (s *Master) dnodeRunning(n id.Host) (meta.Dnode, bool) {
+	f, v := s.Facts(), s.mnode.View()
+	d, _ := v.Dnode(n)
+	linked := d.UUID == s.cfg.Self || s.executor.Linked(d.UUID)
+	r, fresh := f.Fresh(time.Now(), n)
+	return d, fresh && linked && r.UUID == d.UUID
+}
+
+// EndPointTakenMessage returns the message for a host whose end point belongs to a running member, as happens
+// when the configuration was copied from that member.
+func EndPointTakenMessage(d id.Host, endPoint string) string {
+	return fmt.Sprintf("dnode %d is already running at %s on another machine, with its own data directory: set fqdn here to this machine's own name, and restart tnode", d, endPoint)
+}
+
+// checkHostLevel returns an error if a host's feature level is below the cluster's. It logs the rejection
+// only once, until the host has been upgraded.
+func (s *Master) checkHostLevel(endPoint string, hostLevel level.Level) *meta.Error {
+	now := s.mnode.View().Level
+	s.mu.Lock()
+	logged := s.mu.outdated[endPoint]
+	s.mu.outdated[endPoint] = !hostLevel.Has(now)
+	s.mu.Unlock()
+	if hostLevel.Has(now) {
+		return nil
+	}
+	if !logged {
+		s.log.Error("host rejected: "+plan.OutdatedBinaryReason+", and restart it", "end_point", endPoint, "host_level", hostLevel, "cluster_level", now)
+	}
+	return meta.Errorf(meta.CodeRefused, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, hostLevel, now)
 }

@@ -9,10 +9,12 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/commandtest"
 )
 
 // transferSnapshot sends a snapshot of from to the replica to, labeled with the given index. It
@@ -49,16 +51,16 @@ func transferSnapshot(t *testing.T, from, to *Mnode, index id.Index) error {
 }
 
 // extraCommand returns a command to apply after a snapshot.
-func extraCommand() Command {
-	return CreateUser{Name: "reader", Hash: testHash}
+func extraCommand() command.Command {
+	return command.CreateUser{Name: "reader", Hash: testHash}
 }
 
 // A received snapshot is invisible until it is installed. It then replaces the state, and the log
 // continues after its index.
 func TestSnapshotInstall(t *testing.T) {
 	from, to := openTest(t, t.TempDir()), openTest(t, t.TempDir())
-	applyAll(t, from, 2, everyCommand()[:3]...)
-	applyAll(t, to, 2, everyCommand()[:1]...)
+	applyAll(t, from, 2, commandtest.All()[:3]...)
+	applyAll(t, to, 2, commandtest.All()[:1]...)
 	if err := transferSnapshot(t, from, to, 9); err != nil { // entries 5 to 9 contain no commands
 		t.Fatal(err)
 	}
@@ -123,8 +125,8 @@ func TestOpenRecoversInterruptedInstall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			from, dir := openTest(t, t.TempDir()), t.TempDir()
 			to := openTest(t, dir)
-			applyAll(t, from, 2, everyCommand()[:3]...)
-			applyAll(t, to, 2, everyCommand()[:1]...)
+			applyAll(t, from, 2, commandtest.All()[:3]...)
+			applyAll(t, to, 2, commandtest.All()[:1]...)
 			if _, err := to.Checkpoint(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -157,7 +159,7 @@ func TestOpenRecoversInterruptedInstall(t *testing.T) {
 // A corrupt snapshot is rejected and leaves no file behind.
 func TestCorruptSnapshotIsRejected(t *testing.T) {
 	from, to := openTest(t, t.TempDir()), openTest(t, t.TempDir())
-	applyAll(t, from, 2, everyCommand()[:3]...)
+	applyAll(t, from, 2, commandtest.All()[:3]...)
 	s, err := from.Snapshot()
 	if err != nil {
 		t.Fatal(err)
@@ -194,76 +196,34 @@ func TestCorruptSnapshotIsRejected(t *testing.T) {
 	}
 }
 
-// Every field of a View, including any that is added later, must survive the encoding used for
-// checkpoints and snapshots.
-func TestEveryViewFieldRoundTrips(t *testing.T) {
-	want := new(View)
-	fill(t, reflect.ValueOf(want).Elem(), "View")
-	b, err := EncodeView(want)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := new(View)
-	if err := decodeStrict(b, got); err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v, want %+v", got, err, want)
-	}
-}
-
-// fill sets every part of v to a nonzero value.
-func fill(t *testing.T, v reflect.Value, name string) {
-	t.Helper()
-	if at, ok := v.Addr().Interface().(*time.Time); ok {
-		*at = t0
-		return
-	}
-	switch v.Kind() {
-	case reflect.Struct:
-		for i := range v.NumField() {
-			field := v.Type().Field(i)
-			if !field.IsExported() {
-				t.Fatalf("%s.%s is unexported, so checkpoints omit it", name, field.Name)
-			}
-			fill(t, v.Field(i), name+"."+field.Name)
-		}
-	case reflect.Slice:
-		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fill(t, v.Index(0), name+"[]")
-	case reflect.Map:
-		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
-		fill(t, key, name+"[]")
-		fill(t, value, name+"[]")
-		v.Set(reflect.MakeMap(v.Type()))
-		v.SetMapIndex(key, value)
-	case reflect.Array:
-		for i := range v.Len() {
-			fill(t, v.Index(i), name+"[]")
-		}
-	case reflect.Pointer:
-		v.Set(reflect.New(v.Type().Elem()))
-		fill(t, v.Elem(), name)
-	case reflect.String:
-		v.SetString("x")
-	case reflect.Bool:
-		v.SetBool(true)
-	case reflect.Int, reflect.Int64:
-		v.SetInt(1)
-	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		v.SetUint(1)
-	default:
-		t.Fatalf("%s is a %s: add a case for that kind to fill", name, v.Kind())
-	}
-}
-
 // A View with an unknown field yields ErrNewer, which gives the remedy after a downgrade.
 func TestUnknownViewFieldIsErrNewer(t *testing.T) {
 	m := openTest(t, t.TempDir())
-	applyAll(t, m, 2, everyCommand()[:1]...)
-	b, err := EncodeView(m.View())
+	applyAll(t, m, 2, commandtest.All()[:1]...)
+	b, err := meta.EncodeView(m.View())
 	if err != nil {
 		t.Fatal(err)
 	}
 	newer := append(bytes.TrimSuffix(b, []byte("}")), `,"Racks":[]}`...)
-	if _, err := DecodeView(newer); !errors.Is(err, ErrNewer) {
+	if _, err := meta.DecodeView(newer); !errors.Is(err, meta.ErrNewer) {
 		t.Errorf("got %v, want ErrNewer", err)
 	}
+}
+
+// FuzzPosition checks that reading a snapshot from any position fails, returns io.EOF, or advances
+// the position.
+func FuzzPosition(f *testing.F) {
+	f.Add([]byte{})
+	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 3})
+	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
+	s := &snapshot{encoded: make([]byte, chunkBytes+10)}
+	f.Fuzz(func(t *testing.T, after []byte) {
+		chunk, next, err := s.Read(after)
+		if err == nil && (len(chunk) == 0 || string(next) <= string(after)) {
+			t.Errorf("after %x: %d bytes up to %x", after, len(chunk), next)
+		}
+		if errors.Is(err, io.EOF) && len(after) != 8 {
+			t.Errorf("malformed position %x returned io.EOF", after)
+		}
+	})
 }

@@ -2,11 +2,9 @@ package mnode
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,131 +19,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file encodes and validates a View, and stores it for the Mnode. The checkpoint is one file
-// that holds the whole View. A Raft snapshot has the same encoding. A received snapshot is saved
-// under its own name, and is renamed over the checkpoint only after the WAL has recorded it. Open
-// completes a rename that a crash has prevented.
+// This file stores the metadata of an Mnode on disk and transfers it to other replicas. The
+// checkpoint is one file that holds the whole View. A Raft snapshot has the same encoding. A
+// received snapshot is saved under its own name, and is renamed over the checkpoint only after the
+// WAL has recorded it. Open completes a rename that a crash has prevented.
 
 // fileMagic is the magic number of the state file; see docs/internals/format/mnode.md.
 var fileMagic = checkfile.Magic{'T', 'A', 'R', 'M', 'N', 'O', 'D', '1'}
 
 const fileName = "state"
 
-// EncodeView returns the encoding of v that is used on disk and on the wire.
-func EncodeView(v *View) ([]byte, error) {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return nil, fmt.Errorf("encode view %d: %w", v.Index, err)
-	}
-	return b, nil
-}
-
-// DecodeView decodes the output of EncodeView and validates the invariants that the rest of the
-// package relies on.
-func DecodeView(b []byte) (*View, error) {
-	v := new(View)
-	if err := decodeStrict(b, v); err != nil {
-		return nil, fmt.Errorf("decode view: %w: %w", err, ErrNewer) // checksums have ruled out corruption
-	}
-	if !level.Newest.Has(v.Level) {
-		return nil, fmt.Errorf("decode view: level %d: %w", v.Level, ErrNewer)
-	}
-	if err := v.check(); err != nil {
-		return nil, fmt.Errorf("decode view %d: %w", v.Index, err)
-	}
-	return v, nil
-}
-
-// check returns the first violated invariant of v, such as an unsorted slice or an ID that is not
-// below its allocation counter.
-func (v *View) check() error {
-	if !strictlySorted(v.Dnodes, func(a, b Dnode) int { return cmp.Compare(a.ID, b.ID) }) ||
-		!strictlySorted(v.Users, func(a, b User) int { return cmp.Compare(a.Name, b.Name) }) ||
-		!strictlySorted(v.Databases, func(a, b Database) int { return cmp.Compare(a.Name, b.Name) }) ||
-		!strictlySorted(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) }) ||
-		!strictlySorted(v.Pipes, func(a, b Pipe) int { return cmp.Compare(a.Name, b.Name) }) ||
-		!strictlySorted(v.Definitions, func(a, b Definition) int { return cmp.Compare(a.Number, b.Number) }) {
-		return errors.New("entries are not sorted")
-	}
-	if slices.ContainsFunc(v.Pipes, func(p Pipe) bool { return len(p.Sink.URLs) == 0 }) {
-		return errors.New("a pipe has no sink")
-	}
-	for _, u := range v.Users {
-		if !strictlySorted(u.Grants, compareGrants) {
-			return fmt.Errorf("grants of user %s: not sorted", u.Name)
-		}
-	}
-	for _, d := range v.Dnodes {
-		if d.ID == 0 || d.ID >= v.NextDnode {
-			return fmt.Errorf("dnode %d, next is %d", d.ID, v.NextDnode)
-		}
-	}
-	for _, g := range v.Groups {
-		if g.ID == 0 || g.ID >= v.NextGroup || g.State > Dropping {
-			return fmt.Errorf("group %d in state %d, next is %d", g.ID, g.State, v.NextGroup)
-		}
-		for _, m := range g.Members {
-			if m.Replica == 0 || m.Replica >= g.NextReplica || m.Witness != (m.Dnode == 0) {
-				return fmt.Errorf("group %d: replica %d of dnode %d, next is %d", g.ID, m.Replica, m.Dnode, g.NextReplica)
-			}
-		}
-	}
-	for _, d := range v.Definitions {
-		if db, ok := v.Database(d.Database); !ok || d.First < 0 || d.First >= len(db.Groups) || d.Number > v.LastDefinition {
-			return fmt.Errorf("definition %d of %s.%s matches no database, last definition is %d", d.Number, d.Database, d.Table, v.LastDefinition)
-		}
-	}
-	databases := slices.Clone(v.Databases)
-	for _, t := range v.Trash {
-		if slices.ContainsFunc(t.Definitions, func(d Definition) bool { return d.First < 0 || d.First >= len(t.Groups) }) {
-			return fmt.Errorf("a definition does not match the dropped database %s", t.Name)
-		}
-		databases = append(databases, t.Database)
-	}
-	for _, db := range databases {
-		if len(db.Groups) == 0 {
-			return fmt.Errorf("database %s has no vgroup", db.Name)
-		}
-		if s := db.Split; s.Phase > Switched || (s.Phase == NoSplit) != (len(s.Groups) == 0) || s.Filling() && len(s.Groups)%len(db.Groups) != 0 {
-			return fmt.Errorf("database %s: split in phase %d with %d vgroups", db.Name, s.Phase, len(s.Groups))
-		}
-		for _, n := range slices.Concat(db.Groups, db.Split.Groups) {
-			if g, ok := v.Group(n); !ok || g.Database != db.Name {
-				return fmt.Errorf("database %s: group %d does not belong to it", db.Name, n)
-			}
-		}
-	}
-	return nil
-}
-
-// strictlySorted reports whether s is strictly increasing.
-func strictlySorted[T any](s []T, compare func(a, b T) int) bool {
-	for i := 1; i < len(s); i++ {
-		if compare(s[i-1], s[i]) >= 0 {
-			return false
-		}
-	}
-	return true
-}
-
 // load reads the last checkpoint in dir. It returns an empty View if there is none.
-func load(dir string) (*View, error) {
+func load(dir string) (*meta.View, error) {
 	b, err := checkfile.Read(filepath.Join(dir, fileName), fileMagic)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &View{}, nil
+		return &meta.View{}, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}
-	return DecodeView(b)
+	return meta.DecodeView(b)
 }
 
 // save writes v to path, as a checkpoint or a received snapshot.
-func save(path string, v *View) error {
-	b, err := EncodeView(v)
+func save(path string, v *meta.View) error {
+	b, err := meta.EncodeView(v)
 	if err != nil {
 		return err
 	}
@@ -169,7 +70,7 @@ type snapshot struct {
 // Snapshot implements consensus.Snapshotter.
 func (m *Mnode) Snapshot() (consensus.Snapshot, error) {
 	v := m.view.Load()
-	b, err := EncodeView(v)
+	b, err := meta.EncodeView(v)
 	if err != nil {
 		return nil, err
 	}
@@ -177,8 +78,10 @@ func (m *Mnode) Snapshot() (consensus.Snapshot, error) {
 }
 
 func (s *snapshot) Index() id.Index { return s.index }
-func (s *snapshot) Bytes() uint64   { return uint64(len(s.encoded)) }
-func (s *snapshot) Close() error    { return nil }
+
+func (s *snapshot) Bytes() uint64 { return uint64(len(s.encoded)) }
+
+func (s *snapshot) Close() error { return nil }
 
 // Read implements consensus.Snapshot. A position is a big-endian byte offset.
 func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
@@ -221,7 +124,8 @@ func (m *Mnode) Receive(_ consensus.SnapshotID, image consensus.SnapshotMeta) (c
 }
 
 func (c *incomingSnapshot) After() []byte { return c.after }
-func (c *incomingSnapshot) Close() error  { return nil }
+
+func (c *incomingSnapshot) Close() error { return nil }
 
 // Write implements consensus.IncomingSnapshot.
 func (c *incomingSnapshot) Write(chunk, next []byte) error {
@@ -238,7 +142,7 @@ func (c *incomingSnapshot) Finish(_ context.Context, digest []byte) error {
 	if sum := sha256.Sum256(c.encoded); !bytes.Equal(sum[:], digest) {
 		return fmt.Errorf("metadata snapshot at entry %d: checksum is %x, want %x", c.index, sum, digest)
 	}
-	v, err := DecodeView(c.encoded)
+	v, err := meta.DecodeView(c.encoded)
 	if err != nil {
 		return fmt.Errorf("metadata snapshot at entry %d: %w", c.index, err)
 	}
@@ -258,7 +162,7 @@ func (m *Mnode) Install(index id.Index) error {
 		return nil
 	}
 	err := m.promoteSnapshot(index)
-	var v *View
+	var v *meta.View
 	if err == nil {
 		v, err = load(m.dir)
 	}

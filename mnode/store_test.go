@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/test/commandtest"
 )
 
 // On a full disk, a checkpoint keeps the old file and returns consensus.ErrDiskFull, which does not
@@ -14,7 +15,7 @@ import (
 func TestCheckpointOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	m := openTest(t, dir)
-	applyAll(t, m, 2, everyCommand()[:2]...)
+	applyAll(t, m, 2, commandtest.All()[:2]...)
 	if _, err := m.Checkpoint(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +23,7 @@ func TestCheckpointOnAFullDisk(t *testing.T) {
 	if err := os.Symlink("/dev/full", full); err != nil {
 		t.Fatal(err)
 	}
-	applyAll(t, m, 4, everyCommand()[2:3]...)
+	applyAll(t, m, 4, commandtest.All()[2:3]...)
 	if _, err := m.Checkpoint(t.Context()); !errors.Is(err, consensus.ErrDiskFull) {
 		t.Fatalf("got %v, want %v", err, consensus.ErrDiskFull)
 	}
@@ -34,5 +35,12 @@ func TestCheckpointOnAFullDisk(t *testing.T) {
 	}
 	if at, err := m.Checkpoint(t.Context()); err != nil || at != 4 {
 		t.Errorf("with free space: got %d, %v", at, err)
+	}
+}
+
+// A recorded checkpoint file, of a cluster with a database, must remain readable.
+func TestRecordedCheckpoint(t *testing.T) {
+	if v, err := load("testdata/checkpoint"); err != nil || len(v.Databases) == 0 {
+		t.Errorf("got %+v, %v", v, err)
 	}
 }

@@ -1,65 +1,21 @@
 package mnode
 
 import (
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file publishes and logs the tasks of the last plan, which SHOW TRANSACTIONS displays. Tasks
 // only describe work, and every plan computes them again. Master.mu guards the published list. The
 // goroutine of Master.Run replaces it, and owns Master.taskLogs.
 
-// A Task describes an unfinished cluster change and the reason it is waiting.
-type Task struct {
-	ID      uint64   `json:",omitzero"` // for KILL TRANSACTION; zero if it cannot be cancelled
-	Group   id.Group // zero: not about a group
-	Dnode   id.Host  // zero: not about a dnode
-	What    string   // "create vgroup", "drop vgroup", "add replica", ...
-	Waiting string   // why the task is blocked; empty if it is not
-	// Database and Table are set for a super table statement.
-	Database, Table string `json:",omitempty"`
-	ArbitratorFull  bool   `json:"NoRoom,omitempty"` // blocked because the arbitrator is full
-	// Since is the start time by this host's clock. The master sends the task's age instead,
-	// because the clocks of hosts may differ.
-	Since time.Time     `json:"-"`
-	Age   time.Duration `json:"For"`
-}
-
-// key returns an identifier that is stable for the lifetime of the task.
-func (t Task) key() string { return fmt.Sprintf("%s %d %d", t.What, t.Group, t.Dnode) }
-
 // Tasks returns the unfinished tasks of the last plan. The caller must not modify the slice.
-func (s *Master) Tasks() []Task {
+func (s *Master) Tasks() []plan.Task {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.tasks
-}
-
-// WithRecorded returns the tasks reported by the master, plus the moves, splits and balancing
-// round recorded in v. The reported list lags by one report, so without them an operation that has
-// just started would appear to be finished.
-func WithRecorded(v *View, now time.Time, reported []Task) []Task {
-	tasks := slices.Clip(reported)
-	add := func(t Task) {
-		if t.ID != 0 && !slices.ContainsFunc(reported, func(x Task) bool { return x.ID == t.ID }) {
-			tasks = append(tasks, t)
-		}
-	}
-	for _, g := range v.Groups {
-		if g.State == Formed {
-			add(Task{ID: g.Move.Number, Group: g.ID, What: taskMove, Since: now})
-		}
-	}
-	for _, db := range v.Databases {
-		if db.Split.Filling() {
-			add(splitTask(db, now))
-		}
-	}
-	add(Task{ID: v.Balance.Round.Number, What: taskBalance, Since: now})
-	return tasks
 }
 
 // taskLogInterval is how often a task that makes progress is logged.
@@ -74,13 +30,13 @@ type taskLogState struct {
 
 // storeTasks stores the tasks for Tasks. It logs changes in their wait reason, at most once per
 // taskLogInterval, and the completion of tasks that were logged as waiting.
-func (s *Master) storeTasks(now time.Time, tasks []Task) {
+func (s *Master) storeTasks(now time.Time, tasks []plan.Task) {
 	s.mu.Lock()
 	began := s.mu.taskStarts
 	s.mu.Unlock()
 	open := map[string]bool{}
 	for i, t := range tasks {
-		key := t.key()
+		key := t.Key()
 		open[key] = true
 		was, known := s.taskLogs[key]
 		if !known {
@@ -93,7 +49,7 @@ func (s *Master) storeTasks(now time.Time, tasks []Task) {
 		if t.Waiting != was.waiting && now.Sub(was.at) >= taskLogInterval {
 			was.waiting, was.at = t.Waiting, now
 			logf := s.log.Info
-			if t.What == taskRemove {
+			if t.What == plan.TaskRemove {
 				logf = s.log.Error
 			}
 			logf("cluster change in progress", "task", t.What, "group", t.Group, "host", t.Dnode, "reason", t.Waiting)
@@ -116,7 +72,7 @@ func (s *Master) storeTasks(now time.Time, tasks []Task) {
 // A DnodeProblem is a problem with a dnode that the master detects and the dnode cannot report itself.
 type DnodeProblem struct {
 	Dnode id.Host
-	Unready
+	plan.Unready
 	// RemovalBlocked is the reason a dnode is still a member although it has been offline for
 	// longer than offlineThreshold. It is empty otherwise.
 	RemovalBlocked string
@@ -137,18 +93,18 @@ func (s *Master) DnodeProblems() []DnodeProblem {
 		for _, t := range s.mu.tasks {
 			switch {
 			case t.Dnode != d.ID:
-			case t.What == taskRemove:
+			case t.What == plan.TaskRemove:
 				r.RemovalBlocked = t.Waiting
-				r.Unready = newUnready(RemovalBlocked, t.Waiting)
-			case t.What == taskRestore:
-				r.Unready = newUnready(OtherCause, t.Waiting)
+				r.Unready = plan.NewUnready(plan.RemovalBlocked, t.Waiting)
+			case t.What == plan.TaskRestore:
+				r.Unready = plan.NewUnready(plan.OtherCause, t.Waiting)
 			}
 		}
 		if at, ok := s.mu.facts.RefusedJoins[d.ID]; ok && now.Sub(at) < refusedJoinTTL && d.UUID.IsZero() && !d.Restoring {
-			r.Unready = newUnready(DroppedDirectory, "")
+			r.Unready = plan.NewUnready(plan.DroppedDirectory, "")
 		}
 		if s.mu.outdated[d.EndPoint] {
-			r.Unready = newUnready(OutdatedBinary, "")
+			r.Unready = plan.NewUnready(plan.OutdatedBinary, "")
 		}
 		if r.Reason != "" {
 			list = append(list, r)

@@ -1,0 +1,128 @@
+package command
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands about the cluster as a whole. They create it, raise its feature
+// level (the set of formats that all hosts can read), and rotate the secret with which its members
+// authenticate each other.
+
+// BootstrapCluster is the first command of a cluster.
+type BootstrapCluster struct {
+	Cluster    id.Cluster
+	Name       string
+	Secret     peer.Secret
+	EndPoint   string
+	UUID       id.UUID
+	Arbitrator string  // configured end point; empty if none
+	Witness    id.UUID // the arbitrator's UUID; zero if it has not responded
+	RootHash   string
+	Level      level.Level `json:",omitzero"` // feature level of the first host
+}
+
+func (c BootstrapCluster) apply(v *meta.View, now time.Time) meta.Result {
+	if v.Cluster.ID != 0 {
+		if v.Cluster.ID == c.Cluster { // retried after a crash
+			return meta.Result{Number: uint64(c.Cluster)}
+		}
+		return Reject(meta.CodeConflict, "already bootstrapped as cluster %d", v.Cluster.ID)
+	}
+	v.Level = c.Level
+	v.Cluster = meta.Cluster{ID: c.Cluster, Name: c.Name, Secret: c.Secret, Created: now}
+	v.Arbitrator = meta.Arbitrator{EndPoint: c.Arbitrator, UUID: c.Witness, Configured: c.Arbitrator}
+	if !c.Witness.IsZero() {
+		v.Arbitrator.Since = now
+	}
+	v.Dnodes = []meta.Dnode{{ID: 1, EndPoint: c.EndPoint, UUID: c.UUID, Created: now}}
+	v.NextDnode = 2
+	v.Users = []meta.User{{Name: "root", Hash: c.RootHash, Super: true, Enabled: true, Sysinfo: true, CreateDB: true, Default: true, Created: now}}
+	founder := []meta.Member{{Replica: 1, Dnode: 1, UUID: c.UUID, Created: now}}
+	v.Groups = []meta.Group{{
+		ID: id.Mnode, State: meta.Formed, Epoch: uint64(v.Index),
+		Members: founder, Founders: slices.Clone(founder), NextReplica: 2,
+	}}
+	v.NextGroup = firstVgroup
+	return meta.Result{Number: uint64(c.Cluster)}
+}
+
+// During a rolling upgrade, hosts of two versions run together. Data that only the newer version
+// can read is written once all members have reported that they support it:
+//
+//	level n ── every member reports n+1 or more ──▶ level n+1
+//
+// Invariant: View.Level never decreases and never exceeds the level of any member's binary. An
+// offline member blocks the increase, because it must be able to read the data when it returns.
+
+// SetLevel raises the feature level of the cluster. It never lowers it.
+type SetLevel struct{ Level level.Level }
+
+func (c SetLevel) apply(v *meta.View, _ time.Time) meta.Result {
+	v.Level = max(v.Level, c.Level)
+	return meta.Result{Number: uint64(v.Level)}
+}
+
+// levelSetBy returns the feature level that c sets, or level.None if it sets none.
+func levelSetBy(c Command) level.Level {
+	switch c := c.(type) {
+	case SetLevel:
+		return c.Level
+	case BootstrapCluster:
+		return c.Level
+	}
+	return level.None
+}
+
+// commandLevels maps each command that was added after level.First to the level that
+// introduced it. A field that was added later states its level in a struct tag.
+var commandLevels = map[kind]level.Level{}
+
+// RequiredLevel returns the minimum feature level at which c may be proposed.
+func RequiredLevel(c Command) level.Level {
+	return max(commandLevels[kindOf(c)], level.Of(c))
+}
+
+// The cluster secret is rotated online. Both secrets are valid during a rotation, so that a peer
+// with the old one can still connect and receive the new one:
+//
+//	one secret ── ALTER CLUSTER SECRET ──▶ two
+//	    ▲                                   │
+//	    └── every dnode and the arbitrator ─┘
+//	          have the new secret
+//
+// Invariant: the old secret stays valid until then. Afterwards, a host with only the old secret,
+// such as a dropped dnode or a copied directory, is locked out permanently.
+
+// ChangeSecret starts a rotation of the cluster secret, which locks out former members.
+type ChangeSecret struct{ Secret peer.Secret }
+
+// EndSecret invalidates the previous secret once all members have the secret with this number.
+type EndSecret struct{ Number uint32 }
+
+func (c ChangeSecret) apply(v *meta.View, _ time.Time) meta.Result {
+	switch now := &v.Cluster; {
+	case c.Secret == peer.Secret{}:
+		return Reject(meta.CodeParameter, "Invalid parameters: the secret must not be all zeros")
+	case now.Former != peer.Secret{}:
+		return Reject(meta.CodeConflict, "a secret change is already in progress: SHOW TRANSACTIONS shows what it is waiting for")
+	default:
+		now.Secret, now.Former = c.Secret, now.Secret
+		now.SecretNumber++
+		reencryptPasswords(v)
+		return meta.Result{Number: uint64(now.SecretNumber)}
+	}
+}
+
+func (c EndSecret) apply(v *meta.View, _ time.Time) meta.Result {
+	if c.Number != v.Cluster.SecretNumber {
+		return Reject(meta.CodeConflict, "secret %d is not the newest", c.Number)
+	}
+	v.Cluster.Former = peer.Secret{}
+	return meta.Result{Number: uint64(c.Number)}
+}

@@ -1,0 +1,104 @@
+package command
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file applies a log entry to the metadata, and holds the limits and helpers that all commands
+// share. The caller owns the View and has not published it yet, so there is no lock. The result
+// depends only on the entry and the previous View.
+
+// A Command is one change to the metadata, as stored in the log (docs/internals/format/mnode.md). It is
+// validated when it is applied, against the state that all replicas have at that entry, so the log
+// order resolves conflicts between commands. Every command is listed in kinds.
+type Command interface {
+	// apply modifies v, which is an unpublished copy, or returns an error and leaves v
+	// unchanged. It must not read a clock: now is the proposer's time.
+	apply(v *meta.View, now time.Time) meta.Result
+}
+
+const (
+	// maxRecentResults is the number of results cached to deduplicate retried requests. Metadata
+	// changes about once a second at most and a gateway retries for 20 s, so this is far more
+	// than R46 requires.
+	maxRecentResults = 256
+	maxUser          = 23
+	maxDnodes        = 4096
+	maxDatabases     = 4096
+	maxGroups        = 65536
+	maxUsers         = 4096
+	firstVgroup      = id.Group(2)
+)
+
+// Apply applies the command to v, which must be unpublished. A retried request returns its cached
+// result.
+func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result {
+	v.Index, v.Term = index, term
+	if e.Request != (meta.Request{}) {
+		for _, r := range v.Recent {
+			if r.Request == e.Request {
+				return r.Result
+			}
+		}
+	}
+	var result meta.Result
+	if _, first := e.Command.(BootstrapCluster); v.Cluster.ID == 0 && !first {
+		result = Reject(meta.CodeConflict, "the cluster is not bootstrapped yet")
+	} else {
+		result = e.Command.apply(v, e.At)
+	}
+	if e.Request != (meta.Request{}) && !errors.Is(result.Error(), ErrStalePlacement) {
+		v.Recent = append(v.Recent, meta.Recent{Request: e.Request, Result: result})
+		if over := len(v.Recent) - maxRecentResults; over > 0 {
+			v.Recent = slices.Delete(v.Recent, 0, over)
+		}
+	}
+	return result
+}
+
+func Reject(code uint16, format string, args ...any) meta.Result {
+	return meta.Result{Err: meta.Errorf(code, format, args...)}
+}
+
+func RejectWith(err error) meta.Result {
+	if e, ok := err.(*meta.Error); ok { //nolint:errorlint // fail returns an unwrapped *Error
+		return meta.Result{Err: e}
+	}
+	return Reject(meta.CodeParameter, "%v", err)
+}
+
+// mutableDnode returns the data host inside v, or nil if there is none.
+func mutableDnode(v *meta.View, n id.Host) *meta.Dnode {
+	return searchMutable(v.Dnodes, func(i int) int { return cmp.Compare(n, v.Dnodes[i].ID) })
+}
+
+// mutableUser returns the account inside v, or nil if there is none.
+func mutableUser(v *meta.View, name string) *meta.User {
+	return searchMutable(v.Users, func(i int) int { return cmp.Compare(name, v.Users[i].Name) })
+}
+
+// mutableDatabase returns the database inside v, or nil if there is none.
+func mutableDatabase(v *meta.View, name string) *meta.Database {
+	return searchMutable(v.Databases, func(i int) int { return cmp.Compare(name, v.Databases[i].Name) })
+}
+
+// mutableGroup returns the group inside v, or nil if there is none.
+func mutableGroup(v *meta.View, g id.Group) *meta.Group {
+	return searchMutable(v.Groups, func(i int) int { return cmp.Compare(g, v.Groups[i].ID) })
+}
+
+// searchMutable returns a pointer to an element of a sorted list, or nil if it is missing.
+// As in [sort.Find], compare compares the wanted key with that of element i.
+func searchMutable[T any](list []T, compare func(i int) int) *T {
+	if i, ok := sort.Find(len(list), compare); ok {
+		return &list[i]
+	}
+	return nil
+}

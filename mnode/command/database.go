@@ -1,0 +1,202 @@
+package command
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands that create, alter and drop a database. They change only the View.
+// The hosts then create or remove the replicas of the database's shards (vgroups) to match it.
+// View.Databases stays sorted by name.
+
+// CreateDatabase reserves the name and creates the vgroups.
+type CreateDatabase struct {
+	Name    string
+	Options meta.Options
+	// Hosts lists the hosts of each vgroup. If fewer hosts are available than the replica
+	// count, a vgroup starts with one replica on each of them.
+	Hosts [][]id.Host `json:",omitempty"`
+	// Owner gets READ, WRITE and REPLICATE on it; if empty, no grant is made.
+	Owner string `json:",omitempty"`
+	// NoReplicate creates it with REPLICATE 0, so that no pipe ever sees it.
+	NoReplicate bool `json:"Unpiped,omitempty"`
+	// Restored gives it a new RestoreMark.
+	Restored bool `json:",omitempty"`
+}
+
+// Check returns an error if the database cannot be created, regardless of placement.
+func (c CreateDatabase) Check(v *meta.View) error {
+	if err := meta.CheckDatabaseName(c.Name); err != nil {
+		return err
+	}
+	if err := c.Options.Check(); err != nil {
+		return err
+	}
+	if _, taken := v.Database(c.Name); taken {
+		return meta.Errorf(meta.CodeDatabaseExists, "Database already exists: %s", c.Name)
+	}
+	if len(v.Databases) >= maxDatabases || len(v.Groups)+c.Options.Vgroups > maxGroups {
+		return meta.Errorf(meta.CodeOptions, "Invalid database options: too many databases or vgroups")
+	}
+	return checkHostCount(v, c.Options.Replica)
+}
+
+// checkHostCount returns an error if the cluster has too few hosts for this number of replicas.
+func checkHostCount(v *meta.View, replicas int) error {
+	if n := len(v.EligibleHosts()); n < replicas {
+		return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
+	}
+	return nil
+}
+
+func (c CreateDatabase) apply(v *meta.View, now time.Time) meta.Result {
+	if err := c.Check(v); err != nil {
+		return RejectWith(err)
+	}
+	db := meta.Database{Name: c.Name, Options: c.Options.Canonical(), Created: now, NoReplicate: c.NoReplicate}
+	if len(c.Hosts) != db.Options.Vgroups || !validPlacement(v, c.Hosts, db.Options.Replica) {
+		return meta.Result{Err: ErrStalePlacement}
+	}
+	for _, hosts := range c.Hosts {
+		db.Groups = append(db.Groups, addGroup(v, c.Name, hosts, true, now))
+	}
+	if c.Restored { // cluster IDs are random, and vgroup IDs are never reused
+		db.RestoreMark = meta.RestoreMark{Restored: true, RestoreID: uint64(v.Cluster.ID) + uint64(db.Groups[0])}
+	}
+	addDatabase(v, db)
+	if c.Owner != "" {
+		GrantRights{User: c.Owner, Grant: meta.Grant{Database: c.Name, Read: true, Write: true, Replicate: true}}.apply(v, now)
+	}
+	return meta.Result{Number: uint64(db.Groups[0])}
+}
+
+func addDatabase(v *meta.View, db meta.Database) {
+	setDroppedName(v, db.Name, false)
+	at, _ := slices.BinarySearchFunc(v.Databases, db.Name, func(d meta.Database, n string) int { return cmp.Compare(d.Name, n) })
+	v.Databases = slices.Insert(v.Databases, at, db)
+}
+
+func changeDatabase(v *meta.View, name string, change func(*meta.Database)) meta.Result {
+	db := mutableDatabase(v, name)
+	if db == nil {
+		return Reject(meta.CodeNoDatabase, "Database not exist: %s", name)
+	}
+	change(db)
+	return meta.Result{}
+}
+
+// AlterReplica sets the number of data replicas for every vgroup of a database. Plan then
+// adds or removes replicas.
+type AlterReplica struct {
+	Name    string
+	Replica int
+}
+
+func (c AlterReplica) apply(v *meta.View, _ time.Time) meta.Result {
+	db := mutableDatabase(v, c.Name)
+	if db == nil {
+		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
+	}
+	options := db.Options
+	options.Replica, options.ImplicitReplica = c.Replica, false
+	if err := options.Check(); err != nil {
+		return RejectWith(err)
+	}
+	if err := checkHostCount(v, c.Replica); err != nil {
+		return RejectWith(err)
+	}
+	db.Options = options
+	return meta.Result{}
+}
+
+// alterKeep changes the KEEP of a database, which must exist.
+func alterKeep(v *meta.View, database string, minutes int64) error {
+	db := mutableDatabase(v, database)
+	o := db.Options
+	if minutes < meta.MinutesPerDay && o.KeepMinutes >= meta.MinutesPerDay { // "6m" meant as six months would delete everything
+		return meta.Errorf(meta.CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: specify at least 1 day", minutes, database)
+	}
+	o.FirstKeepMinutes = cmp.Or(o.FirstKeepMinutes, o.KeepMinutes)
+	o.KeepMinutes, o.DurationMinutes = minutes, min(o.DurationMinutes, minutes) // CREATE DATABASE requires DURATION <= KEEP
+	if err := o.Check(); err != nil {
+		return err
+	}
+	db.Options = o
+	return nil
+}
+
+// AlterRetention sets WAL_RETENTION_SIZE of a database.
+type AlterRetention struct {
+	Name string
+	KiB  int64 // 0: the default; -1: no bound
+}
+
+func (c AlterRetention) apply(v *meta.View, _ time.Time) meta.Result {
+	db := mutableDatabase(v, c.Name)
+	if db == nil {
+		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
+	}
+	o := db.Options
+	o.Others = slices.DeleteFunc(slices.Clone(o.Others), func(x meta.Option) bool { return x.Name == meta.OptionRetention })
+	o.Others = append(o.Others, meta.Option{Name: meta.OptionRetention, Value: strconv.FormatInt(c.KiB, 10)})
+	if err := o.Check(); err != nil {
+		return RejectWith(err)
+	}
+	db.Options = o.Canonical()
+	return meta.Result{}
+}
+
+// NoteBackup records that a complete backup of these databases has just finished. Names
+// that no longer exist are ignored.
+type NoteBackup struct{ Databases []string }
+
+func (c NoteBackup) apply(v *meta.View, now time.Time) meta.Result {
+	for i := range v.Databases {
+		if db := &v.Databases[i]; slices.Contains(c.Databases, db.Name) {
+			db.BackedUp = now // not the maximum: the next backup corrects a wrong clock
+		}
+	}
+	return meta.Result{}
+}
+
+// DropDatabase frees the name. The vgroups are removed, or with a Grace kept in the trash.
+type DropDatabase struct {
+	Name  string
+	Grace meta.Grace `json:",omitzero"`
+}
+
+func (c DropDatabase) apply(v *meta.View, now time.Time) meta.Result {
+	i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Name == c.Name })
+	if i < 0 {
+		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
+	}
+	endSplit(v, &v.Databases[i])
+	db, kept := v.Databases[i], meta.Grace{}
+	if db.Ready && c.Grace != (meta.Grace{}) {
+		kept = moveToTrash(v, db, c.Grace)
+	} else {
+		dropGroups(v, db)
+	}
+	v.Databases = slices.Delete(v.Databases, i, i+1)
+	setDroppedName(v, c.Name, true)
+	removeGrants(v, db, kept, true, now, func(g meta.Grant) bool { return g.Database == c.Name })
+	v.Definitions = slices.DeleteFunc(v.Definitions, func(d meta.Definition) bool { return d.Database == c.Name })
+	return meta.Result{}
+}
+
+// maxDroppedNames bounds View.DroppedNames.
+const maxDroppedNames = 256
+
+// setDroppedName adds name to v.DroppedNames if dropped is set, and removes it otherwise.
+func setDroppedName(v *meta.View, name string, dropped bool) {
+	names := slices.DeleteFunc(slices.Clone(v.DroppedNames), func(n string) bool { return n == name })
+	if dropped {
+		names = append(names, name)
+	}
+	v.DroppedNames = append([]string(nil), names[max(0, len(names)-maxDroppedNames):]...)
+}

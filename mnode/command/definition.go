@@ -1,0 +1,104 @@
+package command
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands that start and end a definition: a super table statement that every
+// shard (vgroup) of a database must apply. [meta.Definition] shows the steps in between.
+// View.Definitions stays sorted by number, and numbers are never reused.
+
+// Limits on the definitions in a View.
+const (
+	maxDefinitions        = 1024
+	maxDefinitionBytes    = 4 << 20 // of all texts
+	maxRefusedDefinitions = 64
+)
+
+// Define starts a super table statement on every vgroup of a database. See Definition for
+// the fields.
+type Define struct {
+	Database string
+	Table    string
+	Drop     bool
+	Lenient  bool `json:",omitempty"`
+	Text     meta.SQL
+	First    int
+	Grace    meta.Grace  `json:",omitzero"`
+	InTrash  bool        `json:",omitempty"`
+	Alter    bool        `json:",omitempty"`
+	Delete   meta.Moment `json:",omitzero"`
+	Merge    []byte      `json:"Unite,omitempty"`
+
+	// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
+	KeepMinutes int64 `json:",omitempty"`
+}
+
+func (c Define) apply(v *meta.View, now time.Time) meta.Result {
+	db, ok := v.Database(c.Database)
+	if !ok {
+		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
+	}
+	if db.Grown { // the gateway may have used the vgroup count from before a split
+		c.First = meta.Shard(c.Table, len(db.Groups))
+	}
+	if c.First < 0 || c.First >= len(db.Groups) {
+		return Reject(meta.CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
+	}
+	size := len(c.Text) + len(c.Merge)
+	for i := len(v.Definitions) - 1; i >= 0; i-- {
+		d := v.Definitions[i]
+		if size += len(d.Text) + len(d.Merge); d.Database != c.Database || d.Table != c.Table {
+			continue
+		}
+		// A second DELETE has a different Moment and is no duplicate: it also deletes newer rows.
+		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && bytes.Equal(d.Merge, c.Merge) && (c.Lenient || d.Text == c.Text) {
+			return meta.Result{Number: d.Number} // duplicate of a pending statement: wait for that one
+		}
+		break
+	}
+	if len(v.Definitions) >= maxDefinitions || size > maxDefinitionBytes {
+		return Reject(meta.CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
+	}
+	if c.KeepMinutes != 0 {
+		if err := alterKeep(v, c.Database, c.KeepMinutes); err != nil {
+			return RejectWith(err)
+		}
+	}
+	date := meta.Date{HLCTime: hlc.At(now), Piped: v.Piped(c.Database)}
+	v.LastDefinition++
+	v.Definitions = append(v.Definitions, meta.Definition{
+		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
+		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date,
+	})
+	return meta.Result{Number: v.LastDefinition}
+}
+
+// EndDefinition records that every vgroup has applied a definition, or that the first
+// vgroup rejected it.
+type EndDefinition struct {
+	Number  uint64
+	Refusal *meta.Error `json:",omitempty"`
+}
+
+func (c EndDefinition) apply(v *meta.View, now time.Time) meta.Result {
+	i := slices.IndexFunc(v.Definitions, func(d meta.Definition) bool { return d.Number == c.Number })
+	if i < 0 {
+		return meta.Result{} // duplicate command
+	}
+	d := v.Definitions[i]
+	v.Definitions = slices.Delete(v.Definitions, i, i+1)
+	if d.Drop && c.Refusal == nil { // grants must not carry over to a new table of the same name
+		ForgetTables{Database: d.Database, Tables: []string{d.Table}, Grace: d.Grace}.apply(v, now)
+	}
+	if c.Refusal != nil {
+		v.Refused = append(v.Refused, meta.RefusedDefinition{Number: c.Number, Err: c.Refusal})
+		v.Refused = slices.Delete(v.Refused, 0, max(0, len(v.Refused)-maxRefusedDefinitions))
+	}
+	return meta.Result{}
+}

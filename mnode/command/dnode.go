@@ -1,0 +1,346 @@
+package command
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file applies the commands about dnodes: first their life cycle, then labels and drains.
+//
+//	CreateDnode ──▶ created ── AdmitDnode ──▶ joined ── DropDnode ──▶ dropping
+//	                                                                     │ RemoveDnode
+//	                                                                     ▼
+//	                                                                 tombstone
+//
+// A "directory" is a host's identity: the UUID of its data directory. AdmitDnode binds one to a
+// dnode, and replaces it only after RestoreDnode. Dnode IDs are never reused.
+
+// CheckEndPoint checks that endPoint has the form host:port. It does not resolve the name.
+func CheckEndPoint(endPoint string) error {
+	i := strings.LastIndexByte(endPoint, ':')
+	if i < 1 || i == len(endPoint)-1 || len(endPoint) > meta.MaxEndPoint || strings.ContainsAny(endPoint, " \t\n\x00'\"") {
+		return meta.Errorf(meta.CodeParameter, "Invalid parameters: endpoint %q, want host:port", endPoint)
+	}
+	return nil
+}
+
+// CreateDnode registers the host that will join from EndPoint. Until the host joins, the
+// command may be repeated with a different Proof.
+type CreateDnode struct {
+	EndPoint string
+	Proof    string `json:",omitempty"` // as entered; empty: see AdmitDnode.Vouched
+}
+
+func (c CreateDnode) apply(v *meta.View, now time.Time) meta.Result {
+	if err := CheckEndPoint(c.EndPoint); err != nil {
+		return RejectWith(err)
+	}
+	proof, err := meta.ParseProof(c.Proof)
+	if c.Proof != "" && err != nil { // the proof is optional
+		return RejectWith(err)
+	}
+	if d, ok := v.DnodeAt(c.EndPoint); ok {
+		if d.UUID.IsZero() && proof != "" && proof != d.Proof {
+			mutableDnode(v, d.ID).Proof = proof
+			return meta.Result{Number: uint64(d.ID)}
+		}
+		return Reject(meta.CodeDnodeExists, "Dnode already exists: %s is dnode %d", c.EndPoint, d.ID)
+	}
+	if len(v.Dnodes) >= maxDnodes {
+		return Reject(meta.CodeOutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
+	}
+	acknowledgeRemovalAt(v, c.EndPoint)
+	d := meta.Dnode{ID: v.NextDnode, EndPoint: c.EndPoint, Proof: proof, Created: now}
+	v.NextDnode++
+	v.Dnodes = append(v.Dnodes, d)
+	return meta.Result{Number: uint64(d.ID)}
+}
+
+// AdmitDnode binds a directory to the dnode that was created for EndPoint.
+type AdmitDnode struct {
+	EndPoint string
+	UUID     id.UUID // authenticated UUID of the joining host
+	Vouched  bool    `json:",omitempty"` // the host has the joinKey or is on the same machine
+}
+
+func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {
+	if c.UUID.IsZero() {
+		return Reject(meta.CodeParameter, "Invalid parameters: the host has no directory ID")
+	}
+	if d, ok := v.DnodeOf(c.UUID); ok {
+		switch {
+		case d.Dropped:
+			return Reject(meta.CodeRefused, "dnode %d was %s", d.ID, d.DroppedMessage(c.EndPoint))
+		case d.EndPoint != c.EndPoint:
+			return Reject(meta.CodeRefused, "this directory is dnode %d at %s", d.ID, d.EndPoint)
+		}
+		return meta.Result{Number: uint64(d.ID)}
+	}
+	d, ok := v.DnodeAt(c.EndPoint)
+	if !ok {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, meta.ProofClause(c.EndPoint, c.UUID))
+	}
+	if !d.UUID.IsZero() && !d.Restoring {
+		return Reject(meta.CodeRefused, "%s", v.MissingDirectoryMessage(d, c.UUID))
+	}
+	if err := checkAdmission(d, c.UUID, c.Vouched); err != nil {
+		return RejectWith(err)
+	}
+	p := mutableDnode(v, d.ID)
+	p.UUID, p.Proof, p.Restoring, p.OfflineSince = c.UUID, "", false, time.Time{}
+	return meta.Result{Number: uint64(d.ID)}
+}
+
+// Check returns the error with which v would reject c, or nil. It does not modify v.
+func (c AdmitDnode) Check(v *meta.View) *meta.Error { return c.apply(v.Clone(), time.Time{}).Err }
+
+// checkAdmission returns an error if directory u may not join as d.
+func checkAdmission(d meta.Dnode, u id.UUID, vouched bool) error {
+	switch {
+	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):
+		return meta.Errorf(meta.CodeRefused, "dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement", d.ID, d.EndPoint, meta.Proof(u))
+	case d.Proof == "" && !vouched:
+		return meta.Errorf(meta.CodeNoDnode, "dnode %d was created without the proof of its directory", d.ID)
+	}
+	return nil
+}
+
+// MoveDnode records the new address of a member.
+type MoveDnode struct {
+	UUID     id.UUID
+	EndPoint string
+}
+
+func (c MoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
+	if err := CheckEndPoint(c.EndPoint); err != nil {
+		return RejectWith(err)
+	}
+	d, ok := v.DnodeOf(c.UUID)
+	if !ok || d.Dropped {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
+	}
+	// Two members never share an end point. The previous holder of this one must have moved too,
+	// so it gets the vacated end point until it reports its new one.
+	if other, taken := v.DnodeAt(c.EndPoint); taken {
+		mutableDnode(v, other.ID).EndPoint = d.EndPoint
+	}
+	mutableDnode(v, d.ID).EndPoint = c.EndPoint
+	return meta.Result{Number: uint64(d.ID)}
+}
+
+// DropDnode starts the removal of a dnode. For a dnode that was dropped automatically, it
+// acknowledges the removal instead.
+type DropDnode struct {
+	Dnode   id.Host
+	Overdue bool `json:",omitempty"` // set by the master after offlineThreshold
+}
+
+func (c DropDnode) apply(v *meta.View, _ time.Time) meta.Result {
+	d, ok := v.Dnode(c.Dnode)
+	if d.Removal == meta.RemovalUnacknowledged && !c.Overdue {
+		mutableDnode(v, d.ID).Removal = meta.RemovalAcknowledged
+		return meta.Result{Number: uint64(d.ID)}
+	}
+	if !ok || d.Dropped {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+	}
+	if err := CheckDroppable(v, d); err != nil {
+		return RejectWith(err)
+	}
+	if c.Overdue && !d.Dropping {
+		mutableDnode(v, d.ID).Removal = meta.RemovalUnacknowledged
+	}
+	mutableDnode(v, d.ID).Dropping = true
+	return meta.Result{Number: uint64(d.ID)}
+}
+
+// CheckDroppable returns an error if too few hosts would remain without d. It considers all groups,
+// because the replicas of other dnodes that are being dropped also need a host.
+func CheckDroppable(v *meta.View, d meta.Dnode) (trashErr error) {
+	all := v.EligibleHosts()
+	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
+	for _, g := range v.Groups {
+		here := slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.Dnode == d.ID })
+		if g.State == meta.Dropping || !here && len(others) == len(all) {
+			continue
+		}
+		switch {
+		case g.ID == id.Mnode && len(others) == 0:
+			return meta.Errorf(meta.CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d is the only one", d.ID)
+		case len(others) < v.DesiredReplicas(g) && v.InTrash(g.ID):
+			trashErr = dnodeNeededError(v.TrashedWith(g.ID), d.ID)
+		case len(others) < v.DesiredReplicas(g) && here:
+			return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and run RESTORE DNODE %d",
+				g.ID, d.ID, d.ID)
+		case len(others) < v.DesiredReplicas(g):
+			return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.DesiredReplicas(g), g.ID)
+		}
+	}
+	return trashErr // reported last, so that the operator purges only if that suffices
+}
+
+// RemoveDnode completes a DropDnode and turns the dnode into a tombstone.
+type RemoveDnode struct{ Dnode id.Host }
+
+func (c RemoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
+	d, ok := v.Dnode(c.Dnode)
+	if !ok || d.Dropped || !d.Dropping {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d is not being dropped", c.Dnode)
+	}
+	if g, busy := v.GroupOn(d.ID); busy {
+		return Reject(meta.CodeConflict, "dnode %d still holds a replica of group %d", d.ID, g)
+	}
+	p := mutableDnode(v, d.ID)
+	p.Dropped, p.Dropping, p.Restoring = true, false, false
+	undrain(v, d.ID)
+	return meta.Result{Number: uint64(d.ID)}
+}
+
+// RestoreDnode lets the next empty directory that joins from the dnode's end point replace
+// the dnode's directory. The replicas in the old directory are abandoned.
+type RestoreDnode struct {
+	Dnode id.Host
+	Proof string `json:",omitempty"` // see CreateDnode.Proof
+}
+
+func (c RestoreDnode) apply(v *meta.View, _ time.Time) meta.Result {
+	d, ok := v.Dnode(c.Dnode)
+	switch {
+	case !ok || d.Dropped:
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+	case d.Dropping:
+		return Reject(meta.CodeConflict, "dnode %d is being dropped: run CREATE DNODE '%s' after the drop has finished", d.ID, d.EndPoint)
+	case d.UUID.IsZero():
+		return Reject(meta.CodeConflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
+	}
+	proof, err := meta.ParseProof(c.Proof)
+	if c.Proof != "" && err != nil { // the proof is optional
+		return RejectWith(err)
+	}
+	p := mutableDnode(v, d.ID)
+	p.Restoring, p.Proof = true, proof
+	return meta.Result{Number: uint64(d.ID)}
+}
+
+// KeepDnode cancels a RestoreDnode because the original directory has returned.
+type KeepDnode struct{ Dnode id.Host }
+
+func (c KeepDnode) apply(v *meta.View, _ time.Time) meta.Result {
+	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+	}
+	mutableDnode(v, c.Dnode).Restoring = false
+	return meta.Result{Number: uint64(c.Dnode)}
+}
+
+// MarkOffline records when a dnode went offline, or with a zero Since that it is back. The
+// time is replicated so that offlineThreshold keeps counting across master changes.
+type MarkOffline struct {
+	Dnode id.Host
+	Since time.Time
+}
+
+func (c MarkOffline) apply(v *meta.View, _ time.Time) meta.Result {
+	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+	}
+	mutableDnode(v, c.Dnode).OfflineSince = c.Since
+	return meta.Result{Number: uint64(c.Dnode)}
+}
+
+// CheckRestorable returns an error if the directory of dnode n cannot be abandoned because it
+// holds the only replica of a vgroup.
+func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
+	d, _ := v.Dnode(n)
+	for _, g := range v.Groups {
+		here := slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.UUID == d.UUID && !m.Joining })
+		elsewhere := slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.UUID != d.UUID && !m.Joining && !v.DirectoryLost(m) })
+		switch {
+		case g.ID == id.Mnode || g.State != meta.Formed || !here || elsewhere:
+		case v.InTrash(g.ID):
+			trashErr = dnodeNeededError(v.TrashedWith(g.ID), n)
+		default:
+			return meta.Errorf(meta.CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
+				n, g.Database)
+		}
+	}
+	return trashErr
+}
+
+// dnodeNeededError returns the error for dropping or restoring a dnode that t depends on. The message includes
+// the ID of the drop, because a live database may have the same name.
+func dnodeNeededError(t *meta.Trashed, n id.Host) *meta.Error {
+	return meta.Errorf(meta.CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
+		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
+}
+
+// acknowledgeRemovalAt acknowledges all automatic removals of dnodes at endPoint.
+func acknowledgeRemovalAt(v *meta.View, endPoint string) {
+	for i, d := range v.Dnodes {
+		if d.EndPoint == endPoint && d.Removal == meta.RemovalUnacknowledged {
+			v.Dnodes[i].Removal = meta.RemovalAcknowledged
+		}
+	}
+}
+
+// SetLabels replaces the labels of a dnode.
+type SetLabels struct {
+	Dnode  id.Host
+	Labels meta.Labels
+}
+
+func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
+	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+	}
+	mutableDnode(v, c.Dnode).Labels = c.Labels
+	return meta.Result{}
+}
+
+// DrainMachine drains a dnode, or the arbitrator if Dnode is zero. It is idempotent, and
+// fails if another machine is drained.
+type DrainMachine struct{ Dnode id.Host }
+
+func (c DrainMachine) apply(v *meta.View, now time.Time) meta.Result {
+	switch err := checkMachine(v, c.Dnode); {
+	case err != nil:
+		return RejectWith(err)
+	case v.Drain == meta.Drain{}:
+		v.Drain = meta.Drain{Dnode: c.Dnode, Since: now}
+	case !v.Drained(c.Dnode):
+		return Reject(meta.CodeConflict, "%s", v.Drain.ConflictMessage())
+	}
+	return meta.Result{Number: uint64(c.Dnode)}
+}
+
+// UndrainMachine ends a drain. It is idempotent and does not affect other machines.
+type UndrainMachine struct{ Dnode id.Host }
+
+func (c UndrainMachine) apply(v *meta.View, _ time.Time) meta.Result {
+	if err := checkMachine(v, c.Dnode); err != nil {
+		return RejectWith(err)
+	}
+	undrain(v, c.Dnode)
+	return meta.Result{Number: uint64(c.Dnode)}
+}
+
+func undrain(v *meta.View, n id.Host) {
+	if v.Drained(n) {
+		v.Drain = meta.Drain{}
+	}
+}
+
+// checkMachine returns an error if the cluster has no dnode n, or no arbitrator if n is zero.
+func checkMachine(v *meta.View, n id.Host) error {
+	switch d, known := v.Dnode(n); {
+	case n == 0 && v.Arbitrator.EndPoint == "":
+		return meta.Errorf(meta.CodeNoDnode, "this cluster has no arbitrator: SHOW DNODES lists its machines")
+	case n != 0 && (!known || d.Dropped):
+		return meta.Errorf(meta.CodeNoDnode, "Dnode does not exist: %d", n)
+	}
+	return nil
+}

@@ -1,0 +1,203 @@
+package command
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds GRANT and REVOKE, and saves and restores the grants of a dropped database or
+// table that UNDROP can still restore. User.Grants stays sorted and has at most one Grant per
+// database and table. Removing a privilege records a GrantTombstone, so that replication from
+// another cluster (a pipe) does not import it again.
+
+// maxGrants limits the total number of grants, because they are sent to every host on every change.
+const maxGrants = 16384
+
+// GrantRights adds privileges to an account.
+type GrantRights struct {
+	User string
+	meta.Grant
+}
+
+func (c GrantRights) apply(v *meta.View, _ time.Time) meta.Result {
+	u := mutableUser(v, c.User)
+	_, known := v.Database(c.Database)
+	at := meta.Grant{Database: c.Database, Table: c.Table, Of: c.Of}
+	switch {
+	case u == nil:
+		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.User)
+	case c.Privileges() == 0, at.Table != "" && (at.Database == "" || c.Replicate), strings.ContainsRune(c.Database+c.Table, 0):
+		return Reject(meta.CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", at)
+	case c.Database != "" && !known:
+		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
+	case u.Super:
+		return meta.Result{} // a superuser already has all privileges
+	}
+	i, found := slices.BinarySearchFunc(u.Grants, at, meta.CompareGrants)
+	if !found {
+		if countGrants(v) >= maxGrants {
+			return Reject(meta.CodeInvalidUser, "too many grants: there are %d; grant whole databases instead of tables", maxGrants)
+		}
+		u.Grants = slices.Insert(u.Grants, i, at)
+	}
+	u.Grants[i] = at.With(u.Grants[i].Privileges() | c.Privileges())
+	return meta.Result{}
+}
+
+func countGrants(v *meta.View) int {
+	n := 0
+	for _, u := range v.Users {
+		n += len(u.Grants)
+	}
+	return n
+}
+
+// RevokeRights removes privileges from an account.
+type RevokeRights struct {
+	User string
+	meta.Grant
+}
+
+// apply removes the privileges from all grants in the scope. It fails if the account would keep one
+// through a wider grant, so a successful REVOKE always takes effect.
+func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
+	u := mutableUser(v, c.User)
+	switch {
+	case u == nil:
+		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.User)
+	case u.Super:
+		return Reject(meta.CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
+	}
+	from := meta.Grant{Database: c.Database, Table: c.Table}
+	for _, g := range u.Grants {
+		wider := !g.Within(from) && g.Covers(c.Database, c.Table, c.Of)
+		if wider && g.Allows()&c.Privileges() != 0 {
+			return Reject(meta.CodeConflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
+		}
+	}
+	for i := range u.Grants {
+		if g := &u.Grants[i]; g.Within(from) {
+			rest := g.Without(c.Privileges())
+			if lost := g.Allows() &^ rest.Allows(); lost != 0 {
+				addGrantTombstone(v, *u, g.With(lost), now)
+			}
+			*g = rest
+		}
+	}
+	u.Grants = slices.DeleteFunc(u.Grants, func(g meta.Grant) bool { return g.Privileges() == 0 })
+	revokeSaved(v, c)
+	return meta.Result{}
+}
+
+// ForgetTables removes all grants on tables that are being dropped. If Grace is set, it saves
+// them for UNDROP.
+type ForgetTables struct {
+	Database string
+	Tables   []string
+	Grace    meta.Grace `json:",omitzero"`
+}
+
+// apply removes the grants on the dropped tables and on their child tables.
+func (c ForgetTables) apply(v *meta.View, now time.Time) meta.Result {
+	db, _ := v.Database(c.Database)
+	removeGrants(v, db, c.Grace, false, now, func(g meta.Grant) bool {
+		return g.Database == c.Database && g.Table != "" && (slices.Contains(c.Tables, g.Table) || slices.Contains(c.Tables, g.Of))
+	})
+	return meta.Result{}
+}
+
+// removeGrants removes the grants in db that match selects, and saves them if the drop has a grace
+// period. It also discards saved grants whose grace period has ended, and the oldest ones
+// beyond maxGrants: the mnode does not see every purge of a table.
+func removeGrants(v *meta.View, db meta.Database, grace meta.Grace, withDatabase bool, now time.Time, match func(meta.Grant) bool) {
+	saved := slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool { return s.Until < grace.Dropped })
+	for i, u := range v.Users {
+		for _, g := range u.Grants {
+			if !match(g) {
+				continue
+			}
+			addGrantTombstone(v, u, g.With(g.Allows()), now)
+			if grace != (meta.Grace{}) {
+				saved = append(saved, meta.SavedGrant{User: u.Name, Grant: g, Grace: grace, WithDatabase: withDatabase, Created: db.Created})
+			}
+		}
+		v.Users[i].Grants = slices.DeleteFunc(v.Users[i].Grants, match)
+	}
+	v.SavedGrants = saved[max(0, len(saved)-maxGrants):]
+}
+
+// restoreDatabaseGrants restores the grants that ended with t, which is live again under the
+// name as. The grants of the tables in its own trash stay saved, under that name.
+func restoreDatabaseGrants(v *meta.View, t meta.Trashed, as string, now time.Time) {
+	var rest []meta.SavedGrant
+	for _, s := range v.SavedGrants {
+		if s.In(t.Database) && (!s.WithDatabase || s.Dropped == t.Dropped) {
+			if s.Database = as; s.WithDatabase {
+				GrantRights{s.User, s.Grant}.apply(v, now) // beyond maxGrants the grant is lost
+				continue
+			}
+		}
+		rest = append(rest, s)
+	}
+	v.SavedGrants = rest
+}
+
+// ReleaseGrants follows UNDROP or PURGE of a table or super table. It restores the grants that
+// were saved at the drop, or discards them.
+type ReleaseGrants struct {
+	Database string
+	Table    string
+	Dropped  int64
+	Purge    bool     `json:",omitempty"`
+	As       string   `json:",omitempty"` // a copy gets the grants, and they also stay saved
+	Except   []string `json:",omitempty"` // tables that were not restored; their grants stay saved
+}
+
+func (c ReleaseGrants) apply(v *meta.View, now time.Time) meta.Result {
+	db, _ := v.Database(c.Database)
+	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool {
+		if !s.EndedBy(db, c.Table, c.Dropped) || slices.Contains(c.Except, s.Table) {
+			return false
+		}
+		if s.Table = cmp.Or(c.As, s.Table); !c.Purge {
+			GrantRights{s.User, s.Grant}.apply(v, now) // beyond maxGrants the grant is lost
+		}
+		return c.As == ""
+	})
+	return meta.Result{}
+}
+
+// revokeSaved removes a privilege from the saved grants that overlap the scope of a REVOKE.
+// A wider saved grant loses it too, as it must not return with UNDROP.
+func revokeSaved(v *meta.View, c RevokeRights) {
+	for i := range v.SavedGrants {
+		if s := &v.SavedGrants[i]; s.User == c.User && (s.Within(c.Grant) || s.Covers(c.Database, c.Table, c.Of)) {
+			s.Grant = s.Without(c.Privileges())
+		}
+	}
+	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool { return s.Privileges() == 0 })
+}
+
+// maxGrantTombstones bounds View.GrantTombstones.
+const maxGrantTombstones = 4096
+
+// addGrantTombstone records a tombstone for grant g of u, or for u itself if g is zero.
+func addGrantTombstone(v *meta.View, u meta.User, g meta.Grant, now time.Time) {
+	list := slices.DeleteFunc(v.GrantTombstones, func(w meta.GrantTombstone) bool { return w.User == u.Name && (w.Grant == g || g == meta.Grant{}) })
+	if len(list) >= maxGrantTombstones {
+		list = slices.Replace(list, 0, 2, meta.GrantTombstone{At: later(list[0].At, list[1].At)})
+	}
+	list = append(list, meta.GrantTombstone{User: u.Name, Grant: g, At: later(now, u.Created)}) // u.Created may come from another cluster's clock
+	v.GrantTombstones = list
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

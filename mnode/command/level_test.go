@@ -1,0 +1,107 @@
+package command
+
+import (
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/golden"
+)
+
+// Every command and every field of the metadata either states its level or is
+// listed in testdata/first-level. Until the first release, go test -golden
+// updates that list. After it, a new entry needs a new level instead.
+func TestEveryFieldStatesItsLevel(t *testing.T) {
+	var unleveled []string
+	visit := func(path string, l level.Level) {
+		if l <= level.First {
+			unleveled = append(unleveled, path)
+		}
+	}
+	walkFields(t, "view", reflect.TypeFor[meta.View](), level.None, visit)
+	for k, zero := range kinds {
+		name := fmt.Sprintf("command %d", k)
+		visit(name, commandLevels[k])
+		walkFields(t, name, reflect.TypeOf(zero), commandLevels[k], visit)
+	}
+	slices.Sort(unleveled)
+	golden.Check(t, "first-level", []byte(strings.Join(unleveled, "\n")+"\n"))
+}
+
+// walkFields calls visit with the JSON path and the required level of every field of a type. A
+// field added at a later level must be omitted when empty, or older versions would stop.
+func walkFields(t *testing.T, path string, of reflect.Type, since level.Level, visit func(string, level.Level)) {
+	for of.Kind() == reflect.Slice || of.Kind() == reflect.Pointer {
+		of = of.Elem()
+	}
+	if of.Kind() != reflect.Struct || hasMarshaler(of) {
+		return
+	}
+	for i := range of.NumField() {
+		f := of.Field(i)
+		name, omits, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if name == "-" || !f.IsExported() {
+			continue
+		}
+		if f.Anonymous {
+			walkFields(t, path, f.Type, since, visit)
+			continue
+		}
+		if name == "" {
+			name = f.Name
+		}
+		needs := max(since, level.OfField(f))
+		if needs > since && !strings.HasPrefix(omits, "omit") {
+			t.Errorf("%s.%s of level %d is written when it is empty: add omitzero", path, name, needs)
+		}
+		if needs > level.Newest {
+			t.Errorf("%s.%s has level %d, but the newest is %d", path, name, needs, level.Newest)
+		}
+		visit(path+"."+name, needs)
+		walkFields(t, path+"."+name, f.Type, needs, visit)
+	}
+}
+
+// hasMarshaler reports whether a type has a custom JSON or text encoding.
+func hasMarshaler(of reflect.Type) bool {
+	p := reflect.PointerTo(of)
+	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}
+
+func TestLaterCommandRequiresItsLevel(t *testing.T) {
+	commandLevels[kindOf(DropUser{})] = level.First
+	defer delete(commandLevels, kindOf(DropUser{}))
+	if got := RequiredLevel(DropUser{}); got != level.First {
+		t.Errorf("got level %d, want %d", got, level.First)
+	}
+}
+
+// A binary must reject commands and Views of a feature level that it does not support.
+func TestNewerLevelStopsTheReplica(t *testing.T) {
+	b, err := Envelope{At: t0, Command: SetLevel{Level: level.Newest + 1}}.Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := DecodeEnvelope(b); !errors.Is(err, meta.ErrNewer) {
+		t.Errorf("command: got %v, want ErrNewer", err)
+	}
+	if b, err = (Envelope{At: t0, Command: BootstrapCluster{Level: level.Newest + 1}}).Encode(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := DecodeEnvelope(b); !errors.Is(err, meta.ErrNewer) {
+		t.Errorf("first command: got %v, want ErrNewer", err)
+	}
+	if b, err = meta.EncodeView(&meta.View{Level: level.Newest + 1}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := meta.DecodeView(b); !errors.Is(err, meta.ErrNewer) {
+		t.Errorf("view: got %v, want ErrNewer", err)
+	}
+}

@@ -1,0 +1,370 @@
+package command
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands that create, change and drop pipes, and those that set how pipes
+// treat a database. A pipe replicates databases to another cluster, its sink. The commands only
+// change the View, and package node/pipes does the replication. The slices of a Pipe are shared
+// between Views, so commands replace them instead of modifying them.
+
+// Limits on pipes. Their metadata is sent to every host on every change, and each pipe reads the
+// logs separately.
+const (
+	maxPipes         = 16
+	maxPipeDatabases = 1024
+	maxSinkBytes     = 32 << 10
+	maxSkips         = 1024
+	maxSkipReason    = 512
+)
+
+// PipeChange holds the pipe settings to change. Empty and nil fields leave a setting unchanged.
+type PipeChange struct {
+	All        bool     `json:",omitzero"`
+	Databases  []string `json:",omitempty"` // added to the existing ones
+	Forwarding *bool    `json:",omitempty"`
+	Users      *bool    `json:",omitempty"`
+	// Hosts replace the sink's URLs. A host without a scheme gets https if the pipe already uses
+	// https or has a CA.
+	Hosts    []string `json:",omitempty"`
+	User     string   `json:",omitempty"`
+	Password string   `json:",omitempty"`
+	CA       *string  `json:",omitempty"`
+
+	Encrypted []byte `json:",omitempty"` // replaces Password before the command reaches the log
+}
+
+// changePipe applies change to a copy of the named pipe and stores the result if it is valid.
+func changePipe(v *meta.View, name string, change func(*meta.Pipe)) meta.Result {
+	p, err := v.Pipe(name)
+	if err == nil {
+		change(&p)
+		err = checkPipe(p)
+	}
+	if err != nil {
+		return RejectWith(err)
+	}
+	i, _ := v.PipeIndex(name)
+	v.Pipes[i] = p
+	return meta.Result{}
+}
+
+func checkPipe(p meta.Pipe) error {
+	s, invalid := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
+	switch {
+	case invalid(p.Name) || slices.ContainsFunc(p.Databases, invalid):
+		return meta.Errorf(meta.CodeParameter, "Invalid parameters: pipe and database names must be 1 to %d bytes long", sql.MaxDatabaseName)
+	case max(len(p.Databases), len(p.Except)) > maxPipeDatabases:
+		return meta.Errorf(meta.CodeParameter, "Invalid parameters: a pipe can list at most %d databases: replicate all databases, and exclude some with ALTER DATABASE ... REPLICATE 0", maxPipeDatabases)
+	case len(s.URLs) == 0 || len(s.URLs) > meta.MaxSinkHosts:
+		return meta.Errorf(meta.CodeParameter, "Invalid parameters: %d sink hosts, want 1 to %d", len(s.URLs), meta.MaxSinkHosts)
+	case len(strings.Join(s.URLs, ""))+len(s.User)+len(s.Password)+len(s.Encrypted)+len(s.CA) > maxSinkBytes:
+		return meta.Errorf(meta.CodeParameter, "Invalid parameters: the hosts, account and certificates of a sink must not exceed %d bytes", maxSinkBytes)
+	case s.CA != "" && slices.ContainsFunc(s.URLs, func(url string) bool { return strings.HasPrefix(url, "http://") }):
+		return meta.Errorf(meta.CodeParameter, "Invalid parameters: 'sink.ssl.ca' is set, but connections to http:// hosts are not encrypted. Also set 'sink.node-urls' with https://, or set 'sink.ssl.ca'=''")
+	}
+	return nil
+}
+
+// setPassword stores the password of a change, if it has one, under the current secret.
+func (c PipeChange) setPassword(p *meta.Pipe, cluster meta.Cluster) error {
+	switch {
+	case len(c.Encrypted) > 0:
+		password := cluster.DecryptPassword(c.Encrypted)
+		if password == "" {
+			return meta.Errorf(meta.CodeConflict, "the cluster secret changed while storing the password of pipe %s: retry the statement", p.Name)
+		}
+		p.Sink.Password, p.Sink.Encrypted = "", cluster.EncryptPassword(password)
+	case c.Password != "": // an entry from before passwords were encrypted
+		p.Sink.Password, p.Sink.Encrypted = c.Password, nil
+	}
+	return nil
+}
+
+// set applies all fields of c to p except the password.
+func (c PipeChange) set(p *meta.Pipe) {
+	p.All, p.Databases = p.All || c.All, union(p.Databases, c.Databases)
+	if c.Forwarding != nil {
+		p.OwnOnly = !*c.Forwarding
+	}
+	p.Users = *cmp.Or(c.Users, &p.Users)
+	s := &p.Sink
+	s.User, s.CA = cmp.Or(c.User, s.User), *cmp.Or(c.CA, &s.CA)
+	if len(c.Hosts) == 0 {
+		return
+	}
+	scheme := "http://"
+	if s.CA != "" || s.Secure() {
+		scheme = "https://"
+	}
+	var urls []string
+	for _, host := range c.Hosts {
+		if !strings.Contains(host, "://") {
+			host = scheme + host
+		}
+		urls = append(urls, host)
+	}
+	if !slices.Equal(urls, s.URLs) {
+		s.URLs, p.Known = urls, meta.KnownSink{}
+	}
+}
+
+// union returns the sorted union of a and b.
+func union(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}
+
+// CreatePipe creates a running pipe. Unless Change overrides it, the pipe logs in as root with
+// the default password.
+type CreatePipe struct {
+	Name    string
+	Lenient bool `json:",omitzero"` // IF NOT EXISTS
+	Change  PipeChange
+}
+
+func (c CreatePipe) apply(v *meta.View, now time.Time) meta.Result {
+	// An index may repeat after tnode recover, so the time is added to keep Number unique.
+	p := meta.Pipe{Name: c.Name, Number: uint64(v.Index) + uint64(now.UnixNano()), Created: now, Sink: meta.PipeSink{User: "root", Password: meta.DefaultPassword}}
+	if err := c.Change.setPassword(&p, v.Cluster); err != nil {
+		return RejectWith(err)
+	}
+	c.Change.set(&p)
+	i, taken := v.PipeIndex(c.Name)
+	switch err := checkPipe(p); {
+	case taken && c.Lenient:
+		return meta.Result{}
+	case taken:
+		return Reject(meta.CodeParameter, "Pipe already exists: %s. Use ALTER PIPE to change it", c.Name)
+	case len(v.Pipes) >= maxPipes:
+		return Reject(meta.CodeParameter, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
+	case err != nil:
+		return RejectWith(err)
+	}
+	v.Pipes = slices.Insert(v.Pipes, i, p)
+	return meta.Result{}
+}
+
+// AlterPipe changes the settings of a pipe. The pipe keeps its positions.
+type AlterPipe struct {
+	Name   string
+	Change PipeChange
+}
+
+// apply requires the password again if the hosts, the account or the CA change. Otherwise the
+// author of the statement could send the stored password to a server under their control.
+func (c AlterPipe) apply(v *meta.View, _ time.Time) meta.Result {
+	p, err := v.Pipe(c.Name)
+	if err != nil {
+		return RejectWith(err)
+	}
+	if err := c.Change.setPassword(&p, v.Cluster); err != nil {
+		return RejectWith(err)
+	}
+	before := p.Sink
+	c.Change.set(&p)
+	moved := !slices.Equal(p.Sink.URLs, before.URLs) || p.Sink.User != before.User || p.Sink.CA != before.CA
+	if moved && c.Change.Password == "" && len(c.Change.Encrypted) == 0 {
+		return Reject(meta.CodeParameter, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
+			"Add 'sink.password', or run tnode replica start with --sink-user", c.Name)
+	}
+	return changePipe(v, c.Name, func(stored *meta.Pipe) { *stored = p })
+}
+
+// RepairPipe makes all streams of a pipe resync by comparing all rows.
+type RepairPipe struct{ Name string }
+
+func (c RepairPipe) apply(v *meta.View, _ time.Time) meta.Result {
+	return changePipe(v, c.Name, func(p *meta.Pipe) { p.Resyncs++ })
+}
+
+// SwitchPipe starts or stops a pipe, or some of its databases.
+type SwitchPipe struct {
+	Name      string
+	Stop      bool     `json:",omitzero"`
+	Databases []string `json:",omitempty"`
+}
+
+func (c SwitchPipe) apply(v *meta.View, _ time.Time) meta.Result {
+	p, err := v.Pipe(c.Name)
+	if err != nil {
+		return RejectWith(err)
+	}
+	for _, name := range c.Databases {
+		if _, exists := v.Database(name); !p.Selects(name) || !exists && !slices.Contains(p.Databases, name) {
+			return Reject(meta.CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
+		}
+	}
+	return changePipe(v, c.Name, func(p *meta.Pipe) {
+		switch {
+		case len(c.Databases) == 0:
+			p.Stopped, p.Except = c.Stop, nil
+		case c.Stop != p.Stopped:
+			p.Except = union(p.Except, c.Databases)
+		default:
+			p.Except = union(nil, slices.DeleteFunc(slices.Clone(p.Except), func(name string) bool { return slices.Contains(c.Databases, name) }))
+		}
+		if !c.Stop {
+			p.Starts++
+		}
+	})
+}
+
+// DropPipe removes a pipe. Its skips remain recorded.
+type DropPipe struct {
+	Name    string
+	Lenient bool `json:",omitzero"`
+}
+
+func (c DropPipe) apply(v *meta.View, _ time.Time) meta.Result {
+	dropped, err := v.Pipe(c.Name)
+	if err != nil && !c.Lenient {
+		return RejectWith(err)
+	}
+	v.Pipes = slices.DeleteFunc(v.Pipes, func(p meta.Pipe) bool { return p.Name == c.Name })
+	for i, db := range v.Databases {
+		if dropped.Selects(db.Name) && len(v.PipesOf(db.Name)) == 0 {
+			v.Databases[i].SchemaOwner = meta.SchemaOwner{} // a later pipe may lead to other clusters
+		}
+	}
+	return meta.Result{}
+}
+
+// SkipEntries adds to View.Skips. It is idempotent.
+type SkipEntries struct{ Skip meta.Skip }
+
+func (c SkipEntries) apply(v *meta.View, now time.Time) meta.Result {
+	s := c.Skip
+	has := func(k meta.Skip) bool {
+		return k.Number == s.Number && k.Group == s.Group && k.Covers(s.Table, s.First) && k.Covers(s.Table, s.Last)
+	}
+	switch p, err := v.Pipe(s.Pipe); {
+	case err != nil:
+		return RejectWith(err)
+	case p.Number != s.Number || s.First == 0 || s.First > s.Last:
+		return Reject(meta.CodeParameter, "Invalid parameters: pipe %s has no such task: see SHOW REPLICATION TASKS", s.Pipe)
+	case slices.ContainsFunc(v.Skips, has):
+		return meta.Result{}
+	case len(v.Skips) >= maxSkips:
+		return Reject(meta.CodeParameter, "too many skips: the limit is %d, and skips never expire. Fix the cause at the sink instead", maxSkips)
+	}
+	s.At, s.Reason = now, strings.ToValidUTF8(s.Reason[:min(len(s.Reason), maxSkipReason)], "")
+	v.Skips = append(v.Skips, s)
+	return meta.Result{}
+}
+
+// SetReplicate sets whether pipes replicate a database. On also clears Database.Restored.
+type SetReplicate struct {
+	Database string
+	On       bool
+}
+
+func (c SetReplicate) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) {
+		db.NoReplicate = !c.On
+		db.Restored = db.Restored && !c.On
+	})
+}
+
+// InheritRestoreMark copies the RestoreMark of a pipe's source to a database, unless the
+// database is already marked.
+type InheritRestoreMark struct {
+	Database  string
+	RestoreID uint64
+}
+
+func (c InheritRestoreMark) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) {
+		if !db.Restored {
+			db.RestoreMark = meta.RestoreMark{Restored: true, RestoreID: c.RestoreID}
+		}
+	})
+}
+
+// SetReadOnly sets whether a database rejects client writes.
+type SetReadOnly struct {
+	Database string
+	On       bool
+}
+
+func (c SetReadOnly) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) { db.ReadOnly = c.On })
+}
+
+// LearnSink records a pipe's KnownSink, unless the pipe's URLs no longer equal Given.
+type LearnSink struct {
+	Name  string
+	Given []string
+	Known meta.KnownSink
+}
+
+func (c LearnSink) apply(v *meta.View, _ time.Time) meta.Result {
+	return changePipe(v, c.Name, func(p *meta.Pipe) {
+		if slices.Equal(p.Sink.URLs, c.Given) {
+			p.Known = c.Known.Bounded()
+		}
+	})
+}
+
+// SetSchemaOwner records Owner if it supersedes the current owner of a database.
+// A zero Owner makes this cluster the owner, with the next term.
+type SetSchemaOwner struct {
+	Database string
+	Owner    meta.SchemaOwner `json:",omitzero"`
+}
+
+func (c SetSchemaOwner) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) {
+		switch old := v.SchemaOwner(db.Name); {
+		case c.Owner == meta.SchemaOwner{}:
+			db.SchemaOwner = v.LocalOwner(*db, nextOwnerTerm(old, v.Cluster.ID))
+		case c.Owner.Supersedes(old) && len(c.Owner.Host) <= meta.MaxEndPoint:
+			db.SchemaOwner = c.Owner
+		}
+	})
+}
+
+// nextOwnerTerm returns the term with which a cluster claims ownership. A takeover gets the next even
+// term. The owner's own claim gets an odd term, which does not increase if it is repeated. A
+// takeover therefore also wins over claims of the former owner that the new owner has not received.
+func nextOwnerTerm(o meta.SchemaOwner, claimant id.Cluster) uint64 {
+	if claimant == o.Cluster {
+		return o.Term | 1
+	}
+	return (o.Term | 1) + 1
+}
+
+// EncryptPipePassword returns a command in which the password of a pipe is encrypted.
+func EncryptPipePassword(c meta.Cluster, cmd Command) Command {
+	hide := func(change PipeChange) PipeChange {
+		if change.Password != "" {
+			change.Password, change.Encrypted = "", c.EncryptPassword(change.Password)
+		}
+		return change
+	}
+	switch x := cmd.(type) {
+	case CreatePipe:
+		x.Change = hide(x.Change)
+		return x
+	case AlterPipe:
+		x.Change = hide(x.Change)
+		return x
+	}
+	return cmd
+}
+
+// reencryptPasswords encrypts the pipe passwords with the new secret after a rotation.
+func reencryptPasswords(v *meta.View) {
+	for i := range v.Pipes {
+		if s := &v.Pipes[i].Sink; len(s.Encrypted) > 0 {
+			s.Encrypted = v.Cluster.EncryptPassword(v.Cluster.DecryptPassword(s.Encrypted))
+		}
+	}
+}

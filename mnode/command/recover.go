@@ -1,0 +1,141 @@
+package command
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the metadata part of tnode recover, with which one host resumes service after the
+// cluster has permanently lost its quorum. The survivor may lack the tail of every log, so the
+// command skips all replica IDs and definition numbers that the lost entries may have used.
+
+// Recover makes one dnode the sole survivor after an operator has abandoned all others (R35). It is
+// never proposed. `tnode recover` appends it to the log of the stopped survivor, together with the
+// matching membership change in each group.
+type Recover struct {
+	Survivor id.Host
+	Replicas []Renumbered // the survivor's replicas, by group
+	History  meta.History `json:",omitzero"` // the new history
+}
+
+// Renumbered gives a surviving replica a new ID, so that abandoned peers, which use the old ID,
+// cannot reach it.
+type Renumbered struct {
+	Group id.Group
+	From  id.Replica
+	To    id.Replica
+}
+
+func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
+	if d, ok := v.Dnode(c.Survivor); !ok || d.Dropped {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Survivor)
+	}
+	for _, r := range c.Replicas {
+		if err := checkRenumber(v, c.Survivor, r); err != nil {
+			return RejectWith(err)
+		}
+	}
+	for _, r := range c.Replicas {
+		g := mutableGroup(v, r.Group)
+		members := slices.Clone(g.Members)
+		g.Members = nil
+		for _, m := range members {
+			switch {
+			case m.Replica == r.From:
+				m.Replica, m.Joining, m.Leaving = r.To, false, false
+				g.Members = append(g.Members, m)
+			case m.Witness && !m.UUID.IsZero(): // retire the witness, again if necessary
+				m.Joining, m.Leaving = false, true
+				g.Members = append(g.Members, m)
+			}
+		}
+		g.NextReplica = r.To + 1
+	}
+	for i := range v.Databases { // old and new vgroups may have lost different entries
+		if db := &v.Databases[i]; db.Split.Filling() {
+			endSplit(v, db)
+		}
+	}
+	mutableDnode(v, c.Survivor).Dropping = false
+	v.Drain = meta.Drain{}
+	v.History = v.History.Later(c.History)
+	v.LastDefinition += definitionNumberGap
+	c.alignDatabases(v, now)
+	return meta.Result{}
+}
+
+// definitionNumberGap is the number of definition numbers that a recovery skips. A vgroup ignores
+// numbers that it has already applied, and may be ahead of the metadata by a whole outage.
+const definitionNumberGap = 1 << 32
+
+// alignDatabases adds an Align definition to every database of which several vgroups
+// survive, also in the trash. Each vgroup's log may end at another definition.
+//
+// The alignment replaces the unfinished statements that change a super table. If any
+// vgroup has applied one, the others adopt its effect; otherwise it is lost. It
+// must not run afterwards, since the adopted state may already hold later statements.
+func (c Recover) alignDatabases(v *meta.View, now time.Time) {
+	align := func(list []meta.Definition, db meta.Database, piped bool) []meta.Definition {
+		groups := slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool {
+			return !slices.ContainsFunc(c.Replicas, func(r Renumbered) bool { return r.Group == g })
+		})
+		list = slices.DeleteFunc(slices.Clone(list), func(d meta.Definition) bool {
+			changesStable := d.Table != "" && d.Delete == meta.Moment{}
+			return d.Database == db.Name && (len(d.Align) > 0 || changesStable && len(groups) > 1)
+		})
+		if len(groups) < 2 {
+			return list
+		}
+		v.LastDefinition++
+		return append(list, meta.Definition{Number: v.LastDefinition, Database: db.Name, Created: now, Date: meta.Date{HLCTime: hlc.At(now), Piped: piped}, Align: groups})
+	}
+	for _, d := range v.Definitions {
+		if d.Drop { // as in EndDefinition, which may never come
+			ForgetTables{Database: d.Database, Tables: []string{d.Table}}.apply(v, now)
+		}
+	}
+	for _, db := range v.Databases {
+		v.Definitions = align(v.Definitions, db, v.Piped(db.Name))
+	}
+	for i, t := range v.Trash {
+		v.Trash[i].Definitions = align(t.Definitions, t.Database, false)
+	}
+}
+
+// checkRenumber returns an error if r is not a valid renumbering of one of the survivor's replicas.
+func checkRenumber(v *meta.View, survivor id.Host, r Renumbered) error {
+	g := mutableGroup(v, r.Group)
+	if g == nil {
+		return fmt.Errorf("unknown group %d", r.Group)
+	}
+	mine := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Replica == r.From && m.Dnode == survivor && !m.Witness })
+	if !mine || r.To < g.NextReplica {
+		return fmt.Errorf("replica %d of group %d cannot become replica %d, next is %d", r.From, r.Group, r.To, g.NextReplica)
+	}
+	return nil
+}
+
+// replicaIDGap is the distance between a new replica ID and the known ones. It far exceeds the
+// number of IDs that the lost part of the log can have allocated.
+const replicaIDGap = 1000
+
+// NewRecover returns the command that makes the dnode with this directory the sole survivor. It
+// includes only formed groups, because a group that was being created holds no data.
+func NewRecover(v *meta.View, directory id.UUID) (Recover, error) {
+	d, ok := v.DnodeOf(directory)
+	if !ok || d.Dropped {
+		return Recover{}, fmt.Errorf("the metadata has no dnode with this data directory (%s)", directory.Short())
+	}
+	c := Recover{Survivor: d.ID}
+	for _, g := range v.Groups {
+		if m, mine := g.On(directory); mine && g.State == meta.Formed && !m.Leaving {
+			c.Replicas = append(c.Replicas, Renumbered{Group: g.ID, From: m.Replica, To: g.NextReplica + replicaIDGap})
+		}
+	}
+	return c, nil
+}

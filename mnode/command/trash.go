@@ -1,0 +1,112 @@
+package command
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands about the trash: dropped databases that UNDROP can still restore.
+// A database in the trash has released its name, and its grants are saved. Its vgroups serve no
+// clients but are maintained like all others, for example when a host is replaced.
+//
+//	     DropDatabase with a Grace           PurgeDatabase
+//	live ─────────────────────────▶ trash ─────────────────▶ vgroups dropping
+//	  ▲                               │
+//	  └─────── UndropDatabase ────────┘
+
+// The trash is bounded, because a vgroup in it uses as much memory as a live one. When it is full,
+// the shortest-lived database is purged, so that scratch databases do not evict real ones.
+const (
+	maxTrashed = 16
+	maxScratch = 3 // a script may create and drop one every second
+)
+
+// lifetime returns the time between the creation of the database and its drop.
+func lifetime(t meta.Trashed) time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
+
+func isScratch(t meta.Trashed) bool { return lifetime(t) < time.Hour }
+
+// moveToTrash moves db to the trash. It returns g with Dropped made unique for the name.
+func moveToTrash(v *meta.View, db meta.Database, g meta.Grace) meta.Grace {
+	for trashIndex(v, db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
+		g.Dropped++
+	}
+	t := meta.Trashed{Database: db, Grace: g}
+	scratch := len(v.Trash) - len(slices.DeleteFunc(slices.Clone(v.Trash), isScratch))
+	if len(v.Trash) >= maxTrashed || isScratch(t) && scratch >= maxScratch {
+		shortest := slices.MinFunc(v.Trash, func(a, b meta.Trashed) int { return cmp.Compare(lifetime(a), lifetime(b)) })
+		purge(v, trashIndex(v, shortest.Name, shortest.Dropped))
+	}
+	for _, d := range v.Definitions {
+		if d.Database == db.Name {
+			t.Definitions = append(t.Definitions, d)
+		}
+	}
+	v.Trash = append(v.Trash, t)
+	return g
+}
+
+// trashIndex returns the index of a database in v.Trash, or -1.
+func trashIndex(v *meta.View, name string, dropped int64) int {
+	return slices.IndexFunc(v.Trash, func(t meta.Trashed) bool { return t.Name == name && t.Dropped == dropped })
+}
+
+// UndropDatabase restores the database identified by Name and Dropped under the name As.
+type UndropDatabase struct {
+	Name    string
+	Dropped int64
+	As      string
+}
+
+func (c UndropDatabase) apply(v *meta.View, now time.Time) meta.Result {
+	i := trashIndex(v, c.Name, c.Dropped)
+	if i < 0 {
+		return meta.Result{Err: meta.NotInTrash(c.Name)}
+	}
+	if err := meta.CheckDatabaseName(c.As); err != nil {
+		return RejectWith(err)
+	}
+	if _, taken := v.Database(c.As); taken {
+		return Reject(meta.CodeDatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
+	}
+	t := v.Trash[i]
+	v.Trash = slices.Delete(v.Trash, i, i+1)
+	db := t.Database
+	db.Name, db.NoReplicate = c.As, db.NoReplicate || c.As != c.Name // as with restore --as, pipes skip a renamed copy
+	addDatabase(v, db)
+	restoreDatabaseGrants(v, t, c.As, now)
+	for _, n := range t.Groups {
+		mutableGroup(v, n).Database = c.As
+	}
+	for _, d := range t.Definitions {
+		d.Database = c.As
+		v.Definitions = append(v.Definitions, d)
+	}
+	slices.SortFunc(v.Definitions, func(a, b meta.Definition) int { return cmp.Compare(a.Number, b.Number) })
+	return meta.Result{}
+}
+
+// PurgeDatabase permanently removes a database from the trash.
+type PurgeDatabase struct {
+	Name    string
+	Dropped int64
+}
+
+func (c PurgeDatabase) apply(v *meta.View, _ time.Time) meta.Result {
+	i := trashIndex(v, c.Name, c.Dropped)
+	if i < 0 {
+		return meta.Result{Err: meta.NotInTrash(c.Name)}
+	}
+	purge(v, i)
+	return meta.Result{}
+}
+
+func purge(v *meta.View, i int) {
+	db := v.Trash[i].Database
+	dropGroups(v, db)
+	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool { return s.In(db) })
+	v.Trash = slices.Delete(v.Trash, i, i+1)
+}

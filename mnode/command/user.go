@@ -1,0 +1,151 @@
+package command
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands that create, alter and drop accounts, including accounts that come
+// from another cluster or from a backup. A command carries only the hash of a password. View.Users
+// stays sorted by name.
+
+// Account holds the account settings to change. A nil field leaves the setting unchanged.
+type Account struct {
+	Enable   *bool `json:",omitempty"`
+	Sysinfo  *bool `json:",omitempty"`
+	CreateDB *bool `json:",omitempty"`
+
+	ImportUsers *bool `json:",omitempty"`
+}
+
+func (a Account) set(u *meta.User) {
+	for _, s := range []struct{ from, to *bool }{{a.Enable, &u.Enabled}, {a.Sysinfo, &u.Sysinfo}, {a.CreateDB, &u.CreateDB}, {a.ImportUsers, &u.ImportUsers}} {
+		if s.from != nil {
+			*s.to = *s.from
+		}
+	}
+}
+
+// CreateUser creates an account.
+type CreateUser struct {
+	Name, Hash string
+	Default    bool    `json:",omitempty"` // the password is DefaultPassword
+	Account    Account `json:",omitzero"`
+}
+
+func (c CreateUser) apply(v *meta.View, now time.Time) meta.Result {
+	if c.Name == "" || len(c.Name) > maxUser || strings.ContainsAny(c.Name, ":\x00") {
+		return Reject(meta.CodeInvalidUser, "Invalid user: %q, want 1 to %d bytes without a colon", c.Name, maxUser)
+	}
+	if err := meta.CheckHash(c.Hash); err != nil {
+		return Reject(meta.CodeInvalidPass, "%v", err)
+	}
+	i, taken := slices.BinarySearchFunc(v.Users, c.Name, func(u meta.User, n string) int { return cmp.Compare(u.Name, n) })
+	if taken {
+		return Reject(meta.CodeUserExists, "User already exists: %s", c.Name)
+	}
+	if len(v.Users) >= maxUsers {
+		return Reject(meta.CodeInvalidUser, "too many users: there are %d", len(v.Users))
+	}
+	u := meta.User{Name: c.Name, Hash: c.Hash, Created: now, Default: c.Default, Enabled: true, Sysinfo: true}
+	c.Account.set(&u)
+	v.Users = slices.Insert(v.Users, i, u)
+	return meta.Result{}
+}
+
+// AlterUser changes the password or the settings of an account.
+type AlterUser struct {
+	Name    string
+	Hash    string  `json:",omitempty"` // empty: unchanged
+	Default bool    `json:",omitempty"` // the password is DefaultPassword
+	Account Account `json:",omitzero"`
+	// EndTokens makes all tokens that were issued for the account permanently invalid.
+	EndTokens bool `json:",omitempty"`
+}
+
+func (c AlterUser) apply(v *meta.View, _ time.Time) meta.Result {
+	u := mutableUser(v, c.Name)
+	if u == nil {
+		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.Name)
+	}
+	if u.Super && c.Account != (Account{}) {
+		return Reject(meta.CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.Name)
+	}
+	if c.Hash != "" {
+		if err := meta.CheckHash(c.Hash); err != nil {
+			return Reject(meta.CodeInvalidPass, "%v", err)
+		}
+		u.Hash, u.Default = c.Hash, c.Default
+	}
+	if c.EndTokens {
+		u.TokenGeneration++
+	}
+	c.Account.set(u)
+	return meta.Result{}
+}
+
+// DropUser removes a user and its grants. root cannot be dropped.
+type DropUser struct{ Name string }
+
+func (c DropUser) apply(v *meta.View, now time.Time) meta.Result {
+	i := slices.IndexFunc(v.Users, func(u meta.User) bool { return u.Name == c.Name })
+	switch {
+	case i < 0:
+		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.Name)
+	case v.Users[i].Super:
+		return Reject(meta.CodeInvalidUser, "Invalid user: %s cannot be dropped", c.Name)
+	}
+	addGrantTombstone(v, v.Users[i], meta.Grant{}, now)
+	v.Users = slices.Delete(v.Users, i, i+1)
+	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool { return s.User == c.Name })
+	return meta.Result{}
+}
+
+// AdoptUser imports the parts of a user that View.MissingUser returns. A new account keeps its original
+// creation time.
+type AdoptUser struct{ User meta.User }
+
+func (c AdoptUser) apply(v *meta.View, _ time.Time) meta.Result {
+	u, missing := v.MissingUser(c.User)
+	if !missing {
+		return meta.Result{}
+	}
+	var steps []Command
+	if mutableUser(v, u.Name) == nil {
+		steps = append(steps, CreateUser{Name: u.Name, Hash: u.Hash, Default: u.Default, Account: Account{Enable: &u.Enabled, Sysinfo: &u.Sysinfo, CreateDB: &u.CreateDB}})
+	}
+	for _, g := range u.Grants {
+		steps = append(steps, GrantRights{u.Name, g})
+	}
+	return applyToUsers(v, steps, u.Created.UTC())
+}
+
+// RestoreUser creates a user with its grants, or fails and changes nothing.
+type RestoreUser struct {
+	User   CreateUser
+	Grants []meta.Grant `json:",omitempty"`
+}
+
+func (c RestoreUser) apply(v *meta.View, now time.Time) meta.Result {
+	steps := []Command{c.User}
+	for _, g := range c.Grants {
+		steps = append(steps, GrantRights{c.User.Name, g})
+	}
+	return applyToUsers(v, steps, now)
+}
+
+// applyToUsers applies commands that change only v.Users. If one is refused, none has any effect.
+func applyToUsers(v *meta.View, steps []Command, now time.Time) meta.Result {
+	next := v.Clone()
+	for _, step := range steps {
+		if r := step.apply(next, now); r.Err != nil {
+			return r
+		}
+	}
+	v.Users = next.Users
+	return meta.Result{}
+}

@@ -1,0 +1,26 @@
+package mnode
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+const testHash = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
+
+var (
+	uuidA = id.UUID{0xa}
+	uuidB = id.UUID{0xb}
+	uuidC = id.UUID{0xc}
+	uuidW = id.UUID{0xee}
+	t0    = time.Date(2026, 11, 21, 8, 0, 0, 0, time.UTC)
+)
+
+// onFirstDnode returns the command that creates a default database with all its vgroups on dnode 1.
+func onFirstDnode(name, owner string) command.CreateDatabase {
+	o := meta.DefaultOptions()
+	return command.CreateDatabase{Name: name, Options: o, Hosts: slices.Repeat([][]id.Host{{1}}, o.Vgroups), Owner: owner}
+}

@@ -1,0 +1,60 @@
+package meta
+
+import (
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file defines the replicated state of load balancing. Package balance chooses the moves, and
+// mnode/plan/balance.go starts them one at a time.
+
+// Balance is the replicated state of load balancing, which runs in rounds. A round starts only at a
+// large imbalance (balance.Due) and continues until little is left (balance.Plan).
+//
+//	        due for long enough; BALANCE VGROUP
+//	idle ───────────────────────────────────────▶ round ─┐ the first move
+//	 ▲ ▲                                           │ │ ▲──┘ of the plan
+//	 │ └──────── the plan is empty; balance 0 ─────┘ │
+//	 └── an hour ── stopped ◀── Kill; a move fails ──┘
+//
+// Invariant M5: with balance 0, no round starts automatically.
+//
+// Invariant: a round terminates even if the load changes, because a replica that moved during the
+// round is pinned.
+type Balance struct {
+	Switch Switch `json:",omitzero"`
+	Round  Round  `json:",omitzero"`
+	// Stopped is when the last round was cancelled, or zero if it was not. Why is the reason.
+	Stopped time.Time `json:",omitzero"`
+	Why     string    `json:",omitempty"`
+}
+
+// Switch is the setting of ALTER CLUSTER BALANCE.
+type Switch uint8
+
+// The values of Switch. Their numbers are stored in the log.
+const (
+	BalanceAsConfigured Switch = iota // on, unless any host is configured with balance 0
+	BalanceOff
+	BalanceOn
+)
+
+// A Round is a balancing run in progress.
+type Round struct {
+	Number uint64 // log index of its BeginRound; zero if there is no round
+	Since  time.Time
+	Scope
+	Reason string `json:",omitempty"` // why it started automatically; empty if started by an operator
+}
+
+// Scope restricts the moves of a round. The zero value allows all moves.
+type Scope struct {
+	Leaders  bool     `json:",omitzero"`  // move only leaders, not replicas
+	Database string   `json:",omitempty"` // move only the leaders of this database
+	Group    id.Group `json:",omitzero"`  // move only the leader of this group
+}
+
+func (s Scope) Includes(g Group) bool {
+	return (s.Database == "" || s.Database == g.Database) && (s.Group == 0 || s.Group == g.ID)
+}

@@ -1,0 +1,112 @@
+package meta
+
+import (
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file defines the record of a database, which is sharded over Raft groups called vgroups. It
+// includes the state of a database that is being resharded (Split), and of one that was dropped and
+// can still be restored (Trashed). Only package command modifies these records.
+
+// A Database is a named set of vgroups with their options.
+type Database struct {
+	Name        string
+	Options     Options
+	Created     time.Time
+	Ready       bool       // every vgroup has been formed once
+	Groups      []id.Group // vgroups in shard order; see Shard
+	Split       Split      `json:",omitzero"`
+	Grown       bool       `json:",omitempty"`        // the database has been split
+	NoReplicate bool       `json:"Unpiped,omitempty"` // REPLICATE 0: no pipe reads or writes it
+
+	ReadOnly    bool        `json:",omitzero"` // READONLY 1: only pipes write into it
+	SchemaOwner SchemaOwner `json:",omitzero"` // zero: this cluster; see View.SchemaOwner
+
+	BackedUp time.Time `json:",omitzero"` // when its last complete backup finished
+	RestoreMark
+}
+
+// RestoreMark identifies the restore that a database descends from. Restored rows are new writes,
+// so in any other copy of the database they would replace newer values and undo deletions.
+type RestoreMark struct {
+	// Restored is set by tnode restore, or inherited through a pipe. REPLICATE 1 clears it.
+	Restored bool `json:",omitzero"`
+	// RestoreID outlives Restored, so that REPLICATE 1 never separates two databases that matched.
+	RestoreID uint64 `json:",omitzero"`
+}
+
+// Matches reports whether a pipe may join two databases, in either direction.
+func (m RestoreMark) Matches(other RestoreMark) bool {
+	return m.RestoreID == other.RestoreID || !m.Restored && !other.Restored
+}
+
+// Shard returns the index of the vgroup that holds a table, given the number of vgroups. It hashes
+// the name, which must already be case-folded. The function is part of the data format.
+func Shard(table string, vgroups int) int { return int(xxhash.Sum64String(table) % uint64(vgroups)) }
+
+// Siblings returns the shard list that contains g, either db.Groups or db.Split.Groups. It returns
+// nil if g does not belong to db.
+func (db Database) Siblings(g id.Group) []id.Group {
+	for _, groups := range [][]id.Group{db.Groups, db.Split.Groups} {
+		if slices.Contains(groups, g) {
+			return groups
+		}
+	}
+	return nil
+}
+
+// A Split is the state of resharding a database into more vgroups (docs/internals/decisions/0015-split.md).
+// The leaders of the old vgroups copy their data to the new ones, which stay hidden from clients
+// until all of them take over atomically.
+//
+//	SplitDatabase ──▶ shipping ──▶ sealed ──▶ switched ──▶ over: the old vgroups are dropped
+//	                     │  ▲        │ │
+//	                     │  └────────┘ │ not done in time
+//	                     └─────────────┴─────────────────▶ over: the new vgroups are dropped
+//
+// Invariant: every step starts a new round and is rejected unless it names the previous round. A
+// seal may therefore be lifted once a later round is visible and no switch has happened.
+type Split struct {
+	Phase  SplitPhase
+	Groups []id.Group // hidden vgroups: the new ones, or the old ones after the switch
+	Epoch  uint64     // log index of its start
+	Round  uint64     // allocated from View.LastDefinition
+	Since  time.Time  // start of the round
+	Seals  int        `json:",omitempty"` // switch attempts so far
+}
+
+// SplitPhase is the stage of a Split.
+type SplitPhase uint8
+
+// The phases.
+const (
+	NoSplit SplitPhase = iota
+	Shipping
+	Sealed
+	Switched
+)
+
+func (p SplitPhase) String() string { return [...]string{"over", "shipping", "sealed", "switched"}[p] }
+
+// Filling reports whether there are new vgroups that have not taken over.
+func (s Split) Filling() bool { return s.Phase == Shipping || s.Phase == Sealed }
+
+// Grace is the grace period of a dropped object, in Unix milliseconds. Dropped also distinguishes
+// objects of the same name in the trash. The zero value means that the object is not kept.
+type Grace struct{ Dropped, Until int64 }
+
+// Trashed is a database in the trash.
+type Trashed struct {
+	Database
+	Grace
+	Definitions []Definition `json:",omitempty"` // unfinished at the drop; resumed by UNDROP
+}
+
+// NotInTrash returns the error for an UNDROP or PURGE of a database that is not in the trash.
+func NotInTrash(name string) *Error {
+	return Errorf(CodeNoDatabase, "Database not exist: no matching dropped database %s is in the trash: see SHOW DROPPED DATABASES", name)
+}

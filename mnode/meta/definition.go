@@ -1,0 +1,93 @@
+package meta
+
+import (
+	"fmt"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file defines the record of an unfinished statement on a super table. A super table is the
+// schema that many tables share, and each shard (vgroup) of a database has its own copy of it.
+
+// A Definition is a super table statement that every vgroup of its database must apply. It stays in
+// the View until they have, so it takes effect in all vgroups or in none, even if hosts fail.
+//
+//	Define ──▶ its first vgroup ──rejects──▶ EndDefinition, with the error
+//	                 │ applies it
+//	                 ▼
+//	           all other vgroups, as soon as each has a leader ──▶ EndDefinition
+//
+// The first vgroup is the one that would hold a plain table of that name, because only it can check
+// that the name is free. Statements on the same table run in order; statements on different tables
+// run concurrently.
+//
+// The mnode does not parse the statement text. The vgroups do.
+type Definition struct {
+	Number   uint64 // never reused; a vgroup applies each number once
+	Database string
+	Table    string
+	Drop     bool
+	Lenient  bool `json:",omitempty"` // IF NOT EXISTS, IF EXISTS
+	Text     SQL
+	First    int // index of the first vgroup in Database.Groups
+	Created  time.Time
+	Grace    Grace  `json:",omitzero"`  // of a drop or a shorter KEEP
+	InTrash  bool   `json:",omitempty"` // UNDROP or PURGE
+	Alter    bool   `json:",omitempty"`
+	Delete   Moment `json:",omitzero"`       // zero unless the statement is a DELETE
+	Merge    []byte `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
+	Date     Date   `json:",omitzero"`
+	// Align replaces Text after tnode recover: these vgroups adopt the newest state of
+	// each super table. Every other definition of the database waits for that.
+	Align []id.Group `json:",omitempty"`
+}
+
+// SQL is the text of a statement. Its literals may hold any bytes, but encoding/json replaces
+// those that are not UTF-8. It is therefore encoded with one code point per byte (Latin-1).
+type SQL string
+
+// MarshalText implements encoding.TextMarshaler.
+func (s SQL) MarshalText() ([]byte, error) {
+	text := make([]byte, 0, len(s))
+	for _, b := range []byte(s) {
+		text = utf8.AppendRune(text, rune(b))
+	}
+	return text, nil
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *SQL) UnmarshalText(text []byte) error {
+	raw := make([]byte, 0, len(text))
+	for _, r := range string(text) {
+		if r > unicode.MaxLatin1 {
+			return fmt.Errorf("decode statement: %U is not a byte", r)
+		}
+		raw = append(raw, byte(r))
+	}
+	*s = SQL(raw)
+	return nil
+}
+
+// Date orders a definition relative to those of other clusters. It mirrors vnode.Date.
+type Date struct {
+	HLCTime hlc.Timestamp `json:"Stamp"`
+	Piped   bool          `json:",omitzero"`
+}
+
+// Moment fixes the current time and time zone of a statement, so that all vgroups evaluate it
+// identically whenever they apply it.
+type Moment struct {
+	Now  int64 // nanoseconds since 1970
+	Zone string
+}
+
+// RefusedDefinition records why a definition was rejected, so that a waiting caller can read the
+// error after the definition has been removed.
+type RefusedDefinition struct {
+	Number uint64
+	Err    *Error
+}

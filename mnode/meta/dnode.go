@@ -1,0 +1,134 @@
+package meta
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file defines the record of a data host (a dnode), with its location and its maintenance
+// state. A host is identified by its "directory", the UUID of its data directory, and not by its
+// address. Dnode IDs are never reused. mnode/command/dnode.go shows the life cycle.
+
+// Dnode is one data host.
+type Dnode struct {
+	ID       id.Host
+	EndPoint string
+	UUID     id.UUID // data directory; zero until the host joins
+	// Proof is the hexadecimal prefix of the UUID of the directory that may join as this dnode.
+	// If it is empty, the host must be vouched for (see AdmitDnode.Vouched).
+	Proof    string `json:",omitempty"`
+	Created  time.Time
+	Dropped  bool // tombstone: the ID and the directory are never reused
+	Dropping bool // removed once it belongs to no group
+	// Removal records whether the dnode was dropped automatically after offlineThreshold.
+	Removal Removal `json:",omitempty"`
+	// Restoring is set if the data directory was lost. The next empty directory that joins from
+	// EndPoint becomes this dnode.
+	Restoring bool `json:",omitempty"`
+	// OfflineSince is the time of the last report of an offline dnode. It is zero while the
+	// dnode is online or only briefly silent.
+	OfflineSince time.Time `json:",omitzero"`
+	Labels       Labels    `json:",omitzero"`
+}
+
+// MaxEndPoint is the maximum length of an end point in bytes: a DNS name, a colon and a port.
+const MaxEndPoint = 255 + 6
+
+// CanHoldReplicas reports whether a dnode may hold replicas: it has joined and is neither dropped nor being
+// dropped.
+func (d Dnode) CanHoldReplicas() bool { return !d.Dropped && !d.Dropping && !d.UUID.IsZero() }
+
+// Removal records whether a dnode was dropped automatically after offlineThreshold, and
+// whether an operator has acknowledged that. It is stored in the tombstone, so every host raises
+// the alarm, even after the master changes.
+//
+//	none ── offline too long ──▶ unacknowledged ── DROP DNODE, or CREATE DNODE ──▶ acknowledged
+//	                                               of its end point
+type Removal uint8
+
+// The numbers are part of the format.
+const (
+	RemovalNone Removal = iota // a member, or dropped by an operator
+	RemovalUnacknowledged
+	RemovalAcknowledged
+)
+
+// DroppedMessage returns the message for a dropped host that reconnects from endPoint: the reason for
+// the drop and the steps to rejoin.
+func (d Dnode) DroppedMessage(endPoint string) string {
+	why := "dropped"
+	if d.Removal != RemovalNone {
+		why = "dropped after being offline for longer than offlineThreshold"
+	}
+	return fmt.Sprintf("%s: to add it as a new dnode, stop it, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'", why, endPoint)
+}
+
+// MissingDirectoryMessage is like the View method of that name, for callers that have no View.
+// proof is the result of ProofClause.
+func MissingDirectoryMessage(d id.Host, c id.Cluster, proof, otherHost string) string {
+	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, run RESTORE DNODE %d%s on %s",
+		d, c, d, proof, otherHost)
+}
+
+// Labels give the location of a dnode, so that the replicas of a group can be placed in separate
+// failure domains (M1).
+type Labels struct {
+	Site string `json:",omitempty"` // the label "dc"
+	Rack string `json:",omitempty"`
+}
+
+var labelPattern = regexp.MustCompile(`^\s*(dc|rack)\s*=\s*([a-z0-9._-]{1,32})\s*$`)
+
+// ParseLabels parses a case-insensitive list such as "rack=7,dc=b". Both keys are optional. Any
+// other key yields an *Error, because a mistyped label would give no protection.
+func ParseLabels(text string) (Labels, error) {
+	values := map[string]string{}
+	for part := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool { return r == ',' }) {
+		m := labelPattern.FindStringSubmatch(part)
+		if m == nil || values[m[1]] != "" {
+			return Labels{}, Errorf(CodeParameter, "Invalid parameters: label %.40q: want 'rack=7,dc=b', each key once, with up to 32 letters, digits, dots and dashes", part)
+		}
+		values[m[1]] = m[2]
+	}
+	return Labels{Site: values["dc"], Rack: values["rack"]}, nil
+}
+
+// String returns l in the format that ParseLabels accepts.
+func (l Labels) String() string {
+	var parts []string
+	if l.Rack != "" {
+		parts = append(parts, "rack="+l.Rack)
+	}
+	if l.Site != "" {
+		parts = append(parts, "dc="+l.Site)
+	}
+	return strings.Join(parts, ",")
+}
+
+// Drain identifies a machine that is out of service for maintenance. The zero value means none.
+type Drain struct {
+	Dnode id.Host `json:",omitzero"` // zero: the arbitrator
+	Since time.Time
+}
+
+// MachineName returns the display name of dnode n, or of the arbitrator if n is zero.
+func MachineName(n id.Host) string {
+	if n == 0 {
+		return "the arbitrator"
+	}
+	return fmt.Sprintf("dnode %d", n)
+}
+
+// ConflictMessage returns the error message for an attempt to drain a second machine.
+func (d Drain) ConflictMessage() string {
+	argument := "arbitrator"
+	if d.Dnode != 0 {
+		argument = fmt.Sprint(d.Dnode)
+	}
+	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine can be drained at a time: when its maintenance is done, run tnode undrain %s",
+		MachineName(d.Dnode), d.Since.UTC().Format(time.DateTime), argument)
+}

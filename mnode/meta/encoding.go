@@ -1,0 +1,131 @@
+package meta
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// This file encodes a View as JSON, for checkpoints, for snapshots and for hosts without a metadata
+// replica (docs/internals/format/mnode.md). Decoding rejects unknown fields and violated
+// invariants, so other code can rely on the order of slices and on references between records.
+
+// ErrNewer indicates that a command or a View was written by a newer version. The replica stops,
+// because skipping unknown data would make it silently diverge.
+var ErrNewer = errors.New("written by a newer version: upgrade this host")
+
+// EncodeView returns the encoding of v that is used on disk and on the wire.
+func EncodeView(v *View) ([]byte, error) {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return nil, fmt.Errorf("encode view %d: %w", v.Index, err)
+	}
+	return b, nil
+}
+
+// DecodeView decodes the output of EncodeView and validates the invariants that the rest of the
+// package relies on.
+func DecodeView(b []byte) (*View, error) {
+	v := new(View)
+	if err := DecodeStrict(b, v); err != nil {
+		return nil, fmt.Errorf("decode view: %w: %w", err, ErrNewer) // checksums have ruled out corruption
+	}
+	if !level.Newest.Has(v.Level) {
+		return nil, fmt.Errorf("decode view: level %d: %w", v.Level, ErrNewer)
+	}
+	if err := v.Check(); err != nil {
+		return nil, fmt.Errorf("decode view %d: %w", v.Index, err)
+	}
+	return v, nil
+}
+
+// Check returns the first violated invariant of v, such as an unsorted slice or an ID that is not
+// below its allocation counter.
+func (v *View) Check() error {
+	if !strictlySorted(v.Dnodes, func(a, b Dnode) int { return cmp.Compare(a.ID, b.ID) }) ||
+		!strictlySorted(v.Users, func(a, b User) int { return cmp.Compare(a.Name, b.Name) }) ||
+		!strictlySorted(v.Databases, func(a, b Database) int { return cmp.Compare(a.Name, b.Name) }) ||
+		!strictlySorted(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) }) ||
+		!strictlySorted(v.Pipes, func(a, b Pipe) int { return cmp.Compare(a.Name, b.Name) }) ||
+		!strictlySorted(v.Definitions, func(a, b Definition) int { return cmp.Compare(a.Number, b.Number) }) {
+		return errors.New("entries are not sorted")
+	}
+	if slices.ContainsFunc(v.Pipes, func(p Pipe) bool { return len(p.Sink.URLs) == 0 }) {
+		return errors.New("a pipe has no sink")
+	}
+	for _, u := range v.Users {
+		if !strictlySorted(u.Grants, CompareGrants) {
+			return fmt.Errorf("grants of user %s: not sorted", u.Name)
+		}
+	}
+	for _, d := range v.Dnodes {
+		if d.ID == 0 || d.ID >= v.NextDnode {
+			return fmt.Errorf("dnode %d, next is %d", d.ID, v.NextDnode)
+		}
+	}
+	for _, g := range v.Groups {
+		if g.ID == 0 || g.ID >= v.NextGroup || g.State > Dropping {
+			return fmt.Errorf("group %d in state %d, next is %d", g.ID, g.State, v.NextGroup)
+		}
+		for _, m := range g.Members {
+			if m.Replica == 0 || m.Replica >= g.NextReplica || m.Witness != (m.Dnode == 0) {
+				return fmt.Errorf("group %d: replica %d of dnode %d, next is %d", g.ID, m.Replica, m.Dnode, g.NextReplica)
+			}
+		}
+	}
+	for _, d := range v.Definitions {
+		if db, ok := v.Database(d.Database); !ok || d.First < 0 || d.First >= len(db.Groups) || d.Number > v.LastDefinition {
+			return fmt.Errorf("definition %d of %s.%s matches no database, last definition is %d", d.Number, d.Database, d.Table, v.LastDefinition)
+		}
+	}
+	databases := slices.Clone(v.Databases)
+	for _, t := range v.Trash {
+		if slices.ContainsFunc(t.Definitions, func(d Definition) bool { return d.First < 0 || d.First >= len(t.Groups) }) {
+			return fmt.Errorf("a definition does not match the dropped database %s", t.Name)
+		}
+		databases = append(databases, t.Database)
+	}
+	for _, db := range databases {
+		if len(db.Groups) == 0 {
+			return fmt.Errorf("database %s has no vgroup", db.Name)
+		}
+		if s := db.Split; s.Phase > Switched || (s.Phase == NoSplit) != (len(s.Groups) == 0) || s.Filling() && len(s.Groups)%len(db.Groups) != 0 {
+			return fmt.Errorf("database %s: split in phase %d with %d vgroups", db.Name, s.Phase, len(s.Groups))
+		}
+		for _, n := range slices.Concat(db.Groups, db.Split.Groups) {
+			if g, ok := v.Group(n); !ok || g.Database != db.Name {
+				return fmt.Errorf("database %s: group %d does not belong to it", db.Name, n)
+			}
+		}
+	}
+	return nil
+}
+
+// strictlySorted reports whether s is strictly increasing.
+func strictlySorted[T any](s []T, compare func(a, b T) int) bool {
+	for i := 1; i < len(s); i++ {
+		if compare(s[i-1], s[i]) >= 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// DecodeStrict decodes b as exactly one JSON value and rejects unknown fields.
+func DecodeStrict(b []byte, to any) error {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	if err := d.Decode(to); err != nil {
+		return err
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("unexpected trailing data")
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package meta
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+
+	"golang.org/x/crypto/argon2"
+)
+
+// This file hashes the passwords of accounts with argon2id. Commands and Views hold only the hash,
+// in the string format of the Password Hashing Competition (PHC): "$argon2id$v=...". View.Verify
+// checks a password against it.
+
+// The argon2id parameters are OWASP's second recommendation: about 20 ms and 19 MiB per check.
+// Checks are rare, because node/api caches verified credentials.
+const (
+	argonMemoryKiB = 19 << 10
+	argonPasses    = 2
+	argonThreads   = 1
+	saltBytes      = 16
+	keyBytes       = 32
+	maxHash        = 256 // bytes of a stored hash in PHC form
+)
+
+const (
+	minPassword = 8 // as in SQL
+	maxPassword = 255
+	// DefaultPassword is the password of root in a new cluster, as the source documents specify.
+	// The cluster warns about it until it is changed.
+	DefaultPassword = "taosdata"
+)
+
+// HashPassword returns the salted hash of a password in PHC form.
+func HashPassword(password string) (string, error) {
+	if len(password) < minPassword || len(password) > maxPassword {
+		return "", Errorf(CodeInvalidPass, "Invalid password: want %d to %d bytes", minPassword, maxPassword)
+	}
+	salt := make([]byte, saltBytes)
+	rand.Read(salt) // never fails (crypto/rand, Go 1.24)
+	key := argon2.IDKey([]byte(password), salt, argonPasses, argonMemoryKiB, argonThreads, keyBytes)
+	return hash{memoryKiB: argonMemoryKiB, passes: argonPasses, threads: argonThreads, salt: salt, key: key}.String(), nil
+}
+
+// hash is a parsed PHC string.
+type hash struct {
+	memoryKiB, passes uint32
+	threads           uint8
+	salt, key         []byte
+}
+
+func (h hash) String() string {
+	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, h.memoryKiB, h.passes, h.threads,
+		base64.RawStdEncoding.EncodeToString(h.salt), base64.RawStdEncoding.EncodeToString(h.key))
+}
+
+// CheckHash returns an error unless s is a canonical hash with the cost that HashPassword uses.
+func CheckHash(s string) error {
+	_, err := parseHash(s)
+	return err
+}
+
+func parseHash(s string) (hash, error) {
+	var h hash
+	if len(s) > maxHash {
+		return h, fmt.Errorf("password hash: %d bytes, at most %d", len(s), maxHash)
+	}
+	parts := strings.Split(s, "$")
+	if len(parts) != 6 || parts[0] != "" || parts[1] != "argon2id" || parts[2] != fmt.Sprintf("v=%d", argon2.Version) {
+		return h, fmt.Errorf("password hash: want argon2id version %d", argon2.Version)
+	}
+	if _, err := fmt.Sscanf(parts[3], "m=%d,t=%d,p=%d", &h.memoryKiB, &h.passes, &h.threads); err != nil {
+		return h, fmt.Errorf("password hash: %w", err)
+	}
+	// Unauthenticated clients can trigger this computation, so an imported hash must not set its
+	// cost.
+	if h.memoryKiB != argonMemoryKiB || h.passes != argonPasses || h.threads != argonThreads {
+		return h, fmt.Errorf("password hash: cost is %s, want m=%d,t=%d,p=%d", parts[3], argonMemoryKiB, argonPasses, argonThreads)
+	}
+	var err error
+	if h.salt, err = base64.RawStdEncoding.DecodeString(parts[4]); err != nil {
+		return h, fmt.Errorf("password hash: salt: %w", err)
+	}
+	if h.key, err = base64.RawStdEncoding.DecodeString(parts[5]); err != nil {
+		return h, fmt.Errorf("password hash: key: %w", err)
+	}
+	if len(h.salt) < 8 || len(h.key) < 16 {
+		return h, fmt.Errorf("password hash: salt of %d and key of %d bytes are too short", len(h.salt), len(h.key))
+	}
+	if h.String() != s {
+		return h, errors.New("password hash: not in canonical form")
+	}
+	return h, nil
+}

@@ -1,0 +1,46 @@
+package meta
+
+import (
+	"errors"
+	"strings"
+	"testing"
+)
+
+func TestPasswords(t *testing.T) {
+	h, err := HashPassword("taosdata")
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := &View{Users: []User{{Name: "root", Hash: h, Enabled: true}, {Name: "shut", Hash: h}}}
+	if _, err := v.Verify("root", "taosdata"); err != nil {
+		t.Errorf("right password: got %v", err)
+	}
+	for _, c := range [][2]string{{"root", "taosdatb"}, {"root", ""}, {"boot", "taosdata"}, {"shut", "taosdata"}, {"", ""}, {"root", strings.Repeat("x", 1000)}} {
+		if _, err := v.Verify(c[0], c[1]); !errors.Is(err, &Error{Code: CodeAuthFailure}) {
+			t.Errorf("%q with %q: got %v, want an authentication failure", c[0], c[1], err)
+		}
+	}
+	if _, err := HashPassword(""); err == nil {
+		t.Error("an empty password was hashed")
+	}
+}
+
+// FuzzHash checks that parseHash accepts only canonical hashes with the standard cost.
+func FuzzHash(f *testing.F) {
+	f.Add(testHash)
+	f.Add("$argon2id$v=19$m=8,t=1,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
+	f.Add("$argon2id$v=19$m=8,t=1,p=1 and more$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
+	f.Add("$argon2id$v=19$m=4294967295,t=1,p=1$AAAA$AAAA")
+	f.Fuzz(func(t *testing.T, s string) {
+		h, err := parseHash(s)
+		if err != nil {
+			return
+		}
+		if h.String() != s {
+			t.Errorf("%q was read as %q", s, h)
+		}
+		if h.memoryKiB != argonMemoryKiB || h.passes != argonPasses {
+			t.Errorf("%q was accepted", s)
+		}
+	})
+}

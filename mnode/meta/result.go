@@ -1,0 +1,81 @@
+package meta
+
+import (
+	"fmt"
+)
+
+// This file defines the outcome of a metadata command and the errors that clients see. Recent
+// outcomes are stored in the View, so that any host can answer a retried request.
+
+// A Request identifies one request of one gateway, so that a retry returns the original result
+// instead of running again (R46). The zero Request is not deduplicated.
+type Request struct {
+	Boot uint64
+	Seq  uint64
+}
+
+// Result is the outcome of a command: an error, or the ID that the command allocated.
+type Result struct {
+	Number uint64 `json:",omitempty"` // dnode, replica or group; 0 if none
+	Err    *Error `json:",omitempty"`
+}
+
+// Error returns the reason the command was rejected, or nil if it succeeded.
+func (r Result) Error() error {
+	if r.Err == nil {
+		return nil
+	}
+	return r.Err
+}
+
+// Recent is the cached result of a Request.
+type Recent struct {
+	Request Request
+	Result  Result
+}
+
+// Error codes of the SQL dialect, as returned to clients.
+const (
+	CodeParameter      = 0x0118 // invalid name, end point or other parameter
+	CodeDnodeExists    = 0x0330
+	CodeNoDnode        = 0x0331
+	CodeNoVgroup       = 0x0332
+	CodeMnodeMaster    = 0x0333
+	CodeOutOfDnodes    = 0x0334
+	CodeUserExists     = 0x0350
+	CodeInvalidUser    = 0x0351
+	CodeInvalidPass    = 0x0352
+	CodeAuthFailure    = 0x0357
+	CodeDatabaseExists = 0x0381
+	CodeOptions        = 0x0382
+	CodeNoDatabase     = 0x0388
+	CodeCreating       = 0x0396
+	CodeOutOfMemory    = 0x03B1 // a host has reached catalogMemory
+	CodeReplica        = 0x03B7
+	CodeOutOfVnodes    = 0x03BA // a host has reached supportVnodes
+	CodeNoTransaction  = 0x03D1
+	CodeConflict       = 0x03D3
+	CodeRefused        = 0x0408 // the host is not admitted to the cluster
+)
+
+// An Error is a rejection with a code that clients understand. As the result of a command, it is
+// the same on every host and means that nothing was changed.
+type Error struct {
+	Code uint16
+	Text string
+}
+
+func (e *Error) Error() string { return e.Text }
+
+// Is makes errors.Is compare codes.
+func (e *Error) Is(target error) bool {
+	t, ok := target.(*Error)
+	return ok && t.Code == e.Code
+}
+
+func Errorf(code uint16, format string, args ...any) *Error {
+	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
+}
+
+// SQLCode returns the error code for clients.
+func (e *Error) SQLCode() uint16 { return e.Code }

@@ -1,0 +1,180 @@
+package meta
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file defines accounts and their grants, and the access checks on them. All methods take
+// values and modify nothing.
+//
+// Invariant: User.Grants is sorted and has at most one Grant per database and table.
+
+// User is an account.
+type User struct {
+	Name     string
+	Hash     string // argon2id in PHC form
+	Super    bool   // has all privileges
+	Enabled  bool   // may log in
+	Sysinfo  bool   // may see the state of the cluster, once it has any grant
+	CreateDB bool   // may create databases
+	Default  bool   // still has DefaultPassword
+	Created  time.Time
+	Grants   []Grant `json:",omitempty"` // by database and table
+	// TokenGeneration counts how often the account was disabled. Each increment permanently
+	// invalidates its existing tokens.
+	TokenGeneration uint32 `json:"Disablings,omitzero"`
+
+	// ImportUsers allows a pipe that logs in with this account to create users and to import
+	// grants on the databases that the account may replicate. Pipes do not copy this field.
+	ImportUsers bool `json:",omitempty"`
+}
+
+// allowed returns the privileges of an account on a table, or on a whole database if table is
+// empty.
+func (u User) allowed(database, table, of string) (p sql.Privilege) {
+	if u.Super {
+		return sql.All | sql.Replication
+	}
+	for _, g := range u.Grants {
+		if g.Covers(database, table, of) {
+			p |= g.Allows()
+		}
+	}
+	return p
+}
+
+// MayRead reports whether an account may read a table, or all tables of a database if table is
+// empty. of is the table's super table, if any.
+func (u User) MayRead(database, table, of string) bool {
+	return u.allowed(database, table, of)&sql.Read != 0
+}
+
+// MayWrite is like MayRead, for the WRITE privilege.
+func (u User) MayWrite(database, table, of string) bool {
+	return u.allowed(database, table, of)&sql.Write != 0
+}
+
+// MayReplicate reports whether an account has REPLICATE on a database, or on all if the name is
+// empty.
+func (u User) MayReplicate(database string) bool {
+	return u.allowed(database, "", "")&sql.Replication != 0
+}
+
+// MaySee reports whether an account may see the name and schema of a table or database. That
+// requires a grant that covers it or, for a database, a grant on one of its tables.
+func (u User) MaySee(database, table, of string) bool {
+	return u.Super || slices.ContainsFunc(u.Grants, func(g Grant) bool {
+		return g.Covers(database, table, of) || table == "" && g.Database == database
+	})
+}
+
+// ByTable reports whether an account has table-level grants in a database. If so, access checks
+// need the super table of each table.
+func (u User) ByTable(database string) bool {
+	return slices.ContainsFunc(u.Grants, func(g Grant) bool { return g.Database == database && g.Table != "" })
+}
+
+// missingPrivileges returns g reduced to the privileges that u does not have yet.
+func (u User) missingPrivileges(g Grant) Grant {
+	return g.With(g.Privileges() &^ u.allowed(g.Database, g.Table, g.Of))
+}
+
+// A Grant gives an account privileges on one table, one database or all databases.
+type Grant struct {
+	Database string `json:",omitempty"` // empty: all current and future databases
+	Table    string `json:",omitempty"` // empty: all current and future tables
+	// Of is the super table of Table, if any. Dropping it also removes the grant.
+	Of    string `json:",omitempty"`
+	Read  bool   `json:",omitempty"`
+	Write bool   `json:",omitempty"`
+	// Replicate opens the pipe and restore endpoints. They can read and change every
+	// row, so it includes Read and Write, and is never granted on a single table.
+	Replicate bool `json:",omitempty"`
+}
+
+// With returns a grant of exactly the privileges p on the scope of g.
+func (g Grant) With(p sql.Privilege) Grant {
+	g.Read, g.Write, g.Replicate = p&sql.Read != 0, p&sql.Write != 0, p&sql.Replication != 0
+	return g
+}
+
+// Privileges returns the privileges that g names.
+func (g Grant) Privileges() (p sql.Privilege) {
+	if g.Read {
+		p |= sql.Read
+	}
+	if g.Write {
+		p |= sql.Write
+	}
+	if g.Replicate {
+		p |= sql.Replication
+	}
+	return p
+}
+
+// Allows returns the privileges that g names or includes.
+func (g Grant) Allows() sql.Privilege {
+	if g.Replicate {
+		return sql.All | sql.Replication
+	}
+	return g.Privileges()
+}
+
+// Without returns g without the privileges p, and without those that include one of them.
+func (g Grant) Without(p sql.Privilege) Grant {
+	if p != 0 {
+		p |= sql.Replication
+	}
+	return g.With(g.Privileges() &^ p)
+}
+
+// Covers reports whether g applies to a table, or to the whole database if table is empty. of is
+// the table's super table, if any: a grant on a super table covers all its child tables.
+func (g Grant) Covers(database, table, of string) bool {
+	return g.Database == "" || g.Database == database &&
+		(g.Table == "" || table != "" && (g.Table == table || g.Table == of))
+}
+
+// Within reports whether the scope of g is contained in the scope of w.
+func (g Grant) Within(w Grant) bool {
+	return w.Database == "" || w.Database == g.Database && (w.Table == "" || w.Table == g.Table || w.Table == g.Of)
+}
+
+func CompareGrants(a, b Grant) int {
+	return cmp.Or(cmp.Compare(a.Database, b.Database), cmp.Compare(a.Table, b.Table))
+}
+
+// String returns the scope of g in GRANT syntax.
+func (g Grant) String() string {
+	return cmp.Or(g.Database, "*") + "." + cmp.Or(g.Table, "*")
+}
+
+// SavedGrant is a grant on a database or table in the trash. It allows nothing until UNDROP
+// restores it. REVOKE and DROP USER remove it as they remove a live grant.
+type SavedGrant struct {
+	User string
+	Grant
+	Grace // of the drop that ended the grant
+
+	WithDatabase bool      `json:",omitempty"` // that drop was DROP DATABASE
+	Created      time.Time // of the database; unlike the name, it survives UNDROP ... AS
+}
+
+func (s SavedGrant) In(db Database) bool { return s.Database == db.Name && s.Created.Equal(db.Created) }
+
+// EndedBy reports whether the grant was saved when this table or super table of db was dropped.
+func (s SavedGrant) EndedBy(db Database, table string, dropped int64) bool {
+	return s.In(db) && !s.WithDatabase && s.Dropped == dropped && (s.Table == table || s.Of == table)
+}
+
+// A GrantTombstone records the removal of a user or of one grant. It applies to accounts of that
+// name that were created at or before At. An account created later is a different user.
+type GrantTombstone struct {
+	User  string // empty: all users; replaces the oldest tombstones when the list is full
+	Grant Grant  `json:",omitzero"` // zero: the whole account
+	At    time.Time
+}

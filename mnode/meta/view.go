@@ -1,0 +1,194 @@
+package meta
+
+import (
+	"cmp"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// This file defines the View, which is the whole metadata of a cluster, and the lookups of its
+// records. A lookup returns a shallow copy whose slices still belong to the View and must not be
+// modified. Queries that combine several records are in the view_*.go files.
+
+// A View is the metadata as of one log entry. A published View is immutable and may be retained and
+// read without a lock. Its slices have a fixed order, so iteration is the same on every host.
+type View struct {
+	Index   id.Index // last applied entry
+	Term    id.Term  // term of that entry
+	Cluster Cluster
+	// Arbitrator is the current arbitrator, or zero if there is none.
+	Arbitrator Arbitrator
+	// Former lists replaced arbitrators that are still members of some group. Hosts stay
+	// connected to them until they have left all groups.
+	Former    []Arbitrator `json:",omitempty"`
+	Dnodes    []Dnode      // by ID; dropped ones stay as tombstones
+	Users     []User       // by Name
+	Databases []Database   // by Name
+	Groups    []Group      // by ID; the mnode group is first
+	NextDnode id.Host      // next unallocated dnode ID
+	NextGroup id.Group     // next unallocated group ID
+	Recent    []Recent     // results of recent requests, oldest first (R46)
+	// Definitions are the unfinished super table statements, by Number.
+	Definitions    []Definition        `json:",omitempty"`
+	LastDefinition uint64              `json:",omitempty"` // last allocated number
+	Refused        []RefusedDefinition `json:",omitempty"` // the most recent rejections
+	// Failovers are the most recent leader changes, in the order in which they were reported.
+	Failovers []Failover `json:",omitempty"`
+	// Level is the feature level that all members support. Check it before writing anything
+	// that older versions cannot read.
+	Level level.Level `json:",omitzero"`
+	// Trash holds the dropped databases that can still be restored, oldest drop first.
+	Trash []Trashed `json:",omitempty"`
+	// SavedGrants are the grants on databases and tables in the trash, oldest first.
+	SavedGrants []SavedGrant `json:",omitempty"`
+	// Drain identifies the one machine that is out of service for maintenance, if any.
+	Drain   Drain   `json:",omitzero"`
+	Balance Balance `json:",omitzero"`
+
+	History History `json:",omitzero"`
+
+	Pipes []Pipe `json:",omitempty"` // by Name
+	Skips []Skip `json:",omitempty"` // oldest first
+	// DroppedNames lists the most recently dropped databases, so that no pipe recreates them.
+	DroppedNames    []string         `json:",omitempty"`
+	GrantTombstones []GrantTombstone `json:"Withdrawals,omitempty"` // oldest first
+}
+
+// Cluster holds the identity and the secret that all hosts share.
+type Cluster struct {
+	ID      id.Cluster
+	Name    string
+	Secret  peer.Secret
+	Created time.Time
+	// SecretNumber counts the rotations of Secret. Former is the previous secret while it
+	// remains valid.
+	SecretNumber uint32      `json:",omitempty"`
+	Former       peer.Secret `json:",omitzero"`
+}
+
+// Arbitrator describes the optional member that votes but stores no data.
+type Arbitrator struct {
+	EndPoint string
+	UUID     id.UUID   // zero until the arbitrator first responds
+	Since    time.Time // when this UUID was first seen
+	// Configured is the arbitrator setting of the hosts at the time the cluster last adopted it.
+	// It differs from EndPoint after ALTER CLUSTER ARBITRATOR.
+	Configured string `json:",omitempty"`
+}
+
+// History identifies the period since the last tnode recover. A recovery may lose the tail of a log
+// that other clusters have already received, so later writes use a new origin ID (P1).
+type History struct {
+	Number uint32     // counts the recoveries
+	Origin id.Cluster // below 2^63; zero: the cluster's ID
+}
+
+// Later returns the more recent of h and o.
+func (h History) Later(o History) History {
+	if o.Number > h.Number {
+		return o
+	}
+	return h
+}
+
+// NextHistory returns the history that begins with a recovery, with a new random origin.
+func (v *View) NextHistory() History {
+	return History{Number: v.History.Number + 1, Origin: 1 + rand.N[id.Cluster](math.MaxInt64)}
+}
+
+// After reports whether v is newer than o. It compares the history first, because a View from
+// before a recovery may have the larger Index.
+func (v *View) After(o *View) bool {
+	return cmp.Or(cmp.Compare(v.History.Number, o.History.Number), cmp.Compare(v.Index, o.Index)) > 0
+}
+
+// Dnode returns the data host with this number, tombstones included.
+func (v *View) Dnode(n id.Host) (Dnode, bool) {
+	return search(v.Dnodes, func(i int) int { return cmp.Compare(n, v.Dnodes[i].ID) })
+}
+
+// DnodeAt returns the member with this end point.
+func (v *View) DnodeAt(endPoint string) (Dnode, bool) {
+	return find(v.Dnodes, func(d Dnode) bool { return !d.Dropped && d.EndPoint == endPoint })
+}
+
+// DnodeOf returns the data host whose directory this is, tombstones included.
+func (v *View) DnodeOf(u id.UUID) (Dnode, bool) {
+	return find(v.Dnodes, func(d Dnode) bool { return !u.IsZero() && d.UUID == u })
+}
+
+// Live returns the members that have not been dropped.
+func (v *View) Live() []Dnode {
+	return slices.DeleteFunc(slices.Clone(v.Dnodes), func(d Dnode) bool { return d.Dropped })
+}
+
+// User returns the user of this name.
+func (v *View) User(name string) (User, bool) {
+	return search(v.Users, func(i int) int { return cmp.Compare(name, v.Users[i].Name) })
+}
+
+// Database returns the database of this name.
+func (v *View) Database(name string) (Database, bool) {
+	return search(v.Databases, func(i int) int { return cmp.Compare(name, v.Databases[i].Name) })
+}
+
+// Group returns the group with this number.
+func (v *View) Group(g id.Group) (Group, bool) {
+	return search(v.Groups, func(i int) int { return cmp.Compare(g, v.Groups[i].ID) })
+}
+
+// Clone returns a copy of v that is deep enough for commands to modify.
+func (v *View) Clone() *View {
+	c := *v
+	c.Former = slices.Clone(v.Former)
+	c.Dnodes = slices.Clone(v.Dnodes)
+	c.Users = slices.Clone(v.Users)
+	c.Databases = slices.Clone(v.Databases)
+	c.Groups = slices.Clone(v.Groups)
+	c.Trash, c.SavedGrants = slices.Clone(v.Trash), slices.Clone(v.SavedGrants)
+	c.Pipes, c.Skips, c.GrantTombstones = slices.Clone(v.Pipes), slices.Clone(v.Skips), slices.Clone(v.GrantTombstones)
+	c.Recent = slices.Clone(v.Recent)
+	for i := range c.Users {
+		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)
+	}
+	c.Failovers = slices.Clone(v.Failovers)
+	c.Definitions, c.Refused = slices.Clone(v.Definitions), slices.Clone(v.Refused)
+	for i := range c.Databases {
+		c.Databases[i].Groups = slices.Clone(c.Databases[i].Groups)
+		c.Databases[i].Split.Groups = slices.Clone(c.Databases[i].Split.Groups)
+		c.Databases[i].Options.Others = slices.Clone(c.Databases[i].Options.Others)
+	}
+	for i := range c.Groups {
+		c.Groups[i].Members = slices.Clone(c.Groups[i].Members)
+	}
+	return &c
+}
+
+// find returns the first element of list that matches.
+func find[T any](list []T, match func(T) bool) (found T, ok bool) {
+	if i := slices.IndexFunc(list, match); i >= 0 {
+		return list[i], true
+	}
+	return found, false
+}
+
+// search returns an element of a sorted list. As in [sort.Find], compare compares the wanted key
+// with that of element i.
+func search[T any](list []T, compare func(i int) int) (found T, ok bool) {
+	if i, ok := sort.Find(len(list), compare); ok {
+		return list[i], true
+	}
+	return found, false
+}
+
+// HasResult reports whether the result of request is cached, which makes it a retry (R46).
+func (v *View) HasResult(request Request) bool {
+	return slices.ContainsFunc(v.Recent, func(r Recent) bool { return r.Request == request })
+}

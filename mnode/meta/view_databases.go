@@ -1,0 +1,146 @@
+package meta
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file holds the queries of a View about databases: their shards (vgroups), their unfinished
+// super table statements (definitions), and the pipes that replicate them to other clusters. The
+// queries only read the View, so they are safe for concurrent use.
+
+// Vgroups returns the vgroups of one database, or of all with an empty name,
+// ordered by group; those of dropped databases are left out.
+func (v *View) Vgroups(database string) []Group {
+	var out []Group
+	for _, g := range v.Groups {
+		if g.Database != "" && g.State != Dropping && !v.InTrash(g.ID) && (database == "" || g.Database == database) {
+			out = append(out, g)
+		}
+	}
+	return out
+}
+
+// InTrash reports whether a group belongs to a database in the trash.
+func (v *View) InTrash(g id.Group) bool { return v.TrashedWith(g) != nil }
+
+func (v *View) TrashedWith(g id.Group) *Trashed {
+	for i := range v.Trash {
+		if slices.Contains(v.Trash[i].Groups, g) {
+			return &v.Trash[i]
+		}
+	}
+	return nil
+}
+
+// DatabaseOf returns the database of a vgroup, even if it is in the trash.
+func (v *View) DatabaseOf(g Group) (Database, bool) {
+	if t := v.TrashedWith(g.ID); t != nil {
+		return t.Database, true
+	}
+	return v.Database(g.Database)
+}
+
+// Serves reports whether a vgroup serves clients.
+func (v *View) Serves(g Group) bool {
+	db, _ := v.Database(g.Database)
+	return slices.Contains(db.Groups, g.ID)
+}
+
+// SealExpired reports whether the split round in which a serving vgroup of db was sealed has ended.
+func (v *View) SealExpired(db Database, round uint64) bool {
+	return round <= v.LastDefinition && round != db.Split.Round
+}
+
+// HasPendingDefinition reports whether a statement about a super table of a database is unfinished.
+func (v *View) HasPendingDefinition(database string) bool {
+	return slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Database == database })
+}
+
+// DefinitionState returns the state of a definition. If it is neither unfinished nor among the recent
+// rejections, it counts as applied.
+func (v *View) DefinitionState(number uint64) (unfinished bool, refusal *Error) {
+	unfinished = slices.ContainsFunc(v.Definitions, func(d Definition) bool { return d.Number == number })
+	for _, r := range v.Refused {
+		if r.Number == number {
+			refusal = r.Err
+		}
+	}
+	return unfinished, refusal
+}
+
+// NoPipes is the message for a pipe statement in a cluster without pipes.
+const NoPipes = "Replication is not enabled: this cluster has no outgoing pipes. " +
+	"Create one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"
+
+// Pipe returns the pipe with this name, or a user-facing error if there is none.
+func (v *View) Pipe(name string) (Pipe, error) {
+	switch i, found := v.PipeIndex(name); {
+	case found:
+		return v.Pipes[i], nil
+	case len(v.Pipes) == 0:
+		return Pipe{}, Errorf(CodeParameter, "Pipe does not exist: %s. %s", name, NoPipes)
+	}
+	return Pipe{}, Errorf(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists the outgoing pipes of this cluster", name)
+}
+
+func (v *View) PipeIndex(name string) (int, bool) {
+	return slices.BinarySearchFunc(v.Pipes, name, func(p Pipe, n string) int { return cmp.Compare(p.Name, n) })
+}
+
+// PipesOf returns the outgoing pipes of a database, including stopped ones.
+func (v *View) PipesOf(database string) (pipes []Pipe) {
+	if db, ok := v.Database(database); !ok || db.NoReplicate {
+		return nil
+	}
+	for _, p := range v.Pipes {
+		if p.Selects(database) {
+			pipes = append(pipes, p)
+		}
+	}
+	return pipes
+}
+
+// Piped reports whether the vgroups of a database should treat it as having outgoing pipes. A
+// change makes them stop sharing earlier drops, so the result is frozen while definitions are in
+// progress: each definition must see the same state in all vgroups.
+func (v *View) Piped(database string) bool {
+	for i := range v.Definitions {
+		if d := &v.Definitions[i]; d.Database == database {
+			return d.Date.Piped
+		}
+	}
+	return len(v.PipesOf(database)) > 0
+}
+
+// SinkOf returns the sink of a pipe of this View with its Password in plain text.
+// The result must not be stored or logged.
+func (v *View) SinkOf(p Pipe) PipeSink {
+	s := p.Sink
+	if len(s.Encrypted) > 0 {
+		s.Password, s.Encrypted = v.Cluster.DecryptPassword(s.Encrypted), nil
+	}
+	return s
+}
+
+// SchemaOwner returns the recorded owner of a database, or this cluster if there is no record.
+func (v *View) SchemaOwner(database string) SchemaOwner {
+	db, _ := v.Database(database)
+	return cmp.Or(db.SchemaOwner, v.LocalOwner(db, 0))
+}
+
+// OwnsSchema reports whether this cluster accepts DROP and RENAME of columns and
+// tags in a database: it is the owner, or no pipe leaves the database.
+func (v *View) OwnsSchema(database string) bool {
+	return v.SchemaOwner(database).Cluster == v.Cluster.ID || len(v.PipesOf(database)) == 0
+}
+
+func (v *View) LocalOwner(db Database, term uint64) SchemaOwner {
+	o := SchemaOwner{Term: term, Created: db.Created.UnixMilli(), Cluster: v.Cluster.ID}
+	if live := v.Live(); len(live) > 0 {
+		o.Host = live[0].EndPoint
+	}
+	return o
+}

@@ -1,0 +1,128 @@
+package meta
+
+import (
+	"cmp"
+	"crypto/subtle"
+	"regexp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"golang.org/x/crypto/argon2"
+)
+
+// This file holds the queries of a View about accounts: authentication, grants, and the accounts
+// that a pipe copies from its source cluster to its sink cluster. The queries only read the View,
+// so they are safe for concurrent use.
+
+// Verify checks a password and returns the account. It takes about 20 ms of CPU even if the user
+// does not exist, so that timing does not reveal valid names.
+func (v *View) Verify(user, password string) (User, error) {
+	denied := Errorf(CodeAuthFailure, "Authentication failure")
+	u, known := v.User(user)
+	h, err := parseHash(u.Hash)
+	if err != nil {
+		h = hash{memoryKiB: argonMemoryKiB, passes: argonPasses, threads: argonThreads, salt: make([]byte, saltBytes), key: make([]byte, keyBytes)}
+	}
+	if len(password) > maxPassword {
+		return User{}, denied
+	}
+	key := argon2.IDKey([]byte(password), h.salt, h.passes, h.memoryKiB, h.threads, uint32(len(h.key)))
+	if !known || !u.Enabled || err != nil || subtle.ConstantTimeCompare(key, h.key) != 1 {
+		return User{}, denied
+	}
+	return u, nil
+}
+
+// nameWord matches the name of a database in a text, or a part of one that has spaces or
+// punctuation.
+var nameWord = regexp.MustCompile("[^\\s.,:;()'\"`]+")
+
+// Masker returns a function that replaces with *** the names of the databases that user may not
+// see. It is for free text, such as alarms, that every account with SYSINFO may read.
+func (v *View) Masker(user string) func(text string) string {
+	account, _ := v.User(user)
+	names := slices.Clone(v.DroppedNames)
+	for _, g := range v.Groups {
+		names = append(names, g.Database)
+	}
+	masks := map[string]string{}
+	for _, name := range slices.Compact(names) {
+		if !account.MaySee(name, "", "") {
+			for _, w := range nameWord.FindAllString(name, -1) {
+				masks[w] = "***"
+			}
+		}
+	}
+	return func(text string) string {
+		return nameWord.ReplaceAllStringFunc(text, func(w string) string { return cmp.Or(masks[w], w) })
+	}
+}
+
+// Granted reports whether any account has a grant on one of tables or on one of their child tables.
+func (v *View) Granted(database string, tables []string) bool {
+	return slices.ContainsFunc(v.Users, func(u User) bool {
+		return slices.ContainsFunc(u.Grants, func(g Grant) bool {
+			return g.Database == database && g.Table != "" && (slices.Contains(tables, g.Table) || slices.Contains(tables, g.Of))
+		})
+	})
+}
+
+// LostReplicate reports whether an account once had REPLICATE on a database, by name.
+// The grant ends when the database is dropped.
+func (v *View) LostReplicate(user, database string) bool {
+	return slices.ContainsFunc(v.GrantTombstones, func(w GrantTombstone) bool {
+		return w.User == user && w.Grant.Database == database && w.Grant.Replicate
+	})
+}
+
+// A pipe repeatedly offers all users and grants to its sink, and the sink imports the missing ones.
+// An import never changes or removes anything.
+//
+// Invariant: a pipe never restores a user or a privilege that this cluster has removed.
+
+// ExportedUsers returns the users that a pipe offers to its sink, with their global grants and their
+// grants on the pipe's databases. It omits superusers and pipe accounts.
+func (v *View) ExportedUsers(pipe string) (users []User) {
+	foreign := func(g Grant) bool {
+		return g.Database != "" && !slices.ContainsFunc(v.PipesOf(g.Database), func(p Pipe) bool { return p.Name == pipe })
+	}
+	for _, u := range v.Users {
+		if u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), foreign); !u.Super && !sql.IsPipeAccount(u.Name) {
+			users = append(users, u)
+		}
+	}
+	return users
+}
+
+// maxGrantsPerImport keeps a command within its size limit. Later offers import the remaining
+// grants.
+const maxGrantsPerImport = 256
+
+// MissingUser returns a user offered by another cluster, reduced to the grants that this cluster
+// should import. It returns false if there is nothing to import.
+func (v *View) MissingUser(offered User) (User, bool) {
+	var revoked []Grant
+	for _, w := range v.GrantTombstones {
+		if (w.User == "" || w.User == offered.Name) && !offered.Created.After(w.At) {
+			revoked = append(revoked, w.Grant)
+		}
+	}
+	if offered.Super || sql.IsPipeAccount(offered.Name) || slices.Contains(revoked, Grant{}) {
+		return User{}, false
+	}
+	local, exists := v.User(offered.Name)
+	var grants []Grant
+	for _, g := range offered.Grants {
+		g = local.missingPrivileges(g)
+		for _, w := range revoked {
+			if w.Within(g) || g.Within(w) {
+				g = g.Without(local.missingPrivileges(w).Privileges()) // it may have been granted again
+			}
+		}
+		if db, known := v.Database(g.Database); g.Privileges() != 0 && (known && !db.NoReplicate || g.Database == "") && len(grants) < maxGrantsPerImport {
+			grants = append(grants, g)
+		}
+	}
+	offered.Grants = grants
+	return offered, !exists || len(grants) > 0
+}

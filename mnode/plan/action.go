@@ -1,0 +1,106 @@
+package plan
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file defines the actions that Next returns and mnode.Master executes. Actions are immutable
+// values. The master runs at most one action per key at a time, and repeats an action for as long
+// as Next returns it.
+
+// An Action is one step for the master to execute. Its key identifies it for deduplication, retries
+// and logging.
+type Action interface{ Key() string }
+
+// ActionTimeout bounds one attempt at an action. The planner relies on it: an action that was
+// started longer ago is no longer running.
+const ActionTimeout = 5 * time.Second
+
+// The actions. Each is idempotent. Plan observes its effect in the View or in the Facts.
+type (
+	// Propose proposes a command.
+	Propose struct{ Command command.Command }
+
+	// Enroll asks the arbitrator to create a witness record, or to retire it permanently.
+	Enroll struct {
+		Enrollment
+		Retire bool
+	}
+
+	// Change asks the leader of a group to change its members.
+	Change struct {
+		Group  id.Group
+		Leader id.UUID
+		Change consensus.Change
+	}
+
+	// Transfer asks the leader of a group to transfer leadership to another voter.
+	Transfer struct {
+		Group  id.Group
+		Leader id.UUID
+		To     id.Replica
+	}
+
+	// BalanceLeader is a Transfer for load balancing. The master records it to avoid retrying, because a
+	// failed attempt briefly stalls the group's writes.
+	BalanceLeader struct {
+		Transfer
+		Term id.Term // the term of the current leader
+	}
+
+	// ApplyDefinition asks the leader of a vgroup to apply a definition.
+	ApplyDefinition struct {
+		Group id.Group
+		Order DefinitionRequest
+	}
+
+	// ProbeArbitrator queries the UUID of the arbitrator at an end point.
+	ProbeArbitrator struct{ EndPoint string }
+)
+
+func (a Propose) Key() string {
+	return fmt.Sprintf("note %s %+v", strings.TrimPrefix(fmt.Sprintf("%T", a.Command), "command."), a.Command)
+}
+
+func (a Enroll) Key() string {
+	verb := "enroll"
+	if a.Retire {
+		verb = "retire"
+	}
+	return fmt.Sprintf("%s replica %d of group %d at arbitrator %s", verb, a.Replica, a.Group, a.Witness.Short())
+}
+
+func (a Change) Key() string { return fmt.Sprintf("change members of group %d", a.Group) }
+
+func (a Transfer) Key() string {
+	return fmt.Sprintf("transfer leadership of group %d to replica %d", a.Group, a.To)
+}
+
+func (a ApplyDefinition) Key() string {
+	return fmt.Sprintf("definition %d in vgroup %d", a.Order.Number, a.Group)
+}
+
+func (a ProbeArbitrator) Key() string { return "contact arbitrator at " + a.EndPoint }
+
+// A DefinitionRequest is the part of a Definition that is sent to a vgroup.
+type DefinitionRequest struct {
+	Number uint64
+	// Floor is the lowest unfinished number. A vgroup may discard its records of lower numbers.
+	Floor uint64
+	// Lenient tolerates a super table that already exists or is already gone. It is always set
+	// except for the first vgroup.
+	Lenient bool
+	Text    meta.SQL
+	Grace   meta.Grace  `json:",omitzero"`
+	Moment  meta.Moment `json:",omitzero"`
+	Merge   []byte      `json:"Unite,omitempty"`
+	Date    meta.Date   `json:",omitzero"`
+	Align   []id.Group  `json:",omitempty"`
+}

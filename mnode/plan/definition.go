@@ -1,0 +1,112 @@
+package plan
+
+import (
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file plans definitions: super table statements that every shard (vgroup) of a database must
+// apply. [meta.Definition] shows the steps. Progress is kept only in Facts.Defined, so a new master
+// sends each statement again. That is safe, because a vgroup applies each number once.
+
+// definitions plans the next steps of all unfinished definitions.
+func (p *planner) definitions() {
+	busy := map[[2]string]bool{}
+	aligning := map[string]bool{}
+	for _, d := range p.v.Definitions {
+		aligning[d.Database] = aligning[d.Database] || len(d.Align) > 0
+	}
+	for _, d := range p.v.Definitions {
+		switch name := [2]string{d.Database, d.Table}; {
+		case len(d.Align) > 0:
+			p.align(d)
+		case aligning[d.Database]:
+			p.addDefinitionTask(d, 0, "the vgroups are aligning their super tables after tnode recover")
+		case busy[name]:
+			p.addDefinitionTask(d, 0, "an earlier statement on the table is still in progress")
+		default:
+			busy[name] = true
+			p.define(d)
+		}
+	}
+}
+
+// define plans the next steps of one definition.
+func (p *planner) define(d meta.Definition) {
+	db, _ := p.v.Database(d.Database)
+	if db.Split.Phase == meta.Sealed {
+		p.addDefinitionTask(d, 0, "the database is switching to new vgroups")
+		return
+	}
+	first := db.Groups[d.First]
+	refusal, done := p.f.Defined[DefinitionStep{d.Number, first}]
+	switch {
+	case !done && d.Delete == (meta.Moment{}): // a delayed DELETE would remove rows that other vgroups accept meanwhile
+		p.sendDefinition(d, first, true)
+		return
+	case refusal != nil:
+		p.addAction(Propose{command.EndDefinition{Number: d.Number, Refusal: refusal}})
+		return
+	}
+	for _, g := range db.Groups {
+		if _, done := p.f.Defined[DefinitionStep{d.Number, g}]; !done {
+			p.sendDefinition(d, g, false)
+			first = 0
+		}
+	}
+	if first != 0 {
+		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
+	}
+}
+
+// align asks the first vgroup of an Align definition to execute it for all of them.
+func (p *planner) align(d meta.Definition) {
+	if _, done := p.f.Defined[DefinitionStep{d.Number, d.Align[0]}]; done {
+		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
+	} else {
+		p.sendDefinition(d, d.Align[0], true)
+	}
+}
+
+// sendDefinition sends d to vgroup n if that has a leader.
+func (p *planner) sendDefinition(d meta.Definition, n id.Group, first bool) {
+	g, _ := p.v.Group(n)
+	if _, _, led := p.f.leader(p.now, p.v, g); !led {
+		p.addDefinitionTask(d, n, "vgroup %d has no master; the statement resumes automatically once it has one", n)
+		return
+	}
+	p.addDefinitionTask(d, n, "")
+	p.addAction(ApplyDefinition{Group: n, Order: DefinitionRequest{
+		Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
+		Merge: d.Merge, Date: d.Date, Align: d.Align,
+	}})
+}
+
+// addDefinitionTask adds the task for definition d.
+func (p *planner) addDefinitionTask(d meta.Definition, g id.Group, waiting string, args ...any) {
+	p.addTask(meta.Group{ID: g}, definitionTaskName(d), waiting, args...)
+	t := &p.tasks[len(p.tasks)-1]
+	t.Database, t.Table, t.Since = d.Database, d.Table, d.Created
+}
+
+// definitionTaskName returns the name of the definition's kind for SHOW TRANSACTIONS.
+func definitionTaskName(d meta.Definition) string {
+	switch {
+	case len(d.Align) > 0:
+		return "align super tables after recovery"
+	case d.Table == "":
+		return "alter KEEP"
+	case len(d.Merge) > 0:
+		return "take super table from a pipe"
+	case d.Drop:
+		return "drop super table"
+	case d.InTrash:
+		return "undrop or purge"
+	case d.Alter:
+		return "alter super table"
+	case d.Delete != meta.Moment{}:
+		return "delete rows"
+	}
+	return "create super table"
+}

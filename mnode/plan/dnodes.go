@@ -1,0 +1,224 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file is the part of Plan that concerns whole dnodes: address changes, restores, drops,
+// automatic removal after offlineThreshold, and drains. A drain moves only leaders off a dnode. An
+// evacuation moves the replicas off a dnode that is being dropped; this file sets its pace, and
+// reconcileMembers replaces the replicas.
+
+// moveDnodes records address changes. A dnode is identified by its directory, not by its address
+// (R31). An address that another member still reports from is not reassigned.
+func (p *planner) moveDnodes() {
+	for _, d := range p.v.Dnodes {
+		r, ok := p.f.Fresh(p.now, d.ID)
+		if !ok || d.Dropped || r.UUID != d.UUID || r.EndPoint == "" || r.EndPoint == d.EndPoint {
+			continue
+		}
+		if _, there := p.f.ConfirmedAt(p.now, p.v, r.EndPoint); !there {
+			p.addAction(Propose{command.MoveDnode{UUID: d.UUID, EndPoint: r.EndPoint}})
+		}
+	}
+}
+
+// restoreDnodes adds a task for each dnode that is waiting for a new directory. If the old
+// directory returns, it cancels the restore, because that directory has the data.
+func (p *planner) restoreDnodes() {
+	for _, d := range p.v.Live() {
+		if !d.Restoring {
+			continue
+		}
+		if r, ok := p.f.Fresh(p.now, d.ID); ok && r.UUID == d.UUID && p.f.Linked[d.UUID] {
+			p.addAction(Propose{command.KeepDnode{Dnode: d.ID}})
+			continue
+		}
+		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: TaskRestore, Waiting: "waiting for a host with an empty directory to report from " + d.EndPoint})
+	}
+}
+
+// dropDnodes completes the drop of every dnode that no longer belongs to any group.
+func (p *planner) dropDnodes() {
+	for _, d := range p.v.Dnodes {
+		if !d.Dropping {
+			continue
+		}
+		if g, busy := p.v.GroupOn(d.ID); busy {
+			p.tasks = append(p.tasks, Task{Group: g, Dnode: d.ID, What: taskDrop, Waiting: fmt.Sprintf("dnode %d is still a member of group %d", d.ID, g)})
+			continue
+		}
+		p.addAction(Propose{command.RemoveDnode{Dnode: d.ID}})
+	}
+}
+
+// Names of the tasks that concern a dnode.
+const (
+	TaskRestore = "restore dnode"
+	taskDrop    = "drop dnode"
+	TaskRemove  = "remove dnode"
+)
+
+const (
+	// offlineTimeout is the silence after which a dnode is marked offline. It outlasts a restart.
+	offlineTimeout = time.Minute
+	// minSilence is the silence that a master must observe itself, on the monotonic clock, before
+	// it removes a dnode. It is capped at a tenth of offlineThreshold, because otherwise a master
+	// change would restart a short threshold.
+	minSilence = time.Hour
+)
+
+// watchDnodes records when dnodes go offline and removes those that stay offline for longer than
+// offlineThreshold.
+func (p *planner) watchDnodes() {
+	threshold := p.f.OfflineThreshold
+	for _, d := range p.v.Live() {
+		if d.UUID.IsZero() || d.Dropping || threshold <= 0 {
+			continue
+		}
+		silent := p.f.silenceOf(p.now, d)
+		_, there := p.f.Fresh(p.now, d.ID)
+		switch {
+		case there && !d.OfflineSince.IsZero():
+			p.addAction(Propose{command.MarkOffline{Dnode: d.ID}})
+		case there || silent <= min(offlineTimeout, threshold/2):
+		case d.OfflineSince.IsZero():
+			p.addAction(Propose{command.MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})
+		case p.now.Sub(d.OfflineSince) > threshold && !d.Restoring:
+			p.removeOverdue(d, silent)
+		}
+	}
+}
+
+// removeOverdue drops a dnode that has been offline for too long. If its replicas cannot be rebuilt
+// elsewhere, it remains a member and an operator must intervene.
+func (p *planner) removeOverdue(d meta.Dnode, silent time.Duration) {
+	if why := p.removalBlocker(d); why != "" {
+		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: TaskRemove, Waiting: why})
+		return
+	}
+	if silent > min(minSilence, p.f.OfflineThreshold/10) {
+		p.addAction(Propose{command.DropDnode{Dnode: d.ID, Overdue: true}})
+	}
+}
+
+// removalBlocker returns the reason the replicas of d cannot be rebuilt elsewhere, or "" if they can.
+func (p *planner) removalBlocker(d meta.Dnode) string {
+	others := 0
+	for _, x := range p.v.Live() {
+		if x.ID != d.ID && p.f.usable(p.now, x) {
+			others++
+		}
+	}
+	if others < 2 {
+		return "fewer than two other hosts are available to hold its replicas"
+	}
+	for _, g := range p.v.Groups {
+		m, on := g.MemberOnDnode(d.ID)
+		if !on || m.Leaving || g.State == meta.Dropping {
+			continue
+		}
+		if others < p.v.DesiredReplicas(g) {
+			return fmt.Sprintf("its replica of vgroup %d cannot be moved to another host", g.ID)
+		}
+		if _, _, led := p.f.leader(p.now, p.v, g); !led {
+			return noLeaderMessage(p.v, g.ID) + " without it"
+		}
+	}
+	if command.CheckDroppable(p.v, d) != nil {
+		return "too few hosts would remain for the REPLICA setting of a database"
+	}
+	return ""
+}
+
+const (
+	taskDrain = "drain dnode"
+	// drainRetryInterval is the minimum interval between leader transfers of one group during a drain.
+	// Each attempt stalls the group's writes.
+	drainRetryInterval = 5 * time.Second
+)
+
+// drain transfers leadership away from a drained dnode, regardless of the balance setting. The
+// dnode remains a voter, so it can still take over from a failed host.
+func (p *planner) drain() {
+	if p.v.Drain.Dnode == 0 {
+		return
+	}
+	leads := map[id.Host]int{}
+	var drained []meta.Group
+	for _, g := range p.v.Groups {
+		if _, d, led := p.f.leader(p.now, p.v, g); led && g.State == meta.Formed {
+			leads[d.ID]++
+			if p.v.Drained(d.ID) {
+				drained = append(drained, g)
+			}
+		}
+	}
+	for _, g := range drained {
+		if len(g.Data()) > 1 {
+			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.v.Drain.Dnode, What: taskDrain, Waiting: p.transferFromDrained(g, leads)})
+		}
+		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.v.EligibleHosts()) <= 2 {
+			return // move the mnode first, or the other groups would return to its host (R44)
+		}
+	}
+}
+
+// transferFromDrained transfers leadership of g to the eligible host that leads the fewest groups.
+// It returns the wait reason for the task.
+func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (waiting string) {
+	report, from, _ := p.f.leader(p.now, p.v, g)
+	eligible := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
+	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle {
+		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
+	}
+	to := slices.MinFunc(eligible, func(a, b meta.Member) int { return leads[a.Dnode] - leads[b.Dnode] })
+	leads[to.Dnode]++
+	if p.now.Sub(p.f.Transferred[g.ID]) >= drainRetryInterval {
+		p.addAction(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
+	}
+	return fmt.Sprintf("waiting for dnode %d to become master", to.Dnode)
+}
+
+// canTakeOver reports whether m can take over leadership and keep it.
+func (p *planner) canTakeOver(report GroupReport, m meta.Member) bool {
+	d, _ := p.v.Dnode(m.Dnode)
+	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure)
+	return inSync(report, m) && p.reachable(m) && p.f.usable(p.now, d) && !badDisk
+}
+
+// A healthy dnode that is being dropped is evacuated at the same throttled rate as balancing. The
+// throttle does not apply to a group with a missing replica or an offline host.
+
+const evacuationThrottledReason = "vgroups are moved off a healthy dnode one at a time, with a pause after each"
+
+// throttledEvacuation reports whether a vgroup has all t replicas and needs another only because a
+// dnode is being dropped.
+func (p *planner) throttledEvacuation(g meta.Group, t int) bool {
+	lacking := func(m meta.Member) bool { return m.Joining || p.v.DirectoryLost(m) || !p.reachable(m) }
+	return needsEvacuation(p.v, g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
+}
+
+// tryStartEvacuation reports whether a throttled evacuation may start its move now. Only the first
+// call in each plan can return true.
+func (p *planner) tryStartEvacuation() bool {
+	first := !p.evacuationTried
+	p.evacuationTried = true
+	return first && !p.f.evacuating(p.now, p.v) && !p.f.Balance.inMovePause(p.now)
+}
+
+// needsEvacuation reports whether a vgroup has a replica on a dnode that is being dropped.
+func needsEvacuation(v *meta.View, g meta.Group) bool {
+	return g.ID != id.Mnode && g.State != meta.Dropping && slices.ContainsFunc(g.Data(), func(m meta.Member) bool {
+		d, _ := v.Dnode(m.Dnode)
+		return d.Dropping
+	})
+}

@@ -1,0 +1,241 @@
+package plan
+
+import (
+	"maps"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the mnode master's observations of the cluster, and the queries on them: which
+// hosts are alive, which host leads a group, and whether the arbitrator responds. The master resets
+// its Facts in each term. Facts has no lock: mnode.Master calls the methods under its own lock, or
+// on a copy.
+
+// ReceivedReport is a report with its arrival time.
+type ReceivedReport struct {
+	Report Report
+	At     time.Time
+	// Relayed is set if the report was received by a previous master. It may be displayed, but
+	// does not show that the host is alive.
+	Relayed bool
+	// Unready is the reason the host is not ready although it reports.
+	Unready
+}
+
+// Facts is the master's unreplicated state. With the View, it is the input to Plan.
+type Facts struct {
+	NumOfMnodes int
+	Interval    time.Duration // status report interval
+	// OfflineThreshold is how long a dnode may be offline before it is removed. Zero disables
+	// removal.
+	OfflineThreshold time.Duration
+	Began            time.Time // when this host became master
+	Hosts            map[id.Host]ReceivedReport
+	// RefusedJoins is when a dropped dnode last reported from the end point of a dnode
+	// that has not joined yet.
+	RefusedJoins map[id.Host]time.Time
+	// Probed holds the responses of prospective arbitrators, by end point.
+	Probed map[string]ArbitratorResponse
+	// Known is when this master first saw each dnode's directory in the View.
+	Known map[id.UUID]time.Time
+	// Changing is when this master last requested a membership change of each group.
+	Changing map[id.Group]time.Time
+	// Transferred is when this master last requested a leader transfer of each group.
+	Transferred map[id.Group]time.Time
+	// Linked holds the connection state of former arbitrators and of the old directories of
+	// dnodes that are being restored.
+	Linked map[id.UUID]bool
+	// Arbitrator is the last response of the arbitrator. It is valid only for its EndPoint.
+	Arbitrator ArbitratorResponse
+	// Enrolled and Retired hold the requests that the arbitrator has confirmed to this master.
+	// They are idempotent, so a new master repeats them.
+	Enrolled map[Enrollment]bool
+	Retired  map[Enrollment]bool
+	// ArbitratorFull marks the enrollments that last failed because the arbitrator was full.
+	ArbitratorFull map[Enrollment]bool
+	// Defined holds the completed steps of definitions, with an error if the vgroup rejected
+	// one. A new master repeats them; a vgroup applies each number only once.
+	Defined map[DefinitionStep]*meta.Error
+	Balance BalanceFacts
+}
+
+// Prune updates Known, and deletes the facts about groups, dnodes and definitions that
+// no longer exist. It replaces Known, because snapshots of the facts share that map.
+func (f *Facts) Prune(now time.Time, v *meta.View) {
+	removed := func(n id.Group) bool { _, ok := v.Group(n); return !ok }
+	for _, records := range []map[Enrollment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
+		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return removed(e.Group) })
+	}
+	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return removed(n) })
+	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return removed(n) })
+	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
+	maps.DeleteFunc(f.Hosts, func(n id.Host, _ ReceivedReport) bool { return gone(n) })
+	maps.DeleteFunc(f.RefusedJoins, func(n id.Host, _ time.Time) bool { return gone(n) })
+	known := make(map[id.UUID]time.Time, len(v.Dnodes))
+	for _, d := range v.Live() {
+		if at, ok := f.Known[d.UUID]; ok {
+			known[d.UUID] = at
+		} else if !d.UUID.IsZero() {
+			known[d.UUID] = now
+		}
+	}
+	f.Known = known
+	unfinished := func(s DefinitionStep) bool { is, _ := v.DefinitionState(s.Number); return is }
+	maps.DeleteFunc(f.Defined, func(s DefinitionStep, _ *meta.Error) bool { return !unfinished(s) })
+}
+
+// silenceOf returns how long this master has gone without a report from d.
+func (f *Facts) silenceOf(now time.Time, d meta.Dnode) time.Duration {
+	last := now
+	if at, ok := f.Known[d.UUID]; ok {
+		last = at
+	}
+	if h, ok := f.Hosts[d.ID]; ok && !h.Relayed && h.Report.UUID == d.UUID && h.At.After(last) {
+		last = h.At
+	}
+	return now.Sub(last)
+}
+
+// maxMissedReports is the number of status intervals that a host may miss and still count as ready.
+const maxMissedReports = 3
+
+// Fresh returns the report of dnode n if this master received it within the last maxMissedReports
+// status intervals.
+func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
+	h, ok := f.Hosts[n]
+	if !ok || h.Relayed || now.Sub(h.At) > maxMissedReports*f.Interval {
+		return nil, false
+	}
+	return &h.Report, true
+}
+
+// ConfirmedAt returns the dnode recorded at endPoint, and whether a fresh report confirms that address.
+func (f *Facts) ConfirmedAt(now time.Time, v *meta.View, endPoint string) (meta.Dnode, bool) {
+	d, taken := v.DnodeAt(endPoint)
+	if !taken {
+		return meta.Dnode{}, false
+	}
+	r, ok := f.Fresh(now, d.ID)
+	return d, ok && r.UUID == d.UUID && r.EndPoint == endPoint
+}
+
+// usable reports whether d is ready to receive new replicas.
+func (f *Facts) usable(now time.Time, d meta.Dnode) bool {
+	r, ok := f.Fresh(now, d.ID)
+	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == ""
+}
+
+// AvailableHosts returns the hosts that are ready to receive new replicas. known is false while
+// the list may be incomplete, because a host's report is missing but not yet overdue.
+func (f *Facts) AvailableHosts(now time.Time, v *meta.View) (hosts []id.Host, known bool) {
+	known = true
+	for _, d := range v.Live() {
+		_, reports := f.Fresh(now, d.ID)
+		switch {
+		case d.Dropping || d.UUID.IsZero():
+		case f.usable(now, d):
+			hosts = append(hosts, d.ID)
+		case !reports && f.silenceOf(now, d) <= maxMissedReports*f.Interval:
+			known = false
+		}
+	}
+	return hosts, known
+}
+
+// leader returns the status and the dnode of the replica that reports leading g in the highest
+// term. It returns false if no fresh report claims leadership.
+func (f *Facts) leader(now time.Time, v *meta.View, g meta.Group) (GroupReport, meta.Dnode, bool) {
+	var best GroupReport
+	var host meta.Dnode
+	for _, m := range g.Members {
+		r, ok := f.Fresh(now, m.Dnode)
+		if m.Witness || !ok || r.UUID != m.UUID {
+			continue
+		}
+		if report, has := r.Group(g.ID); has && report.Role == consensus.RoleMaster && report.Term > best.Term {
+			best = report
+			host, _ = v.Dnode(m.Dnode)
+		}
+	}
+	return best, host, best.Term > 0
+}
+
+// arbitratorSilent reports whether the arbitrator has not responded for more than maxMissedReports
+// status intervals, counting from needed at the earliest.
+func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, needed time.Time) bool {
+	last := f.Began
+	for _, at := range []time.Time{needed, v.Arbitrator.Since} {
+		if at.After(last) && at.Sub(now) < f.Interval { // a later time is from a master whose clock was ahead
+			last = at
+		}
+	}
+	if f.Arbitrator.EndPoint == v.Arbitrator.EndPoint && f.Arbitrator.At.After(last) {
+		last = f.Arbitrator.At
+	}
+	return now.Sub(last) > maxMissedReports*f.Interval
+}
+
+// ArbitratorResponse records a response from an arbitrator.
+type ArbitratorResponse struct {
+	EndPoint string
+	UUID     id.UUID
+	At       time.Time
+}
+
+// SettingArbitrator is the key of Report.Settings that names the arbitrator.
+const SettingArbitrator = "arbitrator"
+
+// configuredArbitrator returns the arbitrator setting of the hosts. agreed is true only if every joined host
+// has a fresh report and all settings are equal.
+func (f *Facts) configuredArbitrator(now time.Time, v *meta.View) (endPoint string, agreed bool) {
+	for _, d := range v.Live() {
+		if d.UUID.IsZero() {
+			continue
+		}
+		r, ok := f.Fresh(now, d.ID)
+		if !ok || agreed && r.Settings[SettingArbitrator] != endPoint {
+			return "", false
+		}
+		endPoint, agreed = r.Settings[SettingArbitrator], true
+	}
+	return endPoint, agreed
+}
+
+// An Enrollment identifies the arbitrator's record of one witness.
+type Enrollment struct {
+	Group   id.Group
+	Replica id.Replica
+	Witness id.UUID
+}
+
+// A DefinitionStep identifies the execution of one definition on one vgroup.
+type DefinitionStep struct {
+	Number uint64
+	Group  id.Group
+}
+
+// InService reports whether every vgroup of a database has a leader and all its data members report
+// a formed replica.
+func InService(now time.Time, v *meta.View, f *Facts, database string) bool {
+	for _, g := range v.Vgroups(database) {
+		if g.State != meta.Formed {
+			return false
+		}
+		if _, _, led := f.leader(now, v, g); !led {
+			return false
+		}
+		for _, m := range g.Data() {
+			r, ok := f.Fresh(now, m.Dnode)
+			if !ok {
+				return false
+			}
+			if report, has := r.Group(g.ID); !has || !report.Formed || report.Leader.IsZero() {
+				return false
+			}
+		}
+	}
+	return true
+}

@@ -1,0 +1,192 @@
+package plan
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file converts the View and the hosts' reports to the input of package balance, and tracks
+// how long the load has been uneven. A round is a series of moves that evens it out. Like the rest
+// of Facts, this state is not replicated and has no lock of its own.
+
+// BalanceConfig holds the configuration keys balance and balanceInterval of one host.
+type BalanceConfig struct {
+	On       bool
+	Interval time.Duration // unit of all balancing delays; default 5 min
+}
+
+// Balancing delays, as multiples or fractions of BalanceConfig.Interval. The durations given are
+// for the default, at which they outlast a restart, a batch of late rows and a work shift's peak
+// load.
+const (
+	imbalanceIntervals = 2  // 10 min of imbalance, under one master, before a round starts
+	averagingIntervals = 6  // 30 min over which writes are averaged
+	cooldownIntervals  = 12 // 1 h before a moved replica moves again or a stopped round restarts
+	emptyHostDivisor   = 5  // 1 min for an empty or drained host: time to label it or add another
+	// movePauseDivisor gives 30 s between the moves of a round or an evacuation. Only the snapshot
+	// transfer is rate limited. Membership and leader changes cause a burst of work, and the rate
+	// limiter needs a quiet period as its baseline.
+	movePauseDivisor = 10
+)
+
+// Window returns the period over which write rates are averaged.
+func (c BalanceConfig) Window() time.Duration { return averagingIntervals * c.Interval }
+
+// BalanceFacts is the master's unreplicated balancing state. A new master starts without it, which
+// only delays balancing.
+type BalanceFacts struct {
+	Interval time.Duration // BalanceConfig.Interval
+	// Due is the last result of balance.Due. Since is the time from which a move of that kind
+	// has been due continuously, with all hosts available. It is zero if nothing is due.
+	Due       balance.Move
+	Since     time.Time
+	checkedAt time.Time
+	movedAt   time.Time                   // when a move was last seen in progress
+	transfers map[id.Group]leaderTransfer // from the last cooldownIntervals; copied on write
+}
+
+// leaderTransfer records a requested BalanceLeader action.
+type leaderTransfer struct {
+	term id.Term
+	at   time.Time
+}
+
+func (b *BalanceFacts) RecordTransfer(now time.Time, a BalanceLeader) {
+	all := map[id.Group]leaderTransfer{}
+	maps.Copy(all, b.transfers)
+	maps.DeleteFunc(all, func(_ id.Group, s leaderTransfer) bool { return !b.inCooldown(now, s.at) })
+	all[a.Group] = leaderTransfer{a.Term, now}
+	b.transfers = all
+}
+
+// CopyTransfers replaces the recorded transfers of b with those of from.
+func (b *BalanceFacts) CopyTransfers(from BalanceFacts) { b.transfers = from.transfers }
+
+// inCooldown reports whether at is within cooldownIntervals of now. It uses the absolute difference,
+// because at may come from a clock that was far ahead.
+func (b *BalanceFacts) inCooldown(now, at time.Time) bool {
+	return now.Sub(at).Abs() < cooldownIntervals*b.Interval
+}
+
+// transferRequestedAt returns when a BalanceLeader action was requested in the replica's current
+// term, or zero if none was.
+func (b *BalanceFacts) transferRequestedAt(report GroupReport) time.Time {
+	if s := b.transfers[report.Group]; s.term == report.Term {
+		return s.at
+	}
+	return time.Time{}
+}
+
+// inMovePause reports whether the last move was too recent for another.
+func (b *BalanceFacts) inMovePause(now time.Time) bool {
+	return now.Sub(b.movedAt) < b.Interval/movePauseDivisor
+}
+
+// UpdateBalance updates f.Balance. It calls balance.Due at most once per status interval.
+func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
+	b := &f.Balance
+	if v.AnyGroupMoving() || f.evacuating(now, v) {
+		b.movedAt = now
+	}
+	if hosts, _ := f.AvailableHosts(now, v); len(hosts) < max(v.DataHosts(), balance.MinHosts) || v.Balance.Round.Number != 0 {
+		b.Since = time.Time{}
+		return
+	}
+	if now.Sub(b.checkedAt) < f.Interval {
+		return
+	}
+	move, due := balance.Due(f.balanceInput(now, v, meta.Round{Since: now, Reason: "it is due"}))
+	if !due {
+		b.Since = time.Time{}
+	} else if b.Since.IsZero() || move.Kind > b.Due.Kind {
+		b.Since = now
+	}
+	b.Due, b.checkedAt = move, now
+}
+
+// evacuating reports whether a replica on a dnode that is being dropped is being replaced.
+func (f *Facts) evacuating(now time.Time, v *meta.View) bool {
+	return slices.ContainsFunc(v.Groups, func(g meta.Group) bool {
+		if !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Witness }) || !needsEvacuation(v, g) {
+			return false
+		}
+		_, _, led := f.leader(now, v, g)
+		return led
+	})
+}
+
+// balanceInput returns the input to package balance for round r, including the leaders and the
+// pins that keep replicas and leaders in place.
+func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.Cluster {
+	c := f.cluster(v)
+	for i := range c.Groups {
+		out := &c.Groups[i]
+		g, _ := v.Group(out.ID)
+		report, leader, _ := f.leader(now, v, g)
+		out.Leader, out.LeaderPinned = leader.ID, !r.Includes(g) || f.Balance.inCooldown(now, f.Balance.transferRequestedAt(report))
+		if g.IsMoving() && !slices.Contains(out.Hosts, out.Leader) {
+			out.Leader = out.Hosts[0]
+		}
+		for _, n := range out.Hosts {
+			m, there := g.MemberOnDnode(n)
+			added := int(m.Replica) > len(g.Founders)
+			if !there || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {
+				out.Pinned = append(out.Pinned, n)
+			}
+		}
+	}
+	return c
+}
+
+// plan returns the remaining moves of round r.
+func (f *Facts) plan(now time.Time, v *meta.View, r meta.Round) []balance.Move {
+	if r.Leaders {
+		return balance.PlanLeaders(f.balanceInput(now, v, r))
+	}
+	return balance.Plan(f.balanceInput(now, v, r))
+}
+
+func (f *Facts) layout(v *meta.View) *balance.Layout { return balance.NewLayout(f.cluster(v)) }
+
+// cluster converts the remaining dnodes and their groups to the input of package balance. Sizes
+// change slowly, so it uses the last report regardless of its age.
+func (f *Facts) cluster(v *meta.View) (c balance.Cluster) {
+	for _, d := range v.Dnodes {
+		if d.CanHoldReplicas() {
+			c.Hosts = append(c.Hosts, balance.Host{ID: d.ID, Site: d.Labels.Site, Rack: d.Labels.Rack, Disk: f.disk(d.ID), Drained: v.Drained(d.ID)})
+		}
+	}
+	for _, g := range v.Groups {
+		if g.State != meta.Dropping {
+			c.Groups = append(c.Groups, f.balanceGroup(v, g))
+		}
+	}
+	return c
+}
+
+func (f *Facts) disk(n id.Host) balance.Disk {
+	r := f.Hosts[n].Report
+	return balance.Disk{DiskBytes: r.DiskBytes, FreeBytes: r.FreeBytes}
+}
+
+// balanceGroup returns the target hosts and the size of g. It takes the size from the replica that
+// has been measured longest, because the figures of a new replica are unreliable.
+func (f *Facts) balanceGroup(v *meta.View, g meta.Group) balance.Group {
+	best := Usage{Watched: -1}
+	for _, m := range g.Data() {
+		r := f.Hosts[m.Dnode].Report
+		if report, has := r.Group(g.ID); has && !m.Joining && report.Self == m.Replica && report.Watched > best.Watched {
+			best = report.Usage
+		}
+	}
+	out := balance.Group{ID: g.ID, Hosts: g.Move.Hosts, Size: balance.Size{Bytes: best.Bytes, WrittenPerSecond: best.WrittenPerSecond}}
+	if !g.IsMoving() {
+		out.Hosts = meta.HostsOf(slices.DeleteFunc(g.Data(), v.MustLeave))
+	}
+	return out
+}

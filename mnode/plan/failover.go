@@ -1,0 +1,118 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file keeps the history of leader changes in View.Failovers. The new leader reports a
+// consensus.Failover, and the former leader reports a consensus.Deposition. The planner merges both
+// into one record. The history is for operators; elections belong to package consensus.
+
+// failovers merges the leader changes reported by hosts and proposes new or changed records.
+func (p *planner) failovers() {
+	list := slices.Clone(p.v.Failovers)
+	for _, d := range p.v.Dnodes {
+		r, ok := p.f.Fresh(p.now, d.ID)
+		if !ok {
+			continue
+		}
+		for _, f := range r.History.Failovers {
+			list = p.mergeFailover(list, d, f)
+		}
+	}
+	for i, f := range list {
+		r, ok := p.f.Fresh(p.now, f.From)
+		if !ok {
+			continue
+		}
+		for _, d := range r.History.Depositions {
+			if !f.OldLeaderReported && matchesDeposition(f, f.From, d) {
+				list[i] = withOldLeaderReport(f, d)
+			}
+		}
+		if list[i].Cause == consensus.CauseSilent && f.Boot > 0 && r.Boot > f.Boot {
+			list[i].Cause = consensus.CauseKilled // it has restarted since
+		}
+	}
+	for _, f := range list {
+		if i := meta.FailoverIndex(p.v.Failovers, f.Name); i < 0 || !sameFailover(p.v.Failovers[i], f) {
+			p.addAction(Propose{command.NoteFailover{Failover: f}})
+		}
+	}
+}
+
+// mergeFailover merges the report of a new leader into list.
+func (p *planner) mergeFailover(list []meta.Failover, to meta.Dnode, c consensus.Failover) []meta.Failover {
+	if i := meta.FailoverIndex(list, c.Leadership); i >= 0 {
+		list[i] = withNewLeaderReport(list[i], c)
+		return list
+	}
+	if len(list) >= meta.MaxFailovers && c.At.Before(list[0].At) {
+		return list // already evicted from the list
+	}
+	from, _ := p.v.DnodeOf(c.From)
+	f := meta.Failover{Name: c.Leadership, From: from.ID, To: to.ID, At: c.At, LastContact: c.Heard}
+	if h, ok := p.f.Hosts[from.ID]; ok {
+		f.Boot = h.Report.Boot
+	}
+	return append(list, withNewLeaderReport(f, c))
+}
+
+// withNewLeaderReport returns f updated with the new leader's report. It keeps a cause that the
+// former leader reported or that was inferred from its restart.
+func withNewLeaderReport(f meta.Failover, c consensus.Failover) meta.Failover {
+	f.Groups, f.Ended, f.Mode = c.Groups, c.Ended, c.Mode
+	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
+	if !f.OldLeaderReported && c.Cause != consensus.CauseSilent || f.Cause == consensus.CauseUnknown {
+		f.Cause = c.Cause
+	}
+	return f
+}
+
+// withOldLeaderReport returns f updated with the former leader's report. That report explains a
+// silence and rules out a crash. A cause that was announced before the change is kept.
+func withOldLeaderReport(f meta.Failover, d consensus.Deposition) meta.Failover {
+	f.OldLeaderReported = true
+	if f.From == f.To {
+		return f
+	}
+	f.Stood = d.StalledFor
+	switch f.Cause {
+	case consensus.CauseSilent, consensus.CauseKilled, consensus.CauseUnknown:
+		f.Cause = d.Cause
+	}
+	return f
+}
+
+// matchesDeposition reports whether d, reported by the host from, describes this failover.
+func matchesDeposition(f meta.Failover, from id.Host, d consensus.Deposition) bool {
+	return f.From == from && slices.ContainsFunc(d.Ended, func(l consensus.Leadership) bool { return slices.Contains(f.Ended, l) })
+}
+
+func sameFailover(f, o meta.Failover) bool {
+	ended := slices.Equal(f.Ended, o.Ended)
+	return ended && f.At.Equal(o.At) && f.LastContact.Equal(o.LastContact) && f.Name == o.Name && f.Groups == o.Groups && f.From == o.From && f.To == o.To && f.Cause == o.Cause &&
+		f.Mode == o.Mode && f.Detection == o.Detection && f.Vote == o.Vote && f.FirstWrite == o.FirstWrite && f.Stood == o.Stood &&
+		f.Boot == o.Boot && f.OldLeaderReported == o.OldLeaderReported
+}
+
+// UnrecordedHistory returns the part of a host's history that is not in v yet.
+func UnrecordedHistory(v *meta.View, host id.Host, h consensus.History) consensus.History {
+	var unrecorded consensus.History
+	for _, f := range h.Failovers {
+		if i := meta.FailoverIndex(v.Failovers, f.Leadership); i < 0 || !sameFailover(v.Failovers[i], withNewLeaderReport(v.Failovers[i], f)) {
+			unrecorded.Failovers = append(unrecorded.Failovers, f)
+		}
+	}
+	for _, d := range h.Depositions {
+		if !slices.ContainsFunc(v.Failovers, func(f meta.Failover) bool { return f.OldLeaderReported && matchesDeposition(f, host, d) }) {
+			unrecorded.Depositions = append(unrecorded.Depositions, d)
+		}
+	}
+	return unrecorded
+}

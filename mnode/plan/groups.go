@@ -1,0 +1,117 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file plans the creation and the removal of Raft groups. Hosts create and remove their
+// replicas on their own when they see the group's state in the View. The planner waits for their
+// reports, enrolls or retires the witness (the arbitrator's membership in the group), and then
+// proposes the next state.
+
+// create advances a group from Creating to Formed (R40). That requires a passive replica on every
+// data host and the witness record at the arbitrator. If a member is unreachable, the group is
+// placed again without it. The group is still empty, and missing members are added later as usual.
+func (p *planner) create(g meta.Group) {
+	if slices.ContainsFunc(g.Members, p.unavailable) {
+		hosts, _ := p.f.AvailableHosts(p.now, p.v)
+		if len(hosts) == 0 {
+			p.addTask(g, "create vgroup", "no data host is reachable")
+			return
+		}
+		p.addTask(g, "create vgroup", "")
+		p.placeAgain(g, hosts)
+		return
+	}
+	for _, m := range g.Members {
+		switch {
+		case m.UUID.IsZero():
+			p.addTask(g, "create vgroup", "the arbitrator %s has never responded", p.v.Arbitrator.EndPoint)
+			return
+		case m.Witness && !p.f.Enrolled[Enrollment{g.ID, m.Replica, m.UUID}]:
+			p.enroll(g, "create vgroup", Enrollment{g.ID, m.Replica, m.UUID})
+			return
+		case !m.Witness && !p.confirmed(g, m):
+			p.addTask(g, "create vgroup", "waiting for dnode %d to create its replica", m.Dnode)
+			return
+		}
+	}
+	p.addTask(g, "create vgroup", "")
+	p.addAction(Propose{command.FormGroup{Group: g.ID, Epoch: g.Epoch}})
+}
+
+// placeAgain proposes new hosts for a group that was never formed.
+func (p *planner) placeAgain(g meta.Group, hosts []id.Host) {
+	p.layout().Remove(p.f.balanceGroup(p.v, g))
+	hosts = p.layout().Place(balance.Group{}, p.v.DesiredReplicas(g), candidates(hosts))
+	p.addAction(Propose{command.PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.mustOmitWitness(g)}})
+}
+
+// unavailable reports whether the directory of a new group's member is lost, or has not responded
+// for more than maxMissedReports status intervals.
+func (p *planner) unavailable(m meta.Member) bool {
+	if m.Witness {
+		return m.UUID != p.v.Arbitrator.UUID || p.f.arbitratorSilent(p.now, p.v, m.Created)
+	}
+	d, _ := p.v.Dnode(m.Dnode)
+	return p.lost(m) || p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
+}
+
+// mustOmitWitness reports whether a new group must start without its witness because the arbitrator is
+// unreachable.
+func (p *planner) mustOmitWitness(g meta.Group) bool {
+	w, has := g.Witness()
+	return has && p.f.arbitratorSilent(p.now, p.v, w.Created)
+}
+
+// confirmed reports whether the host of m has reported a running replica with the expected ID and
+// epoch.
+func (p *planner) confirmed(g meta.Group, m meta.Member) bool {
+	r, ok := p.f.Fresh(p.now, m.Dnode)
+	if !ok || r.UUID != m.UUID {
+		return false
+	}
+	report, has := r.Group(g.ID)
+	return has && report.Self == m.Replica && report.Epoch == g.Epoch && report.Fault == ""
+}
+
+// drop removes a dropped group: first its replicas, then the arbitrator's record, then its
+// metadata.
+func (p *planner) drop(g meta.Group) {
+	for _, m := range g.Members {
+		if !m.Witness && !p.lost(m) && !p.removed(g, m) {
+			p.addTask(g, "drop vgroup", "waiting for dnode %d to remove its replica", m.Dnode)
+			return
+		}
+	}
+	for _, m := range g.Members {
+		if m.Witness && !p.ensureRetired(g, m) {
+			p.addTask(g, "drop vgroup", "waiting for the arbitrator %s to remove its record", p.v.Arbitrator.EndPoint)
+			return
+		}
+	}
+	p.addTask(g, "drop vgroup", "")
+	p.addAction(Propose{command.RemoveGroup{Group: g.ID, Epoch: g.Epoch}})
+}
+
+// lost reports whether there is no point in waiting for the host of m: its directory is lost, or it
+// is offline and being dropped.
+func (p *planner) lost(m meta.Member) bool {
+	d, _ := p.v.Dnode(m.Dnode)
+	return p.v.DirectoryLost(m) || d.Dropping && p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
+}
+
+// removed reports whether the host of m has processed the drop of g and no longer has the replica.
+func (p *planner) removed(g meta.Group, m meta.Member) bool {
+	r, ok := p.f.Fresh(p.now, m.Dnode)
+	if !ok || r.UUID != m.UUID || uint64(r.Done) < g.DropIndex {
+		return false
+	}
+	_, has := r.Group(g.ID)
+	return !has
+}

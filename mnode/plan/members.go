@@ -1,0 +1,279 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file is the part of Plan that changes the members of a formed group, and that follows a
+// change of the arbitrator. A member is first added to the View as joining, then becomes a voter in
+// Raft, and is then recorded as a voter. A removal begins in Raft, and the View follows. The
+// parameter report is the status from the group's leader, and t is the target number of data
+// replicas. plan_voters.go chooses the voters.
+
+// reconcileMembers reconciles the voters of a formed group. They should be the data replicas in the View,
+// plus the witness if their number is even (R7). All differences are applied in one joint consensus
+// change (R22). It waits until learners have caught up (R23), the witness is enrolled (R39) and the
+// leader is a member that stays (R21).
+func (p *planner) reconcileMembers(g meta.Group) {
+	report, host, led := p.f.leader(p.now, p.v, g)
+	if !led {
+		p.leaderless(g)
+		return
+	}
+	t := p.targetReplicas(g)
+	if p.syncVoters(g, report) || p.cancelJoin(g, report, host, t) || p.deleteLeavingMembers(g) || p.addMissingReplica(g, t) {
+		return
+	}
+	want, ready := p.voters(g, report, host, t)
+	if !ready {
+		return
+	}
+	change, differs := voterChange(report, want)
+	switch {
+	case !differs && len(want)%2 == 1:
+		p.removeUnneededWitness(g, report)
+	case !differs:
+	case !p.quorumReachable(want):
+		p.addTask(g, "change members", "too few voters of the new configuration are reachable")
+	default:
+		p.addTask(g, "change members", "")
+		p.addAction(Change{Group: g.ID, Leader: host.UUID, Change: change})
+	}
+}
+
+// removeUnneededWitness removes a joining witness from a group whose voter count is odd and will stay odd.
+func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
+	if slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.Joining || p.v.MustLeave(m) }) {
+		return
+	}
+	for _, m := range g.Members {
+		if _, known := report.member(m.Replica); !m.Witness || !m.Joining || known {
+			continue
+		}
+		if !p.noChangeInFlight(g) || !p.ensureRetired(g, m) {
+			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.v, m.UUID))
+			return
+		}
+		p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: m.Replica}})
+	}
+}
+
+// noChangeInFlight reports whether all membership changes of g that this master or its predecessor
+// requested have finished or timed out.
+func (p *planner) noChangeInFlight(g meta.Group) bool {
+	return p.now.Sub(p.f.Began) > ActionTimeout && p.now.Sub(p.f.Changing[g.ID]) > ActionTimeout
+}
+
+// quorumReachable reports whether a majority of want is reachable. Otherwise a change to want
+// could not complete and would stall the group.
+func (p *planner) quorumReachable(want []meta.Member) bool {
+	n := 0
+	for _, m := range want {
+		if m.Witness && p.arbitratorReachable(m) || !m.Witness && p.reachable(m) {
+			n++
+		}
+	}
+	return n > len(want)/2
+}
+
+// arbitratorReachable reports whether the arbitrator that holds witness m is reachable. It compares
+// UUIDs, because a different directory at the same address cannot vote for m.
+func (p *planner) arbitratorReachable(m meta.Member) bool {
+	return p.f.Linked[m.UUID] || m.UUID == p.f.Arbitrator.UUID && p.now.Sub(p.f.Arbitrator.At) <= maxMissedReports*p.f.Interval
+}
+
+// leaderless adds a task for a leaderless group that has pending changes or has lost all replicas.
+func (p *planner) leaderless(g meta.Group) {
+	data := g.Data()
+	switch {
+	case !p.v.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.v.DirectoryLost(m) }):
+		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
+	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving || p.v.MustLeave(m) }):
+		p.addTask(g, "change members", "%s", noLeaderMessage(p.v, g.ID))
+	}
+}
+
+// syncVoters updates the View to match the configuration that Raft has applied. It reports whether
+// it proposed a command.
+func (p *planner) syncVoters(g meta.Group, report GroupReport) bool {
+	voters := report.voters()
+	var recorded []id.Replica
+	for _, m := range g.Members {
+		if !m.Joining && !m.Leaving {
+			recorded = append(recorded, m.Replica)
+		}
+	}
+	for _, m := range g.Members {
+		if m.Leaving && slices.Contains(voters, m.Replica) {
+			return false // the report is older than the View
+		}
+	}
+	// Ignore a voter whose join was cancelled too late. A later change removes it.
+	voters = slices.DeleteFunc(voters, func(r id.Replica) bool {
+		return !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Replica == r })
+	})
+	slices.Sort(recorded)
+	slices.Sort(voters)
+	if slices.Equal(recorded, voters) || len(voters) == 0 {
+		return false
+	}
+	p.addAction(Propose{command.SetVoters{Group: g.ID, Voters: voters}})
+	return true
+}
+
+// cancelJoin cancels a join that is no longer wanted, and reports whether it found one. That is
+// the case if the dnode is being dropped or has lost its directory again, the arbitrator was
+// replaced, the replica count was lowered, the move was cancelled, or the host is offline and
+// another is available. It first waits until no pending change can still promote the member (see
+// noChangeInFlight).
+func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode, t int) bool {
+	extra := len(p.staying(g)) - t
+	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
+		m := g.Members[i]
+		switch {
+		case !m.Joining:
+			continue
+		case m.Witness && m.UUID != p.v.Arbitrator.UUID, p.v.MustLeave(m):
+		case m.Witness, g.Move.HasTarget(m):
+			continue
+		case extra > 0, p.replaceable(g, m):
+		default:
+			continue
+		}
+		if !p.noChangeInFlight(g) {
+			p.addTask(g, "remove replica", "canceling the addition of replica %d", m.Replica)
+			return true
+		}
+		if _, known := report.member(m.Replica); known {
+			p.addAction(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{Remove: []id.Replica{m.Replica}, Voters: report.voters()}})
+		} else if !m.Witness || p.ensureRetired(g, m) {
+			p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: m.Replica}})
+		}
+		return true
+	}
+	return false
+}
+
+// replaceable reports whether the host of a joining member has been offline for newReplicaTimeout and
+// another host is available. A member on a restored dnode is never replaced.
+func (p *planner) replaceable(g meta.Group, m meta.Member) bool {
+	d, _ := p.v.Dnode(m.Dnode)
+	restored := slices.ContainsFunc(g.Data(), func(x meta.Member) bool { return x.Dnode == d.ID && p.v.DirectoryLost(x) })
+	return !restored && p.f.silenceOf(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.v.Live(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
+}
+
+// deleteLeavingMembers deletes a former member once every remaining data replica has applied its
+// removal (R24). It reports whether further changes must wait. An unreachable arbitrator blocks
+// nothing, because its old replica ID is no longer used.
+func (p *planner) deleteLeavingMembers(g meta.Group) bool {
+	for _, m := range g.Members {
+		if !m.Leaving {
+			continue
+		}
+		for _, other := range p.staying(g) {
+			if !other.Joining && !p.appliedRemoval(g, other, m) {
+				p.addTask(g, "remove replica", "waiting for dnode %d to apply the change", other.Dnode)
+				return true
+			}
+		}
+		if m.Witness && !p.ensureRetired(g, m) {
+			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.v, m.UUID))
+			continue
+		}
+		p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: m.Replica}})
+		return true
+	}
+	return false
+}
+
+// appliedRemoval reports whether the configuration applied by member at no longer contains removed.
+func (p *planner) appliedRemoval(g meta.Group, at, removed meta.Member) bool {
+	r, ok := p.f.Fresh(p.now, at.Dnode)
+	if !ok || r.UUID != at.UUID {
+		return false
+	}
+	report, has := r.Group(g.ID)
+	_, still := report.member(removed.Replica)
+	return has && !still && len(report.Members) > 0
+}
+
+// voterChange returns the joint change from the current voters to want, and whether they differ.
+func voterChange(report GroupReport, want []meta.Member) (consensus.Change, bool) {
+	have := report.voters()
+	c := consensus.Change{Voters: have}
+	for _, m := range want {
+		if !slices.Contains(have, m.Replica) {
+			c.AddVoter = append(c.AddVoter, consensus.Member{Replica: m.Replica, UUID: m.UUID, Witness: m.Witness})
+		}
+	}
+	for _, r := range have {
+		if !slices.ContainsFunc(want, func(m meta.Member) bool { return m.Replica == r }) {
+			c.Remove = append(c.Remove, r)
+		}
+	}
+	return c, len(c.AddVoter)+len(c.Remove) > 0
+}
+
+// ensureWitness adds and enrolls the witness of g. It returns true once the witness may become a voter. A
+// wiped arbitrator gets a new replica ID (R23, R29).
+func (p *planner) ensureWitness(g meta.Group) (meta.Member, bool) {
+	arb := p.v.Arbitrator
+	if arb.UUID.IsZero() {
+		p.addTask(g, "add arbitrator", "the arbitrator %s has never responded", arb.EndPoint)
+		return meta.Member{}, false
+	}
+	w, has := g.Witness()
+	if !has || w.UUID != arb.UUID {
+		p.addAction(Propose{command.AddMember{Group: g.ID, UUID: arb.UUID, As: g.NextReplica}})
+		return meta.Member{}, false
+	}
+	switch e := (Enrollment{g.ID, w.Replica, w.UUID}); {
+	case w.Joining && p.f.Retired[e]: // retired before it was needed again
+		p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: w.Replica}})
+		return meta.Member{}, false
+	case w.Joining && !p.f.Enrolled[e]:
+		p.enroll(g, "add arbitrator", e)
+		return meta.Member{}, false
+	}
+	return w, true
+}
+
+// enroll asks the arbitrator to enroll e and adds the task that waits for the confirmation.
+func (p *planner) enroll(g meta.Group, what string, e Enrollment) {
+	p.addTask(g, what, "waiting for the arbitrator %s to confirm", p.v.Arbitrator.EndPoint)
+	if p.f.ArbitratorFull[e] {
+		t := &p.tasks[len(p.tasks)-1]
+		t.ArbitratorFull, t.Waiting = true, fmt.Sprintf("the arbitrator %s is full: run tarbitrator status on its machine for the remedy", p.v.Arbitrator.EndPoint)
+	}
+	p.addAction(Enroll{Enrollment: e})
+}
+
+// ensureRetired reports whether witness m is permanently retired, and requests that if it is not. A wiped
+// arbitrator counts as retired because it has no records. So does an unreachable former arbitrator,
+// whose record is never used again.
+func (p *planner) ensureRetired(g meta.Group, m meta.Member) bool {
+	e := Enrollment{g.ID, m.Replica, m.UUID}
+	reached := m.UUID == p.v.Arbitrator.UUID ||
+		p.f.Linked[m.UUID] && slices.ContainsFunc(p.v.Former, func(a meta.Arbitrator) bool { return a.UUID == m.UUID })
+	if m.UUID.IsZero() || p.f.Retired[e] || !reached {
+		return true
+	}
+	p.addAction(Enroll{Enrollment: e, Retire: true})
+	return false
+}
+
+// arbitratorEndPoint returns the end point of the arbitrator with this UUID.
+func arbitratorEndPoint(v *meta.View, witness id.UUID) string {
+	for _, a := range v.Former {
+		if a.UUID == witness {
+			return a.EndPoint
+		}
+	}
+	return v.Arbitrator.EndPoint
+}

@@ -1,0 +1,170 @@
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file chooses the hosts of new vgroups, and checks the hosts of a requested move. The mnode
+// master calls these functions before it proposes a statement, because they depend on the disk
+// space and memory limits that the hosts report, which are not replicated. They modify neither the
+// View nor the Facts.
+
+// PlaceDatabase chooses the hosts of all vgroups of a new database.
+func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.Host) (places [][]id.Host, err error) {
+	p := f.placer(v, hosts)
+	places = make([][]id.Host, c.Options.Vgroups)
+	for i := range places {
+		if places[i], err = p.place(balance.Group{}, c.Options.Replica); err != nil {
+			return nil, err
+		}
+	}
+	return places, nil
+}
+
+// PlaceSplit chooses the hosts as if the old vgroups were gone. It fails if a host is not ready or lacks
+// disk space or catalog memory.
+func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
+	db, _ := v.Database(c.Name)
+	why := sealRisk(v, db)
+	for _, n := range v.EligibleHosts() {
+		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no share
+			why = fmt.Sprintf("dnode %d is not ready, see SHOW DNODES", n)
+		}
+	}
+	if why != "" {
+		return nil, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s cannot be split now: %s", c.Name, why)
+	}
+	p, parts := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
+	var shares []balance.Size
+	for _, n := range db.Groups {
+		old := f.balanceGroup(v, existingGroup(v, n))
+		p.layout.Remove(old)
+		shares = append(shares, balance.Size{Bytes: old.Bytes / parts, WrittenPerSecond: old.WrittenPerSecond / parts})
+	}
+	places, bytes := make([][]id.Host, c.Vgroups), map[id.Host]uint64{}
+	for i := range places {
+		share := shares[i%len(shares)]
+		var err error
+		if places[i], err = p.place(balance.Group{Size: share}, db.Options.Replica); err != nil {
+			return nil, err
+		}
+		for _, n := range places[i] {
+			bytes[n] += share.Bytes
+		}
+	}
+	for _, n := range hosts {
+		share, gets := bytes[n]
+		need := share*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.load[n]) // headroom for uneven tables and compaction
+		if free := f.Hosts[n].Report.FreeBytes; gets && free > 0 && free < need {
+			return nil, meta.Errorf(meta.CodeConflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
+				c.Name, n, need>>20, free>>20)
+		}
+	}
+	return places, f.checkSplitCatalog(db, places)
+}
+
+// During a split, the database occupies twice its disk space.
+
+// splitReserve returns the disk space that a split must leave free on a host with this number of
+// replicas. It exceeds the thresholds at which the host empties the trash and then rejects rows
+// (node/disk/monitor.go).
+func splitReserve(r DiskPressure, replicas int) uint64 {
+	return max(r.ReserveBytes, 512<<20+uint64(replicas)*(64<<20))
+}
+
+// checkSplitCatalog refuses a split of db into places if a host cannot hold the tables of its
+// new vgroups beside those of the old ones.
+func (f *Facts) checkSplitCatalog(db meta.Database, places [][]id.Host) error {
+	added, parts := map[id.Host]int64{}, int64(len(places)/len(db.Groups))
+	for i, hosts := range places {
+		var old int64
+		for n := range f.Hosts {
+			old = max(old, f.quota(n).CatalogBytes[db.Groups[i%len(db.Groups)]])
+		}
+		for _, n := range hosts {
+			added[n] += old / parts
+		}
+	}
+	for _, n := range slices.Sorted(maps.Keys(added)) {
+		if q := f.quota(n); q.MaxCatalogBytes > 0 && q.CatalogTotal()+added[n] > q.MaxCatalogBytes {
+			return meta.Errorf(meta.CodeOutOfMemory, "not enough memory to split %s: until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
+				"raise catalogMemory, or add a host; see docs/reference/limitations.md#limits-on-tables-and-vgroups", db.Name, n, (q.CatalogTotal()+added[n])>>20+1, q.MaxCatalogBytes>>20)
+		}
+	}
+	return nil
+}
+
+// CheckMoveFeasible extends check with the master's facts, so that a move that would be cancelled
+// later is rejected immediately.
+func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Facts) error {
+	if err := c.Check(v); err != nil {
+		return err
+	}
+	g, _ := v.Group(c.Group)
+	current := f.balanceGroup(v, g)
+	for _, n := range c.Hosts {
+		switch d, _ := v.Dnode(n); {
+		case f.silenceOf(now, d) > maxMissedReports*f.Interval || f.Hosts[n].Reason != "":
+			return meta.Errorf(meta.CodeConflict, "dnode %d is not ready: see SHOW DNODES", n)
+		case slices.Contains(current.Hosts, n):
+		case v.Drained(n):
+			return meta.Errorf(meta.CodeConflict, "dnode %d is drained: choose another dnode, or run tnode undrain %d", n, n)
+		case f.disk(n).Full(current.Bytes):
+			return meta.Errorf(meta.CodeConflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode", current.Bytes/1e6, g.ID, n, balance.FullPercent)
+		}
+	}
+	if l := f.layout(v); l.Crowding(c.Hosts) > l.Crowding(current.Hosts) {
+		return meta.Errorf(meta.CodeConflict, "replicas of vgroup %d would share a rack or site and could be lost together: choose other dnodes, or correct their LABELS", g.ID)
+	}
+	return nil
+}
+
+// The master checks the limits of the hosts before it proposes new vgroups. Apply does not
+// check them, and neither does the repair of a vgroup that has lost a replica.
+
+// placer chooses the hosts of new vgroups within their supportVnodes.
+type placer struct {
+	f      *Facts
+	layout *balance.Layout
+	hosts  []id.Host       // available hosts
+	load   map[id.Host]int // replicas, including those placed so far
+}
+
+func (f *Facts) placer(v *meta.View, hosts []id.Host) *placer {
+	return &placer{f: f, layout: f.layout(v), hosts: hosts, load: v.ReplicaCounts()}
+}
+
+// place chooses the hosts of one vgroup. It skips full hosts, and fails if the vgroup would get
+// fewer replicas because of that.
+func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
+	full := func(n id.Host) bool { return !p.f.quota(n).allowsVnodes(p.load[n] + 1) }
+	free := slices.DeleteFunc(slices.Clone(p.hosts), full)
+	if len(free) < min(replicas, len(p.hosts)) {
+		n := p.hosts[slices.IndexFunc(p.hosts, full)]
+		return nil, meta.Errorf(meta.CodeOutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
+			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see docs/reference/limitations.md#limits-on-tables-and-vgroups", n, p.f.quota(n).MaxVnodes)
+	}
+	chosen := p.layout.Place(g, replicas, candidates(free))
+	for _, n := range chosen {
+		p.load[n]++
+	}
+	return chosen, nil
+}
+
+func (f *Facts) quota(n id.Host) Quota { return f.Hosts[n].Report.Quota }
+
+func candidates(hosts []id.Host) []balance.Candidate {
+	list := make([]balance.Candidate, len(hosts))
+	for i, n := range hosts {
+		list[i].ID = n
+	}
+	return list
+}

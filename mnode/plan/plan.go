@@ -1,0 +1,77 @@
+package plan
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds Next, which calls each planning step in turn. The steps are methods of planner,
+// grouped in files by subject. A planner lives for one call and needs no lock. It only reads the
+// View and the Facts. It appends actions, which the mnode master executes, and tasks, which SHOW
+// TRANSACTIONS displays.
+
+// planner accumulates the actions and tasks of one call to Plan.
+type planner struct {
+	now     time.Time
+	v       *meta.View
+	f       *Facts
+	placed  *balance.Layout // see layout
+	actions []Action
+	tasks   []Task
+
+	evacuationTried bool // see tryStartEvacuation
+}
+
+// Next returns the next actions for all unfinished work, and tasks that describe that work. It is a
+// pure function of its arguments, so a new master can resume the work of the previous one.
+func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
+	if v.Cluster.ID == 0 {
+		return nil, nil
+	}
+	p := &planner{now: now, v: v, f: f}
+	p.arbitrator()
+	p.moveDnodes()
+	p.restoreDnodes()
+	for _, g := range v.Groups {
+		switch g.State {
+		case meta.Creating:
+			p.create(g)
+		case meta.Dropping:
+			p.drop(g)
+		case meta.Formed:
+			if g.IsMoving() {
+				p.move(g)
+			} else {
+				p.reconcileMembers(g)
+			}
+		}
+	}
+	p.definitions()
+	p.splits()
+	p.dropDnodes()
+	p.drain()
+	p.failovers()
+	p.watchDnodes()
+	p.secret()
+	p.level()
+	p.balance()
+	return p.actions, p.tasks
+}
+
+func (p *planner) addAction(a Action) { p.actions = append(p.actions, a) }
+
+func (p *planner) addTask(g meta.Group, what, waiting string, args ...any) {
+	p.tasks = append(p.tasks, Task{Group: g.ID, What: what, Waiting: fmt.Sprintf(waiting, args...)})
+}
+
+// layout returns the load of each dnode, including the placements of this plan. It is computed
+// lazily, because most plans place nothing.
+func (p *planner) layout() *balance.Layout {
+	if p.placed == nil {
+		p.placed = p.f.layout(p.v)
+	}
+	return p.placed
+}

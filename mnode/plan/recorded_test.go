@@ -1,0 +1,144 @@
+package plan
+
+import (
+	"bytes"
+	"encoding/hex"
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/commandtest"
+)
+
+// The effect of a command is part of the log format: an old log is replayed after an upgrade, and
+// hosts of two versions apply the same entries during one. The behavior captured in
+// testdata/*.recorded must therefore never change. The lines of such a file are
+//
+//	<index> <number or error code> <CRC-32 of the state after it> <header in hex> <body>
+//	state <snapshot>, at the end of each cluster's log
+//
+// A recording is never rewritten. To add one for a new form of commands, run
+//
+//	go test ./mnode/plan -run TestRecord -record NAME
+func TestRecordedLogReplaysIdentically(t *testing.T) {
+	applyRecorded(t, "first")
+}
+
+func applyRecorded(t *testing.T, name string) {
+	log, err := os.ReadFile("testdata/" + name + ".recorded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := &meta.View{}
+	for line := range strings.Lines(string(log)) {
+		line = strings.TrimSuffix(line, "\n")
+		if state, ends := strings.CutPrefix(line, "state "); ends {
+			compareSnapshot(t, v, []byte(state))
+			v = &meta.View{}
+			continue
+		}
+		field := strings.SplitN(line, " ", 5)
+		var index id.Index
+		fmt.Sscan(field[0], &index)
+		header, err := hex.DecodeString(field[3])
+		if err != nil {
+			t.Fatal(err)
+		}
+		e, err := command.DecodeEnvelope(append(header, field[4]...))
+		if err != nil {
+			t.Fatalf("entry %d: %v", index, err)
+		}
+		r := e.Apply(v, index, 1)
+		if got, want := fmt.Sprintf("%s %08x", formatResultCode(r), digest(t, v)), field[1]+" "+field[2]; got != want {
+			t.Fatalf("entry %d, %+v: got %s, want %s", index, e, got, want)
+		}
+	}
+}
+
+// compareSnapshot checks that a recorded snapshot round-trips and matches want.
+func compareSnapshot(t *testing.T, want *meta.View, snapshot []byte) {
+	t.Helper()
+	read, err := meta.DecodeView(snapshot)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if again, err := meta.EncodeView(read); err != nil || !bytes.Equal(again, snapshot) {
+		t.Errorf("a snapshot is written as\n%s, %v, want\n%s", again, err, snapshot)
+	}
+	if digest(t, read) != digest(t, want) {
+		t.Errorf("the log of cluster %d ends in another state than its snapshot", read.Cluster.ID)
+	}
+}
+
+func formatResultCode(r meta.Result) string {
+	if r.Err != nil {
+		return fmt.Sprintf("0x%04X", r.Err.Code)
+	}
+	return fmt.Sprint(r.Number)
+}
+
+// digest returns a checksum of v without the error texts of cached results, which may change.
+func digest(t *testing.T, v *meta.View) uint32 {
+	t.Helper()
+	v = v.Clone()
+	for i, r := range v.Recent {
+		if r.Result.Err != nil {
+			v.Recent[i].Result.Err = &meta.Error{Code: r.Result.Err.Code}
+		}
+	}
+	b, err := meta.EncodeView(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return crc32.ChecksumIEEE(b)
+}
+
+var recording = flag.String("record", "", "record what commands do now, in testdata/NAME.recorded")
+
+// TestRecord records one cluster that applies every command and three with random operations.
+func TestRecord(t *testing.T) {
+	if *recording == "" {
+		t.Skip("without -record")
+	}
+	f, err := os.OpenFile("testdata/"+*recording+".recorded", os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	w := newTestCluster(t, false)
+	for _, c := range commandtest.All()[1:] {
+		w.commit(c)
+	}
+	record(t, f, w.commands)
+	for seed := range uint64(3) {
+		c := newChaos(t, seed)
+		c.run(t, seed)
+		record(t, f, c.commands)
+	}
+}
+
+func record(t *testing.T, f io.Writer, commands []command.Envelope) {
+	v := &meta.View{}
+	for i, e := range commands {
+		index := id.Index(i) + 2
+		e.Request = meta.Request{Boot: 1, Seq: uint64(index)}
+		b, err := e.Encode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := e.Apply(v, index, 1)
+		fmt.Fprintf(f, "%d %s %08x %x %s\n", index, formatResultCode(r), digest(t, v), b[:command.HeaderBytes], b[command.HeaderBytes:])
+	}
+	state, err := meta.EncodeView(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprintf(f, "state %s\n", state)
+}

@@ -1,0 +1,203 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// This file defines the status report that each host sends to the mnode master. Reports travel as
+// JSON between versions, so their field names are part of the wire format. A received report is
+// shared between goroutines and is never modified.
+
+// A Report is the status that a host sends to the master every status interval, and immediately
+// when its replicas change. Reports are kept only in memory.
+type Report struct {
+	Dnode     id.Host
+	UUID      id.UUID
+	EndPoint  string
+	URL       string `json:",omitempty"` // URL for clients
+	Boot      uint64 // counts the starts of this host
+	Version   string
+	Level     level.Level `json:",omitzero"` // feature level of its binary
+	Cores     int
+	FreeBytes uint64 `json:",omitzero"` // free space on the disk of dataDir; zero if unknown
+	DiskBytes uint64 `json:",omitzero"` // total size of that disk
+	Balance   bool   `json:",omitzero"` // the configuration key balance
+	Started   time.Time
+	// Settings are the configuration keys that must be equal on all hosts.
+	Settings map[string]string
+	// Done is the index of the View that the host has reconciled its replicas with.
+	Done id.Index
+	// Seen is the index of the newest View that the host has.
+	Seen   id.Index
+	Groups []GroupReport // by Group
+	// Arbitrator is the UUID of the arbitrator that the host is connected to, or zero.
+	Arbitrator id.UUID
+	// Secret is the number of the newest cluster secret that the host has. ArbitratorSecret is
+	// the number of the secret that the arbitrator has.
+	Secret           uint32 `json:",omitempty"`
+	ArbitratorSecret uint32 `json:",omitempty"`
+	// History holds the leader changes that the host has observed and that its View lacks.
+	History consensus.History `json:",omitzero"`
+	// Clock is the host's wall clock time when it made the report.
+	Clock time.Time
+	// Findings are local problems that only the host itself can detect.
+	Findings []alarm.Finding `json:"Found,omitempty"`
+	Scrub    Scrub           `json:",omitzero"`
+	Quota    Quota           `json:",omitzero"`
+	DiskPressure
+}
+
+// Scrub is the progress of a host's file verification since it started.
+type Scrub struct {
+	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
+	Done     uint64    `json:"done_bytes,omitzero"`
+	Bytes    uint64    `json:"bytes,omitzero"`          // approximate total of the running scrub; zero if idle
+	Ended    time.Time `json:"ended,omitzero"`          // end of the last complete scrub
+	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub
+}
+
+// DiskPressure describes the disk space constraints of a host.
+type DiskPressure struct {
+	// RejectsRows is set if the disk is too full for rows, so the host's vgroups must reject
+	// them. Other entries still fit.
+	RejectsRows bool `json:"RefusesRows,omitzero"`
+	// ReserveBytes is the space to keep free. Well below it, the host empties the trash.
+	ReserveBytes uint64 `json:",omitzero"`
+}
+
+// GroupReport is the status of one replica, as reported by its host.
+type GroupReport struct {
+	consensus.Status
+	Epoch  uint64
+	Tables int64
+	Fault  string // why the replica is stopped; empty if it is running
+	// FailedEntry is the index of the log entry that the replica cannot apply, if that is the
+	// reason.
+	FailedEntry id.Index `json:",omitzero"`
+	Usage
+	// Shipped is set by the leader of a vgroup that is being split.
+	Shipped Shipped `json:",omitzero"`
+}
+
+// Usage is the disk usage and write rate of a vgroup replica.
+type Usage struct {
+	Bytes            uint64        `json:",omitzero"` // size on disk
+	WrittenPerSecond uint64        `json:",omitzero"` // entry bytes, averaged over BalanceConfig.Window
+	Watched          time.Duration `json:",omitzero"` // how long the rate has been measured
+}
+
+// Group returns the status of the host's replica of g.
+func (r *Report) Group(g id.Group) (GroupReport, bool) {
+	if i, ok := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(g, r.Groups[i].Group) }); ok {
+		return r.Groups[i], true
+	}
+	return GroupReport{}, false
+}
+
+// voters returns the replicas that vote in the configuration that the replica
+// has applied.
+func (g GroupReport) voters() []id.Replica {
+	var out []id.Replica
+	for _, m := range g.Members {
+		if !m.Learner {
+			out = append(out, m.Replica)
+		}
+	}
+	return out
+}
+
+func (g GroupReport) member(r id.Replica) (consensus.MemberStatus, bool) {
+	if i := slices.IndexFunc(g.Members, func(m consensus.MemberStatus) bool { return m.Replica == r }); i >= 0 {
+		return g.Members[i], true
+	}
+	return consensus.MemberStatus{}, false
+}
+
+// Shipped is the progress of a vgroup's leader in copying its data to the new vgroups of a split.
+type Shipped struct {
+	Pass         int           // current pass, starting at 1
+	Done, Tables int64         // tables copied and total tables in this pass
+	Bytes        int64         // total over all passes
+	Round        uint64        // split round in which the last complete pass began
+	Took         time.Duration // duration of that pass, or of the current one if longer
+	Final        bool          // that pass ran while sealed, so the copy is complete
+	Fault        string        `json:",omitempty"`
+}
+
+// Quota holds the limits that protect a host's memory, and the size of its catalog. A zero limit
+// is unknown and is not enforced.
+type Quota struct {
+	MaxVnodes       int                `json:",omitzero"`  // the configuration key supportVnodes
+	MaxCatalogBytes int64              `json:",omitzero"`  // the configuration key catalogMemory
+	CatalogBytes    map[id.Group]int64 `json:",omitempty"` // catalog size of each replica
+}
+
+// CatalogTotal returns the catalog bytes of all replicas of the host.
+func (q Quota) CatalogTotal() (total int64) {
+	for _, bytes := range q.CatalogBytes {
+		total += bytes
+	}
+	return total
+}
+
+func (q Quota) allowsVnodes(n int) bool { return q.MaxVnodes == 0 || n <= q.MaxVnodes }
+
+// overrun reports whether the catalog is more than a quarter over its limit. A split can cause
+// that, because every new vgroup gets a copy of all super tables.
+func (q Quota) overrun() bool {
+	return q.MaxCatalogBytes > 0 && q.CatalogTotal() > q.MaxCatalogBytes+q.MaxCatalogBytes/4
+}
+
+// Unready is the reason a dnode is not ready. The zero value means that there is none.
+type Unready struct {
+	Reason string // message with the remedy; versions without Cause read only this
+	Cause  Cause  `json:",omitzero"`
+	Detail string `json:",omitempty"` // depends on Cause
+}
+
+// Cause is the machine-readable form of Unready.Reason.
+type Cause uint8
+
+// The causes; their numbers are part of the wire format.
+const (
+	OtherCause       Cause = iota // see Reason
+	SettingsDiffer                // Detail names the keys, with both values
+	RemovalBlocked                // offline beyond offlineThreshold but not removable; Detail gives the reason
+	NewDirectory                  // a host with a new directory and no cluster responds at its end point
+	OutdatedBinary                // its binary is below the cluster's feature level
+	Unresolved                    // Detail is a name that the reporting host cannot resolve
+	OtherCluster                  // a host of another cluster responds at its end point
+	DroppedDirectory              // never joined; a dropped dnode's directory reports from its end point
+)
+
+// FoundNewDirectory describes a dnode with the cause NewDirectory.
+func FoundNewDirectory() Unready { return NewUnready(NewDirectory, "") }
+
+// NewUnready returns the Unready for a cause, including its user-visible message.
+func NewUnready(c Cause, detail string) Unready {
+	text := ""
+	switch c {
+	case SettingsDiffer:
+		text = "cfg parameters inconsistent: "
+	case RemovalBlocked:
+		text = "REMOVAL_BLOCKED: offline for longer than offlineThreshold, but "
+	case NewDirectory:
+		text = "new directory: is its disk mounted? see SHOW ALARMS"
+	case DroppedDirectory:
+		text = "the host uses the data directory of a dropped dnode"
+	case OutdatedBinary:
+		text = OutdatedBinaryReason
+	}
+	return Unready{Reason: text + detail, Cause: c, Detail: detail}
+}
+
+// OutdatedBinaryReason is the offline reason for a dnode whose binary is below the cluster's feature level.
+const OutdatedBinaryReason = "its tnode version is too old: install the version that the other hosts run"

@@ -1,0 +1,249 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file is the part of Plan that chooses the members of a group for reconcileMembers: the host
+// of a missing replica, the learners to promote and the voters to remove. A departing voter stays
+// until its replacement has caught up, and the leader is never removed. The parameter report is the
+// status from the group's leader, and t is the target number of data replicas.
+
+// caughtUpEntries is the maximum lag, in entries, at which a learner is promoted (R23).
+const caughtUpEntries = 50
+
+// staying returns the data members that will remain in g, including joining ones.
+func (p *planner) staying(g meta.Group) []meta.Member {
+	return slices.DeleteFunc(g.Data(), p.v.MustLeave)
+}
+
+// targetReplicas returns the number of data replicas that g should have now. The mnode group grows to
+// NumOfMnodes, limited by the available hosts.
+func (p *planner) targetReplicas(g meta.Group) int {
+	if g.ID != id.Mnode {
+		return p.v.DesiredReplicas(g)
+	}
+	if g.IsMoving() {
+		return len(g.Move.Hosts)
+	}
+	available := len(p.staying(g))
+	for _, d := range p.v.Live() {
+		if p.canAddReplica(g, d) || p.needsRebuild(g, d) {
+			available++
+		}
+	}
+	voting := slices.DeleteFunc(p.staying(g), func(m meta.Member) bool { return m.Joining })
+	return min(max(p.f.NumOfMnodes, len(voting)), available)
+}
+
+// canAddReplica reports whether a dnode may be given a replica of g now.
+func (p *planner) canAddReplica(g meta.Group, d meta.Dnode) bool {
+	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID && !p.v.DirectoryLost(m) })
+	return !taken && p.f.usable(p.now, d)
+}
+
+// eligibleWhenReady reports whether d could take a replica of g if it were ready.
+func (p *planner) eligibleWhenReady(g meta.Group, d meta.Dnode) bool {
+	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID })
+	return !taken && !d.Dropping && !d.Restoring && !d.UUID.IsZero() && !p.f.usable(p.now, d)
+}
+
+// needsRebuild reports whether d has lost its replica of g and has no replacement member yet.
+func (p *planner) needsRebuild(g meta.Group, d meta.Dnode) bool {
+	lost := false
+	for _, m := range g.Members {
+		switch {
+		case m.Witness || m.Dnode != d.ID:
+		case !p.v.DirectoryLost(m):
+			return false
+		case !m.Leaving:
+			lost = true
+		}
+	}
+	return lost && !d.Dropping
+}
+
+// addMissingReplica adds one member to a group with fewer than t replicas, and reports whether it did. It
+// prefers a dnode that has lost its replica; otherwise package balance chooses the host.
+func (p *planner) addMissingReplica(g meta.Group, t int) bool {
+	if len(p.staying(g)) >= t {
+		return false
+	}
+	var hosts []id.Host
+	for _, d := range p.v.Live() {
+		rebuild := p.needsRebuild(g, d)
+		if rebuild && !p.canAddReplica(g, d) {
+			p.addTask(g, "add replica", "waiting for dnode %d to report", d.ID)
+			return false // it has only just joined
+		}
+		if rebuild {
+			hosts = []id.Host{d.ID}
+			break
+		}
+		if p.canAddReplica(g, d) {
+			hosts = append(hosts, d.ID)
+		}
+	}
+	if len(hosts) == 0 {
+		if offline := slices.IndexFunc(p.v.Live(), func(d meta.Dnode) bool { return p.eligibleWhenReady(g, d) }); offline >= 0 {
+			d := p.v.Live()[offline]
+			p.addTask(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online", d.ID, d.EndPoint, g.ID)
+			return false
+		}
+		p.addTask(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or add one with CREATE DNODE; use RESTORE DNODE only if a directory is permanently lost", g.ID)
+		return false
+	}
+	if p.throttledEvacuation(g, t) && !p.tryStartEvacuation() {
+		p.addTask(g, "add replica", evacuationThrottledReason)
+		return false
+	}
+	group := p.f.balanceGroup(p.v, g)
+	group.Hosts = meta.HostsOf(p.staying(g))
+	d, _ := p.v.Dnode(p.layout().Place(group, 1, candidates(hosts))[0])
+	p.addAction(Propose{command.AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
+	return true
+}
+
+// voters returns the members that should vote in g now. If ready is false, some of them are not
+// prepared yet, and voters has planned the steps that prepare them.
+func (p *planner) voters(g meta.Group, report GroupReport, leader meta.Dnode, t int) (want []meta.Member, ready bool) {
+	keep, leave := p.partitionMembers(g, report, leader, t)
+	// Departing members stay until enough replacements have caught up (R23).
+	n := min(max(t-len(keep), 0), len(leave))
+	keep, leave = append(keep, leave[:n]...), leave[n:]
+	if g.IsMoving() && len(leave) > 0 && !p.remainingInSync(g, report, keep) {
+		return nil, false
+	}
+	led := func(m meta.Member) bool { return m.UUID == leader.UUID }
+	if i := slices.IndexFunc(leave, led); i >= 0 { // R21: never remove the leader
+		if to, ok := p.successor(keep, report); ok {
+			p.addTask(g, "remove replica", "waiting for dnode %d to transfer leadership of group %d", leader.ID, g.ID)
+			p.addAction(Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica})
+			return nil, false
+		}
+		keep = append(keep, leave[i])
+	}
+	if len(keep)%2 == 1 || p.v.Arbitrator.EndPoint == "" {
+		return keep, len(keep) > 0
+	}
+	w, ok := p.ensureWitness(g)
+	if _, votes := report.member(w.Replica); ok && votes && (report.Refusal == peer.Retired || report.Refusal == peer.Tainted) {
+		return keep, true // this ID cannot vote again: remove it, then add a new one (R23)
+	}
+	return append(keep, w), ok
+}
+
+// partitionMembers divides the data members of g into those that should vote and the voters that
+// may leave. leave starts with the members whose dnode is being dropped or has lost its directory,
+// ordered leader first and then reachable ones. Surplus voters follow. A joining member is in
+// neither list until it has caught up.
+func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta.Dnode, t int) (keep, leave []meta.Member) {
+	var joined []meta.Member
+	for _, m := range g.Data() {
+		switch {
+		case m.Joining && p.v.MustLeave(m):
+		case m.Joining:
+			if p.caughtUp(g, report, leader, m) {
+				joined = append(joined, m)
+			}
+		case p.v.MustLeave(m):
+			leave = append(leave, m)
+		default:
+			keep = append(keep, m)
+		}
+	}
+	slices.SortStableFunc(leave, func(a, b meta.Member) int {
+		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), -compareBool(p.reachable(a), p.reachable(b)))
+	})
+	if n := max(t-len(joined), 1); len(keep) > n {
+		var others []meta.Member
+		keep, others = p.trimVoters(g, keep, n, report, leader)
+		leave = append(leave, others...)
+	}
+	return append(keep, joined...), leave
+}
+
+// trimVoters selects n voters of list to keep. It prefers, in this order, move targets, reachable
+// members, members in sync, the choice of package balance, and the leader.
+func (p *planner) trimVoters(g meta.Group, list []meta.Member, n int, report GroupReport, leader meta.Dnode) (keep, others []meta.Member) {
+	order := slices.SortedFunc(slices.Values(list), func(a, b meta.Member) int {
+		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
+	})
+	among := candidates(meta.HostsOf(order))
+	for i, m := range order {
+		for _, flaw := range []bool{!g.Move.HasTarget(m), !p.reachable(m), !inSync(report, m)} { // most significant first
+			among[i].Rank = 2*among[i].Rank + compareBool(flaw, false)
+		}
+	}
+	group := p.f.balanceGroup(p.v, g)
+	p.layout().Remove(group)
+	group.Hosts = nil
+	stay := p.layout().Place(group, n, among)
+	for _, m := range list {
+		if slices.Contains(stay, m.Dnode) {
+			keep = append(keep, m)
+		} else {
+			others = append(others, m)
+		}
+	}
+	return keep, others
+}
+
+// compareBool orders false before true.
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
+}
+
+// reachable reports whether the directory of m has sent a fresh report.
+func (p *planner) reachable(m meta.Member) bool {
+	r, ok := p.f.Fresh(p.now, m.Dnode)
+	return ok && r.UUID == m.UUID
+}
+
+// inSync reports whether the leader sees m as a responsive voter that is up to date.
+func inSync(report GroupReport, m meta.Member) bool {
+	s, ok := report.member(m.Replica)
+	return ok && !s.Learner && (s.Role == consensus.RoleSlave || s.Role == consensus.RoleMaster)
+}
+
+// successor returns a voter that can take over leadership.
+func (p *planner) successor(keep []meta.Member, report GroupReport) (meta.Member, bool) {
+	if i := slices.IndexFunc(keep, func(m meta.Member) bool { return inSync(report, m) && p.reachable(m) && !p.v.Drained(m.Dnode) }); i >= 0 {
+		return keep[i], true
+	}
+	return meta.Member{}, false
+}
+
+// caughtUp reports whether a joining data replica is ready for promotion. If not, it plans the next
+// step.
+func (p *planner) caughtUp(g meta.Group, report GroupReport, leader meta.Dnode, m meta.Member) bool {
+	status, known := report.member(m.Replica)
+	switch {
+	case !p.confirmed(g, m):
+		p.addTask(g, "add replica", "waiting for dnode %d to create its replica", m.Dnode)
+	case !known:
+		learner := consensus.Member{Replica: m.Replica, UUID: m.UUID, Learner: true}
+		p.addTask(g, "add replica", "waiting for dnode %d to become a learner", m.Dnode)
+		p.addAction(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{AddLearner: []consensus.Member{learner}}})
+	case status.CopyBytes > 0 && status.Match == 0:
+		p.addTask(g, "add replica", "dnode %d has %d%% of %d MB", m.Dnode, 100*status.CopyDone/status.CopyBytes, (status.CopyBytes+999_999)/1_000_000)
+	case status.Match+caughtUpEntries < report.Last || status.Match == 0:
+		p.addTask(g, "add replica", "dnode %d has %d of %d entries", m.Dnode, status.Match, report.Last)
+	default:
+		return true
+	}
+	return false
+}
