@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -98,7 +99,7 @@ var table = []row{
 	{err: vnode.ErrCorrupt, outcome: Refused},
 	{err: vnode.ErrDamaged, outcome: Refused, code: 0x0104},
 	{err: vnode.ErrNewer, outcome: Refused},
-	{err: mnode.ErrNewer, outcome: Refused},
+	{err: meta.ErrNewer, outcome: Refused},
 
 	// The calls between hosts.
 	{err: ErrNotRun, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},

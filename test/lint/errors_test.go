@@ -13,7 +13,7 @@ import (
 // classifiedPackages lists the packages whose errors can end a client's statement or a call between
 // hosts. errorTables lists the files that classify those errors.
 var (
-	classifiedPackages = []string{"consensus", "consensus/peer", "vnode", "mnode", "node/outcome", "node/host", "node/host/record", "node/status", "node/query", "node/api"}
+	classifiedPackages = []string{"consensus", "consensus/peer", "vnode", "mnode", "mnode/meta", "mnode/command", "mnode/plan", "node/outcome", "node/host", "node/host/record", "node/status", "node/query", "node/api"}
 	errorTables        = []string{"node/outcome/table.go", "node/api/codes.go"}
 )
 
@@ -24,6 +24,8 @@ var unclassifiedErrors = map[string]string{
 	"peer.ErrOtherKey":       handshakeOnly,
 	"peer.ErrOtherSecret":    handshakeOnly,
 	"api.ErrDefaultPassword": "it is an ErrAuthFailed",
+
+	"command.ErrStalePlacement": "the mnode master retries until the placement is valid",
 }
 
 const handshakeOnly = "it prevents a connection, before any call is made"

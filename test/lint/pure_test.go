@@ -12,10 +12,13 @@ import (
 
 // pure lists the packages that have no side effects. They produce the same output for the same
 // input, on every host and in the simulation.
-var pure = []string{"consensus/core", "balance"}
+var pure = []string{"consensus/core", "balance", "mnode/meta", "mnode/command", "mnode/plan"}
 
 // impureImports lists the packages, with their subpackages, that a pure package must not import.
 var impureImports = []string{"context", "sync", "sync/atomic", "log/slog", "os", "net"}
+
+// addressImports lists the exceptions: imports that a pure package uses only to parse addresses.
+var addressImports = map[string][]string{"mnode/meta": {"net", "net/netip"}}
 
 // clockFuncs lists the functions of package time that read or wait for the clock. Pure packages may
 // use time values.
@@ -27,6 +30,9 @@ func TestPurePackages(t *testing.T) {
 			continue
 		}
 		for _, imp := range p.Imports {
+			if slices.Contains(addressImports[p.ImportPath], imp) {
+				continue
+			}
 			if slices.ContainsFunc(impureImports, func(bad string) bool { return imp == bad || strings.HasPrefix(imp, bad+"/") }) {
 				t.Errorf("%s must not import %s: it is a pure package", p.ImportPath, imp)
 			}
