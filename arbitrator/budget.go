@@ -1,13 +1,9 @@
 package arbitrator
 
 import (
-	"context"
 	"slices"
-	"sync"
 
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // This file bounds the arbitrator's memory in two places: the records, which Machine owns, and the
@@ -146,125 +142,3 @@ func (r Budget) Full() bool { return r.Common+groupBytes > r.Limit }
 
 // Budget returns the usage of the shared budget.
 func (m *Machine) Budget() Budget { return Budget{Common: m.common, Limit: m.cfg.Common} }
-
-// Limits on the frames queued for the machine.
-const (
-	maxFrames   = 64   // frames per cluster; more block the connection (R11b)
-	maxQueued   = 8192 // messages per cluster; a single frame may exceed this
-	maxMessages = 1024 // most messages per cluster in one Step
-	minMessages = 16   // lower bound of that quota, however many clusters there are
-	// maxWaiting limits the queued messages of all clusters. Beyond it, each cluster may queue
-	// only one frame.
-	maxWaiting = 16384
-)
-
-// frame holds the sender and the messages of one received frame.
-type frame struct {
-	remote   peer.Remote
-	messages []peer.Message
-}
-
-// intake queues frames per cluster for the server's loop. Each take serves every cluster, so a
-// cluster that floods the arbitrator delays only itself. It is safe for concurrent use.
-type intake struct {
-	ready loop.Waker // there may be something to take
-
-	mu struct {
-		sync.Mutex
-		queues  map[id.Cluster]*queue
-		order   []*queue // non-empty queues, least recently served first
-		waiting int      // messages in all of them
-	}
-}
-
-// queue holds the frames of one cluster.
-type queue struct {
-	cluster id.Cluster
-	frames  []frame
-	queued  int         // messages in frames
-	space   loop.Signal // notified by every take
-}
-
-func newIntake() *intake {
-	in := &intake{ready: loop.NewWaker()}
-	in.mu.queues = make(map[id.Cluster]*queue)
-	return in
-}
-
-// put queues f. It blocks while the cluster's queue is full, and drops f if ctx ends first.
-func (in *intake) put(ctx context.Context, f frame) {
-	for {
-		space := in.offer(f)
-		if space == nil {
-			return
-		}
-		select {
-		case <-space:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// offer queues f and returns nil. If the queue is full, it returns a channel that signals when to
-// retry.
-func (in *intake) offer(f frame) (space <-chan struct{}) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	q := in.mu.queues[f.remote.Cluster]
-	if q == nil {
-		q = &queue{cluster: f.remote.Cluster}
-		in.mu.queues[q.cluster] = q
-		in.mu.order = append(in.mu.order, q)
-	}
-	if len(q.frames) >= maxFrames || q.queued > 0 && (q.queued+len(f.messages) > maxQueued || in.mu.waiting > maxWaiting) {
-		return q.space.Watch()
-	}
-	q.frames = append(q.frames, f)
-	q.queued += len(f.messages)
-	in.mu.waiting += len(f.messages)
-	in.ready.Wake()
-	return nil
-}
-
-// take returns some messages of every cluster, up to maxMessages of each and about
-// maxWaiting in all, in the order in which the cluster sent them.
-func (in *intake) take() []frame {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	var out []frame
-	var rest []*queue
-	quota := min(maxMessages, max(minMessages, maxWaiting/max(1, len(in.mu.order))))
-	for _, q := range in.mu.order {
-		out = q.take(out, quota)
-		q.space.Notify()
-		if len(q.frames) > 0 {
-			rest = append(rest, q)
-		} else {
-			delete(in.mu.queues, q.cluster)
-		}
-	}
-	in.mu.order = rest
-	for i := range out {
-		in.mu.waiting -= len(out[i].messages)
-	}
-	if len(rest) > 0 {
-		in.ready.Wake()
-	}
-	return out
-}
-
-// take moves up to left messages of q to out.
-func (q *queue) take(out []frame, left int) []frame {
-	for len(q.frames) > 0 && left > 0 {
-		f := &q.frames[0]
-		n := min(left, len(f.messages))
-		out = append(out, frame{f.remote, f.messages[:n]})
-		left -= n
-		q.queued -= n
-		if f.messages = f.messages[n:]; len(f.messages) == 0 {
-			q.frames = q.frames[1:]
-		}
-	}
-	return out
-}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
 // This file has two subjects. The Machine methods find, enrol and retire records; they run inside
@@ -202,59 +201,4 @@ func (m *Machine) makeTombstone(c *cluster, rep *replica) {
 	m.queueChanges(rep, nil)
 	c.noteDropped(rep.Group)
 	m.trim(c, 0)
-}
-
-// A cluster that rotates its secret revokes the old one as soon as the arbitrator has accepted a
-// host with the new one. New keys must therefore be durable before they take effect:
-//
-//	received from a host ── Announce ──▶ being written ── Confirm ──▶ in force
-
-// announced holds a cluster's new keys while they are being written.
-type announced struct {
-	cluster id.Cluster
-	votes   peer.VotesKeys
-}
-
-// newest returns the latest keys of k, including announced keys that are not yet durable.
-func (k *knownCluster) newest() peer.VotesKeys {
-	if k.announced.Newest != (peer.VotesKey{}) && k.announced.Follows(k.votes) {
-		return k.announced
-	}
-	return k.votes
-}
-
-// follows reports whether r presents newer keys and is authorized to. It must have proved the
-// current secret, because a host with only the previous one may have been dropped from the cluster.
-func (k *knownCluster) follows(r *peer.Remote) bool {
-	return r.Votes.Follows(k.newest()) && r.Proved == k.votes.Newest
-}
-
-// HasNewerKeys reports whether host r presents newer keys that Announce would accept.
-func (s *Store) HasNewerKeys(r peer.Remote) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	k := s.mu.clusters[r.Cluster]
-	return k != nil && k.follows(&r)
-}
-
-// Announce accepts newer keys from host r and returns the operation that stores them, or false if
-// there are none. Call Confirm once the operation is durable.
-func (s *Store) Announce(r peer.Remote) (wal.Op, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := s.mu.clusters[r.Cluster]
-	if k == nil || !k.follows(&r) {
-		return wal.Op{}, false
-	}
-	k.announced = r.Votes
-	return wal.Op{Group: k.slot, Meta: appendCluster(nil, r.Cluster, k)}, true
-}
-
-// Confirm puts announced keys into force.
-func (s *Store) Confirm(a announced) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if k := s.mu.clusters[a.cluster]; k != nil && a.votes.Follows(k.votes) {
-		k.votes = a.votes
-	}
 }

@@ -1,12 +1,9 @@
 package arbitrator
 
 import (
-	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -15,7 +12,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
@@ -374,180 +370,4 @@ func (s *Store) memberLimitLocked() int {
 		return fewMembers
 	}
 	return maxMembers
-}
-
-// The code below implements the format in docs/internals/format/votes.md.
-
-// The slot kinds, stored in the first byte of a slot's Meta.
-const (
-	slotIdentity byte = 1
-	slotCluster  byte = 2
-	slotRecord   byte = 3
-	slotStarts   byte = 4
-	slotSurvivor byte = 5
-)
-
-// storeVersion is the version of the format, kept in the identity.
-const storeVersion = 2
-
-func (s *Store) identityOp() wal.Op {
-	b := append([]byte{slotIdentity, storeVersion}, s.key[:]...)
-	return wal.Op{Group: identitySlot, Meta: binary.LittleEndian.AppendUint64(b, s.generation)}
-}
-
-func appendCluster(b []byte, c id.Cluster, k *knownCluster) []byte {
-	b = append(b, slotCluster)
-	b = binary.LittleEndian.AppendUint64(b, uint64(c))
-	votes := k.newest()
-	b = binary.AppendUvarint(b, uint64(votes.Number))
-	b = append(append(b, votes.Newest[:]...), votes.Former[:]...)
-	b = binary.AppendUvarint(b, uint64(len(k.hosts)))
-	for _, host := range slices.Sorted(maps.Keys(k.hosts)) {
-		m := k.hosts[host]
-		b = binary.AppendUvarint(b, uint64(host))
-		b = append(b, m.UUID[:]...)
-		b = append(b, byte(len(m.Addr)))
-		b = append(b, m.Addr...)
-		b = binary.AppendUvarint(b, m.Seen.Boot)
-		b = binary.LittleEndian.AppendUint64(b, m.Seen.Nonce)
-		b = binary.AppendUvarint(b, m.Seen.Sequence)
-		b = binary.AppendUvarint(b, m.Seen.Highest)
-	}
-	return b
-}
-
-func appendStarts(b []byte, l *peer.Lineage) []byte {
-	return peer.AppendLineage(append(b, slotStarts), l)
-}
-
-func appendSurvivor(b []byte, x *Survivor) []byte {
-	flags := byte(0)
-	if x.Grown {
-		flags |= survivorGrown
-	}
-	b = binary.LittleEndian.AppendUint64(append(b, slotSurvivor, flags), uint64(x.Cluster))
-	b = append(append(b, x.Directory[:]...), x.Superseded[:]...)
-	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(x.Dnode)), x.At)
-}
-
-// Flags of a survivor.
-const survivorGrown = 1
-
-// Flags of a record.
-const (
-	recordTainted = 1
-	recordRetired = 2
-)
-
-func appendRecord(b []byte, r *Record) []byte {
-	flags := byte(0)
-	if r.Tainted {
-		flags |= recordTainted
-	}
-	if r.Retired {
-		flags |= recordRetired
-	}
-	b = append(b, slotRecord, flags)
-	b = binary.LittleEndian.AppendUint64(b, uint64(r.Cluster))
-	for _, v := range [...]uint64{
-		uint64(r.Group), uint64(r.Replica), uint64(r.Term), uint64(r.Vote), uint64(r.Commit), uint64(r.CommitTerm),
-		uint64(r.Last), uint64(len(r.Runs)),
-	} {
-		b = binary.AppendUvarint(b, v)
-	}
-	for _, run := range r.Runs {
-		b = binary.AppendUvarint(b, uint64(run.First))
-		b = binary.AppendUvarint(b, uint64(run.Term))
-	}
-	return b
-}
-
-// read decodes one slot into s.
-func (s *Store) read(slot id.Group, meta []byte) error {
-	d := metaReader{unpack.From(meta)}
-	switch kind := d.Byte(); kind {
-	case slotIdentity:
-		if version := d.Byte(); version != storeVersion && d.Err() == nil {
-			return fmt.Errorf("unsupported format %d (expected %d)", version, storeVersion)
-		}
-		d.Fill(s.key[:])
-		s.uuid = s.key.UUID()
-		s.generation = d.Uint64()
-	case slotCluster:
-		c, k := d.cluster()
-		k.slot = slot
-		s.mu.clusters[c] = k
-	case slotRecord:
-		rec := d.record()
-		d.Fail(rec.Check())
-		if _, duplicate := s.slots[rec.Key]; duplicate {
-			d.Fail(fmt.Errorf("group %d of cluster %d has two records", rec.Group, rec.Cluster))
-		}
-		s.slots[rec.Key] = slot
-		s.records = append(s.records, rec)
-	case slotSurvivor:
-		x := d.survivor()
-		if _, duplicate := s.slots[Key{Cluster: x.Cluster}]; duplicate {
-			d.Fail(fmt.Errorf("cluster %d has two survivors", x.Cluster))
-		}
-		s.slots[Key{Cluster: x.Cluster}] = slot
-		s.survivors = append(s.survivors, x)
-	case slotStarts:
-		var err error
-		if s.starts, err = peer.DecodeLineage(d.Rest()); err != nil || s.startsSlot != 0 {
-			return cmp.Or(err, errors.New("duplicate start history"))
-		}
-		s.startsSlot = slot
-		return nil
-	default:
-		d.Fail(fmt.Errorf("unknown kind %d", kind))
-	}
-	return d.End()
-}
-
-// metaReader decodes the contents of a slot.
-type metaReader struct{ unpack.Reader }
-
-func (d *metaReader) cluster() (id.Cluster, *knownCluster) {
-	c := id.Cluster(d.Uint64())
-	k := &knownCluster{hosts: make(map[id.Host]Member)}
-	k.votes.Number = uint32(min(d.Uvarint(), math.MaxUint32))
-	d.Fill(k.votes.Newest[:])
-	d.Fill(k.votes.Former[:])
-	for range d.Count(maxMembers, 29) {
-		host := id.Host(d.Uvarint())
-		var m Member
-		d.Fill(m.UUID[:])
-		m.Addr = string(d.Bytes(uint64(d.Byte())))
-		m.Seen.Boot, m.Seen.Nonce = d.Uvarint(), d.Uint64()
-		m.Seen.Sequence, m.Seen.Highest = d.Uvarint(), d.Uvarint()
-		k.hosts[host] = m
-	}
-	return c, k
-}
-
-func (d *metaReader) survivor() Survivor {
-	s := Survivor{Grown: d.Flags(1)&survivorGrown != 0, Cluster: id.Cluster(d.Uint64())}
-	d.Fill(s.Directory[:])
-	d.Fill(s.Superseded[:])
-	s.Dnode, s.At = id.Host(d.Uvarint()), d.Uvarint()
-	return s
-}
-
-func (d *metaReader) record() Record {
-	flags := d.Flags(2)
-	r := Record{
-		Key:  Key{Cluster: id.Cluster(d.Uint64())},
-		Term: 0, Tainted: flags&recordTainted != 0, Retired: flags&recordRetired != 0,
-	}
-	r.Group, r.Replica = id.Group(d.Uvarint()), id.Replica(d.Uvarint())
-	r.Term, r.Vote = id.Term(d.Uvarint()), id.Replica(d.Uvarint())
-	r.Commit, r.CommitTerm, r.Last = id.Index(d.Uvarint()), id.Term(d.Uvarint()), id.Index(d.Uvarint())
-	if n := d.Count(recordRuns, 2); n > 0 {
-		r.Runs = make([]peer.Run, n)
-		for i := range r.Runs {
-			r.Runs[i] = peer.Run{First: id.Index(d.Uvarint()), Term: id.Term(d.Uvarint())}
-		}
-	}
-	return r
 }

@@ -2,13 +2,16 @@ package consensus
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
@@ -104,51 +107,87 @@ func (r *replica) appliedBeyond(ctx context.Context, index id.Index) (id.Index, 
 	return max(r.attached, r.mu.applied), nil
 }
 
-// maxHistory limits the leader changes that a host keeps. They are reported to the mnode, which
-// keeps more of them and for longer.
-const maxHistory = 16
+const (
+	// callReadLog is the method that runs Committed for another member; see docs/internals/format/wire.md.
+	callReadLog = "log.read"
+	// readLogTimeout is the timeout for callReadLog. maxReadLogBytes limits its response, beyond the
+	// first entry.
+	readLogTimeout  = 10 * time.Second
+	maxReadLogBytes = 4 << 20
+)
 
-// History lists the leader changes that a host has seen, oldest first.
-type History struct {
-	Failovers   []Failover   // this host became leader
-	Depositions []Deposition // this host lost leadership
-}
-
-// Empty reports whether h contains no changes.
-func (h History) Empty() bool { return len(h.Failovers) == 0 && len(h.Depositions) == 0 }
-
-// History returns the most recent leader changes that this host has seen. The caller must not
-// modify the slices.
-func (h *Host) History() History {
-	h.shared.Lock()
-	defer h.shared.Unlock()
-	return h.shared.history
-}
-
-// failedOver adds a failover to the history, or updates the existing record of it.
-func (h *Host) failedOver(now time.Duration, e core.FailedOver) {
-	clock := time.Now().Add(-now).UTC().Round(0)
-	e.At, e.Heard = clock.Add(e.ElectedAt), clock.Add(e.HeardAt)
-	h.shared.Lock()
-	defer h.shared.Unlock()
-	list := &h.shared.history.Failovers
-	if i := slices.IndexFunc(*list, func(f Failover) bool { return f.Leadership == e.Leadership }); i >= 0 {
-		e.At, e.Heard = (*list)[i].At, (*list)[i].Heard
-		*list = slices.Clone(*list)
-		(*list)[i] = e.Failover
-		return
+// CommittedAnywhere is like Committed, but asks the other members for entries that the local log
+// lacks. A replica that was created from a snapshot has no entries from before it. It returns
+// ErrLogCompacted if no reachable member has the entries.
+func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index, bytes int) ([]Entry, error) {
+	entries, err := h.Committed(ctx, g, after, bytes)
+	if !errors.Is(err, ErrLogCompacted) {
+		return entries, err
 	}
-	*list = keepNewest(*list, e.Failover)
+	for _, member := range h.otherMembers(g) {
+		if entries, err = h.readRemoteLog(ctx, member, g, after, bytes); err == nil {
+			return entries, nil
+		}
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		h.log.Debug("fetching entries from a member failed", "group", g, "index", after+1, "peer", member, "err", err)
+	}
+	return nil, ErrLogCompacted
 }
 
-func (h *Host) deposed(e core.Deposed) {
-	h.shared.Lock()
-	defer h.shared.Unlock()
-	list := &h.shared.history.Depositions
-	*list = keepNewest(*list, e.Deposition)
+// otherMembers returns the directories of the group's other data replicas.
+func (h *Host) otherMembers(g id.Group) (list []id.UUID) {
+	s, _ := h.Status(g)
+	for _, m := range s.Members {
+		if !m.Witness && m.UUID != h.self {
+			list = append(list, m.UUID)
+		}
+	}
+	return list
 }
 
-// keepNewest returns a copy of list with x appended, limited to the last maxHistory elements.
-func keepNewest[T any](list []T, x T) []T {
-	return append(slices.Clone(list[max(0, len(list)+1-maxHistory):]), x)
+// readRemoteLog reads committed entries from another member.
+func (h *Host) readRemoteLog(ctx context.Context, from id.UUID, g id.Group, after id.Index, bytes int) ([]Entry, error) {
+	ctx, cancel := context.WithTimeout(ctx, readLogTimeout)
+	defer cancel()
+	resp, err := h.net.Call(ctx, from, callReadLog, appendUvarints(nil, uint64(g), uint64(after), uint64(bytes)))
+	if err != nil {
+		return nil, err
+	}
+	return parseLogResponse(resp, after)
+}
+
+// serveReadLog serves callReadLog.
+func (h *Host) serveReadLog(ctx context.Context, to id.UUID, request []byte) (resp []byte, _ error) {
+	r := unpack.From(request)
+	g, after, bytes := id.Group(r.UpTo(math.MaxUint32)), id.Index(r.UpTo(math.MaxInt64)), min(r.Uvarint(), maxReadLogBytes)
+	if err := r.End(); err != nil {
+		return nil, fmt.Errorf("read a request for entries: %w", err)
+	}
+	if !slices.Contains(h.otherMembers(g), to) {
+		return nil, core.ErrNotMember
+	}
+	entries, err := h.Committed(ctx, g, after, int(bytes))
+	for _, e := range entries {
+		resp = append(appendUvarints(resp, uint64(e.Term), uint64(len(e.Data))), e.Data...)
+	}
+	return resp, err
+}
+
+// parseLogResponse decodes a response to callReadLog, which must contain at least one entry.
+func parseLogResponse(resp []byte, after id.Index) (entries []Entry, _ error) {
+	r := unpack.From(resp)
+	for r.Err() == nil && (len(entries) == 0 || len(r.Rest()) > 0) {
+		after++
+		entries = append(entries, Entry{Index: after, Term: id.Term(r.Uvarint()), Data: r.Bytes(r.Uvarint())})
+	}
+	return entries, r.End()
+}
+
+func appendUvarints(dst []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		dst = binary.AppendUvarint(dst, n)
+	}
+	return dst
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
@@ -185,55 +183,4 @@ func (p *rateLimiter) maxRate() float64 { return float64(p.bytesPerSecond) }
 func (p *rateLimiter) minRate() float64 { return min(minSnapshotRate, p.maxRate()) }
 func (p *rateLimiter) initialRate(g rateProfile) float64 {
 	return max(g.initial*p.maxRate(), p.minRate())
-}
-
-// progressTracker tracks the snapshot transfers that this host receives or serves.
-type progressTracker struct {
-	mu struct {
-		sync.Mutex
-		list []*progress
-	}
-}
-
-// progress tracks the transfer of a group's snapshot to one directory.
-type progress struct {
-	tracker *progressTracker
-	group   id.Group
-	to      id.UUID
-	total   uint64 // approximate
-	done    atomic.Uint64
-}
-
-func (ps *progressTracker) begin(g id.Group, to id.UUID, total uint64) *progress {
-	p := &progress{tracker: ps, group: g, to: to, total: total}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	ps.mu.list = append(ps.mu.list, p)
-	return p
-}
-
-func (p *progress) add(n int) { p.done.Add(uint64(n)) }
-
-func (p *progress) end() {
-	p.tracker.mu.Lock()
-	defer p.tracker.mu.Unlock()
-	p.tracker.mu.list = slices.DeleteFunc(p.tracker.mu.list, func(q *progress) bool { return q == p })
-}
-
-// addTo adds the progress of each transfer to the receiving member in statuses.
-func (ps *progressTracker) addTo(statuses []Status) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	for _, p := range ps.mu.list {
-		for i := range statuses {
-			if statuses[i].Group != p.group {
-				continue
-			}
-			for j := range statuses[i].Members {
-				if m := &statuses[i].Members[j]; m.UUID == p.to && !m.Witness {
-					m.CopyDone, m.CopyBytes = min(p.done.Load(), p.total), p.total
-				}
-			}
-		}
-	}
 }

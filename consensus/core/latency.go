@@ -3,6 +3,9 @@ package core
 import (
 	"slices"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // An arbitrator may have a high latency, for example in another city or over a satellite link. A
@@ -64,4 +67,53 @@ func (m *Machine) WitnessTooFar() bool {
 		}
 	}
 	return false
+}
+
+// noteWitnesses marks the links to g's arbitrators.
+func (m *Machine) noteWitnesses(g *group) {
+	for _, mem := range g.conf.members {
+		if mem.Witness {
+			m.peer(mem.UUID).isWitness = true
+		}
+	}
+}
+
+// pingWitnesses checks that the arbitrators are alive and measures their round-trip times (R19).
+func (m *Machine) pingWitnesses() {
+	var witnesses []id.UUID
+	silent := false // some data host is silent
+	for u, l := range m.peers {
+		if l.isWitness {
+			witnesses = append(witnesses, u)
+		} else if l.heard && m.now-l.heardAt > m.conf.SilentAfter {
+			silent = true
+		}
+	}
+	slices.SortFunc(witnesses, func(a, b id.UUID) int { return slices.Compare(a[:], b[:]) })
+	for _, u := range witnesses {
+		l := m.peer(u)
+		interval := 3 * m.conf.PulseInterval // responses to pulses already show that it is alive
+		switch {
+		case silent || !l.ponged || !l.rtt.near(m.conf.Tick):
+			interval = fastPingInterval
+		case m.now-l.heardAt >= m.conf.PulseInterval:
+			interval = m.conf.PulseInterval
+		}
+		if m.now-l.pingedAt >= interval {
+			l.pingedAt = m.now
+			m.out.send(u, peer.Beats, peer.Message{Kind: peer.KindPing, Ping: peer.Ping{At: m.now, Election: m.conf.election()}})
+		}
+	}
+}
+
+// fastPingInterval is the ping interval while a data host is silent or an arbitrator is not known to be
+// near.
+const fastPingInterval = time.Second
+
+// pong records an arbitrator's round-trip time.
+func (m *Machine) pong(l *link, p peer.Ping) {
+	if took := m.now - p.At; took >= 0 && l.isWitness {
+		l.ponged = true
+		l.rtt.add(took)
+	}
 }

@@ -139,36 +139,6 @@ func (m *Machine) inSync(g *group) bool {
 	return true
 }
 
-// goodbye notifies every other data host that this host stops now (R32).
-func (m *Machine) goodbye() {
-	for _, g := range m.sorted() {
-		for _, r := range g.conf.dataVoters() {
-			if r == g.self {
-				continue
-			}
-			to := g.conf.members[r].UUID
-			sent := slices.ContainsFunc(m.out.sends, func(s Send) bool {
-				return s.To == to && s.Messages[len(s.Messages)-1].Kind == peer.KindGoodbye
-			})
-			if !sent {
-				m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindGoodbye})
-			}
-		}
-	}
-}
-
-// linkChanged handles a change of connection state reported by the transport.
-func (m *Machine) linkChanged(e Link) {
-	switch e.State {
-	case peer.LinkUp:
-		l := m.peer(e.Peer)
-		l.exited, l.goodbye, l.ponged = false, false, false
-		m.resumeEnrolments(e.Peer)
-	case peer.LinkRefused:
-		m.peerExited(e.Peer, CauseKilled)
-	}
-}
-
 // sample runs once a second and records the commit index from which roles are derived. A leader
 // also repeats its snapshot offers and sends the members the index up to which they may compact.
 func (m *Machine) sample(g *group) {

@@ -2,7 +2,6 @@ package core
 
 import (
 	"fmt"
-	"iter"
 	"slices"
 	"time"
 
@@ -53,20 +52,6 @@ type Machine struct {
 	attempts     uint64 // number of Fetch effects emitted
 	pins         []pin  // snapshot pins of all groups
 	changes      changes
-}
-
-// link is the machine's view of one remote directory: a data host or an arbitrator.
-type link struct {
-	exited    bool          // its process is known to be gone (R15, R32)
-	heard     bool          // at least one frame has arrived
-	heardAt   time.Duration // last arrival
-	hung      bool          // it reported a hung disk and has not synced since (R43)
-	hungAt    time.Duration
-	pingedAt  time.Duration
-	isWitness bool
-	ponged    bool       // it has answered a ping since it was connected
-	rtt       rttSamples // round-trip time; arbitrators only
-	goodbye   bool       // it sent a goodbye and has not reconnected since
 }
 
 // NewMachine returns a machine without groups; Attach and Create add them.
@@ -307,27 +292,5 @@ func (m *Machine) remove(gid id.Group) {
 	delete(m.groups, gid)
 	if at, ok := slices.BinarySearch(m.order, gid); ok {
 		m.order = slices.Delete(m.order, at, at+1)
-	}
-}
-
-// peer returns the link to directory u, creating it if needed.
-func (m *Machine) peer(u id.UUID) *link {
-	l := m.peers[u]
-	if l == nil {
-		l = &link{heardAt: -time.Hour, hungAt: -time.Hour, pingedAt: -time.Hour}
-		m.peers[u] = l
-	}
-	return l
-}
-
-// Heard yields, in no particular order, each directory from which a frame has arrived, with the
-// time of the last arrival.
-func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
-	return func(yield func(id.UUID, time.Duration) bool) {
-		for u, l := range m.peers {
-			if l.heard && !yield(u, l.heardAt) {
-				return
-			}
-		}
 	}
 }

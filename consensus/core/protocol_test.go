@@ -153,7 +153,7 @@ func TestLateRefusalDoesNotEndARetirement(t *testing.T) {
 // wireConstants returns the constants of a type of package peer, by name.
 func wireConstants(t *testing.T, typeName string) map[string]int {
 	t.Helper()
-	source, err := os.ReadFile("../peer/types.go")
+	source, err := os.ReadFile("../peer/message.go")
 	if err != nil {
 		t.Fatal(err)
 	}

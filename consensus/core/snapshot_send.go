@@ -6,12 +6,9 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
 // This file has two subjects. The first is the leader's side of a snapshot transfer: it grants
@@ -151,129 +148,4 @@ func (m *Machine) repeatOffers(g *group) {
 			m.touch(g)
 		}
 	}
-}
-
-// effects collects the effects of one Step, grouped by kind so that flush can order them.
-type effects struct {
-	sends     []Send // one per directory and class
-	applies   []Effect
-	responses []Effect
-	leaders   []Effect
-	reports   []Effect
-	ops       []wal.Op // this Step's Write
-	writers   []*group // whose operations are in ops
-	mustSync  bool     // this Step must emit a Write
-}
-
-func (o *effects) send(to id.UUID, class peer.Class, msg peer.Message) {
-	for i := range o.sends {
-		if o.sends[i].To == to && o.sends[i].Class == class {
-			o.sends[i].Messages = append(o.sends[i].Messages, msg)
-			return
-		}
-	}
-	o.sends = append(o.sends, Send{To: to, Class: class, Messages: []peer.Message{msg}})
-}
-
-// reset empties o for the next Step. ops and writers are not reused, because the Write and its
-// pendingWrite now own them. The other slices have been copied.
-func (o *effects) reset() {
-	for _, list := range [...]*[]Effect{&o.applies, &o.responses, &o.leaders, &o.reports} {
-		clear(*list)
-		*list = (*list)[:0]
-	}
-	clear(o.sends)
-	o.sends = o.sends[:0]
-	o.ops, o.writers, o.mustSync = nil, nil, false
-}
-
-func (o *effects) refuse(ticket uint64, err error) {
-	o.responses = append(o.responses, Refused{Ticket: ticket, Err: err})
-}
-
-func (o *effects) report(g id.Group, bad bool, msg string, args ...any) {
-	o.reports = append(o.reports, Report{Group: g, Message: msg, Args: args, Bad: bad})
-}
-
-// flush finishes this Step's Write and returns all effects in order.
-func (m *Machine) flush() []Effect {
-	m.gatherLazy()
-	o := &m.out
-	clear(m.list)
-	list := m.list[:0]
-	if o.mustSync {
-		m.seq++
-		m.disk.begin(m.seq, m.now, o.writers)
-		list = append(list, Write{Seq: m.seq, Ops: o.ops})
-	}
-	for _, s := range o.sends {
-		list = append(list, s)
-	}
-	list = append(list, o.applies...)
-	list = append(list, o.responses...)
-	list = append(list, o.leaders...)
-	list = append(list, o.reports...)
-	m.list = list
-	o.reset()
-	return list
-}
-
-// route sends a message from the Raft library to its recipient, or drops it.
-func (m *Machine) route(g *group, msg *raftpb.Message) {
-	to, known := g.conf.members[id.Replica(msg.GetTo())]
-	if !known {
-		u, ok := g.conf.unknown[id.Replica(msg.GetTo())]
-		if !ok {
-			return // the recipient has left the group
-		}
-		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
-	}
-	if msg.GetType() == raftpb.MsgPreVote && g.installingSnapshot() {
-		return // it could not serve yet; see campaignAfterSnapshot
-	}
-	if to.Witness {
-		m.toWitness(g, to, msg)
-		return
-	}
-	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
-		return // R43(1): a host with a hung disk must not appear alive
-	}
-	if g.onlyCommits(msg) {
-		return
-	}
-	if msg.GetType() == raftpb.MsgSnap {
-		msg = g.withLogStart(msg)
-		g.trackCatchUp(to.Replica)
-	}
-	if msg.GetType() == raftpb.MsgTimeoutNow {
-		msg = g.withCause(msg)
-	}
-	class := peer.Beats
-	if msg.GetType() == raftpb.MsgApp {
-		// Empty appends use the same class, because they also name the preceding entry. One that
-		// overtook that entry would be rejected, and everything in flight would be resent.
-		class = peer.Bulk
-	}
-	m.out.send(to.UUID, class, peer.Message{
-		Kind: peer.KindRaft, Group: g.id, From: g.self, To: to.Replica, Raft: msg,
-	})
-}
-
-// onlyCommits reports whether msg only advances the commit index over proposals that the replica
-// has already acknowledged. The next append or heartbeat carries the same information, and this
-// message and its response would double the frames per write (R34). The mnode group is exempt,
-// because hosts wait for their local metadata replica.
-func (g *group) onlyCommits(msg *raftpb.Message) (only bool) {
-	if msg.GetType() != raftpb.MsgApp || len(msg.GetEntries()) > 0 || g.id == id.Mnode {
-		return false
-	}
-	if len(g.proposed) == 0 || g.proposed[0].last > id.Index(msg.GetCommit()) {
-		return false // the commit is of an election or a membership change
-	}
-	g.node.WithProgress(func(r uint64, _ raft.ProgressType, p tracker.Progress) {
-		if r == msg.GetTo() {
-			only = p.State == tracker.StateReplicate && p.Match == msg.GetIndex()
-		}
-	})
-	return only
 }

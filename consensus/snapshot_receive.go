@@ -2,17 +2,13 @@ package consensus
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file is the receiving side of a snapshot transfer; serve.go is the sending side. A fetcher
@@ -263,89 +259,4 @@ func (r *replica) fetchContext(ctx context.Context) (_ context.Context, done fun
 	}
 	r.mu.stopFetch = cancel
 	return ctx, func() { cancel(nil) }, true
-}
-
-const (
-	// callReadLog is the method that runs Committed for another member; see docs/internals/format/wire.md.
-	callReadLog = "log.read"
-	// readLogTimeout is the timeout for callReadLog. maxReadLogBytes limits its response, beyond the
-	// first entry.
-	readLogTimeout  = 10 * time.Second
-	maxReadLogBytes = 4 << 20
-)
-
-// CommittedAnywhere is like Committed, but asks the other members for entries that the local log
-// lacks. A replica that was created from a snapshot has no entries from before it. It returns
-// ErrLogCompacted if no reachable member has the entries.
-func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index, bytes int) ([]Entry, error) {
-	entries, err := h.Committed(ctx, g, after, bytes)
-	if !errors.Is(err, ErrLogCompacted) {
-		return entries, err
-	}
-	for _, member := range h.otherMembers(g) {
-		if entries, err = h.readRemoteLog(ctx, member, g, after, bytes); err == nil {
-			return entries, nil
-		}
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		}
-		h.log.Debug("fetching entries from a member failed", "group", g, "index", after+1, "peer", member, "err", err)
-	}
-	return nil, ErrLogCompacted
-}
-
-// otherMembers returns the directories of the group's other data replicas.
-func (h *Host) otherMembers(g id.Group) (list []id.UUID) {
-	s, _ := h.Status(g)
-	for _, m := range s.Members {
-		if !m.Witness && m.UUID != h.self {
-			list = append(list, m.UUID)
-		}
-	}
-	return list
-}
-
-// readRemoteLog reads committed entries from another member.
-func (h *Host) readRemoteLog(ctx context.Context, from id.UUID, g id.Group, after id.Index, bytes int) ([]Entry, error) {
-	ctx, cancel := context.WithTimeout(ctx, readLogTimeout)
-	defer cancel()
-	resp, err := h.net.Call(ctx, from, callReadLog, appendUvarints(nil, uint64(g), uint64(after), uint64(bytes)))
-	if err != nil {
-		return nil, err
-	}
-	return parseLogResponse(resp, after)
-}
-
-// serveReadLog serves callReadLog.
-func (h *Host) serveReadLog(ctx context.Context, to id.UUID, request []byte) (resp []byte, _ error) {
-	r := unpack.From(request)
-	g, after, bytes := id.Group(r.UpTo(math.MaxUint32)), id.Index(r.UpTo(math.MaxInt64)), min(r.Uvarint(), maxReadLogBytes)
-	if err := r.End(); err != nil {
-		return nil, fmt.Errorf("read a request for entries: %w", err)
-	}
-	if !slices.Contains(h.otherMembers(g), to) {
-		return nil, core.ErrNotMember
-	}
-	entries, err := h.Committed(ctx, g, after, int(bytes))
-	for _, e := range entries {
-		resp = append(appendUvarints(resp, uint64(e.Term), uint64(len(e.Data))), e.Data...)
-	}
-	return resp, err
-}
-
-// parseLogResponse decodes a response to callReadLog, which must contain at least one entry.
-func parseLogResponse(resp []byte, after id.Index) (entries []Entry, _ error) {
-	r := unpack.From(resp)
-	for r.Err() == nil && (len(entries) == 0 || len(r.Rest()) > 0) {
-		after++
-		entries = append(entries, Entry{Index: after, Term: id.Term(r.Uvarint()), Data: r.Bytes(r.Uvarint())})
-	}
-	return entries, r.End()
-}
-
-func appendUvarints(dst []byte, numbers ...uint64) []byte {
-	for _, n := range numbers {
-		dst = binary.AppendUvarint(dst, n)
-	}
-	return dst
 }

@@ -1,0 +1,50 @@
+package arbitrator
+
+import (
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+const (
+	// refusalTTL is how long a refusal counts as recent. It exceeds the 10 s after which a
+	// host that found this directory stale reconnects and refuses it again.
+	refusalTTL = 30 * time.Second
+	// connectGracePeriod is the longest time that hosts, including refusing ones, need to connect
+	// after this process starts.
+	connectGracePeriod = 12 * time.Second
+)
+
+// refusals records when each host last refused this directory as stale (R30). It is used only for
+// status output; the machine handles the effect on votes.
+type refusals map[id.Cluster]map[id.UUID]time.Time
+
+func (r refusals) note(c id.Cluster, host id.UUID, now time.Time) {
+	if r[c] == nil || len(r[c]) >= maxMembers {
+		r[c] = make(map[id.UUID]time.Time)
+	}
+	r[c][host] = now
+}
+
+// isRecent reports whether host has refused this directory within refusalTTL.
+func (r refusals) isRecent(c id.Cluster, host id.UUID, now time.Time) bool {
+	at, ok := r[c][host]
+	return ok && now.Sub(at) < refusalTTL
+}
+
+// inEffect reports whether cluster c still considers this directory stale. The refusal of a
+// disconnected host stays in effect while it is recent, or until another directory replaces that
+// host.
+func (r refusals) inEffect(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
+	for host := range r[c] {
+		if !connected[host] && r.isRecent(c, host, now) {
+			return true
+		}
+	}
+	for _, m := range hosts {
+		if _, refused := r[c][m.UUID]; refused && !connected[m.UUID] {
+			return true
+		}
+	}
+	return false
+}

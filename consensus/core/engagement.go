@@ -1,0 +1,116 @@
+package core
+
+import "time"
+
+// feed decides whether the leader sends new log positions to the arbitrator.
+//
+// While the data replicas form a quorum by themselves, the arbitrator is idle: the leader withholds
+// its messages, which Raft cannot distinguish from a slow network. When that quorum is lost, or
+// responds without committing (a hung disk), every commit needs the arbitrator and it is engaged
+// (R16). It becomes idle again only when the data quorum has every entry that was sent to the
+// arbitrator, so that each replica of that quorum can win its vote (R17, I7).
+//
+//	                          elected
+//	                             │
+//	     quorum has all          │       healthy for H
+//	     that was sent           ▼       and caught up
+//	idle ◀────────────────── releasing ◀─────────────────── engaged
+//	  │  ──────────────────▶           ───────────────────▶    ▲
+//	  │  membership change              quorum lost, stalled,  │
+//	  │                                 or after 150 ms        │
+//	  └────────────────────────────────────────────────────────┘
+//	                   quorum lost, or stalled
+//
+// A new leader starts in releasing, not idle. It has no record of the positions that earlier
+// leaders sent; they are only known not to exceed its own log.
+//
+// feed is a pure value: it reads no clock and sends nothing. The machine calls step on every tick
+// and after any progress.
+type feed struct {
+	state ArbitratorState
+	since time.Duration // when state was entered
+	// healthyFrom is the start of the current period in which the data quorum has
+	// responded and kept up. It is negative if the quorum is unhealthy.
+	healthyFrom time.Duration
+	// hold is H, the healthy time required before the arbitrator is released. It doubles
+	// with every engagement within flapWindow of the previous one, up to maxHold (R18).
+	hold      time.Duration
+	engagedAt time.Duration // last engagement; negative before the first
+}
+
+const (
+	flapWindow = 10 * time.Minute // R18
+	maxHold    = 30 * time.Second // R18
+)
+
+// quorumView is the input of feed.step: the leader's current view of its data replicas.
+type quorumView struct {
+	now time.Duration
+	// answering is true if the responsive data voters form a quorum in each half of the
+	// configuration (R15, R16a).
+	answering bool
+	// stalled is true if an entry has been durable here but uncommitted for longer than
+	// D_stall (R16b).
+	stalled bool
+	// keepsUp is true if such a quorum has all entries that were committed a second ago.
+	// Under load the newest commits are not always on all replicas, so caughtUp cannot be
+	// required to hold continuously.
+	keepsUp bool
+	// caughtUp is true if such a quorum has all committed entries (R17).
+	caughtUp bool
+	// drained is true if, in addition, all entries ever sent to the arbitrator are
+	// committed and on such a quorum (R17).
+	drained bool
+}
+
+// recheck moves an idle arbitrator to releasing, and reports whether it was idle. It is called after
+// a membership change, because a new data voter may lack entries that were sent to the arbitrator.
+func (f *feed) recheck(now time.Duration) bool {
+	if f.state != ArbitratorIdle {
+		return false
+	}
+	f.state, f.since = ArbitratorReleasing, now
+	return true
+}
+
+// newFeed returns the feed of a leader elected at now.
+func newFeed(conf Config, now time.Duration) feed {
+	return feed{state: ArbitratorReleasing, since: now, healthyFrom: -1, hold: conf.HealthyFor, engagedAt: -1}
+}
+
+// step updates the state from s and returns the new state.
+func (f *feed) step(conf Config, s quorumView) ArbitratorState {
+	switch {
+	case !s.keepsUp || s.stalled:
+		f.healthyFrom = -1
+	case f.healthyFrom < 0:
+		f.healthyFrom = s.now
+	}
+	next := f.state
+	switch {
+	case !s.answering || s.stalled:
+		next = ArbitratorEngaged
+	case f.state == ArbitratorEngaged:
+		healthy := f.healthyFrom >= 0 && s.now-f.healthyFrom >= f.hold
+		if healthy && s.caughtUp && s.now-f.since >= conf.MinEngaged {
+			next = ArbitratorReleasing
+		}
+	case f.state == ArbitratorReleasing && s.drained:
+		next = ArbitratorIdle
+	case f.state == ArbitratorReleasing && s.now-f.since >= conf.ReleaseTimeout:
+		next = ArbitratorEngaged
+	}
+	if next == f.state {
+		return next
+	}
+	if f.state == ArbitratorIdle { // a failed release does not count as a new engagement
+		if f.engagedAt >= 0 && s.now-f.engagedAt < flapWindow {
+			f.hold = min(2*f.hold, maxHold)
+		} else {
+			f.hold = conf.HealthyFor
+		}
+		f.engagedAt = s.now
+	}
+	f.state, f.since = next, s.now
+	return next
+}

@@ -1,0 +1,76 @@
+package core
+
+import (
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// link is the machine's view of one remote directory: a data host or an arbitrator.
+type link struct {
+	exited    bool          // its process is known to be gone (R15, R32)
+	heard     bool          // at least one frame has arrived
+	heardAt   time.Duration // last arrival
+	hung      bool          // it reported a hung disk and has not synced since (R43)
+	hungAt    time.Duration
+	pingedAt  time.Duration
+	isWitness bool
+	ponged    bool       // it has answered a ping since it was connected
+	rtt       rttSamples // round-trip time; arbitrators only
+	goodbye   bool       // it sent a goodbye and has not reconnected since
+}
+
+// peer returns the link to directory u, creating it if needed.
+func (m *Machine) peer(u id.UUID) *link {
+	l := m.peers[u]
+	if l == nil {
+		l = &link{heardAt: -time.Hour, hungAt: -time.Hour, pingedAt: -time.Hour}
+		m.peers[u] = l
+	}
+	return l
+}
+
+// Heard yields, in no particular order, each directory from which a frame has arrived, with the
+// time of the last arrival.
+func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
+	return func(yield func(id.UUID, time.Duration) bool) {
+		for u, l := range m.peers {
+			if l.heard && !yield(u, l.heardAt) {
+				return
+			}
+		}
+	}
+}
+
+// goodbye notifies every other data host that this host stops now (R32).
+func (m *Machine) goodbye() {
+	for _, g := range m.sorted() {
+		for _, r := range g.conf.dataVoters() {
+			if r == g.self {
+				continue
+			}
+			to := g.conf.members[r].UUID
+			sent := slices.ContainsFunc(m.out.sends, func(s Send) bool {
+				return s.To == to && s.Messages[len(s.Messages)-1].Kind == peer.KindGoodbye
+			})
+			if !sent {
+				m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindGoodbye})
+			}
+		}
+	}
+}
+
+// linkChanged handles a change of connection state reported by the transport.
+func (m *Machine) linkChanged(e Link) {
+	switch e.State {
+	case peer.LinkUp:
+		l := m.peer(e.Peer)
+		l.exited, l.goodbye, l.ponged = false, false, false
+		m.resumeEnrolments(e.Peer)
+	case peer.LinkRefused:
+		m.peerExited(e.Peer, CauseKilled)
+	}
+}

@@ -1,0 +1,172 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// HealthReports holds the results of one round of health checks, started together, for each data
+// host that responded.
+type HealthReports map[id.UUID]HealthReport
+
+// SafeRounds is the number of consecutive rounds of health checks that must find no obstacle. A
+// fault that ends during the first round may leave a replica lagging after its leader has already
+// responded.
+const SafeRounds = 2
+
+// An Obstacle is a reason why a group cannot tolerate the loss of a machine.
+type Obstacle uint8
+
+// The obstacles. The zero value is pessimistic. Host and Peer are fields of Verdict.
+const (
+	ObstacleNoLeader    Obstacle = iota
+	ObstacleChanging             // its voters or its leader are being changed
+	ObstacleOnlyVoter            // it has no other voter
+	ObstacleMinority             // its other voters are no majority
+	ObstacleSilent               // Host did not respond
+	ObstacleUnfit                // Host is unhealthy; see HealthReport.Unfit
+	ObstacleStopped              // the replica on Host is not running
+	ObstacleBehind               // Host has to catch up
+	ObstacleUnreachable          // Host got no response from Peer
+	ObstacleSlow                 // as leader, Host would step down before Peer responds
+	ObstacleNone
+)
+
+// A Verdict predicts the effect on one group if a machine loses power now.
+type Verdict struct {
+	Obstacle   Obstacle
+	Host, Peer id.UUID
+	Leads      bool          // the machine leads the group
+	Stall      time.Duration // with ObstacleNone, the longest write delay; zero if the machine has no vote
+}
+
+// Without returns the verdict for group g if machine is lost (R48). The group tolerates the loss if
+// all its other voters together form a majority, are healthy, have all acknowledged entries and
+// reach each other. Five voters could tolerate two losses, but that margin is reserved for faults.
+func (reports HealthReports) Without(machine id.UUID, g id.Group) Verdict {
+	lead, led := reports.leader(g)
+	if !led {
+		return Verdict{Obstacle: ObstacleNoLeader}
+	}
+	voters := slices.DeleteFunc(slices.Clone(lead.Members), func(m MemberStatus) bool { return m.Learner })
+	rest := slices.DeleteFunc(slices.Clone(voters), func(m MemberStatus) bool { return m.UUID == machine })
+	v := Verdict{Obstacle: ObstacleNone}
+	switch {
+	case lead.Changing:
+		v.Obstacle = ObstacleChanging
+	case len(rest) == len(voters):
+	case len(rest) == 0:
+		v.Obstacle = ObstacleOnlyVoter
+	case len(rest) <= len(voters)/2:
+		v.Obstacle = ObstacleMinority
+	default:
+		v = reports.checkRemaining(rest, lead, lead.Leader == machine)
+	}
+	v.Leads = lead.Leader == machine
+	return v
+}
+
+// leader returns the leader of g. led is false if there is none, or if a host has seen a later
+// term.
+func (reports HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
+	var newest id.Term
+	for _, r := range reports {
+		own := r.Groups[g]
+		newest = max(newest, own.Term)
+		if own.Role == RoleMaster && own.Term > lead.Term {
+			lead = own
+		}
+	}
+	return lead, lead.Role == RoleMaster && lead.Term == newest
+}
+
+// checkRemaining checks the remaining voters, rest. elect is true if they must elect a new leader.
+func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth, elect bool) Verdict {
+	data := slices.DeleteFunc(slices.Clone(rest), func(m MemberStatus) bool { return m.Witness })
+	arbitrated := len(data) < len(rest)
+	// Unless the arbitrator is idle, acknowledged entries are only guaranteed to be on the
+	// majority formed by the leader and the arbitrator (I5, I7).
+	lacking := lead.Arbitrator > ArbitratorIdle && (elect || !arbitrated)
+	t := timing{resend: lead.Resend}
+	for _, m := range data {
+		if o := reports.obstacle(m, lead, lacking); o != ObstacleNone {
+			return Verdict{Obstacle: o, Host: m.UUID}
+		}
+		t.election, t.silence = max(t.election, reports[m.UUID].Election), max(t.silence, reports[m.UUID].Silence)
+	}
+	for _, m := range data {
+		report := reports[m.UUID]
+		own := report.Groups[lead.Group]
+		for _, other := range lead.Members {
+			if other.Replica == m.Replica || other.Replica != lead.Self && !slices.Contains(rest, other) {
+				// The leader must be reachable even if it is the machine to be stopped, because it
+				// is about to commit without any replica that it cannot reach.
+				continue
+			}
+			took, answered := own.Answers[other.Replica]
+			if !answered {
+				return Verdict{Obstacle: ObstacleUnreachable, Host: m.UUID, Peer: other.UUID}
+			}
+			if report.Silence+took > report.Election+own.ElectionExtension {
+				return Verdict{Obstacle: ObstacleSlow, Host: m.UUID, Peer: other.UUID}
+			}
+			t.exchange = max(t.exchange, took)
+		}
+	}
+	return Verdict{Obstacle: ObstacleNone, Stall: t.stall(elect, arbitrated, len(data))}
+}
+
+// obstacle returns the reason why data voter m, as reported by its leader, cannot be relied on.
+func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking bool) Obstacle {
+	report, answered := reports[m.UUID]
+	own := report.Groups[lead.Group]
+	switch {
+	case !answered:
+		return ObstacleSilent
+	case report.Unfit != "":
+		return ObstacleUnfit
+	case own.Self != m.Replica:
+		return ObstacleStopped
+	case m.Replica == lead.Self:
+		return ObstacleNone
+	case own.Changing:
+		return ObstacleChanging
+	case lacking, own.Behind, own.Term != lead.Term, own.Role != RoleSlave, m.Role != RoleSlave:
+		return ObstacleBehind
+	}
+	return ObstacleNone
+}
+
+// timing holds the inputs for estimating a write stall.
+type timing struct {
+	election, silence time.Duration // as configured
+	exchange          time.Duration // slowest response in the health check, including syncs
+	resend            time.Duration // time until the leader resends its feed
+}
+
+const (
+	// stallMargin allows for a late tick and a slow sync.
+	stallMargin = 2 * maxTick
+	// writeExchanges is the number of round trips for a write: it waits for the previous write,
+	// and may then need the arbitrator.
+	writeExchanges = 3
+	// electionExchanges counts the pre-vote, the vote and the new leader's first entry.
+	electionExchanges = 3
+)
+
+// stall returns the longest write delay after the loss. data counts the remaining data voters.
+func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
+	wait := stallMargin + writeExchanges*t.exchange
+	election := 2*t.election + electionExchanges*t.exchange // randomized up to twice the timeout (R1)
+	switch {
+	case elect && data > 1: // the first election may end in a tie
+		return wait + 2*election
+	case elect:
+		return wait + election
+	case arbitrated: // until the arbitrator is engaged (R18)
+		return wait + max(t.silence, t.resend)
+	}
+	return wait
+}

@@ -1,0 +1,57 @@
+package consensus
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+)
+
+// maxHistory limits the leader changes that a host keeps. They are reported to the mnode, which
+// keeps more of them and for longer.
+const maxHistory = 16
+
+// History lists the leader changes that a host has seen, oldest first.
+type History struct {
+	Failovers   []Failover   // this host became leader
+	Depositions []Deposition // this host lost leadership
+}
+
+// Empty reports whether h contains no changes.
+func (h History) Empty() bool { return len(h.Failovers) == 0 && len(h.Depositions) == 0 }
+
+// History returns the most recent leader changes that this host has seen. The caller must not
+// modify the slices.
+func (h *Host) History() History {
+	h.shared.Lock()
+	defer h.shared.Unlock()
+	return h.shared.history
+}
+
+// failedOver adds a failover to the history, or updates the existing record of it.
+func (h *Host) failedOver(now time.Duration, e core.FailedOver) {
+	clock := time.Now().Add(-now).UTC().Round(0)
+	e.At, e.Heard = clock.Add(e.ElectedAt), clock.Add(e.HeardAt)
+	h.shared.Lock()
+	defer h.shared.Unlock()
+	list := &h.shared.history.Failovers
+	if i := slices.IndexFunc(*list, func(f Failover) bool { return f.Leadership == e.Leadership }); i >= 0 {
+		e.At, e.Heard = (*list)[i].At, (*list)[i].Heard
+		*list = slices.Clone(*list)
+		(*list)[i] = e.Failover
+		return
+	}
+	*list = keepNewest(*list, e.Failover)
+}
+
+func (h *Host) deposed(e core.Deposed) {
+	h.shared.Lock()
+	defer h.shared.Unlock()
+	list := &h.shared.history.Depositions
+	*list = keepNewest(*list, e.Deposition)
+}
+
+// keepNewest returns a copy of list with x appended, limited to the last maxHistory elements.
+func keepNewest[T any](list []T, x T) []T {
+	return append(slices.Clone(list[max(0, len(list)+1-maxHistory):]), x)
+}

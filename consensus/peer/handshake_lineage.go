@@ -1,0 +1,151 @@
+package peer
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+)
+
+// admission is the last phase of a handshake. Each side sends its lineage, verifies the peer's,
+// and sends its verdict (R42). It follows the proofs, so that an attacker without the cluster's
+// secret cannot make one member reject another.
+type admission struct {
+	own    Lineage
+	verify func(Remote, Lineage) error // nil accepts every peer
+}
+
+// Size limits in bytes for the lineage and the verdict that a peer sends.
+const (
+	maxLineage      = 10 + 1 + (MaxHistory+1)*(8+10)
+	maxVerdictBytes = 512
+)
+
+// staleError reports that a handshake failed because at least one side has a stale data directory.
+type staleError struct {
+	remote         Remote // the peer
+	rejectedByPeer bool   // the peer rejected this side
+	reason         string // the peer's reason; empty unless rejectedByPeer is set
+	peerErr        error  // why this side rejected the peer, or nil
+}
+
+func (e *staleError) Error() string {
+	switch {
+	case e.peerErr == nil:
+		return fmt.Sprintf("%s refuses this data directory: %s", e.remote.UUID.Short(), e.reason)
+	case e.rejectedByPeer:
+		return fmt.Sprintf("%v; and it refuses this data directory: %s", e.peerErr, e.reason)
+	}
+	return e.peerErr.Error()
+}
+
+func (e *staleError) Unwrap() error { return e.peerErr }
+
+// kind returns a description of e that is stable across attempts.
+func (e *staleError) kind() string {
+	var clone *cloneError
+	switch {
+	case e.peerErr == nil:
+		return "the peer refuses this data directory as stale"
+	case errors.As(e.peerErr, &clone):
+		return "a clone of the peer's data directory is running at this address"
+	}
+	return "the peer's data directory is stale"
+}
+
+// appendLineage appends a frame with the local lineage.
+func (a admission) appendLineage(b []byte, seal *sealer) []byte {
+	b, start := begin(b, frameLineage)
+	return seal.end(AppendLineage(b, &a.own), start)
+}
+
+// appendVerdict appends a frame with the text of refusal. An empty frame accepts the peer.
+func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
+	b, start := begin(b, frameVerdict)
+	if refusal != nil {
+		text := refusal.Error()
+		b = append(b, text[:min(len(text), maxVerdictBytes)]...)
+	}
+	return seal.end(b, start)
+}
+
+// dial runs the dialler's side. unsent holds earlier handshake bytes, which are written first.
+func (a admission) dial(rw io.ReadWriter, s *session, unsent []byte) error {
+	refusal, err := a.verifyNext(rw, s)
+	if err != nil {
+		return err
+	}
+	unsent = appendVerdict(unsent, s.seal, refusal)
+	if _, err := rw.Write(a.appendLineage(unsent, s.seal)); err != nil {
+		return err
+	}
+	verdict, err := readVerdict(rw, s)
+	if err != nil {
+		return errors.Join(verdictError(s, refusal, ""), err)
+	}
+	return verdictError(s, refusal, verdict)
+}
+
+// accept runs the acceptor's side, after the acceptor has sent its lineage.
+func (a admission) accept(rw io.ReadWriter, s *session) error {
+	verdict, err := readVerdict(rw, s)
+	if err != nil {
+		return err
+	}
+	refusal, err := a.verifyNext(rw, s)
+	if err != nil {
+		return errors.Join(verdictError(s, nil, verdict), err)
+	}
+	if _, err := rw.Write(appendVerdict(nil, s.seal, refusal)); err != nil {
+		return errors.Join(verdictError(s, refusal, verdict), err)
+	}
+	return verdictError(s, refusal, verdict)
+}
+
+// verifyNext reads the other side's lineage and verifies it.
+func (a admission) verifyNext(r io.Reader, s *session) (refusal, err error) {
+	kind, payload, err := s.open.readFrame(r, maxLineage)
+	if err != nil {
+		return nil, err
+	}
+	if kind != frameLineage {
+		return nil, fmt.Errorf("got frame type %d, want a lineage", kind)
+	}
+	l, err := DecodeLineage(payload)
+	if err != nil {
+		return nil, err
+	}
+	s.remote.Start = l.Start
+	if a.verify == nil {
+		return nil, nil
+	}
+	return a.verify(s.remote, l), nil
+}
+
+func readVerdict(r io.Reader, s *session) (string, error) {
+	kind, payload, err := s.open.readFrame(r, maxVerdictBytes)
+	if err != nil {
+		return "", err
+	}
+	if kind != frameVerdict {
+		return "", fmt.Errorf("got frame type %d, want a verdict", kind)
+	}
+	return printable.Replace(string(payload), ' '), nil
+}
+
+// verdictError combines both verdicts into one error. It returns nil if both sides were accepted.
+func verdictError(s *session, peerErr error, verdict string) error {
+	if peerErr == nil && verdict == "" {
+		return nil
+	}
+	return &staleError{remote: s.remote, rejectedByPeer: verdict != "", reason: verdict, peerErr: peerErr}
+}
+
+// notifyIfStale calls OnRejectedAsStale if err shows that the peer rejected this directory as stale. It
+// ignores a peer that has not proved the secret, as is the case in an introduction.
+func (n *Net) notifyIfStale(err error) {
+	if stale, ok := errors.AsType[*staleError](err); ok && stale.rejectedByPeer && !stale.remote.Introduced && n.cfg.OnRejectedAsStale != nil {
+		n.cfg.OnRejectedAsStale(stale.remote, stale.reason)
+	}
+}

@@ -1,0 +1,102 @@
+package wal
+
+import "github.com/tarbitrator/tarbitrator/internal/id"
+
+// nearlyEmptyDivisor is a divisor: the entries of a segment are copied forward if they take at most
+// 1/nearlyEmptyDivisor of it. This bounds the bytes copied per byte freed.
+const nearlyEmptyDivisor = 8
+
+// copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not
+// pin segments. It does nothing while there are fewer than two older segments.
+func (l *Log) copyOldForward() (bool, error) {
+	l.mu.Lock()
+	var from *segment
+	if len(l.mu.older) >= 2 {
+		for _, s := range l.mu.older {
+			if s.live > 0 && s.live <= l.opt.SegmentBytes/nearlyEmptyDivisor && (from == nil || s.live < from.live) {
+				from = s
+			}
+		}
+	}
+	if from == nil || !l.fitsLocked(2*from.live+commitSize) {
+		l.mu.Unlock()
+		return false, nil
+	}
+	list := l.extentsInLocked(from, 0)
+	from.pins++
+	l.mu.Unlock()
+	err := l.copyForward(from, list, false)
+	l.mu.Lock()
+	from.pins--
+	l.mu.Unlock()
+	return err == nil, err
+}
+
+// wantedExtent is an extent with its group.
+type wantedExtent struct {
+	group  id.Group
+	extent extent
+}
+
+// extentsInLocked lists the extents in s that reach beyond the offset after.
+func (l *Log) extentsInLocked(s *segment, after int64) []wantedExtent {
+	var list []wantedExtent
+	for _, g := range l.groupsLocked() {
+		for i := range g.index.runs {
+			if g.index.runs[i].seg != s {
+				continue
+			}
+			for _, e := range g.index.runs[i].extents {
+				if e.offset()+int64(e.span) > after {
+					list = append(list, wantedExtent{group: g.id, extent: e})
+				}
+			}
+		}
+	}
+	return list
+}
+
+// copyForward copies the listed extents that are still live from the segment from to the active one.
+// Unless all is set, it skips those that do not fit.
+func (l *Log) copyForward(from *segment, list []wantedExtent, all bool) error {
+	for _, w := range list {
+		l.mu.Lock()
+		b := l.cachedLocked(from, &w.extent)
+		l.mu.Unlock()
+		var err error
+		if b == nil {
+			if b, err = l.readSpan(from, &w.extent); err != nil {
+				return err
+			}
+		}
+		entries, err := collectSpan(nil, b, from.salt, w.group, &w.extent, w.extent.first, w.extent.end())
+		if err != nil {
+			return l.damaged(from, w.extent.offset(), err)
+		}
+		l.mu.Lock()
+		if all || l.fitsLocked(int64(w.extent.span)+commitSize) {
+			l.copyForwardLocked(from, &w, entries)
+		}
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+// copyForwardLocked rewrites those of entries that are still located in w.
+func (l *Log) copyForwardLocked(from *segment, w *wantedExtent, entries []Entry) {
+	g := l.mu.groups[w.group]
+	if g == nil {
+		return
+	}
+	seg, e := g.index.at(max(w.extent.first, g.start.Index+1))
+	if seg != from || e.off != w.extent.off {
+		return // compacted or replaced in the meantime
+	}
+	entries = entries[e.first-w.extent.first:][:e.count] // the extent can only have shrunk
+	b := entryBlock{first: e.first, term: e.term, count: e.count, list: entries}
+	c := change{flags: hasEntries, entries: b}
+	dst, p := l.allocInActiveLocked(recordSize(c.size()))
+	sealRecord(c.append(dst), p.seg.salt, p.off, kindCopied, c.flags, g.id)
+	l.mu.tail.open = true
+	g.index.relocate(p.seg, &b, p.off, p.bytes)
+}
