@@ -138,7 +138,7 @@ type Budget struct {
 
 // Full reports whether the shared budget is too small for another group. Clusters can then grow
 // only within their own share.
-func (r Budget) Full() bool { return r.Common+groupBytes > r.Limit }
+func (b Budget) Full() bool { return b.Common+groupBytes > b.Limit }
 
 // Budget returns the usage of the shared budget.
 func (m *Machine) Budget() Budget { return Budget{Common: m.common, Limit: m.cfg.Common} }

@@ -108,22 +108,22 @@ type diskMonitor struct {
 }
 
 // run polls the free space until ctx ends.
-func (r *diskMonitor) run(ctx context.Context) {
-	if r.disk == nil {
+func (m *diskMonitor) run(ctx context.Context) {
+	if m.disk == nil {
 		return
 	}
 	for range loop.NowAndEvery(ctx, diskPollInterval) {
-		if free, err := r.disk.FreeBytes(); err == nil {
-			r.free.Store(free)
-			r.note(free)
+		if free, err := m.disk.FreeBytes(); err == nil {
+			m.free.Store(free)
+			m.note(free)
 		}
 	}
 }
 
 // note updates and logs the disk-full state. To avoid flapping, the state clears only when the free
 // space exceeds minFreeBytes by a quarter.
-func (r *diskMonitor) note(free uint64) {
-	was, threshold := r.low.Load(), uint64(minFreeBytes)
+func (m *diskMonitor) note(free uint64) {
+	was, threshold := m.low.Load(), uint64(minFreeBytes)
 	if was {
 		threshold += threshold / 4
 	}
@@ -131,10 +131,10 @@ func (r *diskMonitor) note(free uint64) {
 	if low == was {
 		return
 	}
-	r.low.Store(low)
+	m.low.Store(low)
 	if low {
-		r.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "needed_mib", minFreeBytes*5/4>>20)
+		m.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "needed_mib", minFreeBytes*5/4>>20)
 	} else {
-		r.log.Info("disk space available again", "free_mib", free>>20)
+		m.log.Info("disk space available again", "free_mib", free>>20)
 	}
 }

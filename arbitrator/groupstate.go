@@ -41,9 +41,9 @@ const (
 )
 
 // noteLeader records a message from the leader. engaged is true if the arbitrator is not idle.
-func (t *activity) noteLeader(now time.Duration, engaged bool) {
-	if t.lastLeader, t.firstVoteRequest, t.lastVoteRequest = now, 0, 0; engaged {
-		t.lastEngaged = now
+func (a *activity) noteLeader(now time.Duration, engaged bool) {
+	if a.lastLeader, a.firstVoteRequest, a.lastVoteRequest = now, 0, 0; engaged {
+		a.lastEngaged = now
 	}
 }
 
@@ -54,11 +54,11 @@ func (m *Machine) voteRetryWindow(c id.Cluster) time.Duration {
 
 // noteVoteRequest records a vote request. It starts a new series if the previous request is older
 // than retryWindow.
-func (t *activity) noteVoteRequest(now, retryWindow time.Duration) {
-	if t.firstVoteRequest == 0 || now-t.lastVoteRequest > retryWindow {
-		t.firstVoteRequest = now
+func (a *activity) noteVoteRequest(now, retryWindow time.Duration) {
+	if a.firstVoteRequest == 0 || now-a.lastVoteRequest > retryWindow {
+		a.firstVoteRequest = now
 	}
-	t.lastVoteRequest = now
+	a.lastVoteRequest = now
 }
 
 // DataStatus counts the groups of a cluster in which the arbitrator votes, by the state inferred

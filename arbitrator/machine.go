@@ -70,7 +70,7 @@ type cluster struct {
 	pendingResponses          // pending responses to forced recovery requests
 	survivor         Survivor // zero: there was never a forced recovery
 	recoveryWait     recoveryWait
-	tools            map[id.UUID]uint64 // process nonces of tnode recover, by directory
+	recoverProcesses map[id.UUID]uint64 // process nonces of tnode recover, by directory
 }
 
 // replica is a Record with its in-memory state.
@@ -158,7 +158,7 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 			m.handleRecovery(now, r, msg.Survive)
 		}
 	case peer.KindPosition:
-		m.noteTool(r)
+		m.noteRecoverProcess(r)
 		if rep := m.identify(r, msg); rep != nil {
 			m.respond(rep, r.From, peer.Message{
 				Kind: peer.KindPosition, Group: msg.Group, From: msg.To, To: msg.From, Term: rep.termAt(rep.Last), Index: rep.Last,

@@ -186,11 +186,11 @@ func (s storage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	}
 	const entryBytes = 16 // approximate size of an entry without data
 	n := min(hi-lo, max(1, maxBytes/entryBytes))
-	s2 := newSlab(int(n))
+	out := newSlab(int(n))
 	for i := lo; i < lo+n; i++ {
-		s2.add(id.Index(i), s.termAt(id.Index(i)))
+		out.add(id.Index(i), s.termAt(id.Index(i)))
 	}
-	return s2.entries, nil
+	return out.entries, nil
 }
 
 func (s storage) Term(i uint64) (uint64, error) {

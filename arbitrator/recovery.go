@@ -159,30 +159,30 @@ func (m *Machine) retireAll(c *cluster) {
 	}
 }
 
-// maxTools limits the tnode recover processes that are tracked per cluster.
-const maxTools = 64
+// maxRecoverProcesses limits the tnode recover processes that are tracked per cluster.
+const maxRecoverProcesses = 64
 
-// noteTool marks the sender of a KindPosition request as tnode recover, the only program that sends
+// noteRecoverProcess marks the sender of a KindPosition request as tnode recover, the only program that sends
 // one.
-func (m *Machine) noteTool(r *Received) {
+func (m *Machine) noteRecoverProcess(r *Received) {
 	c := m.clusters[r.Cluster]
 	if c == nil {
 		return
 	}
-	if c.tools == nil || len(c.tools) >= maxTools {
-		c.tools = make(map[id.UUID]uint64)
+	if c.recoverProcesses == nil || len(c.recoverProcesses) >= maxRecoverProcesses {
+		c.recoverProcesses = make(map[id.UUID]uint64)
 	}
-	c.tools[r.From] = r.Process
+	c.recoverProcesses[r.From] = r.Process
 }
 
-// isTool reports whether the sender is tnode recover. Versions that predate KindSurvive retired the
+// isRecoverProcess reports whether the sender is tnode recover. Versions that predate KindSurvive retired the
 // replicas and treated success as permission, so its retirements are refused. A serving host may
 // retire replicas.
-func (m *Machine) isTool(r *Received) bool {
+func (m *Machine) isRecoverProcess(r *Received) bool {
 	c := m.clusters[r.Cluster]
 	if c == nil {
 		return false
 	}
-	process, ok := c.tools[r.From]
+	process, ok := c.recoverProcesses[r.From]
 	return ok && process == r.Process
 }

@@ -15,11 +15,11 @@ const (
 	connectGracePeriod = 12 * time.Second
 )
 
-// refusals records when each host last refused this directory as stale (R30). It is used only for
+// staleRefusals records when each host last refused this directory as stale (R30). It is used only for
 // status output; the machine handles the effect on votes.
-type refusals map[id.Cluster]map[id.UUID]time.Time
+type staleRefusals map[id.Cluster]map[id.UUID]time.Time
 
-func (r refusals) note(c id.Cluster, host id.UUID, now time.Time) {
+func (r staleRefusals) note(c id.Cluster, host id.UUID, now time.Time) {
 	if r[c] == nil || len(r[c]) >= maxMembers {
 		r[c] = make(map[id.UUID]time.Time)
 	}
@@ -27,7 +27,7 @@ func (r refusals) note(c id.Cluster, host id.UUID, now time.Time) {
 }
 
 // isRecent reports whether host has refused this directory within refusalTTL.
-func (r refusals) isRecent(c id.Cluster, host id.UUID, now time.Time) bool {
+func (r staleRefusals) isRecent(c id.Cluster, host id.UUID, now time.Time) bool {
 	at, ok := r[c][host]
 	return ok && now.Sub(at) < refusalTTL
 }
@@ -35,7 +35,7 @@ func (r refusals) isRecent(c id.Cluster, host id.UUID, now time.Time) bool {
 // inEffect reports whether cluster c still considers this directory stale. The refusal of a
 // disconnected host stays in effect while it is recent, or until another directory replaces that
 // host.
-func (r refusals) inEffect(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
+func (r staleRefusals) inEffect(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
 	for host := range r[c] {
 		if !connected[host] && r.isRecent(c, host, now) {
 			return true

@@ -11,7 +11,7 @@ import (
 // host connects or another directory replaces it.
 func TestRefusals(t *testing.T) {
 	at := time.Unix(1000, 0)
-	r := refusals{}
+	r := staleRefusals{}
 	r.note(testCluster, hostA, at)
 	hosts := func(u id.UUID) map[id.Host]Member { return map[id.Host]Member{1: {UUID: u}} }
 	for _, c := range []struct {

@@ -59,7 +59,7 @@ type Server struct {
 	number        uint64         // of the last batch
 	pending       []pendingBatch // batches that are not durable yet, oldest first
 	seen          map[id.Cluster]time.Time
-	refused       refusals
+	refused       staleRefusals
 	lastBroadcast uint64 // last generation sent to all hosts
 	full          bool   // reaching MaxClusters has been logged
 }
@@ -82,7 +82,7 @@ func NewServer(store *Store, records []Record, addr string, enrolKey peer.Secret
 	s := &Server{
 		addr: addr, enrolKey: enrolKey, store: store, log: log, started: time.Now(), intake: newIntake(),
 		synced: loop.NewWaker(), statusRequests: make(chan chan<- Status),
-		staleReports: make(chan peer.Remote, 16), seen: make(map[id.Cluster]time.Time), refused: make(refusals),
+		staleReports: make(chan peer.Remote, 16), seen: make(map[id.Cluster]time.Time), refused: make(staleRefusals),
 	}
 	s.diskMon.disk, s.diskMon.log = store.disk, log
 	s.machine = NewMachine(DefaultConfig(), store.UUID(), store.Generation(), records, store.Survivors()...)

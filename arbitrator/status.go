@@ -212,8 +212,8 @@ func writeMetrics(w io.Writer, st Status) {
 // assess.
 func (st Status) Findings() []alarm.Finding {
 	var out []alarm.Finding
-	add := func(code alarm.Code, object, what, next string) {
-		out = append(out, alarm.Finding{Code: code, Object: object, Description: what, Action: next})
+	add := func(code alarm.Code, object, description, action string) {
+		out = append(out, alarm.Finding{Code: code, Object: object, Description: description, Action: action})
 	}
 	const freeSpaceAdvice = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; the arbitrator recovers automatically"
 	switch st.Disk.State {
@@ -256,9 +256,9 @@ func (st *Status) staleFindings() []alarm.Finding {
 }
 
 // unverified is the notice for a claim by a cluster that has proved no enrolment key.
-func unverified(object, what string) alarm.Finding {
+func unverified(object, description string) alarm.Finding {
 	return alarm.Finding{
-		Code: alarm.UnverifiedClaim, Object: object, Description: what + "; this is not verified, because enrolment is open",
+		Code: alarm.UnverifiedClaim, Object: object, Description: description + "; this is not verified, because enrolment is open",
 		Action: `if that cluster is yours, follow the advice of tnode status there; otherwise find its address in the log ("cluster enrolled") and close enrolment with tarbitrator key`,
 	}
 }

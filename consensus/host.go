@@ -265,7 +265,7 @@ func (h *Host) release(seq uint64) {
 
 func (h *Host) report(r core.Report) {
 	log := h.log.Info
-	if r.Bad {
+	if r.IsError {
 		log = h.log.Error
 	}
 	args := r.Args

@@ -94,9 +94,9 @@ func decodeOpenResponse(b []byte) (openResponse, error) {
 	return o, d.Err()
 }
 
-func (a readRequest) encode() []byte {
-	b := append(binary.AppendUvarint(nil, uint64(a.group)), a.snapshot[:]...)
-	return append(b, a.after...)
+func (r readRequest) encode() []byte {
+	b := append(binary.AppendUvarint(nil, uint64(r.group)), r.snapshot[:]...)
+	return append(b, r.after...)
 }
 
 func decodeReadRequest(b []byte) (readRequest, error) {
@@ -107,16 +107,16 @@ func decodeReadRequest(b []byte) (readRequest, error) {
 	return a, d.Err()
 }
 
-func (p chunkList) encode() []byte {
+func (l chunkList) encode() []byte {
 	size := 1
-	for _, x := range p.list {
+	for _, x := range l.list {
 		size += len(x.data) + len(x.next) + 2*binary.MaxVarintLen32
 	}
 	b := make([]byte, 1, size)
-	if p.end {
+	if l.end {
 		b[0] = 1
 	}
-	for _, x := range p.list {
+	for _, x := range l.list {
 		for _, part := range [][]byte{x.data, x.next} {
 			b = append(binary.AppendUvarint(b, uint64(len(part))), part...)
 		}

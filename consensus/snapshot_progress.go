@@ -25,11 +25,11 @@ type progress struct {
 	done    atomic.Uint64
 }
 
-func (ps *progressTracker) begin(g id.Group, to id.UUID, total uint64) *progress {
-	p := &progress{tracker: ps, group: g, to: to, total: total}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	ps.mu.list = append(ps.mu.list, p)
+func (t *progressTracker) begin(g id.Group, to id.UUID, total uint64) *progress {
+	p := &progress{tracker: t, group: g, to: to, total: total}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.list = append(t.mu.list, p)
 	return p
 }
 
@@ -42,10 +42,10 @@ func (p *progress) end() {
 }
 
 // addTo adds the progress of each transfer to the receiving member in statuses.
-func (ps *progressTracker) addTo(statuses []Status) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	for _, p := range ps.mu.list {
+func (t *progressTracker) addTo(statuses []Status) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.mu.list {
 		for i := range statuses {
 			if statuses[i].Group != p.group {
 				continue

@@ -33,7 +33,7 @@ type election struct {
 	partOfTick time.Duration // fraction of a tick not yet passed to the library (tickRaft)
 	tie        tie
 	takeover   takeover
-	moved      moved
+	lastMove   lastMove
 }
 
 // canLead reports whether this replica may campaign.

@@ -2,7 +2,7 @@ package core
 
 import "time"
 
-// feed decides whether the leader sends new log positions to the arbitrator.
+// engagement decides whether the leader sends new log positions to the arbitrator.
 //
 // While the data replicas form a quorum by themselves, the arbitrator is idle: the leader withholds
 // its messages, which Raft cannot distinguish from a slow network. When that quorum is lost, or
@@ -26,21 +26,21 @@ import "time"
 //
 // feed is a pure value: it reads no clock and sends nothing. The machine calls step on every tick
 // and after any progress.
-type feed struct {
+type engagement struct {
 	state ArbitratorState
 	since time.Duration // when state was entered
 	// healthyFrom is the start of the current period in which the data quorum has
 	// responded and kept up. It is negative if the quorum is unhealthy.
 	healthyFrom time.Duration
-	// hold is H, the healthy time required before the arbitrator is released. It doubles
-	// with every engagement within flapWindow of the previous one, up to maxHold (R18).
-	hold      time.Duration
-	engagedAt time.Duration // last engagement; negative before the first
+	// healthyFor is H, the healthy time required before the arbitrator is released. It doubles
+	// with every engagement within flapWindow of the previous one, up to maxHealthyFor (R18).
+	healthyFor time.Duration
+	engagedAt  time.Duration // last engagement; negative before the first
 }
 
 const (
-	flapWindow = 10 * time.Minute // R18
-	maxHold    = 30 * time.Second // R18
+	flapWindow    = 10 * time.Minute // R18
+	maxHealthyFor = 30 * time.Second // R18
 )
 
 // quorumView is the input of feed.step: the leader's current view of its data replicas.
@@ -65,52 +65,52 @@ type quorumView struct {
 
 // recheck moves an idle arbitrator to releasing, and reports whether it was idle. It is called after
 // a membership change, because a new data voter may lack entries that were sent to the arbitrator.
-func (f *feed) recheck(now time.Duration) bool {
-	if f.state != ArbitratorIdle {
+func (e *engagement) recheck(now time.Duration) bool {
+	if e.state != ArbitratorIdle {
 		return false
 	}
-	f.state, f.since = ArbitratorReleasing, now
+	e.state, e.since = ArbitratorReleasing, now
 	return true
 }
 
-// newFeed returns the feed of a leader elected at now.
-func newFeed(conf Config, now time.Duration) feed {
-	return feed{state: ArbitratorReleasing, since: now, healthyFrom: -1, hold: conf.HealthyFor, engagedAt: -1}
+// newEngagement returns the feed of a leader elected at now.
+func newEngagement(conf Config, now time.Duration) engagement {
+	return engagement{state: ArbitratorReleasing, since: now, healthyFrom: -1, healthyFor: conf.HealthyFor, engagedAt: -1}
 }
 
 // step updates the state from s and returns the new state.
-func (f *feed) step(conf Config, s quorumView) ArbitratorState {
+func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 	switch {
 	case !s.keepsUp || s.stalled:
-		f.healthyFrom = -1
-	case f.healthyFrom < 0:
-		f.healthyFrom = s.now
+		e.healthyFrom = -1
+	case e.healthyFrom < 0:
+		e.healthyFrom = s.now
 	}
-	next := f.state
+	next := e.state
 	switch {
 	case !s.answering || s.stalled:
 		next = ArbitratorEngaged
-	case f.state == ArbitratorEngaged:
-		healthy := f.healthyFrom >= 0 && s.now-f.healthyFrom >= f.hold
-		if healthy && s.caughtUp && s.now-f.since >= conf.MinEngaged {
+	case e.state == ArbitratorEngaged:
+		healthy := e.healthyFrom >= 0 && s.now-e.healthyFrom >= e.healthyFor
+		if healthy && s.caughtUp && s.now-e.since >= conf.MinEngaged {
 			next = ArbitratorReleasing
 		}
-	case f.state == ArbitratorReleasing && s.drained:
+	case e.state == ArbitratorReleasing && s.drained:
 		next = ArbitratorIdle
-	case f.state == ArbitratorReleasing && s.now-f.since >= conf.ReleaseTimeout:
+	case e.state == ArbitratorReleasing && s.now-e.since >= conf.ReleaseTimeout:
 		next = ArbitratorEngaged
 	}
-	if next == f.state {
+	if next == e.state {
 		return next
 	}
-	if f.state == ArbitratorIdle { // a failed release does not count as a new engagement
-		if f.engagedAt >= 0 && s.now-f.engagedAt < flapWindow {
-			f.hold = min(2*f.hold, maxHold)
+	if e.state == ArbitratorIdle { // a failed release does not count as a new engagement
+		if e.engagedAt >= 0 && s.now-e.engagedAt < flapWindow {
+			e.healthyFor = min(2*e.healthyFor, maxHealthyFor)
 		} else {
-			f.hold = conf.HealthyFor
+			e.healthyFor = conf.HealthyFor
 		}
-		f.engagedAt = s.now
+		e.engagedAt = s.now
 	}
-	f.state, f.since = next, s.now
+	e.state, e.since = next, s.now
 	return next
 }

@@ -324,7 +324,7 @@ type (
 		Group   id.Group
 		Message string // a constant message, for the log
 		Args    []any  // slog pairs
-		Bad     bool   // an operator must intervene
+		IsError bool   // an operator must intervene
 	}
 
 	// ArbitratorChange reports that this leader has changed the arbitrator's state in Group.

@@ -98,8 +98,8 @@ type transfer struct {
 	at    time.Duration
 }
 
-// change is a Failover whose details are still being collected.
-type change struct {
+// pendingFailover is a Failover whose details are still being collected.
+type pendingFailover struct {
 	Failover
 	heardAt, campaignAt, electedAt time.Duration
 	data                           bool // includes a group other than the mnode
@@ -107,9 +107,9 @@ type change struct {
 	dirty                          bool // changed since it was last reported
 }
 
-// changes holds the state for reporting leader changes and their causes.
-type changes struct {
-	recent    []*change // not yet reported, or waiting for the first write
+// failoverTracker holds the state for reporting leader changes and their causes.
+type failoverTracker struct {
+	recent    []*pendingFailover // not yet reported, or waiting for the first write
 	lost      *Deposition
 	lostAt    time.Duration
 	tickedAt  time.Duration
@@ -166,7 +166,7 @@ func (g *group) recordTransfer(r *raftpb.Message) {
 
 // recordCause replaces CauseSilent with cause in recent changes away from host u.
 func (m *Machine) recordCause(u id.UUID, cause Cause) {
-	for _, c := range m.changes.recent {
+	for _, c := range m.failovers.recent {
 		if c.From == u && c.Cause == CauseSilent {
 			c.Cause, c.dirty = cause, true
 		}
@@ -190,12 +190,12 @@ func (m *Machine) recordElection(g *group) {
 	}
 	c := m.openChange(p.leader)
 	if c == nil {
-		c = &change{
+		c = &pendingFailover{
 			Failover:  Failover{Leadership: Leadership{g.id, g.term}, From: p.leader, Cause: p.cause},
 			heardAt:   p.heardAt,
 			electedAt: m.now, campaignAt: p.campaignAt,
 		}
-		m.changes.recent = append(m.changes.recent, c)
+		m.failovers.recent = append(m.failovers.recent, c)
 	}
 	if c.Cause == CauseSilent {
 		c.Cause = p.cause
@@ -206,7 +206,7 @@ func (m *Machine) recordElection(g *group) {
 	c.Detection, c.Vote = max(c.campaignAt-c.heardAt, 0), m.now-c.campaignAt
 	c.data = c.data || g.id != id.Mnode
 	c.dirty = true
-	g.change = c
+	g.failover = c
 }
 
 // changeWindow returns the window in which elections are combined into one change. Elections caused by
@@ -214,8 +214,8 @@ func (m *Machine) recordElection(g *group) {
 func (m *Machine) changeWindow() time.Duration { return max(coalesceWindow, 2*m.conf.election()) }
 
 // openChange returns the change away from the given host that still accepts groups, or nil.
-func (m *Machine) openChange(from id.UUID) *change {
-	for _, c := range m.changes.recent {
+func (m *Machine) openChange(from id.UUID) *pendingFailover {
+	for _, c := range m.failovers.recent {
 		if c.From == from && m.now-c.electedAt < m.changeWindow() {
 			return c
 		}
@@ -232,11 +232,11 @@ func insertLeadership(list []Leadership, l Leadership) []Leadership {
 
 // recordWrite records a write that g has committed after a leader change.
 func (m *Machine) recordWrite(g *group) {
-	if c := g.change; c.FirstWrite == 0 && g.id != id.Mnode {
+	if c := g.failover; c.FirstWrite == 0 && g.id != id.Mnode {
 		c.FirstWrite, c.Mode, c.dirty = max(m.now-c.heardAt, 1), m.mode(g), true
 	}
-	if g.change.FirstWrite > 0 {
-		g.change = nil
+	if g.failover.FirstWrite > 0 {
+		g.failover = nil
 	}
 }
 
@@ -251,7 +251,7 @@ func (g *group) withCause(msg *raftpb.Message) *raftpb.Message {
 
 // recordLoss adds g, which this host no longer leads, to the pending Deposition.
 func (m *Machine) recordLoss(g *group) {
-	all := &m.changes
+	all := &m.failovers
 	if all.lost == nil {
 		all.lost, all.lostAt = &Deposition{}, m.now
 		all.lost.Cause, all.lost.StalledFor = m.lossCause(g)
@@ -270,7 +270,7 @@ func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 	}
 	// A pause slightly shorter than the election timeout is enough to cause an election,
 	// because the heartbeat interval and the network latency add to it.
-	all := &m.changes
+	all := &m.failovers
 	minPause := election * 4 / 5
 	if pause := m.now - all.tickedAt; pause >= minPause { // just resumed, no tick yet
 		return CauseFrozen, pause
@@ -286,7 +286,7 @@ func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 // reportLeaderChanges runs every tick. It detects process pauses from gaps between ticks and emits
 // the FailedOver and Deposed effects that are due.
 func (m *Machine) reportLeaderChanges() {
-	all := &m.changes
+	all := &m.failovers
 	if gap := m.now - all.tickedAt; gap > 2*m.conf.Tick && all.tickedAt > 0 {
 		all.lastPause, all.pauseEnd = gap, m.now
 	}
@@ -295,7 +295,7 @@ func (m *Machine) reportLeaderChanges() {
 		m.out.reports = append(m.out.reports, Deposed{*all.lost})
 		all.lost = nil
 	}
-	all.recent = slices.DeleteFunc(all.recent, func(c *change) bool {
+	all.recent = slices.DeleteFunc(all.recent, func(c *pendingFailover) bool {
 		age := m.now - c.electedAt
 		if age < coalesceWindow {
 			return false
@@ -318,10 +318,10 @@ func (m *Machine) reportLeaderChanges() {
 }
 
 // updateMode sets c.Mode to the worst mode among c's groups, unless c was already reported.
-func (m *Machine) updateMode(c *change) {
+func (m *Machine) updateMode(c *pendingFailover) {
 	worst := ModeUnknown
 	for _, g := range m.sorted() {
-		if g.change == c && g.leading() {
+		if g.failover == c && g.leading() {
 			if mode := m.mode(g); worst == ModeUnknown || mode < worst {
 				worst = mode
 			}
@@ -333,7 +333,7 @@ func (m *Machine) updateMode(c *change) {
 }
 
 // reportChange logs a summary of a completed change.
-func (m *Machine) reportChange(c *change) {
+func (m *Machine) reportChange(c *pendingFailover) {
 	from, write := c.From.Short(), "none"
 	if c.From.IsZero() {
 		from = "unknown"

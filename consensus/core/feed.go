@@ -132,7 +132,7 @@ func (g *group) feedLimit() id.Index {
 
 // feedWitnesses sends the feeds that are due, if the arbitrator is engaged.
 func (m *Machine) feedWitnesses(g *group) {
-	if g.feed.state != ArbitratorEngaged {
+	if g.engagement.state != ArbitratorEngaged {
 		return
 	}
 	limit := g.feedLimit()
@@ -246,7 +246,7 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 			msg.Context = peer.LeaderGone(u)
 		}
 	case raftpb.MsgHeartbeat:
-		if !g.leading() || g.feed.state == ArbitratorIdle {
+		if !g.leading() || g.engagement.state == ArbitratorIdle {
 			return
 		}
 	default:
@@ -266,7 +266,7 @@ func (m *Machine) pulse() {
 	}
 	m.pulseAt = m.now + m.conf.PulseInterval
 	for _, g := range m.sorted() {
-		if g.fault != nil || !g.leading() || g.feed.state != ArbitratorIdle {
+		if g.fault != nil || !g.leading() || g.engagement.state != ArbitratorIdle {
 			continue
 		}
 		commit := g.commit()

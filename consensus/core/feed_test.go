@@ -15,7 +15,7 @@ func TestFeed(t *testing.T) {
 	conf := DefaultConfig()
 	datadriven.Walk(t, "testdata/feed", func(t *testing.T, path string) {
 		s := quorumView{now: time.Minute}
-		f := newFeed(conf, s.now)
+		f := newEngagement(conf, s.now)
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd != "see" {
 				d.Fatalf(t, "unknown command %q", d.Cmd)
@@ -52,7 +52,7 @@ func FuzzFeed(f *testing.F) {
 	f.Add([]byte{7, 7, 0, 7, 15, 1, 3, 7})
 	f.Fuzz(func(t *testing.T, script []byte) {
 		conf := DefaultConfig()
-		fd := newFeed(conf, 0)
+		fd := newEngagement(conf, 0)
 		for i, b := range script {
 			s := quorumView{now: time.Duration(i) * conf.Tick, answering: b&1 != 0, keepsUp: b&17 == 17 || b&3 == 3, caughtUp: b&3 == 3, drained: b&7 == 7, stalled: b&8 != 0}
 			was := fd.state

@@ -210,7 +210,7 @@ func (m *Machine) drop(gid id.Group) {
 		m.out.mustSync = true
 		return
 	}
-	m.release(g)
+	m.releaseProposals(g)
 	m.unpinAll(g)
 	m.refuseAll(g, ErrStopped)
 	m.write(g, wal.Op{Drop: true})

@@ -23,22 +23,22 @@ type rttSamples struct {
 	n    int // number of samples so far
 }
 
-func (d *rttSamples) add(took time.Duration) {
-	d.last[d.n%len(d.last)] = took
-	d.n++
+func (s *rttSamples) add(took time.Duration) {
+	s.last[s.n%len(s.last)] = took
+	s.n++
 }
 
-func (d *rttSamples) known() bool { return d.n >= len(d.last) }
+func (s *rttSamples) known() bool { return s.n >= len(s.last) }
 
 // near reports whether there are enough samples and all are shorter than a tick.
-func (d *rttSamples) near(tick time.Duration) bool { return d.known() && slices.Max(d.last[:]) < tick }
+func (s *rttSamples) near(tick time.Duration) bool { return s.known() && slices.Max(s.last[:]) < tick }
 
 // min returns the minimum round-trip time, or zero until there are enough samples.
-func (d *rttSamples) min() time.Duration {
-	if !d.known() {
+func (s *rttSamples) min() time.Duration {
+	if !s.known() {
 		return 0
 	}
-	return slices.Min(d.last[:])
+	return slices.Min(s.last[:])
 }
 
 // maxWitnessRTT is the longest round-trip time at which an arbitrator is still useful: one second,

@@ -22,7 +22,7 @@ import (
 // leadership is the leader-only state of a replica. It is reset at each election, so that no state
 // carries over from an older term.
 type leadership struct {
-	feed       feed
+	engagement engagement
 	feeders    []*feeder                    // one per arbitrator in either half, by replica id
 	heard      map[id.Replica]time.Duration // last response in this term (R15)
 	progress   map[id.Replica]tracker.Progress
@@ -34,7 +34,7 @@ type leadership struct {
 	transfer   transfer                     // the last leader transfer
 	notReady   map[id.Replica]time.Duration // when each replica last refused a transfer
 	catchingUp map[id.Replica]catchUp       // members that were offered a snapshot
-	change     *change                      // the failover that elected this leader, until its first write
+	failover   *pendingFailover             // the failover that elected this leader, until its first write
 }
 
 // waitingEntry records when the entries up to last became durable on this host.
@@ -64,8 +64,8 @@ func (m *Machine) lead(g *group) {
 	}
 	g.waiting = g.waiting[n:]
 	if len(g.feeders) > 0 {
-		was := g.feed.state
-		if now := g.feed.step(m.conf, m.quorumView(g, commit)); now != was {
+		was := g.engagement.state
+		if now := g.engagement.step(m.conf, m.quorumView(g, commit)); now != was {
 			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: was, To: now, Index: commit})
 		}
 		m.feedWitnesses(g)
@@ -128,7 +128,7 @@ func (m *Machine) responsive(g *group, r id.Replica) bool {
 // inSync reports whether every acknowledged write of g is on all data voters.
 func (m *Machine) inSync(g *group) bool {
 	if len(g.feeders) > 0 {
-		return g.feed.state == ArbitratorIdle
+		return g.engagement.state == ArbitratorIdle
 	}
 	commit := g.commit()
 	for _, r := range g.conf.dataVoters() {

@@ -39,19 +39,19 @@ type Machine struct {
 	full  bool     // the disk has no space for entries
 	tight DiskTight
 
-	yieldAt time.Duration // when a full host next offers its leaderships
+	fullTransferAt time.Duration // when a full host next offers its leaderships
 
 	uncommitted  uint64 // bytes proposed here and not committed yet, all groups
 	pulseAt      time.Duration
 	secondAt     time.Duration // next once-a-second work
 	stopping     bool
 	moves        int  // leader transfers for R44 in this second
-	spread       bool // more than two data hosts: R44 does not apply
+	manyHosts    bool // more than two data hosts: R44 does not apply
 	enrolments   []enrolment
 	healthChecks []*pendingCheck
-	attempts     uint64 // number of Fetch effects emitted
-	pins         []pin  // snapshot pins of all groups
-	changes      changes
+	attempts     uint64        // number of Fetch effects emitted
+	pins         []snapshotPin // snapshot pins of all groups
+	failovers    failoverTracker
 }
 
 // NewMachine returns a machine without groups; Attach and Create add them.
@@ -124,13 +124,13 @@ func (m *Machine) handle(e Event) {
 	case Written:
 		m.written(e.Seq)
 	case Applied:
-		m.with(e.Group, func(g *group) { m.applied(g, e.Index) })
+		m.withGroup(e.Group, func(g *group) { m.applied(g, e.Index) })
 	case Checkpointed:
-		m.with(e.Group, func(g *group) { m.checkpointed(g, e.Index) })
+		m.withGroup(e.Group, func(g *group) { m.checkpointed(g, e.Index) })
 	case Retain:
-		m.with(e.Group, func(g *group) { g.retention.pin.after = e.After; m.compact(g) })
+		m.withGroup(e.Group, func(g *group) { g.retention.pin.after = e.After; m.compact(g) })
 	case RetainAtMost:
-		m.with(e.Group, func(g *group) { g.retention.pin.budgetBytes = e.Bytes; m.compact(g) })
+		m.withGroup(e.Group, func(g *group) { g.retention.pin.budgetBytes = e.Bytes; m.compact(g) })
 	case Propose:
 		m.propose(e)
 	case Read:
@@ -140,13 +140,13 @@ func (m *Machine) handle(e Event) {
 	case Attach:
 		m.attach(e)
 	case Form:
-		m.with(e.Group, m.form)
+		m.withGroup(e.Group, m.form)
 	case Drop:
 		m.drop(e.Group)
 	case ChangeMembers:
 		m.changeMembers(e)
 	case Transfer:
-		m.with(e.Group, func(g *group) { m.transfer(g, e.To, CauseRequested) })
+		m.withGroup(e.Group, func(g *group) { m.transfer(g, e.To, CauseRequested) })
 	case EnrollWitness:
 		m.enrol(e)
 	case HealthCheck:
@@ -158,15 +158,15 @@ func (m *Machine) handle(e Event) {
 	case DiskTight:
 		m.tight = e
 	case DataHosts:
-		m.spread = e.Count > 2
+		m.manyHosts = e.Count > 2
 	case RequestSnapshot:
 		m.requestSnapshot(e)
 	case Release:
-		m.with(e.Group, func(g *group) { m.released(g, e) })
+		m.withGroup(e.Group, func(g *group) { m.unpinSnapshot(g, e) })
 	case Opened:
-		m.with(e.Group, func(g *group) { m.opened(g, e) })
+		m.withGroup(e.Group, func(g *group) { m.opened(g, e) })
 	case Fetched:
-		m.with(e.Group, func(g *group) { m.fetched(g, e) })
+		m.withGroup(e.Group, func(g *group) { m.fetched(g, e) })
 	case Failed:
 		if g := m.groups[e.Group]; g != nil {
 			m.fail(g, e.Err)
@@ -181,9 +181,9 @@ func (m *Machine) handle(e Event) {
 	}
 }
 
-// with runs f on the group, if it exists and has not failed. A panic in f, usually from the Raft
+// withGroup runs f on the group, if it exists and has not failed. A panic in f, usually from the Raft
 // library, stops only this group (R5).
-func (m *Machine) with(gid id.Group, f func(*group)) {
+func (m *Machine) withGroup(gid id.Group, f func(*group)) {
 	if g := m.groups[gid]; g != nil && g.fault == nil {
 		m.guard(g, func() { m.touch(g); f(g) })
 	}
@@ -206,7 +206,7 @@ func (m *Machine) fail(g *group, err error) {
 		return
 	}
 	g.fault = err
-	m.release(g)
+	m.releaseProposals(g)
 	m.unpinAll(g)
 	m.refuseAll(g, fmt.Errorf("%w: %w", ErrStopped, err))
 	m.out.responses = append(m.out.responses, Halt{Group: g.id, Err: err})
@@ -253,7 +253,7 @@ func (m *Machine) everySecond() {
 		}
 	}
 	if m.full {
-		m.yield()
+		m.transferWhileFull()
 	}
 	m.pingWitnesses()
 	m.repeatEnrolments()

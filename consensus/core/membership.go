@@ -239,9 +239,9 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 		}
 		had := len(g.feeders) > 0
 		if m.syncFeeders(g); !had {
-			g.feed = newFeed(m.conf, m.now)
+			g.engagement = newEngagement(m.conf, m.now)
 		}
-		if g.feed.recheck(m.now) {
+		if g.engagement.recheck(m.now) {
 			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: ArbitratorIdle, To: ArbitratorReleasing, Index: index})
 		}
 	}

@@ -48,8 +48,8 @@ func (o *effects) refuse(ticket uint64, err error) {
 	o.responses = append(o.responses, Refused{Ticket: ticket, Err: err})
 }
 
-func (o *effects) report(g id.Group, bad bool, msg string, args ...any) {
-	o.reports = append(o.reports, Report{Group: g, Message: msg, Args: args, Bad: bad})
+func (o *effects) report(g id.Group, isError bool, msg string, args ...any) {
+	o.reports = append(o.reports, Report{Group: g, Message: msg, Args: args, IsError: isError})
 }
 
 // flush finishes this Step's Write and returns all effects in order.

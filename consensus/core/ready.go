@@ -128,7 +128,7 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 			m.applyConf(g, e)
 		default:
 			if len(e.GetData()) > 0 {
-				if g.change != nil && id.Term(e.GetTerm()) == g.term {
+				if g.failover != nil && id.Term(e.GetTerm()) == g.term {
 					m.recordWrite(g)
 				}
 				data = append(data, Entry{Index: id.Index(e.GetIndex()), Term: id.Term(e.GetTerm()), Data: e.GetData()})
@@ -150,8 +150,8 @@ func (m *Machine) committed(g *group, i id.Index) {
 	g.proposed = g.proposed[n:]
 }
 
-// release subtracts all proposals of g from the host's uncommitted bytes.
-func (m *Machine) release(g *group) {
+// releaseProposals subtracts all proposals of g from the host's uncommitted bytes.
+func (m *Machine) releaseProposals(g *group) {
 	for _, p := range g.proposed {
 		m.uncommitted -= p.bytes
 	}
@@ -195,7 +195,7 @@ func (m *Machine) softChanged(g *group, s raft.SoftState) {
 // frame from its host arrived within the last D_open (R15).
 func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
-		feed: newFeed(m.conf, m.now), lastIndex: g.log.last.Index,
+		engagement: newEngagement(m.conf, m.now), lastIndex: g.log.last.Index,
 		heard: map[id.Replica]time.Duration{}, notReady: map[id.Replica]time.Duration{}, progress: map[id.Replica]tracker.Progress{},
 		catchingUp: map[id.Replica]catchUp{},
 	}
@@ -214,7 +214,7 @@ func (m *Machine) elected(g *group) {
 // deposed clears the leader state and fails the pending reads.
 func (m *Machine) deposed(g *group) {
 	m.recordLoss(g)
-	m.release(g)
+	m.releaseProposals(g)
 	g.leadership = leadership{}
 	m.refuseAll(g, &NotLeaderError{Group: g.id, Leader: g.conf.members[g.leader].UUID})
 	m.out.report(g.id, false, "lost leadership", "term", g.term)

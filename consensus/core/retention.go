@@ -45,7 +45,7 @@ func (m *Machine) checkpointed(g *group, i id.Index) {
 func (m *Machine) compact(g *group) { m.compactTo(g, g.retention.allowed) }
 
 func (m *Machine) compactTo(g *group, allowed id.Index) {
-	to := m.pinLimit(g, m.pinned(g, min(g.retention.checkpoint, g.applied, allowed)))
+	to := m.retentionPinLimit(g, m.snapshotPinLimit(g, min(g.retention.checkpoint, g.applied, allowed)))
 	if to <= g.log.start.Index {
 		return
 	}
@@ -74,7 +74,7 @@ func (m *Machine) compactLimit(g *group) id.Index {
 		to = min(to, g.match(r))
 	}
 	compactable := m.reader.CompactableIndex(g.id, m.conf.KeepForReplicaBytes)
-	return m.pinned(g, min(max(to, compactable), g.commitSeen, m.catchUpLimit(g, compactable)))
+	return m.snapshotPinLimit(g, min(max(to, compactable), g.commitSeen, m.catchUpLimit(g, compactable)))
 }
 
 // catchUp tracks a member that catches up after a snapshot.
@@ -130,23 +130,23 @@ type retentionPin struct {
 	budgetBytes uint64   // zero: there is no bound
 }
 
-// pinLimit returns the compaction index to, lowered as far as the retention pin of g requires.
-func (m *Machine) pinLimit(g *group, to id.Index) id.Index {
-	h := g.retention.pin
-	from := max(h.after, g.log.start.Index)
-	if h.after == 0 || to <= from {
+// retentionPinLimit returns the compaction index to, lowered as far as the retention pin of g requires.
+func (m *Machine) retentionPinLimit(g *group, to id.Index) id.Index {
+	pin := g.retention.pin
+	from := max(pin.after, g.log.start.Index)
+	if pin.after == 0 || to <= from {
 		return to
 	}
 	if m.lowOnDisk() {
 		from = min(to, max(from, m.reader.CompactableIndex(g.id, m.tight.KeepBytes)))
 	}
-	fits := func(n int) bool { return m.reader.Pinned(g.id, from+id.Index(n)) <= h.budgetBytes }
-	if h.budgetBytes > 0 && !fits(0) { // drop only the excess: faster readers may use the rest
+	fits := func(n int) bool { return m.reader.Pinned(g.id, from+id.Index(n)) <= pin.budgetBytes }
+	if pin.budgetBytes > 0 && !fits(0) { // drop only the excess: faster readers may use the rest
 		from += id.Index(sort.Search(int(to-from), fits))
 	}
-	if g.log.start.Index <= h.after && h.after < from {
+	if g.log.start.Index <= pin.after && pin.after < from {
 		m.out.report(g.id, false, "WAL retained for pipes was truncated: pipes that still need it will resync",
-			"retained_after", h.after, "budget_bytes", h.budgetBytes, "low_disk_space", m.lowOnDisk())
+			"retained_after", pin.after, "budget_bytes", pin.budgetBytes, "low_disk_space", m.lowOnDisk())
 	}
 	return from
 }

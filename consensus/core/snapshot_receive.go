@@ -82,12 +82,12 @@ type SnapshotMeta struct {
 }
 
 // Check validates a SnapshotMeta received from another host.
-func (i SnapshotMeta) Check() error {
-	if _, err := decodeConf(i.Record); err != nil {
+func (s SnapshotMeta) Check() error {
+	if _, err := decodeConf(s.Record); err != nil {
 		return err
 	}
-	if i.Index == 0 || i.Term == 0 {
-		return fmt.Errorf("invalid snapshot position: entry %d of term %d", i.Index, i.Term)
+	if s.Index == 0 || s.Term == 0 {
+		return fmt.Errorf("invalid snapshot position: entry %d of term %d", s.Index, s.Term)
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ func (m *Machine) fetch(g *group, from id.UUID, logStart id.Index) {
 	if g.inbound.state != inboundNone || m.full || m.stopping || m.now < g.inbound.retryAt {
 		return
 	}
-	if g.id != id.Mnode && m.shardFetches() >= MaxFetches {
+	if g.id != id.Mnode && m.vgroupFetches() >= MaxFetches {
 		return
 	}
 	m.attempts++
@@ -215,7 +215,7 @@ func (m *Machine) fetch(g *group, from id.UUID, logStart id.Index) {
 	m.out.responses = append(m.out.responses, Fetch{Group: g.id, Attempt: m.attempts, From: from, Above: max(g.commit(), g.inbound.rejected), LogStart: logStart})
 }
 
-func (m *Machine) shardFetches() (n int) {
+func (m *Machine) vgroupFetches() (n int) {
 	for _, g := range m.groups {
 		if g.id != id.Mnode && g.fault == nil && g.inbound.state == inboundFetching {
 			n++

@@ -317,7 +317,7 @@ func TestOutgoingSnapshotsAreBounded(t *testing.T) {
 		return a.m.Step(s.now, []Event{RequestSnapshot{Group: 2, For: b.uuid, Ticket: 1}})
 	}
 	for i := range maxPins {
-		a.m.pins = append(a.m.pins, pin{group: &group{}, by: id.UUID{byte(i)}})
+		a.m.pins = append(a.m.pins, snapshotPin{group: &group{}, by: id.UUID{byte(i)}})
 	}
 	if got := only[Capture](ask()); got != nil {
 		t.Errorf("a snapshot beyond the limit was served: %+v", got)
@@ -333,12 +333,12 @@ func TestOutgoingSnapshotsAreBounded(t *testing.T) {
 func TestFullDiskIgnoresPins(t *testing.T) {
 	l := newLagging(t, 2)
 	g := l.m.groups[1]
-	l.m.pins = []pin{{group: g, index: 10}, {group: l.m.groups[2], index: 3}}
-	if got := l.m.pinned(g, 20); got != 10 {
+	l.m.pins = []snapshotPin{{group: g, index: 10}, {group: l.m.groups[2], index: 3}}
+	if got := l.m.snapshotPinLimit(g, 20); got != 10 {
 		t.Errorf("the log may be compacted up to %d, want 10", got)
 	}
 	l.m.full = true
-	if got := l.m.pinned(g, 20); got != 20 {
+	if got := l.m.snapshotPinLimit(g, 20); got != 20 {
 		t.Errorf("the log of a full disk may be compacted up to %d, want 20", got)
 	}
 }

@@ -19,9 +19,9 @@ import (
 // effects, and routing the Raft library's messages. Rules such as R3 are in
 // docs/internals/quorum.md.
 
-// pin prevents log compaction above a snapshot that another host is reading, so that the entries
+// snapshotPin prevents log compaction above a snapshot that another host is reading, so that the entries
 // after the snapshot can still be sent.
-type pin struct {
+type snapshotPin struct {
 	group *group
 	by    id.UUID
 	index id.Index
@@ -50,8 +50,8 @@ func (m *Machine) requestSnapshot(e RequestSnapshot) {
 		m.out.refuse(e.Ticket, err)
 		return
 	}
-	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool { return p.group == g && p.by == e.For })
-	m.pins = append(m.pins, pin{group: g, by: e.For, index: meta.Index})
+	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool { return p.group == g && p.by == e.For })
+	m.pins = append(m.pins, snapshotPin{group: g, by: e.For, index: meta.Index})
 	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Meta: meta})
 }
 
@@ -89,20 +89,20 @@ func (g *group) replicaAt(u id.UUID) bool {
 	return slices.ContainsFunc(g.conf.dataMembers(), func(r id.Replica) bool { return g.conf.members[r].UUID == u })
 }
 
-// released removes the pin of one snapshot.
-func (m *Machine) released(g *group, e Release) {
-	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool { return p.group == g && p.by == e.For && p.index == e.Index })
+// unpinSnapshot removes the pin of one snapshot.
+func (m *Machine) unpinSnapshot(g *group, e Release) {
+	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool { return p.group == g && p.by == e.For && p.index == e.Index })
 }
 
 // unpinAll removes all snapshot pins of g.
 func (m *Machine) unpinAll(g *group) {
-	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool { return p.group == g })
+	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool { return p.group == g })
 }
 
 // unpinDone dismisses the snapshots whose readers replicate from the log again. Only the leader's
 // progress shows that a snapshot was installed successfully.
 func (m *Machine) unpinDone(g *group) {
-	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool {
+	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool {
 		done := p.group == g && slices.ContainsFunc(g.conf.dataMembers(), func(r id.Replica) bool {
 			return g.conf.members[r].UUID == p.by && g.match(r) >= p.index
 		})
@@ -115,7 +115,7 @@ func (m *Machine) unpinDone(g *group) {
 
 // unpinCompacted dismisses the snapshots from which the log of g no longer continues.
 func (m *Machine) unpinCompacted(g *group) {
-	m.pins = slices.DeleteFunc(m.pins, func(p pin) bool {
+	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool {
 		gone := p.group == g && p.index < g.log.start.Index
 		if gone {
 			m.out.responses = append(m.out.responses, Dismiss{Group: g.id, For: p.by, Index: p.index, Err: ErrCompacted})
@@ -124,9 +124,9 @@ func (m *Machine) unpinCompacted(g *group) {
 	})
 }
 
-// pinned returns the compaction index to, or the oldest snapshot pin of g if that is lower. When
+// snapshotPinLimit returns the compaction index to, or the oldest snapshot pin of g if that is lower. When
 // disk space is low, pins are ignored, and their readers must start again.
-func (m *Machine) pinned(g *group, to id.Index) id.Index {
+func (m *Machine) snapshotPinLimit(g *group, to id.Index) id.Index {
 	if m.lowOnDisk() {
 		return to
 	}

@@ -44,7 +44,7 @@ func (g *group) view() View {
 		v.Leader = g.conf.members[g.leader].UUID
 	}
 	if g.leading() && len(g.feeders) > 0 {
-		v.Arbitrator = g.feed.state
+		v.Arbitrator = g.engagement.state
 	}
 	return v
 }

@@ -186,7 +186,7 @@ func (cl *cluster) perform(a *host, effects []Effect) {
 		case ArbitratorChange:
 			fmt.Fprintf(&cl.log, "%s: arbitrator state changed from=%v to=%v\n", a.name, e.From, e.To)
 		case Report:
-			if e.Bad {
+			if e.IsError {
 				fmt.Fprintf(&cl.log, "%s: %s %s\n", a.name, e.Message, args(e.Args))
 			}
 		}

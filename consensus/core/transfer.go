@@ -16,9 +16,9 @@ import (
 // and to follow the mnode's leader (collocate, R44). The target refuses if it could not serve at
 // once (servesSoon). The rules are in docs/internals/quorum.md.
 
-// moved records when collocate last moved a group, and how long leadership must be stable before
+// lastMove records when collocate last moved a group, and how long leadership must be stable before
 // the next move (R44).
-type moved struct {
+type lastMove struct {
 	at        time.Duration
 	stableFor time.Duration
 }
@@ -39,20 +39,20 @@ func (m *Machine) collocate(g *group) {
 	host := mn.conf.members[mn.leader].UUID
 	voters := g.conf.dataVoters()
 	at := slices.IndexFunc(voters, func(r id.Replica) bool { return g.conf.members[r].UUID == host })
-	if m.spread || len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
+	if m.manyHosts || len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
 		return
 	}
-	to, stableFor := voters[at], max(g.election.moved.stableFor, m.conf.StableFor)
+	to, stableFor := voters[at], max(g.election.lastMove.stableFor, m.conf.StableFor)
 	safe := m.inSync(g) && g.match(to) == g.lastIndex && m.now-m.peer(host).hungAt >= hungCooldown
 	if !safe || m.now-max(g.leaderSince, mn.leaderSince) < stableFor {
 		return
 	}
-	if g.election.moved.at > 0 && m.now-g.election.moved.at < flapWindow {
-		g.election.moved.stableFor = min(2*stableFor, maxStableFor)
+	if g.election.lastMove.at > 0 && m.now-g.election.lastMove.at < flapWindow {
+		g.election.lastMove.stableFor = min(2*stableFor, maxStableFor)
 	} else {
-		g.election.moved.stableFor = m.conf.StableFor
+		g.election.lastMove.stableFor = m.conf.StableFor
 	}
-	g.election.moved.at = m.now
+	g.election.lastMove.at = m.now
 	m.moves++
 	m.out.report(g.id, false, "transferring leadership to the mnode master", "to", host.Short())
 	m.transfer(g, to, CauseMoved)
@@ -79,20 +79,20 @@ func (m *Machine) diskSpace(full bool) {
 	was := m.full
 	m.full = full
 	if full && !was {
-		m.yieldAt = m.now
-		m.yield()
+		m.fullTransferAt = m.now
+		m.transferWhileFull()
 	}
 }
 
-// yieldInterval limits how often two full hosts pass their groups back and forth. Each transfer
+// fullTransferInterval limits how often two full hosts pass their groups back and forth. Each transfer
 // interrupts reads for an election.
-const yieldInterval = 30 * time.Second
+const fullTransferInterval = 30 * time.Second
 
-// yield transfers the groups that a full host leads to responsive replicas. It skips groups that
+// transferWhileFull transfers the groups that a full host leads to responsive replicas. It skips groups that
 // could not commit without this host, because a full host accepts no entries as a follower.
-func (m *Machine) yield() {
-	if !m.stopping && m.now >= m.yieldAt && m.transferAll(m.othersCommit, CauseDiskFull) {
-		m.yieldAt = m.now + yieldInterval
+func (m *Machine) transferWhileFull() {
+	if !m.stopping && m.now >= m.fullTransferAt && m.transferAll(m.othersCommit, CauseDiskFull) {
+		m.fullTransferAt = m.now + fullTransferInterval
 	}
 }
 
@@ -170,7 +170,7 @@ func (m *Machine) handleUnready(g *group, msg *peer.Message) {
 	g.node.TransferLeader(uint64(g.self)) // a transfer to the leader itself cancels the pending one
 	g.notReady[msg.From] = m.now
 	if g.transfer.cause == CauseDiskFull {
-		m.yieldAt = m.now + transferRetryDelay
+		m.fullTransferAt = m.now + transferRetryDelay
 	}
 	g.transfer = transfer{}
 	m.out.report(g.id, false, "leader transfer refused: the target replica is not ready", "to", g.conf.members[msg.From].UUID.Short())

@@ -193,7 +193,7 @@ func (c *conn) queueControl(s control) {
 
 // appendChunk appends a frame with the next chunk of o.
 func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
-	buf, start := begin(buf, o.kind)
+	buf, start := beginFrame(buf, o.kind)
 	buf = binary.AppendUvarint(buf, o.id)
 	chunk := o.body[o.sent:min(len(o.body), o.sent+chunkBytes)]
 	flags := byte(0)
@@ -355,7 +355,7 @@ func (c *conn) deliverReply(number uint64, a *partialBody) {
 // start runs the handler for a received call in another goroutine. The connection waits for that
 // goroutine before it ends.
 func (c *conn) start(number uint64, a *partialBody) {
-	h, ok := c.host.methods[a.method]
+	h, ok := c.owner.methods[a.method]
 	limit, unauthenticated := maxRunning, c.remote.Cluster == 0 // whichever side dialled
 	if unauthenticated {
 		limit = maxUnauthRunning

@@ -60,8 +60,8 @@ var (
 type conn struct {
 	net.Conn
 	session
-	host *Net
-	addr string // the dialled address; empty if accepted
+	owner *Net
+	addr  string // the dialled address; empty if accepted
 	// arbitrator is set if either side is an arbitrator.
 	arbitrator        bool
 	buf               *bufio.Reader
@@ -106,7 +106,7 @@ type control struct {
 
 func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn {
 	c := &conn{
-		Conn: nc, session: s, host: n, addr: addr, arbitrator: arbitrator, keepAliveInterval: keepAlive,
+		Conn: nc, session: s, owner: n, addr: addr, arbitrator: arbitrator, keepAliveInterval: keepAlive,
 		done: make(chan struct{}), closing: make(chan struct{}), finishing: make(chan struct{}), wake: loop.NewWaker(),
 	}
 	if arbitrator && s.remote.Cluster != 0 {
@@ -130,7 +130,7 @@ func (c *conn) fail(err error) {
 	first := c.mu.err == nil
 	if first {
 		c.mu.err = err
-		c.host.queued.Add(-int64(c.mu.bytes))
+		c.owner.queued.Add(-int64(c.mu.bytes))
 		c.mu.queue, c.mu.bytes = nil, 0
 		close(c.closing)
 	}
@@ -170,12 +170,12 @@ func (c *conn) push(msgs []Message) bool {
 		size += f.bytes
 	}
 	c.mu.Lock()
-	congested := c.host.cfg.Keys != nil && c.host.queued.Load() > maxArbitratorQueueBytes
+	congested := c.owner.cfg.Keys != nil && c.owner.queued.Load() > maxArbitratorQueueBytes
 	ok := c.mu.err == nil && (c.mu.bytes+size <= limit && !congested || c.mu.bytes == 0)
 	if ok {
 		c.mu.queue = append(c.mu.queue, frames...)
 		c.mu.bytes += size
-		c.host.queued.Add(int64(size))
+		c.owner.queued.Add(int64(size))
 	}
 	c.mu.Unlock()
 	if ok {
@@ -245,7 +245,7 @@ func (c *conn) read() error {
 			if err != nil {
 				return fmt.Errorf("decode frame: %w", err)
 			}
-			if f := c.host.cfg.OnFrame; f != nil {
+			if f := c.owner.cfg.OnFrame; f != nil {
 				f(c.remote, c.class, msgs)
 			}
 		case frameSequence:
@@ -282,7 +282,7 @@ func (c *conn) sequence(payload []byte) error {
 	if err := d.End(); err != nil {
 		return err
 	}
-	if f := c.host.cfg.OnSequence; f != nil {
+	if f := c.owner.cfg.OnSequence; f != nil {
 		f(c.remote, sequence)
 	}
 	return nil
@@ -336,7 +336,7 @@ func (c *conn) write() error {
 			} else if silent++; silent >= maxSilentIntervals {
 				return errSilent
 			}
-			buf, _ = begin(buf, frameNop)
+			buf, _ = beginFrame(buf, frameNop)
 			buf = c.seal.end(buf, 0)
 		}
 		for chunk := range slices.Chunk(buf, writeSliceBytes) {
@@ -410,7 +410,7 @@ func (c *conn) takeBatch() (queue []queued, controls []control, chunks []*outgoi
 		c.mu.queue = nil
 	}
 	c.mu.bytes -= size
-	c.host.queued.Add(-int64(size))
+	c.owner.queued.Add(-int64(size))
 	controls, c.mu.controls = c.mu.controls, nil
 	return queue, controls, c.mu.chunks
 }
@@ -431,7 +431,7 @@ func (c *conn) forgetFinished() {
 
 // appendMessages appends msgs as one frame.
 func (c *conn) appendMessages(buf []byte, msgs []Message) ([]byte, error) {
-	buf, start := begin(buf, frameMessages)
+	buf, start := beginFrame(buf, frameMessages)
 	buf = AppendMessages(buf, msgs)
 	if size := len(buf) - start - headerBytes; size > frameLimit(c.class) {
 		return buf, fmt.Errorf("message to group %d of %d bytes is too large to send", msgs[0].Group, size)
@@ -441,7 +441,7 @@ func (c *conn) appendMessages(buf []byte, msgs []Message) ([]byte, error) {
 
 // appendControl appends a frame without a body.
 func (c *conn) appendControl(buf []byte, s control) []byte {
-	buf, start := begin(buf, s.kind)
+	buf, start := beginFrame(buf, s.kind)
 	buf = binary.AppendUvarint(buf, s.id)
 	if s.kind == frameReply {
 		buf = append(buf, chunkFirst|chunkLast, byte(s.fail))

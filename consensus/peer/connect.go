@@ -48,7 +48,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 	if p.Arbitrator {
 		hello.votes = self.VotesKeys()
 	}
-	s, err := dialHandshake(nc, hello, credentials{n.key, self, p.AdmissionKey}, n.admission())
+	s, err := dialHandshake(nc, hello, credentials{n.key, self, p.AdmissionKey}, n.lineageExchange())
 	if err != nil {
 		nc.Close()
 		n.notifyIfStale(err)
@@ -166,7 +166,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 		slot.Wait(rankHelloReceived)
 		return n.decide(h, self)
 	}
-	s, err := acceptHandshake(nc, n.hello(0, self, id.UUID{}), n.key, decide, n.admission())
+	s, err := acceptHandshake(nc, n.hello(0, self, id.UUID{}), n.key, decide, n.lineageExchange())
 	if err != nil {
 		return nil, err
 	}
@@ -366,9 +366,9 @@ func (n *Net) secretAdmitsLocked(self *Identity, number uint32, u id.UUID) bool 
 	return valid && (number == self.Number || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))
 }
 
-// provedLocked reports whether c belongs to the cluster of self and its credentials are still
+// authorizedLocked reports whether c belongs to the cluster of self and its credentials are still
 // valid.
-func (n *Net) provedLocked(self *Identity, c *conn) bool {
+func (n *Net) authorizedLocked(self *Identity, c *conn) bool {
 	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.secretAdmitsLocked(self, c.number, c.remote.UUID))
 }
 
@@ -377,7 +377,7 @@ func (n *Net) provedLocked(self *Identity, c *conn) bool {
 func (n *Net) register(c *conn) bool {
 	n.mu.Lock()
 	self := n.mu.self
-	if n.mu.stopped || n.cfg.Keys == nil && !n.provedLocked(&self, c) {
+	if n.mu.stopped || n.cfg.Keys == nil && !n.authorizedLocked(&self, c) {
 		n.mu.Unlock()
 		return false // stopped, or SetIdentity was called during the handshake
 	}

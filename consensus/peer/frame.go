@@ -71,9 +71,9 @@ func (s *sealer) nonce() [12]byte {
 	return n
 }
 
-// begin appends a frame header to dst and returns its offset. The caller appends the payload and
+// beginFrame appends a frame header to dst and returns its offset. The caller appends the payload and
 // then passes the offset to end.
-func begin(dst []byte, t frameType) ([]byte, int) {
+func beginFrame(dst []byte, t frameType) ([]byte, int) {
 	return append(dst, byte(t), 0, 0, 0, 0, 0, 0, 0), len(dst)
 }
 

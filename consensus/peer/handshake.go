@@ -176,7 +176,7 @@ func (c *credentials) shared(own, theirs *hello) (secret Secret, further []pair,
 }
 
 // dialHandshake runs the dialler's side of the handshake.
-func dialHandshake(rw io.ReadWriter, own hello, c credentials, a admission) (s session, err error) {
+func dialHandshake(rw io.ReadWriter, own hello, c credentials, a lineageExchange) (s session, err error) {
 	ephemeral, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return s, fmt.Errorf("generate key: %w", err)
@@ -235,7 +235,7 @@ type decision struct {
 }
 
 // acceptHandshake runs the acceptor's side of the handshake.
-func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) decision, a admission) (s session, err error) {
+func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) decision, a lineageExchange) (s session, err error) {
 	h, first, err := readHello(rw)
 	var r decision
 	switch {

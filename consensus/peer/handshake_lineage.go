@@ -8,10 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// admission is the last phase of a handshake. Each side sends its lineage, verifies the peer's,
+// lineageExchange is the last phase of a handshake. Each side sends its lineage, verifies the peer's,
 // and sends its verdict (R42). It follows the proofs, so that an attacker without the cluster's
 // secret cannot make one member reject another.
-type admission struct {
+type lineageExchange struct {
 	own    Lineage
 	verify func(Remote, Lineage) error // nil accepts every peer
 }
@@ -55,14 +55,14 @@ func (e *staleError) kind() string {
 }
 
 // appendLineage appends a frame with the local lineage.
-func (a admission) appendLineage(b []byte, seal *sealer) []byte {
-	b, start := begin(b, frameLineage)
+func (a lineageExchange) appendLineage(b []byte, seal *sealer) []byte {
+	b, start := beginFrame(b, frameLineage)
 	return seal.end(AppendLineage(b, &a.own), start)
 }
 
 // appendVerdict appends a frame with the text of refusal. An empty frame accepts the peer.
 func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
-	b, start := begin(b, frameVerdict)
+	b, start := beginFrame(b, frameVerdict)
 	if refusal != nil {
 		text := refusal.Error()
 		b = append(b, text[:min(len(text), maxVerdictBytes)]...)
@@ -71,7 +71,7 @@ func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
 }
 
 // dial runs the dialler's side. unsent holds earlier handshake bytes, which are written first.
-func (a admission) dial(rw io.ReadWriter, s *session, unsent []byte) error {
+func (a lineageExchange) dial(rw io.ReadWriter, s *session, unsent []byte) error {
 	refusal, err := a.verifyNext(rw, s)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (a admission) dial(rw io.ReadWriter, s *session, unsent []byte) error {
 }
 
 // accept runs the acceptor's side, after the acceptor has sent its lineage.
-func (a admission) accept(rw io.ReadWriter, s *session) error {
+func (a lineageExchange) accept(rw io.ReadWriter, s *session) error {
 	verdict, err := readVerdict(rw, s)
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func (a admission) accept(rw io.ReadWriter, s *session) error {
 }
 
 // verifyNext reads the other side's lineage and verifies it.
-func (a admission) verifyNext(r io.Reader, s *session) (refusal, err error) {
+func (a lineageExchange) verifyNext(r io.Reader, s *session) (refusal, err error) {
 	kind, payload, err := s.open.readFrame(r, maxLineage)
 	if err != nil {
 		return nil, err

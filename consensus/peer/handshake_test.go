@@ -57,8 +57,8 @@ func memberSessions(t *testing.T) (d, a session) {
 }
 
 // acceptAll returns an admission that presents a first start and accepts every lineage.
-func acceptAll(nonce uint64) admission {
-	return admission{own: Lineage{Start: Start{Boot: 1, Nonce: nonce}}}
+func acceptAll(nonce uint64) lineageExchange {
+	return lineageExchange{own: Lineage{Start: Start{Boot: 1, Nonce: nonce}}}
 }
 
 func TestHandshake(t *testing.T) {
@@ -138,7 +138,7 @@ func TestHandshakeCredentials(t *testing.T) {
 func TestFramesAreSealed(t *testing.T) {
 	d, a := memberSessions(t)
 	frame := func(text string) []byte {
-		b, start := begin(nil, frameMessages)
+		b, start := beginFrame(nil, frameMessages)
 		return d.seal.end(append(b, text...), start)
 	}
 	first, second := frame("first"), frame("second")

@@ -26,7 +26,7 @@ func TestUnknownClustersAreLimited(t *testing.T) {
 			defer nc.Close()
 			self := Identity{Cluster: id.Cluster(1000 + i), Host: 1, Secret: Secret{5}}
 			made := helloOf(byte(100+i), hello{class: Beats, cluster: self.Cluster, host: 1, votes: self.VotesKeys()})
-			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), admission{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err == nil {
+			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), lineageExchange{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err == nil {
 				admitted++
 				synctest.Wait()
 			}
@@ -60,7 +60,7 @@ func TestKnownClustersHaveReservedConnections(t *testing.T) {
 			self := greedy
 			self.Host = id.Host(1 + i)
 			made := helloOf(byte(100+i), hello{class: Beats, cluster: self.Cluster, host: self.Host, votes: self.VotesKeys()})
-			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), admission{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err == nil {
+			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), lineageExchange{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err == nil {
 				admitted++
 				synctest.Wait()
 			}

@@ -142,7 +142,7 @@ type dialler struct {
 func (l *link) run(ctx context.Context) {
 	d := dialler{link: l, loggedErrors: map[string]string{}}
 	v := l.view()
-	d.yield(v)
+	d.waitForPeerDial(v)
 	for ; ctx.Err() == nil; v = l.view() {
 		d.reportChanges(ctx, v)
 		if v.peer == nil && l.finish() {
@@ -206,7 +206,7 @@ func (d *dialler) reportChanges(ctx context.Context, v view) {
 			d.drain()
 		}
 		d.setState(d.reported, state)
-		d.yield(v)
+		d.waitForPeerDial(v)
 		d.probeUntil, d.nextProbe = time.Now().Add(peerDialDelay), time.Now().Add(exitProbeInterval)
 	}
 	if !v.up {
@@ -226,9 +226,9 @@ func (d *dialler) reportChanges(ctx context.Context, v view) {
 	}
 }
 
-// yield delays the next attempt if the peer should dial first. Two simultaneous connections would
+// waitForPeerDial delays the next attempt if the peer should dial first. Two simultaneous connections would
 // replace each other.
-func (d *dialler) yield(v view) {
+func (d *dialler) waitForPeerDial(v view) {
 	larger := bytes.Compare(d.net.uuid[:], d.key.uuid[:]) > 0
 	if larger && (v.peer == nil || !v.peer.Arbitrator) {
 		d.due = time.Now().Add(peerDialDelay)
@@ -242,7 +242,7 @@ func (d *dialler) resetBackoff(v view) {
 	if now := time.Now(); d.due.After(now) {
 		was := d.due
 		d.due = now
-		d.yield(v)
+		d.waitForPeerDial(v)
 		if d.due.After(was) {
 			d.due = was
 		}

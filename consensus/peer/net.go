@@ -193,7 +193,7 @@ func (n *Net) SetIdentity(self Identity) {
 	if was != self {
 		for _, l := range n.mu.links {
 			for c := range l.served {
-				if !same || l.peer == nil && !n.provedLocked(&self, c) {
+				if !same || l.peer == nil && !n.authorizedLocked(&self, c) {
 					closing = append(closing, c)
 				}
 			}
@@ -202,7 +202,7 @@ func (n *Net) SetIdentity(self Identity) {
 				l.notice.Wake()
 			}
 		}
-		n.wantLocked()
+		n.syncLinksLocked()
 	}
 	n.mu.Unlock()
 	n.kick.Wake()
@@ -215,7 +215,7 @@ func (n *Net) SetIdentity(self Identity) {
 func (n *Net) SetPeers(peers []Peer) {
 	n.mu.Lock()
 	n.mu.peers = slices.Clone(peers)
-	closing := n.wantLocked()
+	closing := n.syncLinksLocked()
 	n.mu.Unlock()
 	n.kick.Wake()
 	for _, c := range closing {
@@ -234,9 +234,9 @@ func (n *Net) Hint(u id.UUID) {
 	}
 }
 
-// wantLocked ensures that every peer has a link in the local cluster, and returns the connections
+// syncLinksLocked ensures that every peer has a link in the local cluster, and returns the connections
 // of links that are no longer needed.
-func (n *Net) wantLocked() (closing []*conn) {
+func (n *Net) syncLinksLocked() (closing []*conn) {
 	if n.cfg.Keys != nil {
 		return nil // an arbitrator has no list of peers
 	}
@@ -312,11 +312,11 @@ func (n *Net) MarkStale() {
 	}
 }
 
-// admission returns the parameters for the last phase of a handshake.
-func (n *Net) admission() admission {
+// lineageExchange returns the parameters for the last phase of a handshake.
+func (n *Net) lineageExchange() lineageExchange {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return admission{n.mu.lineage, n.verifyLineage}
+	return lineageExchange{n.mu.lineage, n.verifyLineage}
 }
 
 // AnnounceSequence sends the durable WAL sequence number to every connected directory, and to each

@@ -20,7 +20,7 @@ func (n *fakeNet) dialRaw(t *testing.T, addr string) *rawClient {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := dialHandshake(nc, helloOf(99, hello{class: classCalls}), callerOf(99, Identity{}), admission{})
+	s, err := dialHandshake(nc, helloOf(99, hello{class: classCalls}), callerOf(99, Identity{}), lineageExchange{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestUnauthenticatedMemoryIsBounded(t *testing.T) {
 			_, err := s.Write(make([]byte, 1<<10))
 			return err
 		}
-		header, _ := begin(nil, frameRequest)
+		header, _ := beginFrame(nil, frameRequest)
 		binary.LittleEndian.PutUint32(header[4:], maxFrame)
 		_, err := s.Write(header)
 		return err

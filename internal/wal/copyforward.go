@@ -32,15 +32,15 @@ func (l *Log) copyOldForward() (bool, error) {
 	return err == nil, err
 }
 
-// wantedExtent is an extent with its group.
-type wantedExtent struct {
+// groupExtent is an extent with its group.
+type groupExtent struct {
 	group  id.Group
 	extent extent
 }
 
 // extentsInLocked lists the extents in s that reach beyond the offset after.
-func (l *Log) extentsInLocked(s *segment, after int64) []wantedExtent {
-	var list []wantedExtent
+func (l *Log) extentsInLocked(s *segment, after int64) []groupExtent {
+	var list []groupExtent
 	for _, g := range l.groupsLocked() {
 		for i := range g.index.runs {
 			if g.index.runs[i].seg != s {
@@ -48,7 +48,7 @@ func (l *Log) extentsInLocked(s *segment, after int64) []wantedExtent {
 			}
 			for _, e := range g.index.runs[i].extents {
 				if e.offset()+int64(e.span) > after {
-					list = append(list, wantedExtent{group: g.id, extent: e})
+					list = append(list, groupExtent{group: g.id, extent: e})
 				}
 			}
 		}
@@ -58,7 +58,7 @@ func (l *Log) extentsInLocked(s *segment, after int64) []wantedExtent {
 
 // copyForward copies the listed extents that are still live from the segment from to the active one.
 // Unless all is set, it skips those that do not fit.
-func (l *Log) copyForward(from *segment, list []wantedExtent, all bool) error {
+func (l *Log) copyForward(from *segment, list []groupExtent, all bool) error {
 	for _, w := range list {
 		l.mu.Lock()
 		b := l.cachedLocked(from, &w.extent)
@@ -83,7 +83,7 @@ func (l *Log) copyForward(from *segment, list []wantedExtent, all bool) error {
 }
 
 // copyForwardLocked rewrites those of entries that are still located in w.
-func (l *Log) copyForwardLocked(from *segment, w *wantedExtent, entries []Entry) {
+func (l *Log) copyForwardLocked(from *segment, w *groupExtent, entries []Entry) {
 	g := l.mu.groups[w.group]
 	if g == nil {
 		return

@@ -75,14 +75,14 @@ func (x *entryIndex) compactableIndex(keep int64) id.Index {
 }
 
 // add appends the entries of b, whose record has the given offset and size in seg. It extends the
-// last extent only if that begins at or after floor.
-func (x *entryIndex) add(seg *segment, b *entryBlock, off, bytes, floor int64) {
+// last extent only if that begins at or after slabStart.
+func (x *entryIndex) add(seg *segment, b *entryBlock, off, bytes, slabStart int64) {
 	x.charge(seg, bytes)
 	if n := len(x.runs); n > 0 && x.runs[n-1].seg == seg {
 		r := &x.runs[n-1]
 		e := &r.extents[len(r.extents)-1]
 		span := off + bytes - e.offset()
-		if !x.sealed && e.term == b.term && e.end() == b.first && e.offset() >= floor && span <= spanTarget {
+		if !x.sealed && e.term == b.term && e.end() == b.first && e.offset() >= slabStart && span <= spanTarget {
 			e.span = uint32(span)
 			e.bytes += uint32(bytes)
 			e.count += b.count

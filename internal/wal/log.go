@@ -352,7 +352,7 @@ func (g *group) term(index id.Index) id.Term {
 type location struct {
 	seg        *segment
 	off, bytes int64
-	floor      int64 // offset of the record's slab; its extent must not begin earlier
+	slabStart  int64 // offset of the record's slab; its extent must not begin earlier
 }
 
 // apply applies the change record at p to g, in the order of the fields of Op. The caller must
@@ -371,7 +371,7 @@ func (g *group) apply(c *change, p location) {
 	if c.flags&hasEntries != 0 {
 		e := &c.entries
 		g.index.truncate(e.first)
-		g.index.add(p.seg, e, p.off, p.bytes, p.floor)
+		g.index.add(p.seg, e, p.off, p.bytes, p.slabStart)
 		g.last = Position{Index: e.last(), Term: e.term}
 	}
 	if c.flags&hasCheckpoint != 0 {

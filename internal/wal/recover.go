@@ -47,7 +47,7 @@ func Open(fs FS, opt Options) (*Log, error) {
 // recovery is a Log that is being opened. It is not shared yet, so it needs no locking.
 type recovery struct {
 	*Log
-	rest       []*segment // segments that are not part of the log, by number
+	unused     []*segment // segments that are not part of the log, by number
 	newest     *segment   // nil if there is no log yet
 	summary    *summary   // of newest
 	durableEnd int64      // offset up to which newest is known to be durable
@@ -116,17 +116,17 @@ func (r *recovery) openSegments() ([]*segment, error) {
 		if err != nil {
 			return nil, fmt.Errorf("open segment: %w", err)
 		}
-		r.rest = append(r.rest, &segment{number: number, file: file, size: f.Size})
+		r.unused = append(r.unused, &segment{number: number, file: file, size: f.Size})
 	}
 	var own []*segment
-	for i, s := range r.rest {
+	for i, s := range r.unused {
 		logID, number, err := r.readHeader(s)
 		if err != nil {
 			return nil, err
 		}
 		if i > 0 && logID != r.id {
 			return nil, fmt.Errorf("segments %s and %s belong to different WALs: move the misplaced one out of the directory",
-				r.fs.Path(r.rest[0].name()), r.fs.Path(s.name()))
+				r.fs.Path(r.unused[0].name()), r.fs.Path(s.name()))
 		}
 		r.id = logID
 		s.salt = newSalt(logID, s.number)
@@ -163,7 +163,7 @@ func (r *recovery) findNewest(segments []*segment) error {
 		switch {
 		case err == nil:
 			r.newest, r.summary = s, found
-			r.removeRest(s)
+			r.markUsed(s)
 		case sc.err == nil:
 			err = r.checkMissingSummary(sc, segments[:i], err)
 		}
@@ -199,8 +199,8 @@ func (r *recovery) checkMissingSummary(sc *scanner, below []*segment, reason err
 	return nil
 }
 
-func (r *recovery) removeRest(s *segment) {
-	r.rest = slices.DeleteFunc(r.rest, func(other *segment) bool { return other == s })
+func (r *recovery) markUsed(s *segment) {
+	r.unused = slices.DeleteFunc(r.unused, func(other *segment) bool { return other == s })
 }
 
 // loadGroups rebuilds the groups from the summary and indexes their entries in older segments.
@@ -214,7 +214,7 @@ func (r *recovery) loadGroups() error {
 		}
 		locals[want.number], segments[want.number] = local, s
 		r.mu.older = append(r.mu.older, s)
-		r.removeRest(s)
+		r.markUsed(s)
 	}
 	for i := range r.summary.groups {
 		c := &r.summary.groups[i]
@@ -254,11 +254,11 @@ func (r *recovery) missingEntriesError(g id.Group, want runRange) error {
 // newest segment was started.
 func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 	path := r.fs.Path(segmentName(want.number))
-	i := slices.IndexFunc(r.rest, func(s *segment) bool { return s.number == want.number })
+	i := slices.IndexFunc(r.unused, func(s *segment) bool { return s.number == want.number })
 	if i < 0 {
 		return nil, nil, &DamageError{Path: path, Reason: "the file is missing, but is listed in " + r.newest.name()}
 	}
-	s := r.rest[i]
+	s := r.unused[i]
 	if want.end > s.size {
 		return nil, nil, &DamageError{Path: path, Offset: s.size, Reason: fmt.Sprintf("the file is truncated, expected %d bytes", want.end)}
 	}
@@ -385,8 +385,8 @@ func (r *recovery) collectSpares() error {
 		rand.Read(b[:])
 		r.id = binary.LittleEndian.Uint64(b[:])
 	}
-	rest := r.rest
-	r.rest = nil
+	rest := r.unused
+	r.unused = nil
 	for i, s := range rest {
 		if r.newest != nil && s.number < r.newest.number && r.durableEnd == 0 {
 			r.mu.pool.retiring = append(r.mu.pool.retiring, s)
@@ -397,7 +397,7 @@ func (r *recovery) collectSpares() error {
 			continue
 		}
 		if err := r.recycle(s); err != nil {
-			r.rest = rest[i:] // so that closeFiles closes them
+			r.unused = rest[i:] // so that closeFiles closes them
 			return err
 		}
 	}
@@ -462,7 +462,7 @@ func (l *Log) confirm() error {
 
 func (r *recovery) closeFiles() error {
 	var errs []error
-	for _, s := range r.rest {
+	for _, s := range r.unused {
 		errs = append(errs, s.file.Close())
 	}
 	if r.newest != nil {

@@ -185,22 +185,22 @@ func readSummary(sc *scanner) (*summary, error) {
 	}
 }
 
-func (c *summary) note(rec record, p location) (err error) {
+func (s *summary) note(rec record, p location) (err error) {
 	switch rec.kind {
 	case kindSegments:
-		c.segments, err = parseSegments(rec.body)
+		s.segments, err = parseSegments(rec.body)
 	case kindGroup:
 		var g groupSummary
 		g, err = parseGroup(rec.group, rec.body)
 		g.state.Meta = slices.Clone(g.state.Meta)
-		c.groups = append(c.groups, g)
+		s.groups = append(s.groups, g)
 	case kindReady:
-		c.ready, err = parseReady(rec.body)
-		if err == nil && c.ready.groups != uint64(len(c.groups)) {
-			err = fmt.Errorf("summary declares %d groups, found %d", c.ready.groups, len(c.groups))
+		s.ready, err = parseReady(rec.body)
+		if err == nil && s.ready.groups != uint64(len(s.groups)) {
+			err = fmt.Errorf("summary declares %d groups, found %d", s.ready.groups, len(s.groups))
 		}
 	case kindCopied:
-		err = c.copied.note(rec, p)
+		err = s.copied.note(rec, p)
 	default:
 		err = fmt.Errorf("record of kind %d within a summary", rec.kind)
 	}

@@ -64,7 +64,7 @@ func (l *Log) allocInActiveLocked(size int) ([]byte, location) {
 	}
 	n := len(s.buf)
 	s.buf = s.buf[:n+size]
-	p := location{seg: a, off: a.end, bytes: int64(size), floor: s.off}
+	p := location{seg: a, off: a.end, bytes: int64(size), slabStart: s.off}
 	a.end += int64(size)
 	return s.buf[n : n+recordHeader : n+size], p
 }

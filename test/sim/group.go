@@ -318,7 +318,7 @@ func (g *group) checkAck(r *replica, x core.Entry, before id.Index) {
 	if !ok {
 		cl.fail("I4", "%s acknowledges entry %d of group %d, durable on no majority of %v/%v", r.host.name, x.Index, g.id, c.in, c.out)
 	}
-	if g.feed(r.host) == core.ArbitratorIdle && !inData {
+	if g.arbitratorState(r.host) == core.ArbitratorIdle && !inData {
 		cl.fail("I5", "%s acknowledges entry %d of group %d with the arbitrator idle, but it is not durable on a data quorum", r.host.name, x.Index, g.id)
 	}
 }

@@ -135,7 +135,7 @@ func (h *host) step() {
 	effects := h.stepMachine(events)
 	clear(events)
 	h.handled = events
-	h.markFeedChanges(effects)
+	h.markArbitratorChanges(effects)
 	for _, e := range effects {
 		h.performEffect(e)
 		if !h.up {
@@ -145,9 +145,9 @@ func (h *host) step() {
 	h.cluster.checkAfterStep(h)
 }
 
-// markFeedChanges marks the replicas whose feed state changes in this step. Messages that they
+// markArbitratorChanges marks the replicas whose feed state changes in this step. Messages that they
 // send in the same step may predate the change.
-func (h *host) markFeedChanges(effects []core.Effect) {
+func (h *host) markArbitratorChanges(effects []core.Effect) {
 	for _, e := range effects {
 		if e, ok := e.(core.ArbitratorChange); ok && h.replicas[e.Group] != nil {
 			r := h.replicas[e.Group]
@@ -203,7 +203,7 @@ func (h *host) performEffect(e core.Effect) {
 	case core.Halt:
 		h.cluster.checkHalt(h, e)
 	case core.ArbitratorChange:
-		h.feedChanged(e)
+		h.arbitratorChanged(e)
 	case core.Report:
 		h.cluster.tracef("%s group %d: %s %v", h.name, e.Group, e.Message, e.Args)
 	}
@@ -215,7 +215,7 @@ func (h *host) enqueue(g id.Group, e core.Effect) {
 	}
 }
 
-func (h *host) feedChanged(e core.ArbitratorChange) {
+func (h *host) arbitratorChanged(e core.ArbitratorChange) {
 	h.cluster.tracef("%s group %d: feed from %s to %s", h.name, e.Group, e.From, e.To)
 	r := h.replicas[e.Group]
 	if r == nil {

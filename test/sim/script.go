@@ -262,7 +262,7 @@ func (g *group) arbitratorIdle() bool {
 		return true
 	}
 	h := g.leader()
-	return h != nil && g.feed(h) == core.ArbitratorIdle
+	return h != nil && g.arbitratorState(h) == core.ArbitratorIdle
 }
 
 // wantApplied checks that, within d, every running data voter applies all entries acknowledged so

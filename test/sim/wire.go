@@ -48,7 +48,7 @@ func (h *host) checkSentRaft(g *group, to *box, m *peer.Message) {
 		if to.witness && r.GetType() != raftpb.MsgHeartbeat {
 			cl.fail("R9", "%s sends %v to the witness", h.name, r.GetType())
 		}
-		if rep := h.replicas[g.id]; to.witness && rep.idleTerm == term && g.feed(h) == core.ArbitratorIdle {
+		if rep := h.replicas[g.id]; to.witness && rep.idleTerm == term && g.arbitratorState(h) == core.ArbitratorIdle {
 			cl.fail("R9", "%s sends heartbeats of group %d to the idle witness", h.name, g.id)
 		}
 	case raftpb.MsgTimeoutNow:
@@ -207,8 +207,8 @@ func (g *group) recent(a answer, age time.Duration) bool {
 	return a.term == g.newestTerm && age < g.cluster.conf.SilentAfter-10*time.Millisecond
 }
 
-// feed returns the state of a group's feed as its leader reports it.
-func (g *group) feed(h *host) core.ArbitratorState {
+// arbitratorState returns the state of a group's feed as its leader reports it.
+func (g *group) arbitratorState(h *host) core.ArbitratorState {
 	s, _ := h.view(g.id)
 	return s.Arbitrator
 }
@@ -244,7 +244,7 @@ func (cl *cluster) checkAfterStep(h *host) {
 
 func (cl *cluster) checkIfIdle(h *host, g *group) {
 	r := h.replicas[g.id]
-	if !h.up || h.paused || r == nil || g.leaders[g.newestTerm] != r.id || g.feed(h) != core.ArbitratorIdle {
+	if !h.up || h.paused || r == nil || g.leaders[g.newestTerm] != r.id || g.arbitratorState(h) != core.ArbitratorIdle {
 		return
 	}
 	g.checkIdle(h, r)
