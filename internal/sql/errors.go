@@ -93,3 +93,8 @@ func Truncate(s string, limit int) string {
 	}
 	return s[:n]
 }
+
+// Unsupported returns the error for a feature of TDengine that this version lacks.
+func Unsupported(feature string) error {
+	return &Error{Code: CodeNotSupported, Text: feature + " is not supported in this version"}
+}

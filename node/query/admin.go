@@ -130,7 +130,7 @@ func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement
 	case *sql.SetSchemaOwner:
 		return e.cluster.Exec(ctx, mnode.SetSchemaOwner{Database: q.Database})
 	}
-	return unsupported(parsed.String())
+	return sql.Unsupported(parsed.String())
 }
 
 // endPoint formats e as host:port, the form in which hosts record their own endpoints.
@@ -142,7 +142,7 @@ func endPoint(e sql.EndPoint, port uint16) string {
 
 func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 	if q.Unsafe { // FORCE needs no handling: offline hosts are dropped without it
-		return unsupported("DROP DNODE UNSAFE")
+		return sql.Unsupported("DROP DNODE UNSAFE")
 	}
 	if q.ID != 0 {
 		return e.cluster.DropDnode(ctx, id.Host(q.ID))
@@ -217,7 +217,7 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 		return e.cluster.Exec(ctx, mnode.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
 	}
 	if keepMinutes(q) == 0 {
-		return unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
+		return sql.Unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
 	}
 	db, err := e.database(ctx, q.Name)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -86,7 +87,7 @@ func aggregateArgument(c *sql.Call) (*sql.Ref, error) {
 			return nil, nil
 		}
 	}
-	return nil, unsupported(sql.Brief(c))
+	return nil, sql.Unsupported(sql.Brief(c))
 }
 
 // partitionKeys returns the PARTITION BY expressions followed by the GROUP BY expressions.
@@ -123,16 +124,16 @@ type aggregatePlan struct {
 	src     *source
 	where   *where
 	scope   *rowScope
-	keys    []operand
+	keys    []expr.Operand
 	perRow  bool         // a key can vary between the rows of a table
 	columns []sql.Column // aggregated columns, in the order of aggregatedRefs
 	window  func(ts int64) (start, end int64)
 }
 
 // planAggregates compiles an aggregate query.
-func (k *compiler) planAggregates(src *source, q *sql.Select) (*aggregatePlan, error) {
+func (k *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, error) {
 	scope := newRowScope(src)
-	k.scope = scope
+	k.Scope = scope
 	p := &aggregatePlan{src: src, scope: scope}
 	refs, err := aggregatedRefs(q)
 	if err != nil {
@@ -145,26 +146,26 @@ func (k *compiler) planAggregates(src *source, q *sql.Select) (*aggregatePlan, e
 		if src.isTime(r) {
 			continue // every window records its first and last timestamp
 		}
-		o, err := scope.ref(r)
+		o, err := scope.Ref(r)
 		if err != nil {
 			return nil, err
 		}
 		if _, isColumn := scope.byName[r.Name]; !isColumn {
-			return nil, unsupported("an aggregate of a tag")
+			return nil, sql.Unsupported("an aggregate of a tag")
 		}
-		p.columns = append(p.columns, o.column)
+		p.columns = append(p.columns, o.Column)
 	}
 	if p.where, err = k.where(scope, q.Where); err != nil {
 		return nil, err
 	}
 	scope.perRow = false
 	for _, e := range partitionKeys(q) {
-		key, err := k.compile(e)
+		key, err := k.Compile(e)
 		if err != nil {
 			return nil, err
 		}
 		if scope.perRow && refName(e) == noName && !isTbname(e) {
-			return nil, unsupported("GROUP BY or PARTITION BY an expression in an aggregate query")
+			return nil, sql.Unsupported("GROUP BY or PARTITION BY an expression in an aggregate query")
 		}
 		p.keys = append(p.keys, key)
 	}
@@ -209,7 +210,7 @@ func aggregatedRefs(q *sql.Select) ([]*sql.Ref, error) {
 func (p *aggregatePlan) partColumns() []sql.Values {
 	var columns []sql.Column
 	for _, k := range p.keys {
-		columns = append(columns, k.column)
+		columns = append(columns, k.Column)
 	}
 	columns = append(columns, column("start", sql.TypeTimestamp), column("end", sql.TypeTimestamp), column("rows", sql.TypeBigInt),
 		column("first", sql.TypeTimestamp), column("last", sql.TypeTimestamp))
@@ -259,11 +260,11 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset slice, r
 	case p.perRow:
 		request.GroupRows = func(t *vnode.Table, rows *sql.Rows, names []string) {
 			for i := range names {
-				names[i] = keys.encodeKey(&cursor{table: t, rows: rows, row: i})
+				names[i] = keys.encodeKey(&expr.Cursor{Table: t, Rows: rows, Row: i})
 			}
 		}
 	case len(p.keys) > 0:
-		request.Group = func(t *vnode.Table) string { return keys.encodeKey(&cursor{table: t}) }
+		request.Group = func(t *vnode.Table) string { return keys.encodeKey(&expr.Cursor{Table: t}) }
 	}
 	if err := request.Memory(p.scope.batchBytes()); err != nil {
 		return nil, err
@@ -291,7 +292,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset slice, r
 
 // partitions maps encoded partition keys to their values.
 type partitions struct {
-	keys    []operand
+	keys    []expr.Operand
 	reserve func(bytes int64) error
 	abort   func(error) // ends the query if reserve fails
 
@@ -305,16 +306,16 @@ type partition struct {
 	values []sql.Value
 }
 
-func newPartitions(keys []operand, reserve func(int64) error, abort func(error)) *partitions {
+func newPartitions(keys []expr.Operand, reserve func(int64) error, abort func(error)) *partitions {
 	return &partitions{keys: keys, reserve: reserve, abort: abort, values: map[string]partition{}}
 }
 
 // encodeKey returns the encoded partition key of a table or row. Keys are interned. It is safe for
 // concurrent use, because tables are aggregated in parallel.
-func (p *partitions) encodeKey(c *cursor) string {
+func (p *partitions) encodeKey(c *expr.Cursor) string {
 	values := make([]sql.Value, len(p.keys))
 	for i, key := range p.keys {
-		values[i] = key.eval(c)
+		values[i] = key.Eval(c)
 	}
 	name := keyOf(values)
 	p.mu.Lock()
@@ -375,7 +376,7 @@ func keyOf(values []sql.Value) string {
 	var b []byte
 	for _, v := range values {
 		if v.Type == sql.TypeJSON {
-			v = canonicalJSON(v)
+			v = expr.CanonicalJSON(v)
 		}
 		b = append(b, byte(v.Type))
 		b = binary.LittleEndian.AppendUint64(b, uint64(v.Int))

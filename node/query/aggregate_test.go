@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -13,12 +14,12 @@ import (
 // once crashed the host.
 func TestPartitionsConcurrentUse(t *testing.T) {
 	const tables, workers = 1000, 8
-	p := newPartitions([]operand{{eval: func(c *cursor) sql.Value { return text(c.table.Name) }}}, unlimited, nil)
+	p := newPartitions([]expr.Operand{{Eval: func(c *expr.Cursor) sql.Value { return text(c.Table.Name) }}}, unlimited, nil)
 	var all sync.WaitGroup
 	for range workers {
 		all.Go(func() {
 			for i := range tables {
-				p.encodeKey(&cursor{table: &vnode.Table{Name: strconv.Itoa(i)}})
+				p.encodeKey(&expr.Cursor{Table: &vnode.Table{Name: strconv.Itoa(i)}})
 			}
 		})
 	}
@@ -26,7 +27,7 @@ func TestPartitionsConcurrentUse(t *testing.T) {
 	if len(p.values) != tables {
 		t.Fatalf("%d partitions of %d tables", len(p.values), tables)
 	}
-	name := p.encodeKey(&cursor{table: &vnode.Table{Name: "7"}})
+	name := p.encodeKey(&expr.Cursor{Table: &vnode.Table{Name: "7"}})
 	if got := p.values[name].values; len(got) != 1 || got[0].Text != "7" {
 		t.Errorf("the partition of table 7 has the values %v", got)
 	}

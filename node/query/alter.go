@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -164,7 +165,7 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *request, 
 		return vnode.Delete{}, err
 	}
 	scope := newRowScope(src)
-	k := &compiler{moment: r.moment, precision: p, session: Session{Database: r.database}, cancelled: cancelCheck(ctx), scope: scope}
+	k := &planner{expr.Compiler{Time: r.moment, Precision: p, Database: r.database, Cancelled: cancelCheck(ctx), Scope: scope}}
 	if err := k.checkBoolean(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
@@ -186,7 +187,7 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *request, 
 
 // checkBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
 // is boolean. SELECT treats a nonzero number as true, so "hall = 3 OR 4" matches every table.
-func (k *compiler) checkBoolean(where sql.Expr) error {
+func (k *planner) checkBoolean(where sql.Expr) error {
 	if where == nil {
 		return nil
 	}
@@ -196,14 +197,14 @@ func (k *compiler) checkBoolean(where sql.Expr) error {
 		return true
 	})
 	for _, e := range conditions {
-		if b, ok := e.(*sql.Binary); ok && comparisons[b.Op] != nil || logicalOperands(e) != nil {
+		if b, ok := e.(*sql.Binary); ok && expr.IsComparison(b.Op) || logicalOperands(e) != nil {
 			continue // always boolean; compiling each of them would take quadratic time
 		}
-		o, err := k.compile(e)
+		o, err := k.Compile(e)
 		if err != nil {
 			return err
 		}
-		if o.coerce(sql.TypeBool).column.Type != sql.TypeBool {
+		if o.Coerce(sql.TypeBool).Column.Type != sql.TypeBool {
 			return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE: " + sql.Brief(e) +
 				" is not a boolean condition: write a comparison on each side of AND and OR, or use IN (a, b)"}
 		}

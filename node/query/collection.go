@@ -171,15 +171,15 @@ func pushdownLimit(l *sql.Limit) sql.Limit {
 }
 
 // limitPartitions adds the keys of q's partitions to the output.
-func (k *compiler) limitPartitions(p *rowPlan, q *sql.Select) error {
+func (k *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	c := newPartitionLimits(q, len(p.out))
 	p.scope.perRow = false
 	for _, e := range q.PartitionBy {
-		key, err := k.compile(e)
+		key, err := k.Compile(e)
 		if err != nil {
 			return err
 		}
-		p.out = append(p.out, output{operand: key, copyFrom: copyNever})
+		p.out = append(p.out, output{Operand: key, copyFrom: copyNever})
 	}
 	if !p.scope.perRow && c.rows.Count < 1<<30 { // each table belongs to a single partition
 		p.perTableLimit = int(c.rows.Count)

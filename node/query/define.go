@@ -151,7 +151,7 @@ func opForOrder(o mnode.DefinitionRequest, parsed sql.Statement) (vnode.Op, erro
 			return untrashOp(*q, n), nil
 		}
 	}
-	return nil, unsupported("order " + string(o.Text))
+	return nil, sql.Unsupported("order " + string(o.Text))
 }
 
 // alignRequest is the request of MethodAlign.

@@ -26,10 +26,6 @@ import (
 // logs it (audit.go). The Engine has no lock of its own. Each mutable field is atomic or
 // synchronizes itself, and the state of a statement is not shared with other statements.
 
-// Version is the result of SERVER_VERSION(). TDengine clients use its prefix to detect the
-// server generation.
-const Version = "3.3.6.0-tarbitrator"
-
 // Cluster is the query layer's interface to its host. *host.Host implements all methods
 // except Vnode, which depends on the host's concrete shard type.
 type Cluster interface {

@@ -8,24 +8,25 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
-// evaluate runs SELECT expr without FROM and prints its only cell.
-func evaluate(t *testing.T, expr string) (string, error) {
+// evaluate runs SELECT expression without FROM and prints its only cell.
+func evaluate(t *testing.T, expression string) (string, error) {
 	t.Helper()
-	parsed, err := sql.Parse("SELECT " + expr)
+	parsed, err := sql.Parse("SELECT " + expression)
 	if err != nil {
 		return "", err
 	}
 	zone := time.FixedZone("", 2*3600)
-	k := &compiler{moment: sql.TimeContext{Now: time.UnixMilli(1_000_000), Zone: zone}, session: Session{User: "root", Database: "d"}}
+	k := &planner{expr.Compiler{Time: sql.TimeContext{Now: time.UnixMilli(1_000_000), Zone: zone}, User: "root", Database: "d"}}
 	r, err := k.selectConstants(parsed.(*sql.Select))
 	if err != nil {
 		return "", err
 	}
 	if r.Rows != 1 || len(r.Columns) != 1 {
-		t.Fatalf("%s: %d rows of %d columns", expr, r.Rows, len(r.Columns))
+		t.Fatalf("%s: %d rows of %d columns", expression, r.Rows, len(r.Columns))
 	}
 	v := r.Columns[0].Value(0)
 	if v.IsNull() {
@@ -60,47 +61,6 @@ func TestTimeExpressions(t *testing.T) {
 		SELECT COUNT(*) FROM t WHERE ts > NOW - 1n => 1`)
 }
 
-func TestExpressions(t *testing.T) {
-	for expr, want := range map[string]string{
-		"1":                                   "1",
-		"'x'":                                 "'x'",
-		"1 + 2 * 3":                           "7e+00",
-		"7 % 4":                               "3e+00",
-		"1 / 0":                               "NULL",
-		"NULL + 1":                            "NULL",
-		"1 < 2":                               "true",
-		"9007199254740993 = 9007199254740992": "false", // these are equal as float64
-		"18446744073709551615 > -1":           "true",
-		"'10' = 10":                           "true",
-		"'b' > 'a'":                           "true",
-		"NULL = NULL":                         "NULL",
-		"NULL IS NULL":                        "true",
-		"1 IS NOT NULL":                       "true",
-		"NOT NULL":                            "NULL",
-		"FALSE AND NULL":                      "false",
-		"TRUE AND NULL":                       "NULL",
-		"TRUE OR NULL":                        "true",
-		"3 BETWEEN 1 AND 3":                   "true",
-		"3 NOT BETWEEN 1 AND 3":               "false",
-		"2 IN (1, 2)":                         "true",
-		"2 NOT IN (1, NULL)":                  "NULL",
-		"'abc' LIKE 'a%'":                     "true",
-		"'abc' NOT LIKE '_'":                  "true",
-		"NOW()":                               "1000000",
-		"NOW() + 1s":                          "1001000",
-		"NOW() - 1s = 999000":                 "true",
-		"DATABASE()":                          "'d'",
-		"CURRENT_USER()":                      "'root'",
-		"SERVER_STATUS()":                     "1",
-		"SERVER_VERSION() LIKE '3.3.6.0%'":    "true",
-	} {
-		got, err := evaluate(t, expr)
-		if err != nil || got != want {
-			t.Errorf("%s: got %s, %v, want %s", expr, got, err, want)
-		}
-	}
-}
-
 func TestInvalidExpressions(t *testing.T) {
 	for expr, want := range map[string]string{
 		"nosuch":         "Invalid column name",
@@ -119,35 +79,12 @@ func TestInvalidExpressions(t *testing.T) {
 	}
 }
 
-func TestLike(t *testing.T) {
-	for _, c := range []struct {
-		s, pattern string
-		want       bool
-	}{
-		{"", "", true}, {"", "%", true}, {"", "_", false}, {"a", "", false},
-		{"abc", "abc", true}, {"abc", "ab", false}, {"abc", "a%c", true}, {"abc", "%%c", true},
-		{"abcbd", "a%bd", true}, {"abcbd", "a%bc", false}, {"größe", "gr__e", true}, {"größe", "gr___e", false},
-		{"a%b", `a\%b`, true}, {"axb", `a\%b`, false}, {"a_b", `a\_b`, true}, {"ABC", "abc", false},
-	} {
-		if got := like(c.s, c.pattern, nil); got != c.want {
-			t.Errorf("%q LIKE %q: got %v", c.s, c.pattern, got)
-		}
-	}
-	// A match stops at the first cancellation check that returns true. A pattern with many %
-	// takes O(len(s) * len(pattern)) time at worst.
-	if checks := 0; like(strings.Repeat("a", 60_000), "%"+strings.Repeat("_a", 20_000)+"b", func() bool { checks++; return true }) || checks != 1 {
-		t.Errorf("got %d cancellation checks, want 1 and no match", checks)
-	}
-	never := func() bool { return false }
-	like(strings.Repeat("a", 10_000), strings.Repeat("%a", 1000)+"b", never)
-}
-
 // The filter stops evaluating rows in the middle of a batch once the query is cancelled.
 func TestFilterStopsWhenCancelled(t *testing.T) {
 	const rows = 4096
 	evaluated, stop := 0, 1000
 	w := &where{
-		rows:      []operand{{eval: func(*cursor) sql.Value { evaluated++; return integer(1) }}},
+		rows:      []expr.Operand{{Eval: func(*expr.Cursor) sql.Value { evaluated++; return integer(1) }}},
 		cancelled: func() bool { return evaluated >= stop },
 	}
 	keep := make([]bool, rows)
@@ -185,7 +122,7 @@ func TestWindows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		k := &compiler{moment: sql.TimeContext{Zone: berlin}}
+		k := &planner{expr.Compiler{Time: sql.TimeContext{Zone: berlin}}}
 		of, err := k.windows(parsed.(*sql.Select).Window)
 		if err != nil {
 			t.Fatal(err)

@@ -309,7 +309,7 @@ func (e *Engine) runPart(ctx context.Context, r *request) (*part, error) {
 	case *sql.UndropOrPurge:
 		return e.untrashPart(ctx, v, r, *q)
 	}
-	return nil, unsupported("forwarding of " + r.text)
+	return nil, sql.Unsupported("forwarding of " + r.text)
 }
 
 // shardOf returns the vgroup of a plain or child table. It hashes the case-folded name over

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -62,10 +63,10 @@ func (m *columnAggregates) add(o *columnAggregates) {
 	low, carry := bits.Add64(uint64(m.sum.Int), uint64(o.sum.Int), 0)
 	m.sum.Int, m.sumOverflow = int64(low), m.sumOverflow+o.sumOverflow+int64(carry)
 	m.sum.Float += o.sum.Float
-	if compareValues(o.min, m.min) < 0 {
+	if expr.Compare(o.min, m.min) < 0 {
 		m.min = o.min
 	}
-	if compareValues(o.max, m.max) > 0 {
+	if expr.Compare(o.max, m.max) > 0 {
 		m.max = o.max
 	}
 	if o.firstTime < m.firstTime {
@@ -90,34 +91,35 @@ type groupScope struct {
 	calls    []*sql.Call  // the aggregates of the query
 	columns  []sql.Values // columns of a part, for their names and types
 	windowed bool
-	err      error // set during evaluation if a sum overflows
+	current  *group // the group that operands are evaluated for
+	err      error  // set during evaluation if a sum overflows
 }
 
 func (s *groupScope) base() int { return len(s.keys) + partFixed }
 
-func (s *groupScope) ref(r *sql.Ref) (operand, error) {
+func (s *groupScope) Ref(r *sql.Ref) (expr.Operand, error) {
 	if r.Table == "" && strings.HasPrefix(r.Name, "_w") {
 		return s.pseudo(r)
 	}
 	for i, k := range s.keys {
 		if keyRef, ok := k.(*sql.Ref); (ok && keyRef.Name == r.Name) || (r.Name == "tbname" && isTbname(k)) {
-			return operand{column: s.columns[i].Column, eval: func(c *cursor) sql.Value { return c.group.keys[i] }}, nil
+			return expr.Operand{Column: s.columns[i].Column, Eval: func(*expr.Cursor) sql.Value { return s.current.keys[i] }}, nil
 		}
 	}
 	if len(s.calls) == 1 && isSelector(s.calls[0]) {
-		return operand{}, unsupported("column " + r.Name + " of the row selected by " + sql.Brief(s.calls[0]))
+		return expr.Operand{}, sql.Unsupported("column " + r.Name + " of the row selected by " + sql.Brief(s.calls[0]))
 	}
-	return operand{}, &sql.Error{Code: sql.CodeNotGrouped, Text: "Not a single-group group function: " + r.Name + " must be used in an aggregate or appear in GROUP BY or PARTITION BY"}
+	return expr.Operand{}, &sql.Error{Code: sql.CodeNotGrouped, Text: "Not a single-group group function: " + r.Name + " must be used in an aggregate or appear in GROUP BY or PARTITION BY"}
 }
 
-// jsonMember resolves tag->'key' if the query groups by that expression.
-func (s *groupScope) jsonMember(e *sql.Binary) (operand, bool) {
+// JSONMember resolves tag->'key' if the query groups by that expression.
+func (s *groupScope) JSONMember(e *sql.Binary) (expr.Operand, bool) {
 	for i, k := range s.keys {
 		if key, ok := k.(*sql.Binary); ok && key.Op == sql.OpKey && refName(key.X) == refName(e.X) && key.Y.String() == e.Y.String() {
-			return operand{column: s.columns[i].Column, isJSONMember: true, eval: func(c *cursor) sql.Value { return c.group.keys[i] }}, true
+			return expr.Operand{Column: s.columns[i].Column, IsJSONMember: true, Eval: func(*expr.Cursor) sql.Value { return s.current.keys[i] }}, true
 		}
 	}
-	return operand{}, false
+	return expr.Operand{}, false
 }
 
 func isTbname(e sql.Expr) bool {
@@ -134,39 +136,39 @@ func isWindowName(name string) bool {
 	return name == "_wstart" || name == "_wend" || name == "_wduration"
 }
 
-func (s *groupScope) pseudo(r *sql.Ref) (operand, error) {
+func (s *groupScope) pseudo(r *sql.Ref) (expr.Operand, error) {
 	if !s.windowed {
-		return operand{}, noWindowError(r)
+		return expr.Operand{}, noWindowError(r)
 	}
 	switch r.Name {
 	case "_wstart":
-		return operand{column: column("", sql.TypeTimestamp), eval: func(c *cursor) sql.Value { return timestampValue(c.group.start) }}, nil
+		return expr.Operand{Column: column("", sql.TypeTimestamp), Eval: func(*expr.Cursor) sql.Value { return timestampValue(s.current.start) }}, nil
 	case "_wend":
-		return operand{column: column("", sql.TypeTimestamp), eval: func(c *cursor) sql.Value { return timestampValue(c.group.end) }}, nil
+		return expr.Operand{Column: column("", sql.TypeTimestamp), Eval: func(*expr.Cursor) sql.Value { return timestampValue(s.current.end) }}, nil
 	case "_wduration":
-		return operand{column: column("", sql.TypeBigInt), eval: func(c *cursor) sql.Value { return integer(c.group.end - c.group.start) }}, nil
+		return expr.Operand{Column: column("", sql.TypeBigInt), Eval: func(*expr.Cursor) sql.Value { return integer(s.current.end - s.current.start) }}, nil
 	}
-	return operand{}, noColumnError(r)
+	return expr.Operand{}, noColumnError(r)
 }
 
-func (s *groupScope) call(c *sql.Call) (operand, bool, error) {
+func (s *groupScope) Call(c *sql.Call) (expr.Operand, bool, error) {
 	if c.Name == "tbname" || strings.HasPrefix(c.Name, "_w") {
-		o, err := s.ref(&sql.Ref{Name: c.Name})
+		o, err := s.Ref(&sql.Ref{Name: c.Name})
 		return o, true, err
 	}
 	if !isAggregate(c) {
-		return operand{}, false, nil
+		return expr.Operand{}, false, nil
 	}
 	r, err := aggregateArgument(c)
 	if err != nil {
-		return operand{}, true, err
+		return expr.Operand{}, true, err
 	}
 	i := -1
 	if r != nil {
 		i = s.column(r.Name)
 	}
 	if i < 0 && c.Name == "count" {
-		return operand{column: column("", sql.TypeBigInt), eval: func(c *cursor) sql.Value { return integer(c.group.rows) }}, true, nil
+		return expr.Operand{Column: column("", sql.TypeBigInt), Eval: func(*expr.Cursor) sql.Value { return integer(s.current.rows) }}, true, nil
 	}
 	if i < 0 { // the timestamp column; the vgroups have already rejected other names
 		return s.aggregate(c.Name, column("", sql.TypeTimestamp), sql.Column{}, (*group).times), true, nil
@@ -188,10 +190,10 @@ func (s *groupScope) column(name string) int {
 
 // aggregate compiles the function name over the column input. pick selects that column's
 // aggregates from a group, and sum gives the type of SUM.
-func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*group) *columnAggregates) operand {
-	of := func(c sql.Column, f func(*columnAggregates) sql.Value) operand {
-		return operand{column: c, eval: func(c *cursor) sql.Value {
-			m := pick(c.group)
+func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*group) *columnAggregates) expr.Operand {
+	of := func(c sql.Column, f func(*columnAggregates) sql.Value) expr.Operand {
+		return expr.Operand{Column: c, Eval: func(*expr.Cursor) sql.Value {
+			m := pick(s.current)
 			if m.count == 0 {
 				return sql.Value{}
 			}
@@ -201,7 +203,7 @@ func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*gr
 	double := column("", sql.TypeDouble)
 	switch name {
 	case "count":
-		return operand{column: column("", sql.TypeBigInt), eval: func(c *cursor) sql.Value { return integer(pick(c.group).count) }}
+		return expr.Operand{Column: column("", sql.TypeBigInt), Eval: func(*expr.Cursor) sql.Value { return integer(pick(s.current).count) }}
 	case "sum":
 		return of(sum, func(m *columnAggregates) sql.Value {
 			if overflows(m.sum, m.sumOverflow) {
@@ -227,8 +229,8 @@ func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*gr
 		})
 	}
 	return of(double, func(m *columnAggregates) sql.Value { // spread
-		low, _ := number(m.min)
-		high, _ := number(m.max)
+		low, _ := expr.Number(m.min)
+		high, _ := expr.Number(m.max)
 		return sql.Value{Type: sql.TypeDouble, Float: high - low}
 	})
 }
@@ -292,27 +294,27 @@ func groupAt(p *part, keys, row int) *group {
 // windows returns a function that maps a timestamp to its window, or nil without INTERVAL.
 // Windows start at multiples of their width since the Unix epoch, plus the offset. Windows
 // in days or larger units start at midnight in the session's time zone.
-func (k *compiler) windows(w *sql.Window) (func(ts int64) (start, end int64), error) {
+func (k *planner) windows(w *sql.Window) (func(ts int64) (start, end int64), error) {
 	if w == nil {
 		return nil, nil
 	}
 	if !w.Sliding.IsZero() && w.Sliding != w.Width {
-		return nil, unsupported("SLIDING other than by the width of the window")
+		return nil, sql.Unsupported("SLIDING other than by the width of the window")
 	}
 	if w.Fill != sql.FillNone {
-		return nil, unsupported("FILL")
+		return nil, sql.Unsupported("FILL")
 	}
 	var offset int64
 	if !w.Offset.IsZero() {
 		var ok bool
-		if offset, ok = w.Offset.Ticks(k.precision); !ok {
-			return nil, unsupported("an offset of months or years")
+		if offset, ok = w.Offset.Ticks(k.Precision); !ok {
+			return nil, sql.Unsupported("an offset of months or years")
 		}
 	}
 	if months, ok := w.Width.Months(); ok {
 		return k.monthWindows(months, offset)
 	}
-	width, _ := w.Width.Ticks(k.precision)
+	width, _ := w.Width.Ticks(k.Precision)
 	if width <= 0 {
 		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL of " + w.Width.String() + " is finer than the database's precision"}
 	}
@@ -335,10 +337,10 @@ func floor(n, width int64) int64 {
 }
 
 // dayWindows aligns windows to local days, which need not be 24 hours long.
-func (k *compiler) dayWindows(width, offset int64) func(int64) (int64, int64) {
+func (k *planner) dayWindows(width, offset int64) func(int64) (int64, int64) {
 	return func(ts int64) (int64, int64) {
 		return localWindow(ts, floor(ts-offset+k.zoneShift(ts), width), width, func(wall int64) int64 {
-			return k.precision.Of(sql.FirstInstant(k.precision.Time(wall+offset), k.moment.Zone))
+			return k.Precision.Of(sql.FirstInstant(k.Precision.Time(wall+offset), k.Time.Zone))
 		})
 	}
 }
@@ -354,20 +356,20 @@ func localWindow(ts, n, step int64, boundary func(int64) int64) (start, end int6
 }
 
 // zoneShift returns the zone's UTC offset at ts, in the database's precision.
-func (k *compiler) zoneShift(ts int64) int64 {
-	_, seconds := k.precision.Time(ts).In(k.moment.Zone).Zone()
-	return int64(time.Duration(seconds) * time.Second / k.precision.Unit())
+func (k *planner) zoneShift(ts int64) int64 {
+	_, seconds := k.Precision.Time(ts).In(k.Time.Zone).Zone()
+	return int64(time.Duration(seconds) * time.Second / k.Precision.Unit())
 }
 
-func (k *compiler) monthWindows(months, offset int64) (func(int64) (int64, int64), error) {
+func (k *planner) monthWindows(months, offset int64) (func(int64) (int64, int64), error) {
 	if months <= 0 {
 		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL must be at least one month"}
 	}
 	start := func(month int64) int64 {
-		return k.precision.Of(sql.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), k.moment.Zone)) + offset
+		return k.Precision.Of(sql.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), k.Time.Zone)) + offset
 	}
 	return func(ts int64) (int64, int64) {
-		at := k.precision.Time(ts - offset).In(k.moment.Zone)
+		at := k.Precision.Time(ts - offset).In(k.Time.Zone)
 		month := floor(int64(at.Year()-1970)*12+int64(at.Month())-1, months)
 		return localWindow(ts, month, months, start)
 	}, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -22,11 +23,11 @@ var showKinds = map[string]sql.ShowKind{
 }
 
 // selectList runs a SELECT from information_schema.
-func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, text string) (*Result, error) {
-	return e.withWork(ctx, k.session, len(text), func(ctx context.Context, w *work) (_ *Result, err error) {
-		l := &listing{compiler: k, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.share}}}
+func (e *Engine) selectList(ctx context.Context, s Session, k *planner, q *sql.Select, text string) (*Result, error) {
+	return e.withWork(ctx, s, len(text), func(ctx context.Context, w *work) (_ *Result, err error) {
+		l := &listing{planner: k, session: s, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.share}}}
 		if c, ok := catalogs[q.From.Table.Name]; ok {
-			err = e.listCatalog(ctx, c, request{moment: k.moment, text: text, parsed: q}, l)
+			err = e.listCatalog(ctx, c, request{moment: k.Time, text: text, parsed: q}, l)
 		} else {
 			err = e.listFromShow(ctx, l)
 		}
@@ -40,7 +41,7 @@ func (e *Engine) selectList(ctx context.Context, k *compiler, q *sql.Select, tex
 func (e *Engine) listFromShow(ctx context.Context, l *listing) error {
 	show := &sql.Show{Kind: showKinds[l.query.From.Table.Name]}
 	if show.Kind == 0 {
-		return unsupported(l.query.From.Table.String())
+		return sql.Unsupported(l.query.From.Table.String())
 	}
 	if err := e.Allow(ctx, l.session, l.query, show.Permissions()...); err != nil {
 		return err
@@ -80,39 +81,39 @@ func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listi
 type listRow struct {
 	columns    []sql.Column
 	values     []sql.Value
-	conditions []operand
+	conditions []expr.Operand
 	noCalls    bool
-	at         cursor
+	at         expr.Cursor
 }
 
-func (l *listRow) ref(r *sql.Ref) (operand, error) {
+func (l *listRow) Ref(r *sql.Ref) (expr.Operand, error) {
 	i := slices.IndexFunc(l.columns, func(c sql.Column) bool { return c.Name == r.Name })
 	if i < 0 {
-		return operand{}, noColumnError(r)
+		return expr.Operand{}, noColumnError(r)
 	}
-	return operand{column: l.columns[i], eval: func(*cursor) sql.Value { return l.values[i] }}, nil
+	return expr.Operand{Column: l.columns[i], Eval: func(*expr.Cursor) sql.Value { return l.values[i] }}, nil
 }
 
-func (l *listRow) call(c *sql.Call) (operand, bool, error) {
+func (l *listRow) Call(c *sql.Call) (expr.Operand, bool, error) {
 	if l.noCalls {
-		return operand{}, false, unsupported(sql.Brief(c))
+		return expr.Operand{}, false, sql.Unsupported(sql.Brief(c))
 	}
-	return operand{}, false, nil
+	return expr.Operand{}, false, nil
 }
 
 // passes sets the current row and reports whether it satisfies all conditions.
 func (l *listRow) passes(values ...sql.Value) bool {
 	l.values = values
-	return allTrue(l.conditions, &l.at)
+	return expr.AllTrue(l.conditions, &l.at)
 }
 
 // pushdownFilter returns a filter with the conjuncts of q's WHERE clause that use only the given
 // columns. It omits function calls, which may depend on the session.
-func (k *compiler) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow {
-	row := &listRow{columns: columns, noCalls: true, at: cursor{cancelled: k.cancelled}}
-	k.scope = row
+func (k *planner) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow {
+	row := &listRow{columns: columns, noCalls: true, at: expr.Cursor{Cancelled: k.Cancelled}}
+	k.Scope = row
 	for _, c := range conjuncts(q.Where, nil) {
-		if o, err := k.compile(c); err == nil {
+		if o, err := k.Compile(c); err == nil {
 			row.conditions = append(row.conditions, o)
 		}
 	}
@@ -121,30 +122,31 @@ func (k *compiler) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow 
 
 // listing is the state of one information_schema query.
 type listing struct {
-	*compiler
-	query *sql.Select
-	row   listRow
-	out   []operand // select list, then sort keys; nil for COUNT(*)
-	found collection
-	count int64
+	*planner
+	session Session
+	query   *sql.Select
+	row     listRow
+	out     []expr.Operand // select list, then sort keys; nil for COUNT(*)
+	found   collection
+	count   int64
 }
 
 func (l *listing) plan(columns []sql.Column) error {
 	q := l.query
-	l.row, l.scope = listRow{columns: columns, at: cursor{cancelled: l.cancelled}}, &l.row
+	l.row, l.Scope = listRow{columns: columns, at: expr.Cursor{Cancelled: l.Cancelled}}, &l.row
 	if q.Where != nil {
-		o, err := l.compile(q.Where)
+		o, err := l.Compile(q.Where)
 		if err != nil {
 			return err
 		}
-		l.row.conditions = []operand{o}
+		l.row.conditions = []expr.Operand{o}
 	}
 	plain := q.Window == nil && q.Having == nil && q.SLimit == nil && len(partitionKeys(q)) == 0
 	if plain && len(q.Items) == 1 && q.Items[0].Expr.String() == "count(*)" {
 		return nil
 	}
 	if !plain || isAggregateQuery(q) {
-		return unsupported("grouping in information_schema, or any aggregate other than a single COUNT(*),")
+		return sql.Unsupported("grouping in information_schema, or any aggregate other than a single COUNT(*),")
 	}
 	items := expandStars(q.Items, columns)
 	out, order, err := l.outputs(items, q.OrderBy)
@@ -191,7 +193,7 @@ func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bo
 		one := l.found.all.emptyClone()
 		one.rows = 1
 		for c, o := range l.out {
-			one.columns[c].AppendValue(o.eval(&l.row.at))
+			one.columns[c].AppendValue(o.Eval(&l.row.at))
 		}
 		if err := l.found.add(ctx, one); err != nil {
 			return err
@@ -306,9 +308,9 @@ func sourcesAfter(v *vnode.Vnode, name string) (list []source) {
 func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select) (*part, error) {
 	c, ok := catalogs[q.From.Table.Name]
 	if !ok {
-		return nil, unsupported(q.From.Table.String())
+		return nil, sql.Unsupported(q.From.Table.String())
 	}
-	k := &compiler{moment: r.moment, cancelled: cancelCheck(ctx)}
+	k := &planner{expr.Compiler{Time: r.moment, Cancelled: cancelCheck(ctx)}}
 	row, found := k.pushdownFilter(q, c.columns), newTable(append(slices.Clone(c.columns), stableName)...)
 	for _, src := range sourcesAfter(v, cmp.Or(r.after, &scanPosition{}).table) {
 		t := catalogEntry{&src, r.database, v.Group()}

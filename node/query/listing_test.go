@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -99,4 +100,21 @@ func TestJSONTagKeys(t *testing.T) {
 		SELECT SUM(v) FROM j WHERE info->'s' IS NULL => 6
 		SELECT site->'s' FROM st => 0x2605
 		DELETE FROM j WHERE info->'s' <> 'quay' => 1`)
+}
+
+func TestSortKeyReusesItsItem(t *testing.T) {
+	allocations := func(keys int) float64 {
+		q, err := sql.Parse("SELECT 1 IN (1" + strings.Repeat(",1", 1000) + ") FROM information_schema.ins_users ORDER BY 1" + strings.Repeat(",1", keys-1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return testing.AllocsPerRun(1, func() {
+			if err := (&listing{planner: &planner{}, query: q.(*sql.Select)}).plan(nil); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+	if one, many := allocations(1), allocations(100); many > 2*one {
+		t.Errorf("%v allocations with 100 sort keys, and %v with one", many, one)
+	}
 }

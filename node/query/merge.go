@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -62,7 +63,7 @@ func bounds(l *sql.Limit, n int) (from, to int) {
 
 // finishAggregates merges the parts of a query with aggregates and evaluates
 // its select list over the groups. It calls reserve for the bytes of the result.
-func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(bytes int64) error) (*Result, error) {
+func (k *planner) finishAggregates(q *sql.Select, parts []*part, reserve func(bytes int64) error) (*Result, error) {
 	keys := partitionKeys(q)
 	for _, p := range parts {
 		n := len(p.columns) - len(keys) - partFixed
@@ -70,19 +71,20 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 			return nil, errAltered
 		}
 	}
-	k.precision = parts[0].precision
+	k.Precision = parts[0].precision
 	calls := aggregateCalls(q)
 	scope := &groupScope{keys: keys, calls: calls, columns: parts[0].columns, windowed: q.Window != nil}
-	k.scope = scope
+	k.Scope = scope
 	counts := slices.ContainsFunc(calls, func(c *sql.Call) bool { return c.Name == "count" })
 	groups := mergeGroups(parts, len(keys), counts && len(keys) == 0 && q.Window == nil)
 	if q.Having != nil {
-		having, err := k.compile(q.Having)
+		having, err := k.Compile(q.Having)
 		if err != nil {
 			return nil, err
 		}
 		groups = slices.DeleteFunc(groups, func(g *group) bool {
-			return k.isCancelled() || !allTrue([]operand{having}, &cursor{group: g, cancelled: k.cancelled})
+			scope.current = g
+			return k.IsCancelled() || !expr.AllTrue([]expr.Operand{having}, &expr.Cursor{Cancelled: k.Cancelled})
 		})
 	}
 	groups = limitGroups(groups, q)
@@ -92,8 +94,8 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 		return nil, err
 	}
 	p := tableFor(out)
-	p.precision = k.precision
-	if err := cmp.Or(k.evalGroups(p, out, groups, reserve), scope.err); err != nil {
+	p.precision = k.Precision
+	if err := cmp.Or(k.evalGroups(p, out, scope, groups, reserve), scope.err); err != nil {
 		return nil, err
 	}
 	if len(order) > 0 {
@@ -110,17 +112,18 @@ func (k *compiler) finishAggregates(q *sql.Select, parts []*part, reserve func(b
 }
 
 // evalGroups adds a row to t for each group.
-func (k *compiler) evalGroups(t *part, out []operand, groups []*group, reserve func(bytes int64) error) error {
+func (k *planner) evalGroups(t *part, out []expr.Operand, scope *groupScope, groups []*group, reserve func(bytes int64) error) error {
 	if _, err := rowWidth(t.columns); err != nil {
 		return err
 	}
 	row, unreserved := make([]sql.Value, len(out)), 0
 	for _, g := range groups {
-		if k.isCancelled() {
+		if k.IsCancelled() {
 			break
 		}
+		scope.current = g
 		for i := range out {
-			row[i] = convertStorage(out[i].eval(&cursor{group: g, cancelled: k.cancelled}), t.columns[i].Type)
+			row[i] = convertStorage(out[i].Eval(&expr.Cursor{Cancelled: k.Cancelled}), t.columns[i].Type)
 			unreserved += 8 + len(row[i].Text)
 		}
 		if unreserved >= memory.FirstShare/4 {
@@ -136,20 +139,20 @@ func (k *compiler) evalGroups(t *part, out []operand, groups []*group, reserve f
 
 // outputs compiles a select list and its sort keys. A key that is not selected becomes
 // an extra column after the selected ones.
-func (k *compiler) outputs(items []sql.Item, orderBy []sql.Order) (out []operand, order []sortKey, err error) {
+func (k *planner) outputs(items []sql.Item, orderBy []sql.Order) (out []expr.Operand, order []sortKey, err error) {
 	names := make([]string, 0, len(items))
 	for _, item := range items {
-		o, err := k.compile(item.Expr)
+		o, err := k.Compile(item.Expr)
 		if err != nil {
 			return nil, nil, err
 		}
-		o.column.Name = item.Name()
-		out, names = append(out, o), append(names, o.column.Name)
+		o.Column.Name = item.Name()
+		out, names = append(out, o), append(names, o.Column.Name)
 	}
 	for _, o := range orderBy {
 		at := k.outputIndex(o.Expr, names)
 		if at < 0 {
-			key, err := k.compile(o.Expr)
+			key, err := k.Compile(o.Expr)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -162,10 +165,10 @@ func (k *compiler) outputs(items []sql.Item, orderBy []sql.Order) (out []operand
 }
 
 // tableFor returns an empty part with a column for each operand.
-func tableFor(out []operand) *part {
+func tableFor(out []expr.Operand) *part {
 	p := &part{columns: make([]sql.Values, len(out))}
 	for i, o := range out {
-		p.columns[i].Column = o.column
+		p.columns[i].Column = o.Column
 	}
 	return p
 }
@@ -175,7 +178,7 @@ func convertStorage(v sql.Value, t sql.Type) sql.Value {
 	if v.IsNull() || v.Type.Storage() == t.Storage() {
 		return v
 	}
-	f, _ := number(v)
+	f, _ := expr.Number(v)
 	switch t.Storage() {
 	case sql.StoreFloats:
 		return sql.Value{Type: t, Float: f}
@@ -271,7 +274,7 @@ func (s slice) split(splitAt int64) (a, b slice, ok bool) {
 }
 
 // aggregate runs a query with aggregates.
-func (e *Engine) aggregate(ctx context.Context, k *compiler, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
+func (e *Engine) aggregate(ctx context.Context, k *planner, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
 	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
@@ -294,7 +297,7 @@ func (e *Engine) aggregate(ctx context.Context, k *compiler, q *sql.Select, r *r
 			return nil, err
 		}
 	}
-	k.cancelled = cancelCheck(ctx)
+	k.Cancelled = cancelCheck(ctx)
 	result, err := k.finishAggregates(q, complete, (&memory.Reservation{Share: r.share}).More(ctx))
 	return result, causeOr(ctx, err)
 }

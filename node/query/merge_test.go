@@ -32,7 +32,7 @@ func finish(t *testing.T, statement string, parts ...*part) *Result {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := &compiler{}
+	k := &planner{}
 	r, err := k.finishAggregates(parsed.(*sql.Select), parts, unlimited)
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestSumOverflow(t *testing.T) {
 	wantRows(t, finish(t, "SELECT SUM(n) FROM st GROUP BY site", p), []string{"9223372036854775807"})
 	wantRows(t, finish(t, "SELECT AVG(n) FROM st GROUP BY site", p, p), []string{"9.223372036854776e+18"})
 	parsed, _ := sql.Parse("SELECT SUM(n) FROM st GROUP BY site")
-	if _, err := (&compiler{}).finishAggregates(parsed.(*sql.Select), []*part{p, p}, unlimited); err == nil || !strings.Contains(err.Error(), "sum(n) does not fit") {
+	if _, err := (&planner{}).finishAggregates(parsed.(*sql.Select), []*part{p, p}, unlimited); err == nil || !strings.Contains(err.Error(), "sum(n) does not fit") {
 		t.Errorf("twice the largest BIGINT: got %v", err)
 	}
 }
@@ -137,7 +137,7 @@ func TestInvalidItemsInAggregateQuery(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = (&compiler{}).finishAggregates(parsed.(*sql.Select), []*part{aggregatePart()}, unlimited)
+		_, err = (&planner{}).finishAggregates(parsed.(*sql.Select), []*part{aggregatePart()}, unlimited)
 		var e *sql.Error
 		if !errors.As(err, &e) || e.Code != want {
 			t.Errorf("%s: got %v, want 0x%04X", statement, err, uint16(want))

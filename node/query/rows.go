@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -39,7 +40,7 @@ type rowPlan struct {
 
 // output is one result column. Plain table columns are copied in bulk instead of evaluated.
 type output struct {
-	operand
+	expr.Operand
 	copyFrom int // column index in the batch, or copyTime, or copyNever to evaluate it
 }
 
@@ -54,10 +55,10 @@ type sortKey struct {
 }
 
 // planRows compiles a non-aggregate query.
-func (k *compiler) planRows(src *source, q *sql.Select) (*rowPlan, error) {
+func (k *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	scope := newRowScope(src)
-	k.scope = scope
-	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tags: q.Tags, cancelled: k.cancelled}
+	k.Scope = scope
+	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tags: q.Tags, cancelled: k.Cancelled}
 	var err error
 	if p.where, err = k.where(scope, q.Where); err != nil {
 		return nil, err
@@ -92,7 +93,7 @@ func pushdownRowLimit(q *sql.Select) int {
 }
 
 // output compiles one item of the select list, expanding * to all columns.
-func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
+func (k *planner) output(p *rowPlan, item sql.Item, names *[]string) error {
 	if star, ok := item.Expr.(*sql.Star); ok {
 		if !p.src.matchesQualifier(star.Table) {
 			return noColumnError(&sql.Ref{Name: star.Table + ".*"})
@@ -112,11 +113,11 @@ func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 		}
 		return nil
 	}
-	o, err := k.compile(item.Expr)
+	o, err := k.Compile(item.Expr)
 	if err != nil {
 		return err
 	}
-	out := output{operand: o, copyFrom: copyNever}
+	out := output{Operand: o, copyFrom: copyNever}
 	if r, ok := item.Expr.(*sql.Ref); ok {
 		if i, isColumn := p.scope.byName[r.Name]; isColumn {
 			out.copyFrom = i
@@ -125,7 +126,7 @@ func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 			out.copyFrom = copyTime
 		}
 	}
-	out.column.Name = item.Name()
+	out.Column.Name = item.Name()
 	p.out = append(p.out, out)
 	*names = append(*names, item.Name())
 	return nil
@@ -133,7 +134,7 @@ func (k *compiler) output(p *rowPlan, item sql.Item, names *[]string) error {
 
 // orderRows plans ORDER BY. A single table ordered by time needs no sort, because the scan
 // returns that order. Otherwise the sort keys become hidden columns.
-func (k *compiler) orderRows(p *rowPlan, q *sql.Select, names []string) error {
+func (k *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	if len(q.OrderBy) > 0 {
 		r, ok := q.OrderBy[0].Expr.(*sql.Ref)
 		if ok && p.src.isTime(r) {
@@ -149,11 +150,11 @@ func (k *compiler) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	for _, o := range q.OrderBy {
 		at := k.outputIndex(o.Expr, names)
 		if at < 0 {
-			key, err := k.compile(o.Expr)
+			key, err := k.Compile(o.Expr)
 			if err != nil {
 				return err
 			}
-			p.out = append(p.out, output{operand: key, copyFrom: copyNever})
+			p.out = append(p.out, output{Operand: key, copyFrom: copyNever})
 		} else {
 			p.out = append(p.out, p.out[at])
 		}
@@ -163,7 +164,7 @@ func (k *compiler) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 }
 
 // outputIndex returns the index of the output that e names by alias, text or position, or -1.
-func (k *compiler) outputIndex(e sql.Expr, names []string) int {
+func (k *planner) outputIndex(e sql.Expr, names []string) int {
 	if l, ok := e.(*sql.Literal); ok && l.Value.Type == sql.TypeBigInt && l.Value.Int >= 1 && l.Value.Int <= int64(len(names)) {
 		return int(l.Value.Int) - 1
 	}
@@ -192,7 +193,7 @@ var (
 func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, reservation *memory.Reservation) (*part, error) {
 	result := &part{super: p.src.table == nil, columns: make([]sql.Values, len(p.out)), keys: len(p.keys)}
 	for i := range p.out {
-		result.columns[i].Column = p.out[i].column
+		result.columns[i].Column = p.out[i].Column
 	}
 	width, err := rowWidth(result.columns)
 	if err != nil {
@@ -312,19 +313,19 @@ func (p *rowPlan) prune(r *part) {
 
 // collect appends the rows [from, to) of a batch to a result.
 func (p *rowPlan) collect(result *part, t *vnode.Table, rows *sql.Rows, from, to int) {
-	c := &cursor{table: t, rows: rows, cancelled: p.cancelled}
+	c := &expr.Cursor{Table: t, Rows: rows, Cancelled: p.cancelled}
 	for i := range p.out {
 		dst := &result.columns[i]
 		switch p.out[i].copyFrom {
 		case copyTime:
 			dst.Ints = append(dst.Ints, rows.Timestamps[from:to]...)
 		case copyNever:
-			for c.row = from; c.row < to; c.row++ {
-				if c.row%rowsPerCancelCheck == 0 && c.isCancelled() {
-					dst.AppendNulls(to - c.row) // the result is discarded
+			for c.Row = from; c.Row < to; c.Row++ {
+				if c.Row%rowsPerCancelCheck == 0 && c.IsCancelled() {
+					dst.AppendNulls(to - c.Row) // the result is discarded
 					break
 				}
-				dst.AppendValue(p.out[i].eval(c))
+				dst.AppendValue(p.out[i].Eval(c))
 			}
 		default:
 			dst.Append(&rows.Columns[p.out[i].copyFrom], from, to)
@@ -367,7 +368,7 @@ func compareOrdered(a, b sql.Value, o sql.Order) int {
 		}
 		return 1
 	}
-	c := compareValues(a, b)
+	c := expr.Compare(a, b)
 	if o.Desc {
 		return -c
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -14,26 +15,29 @@ import (
 // queries in result.go and rows.go. The rest of the file serves both kinds on the leader, and also
 // DELETE: it resolves the names of a table (source, rowScope) and splits the WHERE clause (where).
 
+// planner compiles the clauses of one statement into a plan. It is used by one goroutine.
+type planner struct{ expr.Compiler }
+
 // query runs a SELECT.
 func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
-	k := &compiler{moment: m, session: s, cancelled: cancelCheck(ctx)}
+	k := &planner{expr.Compiler{Time: m, User: s.User, Database: s.Database, Cancelled: cancelCheck(ctx)}}
 	if q.From == nil {
 		var r *Result
 		err := e.withCompileGate(ctx, s, func() (err error) { r, err = k.selectConstants(q); return err })
 		return r, causeOr(ctx, err)
 	}
 	if q.From.Query != nil {
-		return nil, unsupported("a subquery in FROM")
+		return nil, sql.Unsupported("a subquery in FROM")
 	}
 	name := inDatabase(s, q.From.Table)
 	if q.Tags && isAggregateQuery(q) {
-		return nil, unsupported("SELECT TAGS with aggregates")
+		return nil, sql.Unsupported("SELECT TAGS with aggregates")
 	}
 	if q.From.Table.Database == sql.InformationSchema {
-		return e.selectList(ctx, k, q, text)
+		return e.selectList(ctx, s, k, q, text)
 	}
 	if name == sql.InformationSchema || name == "performance_schema" {
-		return nil, unsupported("database " + name)
+		return nil, sql.Unsupported("database " + name)
 	}
 	db, err := e.database(ctx, name)
 	if err != nil {
@@ -99,7 +103,7 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 	if err != nil {
 		return nil, err
 	}
-	k := &compiler{moment: r.moment, precision: db.Options.TimeUnit(), session: Session{Database: r.database}, cancelled: cancelCheck(ctx)}
+	k := &planner{expr.Compiler{Time: r.moment, Precision: db.Options.TimeUnit(), Database: r.database, Cancelled: cancelCheck(ctx)}}
 	var p *part
 	reservation := &memory.Reservation{Share: r.share}
 	defer reservation.Release()
@@ -128,7 +132,7 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 			return nil, err
 		}
 	}
-	p.precision = k.precision
+	p.precision = k.Precision
 	return p, retainPart(ctx, reservation, p)
 }
 
@@ -151,8 +155,8 @@ func noTableError(name string) error {
 }
 
 // selectConstants answers a SELECT without FROM: one row.
-func (k *compiler) selectConstants(q *sql.Select) (*Result, error) {
-	k.scope = &listRow{} // a row without columns
+func (k *planner) selectConstants(q *sql.Select) (*Result, error) {
+	k.Scope = &listRow{} // a row without columns
 	if q.Where != nil || q.Window != nil || len(q.GroupBy)+len(q.PartitionBy)+len(q.OrderBy) > 0 {
 		return nil, &sql.Error{Code: sql.CodeSyntax, Text: "syntax error near \"SELECT\": FROM is missing"}
 	}
@@ -162,7 +166,7 @@ func (k *compiler) selectConstants(q *sql.Select) (*Result, error) {
 	}
 	var row []sql.Value
 	for _, o := range out {
-		row = append(row, o.eval(&cursor{}))
+		row = append(row, o.Eval(&expr.Cursor{}))
 	}
 	p := tableFor(out)
 	p.add(row...)
@@ -220,35 +224,35 @@ func noColumnError(r *sql.Ref) error {
 	return &sql.Error{Code: sql.CodeColumnName, Text: "Invalid column name: " + r.Name}
 }
 
-func (s *rowScope) ref(r *sql.Ref) (operand, error) {
+func (s *rowScope) Ref(r *sql.Ref) (expr.Operand, error) {
 	switch {
 	case !s.src.matchesQualifier(r.Table):
-		return operand{}, noColumnError(r)
+		return expr.Operand{}, noColumnError(r)
 	case isWindowName(r.Name):
-		return operand{}, noWindowError(r)
+		return expr.Operand{}, noWindowError(r)
 	case s.src.isTime(r):
 		s.perRow = true
-		return operand{column: s.src.schema.Time, eval: func(c *cursor) sql.Value {
-			return timestampValue(c.rows.Timestamps[c.row])
+		return expr.Operand{Column: s.src.schema.Time, Eval: func(c *expr.Cursor) sql.Value {
+			return timestampValue(c.Rows.Timestamps[c.Row])
 		}}, nil
 	case r.Name == "tbname":
-		return operand{column: varchar("tbname", vnode.MaxNameBytes), eval: func(c *cursor) sql.Value {
-			return text(c.table.Name)
+		return expr.Operand{Column: varchar("tbname", vnode.MaxNameBytes), Eval: func(c *expr.Cursor) sql.Value {
+			return text(c.Table.Name)
 		}}, nil
 	}
 	if column, ok := s.live[r.Name]; ok {
 		i := s.addColumn(column.Name)
 		s.perRow = true
-		return operand{column: column, eval: func(c *cursor) sql.Value {
-			return c.rows.Columns[i].Value(c.row)
+		return expr.Operand{Column: column, Eval: func(c *expr.Cursor) sql.Value {
+			return c.Rows.Columns[i].Value(c.Row)
 		}}, nil
 	}
 	for i, tag := range s.src.tags() {
 		if tag.Name == r.Name {
-			return operand{column: tag, eval: func(c *cursor) sql.Value { return s.src.schema.Tag(c.table, i) }}, nil
+			return expr.Operand{Column: tag, Eval: func(c *expr.Cursor) sql.Value { return s.src.schema.Tag(c.Table, i) }}, nil
 		}
 	}
-	return operand{}, noColumnError(r)
+	return expr.Operand{}, noColumnError(r)
 }
 
 // typeOf returns the type of r, or false if the name is unknown. Unlike ref, it does not add
@@ -268,15 +272,15 @@ func (s *rowScope) typeOf(r *sql.Ref) (sql.Type, bool) {
 	return sql.TypeNull, false
 }
 
-func (s *rowScope) call(c *sql.Call) (operand, bool, error) {
+func (s *rowScope) Call(c *sql.Call) (expr.Operand, bool, error) {
 	if c.Name == "tbname" && len(c.Args) == 0 {
-		o, err := s.ref(&sql.Ref{Name: "tbname"})
+		o, err := s.Ref(&sql.Ref{Name: "tbname"})
 		return o, true, err
 	}
 	if isAggregate(c) {
-		return operand{}, false, &sql.Error{Code: sql.CodeAggregateHere, Text: "Illegal use of an aggregate: " + sql.Brief(c) + " is not allowed here"}
+		return expr.Operand{}, false, &sql.Error{Code: sql.CodeAggregateHere, Text: "Illegal use of an aggregate: " + sql.Brief(c) + " is not allowed here"}
 	}
-	return operand{}, false, nil
+	return expr.Operand{}, false, nil
 }
 
 // addColumn adds a column to the scan if necessary, and returns its index in the batches.
@@ -294,8 +298,8 @@ func (s *rowScope) addColumn(name string) int {
 // per-row conditions.
 type where struct {
 	span      vnode.Range
-	tables    []operand
-	rows      []operand
+	tables    []expr.Operand
+	rows      []expr.Operand
 	cancelled func() bool
 }
 
@@ -307,33 +311,24 @@ func (w *where) anyTable() bool { return len(w.tables) == 0 }
 
 // table reports whether t satisfies the per-table conditions.
 func (w *where) table(t *vnode.Table) bool {
-	return allTrue(w.tables, &cursor{table: t, cancelled: w.cancelled})
+	return expr.AllTrue(w.tables, &expr.Cursor{Table: t, Cancelled: w.cancelled})
 }
 
 // keep clears keep[i] for each row that fails the per-row conditions.
 func (w *where) keep(t *vnode.Table, rows *sql.Rows, keep []bool) {
-	c := &cursor{table: t, rows: rows, cancelled: w.cancelled}
-	for c.row = range keep {
-		if c.row%rowsPerCancelCheck == 0 && c.isCancelled() {
-			clear(keep[c.row:])
+	c := &expr.Cursor{Table: t, Rows: rows, Cancelled: w.cancelled}
+	for c.Row = range keep {
+		if c.Row%rowsPerCancelCheck == 0 && c.IsCancelled() {
+			clear(keep[c.Row:])
 			return
 		}
-		keep[c.row] = keep[c.row] && allTrue(w.rows, c)
+		keep[c.Row] = keep[c.Row] && expr.AllTrue(w.rows, c)
 	}
-}
-
-func allTrue(conditions []operand, c *cursor) bool {
-	for _, o := range conditions {
-		if is, known := truth(o.eval(c)); !is || !known {
-			return false
-		}
-	}
-	return true
 }
 
 // where compiles and splits a WHERE clause. It adds the columns of per-row conditions to s.
-func (k *compiler) where(s *rowScope, e sql.Expr) (*where, error) {
-	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: k.cancelled}
+func (k *planner) where(s *rowScope, e sql.Expr) (*where, error) {
+	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: k.Cancelled}
 	for _, c := range conjuncts(e, nil) {
 		bounded, err := k.narrowRange(s.src, c, &w.span)
 		if err != nil {
@@ -343,11 +338,11 @@ func (k *compiler) where(s *rowScope, e sql.Expr) (*where, error) {
 			continue
 		}
 		s.perRow = false
-		o, err := k.compile(c)
+		o, err := k.Compile(c)
 		if err != nil {
 			return nil, err
 		}
-		if o = o.coerce(sql.TypeBool); s.perRow {
+		if o = o.Coerce(sql.TypeBool); s.perRow {
 			w.rows = append(w.rows, o)
 		} else {
 			w.tables = append(w.tables, o)
@@ -376,7 +371,7 @@ var mirrored = map[sql.Op]sql.Op{
 }
 
 // narrowRange narrows span if e compares the timestamp with a constant time.
-func (k *compiler) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool, error) {
+func (k *planner) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool, error) {
 	b, ok := e.(*sql.Binary)
 	if !ok || mirrored[b.Op] == 0 {
 		return false, nil
@@ -389,7 +384,7 @@ func (k *compiler) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool
 			return false, nil
 		}
 	}
-	ts, err := k.moment.Time(limit, k.precision)
+	ts, err := k.Time.Time(limit, k.Precision)
 	if err != nil {
 		if _, quoted := limit.(*sql.Literal); quoted {
 			return false, err // the literal is not a valid time
@@ -418,3 +413,6 @@ func nextTimestamp(ts int64) int64 {
 	}
 	return ts + 1
 }
+
+// rowsPerCancelCheck is the number of rows evaluated between cancellation checks.
+const rowsPerCancelCheck = 16

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -71,7 +72,7 @@ func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) 
 	case sql.ShowCreateDatabase:
 		return e.showCreateDatabase(ctx, q)
 	}
-	return nil, unsupported(q.String())
+	return nil, sql.Unsupported(q.String())
 }
 
 func milliseconds(t time.Time) sql.Value {
@@ -153,7 +154,7 @@ func (e *Engine) showCluster() *Result {
 	t := newTable(column("id", sql.TypeBigInt), varchar("name", 64), column("uptime", sql.TypeInt),
 		column("create_time", sql.TypeTimestamp), varchar("version", 10), column("level", sql.TypeInt))
 	t.add(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), milliseconds(c.Created),
-		text(strings.SplitN(Version, "-", 2)[0]), integer(int64(v.Level)))
+		text(strings.SplitN(expr.ServerVersion, "-", 2)[0]), integer(int64(v.Level)))
 	return t.result()
 }
 
@@ -229,7 +230,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	}
 	t := newTable(varchar(title, vnode.MaxNameBytes), varchar("of", vnode.MaxNameBytes))
 	add := func(name, stable string) {
-		if q.Like == "" || like(name, q.Like, cancelCheck(ctx)) {
+		if q.Like == "" || expr.Like(name, q.Like, cancelCheck(ctx)) {
 			t.add(text(name), text(stable))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
 func windowsIn(t *testing.T, zone, interval string) func(int64) (int64, int64) {
@@ -17,7 +18,7 @@ func windowsIn(t *testing.T, zone, interval string) func(int64) (int64, int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := &compiler{moment: sql.TimeContext{Zone: location}}
+	k := &planner{expr.Compiler{Time: sql.TimeContext{Zone: location}}}
 	window, err := k.windows(parsed.(*sql.Select).Window)
 	if err != nil {
 		t.Fatal(err)

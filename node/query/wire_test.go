@@ -209,7 +209,7 @@ func FuzzAnswers(f *testing.F) {
 		var columns []sql.Values
 		var rows int
 		if isAggregateQuery(q) {
-			r, err := (&compiler{}).finishAggregates(q, []*part{ours[1](), p}, unlimited)
+			r, err := (&planner{}).finishAggregates(q, []*part{ours[1](), p}, unlimited)
 			if err != nil {
 				return
 			}

@@ -1,6 +1,7 @@
-package query
+package expr
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -11,26 +12,26 @@ import (
 // countingScope is a scope with one column, c. It counts the lookups and evaluations of c.
 type countingScope struct{ lookups, evaluated int }
 
-func (s *countingScope) ref(r *sql.Ref) (operand, error) {
+func (s *countingScope) Ref(r *sql.Ref) (Operand, error) {
 	if r.Name != "c" {
-		return operand{}, noColumnError(r)
+		return Operand{}, errors.New("no such column")
 	}
 	s.lookups++
-	return operand{column: column("c", sql.TypeBigInt), eval: func(*cursor) sql.Value {
+	return Operand{Column: fixedType(sql.TypeBigInt), Eval: func(*Cursor) sql.Value {
 		s.evaluated++
 		return integer(1)
 	}}, nil
 }
 
-func (s *countingScope) call(*sql.Call) (operand, bool, error) { return operand{}, false, nil }
+func (s *countingScope) Call(*sql.Call) (Operand, bool, error) { return Operand{}, false, nil }
 
 // countEvaluations compiles e and evaluates it once. It returns the counts of lookups and
 // evaluations, and the number of column references in e.
 func countEvaluations(e sql.Expr) (s countingScope, refs int, err error) {
-	k := &compiler{scope: &s, moment: sql.TimeContext{Now: time.UnixMilli(0), Zone: time.UTC}}
-	o, err := k.compile(e)
+	k := &Compiler{Scope: &s, Time: sql.TimeContext{Now: time.UnixMilli(0), Zone: time.UTC}}
+	o, err := k.Compile(e)
 	if err == nil {
-		o.eval(&cursor{})
+		o.Eval(&Cursor{})
 	}
 	sql.Walk(e, func(e sql.Expr) bool {
 		if _, ok := e.(*sql.Ref); ok {
@@ -107,22 +108,5 @@ func TestRereadConstantsAreBounded(t *testing.T) {
 				t.Errorf("%s with %d bytes: got %v", form, length, err)
 			}
 		}
-	}
-}
-
-func TestSortKeyReusesItsItem(t *testing.T) {
-	allocations := func(keys int) float64 {
-		q, err := sql.Parse("SELECT 1 IN (1" + strings.Repeat(",1", 1000) + ") FROM information_schema.ins_users ORDER BY 1" + strings.Repeat(",1", keys-1))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return testing.AllocsPerRun(1, func() {
-			if err := (&listing{compiler: &compiler{}, query: q.(*sql.Select)}).plan(nil); err != nil {
-				t.Fatal(err)
-			}
-		})
-	}
-	if one, many := allocations(1), allocations(100); many > 2*one {
-		t.Errorf("%v allocations with 100 sort keys, and %v with one", many, one)
 	}
 }

@@ -1,0 +1,7 @@
+package query
+
+import "github.com/tarbitrator/tarbitrator/node/query/expr"
+
+// These aliases remain until the callers import the new packages.
+
+const Version = expr.ServerVersion
