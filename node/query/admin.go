@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file runs the statements that change the cluster's metadata: dnodes, databases, users,
@@ -172,7 +173,7 @@ func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDat
 	}
 	err = e.cluster.Exec(ctx, mnode.CreateDatabase{Name: q.Name, Options: databaseOptions(q, all), Owner: s.User, NoReplicate: q.NoReplicate, Restored: q.Restored})
 	if q.IfNotExists && errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
-		_, err = e.database(ctx, q.Name)
+		_, err = e.router.Database(ctx, q.Name)
 	}
 	return err
 }
@@ -219,7 +220,7 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 	if keepMinutes(q) == 0 {
 		return sql.Unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
 	}
-	db, err := e.database(ctx, q.Name)
+	db, err := e.router.Database(ctx, q.Name)
 	if err != nil {
 		return err
 	}
@@ -241,22 +242,22 @@ func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Res
 		return nil, err
 	}
 	defer leave()
-	db, err := e.database(ctx, inDatabase(s, q.Table))
+	db, err := e.router.Database(ctx, inDatabase(s, q.Table))
 	if err != nil {
 		return nil, err
 	}
-	schema, err := e.fetchSchema(ctx, db, shardOf(q.Table.Name, db.Groups), q.Table.Name)
+	schema, err := e.router.FetchSchema(ctx, db, route.ShardOf(q.Table.Name, db.Groups), q.Table.Name)
 	if err != nil {
 		return nil, err
 	}
-	t := newTable(varchar("field", 64), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
-	for _, c := range schema.columns {
-		t.add(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text(""))
+	t := route.NewPart(varchar("field", 64), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
+	for _, c := range schema.Columns {
+		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text(""))
 	}
-	for _, c := range schema.tags {
-		t.add(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text("TAG"))
+	for _, c := range schema.Tags {
+		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text("TAG"))
 	}
-	return t.result(), nil
+	return resultOf(t), nil
 }
 
 // execEverywhere runs a command that changes replication or write access. It returns once
@@ -312,7 +313,7 @@ func (e *Engine) grant(ctx context.Context, q *sql.Grant) error {
 		return err
 	}
 	if !exists {
-		return noTableError(q.On.Table)
+		return route.NoTableError(q.On.Table)
 	}
 	return e.cluster.Exec(ctx, mnode.GrantRights{User: q.User, Grant: g})
 }
@@ -332,7 +333,7 @@ func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g 
 	if on.Table == "" {
 		return g, true, nil
 	}
-	g.Of, exists, err = e.lookupSuperTable(ctx, on.Database, on.Table)
+	g.Of, exists, err = e.router.LookupSuperTable(ctx, on.Database, on.Table)
 	return g, exists, err
 }
 
@@ -347,7 +348,7 @@ func (e *Engine) dropGrants(ctx context.Context, db mnode.Database, q *sql.DropT
 			continue
 		}
 		// A drop that is going to fail for lack of a master must leave the grants alone.
-		if _, _, err := e.currentSuperTable(ctx, db.Name, name); err != nil {
+		if _, _, err := e.router.CurrentSuperTable(ctx, db.Name, name); err != nil {
 			return err
 		}
 		granted = append(granted, name)
@@ -376,7 +377,7 @@ func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.Und
 			continue
 		}
 		// A child table stays in the trash if another table has its name.
-		stable, _, err := e.currentSuperTable(ctx, db.Name, s.Table)
+		stable, _, err := e.router.CurrentSuperTable(ctx, db.Name, s.Table)
 		if err != nil {
 			return err
 		}
@@ -393,10 +394,10 @@ func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.Und
 // showGrants returns one row per privilege. A super user sees all accounts, and any other
 // user only their own.
 func (e *Engine) showGrants(s Session) *Result {
-	t := newTable(varchar("user_name", 24), varchar("privilege", 10), varchar("db_name", 64), varchar("table_name", 192))
+	t := route.NewPart(varchar("user_name", 24), varchar("privilege", 10), varchar("db_name", 64), varchar("table_name", 192))
 	for _, u := range e.visibleUsers(s) {
 		if u.Super {
-			t.add(text(u.Name), text("all"), text("*"), text(""))
+			t.AddRow(text(u.Name), text("all"), text("*"), text(""))
 		}
 		for _, g := range u.Grants {
 			for _, p := range []struct {
@@ -404,12 +405,12 @@ func (e *Engine) showGrants(s Session) *Result {
 				name string
 			}{{g.Read, "read"}, {g.Write, "write"}, {g.Replicate, "replicate"}} {
 				if p.has {
-					t.add(text(u.Name), text(p.name), text(cmp.Or(g.Database, "*")), text(g.Table))
+					t.AddRow(text(u.Name), text(p.name), text(cmp.Or(g.Database, "*")), text(g.Table))
 				}
 			}
 		}
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 // visibleUsers returns all accounts for a super user, and otherwise the session's own account.

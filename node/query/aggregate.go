@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -219,7 +220,7 @@ func (p *aggregatePlan) partColumns() []sql.Values {
 		columns = append(columns, column("count", sql.TypeBigInt), column("sum", sum), column("sum_over", sql.TypeBigInt), c, c,
 			c, column("first_time", sql.TypeTimestamp), c, column("last_time", sql.TypeTimestamp))
 	}
-	return newTable(columns...).columns
+	return route.NewPart(columns...).Columns
 }
 
 func sumType(t sql.Type) sql.Type {
@@ -233,22 +234,22 @@ func sumType(t sql.Type) sql.Type {
 }
 
 // run computes the partial aggregates of one slice of a vgroup.
-func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset slice, reservation *memory.Reservation) (*part, error) {
-	result := &part{super: p.src.table == nil, columns: p.partColumns()}
-	if _, err := rowWidth(result.columns); err != nil {
+func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Slice, reservation *memory.Reservation) (*route.Part, error) {
+	result := &route.Part{Super: p.src.table == nil, Columns: p.partColumns()}
+	if _, err := rowWidth(result.Columns); err != nil {
 		return nil, err
 	}
 	if p.where.empty() || (p.src.table != nil && !p.where.table(p.src.table)) {
 		return result, nil
 	}
 	request := vnode.AggregateRequest{
-		Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: subset.within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: reservation.More(ctx),
+		Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: subset.Within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: reservation.More(ctx),
 	}
 	if request.Range.From >= request.Range.To {
 		return result, nil
 	}
-	if p.src.table == nil && (!p.where.anyTable() || subset.depth > 0) {
-		request.Tables = func(t *vnode.Table) bool { return subset.has(t.Name) && p.where.table(t) }
+	if p.src.table == nil && (!p.where.anyTable() || subset.Depth > 0) {
+		request.Tables = func(t *vnode.Table) bool { return subset.Has(t.Name) && p.where.table(t) }
 	}
 	if len(p.where.rows) > 0 {
 		request.Filter = p.where.keep
@@ -276,12 +277,12 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset slice, r
 	const value = 16 // bytes per value: once in the part and once encoded
 	bytes := 0
 	for _, g := range groups {
-		bytes += len(g.Windows) * (len(result.columns)*value + 2*len(g.Key))
+		bytes += len(g.Windows) * (len(result.Columns)*value + 2*len(g.Key))
 	}
 	if err := request.Memory(int64(bytes)); err != nil {
 		return nil, err
 	}
-	result.startAt, result.hasAggregates = len(p.keys)+partStart, true
+	result.StartAt, result.HasAggregates = len(p.keys)+partStart, true
 	for _, g := range groups {
 		for i := range g.Windows {
 			p.add(result, keys.values[g.Key].values, &g.Windows[i])
@@ -338,10 +339,10 @@ func (p *partitions) encodeKey(c *expr.Cursor) string {
 }
 
 // add appends one window of one partition.
-func (p *aggregatePlan) add(to *part, keys []sql.Value, w *vnode.Window) {
+func (p *aggregatePlan) add(to *route.Part, keys []sql.Value, w *vnode.Window) {
 	at := 0
 	put := func(v sql.Value) {
-		to.columns[at].AppendValue(v)
+		to.Columns[at].AppendValue(v)
 		at++
 	}
 	for _, v := range keys {
@@ -368,7 +369,7 @@ func (p *aggregatePlan) add(to *part, keys []sql.Value, w *vnode.Window) {
 		put(a.Last())
 		put(timestampValue(a.LastTime))
 	}
-	to.rows++
+	to.Rows++
 }
 
 // keyOf encodes values as a map key. Different values have different keys.

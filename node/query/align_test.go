@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -29,7 +30,7 @@ type alignHost struct {
 
 func newAlignHost(t *testing.T) *alignHost {
 	s := &alignHost{testHost: newTestHost(t, nil), calls: -1}
-	s.engine.cluster = s
+	s.engine = withCluster(s.engine, s)
 	now := time.Now()
 	s.engine.config.GraceClock = func() (time.Duration, time.Time) { // each drop gets its own id
 		now = now.Add(time.Second)
@@ -213,7 +214,7 @@ func (s *alignHost) checkAligned(t *testing.T, want, kept string) {
 func TestAlignDisplacesPlainTable(t *testing.T) {
 	s := newAlignHost(t)
 	s.mustRun(t, "CREATE TABLE t (ts TIMESTAMP, a INT)")
-	s.behind = shardOf("t", s.view.Databases[0].Groups) // it has missed DROP TABLE t, too
+	s.behind = route.ShardOf("t", s.view.Databases[0].Groups) // it has missed DROP TABLE t, too
 	s.mustRun(t, "CREATE STABLE t (ts TIMESTAMP, a INT) TAGS (x INT)")
 	s.defined++
 	if err := s.align(t.Context()); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -26,38 +27,38 @@ import (
 // and the mnode then applies the statement in all vgroups (see define.go).
 
 // runChange runs a statement that modifies one table or super table.
-func (e *Engine) runChange(ctx context.Context, s Session, table sql.TableName, r *request) (*Result, error) {
-	db, err := e.database(ctx, inDatabase(s, table))
+func (e *Engine) runChange(ctx context.Context, s Session, table sql.TableName, r *route.Request) (*Result, error) {
+	db, err := e.router.Database(ctx, inDatabase(s, table))
 	if err != nil {
 		return nil, err
 	}
-	r.group, r.id, r.database = shardOf(table.Name, db.Groups), e.allocateIDs(1), db.Name
-	r.piped = e.cluster.View().Piped(db.Name)
+	r.Group, r.ID, r.Database = route.ShardOf(table.Name, db.Groups), e.router.AllocateIDs(1), db.Name
+	r.Piped = e.cluster.View().Piped(db.Name)
 	p, err := e.part(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	if !p.super {
-		return &Result{Affected: p.affected}, nil
+	if !p.Super {
+		return &Result{Affected: p.Affected}, nil
 	}
-	if _, ok := r.parsed.(*sql.Delete); ok {
-		return e.deleteInAll(ctx, db, table.Name, *r, p.affected)
+	if _, ok := r.Parsed.(*sql.Delete); ok {
+		return e.deleteInAll(ctx, db, table.Name, *r, p.Affected)
 	}
 	var bytes int64
-	if q, ok := r.parsed.(*sql.AlterTable); ok {
+	if q, ok := r.Parsed.(*sql.AlterTable); ok {
 		bytes = vnode.AlterationBytes(q.Alteration)
 	}
-	return &Result{}, e.reserveAndDefine(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: mnode.SQL(r.parsed.String())}, bytes)
+	return &Result{}, e.reserveAndDefine(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: mnode.SQL(r.Parsed.String())}, bytes)
 }
 
 // changePart is the vgroup side of runChange. v must be the leader.
-func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *request) (*part, error) {
+func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *route.Request) (*route.Part, error) {
 	err := v.Read(ctx)
-	if first, repeated := v.Outcome(r.id); repeated && (err == nil || isSuperseded(err)) {
-		return &part{affected: first.Rows}, nil
+	if first, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
+		return &route.Part{Affected: first.Rows}, nil
 	}
 	if err == nil {
-		err = v.ShareRemovals(ctx, r.piped)
+		err = v.ShareRemovals(ctx, r.Piped)
 	}
 	if err != nil {
 		return nil, err
@@ -67,20 +68,20 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *req
 		return nil, err
 	}
 	var op vnode.Op
-	p := &part{super: src.table == nil}
-	switch q := r.parsed.(type) {
+	p := &route.Part{Super: src.table == nil}
+	switch q := r.Parsed.(type) {
 	case *sql.AlterTable:
 		op, err = alterOp(src, q)
 	case *sql.SetTags:
-		op, err = setTagsOp(src, q, r.moment, v.Precision())
+		op, err = setTagsOp(src, q, r.Time, v.Precision())
 	case *sql.Delete:
-		op, p.affected, err = compileAndCountDelete(ctx, v, src, q, r)
+		op, p.Affected, err = compileAndCountDelete(ctx, v, src, q, r)
 	}
-	if err != nil || p.super {
+	if err != nil || p.Super {
 		return p, err
 	}
-	done, err := v.Write(ctx, vnode.Statement{ID: r.id, Op: op})
-	return &part{affected: done.Rows}, err
+	done, err := v.Write(ctx, vnode.Statement{ID: r.ID, Op: op})
+	return &route.Part{Affected: done.Rows}, err
 }
 
 func wrongTableError(format string, args ...any) error {
@@ -133,7 +134,7 @@ func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, er
 }
 
 // retryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
-func retryOnSchemaChange(run func() (*part, error)) (*part, error) {
+func retryOnSchemaChange(run func() (*route.Part, error)) (*route.Part, error) {
 	for try := 1; ; try++ {
 		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == maxAttempts {
 			return p, err
@@ -146,26 +147,26 @@ func retryOnSchemaChange(run func() (*part, error)) (*part, error) {
 
 // deleteInAll completes a DELETE on a super table after the first vgroup has counted its rows.
 // Nothing is deleted unless all other vgroups also return a count.
-func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string, r request, rows int64) (*Result, error) {
-	r.id = vnode.StatementID{} // counting needs no statement id
-	others, err := e.parts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.group }))
+func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string, r route.Request, rows int64) (*Result, error) {
+	r.ID = vnode.StatementID{} // counting needs no statement id
+	others, err := e.parts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range others {
-		rows += p.affected
+		rows += p.Affected
 	}
-	at := mnode.Moment{Now: r.moment.Now.UnixNano(), Zone: r.moment.Zone.String()}
-	return &Result{Affected: rows}, e.define(ctx, db, mnode.Define{Table: name, Delete: at, Text: mnode.SQL(r.text)})
+	at := mnode.Moment{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
+	return &Result{Affected: rows}, e.define(ctx, db, mnode.Define{Table: name, Delete: at, Text: mnode.SQL(r.Text)})
 }
 
 // compileDelete compiles a DELETE into the operation for one vgroup.
-func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *request, p sql.Precision) (vnode.Delete, error) {
+func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request, p sql.Precision) (vnode.Delete, error) {
 	if err := checkDeleteCondition(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
 	scope := newRowScope(src)
-	k := &planner{expr.Compiler{Time: r.moment, Precision: p, Database: r.database, Cancelled: cancelCheck(ctx), Scope: scope}}
+	k := &planner{expr.Compiler{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), Scope: scope}}
 	if err := k.checkBoolean(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
@@ -254,7 +255,7 @@ func checkDeleteCondition(e sql.Expr) error {
 }
 
 // compileAndCountDelete compiles and validates a DELETE, and counts the rows that it matches.
-func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *request) (vnode.Op, int64, error) {
+func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request) (vnode.Op, int64, error) {
 	op, err := compileDelete(ctx, src, q, r, v.Precision())
 	if err == nil {
 		op, err = v.SelectTables(ctx, op)
@@ -309,7 +310,7 @@ func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o mnode.D
 		return nil, err
 	}
 	g, _ := e.cluster.View().Group(v.Group())
-	r := &request{database: g.Database, moment: sql.TimeContext{Now: time.Unix(0, o.Moment.Now), Zone: e.senderZone(zone)}}
+	r := &route.Request{Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, o.Moment.Now), Zone: e.router.SenderZone(zone)}}
 	ctx = context.WithoutCancel(ctx)
 	return e.deletePlans.get(mnode.DefinitionStep{Number: o.Number, Group: v.Group()}, o.Floor, func() (vnode.Delete, error) {
 		op, err := compileDelete(ctx, src, q, r, v.Precision())

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -52,7 +53,7 @@ func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]b
 		if err := e.allowBackup(ctx, s, name); err != nil {
 			return nil, err
 		}
-		db, err := e.database(ctx, name)
+		db, err := e.router.Database(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -156,7 +157,7 @@ func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup
 	}
 	defer leave()
 	e.log.Info("vgroup backup started", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
-	if replica, ok := e.usableReplica(g); !ok {
+	if replica, ok := e.router.UsableReplica(g); !ok {
 		err = e.relay(ctx, g, known, to)
 	} else if err = e.catchUp(ctx, replica); err == nil {
 		x := &exporter{shard: e.shard(db, g), known: known, to: to, throttle: e.config.Throttle, interrupt: func(error) { interrupt() }}
@@ -189,14 +190,14 @@ func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, errBehind)
 	defer cancel()
 	err := v.Read(ctx)
-	if err == nil || !forwardable(err) {
+	if err == nil || !route.Forwardable(err) {
 		return err
 	}
-	p, err := e.forward(ctx, v.Group(), MethodNewest, nil, err)
+	p, err := e.router.Forward(ctx, v.Group(), MethodNewest, nil, err)
 	if err != nil {
 		return err
 	}
-	for v.Newest() < hlc.Timestamp(p.affected) {
+	for v.Newest() < hlc.Timestamp(p.Affected) {
 		if loop.Pause(ctx, 10*time.Millisecond) != nil {
 			return context.Cause(ctx)
 		}
@@ -207,7 +208,7 @@ func (e *Engine) catchUp(ctx context.Context, v *vnode.Vnode) error {
 var errBehind = noVgroupError("the replica on this host is behind; try another host")
 
 // handleNewest returns the latest HLC timestamp of g in part.affected. This host must lead g.
-func (e *Engine) handleNewest(ctx context.Context, g id.Group, _ []byte) (*part, error) {
+func (e *Engine) handleNewest(ctx context.Context, g id.Group, _ []byte) (*route.Part, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
 		return nil, noVgroupError("this host has no replica")
@@ -215,7 +216,7 @@ func (e *Engine) handleNewest(ctx context.Context, g id.Group, _ []byte) (*part,
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	return &part{affected: int64(v.Newest())}, nil
+	return &route.Part{Affected: int64(v.Newest())}, nil
 }
 
 // Users returns the accounts for a backup. They include password hashes, so the list is
@@ -300,7 +301,7 @@ func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page
 		return page, err
 	}
 	defer leave()
-	db, err := e.database(ctx, r.Database)
+	db, err := e.router.Database(ctx, r.Database)
 	if err != nil {
 		return page, err
 	}
@@ -338,7 +339,7 @@ func (e *Engine) handleSummary(ctx context.Context, _ id.UUID, g id.Group, body 
 		return nil, consensus.ErrNoGroup
 	}
 	db, _ := e.cluster.View().Database(r.Database)
-	groups, err := siblings(db, g)
+	groups, err := route.Siblings(db, g)
 	if err == nil {
 		err = v.Read(ctx)
 	}
@@ -346,7 +347,7 @@ func (e *Engine) handleSummary(ctx context.Context, _ id.UUID, g id.Group, body 
 		return nil, err
 	}
 	page := SummaryPage{Next: r.From}
-	owns := func(stable string) bool { return shardOf(stable, groups) == g }
+	owns := func(stable string) bool { return route.ShardOf(stable, groups) == g }
 	page.Summary, err = v.Summarize(ctx, &page.Next.Cursor, r.Span, summaryPageBytes, owns)
 	if err == nil && !page.Next.Cursor.End && e.config.Throttle != nil {
 		err = e.config.Throttle(ctx, summaryPageBytes)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -18,7 +19,7 @@ import (
 type collection struct {
 	query      *sql.Select
 	memory     memory.Reservation // released with the share
-	all        *part
+	all        *route.Part
 	partitions *partitionLimits // nil if there are no per-partition limits
 	pruneAt    int              // row count above which the partition limits are applied again
 	seen       map[string]bool  // keys of the rows so far, for DISTINCT
@@ -26,12 +27,12 @@ type collection struct {
 }
 
 // newCollection returns a collection for pages with the columns of layout.
-func newCollection(q *sql.Select, layout *part, from *memory.Share) (*collection, error) {
+func newCollection(q *sql.Select, layout *route.Part, from *memory.Share) (*collection, error) {
 	c := &collection{query: q, memory: memory.Reservation{Share: from}}
 	if hasPartitionColumns(q) {
-		keys := len(layout.columns) - layout.keys - len(q.PartitionBy)
+		keys := len(layout.Columns) - layout.SortKeys - len(q.PartitionBy)
 		if keys < 0 {
-			return nil, errBadResponse
+			return nil, route.ErrBadResponse
 		}
 		c.partitions = newPartitionLimits(q, keys)
 	}
@@ -39,33 +40,33 @@ func newCollection(q *sql.Select, layout *part, from *memory.Share) (*collection
 }
 
 // add appends a page, drops rows that the limits exclude, and reserves memory for the rest.
-func (c *collection) add(ctx context.Context, p *part) error {
+func (c *collection) add(ctx context.Context, p *route.Part) error {
 	if c.query.Distinct {
 		c.removeDuplicates(p)
 	}
 	if c.all == nil {
 		c.all = p
 	} else {
-		for i := range c.all.columns {
-			c.all.columns[i].Append(&p.columns[i], 0, p.rows)
+		for i := range c.all.Columns {
+			c.all.Columns[i].Append(&p.Columns[i], 0, p.Rows)
 		}
-		c.all.rows += p.rows
+		c.all.Rows += p.Rows
 	}
 	if c.partitions != nil {
-		if c.all.rows > c.pruneAt {
+		if c.all.Rows > c.pruneAt {
 			c.partitions.prune(c.all)
-			c.pruneAt = 2*c.all.rows + vnode.BatchRows
+			c.pruneAt = 2*c.all.Rows + vnode.BatchRows
 		}
-	} else if limit := pushdownRowLimit(c.query); limit >= 0 && c.all.keys > 0 && c.all.rows/2 > limit {
+	} else if limit := pushdownRowLimit(c.query); limit >= 0 && c.all.SortKeys > 0 && c.all.Rows/2 > limit {
 		c.sort()
 		sliceRows(c.all, 0, limit)
 	}
 	// The factor covers spare slice capacity and sorting, which copies one column at a time.
-	return c.memory.Need(ctx, int64(2*c.all.bytes()+16*c.all.rows)+c.seenBytes)
+	return c.memory.Need(ctx, int64(2*c.all.Bytes()+16*c.all.Rows)+c.seenBytes)
 }
 
 // removeDuplicates removes duplicate rows from p, including duplicates of rows on earlier pages.
-func (c *collection) removeDuplicates(p *part) {
+func (c *collection) removeDuplicates(p *route.Part) {
 	if c.seen == nil {
 		c.seen = map[string]bool{}
 	}
@@ -74,23 +75,23 @@ func (c *collection) removeDuplicates(p *part) {
 
 // sort orders the rows by the hidden key columns.
 func (c *collection) sort() {
-	keys := make([]sortKey, c.all.keys)
+	keys := make([]sortKey, c.all.SortKeys)
 	for i := range keys {
-		keys[i] = sortKey{column: len(c.all.columns) - len(keys) + i, order: c.query.OrderBy[i]}
+		keys[i] = sortKey{column: len(c.all.Columns) - len(keys) + i, order: c.query.OrderBy[i]}
 	}
 	sortPart(c.all, keys)
 }
 
 // finish sorts the rows, applies the limits and returns them without hidden columns.
-func (c *collection) finish() *part {
+func (c *collection) finish() *route.Part {
 	if c.partitions != nil {
 		c.partitions.finish(c.query, c.all)
 	}
-	if c.all.keys > 0 {
+	if c.all.SortKeys > 0 {
 		c.sort()
-		c.all.columns = c.all.columns[:len(c.all.columns)-c.all.keys]
+		c.all.Columns = c.all.Columns[:len(c.all.Columns)-c.all.SortKeys]
 	}
-	if c.query.Distinct && (c.partitions != nil || c.all.keys > 0) { // rows may have differed only in hidden columns
+	if c.query.Distinct && (c.partitions != nil || c.all.SortKeys > 0) { // rows may have differed only in hidden columns
 		distinct(c.all)
 	}
 	if !limitsPerPartition(c.query) {
@@ -102,19 +103,19 @@ func (c *collection) finish() *part {
 // bufferedPages serves a fully materialized result in pages, so that the memory budget can observe
 // whether the client is making progress.
 type bufferedPages struct {
-	all *part
+	all *route.Part
 	at  int
 }
 
-func (b *bufferedPages) next(context.Context) (*part, error) {
-	if b.at == b.all.rows {
+func (b *bufferedPages) next(context.Context) (*route.Part, error) {
+	if b.at == b.all.Rows {
 		return nil, nil
 	}
-	to := min(b.all.rows, b.at+max(1, pageBytes*b.all.rows/max(1, b.all.bytes())))
-	p := b.all.emptyClone()
-	p.rows = to - b.at
-	for i := range p.columns {
-		p.columns[i].Append(&b.all.columns[i], b.at, to)
+	to := min(b.all.Rows, b.at+max(1, pageBytes*b.all.Rows/max(1, b.all.Bytes())))
+	p := b.all.EmptyClone()
+	p.Rows = to - b.at
+	for i := range p.Columns {
+		p.Columns[i].Append(&b.all.Columns[i], b.at, to)
 	}
 	b.at = to
 	return p, nil
@@ -122,13 +123,13 @@ func (b *bufferedPages) next(context.Context) (*part, error) {
 
 // paged splits r into pages if it is larger than pageBytes.
 func (r *Result) paged(ctx context.Context) *Result {
-	all := &part{columns: r.Columns, rows: r.Rows}
-	if all.bytes() <= pageBytes {
+	all := &route.Part{Columns: r.Columns, Rows: r.Rows}
+	if all.Bytes() <= pageBytes {
 		return r
 	}
 	b := &bufferedPages{all: all}
 	first, _ := b.next(ctx) // bufferedPages.next never fails
-	r.Columns, r.Rows, r.rest = first.columns, first.rows, b
+	r.Columns, r.Rows, r.rest = first.Columns, first.Rows, b
 	return r
 }
 
@@ -192,34 +193,36 @@ func (k *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 }
 
 // prune drops the rows that cannot be in the final result.
-func (l *partitionLimits) prune(p *part) { applyPartitionLimits(p, l.from, l.keys, &l.rows, &l.count) }
+func (l *partitionLimits) prune(p *route.Part) {
+	applyPartitionLimits(p, l.from, l.keys, &l.rows, &l.count)
+}
 
 // finish applies the limits of q to the complete result and removes the partition keys.
-func (l *partitionLimits) finish(q *sql.Select, p *part) {
+func (l *partitionLimits) finish(q *sql.Select, p *route.Part) {
 	rows := q.Limit
 	if !limitsPerPartition(q) {
 		rows = nil
 	}
 	applyPartitionLimits(p, l.from, l.keys, rows, q.SLimit)
-	p.columns = append(p.columns[:l.from:l.from], p.columns[l.from+l.keys:]...)
+	p.Columns = append(p.Columns[:l.from:l.from], p.Columns[l.from+l.keys:]...)
 }
 
 // applyPartitionLimits sorts p by partition, then applies the limit partitions to the partitions and
 // the limit rows within each. The keys are in columns [from, from+keys).
-func applyPartitionLimits(p *part, from, keys int, rows, partitions *sql.Limit) {
+func applyPartitionLimits(p *route.Part, from, keys int, rows, partitions *sql.Limit) {
 	by := make([]sortKey, keys)
 	for i := range by {
 		by[i].column = from + i
 	}
 	sortPart(p, by)
 	var starts []int
-	for i := range p.rows {
-		if i == 0 || p.compareRows(by, i-1, i) != 0 {
+	for i := range p.Rows {
+		if i == 0 || compareRows(p, by, i-1, i) != 0 {
 			starts = append(starts, i)
 		}
 	}
 	first, last := bounds(partitions, len(starts))
-	starts = append(starts, p.rows)
+	starts = append(starts, p.Rows)
 	var kept []int
 	for i := first; i < last; i++ {
 		lo, hi := bounds(rows, starts[i+1]-starts[i])
@@ -227,7 +230,7 @@ func applyPartitionLimits(p *part, from, keys int, rows, partitions *sql.Limit) 
 			kept = append(kept, row)
 		}
 	}
-	if len(kept) < p.rows {
-		p.pick(kept)
+	if len(kept) < p.Rows {
+		p.Pick(kept)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -26,7 +27,7 @@ import (
 
 // createStable creates a super table.
 func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable) error {
-	db, err := e.database(ctx, inDatabase(s, q.Table))
+	db, err := e.router.Database(ctx, inDatabase(s, q.Table))
 	if err != nil {
 		return err
 	}
@@ -42,11 +43,11 @@ func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable
 
 // stableExists reports whether the leader of the name's vgroup confirms that it is a super table.
 func (e *Engine) stableExists(ctx context.Context, db mnode.Database, name string) bool {
-	if stable, _, err := e.currentSuperTable(ctx, db.Name, name); err != nil || stable != "" {
+	if stable, _, err := e.router.CurrentSuperTable(ctx, db.Name, name); err != nil || stable != "" {
 		return false
 	}
-	s, err := e.fetchSchema(ctx, db, shardOf(name, db.Groups), name)
-	return err == nil && len(s.tags) > 0
+	s, err := e.router.FetchSchema(ctx, db, route.ShardOf(name, db.Groups), name)
+	return err == nil && len(s.Tags) > 0
 }
 
 // reserveAndDefine is define for a statement that adds so many bytes to the catalog of every vgroup.
@@ -66,13 +67,13 @@ func (e *Engine) reserveAndDefine(ctx context.Context, db mnode.Database, d mnod
 func (e *Engine) dropStables(ctx context.Context, s Session, q *sql.DropTable) error {
 	var errs []error
 	for _, t := range q.Tables {
-		db, err := e.database(ctx, inDatabase(s, t.Table))
+		db, err := e.router.Database(ctx, inDatabase(s, t.Table))
 		if err == nil {
 			err = e.dropStable(ctx, db, t.Table.Name, t.IfExists, e.Grace())
 		}
 		errs = append(errs, err)
 	}
-	return unknownIfPartial(slices.Contains(errs, nil), firstError(errs))
+	return route.UnknownIfPartial(slices.Contains(errs, nil), route.FirstError(errs))
 }
 
 func (e *Engine) dropStable(ctx context.Context, db mnode.Database, name string, ifExists bool, grace mnode.Grace) error {
@@ -82,18 +83,18 @@ func (e *Engine) dropStable(ctx context.Context, db mnode.Database, name string,
 
 // define submits d to the mnode, starting with the vgroup that the table name hashes to.
 func (e *Engine) define(ctx context.Context, db mnode.Database, d mnode.Define) error {
-	d.Database, d.First = db.Name, slices.Index(db.Groups, shardOf(d.Table, db.Groups))
+	d.Database, d.First = db.Name, slices.Index(db.Groups, route.ShardOf(d.Table, db.Groups))
 	return e.cluster.Define(ctx, d)
 }
 
 // handleDefine applies an order from the mnode leader to vgroup g. This host must lead g.
-func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*part, error) {
+func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
 	o, parsed, err := decodeOrder(body)
 	if err != nil {
 		return nil, err
 	}
 	if len(o.Align) > 0 {
-		return &part{}, e.alignStables(ctx, o)
+		return &route.Part{}, e.alignStables(ctx, o)
 	}
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
@@ -109,7 +110,7 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*pa
 		return nil, err
 	}
 	_, err = v.Write(ctx, vnode.Statement{Op: vnode.Date(o.Date).On(op)})
-	return &part{}, err
+	return &route.Part{}, err
 }
 
 // decodeOrder decodes an order and parses its statement, if it has one.

@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file defines the Engine, of which a host has one, and the path that every statement takes:
@@ -29,10 +29,8 @@ import (
 // Cluster is the query layer's interface to its host. *host.Host implements all methods
 // except Vnode, which depends on the host's concrete shard type.
 type Cluster interface {
-	// View returns this host's latest metadata. It is cheap.
-	View() *mnode.View
-	// Refresh returns up-to-date metadata, after contacting the mnode leader.
-	Refresh(ctx context.Context) (*mnode.View, error)
+	route.Cluster
+
 	// Overview returns the last known state of the cluster without blocking.
 	Overview() host.Overview
 	// Failovers returns the leader changes, newest first, without blocking.
@@ -41,14 +39,6 @@ type Cluster interface {
 	BalancePlan(ctx context.Context) ([]mnode.PlanRow, error)
 	// Alarms returns the active alarms, most urgent first, without blocking.
 	Alarms() []alarm.Alarm
-	// Vnode returns this host's replica of g, if it has one.
-	Vnode(g id.Group) (*vnode.Vnode, bool)
-	// UpToDate reports, without blocking, whether that replica has all entries that were
-	// committed until about a second ago.
-	UpToDate(g id.Group) bool
-	// Forward calls a method on the leader of g. It waits for a leader until ctx is done.
-	// The body carries its own id, so it may be resent when the outcome is unknown.
-	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
 
 	// The remaining methods change the metadata. Each waits until this host's View includes
 	// the change.
@@ -93,7 +83,7 @@ type Engine struct {
 	config      Config
 	cluster     Cluster
 	log         *slog.Logger
-	seq         atomic.Uint64
+	router      *route.Router
 	inserts     insertionPool
 	audit       auditLog
 	lastRefresh atomic.Int64 // Unix nanoseconds of the last metadata refresh by recheckAfterRefresh
@@ -121,7 +111,8 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
 	return &Engine{
-		config: config, cluster: cluster, log: log, audit: auditLog{log: log, refilled: map[string]time.Time{}},
+		config: config, cluster: cluster, log: log, router: route.New(cluster, config.Zone, config.Boot),
+		audit:  auditLog{log: log, refilled: map[string]time.Time{}},
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2), transfers: memory.NewGate(16),
 		deliveries: memory.NewGate(16), lists: memory.NewGate(2), changing: memory.NewGate(64),
 		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
@@ -154,7 +145,7 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 		waitCtx, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
 		defer cancel()
 	}
-	err = e.retryOnReroute(waitCtx, func() error { return e.Allow(waitCtx, s, parsed, parsed.Permissions()...) })
+	err = e.router.RetryOnReroute(waitCtx, func() error { return e.Allow(waitCtx, s, parsed, parsed.Permissions()...) })
 	if err == nil && isAudited(parsed) && !e.userOf(s).Super {
 		leave, err := enter(waitCtx, e.changing, s, 1, "schema changes or deletions")
 		if err != nil {
@@ -205,7 +196,7 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 		return e.query(ctx, s, q, moment, text)
 	case *sql.Use:
 		if _, ok := e.cluster.View().Database(q.Database); !ok {
-			if _, err := e.database(ctx, q.Database); err != nil {
+			if _, err := e.router.Database(ctx, q.Database); err != nil {
 				return nil, err
 			}
 		}
@@ -219,51 +210,14 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 	case *sql.UndropOrPurge:
 		return &Result{}, e.untrash(ctx, s, *q)
 	case sql.Change:
-		return e.runChange(ctx, s, q.Target(), &request{moment: moment, text: text, parsed: q})
+		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q})
 	}
 	return &Result{}, e.administer(ctx, s, parsed)
-}
-
-// allocateIDs allocates n consecutive statement ids and returns the first.
-func (e *Engine) allocateIDs(n int) vnode.StatementID {
-	last := e.seq.Add(uint64(n))
-	return vnode.StatementID{Boot: e.config.Boot, Seq: last - uint64(n) + 1}
-}
-
-// database looks up a database. If it is unknown or not ready in the local metadata, it
-// refreshes the metadata from the mnode leader before it reports an error.
-func (e *Engine) database(ctx context.Context, name string) (mnode.Database, error) {
-	if name == "" {
-		return mnode.Database{}, &sql.Error{Code: sql.CodeNoDatabase, Text: "Database not specified"}
-	}
-	db, ok := e.cluster.View().Database(name)
-	if ok && db.Ready {
-		return db, nil
-	}
-	if v, err := e.cluster.Refresh(ctx); err == nil {
-		db, ok = v.Database(name)
-	} else if !ok {
-		return mnode.Database{}, err
-	}
-	switch {
-	case !ok:
-		return mnode.Database{}, &mnode.Error{Code: mnode.CodeNoDatabase, Text: "Database not exist: " + name}
-	case len(db.Groups) == 0:
-		return mnode.Database{}, &mnode.Error{Code: mnode.CodeCreating, Text: "Database in creating status: " + name}
-	}
-	return db, nil
 }
 
 // inDatabase returns the database of t, or the session's default if t is unqualified.
 func inDatabase(s Session, t sql.TableName) string {
 	return cmp.Or(t.Database, s.Database)
-}
-
-// forwardable reports whether a request that failed locally with err should be sent to the
-// leader. That includes unknown outcomes, which the leader may be able to resolve.
-func forwardable(err error) bool {
-	o := outcome.Of(err)
-	return o == outcome.Elsewhere || o == outcome.Unknown
 }
 
 // SocketAddress is the Address of a client on the host's Unix socket.

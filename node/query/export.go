@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -172,7 +173,7 @@ func (e *Engine) relay(ctx context.Context, g id.Group, known backup.DigestSet, 
 			return err
 		}
 		if len(chunk) == 0 {
-			return errBadResponse
+			return route.ErrBadResponse
 		}
 		if _, err := to.Write(chunk[1:]); err != nil {
 			return err
@@ -185,10 +186,10 @@ func (e *Engine) relay(ctx context.Context, g id.Group, known backup.DigestSet, 
 
 // decodeRelay decodes a chunk request: the relay's key, the chunk number and the days to omit.
 func decodeRelay(body []byte) (key, number uint64, known backup.DigestSet, err error) {
-	r := &reader{unpack.From(body)}
+	r := &route.Reader{Reader: unpack.From(body)}
 	key, number = r.Uint64(), r.Uint64()
 	known, err = backup.DecodeDigestSet(r.Bytes(uint64(len(r.Rest()))))
-	return key, number, known, errors.Join(r.end(), err)
+	return key, number, known, errors.Join(r.Finish(), err)
 }
 
 // handleRelay returns the requested chunk, preceded by a byte that is 1 for the last chunk.

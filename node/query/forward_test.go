@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -94,10 +95,10 @@ func TestRetriedDropFindsTable(t *testing.T) {
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}}}
 	for i, want := range []int{1, 1, 0} {
 		stmtID := vnode.StatementID{Boot: 2, Seq: 1 + uint64(i)/2}
-		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &request{group: 2, id: stmtID}}
+		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: stmtID}}
 		p, err := d.drop(t.Context(), drop)
-		if err != nil || p.rows != want {
-			t.Errorf("try %d: found %d tables, %v, want %d", i+1, p.rows, err, want)
+		if err != nil || p.Rows != want {
+			t.Errorf("try %d: found %d tables, %v, want %d", i+1, p.Rows, err, want)
 		}
 	}
 }
@@ -113,7 +114,7 @@ func TestPartialDropIsUnknownOutcome(t *testing.T) {
 	}
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}, {Table: sql.TableName{Name: "u"}}}}
 	for _, want := range []bool{true, false} { // the second statement names only u, which is not dropped
-		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &request{group: 2, id: vnode.StatementID{Boot: 2, Seq: 1}}}
+		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: vnode.StatementID{Boot: 2, Seq: 1}}}
 		if !want {
 			drop.Tables = drop.Tables[1:]
 		}
@@ -126,19 +127,19 @@ func TestPartialDropIsUnknownOutcome(t *testing.T) {
 // A write that succeeds in one of two groups has an unknown outcome if the other is unavailable.
 func TestPartialWriteError(t *testing.T) {
 	noMaster := &outcome.NoMasterError{Group: 3, Err: &consensus.NotLeaderError{Group: 3}}
-	change, query := &request{id: vnode.StatementID{Boot: 1, Seq: 1}}, &request{}
+	change, query := &route.Request{ID: vnode.StatementID{Boot: 1, Seq: 1}}, &route.Request{}
 	for _, c := range []struct {
 		name    string
-		r       *request
-		answers []*part
+		r       *route.Request
+		answers []*route.Part
 		other   error
 		unknown bool
 	}{
-		{"partial write, other group has no leader", change, []*part{{}, nil}, noMaster, true},
-		{"partial write, other group is busy", change, []*part{{}, nil}, consensus.ErrBusy, true},
-		{"partial write, other group rejects it", change, []*part{{}, nil}, vnode.ErrTableExists, false},
-		{"write that failed in both groups", change, []*part{nil, nil}, noMaster, false},
-		{"a query", query, []*part{{}, nil}, noMaster, false},
+		{"partial write, other group has no leader", change, []*route.Part{{}, nil}, noMaster, true},
+		{"partial write, other group is busy", change, []*route.Part{{}, nil}, consensus.ErrBusy, true},
+		{"partial write, other group rejects it", change, []*route.Part{{}, nil}, vnode.ErrTableExists, false},
+		{"write that failed in both groups", change, []*route.Part{nil, nil}, noMaster, false},
+		{"a query", query, []*route.Part{{}, nil}, noMaster, false},
 	} {
 		if got := outcome.MayBeDone(partialWriteError(c.r, c.answers, c.other)); got != c.unknown {
 			t.Errorf("%s: unknown is %v, want %v", c.name, got, c.unknown)
@@ -156,8 +157,8 @@ func TestForwardedQueryOutOfMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer others.Release()
-	r := request{database: "d", moment: sql.TimeContext{Zone: time.UTC}, text: "SELECT ts, v, s FROM st"}
-	answer, err := e.Handlers()[MethodPart](t.Context(), id.UUID{}, s.group, r.encode())
+	r := route.Request{Database: "d", Time: sql.TimeContext{Zone: time.UTC}, Text: "SELECT ts, v, s FROM st"}
+	answer, err := e.Handlers()[route.MethodPart](t.Context(), id.UUID{}, s.group, r.Encode())
 	if !isNoMemory(err) {
 		t.Errorf("got a response of %d bytes, %v, want an out-of-memory error", len(answer), err)
 	}

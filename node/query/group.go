@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -237,11 +238,11 @@ func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*gr
 
 // mergeGroups merges the parts of all vgroups and sorts the groups by partition and window.
 // If keepEmpty is true and there are no rows, it returns one empty group.
-func mergeGroups(parts []*part, keys int, keepEmpty bool) []*group {
+func mergeGroups(parts []*route.Part, keys int, keepEmpty bool) []*group {
 	byKey := map[string]*group{}
 	var all []*group
 	for _, p := range parts {
-		for row := range p.rows {
+		for row := range p.Rows {
 			g := groupAt(p, keys, row)
 			name := keyOf(append(slices.Clone(g.keys), timestampValue(g.start)))
 			known, ok := byKey[name]
@@ -254,7 +255,7 @@ func mergeGroups(parts []*part, keys int, keepEmpty bool) []*group {
 		}
 	}
 	if keepEmpty && len(all) == 0 {
-		all = append(all, &group{columns: make([]columnAggregates, (len(parts[0].columns)-keys-partFixed)/aggWidth)})
+		all = append(all, &group{columns: make([]columnAggregates, (len(parts[0].Columns)-keys-partFixed)/aggWidth)})
 	}
 	slices.SortStableFunc(all, compareGroups)
 	return all
@@ -269,10 +270,10 @@ func compareGroups(a, b *group) int {
 	return int(min(1, max(-1, a.start-b.start)))
 }
 
-func groupAt(p *part, keys, row int) *group {
+func groupAt(p *route.Part, keys, row int) *group {
 	at := 0
 	take := func() sql.Value {
-		v := p.columns[at].Value(row)
+		v := p.Columns[at].Value(row)
 		at++
 		return v
 	}
@@ -282,7 +283,7 @@ func groupAt(p *part, keys, row int) *group {
 	}
 	g.start, g.end = take().Int, take().Int
 	g.rows, g.first, g.last = take().Int, take().Int, take().Int
-	g.columns = make([]columnAggregates, (len(p.columns)-at)/aggWidth)
+	g.columns = make([]columnAggregates, (len(p.Columns)-at)/aggWidth)
 	for i := range g.columns {
 		m := &g.columns[i]
 		m.count, m.sum, m.sumOverflow, m.min, m.max = take().Int, take(), take().Int, take(), take()

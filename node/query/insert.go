@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -37,10 +37,10 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Tim
 			e.inserts.put(work)
 			return &Result{Affected: affected}, nil
 		}
-		if work = work.forRetry(); tries < maxAttempts && !isSuperseded(err) {
+		if work = work.forRetry(); tries < maxAttempts && !route.IsSuperseded(err) {
 			err = e.refreshSchemas(ctx, s, work, err)
 		}
-		if tries < maxAttempts && e.shouldReroute(ctx, view, err) {
+		if tries < maxAttempts && e.router.ShouldReroute(ctx, view, err) {
 			work.resetSchemas()
 			err = nil
 		}
@@ -92,8 +92,8 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 		}
 	}
 	p.stale = rowMismatch // cleared once the rows are parsed
-	t := vnode.TableRows{Table: target.Table.Name, SchemaHash: p.schema.id}
-	if t.Rows, t.From, err = q.Read(p.schema.columns, m, to.precision, &work.rows); err != nil {
+	t := vnode.TableRows{Table: target.Table.Name, SchemaHash: p.schema.Hash}
+	if t.Rows, t.From, err = q.Read(p.schema.Columns, m, to.precision, &work.rows); err != nil {
 		return err
 	}
 	t.To = t.Rows.Len()
@@ -102,7 +102,7 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is not in the same database as " + target.Table.String()}
 		}
 		first := len(work.tags)
-		if work.tags, err = m.AppendTagValues(work.tags, u, p.schema.tags, to.precision); err != nil {
+		if work.tags, err = m.AppendTagValues(work.tags, u, p.schema.Tags, to.precision); err != nil {
 			return err
 		}
 		t.Using = work.using(u.Table.Name, first)
@@ -116,20 +116,20 @@ func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.
 // write stores one vgroup's batch, locally if this host is the leader and otherwise by
 // forwarding it. It retries under the same id until the outcome is known or ctx is done.
 func (e *Engine) write(ctx context.Context, b *batch) (int64, error) {
-	stmtID := e.allocateIDs(1)
+	stmtID := e.router.AllocateIDs(1)
 	var first error
 	if v, ok := e.cluster.Vnode(b.group); ok {
 		var result vnode.Result
 		result, first = v.Write(ctx, vnode.Statement{ID: stmtID, Op: vnode.Insert{Tables: b.tables}})
-		if first == nil || !forwardable(first) {
+		if first == nil || !route.Forwardable(first) {
 			return result.Rows, first
 		}
 	}
-	p, err := e.forward(ctx, b.group, MethodInsert, encodeInsert(stmtID, b), first)
+	p, err := e.router.Forward(ctx, b.group, MethodInsert, encodeInsert(stmtID, b), first)
 	if err != nil {
 		return 0, err
 	}
-	return p.affected, nil
+	return p.Affected, nil
 }
 
 // writeAll stores all batches. If every failure is due to a stale schema or route, it marks
@@ -139,7 +139,7 @@ func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 		b := &work.batches[0]
 		b.stored, b.err = e.write(ctx, b)
 	} else {
-		fanOut(len(work.batches), func(i int) {
+		route.FanOut(len(work.batches), func(i int) {
 			b := &work.batches[i]
 			b.stored, b.err = e.write(ctx, b)
 		})
@@ -152,7 +152,7 @@ func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 	var first error
 	for i := range work.batches {
 		b := &work.batches[i]
-		first = moreSevere(first, b.err)
+		first = route.MoreSevere(first, b.err)
 		for _, n := range b.refIndexes {
 			work.tableRefs[n].stored = b.err == nil
 			if b.err != nil && retryable {
@@ -160,23 +160,6 @@ func (e *Engine) writeAll(ctx context.Context, work *insertion) error {
 			}
 		}
 		work.stored += b.stored
-	}
-	return first
-}
-
-// firstError returns the first unknown outcome in errs, because the client must learn of it,
-// or else the first non-nil error.
-func firstError(errs []error) error {
-	var first error
-	for _, err := range errs {
-		first = moreSevere(first, err)
-	}
-	return first
-}
-
-func moreSevere(first, next error) error {
-	if first == nil || outcome.MayBeDone(next) && !outcome.MayBeDone(first) {
-		return next
 	}
 	return first
 }
@@ -205,7 +188,7 @@ func (p *PartialError) Stored() string {
 func (p *PartialError) Unwrap() error { return p.Err }
 
 // handleInsert stores forwarded rows on this host, which must lead their group.
-func (e *Engine) handleInsert(ctx context.Context, g id.Group, body []byte) (*part, error) {
+func (e *Engine) handleInsert(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
 	stmtID, b, err := decodeInsert(body)
 	if err != nil {
 		return nil, err
@@ -218,7 +201,7 @@ func (e *Engine) handleInsert(ctx context.Context, g id.Group, body []byte) (*pa
 	if err != nil {
 		return nil, err
 	}
-	return &part{affected: result.Rows}, nil
+	return &route.Part{Affected: result.Rows}, nil
 }
 
 // destination is a database that an INSERT writes to. It is resolved once per attempt, so
@@ -230,8 +213,8 @@ type destination struct {
 	routes    int  // index of its first entry in insertion.routes
 }
 
-// route caches the local replica and the batch of one vgroup. It is zero until first used.
-type route struct {
+// vgroupRoute caches the local replica and the batch of one vgroup. It is zero until first used.
+type vgroupRoute struct {
 	group   id.Group
 	replica *vnode.Vnode // nil if this host has no replica
 	batch   int          // index in insertion.batches, or noBatch
@@ -258,21 +241,21 @@ func (e *Engine) destinationOf(ctx context.Context, s Session, q *sql.Insert, wo
 	if to != nil {
 		return to, nil
 	}
-	db, err := e.database(ctx, name)
+	db, err := e.router.Database(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	work.destinations = append(work.destinations, destination{db, db.Options.TimeUnit(), e.allowsAllTables(s, name), len(work.routes)})
-	work.routes = append(work.routes, make([]route, len(db.Groups))...)
+	work.routes = append(work.routes, make([]vgroupRoute, len(db.Groups))...)
 	return &work.destinations[len(work.destinations)-1], nil
 }
 
-// routeOf returns the route to the vgroup that shardOf selects for the table.
-func (e *Engine) routeOf(work *insertion, to *destination, table string) *route {
+// routeOf returns the route to the vgroup that ShardOf selects for the table.
+func (e *Engine) routeOf(work *insertion, to *destination, table string) *vgroupRoute {
 	shard := mnode.Shard(table, len(to.db.Groups))
 	r := &work.routes[to.routes+shard]
 	if r.group == 0 {
-		*r = route{group: to.db.Groups[shard], batch: noBatch}
+		*r = vgroupRoute{group: to.db.Groups[shard], batch: noBatch}
 		if v, ok := e.cluster.Vnode(r.group); ok {
 			r.replica = v
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // The tables of one INSERT share buffers. Each must still get its own rows and tags, and keep
@@ -65,7 +66,7 @@ func TestInsertChecksRightsPerTable(t *testing.T) {
 	l.view.Users = append(l.view.Users,
 		mnode.User{Name: "u1", Grants: []mnode.Grant{{Database: "d", Table: "t0", Write: true}, {Database: "d", Read: true}}},
 		mnode.User{Name: "u2", Grants: []mnode.Grant{{Database: "d", Write: true}}})
-	l.engine.cluster = caughtUp{l}
+	l.engine = withCluster(l.engine, caughtUp{l})
 	for user, second := range map[string]string{"u1": "d.t1", "u2": "e.t1"} {
 		_, err := l.engine.Run(context.Background(), Session{User: user}, []byte("INSERT INTO d.t0 VALUES (NOW, 1) "+second+" VALUES (NOW, 1)"))
 		if code(err) != CodeDenied || !strings.Contains(err.Error(), "WRITE on "+second) {
@@ -90,7 +91,8 @@ func TestTablesOfAnInsertAllocateNothing(t *testing.T) {
 		}
 		for _, coordinator := range []*testHost{leader, follower} {
 			got := testing.AllocsPerRun(5, func() {
-				coordinator.engine.seq.Store(1 << 20) // a duplicate id is not applied, which excludes the store
+				// A new router repeats its first id. A duplicate is not applied, which excludes the store.
+				*coordinator.engine.router = *route.New(coordinator, time.UTC, 100+coordinator.engine.config.Boot)
 				coordinator.mustRun(t, string(insert))
 			})
 			if got > tables/4 {

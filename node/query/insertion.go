@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -29,12 +30,12 @@ type insertion struct {
 	batches      []batch
 	tableRefs    []tableRef
 	destinations []destination     // resolved in the current attempt
-	routes       []route           // of all destinations
+	routes       []vgroupRoute     // of all destinations
 	stored       int64             // rows stored so far
 	needs        [1]sql.Permission // permission needed for the current table
 	// refreshed maps stale schemas to the replacements fetched from leaders during this statement.
 	// It is nil until a schema has been fetched.
-	refreshed map[schemaVersion]tableSchema
+	refreshed map[schemaVersion]route.Schema
 }
 
 // schemaVersion identifies a cached schema version in one vgroup. All child tables of a super table
@@ -70,8 +71,8 @@ type batch struct {
 // tableRef is one occurrence of a table in an INSERT.
 type tableRef struct {
 	target  sql.Target
-	schema  tableSchema // schema used to parse the values
-	fetched bool        // schema was fetched from the leader during this statement
+	schema  route.Schema // schema used to parse the values
+	fetched bool         // schema was fetched from the leader during this statement
 	group   id.Group
 	shared  bool // schema was fetched for another table with the same stale schema
 	stale   staleReason
@@ -122,7 +123,7 @@ func resetSlice[T any](list []T) []T {
 }
 
 // add puts the rows of the nth table of the statement into the batch of its route.
-func (i *insertion) add(r *route, t vnode.TableRows, n int) {
+func (i *insertion) add(r *vgroupRoute, t vnode.TableRows, n int) {
 	if r.batch == noBatch {
 		r.batch = len(i.batches)
 		i.batches = slices.Grow(i.batches, 1)[:r.batch+1] // reuses the buffers of a pooled batch
@@ -178,12 +179,12 @@ func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion,
 		if reason == rowMismatch && p.fetched {
 			return failed
 		}
-		old := p.schema.id
+		old := p.schema.Hash
 		err := e.replaceSchema(ctx, s, work, p, reason)
 		switch {
 		case err != nil && (reason == leaderRejected || isStaleError(err)):
 			return err
-		case reason == rowMismatch && (err != nil || p.schema.id == old):
+		case reason == rowMismatch && (err != nil || p.schema.Hash == old):
 			return failed
 		}
 	}
@@ -196,7 +197,7 @@ func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion,
 // replaceSchema updates the schema of p. After an ALTER, a statement may name thousands of
 // tables with the same stale schema, so it first tries one already fetched for another table.
 func (e *Engine) replaceSchema(ctx context.Context, s Session, work *insertion, p *tableRef, reason staleReason) error {
-	old := schemaVersion{p.group, p.schema.id}
+	old := schemaVersion{p.group, p.schema.Hash}
 	if fresh, ok := work.refreshed[old]; ok && !p.shared && !p.fetched && reason != rowMismatch {
 		p.schema, p.shared = fresh, true
 		e.schemas.replace(schemaKeyOf(p.group, &p.target), fresh)
@@ -207,24 +208,24 @@ func (e *Engine) replaceSchema(ctx context.Context, s Session, work *insertion, 
 		return err
 	}
 	if work.refreshed == nil {
-		work.refreshed = map[schemaVersion]tableSchema{}
+		work.refreshed = map[schemaVersion]route.Schema{}
 	}
 	p.schema, p.fetched, work.refreshed[old] = fresh, true, fresh
 	return nil
 }
 
 // refetchSchema evicts the cached schema of p and fetches it from the vgroup leader.
-func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, reason staleReason) (tableSchema, error) {
+func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, reason staleReason) (route.Schema, error) {
 	if reason == rowMismatch {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)
 		defer cancel()
 	}
-	db, err := e.database(ctx, inDatabase(s, p.target.Table))
+	db, err := e.router.Database(ctx, inDatabase(s, p.target.Table))
 	if err != nil {
-		return tableSchema{}, err
+		return route.Schema{}, err
 	}
-	g := shardOf(p.target.Table.Name, db.Groups)
+	g := route.ShardOf(p.target.Table.Name, db.Groups)
 	e.schemas.evict(schemaKeyOf(g, &p.target))
 	return e.fetchTargetSchema(ctx, db, g, &p.target)
 }
@@ -247,8 +248,8 @@ func isStaleError(err error) bool {
 //	table  = name schema:uvarint stable tags rows:uvarint column*   (the timestamp first)
 //	tags   = a column of one row for each tag
 func encodeInsert(stmtID vnode.StatementID, b *batch) []byte {
-	out := append(make([]byte, 0, 128*(1+len(b.tables))), requestVersion)
-	out = appendID(out, stmtID)
+	out := append(make([]byte, 0, 128*(1+len(b.tables))), route.RequestVersion)
+	out = route.AppendID(out, stmtID)
 	out = binary.AppendUvarint(out, uint64(len(b.tables)))
 	var scratch sql.Values
 	for i := range b.tables {
@@ -258,26 +259,26 @@ func encodeInsert(stmtID vnode.StatementID, b *batch) []byte {
 }
 
 func appendTable(out []byte, t *vnode.TableRows, scratch *sql.Values) []byte {
-	out = appendText(out, t.Table)
+	out = route.AppendText(out, t.Table)
 	out = binary.AppendUvarint(out, uint64(t.SchemaHash))
 	var stable string
 	var tags []sql.Value
 	if t.Using != nil {
 		stable, tags = t.Using.Stable, t.Using.Tags
 	}
-	out = appendText(out, stable)
+	out = route.AppendText(out, stable)
 	out = binary.AppendUvarint(out, uint64(len(tags)))
 	for _, v := range tags {
 		scratch.Reset()
 		scratch.Column = sql.Column{Type: v.Type}
 		scratch.AppendValue(v)
-		out = appendColumn(out, scratch)
+		out = route.AppendColumn(out, scratch)
 	}
 	from, to := t.Span()
 	out = binary.AppendUvarint(out, uint64(to-from))
 	out = binary.AppendUvarint(out, uint64(len(t.Rows.Columns)))
 	time := sql.Values{Column: column("", sql.TypeTimestamp), Ints: t.Rows.Timestamps[from:to]}
-	out = appendColumn(out, &time)
+	out = route.AppendColumn(out, &time)
 	for i := range t.Rows.Columns {
 		c := &t.Rows.Columns[i]
 		if to-from < t.Rows.Len() {
@@ -286,7 +287,7 @@ func appendTable(out []byte, t *vnode.TableRows, scratch *sql.Values) []byte {
 			scratch.Append(c, from, to)
 			c = scratch
 		}
-		out = appendColumn(out, c)
+		out = route.AppendColumn(out, c)
 	}
 	return out
 }
@@ -301,7 +302,7 @@ const (
 // insertReader decodes a forwarded INSERT. Consecutive tables with the same columns share one
 // sql.Rows, as they did on the sender.
 type insertReader struct {
-	reader
+	route.Reader
 	usingBuffers
 	names   strings.Builder // backing store for all table names
 	scratch sql.Values      // scratch column for a tag or the timestamps
@@ -310,8 +311,8 @@ type insertReader struct {
 }
 
 func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
-	r := &insertReader{reader: newReader(body, requestVersion)}
-	stmtID := r.id()
+	r := &insertReader{Reader: route.NewReader(body, route.RequestVersion)}
+	stmtID := r.StatementID()
 	n := r.Count(maxTables, minTableBytes)
 	b := &batch{tables: make([]vnode.TableRows, 0, n)}
 	for range n {
@@ -320,12 +321,12 @@ func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
 		}
 		b.tables = append(b.tables, r.table())
 	}
-	return stmtID, b, r.end()
+	return stmtID, b, r.Finish()
 }
 
 func (r *insertReader) name() string {
 	first := r.names.Len()
-	r.names.Write(r.Bytes(r.UpTo(maxNameBytes)))
+	r.names.Write(r.Bytes(r.UpTo(route.MaxNameBytes)))
 	return r.names.String()[first:]
 }
 
@@ -333,7 +334,7 @@ func (r *insertReader) table() vnode.TableRows {
 	t := vnode.TableRows{Table: r.name(), SchemaHash: vnode.SchemaHash(r.UpTo(math.MaxUint64))}
 	stable, first := r.name(), len(r.tags)
 	for range r.UpTo(vnode.MaxTags) {
-		if r.columnInto(&r.scratch, 1); r.Err() != nil {
+		if r.ColumnInto(&r.scratch, 1); r.Err() != nil {
 			return t
 		}
 		r.tags = append(r.tags, r.scratch.Value(0))
@@ -360,14 +361,14 @@ func (r *insertReader) table() vnode.TableRows {
 // rowsInto decodes the rows of one table, reusing the buffers of rows.
 func (r *insertReader) rowsInto(rows *sql.Rows) {
 	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(vnode.MaxColumns))
-	if r.columnInto(&r.scratch, n); r.scratch.Type != sql.TypeTimestamp {
-		r.fail("rows without a timestamp")
+	if r.ColumnInto(&r.scratch, n); r.scratch.Type != sql.TypeTimestamp {
+		r.Reject("rows without a timestamp")
 	}
 	rows.Timestamps, r.scratch.Ints = r.scratch.Ints, rows.Timestamps
 	rows.Columns = rows.Columns[:0]
 	for i := 0; i < columns && r.Err() == nil; i++ {
 		rows.Columns = slices.Grow(rows.Columns, 1)[:i+1]
-		r.columnInto(&rows.Columns[i], n)
+		r.ColumnInto(&rows.Columns[i], n)
 	}
 }
 

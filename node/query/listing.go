@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -27,14 +28,14 @@ func (e *Engine) selectList(ctx context.Context, s Session, k *planner, q *sql.S
 	return e.withWork(ctx, s, len(text), func(ctx context.Context, w *work) (_ *Result, err error) {
 		l := &listing{planner: k, session: s, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.share}}}
 		if c, ok := catalogs[q.From.Table.Name]; ok {
-			err = e.listCatalog(ctx, c, request{moment: k.Time, text: text, parsed: q}, l)
+			err = e.listCatalog(ctx, c, route.Request{Time: k.Time, Text: text, Parsed: q}, l)
 		} else {
 			err = e.listFromShow(ctx, l)
 		}
 		if err := causeOr(ctx, err); err != nil {
 			return nil, err
 		}
-		return l.finish().result(), nil
+		return resultOf(l.finish()), nil
 	})
 }
 
@@ -50,14 +51,14 @@ func (e *Engine) listFromShow(ctx context.Context, l *listing) error {
 	if err != nil {
 		return err
 	}
-	columns := declarations(r.Columns)
+	columns := route.Declarations(r.Columns)
 	if err := e.withCompileGate(ctx, l.session, func() error { return l.plan(columns) }); err != nil {
 		return err
 	}
-	return l.add(ctx, &part{columns: r.Columns, rows: r.Rows}, func([]sql.Value) bool { return true })
+	return l.add(ctx, &route.Part{Columns: r.Columns, Rows: r.Rows}, func([]sql.Value) bool { return true })
 }
 
-func (e *Engine) listCatalog(ctx context.Context, c catalog, r request, l *listing) error {
+func (e *Engine) listCatalog(ctx context.Context, c catalog, r route.Request, l *listing) error {
 	var dbFilter *listRow
 	if err := e.withCompileGate(ctx, l.session, func() error {
 		err := l.plan(c.columns)
@@ -158,8 +159,8 @@ func (l *listing) plan(columns []sql.Column) error {
 		l.out = append(l.out, out[key.column])
 	}
 	l.found.all = tableFor(l.out)
-	l.found.all.keys = len(order)
-	_, err = rowWidth(l.found.all.columns)
+	l.found.all.SortKeys = len(order)
+	_, err = rowWidth(l.found.all.Columns)
 	return err
 }
 
@@ -179,8 +180,8 @@ func expandStars(items []sql.Item, columns []sql.Column) (all []sql.Item) {
 
 // add collects the visible rows of p that match the query. It adds them one at a time,
 // because the select list can make a row much larger.
-func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bool) error {
-	for _, values := range p.values() {
+func (l *listing) add(ctx context.Context, p *route.Part, visible func([]sql.Value) bool) error {
+	for _, values := range p.AllRows() {
 		if ctx.Err() != nil {
 			break
 		}
@@ -190,10 +191,10 @@ func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bo
 		if l.count++; l.out == nil {
 			continue
 		}
-		one := l.found.all.emptyClone()
-		one.rows = 1
+		one := l.found.all.EmptyClone()
+		one.Rows = 1
 		for c, o := range l.out {
-			one.columns[c].AppendValue(o.Eval(&l.row.at))
+			one.Columns[c].AppendValue(o.Eval(&l.row.at))
 		}
 		if err := l.found.add(ctx, one); err != nil {
 			return err
@@ -202,10 +203,10 @@ func (l *listing) add(ctx context.Context, p *part, visible func([]sql.Value) bo
 	return nil
 }
 
-func (l *listing) finish() *part {
+func (l *listing) finish() *route.Part {
 	if l.out == nil {
-		l.found.all = newTable(column(l.query.Items[0].Name(), sql.TypeBigInt))
-		l.found.all.add(integer(l.count))
+		l.found.all = route.NewPart(column(l.query.Items[0].Name(), sql.TypeBigInt))
+		l.found.all.AddRow(integer(l.count))
 	}
 	return l.found.finish()
 }
@@ -305,22 +306,22 @@ func sourcesAfter(v *vnode.Vnode, name string) (list []source) {
 
 // catalogPart returns one page of a vgroup's catalog rows. An extra last column holds the name
 // of the super table, for the permission check.
-func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select) (*part, error) {
+func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.Select) (*route.Part, error) {
 	c, ok := catalogs[q.From.Table.Name]
 	if !ok {
 		return nil, sql.Unsupported(q.From.Table.String())
 	}
-	k := &planner{expr.Compiler{Time: r.moment, Cancelled: cancelCheck(ctx)}}
-	row, found := k.pushdownFilter(q, c.columns), newTable(append(slices.Clone(c.columns), stableName)...)
-	for _, src := range sourcesAfter(v, cmp.Or(r.after, &scanPosition{}).table) {
-		t := catalogEntry{&src, r.database, v.Group()}
+	k := &planner{expr.Compiler{Time: r.Time, Cancelled: cancelCheck(ctx)}}
+	row, found := k.pushdownFilter(q, c.columns), route.NewPart(append(slices.Clone(c.columns), stableName)...)
+	for _, src := range sourcesAfter(v, cmp.Or(r.After, &route.ScanPosition{}).Table) {
+		t := catalogEntry{&src, r.Database, v.Group()}
 		c.rows(t, func(values ...sql.Value) {
 			if _, of := t.kind(); ctx.Err() == nil && row.passes(values...) {
-				found.add(append(values, of)...)
+				found.AddRow(append(values, of)...)
 			}
 		})
-		if found.bytes() >= pageBytes {
-			found.more = &scanPosition{table: t.name}
+		if found.Bytes() >= pageBytes {
+			found.More = &route.ScanPosition{Table: t.name}
 			break
 		}
 	}
@@ -328,25 +329,25 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select)
 }
 
 // readCatalog adds to a listing the catalog rows of db that the user may see.
-func (e *Engine) readCatalog(ctx context.Context, c catalog, db mnode.Database, r request, to *listing) error {
+func (e *Engine) readCatalog(ctx context.Context, c catalog, db mnode.Database, r route.Request, to *listing) error {
 	u := e.userOf(to.session)
-	r.database = db.Name
+	r.Database = db.Name
 	for groups := db.Groups; len(groups) > 0; {
-		r.group = groups[0]
+		r.Group = groups[0]
 		p, err := e.part(ctx, &r)
 		if err != nil {
 			return err
 		}
-		if len(p.columns) != len(c.columns)+1 {
-			return errBadResponse
+		if len(p.Columns) != len(c.columns)+1 {
+			return route.ErrBadResponse
 		}
 		err = to.add(ctx, p, func(row []sql.Value) bool { // every vgroup has the super tables
-			return shardOf(row[0].Text, db.Groups) == r.group && granted(&u, c.right, db.Name, row[0].Text, row[len(c.columns)].Text)
+			return route.ShardOf(row[0].Text, db.Groups) == r.Group && granted(&u, c.right, db.Name, row[0].Text, row[len(c.columns)].Text)
 		})
 		if err != nil {
 			return err
 		}
-		if r.after = p.more; p.more == nil {
+		if r.After = p.More; p.More == nil {
 			groups = groups[1:]
 		}
 	}

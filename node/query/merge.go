@@ -6,13 +6,11 @@ import (
 	"math"
 	"slices"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file is the coordinator's side of an aggregate query, which starts at Engine.aggregate. It
@@ -25,29 +23,29 @@ import (
 var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
 
 // distinct removes duplicate rows, keeping the first of each.
-func distinct(p *part) { distinctFrom(p, make(map[string]bool, p.rows)) }
+func distinct(p *route.Part) { distinctFrom(p, make(map[string]bool, p.Rows)) }
 
 // distinctFrom removes the rows that are in seen or are duplicates, and adds the rest to seen.
 // It returns the approximate number of bytes by which seen has grown.
-func distinctFrom(p *part, seen map[string]bool) (added int64) {
+func distinctFrom(p *route.Part, seen map[string]bool) (added int64) {
 	const entry = 48 // bytes per map entry, excluding the key
 	var kept []int
-	for i, row := range p.values() {
+	for i, row := range p.AllRows() {
 		if key := keyOf(row); !seen[key] {
 			seen[key] = true
 			added += int64(len(key)) + entry
 			kept = append(kept, i)
 		}
 	}
-	if len(kept) < p.rows {
-		p.pick(kept)
+	if len(kept) < p.Rows {
+		p.Pick(kept)
 	}
 	return added
 }
 
-func limitPart(p *part, l *sql.Limit) {
-	from, to := bounds(l, p.rows)
-	if from > 0 || to < p.rows {
+func limitPart(p *route.Part, l *sql.Limit) {
+	from, to := bounds(l, p.Rows)
+	if from > 0 || to < p.Rows {
 		sliceRows(p, from, to)
 	}
 }
@@ -63,17 +61,17 @@ func bounds(l *sql.Limit, n int) (from, to int) {
 
 // finishAggregates merges the parts of a query with aggregates and evaluates
 // its select list over the groups. It calls reserve for the bytes of the result.
-func (k *planner) finishAggregates(q *sql.Select, parts []*part, reserve func(bytes int64) error) (*Result, error) {
+func (k *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve func(bytes int64) error) (*Result, error) {
 	keys := partitionKeys(q)
 	for _, p := range parts {
-		n := len(p.columns) - len(keys) - partFixed
-		if n < 0 || n%aggWidth != 0 || len(p.columns) != len(parts[0].columns) {
+		n := len(p.Columns) - len(keys) - partFixed
+		if n < 0 || n%aggWidth != 0 || len(p.Columns) != len(parts[0].Columns) {
 			return nil, errAltered
 		}
 	}
-	k.Precision = parts[0].precision
+	k.Precision = parts[0].Precision
 	calls := aggregateCalls(q)
-	scope := &groupScope{keys: keys, calls: calls, columns: parts[0].columns, windowed: q.Window != nil}
+	scope := &groupScope{keys: keys, calls: calls, columns: parts[0].Columns, windowed: q.Window != nil}
 	k.Scope = scope
 	counts := slices.ContainsFunc(calls, func(c *sql.Call) bool { return c.Name == "count" })
 	groups := mergeGroups(parts, len(keys), counts && len(keys) == 0 && q.Window == nil)
@@ -94,26 +92,26 @@ func (k *planner) finishAggregates(q *sql.Select, parts []*part, reserve func(by
 		return nil, err
 	}
 	p := tableFor(out)
-	p.precision = k.Precision
+	p.Precision = k.Precision
 	if err := cmp.Or(k.evalGroups(p, out, scope, groups, reserve), scope.err); err != nil {
 		return nil, err
 	}
 	if len(order) > 0 {
 		sortPart(p, order)
 	}
-	p.columns = p.columns[:len(q.Items)]
+	p.Columns = p.Columns[:len(q.Items)]
 	if q.Distinct {
 		distinct(p)
 	}
 	if !limitsPerPartition(q) {
 		limitPart(p, q.Limit)
 	}
-	return p.result(), nil
+	return resultOf(p), nil
 }
 
 // evalGroups adds a row to t for each group.
-func (k *planner) evalGroups(t *part, out []expr.Operand, scope *groupScope, groups []*group, reserve func(bytes int64) error) error {
-	if _, err := rowWidth(t.columns); err != nil {
+func (k *planner) evalGroups(t *route.Part, out []expr.Operand, scope *groupScope, groups []*group, reserve func(bytes int64) error) error {
+	if _, err := rowWidth(t.Columns); err != nil {
 		return err
 	}
 	row, unreserved := make([]sql.Value, len(out)), 0
@@ -123,7 +121,7 @@ func (k *planner) evalGroups(t *part, out []expr.Operand, scope *groupScope, gro
 		}
 		scope.current = g
 		for i := range out {
-			row[i] = convertStorage(out[i].Eval(&expr.Cursor{Cancelled: k.Cancelled}), t.columns[i].Type)
+			row[i] = convertStorage(out[i].Eval(&expr.Cursor{Cancelled: k.Cancelled}), t.Columns[i].Type)
 			unreserved += 8 + len(row[i].Text)
 		}
 		if unreserved >= memory.FirstShare/4 {
@@ -132,7 +130,7 @@ func (k *planner) evalGroups(t *part, out []expr.Operand, scope *groupScope, gro
 			}
 			unreserved = 0
 		}
-		t.add(row...)
+		t.AddRow(row...)
 	}
 	return nil
 }
@@ -165,10 +163,10 @@ func (k *planner) outputs(items []sql.Item, orderBy []sql.Order) (out []expr.Ope
 }
 
 // tableFor returns an empty part with a column for each operand.
-func tableFor(out []expr.Operand) *part {
-	p := &part{columns: make([]sql.Values, len(out))}
+func tableFor(out []expr.Operand) *route.Part {
+	p := &route.Part{Columns: make([]sql.Values, len(out))}
 	for i, o := range out {
-		p.columns[i].Column = o.Column
+		p.Columns[i].Column = o.Column
 	}
 	return p
 }
@@ -217,104 +215,48 @@ func limitGroups(groups []*group, q *sql.Select) []*group {
 	return kept
 }
 
-// slice is a subset of the input of an aggregate query: a time range, and the tables whose
-// name hash has number in its low depth bits. The zero slice covers everything. The partial
-// aggregates of slices can be merged, so a result that is too large for one message is
-// fetched as several slices.
-type slice struct {
-	span   vnode.Range
-	depth  byte // number of hash bits
-	number uint64
-}
-
-// maxDepth bounds how often the set of tables is split in half.
-const maxDepth = 32
-
-// within returns the intersection of span and the slice's time range.
-func (s slice) within(span vnode.Range) vnode.Range {
-	if s.span == (vnode.Range{}) {
-		return span
-	}
-	return vnode.Range{From: max(span.From, s.span.From), To: min(span.To, s.span.To)}
-}
-
-// has reports whether a table is in the slice.
-func (s slice) has(table string) bool {
-	return s.depth == 0 || xxhash.Sum64String(table)&(1<<s.depth-1) == s.number
-}
-
-// noSplitTime is the value of part.splitAt if there is only one window, so tables must be split instead.
-const noSplitTime = math.MinInt64
-
-// splitRequest returns the response that replaces an oversized aggregate part. It has no rows, only
-// the time at which to split the request.
-func (p *part) splitRequest() *part {
-	starts := slices.Clone(p.columns[p.startAt].Ints)
-	slices.Sort(starts)
-	splitAt := int64(noSplitTime)
-	if at, _ := slices.BinarySearch(starts, starts[0]+1); at < len(starts) { // there is a second window
-		splitAt = starts[max(at, len(starts)/2)]
-	}
-	return &part{super: p.super, precision: p.precision, splitAt: &splitAt}
-}
-
-// split halves s at the time splitAt, or by table hash for noSplitTime. ok is false if s
-// cannot be split.
-func (s slice) split(splitAt int64) (a, b slice, ok bool) {
-	a, b = s, s
-	if splitAt != noSplitTime {
-		all := s.within(vnode.Range{From: math.MinInt64, To: math.MaxInt64})
-		a.span, b.span = vnode.Range{From: all.From, To: splitAt}, vnode.Range{From: splitAt, To: all.To}
-		return a, b, all.From < splitAt && splitAt < all.To
-	}
-	a.depth++
-	b.depth++
-	b.number |= 1 << s.depth
-	return a, b, s.depth < maxDepth
-}
-
 // aggregate runs a query with aggregates.
-func (e *Engine) aggregate(ctx context.Context, k *planner, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
+func (e *Engine) aggregate(ctx context.Context, k *planner, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
 	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
 	}
-	var complete []*part
+	var complete []*route.Part
 	bytes := 0
 	for i, g := range found {
 		one := *r
-		one.group = g
+		one.Group = g
 		if complete, err = e.fetchSlices(ctx, &one, parts[i], complete); err != nil {
 			return nil, err
 		}
 	}
 	for _, p := range complete {
-		bytes += p.bytes()
+		bytes += p.Bytes()
 	}
 	const mergeFactor = 5 // merging takes five times the size of the parts: boxed values, maps and the result
 	if bytes *= mergeFactor; bytes > memory.FirstShare {
-		if err := r.share.Grow(ctx, int64(bytes)); err != nil {
+		if err := r.Share.Grow(ctx, int64(bytes)); err != nil {
 			return nil, err
 		}
 	}
 	k.Cancelled = cancelCheck(ctx)
-	result, err := k.finishAggregates(q, complete, (&memory.Reservation{Share: r.share}).More(ctx))
+	result, err := k.finishAggregates(q, complete, (&memory.Reservation{Share: r.Share}).More(ctx))
 	return result, causeOr(ctx, err)
 }
 
 // fetchSlices appends p to a list of parts. If p was too large for one message, it fetches both
 // halves recursively and appends those instead.
-func (e *Engine) fetchSlices(ctx context.Context, r *request, p *part, to []*part) ([]*part, error) {
-	if p.splitAt == nil {
+func (e *Engine) fetchSlices(ctx context.Context, r *route.Request, p *route.Part, to []*route.Part) ([]*route.Part, error) {
+	if p.SplitAt == nil {
 		return append(to, p), nil
 	}
-	a, b, ok := r.slice.split(*p.splitAt)
+	a, b, ok := r.Slice.Split(*p.SplitAt)
 	if !ok {
-		return nil, errBadResponse
+		return nil, route.ErrBadResponse
 	}
-	for _, half := range []slice{a, b} {
+	for _, half := range []route.Slice{a, b} {
 		one := *r
-		one.slice = half
+		one.Slice = half
 		p, err := e.part(ctx, &one)
 		if err == nil {
 			to, err = e.fetchSlices(ctx, &one, p, to)

@@ -6,19 +6,20 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // aggregatePart returns a vgroup's part for a query that is partitioned by a text column and
 // aggregates the BIGINT column n.
-func aggregatePart(rows ...[]sql.Value) *part {
+func aggregatePart(rows ...[]sql.Value) *route.Part {
 	n := column("n", sql.TypeBigInt)
-	t := newTable(varchar("site", 8), column("start", sql.TypeTimestamp), column("end", sql.TypeTimestamp), column("rows", sql.TypeBigInt),
+	t := route.NewPart(varchar("site", 8), column("start", sql.TypeTimestamp), column("end", sql.TypeTimestamp), column("rows", sql.TypeBigInt),
 		column("first", sql.TypeTimestamp), column("last", sql.TypeTimestamp),
 		column("count", sql.TypeBigInt), column("sum", sql.TypeBigInt), column("sum_over", sql.TypeBigInt), n, n, n, column("first_time", sql.TypeTimestamp), n, column("last_time", sql.TypeTimestamp))
 	for _, row := range rows {
-		t.add(row...)
+		t.AddRow(row...)
 	}
-	return &part{columns: t.columns, rows: t.rows, super: true}
+	return &route.Part{Columns: t.Columns, Rows: t.Rows, Super: true}
 }
 
 func aggregateRow(site string, start, count, sum, low, high, first, firstTime, last, lastTime int64) []sql.Value {
@@ -26,7 +27,7 @@ func aggregateRow(site string, start, count, sum, low, high, first, firstTime, l
 		integer(low), integer(high), integer(first), timestampValue(firstTime), integer(last), timestampValue(lastTime)}
 }
 
-func finish(t *testing.T, statement string, parts ...*part) *Result {
+func finish(t *testing.T, statement string, parts ...*route.Part) *Result {
 	t.Helper()
 	parsed, err := sql.Parse(statement)
 	if err != nil {
@@ -102,7 +103,7 @@ func TestLimitOfEachPartition(t *testing.T) {
 
 func TestAggregatesWithoutRows(t *testing.T) {
 	p := aggregatePart()
-	p.columns = p.columns[1:] // not partitioned
+	p.Columns = p.Columns[1:] // not partitioned
 	r := finish(t, "SELECT COUNT(*), COUNT(n), MAX(n), AVG(n) FROM t", p)
 	wantRows(t, r, []string{"0", "0", "NULL", "NULL"})
 	if r := finish(t, "SELECT MAX(n) FROM t", p); r.Rows != 0 {
@@ -119,7 +120,7 @@ func TestSumOverflow(t *testing.T) {
 	wantRows(t, finish(t, "SELECT SUM(n) FROM st GROUP BY site", p), []string{"9223372036854775807"})
 	wantRows(t, finish(t, "SELECT AVG(n) FROM st GROUP BY site", p, p), []string{"9.223372036854776e+18"})
 	parsed, _ := sql.Parse("SELECT SUM(n) FROM st GROUP BY site")
-	if _, err := (&planner{}).finishAggregates(parsed.(*sql.Select), []*part{p, p}, unlimited); err == nil || !strings.Contains(err.Error(), "sum(n) does not fit") {
+	if _, err := (&planner{}).finishAggregates(parsed.(*sql.Select), []*route.Part{p, p}, unlimited); err == nil || !strings.Contains(err.Error(), "sum(n) does not fit") {
 		t.Errorf("twice the largest BIGINT: got %v", err)
 	}
 }
@@ -137,7 +138,7 @@ func TestInvalidItemsInAggregateQuery(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = (&planner{}).finishAggregates(parsed.(*sql.Select), []*part{aggregatePart()}, unlimited)
+		_, err = (&planner{}).finishAggregates(parsed.(*sql.Select), []*route.Part{aggregatePart()}, unlimited)
 		var e *sql.Error
 		if !errors.As(err, &e) || e.Code != want {
 			t.Errorf("%s: got %v, want 0x%04X", statement, err, uint16(want))

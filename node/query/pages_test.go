@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -75,7 +76,7 @@ func (s *pairHost) Define(ctx context.Context, d mnode.Define) error {
 func (s *pairHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	s.forwards.Add(1)
 	answer, err := s.other.Handlers()[method](ctx, id.UUID{}, g, body)
-	if len(answer) > maxResponseBytes {
+	if len(answer) > route.MaxResponseBytes {
 		return nil, fmt.Errorf("response of %d bytes is too large", len(answer))
 	}
 	return answer, err
@@ -112,7 +113,7 @@ func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 	run(t, e, "CREATE STABLE st (ts TIMESTAMP, v BIGINT, s VARCHAR(20)) TAGS (site INT)")
 	for i, g := range []id.Group{2, 3} {
 		name := "c"
-		for shardOf(name, view.Databases[0].Groups) != g {
+		for route.ShardOf(name, view.Databases[0].Groups) != g {
 			name += "c"
 		}
 		run(t, e, fmt.Sprintf("CREATE TABLE %s USING st TAGS (%d)", name, i))
@@ -283,20 +284,5 @@ func TestResultsAndMemory(t *testing.T) {
 	cancel() // Begin must not wait
 	if _, err := e.memory.Begin(ctx, "another", total, nil); err != nil {
 		t.Errorf("some memory was not released: %v", err)
-	}
-}
-
-// Only aggregates can be halved. Any other part that exceeds one message, such as that of
-// SHOW TABLES, must be an error, and neither a panic nor an empty result.
-func TestOversizedNonAggregatePart(t *testing.T) {
-	for _, first := range []sql.Value{text("name"), integer(1)} {
-		p := newTable(sql.Column{Name: "a", Type: first.Type, Length: 8}, varchar("b", 1<<20))
-		for range 1 + maxResponseBytes>>20 {
-			p.add(first, text(strings.Repeat("x", 1<<20)))
-		}
-		handler := partHandler(func(context.Context, id.Group, []byte) (*part, error) { return p, nil })
-		if _, err := handler(t.Context(), id.UUID{}, 2, nil); err == nil || !strings.Contains(err.Error(), "LIKE") {
-			t.Errorf("%v: got %v, want a refusal with a remedy", first.Type, err)
-		}
 	}
 }

@@ -6,23 +6,24 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // partitionRows returns a vgroup's part for a query with PARTITION BY k ORDER BY n. Its columns
 // are n, k, and n again as the sort key.
-func partitionRows(rows ...[2]int64) *part {
-	t := newTable(column("n", sql.TypeBigInt), column("k", sql.TypeBigInt), column("n", sql.TypeBigInt))
+func partitionRows(rows ...[2]int64) *route.Part {
+	t := route.NewPart(column("n", sql.TypeBigInt), column("k", sql.TypeBigInt), column("n", sql.TypeBigInt))
 	for _, r := range rows {
-		t.add(integer(r[1]), integer(r[0]), integer(r[1]))
+		t.AddRow(integer(r[1]), integer(r[0]), integer(r[1]))
 	}
-	return &part{columns: t.columns, rows: t.rows, super: true}
+	return &route.Part{Columns: t.Columns, Rows: t.Rows, Super: true}
 }
 
 // collectPages prunes each page as a vgroup would, and merges the pages. Pruning must not change
 // the result.
-func collectPages(t *testing.T, q *sql.Select, pages ...*part) *part {
+func collectPages(t *testing.T, q *sql.Select, pages ...*route.Part) *route.Part {
 	t.Helper()
-	c, err := newCollection(q, pages[0].emptyClone(), nil)
+	c, err := newCollection(q, pages[0].EmptyClone(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,18 +56,18 @@ func TestLimitsOfPartitionedRows(t *testing.T) {
 			t.Fatal(err)
 		}
 		q := parsed.(*sql.Select)
-		pages := []*part{partitionRows(one...), partitionRows(two...)}
+		pages := []*route.Part{partitionRows(one...), partitionRows(two...)}
 		for _, p := range pages {
-			p.keys = len(q.OrderBy)
-			p.columns = p.columns[:2+p.keys]
+			p.SortKeys = len(q.OrderBy)
+			p.Columns = p.Columns[:2+p.SortKeys]
 		}
 		r := collectPages(t, q, pages...)
 		var got []string
-		for i := range r.rows {
-			got = append(got, fmt.Sprint(r.columns[0].Ints[i]))
+		for i := range r.Rows {
+			got = append(got, fmt.Sprint(r.Columns[0].Ints[i]))
 		}
-		if strings.Join(got, " ") != c.want || len(r.columns) != 1 {
-			t.Errorf("%s: got %v in %d columns, want %s", c.clauses, got, len(r.columns), c.want)
+		if strings.Join(got, " ") != c.want || len(r.Columns) != 1 {
+			t.Errorf("%s: got %v in %d columns, want %s", c.clauses, got, len(r.Columns), c.want)
 		}
 	}
 }

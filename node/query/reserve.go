@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // A statement reserves memory before it allocates it, in two steps:
@@ -193,7 +194,7 @@ func (e *Engine) runReserved(ctx context.Context, s Session, parsed sql.Statemen
 	}
 	// The rows count twice, to cover the encoded response. The columns and their names grow
 	// with the statement's length.
-	bytes := 2*int64((&part{columns: result.Columns}).bytes()) + parseShare(len(text))
+	bytes := 2*int64((&route.Part{Columns: result.Columns}).Bytes()) + parseShare(len(text))
 	if bytes <= smallResultBytes {
 		return result, nil
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // leaveUnread starts a statement count times and reads no result. It returns the number of
@@ -106,10 +107,10 @@ func TestDescribeConcurrencyLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, e := newHostPair(t, 0, 0)
 			name := "c"
-			for shardOf(name, s.view.Databases[0].Groups) == s.group {
+			for route.ShardOf(name, s.view.Databases[0].Groups) == s.group {
 				name += "c"
 			}
-			e.cluster = stalledCluster{s}
+			e = withCluster(e, stalledCluster{s})
 			before := s.forwards.Load()
 			leaveUnread(t, e, "root", statement+name, 100)
 			if n := s.forwards.Load() - before; n != 32 {

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -67,7 +68,7 @@ func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows
 		return 0, err
 	}
 	defer share.Release()
-	err = e.retryOnReroute(ctx, func() (err error) {
+	err = e.router.RetryOnReroute(ctx, func() (err error) {
 		rows, err = e.restoreFrame(ctx, s, r)
 		return err
 	})
@@ -75,7 +76,7 @@ func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows
 }
 
 func (e *Engine) restoreFrame(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
-	db, err := e.database(ctx, r.Database)
+	db, err := e.router.Database(ctx, r.Database)
 	if err != nil {
 		return 0, err
 	}
@@ -90,7 +91,7 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r RestoreRequest) 
 		if err := sql.CheckTableName(t.Name); err != nil { // the audit log takes only valid names
 			return 0, err
 		}
-		g := shardOf(t.Name, db.Groups)
+		g := route.ShardOf(t.Name, db.Groups)
 		if !slices.Contains(groups, g) {
 			groups = append(groups, g)
 		}
@@ -115,29 +116,29 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r RestoreRequest) 
 func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest) (int64, error) {
 	body := r.encode()
 	p, err := e.handleRestore(ctx, g, body)
-	if err != nil && forwardable(err) {
-		p, err = e.forward(ctx, g, MethodRestore, body, err)
+	if err != nil && route.Forwardable(err) {
+		p, err = e.router.Forward(ctx, g, MethodRestore, body, err)
 	}
 	if err != nil {
 		return 0, err
 	}
-	return p.affected, nil
+	return p.Affected, nil
 }
 
 // encode returns the wire format of r:
 //
 //	version:1 database overwrite:1 frame
 func (r *RestoreRequest) encode() []byte {
-	b := appendText([]byte{requestVersion}, r.Database)
-	b = append(b, flag(r.Overwrite, 1))
+	b := route.AppendText([]byte{route.RequestVersion}, r.Database)
+	b = append(b, route.Flag(r.Overwrite, 1))
 	return append(b, r.Frame...)
 }
 
 func decodeRestoreRequest(body []byte) (RestoreRequest, []backup.Table, error) {
-	b := newReader(body, requestVersion)
-	r := RestoreRequest{Database: b.Text(maxNameBytes), Overwrite: b.Byte() != 0}
+	b := route.NewReader(body, route.RequestVersion)
+	r := RestoreRequest{Database: b.Text(route.MaxNameBytes), Overwrite: b.Byte() != 0}
 	frame := b.Bytes(uint64(len(b.Rest())))
-	if err := b.end(); err != nil {
+	if err := b.Finish(); err != nil {
 		return r, nil, err
 	}
 	tables, err := tablesOf(frame)
@@ -154,7 +155,7 @@ func tablesOf(frame []byte) ([]backup.Table, error) {
 }
 
 // handleRestore restores the tables that belong to g. This host must lead g.
-func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*part, error) {
+func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
 	r, tables, err := decodeRestoreRequest(body)
 	if err != nil {
 		return nil, err
@@ -167,11 +168,11 @@ func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*p
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	db, err := e.database(ctx, r.Database)
+	db, err := e.router.Database(ctx, r.Database)
 	if err != nil {
 		return nil, err
 	}
-	groups, err := siblings(db, g)
+	groups, err := route.Siblings(db, g)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +180,7 @@ func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*p
 	var rows int64
 	for i := range tables {
 		t := &tables[i]
-		if shardOf(t.Name, groups) != g {
+		if route.ShardOf(t.Name, groups) != g {
 			continue
 		}
 		if old := v.Table(t.Name); t.Stable == "" && (old == nil || old.Stable != nil) {
@@ -191,7 +192,7 @@ func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*p
 		in.Tables, rows = append(in.Tables, kept), rows+int64(kept.Rows.Len())
 	}
 	if len(in.Tables) == 0 {
-		return &part{}, nil
+		return &route.Part{}, nil
 	}
 	if r.Overwrite {
 		err = overwrite(ctx, v, in)
@@ -201,7 +202,7 @@ func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*p
 	if err != nil {
 		return nil, explainSchemaMismatch(v, db.Name, tables, err)
 	}
-	return &part{affected: rows}, nil
+	return &route.Part{Affected: rows}, nil
 }
 
 // overwrite writes all cells of in, and then the tags of those tables whose tags differ.
@@ -217,7 +218,7 @@ func overwrite(ctx context.Context, v *vnode.Vnode, in vnode.Insert) error {
 	}
 	for len(changes) > 0 {
 		errs := v.WriteMany(ctx, changes)
-		if err := firstError(errs); err != nil {
+		if err := route.FirstError(errs); err != nil {
 			return err
 		}
 		changes = changes[len(errs):]
@@ -242,8 +243,8 @@ func explainSchemaMismatch(v *vnode.Vnode, database string, tables []backup.Tabl
 	for i := range tables {
 		t := &tables[i]
 		name := sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}
-		if src, _ := sourceOf(v, &sql.Source{Table: name}); src != nil {
-			current := backup.Stable{Columns: src.schema.All(), Tags: src.tags()}
+		if schema := route.SchemaIn(v, name.Name); schema != nil {
+			current := backup.Stable{Columns: schema.All(), Tags: schema.Tags()}
 			if steps := current.Merge(backup.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
 				return fmt.Errorf("%w. Or make the schema match and restore again: undo any RENAME, otherwise run %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
 			}
@@ -268,7 +269,7 @@ func rowsWithinKeep(t *backup.Table, v *vnode.Vnode) vnode.TableRows {
 	oldest := v.Oldest(time.Minute)
 	first, _ := slices.BinarySearch(rows.Timestamps, oldest)
 	if first > 0 {
-		rows = sql.NewRows(declarations(rows.Columns), rows.Len()-first)
+		rows = sql.NewRows(route.Declarations(rows.Columns), rows.Len()-first)
 		rows.Append(t.Rows, first, t.Rows.Len())
 	}
 	out := vnode.TableRows{Table: t.Name, Rows: rows}

@@ -2,13 +2,13 @@ package query
 
 import (
 	"context"
-	"iter"
 	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file defines Result, the helpers that build small results, and the coordinator's side of a
@@ -36,7 +36,7 @@ type Result struct {
 // pageSource produces the remaining pages of a result.
 type pageSource interface {
 	// next returns the next page, or nil after the last.
-	next(ctx context.Context) (*part, error)
+	next(ctx context.Context) (*route.Part, error)
 }
 
 // Next replaces the rows with the next page, and returns false if there is none. After an
@@ -52,7 +52,7 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 		r.rest = nil
 		return false, err
 	}
-	r.Columns, r.Rows = p.columns, p.rows
+	r.Columns, r.Rows = p.Columns, p.Rows
 	return true, nil
 }
 
@@ -75,55 +75,9 @@ func (r *Result) Close() {
 // Changed reports whether the statement returns an affected row count instead of a result set.
 func (r *Result) Changed() bool { return r.Columns == nil }
 
-// newTable returns a part with these columns and no rows.
-func newTable(columns ...sql.Column) *part {
-	p := &part{columns: make([]sql.Values, len(columns))}
-	for i, c := range columns {
-		p.columns[i].Column = c
-	}
-	return p
-}
-
-// add appends one row. A missing value at the end of the row is NULL. It is meant
-// for small results, such as those of SHOW; scans append whole columns.
-func (p *part) add(row ...sql.Value) {
-	for i := range p.columns {
-		if i < len(row) {
-			p.columns[i].AppendValue(row[i])
-		} else {
-			p.columns[i].AppendNull()
-		}
-	}
-	p.rows++
-}
-
-// values iterates over the rows of p. It reuses the slice for each row.
-func (p *part) values() iter.Seq2[int, []sql.Value] {
-	return func(yield func(int, []sql.Value) bool) {
-		row := make([]sql.Value, len(p.columns))
-		for i := range p.rows {
-			for c := range row {
-				row[c] = p.columns[c].Value(i)
-			}
-			if !yield(i, row) {
-				return
-			}
-		}
-	}
-}
-
-// declarations returns the names and types of columns.
-func declarations(columns []sql.Values) []sql.Column {
-	list := make([]sql.Column, len(columns))
-	for i := range columns {
-		list[i] = columns[i].Column
-	}
-	return list
-}
-
-// result returns a Result with the rows of p.
-func (p *part) result() *Result {
-	return &Result{Columns: p.columns, Rows: p.rows, Precision: p.precision}
+// resultOf returns a Result with the rows of p.
+func resultOf(p *route.Part) *Result {
+	return &Result{Columns: p.Columns, Rows: p.Rows, Precision: p.Precision}
 }
 
 // text returns a VARCHAR value. It and the following helpers build results such as those of SHOW.
@@ -144,18 +98,18 @@ func column(name string, t sql.Type) sql.Column {
 // page ended, so a new leader can resume the scan.
 type pageStream struct {
 	engine   *Engine
-	request  *request
+	request  *route.Request
 	work     *work
-	layout   *part      // the columns of every page, without rows
-	groups   []id.Group // unfinished vgroups; the current one is first
-	parts    []*part    // next page of each vgroup; nil while it is being fetched
-	prefetch chan page  // prefetched page of groups[0]; nil if no fetch is pending
-	skip     uint64     // remaining OFFSET
-	left     uint64     // remaining LIMIT
+	layout   *route.Part   // the columns of every page, without rows
+	groups   []id.Group    // unfinished vgroups; the current one is first
+	parts    []*route.Part // next page of each vgroup; nil while it is being fetched
+	prefetch chan page     // prefetched page of groups[0]; nil if no fetch is pending
+	skip     uint64        // remaining OFFSET
+	left     uint64        // remaining LIMIT
 }
 
 type page struct {
-	part *part
+	part *route.Part
 	err  error
 }
 
@@ -164,16 +118,16 @@ type page struct {
 const pageShare = 4 * pageBytes
 
 // openPages fetches the first page from each vgroup that holds the table.
-func (e *Engine) openPages(ctx context.Context, w *work, q *sql.Select, r *request, groups []id.Group) (*pageStream, error) {
+func (e *Engine) openPages(ctx context.Context, w *work, q *sql.Select, r *route.Request, groups []id.Group) (*pageStream, error) {
 	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
 	}
-	s := &pageStream{engine: e, request: r, work: w, groups: found, parts: parts, layout: parts[0].emptyClone(), left: math.MaxUint64}
+	s := &pageStream{engine: e, request: r, work: w, groups: found, parts: parts, layout: parts[0].EmptyClone(), left: math.MaxUint64}
 	if q.Limit != nil {
 		s.skip, s.left = q.Limit.Offset, q.Limit.Count
 	}
-	if slices.ContainsFunc(parts, func(p *part) bool { return p.more != nil }) {
+	if slices.ContainsFunc(parts, func(p *route.Part) bool { return p.More != nil }) {
 		err = w.share.Grow(ctx, pageShare)
 	}
 	return s, err
@@ -181,47 +135,38 @@ func (e *Engine) openPages(ctx context.Context, w *work, q *sql.Select, r *reque
 
 // firstParts runs r on r.group and, if it names a super table, on all other groups. It returns the
 // groups that it queried and their parts.
-func (e *Engine) firstParts(ctx context.Context, r *request, groups []id.Group) ([]id.Group, []*part, error) {
+func (e *Engine) firstParts(ctx context.Context, r *route.Request, groups []id.Group) ([]id.Group, []*route.Part, error) {
 	p, err := e.part(ctx, r)
 	if err != nil {
 		return nil, nil, err
 	}
-	queried, parts := []id.Group{r.group}, []*part{p}
-	if !p.super {
+	queried, parts := []id.Group{r.Group}, []*route.Part{p}
+	if !p.Super {
 		return queried, parts, nil
 	}
-	others := slices.DeleteFunc(slices.Clone(groups), func(g id.Group) bool { return g == r.group })
+	others := slices.DeleteFunc(slices.Clone(groups), func(g id.Group) bool { return g == r.Group })
 	more, err := e.parts(ctx, r, others)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, other := range more {
-		if p.splitAt == nil && other.splitAt == nil && !sameLayout(p, other) {
+		if p.SplitAt == nil && other.SplitAt == nil && !sameLayout(p, other) {
 			return nil, nil, errAltered
 		}
 	}
 	return append(queried, others...), append(parts, more...), nil
 }
 
-// emptyClone returns an empty part with the columns of p.
-func (p *part) emptyClone() *part {
-	s := &part{columns: make([]sql.Values, len(p.columns)), keys: p.keys, precision: p.precision}
-	for i := range s.columns {
-		s.columns[i].Column = p.columns[i].Column
-	}
-	return s
-}
-
 // sameLayout reports whether two parts have the same columns. It compares names as well as types:
 // a vgroup that was offline may still have an old super table that has since been recreated
 // with a different column order.
-func sameLayout(a, b *part) bool {
-	return slices.EqualFunc(a.columns, b.columns, func(a, b sql.Values) bool { return a.Type == b.Type && a.Name == b.Name }) && a.keys == b.keys
+func sameLayout(a, b *route.Part) bool {
+	return slices.EqualFunc(a.Columns, b.Columns, func(a, b sql.Values) bool { return a.Type == b.Type && a.Name == b.Name }) && a.SortKeys == b.SortKeys
 }
 
 // page returns the next page, ignoring limits, or nil after the last. ctx is also used to
 // prefetch the following page, and must stay valid until that has arrived.
-func (s *pageStream) page(ctx context.Context) (*part, error) {
+func (s *pageStream) page(ctx context.Context) (*route.Part, error) {
 	if len(s.groups) == 0 {
 		return nil, nil
 	}
@@ -240,13 +185,13 @@ func (s *pageStream) page(ctx context.Context) (*part, error) {
 	}
 	p := s.parts[0]
 	s.parts[0] = nil
-	if p.more == nil {
+	if p.More == nil {
 		s.groups, s.parts = s.groups[1:], s.parts[1:]
 		return p, nil
 	}
 	next := *s.request
-	next.group, next.after = s.groups[0], p.more
-	next.share = nil // its memory is part of pageShare
+	next.Group, next.After = s.groups[0], p.More
+	next.Share = nil // its memory is part of pageShare
 	prefetch := make(chan page, 1)
 	s.prefetch = prefetch
 	s.work.running.Go(func() { prefetch <- s.fetch(ctx, &next) })
@@ -254,7 +199,7 @@ func (s *pageStream) page(ctx context.Context) (*part, error) {
 }
 
 // fetch requests a page other than the first.
-func (s *pageStream) fetch(ctx context.Context, r *request) page {
+func (s *pageStream) fetch(ctx context.Context, r *route.Request) page {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.engine.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	ctx, done := s.work.childContext(ctx)
@@ -267,20 +212,20 @@ func (s *pageStream) fetch(ctx context.Context, r *request) page {
 }
 
 // next returns the next non-empty page after applying OFFSET and LIMIT, or nil after the last.
-func (s *pageStream) next(ctx context.Context) (*part, error) {
+func (s *pageStream) next(ctx context.Context) (*route.Part, error) {
 	for s.left > 0 {
 		p, err := s.page(ctx)
 		if p == nil || err != nil {
 			return nil, err
 		}
-		from := min(s.skip, uint64(p.rows))
+		from := min(s.skip, uint64(p.Rows))
 		s.skip -= from
-		count := min(s.left, uint64(p.rows)-from)
+		count := min(s.left, uint64(p.Rows)-from)
 		s.left -= count
-		if count < uint64(p.rows) {
+		if count < uint64(p.Rows) {
 			sliceRows(p, int(from), int(from+count))
 		}
-		if p.rows > 0 {
+		if p.Rows > 0 {
 			return p, nil
 		}
 	}
@@ -289,12 +234,12 @@ func (s *pageStream) next(ctx context.Context) (*part, error) {
 
 // rows runs a non-aggregate query. Rows in storage order are streamed page by page. Rows that
 // need sorting, deduplication or per-partition limits are collected first.
-func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, groups []id.Group) (*Result, error) {
+func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
 	s, err := e.openPages(ctx, w, q, r, groups)
 	if err != nil {
 		return nil, err
 	}
-	if q.Distinct || s.layout.keys > 0 || hasPartitionColumns(q) {
+	if q.Distinct || s.layout.SortKeys > 0 || hasPartitionColumns(q) {
 		return s.collect(ctx, q)
 	}
 	// Later pages must not be bound by the deadline of this call.
@@ -302,9 +247,9 @@ func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *request, g
 	if err != nil {
 		return nil, err
 	}
-	result := &Result{Columns: s.layout.columns, Precision: s.layout.precision}
+	result := &Result{Columns: s.layout.Columns, Precision: s.layout.Precision}
 	if p != nil {
-		result.Columns, result.Rows, result.rest = p.columns, p.rows, s
+		result.Columns, result.Rows, result.rest = p.Columns, p.Rows, s
 	}
 	return result, nil
 }
@@ -327,5 +272,5 @@ func (s *pageStream) collect(ctx context.Context, q *sql.Select) (*Result, error
 			return nil, err
 		}
 	}
-	return c.finish().result(), nil
+	return resultOf(c.finish()), nil
 }

@@ -2,15 +2,11 @@ package query
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // This file authorizes requests against the accounts and grants in this host's view of the
@@ -162,14 +158,14 @@ func (e *Engine) hasTableRight(ctx context.Context, s Session, u *mnode.User, n 
 	mayUse := n.Stable == "" || granted(u, n.Right, database, n.Stable, "")
 	switch {
 	case database == "":
-		_, err := e.database(ctx, "")
+		_, err := e.router.Database(ctx, "")
 		return false, err
 	case mayUse && granted(u, n.Right, database, table, ""):
 		return true, nil
 	case table == "" || !u.ByTable(database):
 		return false, nil
 	}
-	stable, exists, err := e.lookupSuperTable(ctx, database, table)
+	stable, exists, err := e.router.LookupSuperTable(ctx, database, table)
 	if !exists {
 		return err == nil && n.Stable != "" && mayUse, err
 	}
@@ -199,76 +195,3 @@ func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 
 // quoteRequest returns the end of a refusal's text.
 func quoteRequest(description fmt.Stringer) string { return ": " + shorten(description.String(), 100) }
-
-// lookupSuperTable reports whether a table or super table exists, and returns its super table, if any.
-// It uses the local replica only if that has the table and is up to date, because a lagging
-// replica may still have a dropped table of that name.
-func (e *Engine) lookupSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
-	db, err := e.database(ctx, database)
-	if errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
-		return "", false, nil
-	}
-	if err != nil {
-		return "", false, err
-	}
-	g := shardOf(table, db.Groups)
-	if v, ok := e.cluster.Vnode(g); ok && e.cluster.UpToDate(g) {
-		if stable, exists = superTableIn(v, table); exists {
-			return stable, true, nil
-		}
-	}
-	return e.fetchSuperTable(ctx, db, table)
-}
-
-// fetchSuperTable is like lookupSuperTable, but always queries the leader of the table's vgroup.
-func (e *Engine) fetchSuperTable(ctx context.Context, db mnode.Database, table string) (stable string, exists bool, err error) {
-	p, err := e.forward(ctx, shardOf(table, db.Groups), MethodSuperTable, []byte(table), nil)
-	if err != nil || p.rows == 0 || len(p.columns) == 0 {
-		return "", false, err
-	}
-	return p.columns[0].Value(0).Text, true, nil
-}
-
-// currentSuperTable is fetchSuperTable for a database that may be switching to new vgroups.
-func (e *Engine) currentSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
-	err = e.retryOnReroute(ctx, func() error {
-		db, err := e.database(ctx, database)
-		if err == nil {
-			stable, exists, err = e.fetchSuperTable(ctx, db, table)
-		}
-		return err
-	})
-	return stable, exists, err
-}
-
-// handleSuperTable returns one row with the name of the table's super table, which is empty if it
-// has none. It returns no row if the table does not exist.
-func (e *Engine) handleSuperTable(ctx context.Context, g id.Group, table []byte) (*part, error) {
-	v, ok := e.cluster.Vnode(g)
-	if !ok {
-		return nil, consensus.ErrNoGroup
-	}
-	if err := v.Read(ctx); err != nil {
-		return nil, err
-	}
-	t := newTable(varchar("stable_name", vnode.MaxNameBytes))
-	if stable, exists := superTableIn(v, string(table)); exists {
-		t.add(text(stable))
-	}
-	return t, nil
-}
-
-func superTableIn(v *vnode.Vnode, table string) (stable string, exists bool) {
-	if t := v.Table(table); t != nil {
-		return superTableName(t), true
-	}
-	return "", v.Stable(table) != nil
-}
-
-// superTableName returns the name of t's super table, or "" if it has none.
-func superTableName(t *vnode.Table) string {
-	if t.Stable == nil {
-		return ""
-	}
-	return t.Stable.Name
-}

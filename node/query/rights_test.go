@@ -106,11 +106,11 @@ func TestSuperTableLookupIgnoresStaleReplica(t *testing.T) {
 	l.open(t)
 	a := &isolatedHost{leaderlessGroup: l, view: &mnode.View{Databases: []mnode.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
 	e := New(Config{}, a, slog.New(slog.DiscardHandler))
-	if _, exists, err := e.lookupSuperTable(t.Context(), "plant", "t"); exists || err == nil {
+	if _, exists, err := e.router.LookupSuperTable(t.Context(), "plant", "t"); exists || err == nil {
 		t.Errorf("lagging replica: got %v, %v, want an error", exists, err)
 	}
 	a.upToDate = true
-	if _, exists, err := e.lookupSuperTable(t.Context(), "plant", "t"); !exists || err != nil {
+	if _, exists, err := e.router.LookupSuperTable(t.Context(), "plant", "t"); !exists || err != nil {
 		t.Errorf("up-to-date replica: got %v, %v, want the table", exists, err)
 	}
 }

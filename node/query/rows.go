@@ -10,12 +10,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // This file is the vgroup leader's side of a non-aggregate SELECT: it compiles a rowPlan and scans
 // one page of rows. The leader keeps no state between pages. Each request compiles the plan again
-// and resumes after a scanPosition, so tables must be scanned in name order. The end of the file
+// and resumes after a ScanPosition, so tables must be scanned in name order. The end of the file
 // sorts and trims parts, which the coordinator also does.
 
 // pageBytes is the approximate size of one page of rows from a vgroup.
@@ -190,18 +191,18 @@ var (
 
 // run returns one page of a vgroup's rows, starting after the given position. Across pages,
 // every row that exists for the whole query is returned exactly once.
-func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, reservation *memory.Reservation) (*part, error) {
-	result := &part{super: p.src.table == nil, columns: make([]sql.Values, len(p.out)), keys: len(p.keys)}
+func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosition, reservation *memory.Reservation) (*route.Part, error) {
+	result := &route.Part{Super: p.src.table == nil, Columns: make([]sql.Values, len(p.out)), SortKeys: len(p.keys)}
 	for i := range p.out {
-		result.columns[i].Column = p.out[i].Column
+		result.Columns[i].Column = p.out[i].Column
 	}
-	width, err := rowWidth(result.columns)
+	width, err := rowWidth(result.Columns)
 	if err != nil {
 		return nil, err
 	}
 	var returned uint64
 	if after != nil {
-		returned = after.returned
+		returned = after.Returned
 	}
 	left := p.limit
 	if len(p.keys) == 0 && left > 0 {
@@ -217,14 +218,14 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, 
 	take := func(t *vnode.Table, rows *sql.Rows) error {
 		for from, step := 0, max(1, pageBytes/width); from < rows.Len(); from += step {
 			to := min(rows.Len(), from+step)
-			if err := reservation.Need(ctx, scanBytes+2*int64(result.bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
+			if err := reservation.Need(ctx, scanBytes+2*int64(result.Bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
 				return err
 			}
-			if p.collect(result, t, rows, from, to); left > 0 && len(p.keys) == 0 && result.rows >= left {
+			if p.collect(result, t, rows, from, to); left > 0 && len(p.keys) == 0 && result.Rows >= left {
 				return errLimitReached
 			}
 			if p.fillsPage(result) {
-				result.more = &scanPosition{table: t.Name, time: rows.Timestamps[to-1], returned: returned + uint64(result.rows)}
+				result.More = &route.ScanPosition{Table: t.Name, Time: rows.Timestamps[to-1], Returned: returned + uint64(result.Rows)}
 				return errPageFull
 			}
 		}
@@ -246,24 +247,24 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *scanPosition, 
 		}
 	}
 	p.prune(result)
-	if left >= 0 && result.rows > left {
+	if left >= 0 && result.Rows > left {
 		sliceRows(result, 0, left)
 	}
 	return result, causeOr(ctx, nil)
 }
 
 // fillsPage reports whether a result is a full page even after it is pruned.
-func (p *rowPlan) fillsPage(result *part) bool {
-	if result.bytes() < pageBytes {
+func (p *rowPlan) fillsPage(result *route.Part) bool {
+	if result.Bytes() < pageBytes {
 		return false
 	}
 	p.prune(result)
-	return result.bytes() >= pageBytes/2
+	return result.Bytes() >= pageBytes/2
 }
 
 // requests returns the scans that resume after the given position: one for the rest of that
 // table and, for a super table, one for the following tables.
-func (p *rowPlan) requests(after *scanPosition) []vnode.ScanRequest {
+func (p *rowPlan) requests(after *route.ScanPosition) []vnode.ScanRequest {
 	all := vnode.ScanRequest{Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
@@ -280,13 +281,13 @@ func (p *rowPlan) requests(after *scanPosition) []vnode.ScanRequest {
 	var wanted []vnode.ScanRequest
 	rest := all
 	if p.descending {
-		rest.Range.To = after.time
+		rest.Range.To = after.Time
 	} else {
-		rest.Range.From = nextTimestamp(after.time)
+		rest.Range.From = nextTimestamp(after.Time)
 	}
 	if p.src.table == nil {
-		rest.Tables = func(t *vnode.Table) bool { return t.Name == after.table && p.where.table(t) }
-		all.Tables = func(t *vnode.Table) bool { return t.Name > after.table && p.where.table(t) }
+		rest.Tables = func(t *vnode.Table) bool { return t.Name == after.Table && p.where.table(t) }
+		all.Tables = func(t *vnode.Table) bool { return t.Name > after.Table && p.where.table(t) }
 	}
 	if rest.Range.From < rest.Range.To {
 		wanted = append(wanted, rest)
@@ -298,24 +299,24 @@ func (p *rowPlan) requests(after *scanPosition) []vnode.ScanRequest {
 }
 
 // prune drops the rows that can no longer be in the final result.
-func (p *rowPlan) prune(r *part) {
+func (p *rowPlan) prune(r *route.Part) {
 	if p.distinct {
 		distinct(r)
 	}
 	if p.partitions != nil {
 		p.partitions.prune(r)
 	}
-	if len(p.keys) > 0 && p.limit >= 0 && r.rows > p.limit {
+	if len(p.keys) > 0 && p.limit >= 0 && r.Rows > p.limit {
 		sortPart(r, p.keys)
 		sliceRows(r, 0, p.limit)
 	}
 }
 
 // collect appends the rows [from, to) of a batch to a result.
-func (p *rowPlan) collect(result *part, t *vnode.Table, rows *sql.Rows, from, to int) {
+func (p *rowPlan) collect(result *route.Part, t *vnode.Table, rows *sql.Rows, from, to int) {
 	c := &expr.Cursor{Table: t, Rows: rows, Cancelled: p.cancelled}
 	for i := range p.out {
-		dst := &result.columns[i]
+		dst := &result.Columns[i]
 		switch p.out[i].copyFrom {
 		case copyTime:
 			dst.Ints = append(dst.Ints, rows.Timestamps[from:to]...)
@@ -331,23 +332,23 @@ func (p *rowPlan) collect(result *part, t *vnode.Table, rows *sql.Rows, from, to
 			dst.Append(&rows.Columns[p.out[i].copyFrom], from, to)
 		}
 	}
-	result.rows += to - from
+	result.Rows += to - from
 }
 
 // sortPart sorts the rows of r. The sort is stable.
-func sortPart(r *part, keys []sortKey) {
-	order := make([]int, r.rows)
+func sortPart(r *route.Part, keys []sortKey) {
+	order := make([]int, r.Rows)
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return r.compareRows(keys, a, b) })
-	r.pick(order)
+	slices.SortStableFunc(order, func(a, b int) int { return compareRows(r, keys, a, b) })
+	r.Pick(order)
 }
 
 // compareRows compares rows a and b by keys.
-func (p *part) compareRows(keys []sortKey, a, b int) int {
+func compareRows(p *route.Part, keys []sortKey, a, b int) int {
 	for _, k := range keys {
-		v := &p.columns[k.column]
+		v := &p.Columns[k.column]
 		if c := compareOrdered(v.Value(a), v.Value(b), k.order); c != 0 {
 			return c
 		}
@@ -375,24 +376,12 @@ func compareOrdered(a, b sql.Value, o sql.Order) int {
 	return c
 }
 
-// pick keeps the given rows, in that order.
-func (p *part) pick(rows []int) {
-	for c := range p.columns {
-		picked := sql.Values{Column: p.columns[c].Column}
-		for _, i := range rows {
-			picked.Append(&p.columns[c], i, i+1)
-		}
-		p.columns[c] = picked
-	}
-	p.rows = len(rows)
-}
-
 // sliceRows keeps rows [from, to).
-func sliceRows(r *part, from, to int) {
-	for i := range r.columns {
-		cut := sql.Values{Column: r.columns[i].Column}
-		cut.Append(&r.columns[i], from, to)
-		r.columns[i] = cut
+func sliceRows(r *route.Part, from, to int) {
+	for i := range r.Columns {
+		cut := sql.Values{Column: r.Columns[i].Column}
+		cut.Append(&r.Columns[i], from, to)
+		r.Columns[i] = cut
 	}
-	r.rows = to - from
+	r.Rows = to - from
 }

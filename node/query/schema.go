@@ -2,13 +2,13 @@ package query
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -17,24 +17,16 @@ import (
 // is safe, because rows carry the hash of their schema and the leader rejects a mismatch; the
 // INSERT is then retried (see refreshSchemas).
 
-// tableSchema is a version of a table's schema: its columns, with the timestamp first, and the tags
-// of its super table.
-type tableSchema struct {
-	id      vnode.SchemaHash
-	columns []sql.Column
-	tags    []sql.Column
-}
-
 // targetSchema returns the schema for the target of an INSERT. It uses the local replica if that
 // has the table, or the cache if there is no usable replica, and otherwise queries the leader.
 // A schema from the replica or the cache may be stale.
-func (e *Engine) targetSchema(ctx context.Context, db *mnode.Database, r *route, target *sql.Target) (tableSchema, error) {
+func (e *Engine) targetSchema(ctx context.Context, db *mnode.Database, r *vgroupRoute, target *sql.Target) (route.Schema, error) {
 	if r.replica != nil {
 		if s, ok := localSchema(r.replica, target); ok {
 			return s, nil
 		}
 	}
-	if _, ok := e.usableReplica(r.group); !ok {
+	if _, ok := e.router.UsableReplica(r.group); !ok {
 		return e.cachedTargetSchema(ctx, *db, r.group, target)
 	}
 	return e.fetchTargetSchema(ctx, *db, r.group, target)
@@ -43,23 +35,23 @@ func (e *Engine) targetSchema(ctx context.Context, db *mnode.Database, r *route,
 // fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING,
 // that of the super table. It refuses a table that belongs to another super table, so that the
 // statement fails before any group has stored rows.
-func (e *Engine) fetchTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
-	own, ownErr := e.fetchSchema(ctx, db, g, target.Table.Name)
+func (e *Engine) fetchTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (route.Schema, error) {
+	own, ownErr := e.router.FetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
 		return own, ownErr
 	}
-	super, err := e.fetchSchema(ctx, db, g, target.Using.Table.Name)
-	if err != nil || ownErr != nil || own.id == super.id {
+	super, err := e.router.FetchSchema(ctx, db, g, target.Using.Table.Name)
+	if err != nil || ownErr != nil || own.Hash == super.Hash {
 		return super, err
 	}
 	// A child has the schema of its super table, unless an ALTER ran between the two requests.
-	if again, err := e.fetchSchema(ctx, db, g, target.Table.Name); err == nil && again.id == own.id {
-		return tableSchema{}, vnode.OtherStableError(target.Table.Name, target.Using.Table.Name)
+	if again, err := e.router.FetchSchema(ctx, db, g, target.Table.Name); err == nil && again.Hash == own.Hash {
+		return route.Schema{}, vnode.OtherStableError(target.Table.Name, target.Using.Table.Name)
 	}
 	return super, nil
 }
 
-func localSchema(v *vnode.Vnode, target *sql.Target) (tableSchema, bool) {
+func localSchema(v *vnode.Vnode, target *sql.Target) (route.Schema, bool) {
 	if t := v.Table(target.Table.Name); t != nil {
 		s := newTableSchema(t.Schema())
 		return s, target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name
@@ -69,43 +61,11 @@ func localSchema(v *vnode.Vnode, target *sql.Target) (tableSchema, bool) {
 			return newTableSchema(st.Schema()), true
 		}
 	}
-	return tableSchema{}, false
+	return route.Schema{}, false
 }
 
-func newTableSchema(s *vnode.Schema) tableSchema { return tableSchema{s.Hash(), s.All(), s.Tags()} }
-
-// fetchSchema fetches a table's schema from the leader of g.
-func (e *Engine) fetchSchema(ctx context.Context, db mnode.Database, g id.Group, table string) (tableSchema, error) {
-	describe := &sql.Describe{Table: sql.TableName{Database: db.Name, Name: table}}
-	r := &request{group: g, database: db.Name, moment: sql.TimeContext{Zone: e.config.Zone}, text: describe.String(), parsed: describe}
-	p, err := e.part(ctx, r)
-	if err != nil {
-		return tableSchema{}, err
-	}
-	return schemaOfPart(p)
-}
-
-// schemaOfPart decodes the response of describePart.
-func schemaOfPart(p *part) (tableSchema, error) {
-	if p.affected > int64(len(p.columns)) {
-		return tableSchema{}, errBadResponse
-	}
-	firstTag := len(p.columns) - int(p.affected)
-	return tableSchema{id: p.schemaID, columns: declarations(p.columns[:firstTag]), tags: declarations(p.columns[firstTag:])}, nil
-}
-
-// describePart returns a table's schema as a part without rows. The last part.affected columns
-// are tags.
-func (e *Engine) describePart(ctx context.Context, v *vnode.Vnode, name string) (*part, error) {
-	if err := v.Read(ctx); err != nil {
-		return nil, err
-	}
-	src, err := sourceOf(v, &sql.Source{Table: sql.TableName{Name: name}})
-	if err != nil {
-		return nil, err
-	}
-	columns := slices.Concat(src.schema.All(), src.tags())
-	return &part{schemaID: src.schema.Hash(), columns: newTable(columns...).columns, affected: int64(len(src.tags()))}, nil
+func newTableSchema(s *vnode.Schema) route.Schema {
+	return route.Schema{Hash: s.Hash(), Columns: s.All(), Tags: s.Tags()}
 }
 
 // schemaCache caches the schemas of tables in vgroups without a local replica. Without it, an
@@ -113,7 +73,7 @@ func (e *Engine) describePart(ctx context.Context, v *vnode.Vnode, name string) 
 // schema version, and the leader rejects a mismatch.
 type schemaCache struct {
 	mu      sync.Mutex
-	entries map[schemaKey]tableSchema
+	entries map[schemaKey]route.Schema
 	columns int // total over all cached schemas
 }
 
@@ -134,22 +94,22 @@ func schemaKeyOf(g id.Group, target *sql.Target) schemaKey {
 	return schemaKey{g, target.Table.Name, false}
 }
 
-func (c *schemaCache) get(k schemaKey) (tableSchema, bool) {
+func (c *schemaCache) get(k schemaKey) (route.Schema, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, ok := c.entries[k]
 	return s, ok
 }
 
-func (c *schemaCache) put(k schemaKey, s tableSchema) {
+func (c *schemaCache) put(k schemaKey, s route.Schema) {
 	k.table = strings.Clone(k.table) // a substring would keep the whole statement alive
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
-		c.entries = map[schemaKey]tableSchema{}
+		c.entries = map[schemaKey]route.Schema{}
 	}
 	c.evictLocked(k)
-	c.columns += len(s.columns) + len(s.tags)
+	c.columns += len(s.Columns) + len(s.Tags)
 	for other := range c.entries {
 		if c.columns <= maxCachedColumns {
 			break
@@ -160,7 +120,7 @@ func (c *schemaCache) put(k schemaKey, s tableSchema) {
 }
 
 // replace updates the entry for k only if it exists.
-func (c *schemaCache) replace(k schemaKey, s tableSchema) {
+func (c *schemaCache) replace(k schemaKey, s route.Schema) {
 	if _, ok := c.get(k); ok {
 		c.put(k, s)
 	}
@@ -173,12 +133,12 @@ func (c *schemaCache) evict(k schemaKey) {
 }
 
 func (c *schemaCache) evictLocked(k schemaKey) {
-	c.columns -= len(c.entries[k].columns) + len(c.entries[k].tags)
+	c.columns -= len(c.entries[k].Columns) + len(c.entries[k].Tags)
 	delete(c.entries, k)
 }
 
 // cachedTargetSchema is fetchTargetSchema with caching.
-func (e *Engine) cachedTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (tableSchema, error) {
+func (e *Engine) cachedTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (route.Schema, error) {
 	if s, ok := e.schemas.get(schemaKeyOf(g, target)); ok {
 		return s, nil
 	}
@@ -187,13 +147,4 @@ func (e *Engine) cachedTargetSchema(ctx context.Context, db mnode.Database, g id
 		e.schemas.put(schemaKeyOf(g, target), s)
 	}
 	return s, err
-}
-
-// usableReplica returns this host's replica of a vgroup. It returns false if there is none, or
-// if it may still be waiting for its first snapshot.
-func (e *Engine) usableReplica(n id.Group) (*vnode.Vnode, bool) {
-	v, ok := e.cluster.Vnode(n)
-	g, _ := e.cluster.View().Group(n)
-	joins := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining && !m.Witness })
-	return v, ok && (!joins || e.cluster.UpToDate(n))
 }

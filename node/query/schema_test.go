@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -60,11 +61,11 @@ func TestSchemasAreCached(t *testing.T) {
 
 func TestSchemaCacheIsBounded(t *testing.T) {
 	var c schemaCache
-	wide := tableSchema{columns: make([]sql.Column, 4096)}
+	wide := route.Schema{Columns: make([]sql.Column, 4096)}
 	for g := range id.Group(1000) {
 		c.put(schemaKey{group: g / 2}, wide)
 	}
-	if got := len(c.entries) * len(wide.columns); got != maxCachedColumns {
+	if got := len(c.entries) * len(wide.Columns); got != maxCachedColumns {
 		t.Errorf("%d columns are kept, want %d", got, maxCachedColumns)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -39,14 +40,14 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Time
 	if name == sql.InformationSchema || name == "performance_schema" {
 		return nil, sql.Unsupported("database " + name)
 	}
-	db, err := e.database(ctx, name)
+	db, err := e.router.Database(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	run := func(ctx context.Context, w *work) (*Result, error) {
 		// The first group is the one that would hold a table of this name. If it is a
 		// super table, the other groups are asked too.
-		r := &request{group: shardOf(q.From.Table.Name, db.Groups), database: name, moment: m, text: text, parsed: q, share: w.share}
+		r := &route.Request{Group: route.ShardOf(q.From.Table.Name, db.Groups), Database: name, Time: m, Text: text, Parsed: q, Share: w.share}
 		if isAggregateQuery(q) {
 			return e.aggregate(ctx, k, q, r, db.Groups)
 		}
@@ -84,9 +85,9 @@ func causeOr(ctx context.Context, err error) error {
 func cancelCheck(ctx context.Context) func() bool { return func() bool { return ctx.Err() != nil } }
 
 // selectPart runs a SELECT on this host's replica, which must lead its group.
-func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *sql.Select) (*part, error) {
+func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.Select) (*route.Part, error) {
 	read := v.Read
-	if r.after != nil { // a running query finishes on its original vgroups, even after a split
+	if r.After != nil { // a running query finishes on its original vgroups, even after a split
 		read = v.ReadIgnoringSeal
 	}
 	if err := read(ctx); err != nil {
@@ -99,17 +100,17 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 	if err != nil {
 		return nil, err
 	}
-	db, err := e.database(ctx, r.database)
+	db, err := e.router.Database(ctx, r.Database)
 	if err != nil {
 		return nil, err
 	}
-	k := &planner{expr.Compiler{Time: r.moment, Precision: db.Options.TimeUnit(), Database: r.database, Cancelled: cancelCheck(ctx)}}
-	var p *part
-	reservation := &memory.Reservation{Share: r.share}
+	k := &planner{expr.Compiler{Time: r.Time, Precision: db.Options.TimeUnit(), Database: r.Database, Cancelled: cancelCheck(ctx)}}
+	var p *route.Part
+	reservation := &memory.Reservation{Share: r.Share}
 	defer reservation.Release()
-	planned := &memory.Reservation{Share: r.share}
+	planned := &memory.Reservation{Share: r.Share}
 	defer planned.Release()
-	if bytes := planFactor * int64(len(r.text)); bytes > memory.FirstShare/2 {
+	if bytes := planFactor * int64(len(r.Text)); bytes > memory.FirstShare/2 {
 		if err := planned.Need(ctx, min(bytes, e.config.Memory/16)); err != nil {
 			return nil, err
 		}
@@ -119,7 +120,7 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 		if err != nil {
 			return nil, err
 		}
-		p, err = plan.run(ctx, v, r.slice, reservation)
+		p, err = plan.run(ctx, v, r.Slice, reservation)
 		if err != nil {
 			return nil, err
 		}
@@ -128,11 +129,11 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *request, q *
 		if err != nil {
 			return nil, err
 		}
-		if p, err = plan.run(ctx, v, r.after, reservation); err != nil {
+		if p, err = plan.run(ctx, v, r.After, reservation); err != nil {
 			return nil, err
 		}
 	}
-	p.precision = k.Precision
+	p.Precision = k.Precision
 	return p, retainPart(ctx, reservation, p)
 }
 
@@ -147,11 +148,7 @@ func sourceOf(v *vnode.Vnode, from *sql.Source) (*source, error) {
 		src.stable, src.schema = st, st.Schema()
 		return src, nil
 	}
-	return nil, noTableError(src.name)
-}
-
-func noTableError(name string) error {
-	return &sql.Error{Code: 0x2603, Text: "Table does not exist: " + name}
+	return nil, route.NoTableError(src.name)
 }
 
 // selectConstants answers a SELECT without FROM: one row.
@@ -169,9 +166,9 @@ func (k *planner) selectConstants(q *sql.Select) (*Result, error) {
 		row = append(row, o.Eval(&expr.Cursor{}))
 	}
 	p := tableFor(out)
-	p.add(row...)
+	p.AddRow(row...)
 	limitPart(p, q.Limit)
-	return p.result(), nil
+	return resultOf(p), nil
 }
 
 // source is the table that a query reads in one vgroup, or that vgroup's share of a super table.

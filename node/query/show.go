@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -90,16 +91,16 @@ func (e *Engine) databasesOf(s Session) []mnode.Database {
 
 // showDatabases returns only names, because Grafana joins all columns of a row into one name.
 func (e *Engine) showDatabases(s Session) *Result {
-	t := newTable(varchar("name", 64))
+	t := route.NewPart(varchar("name", 64))
 	for _, db := range e.databasesOf(s) {
-		t.add(text(db.Name))
+		t.AddRow(text(db.Name))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 // showClusterDatabases returns the detailed database list for operators.
 func (e *Engine) showClusterDatabases(s Session) *Result {
-	t := newTable(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
+	t := route.NewPart(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
 		column("ntables", sql.TypeBigInt), column("replica", sql.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
 		varchar("keep", 32), varchar("precision", 2), varchar("status", 10), replicateColumn)
 	tables := e.tableCounts()
@@ -113,11 +114,11 @@ func (e *Engine) showClusterDatabases(s Session) *Result {
 			n += tables[g]
 		}
 		keep := mnode.FormatMinutes(o.KeepMinutes)
-		t.add(text(db.Name), milliseconds(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
+		t.AddRow(text(db.Name), milliseconds(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
 			text(onOff(o.Strict)), text(mnode.FormatMinutes(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
 			text(o.Precision), text(status), zeroOrOne(!db.NoReplicate))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 func onOff(b bool) string {
@@ -128,22 +129,22 @@ func onOff(b bool) string {
 }
 
 func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, error) {
-	db, err := e.database(ctx, q.Database)
+	db, err := e.router.Database(ctx, q.Database)
 	if err != nil {
 		return nil, err
 	}
-	t := newTable(varchar("Database", 64), varchar("Create Database", 4096))
-	t.add(text(db.Name), text(fmt.Sprintf("CREATE DATABASE `%s` %s", db.Name, db.Options)))
-	return t.result(), nil
+	t := route.NewPart(varchar("Database", 64), varchar("Create Database", 4096))
+	t.AddRow(text(db.Name), text(fmt.Sprintf("CREATE DATABASE `%s` %s", db.Name, db.Options)))
+	return resultOf(t), nil
 }
 
 func (e *Engine) showUsers(s Session) *Result {
-	t := newTable(varchar("name", 24), column("super", sql.TypeTinyInt), column("enable", sql.TypeTinyInt),
+	t := route.NewPart(varchar("name", 24), column("super", sql.TypeTinyInt), column("enable", sql.TypeTinyInt),
 		column("sysinfo", sql.TypeTinyInt), column("createdb", sql.TypeTinyInt), column("create_time", sql.TypeTimestamp), column("importusers", sql.TypeTinyInt))
 	for _, u := range e.visibleUsers(s) {
-		t.add(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), milliseconds(u.Created), zeroOrOne(u.ImportUsers))
+		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), milliseconds(u.Created), zeroOrOne(u.ImportUsers))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 func zeroOrOne(b bool) sql.Value { return integer(sql.Bool(b).Int) }
@@ -151,29 +152,29 @@ func zeroOrOne(b bool) sql.Value { return integer(sql.Bool(b).Int) }
 func (e *Engine) showCluster() *Result {
 	v := e.cluster.View()
 	c := v.Cluster
-	t := newTable(column("id", sql.TypeBigInt), varchar("name", 64), column("uptime", sql.TypeInt),
+	t := route.NewPart(column("id", sql.TypeBigInt), varchar("name", 64), column("uptime", sql.TypeInt),
 		column("create_time", sql.TypeTimestamp), varchar("version", 10), column("level", sql.TypeInt))
-	t.add(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), milliseconds(c.Created),
+	t.AddRow(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), milliseconds(c.Created),
 		text(strings.SplitN(expr.ServerVersion, "-", 2)[0]), integer(int64(v.Level)))
-	return t.result()
+	return resultOf(t)
 }
 
 func showVariables(list []conf.Variable) *Result {
-	t := newTable(varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256))
+	t := route.NewPart(varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256))
 	for _, v := range list {
-		t.add(text(v.Name), text(v.Value), text(v.Scope), text(v.Info))
+		t.AddRow(text(v.Name), text(v.Value), text(v.Scope), text(v.Info))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 // showTables lists the tables or super tables of a database that the user may see.
 func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, statement string, share *memory.Share) (*Result, error) {
 	name := cmp.Or(q.Database, s.Database)
-	db, err := e.database(ctx, name)
+	db, err := e.router.Database(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	r := &request{database: name, text: statement, parsed: q, moment: sql.TimeContext{Zone: s.Zone}, share: share}
+	r := &route.Request{Database: name, Text: statement, Parsed: q, Time: sql.TimeContext{Zone: s.Zone}, Share: share}
 	groups := db.Groups
 	if q.Kind == sql.ShowStables {
 		groups = groups[:1] // every group has all of them
@@ -182,30 +183,30 @@ func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, stateme
 	if err != nil {
 		return nil, err
 	}
-	if len(responses[0].columns) != 2 {
-		return nil, errBadResponse
+	if len(responses[0].Columns) != 2 {
+		return nil, route.ErrBadResponse
 	}
-	u, all := e.userOf(s), newTable(responses[0].columns[0].Column)
+	u, all := e.userOf(s), route.NewPart(responses[0].Columns[0].Column)
 	for _, p := range responses {
-		if len(p.columns) != 2 {
-			return nil, errBadResponse
+		if len(p.Columns) != 2 {
+			return nil, route.ErrBadResponse
 		}
-		if err := share.Grow(ctx, int64(2*p.bytes())); err != nil { // the list, and its sorted copy
+		if err := share.Grow(ctx, int64(2*p.Bytes())); err != nil { // the list, and its sorted copy
 			return nil, err
 		}
-		for i := range p.rows {
-			if table := p.columns[0].Value(i); u.MaySee(name, table.Text, p.columns[1].Value(i).Text) {
-				all.add(table)
+		for i := range p.Rows {
+			if table := p.Columns[0].Value(i); u.MaySee(name, table.Text, p.Columns[1].Value(i).Text) {
+				all.AddRow(table)
 			}
 		}
 	}
 	sortPart(all, []sortKey{{}})
-	return all.result(), nil
+	return resultOf(all), nil
 }
 
 // showPart is the vgroup side of SHOW. For SHOW TABLES and SHOW STABLES it returns each name
 // with that of its super table.
-func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, share *memory.Share) (*part, error) {
+func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, share *memory.Share) (*route.Part, error) {
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
@@ -228,10 +229,10 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	if q.Kind == sql.ShowStables {
 		title = "stable_name"
 	}
-	t := newTable(varchar(title, vnode.MaxNameBytes), varchar("of", vnode.MaxNameBytes))
+	t := route.NewPart(varchar(title, vnode.MaxNameBytes), varchar("of", vnode.MaxNameBytes))
 	add := func(name, stable string) {
 		if q.Like == "" || expr.Like(name, q.Like, cancelCheck(ctx)) {
-			t.add(text(name), text(stable))
+			t.AddRow(text(name), text(stable))
 		}
 	}
 	if q.Kind == sql.ShowStables {
@@ -241,7 +242,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	} else {
 		for _, table := range v.Tables() {
 			if child := table.Stable != nil; child && !q.Normal || !child && !q.Child {
-				add(table.Name, superTableName(table))
+				add(table.Name, route.SuperTableName(table))
 			}
 		}
 	}
@@ -257,21 +258,21 @@ func (e *Engine) showTable(ctx context.Context, s Session, q *sql.Show) (*Result
 		return nil, err
 	}
 	defer leave()
-	db, err := e.database(ctx, inDatabase(s, q.Table))
+	db, err := e.router.Database(ctx, inDatabase(s, q.Table))
 	if err != nil {
 		return nil, err
 	}
 	q.Table.Database = db.Name
-	p, err := e.part(ctx, &request{group: shardOf(q.Table.Name, db.Groups), database: db.Name, moment: sql.TimeContext{Zone: s.Zone}, text: q.String(), parsed: q})
+	p, err := e.part(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
 	if err != nil {
 		return nil, err
 	}
-	return p.result(), nil
+	return resultOf(p), nil
 }
 
-func showTablePart(v *vnode.Vnode, q *sql.Show) (*part, error) {
+func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
 	src, err := sourceOf(v, &sql.Source{Table: q.Table})
-	var t *part
+	var t *route.Part
 	switch {
 	case err != nil:
 		return nil, err
@@ -279,13 +280,13 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*part, error) {
 		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.name)
 	case q.Kind != sql.ShowTags:
 		statement := createStatement(src)
-		t = newTable(varchar("Table", vnode.MaxNameBytes), varchar("Create Table", len(statement)))
-		t.add(text(src.name), text(statement))
+		t = route.NewPart(varchar("Table", vnode.MaxNameBytes), varchar("Create Table", len(statement)))
+		t.AddRow(text(src.name), text(statement))
 	case src.table == nil:
 		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
 	default:
-		t = newTable(catalogs["ins_tags"].columns...)
-		listTags(catalogEntry{source: src, database: q.Table.Database}, t.add)
+		t = route.NewPart(catalogs["ins_tags"].columns...)
+		listTags(catalogEntry{source: src, database: q.Table.Database}, t.AddRow)
 	}
 	return t, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file answers the SHOW statements about the state of the cluster. They use this host's last
@@ -36,7 +37,7 @@ var seenColumn = varchar("seen", 16)
 
 func (e *Engine) showDnodes() *Result {
 	o := e.cluster.Overview()
-	t := newTable(column("id", sql.TypeSmallInt), varchar("end_point", 134), column("vnodes", sql.TypeSmallInt),
+	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), column("vnodes", sql.TypeSmallInt),
 		column("cores", sql.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", sql.TypeTimestamp),
 		varchar("offline reason", 1024), varchar("version", 64), seenColumn, varchar("labels", 80))
 	add := func(d *host.DnodeRow) {
@@ -44,7 +45,7 @@ func (e *Engine) showDnodes() *Result {
 		if d.Status == host.DnodeReady && o.View.Drained(d.ID) {
 			status = "drained"
 		}
-		t.add(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(status),
+		t.AddRow(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(status),
 			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), formatAge(d.Age), text(d.Labels.String()))
 	}
 	for i := range o.Dnodes {
@@ -55,16 +56,16 @@ func (e *Engine) showDnodes() *Result {
 		row.Reason = cmp.Or(row.Reason, "-")
 		add(&row)
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 func (e *Engine) showMnodes() *Result {
-	t := newTable(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
+	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
 		column("create_time", sql.TypeTimestamp), seenColumn)
 	for _, m := range e.cluster.Overview().Mnodes {
-		t.add(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), milliseconds(m.Created), formatAge(m.Age))
+		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), milliseconds(m.Created), formatAge(m.Age))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 // showVgroups lists the groups of a database, or of all.
@@ -72,7 +73,7 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 	name := cmp.Or(q.Database, s.Database)
 	if name != "" {
 		if _, known := e.cluster.View().Database(name); !known {
-			if _, err := e.database(ctx, name); err != nil {
+			if _, err := e.router.Database(ctx, name); err != nil {
 				return nil, err
 			}
 		}
@@ -90,7 +91,7 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 	for i := range replicas {
 		columns = append(columns, column(fmt.Sprintf("v%d_dnode", i+1), sql.TypeSmallInt), varchar(fmt.Sprintf("v%d_status", i+1), 9))
 	}
-	t := newTable(append(columns, varchar("mode", 12), varchar("arbitrator", 9), varchar("db_name", 64), varchar("waits_for", 256), varchar("snapshot_progress", 64), seenColumn)...)
+	t := route.NewPart(append(columns, varchar("mode", 12), varchar("arbitrator", 9), varchar("db_name", 64), varchar("waits_for", 256), varchar("snapshot_progress", 64), seenColumn)...)
 	for _, g := range rows {
 		row := []sql.Value{integer(int64(g.Group)), integer(g.Tables), text(g.Status.String()), integer(int64(g.Onlines))}
 		for i := range replicas {
@@ -100,9 +101,9 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 				row = append(row, sql.Value{}, sql.Value{})
 			}
 		}
-		t.add(append(row, mode(g.Safety()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
+		t.AddRow(append(row, mode(g.Safety()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
 	}
-	return t.result(), nil
+	return resultOf(t), nil
 }
 
 // snapshotProgress describes the progress of snapshot transfers to the replicas of g.
@@ -125,7 +126,7 @@ func mode(m consensus.Mode) sql.Value {
 
 // showTransactions lists the cluster changes in progress and the reason that each is waiting.
 func (e *Engine) showTransactions(s Session) *Result {
-	t := newTable(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
+	t := route.NewPart(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
 		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt))
 	o, u, mask := e.cluster.Overview(), e.userOf(s), e.cluster.View().Masker(s.User)
@@ -141,16 +142,16 @@ func (e *Engine) showTransactions(s Session) *Result {
 		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
 			database, stable = text(task.Database), text(task.Table)
 		}
-		t.add(idOrNull(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
+		t.AddRow(idOrNull(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
 			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 func (e *Engine) showAlive() *Result {
-	t := newTable(column("status", sql.TypeInt))
-	t.add(integer(int64(e.cluster.Overview().Alive)))
-	return t.result()
+	t := route.NewPart(column("status", sql.TypeInt))
+	t.AddRow(integer(int64(e.cluster.Overview().Alive)))
+	return resultOf(t)
 }
 
 // tableCounts returns the number of tables in each vgroup.
@@ -164,28 +165,28 @@ func (e *Engine) tableCounts() map[id.Group]int64 {
 
 // showAlarms runs SHOW ALARMS, which TDengine does not have.
 func (e *Engine) showAlarms(s Session) *Result {
-	t := newTable(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
+	t := route.NewPart(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
 		varchar("description", 512), varchar("action", 512))
 	mask := e.cluster.View().Masker(s.User)
 	for _, a := range e.cluster.Alarms() {
-		t.add(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), milliseconds(a.Since), text(mask(a.Description)), text(mask(a.Action)))
+		t.AddRow(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), milliseconds(a.Since), text(mask(a.Description)), text(mask(a.Action)))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 // showFailovers lists the changes of master, the newest first.
 func (e *Engine) showFailovers() *Result {
-	t := newTable(column("time", sql.TypeTimestamp), column("from_dnode", sql.TypeSmallInt), column("to_dnode", sql.TypeSmallInt),
+	t := route.NewPart(column("time", sql.TypeTimestamp), column("from_dnode", sql.TypeSmallInt), column("to_dnode", sql.TypeSmallInt),
 		varchar("cause", 16), column("vgId", sql.TypeInt), column("groups", sql.TypeInt), column("last_contact", sql.TypeTimestamp),
 		column("detection_ms", sql.TypeBigInt), column("vote_ms", sql.TypeBigInt), column("first_write_ms", sql.TypeBigInt),
 		varchar("mode", 12), varchar("info", 256))
 	for _, f := range e.cluster.Failovers() {
 		lastContact, detection, write := f.Times()
-		t.add(milliseconds(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
+		t.AddRow(milliseconds(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
 			integer(int64(f.Groups)), milliseconds(lastContact), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
 			firstWrite(write), mode(f.Mode), text(f.Info()))
 	}
-	return t.result()
+	return resultOf(t)
 }
 
 // firstWrite returns d in milliseconds, or NULL if there has been no write yet.
@@ -202,7 +203,7 @@ func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error
 	if err != nil {
 		return nil, err
 	}
-	t := newTable(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
+	t := route.NewPart(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
 		column("to_dnode", sql.TypeSmallInt), column("bytes", sql.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
 		varchar("reason", 256), varchar("status", 256))
 	v, u, mask := e.cluster.View(), e.userOf(s), e.cluster.View().Masker(s.User)
@@ -211,10 +212,10 @@ func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error
 		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
-		t.add(text(r.Kind), idOrNull(r.Group), database, idOrNull(r.From), idOrNull(r.To), integer(int64(r.Bytes)),
+		t.AddRow(text(r.Kind), idOrNull(r.Group), database, idOrNull(r.From), idOrNull(r.To), integer(int64(r.Bytes)),
 			text(r.FromLoad), text(r.ToLoad), text(mask(r.Reason)), text(mask(r.Status)))
 	}
-	return t.result(), nil
+	return resultOf(t), nil
 }
 
 // idOrNull returns an id as a value, or NULL for the zero id.

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file formats the results of SHOW PIPES and SHOW REPLICATION, and keeps no state. Settings
@@ -63,7 +64,7 @@ func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*
 		window, _ := q.Last.Fixed()
 		return e.config.Pipes.Survey(ctx, window, q.Kind == sql.ShowReplicationTasks)
 	}
-	var t *part
+	var t *route.Part
 	switch q.Kind {
 	case sql.ShowReplicationDatabases:
 		t = listReplicated(view, e.databasesOf(s))
@@ -80,13 +81,13 @@ func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*
 	default:
 		t = listPipes(survey().Pipes, view, u)
 	}
-	return t.result(), nil
+	return resultOf(t), nil
 }
 
 // listPipes shows the account at the sink only to a super user, and masks the databases that u may not see.
-func listPipes(pipes []client.Pipe, view *mnode.View, u mnode.User) *part {
+func listPipes(pipes []client.Pipe, view *mnode.View, u mnode.User) *route.Part {
 	mask := view.Masker(u.Name)
-	t := newTable(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
+	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
 		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt))
 	for _, p := range pipes {
 		stored, _ := view.Pipe(p.Name)
@@ -94,14 +95,14 @@ func listPipes(pipes []client.Pipe, view *mnode.View, u mnode.User) *part {
 		if u.Super {
 			user = text(stored.Sink.User)
 		}
-		t.add(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(mask(strings.Join(p.Databases, ","))),
+		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(mask(strings.Join(p.Databases, ","))),
 			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(mask(p.Note)), milliseconds(p.Created), user, zeroOrOne(stored.Users))
 	}
 	return t
 }
 
-func listStreams(pipes []client.Pipe, maySee func(string) bool) *part {
-	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
+func listStreams(pipes []client.Pipe, maySee func(string) bool) *route.Part {
+	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
 		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("resync_percent", sql.TypeInt), bigint("resynced_rows"),
 		bigint("runway_seconds"), noteColumn)
 	for _, p := range pipes {
@@ -113,15 +114,15 @@ func listStreams(pipes []client.Pipe, maySee func(string) bool) *part {
 			if x.Source != "" {
 				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
 			}
-			t.add(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status), text(x.Source), text(strings.Join(p.Sink, ",")),
+			t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status), text(x.Source), text(strings.Join(p.Sink, ",")),
 				current, latest, diff, text(x.Refused()), integerOrNull(x.ResyncPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note))
 		}
 	}
 	return t
 }
 
-func listTasks(pipes []client.Pipe, maySee func(string) bool) *part {
-	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"), bigint("rows"),
+func listTasks(pipes []client.Pipe, maySee func(string) bool) *route.Part {
+	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"), bigint("rows"),
 		column("end_time", sql.TypeTimestamp), column("duration_ms", sql.TypeDouble), varchar("details", 4096))
 	for _, p := range pipes {
 		for _, x := range p.Tasks {
@@ -130,7 +131,7 @@ func listTasks(pipes []client.Pipe, maySee func(string) bool) *part {
 				rows, took = integer(x.Rows), doubleValue(x.Milliseconds)
 			}
 			if maySee(x.Database) {
-				t.add(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.Kind), text(x.State), integer(int64(x.Last)), rows,
+				t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.Kind), text(x.State), integer(int64(x.Last)), rows,
 					milliseconds(x.Ended), took, text(x.Details))
 			}
 		}
@@ -138,24 +139,24 @@ func listTasks(pipes []client.Pipe, maySee func(string) bool) *part {
 	return t
 }
 
-func listMetrics(pipes []client.Pipe) *part {
-	t := newTable(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble), bigint("bytes"), bigint("sent_rows"),
+func listMetrics(pipes []client.Pipe) *route.Part {
+	t := route.NewPart(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble), bigint("bytes"), bigint("sent_rows"),
 		bigint("stored_rows"), bigint("filtered_rows"), bigint("resynced_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"),
 		bigint("conflict_rows"))
 	for _, p := range pipes {
 		m := p.Metrics
-		t.add(text(p.Name), integer(m.Tasks), doubleValue(m.MeanMs), doubleValue(m.LagMs), integer(m.Bytes), integer(m.Sent),
+		t.AddRow(text(p.Name), integer(m.Tasks), doubleValue(m.MeanMs), doubleValue(m.LagMs), integer(m.Bytes), integer(m.Sent),
 			integer(m.Stored), integer(m.Filtered), integer(m.Resynced), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped), integer(m.Conflicts))
 	}
 	return t
 }
 
-func listSources(sources []client.PipeSource, maySee func(string) bool) *part {
-	t := newTable(pipeColumn, varchar("source_cluster", 20), varchar("source", 134), databaseName, vgroupColumn, bigint("current"),
+func listSources(sources []client.PipeSource, maySee func(string) bool) *route.Part {
+	t := route.NewPart(pipeColumn, varchar("source_cluster", 20), varchar("source", 134), databaseName, vgroupColumn, bigint("current"),
 		column("last_delivery", sql.TypeTimestamp), column("connected", sql.TypeTinyInt))
 	for _, x := range sources {
 		if maySee(x.Database) {
-			t.add(text(x.Pipe), text(x.Cluster), text(x.From), text(x.Database), integer(int64(x.Vgroup)), integer(int64(x.Current)),
+			t.AddRow(text(x.Pipe), text(x.Cluster), text(x.From), text(x.Database), integer(int64(x.Vgroup)), integer(int64(x.Current)),
 				milliseconds(x.Delivered), zeroOrOne(x.Connected))
 		}
 	}
@@ -164,8 +165,8 @@ func listSources(sources []client.PipeSource, maySee func(string) bool) *part {
 
 // listReplicated lists the replication settings of databases. The column enabled is 1 if a
 // pipe includes the database, and replicate shows the database's own REPLICATE option.
-func listReplicated(view *mnode.View, databases []mnode.Database) *part {
-	t := newTable(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn, varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
+func listReplicated(view *mnode.View, databases []mnode.Database) *route.Part {
+	t := route.NewPart(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn, varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
 	for _, db := range databases {
 		var names []string
 		for _, p := range view.PipesOf(db.Name) {
@@ -175,19 +176,19 @@ func listReplicated(view *mnode.View, databases []mnode.Database) *part {
 		if !view.OwnsSchema(db.Name) {
 			owner = view.SchemaOwner(db.Name).String()
 		}
-		t.add(text(db.Name), zeroOrOne(names != nil), text(strings.Join(names, ",")), zeroOrOne(!db.NoReplicate), text(owner), zeroOrOne(db.ReadOnly))
+		t.AddRow(text(db.Name), zeroOrOne(names != nil), text(strings.Join(names, ",")), zeroOrOne(!db.NoReplicate), text(owner), zeroOrOne(db.ReadOnly))
 	}
 	return t
 }
 
 var replicateColumn = column("replicate", sql.TypeTinyInt)
 
-func listSkips(skips []mnode.Skip, maySee func(string) bool) *part {
-	t := newTable(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName, varchar("user", 24),
+func listSkips(skips []mnode.Skip, maySee func(string) bool) *route.Part {
+	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName, varchar("user", 24),
 		column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
 	for _, k := range skips {
 		if maySee(k.Database) {
-			t.add(text(k.Pipe), text(k.Database), idOrNull(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"), integer(int64(k.Last)),
+			t.AddRow(text(k.Pipe), text(k.Database), idOrNull(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"), integer(int64(k.Last)),
 				text(k.Table), text(k.User), milliseconds(k.At), text(k.Reason), text(exportQuery(k)))
 		}
 	}

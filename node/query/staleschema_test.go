@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -261,13 +262,13 @@ func TestInsertRetriesOnlyRejectedBatches(t *testing.T) {
 	leader := newTestHost(t, nil)
 	behind := newTestHost(t, leader)
 	groups := leader.view.Databases[0].Groups
-	if shardOf("t", groups) == shardOf("w", groups) {
+	if route.ShardOf("t", groups) == route.ShardOf("w", groups) {
 		t.Fatal("t and w are in one group: choose other names")
 	}
 	leader.mustRun(t, "CREATE TABLE t (ts TIMESTAMP, a INT, b INT); CREATE TABLE w (ts TIMESTAMP, a INT, b INT)")
 	behind.catchUp(t)
 	leader.mustRun(t, "DROP TABLE t; CREATE TABLE t (ts TIMESTAMP, b INT, a INT)")
-	log := leader.groups[shardOf("w", groups)]
+	log := leader.groups[route.ShardOf("w", groups)]
 	before := len(log.entries)
 	r, err := behind.run("INSERT INTO w VALUES (NOW, 5, 6) t VALUES (NOW, 99, 1)")
 	if err != nil || r.Affected != 2 {
@@ -305,4 +306,11 @@ func TestSelectWhileOneGroupIsBehind(t *testing.T) {
 			t.Errorf("after recreating the table in group %d: got %v", groups[0], err)
 		}
 	}
+}
+
+// withCluster returns an engine with the configuration of e that runs on another cluster.
+func withCluster(e *Engine, c Cluster) *Engine {
+	config := e.config
+	config.Boot += 100 // statement ids must not repeat
+	return New(config, c, e.log)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -98,8 +99,8 @@ func TestRetryAcrossSplit(t *testing.T) {
 	at := "'" + time.Now().Format(time.RFC3339) + "'"
 	for _, c := range []struct{ method, statement, other, query, want string }{
 		{MethodInsert, "INSERT INTO t VALUES (" + at + ", 1)", "INSERT INTO t VALUES (" + at + ", 2)", "SELECT a FROM t", "2"},
-		{MethodPart, "DROP TABLE t", "CREATE TABLE t USING st TAGS (2)", "SHOW TABLES", "t"},
-		{MethodPart, "CREATE TABLE u USING st TAGS (2)", "DROP TABLE u", "SHOW TABLES", "t"},
+		{route.MethodPart, "DROP TABLE t", "CREATE TABLE t USING st TAGS (2)", "SHOW TABLES", "t"},
+		{route.MethodPart, "CREATE TABLE u USING st TAGS (2)", "DROP TABLE u", "SHOW TABLES", "t"},
 	} {
 		h, run, supersede := beforeSwitch(t)
 		h.dropResponse = func(method string) bool {
@@ -136,8 +137,8 @@ func TestLaterPagesComeFromTheOldVgroup(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
 	run("INSERT INTO t VALUES (NOW, 1)")
 	supersede()
-	next := &request{group: 2, database: "d", text: "SELECT a FROM st", moment: sql.TimeContext{Zone: time.UTC}, after: &scanPosition{}}
-	if p, err := h.engine.runForwardedPart(t.Context(), next); err != nil || p.rows != 1 {
+	next := &route.Request{Group: 2, Database: "d", Text: "SELECT a FROM st", Time: sql.TimeContext{Zone: time.UTC}, After: &route.ScanPosition{}}
+	if p, err := h.engine.runForwardedPart(t.Context(), next); err != nil || p.Rows != 1 {
 		t.Errorf("got %+v, %v, want a row", p, err)
 	}
 }

@@ -3,14 +3,12 @@ package query
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -42,14 +40,14 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 		idCount += t.tables
 	}
 	for i, t := range byDatabase {
-		r := &request{database: t.db.Name, moment: m, text: text, parsed: parsed, id: e.allocateIDs(idCount)}
+		r := &route.Request{Database: t.db.Name, Time: m, Text: text, Parsed: parsed, ID: e.router.AllocateIDs(idCount)}
 		if drop, ok := parsed.(*sql.DropTable); ok {
 			err = e.dropTables(ctx, t, drop, r)
 		} else {
 			_, err = e.parts(ctx, r, t.groups)
 		}
 		if err != nil {
-			return nil, unknownIfPartial(i > 0, err)
+			return nil, route.UnknownIfPartial(i > 0, err)
 		}
 	}
 	return &Result{}, nil
@@ -66,9 +64,9 @@ func qualify(s Session, parsed sql.Statement) string {
 
 // dropTables runs DROP TABLE in one database. The vgroups drop the ordinary tables and report
 // which names are super tables. It then attempts to drop each of those, even if one is pending.
-func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, r *request) error {
-	r.grace, r.piped = e.Grace(), e.cluster.View().Piped(t.db.Name)
-	if err := e.dropGrants(ctx, t.db, q, r.grace); err != nil {
+func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, r *route.Request) error {
+	r.Grace, r.Piped = e.Grace(), e.cluster.View().Piped(t.db.Name)
+	if err := e.dropGrants(ctx, t.db, q, r.Grace); err != nil {
 		return err
 	}
 	responses, err := e.parts(ctx, r, t.groups)
@@ -81,15 +79,15 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 	for _, d := range q.Tables {
 		name := d.Table.Name
 		if super[name] {
-			errs = append(errs, e.dropStable(ctx, t.db, name, true, r.grace))
+			errs = append(errs, e.dropStable(ctx, t.db, name, true, r.Grace))
 		}
 		done = done || found[name] && (!super[name] || errs[len(errs)-1] == nil)
 	}
-	if err := firstError(errs); err != nil {
-		return unknownIfPartial(done, err)
+	if err := route.FirstError(errs); err != nil {
+		return route.UnknownIfPartial(done, err)
 	}
-	if err := e.dropGrants(ctx, t.db, q, r.grace); err != nil {
-		return unknownIfPartial(done, err)
+	if err := e.dropGrants(ctx, t.db, q, r.Grace); err != nil {
+		return route.UnknownIfPartial(done, err)
 	}
 	return checkAllFound(q, t, found)
 }
@@ -105,7 +103,7 @@ type ddlTarget struct {
 func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) ([]ddlTarget, error) {
 	var found []ddlTarget
 	for _, t := range tableNames(parsed) {
-		db, err := e.database(ctx, inDatabase(s, *t))
+		db, err := e.router.Database(ctx, inDatabase(s, *t))
 		if err != nil {
 			return nil, err
 		}
@@ -116,7 +114,7 @@ func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) (
 		}
 		target := &found[at]
 		target.tables++
-		if g := shardOf(t.Name, target.db.Groups); !slices.Contains(target.groups, g) {
+		if g := route.ShardOf(t.Name, target.db.Groups); !slices.Contains(target.groups, g) {
 			target.groups = append(target.groups, g)
 		}
 	}
@@ -141,29 +139,29 @@ func tableNames(parsed sql.Statement) (names []*sql.TableName) {
 }
 
 // tablesPart runs this vgroup's share of a CREATE TABLE or DROP TABLE on the local replica.
-func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *request) (*part, error) {
-	db, err := e.database(ctx, r.database)
+func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *route.Request) (*route.Part, error) {
+	db, err := e.router.Database(ctx, r.Database)
 	if err != nil {
 		return nil, err
 	}
 	d := &ddl{v: v, db: db, r: r}
-	if d.db.Groups, err = siblings(db, r.group); err != nil {
+	if d.db.Groups, err = route.Siblings(db, r.Group); err != nil {
 		return nil, err
 	}
 	p, err := d.run(ctx)
-	if isSuperseded(err) {
+	if route.IsSuperseded(err) {
 		return e.forwardToSuccessors(ctx, d)
 	}
 	return p, err
 }
 
-func (d *ddl) run(ctx context.Context) (*part, error) {
+func (d *ddl) run(ctx context.Context) (*route.Part, error) {
 	// The read barrier makes all previously created tables visible.
 	err := d.v.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	switch q := d.r.parsed.(type) {
+	switch q := d.r.Parsed.(type) {
 	case *sql.CreateTable:
 		err = d.createTable(ctx, q)
 	case *sql.CreateChildTables:
@@ -171,14 +169,14 @@ func (d *ddl) run(ctx context.Context) (*part, error) {
 	case *sql.DropTable:
 		return d.drop(ctx, q)
 	}
-	return &part{}, err
+	return &route.Part{}, err
 }
 
 // ddl is the state of a CREATE TABLE or DROP TABLE in one vgroup.
 type ddl struct {
 	v  *vnode.Vnode
 	db mnode.Database // Groups holds the siblings of this vgroup
-	r  *request
+	r  *route.Request
 
 	done bool // at least one operation has succeeded
 }
@@ -186,7 +184,7 @@ type ddl struct {
 // write proposes one operation.
 func (d *ddl) write(ctx context.Context, op vnode.Op, position int) error {
 	_, err := d.v.Write(ctx, vnode.Statement{ID: d.id(position), Op: op})
-	err = unknownIfPartial(d.done, err)
+	err = route.UnknownIfPartial(d.done, err)
 	d.done = d.done || err == nil
 	return err
 }
@@ -194,14 +192,14 @@ func (d *ddl) write(ctx context.Context, op vnode.Op, position int) error {
 // id derives an operation's id from its position in the statement, so that a retry is
 // deduplicated against the first attempt.
 func (d *ddl) id(position int) vnode.StatementID {
-	stmtID := d.r.id
+	stmtID := d.r.ID
 	stmtID.Seq += uint64(position)
 	return stmtID
 }
 
 // owns reports whether t belongs to this vgroup.
 func (d *ddl) owns(t sql.TableName) bool {
-	return (t.Database == "" || t.Database == d.db.Name) && shardOf(t.Name, d.db.Groups) == d.r.group
+	return (t.Database == "" || t.Database == d.db.Name) && route.ShardOf(t.Name, d.db.Groups) == d.r.Group
 }
 
 func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
@@ -216,8 +214,8 @@ func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
 
 // drop drops the named tables that belong to this vgroup, except super tables. It returns one
 // row for each name that it found, with a flag for super tables.
-func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
-	if err := d.v.ShareRemovals(ctx, d.r.piped); err != nil {
+func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
+	if err := d.v.ShareRemovals(ctx, d.r.Piped); err != nil {
 		return nil, err
 	}
 	found := foundTable()
@@ -226,34 +224,34 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*part, error) {
 		switch {
 		case !d.owns(t.Table):
 		case d.v.Stable(name) != nil:
-			found.add(text(name), sql.Bool(true))
+			found.AddRow(text(name), sql.Bool(true))
 		case d.v.Table(name) != nil:
-			op := vnode.Trash{Name: name, IfExists: true, Grace: vnode.Grace(d.r.grace)}
+			op := vnode.Trash{Name: name, IfExists: true, Grace: vnode.Grace(d.r.Grace)}
 			if err := d.write(ctx, op, i); err != nil {
 				return nil, err
 			}
-			found.add(text(name), sql.Bool(false))
+			found.AddRow(text(name), sql.Bool(false))
 		default:
 			// This may be a retry of a drop whose response was lost.
 			if first, ok := d.v.Outcome(d.id(i)); ok && !first.Existed {
-				found.add(text(name), sql.Bool(false))
+				found.AddRow(text(name), sql.Bool(false))
 			}
 		}
 	}
 	return found, nil
 }
 
-func foundTable() *part {
-	return newTable(varchar("name", vnode.MaxNameBytes), column("super", sql.TypeBool))
+func foundTable() *route.Part {
+	return route.NewPart(varchar("name", vnode.MaxNameBytes), column("super", sql.TypeBool))
 }
 
 // foundIn returns the tables that the vgroups found, and which of them are super tables.
-func foundIn(responses []*part) (found, super map[string]bool) {
+func foundIn(responses []*route.Part) (found, super map[string]bool) {
 	found, super = map[string]bool{}, map[string]bool{}
 	for _, p := range responses {
-		for i := range p.rows {
-			name := p.columns[0].Value(i).Text
-			found[name], super[name] = true, p.columns[1].Value(i).Int != 0
+		for i := range p.Rows {
+			name := p.Columns[0].Value(i).Text
+			found[name], super[name] = true, p.Columns[1].Value(i).Int != 0
 		}
 	}
 	return found, super
@@ -264,7 +262,7 @@ func checkAllFound(q *sql.DropTable, t ddlTarget, found map[string]bool) error {
 	for _, d := range q.Tables {
 		here := d.Table.Database == "" || d.Table.Database == t.db.Name
 		if here && !d.IfExists && !found[d.Table.Name] {
-			return noTableError(d.Table.Name)
+			return route.NoTableError(d.Table.Name)
 		}
 	}
 	return nil
@@ -309,11 +307,11 @@ func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
 	if st == nil {
 		return nil, vnode.ErrNoStable
 	}
-	if old := d.v.Table(t.Table.Name); t.IfNotExists && old != nil && superTableName(old) != st.Name {
+	if old := d.v.Table(t.Table.Name); t.IfNotExists && old != nil && route.SuperTableName(old) != st.Name {
 		return nil, vnode.OtherStableError(old.Name, st.Name)
 	}
 	schema := st.Schema()
-	tags, err := d.r.moment.TagValues(t.Using, schema.Tags(), d.db.Options.TimeUnit())
+	tags, err := d.r.Time.TagValues(t.Using, schema.Tags(), d.db.Options.TimeUnit())
 	if err != nil {
 		return nil, err
 	}
@@ -336,44 +334,12 @@ func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error 
 	for len(statements) > 0 {
 		errs := d.v.WriteMany(ctx, statements)
 		d.done = d.done || slices.Contains(errs, nil)
-		if err := firstError(errs); err != nil {
-			return unknownIfPartial(d.done, err)
+		if err := route.FirstError(errs); err != nil {
+			return route.UnknownIfPartial(d.done, err)
 		}
 		statements = statements[len(errs):]
 	}
 	return nil
-}
-
-// The rest of this file handles statements that run during a split. While the old vgroup is
-// sealed, Forward retries them there under their ids. That ends with either their original
-// outcome or vnode.ErrSuperseded. Only in the second case are they sent to a new vgroup
-// (R46 in docs/internals/quorum.md).
-
-// isSuperseded reports whether err is vnode.ErrSuperseded, from this host or another.
-func isSuperseded(err error) bool {
-	return err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrSuperseded).Code
-}
-
-// shouldReroute reports whether an operation that was routed with view and failed with err
-// should be retried. That is so if its vgroup is superseded or dropped and a newer View exists.
-func (e *Engine) shouldReroute(ctx context.Context, view *mnode.View, err error) bool {
-	if !isSuperseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayBeDone(err)) {
-		return false
-	}
-	if isSuperseded(err) && e.cluster.View().Index == view.Index {
-		_, _ = e.cluster.Refresh(ctx) // on failure the caller returns err
-	}
-	return e.cluster.View().Index > view.Index && ctx.Err() == nil
-}
-
-// retryOnReroute calls run, which must be safe to retry, until shouldReroute returns false.
-func (e *Engine) retryOnReroute(ctx context.Context, run func() error) error {
-	for {
-		view := e.cluster.View()
-		if err := run(); !e.shouldReroute(ctx, view, err) {
-			return err
-		}
-	}
 }
 
 // runRouted calls run, and retries if the statement's vgroups have been replaced.
@@ -382,55 +348,46 @@ func (e *Engine) runRouted(ctx context.Context, s Session, parsed sql.Statement,
 	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves
 		return e.run(ctx, s, parsed, text)
 	}
-	err = e.retryOnReroute(ctx, func() (err error) {
+	err = e.router.RetryOnReroute(ctx, func() (err error) {
 		result, err = e.run(ctx, s, parsed, text)
 		return err
 	})
 	return result, err
 }
 
-// siblings returns the list of vgroups that contains g. During a split, the coordinator's
-// metadata may be newer or older than this host's.
-func siblings(db mnode.Database, g id.Group) ([]id.Group, error) {
-	if groups := db.Siblings(g); groups != nil {
-		return groups, nil
-	}
-	return nil, fmt.Errorf("%w: vgroup %d does not belong to database %s in this host's metadata", outcome.ErrNotRun, g, db.Name)
-}
-
 // forwardToSuccessors sends the operations that a superseded vgroup has not executed to its successors.
 // That remainder is the same for every retry, so its ids still identify duplicates.
-func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*part, error) {
-	db, err := e.database(ctx, d.db.Name)
+func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*route.Part, error) {
+	db, err := e.router.Database(ctx, d.db.Name)
 	if err != nil {
 		return nil, err
 	}
 	found := foundTable()
 	var groups []id.Group
 	rest := *d.r
-	rest.parsed = tablesWhere(d.r.parsed, func(position int, t sql.TableName) bool {
+	rest.Parsed = tablesWhere(d.r.Parsed, func(position int, t sql.TableName) bool {
 		if !d.owns(t) {
 			return false
 		}
 		first, done := d.v.Outcome(d.id(position))
-		if g := shardOf(t.Name, db.Groups); !done && !slices.Contains(groups, g) {
+		if g := route.ShardOf(t.Name, db.Groups); !done && !slices.Contains(groups, g) {
 			groups = append(groups, g)
 		}
 		if done && !first.Existed {
-			found.add(text(t.Name), sql.Bool(false))
+			found.AddRow(text(t.Name), sql.Bool(false))
 		}
 		return !done
 	})
 	if len(groups) > 0 {
-		rest.text = rest.parsed.String()
+		rest.Text = rest.Parsed.String()
 	}
 	responses, err := e.parts(ctx, &rest, groups)
 	if err != nil {
-		return nil, unknownIfPartial(found.rows > 0, err)
+		return nil, route.UnknownIfPartial(found.Rows > 0, err)
 	}
 	for _, p := range responses {
-		for i := range p.rows {
-			found.add(p.columns[0].Value(i), p.columns[1].Value(i))
+		for i := range p.Rows {
+			found.AddRow(p.Columns[0].Value(i), p.Columns[1].Value(i))
 		}
 	}
 	return found, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -66,7 +67,7 @@ func (e *Engine) untrash(ctx context.Context, s Session, u sql.UndropOrPurge) er
 			return err
 		}
 	}
-	db, err := e.database(ctx, inDatabase(s, u.Object))
+	db, err := e.router.Database(ctx, inDatabase(s, u.Object))
 	if err != nil {
 		return err
 	}
@@ -92,22 +93,22 @@ func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database,
 		if err != nil {
 			return 0, err
 		}
-		u.ID = p.affected
+		u.ID = p.Affected
 	}
 	if u.As != "" {
 		return u.ID, e.undropAs(ctx, s, db, u)
 	}
 	p, err := e.part(ctx, e.trashRequest(db, u))
-	if err == nil && p.super {
+	if err == nil && p.Super {
 		err = e.define(ctx, db, mnode.Define{Table: u.Object.Name, InTrash: true, Text: mnode.SQL(u.String())})
 	}
 	return u.ID, err
 }
 
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.
-func (e *Engine) trashRequest(db mnode.Database, u sql.UndropOrPurge) *request {
-	return &request{
-		group: shardOf(u.Object.Name, db.Groups), id: e.allocateIDs(1), database: db.Name, moment: sql.TimeContext{Zone: e.config.Zone}, text: u.String(), parsed: &u,
+func (e *Engine) trashRequest(db mnode.Database, u sql.UndropOrPurge) *route.Request {
+	return &route.Request{
+		Group: route.ShardOf(u.Object.Name, db.Groups), ID: e.router.AllocateIDs(1), Database: db.Name, Time: sql.TimeContext{Zone: e.config.Zone}, Text: u.String(), Parsed: &u,
 	}
 }
 
@@ -143,10 +144,10 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 
 // untrashPart runs the statement in the group that the name hashes to. The answer has the id in
 // affected. Nothing is changed if the statement has no id or names a super table.
-func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u sql.UndropOrPurge) (*part, error) {
+func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
 	err := v.Read(ctx)
-	if _, repeated := v.Outcome(r.id); repeated && (err == nil || isSuperseded(err)) {
-		return &part{affected: u.ID}, nil
+	if _, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
+		return &route.Part{Affected: u.ID}, nil
 	}
 	if err != nil {
 		return nil, err
@@ -159,17 +160,17 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *request, u 
 	if len(found) > 1 && u.ID == 0 {
 		return nil, ambiguousError(u, "TABLES", len(found), last.Dropped)
 	}
-	p := &part{affected: last.Dropped, super: last.Stable != nil}
+	p := &route.Part{Affected: last.Dropped, Super: last.Stable != nil}
 	switch {
-	case p.super && u.As != "":
+	case p.Super && u.As != "":
 		return nil, errUndropStableAs
-	case p.super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(last.Stable) > maxDisplaced:
+	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(last.Stable) > maxDisplaced:
 		return nil, errNamesInUse
-	case p.super || u.ID == 0:
+	case p.Super || u.ID == 0:
 	case u.As != "":
-		return batchPart(ctx, v, u, r.after)
+		return batchPart(ctx, v, u, r.After)
 	default:
-		_, err = v.Write(ctx, vnode.Statement{ID: r.id, Op: untrashOp(u, vnode.Numbered{})})
+		_, err = v.Write(ctx, vnode.Statement{ID: r.ID, Op: untrashOp(u, vnode.Numbered{})})
 	}
 	return p, err
 }
@@ -184,47 +185,47 @@ func droppedRow(name, kind string, g mnode.Grace) []sql.Value {
 }
 
 func (e *Engine) showDroppedDatabases() *Result {
-	list := newTable(droppedColumns...)
+	list := route.NewPart(droppedColumns...)
 	for _, t := range e.cluster.View().Trash {
-		list.add(droppedRow(t.Name, "database", t.Grace)...)
+		list.AddRow(droppedRow(t.Name, "database", t.Grace)...)
 	}
-	return list.result()
+	return resultOf(list)
 }
 
 // showDroppedTables lists the trash of a database by name.
 func (e *Engine) showDroppedTables(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
-	db, err := e.database(ctx, cmp.Or(q.Database, s.Database))
+	db, err := e.router.Database(ctx, cmp.Or(q.Database, s.Database))
 	if err != nil {
 		return nil, err
 	}
-	all := newTable(droppedColumns...)
-	responses, err := e.parts(ctx, &request{database: db.Name, text: q.String(), parsed: q, moment: sql.TimeContext{Zone: s.Zone}}, db.Groups)
+	all := route.NewPart(droppedColumns...)
+	responses, err := e.parts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: s.Zone}}, db.Groups)
 	if err != nil {
 		return nil, err
 	}
 	for g, p := range responses {
-		if len(p.columns) != len(droppedColumns) {
-			return nil, errBadResponse
+		if len(p.Columns) != len(droppedColumns) {
+			return nil, route.ErrBadResponse
 		}
-		for _, row := range p.values() {
-			if shardOf(row[0].Text, db.Groups) == db.Groups[g] { // every group has the super tables
-				all.add(row...)
+		for _, row := range p.AllRows() {
+			if route.ShardOf(row[0].Text, db.Groups) == db.Groups[g] { // every group has the super tables
+				all.AddRow(row...)
 			}
 		}
 	}
 	sortPart(all, []sortKey{{}})
-	return all.result(), nil
+	return resultOf(all), nil
 }
 
 // droppedPart lists the trash of one group.
-func droppedPart(v *vnode.Vnode) *part {
-	list := newTable(droppedColumns...)
+func droppedPart(v *vnode.Vnode) *route.Part {
+	list := route.NewPart(droppedColumns...)
 	for _, t := range v.Trashed() {
 		kind := "table"
 		if t.Stable != nil {
 			kind = "super table"
 		}
-		list.add(droppedRow(t.Name, kind, mnode.Grace(t.Grace))...)
+		list.AddRow(droppedRow(t.Name, kind, mnode.Grace(t.Grace))...)
 	}
 	return list
 }
@@ -245,10 +246,10 @@ var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of 
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As.
 func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u sql.UndropOrPurge) error {
-	for after, begun := (*scanPosition)(nil), false; ; {
+	for after, begun := (*route.ScanPosition)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
-			_, err = e.restore(ctx, s, RestoreRequest{Database: db.Name, Frame: p.columns[0].Bytes(0)})
+			_, err = e.restore(ctx, s, RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
 			// At the catalog limit, the first batch creates nothing.
 			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
 		}
@@ -256,48 +257,48 @@ func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u s
 			return unfinishedError(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
 				"If the table is too large to copy, DROP the table that has its name, and UNDROP it without AS", u.As))
 		}
-		if err != nil || p.more == nil {
+		if err != nil || p.More == nil {
 			return err
 		}
-		after = p.more
+		after = p.More
 	}
 }
 
 // nextBatch checks that the copy may continue, and returns a backup frame with the rows that follow after.
-func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrPurge, after *scanPosition) (p *part, err error) {
+func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrPurge, after *route.ScanPosition) (p *route.Part, err error) {
 	// On a fuller disk, the host would purge the table that is being copied.
 	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
 		return nil, fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
 			"Do not DROP a table meanwhile, because a full disk empties the trash", d)
 	}
-	switch _, exists, err := e.currentSuperTable(ctx, database, u.As); {
+	switch _, exists, err := e.router.CurrentSuperTable(ctx, database, u.As); {
 	case err != nil:
 		return nil, err
 	case exists && after == nil:
 		return nil, fmt.Errorf("%w: %s: choose another name, or DROP it if an interrupted UNDROP ... AS created it", vnode.ErrTableExists, u.As)
 	case !exists && after != nil:
-		return nil, noTableError(u.As)
+		return nil, route.NoTableError(u.As)
 	}
-	err = e.retryOnReroute(ctx, func() error {
-		db, err := e.database(ctx, database)
+	err = e.router.RetryOnReroute(ctx, func() error {
+		db, err := e.router.Database(ctx, database)
 		if err == nil {
 			r := e.trashRequest(db, u)
-			r.after = after
+			r.After = after
 			p, err = e.part(ctx, r)
 		}
 		return err
 	})
-	if err == nil && (p.rows != 1 || len(p.columns) != 1) {
-		err = errBadResponse
+	if err == nil && (p.Rows != 1 || len(p.Columns) != 1) {
+		err = route.ErrBadResponse
 	}
 	return p, err
 }
 
 // batchPart answers nextBatch in the vgroup of the dropped table.
-func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *scanPosition) (*part, error) {
+func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *route.ScanPosition) (*route.Part, error) {
 	from := int64(math.MinInt64)
 	if after != nil {
-		from = after.time + 1
+		from = after.Time + 1
 	}
 	batch, err := v.ReadTrashed(ctx, u.Object.Name, u.ID, from)
 	if err != nil {
@@ -305,7 +306,7 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *
 	}
 	n := batch.Rows.Len()
 	t := backup.Table{
-		Name: u.As, Stable: superTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
+		Name: u.As, Stable: route.SuperTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
 		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
 	}
 	for i := range t.Tags {
@@ -315,10 +316,10 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *
 	if err != nil {
 		return nil, err
 	}
-	p := newTable(varchar("frame", 0))
-	p.add(text(string(frame.Append(nil))))
+	p := route.NewPart(varchar("frame", 0))
+	p.AddRow(text(string(frame.Append(nil))))
 	if batch.More {
-		p.more = &scanPosition{time: batch.Rows.Timestamps[n-1]}
+		p.More = &route.ScanPosition{Time: batch.Rows.Timestamps[n-1]}
 	}
 	return p, nil
 }

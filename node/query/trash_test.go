@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -68,7 +69,7 @@ func TestDropRemovesGrantsFirst(t *testing.T) {
 func TestRetriedUndropRestoresGrants(t *testing.T) {
 	g, l := withTrash(t)
 	l.mustRun(t, "DROP TABLE tank")
-	dropped := g.groups[shardOf("tank", g.view.Databases[0].Groups)].v.Trashed()[0].Grace
+	dropped := g.groups[route.ShardOf("tank", g.view.Databases[0].Groups)].v.Trashed()[0].Grace
 	g.view.SavedGrants = []mnode.SavedGrant{{User: "sue", Grant: mnode.Grant{Database: "d", Table: "tank"}, Grace: mnode.Grace(dropped)}}
 	l.mustRun(t, "UNDROP TABLE tank")
 	if len(g.commands) != 1 || g.commands[0].(mnode.ReleaseGrants).Dropped != dropped.Dropped {
@@ -131,7 +132,7 @@ func TestInterruptedUndropAsWarns(t *testing.T) {
 		dropLarge(t, l)
 		checks := 0
 		g.onForward = func(method string) {
-			if method != MethodSuperTable {
+			if method != route.MethodSuperTable {
 				return
 			}
 			if checks++; checks == 2 { // after the first batch
@@ -157,7 +158,7 @@ func (g fullGateway) Forward(ctx context.Context, to id.Group, method string, bo
 
 func TestUndropAsAtCatalogLimit(t *testing.T) {
 	g, l := withTrash(t)
-	l.engine.cluster = fullGateway{g}
+	l.engine = withCluster(l.engine, fullGateway{g})
 	l.script(t, `
 		DROP TABLE tank => 0
 		UNDROP TABLE tank AS back => 0x03B1`)

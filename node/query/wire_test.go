@@ -1,31 +1,19 @@
 package query
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/json"
-	"math"
+	"os"
 	"reflect"
-	"runtime"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
-
-func samplePart() *part {
-	t := newTable(column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble), varchar("s", 10), sql.Column{Name: "nothing"})
-	t.add(timestampValue(1), sql.Value{Type: sql.TypeDouble, Float: 1.5}, text("x"))
-	t.add(timestampValue(2), sql.Value{}, sql.Value{})
-	return &part{
-		super: true, affected: 7, precision: sql.Microsecond, columns: t.columns, rows: t.rows,
-		keys: 1, more: &scanPosition{table: "t", time: 2, returned: 2}, splitAt: new(int64),
-	}
-}
 
 func sampleInsert() *batch {
 	rows := sql.NewRows([]sql.Column{column("v", sql.TypeDouble), varchar("s", 10)}, 2)
@@ -38,34 +26,6 @@ func sampleInsert() *batch {
 		{Table: "t", Rows: rows},
 		{Table: "c", Rows: rows, Using: &vnode.Using{Stable: "st", Tags: []sql.Value{text("roof"), {}, integer(7)}}},
 	}}
-}
-
-func sampleRequest() *request {
-	return &request{id: vnode.StatementID{Boot: 1, Seq: 2}, database: "d", moment: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, text: "SELECT 1",
-		grace: mnode.Grace{Dropped: 7, Until: 8},
-		after: &scanPosition{table: "t", time: -1, returned: 9}, slice: slice{span: vnode.Range{From: 1, To: 2}, depth: 3, number: 5}}
-}
-
-// FuzzPart checks that every value of a decoded part can be read, and that the part's encoding
-// is stable across a round trip.
-func FuzzPart(f *testing.F) {
-	f.Add(samplePart().encode())
-	f.Add((&part{}).encode())
-	f.Fuzz(func(t *testing.T, b []byte) {
-		p, err := decodePart(b)
-		if err != nil {
-			return
-		}
-		for i := range p.columns {
-			for row := range p.rows {
-				p.columns[i].Value(row)
-			}
-		}
-		again, err := decodePart(p.encode())
-		if err != nil || !bytes.Equal(again.encode(), p.encode()) {
-			t.Fatalf("re-encoded part decodes as %+v, %v", again, err)
-		}
-	})
 }
 
 // FuzzInsert checks that a decoded INSERT can be encoded and decoded again.
@@ -122,20 +82,6 @@ func FuzzRelay(f *testing.F) {
 	})
 }
 
-// FuzzRequest checks that a decoded request can be encoded and decoded again.
-func FuzzRequest(f *testing.F) {
-	f.Add(sampleRequest().encode())
-	f.Fuzz(func(t *testing.T, body []byte) {
-		r, err := decodeRequest(body)
-		if err != nil {
-			return
-		}
-		if _, err := decodeRequest(r.encode()); err != nil {
-			t.Fatalf("re-encoded request does not decode: %v", err)
-		}
-	})
-}
-
 func TestForwardedInsertKeepsEverything(t *testing.T) {
 	stmtID, got, err := decodeInsert(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
 	if err != nil {
@@ -153,24 +99,9 @@ func TestForwardedInsertKeepsEverything(t *testing.T) {
 	}
 }
 
-// TestDecodePartChecksLengths checks that a short message with a huge count is rejected before
-// memory is allocated for it.
-func TestDecodePartChecksLengths(t *testing.T) {
-	huge := newTable(column("x", sql.TypeBigInt))
-	huge.rows = math.MaxInt32 // the column has no values
-	message := huge.encode()
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	_, err := decodePart(message)
-	runtime.ReadMemStats(&after)
-	if allocated := after.TotalAlloc - before.TotalAlloc; err == nil || allocated > 1<<20 {
-		t.Errorf("got %v after allocating %d bytes, want an error and less than 1 MiB", err, allocated)
-	}
-}
-
 func TestPartWithAggregatesOfTheWidestTable(t *testing.T) {
-	widest := newTable(slices.Repeat([]sql.Column{column("x", sql.TypeBigInt)}, partFixed+aggWidth*vnode.MaxColumns)...)
-	if _, err := decodePart(widest.encode()); err != nil {
+	widest := route.NewPart(slices.Repeat([]sql.Column{column("x", sql.TypeBigInt)}, partFixed+aggWidth*vnode.MaxColumns)...)
+	if _, err := route.DecodePart(widest.Encode()); err != nil {
 		t.Error(err)
 	}
 }
@@ -183,21 +114,25 @@ func FuzzAnswers(f *testing.F) {
 		"SELECT site, SUM(n), AVG(n), MAX(n), LAST(n) FROM st GROUP BY site HAVING COUNT(*) > 0 ORDER BY site LIMIT 2",
 		"SELECT _wstart, COUNT(*), SPREAD(n) FROM st PARTITION BY site INTERVAL(10a) SLIMIT 1",
 	}
-	ours := []func() *part{
-		func() *part { return partitionRows([2]int64{1, 2}) },
-		func() *part { return aggregatePart(aggregateRow("roof", 0, 2, 10, 3, 7, 3, 1, 7, 5)) },
+	ours := []func() *route.Part{
+		func() *route.Part { return partitionRows([2]int64{1, 2}) },
+		func() *route.Part { return aggregatePart(aggregateRow("roof", 0, 2, 10, 3, 7, 3, 1, 7, 5)) },
+	}
+	sample, err := os.ReadFile("../route/testdata/part.golden")
+	if err != nil {
+		f.Fatal(err)
 	}
 	for i := range statements {
 		for _, own := range ours {
 			p := own()
-			f.Add(byte(i), p.encode())
-			p.keys = 1
-			f.Add(byte(i), p.encode())
+			f.Add(byte(i), p.Encode())
+			p.SortKeys = 1
+			f.Add(byte(i), p.Encode())
 		}
-		f.Add(byte(i), samplePart().encode())
+		f.Add(byte(i), sample)
 	}
 	f.Fuzz(func(t *testing.T, which byte, theirs []byte) {
-		p, err := decodePart(theirs)
+		p, err := route.DecodePart(theirs)
 		if err != nil {
 			return
 		}
@@ -209,19 +144,19 @@ func FuzzAnswers(f *testing.F) {
 		var columns []sql.Values
 		var rows int
 		if isAggregateQuery(q) {
-			r, err := (&planner{}).finishAggregates(q, []*part{ours[1](), p}, unlimited)
+			r, err := (&planner{}).finishAggregates(q, []*route.Part{ours[1](), p}, unlimited)
 			if err != nil {
 				return
 			}
 			columns, rows = r.Columns, r.Rows
 		} else {
 			own := ours[0]()
-			own.keys = len(q.OrderBy)
+			own.SortKeys = len(q.OrderBy)
 			if !sameLayout(own, p) {
 				return
 			}
 			all := collectPages(t, q, own, p)
-			columns, rows = all.columns, all.rows
+			columns, rows = all.Columns, all.Rows
 		}
 		for i := range columns {
 			if columns[i].Len() != rows {

@@ -1,0 +1,158 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file looks up the schema and the super table of a table. Only the vgroups record them, so
+// each lookup has a calling side and a side that runs on the vgroup's leader. Nothing is cached
+// here. In identifiers, "stable" means super table.
+
+// Schema is a version of a table's schema: its columns, with the timestamp first, and the tags
+// of its super table.
+type Schema struct {
+	Hash    vnode.SchemaHash
+	Columns []sql.Column
+	Tags    []sql.Column
+}
+
+// FetchSchema fetches a table's schema from the leader of g.
+func (r *Router) FetchSchema(ctx context.Context, db mnode.Database, g id.Group, table string) (Schema, error) {
+	var p *Part
+	err := consensus.ErrNoGroup
+	if v, ok := r.cluster.Vnode(g); ok {
+		p, err = DescribePart(ctx, v, table)
+	}
+	if err != nil && Forwardable(err) {
+		describe := &sql.Describe{Table: sql.TableName{Database: db.Name, Name: table}}
+		req := &Request{Database: db.Name, Time: sql.TimeContext{Zone: r.zone}, Text: describe.String()}
+		p, err = r.Forward(ctx, g, MethodPart, req.Encode(), err)
+	}
+	if err != nil {
+		return Schema{}, err
+	}
+	return schemaOfPart(p)
+}
+
+// schemaOfPart decodes the response of DescribePart.
+func schemaOfPart(p *Part) (Schema, error) {
+	if p.Affected > int64(len(p.Columns)) {
+		return Schema{}, ErrBadResponse
+	}
+	firstTag := len(p.Columns) - int(p.Affected)
+	return Schema{Hash: p.schemaHash, Columns: Declarations(p.Columns[:firstTag]), Tags: Declarations(p.Columns[firstTag:])}, nil
+}
+
+// DescribePart returns a table's schema as a part without rows. The last part.affected columns
+// are tags.
+func DescribePart(ctx context.Context, v *vnode.Vnode, name string) (*Part, error) {
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	schema := SchemaIn(v, name)
+	if schema == nil {
+		return nil, NoTableError(name)
+	}
+	columns := slices.Concat(schema.All(), schema.Tags())
+	return &Part{schemaHash: schema.Hash(), Columns: NewPart(columns...).Columns, Affected: int64(len(schema.Tags()))}, nil
+}
+
+// SchemaIn returns the schema of a table or super table in v, or nil if v has neither.
+func SchemaIn(v *vnode.Vnode, name string) *vnode.Schema {
+	if t := v.Table(name); t != nil {
+		return t.Schema()
+	}
+	if st := v.Stable(name); st != nil {
+		return st.Schema()
+	}
+	return nil
+}
+
+// NoTableError returns the client's error for a table that does not exist.
+func NoTableError(name string) error {
+	return &sql.Error{Code: 0x2603, Text: "Table does not exist: " + name}
+}
+
+// LookupSuperTable reports whether a table or super table exists, and returns its super table, if any.
+// It uses the local replica only if that has the table and is up to date, because a lagging
+// replica may still have a dropped table of that name.
+func (r *Router) LookupSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
+	db, err := r.Database(ctx, database)
+	if errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
+		return "", false, nil
+	}
+	if err != nil {
+		return "", false, err
+	}
+	g := ShardOf(table, db.Groups)
+	if v, ok := r.cluster.Vnode(g); ok && r.cluster.UpToDate(g) {
+		if stable, exists = superTableIn(v, table); exists {
+			return stable, true, nil
+		}
+	}
+	return r.fetchSuperTable(ctx, db, table)
+}
+
+// fetchSuperTable is like LookupSuperTable, but always queries the leader of the table's vgroup.
+func (r *Router) fetchSuperTable(ctx context.Context, db mnode.Database, table string) (stable string, exists bool, err error) {
+	p, err := r.Forward(ctx, ShardOf(table, db.Groups), MethodSuperTable, []byte(table), nil)
+	if err != nil || p.Rows == 0 || len(p.Columns) == 0 {
+		return "", false, err
+	}
+	return p.Columns[0].Value(0).Text, true, nil
+}
+
+// CurrentSuperTable is fetchSuperTable for a database that may be switching to new vgroups.
+func (r *Router) CurrentSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
+	err = r.RetryOnReroute(ctx, func() error {
+		db, err := r.Database(ctx, database)
+		if err == nil {
+			stable, exists, err = r.fetchSuperTable(ctx, db, table)
+		}
+		return err
+	})
+	return stable, exists, err
+}
+
+// MethodSuperTable is the RPC method that HandleSuperTable serves.
+const MethodSuperTable = "query.madeof"
+
+// HandleSuperTable returns one row with the name of the table's super table, which is empty if it
+// has none. It returns no row if the table does not exist.
+func (r *Router) HandleSuperTable(ctx context.Context, g id.Group, table []byte) (*Part, error) {
+	v, ok := r.cluster.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	t := NewPart(sql.Column{Name: "stable_name", Type: sql.TypeVarchar, Length: vnode.MaxNameBytes})
+	if stable, exists := superTableIn(v, string(table)); exists {
+		t.AddRow(sql.Value{Type: sql.TypeVarchar, Text: stable})
+	}
+	return t, nil
+}
+
+func superTableIn(v *vnode.Vnode, table string) (stable string, exists bool) {
+	if t := v.Table(table); t != nil {
+		return SuperTableName(t), true
+	}
+	return "", v.Stable(table) != nil
+}
+
+// SuperTableName returns the name of t's super table, or "" if it has none.
+func SuperTableName(t *vnode.Table) string {
+	if t.Stable == nil {
+		return ""
+	}
+	return t.Stable.Name
+}

@@ -1,0 +1,84 @@
+package route
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file defines Request, which the coordinator (the host that received a statement from its
+// client) sends to a vgroup's leader, and its wire format. It carries the SQL text, which the
+// leader parses again, and the coordinator's time, so that NOW() is the same in every vgroup.
+
+// MethodPart is the RPC method that carries a Request and returns a Part.
+const MethodPart = "query.part"
+
+// Request is a statement to be run by the leader of one vgroup, on that vgroup's data only.
+type Request struct {
+	Group    id.Group
+	ID       vnode.StatementID // id of the first operation; further operations use the following ids
+	Database string
+	Time     sql.TimeContext
+	Text     string
+	Grace    mnode.Grace // grace period for dropped tables
+	Piped    bool        // the database has an outgoing pipe in the coordinator's metadata
+
+	After *ScanPosition // position to resume from; nil for the first page
+	Slice Slice         // subset of the data to aggregate
+	Share *memory.Share // local memory reservation; nil if the statement needs little
+
+	// Parsed is the statement, if it has been parsed on this host already.
+	Parsed sql.Statement
+}
+
+const RequestVersion = 2
+
+// Encode returns the wire format of r:
+//
+//	version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 slice flags:1 [position]
+func (r *Request) Encode() []byte {
+	b := make([]byte, 0, 64+len(r.Text)+len(r.Database))
+	b = append(b, RequestVersion)
+	b = AppendID(b, r.ID)
+	b = AppendText(b, r.Database)
+	b = binary.LittleEndian.AppendUint64(b, uint64(r.Time.Now.UnixNano()))
+	b = AppendText(b, r.Time.Zone.String())
+	b = AppendText(b, r.Text)
+	b = binary.LittleEndian.AppendUint64(b, uint64(r.Grace.Dropped))
+	b = binary.LittleEndian.AppendUint64(b, uint64(r.Grace.Until))
+	b = appendRange(b, r.Slice.span)
+	b = append(b, r.Slice.Depth)
+	b = binary.AppendUvarint(b, r.Slice.number)
+	if b = append(b, Flag(r.After != nil, 1)|Flag(r.Piped, 2)); r.After != nil {
+		b = r.After.append(b)
+	}
+	return b
+}
+
+func DecodeRequest(b []byte) (*Request, error) {
+	r := NewReader(b, RequestVersion)
+	q := &Request{ID: r.StatementID(), Database: r.Text(MaxNameBytes)}
+	q.Time.Now = time.Unix(0, int64(r.Uint64()))
+	zone := r.Text(MaxNameBytes)
+	q.Text = r.Text(maxStatementBytes)
+	q.Grace = mnode.Grace{Dropped: int64(r.Uint64()), Until: int64(r.Uint64())}
+	q.Slice = Slice{span: r.span(), Depth: r.Byte(), number: r.UpTo(1<<maxDepth - 1)}
+	flags := r.Byte()
+	if q.Piped = flags&2 != 0; flags&1 != 0 {
+		q.After = r.position()
+	}
+	err := r.Finish()
+	if err != nil {
+		return nil, err
+	}
+	if q.Time.Zone, err = time.LoadLocation(zone); err != nil {
+		return nil, fmt.Errorf("time zone of a forwarded statement: %w", err)
+	}
+	return q, nil
+}

@@ -1,0 +1,70 @@
+package route
+
+import (
+	"math"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file divides an aggregate query whose result in one vgroup is too large for one message. The
+// leader answers with a time at which to divide it, and the caller requests each half, called a
+// slice, separately. The two halves never overlap, and together they cover the whole.
+
+// Slice is a subset of the input of an aggregate query: a time range, and the tables whose
+// name hash has number in its low depth bits. The zero slice covers everything. The partial
+// aggregates of slices can be merged, so a result that is too large for one message is
+// fetched as several slices.
+type Slice struct {
+	span   vnode.Range
+	Depth  byte // number of hash bits
+	number uint64
+}
+
+// maxDepth bounds how often the set of tables is split in half.
+const maxDepth = 32
+
+// Within returns the intersection of span and the slice's time range.
+func (s Slice) Within(span vnode.Range) vnode.Range {
+	if s.span == (vnode.Range{}) {
+		return span
+	}
+	return vnode.Range{From: max(span.From, s.span.From), To: min(span.To, s.span.To)}
+}
+
+// Has reports whether a table is in the slice.
+func (s Slice) Has(table string) bool {
+	return s.Depth == 0 || xxhash.Sum64String(table)&(1<<s.Depth-1) == s.number
+}
+
+// Split halves s at the time SplitAt, or by table hash for noSplitTime. ok is false if s
+// cannot be split.
+func (s Slice) Split(splitAt int64) (a, b Slice, ok bool) {
+	a, b = s, s
+	if splitAt != noSplitTime {
+		all := s.Within(vnode.Range{From: math.MinInt64, To: math.MaxInt64})
+		a.span, b.span = vnode.Range{From: all.From, To: splitAt}, vnode.Range{From: splitAt, To: all.To}
+		return a, b, all.From < splitAt && splitAt < all.To
+	}
+	a.Depth++
+	b.Depth++
+	b.number |= 1 << s.Depth
+	return a, b, s.Depth < maxDepth
+}
+
+// noSplitTime is the value of part.SplitAt if there is only one window, so tables must be split instead.
+const noSplitTime = math.MinInt64
+
+// splitRequest returns the response that replaces an oversized aggregate part. It has no rows, only
+// the time at which to split the request.
+func (p *Part) splitRequest() *Part {
+	starts := slices.Clone(p.Columns[p.StartAt].Ints)
+	slices.Sort(starts)
+	splitAt := int64(noSplitTime)
+	if at, _ := slices.BinarySearch(starts, starts[0]+1); at < len(starts) { // there is a second window
+		splitAt = starts[max(at, len(starts)/2)]
+	}
+	return &Part{Super: p.Super, Precision: p.Precision, SplitAt: &splitAt}
+}

@@ -1,0 +1,154 @@
+package route
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file encodes and decodes the elements that the messages between hosts share: strings,
+// statement IDs, time ranges and uncompressed columns. Decoding checks every length before it
+// allocates. A Reader remembers its first error, so a decoder must end by calling Finish.
+
+// Length limits for strings in messages between hosts.
+const (
+	MaxNameBytes      = 1 << 10
+	maxStatementBytes = 2 << 20
+)
+
+var ErrBadResponse = errors.New("response from another host is damaged or from a newer version")
+
+// Reader decodes a message from another host.
+type Reader struct{ unpack.Reader }
+
+// NewReader returns a reader for a message whose first byte must be version.
+func NewReader(b []byte, version byte) Reader {
+	r := Reader{unpack.From(b)}
+	if v := r.Byte(); v != version {
+		r.Fail(fmt.Errorf("version %d", v))
+	}
+	return r
+}
+
+func (r *Reader) Reject(what string) { r.Fail(errors.New(what)) }
+
+// Finish returns the first decoding error, or an error if there are trailing bytes.
+func (r *Reader) Finish() error {
+	if err := r.End(); err != nil {
+		return fmt.Errorf("%w: %w", ErrBadResponse, err)
+	}
+	return nil
+}
+
+func Flag(b bool, bit byte) byte {
+	if b {
+		return bit
+	}
+	return 0
+}
+
+func AppendText(b []byte, s string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+func AppendID(b []byte, i vnode.StatementID) []byte {
+	b = binary.LittleEndian.AppendUint64(b, i.Boot)
+	return binary.LittleEndian.AppendUint64(b, i.Seq)
+}
+
+func (r *Reader) StatementID() vnode.StatementID {
+	return vnode.StatementID{Boot: r.Uint64(), Seq: r.Uint64()}
+}
+
+func appendRange(b []byte, span vnode.Range) []byte {
+	b = binary.LittleEndian.AppendUint64(b, uint64(span.From))
+	return binary.LittleEndian.AppendUint64(b, uint64(span.To))
+}
+
+func (r *Reader) span() vnode.Range {
+	return vnode.Range{From: int64(r.Uint64()), To: int64(r.Uint64())}
+}
+
+func AppendColumn(b []byte, v *sql.Values) []byte {
+	b = AppendText(b, v.Name)
+	b = append(b, byte(v.Type))
+	b = binary.AppendUvarint(b, uint64(v.Length))
+	b = binary.AppendUvarint(b, uint64(v.Scale))
+	b = binary.AppendUvarint(b, uint64(len(v.Nulls)))
+	for _, w := range v.Nulls {
+		b = binary.LittleEndian.AppendUint64(b, w)
+	}
+	for _, n := range v.Ints {
+		b = binary.LittleEndian.AppendUint64(b, uint64(n))
+	}
+	for _, f := range v.Floats {
+		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(f))
+	}
+	for _, end := range v.Ends {
+		b = binary.LittleEndian.AppendUint32(b, end)
+	}
+	return append(b, v.Data...)
+}
+
+// ColumnInto decodes a column, reusing the buffers of v.
+func (r *Reader) ColumnInto(v *sql.Values, rows int) {
+	v.Reset()
+	if name := r.Bytes(r.UpTo(MaxNameBytes)); string(name) != v.Name {
+		v.Name = string(name)
+	}
+	v.Type = sql.Type(r.Byte())
+	v.Length = int(r.UpTo(math.MaxInt32))
+	v.Scale = int(r.UpTo(math.MaxInt32))
+	if !v.Type.Valid() {
+		r.Reject("type")
+		return
+	}
+	words := r.Bytes(8 * r.UpTo(uint64(rows+63)/64))
+	for ; len(words) > 0; words = words[8:] {
+		v.Nulls = append(v.Nulls, binary.LittleEndian.Uint64(words))
+	}
+	switch v.Type.Storage() {
+	case sql.StoreInts:
+		if b := r.Bytes(8 * uint64(rows)); r.Err() == nil {
+			v.Ints = slices.Grow(v.Ints, rows)[:rows]
+			for i := range v.Ints {
+				v.Ints[i] = int64(binary.LittleEndian.Uint64(b[8*i:]))
+			}
+		}
+	case sql.StoreFloats:
+		if b := r.Bytes(8 * uint64(rows)); r.Err() == nil {
+			v.Floats = slices.Grow(v.Floats, rows)[:rows]
+			for i := range v.Floats {
+				v.Floats[i] = math.Float64frombits(binary.LittleEndian.Uint64(b[8*i:]))
+			}
+		}
+	default:
+		r.texts(v, rows)
+	}
+}
+
+// texts decodes the values of a variable-length column. Columns of type NULL use this encoding
+// too, so that they have a length.
+func (r *Reader) texts(v *sql.Values, rows int) {
+	b := r.Bytes(4 * uint64(rows))
+	if r.Err() != nil {
+		return
+	}
+	v.Ends = slices.Grow(v.Ends, rows)[:rows]
+	last := uint32(0)
+	for i := range v.Ends {
+		v.Ends[i] = binary.LittleEndian.Uint32(b[4*i:])
+		if v.Ends[i] < last {
+			r.Reject("string offsets overlap")
+			return
+		}
+		last = v.Ends[i]
+	}
+	v.Data = append(v.Data, r.Bytes(uint64(last))...)
+}

@@ -1,0 +1,109 @@
+package route
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+func samplePart() *Part {
+	t := NewPart(sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}, sql.Column{Name: "v", Type: sql.TypeDouble, Length: 8}, sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 10}, sql.Column{Name: "nothing"})
+	t.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: 1}, sql.Value{Type: sql.TypeDouble, Float: 1.5}, sql.Value{Type: sql.TypeVarchar, Text: "x"})
+	t.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: 2}, sql.Value{}, sql.Value{})
+	return &Part{
+		Super: true, Affected: 7, Precision: sql.Microsecond, Columns: t.Columns, Rows: t.Rows,
+		SortKeys: 1, More: &ScanPosition{Table: "t", Time: 2, Returned: 2}, SplitAt: new(int64),
+	}
+}
+
+func sampleRequest() *Request {
+	return &Request{ID: vnode.StatementID{Boot: 1, Seq: 2}, Database: "d", Time: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, Text: "SELECT 1",
+		Grace: mnode.Grace{Dropped: 7, Until: 8},
+		After: &ScanPosition{Table: "t", Time: -1, Returned: 9}, Slice: Slice{span: vnode.Range{From: 1, To: 2}, Depth: 3, number: 5}}
+}
+
+// FuzzPart checks that every value of a decoded part can be read, and that the part's encoding
+// is stable across a round trip.
+func FuzzPart(f *testing.F) {
+	f.Add(samplePart().Encode())
+	f.Add((&Part{}).Encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		p, err := DecodePart(b)
+		if err != nil {
+			return
+		}
+		for i := range p.Columns {
+			for row := range p.Rows {
+				p.Columns[i].Value(row)
+			}
+		}
+		again, err := DecodePart(p.Encode())
+		if err != nil || !bytes.Equal(again.Encode(), p.Encode()) {
+			t.Fatalf("re-encoded part decodes as %+v, %v", again, err)
+		}
+	})
+}
+
+// FuzzRequest checks that a decoded request can be encoded and decoded again.
+func FuzzRequest(f *testing.F) {
+	f.Add(sampleRequest().Encode())
+	f.Fuzz(func(t *testing.T, body []byte) {
+		r, err := DecodeRequest(body)
+		if err != nil {
+			return
+		}
+		if _, err := DecodeRequest(r.Encode()); err != nil {
+			t.Fatalf("re-encoded request does not decode: %v", err)
+		}
+	})
+}
+
+// TestDecodePartChecksLengths checks that a short message with a huge count is rejected before
+// memory is allocated for it.
+func TestDecodePartChecksLengths(t *testing.T) {
+	huge := NewPart(sql.Column{Name: "x", Type: sql.TypeBigInt, Length: 8})
+	huge.Rows = math.MaxInt32 // the column has no values
+	message := huge.Encode()
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, err := DecodePart(message)
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; err == nil || allocated > 1<<20 {
+		t.Errorf("got %v after allocating %d bytes, want an error and less than 1 MiB", err, allocated)
+	}
+}
+
+// Only aggregates can be halved. Any other part that exceeds one message, such as that of
+// SHOW TABLES, must be an error, and neither a panic nor an empty result.
+func TestOversizedNonAggregatePart(t *testing.T) {
+	for _, first := range []sql.Value{sql.Value{Type: sql.TypeVarchar, Text: "name"}, sql.Value{Type: sql.TypeBigInt, Int: 1}} {
+		p := NewPart(sql.Column{Name: "a", Type: first.Type, Length: 8}, sql.Column{Name: "b", Type: sql.TypeVarchar, Length: 1 << 20})
+		for range 1 + MaxResponseBytes>>20 {
+			p.AddRow(first, sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat("x", 1<<20)})
+		}
+		handler := PartHandler(func(context.Context, id.Group, []byte) (*Part, error) { return p, nil })
+		if _, err := handler(t.Context(), id.UUID{}, 2, nil); err == nil || !strings.Contains(err.Error(), "LIKE") {
+			t.Errorf("%v: got %v, want a refusal with a remedy", first.Type, err)
+		}
+	}
+}
+
+// Hosts of two versions exchange messages during an upgrade, so the golden files must remain readable.
+func TestWireFormatCompatibility(t *testing.T) {
+	if r, err := DecodeRequest(golden.CheckFormat(t, "request.golden", sampleRequest().Encode())); err != nil || r.Text != "SELECT 1" {
+		t.Errorf("request decoded as %+v, %v", r, err)
+	}
+	if p, err := DecodePart(golden.CheckFormat(t, "part.golden", samplePart().Encode())); err != nil || p.Rows != 2 || p.Affected != 7 {
+		t.Errorf("part decoded as %+v, %v", p, err)
+	}
+}
