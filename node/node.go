@@ -362,8 +362,8 @@ func (n *Node) newHTTP() (err error) {
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
-	api.Status(n.server, auth, n.engine, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
-	api.Safe(n.server, auth, n.engine, statusSource{n})
+	api.Status(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
+	api.Safe(n.server, auth, n.engine.Access(), statusSource{n})
 	api.Backups(n.server, auth, backupService{n.engine, n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	api.Summaries(n.server, auth, n.engine)

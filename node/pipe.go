@@ -37,7 +37,7 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 			return receiver.Serve(ctx, g, method, body)
 		})
 	}
-	pipe.Serve(n.server, auth, n.engine, h, n.log)
+	pipe.Serve(n.server, auth, n.engine.Access(), h, n.log)
 }
 
 func (n *Node) auditPipe(by replication.Client, database, action string, tables []string) {
@@ -45,7 +45,7 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 	for i, name := range tables {
 		objects[i] = sql.TableName{Database: database, Name: name}.String()
 	}
-	n.engine.AuditChange(query.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
+	n.engine.Access().AuditChange(query.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
 }
 
 // pipeHost adapts a Node to the host interfaces of a pipe's source and sink.

@@ -436,3 +436,20 @@ func (p *parser) dropTable(stable bool) Statement {
 	})
 	return &DropTable{Stable: stable, Tables: tables}
 }
+
+// TableNames returns pointers to the table names in a CREATE TABLE or DROP TABLE, in order.
+func TableNames(parsed Statement) (names []*TableName) {
+	switch q := parsed.(type) {
+	case *CreateTable:
+		names = append(names, &q.Table)
+	case *CreateChildTables:
+		for i := range q.Tables {
+			names = append(names, &q.Tables[i].Table)
+		}
+	case *DropTable:
+		for i := range q.Tables {
+			names = append(names, &q.Tables[i].Table)
+		}
+	}
+	return names
+}

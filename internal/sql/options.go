@@ -386,3 +386,11 @@ func (p *parser) skipTableOptions() {
 		}
 	}
 }
+
+// KeepMinutes returns the longest KEEP value of s, or zero unless KEEP is its only option.
+func (s *AlterDatabase) KeepMinutes() int64 {
+	if len(s.Given) != 1 || s.Given[0].Option != "keep" {
+		return 0
+	}
+	return slices.Max(s.Given[0].Ints)
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -25,7 +26,7 @@ import (
 
 // administer runs a statement that changes the cluster's metadata. Statements about
 // balancing and pipes return once the change is recorded, before it has taken effect.
-func (e *Engine) administer(ctx context.Context, s Session, parsed sql.Statement) error {
+func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.Statement) error {
 	switch q := parsed.(type) {
 	// Hosts and the cluster.
 	case *sql.CreateDnode:
@@ -162,7 +163,7 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 
 // createDatabase runs CREATE DATABASE and waits until the database is usable. With IF NOT
 // EXISTS it also waits if another client has just created it.
-func (e *Engine) createDatabase(ctx context.Context, s Session, q *sql.CreateDatabase) error {
+func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.CreateDatabase) error {
 	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.HasOption("duration") {
 		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
 			"Invalid database option: KEEP is only %d minutes (m is minutes, not months); if that is intended, add DURATION 1m", keep)}
@@ -217,32 +218,24 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 	if len(q.Given) == 1 && q.Given[0].Option == "vgroups" {
 		return e.cluster.Exec(ctx, mnode.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
 	}
-	if keepMinutes(q) == 0 {
+	if q.KeepMinutes() == 0 {
 		return sql.Unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
 	}
 	db, err := e.router.Database(ctx, q.Name)
 	if err != nil {
 		return err
 	}
-	return e.define(ctx, db, mnode.Define{Text: mnode.SQL(q.String()), KeepMinutes: keepMinutes(q), Grace: e.Grace()})
-}
-
-// keepMinutes returns the longest KEEP value of q, or zero unless KEEP is its only option.
-func keepMinutes(q *sql.AlterDatabase) int64 {
-	if len(q.Given) != 1 || q.Given[0].Option != "keep" {
-		return 0
-	}
-	return slices.Max(q.Given[0].Ints)
+	return e.define(ctx, db, mnode.Define{Text: mnode.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
 }
 
 // describe answers DESCRIBE.
-func (e *Engine) describe(ctx context.Context, s Session, q *sql.Describe) (*Result, error) {
-	leave, err := enter(ctx, e.describing, s, 1, "table metadata queries")
+func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe) (*Result, error) {
+	leave, err := access.Enter(ctx, e.describing, s, 1, "table metadata queries")
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	db, err := e.router.Database(ctx, inDatabase(s, q.Table))
+	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
 	if err != nil {
 		return nil, err
 	}
@@ -282,7 +275,7 @@ func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, err
 
 // skipPipeTask skips the entries of a task only if the sink currently rejects them. A mistyped or
 // already delivered task therefore loses no rows.
-func (e *Engine) skipPipeTask(ctx context.Context, s Session, q *sql.SkipPipe) error {
+func (e *Engine) skipPipeTask(ctx context.Context, s access.Session, q *sql.SkipPipe) error {
 	view, err := e.cluster.Refresh(ctx)
 	if err != nil {
 		return err
@@ -393,7 +386,7 @@ func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.Und
 
 // showGrants returns one row per privilege. A super user sees all accounts, and any other
 // user only their own.
-func (e *Engine) showGrants(s Session) *Result {
+func (e *Engine) showGrants(s access.Session) *Result {
 	t := route.NewPart(varchar("user_name", 24), varchar("privilege", 10), varchar("db_name", 64), varchar("table_name", 192))
 	for _, u := range e.visibleUsers(s) {
 		if u.Super {
@@ -414,7 +407,7 @@ func (e *Engine) showGrants(s Session) *Result {
 }
 
 // visibleUsers returns all accounts for a super user, and otherwise the session's own account.
-func (e *Engine) visibleUsers(s Session) []mnode.User {
+func (e *Engine) visibleUsers(s access.Session) []mnode.User {
 	v := e.cluster.View()
 	u, ok := v.User(s.User)
 	switch {

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -27,8 +28,8 @@ import (
 // and the mnode then applies the statement in all vgroups (see define.go).
 
 // runChange runs a statement that modifies one table or super table.
-func (e *Engine) runChange(ctx context.Context, s Session, table sql.TableName, r *route.Request) (*Result, error) {
-	db, err := e.router.Database(ctx, inDatabase(s, table))
+func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.TableName, r *route.Request) (*Result, error) {
+	db, err := e.router.Database(ctx, s.DatabaseOf(table))
 	if err != nil {
 		return nil, err
 	}

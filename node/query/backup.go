@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -29,16 +30,11 @@ import (
 // A backup is read one vgroup at a time, each as of one log index, from the local replica if
 // there is one. A follower can therefore serve a backup, which reduces the leader's load.
 
-// requestName describes a request in a permission error.
-type requestName string
-
-func (n requestName) String() string { return string(n) }
-
 // Shards returns one shard for each vgroup of the given databases, or of all databases if
 // the list is empty.
-func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]backup.Shard, error) {
+func (e *Engine) Shards(ctx context.Context, s access.Session, databases []string) ([]backup.Shard, error) {
 	if len(databases) == 0 {
-		if err := e.Allow(ctx, s, requestName("backup of all databases"), sql.Permission{Right: sql.RightReadAll}); err != nil {
+		if err := e.access.Allow(ctx, s, access.RequestName("backup of all databases"), sql.Permission{Right: sql.RightReadAll}); err != nil {
 			return nil, err
 		}
 		for _, db := range e.cluster.View().Databases {
@@ -66,10 +62,10 @@ func (e *Engine) Shards(ctx context.Context, s Session, databases []string) ([]b
 
 // NoteBackup records that a client has finished a complete backup of these databases.
 // That clears BACKUP_OVERDUE, so READ is not enough.
-func (e *Engine) NoteBackup(ctx context.Context, s Session, databases []string) error {
+func (e *Engine) NoteBackup(ctx context.Context, s access.Session, databases []string) error {
 	for _, name := range databases {
 		need := sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: name}}
-		if err := e.Allow(ctx, s, requestName("record a backup of "+name), need); err != nil {
+		if err := e.access.Allow(ctx, s, access.RequestName("record a backup of "+name), need); err != nil {
 			return err
 		}
 	}
@@ -78,13 +74,13 @@ func (e *Engine) NoteBackup(ctx context.Context, s Session, databases []string) 
 	if err := e.cluster.Exec(ctx, mnode.NoteBackup{Databases: databases}); err != nil {
 		return err
 	}
-	e.AuditChange(s, "record a backup", databases...)
+	e.access.AuditChange(s, "record a backup", databases...)
 	return nil
 }
 
-func (e *Engine) allowBackup(ctx context.Context, s Session, database string) error {
+func (e *Engine) allowBackup(ctx context.Context, s access.Session, database string) error {
 	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database}}
-	return e.Allow(ctx, s, requestName("backup of "+database), need)
+	return e.access.Allow(ctx, s, access.RequestName("backup of "+database), need)
 }
 
 func (e *Engine) shard(db mnode.Database, g id.Group) backup.Shard {
@@ -141,17 +137,17 @@ func CheckOptions(o mnode.Options) error {
 //
 // If the replica must close, Backup calls interrupt, which must end a blocked write, so that
 // a slow reader cannot delay the close.
-func (e *Engine) Backup(ctx context.Context, s Session, g id.Group, known backup.DigestSet, to io.Writer, interrupt func()) error {
+func (e *Engine) Backup(ctx context.Context, s access.Session, g id.Group, known backup.DigestSet, to io.Writer, interrupt func()) error {
 	db, err := e.databaseOf(g)
 	if err != nil {
 		return err
 	}
 	if e.allowBackup(ctx, s, db.Name) != nil { // that error names the database
-		return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
+		return &sql.Error{Code: access.CodeDenied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
 	}
 	waitCtx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := enter(waitCtx, e.transfers, s, 1, "backups and restores")
+	leave, err := access.Enter(waitCtx, e.transfers, s, 1, "backups and restores")
 	if err != nil {
 		return err
 	}
@@ -221,8 +217,8 @@ func (e *Engine) handleNewest(ctx context.Context, g id.Group, _ []byte) (*route
 
 // Users returns the accounts for a backup. They include password hashes, so the list is
 // empty unless the session is a super user's.
-func (e *Engine) Users(s Session) (users []backup.User) {
-	if !e.userOf(s).Super {
+func (e *Engine) Users(s access.Session) (users []backup.User) {
+	if !e.access.UserOf(s).Super {
 		return nil
 	}
 	for _, u := range e.cluster.View().Users {
@@ -238,8 +234,8 @@ func (e *Engine) Users(s Session) (users []backup.User) {
 }
 
 // RestoreUser creates an account of a backup with its grants. It fails if the name is in use.
-func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) error {
-	if err := e.Allow(ctx, s, requestName("restore of users"), sql.Permission{Right: sql.RightSuper}); err != nil {
+func (e *Engine) RestoreUser(ctx context.Context, s access.Session, saved backup.User) error {
+	if err := e.access.Allow(ctx, s, access.RequestName("restore of users"), sql.Permission{Right: sql.RightSuper}); err != nil {
 		return err
 	}
 	if err := sql.CheckUserName(saved.Name); err != nil {
@@ -257,7 +253,7 @@ func (e *Engine) RestoreUser(ctx context.Context, s Session, saved backup.User) 
 	if err := e.cluster.Exec(ctx, c); err != nil {
 		return err
 	}
-	e.AuditChange(s, "restore of a user", saved.Name)
+	e.access.AuditChange(s, "restore of a user", saved.Name)
 	return nil
 }
 
@@ -289,14 +285,14 @@ type SummaryPage struct {
 }
 
 // Summary returns one page. It covers all writes that were acknowledged before the call.
-func (e *Engine) Summary(ctx context.Context, s Session, r SummaryRequest) (page SummaryPage, _ error) {
+func (e *Engine) Summary(ctx context.Context, s access.Session, r SummaryRequest) (page SummaryPage, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: r.Database}}
-	if err := e.Allow(ctx, s, requestName("checksum of "+r.Database), need); err != nil {
+	if err := e.access.Allow(ctx, s, access.RequestName("checksum of "+r.Database), need); err != nil {
 		return page, err
 	}
-	leave, err := enter(ctx, e.transfers, s, 1, "backups and checksum requests")
+	leave, err := access.Enter(ctx, e.transfers, s, 1, "backups and checksum requests")
 	if err != nil {
 		return page, err
 	}

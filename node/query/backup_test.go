@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -21,7 +22,7 @@ func TestStalledBackupDoesNotBlockClose(t *testing.T) {
 	from, to := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		ended <- e.Backup(t.Context(), Session{User: "root"}, s.group, nil, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
+		ended <- e.Backup(t.Context(), access.Session{User: "root"}, s.group, nil, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
 	}()
 	if _, err := from.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -26,8 +27,8 @@ import (
 // order's number (vnode.Numbered). In identifiers, "stable" means super table.
 
 // createStable creates a super table.
-func (e *Engine) createStable(ctx context.Context, s Session, q *sql.CreateTable) error {
-	db, err := e.router.Database(ctx, inDatabase(s, q.Table))
+func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.CreateTable) error {
+	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
 	if err != nil {
 		return err
 	}
@@ -64,10 +65,10 @@ func (e *Engine) reserveAndDefine(ctx context.Context, db mnode.Database, d mnod
 }
 
 // dropStables runs DROP STABLE. It attempts every table even if an earlier drop fails or is pending.
-func (e *Engine) dropStables(ctx context.Context, s Session, q *sql.DropTable) error {
+func (e *Engine) dropStables(ctx context.Context, s access.Session, q *sql.DropTable) error {
 	var errs []error
 	for _, t := range q.Tables {
-		db, err := e.router.Database(ctx, inDatabase(s, t.Table))
+		db, err := e.router.Database(ctx, s.DatabaseOf(t.Table))
 		if err == nil {
 			err = e.dropStable(ctx, db, t.Table.Name, t.IfExists, e.Grace())
 		}
@@ -136,7 +137,7 @@ func opForOrder(o mnode.DefinitionRequest, parsed sql.Statement) (vnode.Op, erro
 		}
 		return vnode.CreateStable{Name: q.Table.Name, Columns: q.Columns, Tags: q.Tags, IfNotExists: o.Lenient, Numbered: n}, nil
 	case *sql.AlterDatabase:
-		if minutes := keepMinutes(q); minutes > 0 {
+		if minutes := q.KeepMinutes(); minutes > 0 {
 			grace := time.Duration(o.Grace.Until-o.Grace.Dropped) * time.Millisecond
 			return vnode.SetKeep{Keep: mnode.KeepOf(minutes), Grace: grace, Numbered: n}, nil
 		}

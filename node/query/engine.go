@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -15,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -80,23 +80,19 @@ type Config struct {
 
 // Engine executes statements. It is safe for concurrent use.
 type Engine struct {
-	config      Config
-	cluster     Cluster
-	log         *slog.Logger
-	router      *route.Router
-	inserts     insertionPool
-	audit       auditLog
-	lastRefresh atomic.Int64 // Unix nanoseconds of the last metadata refresh by recheckAfterRefresh
-	memory      *memory.Budget
-	relays      sync.Map // exports that other hosts read: the reader's random key to *relayedExport
-	schemas     schemaCache
+	config  Config
+	cluster Cluster
+	log     *slog.Logger
+	router  *route.Router
+	access  *access.Controller
+	inserts insertionPool
+	memory  *memory.Budget
+	relays  sync.Map // exports that other hosts read: the reader's random key to *relayedExport
+	schemas schemaCache
 
 	statements  *memory.Gate // in bytes; see reserve.go
 	hashing     *memory.Gate // in passwords, each of which costs a core and 19 MiB
 	transfers   *memory.Gate // in requests of backups, restores and summaries
-	deliveries  *memory.Gate // in requests of pipes, each of which decodes to at most 32 MiB
-	lists       *memory.Gate // in requests; see AdmitList
-	changing    *memory.Gate // in audited statements, so that no account fills the mnode's queue of definitions
 	describing  *memory.Gate // in statements that build the definition of a table, up to 2 MiB each
 	compiling   *memory.Gate // in cores; see withCompileGate
 	deletePlans deletePlanCache
@@ -110,18 +106,20 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 		config.GraceClock = func() (time.Duration, time.Time) { return 0, time.Now() }
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
+	router := route.New(cluster, config.Zone, config.Boot)
 	return &Engine{
-		config: config, cluster: cluster, log: log, router: route.New(cluster, config.Zone, config.Boot),
-		audit:  auditLog{log: log, refilled: map[string]time.Time{}},
+		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2), transfers: memory.NewGate(16),
-		deliveries: memory.NewGate(16), lists: memory.NewGate(2), changing: memory.NewGate(64),
 		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
 	}
 }
 
+// Access returns the controller that authorizes statements, for use by other endpoints.
+func (e *Engine) Access() *access.Controller { return e.access }
+
 // Run parses, authorizes and executes one statement. It waits for leaders for up to MaxWait,
 // and abandons the statement when ctx is done. The caller must close the result.
-func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result, error) {
+func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*Result, error) {
 	if len(s.Database) > sql.MaxDatabaseName {
 		return nil, &sql.Error{Code: sql.CodeIdentifier, Text: fmt.Sprintf(
 			"Invalid identifier name: the default database has %d bytes, at most %d", len(s.Database), sql.MaxDatabaseName)}
@@ -145,24 +143,19 @@ func (e *Engine) Run(ctx context.Context, s Session, statement []byte) (*Result,
 		waitCtx, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
 		defer cancel()
 	}
-	err = e.router.RetryOnReroute(waitCtx, func() error { return e.Allow(waitCtx, s, parsed, parsed.Permissions()...) })
-	if err == nil && isAudited(parsed) && !e.userOf(s).Super {
-		leave, err := enter(waitCtx, e.changing, s, 1, "schema changes or deletions")
+	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, parsed.Permissions()...) })
+	if err == nil {
+		done, err := e.access.AdmitChange(waitCtx, s, parsed)
 		if err != nil {
 			return nil, err
 		}
-		defer leave()
-		release, err := e.awaitAudit(waitCtx, s, auditBytes(parsed.String(), uniqueNames(objectsOf(s, parsed))))
-		if err != nil {
-			return nil, err
-		}
-		defer release()
+		defer done()
 	}
 	var result *Result
 	if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
 	}
-	e.auditStatement(s, parsed, err)
+	e.access.AuditStatement(s, parsed, err)
 	if err != nil {
 		if ctxErr := ctx.Err(); ctxErr != nil {
 			return nil, ctxErr // the caller has cancelled the statement
@@ -187,7 +180,7 @@ func lowerASCII(name string) string {
 // new vgroups or for a change in all vgroups. The client then gets the mnode's own error.
 const ddlExtraWait = 5 * time.Second
 
-func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text string) (*Result, error) {
+func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement, text string) (*Result, error) {
 	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
 	switch q := parsed.(type) {
 	case *sql.Insert:
@@ -213,30 +206,4 @@ func (e *Engine) run(ctx context.Context, s Session, parsed sql.Statement, text 
 		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q})
 	}
 	return &Result{}, e.administer(ctx, s, parsed)
-}
-
-// inDatabase returns the database of t, or the session's default if t is unqualified.
-func inDatabase(s Session, t sql.TableName) string {
-	return cmp.Or(t.Database, s.Database)
-}
-
-// SocketAddress is the Address of a client on the host's Unix socket.
-const SocketAddress = "socket"
-
-// Session describes the client of one statement.
-type Session struct {
-	User     string
-	Address  string         // client address, for logging
-	Database string         // default for unqualified table names; need not exist
-	Zone     *time.Location // for time literals without a zone; nil means the host's zone
-	Token    bool           // authenticated by a token, which does not prove knowledge of the password
-	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
-}
-
-// account returns the name under which the session's resources are counted.
-func (s Session) account() string {
-	if s.Address == SocketAddress {
-		return "" // an operator does not queue behind applications that log in as root
-	}
-	return s.User
 }

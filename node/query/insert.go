@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -22,7 +23,7 @@ import (
 // batch. The locally known schema of a table may be stale. If the rows do not match it, or a
 // leader rejects them because of it, insert fetches the schema from the leader and parses the
 // statement again.
-func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext) (*Result, error) {
+func (e *Engine) insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (*Result, error) {
 	var reserve tableReserve
 	defer reserve.release()
 	work := e.inserts.get()
@@ -59,7 +60,7 @@ func (e *Engine) insert(ctx context.Context, s Session, q *sql.Insert, m sql.Tim
 const maxAttempts = 8
 
 // readAll parses the rows of all tables in the statement.
-func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext, work *insertion, reserve *tableReserve) error {
+func (e *Engine) readAll(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion, reserve *tableReserve) error {
 	for n := 0; q.Next(); n++ {
 		if n == len(work.tableRefs) {
 			work.tableRefs = append(work.tableRefs, tableRef{target: *q.Target()})
@@ -75,7 +76,7 @@ func (e *Engine) readAll(ctx context.Context, s Session, q *sql.Insert, m sql.Ti
 }
 
 // readTable parses the rows of the statement's current table, which has index n.
-func (e *Engine) readTable(ctx context.Context, s Session, q *sql.Insert, m sql.TimeContext, work *insertion, n int) error {
+func (e *Engine) readTable(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion, n int) error {
 	p, target := &work.tableRefs[n], q.Target()
 	to, err := e.destinationOf(ctx, s, q, work)
 	if err != nil {
@@ -224,8 +225,8 @@ const noBatch = -1
 
 // destinationOf checks that the session may write to the statement's current table, and
 // returns the table's database. The pointer is valid until the next call.
-func (e *Engine) destinationOf(ctx context.Context, s Session, q *sql.Insert, work *insertion) (*destination, error) {
-	name := inDatabase(s, q.Target().Table)
+func (e *Engine) destinationOf(ctx context.Context, s access.Session, q *sql.Insert, work *insertion) (*destination, error) {
+	name := s.DatabaseOf(q.Target().Table)
 	var to *destination
 	for i := range work.destinations {
 		if work.destinations[i].db.Name == name {
@@ -234,7 +235,7 @@ func (e *Engine) destinationOf(ctx context.Context, s Session, q *sql.Insert, wo
 	}
 	if to == nil || !to.allowed {
 		work.needs[0] = q.Target().Permission()
-		if err := e.Allow(ctx, s, q, work.needs[:]...); err != nil {
+		if err := e.access.Allow(ctx, s, q, work.needs[:]...); err != nil {
 			return nil, err
 		}
 	}
@@ -245,7 +246,7 @@ func (e *Engine) destinationOf(ctx context.Context, s Session, q *sql.Insert, wo
 	if err != nil {
 		return nil, err
 	}
-	work.destinations = append(work.destinations, destination{db, db.Options.TimeUnit(), e.allowsAllTables(s, name), len(work.routes)})
+	work.destinations = append(work.destinations, destination{db, db.Options.TimeUnit(), e.access.AllowsAllTables(s, name), len(work.routes)})
 	work.routes = append(work.routes, make([]vgroupRoute, len(db.Groups))...)
 	return &work.destinations[len(work.destinations)-1], nil
 }

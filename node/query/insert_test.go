@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -68,8 +69,8 @@ func TestInsertChecksRightsPerTable(t *testing.T) {
 		mnode.User{Name: "u2", Grants: []mnode.Grant{{Database: "d", Write: true}}})
 	l.engine = withCluster(l.engine, caughtUp{l})
 	for user, second := range map[string]string{"u1": "d.t1", "u2": "e.t1"} {
-		_, err := l.engine.Run(context.Background(), Session{User: user}, []byte("INSERT INTO d.t0 VALUES (NOW, 1) "+second+" VALUES (NOW, 1)"))
-		if code(err) != CodeDenied || !strings.Contains(err.Error(), "WRITE on "+second) {
+		_, err := l.engine.Run(context.Background(), access.Session{User: user}, []byte("INSERT INTO d.t0 VALUES (NOW, 1) "+second+" VALUES (NOW, 1)"))
+		if code(err) != access.CodeDenied || !strings.Contains(err.Error(), "WRITE on "+second) {
 			t.Errorf("%s: got %v, want to be denied %s", user, err, second)
 		}
 	}

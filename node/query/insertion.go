@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -167,7 +168,7 @@ const schemaCheckTimeout = 2 * time.Second
 
 // refreshSchemas fetches the schemas that may be stale from the leaders. failed is the error of the
 // last attempt. It returns nil if the statement should be retried, or else the client's error.
-func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion, failed error) error {
+func (e *Engine) refreshSchemas(ctx context.Context, s access.Session, work *insertion, failed error) error {
 	anyStale := false
 	for i := range work.tableRefs {
 		p := &work.tableRefs[i]
@@ -196,7 +197,7 @@ func (e *Engine) refreshSchemas(ctx context.Context, s Session, work *insertion,
 
 // replaceSchema updates the schema of p. After an ALTER, a statement may name thousands of
 // tables with the same stale schema, so it first tries one already fetched for another table.
-func (e *Engine) replaceSchema(ctx context.Context, s Session, work *insertion, p *tableRef, reason staleReason) error {
+func (e *Engine) replaceSchema(ctx context.Context, s access.Session, work *insertion, p *tableRef, reason staleReason) error {
 	old := schemaVersion{p.group, p.schema.Hash}
 	if fresh, ok := work.refreshed[old]; ok && !p.shared && !p.fetched && reason != rowMismatch {
 		p.schema, p.shared = fresh, true
@@ -215,13 +216,13 @@ func (e *Engine) replaceSchema(ctx context.Context, s Session, work *insertion, 
 }
 
 // refetchSchema evicts the cached schema of p and fetches it from the vgroup leader.
-func (e *Engine) refetchSchema(ctx context.Context, s Session, p *tableRef, reason staleReason) (route.Schema, error) {
+func (e *Engine) refetchSchema(ctx context.Context, s access.Session, p *tableRef, reason staleReason) (route.Schema, error) {
 	if reason == rowMismatch {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)
 		defer cancel()
 	}
-	db, err := e.router.Database(ctx, inDatabase(s, p.target.Table))
+	db, err := e.router.Database(ctx, s.DatabaseOf(p.target.Table))
 	if err != nil {
 		return route.Schema{}, err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -24,9 +25,9 @@ var showKinds = map[string]sql.ShowKind{
 }
 
 // selectList runs a SELECT from information_schema.
-func (e *Engine) selectList(ctx context.Context, s Session, k *planner, q *sql.Select, text string) (*Result, error) {
-	return e.withWork(ctx, s, len(text), func(ctx context.Context, w *work) (_ *Result, err error) {
-		l := &listing{planner: k, session: s, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.share}}}
+func (e *Engine) selectList(ctx context.Context, s access.Session, k *planner, q *sql.Select, text string) (*Result, error) {
+	return e.withWork(ctx, s, len(text), func(ctx context.Context, w *memory.Work) (_ *Result, err error) {
+		l := &listing{planner: k, session: s, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.Share}}}
 		if c, ok := catalogs[q.From.Table.Name]; ok {
 			err = e.listCatalog(ctx, c, route.Request{Time: k.Time, Text: text, Parsed: q}, l)
 		} else {
@@ -44,7 +45,7 @@ func (e *Engine) listFromShow(ctx context.Context, l *listing) error {
 	if show.Kind == 0 {
 		return sql.Unsupported(l.query.From.Table.String())
 	}
-	if err := e.Allow(ctx, l.session, l.query, show.Permissions()...); err != nil {
+	if err := e.access.Allow(ctx, l.session, l.query, show.Permissions()...); err != nil {
 		return err
 	}
 	r, err := e.show(ctx, l.session, show, "")
@@ -124,7 +125,7 @@ func (k *planner) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow {
 // listing is the state of one information_schema query.
 type listing struct {
 	*planner
-	session Session
+	session access.Session
 	query   *sql.Select
 	row     listRow
 	out     []expr.Operand // select list, then sort keys; nil for COUNT(*)
@@ -330,7 +331,7 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.S
 
 // readCatalog adds to a listing the catalog rows of db that the user may see.
 func (e *Engine) readCatalog(ctx context.Context, c catalog, db mnode.Database, r route.Request, to *listing) error {
-	u := e.userOf(to.session)
+	u := e.access.UserOf(to.session)
 	r.Database = db.Name
 	for groups := db.Groups; len(groups) > 0; {
 		r.Group = groups[0]
@@ -342,7 +343,7 @@ func (e *Engine) readCatalog(ctx context.Context, c catalog, db mnode.Database, 
 			return route.ErrBadResponse
 		}
 		err = to.add(ctx, p, func(row []sql.Value) bool { // every vgroup has the super tables
-			return route.ShardOf(row[0].Text, db.Groups) == r.Group && granted(&u, c.right, db.Name, row[0].Text, row[len(c.columns)].Text)
+			return route.ShardOf(row[0].Text, db.Groups) == r.Group && access.Granted(&u, c.right, db.Name, row[0].Text, row[len(c.columns)].Text)
 		})
 		if err != nil {
 			return err

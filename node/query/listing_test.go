@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
 func TestCatalogQueries(t *testing.T) {
@@ -61,7 +62,7 @@ func TestCatalogFiltersByRights(t *testing.T) {
 		{Database: "d", Table: "st", Write: true}, {Database: "d", Table: "w", Of: "st", Read: true},
 	}})
 	for list, want := range map[string]string{"ins_tables": "t\nw", "ins_columns": "st\nt\nw", "ins_tags": "w"} {
-		r, err := l.engine.Run(t.Context(), Session{User: "user"}, []byte("SELECT DISTINCT table_name FROM information_schema."+list+" ORDER BY 1"))
+		r, err := l.engine.Run(t.Context(), access.Session{User: "user"}, []byte("SELECT DISTINCT table_name FROM information_schema."+list+" ORDER BY 1"))
 		if err != nil || lines(r) != want {
 			t.Errorf("%s: got %+v, %v, want %q", list, r, err, want)
 		}

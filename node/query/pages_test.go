@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -139,7 +140,7 @@ var start = time.Now().Add(-time.Hour).UnixMilli()
 // queryAll returns all rows of a statement as lines, and the number of pages.
 func queryAll(t *testing.T, e *Engine, statement string) (lines []string, pages int, err error) {
 	t.Helper()
-	r, err := e.Run(t.Context(), Session{User: "root", Database: "d", Zone: time.UTC}, []byte(statement))
+	r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d", Zone: time.UTC}, []byte(statement))
 	if err != nil {
 		return nil, 0, err
 	}
@@ -202,7 +203,7 @@ func checkStorageOrder(t *testing.T, s *pairHost, e *Engine) {
 }
 
 func checkLeaderChange(t *testing.T, s *pairHost, e *Engine) {
-	r, err := e.Run(t.Context(), Session{User: "root", Database: "d"}, []byte("SELECT ts, v FROM st"))
+	r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte("SELECT ts, v FROM st"))
 	if err != nil {
 		t.Fatal(err)
 	}

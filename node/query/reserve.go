@@ -2,13 +2,11 @@ package query
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -55,30 +53,20 @@ func (e *Engine) firstShare(text int) int64 {
 const shortStatementBytes = 1 << 10
 
 // admit waits for the memory that it takes to parse a statement.
-func (e *Engine) admit(ctx context.Context, s Session, statement []byte) (leave func(), err error) {
+func (e *Engine) admit(ctx context.Context, s access.Session, statement []byte) (leave func(), err error) {
 	cost := parseShare(len(statement))
 	if sql.IsInsert(statement) {
 		cost = insertShare(len(statement))
 	} else if len(statement) <= shortStatementBytes {
 		return func() {}, nil
 	}
-	return enter(ctx, e.statements, s, cost, "statements (statementMemory)")
-}
-
-// enter is Gate.Enter with the error that a client gets. what names the work of the gate.
-// The text starts with "Sync write stall" even for a query, because that is TDengine's text for
-// memory.CodeBusy. The code means that nothing was run and that the client may retry.
-func enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what string) (leave func(), err error) {
-	if leave, err = g.Enter(ctx, s.account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
-		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + what + " in progress: try again"}
-	}
-	return leave, err
+	return access.Enter(ctx, e.statements, s, cost, "statements (statementMemory)")
 }
 
 // tableReserve covers an INSERT that names so many tables or tags that insertShare is too small.
 // The zero value holds nothing.
 type tableReserve struct {
-	work        *work
+	work        *memory.Work
 	reservation memory.Reservation
 }
 
@@ -91,7 +79,7 @@ const (
 )
 
 // cover reserves memory for the tables that a statement of textBytes has named so far.
-func (r *tableReserve) cover(ctx context.Context, e *Engine, s Session, in *insertion, textBytes int) (err error) {
+func (r *tableReserve) cover(ctx context.Context, e *Engine, s access.Session, in *insertion, textBytes int) (err error) {
 	excess := int64(len(in.tableRefs)*tableBytes+len(in.tags)*tagBytes) - insertShare(textBytes)
 	if excess <= r.reservation.Held() {
 		return nil
@@ -100,19 +88,19 @@ func (r *tableReserve) cover(ctx context.Context, e *Engine, s Session, in *inse
 		return context.Cause(ctx)
 	}
 	if r.work == nil {
-		if r.work, err = e.begin(ctx, s, 0); err != nil {
+		if r.work, err = e.memory.BeginWork(ctx, s.Account(), memory.FirstShare); err != nil {
 			return err
 		}
-		r.reservation.Share = r.work.share
+		r.reservation.Share = r.work.Share
 	}
-	ctx, done := r.work.childContext(ctx)
+	ctx, done := r.work.ChildContext(ctx)
 	defer done()
 	return r.reservation.Need(ctx, excess)
 }
 
 func (r *tableReserve) release() {
 	if r.work != nil {
-		r.work.close()
+		r.work.Close()
 	}
 }
 
@@ -150,33 +138,6 @@ func rowWidth(columns []sql.Values) (width int, err error) {
 	return max(width, 1), nil
 }
 
-// work holds a query's memory and goroutines from its first read until its response has been
-// written. It outlives the call of Run.
-type work struct {
-	share *memory.Share
-	// ctx is cancelled when the query is closed, or aborted to free memory for others.
-	ctx    context.Context //nolint:containedctx // it defines the lifetime of the work
-	cancel context.CancelCauseFunc
-	// running tracks the goroutine that prefetches the next page.
-	running sync.WaitGroup
-}
-
-// begin starts work that holds a parsed statement of textBytes.
-func (e *Engine) begin(ctx context.Context, s Session, textBytes int) (*work, error) {
-	return e.beginWith(ctx, s, e.firstShare(textBytes))
-}
-
-// beginWith starts work with a reservation of the given size.
-func (e *Engine) beginWith(ctx context.Context, s Session, bytes int64) (*work, error) {
-	life, end := context.WithCancelCause(context.WithoutCancel(ctx))
-	share, err := e.memory.Begin(ctx, s.account(), bytes, end)
-	if err != nil {
-		end(nil)
-		return nil, err
-	}
-	return &work{share: share, ctx: life, cancel: end}, nil
-}
-
 // smallResultBytes is the size up to which a result reserves no memory. It takes less than its
 // connection may, and SHOW ALARMS must not wait for memory.
 const smallResultBytes = 128 << 10
@@ -187,7 +148,7 @@ const smallResultBytes = 128 << 10
 // Statements such as DESCRIBE learn the size of their result only by building it. A large result
 // is dropped, so that nothing unreserved is held during the wait for memory, and is then built
 // again. That is safe because a statement with rows changes nothing.
-func (e *Engine) runReserved(ctx context.Context, s Session, parsed sql.Statement, text string) (*Result, error) {
+func (e *Engine) runReserved(ctx context.Context, s access.Session, parsed sql.Statement, text string) (*Result, error) {
 	result, err := e.runRouted(ctx, s, parsed, text)
 	if err != nil || result.Changed() || result.work != nil {
 		return result, err
@@ -198,60 +159,36 @@ func (e *Engine) runReserved(ctx context.Context, s Session, parsed sql.Statemen
 	if bytes <= smallResultBytes {
 		return result, nil
 	}
-	w, err := e.beginWith(ctx, s, min(bytes, e.config.Memory/4))
+	w, err := e.memory.BeginWork(ctx, s.Account(), min(bytes, e.config.Memory/4))
 	if err != nil {
 		return nil, err
 	}
 	if result, err = e.runRouted(ctx, s, parsed, text); err != nil {
-		w.close()
+		w.Close()
 		return nil, err
 	}
 	result.work = w
-	w.share.Progress()
+	w.Share.Progress()
 	return result, nil
-}
-
-func (w *work) close() {
-	w.cancel(nil)
-	w.running.Wait()
-	w.share.Release()
-}
-
-// childContext returns a child of ctx that is also cancelled when the work ends, and its cancel function.
-func (w *work) childContext(ctx context.Context) (context.Context, func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(w.ctx, func() { cancel(context.Cause(w.ctx)) })
-	return ctx, func() {
-		stop()
-		cancel(nil)
-	}
-}
-
-// abortCause returns the reason for the abort in place of a non-nil err if the work was aborted.
-func (w *work) abortCause(err error) error {
-	if abortErr := w.share.Aborted(); err != nil && abortErr != nil {
-		return abortErr
-	}
-	return err
 }
 
 // withWork runs a statement of textBytes whose result holds memory until it is closed.
 // The context of run also ends if the statement is aborted to free memory for others.
-func (e *Engine) withWork(ctx context.Context, s Session, textBytes int, run func(context.Context, *work) (*Result, error)) (*Result, error) {
-	w, err := e.begin(ctx, s, textBytes)
+func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, run func(context.Context, *memory.Work) (*Result, error)) (*Result, error) {
+	w, err := e.memory.BeginWork(ctx, s.Account(), e.firstShare(textBytes))
 	if err != nil {
 		return nil, err
 	}
-	ctx, done := w.childContext(ctx)
+	ctx, done := w.ChildContext(ctx)
 	defer done()
 	result, err := run(ctx, w)
 	if err != nil {
-		err = w.abortCause(err)
-		w.close()
+		err = w.AbortCause(err)
+		w.Close()
 		return nil, err
 	}
 	result.work = w
-	w.share.Progress()
+	w.Share.Progress()
 	if result.rest == nil {
 		result = result.paged(ctx)
 	}

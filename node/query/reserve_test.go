@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -26,7 +27,7 @@ func leaveUnread(t *testing.T, e *Engine, user, statement string, count int) int
 	t.Cleanup(func() { cancel(); running.Wait() })
 	for range count {
 		running.Go(func() {
-			r, err := e.Run(ctx, Session{User: user, Database: "d"}, []byte(statement))
+			r, err := e.Run(ctx, access.Session{User: user, Database: "d"}, []byte(statement))
 			if err != nil {
 				return
 			}
@@ -59,7 +60,7 @@ func TestUnreadResultsDoNotDelayOtherAccounts(t *testing.T) {
 func TestLongDatabaseOfSessionIsRefused(t *testing.T) {
 	_, e := newHostPair(t, 0, 0)
 	for _, length := range []int{sql.MaxDatabaseName, sql.MaxDatabaseName + 1} {
-		_, err := e.Run(t.Context(), Session{User: "root", Database: strings.Repeat("a", length)}, []byte("SELECT DATABASE()"))
+		_, err := e.Run(t.Context(), access.Session{User: "root", Database: strings.Repeat("a", length)}, []byte("SELECT DATABASE()"))
 		if (err != nil) != (length > sql.MaxDatabaseName) {
 			t.Errorf("name of %d bytes: got %v", length, err)
 		}

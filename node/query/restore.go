@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -36,25 +37,25 @@ const restoreFactor = 64
 
 // Restore writes the tables of one frame of a backup. It may be repeated. It returns the number
 // of rows within KEEP, including those that the database already had.
-func (e *Engine) Restore(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
+func (e *Engine) Restore(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
 	on := sql.TableName{Database: r.Database}
 	needs := []sql.Permission{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
-	if err := e.Allow(ctx, s, requestName("restore of "+r.Database), needs...); err != nil {
+	if err := e.access.Allow(ctx, s, access.RequestName("restore of "+r.Database), needs...); err != nil {
 		return 0, err
 	}
 	action := "restore --merge"
 	if r.Overwrite {
 		action = "restore --overwrite"
 	}
-	e.audit.logChange(s, action+" into "+r.Database, nil, true) // a restore sends thousands of frames
+	e.access.AuditRepeatedChange(s, action+" into "+r.Database) // a restore sends thousands of frames
 	return e.restore(ctx, s, r)
 }
 
 // restore is Restore for a caller that has checked the rights.
-func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
+func (e *Engine) restore(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := e.enterAudited(ctx, e.transfers, s, "backups and restores")
+	leave, err := e.access.EnterAudited(ctx, e.transfers, s, "backups and restores")
 	if err != nil {
 		return 0, err
 	}
@@ -63,7 +64,7 @@ func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows
 	if err != nil {
 		return 0, err
 	}
-	share, err := e.memory.Begin(ctx, s.account(), min(memory.FirstShare+restoreFactor*int64(frame.UnpackedBytes()), e.config.Memory/2), nil)
+	share, err := e.memory.Begin(ctx, s.Account(), min(memory.FirstShare+restoreFactor*int64(frame.UnpackedBytes()), e.config.Memory/2), nil)
 	if err != nil {
 		return 0, err
 	}
@@ -75,7 +76,7 @@ func (e *Engine) restore(ctx context.Context, s Session, r RestoreRequest) (rows
 	return rows, err
 }
 
-func (e *Engine) restoreFrame(ctx context.Context, s Session, r RestoreRequest) (rows int64, err error) {
+func (e *Engine) restoreFrame(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
 	db, err := e.router.Database(ctx, r.Database)
 	if err != nil {
 		return 0, err
@@ -100,7 +101,7 @@ func (e *Engine) restoreFrame(ctx context.Context, s Session, r RestoreRequest) 
 		}
 	}
 	if len(missing) > 0 {
-		e.AuditChange(s, "restore: create table if not exists", missing...)
+		e.access.AuditChange(s, "restore: create table if not exists", missing...)
 	}
 	for _, g := range groups {
 		n, err := e.restoreGroup(ctx, g, &r)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -29,8 +30,8 @@ type Result struct {
 	// other statements.
 	Affected int64
 
-	work *work      // memory reservation; nil for a small result
-	rest pageSource // remaining pages; nil if there are none
+	work *memory.Work // memory reservation; nil for a small result
+	rest pageSource   // remaining pages; nil if there are none
 }
 
 // pageSource produces the remaining pages of a result.
@@ -46,7 +47,7 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	r.Columns, r.Rows = nil, 0 // drop this page before building the next
-	r.work.share.Progress()
+	r.work.Share.Progress()
 	p, err := r.rest.next(ctx)
 	if err != nil || p == nil {
 		r.rest = nil
@@ -62,13 +63,13 @@ func (r *Result) OnEnd(do func()) (stop func() bool) {
 	if r.work == nil {
 		return func() bool { return true }
 	}
-	return context.AfterFunc(r.work.ctx, do)
+	return r.work.OnEnd(do)
 }
 
 // Close stops prefetching and releases the result's memory.
 func (r *Result) Close() {
 	if r.work != nil {
-		r.work.close()
+		r.work.Close()
 	}
 }
 
@@ -99,7 +100,7 @@ func column(name string, t sql.Type) sql.Column {
 type pageStream struct {
 	engine   *Engine
 	request  *route.Request
-	work     *work
+	work     *memory.Work
 	layout   *route.Part   // the columns of every page, without rows
 	groups   []id.Group    // unfinished vgroups; the current one is first
 	parts    []*route.Part // next page of each vgroup; nil while it is being fetched
@@ -118,7 +119,7 @@ type page struct {
 const pageShare = 4 * pageBytes
 
 // openPages fetches the first page from each vgroup that holds the table.
-func (e *Engine) openPages(ctx context.Context, w *work, q *sql.Select, r *route.Request, groups []id.Group) (*pageStream, error) {
+func (e *Engine) openPages(ctx context.Context, w *memory.Work, q *sql.Select, r *route.Request, groups []id.Group) (*pageStream, error) {
 	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
@@ -128,7 +129,7 @@ func (e *Engine) openPages(ctx context.Context, w *work, q *sql.Select, r *route
 		s.skip, s.left = q.Limit.Offset, q.Limit.Count
 	}
 	if slices.ContainsFunc(parts, func(p *route.Part) bool { return p.More != nil }) {
-		err = w.share.Grow(ctx, pageShare)
+		err = w.Share.Grow(ctx, pageShare)
 	}
 	return s, err
 }
@@ -194,7 +195,7 @@ func (s *pageStream) page(ctx context.Context) (*route.Part, error) {
 	next.Share = nil // its memory is part of pageShare
 	prefetch := make(chan page, 1)
 	s.prefetch = prefetch
-	s.work.running.Go(func() { prefetch <- s.fetch(ctx, &next) })
+	s.work.Go(func() { prefetch <- s.fetch(ctx, &next) })
 	return p, nil
 }
 
@@ -202,13 +203,13 @@ func (s *pageStream) page(ctx context.Context) (*route.Part, error) {
 func (s *pageStream) fetch(ctx context.Context, r *route.Request) page {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.engine.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	ctx, done := s.work.childContext(ctx)
+	ctx, done := s.work.ChildContext(ctx)
 	defer done()
 	p, err := s.engine.part(ctx, r)
 	if err == nil && !sameLayout(s.layout, p) {
 		err = errAltered
 	}
-	return page{p, s.work.abortCause(err)}
+	return page{p, s.work.AbortCause(err)}
 }
 
 // next returns the next non-empty page after applying OFFSET and LIMIT, or nil after the last.
@@ -234,7 +235,7 @@ func (s *pageStream) next(ctx context.Context) (*route.Part, error) {
 
 // rows runs a non-aggregate query. Rows in storage order are streamed page by page. Rows that
 // need sorting, deduplication or per-partition limits are collected first.
-func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
+func (e *Engine) rows(ctx context.Context, w *memory.Work, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
 	s, err := e.openPages(ctx, w, q, r, groups)
 	if err != nil {
 		return nil, err
@@ -256,7 +257,7 @@ func (e *Engine) rows(ctx context.Context, w *work, q *sql.Select, r *route.Requ
 
 // collect reads all pages into a collection and returns its final result.
 func (s *pageStream) collect(ctx context.Context, q *sql.Select) (*Result, error) {
-	c, err := newCollection(q, s.layout, s.work.share)
+	c, err := newCollection(q, s.layout, s.work.Share)
 	if err != nil {
 		return nil, err
 	}

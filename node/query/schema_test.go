@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -52,7 +53,7 @@ func TestSchemasAreCached(t *testing.T) {
 		{b.testHost, "INSERT INTO d.t VALUES (NOW, 6, 7)", true, vnode.ErrNoTable},
 	} {
 		b.requests = 0
-		_, err := step.on.engine.Run(t.Context(), Session{User: "root"}, []byte(step.statement))
+		_, err := step.on.engine.Run(t.Context(), access.Session{User: "root"}, []byte(step.statement))
 		if (err == nil) != (step.refusal == nil) || err != nil && !isStaleError(err) || step.asks != (b.requests > 0) {
 			t.Errorf("%s: got %d schema requests and %v; want requests: %v, error %v", step.statement, b.requests, err, step.asks, step.refusal)
 		}

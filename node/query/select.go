@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -20,7 +21,7 @@ import (
 type planner struct{ expr.Compiler }
 
 // query runs a SELECT.
-func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
+func (e *Engine) query(ctx context.Context, s access.Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
 	k := &planner{expr.Compiler{Time: m, User: s.User, Database: s.Database, Cancelled: cancelCheck(ctx)}}
 	if q.From == nil {
 		var r *Result
@@ -30,7 +31,7 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Time
 	if q.From.Query != nil {
 		return nil, sql.Unsupported("a subquery in FROM")
 	}
-	name := inDatabase(s, q.From.Table)
+	name := s.DatabaseOf(q.From.Table)
 	if q.Tags && isAggregateQuery(q) {
 		return nil, sql.Unsupported("SELECT TAGS with aggregates")
 	}
@@ -44,10 +45,10 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Time
 	if err != nil {
 		return nil, err
 	}
-	run := func(ctx context.Context, w *work) (*Result, error) {
+	run := func(ctx context.Context, w *memory.Work) (*Result, error) {
 		// The first group is the one that would hold a table of this name. If it is a
 		// super table, the other groups are asked too.
-		r := &route.Request{Group: route.ShardOf(q.From.Table.Name, db.Groups), Database: name, Time: m, Text: text, Parsed: q, Share: w.share}
+		r := &route.Request{Group: route.ShardOf(q.From.Table.Name, db.Groups), Database: name, Time: m, Text: text, Parsed: q, Share: w.Share}
 		if isAggregateQuery(q) {
 			return e.aggregate(ctx, k, q, r, db.Groups)
 		}
@@ -58,13 +59,13 @@ func (e *Engine) query(ctx context.Context, s Session, q *sql.Select, m sql.Time
 
 // withCompileGate runs compile, which evaluates the constants of a query that needs no grant. One
 // account gets half of the cores for that. compile must not wait for anything, so the gate cannot deadlock.
-func (e *Engine) withCompileGate(ctx context.Context, s Session, compile func() error) error {
+func (e *Engine) withCompileGate(ctx context.Context, s access.Session, compile func() error) error {
 	return withGate(ctx, e.compiling, s, "queries", compile)
 }
 
 // withGate calls run while it holds one unit of g. what is as for enter.
-func withGate(ctx context.Context, g *memory.Gate, s Session, what string, run func() error) error {
-	leave, err := enter(ctx, g, s, 1, what)
+func withGate(ctx context.Context, g *memory.Gate, s access.Session, what string, run func() error) error {
+	leave, err := access.Enter(ctx, g, s, 1, what)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -25,15 +26,15 @@ import (
 
 // show runs SHOW. Cluster information mostly comes from this host's own state, without
 // waiting for a leader. Table information comes from the vgroup leaders.
-func (e *Engine) show(ctx context.Context, s Session, q *sql.Show, text string) (*Result, error) {
+func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text string) (*Result, error) {
 	switch q.Kind {
 	case sql.ShowDatabases:
 		return e.showDatabases(s), nil
 	case sql.ShowClusterDatabases:
 		return e.showClusterDatabases(s), nil
 	case sql.ShowTables, sql.ShowStables:
-		return e.withWork(ctx, s, len(text), func(ctx context.Context, w *work) (*Result, error) {
-			return e.showTables(ctx, s, q, text, w.share)
+		return e.withWork(ctx, s, len(text), func(ctx context.Context, w *memory.Work) (*Result, error) {
+			return e.showTables(ctx, s, q, text, w.Share)
 		})
 	case sql.ShowDroppedDatabases:
 		return e.showDroppedDatabases(), nil
@@ -84,13 +85,13 @@ func milliseconds(t time.Time) sql.Value {
 }
 
 // databasesOf returns the databases that the user may see.
-func (e *Engine) databasesOf(s Session) []mnode.Database {
-	u := e.userOf(s)
+func (e *Engine) databasesOf(s access.Session) []mnode.Database {
+	u := e.access.UserOf(s)
 	return slices.DeleteFunc(slices.Clone(e.cluster.View().Databases), func(db mnode.Database) bool { return !u.MaySee(db.Name, "", "") })
 }
 
 // showDatabases returns only names, because Grafana joins all columns of a row into one name.
-func (e *Engine) showDatabases(s Session) *Result {
+func (e *Engine) showDatabases(s access.Session) *Result {
 	t := route.NewPart(varchar("name", 64))
 	for _, db := range e.databasesOf(s) {
 		t.AddRow(text(db.Name))
@@ -99,7 +100,7 @@ func (e *Engine) showDatabases(s Session) *Result {
 }
 
 // showClusterDatabases returns the detailed database list for operators.
-func (e *Engine) showClusterDatabases(s Session) *Result {
+func (e *Engine) showClusterDatabases(s access.Session) *Result {
 	t := route.NewPart(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
 		column("ntables", sql.TypeBigInt), column("replica", sql.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
 		varchar("keep", 32), varchar("precision", 2), varchar("status", 10), replicateColumn)
@@ -138,7 +139,7 @@ func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, 
 	return resultOf(t), nil
 }
 
-func (e *Engine) showUsers(s Session) *Result {
+func (e *Engine) showUsers(s access.Session) *Result {
 	t := route.NewPart(varchar("name", 24), column("super", sql.TypeTinyInt), column("enable", sql.TypeTinyInt),
 		column("sysinfo", sql.TypeTinyInt), column("createdb", sql.TypeTinyInt), column("create_time", sql.TypeTimestamp), column("importusers", sql.TypeTinyInt))
 	for _, u := range e.visibleUsers(s) {
@@ -168,7 +169,7 @@ func showVariables(list []conf.Variable) *Result {
 }
 
 // showTables lists the tables or super tables of a database that the user may see.
-func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, statement string, share *memory.Share) (*Result, error) {
+func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, statement string, share *memory.Share) (*Result, error) {
 	name := cmp.Or(q.Database, s.Database)
 	db, err := e.router.Database(ctx, name)
 	if err != nil {
@@ -186,7 +187,7 @@ func (e *Engine) showTables(ctx context.Context, s Session, q *sql.Show, stateme
 	if len(responses[0].Columns) != 2 {
 		return nil, route.ErrBadResponse
 	}
-	u, all := e.userOf(s), route.NewPart(responses[0].Columns[0].Column)
+	u, all := e.access.UserOf(s), route.NewPart(responses[0].Columns[0].Column)
 	for _, p := range responses {
 		if len(p.Columns) != 2 {
 			return nil, route.ErrBadResponse
@@ -252,13 +253,13 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 // Table metadata statements follow: SHOW CREATE TABLE, SHOW TAGS and SELECT TAGS.
 
 // showTable runs a SHOW about one table in that table's vgroup.
-func (e *Engine) showTable(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
-	leave, err := enter(ctx, e.describing, s, 1, "table metadata queries")
+func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
+	leave, err := access.Enter(ctx, e.describing, s, 1, "table metadata queries")
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	db, err := e.router.Database(ctx, inDatabase(s, q.Table))
+	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -69,7 +70,7 @@ func (e *Engine) showMnodes() *Result {
 }
 
 // showVgroups lists the groups of a database, or of all.
-func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
+func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
 	name := cmp.Or(q.Database, s.Database)
 	if name != "" {
 		if _, known := e.cluster.View().Database(name); !known {
@@ -80,7 +81,7 @@ func (e *Engine) showVgroups(ctx context.Context, s Session, q *sql.Show) (*Resu
 	}
 	var rows []host.GroupRow
 	replicas := 1
-	u := e.userOf(s)
+	u := e.access.UserOf(s)
 	for _, g := range e.cluster.Overview().Groups {
 		if (name == "" || g.Database == name) && u.MaySee(g.Database, "", "") {
 			rows = append(rows, g)
@@ -125,11 +126,11 @@ func mode(m consensus.Mode) sql.Value {
 }
 
 // showTransactions lists the cluster changes in progress and the reason that each is waiting.
-func (e *Engine) showTransactions(s Session) *Result {
+func (e *Engine) showTransactions(s access.Session) *Result {
 	t := route.NewPart(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
 		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt))
-	o, u, mask := e.cluster.Overview(), e.userOf(s), e.cluster.View().Masker(s.User)
+	o, u, mask := e.cluster.Overview(), e.access.UserOf(s), e.cluster.View().Masker(s.User)
 	for _, task := range o.Tasks {
 		stage := "running"
 		if task.Waiting != "" {
@@ -164,7 +165,7 @@ func (e *Engine) tableCounts() map[id.Group]int64 {
 }
 
 // showAlarms runs SHOW ALARMS, which TDengine does not have.
-func (e *Engine) showAlarms(s Session) *Result {
+func (e *Engine) showAlarms(s access.Session) *Result {
 	t := route.NewPart(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
 		varchar("description", 512), varchar("action", 512))
 	mask := e.cluster.View().Masker(s.User)
@@ -198,7 +199,7 @@ func firstWrite(d time.Duration) sql.Value {
 }
 
 // showBalancePlan fetches the plan from the mnode leader, the only host that has it.
-func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error) {
+func (e *Engine) showBalancePlan(ctx context.Context, s access.Session) (*Result, error) {
 	rows, err := e.cluster.BalancePlan(ctx)
 	if err != nil {
 		return nil, err
@@ -206,7 +207,7 @@ func (e *Engine) showBalancePlan(ctx context.Context, s Session) (*Result, error
 	t := route.NewPart(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
 		column("to_dnode", sql.TypeSmallInt), column("bytes", sql.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
 		varchar("reason", 256), varchar("status", 256))
-	v, u, mask := e.cluster.View(), e.userOf(s), e.cluster.View().Masker(s.User)
+	v, u, mask := e.cluster.View(), e.access.UserOf(s), e.cluster.View().Masker(s.User)
 	for _, r := range rows {
 		var database sql.Value
 		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {

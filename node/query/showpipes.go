@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -54,8 +55,8 @@ func integerOrNull(n *int64) sql.Value {
 
 // showReplication answers SHOW PIPES and SHOW REPLICATION, without the rows about databases that the
 // account may not see.
-func (e *Engine) showReplication(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
-	view, u := e.cluster.View(), e.userOf(s)
+func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
+	view, u := e.cluster.View(), e.access.UserOf(s)
 	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
 		return nil, &mnode.Error{Code: mnode.CodeParameter, Text: mnode.NoPipes}
 	}

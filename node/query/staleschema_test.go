@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -136,7 +137,7 @@ func newTestHost(t *testing.T, leader *testHost) *testHost {
 }
 
 func (l *testHost) run(statement string) (*Result, error) {
-	return l.engine.Run(context.Background(), Session{User: "root", Database: "d"}, []byte(statement))
+	return l.engine.Run(context.Background(), access.Session{User: "root", Database: "d"}, []byte(statement))
 }
 
 // A lagging host receives an INSERT for a table whose columns have changed. The current schema

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
 // FuzzSummary checks that a page has no more rows than its vgroup, for any start position.
@@ -17,7 +18,7 @@ func FuzzSummary(f *testing.F) {
 		if json.Unmarshal(body, &r) != nil {
 			return
 		}
-		if page, err := e.Summary(t.Context(), Session{User: "root"}, r); err == nil && page.Rows > 3 {
+		if page, err := e.Summary(t.Context(), access.Session{User: "root"}, r); err == nil && page.Rows > 3 {
 			t.Errorf("got %+v, want 3 rows at most", page)
 		}
 	})

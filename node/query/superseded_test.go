@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -53,7 +54,7 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 	gateway := New(Config{Boot: 9, Zone: time.UTC}, h, slog.New(slog.DiscardHandler))
 	run = func(statement string) string {
 		t.Helper()
-		r, err := gateway.Run(t.Context(), Session{User: "root", Database: "d"}, []byte(statement))
+		r, err := gateway.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))
 		if err != nil {
 			t.Fatalf("%s: %v", statement, err)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -21,7 +22,7 @@ import (
 
 // tables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
 // to. A super table lives in every vgroup of its database; see define.
-func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
+func (e *Engine) tables(ctx context.Context, s access.Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
 	if q, ok := parsed.(*sql.CreateTable); ok && len(q.Tags) > 0 {
 		return &Result{}, e.createStable(ctx, s, q)
 	}
@@ -55,9 +56,9 @@ func (e *Engine) tables(ctx context.Context, s Session, parsed sql.Statement, m 
 
 // qualify adds the database to every table name of a statement, and returns the new text.
 // A group would read an unqualified name as one in its own database.
-func qualify(s Session, parsed sql.Statement) string {
-	for _, t := range tableNames(parsed) {
-		t.Database = inDatabase(s, *t)
+func qualify(s access.Session, parsed sql.Statement) string {
+	for _, t := range sql.TableNames(parsed) {
+		t.Database = s.DatabaseOf(*t)
 	}
 	return parsed.String()
 }
@@ -100,10 +101,10 @@ type ddlTarget struct {
 }
 
 // targets returns the vgroups that a statement affects, by database.
-func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) ([]ddlTarget, error) {
+func (e *Engine) targets(ctx context.Context, s access.Session, parsed sql.Statement) ([]ddlTarget, error) {
 	var found []ddlTarget
-	for _, t := range tableNames(parsed) {
-		db, err := e.router.Database(ctx, inDatabase(s, *t))
+	for _, t := range sql.TableNames(parsed) {
+		db, err := e.router.Database(ctx, s.DatabaseOf(*t))
 		if err != nil {
 			return nil, err
 		}
@@ -119,23 +120,6 @@ func (e *Engine) targets(ctx context.Context, s Session, parsed sql.Statement) (
 		}
 	}
 	return found, nil
-}
-
-// tableNames returns pointers to the table names in a CREATE TABLE or DROP TABLE, in order.
-func tableNames(parsed sql.Statement) (names []*sql.TableName) {
-	switch q := parsed.(type) {
-	case *sql.CreateTable:
-		names = append(names, &q.Table)
-	case *sql.CreateChildTables:
-		for i := range q.Tables {
-			names = append(names, &q.Tables[i].Table)
-		}
-	case *sql.DropTable:
-		for i := range q.Tables {
-			names = append(names, &q.Tables[i].Table)
-		}
-	}
-	return names
 }
 
 // tablesPart runs this vgroup's share of a CREATE TABLE or DROP TABLE on the local replica.
@@ -343,7 +327,7 @@ func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error 
 }
 
 // runRouted calls run, and retries if the statement's vgroups have been replaced.
-func (e *Engine) runRouted(ctx context.Context, s Session, parsed sql.Statement, text string) (result *Result, err error) {
+func (e *Engine) runRouted(ctx context.Context, s access.Session, parsed sql.Statement, text string) (result *Result, err error) {
 	switch parsed.(type) {
 	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves
 		return e.run(ctx, s, parsed, text)

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -58,7 +59,7 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
 }
 
-func (e *Engine) untrash(ctx context.Context, s Session, u sql.UndropOrPurge) error {
+func (e *Engine) untrash(ctx context.Context, s access.Session, u sql.UndropOrPurge) error {
 	if u.Object.Name == "" {
 		return e.untrashDatabase(ctx, u)
 	}
@@ -67,7 +68,7 @@ func (e *Engine) untrash(ctx context.Context, s Session, u sql.UndropOrPurge) er
 			return err
 		}
 	}
-	db, err := e.router.Database(ctx, inDatabase(s, u.Object))
+	db, err := e.router.Database(ctx, s.DatabaseOf(u.Object))
 	if err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func unfinishedError(cause error, state string) error {
 
 // untrashTable runs the statement in the vgroups, and returns the id of the table. It finds
 // the id first, because a vgroup no longer knows it when the statement is retried.
-func (e *Engine) untrashTable(ctx context.Context, s Session, db mnode.Database, u sql.UndropOrPurge) (int64, error) {
+func (e *Engine) untrashTable(ctx context.Context, s access.Session, db mnode.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
 		p, err := e.part(ctx, e.trashRequest(db, u))
 		if err != nil {
@@ -193,7 +194,7 @@ func (e *Engine) showDroppedDatabases() *Result {
 }
 
 // showDroppedTables lists the trash of a database by name.
-func (e *Engine) showDroppedTables(ctx context.Context, s Session, q *sql.Show) (*Result, error) {
+func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
 	db, err := e.router.Database(ctx, cmp.Or(q.Database, s.Database))
 	if err != nil {
 		return nil, err
@@ -234,7 +235,7 @@ func droppedPart(v *vnode.Vnode) *route.Part {
 func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
 	defer cancel()
-	return e.untrash(ctx, Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
+	return e.untrash(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
 }
 
 // UNDROP TABLE ... AS copies a dropped table, because the new name may hash to another vgroup.
@@ -245,7 +246,7 @@ var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of 
 	"To keep the rows of both, follow the steps in docs/guides/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As.
-func (e *Engine) undropAs(ctx context.Context, s Session, db mnode.Database, u sql.UndropOrPurge) error {
+func (e *Engine) undropAs(ctx context.Context, s access.Session, db mnode.Database, u sql.UndropOrPurge) error {
 	for after, begun := (*route.ScanPosition)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {

@@ -1,8 +1,7 @@
-package query
+package access
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -110,50 +108,6 @@ func uniqueNames(objects []string) (list []string) {
 	return slices.Compact(list)
 }
 
-// awaitAudit waits until the account of s may log so many bytes. Root never waits. The bytes
-// stay reserved until release is called, so concurrent statements cannot exceed the rate.
-func (e *Engine) awaitAudit(ctx context.Context, s Session, bytes int) (release func(), err error) {
-	release = func() { e.audit.charge(s.User, -bytes) }
-	wait := e.audit.charge(s.User, bytes)
-	if wait <= 0 || e.userOf(s).Super {
-		return release, nil
-	}
-	select {
-	case <-time.After(wait):
-		return release, nil
-	case <-ctx.Done():
-		release()
-		return nil, &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later"}
-	}
-}
-
-// enterAudited enters a gate for a request whose audit records are counted only as it runs. It
-// returns once the account is in the gate and within its audit rate, and never waits for the
-// rate while it occupies the gate. It waits for at most MaxWait.
-func (e *Engine) enterAudited(ctx context.Context, g *memory.Gate, s Session, description string) (leave func(), err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
-	defer cancel()
-	for {
-		if leave, err = enter(ctx, g, s, 1, description); err != nil || e.audit.charge(s.User, 0) <= 0 || e.userOf(s).Super {
-			return leave, err
-		}
-		leave()
-		if _, err := e.awaitAudit(ctx, s, 0); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// AdmitPipe waits until a request of a pipe may be unpacked. The caller must call leave when it is done.
-func (e *Engine) AdmitPipe(ctx context.Context, s Session) (leave func(), err error) {
-	return e.enterAudited(ctx, e.deliveries, s, "pipe requests")
-}
-
-// AdmitList is AdmitPipe for a list of users or databases, which can decode to 50 times its length.
-func (e *Engine) AdmitList(ctx context.Context, s Session) (leave func(), err error) {
-	return e.enterAudited(ctx, e.lists, s, "transfers of user or database lists")
-}
-
 // logChange logs a change of some objects. If it is idempotent, it is left out when the client
 // has made it in this window, and neither another change of these objects nor any change that
 // is not idempotent has been logged since.
@@ -218,7 +172,7 @@ func (a *auditLog) logRefusal(s Session, request, reason string) {
 
 // auditRefusal logs err if it is a refusal for lack of a right. An INSERT or SELECT is logged
 // as its table, because its text differs with every row.
-func (e *Engine) auditRefusal(s Session, description fmt.Stringer, needs []sql.Permission, err error) {
+func (c *Controller) auditRefusal(s Session, description fmt.Stringer, needs []sql.Permission, err error) {
 	refusal, ok := errors.AsType[*sql.Error](err)
 	if !ok || refusal.Code != CodeDenied {
 		return
@@ -227,18 +181,24 @@ func (e *Engine) auditRefusal(s Session, description fmt.Stringer, needs []sql.P
 	reason := strings.TrimSuffix(strings.TrimPrefix(refusal.Text, "Permission denied: "), quoteRequest(description))
 	switch description.(type) {
 	case *sql.Insert:
-		e.audit.logRefusal(s, "INSERT INTO "+objectName(s, needs[0].On), reason)
+		c.audit.logRefusal(s, "INSERT INTO "+objectName(s, needs[0].On), reason)
 	case *sql.Select:
-		e.audit.logRefusal(s, "SELECT FROM "+objectName(s, needs[0].On), reason)
+		c.audit.logRefusal(s, "SELECT FROM "+objectName(s, needs[0].On), reason)
 	default:
-		e.audit.logRefusal(s, description.String(), reason)
+		c.audit.logRefusal(s, description.String(), reason)
 	}
 }
 
 // AuditChange logs a change that a client made through an endpoint other than SQL.
 // action names the endpoint and the operation.
-func (e *Engine) AuditChange(s Session, action string, objects ...string) {
-	e.audit.logChange(s, action, objects, false)
+func (c *Controller) AuditChange(s Session, action string, objects ...string) {
+	c.audit.logChange(s, action, objects, false)
+}
+
+// AuditRepeatedChange is like AuditChange for an operation that consists of many requests. It
+// omits repetitions, as for an idempotent statement.
+func (c *Controller) AuditRepeatedChange(s Session, action string) {
+	c.audit.logChange(s, action, nil, true)
 }
 
 // isAudited reports whether q can change anything but rows and the child tables that come with them.
@@ -250,10 +210,10 @@ func isAudited(q sql.Statement) bool {
 	return true
 }
 
-// auditStatement logs a statement that has ended with err, if it may have changed something.
-func (e *Engine) auditStatement(s Session, q sql.Statement, err error) {
+// AuditStatement logs a statement that has ended with err, if it may have changed something.
+func (c *Controller) AuditStatement(s Session, q sql.Statement, err error) {
 	if isAudited(q) && (err == nil || mayHaveChanged(q, err)) {
-		e.audit.logChange(s, q.String(), objectsOf(s, q), isIdempotent(q)) // String hides passwords
+		c.audit.logChange(s, q.String(), objectsOf(s, q), isIdempotent(q)) // String hides passwords
 	}
 }
 
@@ -272,7 +232,7 @@ func continuesLater(q sql.Statement) bool {
 	case *sql.AlterTable, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge:
 		return true
 	case *sql.AlterDatabase:
-		return keepMinutes(q) > 0
+		return q.KeepMinutes() > 0
 	}
 	return false
 }
@@ -299,7 +259,7 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 	case *sql.UndropOrPurge:
 		return []string{objectName(s, q.Object)}
 	}
-	for _, t := range tableNames(q) {
+	for _, t := range sql.TableNames(q) {
 		objects = append(objects, objectName(s, *t))
 	}
 	return objects
@@ -307,7 +267,7 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 
 // objectName returns the qualified name of a table, or the database if t names no table.
 func objectName(s Session, t sql.TableName) string {
-	if t.Database = shorten(inDatabase(s, t), sql.MaxDatabaseName); t.Name == "" {
+	if t.Database = shorten(s.DatabaseOf(t), sql.MaxDatabaseName); t.Name == "" {
 		return t.Database
 	}
 	return t.String()

@@ -1,4 +1,4 @@
-package query
+package access
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 )
 
 // This file authorizes requests against the accounts and grants in this host's view of the
-// metadata. The entry point is Allow. A grant on a super table also covers its child tables, but
-// only the vgroups record which super table a table belongs to. The end of the file looks that up.
-// In identifiers, "stable" means super table.
+// metadata, which is immutable. The entry point is Allow. A grant on a super table also covers its
+// child tables. Only the vgroups record which super table a table belongs to, so a check may have
+// to query a vgroup's leader. In identifiers, "stable" means super table.
 
 // CodeDenied is the error code for a missing permission.
 const CodeDenied = 0x2644
@@ -28,73 +28,73 @@ const (
 // and returns an error that quotes description.
 //
 // Allow is the only authorization point. Every statement passes it before execution, an INSERT
-// once per table (but see allowsAllTables), and so does every handler that returns data without
+// once per table (but see AllowsAllTables), and so does every handler that returns data without
 // a statement. Forwarded requests are not checked again, because only the coordinator knows
 // the user.
-func (e *Engine) Allow(ctx context.Context, s Session, description fmt.Stringer, needs ...sql.Permission) error {
-	err := e.check(ctx, s, description, needs)
+func (c *Controller) Allow(ctx context.Context, s Session, description fmt.Stringer, needs ...sql.Permission) error {
+	err := c.check(ctx, s, description, needs)
 	if err != nil {
-		err = e.recheckAfterRefresh(ctx, s, description, needs, err)
-		e.auditRefusal(s, description, needs, err)
+		err = c.recheckAfterRefresh(ctx, s, description, needs, err)
+		c.auditRefusal(s, description, needs, err)
 	}
 	return err
 }
 
 // recheckAfterRefresh repeats a check that has failed with err, if there is newer metadata.
-func (e *Engine) recheckAfterRefresh(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission, err error) error {
-	now, last := time.Now().UnixNano(), e.lastRefresh.Load()
-	if now-last < int64(minRefreshInterval) || !e.lastRefresh.CompareAndSwap(last, now) {
+func (c *Controller) recheckAfterRefresh(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission, err error) error {
+	now, last := time.Now().UnixNano(), c.lastRefresh.Load()
+	if now-last < int64(minRefreshInterval) || !c.lastRefresh.CompareAndSwap(last, now) {
 		return err
 	}
-	before := e.cluster.View().Index
+	before := c.cluster.View().Index
 	waitCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	if v, refreshErr := e.cluster.Refresh(waitCtx); refreshErr == nil && v.Index > before {
-		return e.check(ctx, s, description, needs)
+	if v, refreshErr := c.cluster.Refresh(waitCtx); refreshErr == nil && v.Index > before {
+		return c.check(ctx, s, description, needs)
 	}
 	return err
 }
 
-func (e *Engine) check(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission) error {
+func (c *Controller) check(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission) error {
 	if q, ok := description.(*sql.AlterUser); ok && q.Password != "" && s.Token {
 		return &sql.Error{Code: CodeDenied, Text: "Permission denied: a token cannot change a password: send the statement with your user name and current password"}
 	}
-	u, known := e.cluster.View().User(s.User)
+	u, known := c.cluster.View().User(s.User)
 	if u.Super {
-		return e.checkDatabases(s, description, needs)
+		return c.checkDatabases(s, description, needs)
 	}
 	for _, n := range needs {
 		if !known {
 			return deniedError(s, description, n)
 		}
-		switch may, err := e.hasRight(ctx, s, &u, n); {
+		switch may, err := c.hasRight(ctx, s, &u, n); {
 		case err != nil:
 			return err
 		case !may:
-			if n.Stable != "" && !u.MayWrite(inDatabase(s, n.On), n.Stable, "") {
+			if n.Stable != "" && !u.MayWrite(s.DatabaseOf(n.On), n.Stable, "") {
 				n.On.Name = n.Stable // the grant that is missing
 			}
 			return deniedError(s, description, n)
 		}
 	}
-	return e.checkDatabases(s, description, needs)
+	return c.checkDatabases(s, description, needs)
 }
 
 // checkDatabases enforces the read-only mode and the schema ownership of databases, which
 // apply to every account.
-func (e *Engine) checkDatabases(s Session, description fmt.Stringer, needs []sql.Permission) error {
+func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs []sql.Permission) error {
 	if _, shows := description.(*sql.Show); shows || s.Pipe { // SHOW DROPPED TABLES needs WRITE, but only reads
 		return nil
 	}
-	view := e.cluster.View()
+	view := c.cluster.View()
 	for _, n := range needs {
-		if db, _ := view.Database(inDatabase(s, n.On)); db.ReadOnly && n.Right == sql.RightWrite {
+		if db, _ := view.Database(s.DatabaseOf(n.On)); db.ReadOnly && n.Right == sql.RightWrite {
 			return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
 				"Permission denied: database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", db.Name, &sql.ReadOnly{Database: db.Name})}
 		}
 	}
 	if q, ok := description.(*sql.AlterTable); ok && (q.Action == sql.AlterDrop || q.Action == sql.AlterRename) {
-		if name := inDatabase(s, q.Table); !view.OwnsSchema(name) {
+		if name := s.DatabaseOf(q.Table); !view.OwnsSchema(name) {
 			return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
 				"Permission denied: database %s is replicated, and only its schema owner %s may drop or rename columns and tags. "+
 					"Run the statement there, or move the ownership here with: %s", name, view.SchemaOwner(name), &sql.SetSchemaOwner{Database: name})}
@@ -103,19 +103,19 @@ func (e *Engine) checkDatabases(s Session, description fmt.Stringer, needs []sql
 	return nil
 }
 
-// allowsAllTables reports whether the session has WRITE on the whole database.
-func (e *Engine) allowsAllTables(s Session, database string) bool {
-	return e.userOf(s).MayWrite(database, "", "")
+// AllowsAllTables reports whether the session has WRITE on the whole database.
+func (c *Controller) AllowsAllTables(s Session, database string) bool {
+	return c.UserOf(s).MayWrite(database, "", "")
 }
 
-// userOf returns the session's account, or one without rights if it has been dropped.
-func (e *Engine) userOf(s Session) mnode.User {
-	u, _ := e.cluster.View().User(s.User)
+// UserOf returns the session's account, or one without rights if it has been dropped.
+func (c *Controller) UserOf(s Session) mnode.User {
+	u, _ := c.cluster.View().User(s.User)
 	return u
 }
 
 // hasRight reports whether u, which is not a super user, has the right n.
-func (e *Engine) hasRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
+func (c *Controller) hasRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
 	switch n.Right {
 	case sql.RightNone:
 		return true, nil
@@ -126,19 +126,19 @@ func (e *Engine) hasRight(ctx context.Context, s Session, u *mnode.User, n sql.P
 	case sql.RightSysinfo:
 		return u.Sysinfo && len(u.Grants) > 0, nil
 	case sql.RightReplicate:
-		return u.MayReplicate(inDatabase(s, n.On)), nil
+		return u.MayReplicate(s.DatabaseOf(n.On)), nil
 	case sql.RightImportUsers:
 		return u.ImportUsers, nil
 	case sql.RightReadAll:
 		return u.MayRead("", "", ""), nil
 	case sql.RightRead, sql.RightWrite, sql.RightDescribe:
-		return e.hasTableRight(ctx, s, u, n)
+		return c.hasTableRight(ctx, s, u, n)
 	}
 	return false, nil
 }
 
-// granted reports whether u has right r on a table whose super table is stable.
-func granted(u *mnode.User, r sql.Right, database, table, stable string) bool {
+// Granted reports whether u has right r on a table whose super table is stable.
+func Granted(u *mnode.User, r sql.Right, database, table, stable string) bool {
 	switch r {
 	case sql.RightRead:
 		return u.MayRead(database, table, stable)
@@ -153,28 +153,28 @@ func granted(u *mnode.User, r sql.Right, database, table, stable string) bool {
 //
 // USING must name a super table that the account may write, or the one that the table belongs
 // to. Any other could reveal its columns in an error, or get a new child.
-func (e *Engine) hasTableRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
-	database, table := inDatabase(s, n.On), n.On.Name
-	mayUse := n.Stable == "" || granted(u, n.Right, database, n.Stable, "")
+func (c *Controller) hasTableRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
+	database, table := s.DatabaseOf(n.On), n.On.Name
+	mayUse := n.Stable == "" || Granted(u, n.Right, database, n.Stable, "")
 	switch {
 	case database == "":
-		_, err := e.router.Database(ctx, "")
+		_, err := c.router.Database(ctx, "")
 		return false, err
-	case mayUse && granted(u, n.Right, database, table, ""):
+	case mayUse && Granted(u, n.Right, database, table, ""):
 		return true, nil
 	case table == "" || !u.ByTable(database):
 		return false, nil
 	}
-	stable, exists, err := e.router.LookupSuperTable(ctx, database, table)
+	stable, exists, err := c.router.LookupSuperTable(ctx, database, table)
 	if !exists {
 		return err == nil && n.Stable != "" && mayUse, err
 	}
-	return err == nil && (mayUse || stable == n.Stable) && granted(u, n.Right, database, table, stable), err
+	return err == nil && (mayUse || stable == n.Stable) && Granted(u, n.Right, database, table, stable), err
 }
 
 // deniedError returns a permission error that names the user, the missing right and how to grant it.
 func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
-	on := sql.Scope{Database: inDatabase(s, n.On), Table: n.On.Name}
+	on := sql.Scope{Database: s.DatabaseOf(n.On), Table: n.On.Name}
 	lacks := "is not a super user, which this requires"
 	switch n.Right {
 	case sql.RightCreateDB:
@@ -195,3 +195,8 @@ func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 
 // quoteRequest returns the end of a refusal's text.
 func quoteRequest(description fmt.Stringer) string { return ": " + shorten(description.String(), 100) }
+
+// RequestName describes a request in a permission error.
+type RequestName string
+
+func (n RequestName) String() string { return string(n) }

@@ -1,0 +1,123 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file defines the Controller and its admission control. A request waits at a gate
+// (memory.Gate), which bounds the requests of one kind in progress and serves accounts fairly. A
+// change also waits until its account is within the rate limit of the audit log. The Controller has
+// no lock: each mutable field is atomic or synchronizes itself.
+
+// Cluster provides the metadata, which holds the accounts and their grants. See route.Cluster.
+type Cluster interface {
+	View() *mnode.View
+	Refresh(ctx context.Context) (*mnode.View, error)
+}
+
+// Controller authorizes, admits and audits the requests of clients. It is safe for concurrent use.
+type Controller struct {
+	cluster     Cluster
+	router      *route.Router
+	maxWait     time.Duration
+	audit       auditLog
+	lastRefresh atomic.Int64 // Unix nanoseconds of the last metadata refresh by recheckAfterRefresh
+
+	deliveries *memory.Gate // in requests of pipes, each of which decodes to at most 32 MiB
+	lists      *memory.Gate // in requests; see AdmitList
+	changing   *memory.Gate // in audited statements, so that no account fills the mnode's queue of definitions
+}
+
+// New returns a Controller that writes its audit records to log. maxWait bounds the wait in
+// EnterAudited.
+func New(cluster Cluster, router *route.Router, maxWait time.Duration, log *slog.Logger) *Controller {
+	return &Controller{
+		cluster: cluster, router: router, maxWait: maxWait, audit: auditLog{log: log, refilled: map[string]time.Time{}},
+		deliveries: memory.NewGate(16), lists: memory.NewGate(2), changing: memory.NewGate(64),
+	}
+}
+
+// AdmitChange waits until the account may run q, if q is an audited change. Other statements, and
+// those of a super user, do not wait. The caller must call done after AuditStatement.
+func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement) (done func(), err error) {
+	if !isAudited(q) || c.UserOf(s).Super {
+		return func() {}, nil
+	}
+	leave, err := Enter(ctx, c.changing, s, 1, "schema changes or deletions")
+	if err != nil {
+		return nil, err
+	}
+	release, err := c.awaitAudit(ctx, s, auditBytes(q.String(), uniqueNames(objectsOf(s, q))))
+	if err != nil {
+		leave()
+		return nil, err
+	}
+	return func() {
+		release()
+		leave()
+	}, nil
+}
+
+// Enter is Gate.Enter with the error that a client gets. what names the work of the gate.
+// The text starts with "Sync write stall" even for a query, because that is TDengine's text for
+// memory.CodeBusy. The code means that nothing was run and that the client may retry.
+func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what string) (leave func(), err error) {
+	if leave, err = g.Enter(ctx, s.Account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
+		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + what + " in progress: try again"}
+	}
+	return leave, err
+}
+
+// awaitAudit waits until the account of s may log so many bytes. Root never waits. The bytes
+// stay reserved until release is called, so concurrent statements cannot exceed the rate.
+func (c *Controller) awaitAudit(ctx context.Context, s Session, bytes int) (release func(), err error) {
+	release = func() { c.audit.charge(s.User, -bytes) }
+	wait := c.audit.charge(s.User, bytes)
+	if wait <= 0 || c.UserOf(s).Super {
+		return release, nil
+	}
+	select {
+	case <-time.After(wait):
+		return release, nil
+	case <-ctx.Done():
+		release()
+		return nil, &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later"}
+	}
+}
+
+// EnterAudited enters a gate for a request whose audit records are counted only as it runs. It
+// returns once the account is in the gate and within its audit rate, and never waits for the
+// rate while it occupies the gate. It waits for at most the maxWait given to New.
+func (c *Controller) EnterAudited(ctx context.Context, g *memory.Gate, s Session, description string) (leave func(), err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, c.maxWait, outcome.ErrWaitTimeout)
+	defer cancel()
+	for {
+		if leave, err = Enter(ctx, g, s, 1, description); err != nil || c.audit.charge(s.User, 0) <= 0 || c.UserOf(s).Super {
+			return leave, err
+		}
+		leave()
+		if _, err := c.awaitAudit(ctx, s, 0); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// AdmitPipe waits until a request of a pipe may be unpacked. The caller must call leave when it is done.
+func (c *Controller) AdmitPipe(ctx context.Context, s Session) (leave func(), err error) {
+	return c.EnterAudited(ctx, c.deliveries, s, "pipe requests")
+}
+
+// AdmitList is AdmitPipe for a list of users or databases, which can decode to 50 times its length.
+func (c *Controller) AdmitList(ctx context.Context, s Session) (leave func(), err error) {
+	return c.EnterAudited(ctx, c.lists, s, "transfers of user or database lists")
+}

@@ -1,0 +1,37 @@
+package access
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file defines Session, the identity and defaults of an authenticated client. A protocol
+// endpoint creates one for each request. It is passed by value and never sent to another host.
+
+// SocketAddress is the Address of a client on the host's Unix socket.
+const SocketAddress = "socket"
+
+// Session describes the client of one statement.
+type Session struct {
+	User     string
+	Address  string         // client address, for logging
+	Database string         // default for unqualified table names; need not exist
+	Zone     *time.Location // for time literals without a zone; nil means the host's zone
+	Token    bool           // authenticated by a token, which does not prove knowledge of the password
+	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
+}
+
+// DatabaseOf returns the database of t, or the session's default if t is unqualified.
+func (s Session) DatabaseOf(t sql.TableName) string {
+	return cmp.Or(t.Database, s.Database)
+}
+
+// Account returns the name under which the session's resources are counted.
+func (s Session) Account() string {
+	if s.Address == SocketAddress {
+		return "" // an operator does not queue behind applications that log in as root
+	}
+	return s.User
+}
