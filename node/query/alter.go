@@ -128,7 +128,7 @@ const alterBackoff = 10 * time.Millisecond
 func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, error) {
 	for try := 0; ; try++ {
 		result, err := run()
-		if !errors.Is(err, errAltered) || try == maxAttempts-1 || loop.Pause(ctx, alterBackoff<<try) != nil {
+		if !errors.Is(err, errAltered) || try == route.MaxAttempts-1 || loop.Pause(ctx, alterBackoff<<try) != nil {
 			return result, err
 		}
 	}
@@ -137,7 +137,7 @@ func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, er
 // retryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
 func retryOnSchemaChange(run func() (*route.Part, error)) (*route.Part, error) {
 	for try := 1; ; try++ {
-		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == maxAttempts {
+		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == route.MaxAttempts {
 			return p, err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // newSampleLeader returns a leader with the plain table tank and the super table st, whose
@@ -190,7 +191,7 @@ func TestRepeatedChangeRunsOnce(t *testing.T) {
 	leader.script(t, "SELECT v FROM tank => 9")
 }
 
-// An INSERT names more than maxAttempts tables, and its coordinator has a stale schema for all
+// An INSERT names more than route.MaxAttempts tables, and its coordinator has a stale schema for all
 // of them.
 func TestInsertManyTablesWithStaleSchemas(t *testing.T) {
 	leader := newSampleLeader(t)
@@ -198,7 +199,7 @@ func TestInsertManyTablesWithStaleSchemas(t *testing.T) {
 	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
 	insert := func(each string) string {
 		s := "INSERT INTO"
-		for i := range 3 * maxAttempts {
+		for i := range 3 * route.MaxAttempts {
 			s += fmt.Sprintf(" c%d %s", i, each)
 		}
 		return s

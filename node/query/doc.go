@@ -3,7 +3,7 @@
 //
 // The host that receives a statement from a client is its coordinator. It checks permissions,
 // reserves memory and sends a request to the leader of each vgroup involved. The leader returns
-// a partial result, called a part. Functions such as selectPart and handleInsert run on the leader.
+// a partial result, called a part. Functions such as selectPart and HandleInsert run on the leader.
 //
 // The package stores nothing durably. Replicated state lives in mnode and vnode, and node/host
 // provides access to both.

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -85,10 +86,9 @@ type Engine struct {
 	log     *slog.Logger
 	router  *route.Router
 	access  *access.Controller
-	inserts insertionPool
+	writer  *ingest.Writer
 	memory  *memory.Budget
 	relays  sync.Map // exports that other hosts read: the reader's random key to *relayedExport
-	schemas schemaCache
 
 	statements  *memory.Gate // in bytes; see reserve.go
 	hashing     *memory.Gate // in passwords, each of which costs a core and 19 MiB
@@ -107,11 +107,13 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
 	router := route.New(cluster, config.Zone, config.Boot)
-	return &Engine{
+	e := &Engine{
 		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2), transfers: memory.NewGate(16),
 		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
 	}
+	e.writer = ingest.New(ingest.Config{Cluster: cluster, Router: router, Access: e.access, Memory: e.memory})
+	return e
 }
 
 // Access returns the controller that authorizes statements, for use by other endpoints.
@@ -184,7 +186,8 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
 	switch q := parsed.(type) {
 	case *sql.Insert:
-		return e.insert(ctx, s, q, moment)
+		rows, err := e.writer.Insert(ctx, s, q, moment)
+		return &Result{Affected: rows}, err
 	case *sql.Select:
 		return e.query(ctx, s, q, moment, text)
 	case *sql.Use:

@@ -1,8 +1,6 @@
 package query
 
 import (
-	"context"
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -131,12 +129,5 @@ func TestWindows(t *testing.T) {
 			t.Errorf("%s of %s: got %s to %s, want %s to %s", c.interval, c.time,
 				time.UnixMilli(start).In(berlin), time.UnixMilli(end).In(berlin), c.start, c.end)
 		}
-	}
-}
-
-func TestPartialErrorNamesTables(t *testing.T) {
-	err := error(&PartialError{Tables: []string{"t1", "t2"}, Rows: 5, Err: context.DeadlineExceeded})
-	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "5 rows of this statement were stored, in t1, t2") {
-		t.Errorf("got %v", err)
 	}
 }

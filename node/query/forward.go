@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -23,7 +24,6 @@ import (
 
 // The RPC methods between hosts.
 const (
-	MethodInsert  = "query.insert"  // rows for one group
 	MethodNewest  = "query.newest"  // the latest HLC timestamp of a group
 	MethodRelay   = "query.relay"   // a chunk of a group's backup
 	MethodRestore = "query.restore" // tables of a backup, for one group
@@ -43,7 +43,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 			r.Group, r.Time.Zone = g, e.router.SenderZone(r.Time.Zone)
 			return e.runForwardedPart(ctx, r)
 		}),
-		MethodInsert:           route.PartHandler(e.handleInsert),
+		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
 		host.MethodDefine:      route.PartHandler(e.handleDefine),
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
 		MethodNewest:           route.PartHandler(e.handleNewest),

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -77,11 +78,9 @@ func (l *leaderlessGroup) open(t *testing.T) {
 func TestLocalUnknownOutcomeIsReported(t *testing.T) {
 	l := &leaderlessGroup{applyLimit: 1}
 	l.open(t)
-	e := New(Config{Boot: 2}, l, slog.New(slog.DiscardHandler))
-	rows := sql.NewRows([]sql.Column{column("v", sql.TypeDouble)}, 1)
-	rows.Timestamps = append(rows.Timestamps, time.Now().UnixMilli())
-	rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: 1})
-	_, err := e.write(t.Context(), &batch{group: 2, tables: []vnode.TableRows{{Table: "t", Rows: rows}}})
+	view := &mnode.View{Users: []mnode.User{{Name: "root", Super: true}}, Databases: []mnode.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}}}
+	e := New(Config{Boot: 2}, &isolatedHost{leaderlessGroup: l, view: view}, slog.New(slog.DiscardHandler))
+	_, err := e.Run(t.Context(), access.Session{User: "root"}, []byte("INSERT INTO d.t VALUES (NOW, 1)"))
 	if !errors.Is(err, consensus.ErrUnknownOutcome) {
 		t.Errorf("got %v, want an unknown outcome", err)
 	}

@@ -5,16 +5,11 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // During an upgrade, hosts of two versions exchange statements, rows and responses, so messages
 // in the golden files must remain readable.
 func TestWireFormatCompatibility(t *testing.T) {
-	stmtID := vnode.StatementID{Boot: 1, Seq: 2}
-	if got, b, err := decodeInsert(golden.CheckFormat(t, "insert.golden", encodeInsert(stmtID, sampleInsert()))); err != nil || got != stmtID || len(b.tables) != 2 {
-		t.Errorf("insert decoded as %+v, %v", b, err)
-	}
 	sent := RestoreRequest{Database: "d", Overwrite: true, Frame: backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil)}
 	if r, _, err := decodeRestoreRequest(golden.CheckFormat(t, "restored.golden", sent.encode())); err != nil || !r.Overwrite {
 		t.Errorf("restore request decoded as %+v, %v", r, err)

@@ -127,7 +127,7 @@ func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 				r.Columns[0].Ints = append(r.Columns[0].Ints, int64(n*7919%rows))
 				r.Columns[1].AppendText(fmt.Sprint("text ", n%5))
 			}
-			if _, err := e.write(t.Context(), &batch{group: g, tables: []vnode.TableRows{{Table: name, Rows: r}}}); err != nil {
+			if _, err := both[i].log.v.Write(t.Context(), vnode.Statement{Op: vnode.Insert{Tables: []vnode.TableRows{{Table: name, Rows: r}}}}); err != nil {
 				t.Fatal(err)
 			}
 		}

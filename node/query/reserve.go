@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -27,17 +28,11 @@ import (
 
 // Bytes of memory for each byte of a statement's text.
 const (
-	// insertFactor: a value has eight bytes and rarely fewer than two in the text. It exists
-	// again as a block, as part of a log entry, and on its way to both hosts.
-	insertFactor = 16
 	// parseFactor: the item "1," of a list becomes a Literal and an element of a growing slice.
 	parseFactor = 64
 	// planFactor: the same item becomes an entry in the two maps of a valueSet.
 	planFactor = 16
 )
-
-// insertShare returns the memory for an INSERT of the given length, excluding tableReserve.
-func insertShare(text int) int64 { return memory.FirstShare/2 + insertFactor*int64(text) }
 
 // parseShare returns the memory for any other statement of the given length.
 func parseShare(text int) int64 { return parseFactor * int64(text) }
@@ -56,52 +51,11 @@ const shortStatementBytes = 1 << 10
 func (e *Engine) admit(ctx context.Context, s access.Session, statement []byte) (leave func(), err error) {
 	cost := parseShare(len(statement))
 	if sql.IsInsert(statement) {
-		cost = insertShare(len(statement))
+		cost = ingest.InsertCost(len(statement))
 	} else if len(statement) <= shortStatementBytes {
 		return func() {}, nil
 	}
 	return access.Enter(ctx, e.statements, s, cost, "statements (statementMemory)")
-}
-
-// tableReserve covers an INSERT that names so many tables or tags that insertShare is too small.
-// The zero value holds nothing.
-type tableReserve struct {
-	work        *memory.Work
-	reservation memory.Reservation
-}
-
-// Bytes for each table and for each tag of an INSERT. All tags of a super table count, also
-// those that the statement does not name. A tag has 40 bytes, in a slice that grows by a quarter
-// at a time. Earlier tables keep its former arrays alive, which add up to five times the last.
-const (
-	tableBytes = 1024
-	tagBytes   = 256
-)
-
-// cover reserves memory for the tables that a statement of textBytes has named so far.
-func (r *tableReserve) cover(ctx context.Context, e *Engine, s access.Session, in *insertion, textBytes int) (err error) {
-	excess := int64(len(in.tableRefs)*tableBytes+len(in.tags)*tagBytes) - insertShare(textBytes)
-	if excess <= r.reservation.Held() {
-		return nil
-	}
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	if r.work == nil {
-		if r.work, err = e.memory.BeginWork(ctx, s.Account(), memory.FirstShare); err != nil {
-			return err
-		}
-		r.reservation.Share = r.work.Share
-	}
-	ctx, done := r.work.ChildContext(ctx)
-	defer done()
-	return r.reservation.Need(ctx, excess)
-}
-
-func (r *tableReserve) release() {
-	if r.work != nil {
-		r.work.Close()
-	}
 }
 
 // maxRowWidth bounds the declared width of a result row. It admits the longest literal, and 25

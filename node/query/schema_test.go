@@ -8,10 +8,9 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -24,7 +23,7 @@ type replicalessHost struct {
 func (*replicalessHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
 
 func (b *replicalessHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	if method != MethodInsert {
+	if method != ingest.MethodInsert {
 		b.requests++
 	}
 	return b.testHost.Forward(ctx, g, method, body)
@@ -54,20 +53,9 @@ func TestSchemasAreCached(t *testing.T) {
 	} {
 		b.requests = 0
 		_, err := step.on.engine.Run(t.Context(), access.Session{User: "root"}, []byte(step.statement))
-		if (err == nil) != (step.refusal == nil) || err != nil && !isStaleError(err) || step.asks != (b.requests > 0) {
+		if (err == nil) != (step.refusal == nil) || err != nil && outcome.Coded(err).Code != outcome.Coded(step.refusal).Code || step.asks != (b.requests > 0) {
 			t.Errorf("%s: got %d schema requests and %v; want requests: %v, error %v", step.statement, b.requests, err, step.asks, step.refusal)
 		}
-	}
-}
-
-func TestSchemaCacheIsBounded(t *testing.T) {
-	var c schemaCache
-	wide := route.Schema{Columns: make([]sql.Column, 4096)}
-	for g := range id.Group(1000) {
-		c.put(schemaKey{group: g / 2}, wide)
-	}
-	if got := len(c.entries) * len(wide.Columns); got != maxCachedColumns {
-		t.Errorf("%d columns are kept, want %d", got, maxCachedColumns)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -280,7 +281,7 @@ func TestInsertRetriesOnlyRejectedBatches(t *testing.T) {
 	}
 	leader.mustRun(t, "DROP TABLE t")
 	_, err = behind.run("INSERT INTO w VALUES (NOW, 5, 6) t VALUES (NOW, 99, 1)")
-	var part *PartialError
+	var part *ingest.PartialError
 	if !errors.As(err, &part) || part.Rows != 1 || len(part.Tables) != 1 || part.Tables[0] != "w" {
 		t.Errorf("without t: got %v, want a partial error with the row of w stored", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -99,7 +100,7 @@ func TestStaleHostFindsTheNewVgroups(t *testing.T) {
 func TestRetryAcrossSplit(t *testing.T) {
 	at := "'" + time.Now().Format(time.RFC3339) + "'"
 	for _, c := range []struct{ method, statement, other, query, want string }{
-		{MethodInsert, "INSERT INTO t VALUES (" + at + ", 1)", "INSERT INTO t VALUES (" + at + ", 2)", "SELECT a FROM t", "2"},
+		{ingest.MethodInsert, "INSERT INTO t VALUES (" + at + ", 1)", "INSERT INTO t VALUES (" + at + ", 2)", "SELECT a FROM t", "2"},
 		{route.MethodPart, "DROP TABLE t", "CREATE TABLE t USING st TAGS (2)", "SHOW TABLES", "t"},
 		{route.MethodPart, "CREATE TABLE u USING st TAGS (2)", "DROP TABLE u", "SHOW TABLES", "t"},
 	} {

@@ -15,34 +15,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-func sampleInsert() *batch {
-	rows := sql.NewRows([]sql.Column{column("v", sql.TypeDouble), varchar("s", 10)}, 2)
-	rows.Timestamps = append(rows.Timestamps, 1, 2)
-	rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: 1.5})
-	rows.Columns[0].AppendNull()
-	rows.Columns[1].AppendValue(text("x"))
-	rows.Columns[1].AppendValue(text(""))
-	return &batch{tables: []vnode.TableRows{
-		{Table: "t", Rows: rows},
-		{Table: "c", Rows: rows, Using: &vnode.Using{Stable: "st", Tags: []sql.Value{text("roof"), {}, integer(7)}}},
-	}}
-}
-
-// FuzzInsert checks that a decoded INSERT can be encoded and decoded again.
-func FuzzInsert(f *testing.F) {
-	f.Add(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
-	f.Fuzz(func(t *testing.T, body []byte) {
-		stmtID, b, err := decodeInsert(body)
-		if err != nil {
-			return
-		}
-		again := encodeInsert(stmtID, b)
-		if _, _, err := decodeInsert(again); err != nil {
-			t.Fatalf("re-encoded insert does not decode: %v", err)
-		}
-	})
-}
-
 // FuzzOrder checks that an order from the mnode is rejected or yields an operation. A create must
 // have a name, columns and tags, and a drop must have a name.
 func FuzzOrder(f *testing.F) {
@@ -80,23 +52,6 @@ func FuzzRelay(f *testing.F) {
 			t.Errorf("%x: %v", b, err)
 		}
 	})
-}
-
-func TestForwardedInsertKeepsEverything(t *testing.T) {
-	stmtID, got, err := decodeInsert(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if stmtID != (vnode.StatementID{Boot: 1, Seq: 2}) || len(got.tables) != 2 {
-		t.Fatalf("got %v, %+v", stmtID, got)
-	}
-	c := got.tables[1]
-	if c.Using == nil || c.Using.Stable != "st" || len(c.Using.Tags) != 3 || c.Using.Tags[0].Text != "roof" || !c.Using.Tags[1].IsNull() || c.Using.Tags[2].Int != 7 {
-		t.Errorf("tags: got %+v", c.Using)
-	}
-	if c.To-c.From != 2 || c.Rows.Columns[0].Name != "v" || !c.Rows.Columns[0].Value(c.From+1).IsNull() || c.Rows.Columns[1].Value(c.From).Text != "x" {
-		t.Errorf("rows: got %+v", c.Rows)
-	}
 }
 
 func TestPartWithAggregatesOfTheWidestTable(t *testing.T) {

@@ -2,6 +2,7 @@ package query
 
 import (
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
@@ -11,3 +12,4 @@ const Version = expr.ServerVersion
 const SocketAddress = access.SocketAddress
 
 type Session = access.Session
+type PartialError = ingest.PartialError

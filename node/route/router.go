@@ -56,6 +56,9 @@ func New(cluster Cluster, zone *time.Location, boot uint64) *Router {
 	return &Router{cluster: cluster, zone: zone, boot: boot}
 }
 
+// MaxAttempts bounds the attempts of a statement whose tables are altered concurrently.
+const MaxAttempts = 8
+
 // AllocateIDs allocates n consecutive statement ids and returns the first.
 func (r *Router) AllocateIDs(n int) vnode.StatementID {
 	last := r.seq.Add(uint64(n))

@@ -1,0 +1,156 @@
+package ingest
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file defines insertion, the state of one INSERT across its attempts, and the pool that lets
+// a statement run without allocating for each table.
+//
+// An insertion belongs to the goroutine that runs the statement. During writeAll, each batch
+// belongs to the goroutine that writes it. Only a successful attempt returns its insertion to the
+// pool (see forRetry).
+
+// insertion holds the state and buffers of one INSERT. It is pooled.
+type insertion struct {
+	rows sql.Batches
+	usingBuffers
+	batches      []batch
+	tableRefs    []tableRef
+	destinations []destination     // resolved in the current attempt
+	routes       []vgroupRoute     // of all destinations
+	stored       int64             // rows stored so far
+	needs        [1]sql.Permission // permission needed for the current table
+	// refreshed maps stale schemas to the replacements fetched from leaders during this statement.
+	// It is nil until a schema has been fetched.
+	refreshed map[schemaVersion]route.Schema
+}
+
+// schemaVersion identifies a cached schema version in one vgroup. All child tables of a super table
+// in that vgroup share it.
+type schemaVersion struct {
+	group id.Group
+	hash  vnode.SchemaHash
+}
+
+// usingBuffers holds the buffers for the USING clauses of a statement.
+type usingBuffers struct {
+	clauses []vnode.Using
+	tags    []sql.Value
+}
+
+// using appends and returns a clause with the tag values u.tags[first:].
+func (u *usingBuffers) using(stable string, first int) *vnode.Using {
+	u.clauses = append(u.clauses, vnode.Using{Stable: stable, Tags: slices.Clip(u.tags[first:])})
+	return &u.clauses[len(u.clauses)-1]
+}
+
+// batch is the rows of one INSERT for one group.
+type batch struct {
+	group      id.Group
+	tables     []vnode.TableRows
+	refIndexes []int // indexes of the tables in insertion.tableRefs
+
+	// The result of the write.
+	stored int64 // rows
+	err    error
+}
+
+// tableRef is one occurrence of a table in an INSERT.
+type tableRef struct {
+	target  sql.Target
+	schema  route.Schema // schema used to parse the values
+	fetched bool         // schema was fetched from the leader during this statement
+	group   id.Group
+	shared  bool // schema was fetched for another table with the same stale schema
+	stale   staleReason
+	stored  bool
+}
+
+// staleReason explains why the schema of a tableRef may be out of date.
+type staleReason uint8
+
+const (
+	notStale       staleReason = iota
+	rowMismatch                // the rows do not match the schema; the statement itself may be wrong
+	leaderRejected             // the leader rejected rows that were encoded with the schema
+)
+
+type insertionPool struct{ p sync.Pool }
+
+func (p *insertionPool) get() *insertion {
+	if i, ok := p.p.Get().(*insertion); ok {
+		return i
+	}
+	return &insertion{}
+}
+
+// maxPooledTables is the number of tables above which an insertion is not pooled.
+const maxPooledTables = 1 << 14
+
+func (p *insertionPool) put(i *insertion) {
+	if len(i.tableRefs) > maxPooledTables {
+		return
+	}
+	for n := range i.batches {
+		b := &i.batches[n]
+		*b = batch{tables: resetSlice(b.tables), refIndexes: b.refIndexes[:0]}
+	}
+	i.rows.Reset()
+	*i = insertion{
+		rows: i.rows, usingBuffers: usingBuffers{resetSlice(i.clauses), resetSlice(i.tags)}, batches: i.batches[:0],
+		tableRefs: resetSlice(i.tableRefs), destinations: resetSlice(i.destinations), routes: resetSlice(i.routes),
+	}
+	p.p.Put(i)
+}
+
+// resetSlice clears list, so that it retains no references, and returns it with length zero.
+func resetSlice[T any](list []T) []T {
+	clear(list)
+	return list[:0]
+}
+
+// add puts the rows of the nth table of the statement into the batch of its route.
+func (i *insertion) add(r *vgroupRoute, t vnode.TableRows, n int) {
+	if r.batch == noBatch {
+		r.batch = len(i.batches)
+		i.batches = slices.Grow(i.batches, 1)[:r.batch+1] // reuses the buffers of a pooled batch
+		i.batches[r.batch].group = r.group
+	}
+	b := &i.batches[r.batch]
+	b.tables, b.refIndexes = append(b.tables, t), append(b.refIndexes, n)
+}
+
+// forRetry returns an insertion for a retry, with the schemas and progress of i. It has new
+// buffers, because after an error another goroutine may still be reading the rows.
+func (i *insertion) forRetry() *insertion {
+	return &insertion{tableRefs: i.tableRefs, stored: i.stored, refreshed: i.refreshed}
+}
+
+// resetSchemas discards the schemas that were fetched from superseded vgroups.
+func (i *insertion) resetSchemas() {
+	i.refreshed = nil
+	for n := range i.tableRefs {
+		i.tableRefs[n].fetched, i.tableRefs[n].shared, i.tableRefs[n].stale = false, false, notStale
+	}
+}
+
+// partialError wraps err in a PartialError if the rows of any table were stored.
+func (i *insertion) partialError(err error) error {
+	var tables []string
+	for _, p := range i.tableRefs {
+		if p.stored {
+			tables = append(tables, p.target.Table.Name)
+		}
+	}
+	if len(tables) == 0 {
+		return err
+	}
+	return &PartialError{Tables: tables, Rows: i.stored, Err: err}
+}

@@ -1,0 +1,233 @@
+package ingest
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file finds the schema of a table on the coordinator, mainly to parse the rows of an INSERT.
+// It comes from the local replica, a cache or the vgroup's leader. The first two may be stale. That
+// is safe, because rows carry the hash of their schema and the leader rejects a mismatch; the
+// INSERT is then retried (see refreshSchemas).
+
+// targetSchema returns the schema for the target of an INSERT. It uses the local replica if that
+// has the table, or the cache if there is no usable replica, and otherwise queries the leader.
+// A schema from the replica or the cache may be stale.
+func (w *Writer) targetSchema(ctx context.Context, db *mnode.Database, r *vgroupRoute, target *sql.Target) (route.Schema, error) {
+	if r.replica != nil {
+		if s, ok := localSchema(r.replica, target); ok {
+			return s, nil
+		}
+	}
+	if _, ok := w.router.UsableReplica(r.group); !ok {
+		return w.cachedTargetSchema(ctx, *db, r.group, target)
+	}
+	return w.fetchTargetSchema(ctx, *db, r.group, target)
+}
+
+// fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING,
+// that of the super table. It refuses a table that belongs to another super table, so that the
+// statement fails before any group has stored rows.
+func (w *Writer) fetchTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (route.Schema, error) {
+	own, ownErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
+	if target.Using == nil {
+		return own, ownErr
+	}
+	super, err := w.router.FetchSchema(ctx, db, g, target.Using.Table.Name)
+	if err != nil || ownErr != nil || own.Hash == super.Hash {
+		return super, err
+	}
+	// A child has the schema of its super table, unless an ALTER ran between the two requests.
+	if again, err := w.router.FetchSchema(ctx, db, g, target.Table.Name); err == nil && again.Hash == own.Hash {
+		return route.Schema{}, vnode.OtherStableError(target.Table.Name, target.Using.Table.Name)
+	}
+	return super, nil
+}
+
+func localSchema(v *vnode.Vnode, target *sql.Target) (route.Schema, bool) {
+	if t := v.Table(target.Table.Name); t != nil {
+		s := newTableSchema(t.Schema())
+		return s, target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name
+	}
+	if target.Using != nil {
+		if st := v.Stable(target.Using.Table.Name); st != nil {
+			return newTableSchema(st.Schema()), true
+		}
+	}
+	return route.Schema{}, false
+}
+
+func newTableSchema(s *vnode.Schema) route.Schema {
+	return route.Schema{Hash: s.Hash(), Columns: s.All(), Tags: s.Tags()}
+}
+
+// schemaCache caches the schemas of tables in vgroups without a local replica. Without it, an
+// INSERT would need one request to a leader per table. Stale entries are safe: rows carry their
+// schema version, and the leader rejects a mismatch.
+type schemaCache struct {
+	mu      sync.Mutex
+	entries map[schemaKey]route.Schema
+	columns int // total over all cached schemas
+}
+
+// maxCachedColumns bounds the cache to about 40 MB. A full cache evicts random entries.
+const maxCachedColumns = 1 << 19
+
+// schemaKey identifies a table or, with USING, the super table whose schema its children share.
+type schemaKey struct {
+	group id.Group
+	table string
+	using bool
+}
+
+func schemaKeyOf(g id.Group, target *sql.Target) schemaKey {
+	if target.Using != nil {
+		return schemaKey{g, target.Using.Table.Name, true}
+	}
+	return schemaKey{g, target.Table.Name, false}
+}
+
+func (c *schemaCache) get(k schemaKey) (route.Schema, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, ok := c.entries[k]
+	return s, ok
+}
+
+func (c *schemaCache) put(k schemaKey, s route.Schema) {
+	k.table = strings.Clone(k.table) // a substring would keep the whole statement alive
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries == nil {
+		c.entries = map[schemaKey]route.Schema{}
+	}
+	c.evictLocked(k)
+	c.columns += len(s.Columns) + len(s.Tags)
+	for other := range c.entries {
+		if c.columns <= maxCachedColumns {
+			break
+		}
+		c.evictLocked(other)
+	}
+	c.entries[k] = s
+}
+
+// replace updates the entry for k only if it exists.
+func (c *schemaCache) replace(k schemaKey, s route.Schema) {
+	if _, ok := c.get(k); ok {
+		c.put(k, s)
+	}
+}
+
+func (c *schemaCache) evict(k schemaKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.evictLocked(k)
+}
+
+func (c *schemaCache) evictLocked(k schemaKey) {
+	c.columns -= len(c.entries[k].Columns) + len(c.entries[k].Tags)
+	delete(c.entries, k)
+}
+
+// cachedTargetSchema is fetchTargetSchema with caching.
+func (w *Writer) cachedTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (route.Schema, error) {
+	if s, ok := w.schemas.get(schemaKeyOf(g, target)); ok {
+		return s, nil
+	}
+	s, err := w.fetchTargetSchema(ctx, db, g, target)
+	if err == nil {
+		w.schemas.put(schemaKeyOf(g, target), s)
+	}
+	return s, err
+}
+
+// schemaCheckTimeout is the timeout for confirming a schema with the leader when rows do not match it.
+// After the timeout, the client gets the original parse error.
+const schemaCheckTimeout = 2 * time.Second
+
+// refreshSchemas fetches the schemas that may be stale from the leaders. failed is the error of the
+// last attempt. It returns nil if the statement should be retried, or else the client's error.
+func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *insertion, failed error) error {
+	anyStale := false
+	for i := range work.tableRefs {
+		p := &work.tableRefs[i]
+		reason := p.stale
+		if reason == notStale {
+			continue
+		}
+		anyStale, p.stale = true, notStale
+		if reason == rowMismatch && p.fetched {
+			return failed
+		}
+		old := p.schema.Hash
+		err := w.replaceSchema(ctx, s, work, p, reason)
+		switch {
+		case err != nil && (reason == leaderRejected || isStaleError(err)):
+			return err
+		case reason == rowMismatch && (err != nil || p.schema.Hash == old):
+			return failed
+		}
+	}
+	if !anyStale {
+		return failed
+	}
+	return nil
+}
+
+// replaceSchema updates the schema of p. After an ALTER, a statement may name thousands of
+// tables with the same stale schema, so it first tries one already fetched for another table.
+func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *insertion, p *tableRef, reason staleReason) error {
+	old := schemaVersion{p.group, p.schema.Hash}
+	if fresh, ok := work.refreshed[old]; ok && !p.shared && !p.fetched && reason != rowMismatch {
+		p.schema, p.shared = fresh, true
+		w.schemas.replace(schemaKeyOf(p.group, &p.target), fresh)
+		return nil
+	}
+	fresh, err := w.refetchSchema(ctx, s, p, reason)
+	if err != nil {
+		return err
+	}
+	if work.refreshed == nil {
+		work.refreshed = map[schemaVersion]route.Schema{}
+	}
+	p.schema, p.fetched, work.refreshed[old] = fresh, true, fresh
+	return nil
+}
+
+// refetchSchema evicts the cached schema of p and fetches it from the vgroup leader.
+func (w *Writer) refetchSchema(ctx context.Context, s access.Session, p *tableRef, reason staleReason) (route.Schema, error) {
+	if reason == rowMismatch {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)
+		defer cancel()
+	}
+	db, err := w.router.Database(ctx, s.DatabaseOf(p.target.Table))
+	if err != nil {
+		return route.Schema{}, err
+	}
+	g := route.ShardOf(p.target.Table.Name, db.Groups)
+	w.schemas.evict(schemaKeyOf(g, &p.target))
+	return w.fetchTargetSchema(ctx, db, g, &p.target)
+}
+
+// isStaleError reports whether a leader rejected a whole batch because its table or database
+// differs from the one that the rows were encoded for.
+func isStaleError(err error) bool {
+	code, _ := outcome.Describe(err) // errors from other hosts can only be compared by code
+	return slices.ContainsFunc([]error{vnode.ErrSchemaChanged, vnode.ErrNoTable, vnode.ErrNoStable, vnode.ErrSuperseded, outcome.ErrDropped}, func(known error) bool {
+		of, _ := outcome.Describe(known)
+		return code == of
+	})
+}

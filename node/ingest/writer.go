@@ -1,0 +1,144 @@
+package ingest
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file defines the Writer, and stores batches: the rows of one request for one vgroup. Each
+// batch gets one statement ID, which it keeps when it is forwarded or resent, so the leader applies
+// it at most once. Batches succeed or fail independently. The Writer has no lock: its pool and its
+// cache synchronize themselves.
+
+// Cluster is a Writer's interface to its host. See route.Cluster.
+type Cluster interface {
+	View() *mnode.View
+	Vnode(g id.Group) (*vnode.Vnode, bool)
+}
+
+// Config holds the components that a Writer shares with the rest of its host. All are required.
+type Config struct {
+	Cluster Cluster
+	Router  *route.Router
+	Access  *access.Controller
+	Memory  *memory.Budget
+}
+
+// Writer writes rows. It is safe for concurrent use.
+type Writer struct {
+	cluster Cluster
+	router  *route.Router
+	access  *access.Controller
+	memory  *memory.Budget
+
+	inserts insertionPool
+	schemas schemaCache
+}
+
+// New returns a Writer. The caller must serve MethodInsert with its HandleInsert.
+func New(c Config) *Writer {
+	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory}
+}
+
+// MethodInsert is the RPC method that carries the rows for one vgroup to its leader.
+const MethodInsert = "query.insert"
+
+// write stores one vgroup's batch, locally if this host is the leader and otherwise by
+// forwarding it. It retries under the same id until the outcome is known or ctx is done.
+func (w *Writer) write(ctx context.Context, b *batch) (int64, error) {
+	stmtID := w.router.AllocateIDs(1)
+	var first error
+	if v, ok := w.cluster.Vnode(b.group); ok {
+		var result vnode.Result
+		result, first = v.Write(ctx, vnode.Statement{ID: stmtID, Op: vnode.Insert{Tables: b.tables}})
+		if first == nil || !route.Forwardable(first) {
+			return result.Rows, first
+		}
+	}
+	p, err := w.router.Forward(ctx, b.group, MethodInsert, encodeInsert(stmtID, b), first)
+	if err != nil {
+		return 0, err
+	}
+	return p.Affected, nil
+}
+
+// HandleInsert stores forwarded rows on this host, which must lead their group.
+func (w *Writer) HandleInsert(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
+	stmtID, b, err := decodeInsert(body)
+	if err != nil {
+		return nil, err
+	}
+	v, ok := w.cluster.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	result, err := v.Write(ctx, vnode.Statement{ID: stmtID, Op: vnode.Insert{Tables: b.tables}})
+	if err != nil {
+		return nil, err
+	}
+	return &route.Part{Affected: result.Rows}, nil
+}
+
+// writeAll stores all batches. If every failure is due to a stale schema or route, it marks
+// the tables of the failed batches as leaderRejected, so that refreshSchemas fetches their schemas.
+func (w *Writer) writeAll(ctx context.Context, work *insertion) error {
+	if len(work.batches) == 1 {
+		b := &work.batches[0]
+		b.stored, b.err = w.write(ctx, b)
+	} else {
+		route.FanOut(len(work.batches), func(i int) {
+			b := &work.batches[i]
+			b.stored, b.err = w.write(ctx, b)
+		})
+	}
+	retryable := true
+	for i := range work.batches {
+		err := work.batches[i].err
+		retryable = retryable && (err == nil || isStaleError(err))
+	}
+	var first error
+	for i := range work.batches {
+		b := &work.batches[i]
+		first = route.MoreSevere(first, b.err)
+		for _, n := range b.refIndexes {
+			work.tableRefs[n].stored = b.err == nil
+			if b.err != nil && retryable {
+				work.tableRefs[n].stale = leaderRejected
+			}
+		}
+		work.stored += b.stored
+	}
+	return first
+}
+
+// PartialError reports that an INSERT was stored in only some of its vgroups.
+type PartialError struct {
+	Tables []string // tables whose rows were stored
+	Rows   int64
+	Err    error // error for the other tables
+}
+
+// maxListedTables bounds the number of tables listed in the error text.
+const maxListedTables = 20
+
+func (p *PartialError) Error() string { return p.Err.Error() + "; " + p.Stored() }
+
+// Stored describes the stored rows. Every error text sent to a client includes it.
+func (p *PartialError) Stored() string {
+	names, more := p.Tables, ""
+	if len(names) > maxListedTables {
+		names, more = names[:maxListedTables], fmt.Sprintf(" and %d more", len(p.Tables)-maxListedTables)
+	}
+	return fmt.Sprintf("%d rows of this statement were stored, in %s%s", p.Rows, strings.Join(names, ", "), more)
+}
+
+func (p *PartialError) Unwrap() error { return p.Err }
