@@ -22,7 +22,7 @@ import (
 
 // backupService serves backups and restores. It keeps a restore from filling a disk.
 type backupService struct {
-	*query.Engine
+	*query.Service
 	overview func() status.Overview
 }
 
@@ -34,7 +34,7 @@ func (b backupService) Restore(ctx context.Context, s query.Session, r query.Res
 		return 0, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
 	}
-	return b.Engine.Restore(ctx, s, r)
+	return b.Service.Restore(ctx, s, r)
 }
 
 // backupFindings reports the databases without a complete backup within maxAge, unless maxAge

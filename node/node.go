@@ -364,9 +364,9 @@ func (n *Node) newHTTP() (err error) {
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.Safe(n.server, auth, n.engine.Access(), statusSource{n})
-	api.Backups(n.server, auth, backupService{n.engine, n.host.Overview}, n.disk.BackupDisk)
+	api.Backups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
-	api.Summaries(n.server, auth, n.engine)
+	api.Summaries(n.server, auth, n.engine.Backups())
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil
 }

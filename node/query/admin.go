@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -417,4 +418,20 @@ func (e *Engine) visibleUsers(s access.Session) []mnode.User {
 		return []mnode.User{u}
 	}
 	return nil
+}
+
+// CheckOptions returns an error unless CREATE DATABASE can give o, whatever its number of
+// replicas. A backup stores options as SQL, so no others could be restored.
+func CheckOptions(o mnode.Options) error {
+	o.Replica, o.ImplicitReplica = mnode.MaxReplica, false
+	parsed, err := sql.Parse("CREATE DATABASE d " + backup.OptionsText(o))
+	if err != nil {
+		return fmt.Errorf("options of the database: %w", err)
+	}
+	if q, ok := parsed.(*sql.CreateDatabase); ok {
+		if back := databaseOptions(q, q.Options); back.String() == o.String() && slices.Equal(back.Others, o.Others) {
+			return nil
+		}
+	}
+	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot set these options"}
 }

@@ -11,11 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -112,11 +113,11 @@ func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 	e, log := newAuditedEngine(t)
 	for _, name := range []string{"a", "b", "a"} {
-		table := backup.Table{Name: name, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
+		table := format.Table{Name: name, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
 		table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
-		frame, err := backup.Pack([]backup.Table{table})
+		frame, err := format.Pack([]format.Table{table})
 		if err == nil {
-			_, err = e.Restore(t.Context(), access.Session{User: "joe"}, RestoreRequest{Database: "d", Frame: frame.Append(nil)})
+			_, err = e.backups.Restore(t.Context(), access.Session{User: "joe"}, backup.RestoreRequest{Database: "d", Frame: frame.Append(nil)})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -129,13 +130,13 @@ func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 
 func TestAuditOmitsInvalidNamesOfARestore(t *testing.T) {
 	e, log := newAuditedEngine(t)
-	table := backup.Table{Name: strings.Repeat("\x01", 150), Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
+	table := format.Table{Name: strings.Repeat("\x01", 150), Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
 	table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
-	frame, err := backup.Pack([]backup.Table{table})
+	frame, err := format.Pack([]format.Table{table})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = e.Restore(t.Context(), access.Session{User: "joe"}, RestoreRequest{Database: "d", Frame: frame.Append(nil)})
+	_, err = e.backups.Restore(t.Context(), access.Session{User: "joe"}, backup.RestoreRequest{Database: "d", Frame: frame.Append(nil)})
 	if err == nil || strings.Contains(log.String(), "objects=") {
 		t.Errorf("got %v, want a refusal and no table in:\n%s", err, log)
 	}

@@ -156,6 +156,9 @@ func opForOrder(o mnode.DefinitionRequest, parsed sql.Statement) (vnode.Op, erro
 	return nil, sql.Unsupported("order " + string(o.Text))
 }
 
+// MethodAlign is the RPC method for one step in aligning the super tables of a vgroup.
+const MethodAlign = "query.align"
+
 // alignRequest is the request of MethodAlign.
 type alignRequest struct {
 	Date vnode.Date

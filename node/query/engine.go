@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
-	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -15,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
@@ -87,12 +87,11 @@ type Engine struct {
 	router  *route.Router
 	access  *access.Controller
 	writer  *ingest.Writer
+	backups *backup.Service
 	memory  *memory.Budget
-	relays  sync.Map // exports that other hosts read: the reader's random key to *relayedExport
 
 	statements  *memory.Gate // in bytes; see reserve.go
 	hashing     *memory.Gate // in passwords, each of which costs a core and 19 MiB
-	transfers   *memory.Gate // in requests of backups, restores and summaries
 	describing  *memory.Gate // in statements that build the definition of a table, up to 2 MiB each
 	compiling   *memory.Gate // in cores; see withCompileGate
 	deletePlans deletePlanCache
@@ -109,15 +108,20 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	router := route.New(cluster, config.Zone, config.Boot)
 	e := &Engine{
 		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
-		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2), transfers: memory.NewGate(16),
+		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
 		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
 	}
 	e.writer = ingest.New(ingest.Config{Cluster: cluster, Router: router, Access: e.access, Memory: e.memory})
+	limits := backup.Config{MaxWait: config.MaxWait, Memory: e.memory, MaxFrameBytes: config.Memory / 2, Throttle: config.Throttle}
+	e.backups = backup.New(limits, cluster, router, e.access, log)
 	return e
 }
 
 // Access returns the controller that authorizes statements, for use by other endpoints.
 func (e *Engine) Access() *access.Controller { return e.access }
+
+// Backups returns the service for backups, restores and checksums.
+func (e *Engine) Backups() *backup.Service { return e.backups }
 
 // Run parses, authorizes and executes one statement. It waits for leaders for up to MaxWait,
 // and abandons the statement when ctx is done. The caller must close the result.

@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -22,19 +23,10 @@ import (
 // may have taken effect, the error must not report that the statement was not run (see forward and
 // UnknownIfPartial).
 
-// The RPC methods between hosts.
-const (
-	MethodNewest  = "query.newest"  // the latest HLC timestamp of a group
-	MethodRelay   = "query.relay"   // a chunk of a group's backup
-	MethodRestore = "query.restore" // tables of a backup, for one group
-	MethodAlign   = "query.align"   // a step in aligning the super tables of a group
-	MethodSummary = "query.summary" // a page of the summary of a group
-)
-
 // Handlers returns the handlers for RPCs from other hosts, by method name. Each call addresses
 // a vgroup that this host leads.
 func (e *Engine) Handlers() map[string]host.Handler {
-	return map[string]host.Handler{
+	handlers := map[string]host.Handler{
 		route.MethodPart: route.PartHandler(func(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
 			r, err := route.DecodeRequest(body)
 			if err != nil {
@@ -46,12 +38,10 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
 		host.MethodDefine:      route.PartHandler(e.handleDefine),
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
-		MethodNewest:           route.PartHandler(e.handleNewest),
-		MethodRestore:          route.PartHandler(e.handleRestore),
-		MethodRelay:            e.handleRelay,
 		MethodAlign:            e.handleAlign,
-		MethodSummary:          e.handleSummary,
 	}
+	maps.Copy(handlers, e.backups.Handlers())
+	return handlers
 }
 
 // forwardedAccount holds the memory of all parts that run for other hosts, because a request

@@ -7,47 +7,26 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/test/replica"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
-
-// singleReplicaLog applies every proposal immediately, like a group with one replica.
-type singleReplicaLog struct {
-	mu sync.Mutex
-	v  *vnode.Vnode
-	n  id.Index
-}
-
-func (a *singleReplicaLog) Propose(_ context.Context, _ id.Group, data []byte) (any, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.n++
-	results, err := a.v.Apply([]consensus.Entry{{Index: a.n, Term: 1, Data: data}})
-	if err != nil {
-		return nil, err
-	}
-	return results[0], nil
-}
-
-func (a *singleReplicaLog) Read(context.Context, id.Group) error { return nil }
 
 // pairHost is one of two hosts, each of which leads a group.
 type pairHost struct {
 	Cluster
 	view      *mnode.View
 	group     id.Group
-	log       singleReplicaLog
+	log       *replica.Single
 	other     *Engine
 	forwards  atomic.Int64
 	defined   atomic.Uint64
@@ -59,9 +38,9 @@ func (s *pairHost) Refresh(context.Context) (*mnode.View, error) { return s.view
 
 func (s *pairHost) Vnode(g id.Group) (*vnode.Vnode, bool) {
 	if g != s.group && s.leadsBoth.Load() {
-		return s.other.cluster.(*pairHost).log.v, true
+		return s.other.cluster.(*pairHost).log.Vnode, true
 	}
-	return s.log.v, g == s.group
+	return s.log.Vnode, g == s.group
 }
 
 func (s *pairHost) Define(ctx context.Context, d mnode.Define) error {
@@ -92,21 +71,7 @@ func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 	var both [2]*pairHost
 	var engines [2]*Engine
 	for i := range both {
-		s := &pairHost{view: view, group: id.Group(2 + i)}
-		var err error
-		s.log.v, err = vnode.Open(vnode.Config{Dir: t.TempDir(), Group: s.group, Cluster: 7}, 0, &s.log, time.Now, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		var running sync.WaitGroup
-		running.Go(func() { _ = s.log.v.Run(t.Context()) })
-		t.Cleanup(func() {
-			if err := s.log.v.Close(); err != nil {
-				t.Error(err)
-			}
-			running.Wait()
-		})
-		s.log.v.LeaderChanged(1, id.UUID{1}, true)
+		s := &pairHost{view: view, group: id.Group(2 + i), log: replica.Open(t, id.Group(2+i))}
 		both[i], engines[i] = s, New(Config{Boot: uint64(1 + i), Memory: memory, Zone: time.UTC}, s, slog.New(slog.DiscardHandler))
 	}
 	both[0].other, both[1].other = engines[1], engines[0]
@@ -127,7 +92,7 @@ func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 				r.Columns[0].Ints = append(r.Columns[0].Ints, int64(n*7919%rows))
 				r.Columns[1].AppendText(fmt.Sprint("text ", n%5))
 			}
-			if _, err := both[i].log.v.Write(t.Context(), vnode.Statement{Op: vnode.Insert{Tables: []vnode.TableRows{{Table: name, Rows: r}}}}); err != nil {
+			if _, err := both[i].log.Vnode.Write(t.Context(), vnode.Statement{Op: vnode.Insert{Tables: []vnode.TableRows{{Table: name, Rows: r}}}}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -6,9 +6,10 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -62,8 +63,8 @@ func TestSchemasAreCached(t *testing.T) {
 // A follower redirects a request for a later backup chunk to the leader.
 func TestRelayAtAFollower(t *testing.T) {
 	follower := newTestHost(t, newTestHost(t, nil))
-	second := backup.DigestSet(nil).Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
-	if _, err := follower.engine.handleRelay(t.Context(), id.UUID{}, 2, second); outcome.Of(err) != outcome.Elsewhere {
+	second := format.DigestSet(nil).Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
+	if _, err := follower.engine.Handlers()[backup.MethodRelay](t.Context(), id.UUID{}, 2, second); outcome.Of(err) != outcome.Elsewhere {
 		t.Errorf("got %v, want a redirect", err)
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -250,7 +251,7 @@ func (e *Engine) undropAs(ctx context.Context, s access.Session, db mnode.Databa
 	for after, begun := (*route.ScanPosition)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
-			_, err = e.restore(ctx, s, RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
+			_, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
 			// At the catalog limit, the first batch creates nothing.
 			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
 		}
@@ -306,14 +307,14 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *
 		return nil, err
 	}
 	n := batch.Rows.Len()
-	t := backup.Table{
+	t := format.Table{
 		Name: u.As, Stable: route.SuperTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
 		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
 	}
 	for i := range t.Tags {
 		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))
 	}
-	frame, err := backup.Pack([]backup.Table{t})
+	frame, err := format.Pack([]format.Table{t})
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -150,7 +151,7 @@ func TestInterruptedUndropAsWarns(t *testing.T) {
 type fullGateway struct{ *trashGateway }
 
 func (g fullGateway) Forward(ctx context.Context, to id.Group, method string, body []byte) ([]byte, error) {
-	if method == MethodRestore {
+	if method == backup.MethodRestore {
 		return outcome.Decode(to, outcome.Encode(nil, vnode.ErrCatalogFull))
 	}
 	return g.trashGateway.Forward(ctx, to, method, body)

@@ -1,16 +1,15 @@
 package query
 
 import (
-	"encoding/binary"
 	"encoding/json"
 	"os"
 	"reflect"
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -38,18 +37,6 @@ func FuzzOrder(f *testing.F) {
 		drop, drops := op.(vnode.Trash)
 		if creates && (create.Name == "" || len(create.Tags) == 0 || len(create.Columns) == 0) || drops && drop.Name == "" || op == nil {
 			t.Errorf("%q: got %+v", body, op)
-		}
-	})
-}
-
-// FuzzRelay checks that a chunk request is accepted only if it has two numbers followed by whole
-// digests.
-func FuzzRelay(f *testing.F) {
-	f.Add(binary.LittleEndian.AppendUint64(make([]byte, 8), 3))
-	f.Add([]byte{1})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if _, _, _, err := decodeRelay(b); (err == nil) != (len(b) >= 16 && len(b)%16 == 0 && len(b) <= 16+16*backup.MaxDigests) {
-			t.Errorf("%x: %v", b, err)
 		}
 	})
 }
@@ -121,20 +108,6 @@ func FuzzAnswers(f *testing.F) {
 	})
 }
 
-// FuzzRestored checks that a restore request is rejected or decodes with the options that were sent.
-func FuzzRestored(f *testing.F) {
-	f.Add([]byte("frame"), false)
-	f.Add(backup.Frame{Kind: backup.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil), true)
-	f.Fuzz(func(t *testing.T, frame []byte, overwrite bool) {
-		sent := RestoreRequest{Database: "d", Overwrite: overwrite, Frame: frame}
-		r, _, err := decodeRestoreRequest(sent.encode())
-		if err == nil && (r.Database != "d" || r.Overwrite != overwrite) {
-			t.Fatalf("got %+v, want %+v", r, sent)
-		}
-		_, _, _ = decodeRestoreRequest(frame)
-	})
-}
-
 // TestOptionsOfABackup checks that CREATE DATABASE parses the options in a backup to their
 // original values.
 func TestOptionsOfABackup(t *testing.T) {
@@ -148,16 +121,7 @@ func TestOptionsOfABackup(t *testing.T) {
 		return databaseOptions(q, q.Options)
 	}
 	want := parse(all)
-	if got := parse("CREATE DATABASE d " + optionsText(want)); !reflect.DeepEqual(got, want) {
+	if got := parse("CREATE DATABASE d " + backup.OptionsText(want)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
-	}
-}
-
-// ALTER DATABASE and pipes can lower REPLICA below QUORUM, which CREATE DATABASE refuses.
-func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
-	o := mnode.DefaultOptions()
-	o.Others = []mnode.Option{{Name: "quorum", Value: "2"}}
-	if _, err := sql.Parse("CREATE DATABASE d " + optionsText(o)); err != nil {
-		t.Error(err)
 	}
 }

@@ -2,6 +2,7 @@ package query
 
 import (
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -13,3 +14,7 @@ const SocketAddress = access.SocketAddress
 
 type Session = access.Session
 type PartialError = ingest.PartialError
+type RestoreRequest = backup.RestoreRequest
+type Service = backup.Service
+type SummaryPage = backup.SummaryPage
+type SummaryRequest = backup.SummaryRequest

@@ -1,4 +1,4 @@
-package query
+package backup
 
 import (
 	"encoding/json"
@@ -12,8 +12,8 @@ import (
 func FuzzSummary(f *testing.F) {
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		s, e := newHostPair(t, 64<<20, 3)
-		_, _ = e.handleSummary(t.Context(), id.UUID{}, s.group, body)
+		_, e := newService(t, 3)
+		_, _ = e.handleSummary(t.Context(), id.UUID{}, 2, body)
 		var r SummaryRequest
 		if json.Unmarshal(body, &r) != nil {
 			return

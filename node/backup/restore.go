@@ -1,4 +1,4 @@
-package query
+package backup
 
 import (
 	"cmp"
@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -22,7 +22,7 @@ import (
 // This file restores tables from a backup, one frame (a unit of the backup format) at a time. The
 // coordinator sends the whole frame to each vgroup that holds one of its tables, and the leader
 // picks out its own tables by the hash of their names. A restore can be repeated safely, so its
-// writes have no statement IDs. UNDROP TABLE ... AS uses the same path (trash.go).
+// writes have no statement IDs. UNDROP TABLE ... AS uses the same path (RestoreAuthorized).
 
 // RestoreRequest is a request to restore one backup frame of tables into a database.
 type RestoreRequest struct {
@@ -37,47 +37,47 @@ const restoreFactor = 64
 
 // Restore writes the tables of one frame of a backup. It may be repeated. It returns the number
 // of rows within KEEP, including those that the database already had.
-func (e *Engine) Restore(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
+func (b *Service) Restore(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
 	on := sql.TableName{Database: r.Database}
 	needs := []sql.Permission{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
-	if err := e.access.Allow(ctx, s, access.RequestName("restore of "+r.Database), needs...); err != nil {
+	if err := b.access.Allow(ctx, s, access.RequestName("restore of "+r.Database), needs...); err != nil {
 		return 0, err
 	}
 	action := "restore --merge"
 	if r.Overwrite {
 		action = "restore --overwrite"
 	}
-	e.access.AuditRepeatedChange(s, action+" into "+r.Database) // a restore sends thousands of frames
-	return e.restore(ctx, s, r)
+	b.access.AuditRepeatedChange(s, action+" into "+r.Database) // a restore sends thousands of frames
+	return b.RestoreAuthorized(ctx, s, r)
 }
 
-// restore is Restore for a caller that has checked the rights.
-func (e *Engine) restore(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
+// RestoreAuthorized is Restore for a caller that has checked the rights.
+func (b *Service) RestoreAuthorized(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := e.access.EnterAudited(ctx, e.transfers, s, "backups and restores")
+	leave, err := b.access.EnterAudited(ctx, b.transfers, s, "backups and restores")
 	if err != nil {
 		return 0, err
 	}
 	defer leave()
-	frame, err := backup.DecodeFrame(r.Frame)
+	frame, err := format.DecodeFrame(r.Frame)
 	if err != nil {
 		return 0, err
 	}
-	share, err := e.memory.Begin(ctx, s.Account(), min(memory.FirstShare+restoreFactor*int64(frame.UnpackedBytes()), e.config.Memory/2), nil)
+	share, err := b.config.Memory.Begin(ctx, s.Account(), min(memory.FirstShare+restoreFactor*int64(frame.UnpackedBytes()), b.config.MaxFrameBytes), nil)
 	if err != nil {
 		return 0, err
 	}
 	defer share.Release()
-	err = e.router.RetryOnReroute(ctx, func() (err error) {
-		rows, err = e.restoreFrame(ctx, s, r)
+	err = b.router.RetryOnReroute(ctx, func() (err error) {
+		rows, err = b.restoreFrame(ctx, s, r)
 		return err
 	})
 	return rows, err
 }
 
-func (e *Engine) restoreFrame(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
-	db, err := e.router.Database(ctx, r.Database)
+func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
+	db, err := b.router.Database(ctx, r.Database)
 	if err != nil {
 		return 0, err
 	}
@@ -96,15 +96,15 @@ func (e *Engine) restoreFrame(ctx context.Context, s access.Session, r RestoreRe
 		if !slices.Contains(groups, g) {
 			groups = append(groups, g)
 		}
-		if v, ok := e.cluster.Vnode(g); t.Stable == "" && (!ok || v.Table(t.Name) == nil) {
+		if v, ok := b.cluster.Vnode(g); t.Stable == "" && (!ok || v.Table(t.Name) == nil) {
 			missing = append(missing, sql.TableName{Database: db.Name, Name: t.Name}.String())
 		}
 	}
 	if len(missing) > 0 {
-		e.access.AuditChange(s, "restore: create table if not exists", missing...)
+		b.access.AuditChange(s, "restore: create table if not exists", missing...)
 	}
 	for _, g := range groups {
-		n, err := e.restoreGroup(ctx, g, &r)
+		n, err := b.restoreGroup(ctx, g, &r)
 		if err != nil {
 			return rows, err
 		}
@@ -114,11 +114,11 @@ func (e *Engine) restoreFrame(ctx context.Context, s access.Session, r RestoreRe
 }
 
 // restoreGroup restores the tables of r that belong to g, locally or on the leader of g.
-func (e *Engine) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest) (int64, error) {
+func (b *Service) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest) (int64, error) {
 	body := r.encode()
-	p, err := e.handleRestore(ctx, g, body)
+	p, err := b.handleRestore(ctx, g, body)
 	if err != nil && route.Forwardable(err) {
-		p, err = e.router.Forward(ctx, g, MethodRestore, body, err)
+		p, err = b.router.Forward(ctx, g, MethodRestore, body, err)
 	}
 	if err != nil {
 		return 0, err
@@ -135,11 +135,11 @@ func (r *RestoreRequest) encode() []byte {
 	return append(b, r.Frame...)
 }
 
-func decodeRestoreRequest(body []byte) (RestoreRequest, []backup.Table, error) {
-	b := route.NewReader(body, route.RequestVersion)
-	r := RestoreRequest{Database: b.Text(route.MaxNameBytes), Overwrite: b.Byte() != 0}
-	frame := b.Bytes(uint64(len(b.Rest())))
-	if err := b.Finish(); err != nil {
+func decodeRestoreRequest(body []byte) (RestoreRequest, []format.Table, error) {
+	in := route.NewReader(body, route.RequestVersion)
+	r := RestoreRequest{Database: in.Text(route.MaxNameBytes), Overwrite: in.Byte() != 0}
+	frame := in.Bytes(uint64(len(in.Rest())))
+	if err := in.Finish(); err != nil {
 		return r, nil, err
 	}
 	tables, err := tablesOf(frame)
@@ -147,8 +147,8 @@ func decodeRestoreRequest(body []byte) (RestoreRequest, []backup.Table, error) {
 }
 
 // tablesOf decodes a frame that must contain tables.
-func tablesOf(frame []byte) ([]backup.Table, error) {
-	f, err := backup.DecodeFrame(frame)
+func tablesOf(frame []byte) ([]format.Table, error) {
+	f, err := format.DecodeFrame(frame)
 	if err != nil {
 		return nil, err
 	}
@@ -156,12 +156,12 @@ func tablesOf(frame []byte) ([]backup.Table, error) {
 }
 
 // handleRestore restores the tables that belong to g. This host must lead g.
-func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
+func (b *Service) handleRestore(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
 	r, tables, err := decodeRestoreRequest(body)
 	if err != nil {
 		return nil, err
 	}
-	v, ok := e.cluster.Vnode(g)
+	v, ok := b.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
@@ -169,7 +169,7 @@ func (e *Engine) handleRestore(ctx context.Context, g id.Group, body []byte) (*r
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	db, err := e.router.Database(ctx, r.Database)
+	db, err := b.router.Database(ctx, r.Database)
 	if err != nil {
 		return nil, err
 	}
@@ -235,7 +235,7 @@ func hasTags(t *vnode.Table, u *vnode.Using) bool {
 
 // explainSchemaMismatch adds a remedy to err if it reports a mismatch between a table in the backup
 // and the current schema.
-func explainSchemaMismatch(v *vnode.Vnode, database string, tables []backup.Table, err error) error {
+func explainSchemaMismatch(v *vnode.Vnode, database string, tables []format.Table, err error) error {
 	mismatches := []error{vnode.ErrNoColumn, vnode.ErrNoTag, vnode.ErrTooLong, vnode.ErrWrongType}
 	if !slices.ContainsFunc(mismatches, func(mismatch error) bool { return errors.Is(err, mismatch) }) {
 		return err
@@ -245,8 +245,8 @@ func explainSchemaMismatch(v *vnode.Vnode, database string, tables []backup.Tabl
 		t := &tables[i]
 		name := sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}
 		if schema := route.SchemaIn(v, name.Name); schema != nil {
-			current := backup.Stable{Columns: schema.All(), Tags: schema.Tags()}
-			if steps := current.Merge(backup.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
+			current := format.Stable{Columns: schema.All(), Tags: schema.Tags()}
+			if steps := current.Merge(format.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
 				return fmt.Errorf("%w. Or make the schema match and restore again: undo any RENAME, otherwise run %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
 			}
 		}
@@ -255,7 +255,7 @@ func explainSchemaMismatch(v *vnode.Vnode, database string, tables []backup.Tabl
 }
 
 // createPlain creates a table without a super table. It fails if a child table has the name.
-func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
+func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
 	_, err := v.Write(ctx, vnode.Statement{Op: vnode.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}})
 	if errors.Is(err, vnode.ErrTableExists) {
 		return fmt.Errorf("restore plain table %s: %w as a child table; drop it, or restore under another name with --as", t.Name, err)
@@ -264,7 +264,7 @@ func createPlain(ctx context.Context, v *vnode.Vnode, t *backup.Table) error {
 }
 
 // rowsWithinKeep returns the rows of t that are within the database's KEEP.
-func rowsWithinKeep(t *backup.Table, v *vnode.Vnode) vnode.TableRows {
+func rowsWithinKeep(t *format.Table, v *vnode.Vnode) vnode.TableRows {
 	rows := t.Rows
 	// The margin of one minute excludes rows that would expire before they are written.
 	oldest := v.Oldest(time.Minute)

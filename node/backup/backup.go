@@ -1,0 +1,202 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	format "github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/version"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file serves the requests of tnode backup: it lists the vgroups to save, and streams each
+// one. export.go encodes the data.
+//
+// A backup is read one vgroup at a time, each as of one log index, from the local replica if there
+// is one. A follower can therefore serve a backup, which reduces the leader's load. It first
+// catches up with the leader, so that no acknowledged write is missing.
+
+// Shards returns one shard for each vgroup of the given databases, or of all databases if
+// the list is empty.
+func (b *Service) Shards(ctx context.Context, s access.Session, databases []string) ([]format.Shard, error) {
+	if len(databases) == 0 {
+		if err := b.access.Allow(ctx, s, access.RequestName("backup of all databases"), sql.Permission{Right: sql.RightReadAll}); err != nil {
+			return nil, err
+		}
+		for _, db := range b.cluster.View().Databases {
+			databases = append(databases, db.Name)
+		}
+	}
+	var shards []format.Shard
+	for i, name := range databases {
+		if slices.Contains(databases[:i], name) {
+			continue
+		}
+		if err := b.allowBackup(ctx, s, name); err != nil {
+			return nil, err
+		}
+		db, err := b.router.Database(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		for _, g := range db.Groups {
+			shards = append(shards, b.shard(db, g))
+		}
+	}
+	return shards, nil
+}
+
+// NoteBackup records that a client has finished a complete backup of these databases.
+// That clears BACKUP_OVERDUE, so READ is not enough.
+func (b *Service) NoteBackup(ctx context.Context, s access.Session, databases []string) error {
+	for _, name := range databases {
+		need := sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: name}}
+		if err := b.access.Allow(ctx, s, access.RequestName("record a backup of "+name), need); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
+	defer cancel()
+	if err := b.cluster.Exec(ctx, mnode.NoteBackup{Databases: databases}); err != nil {
+		return err
+	}
+	b.access.AuditChange(s, "record a backup", databases...)
+	return nil
+}
+
+func (b *Service) allowBackup(ctx context.Context, s access.Session, database string) error {
+	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database}}
+	return b.access.Allow(ctx, s, access.RequestName("backup of "+database), need)
+}
+
+func (b *Service) shard(db mnode.Database, g id.Group) format.Shard {
+	options := OptionsText(db.Options)
+	if db.NoReplicate {
+		options += " REPLICATE 0"
+	}
+	return format.Shard{
+		Database: db.Name, Options: options, Group: g,
+		Cluster: b.cluster.View().Cluster.ID, Taken: time.Now().UTC().Truncate(time.Second), Version: version.Build(),
+	}
+}
+
+// OptionsText formats o in the syntax of CREATE DATABASE.
+func OptionsText(o mnode.Options) string {
+	strict := "off"
+	if o.Strict {
+		strict = "on"
+	}
+	given := []sql.Setting{
+		{Option: "replica", Ints: []int64{int64(o.Replica)}}, {Option: "vgroups", Ints: []int64{int64(o.Vgroups)}},
+		{Option: "keep", Ints: []int64{o.KeepMinutes}}, {Option: "duration", Ints: []int64{o.DurationMinutes}},
+		{Option: "precision", Text: o.Precision}, {Option: "strict", Text: strict},
+	}
+	if o.ImplicitReplica {
+		given = given[1:] // the cluster that restores the backup applies its own default
+	}
+	parts := make([]string, 0, len(given)+len(o.Others))
+	for _, s := range given {
+		parts = append(parts, s.String())
+	}
+	for _, x := range o.Others {
+		if x.Name != "quorum" || o.Replica > 1 { // REPLICA may have been lowered below QUORUM
+			parts = append(parts, x.String())
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+// Backup writes vgroup g to the writer, omitting the days in known. The backup includes all
+// writes that were acknowledged before the call.
+//
+// If the replica must close, Backup calls interrupt, which must end a blocked write, so that
+// a slow reader cannot delay the close.
+func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, known format.DigestSet, to io.Writer, interrupt func()) error {
+	db, err := b.databaseOf(g)
+	if err != nil {
+		return err
+	}
+	if b.allowBackup(ctx, s, db.Name) != nil { // that error names the database
+		return &sql.Error{Code: access.CodeDenied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
+	}
+	waitCtx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
+	defer cancel()
+	leave, err := access.Enter(waitCtx, b.transfers, s, 1, "backups and restores")
+	if err != nil {
+		return err
+	}
+	defer leave()
+	b.log.Info("vgroup backup started", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
+	if replica, ok := b.router.UsableReplica(g); !ok {
+		err = b.relay(ctx, g, known, to)
+	} else if err = b.catchUp(ctx, replica); err == nil {
+		x := &exporter{shard: b.shard(db, g), known: known, to: to, throttle: b.config.Throttle, interrupt: func(error) { interrupt() }}
+		err = replica.Export(ctx, x.write)
+	}
+	if err != nil { // the client cannot receive the error once the response has begun
+		b.log.Warn("vgroup backup aborted", "group", g, "database", db.Name, "err", err)
+	}
+	return err
+}
+
+// databaseOf returns the database of vgroup g.
+func (b *Service) databaseOf(g id.Group) (mnode.Database, error) {
+	for _, db := range b.cluster.View().Databases {
+		if slices.Contains(db.Groups, g) {
+			return db, nil
+		}
+	}
+	return mnode.Database{}, noVgroupError(fmt.Sprintf("vgroup %d belongs to no database: it was dropped, or the database has new vgroups", g))
+}
+
+// noVgroupError returns a "Vgroup does not exist" error. Another host may be able to serve the request.
+func noVgroupError(reason string) error {
+	const codeNoVgroup = 0x0332
+	return &sql.Error{Code: codeNoVgroup, Text: "Vgroup does not exist: " + reason}
+}
+
+// catchUp waits until v has applied all writes that were acknowledged before the call.
+func (b *Service) catchUp(ctx context.Context, v *vnode.Vnode) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, errBehind)
+	defer cancel()
+	err := v.Read(ctx)
+	if err == nil || !route.Forwardable(err) {
+		return err
+	}
+	p, err := b.router.Forward(ctx, v.Group(), MethodNewest, nil, err)
+	if err != nil {
+		return err
+	}
+	for v.Newest() < hlc.Timestamp(p.Affected) {
+		if loop.Pause(ctx, 10*time.Millisecond) != nil {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+var errBehind = noVgroupError("the replica on this host is behind; try another host")
+
+// handleNewest returns the latest HLC timestamp of g in part.affected. This host must lead g.
+func (b *Service) handleNewest(ctx context.Context, g id.Group, _ []byte) (*route.Part, error) {
+	v, ok := b.cluster.Vnode(g)
+	if !ok {
+		return nil, noVgroupError("this host has no replica")
+	}
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	return &route.Part{Affected: int64(v.Newest())}, nil
+}

@@ -1,0 +1,154 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	format "github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/test/replica"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// A backup client that stops reading must not block a replica from closing, for example
+// for a DROP DATABASE.
+func TestStalledBackupDoesNotBlockClose(t *testing.T) {
+	s, e := newService(t, 1)
+	from, to := io.Pipe()
+	ended := make(chan error, 1)
+	go func() {
+		ended <- e.Backup(t.Context(), access.Session{User: "root"}, 2, nil, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
+	}()
+	if _, err := from.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	closed := make(chan error, 1)
+	go func() { closed <- s.vnodes[2].Close() }()
+	select {
+	case err := <-closed:
+		if err != nil {
+			t.Error(err)
+		}
+	case <-time.After(10 * time.Second):
+		t.Error("Close is blocked by a client that does not read")
+		_ = from.Close() // otherwise the test's cleanup would block too
+		<-closed
+	}
+	if err := <-ended; err == nil {
+		t.Error("Backup succeeded although its output was not read")
+	}
+}
+
+// A reader times out on a silent host, so an export must send data while it scans for its days.
+func TestSlowExportSendsKeepalive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newService(t, 1)
+		var sent bytes.Buffer
+		w, err := format.NewWriter(&sent, format.Shard{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent.Reset()
+		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int) error { time.Sleep(keepaliveInterval); return nil }}
+		err = s.vnodes[2].Export(t.Context(), func(ctx context.Context, from *vnode.Export) error {
+			_, err := x.days(ctx, from)
+			return err
+		})
+		if err != nil || sent.Len() == 0 {
+			t.Errorf("%d bytes were sent during the scan: %v", sent.Len(), err)
+		}
+	})
+}
+
+// The first chunk is requested twice because its response was slow. The abandoned export times
+// out without closing its replacement.
+func TestIdleRelayDoesNotCloseReplacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, e := newService(t, 0)
+		abandoned, err := e.openRelay(t.Context(), 2, 7, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(relayIdleTimeout / 2)
+		read, err := e.openRelay(t.Context(), 2, 7, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(relayIdleTimeout * 3 / 4)
+		if _, err := abandoned.chunk(0); err == nil {
+			t.Error("the abandoned export is still open")
+		}
+		_, err = e.handleRelay(t.Context(), id.UUID{}, 2, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))
+		if open, _ := e.relays.Load(uint64(7)); err != nil || open != read {
+			t.Errorf("the replacement export was closed: %v", err)
+		}
+	})
+}
+
+// ALTER DATABASE and pipes can lower REPLICA below QUORUM, which CREATE DATABASE refuses.
+func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
+	o := mnode.DefaultOptions()
+	o.Others = []mnode.Option{{Name: "quorum", Value: "2"}}
+	if _, err := sql.Parse("CREATE DATABASE d " + OptionsText(o)); err != nil {
+		t.Error(err)
+	}
+}
+
+// leaderHost leads the vgroups 2 and 3 of the database d.
+type leaderHost struct {
+	route.Cluster
+	view    *mnode.View
+	vnodes  map[id.Group]*vnode.Vnode
+	service *Service
+}
+
+func (h *leaderHost) View() *mnode.View                            { return h.view }
+func (h *leaderHost) Refresh(context.Context) (*mnode.View, error) { return h.view, nil }
+func (h *leaderHost) Vnode(g id.Group) (*vnode.Vnode, bool)        { return h.vnodes[g], true }
+func (h *leaderHost) Exec(context.Context, mnode.Command) error    { return errors.ErrUnsupported }
+
+func (h *leaderHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	return h.service.Handlers()[method](ctx, id.UUID{}, g, body)
+}
+
+// newService returns a host and its service. Each vgroup has one child table with so many rows.
+func newService(t *testing.T, rows int) (*leaderHost, *Service) {
+	t.Helper()
+	groups := []id.Group{2, 3}
+	h := &leaderHost{vnodes: map[id.Group]*vnode.Vnode{}, view: &mnode.View{
+		Databases: []mnode.Database{{Name: "d", Groups: groups, Ready: true}}, Users: []mnode.User{{Name: "root", Super: true}},
+	}}
+	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeBigInt}, {Name: "s", Type: sql.TypeVarchar, Length: 20}}
+	for _, g := range groups {
+		h.vnodes[g] = replica.Open(t, g).Vnode
+		r := sql.NewRows(columns[1:], rows)
+		for n := range int64(rows) {
+			r.Timestamps = append(r.Timestamps, time.Now().UnixMilli()+n)
+			r.Columns[0].Ints = append(r.Columns[0].Ints, n)
+			r.Columns[1].AppendText("text")
+		}
+		for _, write := range []vnode.Op{
+			vnode.CreateStable{Name: "st", Columns: columns, Tags: []sql.Column{{Name: "site", Type: sql.TypeInt}}},
+			vnode.Insert{Tables: []vnode.TableRows{{Table: fmt.Sprint("c", g), Using: &vnode.Using{Stable: "st", Tags: []sql.Value{{}}}, Rows: r}}},
+		} {
+			if _, err := h.vnodes[g].Write(t.Context(), vnode.Statement{Op: write}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	router, log := route.New(h, time.UTC, 1), slog.New(slog.DiscardHandler)
+	h.service = New(Config{MaxWait: time.Minute}, h, router, access.New(h, router, time.Minute, log), log)
+	return h, h.service
+}

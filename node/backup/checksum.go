@@ -1,0 +1,114 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file computes the checksum of a database, with which users compare two clusters. It is read
+// in pages, one vgroup after another, each page from the current leader. No state is kept between
+// pages, so the result is consistent only if there are no concurrent writes.
+
+// summaryPageBytes is the approximate number of bytes read for one page.
+const summaryPageBytes = 1 << 20
+
+// SummaryPosition is the position at which a page begins. The zero value requests the first
+// page, and in SummaryPage.Next it marks the last.
+type SummaryPosition struct {
+	Group  id.Group
+	Cursor vnode.Cursor
+}
+
+// SummaryRequest requests one page of checksums for a time range of a database.
+type SummaryRequest struct {
+	Database string
+	Span     vnode.Range
+	From     SummaryPosition
+}
+
+// SummaryPage is one page of a summary. The summary is the sum of all pages.
+type SummaryPage struct {
+	vnode.Summary
+	Next SummaryPosition
+}
+
+// Summary returns one page. It covers all writes that were acknowledged before the call.
+func (b *Service) Summary(ctx context.Context, s access.Session, r SummaryRequest) (page SummaryPage, _ error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
+	defer cancel()
+	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: r.Database}}
+	if err := b.access.Allow(ctx, s, access.RequestName("checksum of "+r.Database), need); err != nil {
+		return page, err
+	}
+	leave, err := access.Enter(ctx, b.transfers, s, 1, "backups and checksum requests")
+	if err != nil {
+		return page, err
+	}
+	defer leave()
+	db, err := b.router.Database(ctx, r.Database)
+	if err != nil {
+		return page, err
+	}
+	r.From.Group = cmp.Or(r.From.Group, db.Groups[0])
+	groupIndex := slices.Index(db.Groups, r.From.Group)
+	if groupIndex < 0 {
+		return page, noVgroupError(fmt.Sprintf("the vgroups of database %s changed while its checksum was computed: request it again", db.Name))
+	}
+	body, err := json.Marshal(r)
+	if err == nil {
+		body, err = b.cluster.Forward(ctx, r.From.Group, MethodSummary, body)
+	}
+	if err != nil {
+		return page, err
+	}
+	if err := json.Unmarshal(body, &page); err != nil {
+		return page, fmt.Errorf("read the checksum of vgroup %d: %w", r.From.Group, err)
+	}
+	if page.Next.Cursor.End {
+		if page.Next = (SummaryPosition{}); groupIndex+1 < len(db.Groups) {
+			page.Next.Group = db.Groups[groupIndex+1]
+		}
+	}
+	return page, nil
+}
+
+// handleSummary reads a page of a group that this host leads.
+func (b *Service) handleSummary(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	var r SummaryRequest
+	if err := json.Unmarshal(body, &r); err != nil {
+		return nil, fmt.Errorf("read %s: %w", MethodSummary, err)
+	}
+	v, ok := b.cluster.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	db, _ := b.cluster.View().Database(r.Database)
+	groups, err := route.Siblings(db, g)
+	if err == nil {
+		err = v.Read(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	page := SummaryPage{Next: r.From}
+	owns := func(stable string) bool { return route.ShardOf(stable, groups) == g }
+	page.Summary, err = v.Summarize(ctx, &page.Next.Cursor, r.Span, summaryPageBytes, owns)
+	if err == nil && !page.Next.Cursor.End && b.config.Throttle != nil {
+		err = b.config.Throttle(ctx, summaryPageBytes)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(page)
+}

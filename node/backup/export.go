@@ -1,0 +1,127 @@
+package backup
+
+import (
+	"context"
+	"io"
+	"time"
+
+	format "github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file encodes a snapshot of one local replica in the backup format. Here "part" means a
+// section of that format. An exporter belongs to the goroutine that writes it. It is rate limited,
+// so that a backup leaves capacity for writes.
+
+const (
+	// backupByteWeight is the weight of a backup byte in the rate limit, relative to a snapshot byte.
+	// Backup data is decoded, checked and encoded again, which competes with writes for CPU.
+	backupByteWeight = 3
+	// throttleBytes is the work between two calls of the rate limiter, about a millisecond's worth.
+	throttleBytes = 32 << 10
+	// keepaliveInterval is the time between flushes while an export has no data to send yet.
+	keepaliveInterval = time.Second
+)
+
+// exporter writes a replica's export in the backup format: first the vgroup's part with the
+// table definitions, then one part for each day.
+type exporter struct {
+	shard     format.Shard
+	known     format.DigestSet // days to omit
+	to        io.Writer
+	throttle  func(ctx context.Context, bytes int) error
+	interrupt func(cause error) // interrupts a blocked write
+
+	w                *format.Writer
+	unthrottledBytes int // bytes since the last call of throttle
+}
+
+// write is the callback for Vnode.Export.
+func (x *exporter) write(ctx context.Context, from *vnode.Export) error {
+	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
+	if err := x.definitions(ctx, from); err != nil {
+		return err
+	}
+	days, err := x.days(ctx, from)
+	if err != nil {
+		return err
+	}
+	if err := x.w.End(days...); err != nil {
+		return err
+	}
+	for _, d := range days {
+		if x.known[d.Digest] {
+			continue
+		}
+		if err := x.w.BeginDay(d); err != nil {
+			return err
+		}
+		err := from.Rows(ctx, d.Number, func(t *vnode.Table, rows *vnode.VersionedRows) error { return x.table(ctx, t, rows) })
+		if err != nil {
+			return err
+		}
+		if err := x.w.End(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// definitions begins the part of the vgroup, and writes all tables without their rows.
+func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err error) {
+	x.shard.Index, x.shard.HLCTime = from.Index, from.HLCTime
+	if x.w, err = format.NewWriter(x.to, x.shard); err != nil {
+		return err
+	}
+	for _, s := range from.Stables {
+		if err := x.w.Stable(&format.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Schema().Tags()}); err != nil {
+			return err
+		}
+	}
+	for _, t := range from.Tables {
+		if err := x.table(ctx, t, &vnode.VersionedRows{Rows: sql.NewRows(t.Schema().Live(), 0)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// days returns the days that have rows. The scan can exceed the reader's idle timeout, so it
+// flushes the writer every keepaliveInterval.
+func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]format.Day, error) {
+	lastFlush := time.Now()
+	found, err := from.Days(ctx, func(bytes int) error {
+		if err := x.applyRateLimit(ctx, bytes); err != nil || time.Since(lastFlush) < keepaliveInterval {
+			return err
+		}
+		lastFlush = time.Now()
+		return x.w.Flush()
+	})
+	days := make([]format.Day, len(found))
+	for i, d := range found {
+		days[i] = format.Day{Number: d.Number, Rows: d.Rows, Digest: format.Digest(d.Digest[:])}
+	}
+	return days, err
+}
+
+func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.VersionedRows) error {
+	out := format.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, HLCTimes: v.HLCTimes, Origins: v.Origins, Continued: v.Rows.Len() > 0}
+	if t.Stable != nil {
+		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()
+	}
+	n, err := x.w.Table(&out)
+	if err != nil {
+		return err
+	}
+	return x.applyRateLimit(ctx, backupByteWeight*n)
+}
+
+// applyRateLimit accounts for bytes of work and applies the rate limit, to leave capacity for writes.
+func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
+	if x.unthrottledBytes += bytes; x.throttle == nil || x.unthrottledBytes < throttleBytes {
+		return nil
+	}
+	bytes, x.unthrottledBytes = x.unthrottledBytes, 0
+	return x.throttle(ctx, bytes)
+}

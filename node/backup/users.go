@@ -1,0 +1,63 @@
+package backup
+
+import (
+	"context"
+
+	format "github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+)
+
+// This file saves and restores accounts with their grants and password hashes. Both directions
+// require a super user. The super user itself is never saved, and a restore never replaces an
+// existing account. The mnode owns the accounts; no state is kept here.
+
+// Users returns the accounts for a backup. They include password hashes, so the list is
+// empty unless the session is a super user's.
+func (b *Service) Users(s access.Session) (users []format.User) {
+	if !b.access.UserOf(s).Super {
+		return nil
+	}
+	for _, u := range b.cluster.View().Users {
+		saved := format.User{Name: u.Name, Hash: u.Hash, Default: u.Default, Enabled: u.Enabled, Sysinfo: u.Sysinfo, CreateDB: u.CreateDB, ImportUsers: u.ImportUsers}
+		for _, g := range u.Grants {
+			saved.Grants = append(saved.Grants, format.Grant(g))
+		}
+		if !u.Super {
+			users = append(users, saved)
+		}
+	}
+	return users
+}
+
+// AdmitList waits until the account may read or send a list of users. The caller must call leave
+// when it is done.
+func (b *Service) AdmitList(ctx context.Context, s access.Session) (leave func(), err error) {
+	return b.access.AdmitList(ctx, s)
+}
+
+// RestoreUser creates an account of a backup with its grants. It fails if the name is in use.
+func (b *Service) RestoreUser(ctx context.Context, s access.Session, saved format.User) error {
+	if err := b.access.Allow(ctx, s, access.RequestName("restore of users"), sql.Permission{Right: sql.RightSuper}); err != nil {
+		return err
+	}
+	if err := sql.CheckUserName(saved.Name); err != nil {
+		return err
+	}
+	c := mnode.RestoreUser{User: mnode.CreateUser{
+		Name: saved.Name, Hash: saved.Hash, Default: saved.Default,
+		Account: mnode.Account{Enable: &saved.Enabled, Sysinfo: &saved.Sysinfo, CreateDB: &saved.CreateDB, ImportUsers: &saved.ImportUsers},
+	}}
+	for _, g := range saved.Grants {
+		c.Grants = append(c.Grants, mnode.Grant(g))
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
+	defer cancel()
+	if err := b.cluster.Exec(ctx, c); err != nil {
+		return err
+	}
+	b.access.AuditChange(s, "restore of a user", saved.Name)
+	return nil
+}
