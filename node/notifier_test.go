@@ -108,7 +108,7 @@ func TestNotifierLeaderChange(t *testing.T) {
 			}
 			news := strings.TrimSpace(strings.TrimPrefix(got, want))
 			if n := len(strings.FieldsFunc(news, func(r rune) bool { return r == '\n' })); n != len(step.want) {
-				t.Errorf("master %d, alarms %v: said\n%s\nwant %q", step.master, step.codes, news, step.want)
+				t.Errorf("master %d, alarms %v: got\n%s\nwant %q", step.master, step.codes, news, step.want)
 			}
 			want = got
 		}
@@ -118,7 +118,7 @@ func TestNotifierLeaderChange(t *testing.T) {
 
 // A failing alertCommand raises its own alarm. Once it works again, the pending alerts are sent.
 func TestAlertCommandFails(t *testing.T) {
-	command, received := writeAlertScript(t, `[ -e "$out.mended" ] || { echo no mail server; exit 3; }; echo "$ALERT_CODE" >>"$out"`)
+	command, received := writeAlertScript(t, `[ -e "$out.fixed" ] || { echo no mail server; exit 3; }; echo "$ALERT_CODE" >>"$out"`)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		p := startNotifiers(ctx, command)
@@ -128,12 +128,12 @@ func TestAlertCommandFails(t *testing.T) {
 		if len(found) != 1 || found[0].Code != alarm.AlertFails || !strings.Contains(found[0].Description, "exit status 3") {
 			t.Errorf("found %+v", found)
 		}
-		if err := os.WriteFile(filepath.Join(filepath.Dir(string(command)), "said.mended"), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(filepath.Dir(string(command)), "received.fixed"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(6 * time.Minute)
 		if found := p.notifiers[1].findings("dnode 1"); len(found) > 0 || received() != "HOST_OFFLINE" {
-			t.Errorf("told %q, found %+v", received(), found)
+			t.Errorf("received %q, found %+v", received(), found)
 		}
 		if err := os.Remove(string(command)); err != nil { // the host that sends no alerts must notice this too
 			t.Fatal(err)

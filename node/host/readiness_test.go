@@ -23,11 +23,11 @@ func TestReadinessScripts(t *testing.T) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			text := strings.TrimSpace(d.Input)
 			switch d.Cmd {
-			case "not-let-in":
+			case "join-failed":
 				r = r.joinFailed(Outside, text)
-			case "told-to-type":
+			case "needs-operator":
 				r = r.joinFailed(Unadmitted, text)
-			case "let-in":
+			case "admitted":
 				r = r.admitted()
 			case "replicas-run":
 				r = r.replicasStarted()
@@ -37,10 +37,10 @@ func TestReadinessScripts(t *testing.T) {
 				r = r.withView(begun)
 			case "report-refused":
 				r = r.reported(text)
-			case "report-taken":
+			case "report-accepted":
 				r = r.reported("")
-			case "old-copy":
-				r = r.stale(text, "put the true one back")
+			case "stale":
+				r = r.stale(text, "restore the current one")
 			default:
 				d.Fatalf(t, "no such event")
 			}
