@@ -6,9 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
-
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file has two helpers for a restore. Joiner merges small frames into larger ones, and
@@ -69,25 +66,4 @@ func inflate(packed []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
 	}
 	return raw, nil
-}
-
-// Merge merges the schema of o into s. It adds the columns and tags that s lacks, and widens those
-// that have the same type and a greater length in o. It returns the alterations that make the same
-// changes to a table.
-func (s *Stable) Merge(o Stable) (steps []sql.Alteration) {
-	merge := func(has, wanted []sql.Column, tag bool) []sql.Column {
-		has = slices.Clone(has)
-		for _, c := range wanted {
-			switch i := slices.IndexFunc(has, func(h sql.Column) bool { return h.Name == c.Name }); {
-			case i < 0:
-				has, steps = append(has, c), append(steps, sql.Alteration{Action: sql.AlterAdd, Tag: tag, Column: c})
-			case has[i].Type == c.Type && has[i].Length < c.Length:
-				has[i], steps = c, append(steps, sql.Alteration{Action: sql.AlterModify, Tag: tag, Column: c})
-			}
-		}
-		return has
-	}
-	s.Columns = merge(s.Columns, o.Columns[min(1, len(o.Columns)):], false) // the timestamp column is matched by position
-	s.Tags = merge(s.Tags, o.Tags, true)
-	return steps
 }

@@ -218,3 +218,24 @@ func (f Frame) Tables() ([]Table, error) {
 	}
 	return list, nil
 }
+
+// Merge merges the schema of o into s. It adds the columns and tags that s lacks, and widens those
+// that have the same type and a greater length in o. It returns the alterations that make the same
+// changes to a table.
+func (s *Stable) Merge(o Stable) (steps []sql.Alteration) {
+	merge := func(has, wanted []sql.Column, tag bool) []sql.Column {
+		has = slices.Clone(has)
+		for _, c := range wanted {
+			switch i := slices.IndexFunc(has, func(h sql.Column) bool { return h.Name == c.Name }); {
+			case i < 0:
+				has, steps = append(has, c), append(steps, sql.Alteration{Action: sql.AlterAdd, Tag: tag, Column: c})
+			case has[i].Type == c.Type && has[i].Length < c.Length:
+				has[i], steps = c, append(steps, sql.Alteration{Action: sql.AlterModify, Tag: tag, Column: c})
+			}
+		}
+		return has
+	}
+	s.Columns = merge(s.Columns, o.Columns[min(1, len(o.Columns)):], false) // the timestamp column is matched by position
+	s.Tags = merge(s.Tags, o.Tags, true)
+	return steps
+}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -129,96 +127,4 @@ func EndPoints(hosts, port string) (list []string) {
 		list = append(list, host)
 	}
 	return list
-}
-
-// route selects the host for the next request. It stays on a host until that host fails. It stays on
-// a cluster until all of its hosts have failed in a row, because the other cluster may not have the
-// newest rows yet.
-type route struct {
-	clusters [][]string
-	hosts    int // of all clusters
-	at       atomic.Pointer[position]
-}
-
-// position is a position in a route. It is immutable.
-type position struct {
-	cluster, host int
-	failed        int    // hosts of this cluster that have failed since the last response
-	timedOutHost  string // the last of those that only timed out, possibly because the statement is slow
-}
-
-func newRoute(clusters ...[]string) *route {
-	r := &route{clusters: clusters, hosts: len(slices.Concat(clusters...))}
-	r.at.Store(&position{})
-	return r
-}
-
-// current returns the current host and its position. It does not advance the route.
-func (r *route) current() (endPoint string, at *position) {
-	at = r.at.Load()
-	return r.clusters[at.cluster][at.host], at
-}
-
-// after returns the position that follows a failure at at. If that position is in the other cluster
-// and a host of this one only timed out, it also returns that host, to be pinged before the switch.
-func (r *route) after(at *position, timedOut bool) (_ *position, suspect string) {
-	hosts := r.clusters[at.cluster]
-	to := &position{at.cluster, (at.host + 1) % len(hosts), at.failed + 1, at.timedOutHost}
-	if timedOut {
-		to.timedOutHost = hosts[at.host]
-	}
-	if to.failed == len(hosts) && len(r.clusters) > 1 {
-		return &position{cluster: (at.cluster + 1) % len(r.clusters)}, to.timedOutHost
-	}
-	return to, ""
-}
-
-// advanceRoute advances r after a failure at at, unless another statement has already done so. It reports
-// whether r stays on a host that timed out but responds to a ping.
-func (c *Client) advanceRoute(ctx context.Context, r *route, at *position, err error) (slow bool) {
-	timedOut := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) && mayHaveRun(err)
-	to, suspect := r.after(at, timedOut)
-	if suspect == "" {
-		r.at.CompareAndSwap(at, to)
-		return false
-	}
-	alive := make(chan bool, 1)
-	// The ping outlives ctx by at most TryTimeout. Otherwise, callers with short deadlines would
-	// never fail over from a frozen cluster.
-	go func() {
-		unresponsive := c.Ping(context.WithoutCancel(ctx), suspect) != nil
-		if stay := (position{at.cluster, slices.Index(r.clusters[at.cluster], suspect), at.failed, ""}); unresponsive {
-			r.at.CompareAndSwap(at, to)
-		} else if stay != *at {
-			r.at.CompareAndSwap(at, &stay)
-		}
-		alive <- !unresponsive
-	}()
-	select {
-	case slow = <-alive:
-	case <-ctx.Done():
-	}
-	return slow
-}
-
-// resetFailures resets the failure count after a response from the host at at.
-func (r *route) resetFailures(at *position) {
-	if at.failed > 0 {
-		r.at.CompareAndSwap(at, &position{cluster: at.cluster, host: at.host})
-	}
-}
-
-// forEitherCluster reports whether a statement may be sent to either cluster: it is read-only, or
-// pipes replicate its changes. Other statements are specific to one cluster; dnode 2, for example,
-// is a different host in each.
-func forEitherCluster(statement string) bool {
-	switch first := firstWord(statement); first {
-	case "INSERT", "IMPORT", "DELETE":
-		return true
-	case "CREATE", "ALTER", "DROP":
-		second := firstWord(strings.TrimSpace(statement)[len(first):])
-		return second == "TABLE" || second == "STABLE"
-	default:
-		return slices.Contains(readOnlyKeywords, first)
-	}
 }

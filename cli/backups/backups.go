@@ -6,13 +6,10 @@ package backups
 
 import (
 	"cmp"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -149,61 +146,4 @@ func (t *Tool) Verify(from string) error {
 		return err
 	}
 	return t.report(parts, in.missing, "Everything else can be restored. Take a new backup.")
-}
-
-const codeUserExists = 0x0350
-
-// LoadUsers creates the users of a backup that the cluster lacks, with their grants. It never
-// changes an existing user, and it restores no rows.
-func (t *Tool) LoadUsers(ctx context.Context, from string) error {
-	in, err := t.open(from, Selection{})
-	if err != nil {
-		return err
-	}
-	defer in.close()
-	if in.stream != nil { // the users are at the end of the stream
-		if err := in.walkStream(func(backup.Frame, backup.Part) error { return nil }); err != nil {
-			return err
-		}
-	}
-	if len(in.users) == 0 {
-		return errors.Join(errors.New("the backup has no users: they are saved only when root backs up all databases"), incompleteError(in.missing, "Try another backup."))
-	}
-	databases, err := t.client.Query(ctx, "SHOW DATABASES")
-	if err != nil {
-		return err
-	}
-	missing := func(g backup.Grant) bool {
-		return g.Database != "" && !slices.ContainsFunc(databases.Data, func(row []any) bool { return row[0] == g.Database })
-	}
-	for _, u := range in.users {
-		if err := t.loadUser(ctx, u, missing); err != nil {
-			return fmt.Errorf("restore user %s: %w", u.Name, err)
-		}
-	}
-	return nil
-}
-
-// loadUser creates one user, without the grants whose database is missing.
-func (t *Tool) loadUser(ctx context.Context, u backup.User, missing func(backup.Grant) bool) error {
-	all := len(u.Grants)
-	u.Grants = slices.DeleteFunc(u.Grants, missing)
-	body, err := json.Marshal(u)
-	if err != nil {
-		return err
-	}
-	resp, err := t.client.Post(ctx, "/api/v1/restore-user", body)
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == codeUserExists {
-		t.printf("User %s exists and is unchanged.", u.Name)
-		return nil
-	} else if err != nil {
-		return err
-	}
-	if left := all - len(u.Grants); left > 0 {
-		t.printf("Restored user %s, without %d of %d grants: their databases do not exist. "+
-			"To get them, restore the databases, drop this user and run --users again.", u.Name, left, all)
-	} else {
-		t.printf("Restored user %s.", u.Name)
-	}
-	return resp.Close()
 }

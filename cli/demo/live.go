@@ -199,3 +199,9 @@ func (p *process) traffic(ctx context.Context) (uint64, error) {
 	}
 	return st.Sent + st.Received, nil
 }
+
+// terminal returns out as a file and reports whether it is a terminal that supports redrawing.
+func terminal(out io.Writer) (*os.File, bool) {
+	f, ok := out.(*os.File)
+	return f, ok && os.Getenv("TERM") != "dumb" && os.Getenv("TERM") != "" && term.IsTerminal(int(f.Fd()))
+}

@@ -2,15 +2,10 @@ package demo
 
 import (
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
-
-	"golang.org/x/term"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 )
@@ -185,102 +180,4 @@ func truncate(s string, width int) string {
 		return s
 	}
 	return string(slices.Concat([]rune(s)[:max(width-1, 0)], []rune("…")))
-}
-
-// journal records the events of a demo. It prints each event immediately, or, during a live view,
-// when the view ends.
-type journal struct {
-	out   io.Writer
-	start time.Time
-
-	mu struct {
-		sync.Mutex
-		live          bool // lines are kept for the view instead of printed
-		events        []event
-		processEvents []processEvent
-		pids          map[string]int // by process name; zero after a kill
-		load          *load          // nil until the load starts
-	}
-}
-
-// event is one line of the demo's output.
-type event struct {
-	at   time.Duration // since the start
-	text string
-}
-
-// processEvent records the kill or restart of a process.
-type processEvent struct {
-	at     time.Time
-	name   string
-	isKill bool
-}
-
-func newJournal(out io.Writer) *journal {
-	j := &journal{out: out, start: time.Now()}
-	j.mu.pids = map[string]int{}
-	return j
-}
-
-func (e event) line() string { return fmt.Sprintf("%5.1f s  %s", e.at.Seconds(), e.text) }
-
-// logf records an event, and prints it unless the live view is active.
-func (j *journal) logf(format string, args ...any) {
-	e := event{time.Since(j.start), fmt.Sprintf(format, args...)}
-	j.mu.Lock()
-	j.mu.events = append(j.mu.events, e)
-	live := j.mu.live
-	j.mu.Unlock()
-	if !live {
-		fmt.Fprintln(j.out, e.line())
-	}
-}
-
-// started records that p was started.
-func (j *journal) started(p *process) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if _, seen := j.mu.pids[p.name]; seen {
-		j.mu.processEvents = append(j.mu.processEvents, processEvent{time.Now(), p.name, false})
-	}
-	j.mu.pids[p.name] = p.pid()
-}
-
-// killed records that p was killed.
-func (j *journal) killed(p *process, at time.Time) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.mu.pids[p.name] = 0
-	j.mu.processEvents = append(j.mu.processEvents, processEvent{at, p.name, true})
-}
-
-// watch sets the load whose acknowledgements the view shows.
-func (j *journal) watch(l *load) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.mu.load = l
-}
-
-// beginLive stops printing events, which the live view shows instead.
-func (j *journal) beginLive() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.mu.live = true
-}
-
-// endLive prints the recorded events and resumes printing new ones immediately.
-func (j *journal) endLive() {
-	j.mu.Lock()
-	events := j.mu.events
-	j.mu.live = false
-	j.mu.Unlock()
-	for _, e := range events {
-		fmt.Fprintln(j.out, e.line())
-	}
-}
-
-// terminal returns out as a file and reports whether it is a terminal that supports redrawing.
-func terminal(out io.Writer) (*os.File, bool) {
-	f, ok := out.(*os.File)
-	return f, ok && os.Getenv("TERM") != "dumb" && os.Getenv("TERM") != "" && term.IsTerminal(int(f.Fd()))
 }

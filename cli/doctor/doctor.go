@@ -20,7 +20,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/cli/status"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
@@ -238,72 +237,4 @@ func syncTime(dir string) (time.Duration, error) {
 	}
 	slices.Sort(took)
 	return took[syncSamples/2], nil
-}
-
-// Thresholds for the round-trip time to the arbitrator.
-const (
-	slowArbitrator = 250 * time.Millisecond // adds one second to a failover
-	farArbitrator  = time.Second            // elections stop waiting for the vote
-)
-
-// checkArbitrator checks that an arbitrator is configured, runs on its own machine, and is reachable.
-func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
-	c := h.Config
-	if c.Arbitrator == "" {
-		if h.PID == 0 && len(otherHosts(c)) == 1 { // a running host raises NO_ARBITRATOR itself
-			return []Finding{critical("arbitrator", "install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
-				"none is configured: if one of the two hosts fails, the other stops serving")}
-		}
-		return nil
-	}
-	at := lookupFirst(ctx, hostOf(c.Arbitrator))
-	if OnThisMachine(ctx, c.Arbitrator) || at.IsLoopback() && OnThisMachine(ctx, c.EndPoint()) {
-		return []Finding{SharedMachine(c.EndPoint())}
-	}
-	for _, endPoint := range otherHosts(c) {
-		if at != nil && !at.IsLoopback() && at.Equal(lookupFirst(ctx, hostOf(endPoint))) {
-			return []Finding{SharedMachine(endPoint)}
-		}
-	}
-	took, err := roundTrip(ctx, c.Arbitrator)
-	if err != nil {
-		return []Finding{unreachable("arbitrator", c.Arbitrator, "tarbitrator", err)}
-	}
-	if took > farArbitrator {
-		return []Finding{critical("arbitrator", "move the arbitrator closer: docs/guides/arbitrator.md",
-			"a round trip to %s takes %v, but elections wait only %v for its vote", c.Arbitrator, took.Round(time.Millisecond), farArbitrator)}
-	}
-	return []Finding{h.probeArbitrator(ctx, enrolKey, took)}
-}
-
-// probeArbitrator sends the lookup that a host sends before it bootstraps a cluster. The lookup
-// enrols nothing.
-func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took time.Duration) Finding {
-	at := h.Config.Arbitrator
-	var answer struct{ Witness string }
-	switch err := call(ctx, at, enrolKey, "cluster.lookup", map[string]string{"end_point": h.Config.EndPoint()}, &answer); {
-	case errors.Is(err, peer.ErrNeedsKey), errors.Is(err, peer.ErrOtherKey):
-		return Finding{"keys", h.keyLevel(), "this host and the arbitrator at " + at + " do not have the same enrolment key", "use the same key file for enrolKey on this host and --enrol-key on the arbitrator"}
-	case err != nil:
-		return critical("arbitrator", "correct arbitrator in the configuration, or run tarbitrator doctor on that machine", "%s does not respond as an arbitrator: %v", at, err)
-	case answer.Witness == "":
-		return critical("arbitrator", "correct arbitrator in the configuration", "%s is a data host, not an arbitrator", at)
-	case took > slowArbitrator:
-		return warning("arbitrator", "move the arbitrator closer if possible",
-			"a round trip to %s takes %v: this adds four round trips to each failover", at, took.Round(time.Millisecond))
-	}
-	return okFinding("arbitrator", "%s is reachable, round trip %v", at, took.Round(10*time.Microsecond))
-}
-
-// OnThisMachine reports whether endPoint resolves to an address of this machine. Loopback
-// addresses do not count, because a cluster that uses them runs on one machine by design.
-func OnThisMachine(ctx context.Context, endPoint string) bool {
-	at := lookupFirst(ctx, hostOf(endPoint))
-	return at != nil && !at.IsLoopback() && isLocal(at)
-}
-
-// SharedMachine returns the finding that the arbitrator shares a machine with dataHost.
-func SharedMachine(dataHost string) Finding {
-	return critical("arbitrator", "move it to a third machine: docs/guides/replace-hardware.md#replace-the-arbitrator",
-		"it runs on the machine of data host %s: if that machine fails, two of three votes are lost and service stops", hostOf(dataHost))
 }

@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -18,7 +17,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file has two subjects: the addresses at which a pipe reaches its sink and, from superUser
@@ -177,129 +175,4 @@ const maxSinkHosts = 4
 // union returns a followed by the elements of b that are not in a.
 func union(a, b []string) []string {
 	return slices.Concat(a, slices.DeleteFunc(slices.Clone(b), func(s string) bool { return slices.Contains(a, s) }))
-}
-
-// A pipe never stores the password of root. If the tool logs in to the sink as root, it
-// creates a dedicated account there, with a random password that only the source keeps.
-//
-// A new password always comes with a new account: the tool creates it, switches the pipe
-// to it, and then drops the older ones. A running pipe therefore never sends a wrong password,
-// and the account names show the next run where an interrupted one stopped.
-
-// superUser is the only account that can create others.
-const superUser = "root"
-
-// shipsAll reports whether the pipe ships all databases, including future ones.
-func (p pipe) shipsAll() bool { return strings.HasPrefix(p.databases, "*") }
-
-// needsMorePrivileges reports whether w may need privileges that the account of p lacks.
-func (w StartOptions) needsMorePrivileges(p pipe) bool {
-	return w.Users && !p.users || !p.shipsAll() && (w.All || len(w.Databases) > 0)
-}
-
-// accountsAt lists the dedicated accounts of the pipe at its sink.
-func (p pipe) accountsAt(ctx context.Context, sink *cluster) ([]string, error) {
-	names, err := sink.names(ctx, "SHOW USERS")
-	return slices.DeleteFunc(names, func(name string) bool {
-		return !sql.IsPipeAccount(name) || !strings.HasPrefix(name, sql.PipeAccountPrefix(p.source.id, p.name))
-	}), err
-}
-
-// names returns the column "name" of a result.
-func (c *cluster) names(ctx context.Context, statement string) (names []string, _ error) {
-	rows, err := c.query(ctx, statement)
-	for _, r := range rows {
-		names = append(names, r["name"])
-	}
-	return names, err
-}
-
-// planAccount decides with which account the pipe of s logs in to sink, and adds the
-// statements for the sink to s. renew asks for new credentials. It returns the sink keys
-// that set them, or none if the pipe keeps those that it has.
-//
-// An account that the operator has given to a pipe is replaced only on request (ExplicitUser).
-func (w StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
-	isNew := s.user == ""
-	switch {
-	case sink.Config.User != superUser && (isNew || sink.ExplicitUser):
-		s.abandonsAccount = s.user != sink.Config.User
-		return credentials(sink.Config.User, sink.Config.Password), nil
-	case sink.Config.User != superUser, !isNew && !sink.ExplicitUser && s.user != superUser && !sql.IsPipeAccount(s.user):
-		return nil, nil
-	}
-	accounts, err := s.accountsAt(ctx, sink)
-	if err != nil {
-		return nil, err
-	}
-	databases, err := sink.names(ctx, "SHOW DATABASES")
-	if err != nil {
-		return nil, err
-	}
-	name := s.user
-	if renew || sink.ExplicitUser || !slices.Contains(accounts, name) {
-		var suffix [2]byte
-		rand.Read(suffix[:]) // never fails
-		password := rand.Text()
-		name = fmt.Sprintf("%s%x", sql.PipeAccountPrefix(s.source.id, s.name), suffix)
-		keys = credentials(name, password)
-		s.before = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
-	}
-	s.sink, s.before = sink, append(s.before, w.grantStatements(s.pipe, name, databases)...)
-	s.after = dropUsers(slices.DeleteFunc(accounts, func(old string) bool { return old == name }))
-	return keys, nil
-}
-
-// grantStatements returns the statements that grant account the privileges that p needs once w is applied.
-// existing lists the databases of the sink. The pipe creates the others, and gets REPLICATE on
-// them as their creator.
-func (w StartOptions) grantStatements(p pipe, account string, existing []string) (statements []string) {
-	grant := func(database string) {
-		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())
-	}
-	creates, users := w.All || p.shipsAll(), w.Users || p.users
-	if creates {
-		grant("")
-	} else {
-		for _, name := range union(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), w.Databases) {
-			if slices.Contains(existing, name) {
-				grant(name)
-			} else {
-				creates = true
-			}
-		}
-	}
-	return append(statements, (&sql.AlterUser{Name: account, Account: sql.Account{CreateDB: &creates, ImportUsers: &users}}).String())
-}
-
-// planAccountRemoval drops the dedicated accounts of a pipe that is removed, if the command
-// has logged in to its sink. Otherwise runSteps prints the statement: the sink may be gone.
-func (t *Tool) planAccountRemoval(ctx context.Context, s *step) error {
-	if sink := t.openedSink(s.pipe); sink != nil && sink.Config.User == superUser {
-		accounts, err := s.accountsAt(ctx, sink)
-		s.sink, s.after = sink, dropUsers(accounts)
-		return err
-	}
-	s.abandonsAccount = true
-	return nil
-}
-
-// openedSink returns the sink of p if the command has logged in to it already, else nil.
-func (t *Tool) openedSink(p pipe) *cluster {
-	if i := slices.IndexFunc(t.opened, p.hasSink); i >= 0 {
-		return t.opened[i]
-	}
-	return nil
-}
-
-func dropUsers(names []string) (statements []string) {
-	for _, name := range names {
-		statements = append(statements, (&sql.DropUser{Name: name}).String())
-	}
-	return statements
-}
-
-// credentials returns the sink keys of an account. sql.PipeSink would not print the password.
-func credentials(user, password string) []string {
-	return []string{key("sink.user", user), key("sink.password", password)}
 }

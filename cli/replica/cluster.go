@@ -3,13 +3,11 @@ package replica
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/cli/shell"
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
@@ -133,57 +131,4 @@ func (c *cluster) wrapError(err error) error {
 		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption", subject, ErrUnreachable, err, flag)
 	}
 	return fmt.Errorf("%s %w: %w: start tnode there, or specify another host of that cluster", subject, ErrUnreachable, err)
-}
-
-// table is an in-memory result that shell.Table can print.
-type table struct {
-	columns []client.Column
-	rows    [][]any
-	read    int
-}
-
-func newTable(names ...string) *table {
-	t := &table{}
-	for _, name := range names {
-		t.columns = append(t.columns, client.Column{Name: name})
-	}
-	return t
-}
-
-func (t *table) add(cells ...any) { t.rows = append(t.rows, cells) }
-
-// Columns returns the columns of the result.
-func (t *table) Columns() []client.Column { return t.columns }
-
-// Next advances to the next row and reports whether there is one.
-func (t *table) Next() bool { t.read++; return t.read <= len(t.rows) }
-
-// Row returns the current row.
-func (t *table) Row() []any { return t.rows[t.read-1] }
-
-// print writes result as a table, or as a JSON array with one object per row.
-func (t *Tool) print(result *table) {
-	if !t.JSON {
-		shell.Table(t.Out, result)
-		return
-	}
-	objects := make([]map[string]any, len(result.rows))
-	for i, row := range result.rows {
-		objects[i] = map[string]any{}
-		for j, c := range result.columns {
-			objects[i][c.Name] = row[j]
-		}
-	}
-	out := json.NewEncoder(t.Out)
-	out.SetIndent("", "  ")
-	out.SetEscapeHTML(false)
-	out.Encode(objects) //nolint:errcheck // a failure means that the reader is gone
-}
-
-// number returns text as a numeric cell, or NULL if text is empty.
-func number(text string) any {
-	if text == "" {
-		return nil
-	}
-	return json.Number(text)
 }

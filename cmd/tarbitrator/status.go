@@ -14,7 +14,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
-	"github.com/tarbitrator/tarbitrator/cli/doctor"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
@@ -202,68 +201,4 @@ func printFindings(p *screen.Page, found []alarm.Finding) {
 	if more := len(found) - maxShownFindings; more > 0 {
 		p.Printf("\nand %d more\n", more)
 	}
-}
-
-// minFreeBytes is the free disk space, in bytes, needed for the votes of many clusters.
-const minFreeBytes = 64 << 20
-
-// resolveTimeout is the total timeout for the DNS lookups of all hosts.
-const resolveTimeout = 5 * time.Second
-
-// doctorCommand returns the command that checks this machine, whether or not an arbitrator runs.
-func doctorCommand(onUsageError cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
-	return &cli.Command{
-		Name:         "doctor",
-		Usage:        "check this machine for problems and suggest fixes",
-		Description:  "The exit code follows the monitoring plugin convention: 0 OK, 1 warning, 2 critical.",
-		Flags:        append(flags, &cli.BoolFlag{Name: "json", Usage: "print the output as JSON", DisableDefaultText: true}),
-		OnUsageError: onUsageError,
-		Action: withTarget(func(c *cli.Context, conf config) error {
-			code, err := runDoctor(c.Context, c.App.Writer, conf, c.Bool("json"))
-			if err != nil || code == 0 {
-				return err
-			}
-			return cli.Exit("", code)
-		}),
-	}
-}
-
-// runDoctor checks whether this machine is fit to run an arbitrator and prints the findings. It
-// returns a monitoring plugin exit code.
-func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, error) {
-	var list []doctor.Finding
-	switch st, err := fetchStatus(ctx, conf.http); {
-	case err != nil: // not running, or another program has the port
-		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, Description: "tarbitrator is not running on this machine", Action: "systemctl enable --now tarbitratord"})
-	default:
-		list = append(list, doctor.Finding{Check: "service", Description: statusLine(st)})
-		if st.Open {
-			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, Description: "any client that can reach " + conf.listen + " can enrol a cluster", Action: "run tarbitrator key and follow its instructions"})
-		}
-		list = append(list, clusterFindings(ctx, st)...)
-	}
-	list = append(list, doctor.Disk(conf.dataDir, minFreeBytes)...)
-	return int(doctor.Worst(list)), doctor.Print(w, list, json)
-}
-
-// clusterFindings returns a finding for each alarm of a running arbitrator, and for each connected data
-// host that shares its machine.
-func clusterFindings(ctx context.Context, st arbitrator.Status) (list []doctor.Finding) {
-	for _, f := range st.Findings() {
-		level := doctor.Warning
-		if f.Code.Level() == alarm.Critical {
-			level = doctor.Critical
-		}
-		list = append(list, doctor.Finding{Check: "clusters", Level: level, Description: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.Description), Action: f.Action})
-	}
-	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
-	defer cancel()
-	for _, c := range st.Clusters {
-		for _, h := range c.Hosts {
-			if h.Connected && doctor.OnThisMachine(ctx, h.EndPoint) {
-				list = append(list, doctor.SharedMachine(h.EndPoint))
-			}
-		}
-	}
-	return list
 }

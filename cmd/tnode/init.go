@@ -4,13 +4,10 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -25,7 +22,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
-	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
 // This file implements two commands that an operator runs on a data host: tnode init, which edits
@@ -236,141 +232,4 @@ func serviceGID() (gid int, ok bool) {
 	}
 	gid, err = strconv.Atoi(group.Gid)
 	return gid, err == nil
-}
-
-// passwordCommand returns the command that resets a lost password.
-func passwordCommand() *cli.Command {
-	return &cli.Command{
-		Name: "password", Usage: "reset the lost password of root or another user",
-		Description: "Run it on a running data host, as root or as the user that runs tnode. Access to the data directory replaces the old password.\nThe new password is read from a prompt, or from the first line of standard input.",
-		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "reset the password of `USER`", Value: "root"},
-		},
-		Action: func(c *cli.Context) error {
-			if c.Args().Present() { // do not echo the argument: it may be the password
-				return usage(c, errors.New("do not pass the password as an argument, where other users could see it; enter it at the prompt"), false)
-			}
-			config, _, err := readConfig(c.String("config"))
-			if err != nil {
-				return &exitError{exitUsage, err}
-			}
-			if err := checkLocalSocket(c.Context, config.DataDir); err != nil {
-				return err
-			}
-			name := c.String("user")
-			password, err := newPassword(c.Context, name)
-			if err != nil {
-				return err
-			}
-			if err := setPassword(c.Context, config.DataDir, name, password); err != nil {
-				return err
-			}
-			fmt.Fprintf(c.App.Writer, "Password of %s changed on all hosts.\n", name)
-			return nil
-		},
-	}
-}
-
-// newPassword prompts for a password twice. If standard input is not a terminal, it reads one line.
-func newPassword(ctx context.Context, name string) (string, error) {
-	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		line, err := bufio.NewReader(os.Stdin).ReadString('\n')
-		if err != nil && !errors.Is(err, io.EOF) {
-			return "", fmt.Errorf("read new password: %w", err)
-		}
-		return strings.TrimRight(line, "\r\n"), nil
-	}
-	first, err := askPassword(ctx, "New password for "+name+": ")
-	if err != nil {
-		return "", err
-	}
-	again, err := askPassword(ctx, "Repeat the password: ")
-	if err != nil {
-		return "", err
-	}
-	if first != again {
-		return "", errors.New("the passwords do not match: nothing was changed")
-	}
-	return first, nil
-}
-
-// passwordTimeout is the timeout of a password change. If there is no master, the host returns an
-// error with the cause after maxRetryWaitTime.
-const passwordTimeout = time.Minute
-
-// checkLocalSocket checks that the local host accepts connections on the Unix socket in its data
-// directory. A caller that can open this socket needs no password.
-func checkLocalSocket(ctx context.Context, dataDir string) error {
-	conn, err := api.DialSocket(ctx, dataDir)
-	switch {
-	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%w: only root and the user that runs tnode can set a password without the old one; try sudo", err)
-	case err != nil:
-		return &exitError{exitUnreachable, fmt.Errorf("cannot connect to tnode on this machine: start it; the cluster must be running to set a password (%w)", err)}
-	}
-	return conn.Close()
-}
-
-// setPassword changes a user's password. It sends one request, because the host itself retries.
-func setPassword(ctx context.Context, dataDir, name, password string) error {
-	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
-	defer cancel()
-	quote := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
-	statement := "ALTER USER `" + strings.ReplaceAll(name, "`", "``") + "` PASS '" + quote.Replace(password) + "'"
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/rest/sql", strings.NewReader(statement))
-	if err != nil {
-		return fmt.Errorf("set password: %w", err)
-	}
-	host := http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return api.DialSocket(ctx, dataDir) },
-	}}
-	resp, err := host.Do(req)
-	if err != nil {
-		return fmt.Errorf("the password may or may not have been changed: run this command again (%w)", err)
-	}
-	defer resp.Body.Close()
-	var answer struct {
-		Code uint16
-		Desc string
-	}
-	switch err := json.NewDecoder(resp.Body).Decode(&answer); {
-	case err != nil:
-		return fmt.Errorf("the password may or may not have been changed: run this command again (%w)", err)
-	case answer.Code != 0:
-		return fmt.Errorf("%s (0x%04X)", answer.Desc, answer.Code)
-	}
-	return nil
-}
-
-// askPassword reads a line from the terminal without echo. If ctx ends, as it does on Ctrl-C, it
-// restores the terminal and returns an error.
-func askPassword(ctx context.Context, prompt string) (string, error) {
-	terminal := int(os.Stdin.Fd())
-	before, err := term.GetState(terminal)
-	if err != nil {
-		return "", fmt.Errorf("prompt for password: %w", err)
-	}
-	fmt.Fprint(os.Stderr, prompt)
-	defer fmt.Fprintln(os.Stderr)
-	type answer struct {
-		line []byte
-		err  error
-	}
-	answers := make(chan answer, 1)
-	go func() { // without input, this goroutine runs until the process exits
-		line, err := term.ReadPassword(terminal)
-		answers <- answer{line, err}
-	}()
-	select {
-	case a := <-answers:
-		if a.err != nil {
-			return "", fmt.Errorf("read password: %w", a.err)
-		}
-		return string(a.line), nil
-	case <-ctx.Done():
-		_ = term.Restore(terminal, before) // the process is about to exit
-		return "", errors.New("interrupted")
-	}
 }

@@ -198,119 +198,43 @@ func (p *parser) limit(offset string) *Limit {
 	return l
 }
 
-// shows lists the SHOW statements for the parser and the manual. If one entry's words
-// are a prefix of another's, the longer comes first. If a kind has several spellings,
-// the last one is printed.
-var shows = []struct {
-	words string // the keywords after SHOW
-	kind  ShowKind
-	right Right  // RightNone if the result lists only objects visible to the account
-	args  string // for the manual: the syntax after words
-	lists string // for the manual; empty if this version does not run the statement
-}{
-	{"databases", ShowDatabases, RightNone, "", "the names of the databases"},
-	{"tables", ShowTables, RightDescribe, " [LIKE 'pattern']", "tables"},
-	{"stables", ShowStables, RightDescribe, " [LIKE 'pattern']", "super tables"},
-	{"dropped databases", ShowDroppedDatabases, RightSuper, "", "databases that UNDROP can restore"},
-	{"dropped tables", ShowDroppedTables, RightWrite, "", "tables that UNDROP can restore"},
-	{"dnodes", ShowDnodes, RightSysinfo, "", "the data hosts and the arbitrator"},
-	{"mnodes", ShowMnodes, RightSysinfo, "", "the replicas of the metadata"},
-	{"vgroups", ShowVgroups, RightSysinfo, "", "shards and their replication state"},
-	{"vnodes", ShowVnodes, RightSysinfo, "", ""},
-	{"cluster alive", ShowClusterAlive, RightNone, "", "whether the cluster is available"},
-	{"cluster databases", ShowClusterDatabases, RightSysinfo, "", "databases with options and state"},
-	{"cluster variables", ShowClusterVariables, RightSysinfo, "", "settings that all hosts must share"},
-	{"cluster", ShowCluster, RightSysinfo, "", "the cluster's identity and level"},
-	{"variables", ShowVariables, RightSysinfo, "", "the settings of the connected host"},
-	{"dnode", ShowDnodeVariables, RightSysinfo, "", ""},
-	{"users", ShowUsers, RightNone, "", "accounts"},
-	{"user privileges", ShowGrants, RightNone, "", "the privileges of users"},
-	{"grants", ShowGrants, RightNone, "", "the privileges of users"},
-	{"failovers", ShowFailovers, RightSysinfo, "", "changes of master, with their causes"},
-	{"alarms", ShowAlarms, RightSysinfo, "", "active alarms"},
-	{"transactions", ShowTransactions, RightSysinfo, "", "cluster changes in progress"},
-	{"balance plan", ShowBalancePlan, RightSysinfo, "", "planned moves, with reasons and times"},
-	{"replications", ShowPipes, RightSysinfo, "", "pipes to other clusters, with status"},
-	{"pipes", ShowPipes, RightSysinfo, "", "pipes to other clusters, with status"},
-	{"replication streams", ShowReplicationStreams, RightSysinfo, "", "progress of each pipe at each vgroup"},
-	{"replication tasks", ShowReplicationTasks, RightSysinfo, "", "pending, failed and recent batches"},
-	{"replication metrics", ShowReplicationMetrics, RightSysinfo, " [LAST 30s]", "batches, lag and rows of each pipe"},
-	{"replication skips", ShowReplicationSkips, RightSysinfo, "", "tasks skipped with SKIP PIPE"},
-	{"replication databases", ShowReplicationDatabases, RightSysinfo, "", "pipes, schema owner and READONLY of each"},
-	{"replication sources", ShowReplicationSources, RightSysinfo, "", "incoming pipes and their progress"},
-	{"arbgroups", ShowArbgroups, RightSysinfo, "", ""},
-	{"create database", ShowCreateDatabase, RightDescribe, " db", "the options of a database"},
-	{"create stable", ShowCreateStable, RightDescribe, " stable", "its current definition as a statement"},
-	{"create table", ShowCreateTable, RightRead, " table", "the same for any table"}, // RightRead, because the output includes tag values
-	{"tags from", ShowTags, RightRead, " table", "its tags, with their values"},
+// Name returns the name of the result column: the alias if there is one, otherwise the name of the
+// referenced column or the text of the expression.
+func (i Item) Name() string {
+	if i.Alias != "" {
+		return i.Alias
+	}
+	if r, ok := i.Expr.(*Ref); ok {
+		return r.Name
+	}
+	return asName(i.Text)
 }
 
-// inDatabase reports whether k lists the contents of one database and therefore accepts a database
-// prefix, as in SHOW db.TABLES.
-func (k ShowKind) inDatabase() bool {
-	return k == ShowTables || k == ShowStables || k == ShowVgroups || k == ShowDroppedTables
-}
-
-// show parses the rest of a SHOW statement.
-func (p *parser) show() Statement {
-	if p.accept("table", "tags", "from") {
-		return &Select{Tags: true, Items: []Item{{Expr: &Star{}, Text: "*"}}, From: &Source{Table: p.tableName()}}
+// asName converts SQL text to a column name. It converts unquoted text to lower case and removes
+// the backquotes around identifiers.
+func asName(written string) string {
+	if !strings.ContainsAny(written, "'\"`") {
+		return fold(written)
 	}
-	s := &Show{}
-	if !p.beforeDot() {
-		s.Normal = p.accept("normal")
-		s.Child = !s.Normal && p.accept("child")
-	}
-	inDatabase := p.beforeDot()
-	if inDatabase {
-		s.Database = p.ident(MaxDatabaseName)
-		p.expectSymbol(".")
-	}
-	before := p.mark()
-	s.Kind = p.showKind()
-	if inDatabase && !s.Kind.inDatabase() || (s.Normal || s.Child) && s.Kind != ShowTables {
-		p.reset(before)
-		p.unexpected()
-	} else if s.Kind == 0 {
-		p.unsupported("SHOW ", unsupportedShow)
-		p.unexpected()
-	}
-	switch s.Kind {
-	case ShowTables, ShowStables:
-		if p.accept("like") {
-			s.Like = p.stringLit()
+	name := make([]byte, 0, len(written))
+	var open byte // the quote character that is open, or zero
+	for i := 0; i < len(written); i++ {
+		c := written[i]
+		switch {
+		case open == 0 && (c == '\'' || c == '"' || c == '`'):
+			open = c
+		case c == open:
+			open = 0
+		case open == 0 && 'A' <= c && c <= 'Z':
+			c |= 0x20
+		case c == '\\' && open != '`' && i+1 < len(written): // an escaped quote does not end the string
+			name = append(name, c)
+			i++
+			c = written[i]
 		}
-	case ShowReplicationMetrics:
-		s.Last = p.lastSpan()
-	case ShowVnodes:
-		if p.accept("on") {
-			p.expect("dnode")
-			s.Dnode = p.id()
-		}
-	case ShowDnodeVariables:
-		s.Dnode = p.id()
-		p.expect("variables")
-	case ShowCreateDatabase:
-		s.Database = p.ident(MaxDatabaseName)
-	case ShowCreateTable, ShowCreateStable, ShowTags:
-		s.Table = p.tableName()
-	}
-	return s
-}
-
-// beforeDot reports whether a dot follows the current token.
-func (p *parser) beforeDot() bool {
-	defer p.reset(p.mark())
-	p.advance()
-	return p.isSymbol(".")
-}
-
-// showKind parses the keywords after SHOW and returns their kind, or zero if none match.
-func (p *parser) showKind() ShowKind {
-	for _, s := range shows {
-		if p.accept(strings.Fields(s.words)...) {
-			return s.kind
+		if c != '`' || open == '\'' || open == '"' {
+			name = append(name, c)
 		}
 	}
-	return 0
+	return string(name)
 }

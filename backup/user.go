@@ -1,0 +1,38 @@
+package backup
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// User is an account with its grants. Super users are never backed up.
+type User struct {
+	Name     string  `json:"name"`
+	Hash     string  `json:"password_hash"`              // argon2id in PHC form
+	Default  bool    `json:"default_password,omitempty"` // the password is the well-known initial one
+	Enabled  bool    `json:"enabled"`
+	Sysinfo  bool    `json:"sysinfo"`
+	CreateDB bool    `json:"createdb"`
+	Grants   []Grant `json:"grants,omitempty"`
+
+	ImportUsers bool `json:"importusers,omitempty"`
+}
+
+// Grant is a right on one table, one database or all databases.
+type Grant struct {
+	Database string `json:"database,omitempty"` // empty means all databases
+	Table    string `json:"table,omitempty"`    // empty means all tables
+	Of       string `json:"stable,omitempty"`   // the super table of Table, if any
+	Read     bool   `json:"read,omitempty"`
+	Write    bool   `json:"write,omitempty"`
+
+	Replicate bool `json:"replicate,omitempty"`
+}
+
+// DecodeUser parses the JSON form of a user.
+func DecodeUser(b []byte) (u User, err error) {
+	if err := json.Unmarshal(b, &u); err != nil {
+		return u, fmt.Errorf("decode user: %w", err)
+	}
+	return u, nil
+}

@@ -1,0 +1,130 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+)
+
+// A series is a directory of backups with names such as 000012-2026-12-22T023000Z. The
+// sequence number orders them. The time is only for people, because the clock may be wrong.
+// A backup gets such a name only when it is finished, and loses it before it is deleted, so a
+// crash never leaves a partial backup in the series.
+const (
+	seriesLayout = "2006-01-02T150405Z"
+	nextName     = ".tnode-next"
+	removedName  = ".tnode-removed"
+)
+
+var seriesNameRE = regexp.MustCompile(`^(\d{6,18})-\d{4}-\d\d-\d\dT\d{6}Z$`)
+
+// sequence returns the sequence number of a backup in a series, or 0 for any other path.
+func sequence(path string) (n int) {
+	if m := seriesNameRE.FindStringSubmatch(filepath.Base(path)); m != nil {
+		n, _ = strconv.Atoi(m[1]) // the pattern admits only numbers that fit
+	}
+	return n
+}
+
+// series returns the paths of the backups in a directory, oldest first.
+func series(dir string) (paths []string, err error) {
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("list backups: %w", err)
+	}
+	for _, f := range files {
+		if path := filepath.Join(dir, f.Name()); f.IsDir() && sequence(path) > 0 && exists(filepath.Join(path, manifestName)) {
+			paths = append(paths, path)
+		}
+	}
+	slices.SortStableFunc(paths, func(a, b string) int { return sequence(a) - sequence(b) })
+	return paths, nil
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// SaveNext adds a backup to the series in a directory, and then removes the expired ones.
+// If some vgroups cannot be read, it keeps the backup and returns an error that lists them.
+func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, count int) error {
+	lock, err := lockDir(dir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if exists(filepath.Join(dir, manifestName)) {
+		return fmt.Errorf("%s is a single backup; with --keep, specify the directory that contains the series", dir)
+	}
+	older, err := series(dir)
+	if err != nil {
+		return err
+	}
+	next := filepath.Join(dir, nextName)
+	// A previous run may have crashed after it wrote the manifest, but before the rename.
+	if err := os.Remove(filepath.Join(next, manifestName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("write backup: %w", err)
+	}
+	result := t.save(ctx, databases, next, older)
+	if result != nil && !errors.Is(result, errIncomplete) {
+		return result
+	}
+	number := 1
+	if len(older) > 0 {
+		number += sequence(older[len(older)-1])
+	}
+	path := filepath.Join(dir, fmt.Sprintf("%06d-%s", number, time.Now().UTC().Format(seriesLayout)))
+	if err := checkfile.Rename(next, path); err != nil {
+		return fmt.Errorf("rename backup: %w", err)
+	}
+	t.printf("Saved to %s.", path)
+	for _, old := range expired(append(older, path), count) {
+		if err := remove(old); err != nil {
+			return fmt.Errorf("remove an old backup: %w", err)
+		}
+		t.printf("Removed %s.", old)
+	}
+	return result
+}
+
+// expired returns the backups to delete. A complete backup expires when there are count newer
+// complete ones. An incomplete backup expires when there are count newer ones of any kind.
+func expired(paths []string, count int) (old []string) {
+	newer, newerComplete := 0, 0
+	for _, path := range slices.Backward(paths) {
+		w, err := readManifest(path)
+		complete := err == nil && len(w.Missing) == 0
+		// A backup whose manifest is unreadable is kept like a complete one, but does not count
+		// as one.
+		if newerComplete >= count || newer >= count && len(w.Missing) > 0 {
+			old = append(old, path)
+		}
+		if newer++; complete {
+			newerComplete++
+		}
+	}
+	return old
+}
+
+// remove deletes a backup of a series. It renames the backup first, so that a crash cannot leave
+// a partial backup in the series.
+func remove(path string) error {
+	removed := filepath.Join(filepath.Dir(path), removedName)
+	if err := os.RemoveAll(removed); err != nil {
+		return err
+	}
+	if err := checkfile.Rename(path, removed); err != nil {
+		return err
+	}
+	return os.RemoveAll(removed)
+}

@@ -1,0 +1,131 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Checksums show only that a database differs. If it still does after a resync, the code below
+// compares its tables one by one to find the cause and a remedy.
+
+// tableSet describes the tables of a database on one side.
+type tableSet struct {
+	tables map[string]tableInfo // of every kind, by name
+	trash  map[string]bool
+}
+
+type tableInfo struct {
+	stable string // empty unless it is a child table
+	rows   int
+	tags   string  // sorted by name
+	fields []field // nil for a child table
+}
+
+// readTables reads the tables of db. It counts only rows with timestamps at or after oldest.
+func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tableSet, error) {
+	defined, err := c.definitions(ctx, db)
+	r, all := reader{c, err}, tableSet{map[string]tableInfo{}, map[string]bool{}}
+	rows, tags, inDatabase := map[string]int{}, map[string][]string{}, " WHERE db_name = "+literal(db)
+	for name, fields := range defined {
+		all.tables[name] = tableInfo{fields: fields}
+		count := fmt.Sprintf("SELECT tbname, COUNT(*) AS n FROM %s.%s WHERE %s >= %d GROUP BY tbname", quoted(db), quoted(name), quoted(fields[0].name), oldest)
+		for _, t := range r.rows(ctx, count) {
+			rows[t["tbname"]] = t.count("n")
+		}
+	}
+	for _, t := range r.rows(ctx, "SELECT * FROM information_schema.ins_tags"+inDatabase) {
+		tags[t["table_name"]] = append(tags[t["table_name"]], t["tag_name"]+"="+t["tag_value"])
+	}
+	for _, t := range r.rows(ctx, "SELECT * FROM information_schema.ins_tables"+inDatabase) {
+		name := t["table_name"]
+		slices.Sort(tags[name])
+		all.tables[name] = tableInfo{t["stable_name"], rows[name], strings.Join(tags[name], ", "), defined[name]}
+	}
+	for _, t := range r.rows(ctx, "SHOW "+quoted(db)+".DROPPED TABLES") {
+		all.trash[t["name"]] = true
+	}
+	return all, r.err
+}
+
+// explain adds the reasons why a database still differs after a resync.
+func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]string) error {
+	oldest, _ := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
+	sides, err := onBoth(p, func(side *cluster) (tableSet, error) { return side.readTables(ctx, db, oldest) })
+	if err == nil {
+		c.explainTables(db, sides, pipes)
+	}
+	return err
+}
+
+// explainTables adds a finding for each table that differs, up to maxTables. pipes names the outgoing
+// pipe of each side.
+func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string) {
+	own, before := c.ownDataRemedy(db, pipes), len(c.findings)
+	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
+		a, inSource := sides[0].tables[name]
+		b, inSink := sides[1].tables[name]
+		table, missingSide := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
+		r, why := remedy{}, ""
+		defined := cmp.Or(a.stable, name)
+		dropped := slices.IndexFunc(sides[0].tables[defined].fields, func(f field) bool {
+			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[defined].fields, func(g field) bool { return f.name == g.name })
+		})
+		switch {
+		case missingSide >= 0 && a.stable+b.stable != "" && !sides[missingSide].has(a.stable+b.stable): // its super table is reported
+		case missingSide >= 0:
+			r, why = c.missing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", own)
+		case dropped >= 0 && a.stable != "": // its super table is reported
+		case dropped >= 0:
+			why = "the sink has a replicated DROP or RENAME of " + a.fields[dropped].name + " that the source lacks. To clear it, run at the source " +
+				renameStatement(db, name, a.fields[dropped]) + ", and rename it back"
+		case a.rows > b.rows && pipes[0] != "" || b.rows > a.rows && pipes[1] != "":
+			why = c.formatBoth(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
+				"Export the missing rows and insert them again"
+		case a.rows != b.rows:
+			why = c.formatBoth(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the sink has rows that the source lacks; " + own
+		case a.tags != b.tags:
+			why = c.formatBoth("tags ("+a.tags+")", "("+b.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
+		}
+		if why != "" && len(c.findings) < before+maxTables {
+			c.add(Differs, "table "+db+"."+name, r, "%s", why)
+		}
+	}
+	if len(c.findings) == before {
+		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, so the sink has newer values or columns of its own, "+
+			"or a replicated DROP COLUMN that the source lacks (checksums do not identify the table); %s", own)
+	}
+}
+
+// ownDataRemedy returns advice for data that only the sink has.
+func (c *comparison) ownDataRemedy(db string, pipes [2]string) string {
+	const merge = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode replica start --both. If the source is right, "
+	switch {
+	case pipes[1] != "":
+		return "check again; if the difference remains, write the right data again"
+	case c.sides[1].shipped[db]: // a DROP there would be replicated, and hide the source's table
+		return merge + "write its values again, and back up and DELETE the rows that only the sink has"
+	}
+	return merge + "back up the sink, DROP the table there and run --fix again"
+}
+
+func (c tableSet) has(table string) bool {
+	_, ok := c.tables[table]
+	return ok
+}
+
+// missing explains why a side lacks a table. shipped is true if a pipe leads to that side.
+func (c *comparison) missing(table string, side int, inTrash, shipped bool, own string) (remedy, string) {
+	here, other := c.sides[side].host, c.sides[1-side].host
+	switch {
+	case !shipped:
+		return remedy{}, "only at " + other + ": " + own
+	case inTrash:
+		return remedy{side: side, statement: "UNDROP TABLE " + table}, "in the trash at " + here + ", and a resync does not undo a replicated DROP"
+	}
+	return remedy{}, fmt.Sprintf("hidden at %s by a replicated DROP that %s lacks. To clear it, take a backup of %[2]s, "+
+		"make sure that its dropGrace is not 0, and run there: DROP TABLE %s; UNDROP TABLE %[3]s", here, other, table)
+}

@@ -1,0 +1,45 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Server error codes that clients act on.
+const (
+	CodeNoConnection   = 0x000B
+	CodeOutOfService   = 0x0020
+	CodeCreating       = 0x0396
+	CodeUnknownOutcome = 0x0903
+	CodeNotLeader      = 0x090C
+	CodeNotReady       = 0x0911
+	CodeRestoring      = 0x0914
+	CodeBufferFull     = 0x0916
+	CodeWriteStall     = 0x0917
+	CodeNoDnode        = 0x0331 // the host belongs to no cluster
+	CodeAuthFailure    = 0x0357
+	CodeDenied         = 0x2644 // the account lacks a permission
+)
+
+// ErrUnknownOutcome means that a statement may or may not have run, and the client cannot safely
+// retry it. Check its effect before running it again.
+var ErrUnknownOutcome = errors.New("outcome unknown")
+
+// Error is an error returned by the server.
+type Error struct {
+	Code int
+	Text string
+}
+
+func (e *Error) Error() string { return fmt.Sprintf("%s (0x%04X)", e.Text, e.Code) }
+
+// Temporary reports whether the same statement may succeed a moment later or on
+// another host.
+func (e *Error) Temporary() bool {
+	switch e.Code {
+	case CodeNoConnection, CodeOutOfService, CodeUnknownOutcome, CodeNotLeader,
+		CodeNotReady, CodeRestoring, CodeBufferFull, CodeWriteStall:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,216 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// noClusterRetryTime is how long to retry while all hosts report that they belong to no cluster. A host that
+// is being admitted needs about a second.
+const noClusterRetryTime = 2 * time.Second
+
+// retryState is the retry state of one statement.
+type retryState struct {
+	config         Config
+	hosts          int // number of hosts that the statement may be sent to
+	statement      string
+	began          time.Time
+	failed         int             // number of failed attempts
+	mayHaveRun     bool            // a failed attempt may have run the statement
+	reached        bool            // at least one host accepted a connection
+	hostSlow       bool            // the next host timed out earlier but responds to pings
+	lost           int             // number of hosts that went down while running the statement
+	timedOut       map[string]bool // hosts that received the statement and timed out
+	noClusterCount int             // consecutive responses with CodeNoDnode
+	last           error           // the most informative error so far
+}
+
+// attemptTimeout returns the timeout for the next attempt, or zero if only the statement timeout applies.
+//
+// A host that has accepted a statement may be waiting for a master, so an attempt is cut short only
+// if the statement can be sent to another host. The timeout grows with the elapsed time, because it
+// becomes more likely that the statement itself is slow.
+func (t *retryState) attemptTimeout() time.Duration {
+	if t.hosts == 1 || t.hostSlow {
+		return 0
+	}
+	if first := firstWord(t.statement); first != "INSERT" && !slices.Contains(readOnlyKeywords, first) {
+		return 0 // the statement cannot be retried on another host
+	}
+	return max(t.config.TryTimeout, time.Since(t.began)/3)
+}
+
+// recordFailure records a failed attempt on host. If the statement must not be retried, it returns the final
+// error and true.
+func (t *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, done bool) {
+	if !t.hostSlow { // otherwise the attempt is repeated and does not count
+		t.failed++
+	}
+	serverErr, isServerErr := errors.AsType[*Error](err)
+	if isServerErr && serverErr.Code == CodeNoDnode {
+		t.noClusterCount++
+	} else {
+		t.noClusterCount = 0
+	}
+	switch {
+	case t.noClusterCount > 0:
+		if t.noClusterCount >= t.hosts && time.Since(t.began) >= noClusterRetryTime {
+			return err, true
+		}
+	case isFinal(err) && t.mayHaveRun && firstWord(t.statement) == "INSERT":
+		return fmt.Errorf("%w on one host, and the next host rejected the statement: %w", ErrUnknownOutcome, err), true
+	case isFinal(err):
+		return err, true
+	case !Repeatable(t.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(t.statement)):
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
+	case t.hostCrashed(host, err) && t.lost > maxLostHosts:
+		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", t.lost, err), true
+	}
+	if t.last == nil || ctx.Err() == nil {
+		t.last = err // prefer an earlier error to the expiry of ctx
+	}
+	t.reached, t.mayHaveRun = t.reached || !dialFailed(err), t.mayHaveRun || mayHaveRun(err)
+	if t.exhausted() {
+		return t.finalError(), true
+	}
+	return nil, false
+}
+
+// isFinal reports whether err is a rejection that every other host would also return.
+func isFinal(err error) bool {
+	var serverErr *Error
+	return errors.As(err, &serverErr) && !serverErr.Temporary() && serverErr.Code != CodeNoDnode
+}
+
+// exhausted reports whether the retry budget is used up. Every host gets at least one attempt.
+func (t *retryState) exhausted() bool {
+	rounds := t.failed / t.hosts
+	if r := t.config.Reconnect; r.Enabled {
+		return rounds > r.Retries
+	}
+	return rounds > 0 && !t.reached && time.Since(t.began) > t.config.Unreachable
+}
+
+// pause returns the delay before the next attempt. It is zero except after a round in which all hosts
+// failed.
+func (t *retryState) pause() time.Duration {
+	switch {
+	case t.hostSlow || t.failed%t.hosts != 0:
+		return 0
+	case t.config.Reconnect.Enabled:
+		return t.config.Reconnect.Interval
+	}
+	return backoff(t.failed / t.hosts)
+}
+
+// backoff returns the pause after all hosts have failed the given number of times, which must be
+// positive. The client imports no other package of this module, so it does not use internal/rate.
+func backoff(rounds int) time.Duration {
+	return min(minBackoff<<min(rounds-1, 10), maxBackoff)
+}
+
+// maxLostHosts is the number of hosts that may go down during a statement before the statement is
+// suspected of crashing them. One retry is allowed because a host can fail for unrelated reasons.
+const maxLostHosts = 1
+
+// hostCrashed reports whether host went down while running the statement, and if so increments t.lost.
+// A host counts as down if it broke the connection, or if it timed out earlier and now cannot be
+// dialed.
+func (t *retryState) hostCrashed(host string, err error) bool {
+	var netErr net.Error
+	switch {
+	case errors.As(err, new(*Error)):
+		delete(t.timedOut, host)
+		return false
+	case dialFailed(err):
+		if !t.timedOut[host] {
+			return false
+		}
+		delete(t.timedOut, host)
+	case errors.Is(err, context.Canceled), errors.As(err, &netErr) && netErr.Timeout():
+		t.timedOut[host] = true
+		return false
+	}
+	t.lost++
+	return true
+}
+
+// finalError returns the error for a statement that has run out of time or retries.
+func (t *retryState) finalError() error {
+	if errors.Is(t.last, ErrTLS) { // the host did answer
+		return t.last
+	}
+	if errors.As(t.last, new(*Error)) {
+		return fmt.Errorf("no host could run the statement in time: %w", t.last)
+	}
+	return fmt.Errorf("no host responded in time: %w", t.last)
+}
+
+// mayHaveRun reports whether an attempt that failed with err may have started to run the statement.
+func mayHaveRun(err error) bool {
+	if serverErr, ok := errors.AsType[*Error](err); ok {
+		return serverErr.Code == CodeUnknownOutcome
+	}
+	return !dialFailed(err) && !errors.Is(err, errUnsent)
+}
+
+// errUnsent marks an attempt that ended before it obtained a connection.
+var errUnsent = errors.New("not sent")
+
+// hasMultipleTables reports whether a statement may contain rows for several vgroups. If one vgroup
+// rejects its rows, the others may still have stored theirs.
+func hasMultipleTables(statement string) bool { return countWord(statement, "values") > 1 }
+
+// dialFailed reports whether err is a failure to establish a connection, including ErrTLS.
+func dialFailed(err error) bool {
+	var dial *net.OpError
+	return errors.As(err, &dial) && dial.Op == "dial" || errors.Is(err, ErrTLS)
+}
+
+// Repeatable reports whether a statement is idempotent and therefore safe to retry. Read-only
+// statements are. An INSERT is too, because it overwrites its rows with the same values, unless it
+// contains the word NOW or TODAY.
+func Repeatable(statement string) bool {
+	first := firstWord(statement)
+	if first == "INSERT" {
+		return !slices.ContainsFunc(timeFunctions, func(word string) bool { return countWord(statement, word) > 0 })
+	}
+	return slices.Contains(readOnlyKeywords, first)
+}
+
+// firstWord returns the leading keyword of a statement, in upper case.
+func firstWord(statement string) string {
+	rest := strings.TrimSpace(statement)
+	if end := strings.IndexFunc(rest, func(r rune) bool { return !unicode.IsLetter(r) }); end >= 0 {
+		rest = rest[:end]
+	}
+	return strings.ToUpper(rest[:min(len(rest), 16)])
+}
+
+var (
+	readOnlyKeywords = []string{"SELECT", "SHOW", "DESCRIBE", "DESC", "USE", "EXPLAIN"}
+	timeFunctions    = []string{"now", "today"}
+)
+
+// countWord returns the number of occurrences of word, which must be in lower case, as a whole word in
+// text. It ignores case and includes occurrences inside quotes.
+func countWord(text, word string) (n int) {
+	for at := 0; at+len(word) <= len(text); at++ {
+		end := at + len(word)
+		if text[at]|0x20 == word[0] && strings.EqualFold(text[at:end], word) &&
+			(at == 0 || !isIdentByte(text[at-1])) && (end == len(text) || !isIdentByte(text[end])) {
+			n++
+		}
+	}
+	return n
+}
+
+func isIdentByte(b byte) bool {
+	return b == '_' || '0' <= b && b <= '9' || 'a' <= b|0x20 && b|0x20 <= 'z'
+}

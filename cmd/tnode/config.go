@@ -1,0 +1,64 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/node"
+)
+
+// otherRead is the permission bit that lets every user read a file.
+const otherRead fs.FileMode = 0o004
+
+// configFile returns the configuration file that path names: itself, or the one in it.
+func configFile(path string) string {
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return filepath.Join(path, conf.FileName)
+	}
+	return path
+}
+
+// exposedSecret reports a configuration that holds a secret and that every user can read.
+// It returns the problem and its remedy, or two empty strings.
+func exposedSecret(path string, config conf.Config) (what, next string) {
+	path = configFile(path)
+	info, err := os.Stat(path)
+	if err != nil || !config.HasSecret() || info.Mode()&otherRead == 0 {
+		return "", ""
+	}
+	return fmt.Sprintf("%s contains gossipKey and is world-readable (mode %04o)", path, info.Mode().Perm()),
+		fmt.Sprintf("chgrp %s %s; chmod 640 %[2]s; then set a new gossipKey on all hosts", serviceGroup, path)
+}
+
+// readConfig reads and validates the configuration file.
+func readConfig(path string) (conf.Config, []string, error) {
+	path = configFile(path)
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return conf.Config{}, nil, fmt.Errorf("read configuration: %w: run tnode init to create it, or specify another file with -c", err)
+	}
+	if err != nil {
+		return conf.Config{}, nil, fmt.Errorf("read configuration: %w", err)
+	}
+	defer f.Close()
+	config, warnings, err := conf.Parse(path, f)
+	if err != nil {
+		return config, warnings, err
+	}
+	name, err := os.Hostname()
+	if err != nil {
+		return config, warnings, fmt.Errorf("read host name (or set fqdn): %w", err)
+	}
+	config = config.Resolve(name)
+	if err := config.Check(); err != nil {
+		return config, warnings, err
+	}
+	if config.Zone, err = node.Zone(config); err != nil {
+		return config, warnings, fmt.Errorf("%s: %w", path, err)
+	}
+	return config, warnings, nil
+}

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/node/api"
+)
+
+// hostFlags returns the flags that select a host and the credentials for it.
+func hostFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: conf.DefaultFile, Usage: "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName + "; that host is used without -h and -P, and needs no password from root or the user that runs it"},
+		&cli.StringFlag{Name: "host", Aliases: []string{"h"}, Value: "127.0.0.1", Usage: "`HOST` to connect to, or a comma-separated list; if one is unreachable, the next is tried"},
+		&cli.UintFlag{Name: "port", Aliases: []string{"P"}, Value: conf.DefaultHTTPPort, Usage: "HTTP `PORT` of the host"},
+		&cli.BoolFlag{Name: "tls", Usage: "use TLS with the system CA certificates"},
+		&cli.StringFlag{Name: "ca", Usage: "use TLS and trust the CA certificates, or the host certificate, in `FILE`"},
+		&cli.StringFlag{Name: "cert", Usage: "client certificate `FILE`, for hosts that require one (tlsClientCA)"},
+		&cli.StringFlag{Name: "key", Usage: "private key `FILE` of the client certificate"},
+		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "`USER` to log in as"},
+		&cli.BoolFlag{Name: "password", Aliases: []string{"p"}, Usage: "prompt for the password; otherwise the initial password of a new cluster is tried"},
+		&cli.StringFlag{Name: "password-file", Usage: "`FILE` whose first line is the password"},
+	}
+}
+
+// errPasswordArgument rejects -p SECRET and -pSECRET, which other shells accept. The password would
+// be visible in the process list and in the shell history.
+var errPasswordArgument = errors.New("-p prompts for the password and takes no value; in scripts, use --password-file")
+
+// hostUsage is like usage, for commands with hostFlags. It recognizes the syntax of TDengine's
+// shell (-uroot -pSECRET) and never echoes a password.
+func hostUsage(c *cli.Context, err error, sub bool) error {
+	text := err.Error()
+	flag, unknown := strings.CutPrefix(text, "flag provided but not defined: -")
+	hasValue := strings.HasSuffix(text, " for -p: parse error") || strings.HasSuffix(text, "-password: parse error")
+	switch {
+	case hasValue, unknown && strings.HasPrefix(flag, "p"):
+		err = errPasswordArgument
+	case unknown && len(flag) > 1 && strings.Contains("huP", flag[:1]):
+		err = fmt.Errorf("%w: put a space before the value: -%s %s", err, flag[:1], flag[1:])
+	}
+	return usage(c, err, sub)
+}
+
+// clientConfig returns the client configuration from hostFlags. It rejects positional arguments.
+func clientConfig(c *cli.Context) (client.Config, error) {
+	switch {
+	case c.Args().Present() && c.Bool("password"):
+		// Do not echo the argument: it may be the password.
+		return client.Config{}, usage(c, errPasswordArgument, false)
+	case c.Args().Present():
+		return client.Config{}, usage(c, fmt.Errorf("unexpected argument %q", c.Args().First()), false)
+	}
+	return connectionConfig(c)
+}
+
+// connectionConfig is clientConfig for commands that have arguments.
+func connectionConfig(c *cli.Context) (client.Config, error) {
+	config := client.DefaultConfig()
+	config.EndPoints, config.Unreachable = client.EndPoints(c.String("host"), fmt.Sprint(c.Uint("port"))), time.Second
+	if c.Bool("tls") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key") {
+		var err error
+		if config.TLS, err = client.TLS(c.String("ca"), c.String("cert"), c.String("key")); err != nil {
+			return config, &exitError{exitUsage, err}
+		}
+	}
+	config.User = c.String("user")
+	if !c.IsSet("host") && !c.IsSet("port") {
+		if err := useLocalHost(c, &config); err != nil {
+			return config, err
+		}
+	} else if c.IsSet("config") {
+		return config, usage(c, errors.New("-c selects the host on this machine and cannot be combined with -h or -P"), false)
+	}
+	var err error
+	config.Password, err = readPassword(c, "password", "Password: ", config.Password)
+	return config, err
+}
+
+// readPassword returns the password from the file given by --NAME-file, or prompts for it if --NAME
+// is set. With neither flag, it returns fallback.
+func readPassword(c *cli.Context, name, prompt, fallback string) (string, error) {
+	switch {
+	case c.IsSet(name + "-file"):
+		b, err := os.ReadFile(c.String(name + "-file"))
+		if err != nil {
+			return "", fmt.Errorf("read password: %w", err)
+		}
+		line, _, _ := strings.Cut(string(b), "\n")
+		return strings.TrimSuffix(line, "\r"), nil
+	case c.Bool(name):
+		password, err := askPassword(c.Context, prompt)
+		if err != nil {
+			return "", fmt.Errorf("%w (scripts use --%s-file)", err, name)
+		}
+		return password, nil
+	}
+	return fallback, nil
+}
+
+// useLocalHost points config at the local host, if one is configured. It uses the Unix socket in the
+// data directory if the caller can open it, and the HTTP port otherwise.
+func useLocalHost(c *cli.Context, config *client.Config) error {
+	hostConfig, _, err := readConfig(c.String("config"))
+	if err != nil {
+		if c.IsSet("config") {
+			return &exitError{exitUsage, err}
+		}
+		return nil // a machine without a host has no configuration
+	}
+	config.EndPoints = []string{net.JoinHostPort(cmp.Or(hostConfig.Bind, c.String("host")), fmt.Sprint(hostConfig.HTTPPort))}
+	if hostConfig.TLSCert != "" && config.TLS == nil {
+		// The certificate may contain only the host's FQDN.
+		if config.TLS, err = client.TLS(hostConfig.TLSCert, "", ""); err != nil {
+			return err
+		}
+		config.TLS.ServerName = hostConfig.FQDN
+	}
+	conn, err := api.DialSocket(c.Context, hostConfig.DataDir)
+	if err != nil {
+		return nil //nolint:nilerr // fall back to the port, where only a password may be missing
+	}
+	conn.Close()
+	config.TLS = nil // the Unix socket needs no encryption
+	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, hostConfig.DataDir) }
+	if !c.IsSet("user") && !c.Bool("password") && !c.IsSet("password-file") {
+		config.User = ""
+	}
+	return nil
+}
+
+// withExitCode adds an exit code and a hint to a client error. An error response or an unknown outcome
+// exits with exitFailed. No response exits with exitUnreachable.
+func withExitCode(err error) error {
+	var refused *client.Error
+	var unreachable *net.OpError
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure && refused.Text == "Authentication failure":
+		return fmt.Errorf("%w: give the password with -p or --password-file FILE; on a data host, root needs none (sudo); if it is lost, run tnode password there", err)
+	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
+		return err
+	case errors.Is(err, client.ErrTLS):
+		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption", err)}
+	case errors.Is(err, context.DeadlineExceeded):
+		return &exitError{exitUnreachable, err}
+	case errors.As(err, &unreachable):
+		return &exitError{exitUnreachable, fmt.Errorf("%w: is tnode running there? Use -h and -P to select another host", err)}
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"os/signal"
+	"runtime"
+	"syscall"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/journal"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/internal/logqueue"
+	"github.com/tarbitrator/tarbitrator/internal/owner"
+	"github.com/tarbitrator/tarbitrator/node"
+)
+
+func startCommand() *cli.Command {
+	return &cli.Command{
+		Name: "start", Usage: "run this data host",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.BoolFlag{Name: "new-cluster", Usage: "bootstrap a new cluster even if the arbitrator is unreachable or already has a cluster with this endpoint"},
+			&cli.BoolFlag{Name: "trust-directory", Usage: "start even if the arbitrator reports dataDir as stale; rows missing from dataDir are lost"},
+			&cli.BoolFlag{Name: "print-config", Aliases: []string{"C"}, Usage: "print the effective configuration and exit"},
+		},
+		Action: withoutArguments(start),
+	}
+}
+
+func start(c *cli.Context) error {
+	context.AfterFunc(c.Context, func() { signal.Reset(os.Interrupt, syscall.SIGTERM) }) // a second signal ends the process at once
+	config, warnings, err := readConfig(c.String("config"))
+	if err != nil {
+		return &exitError{exitUsage, err}
+	}
+	if c.Bool("print-config") {
+		fmt.Fprint(c.App.Writer, config)
+		return nil
+	}
+	secrets, err := keyfile.ReadSecrets(config)
+	if err != nil {
+		return &exitError{exitUsage, err}
+	}
+	ownerName, err := owner.Become(config.DataDir)
+	if err != nil {
+		return err
+	}
+	if n := chooseMaxProcs(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")); n != runtime.GOMAXPROCS(0) {
+		runtime.GOMAXPROCS(n) // call only on a change: it stops the runtime from tracking the cgroup limit
+	}
+	node.LimitHeap()
+	defer runtime.KeepAlive(ballast())
+	log, flush, err := openLog(config)
+	if err != nil && ownerName != "" {
+		return fmt.Errorf("%w (started as root, now running as %s, the owner of %s)", err, ownerName, config.DataDir)
+	}
+	if err != nil {
+		return err
+	}
+	defer flush()
+	if ownerName != "" {
+		log.Warn("started as root; switched to the owner of the data directory", "owner", ownerName, "dir", config.DataDir)
+	}
+	for _, w := range warnings {
+		log.Warn("configuration warning", "detail", w)
+	}
+	if what, next := exposedSecret(c.String("config"), config); what != "" {
+		log.Warn("configuration exposes a key", "detail", what, "action", next)
+	}
+	notify := func(state string) { // a no-op unless started by systemd
+		if _, err := daemon.SdNotify(false, state); err != nil {
+			log.Warn("systemd notification failed", "state", state, "err", err)
+		}
+	}
+	defer context.AfterFunc(c.Context, func() { notify(daemon.SdNotifyStopping) })()
+	return node.Run(c.Context, node.Config{
+		Config: config, Secrets: secrets, NewCluster: c.Bool("new-cluster"), TrustDirectory: c.Bool("trust-directory"),
+		Ready:     func() { notify(daemon.SdNotifyReady) },
+		Heartbeat: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
+		Flush:     flush,
+	}, log)
+}
+
+// chooseMaxProcs returns the GOMAXPROCS value to use. now is the runtime's choice and envValue is
+// the environment variable, which takes precedence if set.
+//
+// The minimum is two. With one thread, a long computation such as a snapshot blocks all other
+// goroutines until Go preempts it, for 10 ms or more at a time. With two threads, the kernel shares
+// a single processor fairly.
+func chooseMaxProcs(now int, envValue string) int {
+	if envValue != "" {
+		return now
+	}
+	return max(now, 2)
+}
+
+// ballast returns a heap ballast, which is never touched and so uses no physical memory. Go
+// collects garbage whenever the heap has doubled, and a small heap doubles many times a second
+// under load. The ballast allows 32 MiB more between collections. It is nil if GOGC or GOMEMLIMIT
+// is set.
+func ballast() []byte {
+	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
+		return nil
+	}
+	return make([]byte, 32<<20)
+}
+
+// openLog returns a logger that writes to a file in the log directory, and to the systemd journal
+// or standard error. A slow destination blocks neither the host nor the other destination. The
+// process keeps running if the reader of standard error exits. Call flush before exiting.
+func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
+	f, timedOut, err := node.OpenLog(config.LogDir)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, nil, fmt.Errorf("%w: set logDir", err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	signal.Ignore(syscall.SIGPIPE)
+	file, options := logqueue.Start(f), &slog.HandlerOptions{Level: config.LogLevel()}
+	if service := journal.Open(config.LogLevel()); service != nil {
+		log = slog.New(slog.NewMultiHandler(service, slog.NewTextHandler(file, options)))
+		flush = func() { service.Close(); logqueue.Close(file) }
+	} else {
+		stderr := logqueue.Start(os.Stderr)
+		log = slog.New(slog.NewTextHandler(io.MultiWriter(stderr, file), options))
+		flush = func() { logqueue.Close(stderr, file) }
+	}
+	if timedOut {
+		log.Warn("logDir disk is unresponsive; starting without the log file", "dir", config.LogDir)
+	}
+	return log, flush, nil
+}

@@ -1,0 +1,124 @@
+package hlc
+
+import (
+	"slices"
+	"time"
+)
+
+// An Offset is the offset of a wall clock: its time since the Unix epoch minus this process's
+// monotonic clock. It is constant unless the wall clock jumps.
+type Offset = time.Duration
+
+const (
+	// tolerance is the largest difference at which two clocks agree.
+	tolerance = time.Second
+	// distrustJumpFor is how long a forward clock jump is distrusted while no other clock is reachable.
+	distrustJumpFor = time.Minute
+)
+
+// A Reading bounds the Offset of a remote clock, as measured by one round trip.
+type Reading struct{ Least, Most Offset }
+
+// nearest returns the value in r that is closest to own, so that a slow response is not mistaken
+// for clock skew.
+func (r Reading) nearest(own Offset) Offset { return min(max(own, r.Least), r.Most) }
+
+// Confirmed reports whether at least half of the other clocks, and at least one, agree with own.
+func Confirmed(own Offset, others []Reading) bool {
+	agree := 0
+	for _, r := range others {
+		if (r.nearest(own) - own).Abs() <= tolerance {
+			agree++
+		}
+	}
+	return agree > 0 && 2*agree >= len(others)
+}
+
+// A Median tracks the median Offset of a cluster's clocks. A single other clock does not override
+// the local one, unless it shows that the local one has jumped. The zero value has no samples.
+type Median struct {
+	known    bool
+	setting  Offset
+	insisted time.Duration
+}
+
+// Step returns m updated with the readings of all reachable clocks. elapsed is the time since the
+// previous Step.
+func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median {
+	if len(others) == 0 && m.known && own > m.setting+tolerance && m.insisted < distrustJumpFor {
+		m.insisted += elapsed
+		return m
+	}
+	if !m.known {
+		m.setting = own
+	}
+	if len(others) == 1 {
+		if other := others[0].nearest(m.setting); m.Correction(own) != 0 && m.Correction(other) == 0 {
+			return Median{known: true, setting: other}
+		}
+		return Median{known: true, setting: own}
+	}
+	votes := []Offset{own}
+	for _, r := range others {
+		votes = append(votes, r.nearest(own))
+	}
+	if len(votes)%2 == 0 { // the previous median breaks a tie
+		votes = append(votes, m.setting)
+	}
+	slices.Sort(votes)
+	return Median{known: true, setting: votes[(len(votes)-1)/2]}
+}
+
+// Correction returns the duration to add to the local clock, whose current offset is own. It is
+// zero while that clock agrees with the median. It also cancels a clock jump since the last Step.
+func (m Median) Correction(own Offset) time.Duration {
+	if !m.known || (m.setting-own).Abs() <= tolerance {
+		return 0
+	}
+	return m.setting - own
+}
+
+const (
+	// MaxJump is how far time may jump ahead without a second clock. It is below
+	// the hour that a pipe's sink tolerates, so one wrong reading never stops a pipe.
+	MaxJump = 30 * time.Minute
+	// confirmWithin is how close a second clock must be to confirm a jump.
+	confirmWithin = 5 * time.Minute
+)
+
+// A Guard keeps time from jumping far ahead on the evidence of a single clock.
+// Timestamps never decrease, so one reading that is a year ahead would otherwise
+// distort them for a year. A host cannot distinguish a wrong clock from a long power
+// outage, and treats both alike until a second clock is available.
+//
+// The zero Guard trusts the first offset that it sees.
+type Guard struct {
+	known   bool
+	trusted Offset
+}
+
+// Trusting returns a Guard that trusts the given offset.
+func Trusting(s Offset) Guard { return Guard{known: true, trusted: s} }
+
+// Trusted returns the trusted offset. It is valid after the first Step.
+func (g Guard) Trusted() Offset { return g.trusted }
+
+// Step returns the Guard after it has seen the current offset and the readings
+// of other clocks. An unconfirmed offset in the past does not lower the trusted
+// one, so the later correction of that clock is no jump.
+func (g Guard) Step(now Offset, others []Reading) Guard {
+	confirms := func(r Reading) bool { return (r.nearest(now) - now).Abs() <= confirmWithin }
+	if !g.known || slices.ContainsFunc(others, confirms) || now > g.trusted && g.Excess(now) == 0 {
+		return Trusting(now)
+	}
+	return g
+}
+
+// Excess returns the size of the unconfirmed jump in an offset, which the caller
+// subtracts from the time. It is zero for jumps of at most MaxJump.
+func (g Guard) Excess(now Offset) time.Duration {
+	if g.known && now > g.trusted && now-g.trusted > MaxJump { // a sum could overflow
+		return now - g.trusted
+	}
+	return 0
+}

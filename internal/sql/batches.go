@@ -1,0 +1,177 @@
+package sql
+
+import (
+	"math"
+	"slices"
+)
+
+// Batches holds the rows of one INSERT. Tables with the same columns share a batch, so one row for
+// each of many tables uses no more memory than many rows for one table. The zero value is empty
+// and ready to use.
+type Batches struct {
+	all  []*batch // all[:used] are in use; the rest are kept for reuse
+	used int
+}
+
+// batch holds the rows of tables that have the same schema and the same column list in the INSERT.
+type batch struct {
+	table []Column
+	names []string // the INSERT's column list; empty means all columns
+	plan  []slot
+	named []Column
+	rows  Rows
+}
+
+// maxCachedBatches is the number of recent batches that batchFor searches, and the number of batches
+// that Reset keeps for reuse.
+const maxCachedBatches = 64
+
+// Reset empties the batches and keeps their memory.
+func (s *Batches) Reset() {
+	for _, b := range s.all[:s.used] {
+		b.names = nil // the names would keep the statement text alive
+	}
+	s.all, s.used = slices.Delete(s.all, min(len(s.all), maxCachedBatches), len(s.all)), 0
+}
+
+// batchFor returns the batch for the named columns of table, and starts a new one if necessary.
+func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
+	for _, b := range s.all[max(0, s.used-maxCachedBatches):s.used] {
+		if &b.table[0] == &table[0] && len(b.table) == len(table) && slices.Equal(b.names, names) {
+			return b, nil
+		}
+	}
+	if s.used > 0 { // normal tables do not share a column slice, but often have equal columns
+		if b := s.all[s.used-1]; slices.Equal(b.names, names) && slices.Equal(b.table, table) {
+			return b, nil
+		}
+	}
+	if s.used == len(s.all) {
+		s.all = append(s.all, &batch{})
+	}
+	b := s.all[s.used]
+	b.table, b.names = table, names
+	s.used++
+	return b, b.makePlan()
+}
+
+// slot is the destination of the values at one position in the value groups of an INSERT.
+type slot struct {
+	column    *Column
+	values    *Values  // nil for the timestamp column
+	ints      *[]int64 // destination of integer values
+	storage   Storage
+	delim     byte  // the delimiter after the value: a comma or the closing parenthesis
+	isFloat32 bool  // round to 32 bits
+	limit     int   // maximum length of a VARCHAR in bytes; -1 for other types
+	min       int64 // min and max bound integer values
+	max       int64
+}
+
+// makePlan initializes b.rows and builds one slot for each position in a value group.
+func (b *batch) makePlan() error {
+	table, rows := b.table, &b.rows
+	b.plan = slices.Grow(b.plan[:0], max(len(b.names), 1))
+	if len(b.names) == 0 {
+		b.plan = slices.Grow(b.plan, len(table))
+		rows.Init(table[1:])
+		for i := range table {
+			b.plan = append(b.plan, newSlot(&table[i], i-1, rows))
+		}
+	} else if err := b.planNamed(); err != nil {
+		return err
+	}
+	for i := range b.plan {
+		b.plan[i].delim = ','
+	}
+	b.plan[len(b.plan)-1].delim = ')'
+	return nil
+}
+
+// planNamed builds the slots for an INSERT that has a column list.
+func (b *batch) planNamed() error {
+	table, rows := b.table, &b.rows
+	indexes, err := columnIndexes(table, b.names)
+	if err != nil {
+		return err
+	}
+	b.named = b.named[:0]
+	for _, i := range indexes {
+		if i > 0 {
+			b.named = append(b.named, table[i])
+		}
+	}
+	rows.Init(b.named)
+	at := 0
+	for _, i := range indexes {
+		if i == 0 {
+			b.plan = append(b.plan, newSlot(&table[0], -1, rows))
+			continue
+		}
+		b.plan = append(b.plan, newSlot(&table[i], at, rows))
+		at++
+	}
+	return nil
+}
+
+// maxLinearNames is the largest column list that columnIndexes resolves by linear search. Up to this size,
+// building a map of all columns would cost more.
+const maxLinearNames = 16
+
+// columnIndexes returns the index in table of each named column. It returns an error if a name is
+// unknown or repeated, or if the timestamp column is missing.
+func columnIndexes(table []Column, names []string) ([]int, error) {
+	find := func(name string) int { return indexOf(table, name) }
+	if len(names) > maxLinearNames {
+		at := make(map[string]int, len(table))
+		for i, c := range table {
+			at[c.Name] = i
+		}
+		find = func(name string) int {
+			if i, ok := at[name]; ok {
+				return i
+			}
+			return -1
+		}
+	}
+	indexes := make([]int, len(names))
+	seen := make(Bitmap, (len(table)+63)/64)
+	for k, name := range names {
+		i := find(name)
+		if i < 0 && name == "tbname" {
+			return nil, errorf(CodeNotSupported, "INSERT with tbname among the columns is not supported in this version: write INSERT INTO child USING st TAGS (...)")
+		}
+		if i < 0 {
+			return nil, errorf(CodeColumnName, "Invalid column name: %s", name)
+		}
+		if seen.Get(i) {
+			return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", name)
+		}
+		seen.Set(i)
+		indexes[k] = i
+	}
+	if !seen.Get(0) {
+		return nil, errorf(CodeColumnName, "Invalid column name: %s, the timestamp, must be among the columns", table[0].Name)
+	}
+	return indexes, nil
+}
+
+// newSlot returns a slot that stores the values of c in column i of rows, or in the timestamps if
+// i is negative.
+func newSlot(c *Column, i int, rows *Rows) slot {
+	info := &types[c.Type]
+	sl := slot{column: c, storage: info.storage, min: info.min, max: info.max, isFloat32: c.Type == TypeFloat, limit: -1}
+	if c.Type == TypeUBigInt {
+		sl.max = math.MaxInt64 // larger values take the slow path
+	}
+	if c.Type == TypeVarchar {
+		sl.limit = c.Length
+	}
+	if i < 0 {
+		sl.ints = &rows.Timestamps
+		return sl
+	}
+	sl.values = &rows.Columns[i]
+	sl.ints = &sl.values.Ints
+	return sl
+}

@@ -1,0 +1,116 @@
+package sql
+
+import (
+	"math"
+	"strconv"
+)
+
+// pow10 holds the powers of ten that a float64 represents exactly.
+var pow10 = [...]float64{
+	1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20, 1e21, 1e22,
+}
+
+// maxExactDigits is the number of decimal digits that always fit in the 53-bit significand of a
+// float64. Dividing such a number by an exact power of ten rounds only once, so the result is the
+// nearest float64 (Clinger's fast path).
+const maxExactDigits = 15
+
+// appendDigits extends n by the decimal digits at s[i:], and returns the offset after them. The
+// caller detects an overflow from their number. The compiler inlines it.
+func appendDigits(n int64, s string, i int) (_ int64, stop int) {
+	for ; i < len(s) && s[i]-'0' <= 9; i++ {
+		n = n*10 + int64(s[i]-'0')
+	}
+	return n, i
+}
+
+// fastInt parses an optional minus sign and 1 to 18 digits at s[i:], which cannot overflow an
+// int64. It returns the value and the offset after it. If there is no such number, stop is i.
+func fastInt(s string, i int) (n int64, stop int) {
+	j := i
+	minus := j < len(s) && s[j] == '-'
+	if minus {
+		j++
+	}
+	first := j
+	n, j = appendDigits(n, s, j)
+	if j == first || j-first > 18 {
+		return 0, i
+	}
+	if minus {
+		n = -n
+	}
+	return n, j
+}
+
+// fastFloat parses an optional minus sign and a decimal number of at most maxExactDigits digits,
+// without an exponent, at s[i:]. It returns the value and the offset after it. If there is no such
+// number, stop is i.
+func fastFloat(s string, i int) (f float64, stop int) {
+	j := i
+	minus := j < len(s) && s[j] == '-'
+	if minus {
+		j++
+	}
+	first := j
+	n, j := appendDigits(0, s, j)
+	digits, decimals := j-first, 0
+	if digits > 0 && j < len(s) && s[j] == '.' {
+		j++
+		first = j
+		n, j = appendDigits(n, s, j)
+		decimals = j - first
+		digits += decimals
+	}
+	if digits == 0 || digits > maxExactDigits {
+		return 0, i
+	}
+	f = float64(n)
+	if decimals > 0 {
+		f /= pow10[decimals]
+	}
+	if minus {
+		f = -f // preserves negative zero
+	}
+	return f, j
+}
+
+// parseNumber returns the value of a number token, negated if minus is set. An integer gets the
+// first of BIGINT, BIGINT UNSIGNED and DOUBLE that can hold it; a decimal is a DOUBLE.
+func parseNumber(t token, minus bool) (Value, error) {
+	if t.kind == integer {
+		base, digits := 10, t.text
+		if len(digits) > 2 && digits[0] == '0' {
+			switch digits[1] | 0x20 {
+			case 'x':
+				base, digits = 16, digits[2:]
+			case 'b':
+				base, digits = 2, digits[2:]
+			}
+		}
+		u, err := strconv.ParseUint(digits, base, 64)
+		switch {
+		case err == nil && minus && u <= 1<<63:
+			return Value{Type: TypeBigInt, Int: -int64(u)}, nil
+		case err == nil && !minus && u <= math.MaxInt64:
+			return Value{Type: TypeBigInt, Int: int64(u)}, nil
+		case err == nil && !minus:
+			return Value{Type: TypeUBigInt, Int: int64(u)}, nil
+		case base != 10:
+			return Value{}, errorf(CodeSyntax, "syntax error near \"%s\": not a number of at most 64 bits", clip(t.text))
+		}
+	}
+	f, err := strconv.ParseFloat(t.text, 64)
+	if err != nil {
+		return Value{}, errorf(CodeOutOfRange, "Value out of range: %s", clip(t.text))
+	}
+	if minus {
+		f = -f
+	}
+	return Value{Type: TypeDouble, Float: f}, nil
+}
+
+// formatFloat formats a finite f with an exponent, so that it parses as a DOUBLE again.
+func formatFloat(f float64) string {
+	return strconv.FormatFloat(f, 'e', -1, 64)
+}

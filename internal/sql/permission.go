@@ -1,0 +1,169 @@
+package sql
+
+// Right is a kind of permission that a statement can require. The zero value is the strictest, so
+// a Permission that sets no right is restricted to super users.
+type Right uint8
+
+// The rights.
+const (
+	RightSuper    Right = iota // manage accounts, hosts, the arbitrator and databases
+	RightAccount               // change the account Permission.User; requires being that user or a super user
+	RightCreateDB              // create databases
+	RightSysinfo               // view the state of the cluster
+	RightRead                  // read rows of Permission.On
+	RightWrite                 // write rows of Permission.On, and create and drop tables in it
+	RightDescribe              // view the schema of Permission.On; any privilege on it or on a part of it suffices
+	RightNone                  // granted to every authenticated account
+
+	RightReplicate   // use the pipe and restore endpoints for the database of Permission.On
+	RightImportUsers // import users and grants through a pipe
+	RightReadAll     // read all databases, including future ones
+)
+
+// Permission is one permission that a statement requires. The executor checks it before doing anything
+// else.
+type Permission struct {
+	Right Right
+	On    TableName // no Name means the whole database; no Database means the session's database
+	// Stable is the super table that USING names, if any.
+	Stable string
+	User   string // the account to change, for RightAccount
+}
+
+// InformationSchema is the name of the database whose tables expose the catalog.
+const InformationSchema = "information_schema"
+
+var superUserOnly = []Permission{{Right: RightSuper}}
+
+// Permissions implements Statement.
+func (*CreateDnode) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*DropDnode) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*RestoreDnode) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*AlterArbitrator) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*AlterSecret) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*TrustClock) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*CreateMnode) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*DropMnode) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*AlterDatabase) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*DropDatabase) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*CreateUser) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*DropUser) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*Grant) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*Revoke) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement: every account may change its own password.
+func (s *AlterUser) Permissions() []Permission {
+	if s.Account != (Account{}) {
+		return superUserOnly
+	}
+	return []Permission{{Right: RightAccount, User: s.Name}}
+}
+
+// Permissions implements Statement.
+func (*CreateDatabase) Permissions() []Permission { return []Permission{{Right: RightCreateDB}} }
+
+// Permissions implements Statement.
+func (s *Use) Permissions() []Permission {
+	return []Permission{{Right: RightDescribe, On: TableName{Database: s.Database}}}
+}
+
+// Permissions implements Statement.
+func (s *CreateTable) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
+
+// Permissions implements Statement.
+func (s *CreateChildTables) Permissions() []Permission {
+	perms := make([]Permission, 0, len(s.Tables))
+	for _, t := range s.Tables {
+		perms = append(perms, Permission{Right: RightWrite, On: t.Table, Stable: t.Using.Table.Name})
+	}
+	return perms
+}
+
+// Permissions implements Statement. An account that may write rows of one table may not drop it.
+func (s *DropTable) Permissions() []Permission {
+	perms := make([]Permission, 0, len(s.Tables))
+	for _, t := range s.Tables {
+		perms = append(perms, t.Table.onDatabase(RightWrite))
+	}
+	return perms
+}
+
+// onDatabase returns a Permission for right r on the entire database of t.
+func (t TableName) onDatabase(r Right) Permission {
+	return Permission{Right: r, On: TableName{Database: t.Database}}
+}
+
+// Permissions implements Statement.
+func (s *Describe) Permissions() []Permission {
+	return []Permission{{Right: RightDescribe, On: s.Table}}
+}
+
+// Permissions implements Statement.
+func (s *Show) Permissions() []Permission {
+	on := s.Table
+	if s.Database != "" {
+		on.Database = s.Database
+	}
+	for _, k := range shows {
+		if k.kind == s.Kind {
+			return []Permission{{Right: k.right, On: on}}
+		}
+	}
+	return superUserOnly
+}
+
+// Permissions implements Statement.
+func (s *Select) Permissions() []Permission {
+	switch {
+	case s.From == nil:
+		return nil
+	case s.From.Query != nil:
+		return s.From.Query.Permissions()
+	case s.From.Table.Database == InformationSchema: // lists only objects visible to the account
+		return []Permission{{Right: RightNone, On: s.From.Table}}
+	}
+	return []Permission{{Right: RightRead, On: s.From.Table}}
+}
+
+// Permissions implements Statement. It covers only the current target, and is nil before the first Next.
+func (s *Insert) Permissions() []Permission {
+	if s.tables == 0 {
+		return nil
+	}
+	return []Permission{s.target.Permission()}
+}
+
+// Permission returns the permission required to write rows to the target.
+func (t *Target) Permission() Permission {
+	n := Permission{Right: RightWrite, On: t.Table}
+	if t.Using != nil {
+		n.Stable = t.Using.Table.Name
+	}
+	return n
+}
