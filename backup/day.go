@@ -42,8 +42,8 @@ type DigestSet map[Digest]bool
 const MaxDigests = 1 << 16
 
 // Append appends the digests to dst, in unspecified order.
-func (k DigestSet) Append(dst []byte) []byte {
-	for d := range k {
+func (s DigestSet) Append(dst []byte) []byte {
+	for d := range s {
 		dst = append(dst, d[:]...)
 	}
 	return dst

@@ -16,13 +16,13 @@ import (
 
 // magic is the first bytes of every part. It identifies the file type and the format version.
 const (
-	magic  = "TARBKUP2"
-	magic1 = "TARBKUP1" // version 1 has no day parts: all rows are in the part of their vgroup
+	magic   = "TARBKUP2"
+	magicV1 = "TARBKUP1" // version 1 has no day parts: all rows are in the part of their vgroup
 )
 
 // checkMagic returns an error unless b begins with the magic of a supported version.
 func checkMagic(b []byte) error {
-	if word := string(b[:min(len(b), len(magic))]); word != magic && word != magic1 {
+	if word := string(b[:min(len(b), len(magic))]); word != magic && word != magicV1 {
 		return fmt.Errorf("not a backup, or written by a newer version: starts with %q, want %q", word, magic)
 	}
 	return nil

@@ -82,15 +82,15 @@ type MissingVgroup struct {
 }
 
 // String describes the missing vgroup in one line.
-func (g MissingVgroup) String() string {
-	return fmt.Sprintf("%s, vgroup %d: not backed up: %s", g.Database, g.Group, g.Reason)
+func (m MissingVgroup) String() string {
+	return fmt.Sprintf("%s, vgroup %d: not backed up: %s", m.Database, m.Group, m.Reason)
 }
 
 // Shard decodes a KindShard frame.
 func (f Frame) Shard() (s Shard, err error) { return s, f.json(KindShard, &s) }
 
 // Manifest decodes a KindManifest frame.
-func (f Frame) Manifest() (w Manifest, err error) { return w, f.json(KindManifest, &w) }
+func (f Frame) Manifest() (m Manifest, err error) { return m, f.json(KindManifest, &m) }
 
 func (f Frame) json(want Kind, to any) error {
 	if f.Kind != want {
@@ -102,9 +102,9 @@ func (f Frame) json(want Kind, to any) error {
 	return nil
 }
 
-// Append appends the final part of a backup, which holds w, to dst.
-func (w Manifest) Append(dst []byte) ([]byte, error) {
-	payload, err := json.Marshal(w)
+// Append appends the final part of a backup, which holds m, to dst.
+func (m Manifest) Append(dst []byte) ([]byte, error) {
+	payload, err := json.Marshal(m)
 	if err != nil {
 		return nil, fmt.Errorf("write backup trailer: %w", err)
 	}

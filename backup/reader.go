@@ -109,12 +109,12 @@ func (r *Reader) endPart() {
 }
 
 func (r *Reader) checkManifest(f Frame) error {
-	w, err := f.Manifest()
+	m, err := f.Manifest()
 	if err != nil {
 		return err
 	}
 	same := func(a, b Part) bool { return a.Shard.Group == b.Shard.Group && bytes.Equal(a.Sum, b.Sum) }
-	if !slices.EqualFunc(w.Parts, r.parts, same) {
+	if !slices.EqualFunc(m.Parts, r.parts, same) {
 		return fmt.Errorf("%w: parts do not match the trailer", ErrCorrupt)
 	}
 	r.current, r.ended = nil, true

@@ -142,10 +142,10 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 	if forEitherCluster(statement) {
 		r = c.anyCluster
 	}
-	t := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
+	retry := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
 		host, at := r.current()
-		x, err := c.exchange(ctx, host, statement, t.attemptTimeout())
+		x, err := c.exchange(ctx, host, statement, retry.attemptTimeout())
 		if err == nil {
 			err = x.translateError(consume(x))
 		}
@@ -156,13 +156,13 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 		if isFinal(err) {
 			r.resetFailures(at)
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
-			t.hostSlow = c.advanceRoute(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
+			retry.hostSlow = c.advanceRoute(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
 		}
-		if err, done := t.recordFailure(ctx, host, err); done {
+		if err, done := retry.recordFailure(ctx, host, err); done {
 			return err
 		}
-		if wait(ctx, t.pause()); ctx.Err() != nil {
-			return t.finalError()
+		if wait(ctx, retry.pause()); ctx.Err() != nil {
+			return retry.finalError()
 		}
 	}
 }

@@ -49,15 +49,15 @@ const maxQuotedBytes = 1 << 10
 var errMalformedResponse = errors.New("malformed statement response")
 
 // open reads everything before the first row. It returns an error from the server as an *Error.
-func (a *resultDecoder) open(status int) error {
-	o, err := a.readHeader()
-	if a.rows == nil {
+func (r *resultDecoder) open(status int) error {
+	o, err := r.readHeader()
+	if r.rows == nil {
 		// Reach the end of a short response, so that its connection is reused.
-		_, _ = io.CopyN(&a.start, a.from, maxQuotedBytes) // the outcome is already known
+		_, _ = io.CopyN(&r.start, r.from, maxQuotedBytes) // the outcome is already known
 	}
 	switch {
 	case err != nil && status != http.StatusOK:
-		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(a.start.Bytes()[:min(a.start.Len(), maxQuotedBytes)]))
+		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(r.start.Bytes()[:min(r.start.Len(), maxQuotedBytes)]))
 	case errors.Is(err, io.EOF):
 		return fmt.Errorf("read response: %w", io.ErrUnexpectedEOF)
 	case err != nil:
@@ -71,8 +71,8 @@ func (a *resultDecoder) open(status int) error {
 }
 
 // readHeader reads the response up to its first row, or to its end if it has no "data".
-func (a *resultDecoder) readHeader() (o outcome, err error) {
-	d := json.NewDecoder(io.TeeReader(io.LimitReader(a.from, maxValueBytes), &a.start))
+func (r *resultDecoder) readHeader() (o outcome, err error) {
+	d := json.NewDecoder(io.TeeReader(io.LimitReader(r.from, maxValueBytes), &r.start))
 	d.UseNumber()
 	if err := expect(d, '{'); err != nil {
 		return o, err
@@ -90,9 +90,9 @@ func (a *resultDecoder) readHeader() (o outcome, err error) {
 		case "desc":
 			err = d.Decode(&o.Desc)
 		case "column_meta":
-			a.columns, err = readColumns(d)
+			r.columns, err = readColumns(d)
 		case "data":
-			return o, a.beginRows(d)
+			return o, r.beginRows(d)
 		default:
 			err = d.Decode(new(json.RawMessage))
 		}
@@ -127,68 +127,68 @@ func readColumns(d *json.Decoder) ([]Column, error) {
 	return columns, nil
 }
 
-// beginRows consumes the bracket that opens the rows and passes the remaining input from d to a.rows.
-func (a *resultDecoder) beginRows(d *json.Decoder) error {
+// beginRows consumes the bracket that opens the rows and passes the remaining input from d to r.rows.
+func (r *resultDecoder) beginRows(d *json.Decoder) error {
 	if err := expect(d, '['); err != nil {
 		return err
 	}
-	a.rows = bufio.NewScanner(io.MultiReader(d.Buffered(), a.from))
-	a.rows.Buffer(make([]byte, 64<<10), maxValueBytes)
-	a.rows.Split(a.splitRows)
+	r.rows = bufio.NewScanner(io.MultiReader(d.Buffered(), r.from))
+	r.rows.Buffer(make([]byte, 64<<10), maxValueBytes)
+	r.rows.Split(r.splitRows)
 	return nil
 }
 
 // splitRows is a bufio.SplitFunc. A token is a row, an error object in place of a row, or the rest
 // of the input, starting at the bracket that closes the rows.
-func (a *resultDecoder) splitRows(data []byte, atEOF bool) (advance int, token []byte, err error) {
+func (r *resultDecoder) splitRows(data []byte, atEOF bool) (advance int, token []byte, err error) {
 	rest, hasComma := bytes.CutPrefix(bytes.TrimLeft(data, space), []byte(","))
 	rest = bytes.TrimLeft(rest, space)
 	switch {
 	case len(rest) == 0, rest[0] == ']' && !atEOF:
 		return 0, nil, nil
-	case hasComma != (rest[0] == '[' && a.count > 0): // commas are valid only between rows
+	case hasComma != (rest[0] == '[' && r.count > 0): // commas are valid only between rows
 		return 0, nil, errMalformedResponse
 	case rest[0] == ']':
 		return len(data), rest, nil
 	}
-	n, complete := a.partial.scan(rest[a.scanned:])
-	a.scanned += n
+	n, complete := r.partial.scan(rest[r.scanned:])
+	r.scanned += n
 	if !complete {
 		return 0, nil, nil
 	}
-	token = rest[:a.scanned]
-	a.partial, a.scanned = scanner{}, 0
+	token = rest[:r.scanned]
+	r.partial, r.scanned = scanner{}, 0
 	return len(data) - len(rest) + len(token), token, nil
 }
 
-// next reads one row into a.row. It returns false and a nil error at the end of a complete result.
-func (a *resultDecoder) next() (bool, error) {
-	if a.rows == nil {
+// next reads one row into r.row. It returns false and a nil error at the end of a complete result.
+func (r *resultDecoder) next() (bool, error) {
+	if r.rows == nil {
 		return false, nil
 	}
-	ok, err := a.nextRow()
+	ok, err := r.nextRow()
 	if !ok {
-		a.rows = nil
+		r.rows = nil
 	}
 	if err != nil && !errors.As(err, new(*Error)) {
-		err = fmt.Errorf("read row %d of the response: %w", a.count+1, err)
+		err = fmt.Errorf("read row %d of the response: %w", r.count+1, err)
 	}
 	return ok, err
 }
 
-func (a *resultDecoder) nextRow() (ok bool, err error) {
-	if !a.rows.Scan() {
-		if errors.Is(a.rows.Err(), bufio.ErrTooLong) {
+func (r *resultDecoder) nextRow() (ok bool, err error) {
+	if !r.rows.Scan() {
+		if errors.Is(r.rows.Err(), bufio.ErrTooLong) {
 			return false, fmt.Errorf("value exceeds %d bytes", maxValueBytes)
 		}
-		return false, cmp.Or(a.rows.Err(), io.ErrUnexpectedEOF)
+		return false, cmp.Or(r.rows.Err(), io.ErrUnexpectedEOF)
 	}
-	token := a.rows.Bytes()
+	token := r.rows.Bytes()
 	switch {
 	case bytes.HasPrefix(token, []byte("]")): // the result is complete only if this closes the JSON object
 		object := append([]byte(`{"data":[`), token...)
 		if err := unmarshalUseNumber(object, new(struct{})); err != nil {
-			return false, cmp.Or(a.rows.Err(), err)
+			return false, cmp.Or(r.rows.Err(), err)
 		}
 		return false, nil
 	case bytes.HasPrefix(token, []byte("{")):
@@ -196,10 +196,10 @@ func (a *resultDecoder) nextRow() (ok bool, err error) {
 		if json.Unmarshal(token, &o) != nil || o.Code == 0 {
 			return false, errMalformedResponse
 		}
-		return false, &Error{Code: o.Code, Text: fmt.Sprintf("result truncated after %d rows: %s", a.count, o.Desc)}
+		return false, &Error{Code: o.Code, Text: fmt.Sprintf("result truncated after %d rows: %s", r.count, o.Desc)}
 	}
-	a.count++
-	a.row, err = appendCells(a.row[:0], token)
+	r.count++
+	r.row, err = appendCells(r.row[:0], token)
 	return err == nil, err
 }
 

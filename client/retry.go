@@ -25,7 +25,7 @@ type retryState struct {
 	mayHaveRun     bool            // a failed attempt may have run the statement
 	reached        bool            // at least one host accepted a connection
 	hostSlow       bool            // the next host timed out earlier but responds to pings
-	lost           int             // number of hosts that went down while running the statement
+	crashedHosts   int             // number of hosts that went down while running the statement
 	timedOut       map[string]bool // hosts that received the statement and timed out
 	noClusterCount int             // consecutive responses with CodeNoDnode
 	last           error           // the most informative error so far
@@ -36,48 +36,48 @@ type retryState struct {
 // A host that has accepted a statement may be waiting for a master, so an attempt is cut short only
 // if the statement can be sent to another host. The timeout grows with the elapsed time, because it
 // becomes more likely that the statement itself is slow.
-func (t *retryState) attemptTimeout() time.Duration {
-	if t.hosts == 1 || t.hostSlow {
+func (s *retryState) attemptTimeout() time.Duration {
+	if s.hosts == 1 || s.hostSlow {
 		return 0
 	}
-	if first := firstWord(t.statement); first != "INSERT" && !slices.Contains(readOnlyKeywords, first) {
+	if first := firstWord(s.statement); first != "INSERT" && !slices.Contains(readOnlyKeywords, first) {
 		return 0 // the statement cannot be retried on another host
 	}
-	return max(t.config.TryTimeout, time.Since(t.began)/3)
+	return max(s.config.TryTimeout, time.Since(s.began)/3)
 }
 
 // recordFailure records a failed attempt on host. If the statement must not be retried, it returns the final
 // error and true.
-func (t *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, done bool) {
-	if !t.hostSlow { // otherwise the attempt is repeated and does not count
-		t.failed++
+func (s *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, done bool) {
+	if !s.hostSlow { // otherwise the attempt is repeated and does not count
+		s.failed++
 	}
 	serverErr, isServerErr := errors.AsType[*Error](err)
 	if isServerErr && serverErr.Code == CodeNoDnode {
-		t.noClusterCount++
+		s.noClusterCount++
 	} else {
-		t.noClusterCount = 0
+		s.noClusterCount = 0
 	}
 	switch {
-	case t.noClusterCount > 0:
-		if t.noClusterCount >= t.hosts && time.Since(t.began) >= noClusterRetryTime {
+	case s.noClusterCount > 0:
+		if s.noClusterCount >= s.hosts && time.Since(s.began) >= noClusterRetryTime {
 			return err, true
 		}
-	case isFinal(err) && t.mayHaveRun && firstWord(t.statement) == "INSERT":
+	case isFinal(err) && s.mayHaveRun && firstWord(s.statement) == "INSERT":
 		return fmt.Errorf("%w on one host, and the next host rejected the statement: %w", ErrUnknownOutcome, err), true
 	case isFinal(err):
 		return err, true
-	case !Repeatable(t.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(t.statement)):
+	case !Repeatable(s.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(s.statement)):
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
-	case t.hostCrashed(host, err) && t.lost > maxLostHosts:
-		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", t.lost, err), true
+	case s.hostCrashed(host, err) && s.crashedHosts > maxCrashedHosts:
+		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err), true
 	}
-	if t.last == nil || ctx.Err() == nil {
-		t.last = err // prefer an earlier error to the expiry of ctx
+	if s.last == nil || ctx.Err() == nil {
+		s.last = err // prefer an earlier error to the expiry of ctx
 	}
-	t.reached, t.mayHaveRun = t.reached || !dialFailed(err), t.mayHaveRun || mayHaveRun(err)
-	if t.exhausted() {
-		return t.finalError(), true
+	s.reached, s.mayHaveRun = s.reached || !dialFailed(err), s.mayHaveRun || mayHaveRun(err)
+	if s.exhausted() {
+		return s.finalError(), true
 	}
 	return nil, false
 }
@@ -89,24 +89,24 @@ func isFinal(err error) bool {
 }
 
 // exhausted reports whether the retry budget is used up. Every host gets at least one attempt.
-func (t *retryState) exhausted() bool {
-	rounds := t.failed / t.hosts
-	if r := t.config.Reconnect; r.Enabled {
+func (s *retryState) exhausted() bool {
+	rounds := s.failed / s.hosts
+	if r := s.config.Reconnect; r.Enabled {
 		return rounds > r.Retries
 	}
-	return rounds > 0 && !t.reached && time.Since(t.began) > t.config.Unreachable
+	return rounds > 0 && !s.reached && time.Since(s.began) > s.config.Unreachable
 }
 
 // pause returns the delay before the next attempt. It is zero except after a round in which all hosts
 // failed.
-func (t *retryState) pause() time.Duration {
+func (s *retryState) pause() time.Duration {
 	switch {
-	case t.hostSlow || t.failed%t.hosts != 0:
+	case s.hostSlow || s.failed%s.hosts != 0:
 		return 0
-	case t.config.Reconnect.Enabled:
-		return t.config.Reconnect.Interval
+	case s.config.Reconnect.Enabled:
+		return s.config.Reconnect.Interval
 	}
-	return backoff(t.failed / t.hosts)
+	return backoff(s.failed / s.hosts)
 }
 
 // backoff returns the pause after all hosts have failed the given number of times, which must be
@@ -115,41 +115,41 @@ func backoff(rounds int) time.Duration {
 	return min(minBackoff<<min(rounds-1, 10), maxBackoff)
 }
 
-// maxLostHosts is the number of hosts that may go down during a statement before the statement is
+// maxCrashedHosts is the number of hosts that may go down during a statement before the statement is
 // suspected of crashing them. One retry is allowed because a host can fail for unrelated reasons.
-const maxLostHosts = 1
+const maxCrashedHosts = 1
 
-// hostCrashed reports whether host went down while running the statement, and if so increments t.lost.
+// hostCrashed reports whether host went down while running the statement, and if so increments s.crashedHosts.
 // A host counts as down if it broke the connection, or if it timed out earlier and now cannot be
 // dialed.
-func (t *retryState) hostCrashed(host string, err error) bool {
+func (s *retryState) hostCrashed(host string, err error) bool {
 	var netErr net.Error
 	switch {
 	case errors.As(err, new(*Error)):
-		delete(t.timedOut, host)
+		delete(s.timedOut, host)
 		return false
 	case dialFailed(err):
-		if !t.timedOut[host] {
+		if !s.timedOut[host] {
 			return false
 		}
-		delete(t.timedOut, host)
+		delete(s.timedOut, host)
 	case errors.Is(err, context.Canceled), errors.As(err, &netErr) && netErr.Timeout():
-		t.timedOut[host] = true
+		s.timedOut[host] = true
 		return false
 	}
-	t.lost++
+	s.crashedHosts++
 	return true
 }
 
 // finalError returns the error for a statement that has run out of time or retries.
-func (t *retryState) finalError() error {
-	if errors.Is(t.last, ErrTLS) { // the host did answer
-		return t.last
+func (s *retryState) finalError() error {
+	if errors.Is(s.last, ErrTLS) { // the host did answer
+		return s.last
 	}
-	if errors.As(t.last, new(*Error)) {
-		return fmt.Errorf("no host could run the statement in time: %w", t.last)
+	if errors.As(s.last, new(*Error)) {
+		return fmt.Errorf("no host could run the statement in time: %w", s.last)
 	}
-	return fmt.Errorf("no host responded in time: %w", t.last)
+	return fmt.Errorf("no host responded in time: %w", s.last)
 }
 
 // mayHaveRun reports whether an attempt that failed with err may have started to run the statement.

@@ -23,25 +23,25 @@ type Rows struct {
 
 // decode parses a response body that is already in memory.
 func decode(body []byte, status int) (*Rows, error) {
-	a := &resultDecoder{from: bytes.NewReader(body)}
-	if err := a.open(status); err != nil {
+	r := &resultDecoder{from: bytes.NewReader(body)}
+	if err := r.open(status); err != nil {
 		return nil, err
 	}
-	return a.all()
+	return r.all()
 }
 
 // all reads and returns the remaining rows.
-func (a *resultDecoder) all() (*Rows, error) {
-	rows := &Rows{Columns: a.columns, Data: [][]any{}}
+func (r *resultDecoder) all() (*Rows, error) {
+	rows := &Rows{Columns: r.columns, Data: [][]any{}}
 	for {
-		ok, err := a.next()
+		ok, err := r.next()
 		if err != nil {
 			return nil, err
 		}
 		if !ok {
 			return rows, nil
 		}
-		rows.Data = append(rows.Data, slices.Clone(a.row))
+		rows.Data = append(rows.Data, slices.Clone(r.row))
 	}
 }
 

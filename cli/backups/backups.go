@@ -109,9 +109,9 @@ func incompleteError(missing []string, remedy string) error {
 var errIncomplete = errors.New("the backup is incomplete")
 
 // missingLines describes the missing vgroups of the selected databases.
-func missingLines(gaps []backup.MissingVgroup, c Selection) (lines []string) {
-	for _, g := range gaps {
-		if c.includes(g.Database) {
+func missingLines(missing []backup.MissingVgroup, sel Selection) (lines []string) {
+	for _, g := range missing {
+		if sel.includes(g.Database) {
 			lines = append(lines, g.String())
 		}
 	}

@@ -210,7 +210,7 @@ func TestRestoreContinuesAfterADatabaseThatCannotBeCreated(t *testing.T) {
 	if err := h.tool(t).Save(t.Context(), nil, dir, ""); err != nil {
 		t.Fatal(err)
 	}
-	got := fmt.Sprint(h.tool(t).Load(t.Context(), dir, Selection{}))
+	got := fmt.Sprint(h.tool(t).Restore(t.Context(), dir, Selection{}))
 	if !strings.Contains(got, "options of database db1") || !strings.Contains(got, "too many vgroups") {
 		t.Errorf("got %s, want the errors of db1 and db2", got)
 	}

@@ -25,64 +25,64 @@ import (
 // The goroutine of Load owns the restoreState. Up to maxInFlight other goroutines send frames and
 // change only restoreState.stored. They all finish before the next part begins.
 
-// Load restores a backup. If the backup lacks some of the chosen data or has damaged files, or
-// a database cannot be created, Load restores the rest and returns an error that lists the
+// Restore restores a backup. If the backup lacks some of the chosen data or has damaged files, or
+// a database cannot be created, Restore restores the rest and returns an error that lists the
 // missing data.
-func (t *Tool) Load(ctx context.Context, from string, c Selection) error {
-	in, err := t.open(from, c)
+func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
+	in, err := t.open(from, sel)
 	if err != nil {
 		return err
 	}
 	defer in.close()
-	l := &restoreState{
-		tool: t, selection: c, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{},
+	r := &restoreState{
+		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{},
 		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{}, failed: map[string]error{},
 	}
 	missingErr := func() error {
 		err := incompleteError(in.missing, "To fill the gaps, restore another backup with --merge.")
-		for _, name := range slices.Sorted(maps.Keys(l.failed)) {
-			err = errors.Join(err, fmt.Errorf("skipped database %s: %w", name, l.failed[name]))
+		for _, name := range slices.Sorted(maps.Keys(r.failed)) {
+			err = errors.Join(err, fmt.Errorf("skipped database %s: %w", name, r.failed[name]))
 		}
 		return err
 	}
 	if in.stream == nil {
-		if err := l.check(ctx, in.parts); err != nil {
+		if err := r.check(ctx, in.parts); err != nil {
 			return errors.Join(err, missingErr())
 		}
 	}
-	err = errors.Join(l.restoreAll(ctx, in), l.wait())
-	stored := l.stored.Load()
-	if err != nil || len(l.failed) > 0 && len(l.ready) == 0 {
-		if len(l.ready) > 0 {
+	err = errors.Join(r.restoreAll(ctx, in), r.wait())
+	stored := r.stored.Load()
+	if err != nil || len(r.failed) > 0 && len(r.ready) == 0 {
+		if len(r.ready) > 0 {
 			flag := "--merge"
-			if c.Overwrite {
+			if sel.Overwrite {
 				flag = "--overwrite"
 			}
 			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with %s to restore the remaining rows", err, formatCount(stored), flag)
 		}
 		return errors.Join(err, missingErr())
 	}
-	t.printf("Restored: %s.", rowsOfTables(stored, l.tables))
-	if c.Merge {
+	t.printf("Restored: %s.", rowsOfTables(stored, r.tables))
+	if sel.Merge {
 		t.printf("The count includes rows that already existed; their values were kept.")
 	}
-	if stored < l.rows {
-		t.printf("%s rows are older than KEEP and were skipped: to get them, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatCount(l.rows-stored))
+	if stored < r.rows {
+		t.printf("%s rows are older than KEEP and were skipped: to get them, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatCount(r.rows-stored))
 	}
 	return missingErr()
 }
 
 // restoreAll restores the chosen data, and fails if a chosen database or table is not in the backup.
-func (l *restoreState) restoreAll(ctx context.Context, in *source) error {
-	err := in.walk(func(f backup.Frame, p backup.Part) error { return l.frame(ctx, f, p) })
-	if err != nil || len(l.failed) > 0 { // the chosen tables may be in a skipped database
+func (r *restoreState) restoreAll(ctx context.Context, in *source) error {
+	err := in.walk(func(f backup.Frame, p backup.Part) error { return r.restoreFrame(ctx, f, p) })
+	if err != nil || len(r.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
-	if err := l.selection.validate(l.parts); err != nil {
+	if err := r.selection.validate(r.parts); err != nil {
 		return err
 	}
-	for _, name := range l.selection.Tables {
-		if !l.found[name] {
+	for _, name := range r.selection.Tables {
+		if !r.found[name] {
 			return fmt.Errorf("table %q is not in the backup; give its name as SHOW TABLES prints it, without the database", name)
 		}
 	}
@@ -92,7 +92,7 @@ func (l *restoreState) restoreAll(ctx context.Context, in *source) error {
 // maxInFlight is the maximum number of frames in flight to the cluster.
 const maxInFlight = 4
 
-// restoreState is the state of one call of Load.
+// restoreState is the state of one call of Restore.
 type restoreState struct {
 	tool      *Tool
 	selection Selection
@@ -107,21 +107,21 @@ type restoreState struct {
 	stored       atomic.Uint64 // rows that the cluster stored
 
 	// State of the current part.
-	skip    bool
-	stables map[string]backup.Stable
-	to      string // target database
-	path    string
-	unit    sql.Precision // timestamp precision
-	senders *errgroup.Group
-	sendCtx context.Context //nolint:containedctx // the context of senders
+	skip      bool
+	stables   map[string]backup.Stable
+	database  string // target database
+	apiPath   string
+	precision sql.Precision // timestamp precision
+	senders   *errgroup.Group
+	sendCtx   context.Context //nolint:containedctx // the context of senders
 }
 
-// frame restores one frame.
-func (l *restoreState) frame(ctx context.Context, f backup.Frame, part backup.Part) error {
+// restoreFrame restores one frame.
+func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, part backup.Part) error {
 	if f.Kind == backup.KindShard {
-		return l.begin(ctx, part.Shard)
+		return r.beginVgroup(ctx, part.Shard)
 	}
-	if l.skip {
+	if r.skip {
 		return nil
 	}
 	switch f.Kind {
@@ -130,18 +130,18 @@ func (l *restoreState) frame(ctx context.Context, f backup.Frame, part backup.Pa
 		if err != nil {
 			return err
 		}
-		l.stables[s.Name] = s
-		if len(l.selection.Tables) > 0 && !l.wants(s.Name) {
+		r.stables[s.Name] = s
+		if len(r.selection.Tables) > 0 && !r.wants(s.Name) {
 			return nil
 		}
-		return l.ensureStable(ctx, s)
+		return r.ensureStable(ctx, s)
 	case backup.KindTables:
-		if l.sendCtx.Err() != nil {
-			return l.wait()
+		if r.sendCtx.Err() != nil {
+			return r.wait()
 		}
-		if l.selection.filters() {
+		if r.selection.filters() {
 			var err error
-			if f, err = l.filterFrame(ctx, f); err != nil || f.Kind == 0 {
+			if f, err = r.filterFrame(ctx, f); err != nil || f.Kind == 0 {
 				return err
 			}
 		}
@@ -149,25 +149,25 @@ func (l *restoreState) frame(ctx context.Context, f backup.Frame, part backup.Pa
 		if err != nil {
 			return err
 		}
-		l.tables, l.rows = l.tables+tables, l.rows+rows
-		l.senders.Go(func() error { return l.send(l.sendCtx, f) })
-		l.tool.progress(part)
+		r.tables, r.rows = r.tables+tables, r.rows+rows
+		r.senders.Go(func() error { return r.send(r.sendCtx, f) })
+		r.tool.progress(part)
 	case backup.KindEnd:
-		if err := l.wait(); err != nil {
+		if err := r.wait(); err != nil {
 			return err
 		}
-		if l.parts = append(l.parts, part); !l.selection.filters() {
-			l.tool.printf("%s", partSummary(part))
+		if r.parts = append(r.parts, part); !r.selection.filters() {
+			r.tool.printf("%s", partSummary(part))
 		}
 	}
 	return nil
 }
 
 // send writes a frame with tables into the cluster.
-func (l *restoreState) send(ctx context.Context, f backup.Frame) error {
-	resp, err := l.tool.client.Post(ctx, l.path, f.Append(nil))
+func (r *restoreState) send(ctx context.Context, f backup.Frame) error {
+	resp, err := r.tool.client.Post(ctx, r.apiPath, f.Append(nil))
 	if err != nil {
-		return fmt.Errorf("restore database %s: %w", l.to, err)
+		return fmt.Errorf("restore database %s: %w", r.database, err)
 	}
 	defer resp.Close()
 	var stored struct {
@@ -176,32 +176,32 @@ func (l *restoreState) send(ctx context.Context, f backup.Frame) error {
 	if err := json.NewDecoder(resp).Decode(&stored); err != nil {
 		return fmt.Errorf("read the number of restored rows: %w", err)
 	}
-	l.stored.Add(stored.Rows)
+	r.stored.Add(stored.Rows)
 	return nil
 }
 
 // wants reports whether name is in Selection.Tables, and records it as found if so.
-func (l *restoreState) wants(name string) bool {
-	wanted := slices.Contains(l.selection.Tables, name)
-	l.found[name] = l.found[name] || wanted
+func (r *restoreState) wants(name string) bool {
+	wanted := slices.Contains(r.selection.Tables, name)
+	r.found[name] = r.found[name] || wanted
 	return wanted
 }
 
 // filterFrame returns a frame with the chosen tables and rows of f, or the zero Frame if there are
 // none. It also creates their super tables.
-func (l *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.Frame, error) {
+func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.Frame, error) {
 	tables, err := f.Tables()
 	if err != nil {
 		return f, err
 	}
-	if len(l.selection.Tables) > 0 {
-		tables = slices.DeleteFunc(tables, func(t backup.Table) bool { return !l.wants(t.Name) && !l.wants(t.Stable) })
+	if len(r.selection.Tables) > 0 {
+		tables = slices.DeleteFunc(tables, func(t backup.Table) bool { return !r.wants(t.Name) && !r.wants(t.Stable) })
 	}
 	for i := range tables {
 		t := &tables[i]
-		t.Clip(l.selection.span(l.unit))
+		t.Clip(r.selection.span(r.precision))
 		if t.Stable != "" {
-			if err := l.ensureStable(ctx, l.stables[t.Stable]); err != nil {
+			if err := r.ensureStable(ctx, r.stables[t.Stable]); err != nil {
 				return f, err
 			}
 		}
@@ -213,67 +213,67 @@ func (l *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.
 }
 
 // wait waits for the frames in flight and returns the first error.
-func (l *restoreState) wait() error {
-	if l.senders == nil {
+func (r *restoreState) wait() error {
+	if r.senders == nil {
 		return nil
 	}
-	err := l.senders.Wait()
-	l.senders = nil
+	err := r.senders.Wait()
+	r.senders = nil
 	return err
 }
 
-// begin starts a part and creates its database if necessary. If the database cannot be created,
+// beginVgroup starts a part and creates its database if necessary. If the database cannot be created,
 // all its parts are skipped.
-func (l *restoreState) begin(ctx context.Context, s backup.Shard) error {
-	if l.skip = !l.selection.includes(s.Database) || l.failed[s.Database] != nil; l.skip {
+func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
+	if r.skip = !r.selection.includes(s.Database) || r.failed[s.Database] != nil; r.skip {
 		return nil
 	}
-	if l.selection.As != "" && (len(l.failed) > 0 || len(l.parts) > 0 && l.parts[0].Shard.Database != s.Database) {
+	if r.selection.As != "" && (len(r.failed) > 0 || len(r.parts) > 0 && r.parts[0].Shard.Database != s.Database) {
 		return errMultipleDatabases
 	}
-	q, err := l.selection.target(s)
-	if err == nil && !l.ready[q.Name] {
-		err = l.create(ctx, q)
+	q, err := r.selection.target(s)
+	if err == nil && !r.ready[q.Name] {
+		err = r.create(ctx, q)
 	}
 	if err != nil {
-		l.skip, l.failed[s.Database] = true, err
+		r.skip, r.failed[s.Database] = true, err
 		return ctx.Err()
 	}
-	l.to, l.ready[q.Name], l.unit = q.Name, true, q.Options.Precision
-	l.path = "/api/v1/restore/" + url.PathEscape(l.to)
-	if l.selection.Overwrite {
-		l.path += "?overwrite"
+	r.database, r.ready[q.Name], r.precision = q.Name, true, q.Options.Precision
+	r.apiPath = "/api/v1/restore/" + url.PathEscape(r.database)
+	if r.selection.Overwrite {
+		r.apiPath += "?overwrite"
 	}
-	l.senders, l.sendCtx = errgroup.WithContext(ctx)
-	l.senders.SetLimit(maxInFlight)
+	r.senders, r.sendCtx = errgroup.WithContext(ctx)
+	r.senders.SetLimit(maxInFlight)
 	return nil
 }
 
 // ensureStable creates a super table if necessary. Every part repeats all super tables of its database.
-func (l *restoreState) ensureStable(ctx context.Context, s backup.Stable) error {
-	name := sql.TableName{Database: l.to, Name: s.Name}
-	if l.defined[name] != nil {
-		return l.mergeSchema(ctx, name, s)
+func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error {
+	name := sql.TableName{Database: r.database, Name: s.Name}
+	if r.defined[name] != nil {
+		return r.mergeSchema(ctx, name, s)
 	}
 	q := sql.CreateTable{Table: name, Columns: s.Columns, Tags: s.Tags, IfNotExists: true}
-	if _, err := l.tool.client.Exec(ctx, q.String()); err != nil {
+	if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
 		return fmt.Errorf("super table %s: %w", name, err)
 	}
-	l.defined[name] = &s
+	r.defined[name] = &s
 	return nil
 }
 
 // mergeSchema merges s, the definition in a later part, into an existing super table. The two
 // differ if the table was altered during the backup. It changes nothing in a database that existed
 // before the restore, because its writers rely on the columns.
-func (l *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
-	if !l.created[name.Database] {
+func (r *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
+	if !r.created[name.Database] {
 		return nil
 	}
-	for _, step := range l.defined[name].Merge(s) {
+	for _, step := range r.defined[name].Merge(s) {
 		q := &sql.AlterTable{Table: name, Stable: true, Alteration: step}
-		l.tool.printf("%s was altered while the backup was taken: %s", name, q)
-		if _, err := l.tool.client.Exec(ctx, q.String()); err != nil {
+		r.tool.printf("%s was altered while the backup was taken: %s", name, q)
+		if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
 			return fmt.Errorf("super table %s: %w", name, err)
 		}
 	}
@@ -281,16 +281,16 @@ func (l *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s ba
 }
 
 // check detects, before anything is written, errors that would abort the restore of parts.
-func (l *restoreState) check(ctx context.Context, parts []backup.Part) error {
-	if err := l.selection.validate(parts); err != nil {
+func (r *restoreState) check(ctx context.Context, parts []backup.Part) error {
+	if err := r.selection.validate(parts); err != nil {
 		return err
 	}
 	for _, p := range parts {
-		q, err := l.selection.target(p.Shard)
+		q, err := r.selection.target(p.Shard)
 		if err != nil {
-			continue // begin skips this database
+			continue // beginVgroup skips this database
 		}
-		if _, err := l.exists(ctx, q); err != nil {
+		if _, err := r.exists(ctx, q); err != nil {
 			return err
 		}
 	}
@@ -298,18 +298,18 @@ func (l *restoreState) check(ctx context.Context, parts []backup.Part) error {
 }
 
 // exists reports whether a database exists. It fails if the restore may not use or create it.
-func (l *restoreState) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
-	names, err := l.tool.client.Query(ctx, "SHOW DATABASES")
+func (r *restoreState) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
+	names, err := r.tool.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
 		return false, err
 	}
 	if !slices.ContainsFunc(names.Data, func(row []any) bool { return row[0] == q.Name }) {
-		return false, l.checkPipes(ctx, q)
+		return false, r.checkPipes(ctx, q)
 	}
-	if !l.selection.Merge && !l.selection.Overwrite {
+	if !r.selection.Merge && !r.selection.Overwrite {
 		return true, fmt.Errorf("database %s exists and was not changed: use --as to restore under another name, --merge to add missing data or resume an interrupted restore, or --overwrite to replace values written since the backup", q.Name)
 	}
-	shown, err := l.tool.client.Query(ctx, (&sql.Show{Kind: sql.ShowCreateDatabase, Database: q.Name}).String())
+	shown, err := r.tool.client.Query(ctx, (&sql.Show{Kind: sql.ShowCreateDatabase, Database: q.Name}).String())
 	if err != nil {
 		return true, err
 	}
@@ -322,11 +322,11 @@ func (l *restoreState) exists(ctx context.Context, q *sql.CreateDatabase) (bool,
 
 // checkPipes refuses to create a database that a pipe would ship or fill. Restored rows, tags
 // and columns are new writes, so they would win over the newer data of the other cluster.
-func (l *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
+func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
 	if q.NoReplicate {
 		return nil
 	}
-	pipes, err := l.tool.client.Query(ctx, "SHOW PIPES")
+	pipes, err := r.tool.client.Query(ctx, "SHOW PIPES")
 	if err != nil {
 		return err
 	}
@@ -337,7 +337,7 @@ func (l *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) er
 			return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
 		}
 	}
-	sources, err := l.tool.client.Query(ctx, "SHOW REPLICATION SOURCES")
+	sources, err := r.tool.client.Query(ctx, "SHOW REPLICATION SOURCES")
 	if err != nil {
 		return err
 	}
@@ -365,13 +365,13 @@ If neither cluster has it, repeat this restore with --merge. To read the backup 
 const codeFewDnodes = 0x0334
 
 // create creates a database, unless it exists and the restore may use it.
-func (l *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error {
-	if found, err := l.exists(ctx, q); found || err != nil {
+func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error {
+	if found, err := r.exists(ctx, q); found || err != nil {
 		return err
 	}
 	q.Restored = true // set late: errors from exists print q as the statement for an empty database
-	_, err := l.tool.client.Exec(ctx, q.String())
-	l.created[q.Name] = err == nil
+	_, err := r.tool.client.Exec(ctx, q.String())
+	r.created[q.Name] = err == nil
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeFewDnodes {
 		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one replica", q.Name, err)
 	}

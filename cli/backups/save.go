@@ -43,7 +43,7 @@ func (t *Tool) Save(ctx context.Context, databases []string, dir, base string) e
 
 // save is Save with any number of bases, oldest first.
 func (t *Tool) save(ctx context.Context, databases []string, dir string, bases []string) error {
-	shards, err := t.shards(ctx, databases)
+	shards, err := t.fetchPlan(ctx, databases)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 // Stream writes a backup to a stream. Like Save, it skips vgroups that the cluster cannot
 // serve. It cannot skip one that breaks off halfway, and it cannot be resumed.
 func (t *Tool) Stream(ctx context.Context, databases []string, file *os.File) error {
-	shards, err := t.shards(ctx, databases)
+	shards, err := t.fetchPlan(ctx, databases)
 	if err != nil {
 		return err
 	}
@@ -100,30 +100,30 @@ func isServerError(err error) bool {
 // saveEach calls save for each vgroup. A vgroup whose error is skippable is recorded as
 // missing. saveEach fails on any other error, and if no vgroup was saved.
 func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.Part, skippable bool, err error)) (backup.Manifest, error) {
-	w := backup.Manifest{Users: t.users}
+	manifest := backup.Manifest{Users: t.users}
 	for _, s := range shards {
 		switch p, skippable, err := save(s); {
 		case err == nil:
-			w.Parts = append(w.Parts, p)
+			manifest.Parts = append(manifest.Parts, p)
 		case skippable:
 			t.noRetry = true
-			w.Missing = append(w.Missing, backup.MissingVgroup{Database: s.Database, Group: s.Group, Reason: err.Error()})
+			manifest.Missing = append(manifest.Missing, backup.MissingVgroup{Database: s.Database, Group: s.Group, Reason: err.Error()})
 			t.printf("%s, vgroup %d: cannot be read, skipped", s.Database, s.Group)
 		default:
-			return w, fmt.Errorf("%s, vgroup %d: %w", s.Database, s.Group, err)
+			return manifest, fmt.Errorf("%s, vgroup %d: %w", s.Database, s.Group, err)
 		}
 	}
-	if len(w.Parts) == 0 {
-		return w, fmt.Errorf("no vgroup could be read: %s", w.Missing[0])
+	if len(manifest.Parts) == 0 {
+		return manifest, fmt.Errorf("no vgroup could be read: %s", manifest.Missing[0])
 	}
-	return w, nil
+	return manifest, nil
 }
 
 // recordBackup records in the cluster which databases were saved completely.
-func (t *Tool) recordBackup(ctx context.Context, w backup.Manifest) error {
+func (t *Tool) recordBackup(ctx context.Context, manifest backup.Manifest) error {
 	var names []string
-	for _, p := range w.Parts {
-		if !slices.ContainsFunc(w.Missing, func(g backup.MissingVgroup) bool { return g.Database == p.Shard.Database }) {
+	for _, p := range manifest.Parts {
+		if !slices.ContainsFunc(manifest.Missing, func(g backup.MissingVgroup) bool { return g.Database == p.Shard.Database }) {
 			names = append(names, p.Shard.Database)
 		}
 	}
@@ -138,11 +138,11 @@ func (t *Tool) recordBackup(ctx context.Context, w backup.Manifest) error {
 }
 
 // reportSaved reports the result of a backup, to the cluster and to the user.
-func (t *Tool) reportSaved(ctx context.Context, w backup.Manifest) error {
-	if err := t.recordBackup(ctx, w); err != nil {
+func (t *Tool) reportSaved(ctx context.Context, manifest backup.Manifest) error {
+	if err := t.recordBackup(ctx, manifest); err != nil {
 		t.printf("The backup is saved, but the cluster has not recorded its time: %v", err)
 	}
-	return t.report(w.Parts, missingLines(w.Missing, Selection{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
+	return t.report(manifest.Parts, missingLines(manifest.Missing, Selection{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
 }
 
 // report prints the totals of a backup, and returns an error if data is missing.
@@ -157,9 +157,9 @@ func (t *Tool) report(parts []backup.Part, missing []string, remedy string) erro
 }
 
 // writeManifest writes the manifest of a backup, with the current time.
-func writeManifest(to io.Writer, w backup.Manifest) error {
-	w.Taken = time.Now().UTC().Truncate(time.Second)
-	b, err := w.Append(nil)
+func writeManifest(to io.Writer, manifest backup.Manifest) error {
+	manifest.Taken = time.Now().UTC().Truncate(time.Second)
+	b, err := manifest.Append(nil)
 	if err != nil {
 		return err
 	}
@@ -169,8 +169,8 @@ func writeManifest(to io.Writer, w backup.Manifest) error {
 	return nil
 }
 
-// shards returns the vgroups to back up. It also stores the host's data disk and the users in t.
-func (t *Tool) shards(ctx context.Context, databases []string) ([]backup.Shard, error) {
+// fetchPlan returns the vgroups to back up. It also stores the host's data disk and the users in t.
+func (t *Tool) fetchPlan(ctx context.Context, databases []string) ([]backup.Shard, error) {
 	resp, err := t.client.Get(ctx, "/api/v1/backup?"+url.Values{"database": databases}.Encode())
 	if err != nil {
 		return nil, err
@@ -306,8 +306,8 @@ func (t *Tool) intactDays(ctx context.Context, dir string, g id.Group) (dayIndex
 	return s, nil
 }
 
-// readFile verifies and returns the single part in a vgroup's own file.
-func readFile(name string) (backup.Part, error) {
+// readVgroupFile verifies and returns the single part in a vgroup's own file.
+func readVgroupFile(name string) (backup.Part, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return backup.Part{}, err
@@ -356,7 +356,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 		return d.group, err
 	}
 	for _, days := range splitDays(d.group.Days, maxFileDays) {
-		if err := d.file(dayFileName(s.Group, days), days, put); err != nil {
+		if err := d.storeFile(dayFileName(s.Group, days), days, put); err != nil {
 			return d.group, err
 		}
 	}
@@ -379,8 +379,8 @@ type download struct {
 	unchanged uint64      // rows that were not sent
 }
 
-// file stores a day file, unless it already exists with exactly these days.
-func (d *download) file(name string, days []backup.Day, put storeFunc) error {
+// storeFile stores a day file, unless it already exists with exactly these days.
+func (d *download) storeFile(name string, days []backup.Day, put storeFunc) error {
 	sent := func(day backup.Day) bool { return !d.known[day.Digest] }
 	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, sent) {
 		for _, day := range days {
@@ -390,7 +390,7 @@ func (d *download) file(name string, days []backup.Day, put storeFunc) error {
 	}
 	return put(name, func(to io.Writer) error {
 		for _, day := range days {
-			if err := d.day(to, day); err != nil {
+			if err := d.writeDay(to, day); err != nil {
 				return err
 			}
 		}
@@ -398,8 +398,8 @@ func (d *download) file(name string, days []backup.Day, put storeFunc) error {
 	})
 }
 
-// day writes the part of a day, from the host's answer or from the file that has it.
-func (d *download) day(to io.Writer, day backup.Day) (err error) {
+// writeDay writes the part of a day, from the host's answer or from the file that has it.
+func (d *download) writeDay(to io.Writer, day backup.Day) (err error) {
 	old := d.existing.days[day]
 	p := old.Part
 	if d.known[day.Digest] && old.Day == day {
@@ -438,9 +438,9 @@ type errWriter struct {
 }
 
 // Write implements io.Writer.
-func (s *errWriter) Write(b []byte) (n int, err error) {
-	if s.err == nil {
-		n, s.err = s.to.Write(b)
+func (w *errWriter) Write(b []byte) (n int, err error) {
+	if w.err == nil {
+		n, w.err = w.to.Write(b)
 	}
-	return n, s.err
+	return n, w.err
 }

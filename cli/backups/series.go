@@ -102,11 +102,11 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 func expired(paths []string, count int) (old []string) {
 	newer, newerComplete := 0, 0
 	for _, path := range slices.Backward(paths) {
-		w, err := readManifest(path)
-		complete := err == nil && len(w.Missing) == 0
+		manifest, err := readManifest(path)
+		complete := err == nil && len(manifest.Missing) == 0
 		// A backup whose manifest is unreadable is kept like a complete one, but does not count
 		// as one.
-		if newerComplete >= count || newer >= count && len(w.Missing) > 0 {
+		if newerComplete >= count || newer >= count && len(manifest.Missing) > 0 {
 			old = append(old, path)
 		}
 		if newer++; complete {

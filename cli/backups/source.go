@@ -35,8 +35,8 @@ type visitor func(backup.Frame, backup.Part) error
 // open opens a backup. from is a backup directory, a series (whose newest backup is used), a
 // stream saved to a file, or "-" for standard input. In a directory, only the chosen databases and
 // days are read.
-func (t *Tool) open(from string, c Selection) (*source, error) {
-	s := &source{selection: c}
+func (t *Tool) open(from string, sel Selection) (*source, error) {
+	s := &source{selection: sel}
 	if from == "-" {
 		s.stream = os.Stdin
 		return s, nil
@@ -64,8 +64,8 @@ func (t *Tool) open(from string, c Selection) (*source, error) {
 		}
 	}
 	s.users = manifest.Users
-	s.parts = slices.DeleteFunc(manifest.Parts, func(p backup.Part) bool { return !c.includes(p.Shard.Database) })
-	s.missing = append(s.missing, missingLines(manifest.Missing, c)...)
+	s.parts = slices.DeleteFunc(manifest.Parts, func(p backup.Part) bool { return !sel.includes(p.Shard.Database) })
+	s.missing = append(s.missing, missingLines(manifest.Missing, sel)...)
 	return s, err
 }
 
@@ -81,7 +81,7 @@ func findParts(dir string) (parts []backup.Part) {
 	files, _ := os.ReadDir(dir) // the caller has an error to report already
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), partPrefix) && !strings.Contains(f.Name(), ".") {
-			if p, err := readFile(filepath.Join(dir, f.Name())); err == nil {
+			if p, err := readVgroupFile(filepath.Join(dir, f.Name())); err == nil {
 				parts = append(parts, p)
 			}
 		}
@@ -142,9 +142,9 @@ func (s *source) walkStream(visit visitor) error {
 		case err != nil:
 			return err
 		case f.Kind == backup.KindManifest:
-			var w backup.Manifest
-			w, err = f.Manifest()
-			s.missing, s.users, ended = missingLines(w.Missing, s.selection), w.Users, true
+			var manifest backup.Manifest
+			manifest, err = f.Manifest()
+			s.missing, s.users, ended = missingLines(manifest.Missing, s.selection), manifest.Users, true
 		default:
 			err = visit(f, r.Part())
 		}
@@ -164,7 +164,7 @@ func (s *source) walkGroup(listed backup.Part, visit visitor) error {
 		return err
 	}
 	name := partName(listed.Shard.Group)
-	head, err := readFile(filepath.Join(s.dir, name))
+	head, err := readVgroupFile(filepath.Join(s.dir, name))
 	if err == nil && !bytes.Equal(head.Sum, listed.Sum) {
 		err = fmt.Errorf("%s: %w", filepath.Join(s.dir, name), errWrongBackup)
 	}
@@ -198,7 +198,7 @@ var errNoFile = errors.New("the file is missing")
 // readAll reads the vgroup's own file, which holds head, and the days that it lists.
 func (g *groupReader) readAll(head backup.Part) error {
 	g.read.Days, g.read.Tables = head.Days, head.Tables
-	if err := g.file(partName(head.Shard.Group), nil, g.visit); err != nil {
+	if err := g.visitFile(partName(head.Shard.Group), nil, g.visit); err != nil {
 		return err
 	}
 	names, err := dayFiles(g.dir, head.Shard.Group)
@@ -210,7 +210,7 @@ func (g *groupReader) readAll(head backup.Part) error {
 		if !slices.ContainsFunc(within, g.selection.includesDay) {
 			continue
 		}
-		if err := g.file(name, within, g.visit); err != nil {
+		if err := g.visitFile(name, within, g.visit); err != nil {
 			return err
 		}
 	}
@@ -258,16 +258,16 @@ func (g *groupReader) salvage() error {
 		return g.visit(f, p)
 	}
 	for _, name := range names {
-		if err := g.file(name, nil, define); err != nil {
+		if err := g.visitFile(name, nil, define); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// file visits the super tables and tables of one file. Every frame has its own checksum, so
+// visitFile visits the super tables and tables of one file. Every frame has its own checksum, so
 // no damaged row is visited. want is the days that the file must hold, or nil to take any part.
-func (g *groupReader) file(name string, want []backup.Day, visit visitor) error {
+func (g *groupReader) visitFile(name string, want []backup.Day, visit visitor) error {
 	read := map[backup.Day]backup.Part{}
 	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, p backup.Part, _ int64) error {
 		if want != nil && (!slices.Contains(want, p.Day) || !g.selection.includesDay(p.Day)) {

@@ -13,9 +13,9 @@ import (
 
 const codeUserExists = 0x0350
 
-// LoadUsers creates the users of a backup that the cluster lacks, with their grants. It never
+// RestoreUsers creates the users of a backup that the cluster lacks, with their grants. It never
 // changes an existing user, and it restores no rows.
-func (t *Tool) LoadUsers(ctx context.Context, from string) error {
+func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
 	in, err := t.open(from, Selection{})
 	if err != nil {
 		return err
@@ -37,15 +37,15 @@ func (t *Tool) LoadUsers(ctx context.Context, from string) error {
 		return g.Database != "" && !slices.ContainsFunc(databases.Data, func(row []any) bool { return row[0] == g.Database })
 	}
 	for _, u := range in.users {
-		if err := t.loadUser(ctx, u, missing); err != nil {
+		if err := t.restoreUser(ctx, u, missing); err != nil {
 			return fmt.Errorf("restore user %s: %w", u.Name, err)
 		}
 	}
 	return nil
 }
 
-// loadUser creates one user, without the grants whose database is missing.
-func (t *Tool) loadUser(ctx context.Context, u backup.User, missing func(backup.Grant) bool) error {
+// restoreUser creates one user, without the grants whose database is missing.
+func (t *Tool) restoreUser(ctx context.Context, u backup.User, missing func(backup.Grant) bool) error {
 	all := len(u.Grants)
 	u.Grants = slices.DeleteFunc(u.Grants, missing)
 	body, err := json.Marshal(u)

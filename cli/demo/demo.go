@@ -85,7 +85,7 @@ func Run(ctx context.Context, config Config) (err error) {
 	if config.Grow {
 		err = s.grow(ctx)
 	} else {
-		stopView := s.show(ctx)
+		stopView := s.startLiveView(ctx)
 		err = s.run(ctx)
 		stopView()
 	}
@@ -218,7 +218,7 @@ func (s *scenario) killEach(ctx context.Context) error {
 	if err := s.awaitHealthy(ctx); err != nil {
 		return err
 	}
-	if err := s.write(ctx); err != nil {
+	if err := s.observeLoad(ctx); err != nil {
 		return err
 	}
 	for _, victim := range []func(context.Context) (*process, error){
@@ -254,7 +254,7 @@ func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 	if err != nil {
 		return err
 	}
-	if err := s.write(ctx); err != nil {
+	if err := s.observeLoad(ctx); err != nil {
 		return err
 	}
 	longest := s.load.stall(at, time.Now())
@@ -269,11 +269,11 @@ func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 		return s.withLog(err, p)
 	}
 	s.logf("recovered after %.1f s: both hosts in sync, arbitrator idle", time.Since(back).Seconds())
-	return s.write(ctx)
+	return s.observeLoad(ctx)
 }
 
-// write lets the load run undisturbed for steadyPeriod and prints the number of acknowledged rows.
-func (s *scenario) write(ctx context.Context) error {
+// observeLoad lets the load run undisturbed for steadyPeriod and prints the number of acknowledged rows.
+func (s *scenario) observeLoad(ctx context.Context) error {
 	if loop.Pause(ctx, steadyPeriod) != nil {
 		return ctx.Err()
 	}
@@ -370,7 +370,7 @@ var errLost = errors.New("the stored rows do not match the acknowledged writes")
 // verify verifies that all acknowledged rows are stored. It reads each row through the cluster,
 // and compares the row counts and digests of each host's replicas.
 func (s *scenario) verify(ctx context.Context) error {
-	acked, counted, err := s.load.counts()
+	acked, numbered, err := s.load.counts()
 	if err != nil {
 		return fmt.Errorf("write failed: %w", err)
 	}
@@ -378,8 +378,8 @@ func (s *scenario) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	total := counted + s.machine.acked.Load()
-	s.logf("rows acknowledged    %d counted, %d of this machine's metrics", counted, s.machine.acked.Load())
+	total := numbered + s.machine.acked.Load()
+	s.logf("rows acknowledged    %d counted, %d of this machine's metrics", numbered, s.machine.acked.Load())
 
 	c, err := s.census(ctx, s.rig.hosts, catchUpTimeout)
 	if err != nil {

@@ -35,7 +35,7 @@ type phase struct {
 
 // grow runs the scenario that adds two hosts to a two-host cluster under load.
 func (s *scenario) grow(ctx context.Context) error {
-	if err := s.bootstrap(ctx, fmt.Sprintf("CREATE DATABASE demo REPLICA 2 VGROUPS %d", growVgroups), createCounted); err != nil {
+	if err := s.bootstrap(ctx, fmt.Sprintf("CREATE DATABASE demo REPLICA 2 VGROUPS %d", growVgroups), createNumbered); err != nil {
 		return err
 	}
 	l := &steadyLoad{client: s.client, base: time.Now().Add(-time.Hour).UnixMilli()}

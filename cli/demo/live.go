@@ -56,9 +56,9 @@ type counterSample struct {
 	bytes uint64
 }
 
-// show starts the live view if the output is a terminal. The returned function stops the view and
+// startLiveView starts the live view if the output is a terminal. The returned function stops the view and
 // prints the event lines.
-func (s *scenario) show(ctx context.Context) (stop func()) {
+func (s *scenario) startLiveView(ctx context.Context) (stop func()) {
 	out, ok := terminal(s.config.Out)
 	if !ok {
 		return func() {}
@@ -152,9 +152,9 @@ func (l *live) view(width int) *view {
 		_, v.rows, _ = j.mu.load.counts()
 		v.columns = j.mu.load.columns(now, columnSpan, min(width, int(v.elapsed/columnSpan)+1))
 		v.stall = j.mu.load.stall(j.start, now)
-		for _, b := range j.mu.processEvents {
-			if b.isKill {
-				v.stallSinceKill = j.mu.load.stall(b.at, now)
+		for _, e := range j.mu.processEvents {
+			if e.isKill {
+				v.stallSinceKill = j.mu.load.stall(e.at, now)
 			}
 		}
 	}

@@ -82,7 +82,7 @@ func TestLiveView(t *testing.T) {
 			config: Config{Out: out}, journal: newJournal(out), client: c,
 			rig: &rig{arbitrator: offline("arbitrator"), hosts: []*process{offline("host A"), offline("host B")}},
 		}
-		return s, s.show(context.Background())
+		return s, s.startLiveView(context.Background())
 	}
 
 	user, screen := openTerminal(t, 80, 24)

@@ -40,53 +40,53 @@ const outageDuration = 4 * time.Second
 
 // runPair is Run for two clusters.
 func runPair(ctx context.Context, config Config, dir string) error {
-	j := &pairScenario{journal: newJournal(config.Out), config: config, east: &site{name: "east"}, west: &site{name: "west"}, base: time.Now()}
-	err := j.run(ctx, dir)
+	ps := &pairScenario{journal: newJournal(config.Out), config: config, east: &site{name: "east"}, west: &site{name: "west"}, base: time.Now()}
+	err := ps.run(ctx, dir)
 	if config.Keep && err == nil {
-		fmt.Fprint(config.Out, j.keptHelp(dir))
+		fmt.Fprint(config.Out, ps.keptHelp(dir))
 		return nil
 	}
-	for _, s := range j.sites() {
+	for _, s := range ps.sites() {
 		if s.client != nil {
 			s.client.Close()
 			s.rig.stop()
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		j.logf("data and logs are kept in %s", dir)
+		ps.logf("data and logs are kept in %s", dir)
 		return err
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-func (j *pairScenario) sites() []*site { return []*site{j.east, j.west} }
+func (ps *pairScenario) sites() []*site { return []*site{ps.east, ps.west} }
 
-func (j *pairScenario) run(ctx context.Context, dir string) error {
-	for _, s := range j.sites() {
-		if err := j.open(ctx, s, filepath.Join(dir, s.name)); err != nil {
+func (ps *pairScenario) run(ctx context.Context, dir string) error {
+	for _, s := range ps.sites() {
+		if err := ps.open(ctx, s, filepath.Join(dir, s.name)); err != nil {
 			return err
 		}
 	}
-	if err := j.join(ctx); err != nil {
+	if err := ps.join(ctx); err != nil {
 		return err
 	}
-	j.logf("both clusters write to the same tables")
-	if err := j.writeDuring(ctx, j.east, j.outage); err != nil {
+	ps.logf("both clusters write to the same tables")
+	if err := ps.writeDuring(ctx, ps.east, ps.outage); err != nil {
 		return err
 	}
-	return j.verify(ctx)
+	return ps.verify(ctx)
 }
 
 // open starts one cluster.
-func (j *pairScenario) open(ctx context.Context, s *site, dir string) (err error) {
+func (ps *pairScenario) open(ctx context.Context, s *site, dir string) (err error) {
 	hosts := 2
-	if j.config.Single {
+	if ps.config.Single {
 		hosts = 1
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return fmt.Errorf("create the demo directory: %w", err)
 	}
-	if s.rig, err = newRig(dir, hosts, "", j.config.Keep); err != nil {
+	if s.rig, err = newRig(dir, hosts, "", ps.config.Keep); err != nil {
 		return err
 	}
 	for _, p := range s.processes() {
@@ -97,9 +97,9 @@ func (j *pairScenario) open(ctx context.Context, s *site, dir string) (err error
 	if s.client, err = client.New(c); err != nil {
 		return err
 	}
-	s.journal = j.journal
+	s.journal = ps.journal
 	create := fmt.Sprintf("CREATE DATABASE demo REPLICA %d", hosts)
-	if !j.config.Single {
+	if !ps.config.Single {
 		return s.bootstrap(ctx, create)
 	}
 	if err := s.start(s.processes()...); err != nil {
@@ -123,26 +123,26 @@ func (s *site) endPoints() (list []string) {
 }
 
 // join creates a pipe in each direction and the tables, and waits until both sites are in sync.
-func (j *pairScenario) join(ctx context.Context) error {
-	for i, s := range j.sites() {
-		to := j.sites()[1-i]
+func (ps *pairScenario) join(ctx context.Context) error {
+	for i, s := range ps.sites() {
+		to := ps.sites()[1-i]
 		if err := s.exec(ctx, fmt.Sprintf("CREATE PIPE to_%s WITH SINK ('sink.node-urls'='%s')", to.name, strings.Join(to.endPoints(), ","))); err != nil {
 			return err
 		}
 	}
-	j.logf("tables are created in the east only")
+	ps.logf("tables are created in the east only")
 	for w := range writers {
-		if err := j.east.exec(ctx, fmt.Sprintf("CREATE TABLE "+tableName+" (ts TIMESTAMP, n BIGINT)", w)); err != nil {
+		if err := ps.east.exec(ctx, fmt.Sprintf("CREATE TABLE "+tableName+" (ts TIMESTAMP, n BIGINT)", w)); err != nil {
 			return err
 		}
 	}
-	return j.awaitSync(ctx)
+	return ps.awaitSync(ctx)
 }
 
 // writeDuring runs a write load on s while meanwhile runs.
-func (j *pairScenario) writeDuring(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
-	j.base = j.base.AddDate(0, 0, -1)
-	l := &load{client: s.client, base: j.base.UnixMilli()}
+func (ps *pairScenario) writeDuring(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
+	ps.base = ps.base.AddDate(0, 0, -1)
+	l := &load{client: s.client, base: ps.base.UnixMilli()}
 	s.loads = append(s.loads, l)
 	err := l.during(ctx, meanwhile)
 	_, _, failed := l.counts()
@@ -153,40 +153,40 @@ func pause(ctx context.Context) error { return loop.Pause(ctx, steadyPeriod) }
 
 // outage kills and restarts the west cluster while the east one takes writes. The west's clients
 // write only before and after the outage.
-func (j *pairScenario) outage(ctx context.Context) (err error) {
-	if err := j.writeDuring(ctx, j.west, pause); err != nil {
+func (ps *pairScenario) outage(ctx context.Context) (err error) {
+	if err := ps.writeDuring(ctx, ps.west, pause); err != nil {
 		return err
 	}
-	if j.west.beforeKill, err = j.west.pipeCounters(ctx); err != nil {
+	if ps.west.beforeKill, err = ps.west.pipeCounters(ctx); err != nil {
 		return err
 	}
-	at, before := time.Now(), j.east.written()
-	for _, p := range j.west.processes() {
+	at, before := time.Now(), ps.east.written()
+	for _, p := range ps.west.processes() {
 		if _, err := p.kill(); err != nil {
 			return err
 		}
-		j.logf("SIGKILL %s", p.name)
+		ps.logf("SIGKILL %s", p.name)
 	}
 	if err := loop.Pause(ctx, outageDuration); err != nil {
 		return err
 	}
-	j.logf("the east accepted %d rows during the outage; its longest time without an acknowledgement was %d ms",
-		j.east.written()-before, j.east.loads[0].stall(at, time.Now()).Milliseconds())
-	if err := j.west.start(j.west.processes()...); err != nil {
+	ps.logf("the east accepted %d rows during the outage; its longest time without an acknowledgement was %d ms",
+		ps.east.written()-before, ps.east.loads[0].stall(at, time.Now()).Milliseconds())
+	if err := ps.west.start(ps.west.processes()...); err != nil {
 		return err
 	}
-	if _, err := j.west.rows(ctx); err != nil { // blocks until masters are elected
+	if _, err := ps.west.rows(ctx); err != nil { // blocks until masters are elected
 		return err
 	}
-	j.logf("both clusters write again, without manual intervention")
-	return j.writeDuring(ctx, j.west, pause)
+	ps.logf("both clusters write again, without manual intervention")
+	return ps.writeDuring(ctx, ps.west, pause)
 }
 
 // awaitSync waits until each site has received the other's entire log. It checks the east twice,
 // because data shipped from the west adds entries to the east's log.
-func (j *pairScenario) awaitSync(ctx context.Context) error {
+func (ps *pairScenario) awaitSync(ctx context.Context) error {
 	return await(ctx, "all streams in sync", catchUpTimeout, func(ctx context.Context) (bool, error) {
-		for _, s := range append(j.sites(), j.east) {
+		for _, s := range append(ps.sites(), ps.east) {
 			streams, err := s.client.Query(ctx, "SHOW REPLICATION STREAMS")
 			if err != nil {
 				return false, err
@@ -200,14 +200,14 @@ func (j *pairScenario) awaitSync(ctx context.Context) error {
 }
 
 // keptHelp returns commands to try on clusters that are left running, and the command to stop them.
-func (j *pairScenario) keptHelp(dir string) string {
+func (ps *pairScenario) keptHelp(dir string) string {
 	pids := ""
-	for _, s := range j.sites() {
+	for _, s := range ps.sites() {
 		for _, p := range s.processes() {
 			pids += fmt.Sprintf(" %d", p.pid())
 		}
 	}
-	east, west := j.east.rig.hosts[0], j.west.rig.hosts[0]
+	east, west := ps.east.rig.hosts[0], ps.west.rig.hosts[0]
 	return fmt.Sprintf(`
 The clusters are still running. Try
 
@@ -272,12 +272,12 @@ type siteResults struct {
 
 // measureEcho writes only to other and returns the counters of s. Any row that s sends meanwhile is an
 // echo.
-func (j *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCounters, error) {
+func (ps *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCounters, error) {
 	before, err := s.pipeCounters(ctx)
 	if err != nil {
 		return pipeCounters{}, err
 	}
-	if err := errors.Join(j.writeDuring(ctx, other, pause), j.awaitSync(ctx)); err != nil {
+	if err := errors.Join(ps.writeDuring(ctx, other, pause), ps.awaitSync(ctx)); err != nil {
 		return pipeCounters{}, err
 	}
 	after, err := s.pipeCounters(ctx)
@@ -286,8 +286,8 @@ func (j *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCou
 }
 
 // collectResults reads back from s every row that either site has acknowledged, and fills in f.
-func (j *pairScenario) collectResults(ctx context.Context, s *site, f *siteResults) error {
-	for _, l := range slices.Concat(j.east.loads, j.west.loads) {
+func (ps *pairScenario) collectResults(ctx context.Context, s *site, f *siteResults) error {
+	for _, l := range slices.Concat(ps.east.loads, ps.west.loads) {
 		acked, _, _ := l.counts()
 		missing, err := s.countMissing(ctx, l.base, acked[:])
 		if err != nil {
@@ -307,42 +307,42 @@ func (j *pairScenario) collectResults(ctx context.Context, s *site, f *siteResul
 	return err
 }
 
-func (j *pairScenario) verify(ctx context.Context) (err error) {
-	if err := j.awaitSync(ctx); err != nil {
+func (ps *pairScenario) verify(ctx context.Context) (err error) {
+	if err := ps.awaitSync(ctx); err != nil {
 		return err
 	}
-	j.logf("in sync again; now one side writes at a time, and the other must send nothing back")
+	ps.logf("in sync again; now one side writes at a time, and the other must send nothing back")
 	var found [2]siteResults
-	for i, s := range j.sites() {
-		if found[i].echo, err = j.measureEcho(ctx, s, j.sites()[1-i]); err != nil {
+	for i, s := range ps.sites() {
+		if found[i].echo, err = ps.measureEcho(ctx, s, ps.sites()[1-i]); err != nil {
 			return err
 		}
 	}
-	for i, s := range j.sites() {
-		if err := j.collectResults(ctx, s, &found[i]); err != nil {
+	for i, s := range ps.sites() {
+		if err := ps.collectResults(ctx, s, &found[i]); err != nil {
 			return err
 		}
 	}
-	return j.printVerdict(found[0], found[1])
+	return ps.printVerdict(found[0], found[1])
 }
 
 // printVerdict prints the verdict. A duplicate row overwrites itself, so deliveries are also counted
 // to detect duplicates. That count may omit deliveries made at the moment of the kill.
-func (j *pairScenario) printVerdict(east, west siteResults) error {
+func (ps *pairScenario) printVerdict(east, west siteResults) error {
 	lost, echo, duplicates := east.lost+west.lost, east.echo.sent+west.echo.sent, int64(0)
 	for _, f := range []siteResults{east, west} {
 		duplicates += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
 	}
-	j.logf("rows acknowledged    %d in the east, %d in the west", east.written, west.written)
-	j.logf("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.checksum.Sum, west.checksum.Sum)
-	j.logf("lost                 %d (each row was read back on both sides)", lost)
-	j.logf("duplicated           %d (deliveries of %d and %d rows were counted)", duplicates, east.delivered, west.delivered)
-	j.logf("echo                 %d (rows that a side sent while only the other wrote)", echo)
-	counted := min(east.delivered, west.delivered, east.echo.filtered, west.echo.filtered) > 0
-	if lost != 0 || duplicates != 0 || echo != 0 || !counted || east.checksum != west.checksum {
-		j.logf("VERDICT              FAILED")
+	ps.logf("rows acknowledged    %d in the east, %d in the west", east.written, west.written)
+	ps.logf("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.checksum.Sum, west.checksum.Sum)
+	ps.logf("lost                 %d (each row was read back on both sides)", lost)
+	ps.logf("duplicated           %d (deliveries of %d and %d rows were counted)", duplicates, east.delivered, west.delivered)
+	ps.logf("echo                 %d (rows that a side sent while only the other wrote)", echo)
+	countersWork := min(east.delivered, west.delivered, east.echo.filtered, west.echo.filtered) > 0
+	if lost != 0 || duplicates != 0 || echo != 0 || !countersWork || east.checksum != west.checksum {
+		ps.logf("VERDICT              FAILED")
 		return errors.New("the two clusters do not have each acknowledged row exactly once")
 	}
-	j.logf("VERDICT              nothing lost, duplicated or echoed: both clusters have identical data")
+	ps.logf("VERDICT              nothing lost, duplicated or echoed: both clusters have identical data")
 	return nil
 }

@@ -4,8 +4,8 @@ package demo
 
 import "syscall"
 
-// attributes returns the attributes of a child process. Ctrl-C does not reach the child, so the
+// procAttr returns the attributes of a child process. Ctrl-C does not reach the child, so the
 // demo can stop it in order. If keep is true, the child outlives the terminal.
-func attributes(keep bool) *syscall.SysProcAttr {
+func procAttr(keep bool) *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: !keep, Setsid: keep}
 }

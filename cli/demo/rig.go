@@ -105,7 +105,7 @@ func (p *process) start() error {
 	defer out.Close()
 	cmd := exec.Command(p.path, p.args...)
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.SysProcAttr = attributes(p.keep)
+	cmd.SysProcAttr = procAttr(p.keep)
 	started, done := make(chan error, 1), make(chan struct{})
 	go func() {
 		defer close(done)

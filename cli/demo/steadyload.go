@@ -42,7 +42,7 @@ const (
 	noteBytes      = 1000 // random text per row
 	fillBytes      = steadyTables * fillStatements * fillRows * noteBytes
 
-	createCounted = "CREATE STABLE demo.counted (ts TIMESTAMP, n BIGINT, note VARCHAR(1000)) TAGS (writer INT)"
+	createNumbered = "CREATE STABLE demo.counted (ts TIMESTAMP, n BIGINT, note VARCHAR(1000)) TAGS (writer INT)"
 )
 
 // fill creates the tables and writes the initial data.

@@ -156,14 +156,14 @@ func bars(columns []int64, width int) string {
 func (v *view) marks(width int) string {
 	n := min(len(v.columns), width)
 	line := []rune(strings.Repeat(" ", n))
-	for _, b := range v.processEvents {
-		at := n - 1 - int(v.now.Sub(b.at)/columnSpan)
+	for _, e := range v.processEvents {
+		at := n - 1 - int(v.now.Sub(e.at)/columnSpan)
 		if at < 0 || at >= n {
 			continue
 		}
 		text := "+"
-		if b.isKill {
-			text = "× " + b.name
+		if e.isKill {
+			text = "× " + e.name
 		}
 		rest := line[at:] // overwrite the rest of any earlier label
 		for i := range rest {

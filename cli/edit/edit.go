@@ -52,7 +52,7 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 	}
 	defer func() { _ = term.Restore(int(e.in.Fd()), state) }() // fails only if the terminal is gone
 	e.shown, e.shownHint = layout{}, ""
-	s := session{Editor: e, first: first, next: next, historyIndex: len(e.history)}
+	s := session{Editor: e, firstPrompt: first, nextPrompt: next, historyIndex: len(e.history)}
 	for {
 		k, ok := e.keys.next()
 		if !ok {
@@ -77,7 +77,7 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 			e.addHistory(s.String())
 			return s.String(), nil
 		}
-		s.do(k)
+		s.handleKey(k)
 	}
 }
 
@@ -130,14 +130,14 @@ func (e *Editor) addHistory(text string) {
 type session struct {
 	*Editor
 	text
-	first, next  string
-	historyIndex int    // index of the displayed history entry; len(history) for new text
-	draft        string // the new text, saved while a history entry is displayed
-	searchTerm   string // the term of the search in progress
+	firstPrompt, nextPrompt string
+	historyIndex            int    // index of the displayed history entry; len(history) for new text
+	draft                   string // the new text, saved while a history entry is displayed
+	searchTerm              string // the term of the search in progress
 }
 
-// do handles a key that does not end the input.
-func (s *session) do(k keystroke) {
+// handleKey handles a key that does not end the input.
+func (s *session) handleKey(k keystroke) {
 	if k.key != search {
 		s.searchTerm = ""
 	}
@@ -198,7 +198,7 @@ func (s *session) draw(hint string) {
 	if uniseg.StringWidth(hint) >= width {
 		hint = "" // it would wrap
 	}
-	s.show(s.layOut(width, s.first, s.next).window(height-1), hint)
+	s.show(s.layOut(width, s.firstPrompt, s.nextPrompt).window(height-1), hint)
 }
 
 // finish moves the cursor to the end of the text, prints word, and starts a new line.

@@ -19,7 +19,7 @@ func typeInput(s *session, bytes string, chunkSize int) string {
 		s.keys.bytes = append(s.keys.bytes, bytes[:n]...)
 		bytes = bytes[n:]
 		for k, ok := s.keys.next(); ok; k, ok = s.keys.next() {
-			s.do(k)
+			s.handleKey(k)
 		}
 	}
 	return s.String()
@@ -28,7 +28,7 @@ func typeInput(s *session, bytes string, chunkSize int) string {
 func newSession(out io.Writer, history ...string) *session {
 	e := New(nil, out)
 	e.history = history
-	return &session{Editor: e, first: "d> ", next: "   -> ", historyIndex: len(history)}
+	return &session{Editor: e, firstPrompt: "d> ", nextPrompt: "   -> ", historyIndex: len(history)}
 }
 
 // Text in any script arrives intact, regardless of how the input is split into chunks.
@@ -148,7 +148,7 @@ func TestScreen(t *testing.T) {
 		s := newSession(&got)
 		for range 60 {
 			typeInput(s, strokes[rng.IntN(len(strokes))], 100)
-			l, hint := s.layOut(width, s.first, s.next), ""
+			l, hint := s.layOut(width, s.firstPrompt, s.nextPrompt), ""
 			if rng.IntN(4) == 0 {
 				hint = "a hint"
 			}

@@ -23,9 +23,9 @@ const superUser = "root"
 // shipsAll reports whether the pipe ships all databases, including future ones.
 func (p pipe) shipsAll() bool { return strings.HasPrefix(p.databases, "*") }
 
-// needsMorePrivileges reports whether w may need privileges that the account of p lacks.
-func (w StartOptions) needsMorePrivileges(p pipe) bool {
-	return w.Users && !p.users || !p.shipsAll() && (w.All || len(w.Databases) > 0)
+// needsMorePrivileges reports whether opts may need privileges that the account of p lacks.
+func (opts StartOptions) needsMorePrivileges(p pipe) bool {
+	return opts.Users && !p.users || !p.shipsAll() && (opts.All || len(opts.Databases) > 0)
 }
 
 // accountsAt lists the dedicated accounts of the pipe at its sink.
@@ -50,7 +50,7 @@ func (c *cluster) names(ctx context.Context, statement string) (names []string, 
 // that set them, or none if the pipe keeps those that it has.
 //
 // An account that the operator has given to a pipe is replaced only on request (ExplicitUser).
-func (w StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
+func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
 	isNew := s.user == ""
 	switch {
 	case sink.Config.User != superUser && (isNew || sink.ExplicitUser):
@@ -76,23 +76,23 @@ func (w StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, r
 		keys = credentials(name, password)
 		s.before = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
 	}
-	s.sink, s.before = sink, append(s.before, w.grantStatements(s.pipe, name, databases)...)
+	s.sink, s.before = sink, append(s.before, opts.grantStatements(s.pipe, name, databases)...)
 	s.after = dropUsers(slices.DeleteFunc(accounts, func(old string) bool { return old == name }))
 	return keys, nil
 }
 
-// grantStatements returns the statements that grant account the privileges that p needs once w is applied.
+// grantStatements returns the statements that grant account the privileges that p needs once opts is applied.
 // existing lists the databases of the sink. The pipe creates the others, and gets REPLICATE on
 // them as their creator.
-func (w StartOptions) grantStatements(p pipe, account string, existing []string) (statements []string) {
+func (opts StartOptions) grantStatements(p pipe, account string, existing []string) (statements []string) {
 	grant := func(database string) {
 		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())
 	}
-	creates, users := w.All || p.shipsAll(), w.Users || p.users
+	creates, users := opts.All || p.shipsAll(), opts.Users || p.users
 	if creates {
 		grant("")
 	} else {
-		for _, name := range union(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), w.Databases) {
+		for _, name := range union(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), opts.Databases) {
 			if slices.Contains(existing, name) {
 				grant(name)
 			} else {

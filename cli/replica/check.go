@@ -127,8 +127,8 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	names := p.databases
 	if len(names) == 0 {
 		names = keysOf(sides[0].databases, sides[1].databases)
-		c.settings()
-		c.users()
+		c.compareSettings()
+		c.compareUsers()
 	}
 	for _, db := range names {
 		if err := p.compareDatabase(ctx, c, db); err != nil {
@@ -152,7 +152,7 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 	for _, f := range t.before {
 		t.pipes[slices.Index(p.sides[:], f.source)] = f.name
 	}
-	if !c.database(db, [2]bool{t.pipes[0] != "" || len(p.pipes) == 0, t.pipes[1] != ""}) {
+	if !c.compareDatabase(db, [2]bool{t.pipes[0] != "" || len(p.pipes) == 0, t.pipes[1] != ""}) {
 		return nil
 	}
 	oldest, recent := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
@@ -163,7 +163,7 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 	if t.after, err = streamsOf(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
-	if resyncFailed := c.contents(db, has, t); resyncFailed {
+	if resyncFailed := c.compareContents(db, has, t); resyncFailed {
 		return p.explain(ctx, c, db, t.pipes)
 	}
 	return nil
@@ -209,7 +209,7 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 		}
 	}
 	if err == nil && len(flows) > 0 {
-		err = t.await(ctx, p.pipes, p.databases)
+		err = t.awaitCaughtUp(ctx, p.pipes, p.databases)
 	}
 	if err != nil {
 		fmt.Fprintln(t.Log, err) // the comparison below reports the outcome

@@ -89,7 +89,7 @@ func keysOf[V any](a, b map[string]V) []string {
 	return slices.Compact(keys)
 }
 
-func (c *comparison) settings() {
+func (c *comparison) compareSettings() {
 	a, b := c.sides[0].settings, c.sides[1].settings
 	for _, name := range keysOf(a, b) {
 		if verdict := Note; !conf.SameValue(name, a[name], b[name]) {
@@ -101,7 +101,7 @@ func (c *comparison) settings() {
 	}
 }
 
-func (c *comparison) users() {
+func (c *comparison) compareUsers() {
 	a, b, before := c.sides[0].users, c.sides[1].users, len(c.findings)
 	for _, name := range keysOf(a, b) {
 		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {
@@ -128,9 +128,9 @@ func (c *comparison) users() {
 	}
 }
 
-// database compares the options of a database and reports whether its tables can be compared.
+// compareDatabase compares the options of a database and reports whether its tables can be compared.
 // wanted[i] is true if the database of side i should also exist on the other side.
-func (c *comparison) database(name string, wanted [2]bool) bool {
+func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
 	keepApart := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
 	switch missingSide := slices.Index([]string{a.precision, b.precision}, ""); {
@@ -153,7 +153,7 @@ func (c *comparison) database(name string, wanted [2]bool) bool {
 	case a.precision != b.precision:
 		c.add(Differs, subject, remedy{}, "%s: databases with different precisions cannot be replicated", c.formatBoth(a.options["precision"], b.options["precision"]))
 	default:
-		c.options(name, a, b)
+		c.compareOptions(name, a, b)
 		return true
 	}
 	return false
@@ -170,7 +170,7 @@ func (db database) createStatement(name string, replicas int) string {
 	return statement
 }
 
-func (c *comparison) options(name string, a, b database) {
+func (c *comparison) compareOptions(name string, a, b database) {
 	for _, option := range keysOf(a.options, b.options) {
 		if a.options[option] == b.options[option] {
 			continue
@@ -189,9 +189,9 @@ func (c *comparison) options(name string, a, b database) {
 // maxTables limits how many differing tables of a database are listed. The checksums cover all.
 const maxTables = 10
 
-// tables compares table definitions. pending is the verdict for differences that a pipe may still
+// compareTables compares table definitions. pending is the verdict for differences that a pipe may still
 // deliver.
-func (c *comparison) tables(db string, sides [2]definitions, pending Verdict) {
+func (c *comparison) compareTables(db string, sides [2]definitions, pending Verdict) {
 	named, owner := 0, 1 // owner is the side that may rename a column
 	if c.sides[1].notOwned[db] {
 		owner = 0
@@ -300,15 +300,15 @@ func (t traffic) isIdle() bool {
 	return slices.EqualFunc(t.before, t.after, func(a, b flow) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
 }
 
-// contents compares tables and rows. It reports whether they still differ after a resync by --fix.
-func (c *comparison) contents(db string, has [2]contents, t traffic) (resyncFailed bool) {
+// compareContents compares tables and rows. It reports whether they still differ after a resync by --fix.
+func (c *comparison) compareContents(db string, has [2]contents, t traffic) (resyncFailed bool) {
 	a, b, subject := has[0], has[1], "rows of "+db
 	f, halted := t.halted()
 	verdict := Differs
 	if halted && f.worst()["status"] == resyncing || !halted && !t.isIdle() {
 		verdict = Undecided
 	}
-	c.tables(db, [2]definitions{a.tables, b.tables}, verdict)
+	c.compareTables(db, [2]definitions{a.tables, b.tables}, verdict)
 	size := func(x contents) string {
 		return screen.Count(x.rows(), "row") + " in " + screen.Count(x.settled.Tables, "table")
 	}

@@ -77,7 +77,7 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string
 		switch {
 		case missingSide >= 0 && a.stable+b.stable != "" && !sides[missingSide].has(a.stable+b.stable): // its super table is reported
 		case missingSide >= 0:
-			r, why = c.missing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", own)
+			r, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", own)
 		case dropped >= 0 && a.stable != "": // its super table is reported
 		case dropped >= 0:
 			why = "the sink has a replicated DROP or RENAME of " + a.fields[dropped].name + " that the source lacks. To clear it, run at the source " +
@@ -112,13 +112,13 @@ func (c *comparison) ownDataRemedy(db string, pipes [2]string) string {
 	return merge + "back up the sink, DROP the table there and run --fix again"
 }
 
-func (c tableSet) has(table string) bool {
-	_, ok := c.tables[table]
+func (s tableSet) has(table string) bool {
+	_, ok := s.tables[table]
 	return ok
 }
 
-// missing explains why a side lacks a table. shipped is true if a pipe leads to that side.
-func (c *comparison) missing(table string, side int, inTrash, shipped bool, own string) (remedy, string) {
+// explainMissing explains why a side lacks a table. shipped is true if a pipe leads to that side.
+func (c *comparison) explainMissing(table string, side int, inTrash, shipped bool, own string) (remedy, string) {
 	here, other := c.sides[side].host, c.sides[1-side].host
 	switch {
 	case !shipped:

@@ -162,7 +162,7 @@ func quoted(names ...string) string {
 // step is the planned change to one pipe.
 type step struct {
 	pipe
-	done       string   // result to print on success
+	result     string   // result to print on success
 	statements []string // for the source
 
 	// before and after run at sink, around statements. They manage the pipe's account.
@@ -189,8 +189,8 @@ func (t *Tool) runSteps(ctx context.Context, steps []step) (err error) {
 			break
 		}
 		sink := strings.Join(s.urls, ",")
-		if done.add(s.name, s.source.name, sink, s.done); !t.JSON {
-			fmt.Fprintf(t.Out, "pipe %s from %s to %s: %s\n", s.name, s.source.name, sink, s.done)
+		if done.add(s.name, s.source.name, sink, s.result); !t.JSON {
+			fmt.Fprintf(t.Out, "pipe %s from %s to %s: %s\n", s.name, s.source.name, sink, s.result)
 		}
 		if s.abandonsAccount && sql.IsPipeAccount(s.user) {
 			fmt.Fprintf(t.Log, "The former account of pipe %s remains at %s. Remove it there with: %s\n", s.name, sink, &sql.DropUser{Name: s.user})
@@ -228,7 +228,7 @@ func (t *Tool) switchPipes(ctx context.Context, ids []string, statement sql.Swit
 	var steps []step
 	for _, p := range pipes {
 		statement.Name = p.name
-		steps = append(steps, step{pipe: p, done: done, statements: []string{statement.String()}})
+		steps = append(steps, step{pipe: p, result: done, statements: []string{statement.String()}})
 	}
 	return t.runSteps(ctx, steps)
 }
@@ -251,7 +251,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 		if p.state != "DISABLED" && !force {
 			return fmt.Errorf("pipe %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff shows its backlog", p.name, p.source.name)
 		}
-		steps = append(steps, step{pipe: p, done: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
+		steps = append(steps, step{pipe: p, result: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
 	}
 	for i := range steps {
 		if err := t.planAccountRemoval(ctx, &steps[i]); err != nil {
@@ -268,7 +268,7 @@ func (t *Tool) Skip(ctx context.Context, id, task string) error {
 		return err
 	}
 	statement := "SKIP PIPE " + quoted(id) + " TASK " + literal(task)
-	if err = t.runSteps(ctx, []step{{pipe: pipes[0], done: "skipped " + task, statements: []string{statement}}}); err == nil {
+	if err = t.runSteps(ctx, []step{{pipe: pipes[0], result: "skipped " + task, statements: []string{statement}}}); err == nil {
 		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is fixed, tnode replica check --fix sends them.")
 	}
 	return err

@@ -39,7 +39,7 @@ func TestCompareContents(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var c comparison
-			c.contents("d", [2]contents{tc.extra}, traffic{tc.before, tc.after, [2]string{"ab", "ba"}})
+			c.compareContents("d", [2]contents{tc.extra}, traffic{tc.before, tc.after, [2]string{"ab", "ba"}})
 			got := c.findings[0]
 			if repairs := len(slices.DeleteFunc(c.findings, func(f finding) bool { return !f.safe })); got.verdict != tc.want || repairs != tc.repairs {
 				t.Errorf("got %v with %d resyncs, want %v with %d: %s", got.verdict, repairs, tc.want, tc.repairs, got.what)
@@ -121,8 +121,8 @@ func TestMissingObjectOffersAlternative(t *testing.T) {
 		users: map[string]string{"ann": "ENABLE 1"}, grants: map[grant]bool{{"ann", "READ", sql.Scope{Database: "d"}}: true},
 		databases: map[string]database{"d": {precision: "ms"}},
 	}}}
-	c.users()
-	c.database("d", [2]bool{true})
+	c.compareUsers()
+	c.compareDatabase("d", [2]bool{true})
 	for i, want := range []string{"DROP USER ann", "REVOKE READ ON d.* FROM ann", "ALTER DATABASE d REPLICATE 0"} {
 		if f := c.findings[i]; f.safe || f.alternative != want {
 			t.Errorf("got %+v, want it left to the operator, with %s", f, want)
@@ -141,7 +141,7 @@ func TestOnlyAllWidensAPipe(t *testing.T) {
 func TestWiderGrantCoversNarrower(t *testing.T) {
 	all, one, other := grant{"ann", "WRITE", sql.Scope{}}, grant{"ann", "WRITE", sql.Scope{Database: "d"}}, grant{"ann", "READ", sql.Scope{Database: "d"}}
 	c := comparison{sides: [2]inventory{{grants: map[grant]bool{all: true}}, {grants: map[grant]bool{all: true, one: true, other: true}}}}
-	if c.users(); len(c.findings) != 1 || c.findings[0].statement != "GRANT READ ON d.* TO ann" {
+	if c.compareUsers(); len(c.findings) != 1 || c.findings[0].statement != "GRANT READ ON d.* TO ann" {
 		t.Errorf("got %+v, want READ alone to be missing", c.findings)
 	}
 }

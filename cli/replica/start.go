@@ -30,31 +30,31 @@ type StartOptions struct {
 }
 
 // Start creates a pipe or extends the existing one. It is idempotent.
-func (t *Tool) Start(ctx context.Context, w StartOptions) error {
+func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 	plan := t.planJoin
 	if len(t.Sink.Hosts) == 0 {
 		plan = t.planAddition
 	}
-	steps, err := plan(ctx, w)
+	steps, err := plan(ctx, opts)
 	if err != nil {
 		return err
 	}
 	var pipes []pipe
 	for _, s := range steps {
 		pipes = append(pipes, s.pipe)
-		if len(w.Databases) == 0 && !w.All && s.databases != "" && !s.shipsAll() {
+		if len(opts.Databases) == 0 && !opts.All && s.databases != "" && !s.shipsAll() {
 			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.source.name, s.databases)
 		}
 	}
-	if err := t.runSteps(ctx, steps); err != nil || !w.Wait {
+	if err := t.runSteps(ctx, steps); err != nil || !opts.Wait {
 		return err
 	}
-	if err := t.await(ctx, pipes, w.Databases); err != nil {
+	if err := t.awaitCaughtUp(ctx, pipes, opts.Databases); err != nil {
 		return err
 	}
 	for _, p := range pipes {
-		all := w.All || p.shipsAll() || p.databases == "" && len(w.Databases) == 0
-		if sink := t.openedSink(p); sink != nil && (w.Users || p.users) && !p.awaitUsers(ctx, sink, all) {
+		all := opts.All || p.shipsAll() || p.databases == "" && len(opts.Databases) == 0
+		if sink := t.openedSink(p); sink != nil && (opts.Users || p.users) && !p.awaitUsers(ctx, sink, all) {
 			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
 		}
 	}
@@ -88,15 +88,15 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 
 // planAddition plans the changes to a pipe that is named only by its ID. The sink may be
 // unreachable, unless the pipe's dedicated account needs more privileges.
-func (t *Tool) planAddition(ctx context.Context, w StartOptions) (steps []step, _ error) {
-	pipes, err := t.choose(ctx, []string{w.ID})
+func (t *Tool) planAddition(ctx context.Context, opts StartOptions) (steps []step, _ error) {
+	pipes, err := t.choose(ctx, []string{opts.ID})
 	if err != nil {
 		return nil, err
 	}
 	var clusters []*cluster
 	for i, p := range pipes {
-		s := step{pipe: p, done: "started", statements: w.additions(p.name)}
-		keys, err := t.additionKeys(ctx, w, &s, i == 0 && t.Sink.ExplicitUser)
+		s := step{pipe: p, result: "started", statements: opts.additions(p.name)}
+		keys, err := t.additionKeys(ctx, opts, &s, i == 0 && t.Sink.ExplicitUser)
 		if err != nil {
 			return nil, err
 		}
@@ -105,18 +105,18 @@ func (t *Tool) planAddition(ctx context.Context, w StartOptions) (steps []step, 
 		}
 		steps, clusters = append(steps, s), append(clusters, p.source)
 	}
-	return steps, w.findDatabases(ctx, clusters...)
+	return steps, opts.findDatabases(ctx, clusters...)
 }
 
 // additionKeys returns the sink keys that an addition changes. explicitUser is true if the operator
 // has named an account. It logs in to the sink only if a dedicated account has to change.
-func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, explicitUser bool) (keys []string, err error) {
+func (t *Tool) additionKeys(ctx context.Context, opts StartOptions, s *step, explicitUser bool) (keys []string, err error) {
 	if explicitUser && t.Sink.Config.User != superUser {
 		s.abandonsAccount = s.user != t.Sink.Config.User
 		access, err := t.Sink.forPipe(s.pipe)
 		return access.withCA(credentials(access.Config.User, access.Config.Password)), err
 	}
-	if !explicitUser && (!sql.IsPipeAccount(s.user) || !w.needsMorePrivileges(s.pipe)) {
+	if !explicitUser && (!sql.IsPipeAccount(s.user) || !opts.needsMorePrivileges(s.pipe)) {
 		return nil, nil
 	}
 	sink := t.openedSink(s.pipe)
@@ -125,7 +125,7 @@ func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, explic
 			return nil, fmt.Errorf("change the account of pipe %s: %w", s.name, err)
 		}
 	}
-	if keys, err = w.planAccount(ctx, s, sink, false); len(keys) > 0 {
+	if keys, err = opts.planAccount(ctx, s, sink, false); len(keys) > 0 {
 		keys = sink.withCA(keys)
 	}
 	return keys, err
@@ -133,7 +133,7 @@ func (t *Tool) additionKeys(ctx context.Context, w StartOptions, s *step, explic
 
 // planJoin plans the pipes between the source and the named sink. It queries both clusters and
 // changes nothing.
-func (t *Tool) planJoin(ctx context.Context, w StartOptions) ([]step, error) {
+func (t *Tool) planJoin(ctx context.Context, opts StartOptions) ([]step, error) {
 	source, sourcePipes, err := t.outgoingPipes(ctx)
 	if err != nil {
 		return nil, err
@@ -152,18 +152,18 @@ func (t *Tool) planJoin(ctx context.Context, w StartOptions) ([]step, error) {
 		}
 	}
 	newName := newPipeName(source.id+sink.id, namesOf(slices.Concat(sourcePipes, sinkPipes)))
-	forward, err := w.join(ctx, source, t.discoverAndLog(ctx, sink), sourcePipes, newName)
+	forward, err := opts.join(ctx, source, t.discoverAndLog(ctx, sink), sourcePipes, newName)
 	if err != nil {
 		return nil, err
 	}
 	if !t.Both {
-		return []step{forward}, w.findDatabases(ctx, source)
+		return []step{forward}, opts.findDatabases(ctx, source)
 	}
 	if !slices.Contains(namesOf(sinkPipes), forward.name) {
 		newName = forward.name
 	}
-	reverse, err := w.join(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
-	return []step{forward, reverse}, cmp.Or(err, w.findDatabases(ctx, source, sink))
+	reverse, err := opts.join(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
+	return []step{forward, reverse}, cmp.Or(err, opts.findDatabases(ctx, source, sink))
 }
 
 // discoverAndLog calls c.discoverHosts, logs the hosts that did not respond, and returns c.
@@ -176,57 +176,57 @@ func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) *cluster {
 }
 
 // join plans the pipe for one direction. have lists the existing pipes of from. newName is the name
-// of a new pipe if w.ID is empty.
-func (w StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, newName string) (step, error) {
-	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == w.ID })
+// of a new pipe if opts.ID is empty.
+func (opts StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, newName string) (step, error) {
+	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == opts.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
 	if i >= 0 && !have[i].hasSink(to) && (!to.ExplicitUser || have[i].status == running || have[i].status == resyncing) {
 		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
-			w.ID, from.name, strings.Join(have[i].urls, ","))
+			opts.ID, from.name, strings.Join(have[i].urls, ","))
 	}
 	if i < 0 {
 		i = slices.IndexFunc(have, func(p pipe) bool { return p.hasSink(to) })
 	}
 	if i < 0 {
-		return w.create(ctx, pipe{source: from, name: cmp.Or(w.ID, newName), urls: to.urls}, to)
+		return opts.create(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.urls}, to)
 	}
-	s := step{pipe: have[i], done: "started"}
+	s := step{pipe: have[i], result: "started"}
 	// Any other address may belong to another machine by now, which must not get a password.
 	// The remaining ones keep their order, so that a repeated command changes nothing.
 	stale := func(url string) bool { return !slices.Contains(to.urls, url) }
 	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.urls)
 	// Other hosts or another CA need the password again, and the tool does not know the old one.
-	keys, err := w.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, have[i].urls))
-	s.statements = append([]string{modifySink(s.name, to.withCA(append(keys, urlsKey(s.urls)))...)}, w.additions(s.name)...)
+	keys, err := opts.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, have[i].urls))
+	s.statements = append([]string{modifySink(s.name, to.withCA(append(keys, urlsKey(s.urls)))...)}, opts.additions(s.name)...)
 	return s, err
 }
 
 // create plans a new pipe.
-func (w StartOptions) create(ctx context.Context, p pipe, to *cluster) (step, error) {
-	s := step{pipe: p, done: "created"}
-	w.All = len(w.Databases) == 0
-	keys, err := w.planAccount(ctx, &s, to, true)
-	source := key("source.databases", cmp.Or(quoted(w.Databases...), "*")) + ", " + key("source.users", fmt.Sprint(w.Users))
+func (opts StartOptions) create(ctx context.Context, p pipe, to *cluster) (step, error) {
+	s := step{pipe: p, result: "created"}
+	opts.All = len(opts.Databases) == 0
+	keys, err := opts.planAccount(ctx, &s, to, true)
+	source := key("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + key("source.users", fmt.Sprint(opts.Users))
 	sink := strings.Join(to.withCA(append(keys, urlsKey(p.urls))), ", ")
 	s.statements = []string{fmt.Sprintf("CREATE PIPE %s WITH SOURCE (%s) WITH SINK (%s)", quoted(p.name), source, sink)}
 	return s, err
 }
 
 // additions returns the statements that extend and start an existing pipe.
-func (w StartOptions) additions(name string) (statements []string) {
-	if len(w.Databases) > 0 || w.All {
-		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), w.Databases...), AddAll: len(w.Databases) == 0}).String())
+func (opts StartOptions) additions(name string) (statements []string) {
+	if len(opts.Databases) > 0 || opts.All {
+		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), opts.Databases...), AddAll: len(opts.Databases) == 0}).String())
 	}
-	if w.Users {
-		statements = append(statements, (&sql.AlterPipe{Name: name, Source: sql.PipeSource{Users: &w.Users}}).String())
+	if opts.Users {
+		statements = append(statements, (&sql.AlterPipe{Name: name, Source: sql.PipeSource{Users: &opts.Users}}).String())
 	}
-	return append(statements, (&sql.SwitchPipe{Name: name, Databases: w.Databases}).String())
+	return append(statements, (&sql.SwitchPipe{Name: name, Databases: opts.Databases}).String())
 }
 
-// findDatabases returns an error if a database in w exists in none of the clusters. A mistyped
+// findDatabases returns an error if a database in opts exists in none of the clusters. A mistyped
 // name would otherwise create a pipe that ships nothing.
-func (w StartOptions) findDatabases(ctx context.Context, in ...*cluster) error {
-	missing := slices.Clone(w.Databases)
+func (opts StartOptions) findDatabases(ctx context.Context, in ...*cluster) error {
+	missing := slices.Clone(opts.Databases)
 	for _, c := range in {
 		existing, err := c.names(ctx, "SHOW DATABASES")
 		if err != nil {

@@ -150,15 +150,15 @@ func (f flow) describe() string {
 const (
 	pollInterval   = 200 * time.Millisecond
 	reportInterval = 2 * time.Second
-	// await fails on an interruption that outlasts an election plus a request, or on repeated
+	// awaitCaughtUp fails on an interruption that outlasts an election plus a request, or on repeated
 	// rejections by the sink.
 	maxInterruption = 15 * time.Second
 	maxRefusals     = 4
 )
 
-// await prints the progress of pipes until they have compared all rows and shipped their backlog.
+// awaitCaughtUp prints the progress of pipes until they have compared all rows and shipped their backlog.
 // The pipes keep running if ctx ends.
-func (t *Tool) await(ctx context.Context, pipes []pipe, databases []string) error {
+func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []string) error {
 	lastHealthy, lastReport, last, waiting := time.Now(), time.Now(), "", backlog{}
 	for loop.Pause(ctx, pollInterval) == nil {
 		flows, err := streamsOf(ctx, pipes, databases)

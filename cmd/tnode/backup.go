@@ -119,9 +119,9 @@ func restoreCommand() *cli.Command {
 			defer cluster.Close()
 			tool := backups.New(cluster, os.Stderr)
 			if c.Bool("users") {
-				return withExitCode(tool.LoadUsers(c.Context, from))
+				return withExitCode(tool.RestoreUsers(c.Context, from))
 			}
-			return withExitCode(tool.Load(c.Context, from, backups.Selection{
+			return withExitCode(tool.Restore(c.Context, from, backups.Selection{
 				Databases: c.StringSlice("database"), Tables: c.StringSlice("table"), As: c.String("as"), Replica: c.Int("replica"),
 				Merge: c.Bool("merge"), Overwrite: c.Bool("overwrite"), From: start, To: end,
 			}))

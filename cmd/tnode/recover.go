@@ -78,15 +78,15 @@ type confirmations struct {
 	in            *bufio.Reader
 }
 
-// confirm requires the operator to type phrase, unless a.loss is set. Ctrl-C declines.
-func (a confirmations) confirm(ctx context.Context, phrase string, out io.Writer) error {
-	if a.loss {
+// confirm requires the operator to type phrase, unless c.loss is set. Ctrl-C declines.
+func (c confirmations) confirm(ctx context.Context, phrase string, out io.Writer) error {
+	if c.loss {
 		return nil
 	}
 	fmt.Fprintf(out, "\nType %q to continue: ", phrase)
 	lines := make(chan string, 1)
 	go func() { // without input, this goroutine runs until the process exits
-		line, _ := a.in.ReadString('\n') // a read error only shortens the line
+		line, _ := c.in.ReadString('\n') // a read error only shortens the line
 		lines <- strings.TrimSpace(line)
 	}()
 	select {
@@ -100,7 +100,7 @@ func (a confirmations) confirm(ctx context.Context, phrase string, out io.Writer
 	return errors.New("not confirmed: nothing was changed")
 }
 
-func recoverHost(ctx context.Context, r *recovery.StoppedHost, a confirmations, out io.Writer) error {
+func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, out io.Writer) error {
 	var names []string
 	for _, d := range r.Lost() {
 		names = append(names, fmt.Sprintf("dnode %d", d.ID))
@@ -110,17 +110,17 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, a confirmations, 
 	}
 	lost := strings.Join(names, ", ")
 	losses, err := r.Losses(ctx)
-	if errors.Is(err, recovery.ErrNoArbitrator) && !a.overrides.ArbitratorLost {
+	if errors.Is(err, recovery.ErrNoArbitrator) && !confirmed.overrides.ArbitratorLost {
 		return noArbitrator(err, lost)
 	} else if err != nil && !errors.Is(err, recovery.ErrNoArbitrator) {
 		return err
 	}
 	fmt.Fprintf(out, "dnode %d will continue alone. To be abandoned permanently: %s.\n\n", r.Dnode(), lost)
 	printLosses(out, losses)
-	if err := a.confirm(ctx, "abandon "+lost, out); err != nil {
+	if err := confirmed.confirm(ctx, "abandon "+lost, out); err != nil {
 		return err
 	}
-	if err := fence(ctx, r, a, lost, out); err != nil {
+	if err := fence(ctx, r, confirmed, lost, out); err != nil {
 		return err
 	}
 	if err := r.Rewrite(time.Now()); err != nil {
@@ -139,19 +139,19 @@ The arbitrator rejoins automatically once there are two data hosts.
 
 // fence obtains the arbitrator's permission to serve alone. If another host has continued without
 // this one, the operator must explicitly confirm that it is lost too.
-func fence(ctx context.Context, r *recovery.StoppedHost, a confirmations, lost string, out io.Writer) error {
+func fence(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, lost string, out io.Writer) error {
 	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue alone. It checks for other hosts for a few seconds.")
-	err := r.Fence(ctx, a.overrides)
+	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
-	case superseded && !a.otherSurvivor:
+	case superseded && !confirmed.otherSurvivor:
 		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, start tnode, and run RESTORE DNODE %d on the surviving cluster. Only if that is also permanently lost, add --other-survivor-is-lost", err, r.Dnode())
 	case superseded:
 		fmt.Fprintf(out, "\n%v.\nIf this host continues, all data written to that host since then is lost, and that host must never start again.\n", err)
-		if err := a.confirm(ctx, "the other survivor is lost", out); err != nil {
+		if err := confirmed.confirm(ctx, "the other survivor is lost", out); err != nil {
 			return err
 		}
-		a.overrides.OthersLost = true
-		err = r.Fence(ctx, a.overrides)
+		confirmed.overrides.OthersLost = true
+		err = r.Fence(ctx, confirmed.overrides)
 	}
 	if errors.Is(err, recovery.ErrNoArbitrator) {
 		return noArbitrator(err, lost)

@@ -55,11 +55,11 @@ func TestSecondSignalKills(t *testing.T) {
 func TestChooseMaxProcs(t *testing.T) {
 	for _, test := range []struct {
 		now  int
-		said string
+		env  string
 		want int
 	}{{1, "", 2}, {2, "", 2}, {8, "", 8}, {1, "1", 1}} {
-		if got := chooseMaxProcs(test.now, test.said); got != test.want {
-			t.Errorf("with %d and GOMAXPROCS=%q: got %d, want %d", test.now, test.said, got, test.want)
+		if got := chooseMaxProcs(test.now, test.env); got != test.want {
+			t.Errorf("with %d and GOMAXPROCS=%q: got %d, want %d", test.now, test.env, got, test.want)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 // A password is not echoed. Ctrl-C at the prompt ends the program and restores echo.
 func TestAskPassword(t *testing.T) {
 	for _, c := range []struct {
-		name, typed, said string
+		name, typed, want string
 		code              int
 	}{
 		{"typed", "geheim\n", "refused", exitUnreachable},
@@ -31,7 +31,7 @@ func TestAskPassword(t *testing.T) {
 			tool.Env = append(os.Environ(), "RUN_AS_TNODE=1")
 			tool.Stdin, tool.Stdout = program, program
 			tool.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-			said, err := tool.StderrPipe()
+			stderr, err := tool.StderrPipe()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -39,7 +39,7 @@ func TestAskPassword(t *testing.T) {
 				t.Fatal(err)
 			}
 			question := make([]byte, len("Password: "))
-			if _, err := io.ReadFull(said, question); err != nil {
+			if _, err := io.ReadFull(stderr, question); err != nil {
 				t.Fatal(err)
 			}
 			echoes := func() bool {
@@ -58,13 +58,13 @@ func TestAskPassword(t *testing.T) {
 			if _, err := user.WriteString(c.typed); err != nil {
 				t.Fatal(err)
 			}
-			rest, err := io.ReadAll(said)
+			rest, err := io.ReadAll(stderr)
 			if err != nil {
 				t.Fatal(err)
 			}
 			_ = tool.Wait() // the exit code is checked below
-			if code := tool.ProcessState.ExitCode(); code != c.code || !strings.Contains(string(rest), c.said) {
-				t.Errorf("exit code %d and %q, want %d and %q in it", code, rest, c.code, c.said)
+			if code := tool.ProcessState.ExitCode(); code != c.code || !strings.Contains(string(rest), c.want) {
+				t.Errorf("exit code %d and %q, want %d and %q in it", code, rest, c.code, c.want)
 			}
 			if !echoes() {
 				t.Error("echo was not restored")

@@ -202,23 +202,23 @@ func (b *Board) Step(now time.Time, found []Finding) []Change {
 	var changes []Change
 	for _, f := range found {
 		f = f.sanitized()
-		n := alarmKey{f.Code, f.Object}
-		if b.tracked[n] != nil {
+		key := alarmKey{f.Code, f.Object}
+		if b.tracked[key] != nil {
 			continue
 		}
-		s := previous[n]
+		s := previous[key]
 		if s == nil {
 			s = &trackedFinding{since: now}
 		}
 		s.finding = f
-		b.tracked[n] = s
+		b.tracked[key] = s
 		if !s.raised && now.Sub(s.since) >= b.raiseDelay(f.Code) {
 			s.raised = true
 			changes = append(changes, Change{s.alarm(), true})
 		}
 	}
-	for n, s := range previous {
-		if s.raised && b.tracked[n] == nil {
+	for key, s := range previous {
+		if s.raised && b.tracked[key] == nil {
 			changes = append(changes, Change{s.alarm(), false})
 		}
 	}

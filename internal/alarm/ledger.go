@@ -85,12 +85,12 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 		if a.Level == Notice {
 			continue
 		}
-		n := alarmKey{a.Code, a.Object}
-		active[n] = true
-		x := l.entries[n]
+		key := alarmKey{a.Code, a.Object}
+		active[key] = true
+		x := l.entries[key]
 		if x == nil {
 			x = &ledgerEntry{}
-			l.entries[n] = x
+			l.entries[key] = x
 		}
 		if !x.clearedAt.IsZero() { // raised again, so cancel the pending notification that it cleared
 			x.clearedAt, x.due, x.backoff = time.Time{}, time.Time{}, 0
@@ -99,11 +99,11 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 			x.Alarm = a
 		}
 	}
-	for n, x := range l.entries {
+	for key, x := range l.entries {
 		switch {
-		case active[n]:
+		case active[key]:
 		case !x.notified:
-			delete(l.entries, n)
+			delete(l.entries, key)
 		case x.clearedAt.IsZero():
 			x.clearedAt, x.due, x.backoff = now, time.Time{}, 0
 		}

@@ -37,45 +37,45 @@ func Confirmed(own Offset, others []Reading) bool {
 // A Median tracks the median Offset of a cluster's clocks. A single other clock does not override
 // the local one, unless it shows that the local one has jumped. The zero value has no samples.
 type Median struct {
-	known    bool
-	setting  Offset
-	insisted time.Duration
+	known         bool
+	offset        Offset
+	distrustedFor time.Duration
 }
 
 // Step returns m updated with the readings of all reachable clocks. elapsed is the time since the
 // previous Step.
 func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median {
-	if len(others) == 0 && m.known && own > m.setting+tolerance && m.insisted < distrustJumpFor {
-		m.insisted += elapsed
+	if len(others) == 0 && m.known && own > m.offset+tolerance && m.distrustedFor < distrustJumpFor {
+		m.distrustedFor += elapsed
 		return m
 	}
 	if !m.known {
-		m.setting = own
+		m.offset = own
 	}
 	if len(others) == 1 {
-		if other := others[0].nearest(m.setting); m.Correction(own) != 0 && m.Correction(other) == 0 {
-			return Median{known: true, setting: other}
+		if other := others[0].nearest(m.offset); m.Correction(own) != 0 && m.Correction(other) == 0 {
+			return Median{known: true, offset: other}
 		}
-		return Median{known: true, setting: own}
+		return Median{known: true, offset: own}
 	}
 	votes := []Offset{own}
 	for _, r := range others {
 		votes = append(votes, r.nearest(own))
 	}
 	if len(votes)%2 == 0 { // the previous median breaks a tie
-		votes = append(votes, m.setting)
+		votes = append(votes, m.offset)
 	}
 	slices.Sort(votes)
-	return Median{known: true, setting: votes[(len(votes)-1)/2]}
+	return Median{known: true, offset: votes[(len(votes)-1)/2]}
 }
 
 // Correction returns the duration to add to the local clock, whose current offset is own. It is
 // zero while that clock agrees with the median. It also cancels a clock jump since the last Step.
 func (m Median) Correction(own Offset) time.Duration {
-	if !m.known || (m.setting-own).Abs() <= tolerance {
+	if !m.known || (m.offset-own).Abs() <= tolerance {
 		return 0
 	}
-	return m.setting - own
+	return m.offset - own
 }
 
 const (
@@ -98,7 +98,7 @@ type Guard struct {
 }
 
 // Trusting returns a Guard that trusts the given offset.
-func Trusting(s Offset) Guard { return Guard{known: true, trusted: s} }
+func Trusting(offset Offset) Guard { return Guard{known: true, trusted: offset} }
 
 // Trusted returns the trusted offset. It is valid after the first Step.
 func (g Guard) Trusted() Offset { return g.trusted }

@@ -15,19 +15,19 @@ type Set[Key comparable] struct {
 
 // Reconcile stops the jobs that are not in wanted, waits for them, and then starts the new ones. A
 // job that returns by itself is not restarted.
-func (j *Set[Key]) Reconcile(ctx context.Context, wanted map[Key]func(context.Context)) {
-	if j.stops == nil {
-		j.stops = map[Key]func(){}
+func (s *Set[Key]) Reconcile(ctx context.Context, wanted map[Key]func(context.Context)) {
+	if s.stops == nil {
+		s.stops = map[Key]func(){}
 	}
-	for key, stop := range j.stops {
+	for key, stop := range s.stops {
 		if wanted[key] == nil {
 			stop()
-			delete(j.stops, key)
+			delete(s.stops, key)
 		}
 	}
 	for key, run := range wanted {
-		if j.stops[key] == nil {
-			j.stops[key] = loop.Go(ctx, run)
+		if s.stops[key] == nil {
+			s.stops[key] = loop.Go(ctx, run)
 		}
 	}
 }

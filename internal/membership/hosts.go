@@ -27,10 +27,10 @@ type hostTable struct {
 func newHostTable(self id.UUID) hostTable { return hostTable{self: self, hosts: map[id.UUID]Host{}} }
 
 // update records the state of a host, and reports whether the table changed.
-func (b *hostTable) update(h Host) bool {
-	prev, known := b.hosts[h.UUID]
+func (t *hostTable) update(h Host) bool {
+	prev, known := t.hosts[h.UUID]
 	switch {
-	case h.UUID == b.self, h.Start < prev.Start, !known && len(b.hosts) >= maxHosts:
+	case h.UUID == t.self, h.Start < prev.Start, !known && len(t.hosts) >= maxHosts:
 		return false
 	case !known && h.State != Alive: // it was gone before this host started listening
 		return false
@@ -39,11 +39,11 @@ func (b *hostTable) update(h Host) bool {
 	case h.Start > prev.Start && h.State != Alive:
 		return false // this start was never seen alive
 	}
-	b.hosts[h.UUID] = h
+	t.hosts[h.UUID] = h
 	return true
 }
 
-func (b *hostTable) alive(u id.UUID) bool { return b.hosts[u].State == Alive }
+func (t *hostTable) alive(u id.UUID) bool { return t.hosts[u].State == Alive }
 
 // The tags that every host carries in gossip. Serf bounds their total at 512
 // bytes.

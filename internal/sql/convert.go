@@ -12,17 +12,17 @@ import (
 // column. A value that is out of range or too long is an error; it is never clamped or truncated.
 
 // Scalar evaluates the constant expression e as a value of the column or tag c. Times are evaluated
-// at m in precision p.
-func (m TimeContext) Scalar(e Expr, c Column, p Precision) (Value, error) {
+// at tc in precision p.
+func (tc TimeContext) Scalar(e Expr, c Column, p Precision) (Value, error) {
 	if l, ok := e.(*Literal); ok {
-		v, err := m.coerce(constant{l.Value, l.written}, &c, p)
+		v, err := tc.coerce(constant{l.Value, l.written}, &c, p)
 		if err != nil {
 			return Value{}, errorf(valueCode(codeOf(err)), "%s (%s)", err, c.Name)
 		}
 		return v, nil
 	}
 	if c.Type == TypeTimestamp {
-		ts, err := m.Time(e, p)
+		ts, err := tc.Time(e, p)
 		return Value{Type: TypeTimestamp, Int: ts}, err
 	}
 	return Value{}, errorf(CodeValueType, "Invalid value type: %s is not a constant (%s)", clip(e.String()), c.Name)
@@ -30,12 +30,12 @@ func (m TimeContext) Scalar(e Expr, c Column, p Precision) (Value, error) {
 
 // TagValues evaluates the values in u against tags, the tag columns of its super table. It returns
 // one value per tag, with NULL for the tags that u omits.
-func (m TimeContext) TagValues(u Using, tags []Column, p Precision) ([]Value, error) {
-	return m.AppendTagValues(nil, &u, tags, p)
+func (tc TimeContext) TagValues(u Using, tags []Column, p Precision) ([]Value, error) {
+	return tc.AppendTagValues(nil, &u, tags, p)
 }
 
 // AppendTagValues is like TagValues but appends the values to dst.
-func (m TimeContext) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
+func (tc TimeContext) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
 	if len(u.Tags) == 0 && len(u.Values) != len(tags) {
 		return nil, errorf(CodeTagCount, "Tags number not matched: %d values for %d tags of %s", len(u.Values), len(tags), u.Table)
 	}
@@ -54,7 +54,7 @@ func (m TimeContext) AppendTagValues(dst []Value, u *Using, tags []Column, p Pre
 				return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", tags[at].Name)
 			}
 		}
-		v, err := m.Scalar(e, tags[at], p)
+		v, err := tc.Scalar(e, tags[at], p)
 		if err != nil {
 			return nil, err
 		}
@@ -91,14 +91,14 @@ func valueCode(c Code) Code {
 
 // coerce converts the constant v to the type of column c. It allocates only for errors and for text
 // that must be converted.
-func (m TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) {
+func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) {
 	text := c.Type.Storage() == StoreBytes
 	if v.IsNull() || !text && v.Type == TypeVarchar && len(v.Text) == len("null") && strings.EqualFold(v.Text, "null") {
 		return Value{}, nil
 	}
 	switch {
 	case c.Type == TypeTimestamp && v.Type == TypeVarchar:
-		ts, err := ParseTime(v.Text, m.Zone, p)
+		ts, err := ParseTime(v.Text, tc.Zone, p)
 		return Value{Type: TypeTimestamp, Int: ts}, err
 	case c.Type == TypeTimestamp:
 		return coerceTime(v)

@@ -69,16 +69,16 @@ func (s *Insert) Next() bool {
 //
 // table lists all columns of the table, the timestamp first, and must not be modified afterwards.
 // rows has only the columns that the statement names, in the statement's order, so its size is
-// proportional to the text. Times are evaluated at m in precision p. After an error, the contents
+// proportional to the text. Times are evaluated at tc in precision p. After an error, the contents
 // of the batches are undefined.
-func (s *Insert) Read(table []Column, m TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
+func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
 	b, planErr := into.batchFor(table, s.target.Columns)
 	if planErr != nil {
 		s.p.fail(planErr)
 		return nil, 0, s.Err()
 	}
-	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), timeCtx: m, precision: p}
+	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), timeCtx: tc, precision: p}
 	r.groups()
 	return r.rows, r.first, s.Err()
 }

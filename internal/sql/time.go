@@ -52,20 +52,20 @@ var firstNano, lastNano = time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt6
 
 // parseTime parses the date and time formats of ParseTime without allocating.
 func parseTime(s string, zone *time.Location) (time.Time, bool) {
-	var f timeScanner
-	f.s = s
-	year, month, day := f.number(4, 4, '-'), f.number(1, 2, '-'), f.number(1, 2, 0)
+	var sc timeScanner
+	sc.rest = s
+	year, month, day := sc.number(4, 4, '-'), sc.number(1, 2, '-'), sc.number(1, 2, 0)
 	var hour, minute, second, nanos int
-	if !f.bad && len(f.s) > 0 {
-		if f.s[0] != 'T' && f.s[0] != 't' && f.s[0] != ' ' {
+	if !sc.bad && len(sc.rest) > 0 {
+		if sc.rest[0] != 'T' && sc.rest[0] != 't' && sc.rest[0] != ' ' {
 			return time.Time{}, false
 		}
-		f.s = f.s[1:]
-		hour, minute, second = f.number(1, 2, ':'), f.number(1, 2, ':'), f.number(1, 2, 0)
-		nanos = f.fraction()
-		zone = f.zone(zone)
+		sc.rest = sc.rest[1:]
+		hour, minute, second = sc.number(1, 2, ':'), sc.number(1, 2, ':'), sc.number(1, 2, 0)
+		nanos = sc.fraction()
+		zone = sc.zone(zone)
 	}
-	if f.bad || len(f.s) > 0 || month < 1 || month > 12 || day < 1 || hour > 23 || minute > 59 || second > 59 {
+	if sc.bad || len(sc.rest) > 0 || month < 1 || month > 12 || day < 1 || hour > 23 || minute > 59 || second > 59 {
 		return time.Time{}, false
 	}
 	if last := time.Date(year, time.Month(month)+1, 0, 0, 0, 0, 0, time.UTC).Day(); day > last {
@@ -103,60 +103,60 @@ func FirstInstant(wall time.Time, zone *time.Location) time.Time {
 
 // timeScanner scans the fields of a time string from left to right.
 type timeScanner struct {
-	s   string // the remaining input
-	bad bool
+	rest string // the remaining input
+	bad  bool
 }
 
 // number consumes between minDigits and maxDigits digits, followed by the byte after unless after
-// is zero. It sets f.bad if the input does not match.
-func (f *timeScanner) number(minDigits, maxDigits int, after byte) int {
+// is zero. It sets sc.bad if the input does not match.
+func (sc *timeScanner) number(minDigits, maxDigits int, after byte) int {
 	v, n := 0, 0
-	for n < maxDigits && n < len(f.s) && isDigit(f.s[n]) {
-		v = v*10 + int(f.s[n]-'0')
+	for n < maxDigits && n < len(sc.rest) && isDigit(sc.rest[n]) {
+		v = v*10 + int(sc.rest[n]-'0')
 		n++
 	}
-	if f.bad || n < minDigits || after != 0 && (n == len(f.s) || f.s[n] != after) {
-		f.bad = true
+	if sc.bad || n < minDigits || after != 0 && (n == len(sc.rest) || sc.rest[n] != after) {
+		sc.bad = true
 		return 0
 	}
 	if after != 0 {
 		n++
 	}
-	f.s = f.s[n:]
+	sc.rest = sc.rest[n:]
 	return v
 }
 
 // fraction consumes an optional decimal point with up to nine digits, and returns nanoseconds.
-func (f *timeScanner) fraction() (nanos int) {
-	if f.bad || len(f.s) == 0 || f.s[0] != '.' {
+func (sc *timeScanner) fraction() (nanos int) {
+	if sc.bad || len(sc.rest) == 0 || sc.rest[0] != '.' {
 		return 0
 	}
-	f.s = f.s[1:]
-	before := len(f.s)
-	nanos = f.number(1, 9, 0)
-	for decimals := before - len(f.s); decimals < 9; decimals++ {
+	sc.rest = sc.rest[1:]
+	before := len(sc.rest)
+	nanos = sc.number(1, 9, 0)
+	for decimals := before - len(sc.rest); decimals < 9; decimals++ {
 		nanos *= 10
 	}
 	return nanos
 }
 
 // zone consumes an optional UTC offset and returns its zone, or local if there is no offset.
-func (f *timeScanner) zone(local *time.Location) *time.Location {
-	if f.bad || len(f.s) == 0 {
+func (sc *timeScanner) zone(local *time.Location) *time.Location {
+	if sc.bad || len(sc.rest) == 0 {
 		return local
 	}
-	sign := f.s[0]
-	f.s = f.s[1:]
+	sign := sc.rest[0]
+	sc.rest = sc.rest[1:]
 	if sign == 'Z' || sign == 'z' {
 		return time.UTC
 	}
-	hours := f.number(2, 2, 0)
-	if len(f.s) > 0 && f.s[0] == ':' {
-		f.s = f.s[1:]
+	hours := sc.number(2, 2, 0)
+	if len(sc.rest) > 0 && sc.rest[0] == ':' {
+		sc.rest = sc.rest[1:]
 	}
-	minutes := f.number(2, 2, 0)
+	minutes := sc.number(2, 2, 0)
 	if sign != '+' && sign != '-' || hours > 14 || minutes > 59 {
-		f.bad = true
+		sc.bad = true
 		return local
 	}
 	offset := (hours*60 + minutes) * 60
@@ -183,54 +183,54 @@ var quarterHourZones = func() (zones [2*4*15 + 1]*time.Location) {
 	return zones
 }()
 
-// today returns the start of the current day in m's zone.
-func (m TimeContext) today() time.Time {
-	year, month, day := m.Now.In(m.Zone).Date()
-	return date(year, month, day, 0, 0, 0, 0, m.Zone)
+// today returns the start of the current day in tc's zone.
+func (tc TimeContext) today() time.Time {
+	year, month, day := tc.Now.In(tc.Zone).Date()
+	return date(year, month, day, 0, 0, 0, 0, tc.Zone)
 }
 
 // Time evaluates a constant expression as a timestamp in precision p. The expression is an integer,
 // a time string, NOW or TODAY, optionally plus or minus durations.
-func (m TimeContext) Time(e Expr, p Precision) (int64, error) {
+func (tc TimeContext) Time(e Expr, p Precision) (int64, error) {
 	switch e := e.(type) {
 	case *Literal:
 		switch e.Value.Type {
 		case TypeBigInt:
 			return e.Value.Int, nil
 		case TypeVarchar:
-			return ParseTime(e.Value.Text, m.Zone, p)
+			return ParseTime(e.Value.Text, tc.Zone, p)
 		}
 	case *Call:
 		if len(e.Args) == 0 && e.Name == "now" {
-			return toTimestamp(m.Now, p)
+			return toTimestamp(tc.Now, p)
 		}
 		if len(e.Args) == 0 && e.Name == "today" {
-			return toTimestamp(m.today(), p)
+			return toTimestamp(tc.today(), p)
 		}
 	case *Binary:
 		d, ok := e.Y.(Duration)
 		if !ok || e.Op != OpAdd && e.Op != OpSub {
 			break
 		}
-		base, err := m.Time(e.X, p)
+		base, err := tc.Time(e.X, p)
 		if err != nil {
 			return 0, err
 		}
-		return m.Add(base, d, e.Op == OpSub, p)
+		return tc.Add(base, d, e.Op == OpSub, p)
 	}
 	return 0, errorf(CodeValueType, "Invalid value type: %s is not a time", clip(e.String()))
 }
 
 // Add adds d to the timestamp base, or subtracts d if minus is set. base and the result are in
-// precision p. Months and years follow the calendar of m's zone. Overflow is an error.
-func (m TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int64, error) {
+// precision p. Months and years follow the calendar of tc's zone. Overflow is an error.
+func (tc TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int64, error) {
 	signed := d
 	if minus {
 		signed.N = -d.N
 	}
 	ticks, _ := signed.Ticks(p)
 	if months, ok := signed.Months(); ok {
-		from := p.Time(base).In(m.Zone)
+		from := p.Time(base).In(tc.Zone)
 		ticks = (addMonths(from, int(months)).Unix() - from.Unix()) * int64(time.Second/p.Unit())
 	}
 	sum := base + ticks

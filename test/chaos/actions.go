@@ -45,7 +45,7 @@ func (g *growScenario) execWithRetry(ctx context.Context, statement string, code
 	attempt := g.random.IntN(len(g.members))
 	err := await(ctx, recoveryTimeout, func() error {
 		attempt++
-		_, execErr = query(ctx, g.load.patientClient(), g.EndPoint(g.members[attempt%len(g.members)]), statement)
+		_, execErr = query(ctx, g.load.longTimeoutClient(), g.EndPoint(g.members[attempt%len(g.members)]), statement)
 		if refusedWith(execErr, codes...) {
 			return nil
 		}

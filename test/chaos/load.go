@@ -162,10 +162,10 @@ func (l *load) read(ctx context.Context) {
 
 // runDDL repeatedly creates a database, writes a row, reads it, and drops the database.
 func (l *load) runDDL(ctx context.Context) {
-	patient, host := l.patientClient(), 0
+	httpClient, host := l.longTimeoutClient(), 0
 	must := func(statement, tolerated string) string {
 		for ctx.Err() == nil {
-			body, err := rig.PostSQL(ctx, patient, l.endPoint(host), statement)
+			body, err := rig.PostSQL(ctx, httpClient, l.endPoint(host), statement)
 			if err == nil && (strings.HasPrefix(body, successPrefix) || tolerated != "" && strings.Contains(body, tolerated)) {
 				return body
 			}
@@ -199,15 +199,15 @@ func (l *load) runDDL(ctx context.Context) {
 
 const createDatabase = "CREATE DATABASE IF NOT EXISTS "
 
-// patientClient returns a client whose timeout exceeds the time that a host lets a statement wait.
-func (l *load) patientClient() *http.Client {
+// longTimeoutClient returns a client whose timeout exceeds the time that a host lets a statement wait.
+func (l *load) longTimeoutClient() *http.Client {
 	return &http.Client{Timeout: maxWait + 5*time.Second, Transport: l.client.Transport}
 }
 
 func (l *load) drop(db string) {
-	patient, end := l.patientClient(), time.Now().Add(lateWriteTimeout)
+	httpClient, end := l.longTimeoutClient(), time.Now().Add(lateWriteTimeout)
 	for host := 0; time.Now().Before(end); host++ {
-		body, err := rig.PostSQL(context.Background(), patient, l.endPoint(host), "DROP DATABASE IF EXISTS "+db)
+		body, err := rig.PostSQL(context.Background(), httpClient, l.endPoint(host), "DROP DATABASE IF EXISTS "+db)
 		if err == nil && strings.HasPrefix(body, successPrefix) {
 			return
 		}

@@ -154,7 +154,7 @@ func (s *side) exec(ctx context.Context, statements ...string) error {
 // queryWithRetry retries a query until it succeeds or recoveryTimeout passes.
 func (s *side) queryWithRetry(ctx context.Context, statement string) (rows []row, err error) {
 	err = await(ctx, recoveryTimeout, func() error {
-		rows, err = query(ctx, s.load.patientClient(), s.EndPoint(rig.A), statement)
+		rows, err = query(ctx, s.load.longTimeoutClient(), s.EndPoint(rig.A), statement)
 		return err
 	})
 	if err != nil {

@@ -42,7 +42,7 @@ func (j *twoPairRun) check(ctx context.Context) error {
 	j.stats.contested += contested
 	j.stats.nonInserts += newest.nonInserts.Load()
 	return errors.Join(j.checkNoEcho(ctx), j.countResyncs(), j.both(func(_ int, s *side) error {
-		return errors.Join(s.checkCountedRows(ctx, slices.Concat(j.sides[0].load.writers, j.sides[1].load.writers)), s.checkSharedRows(ctx, j.journals))
+		return errors.Join(s.checkNumberedRows(ctx, slices.Concat(j.sides[0].load.writers, j.sides[1].load.writers)), s.checkSharedRows(ctx, j.journals))
 	}))
 }
 
@@ -104,7 +104,7 @@ func (s *side) dump(ctx context.Context) error {
 		"DESCRIBE x.s0", "DESCRIBE x.s1", "DESCRIBE x.p0", "DESCRIBE x.p1", "SHOW TABLE TAGS FROM x.s0", "SHOW TABLE TAGS FROM x.s1",
 		"SELECT tbname, * FROM x.s0", "SELECT tbname, * FROM x.s1", "SELECT * FROM x.p0", "SELECT * FROM x.p1",
 	} {
-		rows, err := query(ctx, s.load.patientClient(), s.EndPoint(rig.A), statement)
+		rows, err := query(ctx, s.load.longTimeoutClient(), s.EndPoint(rig.A), statement)
 		lines := []string{fmt.Sprintln(statement, err)}
 		for _, r := range rows {
 			lines = append(lines, fmt.Sprintln(statement, r))
@@ -115,8 +115,8 @@ func (s *side) dump(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(s.workDir, "x.txt"), text, 0o600)
 }
 
-// checkCountedRows checks that the writers' tables hold exactly the rows acknowledged in this run.
-func (s *side) checkCountedRows(ctx context.Context, writers []*writer) error {
+// checkNumberedRows checks that the writers' tables hold exactly the rows acknowledged in this run.
+func (s *side) checkNumberedRows(ctx context.Context, writers []*writer) error {
 	for _, w := range writers {
 		rows, err := s.queryWithRetry(ctx, "SELECT COUNT(*) AS n, SUM(v) AS total FROM "+w.table)
 		if err != nil {

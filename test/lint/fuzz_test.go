@@ -37,7 +37,7 @@ var notFuzzed = map[string]string{
 	"cmd/tnode.serviceGID":                         fromSystem,
 	"cli/doctor.call":                              plainJSON,
 	"cmd/tarbitrator.fetchStatus":                  plainJSON,
-	"cli/backups.Tool.shards":                      plainJSON,
+	"cli/backups.Tool.fetchPlan":                   plainJSON,
 	"cli/backups.restoreState.send":                plainJSON,
 	"cmd/tnode.setPassword":                        plainJSON,
 	"cli/demo.process.traffic":                     plainJSON,
