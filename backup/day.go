@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// This file defines the days and digests that make backups incremental. The rows of a vgroup are
+// stored in one part (a sequence of frames) for each UTC day. A client sends the digests of the
+// days that it already has, and the host omits those days.
+
 // Digest is a hash of one vgroup's rows in one day. Equal digests imply equal rows. The host chooses
 // the algorithm, which is not part of the format, because digests are only compared.
 type Digest [16]byte

@@ -9,10 +9,10 @@ import (
 	"io"
 )
 
-// This file defines the frame, from which every part of a backup is built: a kind (1 byte), the
-// payload length (4), a CRC-32C of these two and the payload (4), and the payload. It also defines
-// days and their digests, which let a backup omit the rows that an earlier one holds, and the JSON
-// form of users.
+// This file defines the frame, the checksummed unit from which a backup is built: a kind (1 byte),
+// the payload length (4), a CRC-32C of these two and the payload (4), and the payload. A part is a
+// magic string followed by frames. It holds one vgroup's tables, one day of its rows, or the
+// manifest.
 
 // magic is the first bytes of every part. It identifies the file type and the format version.
 const (

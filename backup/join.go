@@ -8,14 +8,14 @@ import (
 	"io"
 )
 
-// This file has two helpers for a restore. Joiner merges small frames into larger ones, and
-// Stable.Merge merges two schemas of a super table.
+// This file merges small frames of rows into larger ones during a restore. A backup has at least
+// one frame for each day, and a restore sends one request for each frame.
 
 // smallFrameBytes is the payload size below which a Joiner merges frames.
 const smallFrameBytes = 8 << 10
 
-// Joiner merges small frames of rows, so that a restore sends one request for many small
-// days and not one for each. The order of all frames is kept.
+// Joiner merges small frames of rows. It keeps the order of all frames. The caller must call Flush
+// after the last one. It is not safe for concurrent use.
 type Joiner struct {
 	emit    func(Frame) error
 	pending *packer

@@ -106,7 +106,7 @@ func (f Frame) json(want Kind, to any) error {
 func (m Manifest) Append(dst []byte) ([]byte, error) {
 	payload, err := json.Marshal(m)
 	if err != nil {
-		return nil, fmt.Errorf("write backup trailer: %w", err)
+		return nil, fmt.Errorf("write backup manifest: %w", err)
 	}
 	return Frame{KindManifest, payload}.Append(append(dst, magic...)), nil
 }

@@ -9,6 +9,10 @@ import (
 	"slices"
 )
 
+// This file reads a backup as one stream and checks the order of its parts: each vgroup is followed
+// by exactly the days that it lists, and the manifest comes last and matches the vgroups before it.
+// part.go verifies each single part.
+
 // ErrTruncated means that a backup, or one of its parts, is truncated.
 var ErrTruncated = errors.New("the backup is truncated")
 
@@ -85,7 +89,7 @@ func (r *Reader) next() (f Frame, err error) {
 	}
 	switch day := r.current.first == KindDay; {
 	case r.ended:
-		return f, fmt.Errorf("%w: unexpected data after the trailer", ErrCorrupt)
+		return f, fmt.Errorf("%w: unexpected data after the manifest", ErrCorrupt)
 	case day != (len(r.pendingDays) > 0), day && r.current.part.Day != r.pendingDays[0]:
 		return f, fmt.Errorf("%w: days do not match the vgroup's list", ErrCorrupt)
 	case f.Kind == KindEnd:
@@ -96,6 +100,7 @@ func (r *Reader) next() (f Frame, err error) {
 	return f, err
 }
 
+// endPart adds the finished part to its vgroup, and records the vgroup after its last day.
 func (r *Reader) endPart() {
 	r.group, r.current = r.Part(), nil
 	if len(r.pendingDays) > 0 {
@@ -108,6 +113,7 @@ func (r *Reader) endPart() {
 	}
 }
 
+// checkManifest verifies that the manifest in f lists exactly the vgroups that were read.
 func (r *Reader) checkManifest(f Frame) error {
 	m, err := f.Manifest()
 	if err != nil {
@@ -115,7 +121,7 @@ func (r *Reader) checkManifest(f Frame) error {
 	}
 	same := func(a, b Part) bool { return a.Shard.Group == b.Shard.Group && bytes.Equal(a.Sum, b.Sum) }
 	if !slices.EqualFunc(m.Parts, r.parts, same) {
-		return fmt.Errorf("%w: parts do not match the trailer", ErrCorrupt)
+		return fmt.Errorf("%w: parts do not match the manifest", ErrCorrupt)
 	}
 	r.current, r.ended = nil, true
 	return nil

@@ -141,6 +141,7 @@ func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
 	return dst
 }
 
+// table decodes the output of Table.append.
 func (r *payloadReader) table() (t Table) {
 	t.Continued = r.Byte() == 1
 	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.columns()

@@ -5,6 +5,9 @@ import (
 	"fmt"
 )
 
+// This file defines the JSON form of accounts and their grants. It is used in the manifest of a
+// backup and in the request that restores a user.
+
 // User is an account with its grants. Super users are never backed up.
 type User struct {
 	Name     string  `json:"name"`

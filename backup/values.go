@@ -84,6 +84,7 @@ func appendNulls(dst []byte, nulls sql.Bitmap, lo, hi int) []byte {
 	return dst
 }
 
+// values decodes the output of appendValues.
 func (r *payloadReader) values(c sql.Column, rows int) sql.Values {
 	v := sql.Values{Column: c}
 	if r.Byte() == 1 {
@@ -120,6 +121,8 @@ func (r *payloadReader) texts(v *sql.Values, rows int) {
 	v.Data = append([]byte(nil), r.Bytes(end)...)
 }
 
+// appendFloats appends list as scaled integers if that is lossless, and as 64-bit floats otherwise.
+// single is true for a column of 32-bit floats.
 func appendFloats(dst []byte, list []float64, single bool) []byte {
 	digits := decimalPlaces(list, single)
 	dst = append(dst, digits)

@@ -11,6 +11,10 @@ import (
 	"io"
 )
 
+// This file writes the backup of one vgroup. Tables are compressed into frames of bounded size, and
+// the frames form parts: one for the vgroup's tables and one for each day of rows. Each part ends
+// with its counts and its SHA-256.
+
 // targetFrameBytes is the approximate uncompressed size of a KindTables frame. A single long row can exceed
 // it. During a restore, a host receives each frame as the body of one request.
 const targetFrameBytes = 256 << 10

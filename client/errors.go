@@ -5,6 +5,8 @@ import (
 	"fmt"
 )
 
+// This file defines the errors that a statement can return, and which of them are temporary.
+
 // Server error codes that clients act on.
 const (
 	CodeNoConnection   = 0x000B
@@ -31,6 +33,7 @@ type Error struct {
 	Text string
 }
 
+// Error returns the server's message and its code in hexadecimal.
 func (e *Error) Error() string { return fmt.Sprintf("%s (0x%04X)", e.Text, e.Code) }
 
 // Temporary reports whether the same statement may succeed a moment later or on

@@ -14,9 +14,8 @@ import (
 	"time"
 )
 
-// This file has the options for failover, in the syntax of TDengine's JDBC driver, and the route
-// that selects the host for each request. Concurrent statements share a route without a lock. They
-// advance it by compare-and-swap, so several failures on the same host move it only once.
+// This file defines the options for failover to a second cluster, and parses them in the syntax of
+// TDengine's JDBC driver. route.go and retry.go apply them.
 
 // Reconnect configures retries and failover to a secondary cluster that is connected to the primary
 // by pipes. See docs/guides/replication-operations.md#clients-of-two-clusters.

@@ -16,7 +16,7 @@ import (
 )
 
 // This file sends one HTTP request to one host, and sets up and diagnoses TLS. Retries and failover
-// are in client.go and stream.go.
+// are in retry.go and stream.go.
 
 // response is the HTTP response of one host. A watchdog cancels the request if the
 // host sends nothing for longer than idleTimeout.

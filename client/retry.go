@@ -11,6 +11,11 @@ import (
 	"unicode"
 )
 
+// This file is the retry policy for statements: whether to retry after an error, after which delay,
+// and with which timeout. Each call of Client.run owns one retryState.
+//
+// Invariant: a statement that may already have run is sent again only if it is Repeatable.
+
 // noClusterRetryTime is how long to retry while all hosts report that they belong to no cluster. A host that
 // is being admitted needs about a second.
 const noClusterRetryTime = 2 * time.Second
@@ -119,9 +124,9 @@ func backoff(rounds int) time.Duration {
 // suspected of crashing them. One retry is allowed because a host can fail for unrelated reasons.
 const maxCrashedHosts = 1
 
-// hostCrashed reports whether host went down while running the statement, and if so increments s.crashedHosts.
-// A host counts as down if it broke the connection, or if it timed out earlier and now cannot be
-// dialed.
+// hostCrashed reports whether host went down while running the statement, and if so increments
+// s.crashedHosts. A host counts as down if it broke the connection, or if it timed out earlier and
+// now cannot be dialed.
 func (s *retryState) hostCrashed(host string, err error) bool {
 	var netErr net.Error
 	switch {

@@ -8,6 +8,10 @@ import (
 	"sync/atomic"
 )
 
+// This file selects the host for each request, in the primary cluster or in a secondary one that
+// replicates it. Concurrent statements share a route without a lock. They advance it by
+// compare-and-swap, so several failures on the same host move it only once.
+
 // route selects the host for the next request. It stays on a host until that host fails. It stays on
 // a cluster until all of its hosts have failed in a row, because the other cluster may not have the
 // newest rows yet.

@@ -7,6 +7,8 @@ import (
 	"slices"
 )
 
+// This file defines a query result that is held in memory. Stream reads a result of any size.
+
 // Column describes one column of a result.
 type Column struct {
 	Name   string

@@ -14,6 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file groups the days of a vgroup into files, and reads such files despite damage. A part is
+// the checksummed sequence of frames with the rows of one day. An incremental backup shares
+// unchanged files with an earlier backup, its base, so the grouping must change little between
+// backups.
+
 // A day file holds the parts of one or more consecutive days of a vgroup. Its name gives the
 // range: vgroup-7.2026-12-22, or vgroup-7.2025-01-01.2025-12-31. Readers rely only on the
 // names, so these limits are not part of the format.

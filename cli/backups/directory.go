@@ -17,10 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
-// This file defines the layout of backups on disk: a backup directory, a series of backups, and the
-// day files that backups share. A part is a checksummed sequence of frames. Each vgroup has one
-// part that lists its days, and one part with the rows of each day. The base of a backup is the
-// earlier backup whose files it reuses. See docs/internals/format/backup.md.
+// This file writes the directory of one backup: it names the files, writes them atomically, locks
+// out other backups and removes leftovers. A part is a checksummed sequence of frames. Each vgroup
+// has one part that lists its days, and one part with the rows of each day (dayfile.go). The base
+// of a backup is the earlier backup whose files it reuses. See docs/internals/format/backup.md.
 
 // A backup directory holds the bytes of the stream format, split into files: one file per vgroup,
 // its day files, and the manifest (manifestName). Each file is renamed into place once it is

@@ -22,7 +22,7 @@ import (
 // databases and super tables with SQL, and posts the frames that hold rows to the cluster. Here a
 // part is all the data of one vgroup, and a "stable" is a super table.
 //
-// The goroutine of Load owns the restoreState. Up to maxInFlight other goroutines send frames and
+// The goroutine of Restore owns the restoreState. Up to maxInFlight other goroutines send frames and
 // change only restoreState.stored. They all finish before the next part begins.
 
 // Restore restores a backup. If the backup lacks some of the chosen data or has damaged files, or
@@ -222,8 +222,8 @@ func (r *restoreState) wait() error {
 	return err
 }
 
-// beginVgroup starts a part and creates its database if necessary. If the database cannot be created,
-// all its parts are skipped.
+// beginVgroup starts a part and creates its database if necessary. If the database cannot be
+// created, all its parts are skipped.
 func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	if r.skip = !r.selection.includes(s.Database) || r.failed[s.Database] != nil; r.skip {
 		return nil
@@ -362,6 +362,7 @@ If the other cluster has the data, resync from it:
   tnode replica start -f OTHER_HOST -t THIS_HOST %[1]s
 If neither cluster has it, repeat this restore with --merge. To read the backup only, use --as`
 
+// codeFewDnodes is the server's error code for a database with more replicas than there are hosts.
 const codeFewDnodes = 0x0334
 
 // create creates a database, unless it exists and the restore may use it.

@@ -24,7 +24,7 @@ import (
 // This file implements tnode backup. It downloads one vgroup at a time and writes the manifest
 // last, so a backup without a manifest is unfinished. Rows are stored by day. The request for a
 // vgroup lists the digests of the days that are already on disk, and the host omits those days.
-// This one mechanism serves both resumed and incremental backups. directory.go describes the files.
+// This one mechanism serves both resumed and incremental backups. dayfile.go describes the files.
 
 // Save writes a backup of databases to dir. An empty list means all databases. If base is not
 // empty, it names an earlier backup, whose unchanged days the new one shares.

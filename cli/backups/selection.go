@@ -12,6 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file defines the options of a restore: which databases, tables and times to restore, and
+// under which name. A part is the data of one vgroup in the backup.
+
 // A Selection specifies the data to restore and its destination. Names must match exactly.
 type Selection struct {
 	Databases []string // databases to restore; empty means all

@@ -15,6 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
+// This file implements tnode backup --keep, which adds an incremental backup to a series and
+// deletes the oldest ones. A lock on the directory excludes concurrent runs.
+
 // A series is a directory of backups with names such as 000012-2026-12-22T023000Z. The
 // sequence number orders them. The time is only for people, because the clock may be wrong.
 // A backup gets such a name only when it is finished, and loses it before it is deleted, so a

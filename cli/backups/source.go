@@ -138,7 +138,7 @@ func (s *source) walkStream(visit visitor) error {
 		case errors.Is(err, io.EOF) && ended:
 			return nil
 		case errors.Is(err, io.EOF):
-			return fmt.Errorf("%w: the trailer is missing", backup.ErrTruncated)
+			return fmt.Errorf("%w: the manifest is missing", backup.ErrTruncated)
 		case err != nil:
 			return err
 		case f.Kind == backup.KindManifest:

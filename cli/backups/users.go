@@ -11,6 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
+// This file implements tnode restore --users, which restores the accounts in the manifest of a
+// backup.
+
+// codeUserExists is the server's error code for a user name that is taken.
 const codeUserExists = 0x0350
 
 // RestoreUsers creates the users of a backup that the cluster lacks, with their grants. It never

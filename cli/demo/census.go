@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
+// This file takes a census: it asks each host for its replicas, with their row counts and digests.
+// The scenarios use it to check that the replicas of a vgroup are identical, and that the data is
+// spread over the hosts.
+
 // errNotBalanced ends the demo with exit code 1.
 var errNotBalanced = errors.New("the data was not rebalanced")
 

@@ -126,6 +126,7 @@ func (s *scenario) run(ctx context.Context) error {
 	if err := s.bootstrap(ctx, schema...); err != nil {
 		return err
 	}
+	s.logf("writing rows numbered 0, 1, 2, ... to detect any loss")
 	s.load = &load{client: s.client, base: time.Now().UnixMilli()}
 	s.machine = &machineMetrics{client: s.client}
 	s.journal.watch(s.load)
@@ -272,7 +273,8 @@ func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 	return s.observeLoad(ctx)
 }
 
-// observeLoad lets the load run undisturbed for steadyPeriod and prints the number of acknowledged rows.
+// observeLoad lets the load run undisturbed for steadyPeriod and prints the number of acknowledged
+// rows.
 func (s *scenario) observeLoad(ctx context.Context) error {
 	if loop.Pause(ctx, steadyPeriod) != nil {
 		return ctx.Err()
@@ -281,7 +283,7 @@ func (s *scenario) observeLoad(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("write failed: %w", err)
 	}
-	s.logf("%d counted rows acknowledged", n)
+	s.logf("%d numbered rows acknowledged", n)
 	return nil
 }
 
@@ -367,7 +369,7 @@ Logs and configuration are in %s. Stop and remove it with
 // errLost ends the demo with exit code 1.
 var errLost = errors.New("the stored rows do not match the acknowledged writes")
 
-// verify verifies that all acknowledged rows are stored. It reads each row through the cluster,
+// verify checks that all acknowledged rows are stored. It reads each row through the cluster,
 // and compares the row counts and digests of each host's replicas.
 func (s *scenario) verify(ctx context.Context) error {
 	acked, numbered, err := s.load.counts()
@@ -379,7 +381,7 @@ func (s *scenario) verify(ctx context.Context) error {
 		return err
 	}
 	total := numbered + s.machine.acked.Load()
-	s.logf("rows acknowledged    %d counted, %d of this machine's metrics", numbered, s.machine.acked.Load())
+	s.logf("rows acknowledged    %d (%d numbered, %d with this machine's metrics)", total, numbered, s.machine.acked.Load())
 
 	c, err := s.census(ctx, s.rig.hosts, catchUpTimeout)
 	if err != nil {

@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// This file is the event log of all demo scenarios. The scenario adds events while the live view
+// reads them, so journal.mu guards them.
+
 // journal records the events of a demo. It prints each event immediately, or, during a live view,
 // when the view ends.
 type journal struct {

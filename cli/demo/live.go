@@ -56,8 +56,8 @@ type counterSample struct {
 	bytes uint64
 }
 
-// startLiveView starts the live view if the output is a terminal. The returned function stops the view and
-// prints the event lines.
+// startLiveView starts the live view if the output is a terminal. The returned function stops the
+// view and prints the event lines.
 func (s *scenario) startLiveView(ctx context.Context) (stop func()) {
 	out, ok := terminal(s.config.Out)
 	if !ok {

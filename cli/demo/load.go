@@ -18,6 +18,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file writes the data of the demo. Most rows are numbered: row n of a table has the timestamp
+// base+n and the value n, so each acknowledged row can be checked afterwards. The default scenario
+// also stores system metrics, as realistic data to query.
+
 // load writes numbered rows from several writers and records every acknowledgement. Each writer
 // has one statement in flight.
 type load struct {
@@ -35,9 +39,9 @@ type load struct {
 const (
 	writers          = 4
 	writeInterval    = 2 * time.Millisecond // between two statements of one writer
-	rowsPerStatement = 3                    // rows per statement
+	rowsPerStatement = 3
 	database         = "demo"
-	tableName        = database + ".counted%d"
+	tableName        = database + ".numbered%d"
 )
 
 // during writes while f runs, and returns the error of f. Rows are acknowledged in

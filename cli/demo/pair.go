@@ -211,8 +211,8 @@ func (ps *pairScenario) keptHelp(dir string) string {
 	return fmt.Sprintf(`
 The clusters are still running. Try
 
-  %[1]s sql -h %[2]s -s "INSERT INTO demo.counted0 VALUES (NOW, 42); SHOW PIPES"
-  %[1]s sql -h %[3]s -s "SELECT LAST(n) FROM demo.counted0"
+  %[1]s sql -h %[2]s -s "INSERT INTO demo.numbered0 VALUES (NOW, 42); SHOW PIPES"
+  %[1]s sql -h %[3]s -s "SELECT LAST(n) FROM demo.numbered0"
 
 Logs and configuration are in %[4]s. Stop and remove them with
 
@@ -338,6 +338,7 @@ func (ps *pairScenario) printVerdict(east, west siteResults) error {
 	ps.logf("lost                 %d (each row was read back on both sides)", lost)
 	ps.logf("duplicated           %d (deliveries of %d and %d rows were counted)", duplicates, east.delivered, west.delivered)
 	ps.logf("echo                 %d (rows that a side sent while only the other wrote)", echo)
+	// Counters that stayed at zero would hide duplicates and echoes.
 	countersWork := min(east.delivered, west.delivered, east.echo.filtered, west.echo.filtered) > 0
 	if lost != 0 || duplicates != 0 || echo != 0 || !countersWork || east.checksum != west.checksum {
 		ps.logf("VERDICT              FAILED")

@@ -19,6 +19,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file starts, kills and stops the child processes of the demo. Only the goroutine of the
+// scenario does so. The live view only reads the names and addresses of the processes.
+
 // rig runs an arbitrator and data hosts as processes on loopback addresses, with their files in a
 // temporary directory.
 type rig struct {

@@ -14,6 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file is the write load of tnode demo --grow. It writes at a fixed rate and records the
+// latency of each statement. The rows are numbered: row n of a table has the timestamp base+n and
+// the value n, so each one can be checked afterwards.
+
 // steadyLoad writes numbered rows on a fixed schedule. Latency runs from the scheduled time to the
 // acknowledgement, so a stall counts against every write that it delays.
 type steadyLoad struct {
@@ -42,7 +46,7 @@ const (
 	noteBytes      = 1000 // random text per row
 	fillBytes      = steadyTables * fillStatements * fillRows * noteBytes
 
-	createNumbered = "CREATE STABLE demo.counted (ts TIMESTAMP, n BIGINT, note VARCHAR(1000)) TAGS (writer INT)"
+	createNumbered = "CREATE STABLE demo.numbered (ts TIMESTAMP, n BIGINT, note VARCHAR(1000)) TAGS (writer INT)"
 )
 
 // fill creates the tables and writes the initial data.
@@ -51,7 +55,7 @@ func (l *steadyLoad) fill(ctx context.Context) error {
 	all.SetLimit(2)
 	for t := range steadyTables {
 		all.Go(func() error {
-			_, err := l.client.Exec(ctx, fmt.Sprintf("CREATE TABLE IF NOT EXISTS "+tableName+" USING demo.counted TAGS (%d)", t, t))
+			_, err := l.client.Exec(ctx, fmt.Sprintf("CREATE TABLE IF NOT EXISTS "+tableName+" USING demo.numbered TAGS (%d)", t, t))
 			for i := 0; i < fillStatements && err == nil; i++ {
 				err = l.insert(ctx, t, fillRows, noteBytes)
 			}

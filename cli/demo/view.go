@@ -10,9 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 )
 
-// This file has the output of the demo. The first half renders a view into lines of text and
-// performs no I/O; live.go draws them. The second half is the journal, the event log of all
-// scenarios, whose state is guarded by journal.mu.
+// This file renders the live view of the demo as lines of text. It performs no I/O; live.go
+// collects the values and draws the lines.
 
 // view is one snapshot of the live view. All values are measured; unknown values are empty.
 type view struct {

@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 )
 
+// This file has the checks that a data host makes of its arbitrator: placement on a third machine,
+// round-trip time, and the key with which a cluster enrols (registers) there.
+
 // Thresholds for the round-trip time to the arbitrator.
 const (
 	slowArbitrator = 250 * time.Millisecond // adds one second to a failover

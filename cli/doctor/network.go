@@ -21,7 +21,7 @@ import (
 // This file has the network checks of a data host: name resolution, local ports, and the
 // connections to and from each other data host. The other host's answer to a probe (internal/probe)
 // also supplies its clock, its cluster, and the settings that differ. The checks of the arbitrator
-// are in doctor.go.
+// are in arbitrator.go.
 
 // requestTimeout is the timeout of each request to another machine. It is ample: a machine with a round
 // trip of one second cannot be a member.

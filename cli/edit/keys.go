@@ -5,6 +5,8 @@ import (
 	"unicode/utf8"
 )
 
+// This file decodes the bytes from a terminal in raw mode into editing actions. It performs no I/O.
+
 // key is an editing action.
 type key int
 

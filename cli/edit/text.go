@@ -9,6 +9,10 @@ import (
 	"github.com/rivo/uniseg"
 )
 
+// This file holds the text that is being edited, and wraps it into terminal rows. It performs no
+// I/O. All positions in the text are indexes of graphemes, so the cursor is never inside a
+// character.
+
 // text is the edit buffer and its cursor. A grapheme is a user-perceived character, such as a base
 // character with its accents, and may span several code points.
 type text struct {

@@ -143,6 +143,7 @@ func (t Tool) formatVerdict(v *client.Verdict) string {
 	return p.String()
 }
 
+// progress returns a line for each condition that Drain is still waiting for.
 func progress(v *client.Verdict) string {
 	var p screen.Page
 	if v.Leads > 0 {

@@ -10,6 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file plans the account with which a pipe logs in to its sink, the cluster that it replicates
+// to.
+//
 // A pipe never stores the password of root. If the tool logs in to the sink as root, it
 // creates a dedicated account there, with a random password that only the source keeps.
 //
@@ -81,9 +84,9 @@ func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster
 	return keys, nil
 }
 
-// grantStatements returns the statements that grant account the privileges that p needs once opts is applied.
-// existing lists the databases of the sink. The pipe creates the others, and gets REPLICATE on
-// them as their creator.
+// grantStatements returns the statements that grant account the privileges that p needs once opts
+// is applied. existing lists the databases of the sink. The pipe creates the others, and gets
+// REPLICATE on them as their creator.
 func (opts StartOptions) grantStatements(p pipe, account string, existing []string) (statements []string) {
 	grant := func(database string) {
 		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())

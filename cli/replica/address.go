@@ -19,8 +19,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 )
 
-// This file has two subjects: the addresses at which a pipe reaches its sink and, from superUser
-// on, the account with which it logs in there.
+// This file finds the addresses at which a pipe reaches its sink, the cluster that it replicates
+// to. Operators know hosts by their server ports, from firstEp and SHOW DNODES, but pipes connect
+// to HTTP ports. The code below accepts either and finds the HTTP port.
 
 // Operators know hosts by their server ports, from firstEp and SHOW DNODES, but pipes connect to
 // HTTP ports. The code below accepts either and finds the HTTP port.

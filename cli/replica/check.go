@@ -59,6 +59,8 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	return worst, nil
 }
 
+// printFinding prints f with its remedies. If repeated is true, the previous finding had the same
+// text, and only the remedies are printed.
 func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 	if !repeated {
 		fmt.Fprintf(t.Out, "%-9s  %s: %s\n", f.verdict, f.subject, f.what)
@@ -74,6 +76,7 @@ func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 	}
 }
 
+// pairs connects to the clusters to compare, and returns one pair for each distinct sink.
 func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair, _ error) {
 	source, chosen, err := t.outgoingPipes(ctx)
 	if err == nil && (len(ids) > 0 || len(t.Sink.Hosts) == 0) {
@@ -123,6 +126,8 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The forward pipes come first, so the first and the last pipe have different sources exactly
+	// if replication runs in both directions.
 	c := &comparison{sides: sides, done: done, joined: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || p.pipes[0].source != p.pipes[len(p.pipes)-1].source}
 	names := p.databases
 	if len(names) == 0 {
@@ -144,6 +149,8 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	return c.findings, err
 }
 
+// compareDatabase adds the findings about db to c. It samples the streams before and after it reads
+// the contents, to detect writes that were in transit meanwhile.
 func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (err error) {
 	var t traffic
 	if t.before, err = streamsOf(ctx, p.pipes, []string{db}); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// This file has the helpers that all subcommands share: the connection to one cluster, whose errors
-// name that cluster and a remedy, and the result table that is printed as text or JSON.
+// This file connects tnode replica to a cluster: the source of a pipe, or its sink, which receives
+// the data. Each error names the cluster that failed and a remedy.
 
 // Access holds the addresses and credentials of one cluster.
 type Access struct {

@@ -83,6 +83,7 @@ func (c *comparison) clientVisible() Verdict {
 	return Note
 }
 
+// keysOf returns the sorted union of the keys of a and b.
 func keysOf[V any](a, b map[string]V) []string {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 	slices.Sort(keys)
@@ -101,6 +102,7 @@ func (c *comparison) compareSettings() {
 	}
 }
 
+// compareUsers adds a finding for each account or grant that differs or that one side lacks.
 func (c *comparison) compareUsers() {
 	a, b, before := c.sides[0].users, c.sides[1].users, len(c.findings)
 	for _, name := range keysOf(a, b) {
@@ -189,8 +191,8 @@ func (c *comparison) compareOptions(name string, a, b database) {
 // maxTables limits how many differing tables of a database are listed. The checksums cover all.
 const maxTables = 10
 
-// compareTables compares table definitions. pending is the verdict for differences that a pipe may still
-// deliver.
+// compareTables compares table definitions. pending is the verdict for differences that a pipe may
+// still deliver.
 func (c *comparison) compareTables(db string, sides [2]definitions, pending Verdict) {
 	named, owner := 0, 1 // owner is the side that may rename a column
 	if c.sides[1].notOwned[db] {
@@ -279,7 +281,8 @@ func (c *cluster) contents(ctx context.Context, db string, oldest, recent int64)
 	return has, nil
 }
 
-// traffic holds the flows of a database, sampled before and after its contents were read.
+// traffic holds the flows of a database (its streams, grouped by pipe), sampled before and after
+// its contents were read.
 type traffic struct {
 	before, after []flow
 	pipes         [2]string // the outgoing pipe of each side, or ""
@@ -300,7 +303,8 @@ func (t traffic) isIdle() bool {
 	return slices.EqualFunc(t.before, t.after, func(a, b flow) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
 }
 
-// compareContents compares tables and rows. It reports whether they still differ after a resync by --fix.
+// compareContents compares tables and rows. It reports whether they still differ after a resync by
+// --fix.
 func (c *comparison) compareContents(db string, has [2]contents, t traffic) (resyncFailed bool) {
 	a, b, subject := has[0], has[1], "rows of "+db
 	f, halted := t.halted()

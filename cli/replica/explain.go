@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// Checksums show only that a database differs. If it still does after a resync, the code below
-// compares its tables one by one to find the cause and a remedy.
+// This file explains why a database still differs after tnode replica check --fix has resynced it.
+// Checksums do not identify the table, so it compares the tables one by one to find a cause and a
+// remedy. In every array of two, side 0 is the source cluster and side 1 is the sink.
 
 // tableSet describes the tables of a database on one side.
 type tableSet struct {
@@ -71,6 +72,7 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string
 		table, missingSide := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
 		r, why := remedy{}, ""
 		defined := cmp.Or(a.stable, name)
+		// dropped is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
 		dropped := slices.IndexFunc(sides[0].tables[defined].fields, func(f field) bool {
 			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[defined].fields, func(g field) bool { return f.name == g.name })
 		})

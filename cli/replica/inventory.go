@@ -11,6 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file reads the metadata of one cluster with SQL: databases, users, grants, settings and
+// table definitions. compare.go compares the results from two clusters.
+
 // inventory holds the databases, users and settings of one cluster, but not its tables.
 type inventory struct {
 	host      string
@@ -24,12 +27,14 @@ type inventory struct {
 	replicas  int // replica count for a new database
 }
 
+// database holds the options of one database.
 type database struct {
 	precision   string
 	keepMinutes int64
 	options     map[string]string // all options, in CREATE DATABASE syntax
 }
 
+// grant is a row of SHOW GRANTS.
 type grant struct {
 	user, privilege string
 	on              sql.Scope

@@ -61,12 +61,12 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 	return nil
 }
 
-// usersTimeout covers two offers of users, which a pipe makes every 5 s.
+// usersTimeout lets a pipe send its users twice. It sends them every 5 s.
 const usersTimeout = 12 * time.Second
 
-// awaitUsers reports whether sink gets the users and grants that p copies within usersTimeout.
-// A grant arrives only with the first offer after its database was created at the sink.
-// One that was revoked there never arrives. Grants on *.* are copied only if p ships all databases.
+// awaitUsers reports whether sink gets the users and grants that p copies within usersTimeout. A
+// grant arrives only when the users are next sent after its database was created at the sink. One
+// that was revoked there never arrives. Grants on *.* are copied only if p ships all databases.
 func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
@@ -240,8 +240,10 @@ func (opts StartOptions) findDatabases(ctx context.Context, in ...*cluster) erro
 	return nil
 }
 
+// key formats a pipe option as 'name'='value'.
 func key(name, value string) string { return "'" + name + "'=" + literal(value) }
 
+// literal returns text as an SQL string literal.
 func literal(text string) string { return sql.Value{Type: sql.TypeVarchar, Text: text}.SQL() }
 
 func urlsKey(urls []string) string { return key("sink.node-urls", strings.Join(urls, ",")) }

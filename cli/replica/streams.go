@@ -156,8 +156,8 @@ const (
 	maxRefusals     = 4
 )
 
-// awaitCaughtUp prints the progress of pipes until they have compared all rows and shipped their backlog.
-// The pipes keep running if ctx ends.
+// awaitCaughtUp prints the progress of pipes until they have compared all rows and shipped their
+// backlog. The pipes keep running if ctx ends.
 func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []string) error {
 	lastHealthy, lastReport, last, waiting := time.Now(), time.Now(), "", backlog{}
 	for loop.Pause(ctx, pollInterval) == nil {

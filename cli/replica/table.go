@@ -7,6 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
+// This file prints the result of a tnode replica subcommand as a table or as JSON.
+
 // table is an in-memory result that shell.Table can print.
 type table struct {
 	columns []client.Column

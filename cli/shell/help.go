@@ -11,6 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+// This file implements the shell's help command, which searches and formats the topics of
+// sql.Grammar.
+
 // helpWidth is the line width of help text, in columns.
 const helpWidth = 80
 

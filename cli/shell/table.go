@@ -14,6 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
+// This file prints a query result as its rows arrive. It buffers only the first sampleRows rows, so
+// the result can be of any size.
+
 // rows iterates over a query result.
 type rows interface {
 	Columns() []client.Column

@@ -11,6 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
+// This file renders the screen of tnode status. Screen lists its sections in order, and one method
+// of page prints each. Long lists are truncated so that the output stays short.
+
 // maxShownDatabases is the maximum number of databases listed. Unhealthy ones come first.
 const maxShownDatabases = 12
 
@@ -125,6 +128,7 @@ func refusals(machines []client.Machine) (list []string) {
 	return list
 }
 
+// safety describes whether acknowledged rows are on all their replicas, and since when.
 func (p *page) safety(s *client.Status) string {
 	since := screen.FormatDuration(s.At.Sub(s.ModeSince))
 	if s.ModeSince.Sub(s.Started) < 2*time.Second {
@@ -292,6 +296,8 @@ func GroupAlarms(list []client.Alarm) []client.Alarm {
 	return groups
 }
 
+// pipes prints a row for each outgoing pipe. Its diff is the number of log entries that the sink
+// lacks. Its runway is how much longer the WAL can be retained for it.
 func (p *page) pipes(list []client.Pipe) {
 	if len(list) == 0 {
 		return

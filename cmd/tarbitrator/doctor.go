@@ -13,6 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
+// This file implements tarbitrator doctor. It checks the port and the disk with package cli/doctor,
+// and adds the alarms of the arbitrator if one is running.
+
 // minFreeBytes is the free disk space, in bytes, needed for the votes of many clusters.
 const minFreeBytes = 64 << 20
 

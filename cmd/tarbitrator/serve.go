@@ -29,8 +29,8 @@ import (
 )
 
 // This file runs the arbitrator process: it opens the port and the vote store, serves HTTP, and
-// notifies systemd. The end of the file determines which arbitrator on this machine the status and
-// doctor commands examine.
+// notifies systemd. If the data directory turns out to be stale, that is, restored or cloned, it
+// gets a new identity and the server restarts within the process.
 
 // memoryLimit is the soft memory limit of the Go runtime. A thousand clusters fit within it.
 const memoryLimit = 96 << 20
@@ -94,6 +94,8 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	return err
 }
 
+// openStore opens the vote store in dir. It rejects the directory of a data host, and a directory
+// that has no votes because its disk is not mounted.
 func openStore(dir string) (*arbitrator.Store, error) {
 	for _, name := range []string{"host", "vnode", "mnode"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
-// This file implements tarbitrator status and tarbitrator doctor. Both run in a separate process
-// and read the state of a running arbitrator from its HTTP endpoint /status.
+// This file implements tarbitrator status. It reads the state of a running arbitrator from its HTTP
+// endpoint /status, and prints it on one screen.
 
 // status prints the status of the arbitrator whose HTTP address is addr.
 func status(ctx context.Context, w io.Writer, addr string) error {

@@ -8,6 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// This file determines which arbitrator on this machine the status and doctor commands examine: the
+// one that the flags select, or else the systemd service.
+
 // serviceFile has the flags of the service, as environment variables.
 const serviceFile = "/etc/default/tarbitrator"
 

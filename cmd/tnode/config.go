@@ -11,6 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node"
 )
 
+// This file locates, reads and checks the configuration file for all commands of tnode. Package
+// internal/conf parses it.
+
 // otherRead is the permission bit that lets every user read a file.
 const otherRead fs.FileMode = 0o004
 

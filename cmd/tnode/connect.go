@@ -17,6 +17,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
+// This file has the code that all client commands share: the flags that select a host and its
+// credentials, and the mapping from client errors to exit codes.
+
 // hostFlags returns the flags that select a host and the credentials for it.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{

@@ -17,6 +17,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
+// This file defines tnode doctor. It finds the configuration, identity and process of the local
+// host. Package cli/doctor runs the checks.
+
 // doctorCommand returns the command that checks this machine, whether or not a data host runs.
 func doctorCommand() *cli.Command {
 	return &cli.Command{

@@ -24,9 +24,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
-// This file implements two commands that an operator runs on a data host: tnode init, which edits
-// the configuration file, and tnode password, which resets a password through the local Unix
-// socket. It also has the password prompt that the other commands use.
+// This file implements tnode init, which writes the names of the cluster's machines to the
+// configuration file of this host. It keeps the other lines of an existing file.
 
 // initCommand returns the command that writes the cluster settings to the configuration file.
 func initCommand() *cli.Command {

@@ -101,6 +101,7 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
+// usage marks err as a mistake on the command line. It is a cli.OnUsageErrorFunc.
 func usage(_ *cli.Context, err error, _ bool) error {
 	return &exitError{exitUsage, fmt.Errorf("%w (try --help)", err)}
 }

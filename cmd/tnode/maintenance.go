@@ -11,6 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
+// This file defines the flags of tnode safe, tnode drain and tnode undrain. Package cli/maintenance
+// does the work.
+
 const machineHelp = "MACHINE is a dnode number, an endpoint, a host name, or arbitrator. Flags must come before it.\n"
 
 func safeCommand() *cli.Command {

@@ -21,6 +21,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
+// This file implements tnode password, which resets a password through the local Unix socket, and
+// the password prompt that all commands use.
+
 // passwordCommand returns the command that resets a lost password.
 func passwordCommand() *cli.Command {
 	return &cli.Command{

@@ -21,10 +21,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/recovery"
 )
 
-// This file implements two commands of last resort, and both can lose data. tnode recover shows the
-// loss, asks for confirmation, and runs the steps of node/recovery on a stopped host (rule R35 of
-// docs/internals/quorum.md). tnode skip-entry, at the end, skips a log entry that a replica cannot
-// apply.
+// This file implements tnode recover, a last resort that can lose data. It shows the loss, asks for
+// confirmation, and runs the steps of node/recovery on a stopped host (rule R35 of
+// docs/internals/quorum.md).
 
 // recoverCommand returns the command that lets the last surviving host serve alone (R35).
 func recoverCommand() *cli.Command {
@@ -100,6 +99,8 @@ func (c confirmations) confirm(ctx context.Context, phrase string, out io.Writer
 	return errors.New("not confirmed: nothing was changed")
 }
 
+// recoverHost prints the losses, and changes the data directory only after the operator has
+// confirmed them and fence has succeeded.
 func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, out io.Writer) error {
 	var names []string
 	for _, d := range r.Lost() {

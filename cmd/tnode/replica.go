@@ -171,6 +171,7 @@ func hostList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
 
+// sourceAccess returns the hosts and credentials of the source cluster.
 func sourceAccess(c *cli.Context) (a replica.Access, err error) {
 	if a.Hosts = hostList(c.String("from")); len(a.Hosts) > 0 {
 		if c.IsSet("host") || c.IsSet("port") || c.IsSet("config") {
@@ -187,6 +188,8 @@ func sourceAccess(c *cli.Context) (a replica.Access, err error) {
 	return a, err
 }
 
+// sinkAccess returns the hosts and credentials of the sink. The credentials default to those of the
+// source, but a secret password is reused only for hosts that the operator named with -t.
 func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err error) {
 	a = replica.Access{Hosts: hostList(c.String("to")), Config: source}
 	a.ExplicitUser = c.IsSet("sink-user")

@@ -13,6 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file implements tnode skip-entry, a last resort for a vgroup that has stopped at a log entry
+// that it cannot apply. The statements in that entry are not executed.
+
 // skipEntryCommand gets a replica past a log entry that it cannot apply.
 func skipEntryCommand() *cli.Command {
 	return &cli.Command{

@@ -23,6 +23,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node"
 )
 
+// This file implements tnode start. It reads the configuration and the keys, drops root privileges,
+// tunes the Go runtime, opens the log, and calls node.Run. The order matters: key files may be
+// readable only by root, and the log must belong to the service's user.
+
 func startCommand() *cli.Command {
 	return &cli.Command{
 		Name: "start", Usage: "run this data host",

@@ -15,10 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// This file defines the commands sql, status, demo, safe, drain and undrain; packages under
-// cli do their work. It also has the code that all client commands share: the flags that
-// select a host and its credentials (hostFlags, connectionConfig), and the mapping from errors to
-// exit codes (withExitCode).
+// This file defines the flags of tnode sql, tnode status and tnode demo. The packages cli/shell,
+// cli/status and cli/demo do the work.
 
 func sqlCommand() *cli.Command {
 	return &cli.Command{

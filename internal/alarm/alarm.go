@@ -74,6 +74,7 @@ const (
 
 var levelNames = map[Level]string{Notice: "notice", Warning: "warning", Critical: "critical"}
 
+// String returns "notice", "warning" or "critical".
 func (l Level) String() string {
 	return cmp.Or(levelNames[l], fmt.Sprintf("level %d", uint8(l)))
 }
@@ -90,7 +91,7 @@ type kind struct {
 const (
 	failoverDelay  = 3 * time.Second  // longer than a typical election (Board.Election) or host restart
 	reenrolDelay   = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
-	sustainedDelay = 10 * time.Second // R36; two position updates to an idle arbitrator
+	sustainedDelay = 10 * time.Second // two position updates to an idle arbitrator
 	restartDelay   = time.Minute      // longer than another cluster takes to restart
 )
 

@@ -57,6 +57,8 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	l.update(now, raised)
 	var list []Change
 	for _, x := range l.entries {
+		// Skip an alarm if its state is already notified, if it cleared too recently, or during
+		// backoff.
 		if x.notified == x.clearedAt.IsZero() || x.notified && now.Sub(x.clearedAt) < l.clearDelay() || now.Before(x.due) {
 			continue
 		}

@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// This file lists all configuration keys: those that tnode uses, and those of TDengine that it
+// ignores or rejects. To add a key, add a field to Config and a row to keysOf.
+
 // key describes one configuration key. The table of keys drives the parser, SHOW VARIABLES,
 // tnode start -C and the manual.
 type key struct {
@@ -25,8 +28,8 @@ type key struct {
 
 // Upper limits for durations, in the unit of their keys.
 const (
-	maxOffline = 8_640_000 // seconds
-	oneDay     = 86_400_000
+	maxOffline = 8_640_000  // seconds
+	oneDay     = 86_400_000 // milliseconds
 )
 
 // keysOf returns the table of all keys, bound to the fields of c.

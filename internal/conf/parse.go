@@ -9,6 +9,9 @@ import (
 	"strings"
 )
 
+// This file parses and edits the lines of a configuration file. keys.go lists the keys, and
+// value.go parses their values.
+
 // Size limits for a configuration file, in bytes. They exceed any hand-written file.
 const (
 	maxLine  = 16 << 10
@@ -47,6 +50,7 @@ func Parse(name string, r io.Reader) (config Config, warnings []string, err erro
 	return p.config, p.warnings, errors.Join(p.errs...)
 }
 
+// parser is the state of one call of Parse.
 type parser struct {
 	name     string
 	config   Config

@@ -13,9 +13,8 @@ import (
 	"time"
 )
 
-// This file parses and formats the values of keys: numbers, durations, sizes, addresses, secret
-// keys and time zones. Its end describes time zones by their offsets, so that hosts can compare
-// zones that have different names.
+// This file parses and formats the values of configuration keys: numbers, durations, sizes,
+// addresses and secret keys. The type of a key's field in Config selects the syntax.
 
 // kind is the syntax of a key whose field is a string. It is zero for other keys.
 type kind uint8

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// This file parses the timezone key. All hosts of a cluster must use the same zone, but may have
+// different names for it, so zones are compared by their UTC offsets.
+
 // The comparison of time zones covers these years. The range is fixed so that
 // the result does not depend on a host's clock. It leaves out older history, in
 // which zones such as Asia/Shanghai and UTC-8 differ.

@@ -5,6 +5,10 @@ import (
 	"time"
 )
 
+// This file protects HLC timestamps from a wrong wall clock. Median corrects the local clock with
+// those of the other machines. Guard rejects a large jump ahead until a second clock confirms it.
+// Both are immutable values: Step returns the next state, and the caller measures the clocks.
+
 // An Offset is the offset of a wall clock: its time since the Unix epoch minus this process's
 // monotonic clock. It is constant unless the wall clock jumps.
 type Offset = time.Duration
@@ -39,12 +43,13 @@ func Confirmed(own Offset, others []Reading) bool {
 type Median struct {
 	known         bool
 	offset        Offset
-	distrustedFor time.Duration
+	distrustedFor time.Duration // how long an unconfirmed jump ahead has been ignored
 }
 
 // Step returns m updated with the readings of all reachable clocks. elapsed is the time since the
 // previous Step.
 func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median {
+	// The local clock has jumped ahead, and no other clock can confirm it.
 	if len(others) == 0 && m.known && own > m.offset+tolerance && m.distrustedFor < distrustJumpFor {
 		m.distrustedFor += elapsed
 		return m
@@ -52,6 +57,7 @@ func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median
 	if !m.known {
 		m.offset = own
 	}
+	// Two clocks have no majority. The other one wins only if it alone agrees with the last median.
 	if len(others) == 1 {
 		if other := others[0].nearest(m.offset); m.Correction(own) != 0 && m.Correction(other) == 0 {
 			return Median{known: true, offset: other}

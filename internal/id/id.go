@@ -1,5 +1,7 @@
 // Package id defines the identifiers of clusters, hosts, groups, replicas and data directories,
 // and log indexes and terms. Each has its own type, so that the compiler rejects a mix-up.
+//
+// Tags such as R38 cite the rules in docs/internals/quorum.md.
 package id
 
 import (

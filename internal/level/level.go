@@ -26,7 +26,7 @@ const (
 // Newest is the highest level that this program supports.
 const Newest = First
 
-// Max is the highest level that fits into a hello of the wire format.
+// Max is the highest level that the handshake between hosts can encode.
 const Max Level = 127
 
 // Has reports whether level l includes feature.

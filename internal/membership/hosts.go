@@ -11,6 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file has the table of hosts seen in gossip, and the tags with which they identify
+// themselves. A host is identified by the UUID of its data directory, and a start is one run of a
+// process on that directory. The goroutine of Gossip.Run owns the table.
+
 // maxHosts limits the size of a hostTable. Only hosts with the gossip key are recorded, and a
 // cluster has about four.
 const maxHosts = 64

@@ -177,6 +177,7 @@ const (
 	Left   // announced its shutdown
 )
 
+// String returns the name of the state in lower case.
 func (s State) String() string { return [...]string{"unknown", "alive", "silent", "left"}[s] }
 
 // Host returns the state of the host whose data directory has UUID u, or the zero Host if it is

@@ -13,11 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
-// This file has the state behind Gossip: the table of known hosts, and the seeker, which schedules
-// attempts to join the missing ones. The goroutine of Gossip.Run owns both. A host is identified by
-// the UUID of its data directory, and a start is one run of a process on that directory.
-//
-// The end of the file encodes and validates the tags with which a host identifies itself in gossip.
+// This file finds the hosts that belong to the cluster but are missing from gossip. The seeker
+// schedules attempts to join them, with backoff, and detects a blocked gossip port. The goroutine
+// of Gossip.Run owns it.
 
 // Timing of the search for missing hosts.
 const (

@@ -2,10 +2,8 @@ package sql
 
 import "strings"
 
-// This file has two subjects. It parses and prints the statements for users and grants. It also
-// defines Permission, and the permissions that the statements of ast.go and INSERT require. A
-// Privilege is stored in a grant; a Right is required by a statement. The executor compares the
-// two.
+// This file parses and prints the statements for users and grants, which ast.go declares. Errors
+// and String never include a password.
 
 // createUser parses the rest of CREATE USER.
 func (p *parser) createUser() Statement {
@@ -127,10 +125,12 @@ func (p *parser) password() string {
 // maskedPassword replaces the password in a printed statement, so that the statement is safe to log.
 const maskedPassword = " PASS '********'"
 
+// String implements Statement.
 func (s *CreateUser) String() string {
 	return "CREATE USER " + quoteName(s.Name) + maskedPassword + s.Account.String()
 }
 
+// String implements Statement.
 func (s *AlterUser) String() string {
 	return "ALTER USER " + quoteName(s.Name) + when(s.Password != "", maskedPassword) + s.Account.String()
 }
@@ -146,12 +146,15 @@ func (a Account) String() string {
 	return b.String()
 }
 
+// String implements Statement.
 func (s *DropUser) String() string { return "DROP USER " + quoteName(s.Name) }
 
+// String implements Statement.
 func (s *Grant) String() string {
 	return "GRANT " + s.Privilege.String() + " ON " + s.On.String() + " TO " + quoteName(s.User)
 }
 
+// String implements Statement.
 func (s *Revoke) String() string {
 	return "REVOKE " + s.Privilege.String() + " ON " + s.On.String() + " FROM " + quoteName(s.User)
 }

@@ -2,9 +2,8 @@ package sql
 
 import "strings"
 
-// This file holds the statements that change an existing table (ALTER TABLE and DELETE) and those
-// that act on the trash (UNDROP and PURGE). Each has its type, parser, String method and
-// permissions here.
+// This file holds the statements that change an existing table: ALTER TABLE and DELETE. Each has
+// its type, parser, String method and permissions here.
 
 // AlterAction is the operation that ALTER TABLE performs on a column or tag. The numbers are
 // persisted in the Raft log.
@@ -102,6 +101,7 @@ func (p *parser) delete() Statement {
 	return s
 }
 
+// String returns the clause in SQL syntax.
 func (a Alteration) String() string {
 	out := alterWords[a.Action] + when(a.Tag, " TAG ") + when(!a.Tag, " COLUMN ")
 	switch a.Action {
@@ -113,10 +113,12 @@ func (a Alteration) String() string {
 	return out + a.Column.String()
 }
 
+// String implements Statement.
 func (s *AlterTable) String() string {
 	return "ALTER " + when(s.Stable, "S") + "TABLE " + s.Table.String() + " " + s.Alteration.String()
 }
 
+// String implements Statement.
 func (s *SetTags) String() string {
 	pairs := make([]string, len(s.Tags))
 	for i, tag := range s.Tags {
@@ -125,6 +127,7 @@ func (s *SetTags) String() string {
 	return "ALTER TABLE " + s.Table.String() + " SET TAG " + strings.Join(pairs, ", ")
 }
 
+// String implements Statement.
 func (s *Delete) String() string {
 	if s.Where == nil {
 		return "DELETE FROM " + s.Table.String()

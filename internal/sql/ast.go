@@ -1,8 +1,8 @@
 package sql
 
-// This file declares Statement and the syntax trees of most statements. ddl.go, account.go and
-// query.go parse them, and print.go prints most of them. The other statements are declared next to
-// their parsers, in alter.go, balance.go, insert.go and pipe.go.
+// This file declares Statement and the syntax trees of most statements. ddl.go, account.go,
+// query.go and show.go parse them, and print.go prints most of them. The other statements are
+// declared next to their parsers, in alter.go, balance.go, insert.go, pipe.go and undrop.go.
 
 // Statement is a parsed statement. Every implementation is a pointer to a struct of this package.
 type Statement interface {

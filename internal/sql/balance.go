@@ -104,6 +104,7 @@ func (p *parser) alterDnode() Statement {
 	return nil
 }
 
+// String implements Statement.
 func (s *Balance) String() string {
 	text := "BALANCE VGROUP" + when(s.Leader, " LEADER") + when(s.Vgroup != 0, fmt.Sprint(" ON ", s.Vgroup))
 	if s.Database != "" {
@@ -112,6 +113,7 @@ func (s *Balance) String() string {
 	return text
 }
 
+// String implements Statement.
 func (s *Redistribute) String() string {
 	text := fmt.Append(nil, "REDISTRIBUTE VGROUP ", s.Vgroup)
 	for _, n := range s.Dnodes {
@@ -120,12 +122,15 @@ func (s *Redistribute) String() string {
 	return string(text)
 }
 
+// String implements Statement.
 func (s *KillTransaction) String() string { return fmt.Sprint("KILL TRANSACTION ", s.ID) }
 
+// String implements Statement.
 func (s *AlterLabels) String() string {
 	return fmt.Sprintf("ALTER DNODE %d LABELS %s", s.Dnode, quoteString(s.Labels))
 }
 
+// String implements Statement.
 func (s *AlterBalance) String() string {
 	switch {
 	case s.Default:
@@ -165,6 +170,7 @@ func (p *parser) drain(dnode uint32) Statement {
 	return s
 }
 
+// String implements Statement.
 func (s *Drain) String() string {
 	verb := when(s.Undo, "UN") + "DRAIN"
 	if s.Dnode == 0 {

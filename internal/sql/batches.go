@@ -5,6 +5,10 @@ import (
 	"slices"
 )
 
+// This file holds the buffers into which insert.go parses the rows of an INSERT. Each batch has a
+// plan, which maps the positions in a value group, (v, ...), to columns. The buffers are reused to
+// avoid allocations, and serve one statement at a time.
+
 // Batches holds the rows of one INSERT. Tables with the same columns share a batch, so one row for
 // each of many tables uses no more memory than many rows for one table. The zero value is empty
 // and ready to use.

@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// The following functions hold the rules for names, columns and values. The parser applies them to
-// statements. Package vnode applies them to data that arrives in any other form.
+// This file holds the rules for valid names, columns and values. The parser applies them to
+// statements, and the storage layer to data that arrives in any other form, such as a restore.
 
 // CheckTableName returns an error if name is not a valid table name.
 func CheckTableName(name string) error { return checkName(name, maxTableName) }

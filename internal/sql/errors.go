@@ -6,6 +6,9 @@ import (
 	"unicode/utf8"
 )
 
+// This file defines the errors for invalid statements, with the numeric codes that TDengine's
+// clients expect.
+
 // Code is the error code that clients see. It is the low 16 bits of TDengine's code.
 type Code uint16
 
@@ -49,6 +52,7 @@ type Error struct {
 	Text string
 }
 
+// Error returns the message without the code.
 func (e *Error) Error() string { return e.Text }
 
 // SQLCode returns the code as a plain integer, for callers that do not import this package.

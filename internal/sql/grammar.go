@@ -6,6 +6,8 @@ import (
 	"strings"
 )
 
+// This file is the text of the SQL manual. The parser does not use it.
+
 // Topic is one entry of the SQL manual. It describes a statement or a language element.
 type Topic struct {
 	Name   string

@@ -2,10 +2,8 @@ package sql
 
 import "strings"
 
-// This file splits a statement into tokens, and converts string and number tokens to values. It
-// also has the number scanners of the fast path of INSERT, which bypass the tokens, and derives the
-// name of a result column from its text. Keywords are ordinary words here; the parser recognizes
-// them.
+// This file splits a statement into tokens, and resolves the quotes and escapes in them. Keywords
+// are ordinary words here; the parser recognizes them.
 
 // kind is the lexical class of a token.
 type kind uint8

@@ -5,6 +5,10 @@ import (
 	"strconv"
 )
 
+// This file converts the text of numbers to values. parseNumber handles every number token. fastInt
+// and fastFloat are the fast path of INSERT: they scan the common forms directly from the
+// statement, and leave all others to parseNumber.
+
 // pow10 holds the powers of ten that a float64 represents exactly.
 var pow10 = [...]float64{
 	1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20, 1e21, 1e22,

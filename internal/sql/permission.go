@@ -1,5 +1,9 @@
 package sql
 
+// This file defines Permission, and the permissions that the statements of ast.go and INSERT
+// require. A Privilege is stored in a grant; a Right is required by a statement. The executor
+// compares the two.
+
 // Right is a kind of permission that a statement can require. The zero value is the strictest, so
 // a Permission that sets no right is restricted to super users.
 type Right uint8

@@ -155,40 +155,49 @@ func (p *parser) databases() []string {
 	return commaList(p, func() string { return p.ident(MaxDatabaseName) })
 }
 
+// String implements Statement.
 func (s *CreatePipe) String() string {
 	source := s.Source.String()
 	return "CREATE PIPE " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) +
 		when(source != "", " WITH SOURCE ("+source+")") + " WITH SINK (" + s.Sink.String() + ")"
 }
 
+// String implements Statement.
 func (s *AlterPipe) String() string {
 	source, sink := s.Source.String(), s.Sink.String()
 	return "ALTER PIPE " + quoteName(s.Name) + when(s.Add != nil, " ADD DATABASE "+joinNames(s.Add)) + when(s.AddAll, " ADD ALL DATABASES") +
 		when(source != "", " MODIFY SOURCE ("+source+")") + when(sink != "", " MODIFY SINK ("+sink+")")
 }
 
+// String implements Statement.
 func (s *SwitchPipe) String() string {
 	return when(s.Stop, "STOP") + when(!s.Stop, "START") + " PIPE " + quoteName(s.Name) + when(len(s.Databases) > 0, " DATABASE "+joinNames(s.Databases))
 }
 
+// String implements Statement.
 func (s *DropPipe) String() string {
 	return "DROP PIPE " + when(s.IfExists, "IF EXISTS ") + quoteName(s.Name)
 }
 
+// String implements Statement.
 func (s *RepairPipe) String() string { return "REPAIR PIPE " + quoteName(s.Name) }
 
+// String implements Statement.
 func (s *SkipPipe) String() string {
 	return fmt.Sprintf("SKIP PIPE %s TASK '%d-%d'", quoteName(s.Name), s.Vgroup, s.Index)
 }
 
+// String implements Statement.
 func (s *Replicate) String() string {
 	return "ALTER DATABASE " + quoteName(s.Database) + " REPLICATE " + when(s.On, "1") + when(!s.On, "0")
 }
 
+// String implements Statement.
 func (s *ReadOnly) String() string {
 	return "ALTER DATABASE " + quoteName(s.Database) + " READONLY " + when(s.On, "1") + when(!s.On, "0")
 }
 
+// String implements Statement.
 func (s *SetSchemaOwner) String() string {
 	return "ALTER DATABASE " + quoteName(s.Database) + " SCHEMA OWNER LOCAL"
 }
@@ -367,6 +376,7 @@ func (l *keyList) add(given bool, key, value string) {
 	}
 }
 
+// String returns the source options in SQL syntax.
 func (s PipeSource) String() string {
 	var l keyList
 	l.add(len(s.Databases) > 0, keyDatabases, joinNames(s.Databases))

@@ -52,16 +52,35 @@ func level(e Expr) int {
 // Brief returns the text of e, truncated for use in an error message.
 func Brief(e Expr) string { return clip(e.String()) }
 
-func (r *Ref) String() string     { return string(r.print(nil)) }
-func (s *Star) String() string    { return string(s.print(nil)) }
+// String implements Expr.
+func (r *Ref) String() string { return string(r.print(nil)) }
+
+// String implements Expr.
+func (s *Star) String() string { return string(s.print(nil)) }
+
+// String implements Expr.
 func (l *Literal) String() string { return string(l.print(nil)) }
+
+// String implements Expr.
 func (d Duration) String() string { return string(d.print(nil)) }
-func (c *Call) String() string    { return string(c.print(nil)) }
-func (x *Binary) String() string  { return string(x.print(nil)) }
-func (u *Unary) String() string   { return string(u.print(nil)) }
+
+// String implements Expr.
+func (c *Call) String() string { return string(c.print(nil)) }
+
+// String implements Expr.
+func (x *Binary) String() string { return string(x.print(nil)) }
+
+// String implements Expr.
+func (u *Unary) String() string { return string(u.print(nil)) }
+
+// String implements Expr.
 func (x *Between) String() string { return string(x.print(nil)) }
-func (i *In) String() string      { return string(i.print(nil)) }
-func (i *IsNull) String() string  { return string(i.print(nil)) }
+
+// String implements Expr.
+func (i *In) String() string { return string(i.print(nil)) }
+
+// String implements Expr.
+func (i *IsNull) String() string { return string(i.print(nil)) }
 
 // appendOperand appends the operand e to b, in parentheses if its precedence is below minLevel.
 func appendOperand(b []byte, e Expr, minLevel int) []byte {
@@ -191,6 +210,7 @@ func quoteName(name string) string {
 	return "`" + name + "`"
 }
 
+// String returns the name in SQL syntax.
 func (t TableName) String() string {
 	if t.Database != "" {
 		return quoteName(t.Database) + "." + quoteName(t.Name)
@@ -223,6 +243,7 @@ func InsertText(table TableName, columns []string, values []Value) string {
 	return fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", table, strings.Join(names, ", "), strings.Join(constants, ", "))
 }
 
+// String implements Statement.
 func (s *CreateDnode) String() string {
 	return "CREATE DNODE " + quoteString(s.EndPoint.String()) + printProof(s.Proof)
 }
@@ -234,6 +255,7 @@ func printProof(proof string) string {
 	return " PROOF " + quoteString(proof)
 }
 
+// String implements Statement.
 func (s *DropDnode) String() string {
 	out := fmt.Sprintf("DROP DNODE %d", s.ID)
 	if s.ID == 0 {
@@ -242,37 +264,48 @@ func (s *DropDnode) String() string {
 	return out + when(s.Force, " FORCE") + when(s.Unsafe, " UNSAFE")
 }
 
+// String implements Statement.
 func (s *RestoreDnode) String() string {
 	return fmt.Sprintf("RESTORE DNODE %d", s.ID) + printProof(s.Proof)
 }
 
+// String implements Statement.
 func (*AlterSecret) String() string { return "ALTER CLUSTER SECRET" }
 
+// String implements Statement.
 func (*TrustClock) String() string { return "ALTER CLUSTER TRUST CLOCK" }
 
+// String implements Statement.
 func (s *AlterArbitrator) String() string {
 	return "ALTER CLUSTER ARBITRATOR " + quoteString(s.EndPoint.String())
 }
 
+// String implements Statement.
 func (s *CreateMnode) String() string { return fmt.Sprintf("CREATE MNODE ON DNODE %d", s.Dnode) }
 
+// String implements Statement.
 func (s *DropMnode) String() string { return fmt.Sprintf("DROP MNODE ON DNODE %d", s.Dnode) }
 
+// String implements Statement.
 func (s *CreateDatabase) String() string {
 	return "CREATE DATABASE " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) + joinSettings(s.Given) +
 		when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
 }
 
+// String implements Statement.
 func (s *AlterDatabase) String() string {
 	return "ALTER DATABASE " + quoteName(s.Name) + joinSettings(s.Given)
 }
 
+// String implements Statement.
 func (s *DropDatabase) String() string {
 	return "DROP DATABASE " + when(s.IfExists, "IF EXISTS ") + quoteName(s.Name)
 }
 
+// String implements Statement.
 func (s *Use) String() string { return "USE " + quoteName(s.Database) }
 
+// String implements Statement.
 func (s *CreateTable) String() string {
 	out := "CREATE TABLE "
 	if len(s.Tags) > 0 {
@@ -285,6 +318,7 @@ func (s *CreateTable) String() string {
 	return out
 }
 
+// String implements Statement.
 func (s *CreateChildTables) String() string {
 	var b strings.Builder
 	b.WriteString("CREATE TABLE")
@@ -303,13 +337,16 @@ func (u Using) String() string {
 	return out + " TAGS (" + join(u.Values) + ")"
 }
 
+// String implements Statement.
 func (s *DropTable) String() string {
 	tables := joinFunc(s.Tables, func(t DroppedTable) string { return when(t.IfExists, "IF EXISTS ") + t.Table.String() })
 	return "DROP " + when(s.Stable, "S") + "TABLE " + tables
 }
 
+// String implements Statement.
 func (s *Describe) String() string { return "DESCRIBE " + s.Table.String() }
 
+// String implements Statement.
 func (s *Show) String() string {
 	var words string
 	for _, k := range shows {
@@ -337,6 +374,7 @@ func (s *Show) String() string {
 	return "SHOW " + when(s.Normal, "NORMAL ") + when(s.Child, "CHILD ") + words
 }
 
+// String implements Statement.
 func (s *Select) String() string { return string(s.print(nil)) }
 
 func (s *Select) print(b []byte) []byte {

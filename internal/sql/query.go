@@ -6,9 +6,8 @@ import (
 	"strings"
 )
 
-// This file parses SELECT and SHOW. It accepts some forms that this version does not run, such as
-// subqueries and FILL; the executor rejects those. The shows table also gives the right that each
-// SHOW requires, and its line in the manual.
+// This file parses SELECT, and names the columns of its result. It accepts some forms that this
+// version does not run, such as subqueries and FILL; the executor rejects those.
 
 // unsupportedClauses are the clauses of a query that this version does not run.
 var unsupportedClauses = []string{

@@ -1,8 +1,7 @@
 package sql
 
-// This file has two subjects. Rows, Values and Bitmap are the columnar form of rows that other
-// packages share. Batches holds the Rows of one INSERT, each with a plan that maps the positions in
-// a value group, (v, ...), to columns; insert.go fills them. None of these types has a lock.
+// This file defines the columnar form of rows that the parser, the storage engine and queries
+// share. None of these types has a lock.
 
 // Rows is a columnar batch of rows of one table. It is the result of parsing an INSERT, the input
 // of block encoding and the output of a scan.

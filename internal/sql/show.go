@@ -2,6 +2,9 @@ package sql
 
 import "strings"
 
+// This file parses SHOW. Its table of statements also gives the right that each one requires, and
+// its line in the manual.
+
 // shows lists the SHOW statements for the parser and the manual. If one entry's words
 // are a prefix of another's, the longer comes first. If a kind has several spellings,
 // the last one is printed.

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// This file defines the data types, timestamp precisions, columns and single values. Its second
-// half holds the rules for valid names, columns and values, which also apply to data that does not
-// arrive as SQL.
+// This file defines the data types, timestamp precisions, columns and single values. check.go
+// validates them.
 
 // Type is the type of a column, tag or value. The numbers match TDengine's wire formats and are
 // also part of this project's formats.

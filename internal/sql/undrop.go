@@ -5,6 +5,9 @@ import (
 	"math"
 )
 
+// This file holds UNDROP and PURGE. A dropped database or table stays in the trash until dropGrace
+// expires. UNDROP restores it from there, and PURGE deletes it permanently.
+
 // Dropped identifies a dropped database or table that is still in the trash.
 type Dropped struct {
 	Object TableName // an empty Name refers to the database itself
@@ -54,6 +57,7 @@ func (p *parser) dropped() (d Dropped) {
 	return d
 }
 
+// String returns the clause in SQL syntax.
 func (d Dropped) String() string {
 	id := when(d.ID != 0, fmt.Sprintf(" ID %d", d.ID))
 	if d.Object.Name == "" {
@@ -62,6 +66,7 @@ func (d Dropped) String() string {
 	return when(d.Stable, "S") + "TABLE " + d.Object.String() + id
 }
 
+// String implements Statement.
 func (s *UndropOrPurge) String() string {
 	if s.Purge {
 		return "PURGE " + s.Dropped.String()
