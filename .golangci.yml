@@ -17,8 +17,8 @@ linters:
     - wastedassign
   settings:
     errcheck:
-      # A Close or Remove on the way out has no one left to tell; whatever must
-      # be durable is synced and checked before.
+      # Errors from cleanup and printing cannot be handled. Data that must be
+      # durable is synced, and that error is checked, before Close.
       exclude-functions:
         - (io.Closer).Close
         - (net.Conn).Close

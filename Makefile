@@ -88,10 +88,10 @@ chaos-grow: build ## the same with four hosts that are added, dropped and uneven
 	$(AS_ROOT) $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED))
 
 chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -hurts 10,-rounds 1 -hurts 2) $(if $(SEED),-seed $(SEED))
+	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -faults-per-round 10,-rounds 1 -faults-per-round 2) $(if $(SEED),-seed $(SEED))
 
-chaos-room: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos -room -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED))
+chaos-space: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= SEED= (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -space -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED))
 
 stale: build ## plant stale reads into a copy of the programs: chaos must find them (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s
@@ -147,5 +147,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-room stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-space stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

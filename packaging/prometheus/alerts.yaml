@@ -1,8 +1,9 @@
 # Alert rules for a cluster: data loss and outages, current or one failure away.
 #
 # docs/reference/alarms.md explains each rule and has the scrape configuration: the data
-# hosts as job "tnode", the arbitrator as job "tarbitrator". Every data host exports the alarms of the whole cluster, so "without (instance)" merges
-# them into one alert. If clusters share a Prometheus server, give each a "cluster" label.
+# hosts as job "tnode", the arbitrator as job "tarbitrator". Every data host exports the
+# alarms of the whole cluster, so "without (instance)" merges them into one alert.
+# If clusters share a Prometheus server, give each a "cluster" label.
 groups:
   - name: tarbitrator
     rules:

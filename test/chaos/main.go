@@ -14,7 +14,7 @@
 // With -grow there are four data hosts, and an operator adds and drops them and moves replicas.
 // The faults target the hosts that take part in a move.
 //
-// With -room the disks are small, and many times their size is written with a short KEEP.
+// With -space the disks are small, and many times their size is written with a short KEEP.
 //
 // With -pair there are two clusters with pipes in both directions, which must converge. See
 // twoPairRun.
@@ -37,14 +37,14 @@ import (
 var (
 	bin            = flag.String("bin", "bin", "directory of tnode and tarbitrator")
 	grow           = flag.Bool("grow", false, "add, drop and rebalance up to four data hosts, under a lighter load")
-	smallDisks     = flag.Bool("room", false, "use small disks and rows that expire; disk usage must not grow")
+	smallDisks     = flag.Bool("space", false, "use small disks and rows that expire; disk usage must not grow")
 	twoPairs       = flag.Bool("pair", false, "two pairs that are joined by pipes, with writers and DDL on both sides")
 	length         = flag.Duration("for", 0, "duration of the run; it fails if it has exercised too little")
 	rounds         = flag.Int("rounds", 10, "number of rounds, without -for")
-	faultsPerRound = flag.Int("hurts", 6, "faults in a round, without -grow")
+	faultsPerRound = flag.Int("faults-per-round", 6, "faults in a round, without -grow")
 	writers        = flag.Int("writers", 4, "clients that write, each to a table of its own")
 	clients        = flag.Int("clients", 16, "clients that share the registers")
-	keys           = flag.Int("keys", 8, "registers")
+	keys           = flag.Int("keys", 8, "number of registers in the linearizability check")
 	only           = flag.String("fault", "", "only faults whose name contains this")
 	seed           = flag.Uint64("seed", 0, "seed for the order of faults; 0 picks a random one")
 	ddl            = flag.Bool("ddl", true, "create and drop databases concurrently")

@@ -15,7 +15,7 @@ import (
 
 // twoPairRun is a run of two pairs with pipes in both directions. They have three databases:
 //
-//	d  rows with known outcomes: each side's counted tables, and the shared tables of a journal
+//	d  rows with known outcomes: each side's tables of numbered rows, and the shared tables of a journal
 //	x  random statements on the same names on both sides; checked only by comparing checksums
 //	e  written only in the east, with its own pipes; any row shipped back from the west is an echo
 type twoPairRun struct {
@@ -233,7 +233,7 @@ func (j *twoPairRun) footprint() string {
 func (j *twoPairRun) summary() {
 	p := j.stats
 	for _, s := range j.sides {
-		fmt.Printf("%s: %d faults of %d kinds, %d counted rows\n", s.name, s.faults, len(s.kinds), s.load.acknowledged())
+		fmt.Printf("%s: %d faults of %d kinds, %d numbered rows\n", s.name, s.faults, len(s.kinds), s.load.acknowledged())
 	}
 	fmt.Printf("%d rounds, %d partitions between the sides, %d outages beyond WAL retention, %d WAL truncations, %d rows resynced; %d shared rows, %d of them changed on both sides; %d DDL or DELETE statements\n",
 		p.rounds, p.partitions, p.outages, p.truncations, p.resynced, p.rows, p.contested, p.nonInserts)

@@ -70,7 +70,7 @@ func TestAlarms(t *testing.T) {
 func TestAlertCommand(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	command, output := filepath.Join(dir, "tell"), filepath.Join(dir, "told")
+	command, output := filepath.Join(dir, "notify"), filepath.Join(dir, "alerts")
 	if err := os.WriteFile(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT\" >>"+output+"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}

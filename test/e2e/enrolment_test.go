@@ -15,9 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// enrolStranger enrols a cluster with an arbitrary ID and end point, as any peer can at an
+// enrolImpostor enrols a cluster with an arbitrary ID and end point, as any peer can at an
 // arbitrator without an enrolment key. It disconnects before it returns.
-func enrolStranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
+func enrolImpostor(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 	t.Helper()
 	witness := id.UUID{}
 	await(t, "the arbitrator serves", func() bool {
@@ -44,7 +44,7 @@ func enrolStranger(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 		defer close(ended)
 		_ = n.Run(ctx, l)
 	}()
-	await(t, "the stranger has enrolled", func() bool {
+	await(t, "the impostor has enrolled", func() bool {
 		n.Send(witness, peer.Beats, []peer.Message{{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: witness}}})
 		return len(enrolled) > 0
 	})
@@ -79,7 +79,7 @@ func TestEnrolmentKey(t *testing.T) {
 	}
 }
 
-// TestClusterNumberTaken lets a stranger enrol this cluster's ID first. The cluster must show the
+// TestClusterNumberTaken lets an impostor enrol this cluster's ID first. The cluster must show the
 // arbitrator as offline, and must recover once the arbitrator's directory is wiped.
 func TestClusterNumberTaken(t *testing.T) {
 	t.Parallel()
@@ -91,7 +91,7 @@ func TestClusterNumberTaken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	enrolStranger(t, arb, id.Cluster(number), "10.0.0.1:6030")
+	enrolImpostor(t, arb, id.Cluster(number), "10.0.0.1:6030")
 	b := newHost(t, a.Peer, arb.Peer).Start()
 	query(t, c, "CREATE DNODE '"+b.Peer+"'")
 	await(t, "ARBITRATOR_REFUSES is raised", func() bool { return strings.Contains(activeAlarms(t, c), "ARBITRATOR_REFUSES arbitrator") })
@@ -108,13 +108,13 @@ func TestClusterNumberTaken(t *testing.T) {
 	await(t, "all vote", joined)
 }
 
-// TestFalseEndPoint lets a stranger enrol a cluster with this host's end point. The host must not
+// TestFalseEndPoint lets an impostor enrol a cluster with this host's end point. The host must not
 // join that cluster. It logs the claim and leaves the decision to the operator.
 func TestFalseEndPoint(t *testing.T) {
 	t.Parallel()
 	arb := newArbitrator(t).Start()
 	a := newHost(t, "", arb.Peer)
-	enrolStranger(t, arb, 66, a.Peer)
+	enrolImpostor(t, arb, 66, a.Peer)
 	a.Start()
 	await(t, "the host logs the claim", func() bool { return a.CountLog("is dnode 1 of cluster 66") > 0 && a.CountLog("--new-cluster") > 0 })
 	a.StopWith(syscall.SIGTERM)
@@ -122,6 +122,6 @@ func TestFalseEndPoint(t *testing.T) {
 	a.Start()
 	awaitServing(t, a)
 	if got := column(t, query(t, dial(t, a), "SHOW CLUSTER"), "id")[0]; got == "66" {
-		t.Error("it has joined the stranger's cluster")
+		t.Error("it has joined the impostor's cluster")
 	}
 }

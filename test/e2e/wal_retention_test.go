@@ -24,15 +24,15 @@ func TestPipeShipsDropsAfterWALTruncation(t *testing.T) {
 		await(t, "the rows arrive", func() bool { return columnHasOnly(t, sink, "SELECT COUNT(*) AS n FROM d.t", "n", fmt.Sprint(to)) })
 	}
 	const columns = " (ts TIMESTAMP, n BIGINT)"
-	run("CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.gone"+columns, "CREATE TABLE d.anew"+columns, "CREATE STABLE d.s"+columns+" TAGS (k INT)",
+	run("CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.gone"+columns, "CREATE TABLE d.recreated"+columns, "CREATE STABLE d.s"+columns+" TAGS (k INT)",
 		"CREATE TABLE d.child USING d.s TAGS (1)", "CREATE TABLE d.t"+columns, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
 	arrive(0, 1)
 	query(t, sink, "CREATE USER u PASS 'long-enough-1'")
-	for _, table := range []string{"gone", "anew", "child", "t"} {
+	for _, table := range []string{"gone", "recreated", "child", "t"} {
 		query(t, sink, "GRANT READ ON d."+table+" TO u")
 	}
 
-	run("STOP PIPE p", "DROP TABLE d.gone, d.anew", "CREATE TABLE d.anew"+columns, "DROP STABLE d.s", "ALTER DATABASE d WAL_RETENTION_SIZE 1")
+	run("STOP PIPE p", "DROP TABLE d.gone, d.recreated", "CREATE TABLE d.recreated"+columns, "DROP STABLE d.s", "ALTER DATABASE d WAL_RETENTION_SIZE 1")
 	await(t, "the pipe has stopped", func() bool { return columnHasOnly(t, source, "SHOW PIPES", "status", "PAUSED") })
 	insertRows(t, source, 1, 50)
 	await(t, "the WAL is truncated at its retention limit", func() bool { return a.CountLog("retained for pipes was truncated") > 0 })

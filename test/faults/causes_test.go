@@ -31,7 +31,7 @@ var faults = []fault{
 		func(cl *cluster, m, _ string) error { return errors.Join(cl.Plug(m), cl.Start(m)) }},
 	{"process frozen", "frozen", onMaster((*rig.Rig).Freeze), onMaster((*rig.Rig).Thaw)},
 	{"cable pulled", "cut off", onMaster((*rig.Rig).Cut), onMaster((*rig.Rig).Plug)},
-	{"nothing it says arrives", "cut off",
+	{"outgoing packets dropped", "cut off",
 		func(cl *cluster, m, o string) error {
 			return errors.Join(cl.CutLink(m, o), cl.CutLink(m, rig.Arbitrator))
 		},
@@ -40,7 +40,7 @@ var faults = []fault{
 	{"disk full", "disk full", func(cl *cluster, m, _ string) error { return cl.FillDisk(m, 32<<20) }, onMaster((*rig.Rig).UnfillDisk)},
 	{"disk reports errors", "killed", // the process exits by itself
 		func(cl *cluster, m, _ string) error { return cl.BreakDisk(m, powercut.Default) }, repairDisk},
-	{"told to stop", "stopped", onMaster(func(r *rig.Rig, m string) error {
+	{"shut down", "stopped", onMaster(func(r *rig.Rig, m string) error {
 		_, err := r.Terminate(m)
 		return err
 	}), started},

@@ -139,13 +139,13 @@ func (b *machines) followBackup(clients *client.Client) {
 // checkAlertCommand checks that the service can run the operator's alertCommand despite its sandbox.
 func (b *machines) checkAlertCommand(clients *client.Client) {
 	for _, name := range []string{rig.A, rig.B} {
-		b.sh(name, `printf '#!/bin/sh\necho "$ALERT_CODE" >>/var/lib/tnode/told\n' >/etc/tnode/tell; chmod +x /etc/tnode/tell
-			tnode init --set alertCommand=/etc/tnode/tell --arbitrator w.example.com a.example.com b2.example.com; systemctl restart tnoded`)
+		b.sh(name, `printf '#!/bin/sh\necho "$ALERT_CODE" >>/var/lib/tnode/alerts\n' >/etc/tnode/notify; chmod +x /etc/tnode/notify
+			tnode init --set alertCommand=/etc/tnode/notify --arbitrator w.example.com a.example.com b2.example.com; systemctl restart tnoded`)
 		b.awaitHealthy(clients)
 	}
 	b.sh(rig.Arbitrator, "systemctl stop tarbitratord.socket tarbitratord")
 	b.wait("an alert about the arbitrator", func() bool {
-		alerts, _ := b.try(b.master(clients), "cat /var/lib/tnode/told")
+		alerts, _ := b.try(b.master(clients), "cat /var/lib/tnode/alerts")
 		return strings.Contains(alerts, "ARBITRATOR_UNREACHABLE")
 	})
 }

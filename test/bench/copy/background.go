@@ -32,13 +32,13 @@ func measureWithBackgroundLoad(ctx context.Context, r *rig.Rig) error {
 	if err := errors.Join(err, <-loadErr); err != nil {
 		return err
 	}
-	both.Print(fmt.Sprintf("%d MB/s", *beside))
+	both.Print(fmt.Sprintf("%d MB/s", *background))
 	return nil
 }
 
-// writeBackgroundLoad writes *beside MB per second until ctx is done.
+// writeBackgroundLoad writes *background MB per second until ctx is done.
 func writeBackgroundLoad(ctx context.Context, host string) error {
-	ticker := time.NewTicker(time.Second / time.Duration(*beside))
+	ticker := time.NewTicker(time.Second / time.Duration(*background))
 	defer ticker.Stop()
 	for {
 		select {

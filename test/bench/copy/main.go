@@ -13,7 +13,7 @@
 //
 // With -move there is no outage. A third host joins, and each vgroup moves a replica to it.
 //
-// With -beside there is no snapshot. It measures the latency of the same statements while a
+// With -background there is no snapshot. It measures the latency of the same statements while a
 // background load writes at that rate and the stores compact their files.
 package main
 
@@ -33,21 +33,21 @@ import (
 )
 
 var (
-	bin      = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	rounds   = flag.Int("rounds", 3, "number of snapshot transfers; medians are reported")
-	window   = flag.Duration("window", 15*time.Second, "how long to measure before, without the other host, and after")
-	stateMB  = flag.Int("state", 1024, "size of the data, in MB")
-	rate     = flag.Int("rate", 200, "statements per second")
-	rows     = flag.Int("rows", 100, "rows of one statement")
-	vgroups  = flag.Int("vgroups", 2, "vgroups of the database")
-	missed   = flag.Int("missed", 0, "MB that the host misses and gets from the WAL; 0 means it gets a snapshot")
-	beside   = flag.Int("beside", 0, "MB/s of background writes to measure against, instead of a snapshot")
-	wire     = flag.Int("wire", 0, "bandwidth of host B's link in Mbit/s; 0 means unlimited")
-	disk     = flag.Bool("disk", false, "host A writes to this machine's disk instead of memory; implied by -beside")
-	move     = flag.Bool("move", false, "a third host joins, and a replica of each vgroup moves there")
-	grow     = flag.Bool("grow", false, "add a third host and drop it again, with automatic balancing; takes 15 minutes")
-	interval = flag.Int("interval", 0, "balanceInterval with -grow, in seconds; zero: the default")
-	keep     = flag.Bool("keep", false, "keep the logs")
+	bin        = flag.String("bin", "bin", "directory of tnode and tarbitrator")
+	rounds     = flag.Int("rounds", 3, "number of snapshot transfers; medians are reported")
+	window     = flag.Duration("window", 15*time.Second, "how long to measure before, without the other host, and after")
+	stateMB    = flag.Int("state", 1024, "size of the data, in MB")
+	rate       = flag.Int("rate", 200, "statements per second")
+	rows       = flag.Int("rows", 100, "rows of one statement")
+	vgroups    = flag.Int("vgroups", 2, "vgroups of the database")
+	missed     = flag.Int("missed", 0, "MB that the host misses and gets from the WAL; 0 means it gets a snapshot")
+	background = flag.Int("background", 0, "MB/s of background writes to measure against, instead of a snapshot")
+	bandwidth  = flag.Int("bandwidth", 0, "bandwidth of host B's link in Mbit/s; 0 means unlimited")
+	disk       = flag.Bool("disk", false, "host A writes to this machine's disk instead of memory; implied by -background")
+	move       = flag.Bool("move", false, "a third host joins, and a replica of each vgroup moves there")
+	grow       = flag.Bool("grow", false, "add a third host and drop it again, with automatic balancing; takes 15 minutes")
+	interval   = flag.Int("interval", 0, "balanceInterval with -grow, in seconds; zero: the default")
+	keep       = flag.Bool("keep", false, "keep the logs")
 )
 
 func main() { rig.Main(run) }
@@ -62,7 +62,7 @@ func run(ctx context.Context) (err error) {
 	} else {
 		defer os.RemoveAll(dir)
 	}
-	options := rig.Options{Bin: *bin, Disks: true, DiskMB: diskMB(), Memory: !*disk && *beside == 0, Isolated: rig.B}
+	options := rig.Options{Bin: *bin, Disks: true, DiskMB: diskMB(), Memory: !*disk && *background == 0, Isolated: rig.B}
 	if *missed == 0 {
 		options.Config = []string{"walKeepForReplica 64KiB"}
 	}
@@ -76,8 +76,8 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	if *wire > 0 {
-		if err := r.LimitBandwidth(rig.B, *wire); err != nil {
+	if *bandwidth > 0 {
+		if err := r.LimitBandwidth(rig.B, *bandwidth); err != nil {
 			return err
 		}
 	}
@@ -94,7 +94,7 @@ func measureAll(ctx context.Context, r *rig.Rig) error {
 	}
 	defer letSleep()
 	steady.PrintHeader()
-	if *beside > 0 {
+	if *background > 0 {
 		return measureWithBackgroundLoad(ctx, r)
 	}
 	if *grow {
