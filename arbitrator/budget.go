@@ -6,8 +6,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file bounds the arbitrator's memory in two places: the records, which Machine owns, and the
-// queue of received frames (intake, at the end), which has its own mutex.
+// This file bounds the memory of the vote records, which Machine owns. A tombstone is the record of
+// a retired replica, and a dropped group has only tombstones.
 //
 // All records share one memory budget, which holds even if a client invents clusters. Each cluster
 // has a reserved share (Config.Share). Beyond it, clusters use a common pool (Config.Common), first

@@ -34,6 +34,7 @@ const (
 
 var diskStates = [...]string{"unknown", "ok", "full", "full and stuck", "hung"}
 
+// String returns the name of the state in /status.
 func (s DiskState) String() string { return diskStates[s] }
 
 // Disk is the condition of the arbitrator's disk. In /status it is one string: "ok", "full",
@@ -49,6 +50,7 @@ func (d Disk) writable() bool { return d.State == DiskOK || d.State == DiskFull 
 // full reports whether the disk is out of space, writable or not.
 func (d Disk) full() bool { return d.State == DiskFull || d.State == DiskStuck }
 
+// String returns the state and, if the disk is stuck or hung, for how long.
 func (d Disk) String() string {
 	if d.For == 0 {
 		return d.State.String()

@@ -7,12 +7,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file has two subjects. The Machine methods find, enrol and retire records; they run inside
-// Step. Only an enrolment creates a record that can vote, and retiring it leaves a tombstone (R24
-// and R25 in docs/internals/quorum.md).
-//
-// The Store methods at the end rotate the keys that authenticate a cluster's hosts. Store.mu guards
-// those keys.
+// This file finds, enrols and retires vote records inside Machine.Step. Only an enrolment, an
+// explicit request from the cluster, creates a record that can vote. Retiring it leaves a
+// tombstone, which rejects a delayed enrolment. A tainted record may have lost state and no longer
+// votes. Rules such as R25 are in docs/internals/quorum.md.
 
 // lookup returns the record for k. If there is none, it returns the group's newest tombstone with a
 // higher replica id, which covers all earlier ids, or else nil.
@@ -64,9 +62,9 @@ func (m *Machine) add(c *cluster, rep *replica) {
 	m.removed = slices.DeleteFunc(m.removed, func(k Key) bool { return k == rep.Key }) // cancel a pending removal
 }
 
-// identify returns the record that msg is addressed to, or refuses msg and returns nil (R25 (1) and
-// (2)). It never creates a record, because a new record could contradict an earlier vote that was
-// lost.
+// identify returns the record that msg is addressed to, or refuses msg and returns nil (R25, steps
+// 1 and 2). It never creates a record, because a new record could contradict an earlier vote that
+// was lost.
 func (m *Machine) identify(r *Received, msg *peer.Message) *replica {
 	key := Key{r.Cluster, msg.Group, msg.To}
 	rep := m.lookup(key)

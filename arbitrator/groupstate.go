@@ -16,7 +16,8 @@ import (
 //
 // No message states whether the data hosts are in sync, so that is inferred. Heartbeats arrive only
 // while the arbitrator is not idle (R9), which means that a data host is down or catching up.
-// Without heartbeats, a leader's messages are the pulses of a group in sync (R19).
+// Without heartbeats, a leader's messages are the periodic commit index updates (pulses) of a group
+// in sync (R19).
 type activity struct {
 	lastLeader  time.Duration // last message from the leader of the record's term
 	lastEngaged time.Duration // last such message while the arbitrator was not idle

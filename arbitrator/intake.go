@@ -9,6 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file has the bounded queue between the network and the server's loop. The goroutine of each
+// connection puts its frames, and blocks while its cluster's queue is full. The loop takes a fair
+// share from every cluster, in order. intake.mu guards all queues.
+
 // Limits on the frames queued for the machine.
 const (
 	maxFrames   = 64   // frames per cluster; more block the connection (R11b)

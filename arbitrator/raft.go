@@ -13,9 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file handles votes, heartbeats and feeds inside Machine.Step. No Raft node outlives a
-// message: run builds one from the record, steps the message and copies the changes back. Every
-// response goes through respond, which holds it until the record is durable.
+// This file handles votes, heartbeats and feeds (a leader's log positions) inside Machine.Step. No
+// Raft node outlives a message: run builds one from the record, steps the message and copies the
+// changes back. Every response goes through respond, which holds it until the record is durable.
 //
 // A leader's heartbeat or feed may request a lease, during which requests for a vote in a later
 // term are ignored. Rules such as R26 are in docs/internals/quorum.md.
@@ -48,7 +48,7 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 		if term == rep.Term && id.Index(in.GetCommit()) > rep.Last {
 			m.taint(rep, "commit", in.GetCommit(), "last", rep.Last)
 			m.refuse(rep, from, msg, peer.Tainted)
-			return // R25 (3)
+			return // R25, step 3
 		}
 		m.counts.Heartbeats++
 	default:
@@ -129,7 +129,7 @@ func (r *replica) fromFeed(f *peer.Feed, leader id.Replica) []*raftpb.Message {
 }
 
 // run builds a temporary RawNode from the record, steps the messages through it, updates the record
-// and returns the node's responses (R25 (5)). f is the feed that the messages came from, or nil. On
+// and returns the node's responses (R25, step 5). f is the feed that the messages came from, or nil. On
 // an error, including a panic of the library (R5), the record is unchanged.
 func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Message, err error) {
 	defer func() {

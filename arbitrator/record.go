@@ -15,7 +15,8 @@ import (
 // This file implements the log of a Record, whose invariants are listed in event.go, and presents
 // it to the Raft library as a raft.Storage. The log has no data. It is a committed position
 // followed by runs, which are ranges of entries with the same term. Only the newest runs are
-// stored; the comment above termDiscarded explains why that is safe.
+// stored; the comment above termDiscarded explains why that is safe. A feed is the message in which
+// a leader sends its own runs. Records belong to Machine.
 
 // Check returns an error for the first invariant that r violates. The store checks every record
 // that it reads, so the machine can assume valid records.

@@ -6,6 +6,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file tracks the hosts that reject the arbitrator's data directory as stale, that is,
+// restored from an old copy (R30 in docs/internals/quorum.md). The server's loop owns this state.
+
 const (
 	// refusalTTL is how long a refusal counts as recent. It exceeds the 10 s after which a
 	// host that found this directory stale reconnects and refuses it again.

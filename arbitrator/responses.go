@@ -7,11 +7,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file delays the machine's responses until the Write that they depend on is durable, and
-// answers pings. That state belongs to Machine.
-//
-// It also defines refusals, which is unrelated to peer.Refusal: it tracks the hosts that reject
-// this data directory as stale. The server's loop owns it.
+// This file delays the machine's responses until the Write that they depend on is durable, so that
+// a crash cannot lose a vote or a position that a host has been promised. That includes the
+// response to a health check ping. The queue belongs to Machine.
 
 // pendingResponses tracks the responses of one record or cluster that wait for the disk.
 type pendingResponses struct {

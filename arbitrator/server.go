@@ -21,9 +21,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file has the Server, the shell that performs the machine's I/O. One loop takes frames from
+// the intake, steps the machine, hands its Writes to the WAL and reports finished syncs back to it.
+// The generation is the number of durable Writes. Hosts remember it to detect that the arbitrator's
+// data directory was restored from an old copy. Rules such as R30 are in docs/internals/quorum.md.
+
 const (
-	// saveHostsInterval is how often the hosts' reported positions are saved. It matches the pulse
-	// interval (R19).
+	// saveHostsInterval is how often the hosts' reported positions are saved. It matches the interval
+	// of the updates that an idle arbitrator receives (R19).
 	saveHostsInterval = 5 * time.Second
 	// generationInterval is how often the generation is sent to all hosts. Only followers need
 	// this, because every response to a leader includes it. It is infrequent because sending

@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file opens the vote store, turns the machine's Writes into WAL operations and tracks the
+// hosts of each cluster. store_codec.go has the encoding. The generation counts the Writes, and a
+// survivor is a host that was granted a forced recovery (recovery.go). Rules such as R29 are in
+// docs/internals/quorum.md.
+
 // Store is the arbitrator's persistent state: its identity, the clusters that it serves and the
 // machine's records. It encodes changes as WAL operations, with one WAL group (a slot) per object,
 // and decodes them when it is opened.
@@ -131,7 +136,7 @@ func (s *Store) load() error {
 	return nil
 }
 
-// Reinitialize reinitializes the directory with a new identity and no records (R29). The caller must
+// Reinitialize gives the directory a new identity and no records (R29). The caller must
 // ensure that no record can still vote, and must reopen the store afterwards. A power failure
 // leaves either identity, but never a usable vote.
 func (s *Store) Reinitialize() error {

@@ -15,7 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// The code below implements the format in docs/internals/format/votes.md.
+// This file encodes and decodes the objects of a Store (docs/internals/format/votes.md): its
+// identity and start history, the clusters, the vote records and the survivors of forced
+// recoveries. Each object is the metadata of one WAL group, called its slot, and is always
+// rewritten as a whole. Decoding happens only in OpenStore, before the Store is shared.
 
 // The slot kinds, stored in the first byte of a slot's Meta.
 const (

@@ -6,6 +6,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file rotates the public keys with which the arbitrator authenticates a cluster's hosts
+// (peer.VotesKeys). Store.mu guards them.
+//
 // A cluster that rotates its secret revokes the old one as soon as the arbitrator has accepted a
 // host with the new one. New keys must therefore be durable before they take effect:
 //

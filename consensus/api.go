@@ -107,10 +107,12 @@ type ApplyError struct {
 	Err   error
 }
 
+// Error names the entry and the cause.
 func (e *ApplyError) Error() string {
 	return fmt.Sprintf("apply entry %d of group %d: %v", e.Index, e.Group, e.Err)
 }
 
+// Unwrap returns the cause.
 func (e *ApplyError) Unwrap() error { return e.Err }
 
 // DefaultConfig returns the configuration that was tested in simulation.

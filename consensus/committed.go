@@ -15,12 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// This file has two subjects. The first is reading committed entries back from the WAL (Committed),
-// and pinning the log so that they stay readable (Retainer). Committed runs on the caller's
-// goroutine, and the group's worker reports changes of the pin.
-//
-// The second is the History of recent leader changes. The goroutine of Run updates it under
-// Host.shared, and replaces its slices instead of modifying them.
+// This file gives pipes access to a group's committed entries. A Retainer pins the log so that they
+// stay readable, Committed reads them from the local WAL, and CommittedAnywhere falls back to the
+// other members. Reads run on the caller's goroutine. The group's worker (replica.go) reports
+// changes of the pin.
 
 // ErrLogCompacted means that the requested entries precede the start of this replica's log.
 var ErrLogCompacted = errors.New("the entries were removed from the WAL")

@@ -7,6 +7,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 )
 
+// This file keeps the recent leader changes that this host has seen, for SHOW FAILOVERS. The
+// goroutine of Host.Run updates them under Host.shared. It replaces the slices instead of modifying
+// them, so readers may keep them without the lock.
+
 // maxHistory limits the leader changes that a host keeps. They are reported to the mnode, which
 // keeps more of them and for longer.
 const maxHistory = 16

@@ -21,9 +21,10 @@ import (
 
 // This file has the Host and its loop, which takes events from the inbox, steps the machine and
 // performs the effects. State machines apply entries on workers (replica.go), and snapshots are
-// transferred on other goroutines (fetch.go, serve.go). Other goroutines read only the status that
-// the loop publishes in Host.shared. A directory is the UUID of a data directory, which identifies
-// a host or an arbitrator. Rules such as R40 are in docs/internals/quorum.md.
+// transferred on other goroutines (snapshot_receive.go, snapshot_send.go). Other goroutines read
+// only the status that the loop publishes in Host.shared. A directory is the UUID of a data
+// directory, which identifies a host or an arbitrator. Rules such as R40 are in
+// docs/internals/quorum.md.
 
 // Log is the WAL as a Host uses it: a *wal.Log for reading and a *wal.Writer for appending.
 type Log struct {
@@ -459,7 +460,7 @@ func (h *Host) WitnessTooFar() bool {
 	return h.shared.tooFar
 }
 
-// Changed returns a channel that is closed at the next change of any role, leader or feed state,
+// Changed returns a channel that is closed at the next change of any role, leader or arbitrator state,
 // or of History.
 func (h *Host) Changed() <-chan struct{} {
 	return h.changed.Watch()

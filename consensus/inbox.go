@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file has the queue through which all other goroutines reach core.Machine. Any goroutine may
+// add events under inbox.mu. Only the goroutine of Host.Run takes them, all at once for one step.
+
 // inbox queues events for the machine. Proposals and reads that arrive during a step are batched,
 // so that a busy group costs one pass.
 //

@@ -10,9 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
-// This file has two helpers for snapshot transfers, each with its own mutex. rateLimiter limits the
-// total rate at which this host sends snapshots, and lowers it while they slow down writes.
-// progressTracker counts the transferred bytes for Status.
+// This file limits the total rate at which this host sends snapshots, and lowers it while they slow
+// down writes. All transfers and proposals of a Host share one limiter, which has its own mutex.
 
 const (
 	// minSnapshotRate is the minimum transfer rate in bytes per second, however slow writes are. It

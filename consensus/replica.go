@@ -46,6 +46,7 @@ type proposal struct {
 	out  chan<- outcome // buffered; receives exactly one outcome
 }
 
+// outcome is the response to a blocking request.
 type outcome struct {
 	result any
 	err    error
@@ -278,6 +279,8 @@ func (h *Host) runCheckpoints(ctx context.Context) {
 	}
 }
 
+// checkpoint asks r's state machine for a checkpoint if entries were applied since the last one,
+// and records it durably in the WAL.
 func (h *Host) checkpoint(ctx context.Context, r *replica) {
 	r.busy.RLock()
 	defer r.busy.RUnlock()

@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file encodes the requests, responses and errors of a snapshot transfer between two hosts
+// (snapshot_receive.go and snapshot_send.go). It keeps no state, and decoded values alias their
+// input. The method names and encodings are part of the wire format.
+
 // The methods of a snapshot transfer; see docs/internals/format/wire.md. The receiver pulls the chunks, so
 // it never gets more data than it has requested.
 const (

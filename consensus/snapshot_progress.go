@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file counts the bytes of running snapshot transfers, for status output only. The tracker's
+// mutex guards the list of transfers, and each transfer updates its own counter atomically.
+
 // progressTracker tracks the snapshot transfers that this host receives or serves.
 type progressTracker struct {
 	mu struct {

@@ -11,14 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the receiving side of a snapshot transfer; serve.go is the sending side. A fetcher
-// goroutine performs the machine's Fetch effect: it opens a snapshot on the source, pulls the
-// chunks, verifies the digest and reports Fetched. It holds replica.busy for reading, so entries
-// are still applied meanwhile. The group's worker later installs the snapshot with busy held for
-// writing.
-//
-// The end of the file has both sides of callReadLog, which reads committed entries from another
-// member.
+// This file is the receiving side of a snapshot transfer; snapshot_send.go is the sending side. A
+// fetcher goroutine performs the machine's Fetch effect: it opens a snapshot on the source, pulls
+// the chunks, verifies the digest and reports Fetched. It holds replica.busy for reading, so
+// entries are still applied meanwhile. The group's worker later installs the snapshot with busy
+// held for writing.
 
 const (
 	// fetchCallTimeout is the timeout for one call of a fetch. The source's disk may hang while

@@ -20,11 +20,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the sending side of a snapshot transfer; fetch.go is the receiving side. The
+// This file is the sending side of a snapshot transfer; snapshot_receive.go is the receiving side. The
 // receiver calls copy.open, then copy.read until the end, and then copy.digest. The handlers run on
 // the transport's goroutines, but the group's worker opens the snapshot, between two applied
 // batches. A replica has at most one open snapshot per receiver, registered under replica.mu. The
-// encoding of the three calls is at the end of the file.
+// encoding of the three calls is in snapshot_codec.go.
 
 const (
 	// snapshotIdleTimeout is how long an unused snapshot, and the log after it, are kept for the receiver.

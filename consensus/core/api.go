@@ -55,6 +55,7 @@ const (
 	RoleMaster               // leader that has applied an entry of its own term
 )
 
+// String returns the name that users see.
 func (r Role) String() string {
 	if r > RoleMaster {
 		r = RoleOffline // sent by a host with a newer version
@@ -64,6 +65,9 @@ func (r Role) String() string {
 
 // Mode describes the current redundancy of a group's data. It is derived from Raft's progress on
 // demand and is never stored (R20).
+//
+// In ModeSync an acknowledged write is on both of two data voters. With more data voters it is
+// only guaranteed to be on a majority: three of four, for example.
 type Mode uint8
 
 // The modes of R20, most pessimistic first.
@@ -71,9 +75,10 @@ const (
 	ModeUnknown     Mode = iota // no leader known here
 	ModeAsync                   // an acknowledged write may be on one data replica only
 	ModeSyncRecover             // the other replica is back and catching up
-	ModeSync                    // every acknowledged write is on all wanted data replicas
+	ModeSync                    // writes commit on a majority of all voters without the arbitrator (I5)
 )
 
+// String returns the name that users see.
 func (m Mode) String() string {
 	if m > ModeSync {
 		m = ModeUnknown // sent by a host with a newer version
@@ -151,6 +156,7 @@ type NotLeaderError struct {
 	Leader id.UUID // zero: no leader known
 }
 
+// Error names the group and, if it is known, its leader.
 func (e *NotLeaderError) Error() string {
 	if e.Leader.IsZero() {
 		return fmt.Sprintf("group %d has no leader", e.Group)
@@ -206,6 +212,7 @@ const (
 	numCauses              = 13
 )
 
+// String returns the name that users see.
 func (c Cause) String() string {
 	if c >= numCauses {
 		return "unknown"

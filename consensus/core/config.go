@@ -2,19 +2,19 @@ package core
 
 import "time"
 
-// Config holds the Raft timeouts and limits of one host. It is fixed after NewMachine. D_open,
-// D_stall, D_hang and H are the names that comments in this package use for these values. Rules
-// such as R18 are in docs/internals/quorum.md.
+// Config holds the Raft timeouts and limits of one host. It is fixed after NewMachine. An engaged
+// arbitrator takes part in commits, and an idle one does not; see doc.go. Rules such as R18 are in
+// docs/internals/quorum.md.
 type Config struct {
 	Tick           time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
 	ElectionTick   int           // ticks without a leader before an election; default 10 (R1)
-	SilentAfter    time.Duration // D_open: replica silence that engages the arbitrator; default 250 ms (R18)
-	StallAfter     time.Duration // D_stall: commit delay that engages it; default 500 ms (R18)
-	HealthyFor     time.Duration // H: healthy time before it is released; default 250 ms (R18)
+	SilentAfter    time.Duration // replica silence that engages the arbitrator; default 250 ms (R18)
+	StallAfter     time.Duration // commit delay that engages it; default 500 ms (R18)
+	HealthyFor     time.Duration // healthy time before it is released; default 250 ms (R18)
 	MinEngaged     time.Duration // minimum time that it stays engaged; default 500 ms (R18)
 	ReleaseTimeout time.Duration // a slower release engages it again; default 150 ms (R17)
 	PulseInterval  time.Duration // commit index updates to an idle arbitrator; default 5 s (R19)
-	HungAfter      time.Duration // D_hang: age of an unsynced write on a hung disk; default 500 ms (R43)
+	HungAfter      time.Duration // age of an unsynced write on a hung disk; default 500 ms (R43)
 	StableFor      time.Duration // stable time before leadership is moved; default 5 s (R44)
 
 	MaxUncommittedBytes     uint64 // per group; default 32 MiB

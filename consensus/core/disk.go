@@ -13,7 +13,7 @@ import (
 
 // This file tracks the machine's WAL writes. A Step emits at most one Write, which all groups
 // share, and Writes become durable in order. A Raft message that depends on a Write is held until
-// then. If the oldest pending Write is older than Config.HungAfter (D_hang), the disk counts as
+// then. If the oldest pending Write is older than Config.HungAfter, the disk counts as
 // hung and other replicas are asked to take over (R43 in docs/internals/quorum.md).
 
 // disk tracks pending writes and whether the disk hangs (R43).
@@ -41,7 +41,7 @@ type response struct {
 
 const (
 	probeInterval      = time.Second            // R43: an idle disk gets one probe write a second
-	hungReportInterval = 100 * time.Millisecond // R43(2)
+	hungReportInterval = 100 * time.Millisecond // between requests that another replica take over (R43)
 )
 
 // begin notes the Write of this Step.
@@ -104,8 +104,8 @@ func (m *Machine) written(seq uint64) {
 	m.watchDisk()
 }
 
-// durable advances a group's durable index. A leader also records the time, from which D_stall is
-// measured (R16b).
+// durable advances a group's durable index. A leader also records the time, from which
+// Config.StallAfter is measured (R16).
 func (m *Machine) durable(g *group, seq uint64) {
 	was := g.log.durable
 	g.log.written(seq)
@@ -134,7 +134,7 @@ func (m *Machine) deliver(g *group, msgs []*raftpb.Message) {
 }
 
 // watchDisk decides whether the disk hangs: the oldest Write is older than
-// D_hang. An idle disk is probed with an empty Write (R43).
+// Config.HungAfter. An idle disk is probed with an empty Write (R43).
 func (m *Machine) watchDisk() {
 	if len(m.disk.writes) == 0 && m.now >= m.disk.probeAt {
 		m.disk.probeAt = m.now + probeInterval
@@ -162,7 +162,7 @@ func (m *Machine) DiskHung() time.Duration {
 	return m.now - m.disk.writes[0].since
 }
 
-// reportHung asks other replicas to take over this host's groups while its disk hangs (R43(2)). The
+// reportHung asks other replicas to take over this host's groups while its disk hangs (R43). The
 // host remains the leader until one of them is elected.
 func (m *Machine) reportHung() {
 	if !m.disk.hung || m.now-m.disk.hungReportedAt < hungReportInterval {

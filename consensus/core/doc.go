@@ -20,13 +20,30 @@
 //	engaged    It receives all log positions and counts towards commits.
 //	releasing  It receives no new positions while the data replicas catch up.
 //
-// The leader engages the arbitrator when the data quorum stops responding or committing (R16). It
-// returns to idle only when the data quorum has every entry that was sent to the arbitrator (R17).
-// While the arbitrator is idle, every acknowledged write is thus durable on a data quorum (I5),
-// and either of two responsive data voters can win its vote (I7).
+// A data quorum is a majority of all voters that does not count the arbitrator: both of two data
+// voters, or three of four. The leader engages the arbitrator when the data quorum stops responding
+// or committing (R16). It returns to idle only when the data quorum has every entry that was sent
+// to the arbitrator (R17). While the arbitrator is idle, every acknowledged write is thus durable
+// on a data quorum (I5), and either of two responsive data voters can win its vote (I7).
 //
 // Log positions travel in a feed: one idempotent message that replaces the Raft library's appends
-// (R11). It covers only entries that are durable on the leader (R10). See feed.go.
+// (R11). It covers only entries that are durable on the leader (R10). See feed.go, and
+// engagement.go for the state diagram.
+//
+// With data hosts A and B, of which A leads, an outage of B takes this course:
+//
+//  1. B stops responding, and writes wait. After Config.SilentAfter, A engages the arbitrator.
+//  2. The arbitrator syncs A's log position and acknowledges it. Writes commit again, but their
+//     data is only on A.
+//  3. If A fails now and B returns, the arbitrator refuses to vote for B, whose log is behind that
+//     position. The group waits for A instead of losing acknowledged writes.
+//  4. Otherwise B returns and catches up. Once it has kept up for Config.HealthyFor, A stops
+//     sending new positions. Without this releasing state, a steady load could keep the arbitrator
+//     ahead of B indefinitely.
+//  5. When B has every entry whose position was sent, the arbitrator is idle again.
+//
+// A new leader starts in the releasing state, because it has no record of the positions that its
+// predecessors sent. Package arbitrator describes the other side.
 //
 // # Snapshots
 //

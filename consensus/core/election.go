@@ -13,6 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file decides when a replica campaigns, and slows the Raft library's clock for a distant
+// arbitrator (witness). It runs inside Machine.Step, which owns all its state. Rules such as R32
+// are in docs/internals/quorum.md.
+//
 // The Raft library starts an election after an election timeout, measured by tickRaft, and on a
 // leader transfer (transfer.go). A replica campaigns earlier when waiting is known to be useless:
 //
@@ -145,7 +149,7 @@ type takeover struct {
 	until time.Duration
 }
 
-// handleHung handles KindHung: the leader asks this host to take over (R43(3)).
+// handleHung handles KindHung: the leader asks this host to take over (R43).
 func (m *Machine) handleHung(g *group, msg *peer.Message) {
 	from, ok := g.conf.members[msg.From]
 	if !ok || m.disk.hung || g.leader != msg.From || g.term != msg.Term {

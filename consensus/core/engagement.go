@@ -2,6 +2,11 @@ package core
 
 import "time"
 
+// This file decides when a group's arbitrator takes part in commits; feed.go sends it the log
+// positions. The state is part of the group's leadership, so it lasts for one term and only
+// Machine.Step uses it. A data quorum is a majority of all voters that does not count the
+// arbitrator. Rules such as R16 are in docs/internals/quorum.md.
+
 // engagement decides whether the leader sends new log positions to the arbitrator.
 //
 // While the data replicas form a quorum by themselves, the arbitrator is idle: the leader withholds
@@ -12,7 +17,7 @@ import "time"
 //
 //	                          elected
 //	                             │
-//	     quorum has all          │       healthy for H
+//	     quorum has all          │       stayed healthy
 //	     that was sent           ▼       and caught up
 //	idle ◀────────────────── releasing ◀─────────────────── engaged
 //	  │  ──────────────────▶           ───────────────────▶    ▲
@@ -24,7 +29,7 @@ import "time"
 // A new leader starts in releasing, not idle. It has no record of the positions that earlier
 // leaders sent; they are only known not to exceed its own log.
 //
-// feed is a pure value: it reads no clock and sends nothing. The machine calls step on every tick
+// engagement is a pure value: it reads no clock and sends nothing. The machine calls step on every tick
 // and after any progress.
 type engagement struct {
 	state ArbitratorState
@@ -32,7 +37,7 @@ type engagement struct {
 	// healthyFrom is the start of the current period in which the data quorum has
 	// responded and kept up. It is negative if the quorum is unhealthy.
 	healthyFrom time.Duration
-	// healthyFor is H, the healthy time required before the arbitrator is released. It doubles
+	// healthyFor is the healthy time required before the arbitrator is released. It doubles
 	// with every engagement within flapWindow of the previous one, up to maxHealthyFor (R18).
 	healthyFor time.Duration
 	engagedAt  time.Duration // last engagement; negative before the first
@@ -43,14 +48,14 @@ const (
 	maxHealthyFor = 30 * time.Second // R18
 )
 
-// quorumView is the input of feed.step: the leader's current view of its data replicas.
+// quorumView is the input of engagement.step: the leader's current view of its data replicas.
 type quorumView struct {
 	now time.Duration
 	// answering is true if the responsive data voters form a quorum in each half of the
-	// configuration (R15, R16a).
+	// configuration (R15, R16).
 	answering bool
 	// stalled is true if an entry has been durable here but uncommitted for longer than
-	// D_stall (R16b).
+	// Config.StallAfter (R16).
 	stalled bool
 	// keepsUp is true if such a quorum has all entries that were committed a second ago.
 	// Under load the newest commits are not always on all replicas, so caughtUp cannot be
@@ -73,7 +78,7 @@ func (e *engagement) recheck(now time.Duration) bool {
 	return true
 }
 
-// newEngagement returns the feed of a leader elected at now.
+// newEngagement returns the initial state of a leader elected at now.
 func newEngagement(conf Config, now time.Duration) engagement {
 	return engagement{state: ArbitratorReleasing, since: now, healthyFrom: -1, healthyFor: conf.HealthyFor, engagedAt: -1}
 }

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file asks an arbitrator (witness in identifiers) to enrol or retire a replica, that is, to
+// create or permanently remove its vote record. The pending requests belong to the Machine. Each is
+// idempotent, and is resent until it is answered or its caller cancels it (R24 and R25 in
+// docs/internals/quorum.md).
+
 // enrolment is an EnrollWitness that the arbitrator has not answered.
 type enrolment struct {
 	EnrollWitness
@@ -29,6 +34,7 @@ func (e *enrolment) answeredBy(msg *peer.Message) bool {
 // enrolmentResendInterval is the resend interval for unanswered enrolments.
 const enrolmentResendInterval = time.Second
 
+// enrol registers a request and sends it for the first time.
 func (m *Machine) enrol(e EnrollWitness) {
 	m.enrolments = append(m.enrolments, enrolment{EnrollWitness: e})
 	m.sendEnrolment(&m.enrolments[len(m.enrolments)-1])
@@ -54,6 +60,7 @@ func (m *Machine) resumeEnrolments(witness id.UUID) {
 	}
 }
 
+// repeatEnrolments resends the requests whose response is overdue.
 func (m *Machine) repeatEnrolments() {
 	for i := range m.enrolments {
 		if e := &m.enrolments[i]; m.now-e.sentAt >= enrolmentResendInterval {

@@ -10,11 +10,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
-// This file is the leader's side of the lazy arbitrator (see doc.go). The type feed decides whether
-// a group's arbitrator is idle, engaged or releasing. A feeder sends one arbitrator the log
-// positions, in peer.Feed messages, and handles its answers. Both are part of a group's leadership,
-// so they last for one term. H and D_stall are Config.HealthyFor and Config.StallAfter. Rules such
-// as R16 are in docs/internals/quorum.md.
+// This file sends a leader's log positions to the arbitrator (witness in identifiers) and handles
+// its answers. A feed is the message that carries them: the indexes and terms of a range of
+// entries, without data. An engaged arbitrator receives feeds continuously. An idle one receives
+// only a pulse, which is a feed with just the commit index. engagement.go decides which state
+// applies.
+//
+// The feeders are part of a group's leadership, so they last for one term and only Machine.Step
+// uses them. Rules such as R11 are in docs/internals/quorum.md.
 
 // feeder runs on the leader and sends one group's log positions to one arbitrator (R9 to R13). It
 // replaces the Raft library's appends, which would read and send every entry since the arbitrator

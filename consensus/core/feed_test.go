@@ -45,7 +45,7 @@ func TestFeed(t *testing.T) {
 	})
 }
 
-// FuzzFeed checks the feed's invariants for any sequence of views. The arbitrator is never idle
+// FuzzFeed checks the engagement invariants for any sequence of views. The arbitrator is never idle
 // while the data quorum is lost or stalled, and becomes idle only when the data quorum has every
 // entry that was sent to the arbitrator.
 func FuzzFeed(f *testing.F) {

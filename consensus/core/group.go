@@ -13,6 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file defines the state of one replica, and its life cycle inside Machine.Step. A replica is
+// created, or attached from the WAL after a restart. It stays passive until it is formed, which
+// means that the mnode has recorded that all members exist. It runs until it fails or is dropped.
+// Rules such as R40 are in docs/internals/quorum.md.
+
 // group is this host's replica of one Raft group. It is owned by its Machine.
 //
 // Each part of the struct is written by one part of the code and documents its own invariants.

@@ -8,11 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file predicts whether a machine (here a server, not a Machine) can be stopped without a loss
-// of availability (R48 in docs/internals/quorum.md). The first half, HealthReports.Without, is a
-// pure function of the reports of all data hosts. The second half produces this host's report
-// inside Step: it syncs the disk and then pings every other voter.
-
+// This file produces this host's HealthReport for tnode safe; verdict.go evaluates the reports of
+// all hosts. The checks in progress belong to the Machine and advance in each Step. Rules such as
+// R48 are in docs/internals/quorum.md.
+//
 // A health check determines which voters a host can rely on now (R48). Regular traffic is not
 // enough for this, because a follower may not contact the arbitrator for many seconds.
 //
@@ -78,6 +77,7 @@ type voter struct {
 	replica id.Replica
 }
 
+// beginHealthCheck starts a check by forcing a Write in this Step.
 func (m *Machine) beginHealthCheck(ticket uint64) {
 	m.out.mustSync = true
 	m.healthChecks = append(m.healthChecks, &pendingCheck{
@@ -100,6 +100,7 @@ func (m *Machine) stepHealthChecks() {
 	})
 }
 
+// pingVoters pings the other voters of every running group, except those known to have exited.
 func (m *Machine) pingVoters(c *pendingCheck) {
 	c.synced, c.pingedAt = true, m.now
 	for _, g := range m.sorted() {
@@ -135,6 +136,7 @@ func (m *Machine) recordPong(from id.UUID, pong *peer.Message) {
 	}
 }
 
+// healthReport builds the report from the pongs that have arrived so far.
 func (m *Machine) healthReport(c *pendingCheck) HealthReport {
 	r := HealthReport{Election: m.conf.election(), Silence: m.conf.SilentAfter, Groups: map[id.Group]GroupHealth{}}
 	switch {
@@ -156,6 +158,7 @@ func (m *Machine) healthReport(c *pendingCheck) HealthReport {
 	return r
 }
 
+// untilResend returns the time until g's unanswered log positions are resent to the arbitrator.
 func (m *Machine) untilResend(g *group) (wait time.Duration) {
 	for _, f := range g.feeders {
 		if g.leading() && f.inflight {

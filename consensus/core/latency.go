@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file pings the arbitrators (witnesses in identifiers) and tracks their round-trip times. The
+// samples belong to the Machine. Rules such as R47 are in docs/internals/quorum.md.
+//
 // An arbitrator may have a high latency, for example in another city or over a satellite link. A
 // candidate must wait for its vote, and a new leader needs one response from it before the Raft
 // library's quorum check. The library's clock therefore runs slower on leaders and candidates, in

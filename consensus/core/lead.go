@@ -13,11 +13,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file has a leader's recurring work: it tracks which data replicas respond and how much of
-// the log they have, passes that to the feed (feed.go), allows compaction and ends joint
-// configurations. A half is the incoming or the outgoing voters of a configuration. D_open is
-// Config.SilentAfter. The file also sends this host's goodbye and handles link changes. Rules such
-// as R15 are in docs/internals/quorum.md.
+// This file has a leader's recurring work inside Machine.Step. It tracks which data replicas
+// respond and how much of the log they have, engages or releases the arbitrator accordingly
+// (engagement.go), allows compaction and ends joint configurations. A half is the incoming or the
+// outgoing voters of a configuration. A feed is a message with log positions for the arbitrator.
+// Rules such as R15 are in docs/internals/quorum.md.
 
 // leadership is the leader-only state of a replica. It is reset at each election, so that no state
 // carries over from an older term.
@@ -49,8 +49,8 @@ type proposedBytes struct {
 	bytes uint64
 }
 
-// lead runs whenever a leader may have made progress. It refreshes the members' progress, steps the
-// feed state, sends feeds and ends joint changes.
+// lead runs whenever a leader may have made progress. It refreshes the members' progress, updates
+// the arbitrator's state, sends feeds and ends joint changes.
 func (m *Machine) lead(g *group) {
 	if !g.leading() {
 		return
@@ -73,7 +73,7 @@ func (m *Machine) lead(g *group) {
 	m.endJoint(g)
 }
 
-// quorumView computes the input for feed.step.
+// quorumView computes the input for engagement.step.
 func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 	sent := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)
@@ -115,8 +115,9 @@ func (m *Machine) heldByQuorum(g *group) (held id.Index, answering bool) {
 }
 
 // responsive reports whether data replica r has responded to this leader in this term within
-// D_open, and is not known to have exited or to have a hung disk (R15, R43(4)). The check runs once
-// per tick, so it subtracts one tick: a write never waits longer than D_open for a silent replica.
+// Config.SilentAfter, and is not known to have exited or to have a hung disk (R15, R43). The check
+// runs once per tick, so it subtracts one tick: a write never waits longer than Config.SilentAfter
+// for a silent replica.
 func (m *Machine) responsive(g *group, r id.Replica) bool {
 	if r == g.self {
 		return true
@@ -125,7 +126,9 @@ func (m *Machine) responsive(g *group, r id.Replica) bool {
 	return !l.exited && !l.hung && m.now-g.heard[r] <= m.conf.SilentAfter-m.conf.Tick
 }
 
-// inSync reports whether every acknowledged write of g is on all data voters.
+// inSync reports whether g is in ModeSync. With an arbitrator, that means it is idle: acknowledged
+// writes are then on both of two data voters, but possibly on only three of four (I5). Without one,
+// every data voter must be responsive and have all committed entries.
 func (m *Machine) inSync(g *group) bool {
 	if len(g.feeders) > 0 {
 		return g.engagement.state == ArbitratorIdle

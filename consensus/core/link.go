@@ -9,6 +9,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file tracks the liveness of other hosts and arbitrators, for all groups together. Each is
+// identified by the UUID of its data directory. A process counts as exited only after a refused
+// connection or a goodbye, the message that a host sends when it stops; silence is not enough. The
+// state belongs to the Machine. Rules such as R32 are in docs/internals/quorum.md.
+
 // link is the machine's view of one remote directory: a data host or an arbitrator.
 type link struct {
 	exited    bool          // its process is known to be gone (R15, R32)

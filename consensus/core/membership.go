@@ -234,7 +234,7 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 	if g.leading() {
 		for _, r := range g.conf.dataVoters() {
 			if _, ok := g.heard[r]; !ok {
-				g.heard[r] = m.now // allow a new voter D_open to respond
+				g.heard[r] = m.now // allow a new voter Config.SilentAfter to respond
 			}
 		}
 		had := len(g.feeders) > 0

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
+// This file builds the output of a Step. Handlers add effects to Machine.out, and route turns the
+// Raft library's messages into sends. flush then returns everything in the order that the shell
+// relies on: at most one Write, then sends, applies, responses, leader changes and reports. Rules
+// such as R34 are in docs/internals/quorum.md.
+
 // effects collects the effects of one Step, grouped by kind so that flush can order them.
 type effects struct {
 	sends     []Send // one per directory and class
@@ -22,6 +27,7 @@ type effects struct {
 	mustSync  bool     // this Step must emit a Write
 }
 
+// send adds msg to this Step's frame for the given recipient and class.
 func (o *effects) send(to id.UUID, class peer.Class, msg peer.Message) {
 	for i := range o.sends {
 		if o.sends[i].To == to && o.sends[i].Class == class {
@@ -93,7 +99,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		return
 	}
 	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
-		return // R43(1): a host with a hung disk must not appear alive
+		return // R43: a host with a hung disk must not appear alive
 	}
 	if g.onlyCommits(msg) {
 		return

@@ -37,6 +37,7 @@ func (m *Machine) propose(e Propose) {
 	}
 }
 
+// mayPropose returns the reason why g, which may be nil, cannot accept a proposal now.
 func (m *Machine) mayPropose(g *group) error {
 	switch {
 	case g == nil:
@@ -129,6 +130,7 @@ func (r *reads) take() []uint64 {
 	return all
 }
 
+// read queues a read for the next heartbeat round, or refuses it.
 func (m *Machine) read(e Read) {
 	g := m.groups[e.Group]
 	switch {

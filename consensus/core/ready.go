@@ -191,8 +191,8 @@ func (m *Machine) softChanged(g *group, s raft.SoftState) {
 	m.announce(g)
 }
 
-// elected initializes the leader state. A replica starts out responsive, for D_open, only if a
-// frame from its host arrived within the last D_open (R15).
+// elected initializes the leader state. A replica starts out responsive, for Config.SilentAfter,
+// only if a frame from its host arrived within the last Config.SilentAfter (R15).
 func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		engagement: newEngagement(m.conf, m.now), lastIndex: g.log.last.Index,

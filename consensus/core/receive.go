@@ -7,11 +7,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file dispatches incoming messages inside Step. A message for a group is dropped if its
-// sender's replica id is bound to another directory (the UUID of a data directory).
-//
-// The second half has this host's own requests to arbitrators, which are called witnesses in
-// identifiers: enrolments, which are resent until they are answered, and pings. Rules such as R29
+// This file dispatches incoming messages inside Machine.Step, and filters Raft messages before the
+// library sees them. A message for a group is dropped if its sender's replica id is bound to
+// another directory (the UUID of a data directory). A witness is an arbitrator. Rules such as R29
 // are in docs/internals/quorum.md.
 
 // receive handles the messages of one frame.
@@ -95,6 +93,8 @@ func (g *group) noteUnknownSender(r id.Replica, u id.UUID) {
 	g.conf.unknown[r] = u
 }
 
+// receiveRaft records a Raft message's evidence about its sender, and then passes the message to
+// the library unless a rule forbids that.
 func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	r := msg.Raft
 	if r == nil || id.Replica(r.GetFrom()) != msg.From || id.Replica(r.GetTo()) != g.self {

@@ -12,6 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file encodes the membership of a group, which is stored in the WAL, in snapshots and in
+// membership change entries. It keeps no state. A witness is an arbitrator, and a replica is formed
+// once all members of its group are known to exist.
+
 // record is a group's metadata in the WAL (wal.Op.Meta). See docs/internals/format/group.md:
 //
 //	u8 version, u8 flags (bit 0: formed), uvarint own replica, uvarint index of

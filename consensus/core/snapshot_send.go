@@ -11,12 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file has two subjects. The first is the leader's side of a snapshot transfer: it grants
-// requests and pins the log after each snapshot until the receiver has installed it. The shell
-// sends the data, and snapshot_receive.go has the other side.
-//
-// The second, from the type effects on, is the output of every Step: collecting and ordering the
-// effects, and routing the Raft library's messages. Rules such as R3 are in
+// This file is the leader's side of a snapshot transfer, inside Machine.Step. It grants requests,
+// and pins the log after each snapshot until the receiver has installed it. There is at most one
+// pin per group and receiver, which is identified by the UUID of its data directory. The shell
+// sends the data, and snapshot_receive.go has the other side. Rules such as R3 are in
 // docs/internals/quorum.md.
 
 // snapshotPin prevents log compaction above a snapshot that another host is reading, so that the entries

@@ -12,9 +12,9 @@ import (
 )
 
 // This file starts and cancels leader transfers inside Step. A leader transfers a group on request,
-// when its host stops (R33), when its disk is full (yield), when it is being removed (endJoint),
-// and to follow the mnode's leader (collocate, R44). The target refuses if it could not serve at
-// once (servesSoon). The rules are in docs/internals/quorum.md.
+// when its host stops (R33), when its disk is full (transferWhileFull), when it is being removed
+// (endJoint), and to follow the mnode's leader (collocate, R44). The target refuses if it could not
+// serve at once (servesSoon). The rules are in docs/internals/quorum.md.
 
 // lastMove records when collocate last moved a group, and how long leadership must be stable before
 // the next move (R44).
@@ -24,9 +24,9 @@ type lastMove struct {
 }
 
 const (
-	movesPerSecond = 50               // R44
-	maxStableFor   = 60 * time.Second // R44
-	hungCooldown   = 30 * time.Second // R43(5)
+	movesPerSecond = 50               // rate limit of collocate, for all groups together
+	maxStableFor   = 60 * time.Second // limit of the backoff between moves of one group
+	hungCooldown   = 30 * time.Second // collocate avoids a host for this long after its disk hung
 )
 
 // collocate transfers leadership of g to the host that leads the mnode. With two data hosts, a

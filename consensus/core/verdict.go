@@ -7,6 +7,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file predicts whether a machine (here a server, not a Machine) can be stopped without a loss
+// of availability, and for how long writes would stall. It keeps no state: HealthReports.Without is
+// a pure function of the reports of all data hosts (healthcheck.go). Rules such as R48 are in
+// docs/internals/quorum.md.
+
 // HealthReports holds the results of one round of health checks, started together, for each data
 // host that responded.
 type HealthReports map[id.UUID]HealthReport
@@ -143,7 +148,7 @@ func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking 
 type timing struct {
 	election, silence time.Duration // as configured
 	exchange          time.Duration // slowest response in the health check, including syncs
-	resend            time.Duration // time until the leader resends its feed
+	resend            time.Duration // time until the leader resends log positions to the arbitrator
 }
 
 const (

@@ -97,6 +97,7 @@ const (
 	LinkRefused                  // connection lost and redial refused: the process has exited (R15, R32)
 )
 
+// String returns "down", "up" or "refused".
 func (s LinkState) String() string {
 	return [...]string{"down", "up", "refused"}[s]
 }
@@ -139,6 +140,7 @@ type CallError struct {
 	Text string
 }
 
+// Error returns the text, preceded by the code if there is one.
 func (e *CallError) Error() string {
 	if e.Code == 0 {
 		return e.Text

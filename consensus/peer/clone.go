@@ -6,7 +6,10 @@ import (
 	"time"
 )
 
-// Clone detection. If a data directory is copied and started on another machine, peers see a newer
+// This file detects a clone during the handshake, with a liveness probe over the existing connection.
+// conn.mu guards the pending probes. A lineage is a directory's history of process starts.
+//
+// If a data directory is copied and started on another machine, peers see a newer
 // start of the same directory, just as after a restart. The difference is that the earlier process
 // still responds. In that case the second process is rejected before its lineage is verified, so
 // that the first one is not mistaken for a stale copy.
@@ -20,7 +23,7 @@ type cloneError struct{ first string }
 
 func (e *cloneError) Error() string { return ClonedPrefix + e.first }
 
-// verifyLineage checks a peer during admission: first for a clone, then with Config.Verify.
+// verifyLineage checks a peer during the handshake: first for a clone, then with Config.Verify.
 func (n *Net) verifyLineage(r Remote, l Lineage) error {
 	if n.cfg.Verify == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file encodes and decodes the messages in a frame (docs/internals/format/wire.md); conn.go
+// This file encodes and decodes the messages in a frame (docs/internals/format/wire.md); frame.go
 // adds the frame header and the encryption. The payload is a count followed by the messages. Each
 // starts with its kind, group, sender and recipient. The decoder treats its input as untrusted.
 

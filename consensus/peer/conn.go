@@ -18,7 +18,7 @@ import (
 // This file runs one established connection, with a reader and a writer goroutine. Other goroutines
 // only queue data under conn.mu, so a send never waits for the network. The reader calls
 // Config.OnFrame and decrypts with session.open; the writer encrypts with session.seal. An error in
-// either closes the connection. The frame format and its encryption are at the end of the file.
+// either closes the connection. The frame format and its encryption are in frame.go.
 
 // Size limits for writes. Frames are split well below the receiver's limits. Frames that are
 // queued during a write are sent together in the next one.

@@ -8,6 +8,10 @@ import (
 	"io"
 )
 
+// This file defines the frames of a connection and encrypts them with AES-GCM
+// (docs/internals/format/wire.md). Each direction has its own key and its own sealer, which only
+// one goroutine uses at a time: first the handshake, then the connection's reader or writer.
+
 // frameType is the type of a frame. The values are part of the wire format.
 type frameType uint8
 

@@ -8,6 +8,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
+// This file is the last phase of the handshake, in which each side checks that the other's data
+// directory is not stale, that is, restored from an old copy or cloned. A lineage is a directory's
+// history of process starts (lineage.go). A verdict is the text of a rejection, or empty. The
+// exchange runs on the goroutine of the handshake. Rules such as R42 are in
+// docs/internals/quorum.md.
+
 // lineageExchange is the last phase of a handshake. Each side sends its lineage, verifies the peer's,
 // and sends its verdict (R42). It follows the proofs, so that an attacker without the cluster's
 // secret cannot make one member reject another.

@@ -14,7 +14,7 @@ import (
 // each side presents its Lineage, the history of its process starts, and the other side compares it
 // with its LastSeen record. These are plain values, which the owner of the Net stores.
 //
-// The end of the file detects a clone whose original is still running, with a liveness probe.
+// clone.go detects a clone whose original is still running, with a liveness probe.
 
 // MaxHistory is the maximum number of earlier starts in a Lineage.
 const MaxHistory = 64
@@ -87,6 +87,7 @@ type StaleDirError struct {
 	Known   bool  // the directory declared itself stale; Offered need not contradict Seen
 }
 
+// Error describes the contradiction.
 func (e *StaleDirError) Error() string {
 	if e.Known {
 		return "stale data directory: already marked as stale"

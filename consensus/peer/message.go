@@ -13,7 +13,8 @@ import (
 
 // This file defines the messages between data hosts and the arbitrator; codec.go encodes them. A
 // directory is the UUID of a data directory, which identifies a host or an arbitrator. A witness is
-// an arbitrator. Rules such as R11 are in docs/internals/quorum.md.
+// an arbitrator, and a feed carries a leader's log positions to it. Rules such as R11 are in
+// docs/internals/quorum.md.
 
 // A Class selects which of the two message connections between two hosts carries a message.
 type Class uint8
@@ -191,6 +192,7 @@ var refusalNames = map[Refusal]string{
 	Full:         "capacity exhausted",
 }
 
+// String describes the refusal for logs and alarms.
 func (r Refusal) String() string {
 	return cmp.Or(refusalNames[r], fmt.Sprintf("refusal %d", uint8(r)))
 }

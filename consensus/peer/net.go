@@ -22,10 +22,9 @@ import (
 
 // This file has the Net and its exported methods. A Net has one link per remote data directory
 // (link.go), and a link has one current connection per class (conn.go). Net.mu guards all links.
-// Connections are collected under it and closed after it is released.
-//
-// The end of the file has the last phase of the handshake (admission), in which both sides check
-// that the other's data directory is not stale (R42 in docs/internals/quorum.md).
+// Connections are collected under it and closed after it is released. A lineage is the start
+// history by which peers detect a stale data directory (lineage.go, and R42 in
+// docs/internals/quorum.md).
 
 // Limits and timeouts of a Net.
 const (
@@ -273,8 +272,8 @@ func (n *Net) linkLocked(key linkKey) *link {
 }
 
 // Send queues messages for a directory of the local cluster. It never blocks. If there is no
-// connection or the queue is full, it drops all of msgs and returns false; Raft and the feeder
-// resend. The caller must not modify the messages afterwards.
+// connection or the queue is full, it drops all of msgs and returns false; the sender resends them.
+// The caller must not modify the messages afterwards.
 func (n *Net) Send(to id.UUID, class Class, msgs []Message) bool {
 	n.mu.Lock()
 	c := n.connLocked(linkKey{n.mu.self.Cluster, to}, class)

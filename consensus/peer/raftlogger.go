@@ -7,16 +7,38 @@ import "fmt"
 // and stop only the affected group (R5).
 type RaftLogger struct{}
 
-func (RaftLogger) Debug(...any)            {}
-func (RaftLogger) Debugf(string, ...any)   {}
-func (RaftLogger) Info(...any)             {}
-func (RaftLogger) Infof(string, ...any)    {}
-func (RaftLogger) Warning(...any)          {}
-func (RaftLogger) Warningf(string, ...any) {}
-func (RaftLogger) Error(...any)            {}
-func (RaftLogger) Errorf(string, ...any)   {}
+// Debug discards the message.
+func (RaftLogger) Debug(...any) {}
 
-func (RaftLogger) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
+// Debugf discards the message.
+func (RaftLogger) Debugf(string, ...any) {}
+
+// Info discards the message.
+func (RaftLogger) Info(...any) {}
+
+// Infof discards the message.
+func (RaftLogger) Infof(string, ...any) {}
+
+// Warning discards the message.
+func (RaftLogger) Warning(...any) {}
+
+// Warningf discards the message.
+func (RaftLogger) Warningf(string, ...any) {}
+
+// Error discards the message.
+func (RaftLogger) Error(...any) {}
+
+// Errorf discards the message.
+func (RaftLogger) Errorf(string, ...any) {}
+
+// Fatal panics with the message.
+func (RaftLogger) Fatal(v ...any) { panic(fmt.Sprint(v...)) }
+
+// Fatalf panics with the message.
 func (RaftLogger) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
-func (RaftLogger) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
+
+// Panic panics with the message.
+func (RaftLogger) Panic(v ...any) { panic(fmt.Sprint(v...)) }
+
+// Panicf panics with the message.
 func (RaftLogger) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }

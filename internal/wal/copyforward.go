@@ -2,6 +2,11 @@ package wal
 
 import "github.com/tarbitrator/tarbitrator/internal/id"
 
+// This file copies the few live (still needed) entries of an old segment into the active one, so
+// that the old one can be freed. It works on extents, which are ranges of one group's entries
+// (index.go). Maintain and Open call it. Log.mu is released for each read, so an extent is looked
+// up again before it is rewritten.
+
 // nearlyEmptyDivisor is a divisor: the entries of a segment are copied forward if they take at most
 // 1/nearlyEmptyDivisor of it. This bounds the bytes copied per byte freed.
 const nearlyEmptyDivisor = 8

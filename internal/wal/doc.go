@@ -3,6 +3,12 @@
 //
 // It does not implement Raft rules. The caller decides when to append, truncate and compact.
 //
+// A file per group would cost a sync per group. Sharing the files avoids that, but interleaves the
+// groups' entries. Each group therefore has an in-memory index of their locations (index.go).
+// Records are never modified: truncation and compaction append a record and update the index.
+//
+// # Writing
+//
 // A [Log] is synchronous: Append changes memory, Flush writes, Sync makes the writes durable, and
 // Maintain prepares and reclaims segments. A [Writer] calls the last three from background
 // goroutines. A record takes this path:
@@ -10,11 +16,27 @@
 //	Append ──▶ slab in memory ──▶ Flush ──▶ page cache ──▶ Sync ──▶ disk
 //	             ▲ Entries reads here, or from the segment
 //
+// A slab is a write buffer, and a batch is the numbered unit that a Flush ends.
+//
 // Two techniques make the log fast. Group commit: one sync covers everything appended during the
 // previous sync. Preallocation: segments are zero-filled or recycled, so a write changes no file
 // metadata.
 //
-// Four rules make recovery safe:
+// # Disk space
+//
+// A segment is recycled once none of its entries is needed and a durable summary (see below) no
+// longer lists it. An idle group could keep a whole segment for a few entries, so Maintain copies
+// those into the active segment (copyforward.go).
+//
+// A full disk is recoverable. The log then rejects entries with [ErrFull], and uses a reserve of
+// spare segments for other records, such as votes and the compactions that free space. After any
+// other I/O error the state of the disk is unknown, and the log fails until it is reopened.
+//
+// # Recovery
+//
+// After a crash, [Open] finds everything that was synced, followed by a prefix of the later
+// records. It returns a [DamageError] if data that is known to have been durable is unreadable.
+// Four rules make this safe:
 //
 //   - A record's checksum is seeded with its segment number and offset, so stale data in a
 //     recycled segment does not parse.

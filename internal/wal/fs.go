@@ -9,6 +9,10 @@ import (
 	"syscall"
 )
 
+// This file declares the file operations that the log needs, and implements them on a real
+// directory. All I/O of the package goes through FS, so tests can run the real log on a simulated
+// disk.
+
 // FS is the directory that holds a log. DirFS implements it on the real file system, and
 // waltest.Disk simulates the loss of unsynced data.
 //

@@ -226,6 +226,7 @@ func (l *Log) hasSpaceForSpare() bool {
 	return err != nil || free >= uint64(l.opt.SegmentBytes)+minFreeBytes
 }
 
+// fillStep writes and syncs the next zeros of the new spare, and creates its file if necessary.
 func (l *Log) fillStep() error {
 	if l.newSpare == nil {
 		f, err := l.fs.Create(newSpareName)
@@ -242,6 +243,7 @@ func (l *Log) fillStep() error {
 	return l.newSpare.file.Sync()
 }
 
+// finishSpare gives the zero-filled file its header and its name, and adds it to the pool.
 func (l *Log) finishSpare() error {
 	s := l.newSpare
 	l.renumber(s)

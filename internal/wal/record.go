@@ -9,9 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file defines the framing of a segment: its header, its records and their checksums. It also
-// holds the segment type, and the scanner with which recovery reads a segment. change.go and
-// summary.go define the bodies of the records.
+// This file defines the framing and the checksums of the records in a segment file. It keeps no
+// state. change.go and summary.go define the bodies of the records.
 
 // A segment is a header followed by records, each aligned to 8 bytes:
 //
@@ -148,6 +147,7 @@ type DamageError struct {
 	Reason string
 }
 
+// Error names the damaged place and the remedy.
 func (e *DamageError) Error() string {
 	return fmt.Sprintf("WAL file %s is damaged at offset %d: %s; "+
 		"acknowledged writes may be lost, so this host must not continue with the remaining data: "+

@@ -10,6 +10,10 @@ import (
 	"strings"
 )
 
+// This file defines a segment, which is one file of the log: its name, its header, and the scanner
+// with which Open reads its records. Log.mu guards the counters of a segment, and pool.go has its
+// life cycle. A commit mark is the record that ends a batch of writes.
+
 // Every segment starts with a header, which is written and synced before a new file gets its name.
 // The header lies within one sector, so it is written atomically:
 //

@@ -15,11 +15,7 @@ import (
 //
 // A summary is a sequence of records: entries copied forward, the list of needed segments, one
 // record per group, and a ready mark. This file encodes summaries, and the commit marks that end
-// batches.
-//
-// It also copies entries forward: it rewrites the few live entries of an old segment into the
-// active one, so that the old one can be freed. Maintain and Open do that, and release Log.mu for
-// each read.
+// batches. It keeps no state: tail.go writes these records, and recover.go reads them.
 
 // segmentEnd identifies an older segment that is still needed, and the end of its valid data.
 type segmentEnd struct {

@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file adds group commit to a Log. Callers append without waiting, and a callback reports when
+// their data is durable, always in order. The reserve is the spare segments that entries may not
+// use on a full disk (pool.go).
+
 // retryInterval is the retry interval while the disk is full.
 const retryInterval = time.Second
 

@@ -20,8 +20,8 @@ type scenario struct {
 const (
 	noiseGap    = 100 * ms  // no outage: one load interval and a disk latency spike
 	refusedGap  = 300 * ms  // the peer of a killed process notices at once
-	silentGap   = 400 * ms  // D_open plus the round trip to the witness
-	stallGap    = 650 * ms  // D_stall plus the round trip to the witness
+	silentGap   = 400 * ms  // Config.SilentAfter plus the round trip to the witness
+	stallGap    = 650 * ms  // Config.StallAfter plus the round trip to the witness
 	electionGap = 1100 * ms // the election timeout
 )
 

@@ -232,7 +232,7 @@ func (cl *cluster) wantService(d time.Duration) {
 	}
 }
 
-// wantArbitratorIdle checks I9: the arbitrator of every group is idle within d, plus the backoff H
+// wantArbitratorIdle checks I9: the arbitrator of every group is idle within d, plus the backoff
 // of R18 for repeated engagements in this term. It also waits until received snapshots are
 // installed, so that any data host can then continue without the other.
 func (cl *cluster) wantArbitratorIdle(d time.Duration) {

@@ -189,7 +189,7 @@ type answer struct {
 }
 
 // responsive reports whether member m has certainly answered the leader h within
-// D_open, in the newest term (R15).
+// Config.SilentAfter, in the newest term (R15).
 func (h *host) responsive(g *group, m id.Replica) bool {
 	a := h.replicas[g.id].answers[m]
 	return g.recent(a, h.cluster.now-a.at)
