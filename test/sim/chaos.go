@@ -243,7 +243,7 @@ func (c *chaos) spuriousDisconnect() {
 	}
 }
 
-// reportRefused tells h that its connection to other was refused, even if other is alive.
+// reportRefused notifies h that its connection to other was refused, even if other is alive.
 func (cl *cluster) reportRefused(h, other *host) {
 	if p := cl.net.path(&h.box, &other.box); p.conn != 0 {
 		p.conn = 0

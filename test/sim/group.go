@@ -149,7 +149,7 @@ func (g *group) current() *config { return g.configs[len(g.configs)-1] }
 
 // ---- I2: replicas apply the same entries ----
 
-// checkApply compares what r is about to apply with what others applied.
+// checkApply compares the entries that r is about to apply with those that others applied.
 func (g *group) checkApply(r *replica, e core.Apply) {
 	cl, s := g.cluster, r.host.store.written[g.id]
 	if s == nil || e.Index > s.last().Index {
@@ -192,7 +192,7 @@ func (g *group) checkApply(r *replica, e core.Apply) {
 func (g *group) checkTimestamp(e core.Entry) {
 	st := decodeCommand(e.Data)
 	if st.timestamp <= g.timestamp {
-		g.cluster.fail("stamps", "group %d: entry %d has timestamp %v, an earlier entry has %v", g.id, e.Index, st.timestamp, g.timestamp)
+		g.cluster.fail("timestamps", "group %d: entry %d has timestamp %v, an earlier entry has %v", g.id, e.Index, st.timestamp, g.timestamp)
 	}
 	g.timestamp = st.timestamp
 }

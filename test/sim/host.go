@@ -145,8 +145,8 @@ func (h *host) step() {
 	h.cluster.checkAfterStep(h)
 }
 
-// markArbitratorChanges marks the replicas whose feed state changes in this step. Messages that they
-// send in the same step may predate the change.
+// markArbitratorChanges marks the replicas whose arbitrator state changes in this step. Messages
+// that they send in the same step may predate the change.
 func (h *host) markArbitratorChanges(effects []core.Effect) {
 	for _, e := range effects {
 		if e, ok := e.(core.ArbitratorChange); ok && h.replicas[e.Group] != nil {

@@ -310,7 +310,7 @@ func diskScenarios() []scenario {
 			cl.wantGap(stallGap)
 			cl.wantArbitratorIdle(10 * sec)
 		})},
-		{"leader-disk-hangs-for-ever", pair(func(cl *cluster) {
+		{"leader-disk-hangs-permanently", pair(func(cl *cluster) {
 			l := cl.leader()
 			cl.markFault()
 			l.hang(time.Hour)
@@ -452,7 +452,7 @@ func staleReplicaScenarios() []scenario {
 			cl.run(3 * sec)
 			cl.wantGap(electionGap)
 		})},
-		{"alone-with-power-cycles", pair(func(cl *cluster) { // hole 1
+		{"alone-with-power-cycles", pair(func(cl *cluster) {
 			l, f := cl.leader(), cl.follower()
 			f.powerOff()
 			cl.run(cl.between(100*ms, sec))
@@ -535,7 +535,7 @@ func staleReplicaScenarios() []scenario {
 			cl.run(3 * sec)
 			cl.wantGap(electionGap)
 		})},
-		{"feed-lost", pair(func(cl *cluster) { // hole 2: no single lost message blocks progress
+		{"feed-lost", pair(func(cl *cluster) { // no single lost message blocks progress
 			l, f, a := cl.leader(), cl.follower(), cl.arb()
 			cl.net.cutBoth(&l.box, &a.box)
 			f.powerOff()

@@ -54,7 +54,7 @@ func membershipScenarios() []scenario {
 			}
 		}},
 		{"lost-replica", lostReplica},
-		{"led-by-who-leaves", pair(ledByOutgoingReplica)},
+		{"led-by-outgoing-replica", pair(ledByOutgoingReplica)},
 		{"slow-newcomer", pair(slowLearner)},
 		{"together", func(cl *cluster) { // R44
 			cl.setUp(2, 3)

@@ -16,8 +16,8 @@ import (
 // continue alone, and the others return after all. Or both data hosts attempt the recovery.
 func recoveryScenarios() []scenario {
 	return []scenario{
-		{"given-up", pair(func(cl *cluster) { forceRecovery(cl, false) })},
-		{"given-up-with-the-arbitrator", pair(func(cl *cluster) { forceRecovery(cl, true) })},
+		{"forced-recovery", pair(func(cl *cluster) { forceRecovery(cl, false) })},
+		{"forced-recovery-arbitrator-lost", pair(func(cl *cluster) { forceRecovery(cl, true) })},
 		{"both-recover", pair(bothRecover)},
 	}
 }

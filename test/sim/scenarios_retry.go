@@ -6,7 +6,7 @@ import "github.com/tarbitrator/tarbitrator/vnode/dedup"
 // skewed clocks.
 func retryScenarios() []scenario {
 	return []scenario{
-		{"repeats", pair(func(cl *cluster) { // leaders fail with requests in flight
+		{"retries", pair(func(cl *cluster) { // leaders fail with requests in flight
 			cl.startClients(4)
 			for range 8 {
 				cl.run(cl.between(100*ms, 800*ms))
@@ -26,7 +26,7 @@ func retryScenarios() []scenario {
 				cl.wantService(2500 * ms)
 			}
 		})},
-		{"repeats-late", pair(func(cl *cluster) { // each retry arrives just before or after its ID expires
+		{"retries-late", pair(func(cl *cluster) { // each retry arrives just before or after its ID expires
 			cl.load.interval = 200 * ms
 			number := func(n int) statementID { return statementID{1, uint64(n)} }
 			ask := func(n int) {

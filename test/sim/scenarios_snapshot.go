@@ -7,14 +7,14 @@ func snapshotScenarios() []scenario {
 	return []scenario{
 		{"long-absence", withShortLog(longAbsence)},
 		{"absence-with-tight-disk", absenceWithTightDisk},
-		{"held-log-chaos", pinnedLogChaos},
+		{"pinned-log-chaos", pinnedLogChaos},
 		{"tight-disks-chaos", tightDisksChaos},
-		{"copy-under-fire", withShortLog(snapshotWithFaults)},
-		{"copies-both-ways", withShortLog(snapshotsBothWays)},
-		{"slow-copy", withShortLog(slowSnapshot)},
+		{"snapshot-with-faults", withShortLog(snapshotWithFaults)},
+		{"snapshots-both-ways", withShortLog(snapshotsBothWays)},
+		{"slow-snapshot", withShortLog(slowSnapshot)},
 		{"both-return-without-witness", withShortLog(bothReturnWithoutWitness)},
-		{"long-absence-of-who-left", withShortLog(longAbsenceAfterShutdown)},
-		{"replace-with-copy", withShortLog(func(cl *cluster) {
+		{"long-absence-after-shutdown", withShortLog(longAbsenceAfterShutdown)},
+		{"replace-with-snapshot", withShortLog(func(cl *cluster) {
 			cl.run(4 * sec) // until the start of the log is compacted
 			f := cl.follower()
 			cl.crash(f)

@@ -14,15 +14,15 @@ const announceDelay = lastSeenInterval + 300*ms
 // R42).
 func staleDirScenarios() []scenario {
 	return []scenario{
-		{"old-copy", pair(staleDir)},
-		{"old-copy-beside-leader", pair(staleDirBesideLeader)},
-		{"young-copy-beside-leader", pair(recentBackupBesideLeader)},
-		{"old-copy-of-three", staleDirOfThree},
-		{"copy-started-too", pair(cloneOfRunningHost)},
+		{"stale-dir", pair(staleDir)},
+		{"stale-dir-beside-leader", pair(staleDirBesideLeader)},
+		{"recent-backup-beside-leader", pair(recentBackupBesideLeader)},
+		{"stale-dir-of-three", staleDirOfThree},
+		{"clone-of-running-host", pair(cloneOfRunningHost)},
 		{"copied-while-stopped", pair(cloneOfStoppedHost)},
-		{"witness-old-copy-in-sync", pair(staleWitnessInSync)},
-		{"witness-old-copy-async", pair(staleWitnessAsync)},
-		{"witness-old-copy-without-leader", pair(staleWitnessWithoutLeader)},
+		{"stale-witness-in-sync", pair(staleWitnessInSync)},
+		{"stale-witness-async", pair(staleWitnessAsync)},
+		{"stale-witness-without-leader", pair(staleWitnessWithoutLeader)},
 	}
 }
 

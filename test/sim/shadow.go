@@ -194,7 +194,7 @@ func read(log realLog) (shadows, error) {
 			}
 		}
 		if s.last() != g.Last {
-			return nil, fmt.Errorf("group %d ends at %v, its state says %v", g.Group, s.last(), g.Last)
+			return nil, fmt.Errorf("group %d ends at %v, but its state ends at %v", g.Group, s.last(), g.Last)
 		}
 		all[g.Group] = s
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // This file checks messages as they are sent: a promise must be durable on the sender, a vote is
-// cast only once per term, and a witness receives only what the rules allow.
+// cast only once per term, and a witness receives only the messages that the rules allow.
 
 // checkSent checks one outgoing message of a data host.
 func (h *host) checkSent(to *box, m *peer.Message) {
@@ -106,7 +106,7 @@ func (h *host) checkSentFeed(g *group, m *peer.Message) {
 			next++
 		}
 		if i > 0 && !s.has(i, term) {
-			cl.fail("R11", "%s tells the witness that entry %d of group %d is of term %d", h.name, i, g.id, term)
+			cl.fail("R11", "%s reports to the witness that entry %d of group %d is of term %d", h.name, i, g.id, term)
 		}
 	}
 	rep := h.replicas[g.id]
@@ -207,7 +207,7 @@ func (g *group) recent(a answer, age time.Duration) bool {
 	return a.term == g.newestTerm && age < g.cluster.conf.SilentAfter-10*time.Millisecond
 }
 
-// arbitratorState returns the state of a group's feed as its leader reports it.
+// arbitratorState returns the state of a group's arbitrator as its leader reports it.
 func (g *group) arbitratorState(h *host) core.ArbitratorState {
 	s, _ := h.view(g.id)
 	return s.Arbitrator

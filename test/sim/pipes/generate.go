@@ -25,10 +25,10 @@ var layouts = []struct{ name, pipes string }{
 const (
 	usualVerbs = "insert insert insert insert insert insert create ship ship act act act"
 	otherVerbs = "create child twice restore harm tag delete delete drop trash trash undrop undrop purge add add modify remove rename " +
-		"slow spread amid race race mistake fail lose late wait settle tell elect restart powercut copy cut backup putback recover split stop unpipe"
+		"slow spread amid race race mistake fail lose late wait settle notify elect restart powercut snapshot cut backup rollback recover split stop unpipe"
 	// resyncVerbs make streams compare all rows, which hides shipping bugs. A third of the runs
 	// exclude them.
-	resyncVerbs = "harm rename mistake undrop cut putback recover split unpipe"
+	resyncVerbs = "harm rename mistake undrop cut rollback recover split unpipe"
 	// interleavedVerbs can run while another step is in progress.
 	interleavedVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
 )
@@ -36,7 +36,7 @@ const (
 // themes are sets of verbs that interfere with each other. Half of the runs favor one theme.
 var themes = []string{
 	"trash undrop delete", "add remove rename", "drop create race", "trash undrop add remove", "amid slow act", "tag rename trash",
-	"putback wait", "fail lose race", "unpipe remove drop", "trash undrop create restore", "harm delete split",
+	"rollback wait", "fail lose race", "unpipe remove drop", "trash undrop create restore", "harm delete split",
 }
 
 // generator generates the script of a seed. It uses few names, so that statements collide.
@@ -125,13 +125,13 @@ func (g *generator) step(verb string) {
 		g.add("ship", pipe)
 	case "slow", "spread", "backup", "split":
 		g.add(verb, c)
-	case "putback", "recover":
+	case "rollback", "recover":
 		g.around(fmt.Sprint("backup ", c), fmt.Sprint(verb, " ", c))
 	case "stop":
 		g.around("stop "+pipe, "start "+pipe)
 	case "unpipe":
 		g.around("unpipe "+pipe, g.pick("pipe ", "pipe ", "ship ")+pipe)
-	case "tell", "elect", "restart", "powercut", "copy", "cut":
+	case "notify", "elect", "restart", "powercut", "snapshot", "cut":
 		g.add(verb, c, g.IntN(3))
 	case "ship":
 		g.add(verb, pipe)

@@ -146,19 +146,19 @@ func (c *cluster) injectFault(s step) bool {
 		c.mnode.step()
 	case "fail": // N: the Nth entry from now that a stream proposes is lost, as in an election
 		c.failIn = s.number(2)
-	case "tell": // VGROUP receives the list of pipes
+	case "notify": // VGROUP receives the list of pipes
 		group().notifyPipes()
 	case "elect": // VGROUP
 		group().elect()
 	case "restart", "powercut": // VGROUP
 		group().restart(s[0] == "restart")
-	case "copy": // VGROUP
+	case "snapshot": // VGROUP
 		group().replaceFromSnapshot()
 	case "cut": // VGROUP
 		group().cut = group().last()
 	case "backup":
 		c.backUp()
-	case "putback", "recover": // to the backup
+	case "rollback", "recover": // to the backup
 		c.rollBack(s[0] == "recover")
 	case "harm": // STATEMENT: an accidental removal in a cluster without outgoing pipes; settle resyncs it
 		if len(c.pipes) == 0 && c != c.w.model.writer {

@@ -6,7 +6,7 @@
 // Go test that must find it.
 //
 //	go run ./test/sim/plant                  every patch
-//	go run ./test/sim/plant -only above-cap  one of them
+//	go run ./test/sim/plant -only jump-lost  one of them
 //	go run ./test/sim/plant -only 'pipes-*'  those that test/sim/pipes has to find
 //	go run ./test/sim/plant -record docs/benchmarks/planted.md
 package main
