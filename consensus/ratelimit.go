@@ -81,24 +81,24 @@ type rateLimiter struct {
 }
 
 // take reserves n bytes and returns the delay until they may be sent. Zero or less means now.
-func (p *rateLimiter) take(n int, g rateProfile) time.Duration {
+func (l *rateLimiter) take(n int, profile rateProfile) time.Duration {
 	now := time.Now()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.adjustLocked(now)
-	if g == urgentProfile {
-		p.mu.urgentAt = now
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.adjustLocked(now)
+	if profile == urgentProfile {
+		l.mu.urgentAt = now
 	}
-	if g == urgentProfile || now.Sub(p.mu.urgentAt) >= baselineDelay {
-		p.mu.profile = g
+	if profile == urgentProfile || now.Sub(l.mu.urgentAt) >= baselineDelay {
+		l.mu.profile = profile
 	}
-	if p.mu.rate == 0 {
-		p.mu.rate, p.mu.bucket = p.initialRate(p.mu.profile), rate.Bucket{}
-		p.mu.bucket.Take(now, rateCredit) // a new transfer has no time to make up for
+	if l.mu.rate == 0 {
+		l.mu.rate, l.mu.bucket = l.initialRate(l.mu.profile), rate.Bucket{}
+		l.mu.bucket.Take(now, rateCredit) // a new transfer has no time to make up for
 	}
-	delay := p.mu.bucket.Debt(now) - rateCredit
-	p.mu.bucket.Take(now, time.Duration(float64(n)/p.mu.rate*float64(time.Second)))
-	p.mu.sent = now.Add(delay)
+	delay := l.mu.bucket.Debt(now) - rateCredit
+	l.mu.bucket.Take(now, time.Duration(float64(n)/l.mu.rate*float64(time.Second)))
+	l.mu.sent = now.Add(delay)
 	return delay
 }
 
@@ -127,18 +127,18 @@ func (h *Host) Throttle(ctx context.Context, bytes int) error {
 }
 
 // observeWrite records the latency of a write that this host led, from proposal to apply.
-func (p *rateLimiter) observeWrite(took time.Duration) {
+func (l *rateLimiter) observeWrite(took time.Duration) {
 	now := time.Now()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.adjustLocked(now)
-	p.mu.window.sum += took.Seconds()
-	p.mu.window.squares += took.Seconds() * took.Seconds()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.adjustLocked(now)
+	l.mu.window.sum += took.Seconds()
+	l.mu.window.squares += took.Seconds() * took.Seconds()
 }
 
 // adjustLocked adjusts the rate or the baseline and starts a new window, if the current one is over.
-func (p *rateLimiter) adjustLocked(now time.Time) {
-	w, baseline := &p.mu.window, &p.mu.baseline
+func (l *rateLimiter) adjustLocked(now time.Time) {
+	w, baseline := &l.mu.window, &l.mu.baseline
 	if w.since.IsZero() {
 		w.since = now
 	}
@@ -151,35 +151,35 @@ func (p *rateLimiter) adjustLocked(now time.Time) {
 	}
 	w.since, w.sum, w.squares = now, 0, 0
 	switch {
-	case now.Sub(p.mu.sent) >= baselineDelay:
-		p.mu.rate = 0
+	case now.Sub(l.mu.sent) >= baselineDelay:
+		l.mu.rate = 0
 		if wait > 0 {
 			baseline.waits[baseline.windows%baselineWindows] = wait
 			baseline.windows++
 		}
-	case p.mu.rate == 0: // take sets the rate when the next transfer starts
+	case l.mu.rate == 0: // take sets the rate when the next transfer starts
 	case wait == 0: // no writes to yield to
-		p.mu.rate = min(p.mu.rate+urgentProfile.increase*p.maxRate(), p.maxRate())
+		l.mu.rate = min(l.mu.rate+urgentProfile.increase*l.maxRate(), l.maxRate())
 	case baseline.windows == 0: // no baseline yet
-		p.mu.rate = p.initialRate(urgentProfile)
-	case wait > p.mu.profile.tolerance*p.baselineLocked():
-		p.mu.rate = max(p.mu.rate*rateDecrease, p.minRate())
+		l.mu.rate = l.initialRate(urgentProfile)
+	case wait > l.mu.profile.tolerance*l.baselineLocked():
+		l.mu.rate = max(l.mu.rate*rateDecrease, l.minRate())
 	default:
-		p.mu.rate = min(p.mu.rate+p.mu.profile.increase*p.maxRate(), p.maxRate())
+		l.mu.rate = min(l.mu.rate+l.mu.profile.increase*l.maxRate(), l.maxRate())
 	}
 }
 
 // baselineLocked returns the baseline latency. It uses the median, so that a single stall in the
 // baseline does not mask the effect of a transfer.
-func (p *rateLimiter) baselineLocked() float64 {
-	waits := p.mu.baseline.waits // sort a copy
-	n := min(p.mu.baseline.windows, baselineWindows)
+func (l *rateLimiter) baselineLocked() float64 {
+	waits := l.mu.baseline.waits // sort a copy
+	n := min(l.mu.baseline.windows, baselineWindows)
 	slices.Sort(waits[:n])
 	return waits[n/2]
 }
 
-func (p *rateLimiter) maxRate() float64 { return float64(p.bytesPerSecond) }
-func (p *rateLimiter) minRate() float64 { return min(minSnapshotRate, p.maxRate()) }
-func (p *rateLimiter) initialRate(g rateProfile) float64 {
-	return max(g.initial*p.maxRate(), p.minRate())
+func (l *rateLimiter) maxRate() float64 { return float64(l.bytesPerSecond) }
+func (l *rateLimiter) minRate() float64 { return min(minSnapshotRate, l.maxRate()) }
+func (l *rateLimiter) initialRate(profile rateProfile) float64 {
+	return max(profile.initial*l.maxRate(), l.minRate())
 }
