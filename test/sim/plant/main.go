@@ -54,7 +54,7 @@ func run(only string, from, seeds int, record string) error {
 	}
 	var table bytes.Buffer
 	out := io.MultiWriter(os.Stdout, &table)
-	fmt.Fprintf(out, "| planted bug | rule | seeds until found | found by | took |\n| --- | --- | --- | --- | --- |\n")
+	fmt.Fprintf(out, "| patch | bug | seeds until found | found by | took |\n| --- | --- | --- | --- | --- |\n")
 	missed := 0
 	for _, f := range files {
 		name := strings.TrimSuffix(filepath.Base(f), ".patch")
@@ -62,7 +62,7 @@ func run(only string, from, seeds int, record string) error {
 			continue
 		}
 		start := time.Now()
-		rule, found, err := plant(f, from, seeds)
+		bug, found, err := plant(f, from, seeds)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
@@ -74,7 +74,7 @@ func run(only string, from, seeds int, record string) error {
 		if found.seed > 0 {
 			count = fmt.Sprint(found.seed - from + 1)
 		}
-		fmt.Fprintf(out, "| %s | %s | %s | %s | %.0f s |\n", name, rule, count, found.by, time.Since(start).Seconds())
+		fmt.Fprintf(out, "| %s | %s | %s | %s | %.0f s |\n", name, bug, count, found.by, time.Since(start).Seconds())
 	}
 	if record != "" {
 		if err := os.WriteFile(record, append([]byte(title), table.Bytes()...), 0o644); err != nil {
@@ -89,8 +89,18 @@ func run(only string, from, seeds int, record string) error {
 
 const title = `# Planted bugs
 
-Each is a patch in test/sim/planted; none is known to the simulation. Written by
-` + "`go run ./test/sim/plant -record docs/benchmarks/planted.md`" + `.
+A simulation that passes is useful only if it would fail on a real bug. To check that, we plant one deliberate bug at a time,
+as a patch from test/sim/planted, and run the unmodified simulator until it fails. This page shows how quickly each bug was found.
+
+- **Bug** begins with the rule that the patch breaks. R and I numbers are in the [quorum protocol](../internals/quorum.md),
+  and P numbers in [pipes](../internals/pipes.md#invariants).
+- **Seeds until found** counts simulated runs. Each seed is one reproducible run of a scenario with random faults.
+- **Found by** names the failed check and the scenario, or a Go test if the simulator does not cover that code. The check is a rule or
+  an [invariant](../internals/quorum.md#invariants), or *gap* (writes paused too long), or *changes* (too many elections).
+
+To regenerate this page, run:
+
+    go run ./test/sim/plant -record docs/benchmarks/planted.md
 
 `
 
@@ -105,16 +115,13 @@ var (
 	testLineRE   = regexp.MustCompile(`(?m)^test (\S+) (\S+)$`)
 )
 
-// plant applies one patch to a copy of the tree and runs the copy.
-func plant(patch string, from, seeds int) (rule string, found finding, err error) {
+// plant applies one patch to a copy of the tree and runs the copy. bug is the patch's first line.
+func plant(patch string, from, seeds int) (bug string, found finding, err error) {
 	text, err := os.ReadFile(patch)
 	if err != nil {
 		return "", found, fmt.Errorf("read the patch: %w", err)
 	}
-	rule = "?"
-	if first, _, ok := strings.Cut(string(text), ":"); ok {
-		rule = first
-	}
+	bug, _, _ = strings.Cut(string(text), "\n")
 	dir, err := os.MkdirTemp("", "planted-")
 	if err != nil {
 		return "", found, fmt.Errorf("make a copy: %w", err)
@@ -132,16 +139,16 @@ func plant(patch string, from, seeds int) (rule string, found finding, err error
 	}
 	if test := testLineRE.FindStringSubmatch(string(text)); test != nil {
 		found, err = runTest(dir, test[1], test[2])
-		return rule, found, err
+		return bug, found, err
 	}
 	found, err = simulate(dir, simulationOf(patch), from, seeds)
 	if err != nil || found.seed == 0 {
-		return rule, found, err
+		return bug, found, err
 	}
 	if err := runIn(".", "go", "run", "-trimpath", simulationOf(patch), "-seed", fmt.Sprint(found.seed)); err != nil {
-		return rule, found, fmt.Errorf("seed %d also fails without the patch: %w", found.seed, err)
+		return bug, found, fmt.Errorf("seed %d also fails without the patch: %w", found.seed, err)
 	}
-	return rule, found, nil
+	return bug, found, nil
 }
 
 // simulationOf returns the simulation that must detect a patch.
