@@ -14,12 +14,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // This file merges the hosts' reports (report.go) into the status that SHOW PIPES and tnode status
-// display, with advice for the operator. The first part covers outgoing streams, and the second
-// incoming ones. Only RecordHandshake changes shared state, under Streams.mu.
+// display, with advice for the operator. A pipe replicates databases to another cluster, the sink.
+// A stream is the part of a pipe for one vgroup, and a task is one batch of a stream. The functions
+// change no shared state.
 
 // clusterStatus derives the status shown to operators from the View and the hosts' reports. It is pure.
 //
@@ -266,93 +266,6 @@ func (x *stream) unfinishedTasks(row client.PipeStream) []client.PipeTask {
 		return nil
 	}
 	return []client.PipeTask{t}
-}
-
-// The rest of this file tracks incoming streams. Checkpoints provide their progress, and handshakes
-// their names.
-
-const (
-	// maxHandshakes limits the handshakes that a host remembers. At the limit it discards all of
-	// them; active streams soon repeat theirs.
-	maxHandshakes = 4096
-	// connectedTimeout is how long a stream counts as connected after a handshake: several intervals.
-	connectedTimeout = 20 * time.Second
-	// waitingTimeout is longer than the pause of a stream that the sink keeps refusing.
-	waitingTimeout = 3 * time.Minute
-	maxEndPoint    = 134
-)
-
-// incomingCheckpoint is the checkpoint of an incoming stream at one vgroup.
-type incomingCheckpoint struct {
-	Stream   vnode.StreamID
-	Database string
-	Index    id.Index
-	At       time.Time
-}
-
-// handshake is the last Hello of a stream at one host.
-type handshake struct {
-	Stream     vnode.StreamID
-	Pipe, From string
-	Cluster    id.Cluster
-	At         time.Time
-	Database   string
-}
-
-// RecordHandshake records a greeting from an authorized stream of another cluster.
-func (s *Streams) RecordHandshake(h replication.Hello) {
-	h.Stream.Sink = s.host.Origin()
-	g := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.mu.handshakes) >= maxHandshakes {
-		clear(s.mu.handshakes)
-	}
-	s.mu.handshakes[h.Stream] = g
-}
-
-func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (list []incomingCheckpoint) {
-	for stream, r := range v.StreamCheckpoints() {
-		if stream.Sink == origin && r.LastDelivery != 0 {
-			list = append(list, incomingCheckpoint{stream, database, r.Index, r.LastDelivery.Time()})
-		}
-	}
-	return list
-}
-
-// sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
-// vgroup that received no rows in recent batches is updated later.
-func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
-	checkpoints, handshakes := map[vnode.StreamID]incomingCheckpoint{}, map[vnode.StreamID]handshake{}
-	for _, r := range s.reports {
-		for _, a := range r.Incoming {
-			if was := checkpoints[a.Stream]; cmp.Or(cmp.Compare(a.Index, was.Index), a.At.Compare(was.At)) > 0 {
-				checkpoints[a.Stream] = a
-			}
-		}
-		for _, g := range r.Handshakes {
-			if g.At.After(handshakes[g.Stream].At) {
-				handshakes[g.Stream] = g
-			}
-		}
-	}
-	for stream, g := range handshakes { // a stream that waits for a dropped database has no checkpoint here
-		if _, exists := s.view.Database(g.Database); !exists && checkpoints[stream].Database == "" && now.Sub(g.At) < waitingTimeout {
-			checkpoints[stream] = incomingCheckpoint{Stream: stream, Database: g.Database}
-		}
-	}
-	for stream, a := range checkpoints {
-		g := handshakes[stream]
-		list = append(list, client.PipeSource{
-			Pipe: g.Pipe, Cluster: clusterName(g.Cluster), From: g.From, Database: a.Database, Vgroup: uint32(stream.Group),
-			Current: uint64(a.Index), Delivered: a.At, Connected: now.Sub(g.At) < connectedTimeout,
-		})
-	}
-	slices.SortFunc(list, func(a, b client.PipeSource) int {
-		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Pipe, b.Pipe), cmp.Compare(a.Database, b.Database),
-			cmp.Compare(a.Vgroup, b.Vgroup), a.Delivered.Compare(b.Delivered))
-	})
-	return list
 }
 
 // clusterName formats a cluster ID as in SHOW CLUSTER. It returns "" for zero.

@@ -1,24 +1,17 @@
 package store
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
-	"os"
-	"slices"
 	"sync/atomic"
 	"syscall"
-	"time"
-	"unsafe"
-
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file has three subjects: the accounting of disk space and memory across the stores of a host
-// (Disk), the throttle of background work, and direct I/O for scrubs. The weight of unflushed data
-// is its cost in log space, replay and memory, in bytes; see head.go.
+// This file accounts for disk space and memory across the stores of a host. A head is the unflushed
+// data of one store, and its weight is its cost in log space, replay and memory, in bytes. The
+// counters are atomic, so there is no lock. Flushes and compactions reserve their disk space here
+// before they write.
 
 // A Disk holds the resources shared by the stores of one host: disk space, the memory budget of
 // the heads, and the compaction token. It is safe for concurrent use.
@@ -108,104 +101,4 @@ func (d *Disk) reserve(bytes, spare int64) (release func(), err error) {
 // is lost in that case, and a retry may succeed.
 func IsShortage(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-}
-
-// throttle slows background work in favour of client writes. It sleeps for as long as the work has
-// run, unless urgent returns true.
-type throttle struct {
-	ctx    context.Context //nolint:containedctx // lives only as long as the throttled work
-	urgent func() bool
-	since  time.Time
-}
-
-// workSlice is how long work runs between pauses.
-const workSlice = time.Millisecond
-
-func newThrottle(ctx context.Context, urgent func() bool) *throttle {
-	return &throttle{ctx, urgent, time.Now()}
-}
-
-func always() bool { return true }
-
-// step is called between small units of work and may sleep. It returns an error if the work is
-// cancelled.
-func (p *throttle) step() error {
-	worked := time.Since(p.since)
-	if worked < workSlice {
-		return nil
-	}
-	if p.urgent() {
-		worked = 0
-	}
-	err := loop.Pause(p.ctx, min(worked, 10*workSlice)) // any longer time was spent waiting, not working
-	p.since = time.Now()
-	return err
-}
-
-// input is a file opened for reading.
-type input interface {
-	io.ReaderAt
-	io.Closer
-}
-
-// uncached is a file opened for direct I/O, which bypasses the page cache.
-type uncached struct {
-	*os.File
-	memory []byte // aligned buffer
-}
-
-// alignment applies to the buffer, offset and length of a direct read. It suffices for any disk.
-const alignment = 4096
-
-func openInput(path string, direct bool) (input, error) {
-	if direct {
-		if fd, err := os.OpenFile(path, os.O_RDONLY|directFlag, 0); err == nil {
-			return &uncached{File: fd}, nil
-		} // some file systems do not support direct I/O
-	}
-	fd, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	return fd, nil
-}
-
-// ReadAt implements io.ReaderAt.
-func (u *uncached) ReadAt(dst []byte, offset int64) (int, error) {
-	before := int(offset % alignment)
-	size := (before + len(dst) + alignment - 1) / alignment * alignment
-	if len(u.memory) < size {
-		u.memory = make([]byte, size+alignment)
-		u.memory = u.memory[-uintptr(unsafe.Pointer(&u.memory[0]))%alignment:]
-	}
-	got, err := u.File.ReadAt(u.memory[:size], offset-int64(before))
-	switch n := copy(dst, u.memory[min(before, got):got]); {
-	case n == len(dst):
-		return n, nil
-	case got%alignment != 0 && errors.Is(err, syscall.EINVAL): // package os retried the short read at an unaligned offset
-		return n, io.EOF
-	default:
-		return n, err
-	}
-}
-
-// readUncached reads a whole file with direct I/O. It calls pause after each chunk.
-func readUncached(path string, pause func(bytes int) error) (content []byte, err error) {
-	in, err := openInput(path, true)
-	if err != nil {
-		return nil, err
-	}
-	defer in.Close()
-	for err == nil {
-		var n int
-		at := len(content)
-		content = slices.Grow(content, scrubChunkBytes)
-		n, err = in.ReadAt(content[at:at+scrubChunkBytes], int64(at))
-		if content = content[:at+n]; errors.Is(err, io.EOF) {
-			return content, pause(n)
-		} else if err == nil {
-			err = pause(n)
-		}
-	}
-	return nil, err
 }

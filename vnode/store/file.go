@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"math"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -15,10 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file defines the format of row files and writes them; cursor.go reads them. It also declares
-// the types in which callers see rows: Series, Span, Block and Catalog. A file never changes once
-// it is finished, so readers need no lock. A page holds the index entries of up to 64 blocks. Each
-// block, each page and the page list is a part: a byte range with its own checksum.
+// This file defines the format of row files and writes them; cursor.go reads them. A file never
+// changes once it is finished, so readers need no lock. A series is the rows of one table, and a
+// page holds the index entries of up to 64 blocks. Each block, each page and the page list is a
+// part: a byte range with its own checksum.
 
 // A row file holds blocks sorted by series and first timestamp, and a two-level index. Only the
 // upper level, the page list, is kept in memory. It takes about one byte per block.
@@ -127,157 +126,9 @@ var (
 	ErrCorrupt = errors.New("corrupt data")
 )
 
-// A Series identifies the rows written to one table. Zero is not a valid series.
-type Series uint64
-
-// A Span is the half-open timestamp range [From, To).
-type Span struct{ From, To int64 }
-
-// Always is the span that covers all time.
-var Always = Span{From: math.MinInt64, To: math.MaxInt64}
-
-// overlaps reports whether s overlaps the closed range [first, last].
-func (s Span) overlaps(first, last int64) bool { return first < s.To && last >= s.From }
-
-// A Block is a group of rows of one series, with its index entry.
-type Block struct {
-	Series      Series
-	First, Last int64 // timestamps
-	Rows        int
-	Size        int           // of Data, in bytes
-	HLCTime     hlc.Timestamp // HLC timestamp of the newest value
-	Origin      id.Cluster    // origin of the newest value
-	Oldest      hlc.Timestamp // lower bound of the values' HLC timestamps
-	Data        []byte        // nil if still in a file; see Reader.Load
-	Decoded     DecodedSize   // set for Add; not stored in the index
-
-	in        *fileCursor
-	offset    int64
-	sum       uint32
-	damage    *DamageError // set in a Reader's placeholder for a damaged range
-	immutable bool         // Data belongs to a head and is immutable
-}
-
-// DecodedSize is the memory that a decoded block takes.
-type DecodedSize struct {
-	Bytes     int
-	TextBytes int // the part of Bytes that dictionaries expand to
-}
-
-// maxBlockBytes limits allocations whose size is read from an index.
-const maxBlockBytes = 64 << 20
-
-// Large reports whether b is large enough to be left as it is: its header and index entry are less
-// than a tenth of its size, and decoding it costs more than finding it.
-func (b *Block) Large() bool { return b.Rows >= 512 || b.Size >= 4<<10 }
-
-// base holds the values against which a block's index entry is delta-encoded.
-type base struct {
-	series  Series
-	first   int64
-	hlcTime hlc.Timestamp
-	origin  id.Cluster
-}
-
-func (b *Block) base() base { return base{b.Series, b.First, b.HLCTime, b.Origin} }
-
-// appendEntry appends the index entry of b, without its data and offset.
-func (b *Block) appendEntry(dst []byte, from base) []byte {
-	dst = binary.AppendUvarint(dst, uint64(b.Series-from.series))
-	dst = binary.AppendVarint(dst, b.First-from.first)
-	dst = binary.AppendUvarint(dst, uint64(b.Last-b.First))
-	dst = binary.AppendUvarint(dst, uint64(b.Rows))
-	dst = binary.AppendUvarint(dst, uint64(b.Size))
-	dst = binary.AppendVarint(dst, int64(b.HLCTime-from.hlcTime))
-	dst = binary.AppendUvarint(dst, uint64(b.Origin^from.origin))
-	return binary.AppendUvarint(dst, uint64(b.HLCTime-b.Oldest))
-}
-
-// readEntry decodes the output of appendEntry and reports whether it is a valid block.
-func (b *Block) readEntry(r *unpack.Reader, from base) bool {
-	b.Series = from.series + Series(r.Uvarint())
-	b.First = from.first + r.Varint()
-	b.Last = b.First + int64(r.Uvarint())
-	b.Rows, b.Size = int(r.Uvarint()), int(r.Uvarint())
-	b.HLCTime = from.hlcTime + hlc.Timestamp(r.Varint())
-	b.Origin = from.origin ^ id.Cluster(r.Uvarint())
-	b.Oldest = b.HLCTime - hlc.Timestamp(r.Uvarint())
-	return b.Series > 0 && b.First <= b.Last && b.Rows > 0 && b.Size > 0 && b.Size <= maxBlockBytes
-}
-
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
-
-// A Catalog interprets blocks according to the records from which it was built. It is used by
-// one goroutine at a time.
-type Catalog interface {
-	// Retention returns the oldest retained timestamp and the width of a time window.
-	Retention() (oldest, window int64)
-	// Garbage estimates how many bytes of b were dropped, or were deleted by entries after the
-	// given index.
-	Garbage(b *Block, after id.Index) (int, error)
-	// Pack is a Packer that omits garbage.
-	Pack(r *Reader, of Series, emit func(*Block) error) error
-}
-
-// A Packer reads a series and emits its rows in time order, in as few blocks as it can. The Data
-// of each block is set and is valid until emit returns.
-type Packer func(r *Reader, of Series, emit func(*Block) error) error
-
-// writebackBytes is the number of bytes written between writebacks. It limits the I/O that can be
-// queued ahead of a WAL sync.
-const writebackBytes = 64 << 10
-
-// output is a new file that is written back in chunks, so that no sync takes long.
-type output struct {
-	fd      *os.File
-	written int
-	buffer  []byte
-}
-
-func create(path string) (*output, error) {
-	fd, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	return &output{fd: fd}, nil
-}
-
-func (o *output) size() int64 { return int64(o.written + len(o.buffer)) }
-
-func (o *output) write(b []byte) error {
-	for len(o.buffer)+len(b) >= writebackBytes {
-		n := writebackBytes - len(o.buffer)
-		o.buffer, b = append(o.buffer, b[:n]...), b[n:]
-		if _, err := o.fd.Write(o.buffer); err != nil {
-			return err
-		}
-		if err := writeOut(o.fd, o.written, writebackBytes); err != nil {
-			return err
-		}
-		o.written, o.buffer = o.written+writebackBytes, o.buffer[:0]
-	}
-	o.buffer = append(o.buffer, b...)
-	return nil
-}
-
-// finish writes the last bytes, then syncs and closes the file. It does not sync the directory.
-func (o *output) finish(last []byte) error {
-	if err := o.write(last); err != nil {
-		return err
-	}
-	if _, err := o.fd.Write(o.buffer); err != nil {
-		return err
-	}
-	return errors.Join(o.fd.Sync(), o.fd.Close())
-}
-
-// discard removes a file that was not finished.
-func (o *output) discard() error {
-	_ = o.fd.Close() // finish may have closed it already
-	return os.Remove(o.fd.Name())
-}
 
 // writer writes blocks to row files. After an error, only discard may be called.
 type writer struct {

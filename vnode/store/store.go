@@ -1,20 +1,13 @@
 package store
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"math"
 	"os"
-	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,12 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file holds the state of a Store, its background loops, and the manifest, which lists the
-// files that make up the store. Flushes and compactions change that list only through replace. An
-// obsolete file is removed after the last view that uses it is closed.
+// This file holds the state of a Store and its two background loops, flush and compaction. New rows
+// are in memory, in the head, until a flush writes them to files. The manifest lists those files
+// (manifest.go). An obsolete file is removed after the last view that uses it is closed.
 
 // Config configures a store. All fields but RecordMemory are required.
 type Config struct {
@@ -257,153 +249,4 @@ func (s *Store) removeDead(ctx context.Context) (failed error) {
 		}
 	}
 	return failed
-}
-
-const manifestName = "store.manifest"
-
-var manifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
-
-// manifest lists the files that make up the store.
-type manifest struct {
-	index   id.Index // the files contain exactly the entries up to this index
-	records uint64   // number of the records file; zero before the first flush
-	files   []fileInfo
-}
-
-func (m *manifest) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.records)
-	for _, f := range m.files {
-		for _, n := range [...]uint64{f.number, f.firstNumber, uint64(f.size), uint64(f.swept)} {
-			dst = binary.AppendUvarint(dst, n)
-		}
-		for _, ts := range [...]int64{f.window.From, f.window.To, f.first, f.last} {
-			dst = binary.AppendVarint(dst, ts)
-		}
-	}
-	return dst
-}
-
-func parseManifest(src []byte) (manifest, error) {
-	r := unpack.From(src)
-	m := manifest{index: id.Index(r.Uvarint()), records: r.Uvarint()}
-	for len(r.Rest()) > 0 && r.Err() == nil {
-		m.files = append(m.files, fileInfo{
-			number: r.Uvarint(), firstNumber: r.Uvarint(), size: int64(r.Uvarint()), swept: id.Index(r.Uvarint()),
-			window: Span{r.Varint(), r.Varint()}, first: r.Varint(), last: r.Varint(),
-		})
-	}
-	if r.Err() != nil {
-		return m, fmt.Errorf("%w: manifest: %w", ErrCorrupt, r.Err())
-	}
-	return m, nil
-}
-
-func readManifest(dir string) (manifest, error) {
-	content, err := checkfile.Read(filepath.Join(dir, manifestName), manifestMagic)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return manifest{}, nil
-	case errors.Is(err, checkfile.ErrCorrupt):
-		return manifest{}, fmt.Errorf("%w: %w", ErrDamaged, err)
-	case err != nil:
-		return manifest{}, err
-	}
-	return parseManifest(content)
-}
-
-// errInDoubt means that the next Open may find either the new manifest or the previous one.
-// The files of both must be kept.
-var errInDoubt = errors.New("the manifest may have been replaced")
-
-// write installs m as the manifest of dir. The files that m lists must already be synced.
-func (m *manifest) write(dir string) error {
-	if err := checkfile.SyncDir(dir); err != nil {
-		return err
-	}
-	path, content := filepath.Join(dir, manifestName), m.append(nil)
-	failed := checkfile.Write(path, manifestMagic, content)
-	if failed == nil {
-		return nil
-	}
-	if there, err := checkfile.Read(path, manifestMagic); errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(there, content) {
-		return failed
-	}
-	return fmt.Errorf("%w: %w", errInDoubt, failed)
-}
-
-// open returns the files listed in m, sorted by first timestamp.
-func (m *manifest) open(dir string) []*file {
-	files := make([]*file, len(m.files))
-	for i, info := range m.files {
-		files[i] = newFile(dir, info)
-	}
-	slices.SortFunc(files, byFirst)
-	return files
-}
-
-func byFirst(a, b *file) int { return cmp.Compare(a.first, b.first) }
-
-func infos(files []*file) []fileInfo {
-	list := make([]fileInfo, len(files))
-	for i, f := range files {
-		list[i] = f.fileInfo
-	}
-	return list
-}
-
-// orphans returns the store files in dir that m does not list, and the highest file number in use.
-func (m *manifest) orphans(dir string) (paths []string, highest uint64, err error) {
-	named, highest := map[uint64]bool{m.records: true}, m.records
-	for _, f := range m.files {
-		named[f.number], highest = true, max(highest, f.number)
-	}
-	names, err := os.ReadDir(dir)
-	for _, name := range names {
-		suffix := filepath.Ext(name.Name())
-		n, bad := strconv.ParseUint(strings.TrimSuffix(name.Name(), suffix), 10, 64)
-		if bad == nil && (suffix == rowsSuffix || suffix == recordsSuffix || suffix == markerSuffix) && !named[n] {
-			paths, highest = append(paths, filepath.Join(dir, name.Name())), max(highest, n)
-		}
-	}
-	return paths, highest, err
-}
-
-// replace replaces the files in obsolete with those written by w, first in the manifest and then
-// for readers. A flush also passes its generation. On error the in-memory state is unchanged.
-func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error {
-	s.manifestToken <- struct{}{}
-	defer func() { <-s.manifestToken }()
-	s.Lock()
-	files, was := slices.Concat(s.files, w.done), s.saved
-	s.Unlock()
-	files = slices.DeleteFunc(files, func(f *file) bool { return slices.Contains(obsolete, f) })
-	slices.SortFunc(files, byFirst)
-	now := cmp.Or(flushed, was)
-	m := manifest{index: now.index, records: now.number, files: infos(files)}
-	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
-		return err // the next Open finds the orphans
-	} else if err != nil {
-		return errors.Join(err, w.discard())
-	}
-	s.cfg.Disk.written.Add(sizeOf(w.done))
-	s.cfg.Disk.obsoleteInUse.Add(int64(len(obsolete)))
-	s.Lock()
-	s.files, s.losses = files, s.losses.without(obsolete)
-	if flushed != nil {
-		saved := *flushed
-		saved.head = nil
-		s.saved, s.frozen = &saved, nil
-	}
-	s.Unlock()
-	if s.release(obsolete); now.number != was.number && was.number != 0 {
-		s.removeLater(numbered(s.cfg.Dir, was.number, recordsSuffix))
-	}
-	return nil
-}
-
-func sizeOf(files []*file) (bytes int64) {
-	for _, f := range files {
-		bytes += f.size
-	}
-	return bytes
 }

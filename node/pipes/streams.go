@@ -1,6 +1,3 @@
-// Package pipes runs the replication streams of the vgroups that a host leads, connects them to
-// their sinks over HTTP, and reports their status to operators. It contains no replication logic:
-// package mnode defines the pipes, and package replication decides the actions of a stream.
 package pipes
 
 import (
@@ -21,6 +18,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
+
+// This file starts and stops a host's streams. A pipe replicates databases to another cluster, the
+// sink, and a stream is the part of a pipe for one vgroup. A stream runs only on the vgroup's
+// leader. The goroutine of Streams.Run owns the set of running jobs. Streams.mu guards only the
+// statistics and the handshakes.
 
 // pollInterval bounds the delay until a stream starts after a leader change or a change of its
 // pipe.
@@ -220,37 +222,4 @@ func (s *Streams) statsLocked(pipe uint64) *pipeStats {
 		s.mu.stats[pipe] = &pipeStats{}
 	}
 	return s.mu.stats[pipe]
-}
-
-// usersInterval is the interval at which users and grants are sent to a sink.
-const usersInterval = 5 * time.Second
-
-// UsersRequest is the request body of PathUsers. The sink adds the users and grants that it lacks, and
-// responds with the number of affected users.
-type UsersRequest struct {
-	To    id.Cluster `json:",omitzero"` // see replication.Hello.To
-	Users []mnode.User
-}
-
-// exportUsersLoop periodically sends the users to the sink until ctx is done. It runs on the mnode leader.
-func (s *Streams) exportUsersLoop(ctx context.Context, view *mnode.View, p mnode.Pipe) {
-	sink := s.clientOf(view, p)
-	defer sink.Close()
-	defer s.recordUsersResult(p, nil)
-	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = usersInterval {
-		users := s.host.View().ExportedUsers(p.Name)
-		_, err := callAny[int](ctx, sink, PathUsers, func(to id.Cluster) any { return UsersRequest{to, users} })
-		s.recordUsersResult(p, err)
-	}
-}
-
-// recordUsersResult records the result of sending users, for the pipe's status note and alarm.
-func (s *Streams) recordUsersResult(p mnode.Pipe, err error) {
-	why := ""
-	if err != nil {
-		why = sanitize(err.Error(), maxReason)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.statsLocked(p.Number).usersErr = why
 }

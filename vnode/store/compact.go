@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -13,12 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file implements compaction. Garbage is rows that were deleted or dropped, or have expired. A
-// sweep rewrites one file without its garbage, and a merge combines several files of one time
-// window. Both use the records of the last flush (Store.saved), never newer ones.
+// This file implements compaction. It removes expired files, merges the files of one time window,
+// and rewrites a single file that has much garbage: rows that were deleted or dropped, or have
+// expired. It decides by the records (the catalog and the tombstones) of the last flush,
+// Store.saved, and never by newer ones. policy.go holds the thresholds.
 //
-// Each step holds the Disk.merging token, which also guards Store.garbageScan. It takes the store's
-// lock only to read and to replace the list of files.
+// Each step holds the Disk.compacting token, which also guards Store.garbageScan. It takes the
+// store's lock only to read and to replace the list of files.
 
 // garbageScan is the result of the last scan for garbage in the files.
 type garbageScan struct {
@@ -201,112 +201,4 @@ func (v *garbageScan) dirtiest(files []*file, lowSpace bool) (best *file) {
 		}
 	}
 	return best
-}
-
-// The remaining functions decide which blocks go into which file. They are pure.
-
-// windowOf returns the time window that contains ts.
-func windowOf(ts, width int64) Span {
-	from := ts - (ts%width+width)%width
-	return Span{From: from, To: min(from, math.MaxInt64-width) + width}
-}
-
-// maxFilesPerFlush limits the number of files per flush, because each costs a sync. If a bulk load
-// spans more windows, the smaller ones share a file. KEEP then sweeps that file instead of
-// removing it.
-const maxFilesPerFlush = 8
-
-// intoWindows groups blocks by the window of their last timestamp, preserving their order.
-func intoWindows(blocks []*Block, width int64) []*run {
-	sizes := map[Span]int{}
-	for _, b := range blocks {
-		sizes[windowOf(b.Last, width)] += b.Size
-	}
-	largest := slices.SortedFunc(maps.Keys(sizes), func(a, b Span) int {
-		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a.From, b.From))
-	})
-	runs := make([]*run, min(len(largest), maxFilesPerFlush))
-	for i := range runs {
-		runs[i] = &run{window: largest[i]}
-	}
-	if len(largest) > len(runs) {
-		runs[len(runs)-1].window = Span{}
-	}
-	for _, b := range blocks {
-		r := runs[len(runs)-1]
-		if i := slices.Index(largest[:len(runs)], windowOf(b.Last, width)); i >= 0 {
-			r = runs[i]
-		}
-		r.blocks, r.bytes = append(r.blocks, b), r.bytes+int64(b.Size)+entryBytes
-	}
-	return runs
-}
-
-const (
-	// minMergeFiles is the minimum number of files in a merge while their window is still written.
-	// maxMergeFiles is the maximum number of files in any merge.
-	minMergeFiles = 6
-	maxMergeFiles = 32
-	// smallFile is the size assumed for smaller files, which are not worth tiering.
-	smallFile = 256 << 10
-	// coldAfter is the number of newer files, all for other windows, after which a window is
-	// considered complete.
-	coldAfter = 64
-)
-
-// chooseMerge picks files to merge into one of at most limit bytes, or returns nil. The files
-// belong to one window and are consecutive in age, so rows that arrived in order stay in order.
-// newest is the highest file number.
-func chooseMerge(files []*file, limit int64, newest uint64) (best []*file) {
-	files = slices.SortedFunc(slices.Values(files), func(a, b *file) int {
-		return cmp.Or(cmp.Compare(a.window.From, b.window.From), cmp.Compare(a.window.To, b.window.To), byAge(a, b))
-	})
-	for len(files) > 0 {
-		n, cold := 0, true
-		for ; n < len(files) && files[n].window == files[0].window; n++ {
-			cold = cold && files[n].number+coldAfter <= newest
-		}
-		for i := range n {
-			if some := worthMerging(files[i:min(n, i+maxMergeFiles)], limit, cold); len(some) > len(best) {
-				best = some
-			}
-		}
-		files = files[n:]
-	}
-	return best
-}
-
-func byAge(a, b *file) int {
-	return cmp.Or(cmp.Compare(a.firstNumber, b.firstNumber), cmp.Compare(a.number, b.number))
-}
-
-// worthMerging returns the longest prefix of files that is worth merging. The output must be four
-// times as large as the largest input, which bounds write amplification. In a complete (cold)
-// window this is the last merge, so a third larger is enough.
-func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
-	var bytes, sum, largest int64
-	for i, f := range files {
-		if bytes += f.size; bytes > limit || f.damaged.Load() {
-			break
-		}
-		sum, largest = sum+max(f.size, smallFile), max(largest, f.size, smallFile)
-		if i+1 >= minMergeFiles && 4*largest <= sum || cold && 4*largest <= 3*sum {
-			some = files[:i+1]
-		}
-	}
-	return some
-}
-
-// worthSweeping reports whether a file has enough garbage to be rewritten.
-func worthSweeping(size, garbage int64, lowSpace bool) bool {
-	return 4*garbage >= size || lowSpace && 100*garbage >= size
-}
-
-// BytesIn estimates how many bytes of b belong to rows in span.
-func (b *Block) BytesIn(span Span) int {
-	if !span.overlaps(b.First, b.Last) {
-		return 0
-	}
-	inside := uint64(min(b.Last, span.To-1) - max(b.First, span.From))
-	return int(float64(b.Size) * ((float64(inside) + 1) / (float64(uint64(b.Last-b.First)) + 1)))
 }

@@ -1,0 +1,137 @@
+package pipes
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file ties the connection to a sink, the cluster that a pipe replicates to, to this cluster's
+// metadata. It stores the hosts that the sink advertises in a handshake, and checks before each
+// delivery that the pipe still runs. The code runs in the goroutine of the job that makes the
+// request, and reads only immutable Views.
+
+// mnodeUpdateTimeout is how long a stream waits for an mnode update. The next handshake retries it.
+const mnodeUpdateTimeout = time.Second
+
+// clientOf returns a Client for p that stores discovered hosts in the metadata. p must be from view.
+func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
+	newest := func() mnode.Pipe {
+		if now, err := s.host.View().Pipe(p.Name); err == nil && slices.Equal(now.Sink.URLs, p.Sink.URLs) {
+			return now
+		}
+		return p // the pipe has changed, so its streams are about to stop
+	}
+	c := NewClient(view.SinkOf(p))
+	c.known = func() mnode.KnownSink { return newest().Known }
+	c.onWelcome = func(ctx context.Context, w replication.Welcome) {
+		known := discoverHosts(newest(), w)
+		if known.Equal(c.known()) {
+			return
+		}
+		if _, busy := s.learning.LoadOrStore(p.Number, true); busy {
+			return
+		}
+		defer s.learning.Delete(p.Number)
+		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
+		defer cancel()
+		if err := s.host.Exec(ctx, mnode.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: known}); err != nil {
+			s.log.Debug("recording the sink's hosts failed, will retry", "pipe", p.Name, "err", err)
+			return
+		}
+		s.log.Info("sink hosts updated", "pipe", p.Name, "cluster", known.Cluster, "hosts", c.hosts())
+	}
+	return c
+}
+
+// streamSink is the replication.Sink of one stream. It checks each call against the current View.
+type streamSink struct {
+	client  *Client
+	streams *Streams
+	key     jobKey
+}
+
+// Greet adds the current schema owner and restore mark to the greeting. If the sink is the
+// owner but no longer ships the database, this cluster takes ownership.
+func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
+	host := s.streams.host
+	db, _ := host.View().Database(h.Database)
+	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
+	w, err := s.client.Greet(ctx, h)
+	if err == nil && w.OneWay && w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster {
+		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
+		defer cancel()
+		_ = host.Exec(ctx, mnode.SetSchemaOwner{Database: h.Database}) // the next greeting retries
+	}
+	return w, err
+}
+
+// Deliver blocks while the stream is not in the View, usually until Run cancels ctx. Run only polls
+// the View, and a DELETE that immediately follows DROP PIPE must not reach the sink.
+//
+// Invariant: a batch is sent only if its stream was in the View after the batch was built.
+func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.DeliveryResult, error) {
+	for !s.streams.hasStream(s.key, r.Database) {
+		if err := loop.Pause(ctx, pollInterval); err != nil {
+			return vnode.DeliveryResult{}, err
+		}
+	}
+	return s.client.Deliver(ctx, r)
+}
+
+// hasStream reports whether the View still has a stream.
+func (s *Streams) hasStream(d jobKey, database string) bool {
+	view := s.host.View()
+	return slices.ContainsFunc(view.PipesOf(database), func(p mnode.Pipe) bool {
+		return p.Runs(database) && s.jobKeyOf(view, database, d.v, p) == d
+	})
+}
+
+// discoverHosts returns the sink's hosts as advertised in w. It ignores hosts with weaker
+// encryption than configured, and loopback addresses of another machine. If no configured port
+// matches a port of the sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe
+// does not bypass it.
+func discoverHosts(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
+	next, direct, local := mnode.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
+	var ports []string
+	for _, configured := range p.Sink.URLs {
+		u := parseURL(configured)
+		ports, local = append(ports, u.Port()), local || isLoopback(u)
+	}
+	var before map[id.Host]string
+	if p.Known.Cluster == w.Cluster {
+		before, direct = p.Known.URLs, len(p.Known.URLs) > 0
+	}
+	for n, advertised := range w.Hosts {
+		u := parseURL(cmp.Or(advertised, before[n]))
+		if (u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()) && (local || !isLoopback(u)) {
+			next.URLs[n], direct = u.Scheme+"://"+u.Host, direct || slices.Contains(ports, u.Port())
+		}
+	}
+	if !direct || len(w.Hosts) == 1 && len(before) == 0 { // a single host must be the configured one
+		next.URLs = nil
+	}
+	return next.Bounded()
+}
+
+// parseURL parses text. It returns an empty URL if text is invalid.
+func parseURL(text string) *url.URL {
+	u, err := url.Parse(text)
+	if err != nil {
+		return &url.URL{}
+	}
+	return u
+}
+
+func isLoopback(u *url.URL) bool {
+	return u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
+}

@@ -1,0 +1,48 @@
+package pipes
+
+import (
+	"context"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
+)
+
+// This file copies accounts and grants to the cluster that a pipe replicates to, its sink.
+// Streams.Run starts one goroutine for each pipe that has this option, on the mnode leader only.
+// Every request carries all users, so there is no progress to store. Streams.mu guards the last
+// error.
+
+// usersInterval is the interval at which users and grants are sent to a sink.
+const usersInterval = 5 * time.Second
+
+// UsersRequest is the request body of PathUsers. The sink adds the users and grants that it lacks, and
+// responds with the number of affected users.
+type UsersRequest struct {
+	To    id.Cluster `json:",omitzero"` // see replication.Hello.To
+	Users []mnode.User
+}
+
+// exportUsersLoop periodically sends the users to the sink until ctx is done. It runs on the mnode leader.
+func (s *Streams) exportUsersLoop(ctx context.Context, view *mnode.View, p mnode.Pipe) {
+	sink := s.clientOf(view, p)
+	defer sink.Close()
+	defer s.recordUsersResult(p, nil)
+	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = usersInterval {
+		users := s.host.View().ExportedUsers(p.Name)
+		_, err := callAny[int](ctx, sink, PathUsers, func(to id.Cluster) any { return UsersRequest{to, users} })
+		s.recordUsersResult(p, err)
+	}
+}
+
+// recordUsersResult records the result of sending users, for the pipe's status note and alarm.
+func (s *Streams) recordUsersResult(p mnode.Pipe, err error) {
+	why := ""
+	if err != nil {
+		why = sanitize(err.Error(), maxReason)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.statsLocked(p.Number).usersErr = why
+}

@@ -1,0 +1,117 @@
+package store
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file defines the Block, the unit in which the store holds rows, and the encoding of its
+// index entry. The store never decodes the data of a block. When it must combine blocks or omit
+// deleted rows (garbage), it calls the Catalog or the Packer that its owner provides.
+
+// A Series identifies the rows written to one table. Zero is not a valid series.
+type Series uint64
+
+// A Span is the half-open timestamp range [From, To).
+type Span struct{ From, To int64 }
+
+// Always is the span that covers all time.
+var Always = Span{From: math.MinInt64, To: math.MaxInt64}
+
+// overlaps reports whether s overlaps the closed range [first, last].
+func (s Span) overlaps(first, last int64) bool { return first < s.To && last >= s.From }
+
+// A Block is a group of rows of one series, with its index entry.
+type Block struct {
+	Series      Series
+	First, Last int64 // timestamps
+	Rows        int
+	Size        int           // of Data, in bytes
+	HLCTime     hlc.Timestamp // HLC timestamp of the newest value
+	Origin      id.Cluster    // origin of the newest value
+	Oldest      hlc.Timestamp // lower bound of the values' HLC timestamps
+	Data        []byte        // nil if still in a file; see Reader.Load
+	Decoded     DecodedSize   // set for Add; not stored in the index
+
+	in        *fileCursor
+	offset    int64
+	sum       uint32
+	damage    *DamageError // set in a Reader's placeholder for a damaged range
+	immutable bool         // Data belongs to a head and is immutable
+}
+
+// DecodedSize is the memory that a decoded block takes.
+type DecodedSize struct {
+	Bytes     int
+	TextBytes int // the part of Bytes that dictionaries expand to
+}
+
+// maxBlockBytes limits allocations whose size is read from an index.
+const maxBlockBytes = 64 << 20
+
+// Large reports whether b is large enough to be left as it is: its header and index entry are less
+// than a tenth of its size, and decoding it costs more than finding it.
+func (b *Block) Large() bool { return b.Rows >= 512 || b.Size >= 4<<10 }
+
+// base holds the values against which a block's index entry is delta-encoded.
+type base struct {
+	series  Series
+	first   int64
+	hlcTime hlc.Timestamp
+	origin  id.Cluster
+}
+
+func (b *Block) base() base { return base{b.Series, b.First, b.HLCTime, b.Origin} }
+
+// appendEntry appends the index entry of b, without its data and offset.
+func (b *Block) appendEntry(dst []byte, from base) []byte {
+	dst = binary.AppendUvarint(dst, uint64(b.Series-from.series))
+	dst = binary.AppendVarint(dst, b.First-from.first)
+	dst = binary.AppendUvarint(dst, uint64(b.Last-b.First))
+	dst = binary.AppendUvarint(dst, uint64(b.Rows))
+	dst = binary.AppendUvarint(dst, uint64(b.Size))
+	dst = binary.AppendVarint(dst, int64(b.HLCTime-from.hlcTime))
+	dst = binary.AppendUvarint(dst, uint64(b.Origin^from.origin))
+	return binary.AppendUvarint(dst, uint64(b.HLCTime-b.Oldest))
+}
+
+// readEntry decodes the output of appendEntry and reports whether it is a valid block.
+func (b *Block) readEntry(r *unpack.Reader, from base) bool {
+	b.Series = from.series + Series(r.Uvarint())
+	b.First = from.first + r.Varint()
+	b.Last = b.First + int64(r.Uvarint())
+	b.Rows, b.Size = int(r.Uvarint()), int(r.Uvarint())
+	b.HLCTime = from.hlcTime + hlc.Timestamp(r.Varint())
+	b.Origin = from.origin ^ id.Cluster(r.Uvarint())
+	b.Oldest = b.HLCTime - hlc.Timestamp(r.Uvarint())
+	return b.Series > 0 && b.First <= b.Last && b.Rows > 0 && b.Size > 0 && b.Size <= maxBlockBytes
+}
+
+// BytesIn estimates how many bytes of b belong to rows in span.
+func (b *Block) BytesIn(span Span) int {
+	if !span.overlaps(b.First, b.Last) {
+		return 0
+	}
+	inside := uint64(min(b.Last, span.To-1) - max(b.First, span.From))
+	return int(float64(b.Size) * ((float64(inside) + 1) / (float64(uint64(b.Last-b.First)) + 1)))
+}
+
+// A Catalog interprets blocks according to the records from which it was built. It is used by
+// one goroutine at a time.
+type Catalog interface {
+	// Retention returns the oldest retained timestamp and the width of a time window.
+	Retention() (oldest, window int64)
+	// Garbage estimates how many bytes of b were dropped, or were deleted by entries after the
+	// given index.
+	Garbage(b *Block, after id.Index) (int, error)
+	// Pack is a Packer that omits garbage.
+	Pack(r *Reader, of Series, emit func(*Block) error) error
+}
+
+// A Packer reads a series and emits its rows in time order, in as few blocks as it can. The Data
+// of each block is set and is valid until emit returns.
+type Packer func(r *Reader, of Series, emit func(*Block) error) error

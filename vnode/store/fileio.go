@@ -1,0 +1,136 @@
+package store
+
+import (
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"syscall"
+	"unsafe"
+)
+
+// This file holds the low-level I/O on the store's files. Reads can bypass the page cache, so that
+// a scrub verifies the disk and not the memory. Writes reach the disk in small chunks, so that they
+// do not delay a WAL sync. Each open file belongs to one goroutine.
+
+// input is a file opened for reading.
+type input interface {
+	io.ReaderAt
+	io.Closer
+}
+
+// uncached is a file opened for direct I/O, which bypasses the page cache.
+type uncached struct {
+	*os.File
+	memory []byte // aligned buffer
+}
+
+// alignment applies to the buffer, offset and length of a direct read. It suffices for any disk.
+const alignment = 4096
+
+func openInput(path string, direct bool) (input, error) {
+	if direct {
+		if fd, err := os.OpenFile(path, os.O_RDONLY|directFlag, 0); err == nil {
+			return &uncached{File: fd}, nil
+		} // some file systems do not support direct I/O
+	}
+	fd, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	return fd, nil
+}
+
+// ReadAt implements io.ReaderAt.
+func (u *uncached) ReadAt(dst []byte, offset int64) (int, error) {
+	before := int(offset % alignment)
+	size := (before + len(dst) + alignment - 1) / alignment * alignment
+	if len(u.memory) < size {
+		u.memory = make([]byte, size+alignment)
+		u.memory = u.memory[-uintptr(unsafe.Pointer(&u.memory[0]))%alignment:]
+	}
+	got, err := u.File.ReadAt(u.memory[:size], offset-int64(before))
+	switch n := copy(dst, u.memory[min(before, got):got]); {
+	case n == len(dst):
+		return n, nil
+	case got%alignment != 0 && errors.Is(err, syscall.EINVAL): // package os retried the short read at an unaligned offset
+		return n, io.EOF
+	default:
+		return n, err
+	}
+}
+
+// readUncached reads a whole file with direct I/O. It calls pause after each chunk.
+func readUncached(path string, pause func(bytes int) error) (content []byte, err error) {
+	in, err := openInput(path, true)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	for err == nil {
+		var n int
+		at := len(content)
+		content = slices.Grow(content, scrubChunkBytes)
+		n, err = in.ReadAt(content[at:at+scrubChunkBytes], int64(at))
+		if content = content[:at+n]; errors.Is(err, io.EOF) {
+			return content, pause(n)
+		} else if err == nil {
+			err = pause(n)
+		}
+	}
+	return nil, err
+}
+
+// writebackBytes is the number of bytes written between writebacks. It limits the I/O that can be
+// queued ahead of a WAL sync.
+const writebackBytes = 64 << 10
+
+// output is a new file that is written back in chunks, so that no sync takes long.
+type output struct {
+	fd      *os.File
+	written int
+	buffer  []byte
+}
+
+func create(path string) (*output, error) {
+	fd, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return &output{fd: fd}, nil
+}
+
+func (o *output) size() int64 { return int64(o.written + len(o.buffer)) }
+
+func (o *output) write(b []byte) error {
+	for len(o.buffer)+len(b) >= writebackBytes {
+		n := writebackBytes - len(o.buffer)
+		o.buffer, b = append(o.buffer, b[:n]...), b[n:]
+		if _, err := o.fd.Write(o.buffer); err != nil {
+			return err
+		}
+		if err := writeOut(o.fd, o.written, writebackBytes); err != nil {
+			return err
+		}
+		o.written, o.buffer = o.written+writebackBytes, o.buffer[:0]
+	}
+	o.buffer = append(o.buffer, b...)
+	return nil
+}
+
+// finish writes the last bytes, then syncs and closes the file. It does not sync the directory.
+func (o *output) finish(last []byte) error {
+	if err := o.write(last); err != nil {
+		return err
+	}
+	if _, err := o.fd.Write(o.buffer); err != nil {
+		return err
+	}
+	return errors.Join(o.fd.Sync(), o.fd.Close())
+}
+
+// discard removes a file that was not finished.
+func (o *output) discard() error {
+	_ = o.fd.Close() // finish may have closed it already
+	return os.Remove(o.fd.Name())
+}

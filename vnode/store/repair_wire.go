@@ -1,0 +1,117 @@
+package store
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file defines the messages with which a replica fetches the rows that its disk has lost from
+// another replica, and builds the response. The responding side reads a View and takes no lock. A
+// response is limited in size, so the requester repeats the request for the remaining ranges.
+
+// A RepairRequest asks another replica for its blocks in damaged ranges. See docs/internals/format/store.md.
+type RepairRequest struct {
+	Applied id.Index // the replica must have applied this entry
+	Ranges  []DamagedRange
+}
+
+// RepairData holds the blocks for the first ranges of a RepairRequest.
+type RepairData struct {
+	Applied  id.Index       // applied index of the responding replica
+	Answered int            // number of ranges answered, except for Lost and Rest
+	Lost     []DamagedRange // ranges that are damaged on the responding replica too
+	Rest     []DamagedRange // ranges that did not fit
+	Blocks   []Block        // with Data set
+}
+
+const (
+	repairVersion = 1
+	// maxRepairBytes is the approximate size limit of RepairData, which shares the network with
+	// writes.
+	maxRepairBytes = 256 << 10
+)
+
+// Encode returns the wire encoding of q.
+func (q RepairRequest) Encode() []byte {
+	return encodeRanges(binary.AppendUvarint([]byte{repairVersion}, uint64(q.Applied)), q.Ranges)
+}
+
+// ParseRepairRequest decodes the output of RepairRequest.Encode.
+func ParseRepairRequest(src []byte) (RepairRequest, error) {
+	r := unpack.From(src)
+	version := r.Byte()
+	q := RepairRequest{Applied: id.Index(r.Uvarint()), Ranges: decodeRanges(&r)}
+	if r.End() != nil || version != repairVersion {
+		return q, fmt.Errorf("%w: invalid repair request, version %d", ErrCorrupt, version)
+	}
+	return q, nil
+}
+
+// Encode returns the wire encoding of p.
+func (p *RepairData) Encode() []byte {
+	dst := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 4), uint64(p.Applied)), uint64(p.Answered))
+	dst = encodeRanges(encodeRanges(dst, p.Lost), p.Rest)
+	for i := range p.Blocks {
+		dst = append(p.Blocks[i].appendEntry(dst, base{}), p.Blocks[i].Data...)
+	}
+	binary.LittleEndian.PutUint32(dst, checksum(dst[4:]))
+	return dst
+}
+
+// ParseResponse decodes the response to q. The block data in the result aliases src.
+func (q RepairRequest) ParseResponse(src []byte) (*RepairData, error) {
+	r := unpack.From(src)
+	sum := r.Uint32()
+	ok := sum == checksum(r.Rest())
+	p := &RepairData{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Ranges)))), Lost: decodeRanges(&r), Rest: decodeRanges(&r)}
+	for ok && r.Err() == nil && len(r.Rest()) > 0 {
+		var b Block
+		ok = b.readEntry(&r, base{})
+		b.Data = r.Bytes(uint64(b.Size))
+		p.Blocks = append(p.Blocks, b)
+	}
+	if !ok || r.Err() != nil || p.Answered == 0 {
+		return nil, fmt.Errorf("%w: invalid repair data from another host", ErrCorrupt)
+	}
+	return p, nil
+}
+
+// ReadRepairData reads the blocks that overlap ranges, up to about maxRepairBytes. The caller sets
+// Applied.
+func (v *View) ReadRepairData(ranges []DamagedRange) (*RepairData, error) {
+	r := v.Reader()
+	defer r.Close()
+	p := &RepairData{}
+	for remaining := maxRepairBytes; p.Answered < len(ranges) && remaining > 0; p.Answered++ {
+		if err := p.add(r, ranges[p.Answered], &remaining); err != nil {
+			return nil, err
+		}
+	}
+	return p, nil
+}
+
+func (p *RepairData) add(r *Reader, g DamagedRange, remaining *int) error {
+	for r.Begin(g.Series, g.Span); ; {
+		next, err := r.Next()
+		if own, ok := errors.AsType[*DamageError](err); ok && own.Range.Series != 0 {
+			p.Lost = append(p.Lost, DamagedRange{g.Series, Span{max(g.From, own.Range.From), min(g.To, own.Range.To)}, g.HLCTime})
+			continue
+		}
+		if next == nil {
+			return err
+		}
+		if *remaining <= 0 && next.First > g.From { // split by time, because the next request may see different blocks
+			p.Rest = []DamagedRange{{g.Series, Span{next.First, g.To}, g.HLCTime}}
+			return nil
+		}
+		b := *next
+		if err := r.Load(&b, new([]byte)); err != nil {
+			return err
+		}
+		p.Blocks, *remaining = append(p.Blocks, b), *remaining-b.Size-entryBytes
+	}
+}
