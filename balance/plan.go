@@ -65,14 +65,14 @@ type moveLoads struct {
 const moveCostFraction = 0.1
 
 // useful is the criterion of Plan: the target ends well below the source's previous load.
-func (o moveLoads) useful() bool {
-	return !less(o.from, o.to+o.added+moveCostFraction*o.removed+loadMargin)
+func (m moveLoads) useful() bool {
+	return !less(m.from, m.to+m.added+moveCostFraction*m.removed+loadMargin)
 }
 
 // direct reports whether a move is useful and brings both hosts closer to their fair share. Direct
 // moves are made first, so that no host sheds load that it must later take back.
-func (o moveLoads) direct() bool {
-	return o.useful() && o.from-o.removed/2 >= o.fair && o.to+o.added/2 <= o.fair
+func (m moveLoads) direct() bool {
+	return m.useful() && m.from-m.removed/2 >= m.fair && m.to+m.added/2 <= m.fair
 }
 
 // loadFluctuation is the factor by which two loads diverge if one grows and the other shrinks by
@@ -81,13 +81,13 @@ const loadFluctuation = 1.2 / 0.8
 
 // robust is the criterion of Due: the move would be useful even if loadFluctuation had inflated
 // the difference between the hosts. No move is therefore robust after a plan has been executed.
-func (o moveLoads) robust() bool {
-	extra := o.added - o.removed + loadMargin
-	return loadFluctuation*(o.to+moveCostFraction*o.removed)+max(extra, loadFluctuation*extra) <= o.from-o.removed
+func (m moveLoads) robust() bool {
+	extra := m.added - m.removed + loadMargin
+	return loadFluctuation*(m.to+moveCostFraction*m.removed)+max(extra, loadFluctuation*extra) <= m.from-m.removed
 }
 
-func (o moveLoads) loads() (from, to Change) {
-	return Change{o.from / o.fair, (o.from - o.removed) / o.fair}, Change{o.to / o.fair, (o.to + o.added) / o.fair}
+func (m moveLoads) loads() (from, to Change) {
+	return Change{m.from / m.fair, (m.from - m.removed) / m.fair}, Change{m.to / m.fair, (m.to + m.added) / m.fair}
 }
 
 // A mover plans the best move of g that satisfies accept, and reports whether there was one.
@@ -165,12 +165,12 @@ func (p *planner) moveLeader(g *group, accept func(moveLoads) bool) bool {
 			to = h
 		}
 	}
-	o := moveLoads{from: g.leader.leaderLoad, to: to.leaderLoad, removed: g.leaderLoad, added: g.leaderLoad, fair: p.fairLeaderLoad}
-	if !accept(o) {
+	loads := moveLoads{from: g.leader.leaderLoad, to: to.leaderLoad, removed: g.leaderLoad, added: g.leaderLoad, fair: p.fairLeaderLoad}
+	if !accept(loads) {
 		return false
 	}
 	m := Move{Kind: Leader, Reason: LeadsMore, Group: g.ID, From: g.leader.ID, To: to.ID}
-	m.FromLoad, m.ToLoad = o.loads()
+	m.FromLoad, m.ToLoad = loads.loads()
 	p.moves = append(p.moves, m)
 	g.setLeader(to)
 	return true
@@ -219,15 +219,15 @@ func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLo
 	if !g.canMove(source, target) {
 		return nil
 	}
-	o := p.route(g, source, target).moveLoads
-	load, bytes := moveCostFraction*o.removed, uint64(0) // totals moving to source
+	loads := p.route(g, source, target).moveLoads
+	load, bytes := moveCostFraction*loads.removed, uint64(0) // totals moving to source
 	for _, small := range p.groups {
 		more := p.weight(small.Group, source)
-		if !small.canMove(target, source) || !accept(loadGap(o.removed, load+more)) || !source.HasSpace(bytes+small.Bytes) {
+		if !small.canMove(target, source) || !accept(loadGap(loads.removed, load+more)) || !source.HasSpace(bytes+small.Bytes) {
 			continue
 		}
 		back, load, bytes = append(back, small), load+more, bytes+small.Bytes
-		if o.to -= p.weight(small.Group, target); accept(o) {
+		if loads.to -= p.weight(small.Group, target); accept(loads) {
 			return back
 		}
 	}

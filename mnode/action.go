@@ -36,19 +36,19 @@ type actionFailure struct {
 
 // startAction runs an action in a new goroutine, unless it is already running, its retry delay has not
 // elapsed, or maxActions are running.
-func (s *Master) startAction(ctx context.Context, now time.Time, key string, act func(context.Context) (func(), error)) {
-	if s.running[key] || len(s.running) >= maxActions {
+func (m *Master) startAction(ctx context.Context, now time.Time, key string, act func(context.Context) (func(), error)) {
+	if m.running[key] || len(m.running) >= maxActions {
 		return // the loop plans again when any action finishes
 	}
-	if at := s.retry[key]; now.Before(at) {
-		if at.Before(s.nextPlanAt) {
-			s.nextPlanAt = at
+	if at := m.retry[key]; now.Before(at) {
+		if at.Before(m.nextPlanAt) {
+			m.nextPlanAt = at
 		}
 		return
 	}
-	s.running[key] = true
-	done := s.done
-	s.wg.Go(func() {
+	m.running[key] = true
+	done := m.done
+	m.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, plan.ActionTimeout)
 		defer cancel()
 		after, err := act(ctx)
@@ -58,98 +58,98 @@ func (s *Master) startAction(ctx context.Context, now time.Time, key string, act
 }
 
 // execute executes one action. If it succeeds, the master loop calls after, unless that is nil.
-func (s *Master) execute(ctx context.Context, a plan.Action) (after func(), err error) {
+func (m *Master) execute(ctx context.Context, a plan.Action) (after func(), err error) {
 	switch a := a.(type) {
 	case plan.Propose:
-		result, err := s.propose(ctx, meta.Request{}, a.Command)
+		result, err := m.propose(ctx, meta.Request{}, a.Command)
 		if err == nil {
 			err = result.Error()
 		}
-		return func() { s.logCommand(a.Command) }, err
+		return func() { m.logCommand(a.Command) }, err
 	case plan.Enroll:
-		if !s.executor.Linked(a.Witness) {
+		if !m.executor.Linked(a.Witness) {
 			return nil, errors.New("the arbitrator is not connected")
 		}
 		if a.Retire {
-			err = s.executor.Retire(ctx, a.Group, a.Replica, a.Witness)
+			err = m.executor.Retire(ctx, a.Group, a.Replica, a.Witness)
 		} else {
-			err = s.executor.Enroll(ctx, a.Group, a.Replica, a.Witness)
+			err = m.executor.Enroll(ctx, a.Group, a.Replica, a.Witness)
 		}
 		if errors.Is(err, consensus.ErrRetired) {
 			a.Retire, err = true, nil // the witness is already retired: record that instead
 		}
 		if full := errors.Is(err, consensus.ErrWitnessFull); full || err == nil {
-			s.updateFacts(func(f *plan.Facts) { f.ArbitratorFull[a.Enrollment] = full })
+			m.updateFacts(func(f *plan.Facts) { f.ArbitratorFull[a.Enrollment] = full })
 		}
-		return func() { s.recordEnrollment(a) }, err
+		return func() { m.recordEnrollment(a) }, err
 	case plan.Change:
-		s.updateFacts(func(f *plan.Facts) { f.Changing[a.Group] = time.Now() })
-		return nil, s.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
+		m.updateFacts(func(f *plan.Facts) { f.Changing[a.Group] = time.Now() })
+		return nil, m.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
 	case plan.Transfer:
-		s.updateFacts(func(f *plan.Facts) { f.Transferred[a.Group] = time.Now() })
-		return nil, s.executor.Transfer(ctx, a.Leader, a.Group, a.To)
+		m.updateFacts(func(f *plan.Facts) { f.Transferred[a.Group] = time.Now() })
+		return nil, m.executor.Transfer(ctx, a.Leader, a.Group, a.To)
 	case plan.BalanceLeader:
-		s.updateFacts(func(f *plan.Facts) { f.Balance.RecordTransfer(time.Now(), a) })
-		return s.execute(ctx, a.Transfer)
+		m.updateFacts(func(f *plan.Facts) { f.Balance.RecordTransfer(time.Now(), a) })
+		return m.execute(ctx, a.Transfer)
 	case plan.ApplyDefinition:
-		refusal, err := s.executor.Define(ctx, a.Group, a.Order)
-		return func() { s.recordDefinitionStep(plan.DefinitionStep{Number: a.Order.Number, Group: a.Group}, refusal) }, err
+		refusal, err := m.executor.Define(ctx, a.Group, a.Request)
+		return func() { m.recordDefinitionStep(plan.DefinitionStep{Number: a.Request.Number, Group: a.Group}, refusal) }, err
 	case plan.ProbeArbitrator:
-		u, err := s.executor.ProbeArbitrator(ctx, a.EndPoint)
-		return func() { s.recordProbe(a.EndPoint, u) }, err
+		u, err := m.executor.ProbeArbitrator(ctx, a.EndPoint)
+		return func() { m.recordProbe(a.EndPoint, u) }, err
 	}
 	panic(a) // every Action is above
 }
 
 // finishAction records the outcome of an action. It logs a persistent failure once.
-func (s *Master) finishAction(o actionResult) {
-	defer s.pruneRetries()
-	delete(s.running, o.key)
-	if o.err == nil {
-		s.retry[o.key] = time.Now().Add(repeatDelay)
-		if s.failed[o.key].logged {
-			s.log.Info("cluster change resumed", "action", o.key)
+func (m *Master) finishAction(result actionResult) {
+	defer m.pruneRetries()
+	delete(m.running, result.key)
+	if result.err == nil {
+		m.retry[result.key] = time.Now().Add(repeatDelay)
+		if m.failed[result.key].logged {
+			m.log.Info("cluster change resumed", "action", result.key)
 		}
-		delete(s.failed, o.key)
-		if o.after != nil {
-			o.after()
+		delete(m.failed, result.key)
+		if result.after != nil {
+			result.after()
 		}
 		return
 	}
-	s.retry[o.key] = time.Now().Add(retryDelay)
-	if errors.Is(o.err, context.Canceled) || o.quiet {
+	m.retry[result.key] = time.Now().Add(retryDelay)
+	if errors.Is(result.err, context.Canceled) || result.quiet {
 		return
 	}
-	was, now := s.failed[o.key], actionFailure{err: o.err.Error(), logged: true}
+	was, now := m.failed[result.key], actionFailure{err: result.err.Error(), logged: true}
 	switch {
 	case was.err != now.err:
 		now.logged = false
 	case !was.logged:
-		s.log.Warn("cluster change failed, retrying", "action", o.key, "err", o.err)
+		m.log.Warn("cluster change failed, retrying", "action", result.key, "err", result.err)
 	}
-	s.failed[o.key] = now
+	m.failed[result.key] = now
 }
 
 // pruneRetries bounds the retry and failed maps by deleting expired entries.
-func (s *Master) pruneRetries() {
-	if len(s.retry) < 4*maxActions {
+func (m *Master) pruneRetries() {
+	if len(m.retry) < 4*maxActions {
 		return
 	}
 	now := time.Now()
-	maps.DeleteFunc(s.retry, func(_ string, at time.Time) bool { return now.After(at) })
-	maps.DeleteFunc(s.failed, func(key string, _ actionFailure) bool { _, recent := s.retry[key]; return !recent })
+	maps.DeleteFunc(m.retry, func(_ string, at time.Time) bool { return now.After(at) })
+	maps.DeleteFunc(m.failed, func(key string, _ actionFailure) bool { _, recent := m.retry[key]; return !recent })
 }
 
 // recordProbe records the directory that responded at the end point of a prospective arbitrator.
 // Only one end point is probed at a time, so the response replaces all earlier ones.
-func (s *Master) recordProbe(endPoint string, u id.UUID) {
+func (m *Master) recordProbe(endPoint string, u id.UUID) {
 	response := plan.ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
-	s.updateFacts(func(f *plan.Facts) { f.Probed = map[string]plan.ArbitratorResponse{endPoint: response} })
+	m.updateFacts(func(f *plan.Facts) { f.Probed = map[string]plan.ArbitratorResponse{endPoint: response} })
 }
 
 // recordEnrollment records that the arbitrator has confirmed an Enroll.
-func (s *Master) recordEnrollment(a plan.Enroll) {
-	s.updateFacts(func(f *plan.Facts) {
+func (m *Master) recordEnrollment(a plan.Enroll) {
+	m.updateFacts(func(f *plan.Facts) {
 		if a.Retire {
 			f.Retired[a.Enrollment] = true
 		} else {
@@ -159,51 +159,51 @@ func (s *Master) recordEnrollment(a plan.Enroll) {
 }
 
 // recordDefinitionStep records that a vgroup has applied or rejected a definition.
-func (s *Master) recordDefinitionStep(step plan.DefinitionStep, refusal *meta.Error) {
-	s.updateFacts(func(f *plan.Facts) { f.Defined[step] = refusal })
+func (m *Master) recordDefinitionStep(step plan.DefinitionStep, refusal *meta.Error) {
+	m.updateFacts(func(f *plan.Facts) { f.Defined[step] = refusal })
 }
 
 // logCommand logs the notable commands that the master has proposed.
-func (s *Master) logCommand(c command.Command) {
+func (m *Master) logCommand(c command.Command) {
 	switch c := c.(type) {
 	case command.SetArbitrator:
-		s.log.Info("arbitrator set", "end_point", c.EndPoint, "uuid", c.UUID)
+		m.log.Info("arbitrator set", "end_point", c.EndPoint, "uuid", c.UUID)
 	case command.StepSplit:
-		s.logSplit(c)
+		m.logSplit(c)
 	case command.NoteFailover:
-		s.logFailover(c.Failover)
+		m.logFailover(c.Failover)
 	case command.SetLevel:
-		s.log.Info("cluster feature level raised: hosts with older versions are no longer admitted", "level", c.Level)
+		m.log.Info("cluster feature level raised: hosts with older versions are no longer admitted", "level", c.Level)
 	case command.BeginRound:
-		s.log.Info("balancing started", "reason", c.Reason, "leaders_only", c.Leaders)
+		m.log.Info("balancing started", "reason", c.Reason, "leaders_only", c.Leaders)
 	case command.EndRound:
-		s.log.Info("balancing finished")
+		m.log.Info("balancing finished")
 	case command.MoveGroup:
-		s.log.Info("vgroup move started", "group", c.Group, "to", c.Hosts, "reason", c.Reason)
+		m.log.Info("vgroup move started", "group", c.Group, "to", c.Hosts, "reason", c.Reason)
 	case command.EndMove:
 		if c.Failure != "" {
-			s.log.Warn("vgroup move canceled", "group", c.Group, "reason", c.Failure)
+			m.log.Warn("vgroup move canceled", "group", c.Group, "reason", c.Failure)
 		}
 	case command.DropDnode:
-		s.log.Error("dnode removed: offline for longer than offlineThreshold; its replicas will be rebuilt on other hosts", "host", c.Dnode)
+		m.log.Error("dnode removed: offline for longer than offlineThreshold; its replicas will be rebuilt on other hosts", "host", c.Dnode)
 	}
 }
 
-func (s *Master) logSplit(c command.StepSplit) {
+func (m *Master) logSplit(c command.StepSplit) {
 	switch {
 	case c.Why == "":
-		s.log.Info("database split changed phase", "database", c.Name, "phase", c.To.String())
+		m.log.Info("database split changed phase", "database", c.Name, "phase", c.To.String())
 	case c.To == meta.NoSplit:
-		s.log.Error("database split canceled: provide more disk space or catalogMemory, then run ALTER DATABASE again", "database", c.Name, "reason", c.Why)
+		m.log.Error("database split canceled: provide more disk space or catalogMemory, then run ALTER DATABASE again", "database", c.Name, "reason", c.Why)
 	default:
-		s.log.Warn("switch to new vgroups postponed", "database", c.Name, "reason", c.Why)
+		m.log.Warn("switch to new vgroups postponed", "database", c.Name, "reason", c.Why)
 	}
 }
 
 // logFailover logs the cause and the timing of a leader change.
-func (s *Master) logFailover(f meta.Failover) {
+func (m *Master) logFailover(f meta.Failover) {
 	lastHealthy, detection, write := f.Times()
-	log := s.log
+	log := m.log
 	if !lastHealthy.IsZero() {
 		log = log.With("last_contact", lastHealthy)
 	}

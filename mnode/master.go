@@ -108,29 +108,29 @@ type Master struct {
 	wg         sync.WaitGroup
 }
 
-// NewMaster returns a Master for the replica m. The caller must call Run.
-func NewMaster(cfg MasterConfig, m *Mnode, executor Executor, log *slog.Logger) *Master {
-	s := &Master{cfg: cfg, mnode: m, executor: executor, log: log, placing: make(chan struct{}, 1), requiredLevel: command.RequiredLevel}
-	s.mu.outdated = map[string]bool{}
-	s.mu.facts = s.newFacts()
-	return s
+// NewMaster returns a Master for the replica replica. The caller must call Run.
+func NewMaster(cfg MasterConfig, replica *Mnode, executor Executor, log *slog.Logger) *Master {
+	m := &Master{cfg: cfg, mnode: replica, executor: executor, log: log, placing: make(chan struct{}, 1), requiredLevel: command.RequiredLevel}
+	m.mu.outdated = map[string]bool{}
+	m.mu.facts = m.newFacts()
+	return m
 }
 
-func (s *Master) newFacts() plan.Facts {
+func (m *Master) newFacts() plan.Facts {
 	return plan.Facts{
-		NumOfMnodes: s.cfg.NumOfMnodes, Interval: s.cfg.Interval, OfflineThreshold: s.cfg.OfflineThreshold, Began: time.Now(),
+		NumOfMnodes: m.cfg.NumOfMnodes, Interval: m.cfg.Interval, OfflineThreshold: m.cfg.OfflineThreshold, Began: time.Now(),
 		Hosts: map[id.Host]plan.ReceivedReport{}, Enrolled: map[plan.Enrollment]bool{}, Retired: map[plan.Enrollment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]plan.ArbitratorResponse{}, Linked: map[id.UUID]bool{},
-		Changing: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{Interval: s.cfg.BalanceInterval},
+		Changing: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{Interval: m.cfg.BalanceInterval},
 		Transferred: map[id.Group]time.Time{}, ArbitratorFull: map[plan.Enrollment]bool{}, Defined: map[plan.DefinitionStep]*meta.Error{},
 	}
 }
 
 // Run acts as the master whenever this host leads the mnode group. It returns when ctx is done.
-func (s *Master) Run(ctx context.Context) error {
-	for range s.changes(ctx) {
-		if term, leads := s.mnode.Leads(); leads {
-			s.lead(ctx, term)
+func (m *Master) Run(ctx context.Context) error {
+	for range m.changes(ctx) {
+		if term, leads := m.mnode.Leads(); leads {
+			m.lead(ctx, term)
 		}
 	}
 	return nil
@@ -139,10 +139,10 @@ func (s *Master) Run(ctx context.Context) error {
 // changes returns an iterator for a loop that waits for a condition. It yields once at the
 // start, and then whenever the View, the leadership or a host's report changes, until ctx ends.
 // It also yields after each status interval, because reports expire with time.
-func (s *Master) changes(ctx context.Context) func(yield func() bool) {
+func (m *Master) changes(ctx context.Context) func(yield func() bool) {
 	return func(yield func() bool) {
 		for {
-			changed, reported := s.mnode.Watch(), s.reported.Watch()
+			changed, reported := m.mnode.Watch(), m.reported.Watch()
 			if !yield() || ctx.Err() != nil {
 				return
 			}
@@ -151,7 +151,7 @@ func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 				return
 			case <-changed:
 			case <-reported:
-			case <-time.After(s.cfg.Interval):
+			case <-time.After(m.cfg.Interval):
 			}
 		}
 	}
@@ -159,106 +159,106 @@ func (s *Master) changes(ctx context.Context) func(yield func() bool) {
 
 // lead runs the master loop for one term. It returns once leadership is lost and all its actions
 // have finished.
-func (s *Master) lead(ctx context.Context, term id.Term) {
+func (m *Master) lead(ctx context.Context, term id.Term) {
 	ctx, cancel := context.WithCancel(ctx)
-	s.beginTerm(term)
+	m.beginTerm(term)
 	defer func() {
 		cancel()
-		s.wg.Wait()
-		s.log.Info("no longer mnode master", "term", term)
+		m.wg.Wait()
+		m.log.Info("no longer mnode master", "term", term)
 	}()
 	for {
-		changed, reported := s.mnode.Watch(), s.reported.Watch()
-		if now, leads := s.mnode.Leads(); !leads || now != term {
+		changed, reported := m.mnode.Watch(), m.reported.Watch()
+		if current, leads := m.mnode.Leads(); !leads || current != term {
 			return
 		}
-		wait := s.reconcile(ctx)
+		wait := m.reconcile(ctx)
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
 		case <-reported:
 		case <-time.After(wait):
-		case o := <-s.done:
-			s.finishAction(o)
+		case result := <-m.done:
+			m.finishAction(result)
 		}
 	}
 }
 
 // beginTerm resets the state for a new term. Earlier reports are kept, but marked as Relayed.
-func (s *Master) beginTerm(term id.Term) {
-	s.log.Info("became mnode master", "term", term)
-	s.running, s.retry, s.failed = map[string]bool{}, map[string]time.Time{}, map[string]actionFailure{}
-	s.pushed, s.warned, s.taskLogs = map[id.Host]id.Index{}, false, map[string]taskLogState{}
-	s.done = make(chan actionResult, maxActions) // never blocks: at most maxActions are under way
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	previous := s.mu.facts.Hosts
-	s.mu.facts = s.newFacts()
+func (m *Master) beginTerm(term id.Term) {
+	m.log.Info("became mnode master", "term", term)
+	m.running, m.retry, m.failed = map[string]bool{}, map[string]time.Time{}, map[string]actionFailure{}
+	m.pushed, m.warned, m.taskLogs = map[id.Host]id.Index{}, false, map[string]taskLogState{}
+	m.done = make(chan actionResult, maxActions) // never blocks: at most maxActions are under way
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	previous := m.mu.facts.Hosts
+	m.mu.facts = m.newFacts()
 	for n, h := range previous {
 		h.Relayed = true
-		s.mu.facts.Hosts[n] = h
+		m.mu.facts.Hosts[n] = h
 	}
-	s.reported.Notify()
+	m.reported.Notify()
 }
 
 // reconcile runs Plan and starts the actions that are not yet in progress. It returns the maximum
 // delay until the next call.
-func (s *Master) reconcile(ctx context.Context) time.Duration {
+func (m *Master) reconcile(ctx context.Context) time.Duration {
 	now := time.Now()
-	s.nextPlanAt = now.Add(s.cfg.Interval)
-	v := s.mnode.View()
-	s.findArbitrator(ctx, now, v)
-	s.updateFacts(func(f *plan.Facts) { f.Prune(now, v) })
-	facts := s.Facts()
+	m.nextPlanAt = now.Add(m.cfg.Interval)
+	v := m.mnode.View()
+	m.findArbitrator(ctx, now, v)
+	m.updateFacts(func(f *plan.Facts) { f.Prune(now, v) })
+	facts := m.Facts()
 	for _, a := range v.Former {
-		facts.Linked[a.UUID] = s.executor.Linked(a.UUID)
+		facts.Linked[a.UUID] = m.executor.Linked(a.UUID)
 	}
 	for _, d := range v.Live() {
 		if d.Restoring {
-			facts.Linked[d.UUID] = s.executor.Linked(d.UUID)
+			facts.Linked[d.UUID] = m.executor.Linked(d.UUID)
 		}
 	}
-	s.refreshBalanceFacts(now, v, &facts)
+	m.refreshBalanceFacts(now, v, &facts)
 	actions, tasks := plan.Next(now, v, &facts)
 	for _, a := range actions {
-		s.startAction(ctx, now, a.Key(), func(ctx context.Context) (func(), error) { return s.execute(ctx, a) })
+		m.startAction(ctx, now, a.Key(), func(ctx context.Context) (func(), error) { return m.execute(ctx, a) })
 	}
 	for i := range tasks {
 		if tasks[i].Waiting == "" && tasks[i].Table == "" {
-			tasks[i].Waiting = s.failed[plan.Change{Group: tasks[i].Group}.Key()].err
+			tasks[i].Waiting = m.failed[plan.Change{Group: tasks[i].Group}.Key()].err
 		}
 	}
-	s.storeTasks(now, tasks)
-	s.push(ctx, now, v, &facts)
-	s.warnEvenReplicas(v)
-	return s.nextPlanAt.Sub(now)
+	m.storeTasks(now, tasks)
+	m.push(ctx, now, v, &facts)
+	m.warnEvenReplicas(v)
+	return m.nextPlanAt.Sub(now)
 }
 
 // push sends v to every other host that does not have it yet. Hosts with a metadata replica also
 // receive it through the log.
-func (s *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.Facts) {
+func (m *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.Facts) {
 	for _, d := range v.Dnodes {
-		if d.Dropped || d.UUID.IsZero() || d.UUID == s.cfg.Self || s.pushed[d.ID] >= v.Index {
+		if d.Dropped || d.UUID.IsZero() || d.UUID == m.cfg.Self || m.pushed[d.ID] >= v.Index {
 			continue
 		}
 		if h, ok := f.Hosts[d.ID]; ok && !h.Relayed && h.Report.Seen >= v.Index {
-			s.pushed[d.ID] = v.Index
+			m.pushed[d.ID] = v.Index
 			continue
 		}
-		s.startAction(ctx, now, pushKey+d.EndPoint, func(ctx context.Context) (func(), error) {
-			err := s.executor.Push(ctx, d.UUID, v)
-			return func() { s.pushed[d.ID] = v.Index }, err
+		m.startAction(ctx, now, pushKey+d.EndPoint, func(ctx context.Context) (func(), error) {
+			err := m.executor.Push(ctx, d.UUID, v)
+			return func() { m.pushed[d.ID] = v.Index }, err
 		})
 	}
 }
 
 // Facts returns a snapshot of the facts, for Plan and for the SHOW statements. It copies
 // every map that the master changes in place.
-func (s *Master) Facts() plan.Facts {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f := s.mu.facts
+func (m *Master) Facts() plan.Facts {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f := m.mu.facts
 	f.Hosts, f.RefusedJoins, f.Changing = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.Changing)
 	f.Transferred, f.Defined = maps.Clone(f.Transferred), maps.Clone(f.Defined)
 	f.Enrolled, f.Retired, f.ArbitratorFull = maps.Clone(f.Enrolled), maps.Clone(f.Retired), maps.Clone(f.ArbitratorFull)
@@ -268,68 +268,68 @@ func (s *Master) Facts() plan.Facts {
 
 // updateFacts changes the facts under their lock. It does not wake the master's loop, which
 // plans again after every action anyway.
-func (s *Master) updateFacts(change func(f *plan.Facts)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	change(&s.mu.facts)
+func (m *Master) updateFacts(change func(f *plan.Facts)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change(&m.mu.facts)
 }
 
 // checkLeader returns a *consensus.NotLeaderError unless this host is the master.
-func (s *Master) checkLeader() error {
-	if _, leads := s.mnode.Leads(); leads {
+func (m *Master) checkLeader() error {
+	if _, leads := m.mnode.Leads(); leads {
 		return nil
 	}
-	s.mnode.mu.Lock()
-	defer s.mnode.mu.Unlock()
-	return &consensus.NotLeaderError{Group: id.Mnode, Leader: s.mnode.mu.leader}
+	m.mnode.mu.Lock()
+	defer m.mnode.mu.Unlock()
+	return &consensus.NotLeaderError{Group: id.Mnode, Leader: m.mnode.mu.leader}
 }
 
 // warnEvenReplicas warns, once per term, if a group has an even number of replicas and the cluster has no
 // arbitrator.
-func (s *Master) warnEvenReplicas(v *meta.View) {
+func (m *Master) warnEvenReplicas(v *meta.View) {
 	even := slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return len(g.Data())%2 == 0 })
-	if even && v.Arbitrator.EndPoint == "" && !s.warned {
-		s.warned = true
-		s.log.Warn("groups with an even number of replicas have no arbitrator: they become unavailable if half of their hosts are down; set arbitrator in every host's configuration")
+	if even && v.Arbitrator.EndPoint == "" && !m.warned {
+		m.warned = true
+		m.log.Warn("groups with an even number of replicas have no arbitrator: they become unavailable if half of their hosts are down; set arbitrator in every host's configuration")
 	}
 }
 
 // findArbitrator updates Facts.Arbitrator from this host's connection to the arbitrator, or
 // otherwise by querying its end point. It queries only if a group has a witness, if the UUID is
 // unknown and the cluster has several dnodes, or if this host is a Survivor.
-func (s *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View) {
+func (m *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View) {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {
 		return
 	}
-	if !arb.UUID.IsZero() && s.executor.Linked(arb.UUID) {
-		s.recordArbitrator(arb.EndPoint, arb.UUID, now)
+	if !arb.UUID.IsZero() && m.executor.Linked(arb.UUID) {
+		m.recordArbitrator(arb.EndPoint, arb.UUID, now)
 		return
 	}
 	unknown := arb.UUID.IsZero() && len(v.Live()) > 1
-	if !v.NeedsArbitrator() && !unknown && !s.cfg.Survivor {
+	if !v.NeedsArbitrator() && !unknown && !m.cfg.Survivor {
 		return
 	}
 	const key = "contact the arbitrator"
-	s.startAction(ctx, now, key, func(ctx context.Context) (func(), error) {
-		u, err := s.executor.ProbeArbitrator(ctx, arb.EndPoint)
+	m.startAction(ctx, now, key, func(ctx context.Context) (func(), error) {
+		u, err := m.executor.ProbeArbitrator(ctx, arb.EndPoint)
 		return func() {
-			s.recordArbitrator(arb.EndPoint, u, time.Now())
-			s.retry[key] = time.Now().Add(s.cfg.Interval)
+			m.recordArbitrator(arb.EndPoint, u, time.Now())
+			m.retry[key] = time.Now().Add(m.cfg.Interval)
 		}, err
 	})
 }
 
-func (s *Master) recordArbitrator(from string, u id.UUID, at time.Time) {
-	s.updateFacts(func(f *plan.Facts) { f.Arbitrator = plan.ArbitratorResponse{EndPoint: from, UUID: u, At: at} })
+func (m *Master) recordArbitrator(from string, u id.UUID, at time.Time) {
+	m.updateFacts(func(f *plan.Facts) { f.Arbitrator = plan.ArbitratorResponse{EndPoint: from, UUID: u, At: at} })
 }
 
 // refreshBalanceFacts updates the balancing facts. It computes on the copy f so that it does not block
 // incoming reports.
-func (s *Master) refreshBalanceFacts(now time.Time, v *meta.View, f *plan.Facts) {
+func (m *Master) refreshBalanceFacts(now time.Time, v *meta.View, f *plan.Facts) {
 	f.UpdateBalance(now, v)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f.Balance.CopyTransfers(s.mu.facts.Balance)
-	s.mu.facts.Balance = f.Balance
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f.Balance.CopyTransfers(m.mu.facts.Balance)
+	m.mu.facts.Balance = f.Balance
 }

@@ -50,26 +50,26 @@ type Relayed struct {
 
 // Report records a host's report and returns the response. It fails if this host is not the master,
 // if the sender is not a member, or if the sender's binary is too old.
-func (s *Master) Report(r plan.Report) (ReportResponse, error) {
-	if err := s.checkLeader(); err != nil {
+func (m *Master) Report(r plan.Report) (ReportResponse, error) {
+	if err := m.checkLeader(); err != nil {
 		return ReportResponse{}, err
 	}
-	now, v := time.Now(), s.mnode.View()
+	now, v := time.Now(), m.mnode.View()
 	d, ok := v.DnodeOf(r.UUID)
 	if !ok || d.Dropped || d.ID != r.Dnode {
 		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
-			s.updateFacts(func(f *plan.Facts) { f.RefusedJoins[next.ID] = now })
+			m.updateFacts(func(f *plan.Facts) { f.RefusedJoins[next.ID] = now })
 		}
 		return ReportResponse{}, meta.Errorf(meta.CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
 	}
-	if refusal := s.checkHostLevel(d.EndPoint, r.Level); refusal != nil {
+	if refusal := m.checkHostLevel(d.EndPoint, r.Level); refusal != nil {
 		return ReportResponse{}, refusal
 	}
-	h := plan.ReceivedReport{Report: r, At: now, Unready: s.checkSettings(v, r)}
-	if s.storeReport(d, h) {
-		s.log.Warn("host settings check result changed", "host", d.ID, "reason", h.Reason)
+	h := plan.ReceivedReport{Report: r, At: now, Unready: m.checkSettings(v, r)}
+	if m.storeReport(d, h) {
+		m.log.Warn("host settings check result changed", "host", d.ID, "reason", h.Reason)
 	}
-	response := ReportResponse{Master: s.cfg.Self, Unready: h.Unready, ArbitratorSilence: -1, DnodeProblems: s.DnodeProblems(), Tasks: s.Tasks()}
+	response := ReportResponse{Master: m.cfg.Self, Unready: h.Unready, ArbitratorSilence: -1, DnodeProblems: m.DnodeProblems(), Tasks: m.Tasks()}
 	response.Tasks = slices.Clone(response.Tasks[:min(len(response.Tasks), maxTasks)])
 	for i := range response.Tasks {
 		response.Tasks[i].Age = now.Sub(response.Tasks[i].Since)
@@ -81,7 +81,7 @@ func (s *Master) Report(r plan.Report) (ReportResponse, error) {
 		}
 		response.View = b
 	}
-	f := s.Facts()
+	f := m.Facts()
 	for n, other := range f.Hosts {
 		if n != d.ID {
 			response.Others = append(response.Others, Relayed{Report: other.Report, Unready: other.Unready, Ago: now.Sub(other.At)})
@@ -96,13 +96,13 @@ func (s *Master) Report(r plan.Report) (ReportResponse, error) {
 
 // storeReport stores a report and wakes the master loop if the report contains a relevant change.
 // It reports whether the host's Unready reason has changed.
-func (s *Master) storeReport(d meta.Dnode, h plan.ReceivedReport) (changed bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	was, known := s.mu.facts.Hosts[d.ID]
-	s.mu.facts.Hosts[d.ID] = h
+func (m *Master) storeReport(d meta.Dnode, h plan.ReceivedReport) (changed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	was, known := m.mu.facts.Hosts[d.ID]
+	m.mu.facts.Hosts[d.ID] = h
 	if !known || was.Relayed || !sameGroups(was.Report, h.Report) || !h.Report.History.Empty() {
-		s.reported.Notify()
+		m.reported.Notify()
 	}
 	return was.Reason != h.Reason
 }
@@ -125,9 +125,9 @@ func sameGroups(a, b plan.Report) bool {
 // checkSettings returns the settings in r that differ from this host's, with both values.
 // The arbitrator setting may also equal the current arbitrator or the last adopted configuration,
 // which allows a rolling change. It also detects a host that claims another member's end point.
-func (s *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
+func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 	var keys []string
-	for k, want := range s.cfg.Settings {
+	for k, want := range m.cfg.Settings {
 		got, ok := r.Settings[k]
 		if k == plan.SettingArbitrator && (got == v.Arbitrator.EndPoint || got == v.Arbitrator.Configured) {
 			continue
@@ -136,7 +136,7 @@ func (s *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 			keys = append(keys, fmt.Sprintf("%s '%s' (master: '%s')", k, got, want))
 		}
 	}
-	if f := s.Facts(); len(keys) == 0 {
+	if f := m.Facts(); len(keys) == 0 {
 		if other, there := f.ConfirmedAt(time.Now(), v, r.EndPoint); there && other.ID != r.Dnode {
 			return plan.NewUnready(plan.OtherCause, fmt.Sprintf("fqdn and serverPort give the endpoint %s, which belongs to dnode %d", r.EndPoint, other.ID))
 		}
@@ -158,62 +158,62 @@ func nonMemberReason(v *meta.View, r plan.Report) string {
 // SeedReports fills the facts with the reports and tasks last received from the master. If this
 // host takes over, it then neither shows all hosts as offline for a second nor loses task start
 // times.
-func (s *Master) SeedReports(relayed []Relayed, tasks []plan.Task, at time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.taskStarts = make(map[string]time.Time, len(tasks))
+func (m *Master) SeedReports(relayed []Relayed, tasks []plan.Task, at time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.taskStarts = make(map[string]time.Time, len(tasks))
 	for _, t := range tasks {
-		s.mu.taskStarts[t.Key()] = t.Since
+		m.mu.taskStarts[t.Key()] = t.Since
 	}
 	for _, t := range relayed {
-		if was, ok := s.mu.facts.Hosts[t.Report.Dnode]; ok && !was.Relayed && was.At.After(at) {
+		if was, ok := m.mu.facts.Hosts[t.Report.Dnode]; ok && !was.Relayed && was.At.After(at) {
 			continue
 		}
-		s.mu.facts.Hosts[t.Report.Dnode] = plan.ReceivedReport{Report: t.Report, At: at.Add(-t.Ago), Relayed: true, Unready: t.Unready}
+		m.mu.facts.Hosts[t.Report.Dnode] = plan.ReceivedReport{Report: t.Report, At: at.Add(-t.Ago), Relayed: true, Unready: t.Unready}
 	}
 }
 
 // Join admits a host by binding its directory u to the dnode created for endPoint. It is
 // idempotent, so a host may retry after a lost response. vouched is set if the host has the joinKey
 // or runs on the machine that it contacted. hostLevel is the feature level of its binary.
-func (s *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level) (meta.Dnode, *meta.View, error) {
-	if _, err := s.Newest(ctx); err != nil {
+func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level) (meta.Dnode, *meta.View, error) {
+	if _, err := m.Newest(ctx); err != nil {
 		return meta.Dnode{}, nil, err
 	}
 	admit := command.AdmitDnode{EndPoint: endPoint, UUID: u, Vouched: vouched}
 	// Try the command on a copy first, so that a host that retries twice a second does not fill
 	// the log with rejected commands.
-	v := s.mnode.View()
+	v := m.mnode.View()
 	d, taken := v.DnodeAt(endPoint)
 	if taken && !d.UUID.IsZero() && d.UUID != u {
-		if d, there := s.dnodeRunning(d.ID); there {
+		if d, there := m.dnodeRunning(d.ID); there {
 			return meta.Dnode{}, nil, meta.Errorf(meta.CodeRefused, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
 		}
 	}
 	if refusal := admit.Check(v); refusal != nil {
 		return meta.Dnode{}, nil, refusal // record nothing: any caller can claim any end point
 	}
-	if refusal := s.checkHostLevel(endPoint, hostLevel); refusal != nil {
+	if refusal := m.checkHostLevel(endPoint, hostLevel); refusal != nil {
 		return meta.Dnode{}, nil, refusal
 	}
-	result, err := s.propose(ctx, meta.Request{}, admit)
+	result, err := m.propose(ctx, meta.Request{}, admit)
 	if err == nil {
 		err = result.Error()
 	}
 	if err != nil {
 		return meta.Dnode{}, nil, err
 	}
-	v = s.mnode.View()
+	v = m.mnode.View()
 	d, _ = v.DnodeOf(u)
 	return d, v, nil
 }
 
 // dnodeRunning reports whether the directory of dnode n is connected and reporting, in which case it
 // must not be replaced.
-func (s *Master) dnodeRunning(n id.Host) (meta.Dnode, bool) {
-	f, v := s.Facts(), s.mnode.View()
+func (m *Master) dnodeRunning(n id.Host) (meta.Dnode, bool) {
+	f, v := m.Facts(), m.mnode.View()
 	d, _ := v.Dnode(n)
-	linked := d.UUID == s.cfg.Self || s.executor.Linked(d.UUID)
+	linked := d.UUID == m.cfg.Self || m.executor.Linked(d.UUID)
 	r, fresh := f.Fresh(time.Now(), n)
 	return d, fresh && linked && r.UUID == d.UUID
 }
@@ -226,17 +226,17 @@ func EndPointTakenMessage(d id.Host, endPoint string) string {
 
 // checkHostLevel returns an error if a host's feature level is below the cluster's. It logs the rejection
 // only once, until the host has been upgraded.
-func (s *Master) checkHostLevel(endPoint string, hostLevel level.Level) *meta.Error {
-	now := s.mnode.View().Level
-	s.mu.Lock()
-	logged := s.mu.outdated[endPoint]
-	s.mu.outdated[endPoint] = !hostLevel.Has(now)
-	s.mu.Unlock()
-	if hostLevel.Has(now) {
+func (m *Master) checkHostLevel(endPoint string, hostLevel level.Level) *meta.Error {
+	current := m.mnode.View().Level
+	m.mu.Lock()
+	logged := m.mu.outdated[endPoint]
+	m.mu.outdated[endPoint] = !hostLevel.Has(current)
+	m.mu.Unlock()
+	if hostLevel.Has(current) {
 		return nil
 	}
 	if !logged {
-		s.log.Error("host rejected: "+plan.OutdatedBinaryReason+", and restart it", "end_point", endPoint, "host_level", hostLevel, "cluster_level", now)
+		m.log.Error("host rejected: "+plan.OutdatedBinaryReason+", and restart it", "end_point", endPoint, "host_level", hostLevel, "cluster_level", current)
 	}
-	return meta.Errorf(meta.CodeRefused, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, hostLevel, now)
+	return meta.Errorf(meta.CodeRefused, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, hostLevel, current)
 }

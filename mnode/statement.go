@@ -23,86 +23,86 @@ import (
 //
 // A *consensus.NotLeaderError or consensus.ErrLost means that the statement was not applied. After
 // consensus.ErrUnknownOutcome, which takes precedence, retry with the same Request.
-func (s *Master) Exec(ctx context.Context, request meta.Request, c command.Command) (meta.Result, error) {
-	if err := s.checkLeader(); err != nil {
+func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Command) (meta.Result, error) {
+	if err := m.checkLeader(); err != nil {
 		return meta.Result{}, err
 	}
 	switch x := c.(type) {
 	case command.CreateDatabase:
-		return s.createDatabase(ctx, request, x)
+		return m.createDatabase(ctx, request, x)
 	case command.SplitDatabase:
-		return s.splitDatabase(ctx, request, x)
+		return m.splitDatabase(ctx, request, x)
 	case command.Define:
-		return s.define(ctx, request, x)
+		return m.define(ctx, request, x)
 	case command.DropDnode:
-		if d, ok := s.mnode.View().Dnode(x.Dnode); ok && d.UUID == s.cfg.Self {
+		if d, ok := m.mnode.View().Dnode(x.Dnode); ok && d.UUID == m.cfg.Self {
 			return command.Reject(meta.CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
 		}
 	case command.RestoreDnode:
-		if d, there := s.dnodeRunning(x.Dnode); there {
+		if d, there := m.dnodeRunning(x.Dnode); there {
 			return command.Reject(meta.CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
 		}
-		if err := command.CheckRestorable(s.mnode.View(), x.Dnode); err != nil {
+		if err := command.CheckRestorable(m.mnode.View(), x.Dnode); err != nil {
 			return meta.Result{Err: err}, nil
 		}
 	case command.MoveGroup:
-		if f := s.Facts(); !s.mnode.View().HasResult(request) {
-			if err := plan.CheckMoveFeasible(x, time.Now(), s.mnode.View(), &f); err != nil {
+		if f := m.Facts(); !m.mnode.View().HasResult(request) {
+			if err := plan.CheckMoveFeasible(x, time.Now(), m.mnode.View(), &f); err != nil {
 				return command.RejectWith(err), nil
 			}
 		}
 	case command.SetArbitrator:
-		return s.setArbitrator(ctx, request, x.EndPoint)
+		return m.setArbitrator(ctx, request, x.EndPoint)
 	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup, command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound:
 		return command.Reject(meta.CodeParameter, "Invalid parameters: %T is an internal command", c), nil
 	}
-	return s.propose(ctx, request, command.EncryptPipePassword(s.mnode.View().Cluster, c))
+	return m.propose(ctx, request, command.EncryptPipePassword(m.mnode.View().Cluster, c))
 }
 
 // Newest performs a linearizable read: the returned View includes every change that was visible on
 // any host before the call.
-func (s *Master) Newest(ctx context.Context) (*meta.View, error) {
-	if err := s.checkLeader(); err != nil {
+func (m *Master) Newest(ctx context.Context) (*meta.View, error) {
+	if err := m.checkLeader(); err != nil {
 		return nil, err
 	}
-	if err := s.executor.Read(ctx, id.Mnode); err != nil {
+	if err := m.executor.Read(ctx, id.Mnode); err != nil {
 		return nil, fmt.Errorf("read metadata: %w", err)
 	}
-	return s.mnode.View(), nil
+	return m.mnode.View(), nil
 }
 
 // BalancePlan lists the moves in progress, followed by the planned moves of the current or due
 // round. If there is no such round, it lists the moves that BALANCE VGROUP would make.
-func (s *Master) BalancePlan(ctx context.Context) ([]plan.BalanceRow, error) {
-	v, err := s.Newest(ctx)
+func (m *Master) BalancePlan(ctx context.Context) ([]plan.BalanceRow, error) {
+	v, err := m.Newest(ctx)
 	if err != nil {
 		return nil, err
 	}
-	f := s.Facts()
+	f := m.Facts()
 	return plan.BalanceRows(time.Now(), v, &f), nil
 }
 
 // propose appends c to the log. It rejects c if the cluster's feature level is too low for it.
-func (s *Master) propose(ctx context.Context, request meta.Request, c command.Command) (meta.Result, error) {
-	if now, need := s.mnode.View().Level, s.requiredLevel(c); !now.Has(need) {
-		return command.Reject(meta.CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, now), nil
+func (m *Master) propose(ctx context.Context, request meta.Request, c command.Command) (meta.Result, error) {
+	if current, need := m.mnode.View().Level, m.requiredLevel(c); !current.Has(need) {
+		return command.Reject(meta.CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, current), nil
 	}
-	return propose(ctx, s.executor, command.Envelope{Request: request, At: s.proposalTime(c).UTC(), Command: c})
+	return propose(ctx, m.executor, command.Envelope{Request: request, At: m.proposalTime(c).UTC(), Command: c})
 }
 
 // proposalTime returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
 // clusters see. Other commands use the wall clock, because Plan compares their times with it.
-func (s *Master) proposalTime(c command.Command) time.Time {
-	if _, isDefine := c.(command.Define); isDefine && s.cfg.Now != nil {
-		return s.cfg.Now()
+func (m *Master) proposalTime(c command.Command) time.Time {
+	if _, isDefine := c.(command.Define); isDefine && m.cfg.Now != nil {
+		return m.cfg.Now()
 	}
 	return time.Now()
 }
 
 // checkLeaderAfterPropose is like checkLeader, for a statement that is already in the log. Its
 // error also wraps consensus.ErrUnknownOutcome, because the next master completes the statement.
-func (s *Master) checkLeaderAfterPropose() error {
-	if err := s.checkLeader(); err != nil {
+func (m *Master) checkLeaderAfterPropose() error {
+	if err := m.checkLeader(); err != nil {
 		return fmt.Errorf("%w: the statement was accepted: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil
@@ -110,23 +110,23 @@ func (s *Master) checkLeaderAfterPropose() error {
 
 // setArbitrator switches to the arbitrator at endPoint, provided that it responds. An empty
 // endPoint removes the arbitrator.
-func (s *Master) setArbitrator(ctx context.Context, request meta.Request, endPoint string) (meta.Result, error) {
-	set := command.SetArbitrator{EndPoint: endPoint, Configured: s.mnode.View().Arbitrator.Configured}
+func (m *Master) setArbitrator(ctx context.Context, request meta.Request, endPoint string) (meta.Result, error) {
+	set := command.SetArbitrator{EndPoint: endPoint, Configured: m.mnode.View().Arbitrator.Configured}
 	if endPoint != "" {
 		if err := command.CheckEndPoint(endPoint); err != nil {
 			return command.RejectWith(err), nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, plan.ActionTimeout)
 		defer cancel()
-		u, err := s.executor.ProbeArbitrator(ctx, endPoint)
+		u, err := m.executor.ProbeArbitrator(ctx, endPoint)
 		if err != nil {
 			return command.Reject(meta.CodeConflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
 		}
 		set.UUID = u
 	}
-	result, err := s.propose(ctx, request, set)
+	result, err := m.propose(ctx, request, set)
 	if err == nil && result.Err == nil {
-		s.logCommand(set)
+		m.logCommand(set)
 	}
 	return result, err
 }
@@ -138,18 +138,18 @@ const defineTimeout = 5 * time.Second
 // define proposes c and waits until every vgroup has applied it. After defineTimeout it returns an
 // error, and the definition continues in the background. A retry on any master waits for the same
 // definition.
-func (s *Master) define(ctx context.Context, request meta.Request, c command.Define) (meta.Result, error) {
-	result, err := s.propose(ctx, request, c)
+func (m *Master) define(ctx context.Context, request meta.Request, c command.Define) (meta.Result, error) {
+	result, err := m.propose(ctx, request, c)
 	if err != nil || result.Err != nil {
 		return result, err
 	}
 	waiting, cancel := context.WithTimeout(ctx, defineTimeout)
 	defer cancel()
-	for range s.changes(waiting) {
-		if err := s.checkLeaderAfterPropose(); err != nil {
+	for range m.changes(waiting) {
+		if err := m.checkLeaderAfterPropose(); err != nil {
 			return meta.Result{}, err
 		}
-		unfinished, refusal := s.mnode.View().DefinitionState(result.Number)
+		unfinished, refusal := m.mnode.View().DefinitionState(result.Number)
 		if !unfinished {
 			return meta.Result{Number: result.Number, Err: refusal}, nil
 		}
@@ -158,12 +158,12 @@ func (s *Master) define(ctx context.Context, request meta.Request, c command.Def
 		return meta.Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
 	}
 	return result, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
-		strings.TrimSuffix(c.Database+"."+c.Table, "."), s.defineWaitReason(c))
+		strings.TrimSuffix(c.Database+"."+c.Table, "."), m.defineWaitReason(c))
 }
 
 // defineWaitReason returns a message suffix with the reason c is blocked, or "" if unknown.
-func (s *Master) defineWaitReason(c command.Define) string {
-	for _, t := range s.Tasks() {
+func (m *Master) defineWaitReason(c command.Define) string {
+	for _, t := range m.Tasks() {
 		if t.Database == c.Database && t.Table == c.Table && t.Waiting != "" {
 			return ": " + t.Waiting
 		}
@@ -172,8 +172,8 @@ func (s *Master) defineWaitReason(c command.Define) string {
 }
 
 // splitDatabase chooses the hosts of the new vgroups and returns once the split has started.
-func (s *Master) splitDatabase(ctx context.Context, request meta.Request, c command.SplitDatabase) (meta.Result, error) {
-	return s.proposePlaced(ctx, request, func(v *meta.View, f *plan.Facts, hosts []id.Host) (_ command.Command, err error) {
+func (m *Master) splitDatabase(ctx context.Context, request meta.Request, c command.SplitDatabase) (meta.Result, error) {
+	return m.proposePlaced(ctx, request, func(v *meta.View, f *plan.Facts, hosts []id.Host) (_ command.Command, err error) {
 		if needed, _ := c.Check(v); needed { // otherwise apply determines the result
 			c.Hosts, err = plan.PlaceSplit(c, v, f, hosts)
 		}
@@ -182,32 +182,32 @@ func (s *Master) splitDatabase(ctx context.Context, request meta.Request, c comm
 }
 
 // createDatabase creates a database and waits until it is usable, for at most createTimeout.
-func (s *Master) createDatabase(ctx context.Context, request meta.Request, c command.CreateDatabase) (meta.Result, error) {
+func (m *Master) createDatabase(ctx context.Context, request meta.Request, c command.CreateDatabase) (meta.Result, error) {
 	waiting, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
-	if err := s.awaitDnodes(waiting, c); err != nil {
+	if err := m.awaitDnodes(waiting, c); err != nil {
 		return meta.Result{}, err
 	}
-	result, err := s.proposeDatabase(waiting, request, c)
+	result, err := m.proposeDatabase(waiting, request, c)
 	if err != nil || result.Err != nil {
 		return result, err
 	}
-	return result, s.awaitInService(waiting, c.Name)
+	return result, m.awaitInService(waiting, c.Name)
 }
 
 // proposeDatabase chooses the hosts of the vgroups and proposes c, retrying if the placement is
 // stale. Calls are serialized, so that each placement accounts for the previous one.
-func (s *Master) proposeDatabase(ctx context.Context, request meta.Request, c command.CreateDatabase) (meta.Result, error) {
+func (m *Master) proposeDatabase(ctx context.Context, request meta.Request, c command.CreateDatabase) (meta.Result, error) {
 	if err := c.Options.Check(); err != nil {
 		return command.RejectWith(err), nil
 	}
 	select {
-	case s.placing <- struct{}{}:
-		defer func() { <-s.placing }()
+	case m.placing <- struct{}{}:
+		defer func() { <-m.placing }()
 	case <-ctx.Done():
 		return meta.Result{}, fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
 	}
-	return s.proposePlaced(ctx, request, func(v *meta.View, f *plan.Facts, hosts []id.Host) (_ command.Command, err error) {
+	return m.proposePlaced(ctx, request, func(v *meta.View, f *plan.Facts, hosts []id.Host) (_ command.Command, err error) {
 		// For a retry or a command that fails anyway, apply determines the result.
 		if c.Hosts, err = plan.PlaceDatabase(c, v, f, hosts); err != nil && c.Check(v) == nil && !v.HasResult(request) {
 			return nil, err
@@ -218,17 +218,17 @@ func (s *Master) proposeDatabase(ctx context.Context, request meta.Request, c co
 
 // proposePlaced proposes the command that place returns, or rejects the request with its error. It
 // repeats both steps if the placement is stale by the time it is applied.
-func (s *Master) proposePlaced(ctx context.Context, request meta.Request, place func(*meta.View, *plan.Facts, []id.Host) (command.Command, error)) (meta.Result, error) {
+func (m *Master) proposePlaced(ctx context.Context, request meta.Request, place func(*meta.View, *plan.Facts, []id.Host) (command.Command, error)) (meta.Result, error) {
 	for {
-		hosts, err := s.awaitReports(ctx)
+		hosts, err := m.awaitReports(ctx)
 		if err != nil {
 			return meta.Result{}, err
 		}
-		c, err := place(s.mnode.View(), new(s.Facts()), hosts)
+		c, err := place(m.mnode.View(), new(m.Facts()), hosts)
 		if err != nil {
 			return command.RejectWith(err), nil
 		}
-		result, err := s.propose(ctx, request, c)
+		result, err := m.propose(ctx, request, c)
 		if err != nil || !errors.Is(result.Error(), command.ErrStalePlacement) {
 			return result, err
 		}
@@ -237,13 +237,13 @@ func (s *Master) proposePlaced(ctx context.Context, request meta.Request, place 
 
 // awaitReports returns the available hosts. A new master first waits for the initial reports, so
 // that it does not skip a host that has not reported yet.
-func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
-	for range s.changes(ctx) {
-		if err := s.checkLeader(); err != nil {
+func (m *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
+	for range m.changes(ctx) {
+		if err := m.checkLeader(); err != nil {
 			return nil, err
 		}
-		f := s.Facts()
-		if hosts, known := f.AvailableHosts(time.Now(), s.mnode.View()); known && len(hosts) > 0 {
+		f := m.Facts()
+		if hosts, known := f.AvailableHosts(time.Now(), m.mnode.View()); known && len(hosts) > 0 {
 			return hosts, nil
 		}
 	}
@@ -253,13 +253,13 @@ func (s *Master) awaitReports(ctx context.Context) ([]id.Host, error) {
 // awaitDnodes waits while c needs a dnode that was created but has not joined yet. Joining takes up
 // to a second, and scripts run CREATE DATABASE right after CREATE DNODE. It does not wait if c has
 // any other error, which apply then reports.
-func (s *Master) awaitDnodes(ctx context.Context, c command.CreateDatabase) error {
+func (m *Master) awaitDnodes(ctx context.Context, c command.CreateDatabase) error {
 	var unjoined []string
-	for range s.changes(ctx) {
-		if err := s.checkLeader(); err != nil {
+	for range m.changes(ctx) {
+		if err := m.checkLeader(); err != nil {
 			return err
 		}
-		v := s.mnode.View()
+		v := m.mnode.View()
 		unjoined = unjoinedDnodes(v)
 		missing := c.Options.Replica - len(v.EligibleHosts())
 		if !errors.Is(c.Check(v), &meta.Error{Code: meta.CodeOutOfDnodes}) || len(unjoined) < missing {
@@ -286,26 +286,26 @@ func unjoinedDnodes(v *meta.View) []string {
 
 // awaitInService waits until the database is in service. It fails if this host loses leadership and
 // so stops receiving reports; a retry of the request then waits on the next master.
-func (s *Master) awaitInService(ctx context.Context, database string) error {
-	for range s.changes(ctx) {
-		if err := s.checkLeaderAfterPropose(); err != nil {
+func (m *Master) awaitInService(ctx context.Context, database string) error {
+	for range m.changes(ctx) {
+		if err := m.checkLeaderAfterPropose(); err != nil {
 			return err
 		}
-		f, v := s.Facts(), s.mnode.View()
+		f, v := m.Facts(), m.mnode.View()
 		if _, ok := v.Database(database); !ok || plan.InService(time.Now(), v, &f, database) {
 			return nil // in service, or dropped during creation
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return meta.Errorf(meta.CodeCreating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, s.createWaitReason(s.mnode.View(), database))
+		return meta.Errorf(meta.CodeCreating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, m.createWaitReason(m.mnode.View(), database))
 	}
 	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }
 
 // createWaitReason returns a message suffix with the reason the creation is blocked, or "" if it
 // is unknown.
-func (s *Master) createWaitReason(v *meta.View, database string) string {
-	for _, t := range s.Tasks() {
+func (m *Master) createWaitReason(v *meta.View, database string) string {
+	for _, t := range m.Tasks() {
 		if g, ok := v.Group(t.Group); ok && g.Database == database && t.Waiting != "" {
 			return "; reason: " + t.Waiting
 		}

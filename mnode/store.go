@@ -123,35 +123,35 @@ func (m *Mnode) Receive(_ consensus.SnapshotID, image consensus.SnapshotMeta) (c
 	return &incomingSnapshot{m: m, index: image.Index}, nil
 }
 
-func (c *incomingSnapshot) After() []byte { return c.after }
+func (in *incomingSnapshot) After() []byte { return in.after }
 
-func (c *incomingSnapshot) Close() error { return nil }
+func (in *incomingSnapshot) Close() error { return nil }
 
 // Write implements consensus.IncomingSnapshot.
-func (c *incomingSnapshot) Write(chunk, next []byte) error {
-	if len(c.encoded)+len(chunk) > checkfile.MaxBytes {
-		return fmt.Errorf("metadata snapshot at entry %d: larger than %d bytes", c.index, checkfile.MaxBytes)
+func (in *incomingSnapshot) Write(chunk, next []byte) error {
+	if len(in.encoded)+len(chunk) > checkfile.MaxBytes {
+		return fmt.Errorf("metadata snapshot at entry %d: larger than %d bytes", in.index, checkfile.MaxBytes)
 	}
-	c.encoded = append(c.encoded, chunk...)
-	c.after = bytes.Clone(next)
+	in.encoded = append(in.encoded, chunk...)
+	in.after = bytes.Clone(next)
 	return nil
 }
 
 // Finish implements consensus.IncomingSnapshot.
-func (c *incomingSnapshot) Finish(_ context.Context, digest []byte) error {
-	if sum := sha256.Sum256(c.encoded); !bytes.Equal(sum[:], digest) {
-		return fmt.Errorf("metadata snapshot at entry %d: checksum is %x, want %x", c.index, sum, digest)
+func (in *incomingSnapshot) Finish(_ context.Context, digest []byte) error {
+	if sum := sha256.Sum256(in.encoded); !bytes.Equal(sum[:], digest) {
+		return fmt.Errorf("metadata snapshot at entry %d: checksum is %x, want %x", in.index, sum, digest)
 	}
-	v, err := meta.DecodeView(c.encoded)
+	v, err := meta.DecodeView(in.encoded)
 	if err != nil {
-		return fmt.Errorf("metadata snapshot at entry %d: %w", c.index, err)
+		return fmt.Errorf("metadata snapshot at entry %d: %w", in.index, err)
 	}
-	if v.Index > c.index {
-		return fmt.Errorf("metadata snapshot at entry %d: contains later entry %d", c.index, v.Index)
+	if v.Index > in.index {
+		return fmt.Errorf("metadata snapshot at entry %d: contains later entry %d", in.index, v.Index)
 	}
-	v.Index = c.index // the entries in between contain no commands
-	if err := save(c.m.snapshotPath(c.index), v); err != nil {
-		return fmt.Errorf("metadata snapshot at entry %d: %w", c.index, err)
+	v.Index = in.index // the entries in between contain no commands
+	if err := save(in.m.snapshotPath(in.index), v); err != nil {
+		return fmt.Errorf("metadata snapshot at entry %d: %w", in.index, err)
 	}
 	return nil
 }

@@ -12,10 +12,10 @@ import (
 // goroutine of Master.Run replaces it, and owns Master.taskLogs.
 
 // Tasks returns the unfinished tasks of the last plan. The caller must not modify the slice.
-func (s *Master) Tasks() []plan.Task {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.tasks
+func (m *Master) Tasks() []plan.Task {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.tasks
 }
 
 // taskLogInterval is how often a task that makes progress is logged.
@@ -30,15 +30,15 @@ type taskLogState struct {
 
 // storeTasks stores the tasks for Tasks. It logs changes in their wait reason, at most once per
 // taskLogInterval, and the completion of tasks that were logged as waiting.
-func (s *Master) storeTasks(now time.Time, tasks []plan.Task) {
-	s.mu.Lock()
-	began := s.mu.taskStarts
-	s.mu.Unlock()
+func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
+	m.mu.Lock()
+	began := m.mu.taskStarts
+	m.mu.Unlock()
 	open := map[string]bool{}
 	for i, t := range tasks {
 		key := t.Key()
 		open[key] = true
-		was, known := s.taskLogs[key]
+		was, known := m.taskLogs[key]
 		if !known {
 			was = taskLogState{at: now.Add(-taskLogInterval + time.Second), since: now} // most are over within a second
 			if earlier, ok := began[key]; ok {
@@ -48,25 +48,25 @@ func (s *Master) storeTasks(now time.Time, tasks []plan.Task) {
 		tasks[i].Since = was.since
 		if t.Waiting != was.waiting && now.Sub(was.at) >= taskLogInterval {
 			was.waiting, was.at = t.Waiting, now
-			logf := s.log.Info
+			logf := m.log.Info
 			if t.What == plan.TaskRemove {
-				logf = s.log.Error
+				logf = m.log.Error
 			}
 			logf("cluster change in progress", "task", t.What, "group", t.Group, "host", t.Dnode, "reason", t.Waiting)
 		}
-		s.taskLogs[key] = was
+		m.taskLogs[key] = was
 	}
-	for key, was := range s.taskLogs {
+	for key, was := range m.taskLogs {
 		if !open[key] {
-			delete(s.taskLogs, key)
+			delete(m.taskLogs, key)
 			if was.waiting != "" {
-				s.log.Info("cluster change done", "task", key)
+				m.log.Info("cluster change done", "task", key)
 			}
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.tasks = tasks
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.tasks = tasks
 }
 
 // A DnodeProblem is a problem with a dnode that the master detects and the dnode cannot report itself.
@@ -83,14 +83,14 @@ type DnodeProblem struct {
 const refusedJoinTTL = 5 * time.Second
 
 // DnodeProblems returns the problems that the master has detected, ordered by dnode.
-func (s *Master) DnodeProblems() []DnodeProblem {
-	now, v := time.Now(), s.mnode.View()
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (m *Master) DnodeProblems() []DnodeProblem {
+	now, v := time.Now(), m.mnode.View()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	var list []DnodeProblem
 	for _, d := range v.Live() {
 		r := DnodeProblem{Dnode: d.ID}
-		for _, t := range s.mu.tasks {
+		for _, t := range m.mu.tasks {
 			switch {
 			case t.Dnode != d.ID:
 			case t.What == plan.TaskRemove:
@@ -100,10 +100,10 @@ func (s *Master) DnodeProblems() []DnodeProblem {
 				r.Unready = plan.NewUnready(plan.OtherCause, t.Waiting)
 			}
 		}
-		if at, ok := s.mu.facts.RefusedJoins[d.ID]; ok && now.Sub(at) < refusedJoinTTL && d.UUID.IsZero() && !d.Restoring {
+		if at, ok := m.mu.facts.RefusedJoins[d.ID]; ok && now.Sub(at) < refusedJoinTTL && d.UUID.IsZero() && !d.Restoring {
 			r.Unready = plan.NewUnready(plan.DroppedDirectory, "")
 		}
-		if s.mu.outdated[d.EndPoint] {
+		if m.mu.outdated[d.EndPoint] {
 			r.Unready = plan.NewUnready(plan.OutdatedBinary, "")
 		}
 		if r.Reason != "" {

@@ -106,16 +106,16 @@ type ChangeSecret struct{ Secret peer.Secret }
 type EndSecret struct{ Number uint32 }
 
 func (c ChangeSecret) apply(v *meta.View, _ time.Time) meta.Result {
-	switch now := &v.Cluster; {
+	switch cluster := &v.Cluster; {
 	case c.Secret == peer.Secret{}:
 		return Reject(meta.CodeParameter, "Invalid parameters: the secret must not be all zeros")
-	case now.Former != peer.Secret{}:
+	case cluster.Former != peer.Secret{}:
 		return Reject(meta.CodeConflict, "a secret change is already in progress: SHOW TRANSACTIONS shows what it is waiting for")
 	default:
-		now.Secret, now.Former = c.Secret, now.Secret
-		now.SecretNumber++
+		cluster.Secret, cluster.Former = c.Secret, cluster.Secret
+		cluster.SecretNumber++
 		reencryptPasswords(v)
-		return meta.Result{Number: uint64(now.SecretNumber)}
+		return meta.Result{Number: uint64(cluster.SecretNumber)}
 	}
 }
 

@@ -187,7 +187,7 @@ const maxGrantTombstones = 4096
 
 // addGrantTombstone records a tombstone for grant g of u, or for u itself if g is zero.
 func addGrantTombstone(v *meta.View, u meta.User, g meta.Grant, now time.Time) {
-	list := slices.DeleteFunc(v.GrantTombstones, func(w meta.GrantTombstone) bool { return w.User == u.Name && (w.Grant == g || g == meta.Grant{}) })
+	list := slices.DeleteFunc(v.GrantTombstones, func(t meta.GrantTombstone) bool { return t.User == u.Name && (t.Grant == g || g == meta.Grant{}) })
 	if len(list) >= maxGrantTombstones {
 		list = slices.Replace(list, 0, 2, meta.GrantTombstone{At: later(list[0].At, list[1].At)})
 	}

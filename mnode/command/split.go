@@ -23,16 +23,16 @@ type SplitDatabase struct {
 // Check reports whether the split is needed, or an error if it cannot start. It ignores placement.
 func (c SplitDatabase) Check(v *meta.View) (needed bool, err *meta.Error) {
 	db, ok := v.Database(c.Name)
-	now := len(db.Groups)
+	current := len(db.Groups)
 	switch {
 	case !ok:
 		return false, meta.Errorf(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
 	case db.Split.Filling() && c.Vgroups != len(db.Split.Groups):
 		return false, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION", c.Name, len(db.Split.Groups))
-	case db.Split.Filling(), c.Vgroups == now:
+	case db.Split.Filling(), c.Vgroups == current:
 		return false, nil
-	case c.Vgroups < now || c.Vgroups%now != 0 || c.Vgroups > meta.MaxVgroups:
-		return false, meta.Errorf(meta.CodeOptions, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, now, c.Name, meta.MaxVgroups)
+	case c.Vgroups < current || c.Vgroups%current != 0 || c.Vgroups > meta.MaxVgroups:
+		return false, meta.Errorf(meta.CodeOptions, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, current, c.Name, meta.MaxVgroups)
 	case db.Split.Phase == meta.Switched:
 		return false, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s has just been split; retry when SHOW TRANSACTIONS is empty", c.Name)
 	case !db.Ready:

@@ -26,7 +26,8 @@ type Failover struct {
 	Cause       consensus.Cause
 	Mode        consensus.Mode // mode at the time
 	// As in consensus.Failover and consensus.Deposition.
-	Detection, Vote, FirstWrite, Stood time.Duration
+	Detection, Vote, FirstWrite time.Duration
+	StalledFor                  time.Duration `json:"Stood"`
 	// Boot is the Report.Boot of the former leader, or zero if unknown.
 	Boot uint64
 	// OldLeaderReported is set once the former leader has reported its observations.
@@ -46,9 +47,9 @@ func FailoverIndex(list []Failover, name consensus.Leadership) int {
 func (f Failover) Times() (lastHealthy time.Time, detection, firstWrite time.Duration) {
 	lastHealthy, detection, firstWrite = f.LastContact, f.Detection, f.FirstWrite
 	if f.Cause == consensus.CauseDiskHung && !lastHealthy.IsZero() {
-		lastHealthy, detection = lastHealthy.Add(-f.Stood), detection+f.Stood
+		lastHealthy, detection = lastHealthy.Add(-f.StalledFor), detection+f.StalledFor
 		if firstWrite > 0 {
-			firstWrite += f.Stood
+			firstWrite += f.StalledFor
 		}
 	}
 	if f.From == 0 {
@@ -70,14 +71,14 @@ func (f Failover) Info() string {
 		if f.From == f.To {
 			return fmt.Sprintf("dnode %d was paused and is master again", f.From)
 		}
-		return fmt.Sprintf("dnode %d was paused for %.1f s", f.From, f.Stood.Seconds())
+		return fmt.Sprintf("dnode %d was paused for %.1f s", f.From, f.StalledFor.Seconds())
 	case consensus.CausePartitioned:
 		return fmt.Sprintf("dnode %d was healthy but could not reach the other hosts", f.From)
 	case consensus.CauseDiskHung:
-		if f.Stood == 0 {
+		if f.StalledFor == 0 {
 			return fmt.Sprintf("the disk of dnode %d hung", f.From)
 		}
-		return fmt.Sprintf("the disk of dnode %d hung for %.1f s", f.From, f.Stood.Seconds())
+		return fmt.Sprintf("the disk of dnode %d hung for %.1f s", f.From, f.StalledFor.Seconds())
 	case consensus.CauseDiskFull:
 		return fmt.Sprintf("the disk of dnode %d was full", f.From)
 	case consensus.CauseMoved:

@@ -35,12 +35,12 @@ type User struct {
 
 // allowed returns the privileges of an account on a table, or on a whole database if table is
 // empty.
-func (u User) allowed(database, table, of string) (p sql.Privilege) {
+func (u User) allowed(database, table, stable string) (p sql.Privilege) {
 	if u.Super {
 		return sql.All | sql.Replication
 	}
 	for _, g := range u.Grants {
-		if g.Covers(database, table, of) {
+		if g.Covers(database, table, stable) {
 			p |= g.Allows()
 		}
 	}
@@ -48,14 +48,14 @@ func (u User) allowed(database, table, of string) (p sql.Privilege) {
 }
 
 // MayRead reports whether an account may read a table, or all tables of a database if table is
-// empty. of is the table's super table, if any.
-func (u User) MayRead(database, table, of string) bool {
-	return u.allowed(database, table, of)&sql.Read != 0
+// empty. stable is the table's super table, if any.
+func (u User) MayRead(database, table, stable string) bool {
+	return u.allowed(database, table, stable)&sql.Read != 0
 }
 
 // MayWrite is like MayRead, for the WRITE privilege.
-func (u User) MayWrite(database, table, of string) bool {
-	return u.allowed(database, table, of)&sql.Write != 0
+func (u User) MayWrite(database, table, stable string) bool {
+	return u.allowed(database, table, stable)&sql.Write != 0
 }
 
 // MayReplicate reports whether an account has REPLICATE on a database, or on all if the name is
@@ -66,9 +66,9 @@ func (u User) MayReplicate(database string) bool {
 
 // MaySee reports whether an account may see the name and schema of a table or database. That
 // requires a grant that covers it or, for a database, a grant on one of its tables.
-func (u User) MaySee(database, table, of string) bool {
+func (u User) MaySee(database, table, stable string) bool {
 	return u.Super || slices.ContainsFunc(u.Grants, func(g Grant) bool {
-		return g.Covers(database, table, of) || table == "" && g.Database == database
+		return g.Covers(database, table, stable) || table == "" && g.Database == database
 	})
 }
 
@@ -132,11 +132,11 @@ func (g Grant) Without(p sql.Privilege) Grant {
 	return g.With(g.Privileges() &^ p)
 }
 
-// Covers reports whether g applies to a table, or to the whole database if table is empty. of is
+// Covers reports whether g applies to a table, or to the whole database if table is empty. stable is
 // the table's super table, if any: a grant on a super table covers all its child tables.
-func (g Grant) Covers(database, table, of string) bool {
+func (g Grant) Covers(database, table, stable string) bool {
 	return g.Database == "" || g.Database == database &&
-		(g.Table == "" || table != "" && (g.Table == table || g.Table == of))
+		(g.Table == "" || table != "" && (g.Table == table || g.Table == stable))
 }
 
 // Within reports whether the scope of g is contained in the scope of w.

@@ -70,8 +70,8 @@ func (v *View) Granted(database string, tables []string) bool {
 // LostReplicate reports whether an account once had REPLICATE on a database, by name.
 // The grant ends when the database is dropped.
 func (v *View) LostReplicate(user, database string) bool {
-	return slices.ContainsFunc(v.GrantTombstones, func(w GrantTombstone) bool {
-		return w.User == user && w.Grant.Database == database && w.Grant.Replicate
+	return slices.ContainsFunc(v.GrantTombstones, func(t GrantTombstone) bool {
+		return t.User == user && t.Grant.Database == database && t.Grant.Replicate
 	})
 }
 
@@ -102,9 +102,9 @@ const maxGrantsPerImport = 256
 // should import. It returns false if there is nothing to import.
 func (v *View) MissingUser(offered User) (User, bool) {
 	var revoked []Grant
-	for _, w := range v.GrantTombstones {
-		if (w.User == "" || w.User == offered.Name) && !offered.Created.After(w.At) {
-			revoked = append(revoked, w.Grant)
+	for _, t := range v.GrantTombstones {
+		if (t.User == "" || t.User == offered.Name) && !offered.Created.After(t.At) {
+			revoked = append(revoked, t.Grant)
 		}
 	}
 	if offered.Super || sql.IsPipeAccount(offered.Name) || slices.Contains(revoked, Grant{}) {
@@ -114,9 +114,9 @@ func (v *View) MissingUser(offered User) (User, bool) {
 	var grants []Grant
 	for _, g := range offered.Grants {
 		g = local.missingPrivileges(g)
-		for _, w := range revoked {
-			if w.Within(g) || g.Within(w) {
-				g = g.Without(local.missingPrivileges(w).Privileges()) // it may have been granted again
+		for _, t := range revoked {
+			if t.Within(g) || g.Within(t) {
+				g = g.Without(local.missingPrivileges(t).Privileges()) // it may have been granted again
 			}
 		}
 		if db, known := v.Database(g.Database); g.Privileges() != 0 && (known && !db.NoReplicate || g.Database == "") && len(grants) < maxGrantsPerImport {

@@ -57,8 +57,8 @@ type (
 
 	// ApplyDefinition asks the leader of a vgroup to apply a definition.
 	ApplyDefinition struct {
-		Group id.Group
-		Order DefinitionRequest
+		Group   id.Group
+		Request DefinitionRequest
 	}
 
 	// ProbeArbitrator queries the UUID of the arbitrator at an end point.
@@ -84,7 +84,7 @@ func (a Transfer) Key() string {
 }
 
 func (a ApplyDefinition) Key() string {
-	return fmt.Sprintf("definition %d in vgroup %d", a.Order.Number, a.Group)
+	return fmt.Sprintf("definition %d in vgroup %d", a.Request.Number, a.Group)
 }
 
 func (a ProbeArbitrator) Key() string { return "contact arbitrator at " + a.EndPoint }

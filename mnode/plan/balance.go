@@ -25,7 +25,7 @@ const taskBalance = "balance"
 // balance starts a round when one is due and runs its moves one at a time. It plans again after
 // each move.
 func (p *planner) balance() {
-	round := p.v.Balance.Round
+	round := p.view.Balance.Round
 	if round.Number == 0 {
 		if begin, wait, due := p.nextRound(); due && wait <= 0 && p.balanceDisabledReason() == "" && p.balanceBlocker() == "" {
 			p.addAction(Propose{begin})
@@ -33,11 +33,11 @@ func (p *planner) balance() {
 		return
 	}
 	task := Task{ID: round.Number, What: taskBalance, Waiting: p.balanceBlocker()}
-	if task.Waiting == "" && round.Reason != "" && p.f.Balance.inMovePause(p.now) {
+	if task.Waiting == "" && round.Reason != "" && p.facts.Balance.inMovePause(p.now) {
 		task.Waiting = "pausing after a move"
 	}
 	p.tasks = append(p.tasks, task)
-	if len(p.v.EligibleHosts()) < balance.MinHosts || round.Reason != "" && p.balanceDisabledReason() != "" {
+	if len(p.view.EligibleHosts()) < balance.MinHosts || round.Reason != "" && p.balanceDisabledReason() != "" {
 		p.addAction(Propose{command.EndRound{Number: round.Number}})
 	} else if task.Waiting == "" {
 		p.addAction(p.nextMove(round))
@@ -46,17 +46,17 @@ func (p *planner) balance() {
 
 // nextRound returns the round that is due, if any, and the remaining delay before it may start.
 func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due bool) {
-	b := &p.f.Balance
+	b := &p.facts.Balance
 	if b.Since.IsZero() {
 		return command.BeginRound{}, 0, false
 	}
 	delay := imbalanceIntervals * b.Interval
-	wait = delay - p.now.Sub(p.f.Began)
+	wait = delay - p.now.Sub(p.facts.Began)
 	if b.Due.Reason == balance.EmptyHost || b.Due.Reason == balance.DrainedHost {
 		delay = b.Interval / emptyHostDivisor
 	}
 	wait = max(wait, delay-p.now.Sub(b.Since))
-	if stopped := p.v.Balance.Stopped; b.inCooldown(p.now, stopped) {
+	if stopped := p.view.Balance.Stopped; b.inCooldown(p.now, stopped) {
 		wait = max(wait, cooldownIntervals*b.Interval-p.now.Sub(stopped))
 	}
 	return command.BeginRound{Scope: meta.Scope{Leaders: b.Due.Kind == balance.Leader}, Reason: b.Due.Why()}, wait, true
@@ -64,14 +64,14 @@ func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due
 
 // nextMove returns the action for the first planned move, or EndRound if none is left.
 func (p *planner) nextMove(round meta.Round) Action {
-	moves := p.f.plan(p.now, p.v, round)
+	moves := p.facts.remainingMoves(p.now, p.view, round)
 	if len(moves) == 0 {
 		return Propose{command.EndRound{Number: round.Number}}
 	}
 	m := moves[0]
-	g, _ := p.v.Group(m.Group)
+	g, _ := p.view.Group(m.Group)
 	if m.Kind == balance.Leader {
-		report, leader, _ := p.f.leader(p.now, p.v, g)
+		report, leader, _ := p.facts.leader(p.now, p.view, g)
 		to, _ := g.MemberOnDnode(m.To)
 		return BalanceLeader{Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica}, report.Term}
 	}
@@ -81,14 +81,14 @@ func (p *planner) nextMove(round meta.Round) Action {
 
 // balanceDisabledReason returns the reason automatic balancing is disabled (M5), or "" if it is enabled.
 func (p *planner) balanceDisabledReason() string {
-	switch p.v.Balance.Switch {
+	switch p.view.Balance.Switch {
 	case meta.BalanceOff:
 		return "balance is 0"
 	case meta.BalanceOn:
 		return ""
 	}
-	for _, n := range p.v.EligibleHosts() {
-		if r, ok := p.f.Fresh(p.now, n); ok && !r.Balance {
+	for _, n := range p.view.EligibleHosts() {
+		if r, ok := p.facts.Fresh(p.now, n); ok && !r.Balance {
 			return fmt.Sprintf("balance is 0 in the configuration of dnode %d", n)
 		}
 	}
@@ -98,21 +98,21 @@ func (p *planner) balanceDisabledReason() string {
 // balanceBlocker returns the reason balancing must wait, or "" if the cluster is healthy. A
 // degraded cluster needs its resources for recovery.
 func (p *planner) balanceBlocker() string {
-	if slices.ContainsFunc(p.v.Databases, func(d meta.Database) bool { return d.Split.Phase != meta.NoSplit }) {
+	if slices.ContainsFunc(p.view.Databases, func(d meta.Database) bool { return d.Split.Phase != meta.NoSplit }) {
 		return "a database is being split"
 	}
-	for _, d := range p.v.Live() {
+	for _, d := range p.view.Live() {
 		switch {
 		case d.UUID.IsZero():
 		case d.Dropping:
 			return fmt.Sprintf("dnode %d is being dropped", d.ID)
-		case !p.f.usable(p.now, d):
+		case !p.facts.usable(p.now, d):
 			return fmt.Sprintf("dnode %d is not ready", d.ID)
-		case slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure):
+		case slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure):
 			return fmt.Sprintf("the disk of dnode %d is failing: see SHOW ALARMS", d.ID)
 		}
 	}
-	for _, g := range p.v.Groups {
+	for _, g := range p.view.Groups {
 		if why := p.groupBalanceBlocker(g); why != "" && g.State != meta.Dropping {
 			return fmt.Sprintf("vgroup %d %s", g.ID, why)
 		}
@@ -122,16 +122,16 @@ func (p *planner) balanceBlocker() string {
 
 // groupBalanceBlocker returns the reason g blocks balancing, or "" if it does not.
 func (p *planner) groupBalanceBlocker(g meta.Group) string {
-	report, _, led := p.f.leader(p.now, p.v, g)
+	report, _, led := p.facts.leader(p.now, p.view, g)
 	w, arbitrated := g.Witness()
 	switch {
 	case g.IsMoving():
 		return "is being moved"
-	case !p.v.MembersStable(g):
+	case !p.view.MembersStable(g):
 		return "is changing members"
-	case !led || p.now.Sub(p.f.Balance.transferRequestedAt(report)) < ActionTimeout:
+	case !led || p.now.Sub(p.facts.Balance.transferRequestedAt(report)) < ActionTimeout:
 		return "is changing its master"
-	case arbitrated && (!p.arbitratorReachable(w) || p.v.Drained(0)):
+	case arbitrated && (!p.arbitratorReachable(w) || p.view.Drained(0)):
 		return "has no available arbitrator"
 	case report.Arbitrator > consensus.ArbitratorIdle, slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return !inSync(report, m) }):
 		return "is not in sync"
@@ -149,7 +149,7 @@ func (p *planner) move(g meta.Group) {
 	before := len(p.tasks)
 	if failure, lasting := p.moveFailure(g); failure != "" {
 		p.addAction(Propose{command.EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
-	} else if !p.v.MembersStable(g) || len(g.Data()) != len(g.Move.Hosts) || !p.nextHost(g) {
+	} else if !p.view.MembersStable(g) || len(g.Data()) != len(g.Move.Hosts) || !p.nextHost(g) {
 		p.reconcileMembers(g)
 	}
 	task := Task{ID: g.Move.Number, Group: g.ID, What: taskMove}
@@ -166,7 +166,7 @@ func (p *planner) nextHost(g meta.Group) bool {
 		if _, there := g.MemberOnDnode(n); there {
 			continue
 		}
-		d, _ := p.v.Dnode(n)
+		d, _ := p.view.Dnode(n)
 		if !p.canAddReplica(g, d) {
 			p.addTask(g, taskMove, "dnode %d is not ready", n)
 			return false
@@ -181,22 +181,22 @@ func (p *planner) nextHost(g meta.Group) bool {
 // moveFailure returns the reason a move must be cancelled, or "" if it can continue. lasting is
 // set if the balancer could not detect the cause itself and would plan the same move again.
 func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
-	if n := p.v.DesiredReplicas(g); n != 0 && n != len(g.Move.Hosts) {
+	if n := p.view.DesiredReplicas(g); n != 0 && n != len(g.Move.Hosts) {
 		return fmt.Sprintf("the database was changed to REPLICA %d", n), false
 	}
 	for _, n := range g.Move.Hosts {
-		d, _ := p.v.Dnode(n)
+		d, _ := p.view.Dnode(n)
 		m, there := g.On(d.UUID)
-		r := p.f.Hosts[n].Report
+		r := p.facts.Hosts[n].Report
 		report, _ := r.Group(g.ID)
 		switch {
 		case !d.CanHoldReplicas():
 			return fmt.Sprintf("dnode %d is being dropped", n), false
-		case p.v.Drained(n) && (!there || m.Joining):
+		case p.view.Drained(n) && (!there || m.Joining):
 			return fmt.Sprintf("dnode %d is drained", n), false
-		case p.f.silenceOf(p.now, d) > newReplicaTimeout:
+		case p.facts.silenceOf(p.now, d) > newReplicaTimeout:
 			return fmt.Sprintf("dnode %d has been unreachable for a minute", n), false
-		case m.Joining && p.f.disk(n).Full(0):
+		case m.Joining && p.facts.disk(n).Full(0):
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
 		case m.Joining && p.reachable(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > newReplicaTimeout:
 			return fmt.Sprintf("the new replica on dnode %d is not running: %s", n, cmp.Or(report.Fault, "see the log of that host")), true
@@ -230,17 +230,17 @@ type BalanceRow struct {
 
 // BalanceRows returns the lines of SHOW BALANCE PLAN. There is always at least one.
 func BalanceRows(now time.Time, v *meta.View, f *Facts) []BalanceRow {
-	return (&planner{now: now, v: v, f: f}).planRows()
+	return (&planner{now: now, view: v, facts: f}).planRows()
 }
 
 func (p *planner) planRows() (rows []BalanceRow) {
-	for _, g := range p.v.Groups {
+	for _, g := range p.view.Groups {
 		if g.IsMoving() && g.State == meta.Formed {
 			rows = append(rows, p.movingRows(g)...)
 		}
 	}
 	round, status := p.displayedRound()
-	for _, m := range p.f.plan(p.now, p.v, round) {
+	for _, m := range p.facts.remainingMoves(p.now, p.view, round) {
 		rows = append(rows, BalanceRow{
 			Kind: m.Kind.String(), Group: m.Group, From: m.From, To: m.To, Bytes: m.Bytes,
 			FromLoad: m.FromLoad.String(), ToLoad: m.ToLoad.String(), Reason: m.Why(), Status: status,
@@ -258,7 +258,7 @@ func (p *planner) movingRows(g meta.Group) (rows []BalanceRow) {
 	for _, n := range g.Move.Hosts {
 		if m, there := g.MemberOnDnode(n); (!there || m.Joining) && len(rows) < len(leaves) {
 			rows = append(rows, BalanceRow{
-				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.f.balanceGroup(p.v, g).Bytes,
+				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.facts.balanceGroup(p.view, g).Bytes,
 				Reason: g.Move.Reason, Status: fmt.Sprintf("in progress: transaction %d", g.Move.Number),
 			})
 		}
@@ -268,7 +268,7 @@ func (p *planner) movingRows(g meta.Group) (rows []BalanceRow) {
 
 // displayedRound returns the round whose plan is shown, and its status text.
 func (p *planner) displayedRound() (meta.Round, string) {
-	round, blocker := p.v.Balance.Round, p.balanceBlocker()
+	round, blocker := p.view.Balance.Round, p.balanceBlocker()
 	begin, wait, due := p.nextRound()
 	switch off := p.balanceDisabledReason(); {
 	case round.Number != 0:
@@ -286,25 +286,25 @@ func (p *planner) displayedRound() (meta.Round, string) {
 		return round, "waiting: " + blocker
 	case round.Number != 0 || wait <= 0:
 		return round, "next"
-	case p.f.Balance.inCooldown(p.now, p.v.Balance.Stopped):
-		return round, fmt.Sprintf("in %s, or by BALANCE VGROUP; stopped because %s", wait, p.v.Balance.Why)
+	case p.facts.Balance.inCooldown(p.now, p.view.Balance.Stopped):
+		return round, fmt.Sprintf("in %s, or by BALANCE VGROUP; stopped because %s", wait, p.view.Balance.Why)
 	}
 	return round, fmt.Sprintf("in %s, or by BALANCE VGROUP", wait)
 }
 
 // emptyPlanReason returns the explanation for an empty plan.
 func (p *planner) emptyPlanReason() string {
-	hosts := p.v.EligibleHosts()
+	hosts := p.view.EligibleHosts()
 	if len(hosts) < balance.MinHosts {
 		return command.TooFewHosts
 	}
 	var loads []string
 	for _, n := range hosts {
-		if p.v.Drained(n) {
+		if p.view.Drained(n) {
 			return fmt.Sprintf("dnode %d is drained and has no replicas that can be moved elsewhere", n)
 		}
 		load := fmt.Sprintf("dnode %d %.0f%%", n, 100*p.layout().Load(n))
-		if !p.f.disk(n).HasSpace(0) {
+		if !p.facts.disk(n).HasSpace(0) {
 			load += " (low disk space)"
 		}
 		loads = append(loads, load)

@@ -184,7 +184,7 @@ func (w *testCluster) planText() string {
 	w.now = w.now.Add(time.Second)
 	w.reconcile()
 	var b strings.Builder
-	for _, r := range (&planner{now: w.now, v: w.v, f: &w.facts}).planRows() {
+	for _, r := range (&planner{now: w.now, view: w.v, facts: &w.facts}).planRows() {
 		if r.Group != 0 {
 			fmt.Fprintf(&b, "%s of %d, %d to %d, %d GiB: ", r.Kind, r.Group, r.From, r.To, r.Bytes>>30)
 		}

@@ -14,17 +14,17 @@ import (
 // hosts can read), the secret with which members authenticate, and the arbitrator. A change that
 // concerns every host waits until their reports show that they are ready for it.
 
-// level raises the cluster's feature level to the lowest level of its members. It ignores dnodes
+// raiseLevel raises the cluster's feature level to the lowest level of its members. It ignores dnodes
 // that are waiting for a directory, because Join checks their version, and offline dnodes that are
 // being dropped.
-func (p *planner) level() {
+func (p *planner) raiseLevel() {
 	next, waitReason := level.Newest, ""
-	for _, d := range p.v.Live() {
+	for _, d := range p.view.Live() {
 		if d.UUID.IsZero() || d.Restoring {
 			continue
 		}
-		r, ok := p.f.Fresh(p.now, d.ID)
-		offline := p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
+		r, ok := p.facts.Fresh(p.now, d.ID)
+		offline := p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval
 		switch {
 		case offline && d.Dropping:
 		case !offline && (!ok || r.UUID != d.UUID): // a report is expected shortly
@@ -35,38 +35,38 @@ func (p *planner) level() {
 			next, waitReason = r.Level, fmt.Sprintf("dnode %d runs an older version: %s", d.ID, r.Version)
 		}
 	}
-	if next > p.v.Level {
+	if next > p.view.Level {
 		p.addAction(Propose{command.SetLevel{Level: next}})
-	} else if waitReason != "" && !p.v.Level.Has(level.Newest) {
+	} else if waitReason != "" && !p.view.Level.Has(level.Newest) {
 		p.tasks = append(p.tasks, Task{What: "raise level", Waiting: waitReason})
 	}
 }
 
-// secret completes a rotation once all dnodes and the arbitrator have the new secret.
-func (p *planner) secret() {
-	c := &p.v.Cluster
+// finishSecretChange completes a rotation once all dnodes and the arbitrator have the new secret.
+func (p *planner) finishSecretChange() {
+	c := &p.view.Cluster
 	if c.Former == (peer.Secret{}) {
 		return
 	}
 	wait := func(format string, args ...any) {
 		p.tasks = append(p.tasks, Task{What: "change secret", Waiting: fmt.Sprintf(format, args...)})
 	}
-	for _, d := range p.v.Live() {
+	for _, d := range p.view.Live() {
 		if d.UUID.IsZero() {
 			continue // it receives the new secret when it joins
 		}
-		if r, ok := p.f.Fresh(p.now, d.ID); !ok || r.UUID != d.UUID || r.Secret != c.SecretNumber {
+		if r, ok := p.facts.Fresh(p.now, d.ID); !ok || r.UUID != d.UUID || r.Secret != c.SecretNumber {
 			wait("dnode %d has not received the new secret: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
 			return
 		}
 	}
 	// Wait even for an unused arbitrator: it must recognize the cluster when it is needed again.
-	if arb := p.v.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorHasSecret() {
+	if arb := p.view.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorHasSecret() {
 		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER ARBITRATOR", arb.EndPoint)
 		return
 	}
-	if len(p.v.Former) > 0 {
-		wait("the former arbitrator %s is still being removed", p.v.Former[0].EndPoint)
+	if len(p.view.Former) > 0 {
+		wait("the former arbitrator %s is still being removed", p.view.Former[0].EndPoint)
 		return
 	}
 	p.addAction(Propose{command.EndSecret{Number: c.SecretNumber}})
@@ -75,24 +75,24 @@ func (p *planner) secret() {
 // arbitratorHasSecret reports whether a host has authenticated to the arbitrator with the newest
 // secret.
 func (p *planner) arbitratorHasSecret() bool {
-	return slices.ContainsFunc(p.v.Live(), func(d meta.Dnode) bool {
-		r, ok := p.f.Fresh(p.now, d.ID)
-		return ok && r.Arbitrator == p.v.Arbitrator.UUID && r.ArbitratorSecret == p.v.Cluster.SecretNumber
+	return slices.ContainsFunc(p.view.Live(), func(d meta.Dnode) bool {
+		r, ok := p.facts.Fresh(p.now, d.ID)
+		return ok && r.Arbitrator == p.view.Arbitrator.UUID && r.ArbitratorSecret == p.view.Cluster.SecretNumber
 	})
 }
 
-// arbitrator updates the end point and the UUID of the current arbitrator. If the arbitrator was
+// updateArbitrator updates the end point and the UUID of the current arbitrator. If the arbitrator was
 // wiped or replaced, every even group replaces its witness (R41), starting with the mnode group.
 //
 // ALTER CLUSTER ARBITRATOR takes effect immediately. The configuration takes effect only when it
 // changes: all hosts must agree on a value that differs from the one last adopted.
-func (p *planner) arbitrator() {
-	known, responder := p.v.Arbitrator, p.f.Arbitrator.UUID
-	if c, agreed := p.f.configuredArbitrator(p.now, p.v); agreed && c != known.Configured {
+func (p *planner) updateArbitrator() {
+	known, responder := p.view.Arbitrator, p.facts.Arbitrator.UUID
+	if c, agreed := p.facts.configuredArbitrator(p.now, p.view); agreed && c != known.Configured {
 		p.adoptConfiguredArbitrator(c)
 		return
 	}
-	if known.EndPoint != "" && p.f.Arbitrator.EndPoint == known.EndPoint && !responder.IsZero() && responder != known.UUID {
+	if known.EndPoint != "" && p.facts.Arbitrator.EndPoint == known.EndPoint && !responder.IsZero() && responder != known.UUID {
 		p.addAction(Propose{command.SetArbitrator{EndPoint: known.EndPoint, UUID: responder, Configured: known.Configured}})
 	}
 }
@@ -101,9 +101,9 @@ func (p *planner) arbitrator() {
 // a working arbitrator.
 func (p *planner) adoptConfiguredArbitrator(endPoint string) {
 	set := command.SetArbitrator{EndPoint: endPoint, Configured: endPoint}
-	if known := p.v.Arbitrator; endPoint != "" && endPoint != known.EndPoint {
-		a, ok := p.f.Probed[endPoint]
-		if !ok || p.now.Sub(a.At) > maxMissedReports*p.f.Interval {
+	if known := p.view.Arbitrator; endPoint != "" && endPoint != known.EndPoint {
+		a, ok := p.facts.Probed[endPoint]
+		if !ok || p.now.Sub(a.At) > maxMissedReports*p.facts.Interval {
 			p.tasks = append(p.tasks, Task{What: "change arbitrator", Waiting: "the arbitrator " + endPoint + " is unreachable"})
 			p.addAction(ProbeArbitrator{endPoint})
 			return

@@ -14,10 +14,10 @@ import (
 func (p *planner) definitions() {
 	busy := map[[2]string]bool{}
 	aligning := map[string]bool{}
-	for _, d := range p.v.Definitions {
+	for _, d := range p.view.Definitions {
 		aligning[d.Database] = aligning[d.Database] || len(d.Align) > 0
 	}
-	for _, d := range p.v.Definitions {
+	for _, d := range p.view.Definitions {
 		switch name := [2]string{d.Database, d.Table}; {
 		case len(d.Align) > 0:
 			p.align(d)
@@ -34,13 +34,13 @@ func (p *planner) definitions() {
 
 // define plans the next steps of one definition.
 func (p *planner) define(d meta.Definition) {
-	db, _ := p.v.Database(d.Database)
+	db, _ := p.view.Database(d.Database)
 	if db.Split.Phase == meta.Sealed {
 		p.addDefinitionTask(d, 0, "the database is switching to new vgroups")
 		return
 	}
 	first := db.Groups[d.First]
-	refusal, done := p.f.Defined[DefinitionStep{d.Number, first}]
+	refusal, done := p.facts.Defined[DefinitionStep{d.Number, first}]
 	switch {
 	case !done && d.Delete == (meta.Moment{}): // a delayed DELETE would remove rows that other vgroups accept meanwhile
 		p.sendDefinition(d, first, true)
@@ -50,7 +50,7 @@ func (p *planner) define(d meta.Definition) {
 		return
 	}
 	for _, g := range db.Groups {
-		if _, done := p.f.Defined[DefinitionStep{d.Number, g}]; !done {
+		if _, done := p.facts.Defined[DefinitionStep{d.Number, g}]; !done {
 			p.sendDefinition(d, g, false)
 			first = 0
 		}
@@ -62,7 +62,7 @@ func (p *planner) define(d meta.Definition) {
 
 // align asks the first vgroup of an Align definition to execute it for all of them.
 func (p *planner) align(d meta.Definition) {
-	if _, done := p.f.Defined[DefinitionStep{d.Number, d.Align[0]}]; done {
+	if _, done := p.facts.Defined[DefinitionStep{d.Number, d.Align[0]}]; done {
 		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
 	} else {
 		p.sendDefinition(d, d.Align[0], true)
@@ -71,14 +71,14 @@ func (p *planner) align(d meta.Definition) {
 
 // sendDefinition sends d to vgroup n if that has a leader.
 func (p *planner) sendDefinition(d meta.Definition, n id.Group, first bool) {
-	g, _ := p.v.Group(n)
-	if _, _, led := p.f.leader(p.now, p.v, g); !led {
+	g, _ := p.view.Group(n)
+	if _, _, led := p.facts.leader(p.now, p.view, g); !led {
 		p.addDefinitionTask(d, n, "vgroup %d has no master; the statement resumes automatically once it has one", n)
 		return
 	}
 	p.addDefinitionTask(d, n, "")
-	p.addAction(ApplyDefinition{Group: n, Order: DefinitionRequest{
-		Number: d.Number, Floor: p.v.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
+	p.addAction(ApplyDefinition{Group: n, Request: DefinitionRequest{
+		Number: d.Number, Floor: p.view.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
 		Merge: d.Merge, Date: d.Date, Align: d.Align,
 	}})
 }

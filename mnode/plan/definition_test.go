@@ -39,7 +39,7 @@ func (w *testCluster) applyDefinition(a ApplyDefinition) {
 		fmt.Fprintf(w.log, "%s: no answer\n", a.Key()) // the leader was lost after its last report
 		return
 	}
-	s, o := w.vgroup(a.Group), a.Order
+	s, o := w.vgroup(a.Group), a.Request
 	refusal, again := s.done[o.Number]
 	switch verb, name, _ := strings.Cut(string(o.Text), " "); {
 	case again, verb == "delete":

@@ -20,12 +20,12 @@ import (
 // moveDnodes records address changes. A dnode is identified by its directory, not by its address
 // (R31). An address that another member still reports from is not reassigned.
 func (p *planner) moveDnodes() {
-	for _, d := range p.v.Dnodes {
-		r, ok := p.f.Fresh(p.now, d.ID)
+	for _, d := range p.view.Dnodes {
+		r, ok := p.facts.Fresh(p.now, d.ID)
 		if !ok || d.Dropped || r.UUID != d.UUID || r.EndPoint == "" || r.EndPoint == d.EndPoint {
 			continue
 		}
-		if _, there := p.f.ConfirmedAt(p.now, p.v, r.EndPoint); !there {
+		if _, there := p.facts.ConfirmedAt(p.now, p.view, r.EndPoint); !there {
 			p.addAction(Propose{command.MoveDnode{UUID: d.UUID, EndPoint: r.EndPoint}})
 		}
 	}
@@ -34,11 +34,11 @@ func (p *planner) moveDnodes() {
 // restoreDnodes adds a task for each dnode that is waiting for a new directory. If the old
 // directory returns, it cancels the restore, because that directory has the data.
 func (p *planner) restoreDnodes() {
-	for _, d := range p.v.Live() {
+	for _, d := range p.view.Live() {
 		if !d.Restoring {
 			continue
 		}
-		if r, ok := p.f.Fresh(p.now, d.ID); ok && r.UUID == d.UUID && p.f.Linked[d.UUID] {
+		if r, ok := p.facts.Fresh(p.now, d.ID); ok && r.UUID == d.UUID && p.facts.Linked[d.UUID] {
 			p.addAction(Propose{command.KeepDnode{Dnode: d.ID}})
 			continue
 		}
@@ -48,11 +48,11 @@ func (p *planner) restoreDnodes() {
 
 // dropDnodes completes the drop of every dnode that no longer belongs to any group.
 func (p *planner) dropDnodes() {
-	for _, d := range p.v.Dnodes {
+	for _, d := range p.view.Dnodes {
 		if !d.Dropping {
 			continue
 		}
-		if g, busy := p.v.GroupOn(d.ID); busy {
+		if g, busy := p.view.GroupOn(d.ID); busy {
 			p.tasks = append(p.tasks, Task{Group: g, Dnode: d.ID, What: taskDrop, Waiting: fmt.Sprintf("dnode %d is still a member of group %d", d.ID, g)})
 			continue
 		}
@@ -79,13 +79,13 @@ const (
 // watchDnodes records when dnodes go offline and removes those that stay offline for longer than
 // offlineThreshold.
 func (p *planner) watchDnodes() {
-	threshold := p.f.OfflineThreshold
-	for _, d := range p.v.Live() {
+	threshold := p.facts.OfflineThreshold
+	for _, d := range p.view.Live() {
 		if d.UUID.IsZero() || d.Dropping || threshold <= 0 {
 			continue
 		}
-		silent := p.f.silenceOf(p.now, d)
-		_, there := p.f.Fresh(p.now, d.ID)
+		silent := p.facts.silenceOf(p.now, d)
+		_, there := p.facts.Fresh(p.now, d.ID)
 		switch {
 		case there && !d.OfflineSince.IsZero():
 			p.addAction(Propose{command.MarkOffline{Dnode: d.ID}})
@@ -105,7 +105,7 @@ func (p *planner) removeOverdue(d meta.Dnode, silent time.Duration) {
 		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: TaskRemove, Waiting: why})
 		return
 	}
-	if silent > min(minSilence, p.f.OfflineThreshold/10) {
+	if silent > min(minSilence, p.facts.OfflineThreshold/10) {
 		p.addAction(Propose{command.DropDnode{Dnode: d.ID, Overdue: true}})
 	}
 }
@@ -113,27 +113,27 @@ func (p *planner) removeOverdue(d meta.Dnode, silent time.Duration) {
 // removalBlocker returns the reason the replicas of d cannot be rebuilt elsewhere, or "" if they can.
 func (p *planner) removalBlocker(d meta.Dnode) string {
 	others := 0
-	for _, x := range p.v.Live() {
-		if x.ID != d.ID && p.f.usable(p.now, x) {
+	for _, x := range p.view.Live() {
+		if x.ID != d.ID && p.facts.usable(p.now, x) {
 			others++
 		}
 	}
 	if others < 2 {
 		return "fewer than two other hosts are available to hold its replicas"
 	}
-	for _, g := range p.v.Groups {
+	for _, g := range p.view.Groups {
 		m, on := g.MemberOnDnode(d.ID)
 		if !on || m.Leaving || g.State == meta.Dropping {
 			continue
 		}
-		if others < p.v.DesiredReplicas(g) {
+		if others < p.view.DesiredReplicas(g) {
 			return fmt.Sprintf("its replica of vgroup %d cannot be moved to another host", g.ID)
 		}
-		if _, _, led := p.f.leader(p.now, p.v, g); !led {
-			return noLeaderMessage(p.v, g.ID) + " without it"
+		if _, _, led := p.facts.leader(p.now, p.view, g); !led {
+			return noLeaderMessage(p.view, g.ID) + " without it"
 		}
 	}
-	if command.CheckDroppable(p.v, d) != nil {
+	if command.CheckDroppable(p.view, d) != nil {
 		return "too few hosts would remain for the REPLICA setting of a database"
 	}
 	return ""
@@ -149,24 +149,24 @@ const (
 // drain transfers leadership away from a drained dnode, regardless of the balance setting. The
 // dnode remains a voter, so it can still take over from a failed host.
 func (p *planner) drain() {
-	if p.v.Drain.Dnode == 0 {
+	if p.view.Drain.Dnode == 0 {
 		return
 	}
 	leads := map[id.Host]int{}
 	var drained []meta.Group
-	for _, g := range p.v.Groups {
-		if _, d, led := p.f.leader(p.now, p.v, g); led && g.State == meta.Formed {
+	for _, g := range p.view.Groups {
+		if _, d, led := p.facts.leader(p.now, p.view, g); led && g.State == meta.Formed {
 			leads[d.ID]++
-			if p.v.Drained(d.ID) {
+			if p.view.Drained(d.ID) {
 				drained = append(drained, g)
 			}
 		}
 	}
 	for _, g := range drained {
 		if len(g.Data()) > 1 {
-			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.v.Drain.Dnode, What: taskDrain, Waiting: p.transferFromDrained(g, leads)})
+			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.view.Drain.Dnode, What: taskDrain, Waiting: p.transferFromDrained(g, leads)})
 		}
-		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.v.EligibleHosts()) <= 2 {
+		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.view.EligibleHosts()) <= 2 {
 			return // move the mnode first, or the other groups would return to its host (R44)
 		}
 	}
@@ -175,14 +175,14 @@ func (p *planner) drain() {
 // transferFromDrained transfers leadership of g to the eligible host that leads the fewest groups.
 // It returns the wait reason for the task.
 func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (waiting string) {
-	report, from, _ := p.f.leader(p.now, p.v, g)
+	report, from, _ := p.facts.leader(p.now, p.view, g)
 	eligible := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
 	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle {
 		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
 	}
 	to := slices.MinFunc(eligible, func(a, b meta.Member) int { return leads[a.Dnode] - leads[b.Dnode] })
 	leads[to.Dnode]++
-	if p.now.Sub(p.f.Transferred[g.ID]) >= drainRetryInterval {
+	if p.now.Sub(p.facts.Transferred[g.ID]) >= drainRetryInterval {
 		p.addAction(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
 	}
 	return fmt.Sprintf("waiting for dnode %d to become master", to.Dnode)
@@ -190,9 +190,9 @@ func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (wait
 
 // canTakeOver reports whether m can take over leadership and keep it.
 func (p *planner) canTakeOver(report GroupReport, m meta.Member) bool {
-	d, _ := p.v.Dnode(m.Dnode)
-	badDisk := slices.ContainsFunc(p.f.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure)
-	return inSync(report, m) && p.reachable(m) && p.f.usable(p.now, d) && !badDisk
+	d, _ := p.view.Dnode(m.Dnode)
+	badDisk := slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure)
+	return inSync(report, m) && p.reachable(m) && p.facts.usable(p.now, d) && !badDisk
 }
 
 // A healthy dnode that is being dropped is evacuated at the same throttled rate as balancing. The
@@ -200,11 +200,11 @@ func (p *planner) canTakeOver(report GroupReport, m meta.Member) bool {
 
 const evacuationThrottledReason = "vgroups are moved off a healthy dnode one at a time, with a pause after each"
 
-// throttledEvacuation reports whether a vgroup has all t replicas and needs another only because a
+// throttledEvacuation reports whether a vgroup has all target replicas and needs another only because a
 // dnode is being dropped.
-func (p *planner) throttledEvacuation(g meta.Group, t int) bool {
-	lacking := func(m meta.Member) bool { return m.Joining || p.v.DirectoryLost(m) || !p.reachable(m) }
-	return needsEvacuation(p.v, g) && len(g.Data()) >= t && !slices.ContainsFunc(g.Data(), lacking)
+func (p *planner) throttledEvacuation(g meta.Group, target int) bool {
+	lacking := func(m meta.Member) bool { return m.Joining || p.view.DirectoryLost(m) || !p.reachable(m) }
+	return needsEvacuation(p.view, g) && len(g.Data()) >= target && !slices.ContainsFunc(g.Data(), lacking)
 }
 
 // tryStartEvacuation reports whether a throttled evacuation may start its move now. Only the first
@@ -212,7 +212,7 @@ func (p *planner) throttledEvacuation(g meta.Group, t int) bool {
 func (p *planner) tryStartEvacuation() bool {
 	first := !p.evacuationTried
 	p.evacuationTried = true
-	return first && !p.f.evacuating(p.now, p.v) && !p.f.Balance.inMovePause(p.now)
+	return first && !p.facts.evacuating(p.now, p.view) && !p.facts.Balance.inMovePause(p.now)
 }
 
 // needsEvacuation reports whether a vgroup has a replica on a dnode that is being dropped.

@@ -123,7 +123,7 @@ func (f *Facts) evacuating(now time.Time, v *meta.View) bool {
 // balanceInput returns the input to package balance for round r, including the leaders and the
 // pins that keep replicas and leaders in place.
 func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.Cluster {
-	c := f.cluster(v)
+	c := f.balanceCluster(v)
 	for i := range c.Groups {
 		out := &c.Groups[i]
 		g, _ := v.Group(out.ID)
@@ -143,19 +143,19 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.
 	return c
 }
 
-// plan returns the remaining moves of round r.
-func (f *Facts) plan(now time.Time, v *meta.View, r meta.Round) []balance.Move {
+// remainingMoves returns the remaining moves of round r.
+func (f *Facts) remainingMoves(now time.Time, v *meta.View, r meta.Round) []balance.Move {
 	if r.Leaders {
 		return balance.PlanLeaders(f.balanceInput(now, v, r))
 	}
 	return balance.Plan(f.balanceInput(now, v, r))
 }
 
-func (f *Facts) layout(v *meta.View) *balance.Layout { return balance.NewLayout(f.cluster(v)) }
+func (f *Facts) layout(v *meta.View) *balance.Layout { return balance.NewLayout(f.balanceCluster(v)) }
 
-// cluster converts the remaining dnodes and their groups to the input of package balance. Sizes
+// balanceCluster converts the remaining dnodes and their groups to the input of package balance. Sizes
 // change slowly, so it uses the last report regardless of its age.
-func (f *Facts) cluster(v *meta.View) (c balance.Cluster) {
+func (f *Facts) balanceCluster(v *meta.View) (c balance.Cluster) {
 	for _, d := range v.Dnodes {
 		if d.CanHoldReplicas() {
 			c.Hosts = append(c.Hosts, balance.Host{ID: d.ID, Site: d.Labels.Site, Rack: d.Labels.Rack, Disk: f.disk(d.ID), Drained: v.Drained(d.ID)})

@@ -15,9 +15,9 @@ import (
 
 // failovers merges the leader changes reported by hosts and proposes new or changed records.
 func (p *planner) failovers() {
-	list := slices.Clone(p.v.Failovers)
-	for _, d := range p.v.Dnodes {
-		r, ok := p.f.Fresh(p.now, d.ID)
+	list := slices.Clone(p.view.Failovers)
+	for _, d := range p.view.Dnodes {
+		r, ok := p.facts.Fresh(p.now, d.ID)
 		if !ok {
 			continue
 		}
@@ -26,7 +26,7 @@ func (p *planner) failovers() {
 		}
 	}
 	for i, f := range list {
-		r, ok := p.f.Fresh(p.now, f.From)
+		r, ok := p.facts.Fresh(p.now, f.From)
 		if !ok {
 			continue
 		}
@@ -40,7 +40,7 @@ func (p *planner) failovers() {
 		}
 	}
 	for _, f := range list {
-		if i := meta.FailoverIndex(p.v.Failovers, f.Name); i < 0 || !sameFailover(p.v.Failovers[i], f) {
+		if i := meta.FailoverIndex(p.view.Failovers, f.Name); i < 0 || !sameFailover(p.view.Failovers[i], f) {
 			p.addAction(Propose{command.NoteFailover{Failover: f}})
 		}
 	}
@@ -55,9 +55,9 @@ func (p *planner) mergeFailover(list []meta.Failover, to meta.Dnode, c consensus
 	if len(list) >= meta.MaxFailovers && c.At.Before(list[0].At) {
 		return list // already evicted from the list
 	}
-	from, _ := p.v.DnodeOf(c.From)
+	from, _ := p.view.DnodeOf(c.From)
 	f := meta.Failover{Name: c.Leadership, From: from.ID, To: to.ID, At: c.At, LastContact: c.Heard}
-	if h, ok := p.f.Hosts[from.ID]; ok {
+	if h, ok := p.facts.Hosts[from.ID]; ok {
 		f.Boot = h.Report.Boot
 	}
 	return append(list, withNewLeaderReport(f, c))
@@ -81,7 +81,7 @@ func withOldLeaderReport(f meta.Failover, d consensus.Deposition) meta.Failover 
 	if f.From == f.To {
 		return f
 	}
-	f.Stood = d.StalledFor
+	f.StalledFor = d.StalledFor
 	switch f.Cause {
 	case consensus.CauseSilent, consensus.CauseKilled, consensus.CauseUnknown:
 		f.Cause = d.Cause
@@ -97,7 +97,7 @@ func matchesDeposition(f meta.Failover, from id.Host, d consensus.Deposition) bo
 func sameFailover(f, o meta.Failover) bool {
 	ended := slices.Equal(f.Ended, o.Ended)
 	return ended && f.At.Equal(o.At) && f.LastContact.Equal(o.LastContact) && f.Name == o.Name && f.Groups == o.Groups && f.From == o.From && f.To == o.To && f.Cause == o.Cause &&
-		f.Mode == o.Mode && f.Detection == o.Detection && f.Vote == o.Vote && f.FirstWrite == o.FirstWrite && f.Stood == o.Stood &&
+		f.Mode == o.Mode && f.Detection == o.Detection && f.Vote == o.Vote && f.FirstWrite == o.FirstWrite && f.StalledFor == o.StalledFor &&
 		f.Boot == o.Boot && f.OldLeaderReported == o.OldLeaderReported
 }
 

@@ -149,7 +149,7 @@ func TestFailoverIsRecordedOnce(t *testing.T) {
 	if n := w.plan(); n != 0 || len(w.v.Failovers) != 1 {
 		t.Errorf("a new master proposed %d more records, and there are %d", n, len(w.v.Failovers))
 	}
-	if f := w.last(); f.FirstWrite != time.Second || f.Stood != time.Second || f.Cause != consensus.CauseFrozen || f.Boot != 11 {
+	if f := w.last(); f.FirstWrite != time.Second || f.StalledFor != time.Second || f.Cause != consensus.CauseFrozen || f.Boot != 11 {
 		t.Errorf("got %+v", f)
 	}
 	if err := w.v.Check(); err != nil {

@@ -14,12 +14,12 @@ import (
 // reports, enrolls or retires the witness (the arbitrator's membership in the group), and then
 // proposes the next state.
 
-// create advances a group from Creating to Formed (R40). That requires a passive replica on every
+// createGroup advances a group from Creating to Formed (R40). That requires a passive replica on every
 // data host and the witness record at the arbitrator. If a member is unreachable, the group is
 // placed again without it. The group is still empty, and missing members are added later as usual.
-func (p *planner) create(g meta.Group) {
+func (p *planner) createGroup(g meta.Group) {
 	if slices.ContainsFunc(g.Members, p.unavailable) {
-		hosts, _ := p.f.AvailableHosts(p.now, p.v)
+		hosts, _ := p.facts.AvailableHosts(p.now, p.view)
 		if len(hosts) == 0 {
 			p.addTask(g, "create vgroup", "no data host is reachable")
 			return
@@ -31,9 +31,9 @@ func (p *planner) create(g meta.Group) {
 	for _, m := range g.Members {
 		switch {
 		case m.UUID.IsZero():
-			p.addTask(g, "create vgroup", "the arbitrator %s has never responded", p.v.Arbitrator.EndPoint)
+			p.addTask(g, "create vgroup", "the arbitrator %s has never responded", p.view.Arbitrator.EndPoint)
 			return
-		case m.Witness && !p.f.Enrolled[Enrollment{g.ID, m.Replica, m.UUID}]:
+		case m.Witness && !p.facts.Enrolled[Enrollment{g.ID, m.Replica, m.UUID}]:
 			p.enroll(g, "create vgroup", Enrollment{g.ID, m.Replica, m.UUID})
 			return
 		case !m.Witness && !p.confirmed(g, m):
@@ -47,8 +47,8 @@ func (p *planner) create(g meta.Group) {
 
 // placeAgain proposes new hosts for a group that was never formed.
 func (p *planner) placeAgain(g meta.Group, hosts []id.Host) {
-	p.layout().Remove(p.f.balanceGroup(p.v, g))
-	hosts = p.layout().Place(balance.Group{}, p.v.DesiredReplicas(g), candidates(hosts))
+	p.layout().Remove(p.facts.balanceGroup(p.view, g))
+	hosts = p.layout().Place(balance.Group{}, p.view.DesiredReplicas(g), candidates(hosts))
 	p.addAction(Propose{command.PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.mustOmitWitness(g)}})
 }
 
@@ -56,23 +56,23 @@ func (p *planner) placeAgain(g meta.Group, hosts []id.Host) {
 // for more than maxMissedReports status intervals.
 func (p *planner) unavailable(m meta.Member) bool {
 	if m.Witness {
-		return m.UUID != p.v.Arbitrator.UUID || p.f.arbitratorSilent(p.now, p.v, m.Created)
+		return m.UUID != p.view.Arbitrator.UUID || p.facts.arbitratorSilent(p.now, p.view, m.Created)
 	}
-	d, _ := p.v.Dnode(m.Dnode)
-	return p.lost(m) || p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
+	d, _ := p.view.Dnode(m.Dnode)
+	return p.lost(m) || p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval
 }
 
 // mustOmitWitness reports whether a new group must start without its witness because the arbitrator is
 // unreachable.
 func (p *planner) mustOmitWitness(g meta.Group) bool {
 	w, has := g.Witness()
-	return has && p.f.arbitratorSilent(p.now, p.v, w.Created)
+	return has && p.facts.arbitratorSilent(p.now, p.view, w.Created)
 }
 
 // confirmed reports whether the host of m has reported a running replica with the expected ID and
 // epoch.
 func (p *planner) confirmed(g meta.Group, m meta.Member) bool {
-	r, ok := p.f.Fresh(p.now, m.Dnode)
+	r, ok := p.facts.Fresh(p.now, m.Dnode)
 	if !ok || r.UUID != m.UUID {
 		return false
 	}
@@ -80,9 +80,9 @@ func (p *planner) confirmed(g meta.Group, m meta.Member) bool {
 	return has && report.Self == m.Replica && report.Epoch == g.Epoch && report.Fault == ""
 }
 
-// drop removes a dropped group: first its replicas, then the arbitrator's record, then its
+// dropGroup removes a dropped group: first its replicas, then the arbitrator's record, then its
 // metadata.
-func (p *planner) drop(g meta.Group) {
+func (p *planner) dropGroup(g meta.Group) {
 	for _, m := range g.Members {
 		if !m.Witness && !p.lost(m) && !p.removed(g, m) {
 			p.addTask(g, "drop vgroup", "waiting for dnode %d to remove its replica", m.Dnode)
@@ -91,7 +91,7 @@ func (p *planner) drop(g meta.Group) {
 	}
 	for _, m := range g.Members {
 		if m.Witness && !p.ensureRetired(g, m) {
-			p.addTask(g, "drop vgroup", "waiting for the arbitrator %s to remove its record", p.v.Arbitrator.EndPoint)
+			p.addTask(g, "drop vgroup", "waiting for the arbitrator %s to remove its record", p.view.Arbitrator.EndPoint)
 			return
 		}
 	}
@@ -102,13 +102,13 @@ func (p *planner) drop(g meta.Group) {
 // lost reports whether there is no point in waiting for the host of m: its directory is lost, or it
 // is offline and being dropped.
 func (p *planner) lost(m meta.Member) bool {
-	d, _ := p.v.Dnode(m.Dnode)
-	return p.v.DirectoryLost(m) || d.Dropping && p.f.silenceOf(p.now, d) > maxMissedReports*p.f.Interval
+	d, _ := p.view.Dnode(m.Dnode)
+	return p.view.DirectoryLost(m) || d.Dropping && p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval
 }
 
 // removed reports whether the host of m has processed the drop of g and no longer has the replica.
 func (p *planner) removed(g meta.Group, m meta.Member) bool {
-	r, ok := p.f.Fresh(p.now, m.Dnode)
+	r, ok := p.facts.Fresh(p.now, m.Dnode)
 	if !ok || r.UUID != m.UUID || uint64(r.Done) < g.DropIndex {
 		return false
 	}

@@ -21,16 +21,16 @@ import (
 // change (R22). It waits until learners have caught up (R23), the witness is enrolled (R39) and the
 // leader is a member that stays (R21).
 func (p *planner) reconcileMembers(g meta.Group) {
-	report, host, led := p.f.leader(p.now, p.v, g)
+	report, host, led := p.facts.leader(p.now, p.view, g)
 	if !led {
 		p.leaderless(g)
 		return
 	}
-	t := p.targetReplicas(g)
-	if p.syncVoters(g, report) || p.cancelJoin(g, report, host, t) || p.deleteLeavingMembers(g) || p.addMissingReplica(g, t) {
+	target := p.targetReplicas(g)
+	if p.syncVoters(g, report) || p.cancelJoin(g, report, host, target) || p.deleteLeavingMembers(g) || p.addMissingReplica(g, target) {
 		return
 	}
-	want, ready := p.voters(g, report, host, t)
+	want, ready := p.voters(g, report, host, target)
 	if !ready {
 		return
 	}
@@ -49,7 +49,7 @@ func (p *planner) reconcileMembers(g meta.Group) {
 
 // removeUnneededWitness removes a joining witness from a group whose voter count is odd and will stay odd.
 func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
-	if slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.Joining || p.v.MustLeave(m) }) {
+	if slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.Joining || p.view.MustLeave(m) }) {
 		return
 	}
 	for _, m := range g.Members {
@@ -57,7 +57,7 @@ func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
 			continue
 		}
 		if !p.noChangeInFlight(g) || !p.ensureRetired(g, m) {
-			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.v, m.UUID))
+			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.view, m.UUID))
 			return
 		}
 		p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: m.Replica}})
@@ -67,7 +67,7 @@ func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
 // noChangeInFlight reports whether all membership changes of g that this master or its predecessor
 // requested have finished or timed out.
 func (p *planner) noChangeInFlight(g meta.Group) bool {
-	return p.now.Sub(p.f.Began) > ActionTimeout && p.now.Sub(p.f.Changing[g.ID]) > ActionTimeout
+	return p.now.Sub(p.facts.Began) > ActionTimeout && p.now.Sub(p.facts.Changing[g.ID]) > ActionTimeout
 }
 
 // quorumReachable reports whether a majority of want is reachable. Otherwise a change to want
@@ -85,17 +85,17 @@ func (p *planner) quorumReachable(want []meta.Member) bool {
 // arbitratorReachable reports whether the arbitrator that holds witness m is reachable. It compares
 // UUIDs, because a different directory at the same address cannot vote for m.
 func (p *planner) arbitratorReachable(m meta.Member) bool {
-	return p.f.Linked[m.UUID] || m.UUID == p.f.Arbitrator.UUID && p.now.Sub(p.f.Arbitrator.At) <= maxMissedReports*p.f.Interval
+	return p.facts.Linked[m.UUID] || m.UUID == p.facts.Arbitrator.UUID && p.now.Sub(p.facts.Arbitrator.At) <= maxMissedReports*p.facts.Interval
 }
 
 // leaderless adds a task for a leaderless group that has pending changes or has lost all replicas.
 func (p *planner) leaderless(g meta.Group) {
 	data := g.Data()
 	switch {
-	case !p.v.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.v.DirectoryLost(m) }):
+	case !p.view.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.view.DirectoryLost(m) }):
 		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
-	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving || p.v.MustLeave(m) }):
-		p.addTask(g, "change members", "%s", noLeaderMessage(p.v, g.ID))
+	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving || p.view.MustLeave(m) }):
+		p.addTask(g, "change members", "%s", noLeaderMessage(p.view, g.ID))
 	}
 }
 
@@ -132,14 +132,14 @@ func (p *planner) syncVoters(g meta.Group, report GroupReport) bool {
 // replaced, the replica count was lowered, the move was cancelled, or the host is offline and
 // another is available. It first waits until no pending change can still promote the member (see
 // noChangeInFlight).
-func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode, t int) bool {
-	extra := len(p.staying(g)) - t
+func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode, target int) bool {
+	extra := len(p.staying(g)) - target
 	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
 		m := g.Members[i]
 		switch {
 		case !m.Joining:
 			continue
-		case m.Witness && m.UUID != p.v.Arbitrator.UUID, p.v.MustLeave(m):
+		case m.Witness && m.UUID != p.view.Arbitrator.UUID, p.view.MustLeave(m):
 		case m.Witness, g.Move.HasTarget(m):
 			continue
 		case extra > 0, p.replaceable(g, m):
@@ -163,9 +163,9 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 // replaceable reports whether the host of a joining member has been offline for newReplicaTimeout and
 // another host is available. A member on a restored dnode is never replaced.
 func (p *planner) replaceable(g meta.Group, m meta.Member) bool {
-	d, _ := p.v.Dnode(m.Dnode)
-	restored := slices.ContainsFunc(g.Data(), func(x meta.Member) bool { return x.Dnode == d.ID && p.v.DirectoryLost(x) })
-	return !restored && p.f.silenceOf(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.v.Live(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
+	d, _ := p.view.Dnode(m.Dnode)
+	restored := slices.ContainsFunc(g.Data(), func(x meta.Member) bool { return x.Dnode == d.ID && p.view.DirectoryLost(x) })
+	return !restored && p.facts.silenceOf(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.view.Live(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
 }
 
 // deleteLeavingMembers deletes a former member once every remaining data replica has applied its
@@ -183,7 +183,7 @@ func (p *planner) deleteLeavingMembers(g meta.Group) bool {
 			}
 		}
 		if m.Witness && !p.ensureRetired(g, m) {
-			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.v, m.UUID))
+			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.view, m.UUID))
 			continue
 		}
 		p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: m.Replica}})
@@ -194,7 +194,7 @@ func (p *planner) deleteLeavingMembers(g meta.Group) bool {
 
 // appliedRemoval reports whether the configuration applied by member at no longer contains removed.
 func (p *planner) appliedRemoval(g meta.Group, at, removed meta.Member) bool {
-	r, ok := p.f.Fresh(p.now, at.Dnode)
+	r, ok := p.facts.Fresh(p.now, at.Dnode)
 	if !ok || r.UUID != at.UUID {
 		return false
 	}
@@ -223,7 +223,7 @@ func voterChange(report GroupReport, want []meta.Member) (consensus.Change, bool
 // ensureWitness adds and enrolls the witness of g. It returns true once the witness may become a voter. A
 // wiped arbitrator gets a new replica ID (R23, R29).
 func (p *planner) ensureWitness(g meta.Group) (meta.Member, bool) {
-	arb := p.v.Arbitrator
+	arb := p.view.Arbitrator
 	if arb.UUID.IsZero() {
 		p.addTask(g, "add arbitrator", "the arbitrator %s has never responded", arb.EndPoint)
 		return meta.Member{}, false
@@ -234,10 +234,10 @@ func (p *planner) ensureWitness(g meta.Group) (meta.Member, bool) {
 		return meta.Member{}, false
 	}
 	switch e := (Enrollment{g.ID, w.Replica, w.UUID}); {
-	case w.Joining && p.f.Retired[e]: // retired before it was needed again
+	case w.Joining && p.facts.Retired[e]: // retired before it was needed again
 		p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: w.Replica}})
 		return meta.Member{}, false
-	case w.Joining && !p.f.Enrolled[e]:
+	case w.Joining && !p.facts.Enrolled[e]:
 		p.enroll(g, "add arbitrator", e)
 		return meta.Member{}, false
 	}
@@ -246,10 +246,10 @@ func (p *planner) ensureWitness(g meta.Group) (meta.Member, bool) {
 
 // enroll asks the arbitrator to enroll e and adds the task that waits for the confirmation.
 func (p *planner) enroll(g meta.Group, what string, e Enrollment) {
-	p.addTask(g, what, "waiting for the arbitrator %s to confirm", p.v.Arbitrator.EndPoint)
-	if p.f.ArbitratorFull[e] {
+	p.addTask(g, what, "waiting for the arbitrator %s to confirm", p.view.Arbitrator.EndPoint)
+	if p.facts.ArbitratorFull[e] {
 		t := &p.tasks[len(p.tasks)-1]
-		t.ArbitratorFull, t.Waiting = true, fmt.Sprintf("the arbitrator %s is full: run tarbitrator status on its machine for the remedy", p.v.Arbitrator.EndPoint)
+		t.ArbitratorFull, t.Waiting = true, fmt.Sprintf("the arbitrator %s is full: run tarbitrator status on its machine for the remedy", p.view.Arbitrator.EndPoint)
 	}
 	p.addAction(Enroll{Enrollment: e})
 }
@@ -259,9 +259,9 @@ func (p *planner) enroll(g meta.Group, what string, e Enrollment) {
 // whose record is never used again.
 func (p *planner) ensureRetired(g meta.Group, m meta.Member) bool {
 	e := Enrollment{g.ID, m.Replica, m.UUID}
-	reached := m.UUID == p.v.Arbitrator.UUID ||
-		p.f.Linked[m.UUID] && slices.ContainsFunc(p.v.Former, func(a meta.Arbitrator) bool { return a.UUID == m.UUID })
-	if m.UUID.IsZero() || p.f.Retired[e] || !reached {
+	reached := m.UUID == p.view.Arbitrator.UUID ||
+		p.facts.Linked[m.UUID] && slices.ContainsFunc(p.view.Former, func(a meta.Arbitrator) bool { return a.UUID == m.UUID })
+	if m.UUID.IsZero() || p.facts.Retired[e] || !reached {
 		return true
 	}
 	p.addAction(Enroll{Enrollment: e, Retire: true})

@@ -132,25 +132,25 @@ func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Fact
 
 // placer chooses the hosts of new vgroups within their supportVnodes.
 type placer struct {
-	f      *Facts
+	facts  *Facts
 	layout *balance.Layout
 	hosts  []id.Host       // available hosts
 	load   map[id.Host]int // replicas, including those placed so far
 }
 
 func (f *Facts) placer(v *meta.View, hosts []id.Host) *placer {
-	return &placer{f: f, layout: f.layout(v), hosts: hosts, load: v.ReplicaCounts()}
+	return &placer{facts: f, layout: f.layout(v), hosts: hosts, load: v.ReplicaCounts()}
 }
 
 // place chooses the hosts of one vgroup. It skips full hosts, and fails if the vgroup would get
 // fewer replicas because of that.
 func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
-	full := func(n id.Host) bool { return !p.f.quota(n).allowsVnodes(p.load[n] + 1) }
+	full := func(n id.Host) bool { return !p.facts.quota(n).allowsVnodes(p.load[n] + 1) }
 	free := slices.DeleteFunc(slices.Clone(p.hosts), full)
 	if len(free) < min(replicas, len(p.hosts)) {
 		n := p.hosts[slices.IndexFunc(p.hosts, full)]
 		return nil, meta.Errorf(meta.CodeOutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
-			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see docs/reference/limitations.md#limits-on-tables-and-vgroups", n, p.f.quota(n).MaxVnodes)
+			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see docs/reference/limitations.md#limits-on-tables-and-vgroups", n, p.facts.quota(n).MaxVnodes)
 	}
 	chosen := p.layout.Place(g, replicas, candidates(free))
 	for _, n := range chosen {

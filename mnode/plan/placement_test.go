@@ -116,7 +116,7 @@ func TestSplitWithinQuota(t *testing.T) {
 		}
 	}
 	report(Quota{MaxCatalogBytes: total / 2, CatalogBytes: tables})
-	if p := (&planner{now: w.now, v: w.v, f: &w.facts}); p.exhaustedResource(w.splitDB()) == "" {
+	if p := (&planner{now: w.now, view: w.v, facts: &w.facts}); p.exhaustedResource(w.splitDB()) == "" {
 		t.Error("the split continues at twice the limit")
 	}
 }

@@ -16,8 +16,8 @@ import (
 // planner accumulates the actions and tasks of one call to Plan.
 type planner struct {
 	now     time.Time
-	v       *meta.View
-	f       *Facts
+	view    *meta.View
+	facts   *Facts
 	placed  *balance.Layout // see layout
 	actions []Action
 	tasks   []Task
@@ -31,16 +31,16 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	if v.Cluster.ID == 0 {
 		return nil, nil
 	}
-	p := &planner{now: now, v: v, f: f}
-	p.arbitrator()
+	p := &planner{now: now, view: v, facts: f}
+	p.updateArbitrator()
 	p.moveDnodes()
 	p.restoreDnodes()
 	for _, g := range v.Groups {
 		switch g.State {
 		case meta.Creating:
-			p.create(g)
+			p.createGroup(g)
 		case meta.Dropping:
-			p.drop(g)
+			p.dropGroup(g)
 		case meta.Formed:
 			if g.IsMoving() {
 				p.move(g)
@@ -55,8 +55,8 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	p.drain()
 	p.failovers()
 	p.watchDnodes()
-	p.secret()
-	p.level()
+	p.finishSecretChange()
+	p.raiseLevel()
 	p.balance()
 	return p.actions, p.tasks
 }
@@ -71,7 +71,7 @@ func (p *planner) addTask(g meta.Group, what, waiting string, args ...any) {
 // lazily, because most plans place nothing.
 func (p *planner) layout() *balance.Layout {
 	if p.placed == nil {
-		p.placed = p.f.layout(p.v)
+		p.placed = p.facts.layout(p.view)
 	}
 	return p.placed
 }

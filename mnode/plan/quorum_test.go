@@ -28,7 +28,7 @@ func TestQuorumReachable(t *testing.T) {
 			Interval: time.Second, Arbitrator: ArbitratorResponse{UUID: c.answers, At: t0.Add(-c.ago)}, Linked: map[id.UUID]bool{uuidW: c.linked},
 			Hosts: map[id.Host]ReceivedReport{1: {At: t0, Report: Report{Dnode: 1, UUID: uuidA}}},
 		}
-		p := planner{now: t0, v: &meta.View{}, f: &f}
+		p := planner{now: t0, view: &meta.View{}, facts: &f}
 		if got := p.quorumReachable(want); got != c.carried {
 			t.Errorf("%s, one data host offline: got %v, want %v", c.name, got, c.carried)
 		}

@@ -155,13 +155,13 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 	f := Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: report}}, Defined: map[DefinitionStep]*meta.Error{}}
 	var orders []string
 	for range 3 {
-		p := &planner{now: t0, v: v, f: &f}
+		p := &planner{now: t0, view: v, facts: &f}
 		p.definitions()
 		for _, a := range p.actions {
 			switch a := a.(type) {
 			case ApplyDefinition:
-				orders = append(orders, fmt.Sprint(a.Order.Text, a.Order.Align, a.Group))
-				f.Defined[DefinitionStep{a.Order.Number, a.Group}] = nil
+				orders = append(orders, fmt.Sprint(a.Request.Text, a.Request.Align, a.Group))
+				f.Defined[DefinitionStep{a.Request.Number, a.Group}] = nil
 			case Propose:
 				applyCommand(a.Command, v, t0)
 			}

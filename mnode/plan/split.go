@@ -31,7 +31,7 @@ const (
 )
 
 func (p *planner) splits() {
-	for _, db := range p.v.Databases {
+	for _, db := range p.view.Databases {
 		if db.Split.Phase != meta.NoSplit {
 			task := splitTask(db, p.now)
 			task.Waiting = p.split(db)
@@ -58,11 +58,11 @@ func (p *planner) split(db meta.Database) (waitReason string) {
 	lasted := p.now.Sub(s.Since).Abs() // the clock of another master may be ahead
 	if s.Phase == meta.Switched {
 		for _, n := range db.Groups {
-			if _, _, led := p.f.leader(p.now, p.v, existingGroup(p.v, n)); !led {
+			if _, _, led := p.facts.leader(p.now, p.view, existingGroup(p.view, n)); !led {
 				return fmt.Sprintf("the new vgroup %d has no master: the old vgroups are kept until it has one", n)
 			}
 		}
-		if min(lasted, p.now.Sub(p.f.Began)) >= supersededRetention {
+		if min(lasted, p.now.Sub(p.facts.Began)) >= supersededRetention {
 			step(meta.NoSplit, "")
 		}
 		return fmt.Sprintf("%d new vgroups are in service; the old ones are dropped after a minute", len(db.Groups))
@@ -87,9 +87,9 @@ func (p *planner) split(db meta.Database) (waitReason string) {
 	switch pause := sealTimeout << min(s.Seals, maxSealDoublings); {
 	case blocker != "", behind != "":
 		return cmp.Or(blocker, behind)
-	case p.v.Drain != meta.Drain{}:
+	case p.view.Drain != meta.Drain{}:
 		return "a machine is drained: the switch waits for tnode undrain"
-	case p.v.HasPendingDefinition(db.Name):
+	case p.view.HasPendingDefinition(db.Name):
 		return "a super table statement is still in progress"
 	case s.Seals > 0 && lasted < pause:
 		return fmt.Sprintf("switch attempt %d was aborted; retrying after %s", s.Seals, pause)
@@ -103,7 +103,7 @@ func (p *planner) split(db meta.Database) (waitReason string) {
 func (p *planner) shippingStatus(db meta.Database) (behind string, final bool) {
 	final = true
 	for _, n := range db.Groups {
-		report, _, _ := p.f.leader(p.now, p.v, existingGroup(p.v, n))
+		report, _, _ := p.facts.leader(p.now, p.view, existingGroup(p.view, n))
 		s := report.Shipped
 		final = final && s.Final && s.Round == db.Split.Round
 		switch {
@@ -122,19 +122,19 @@ func (p *planner) shippingStatus(db meta.Database) (behind string, final bool) {
 // switchBlocker returns the reason a switch is unsafe, or "" if it is safe. It is unsafe if it
 // would reduce redundancy, or if one more failure would leave the database sealed.
 func (p *planner) switchBlocker(db meta.Database) string {
-	if why := sealRisk(p.v, db); why != "" {
+	if why := sealRisk(p.view, db); why != "" {
 		return why
 	}
 	for _, n := range slices.Concat(db.Split.Groups, db.Groups, []id.Group{id.Mnode}) {
-		g := existingGroup(p.v, n)
-		report, _, led := p.f.leader(p.now, p.v, g)
+		g := existingGroup(p.view, n)
+		report, _, led := p.facts.leader(p.now, p.view, g)
 		if !led {
 			return fmt.Sprintf("vgroup %d has no master yet", n)
 		}
-		if len(g.Data()) < p.v.DesiredReplicas(g) {
+		if len(g.Data()) < p.view.DesiredReplicas(g) {
 			return fmt.Sprintf("vgroup %d is missing a replica", n)
 		}
-		if w, has := g.Witness(); len(g.Data())%2 == 0 && p.v.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorReachable(w)) {
+		if w, has := g.Witness(); len(g.Data())%2 == 0 && p.view.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorReachable(w)) {
 			return fmt.Sprintf("vgroup %d has no available arbitrator", n)
 		}
 		for _, m := range g.Data() {
@@ -166,8 +166,8 @@ func existingGroup(v *meta.View, n id.Group) meta.Group {
 // memory, and "" otherwise.
 func (p *planner) exhaustedResource(db meta.Database) string {
 	for _, n := range db.Split.Groups {
-		for _, m := range existingGroup(p.v, n).Data() {
-			if r, ok := p.f.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
+		for _, m := range existingGroup(p.view, n).Data() {
+			if r, ok := p.facts.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
 				return fmt.Sprintf("dnode %d has only %d MiB left on its disk", m.Dnode, r.FreeBytes>>20)
 			} else if ok && r.Quota.overrun() {
 				return fmt.Sprintf("the tables on dnode %d exceed its catalogMemory of %d MiB", m.Dnode, r.Quota.MaxCatalogBytes>>20)

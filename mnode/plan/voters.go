@@ -21,38 +21,38 @@ const caughtUpEntries = 50
 
 // staying returns the data members that will remain in g, including joining ones.
 func (p *planner) staying(g meta.Group) []meta.Member {
-	return slices.DeleteFunc(g.Data(), p.v.MustLeave)
+	return slices.DeleteFunc(g.Data(), p.view.MustLeave)
 }
 
 // targetReplicas returns the number of data replicas that g should have now. The mnode group grows to
 // NumOfMnodes, limited by the available hosts.
 func (p *planner) targetReplicas(g meta.Group) int {
 	if g.ID != id.Mnode {
-		return p.v.DesiredReplicas(g)
+		return p.view.DesiredReplicas(g)
 	}
 	if g.IsMoving() {
 		return len(g.Move.Hosts)
 	}
 	available := len(p.staying(g))
-	for _, d := range p.v.Live() {
+	for _, d := range p.view.Live() {
 		if p.canAddReplica(g, d) || p.needsRebuild(g, d) {
 			available++
 		}
 	}
 	voting := slices.DeleteFunc(p.staying(g), func(m meta.Member) bool { return m.Joining })
-	return min(max(p.f.NumOfMnodes, len(voting)), available)
+	return min(max(p.facts.NumOfMnodes, len(voting)), available)
 }
 
 // canAddReplica reports whether a dnode may be given a replica of g now.
 func (p *planner) canAddReplica(g meta.Group, d meta.Dnode) bool {
-	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID && !p.v.DirectoryLost(m) })
-	return !taken && p.f.usable(p.now, d)
+	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID && !p.view.DirectoryLost(m) })
+	return !taken && p.facts.usable(p.now, d)
 }
 
 // eligibleWhenReady reports whether d could take a replica of g if it were ready.
 func (p *planner) eligibleWhenReady(g meta.Group, d meta.Dnode) bool {
 	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID })
-	return !taken && !d.Dropping && !d.Restoring && !d.UUID.IsZero() && !p.f.usable(p.now, d)
+	return !taken && !d.Dropping && !d.Restoring && !d.UUID.IsZero() && !p.facts.usable(p.now, d)
 }
 
 // needsRebuild reports whether d has lost its replica of g and has no replacement member yet.
@@ -61,7 +61,7 @@ func (p *planner) needsRebuild(g meta.Group, d meta.Dnode) bool {
 	for _, m := range g.Members {
 		switch {
 		case m.Witness || m.Dnode != d.ID:
-		case !p.v.DirectoryLost(m):
+		case !p.view.DirectoryLost(m):
 			return false
 		case !m.Leaving:
 			lost = true
@@ -70,14 +70,14 @@ func (p *planner) needsRebuild(g meta.Group, d meta.Dnode) bool {
 	return lost && !d.Dropping
 }
 
-// addMissingReplica adds one member to a group with fewer than t replicas, and reports whether it did. It
+// addMissingReplica adds one member to a group with fewer than target replicas, and reports whether it did. It
 // prefers a dnode that has lost its replica; otherwise package balance chooses the host.
-func (p *planner) addMissingReplica(g meta.Group, t int) bool {
-	if len(p.staying(g)) >= t {
+func (p *planner) addMissingReplica(g meta.Group, target int) bool {
+	if len(p.staying(g)) >= target {
 		return false
 	}
 	var hosts []id.Host
-	for _, d := range p.v.Live() {
+	for _, d := range p.view.Live() {
 		rebuild := p.needsRebuild(g, d)
 		if rebuild && !p.canAddReplica(g, d) {
 			p.addTask(g, "add replica", "waiting for dnode %d to report", d.ID)
@@ -92,31 +92,31 @@ func (p *planner) addMissingReplica(g meta.Group, t int) bool {
 		}
 	}
 	if len(hosts) == 0 {
-		if offline := slices.IndexFunc(p.v.Live(), func(d meta.Dnode) bool { return p.eligibleWhenReady(g, d) }); offline >= 0 {
-			d := p.v.Live()[offline]
+		if offline := slices.IndexFunc(p.view.Live(), func(d meta.Dnode) bool { return p.eligibleWhenReady(g, d) }); offline >= 0 {
+			d := p.view.Live()[offline]
 			p.addTask(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online", d.ID, d.EndPoint, g.ID)
 			return false
 		}
 		p.addTask(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or add one with CREATE DNODE; use RESTORE DNODE only if a directory is permanently lost", g.ID)
 		return false
 	}
-	if p.throttledEvacuation(g, t) && !p.tryStartEvacuation() {
+	if p.throttledEvacuation(g, target) && !p.tryStartEvacuation() {
 		p.addTask(g, "add replica", evacuationThrottledReason)
 		return false
 	}
-	group := p.f.balanceGroup(p.v, g)
+	group := p.facts.balanceGroup(p.view, g)
 	group.Hosts = meta.HostsOf(p.staying(g))
-	d, _ := p.v.Dnode(p.layout().Place(group, 1, candidates(hosts))[0])
+	d, _ := p.view.Dnode(p.layout().Place(group, 1, candidates(hosts))[0])
 	p.addAction(Propose{command.AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
 	return true
 }
 
 // voters returns the members that should vote in g now. If ready is false, some of them are not
 // prepared yet, and voters has planned the steps that prepare them.
-func (p *planner) voters(g meta.Group, report GroupReport, leader meta.Dnode, t int) (want []meta.Member, ready bool) {
-	keep, leave := p.partitionMembers(g, report, leader, t)
+func (p *planner) voters(g meta.Group, report GroupReport, leader meta.Dnode, target int) (want []meta.Member, ready bool) {
+	keep, leave := p.partitionMembers(g, report, leader, target)
 	// Departing members stay until enough replacements have caught up (R23).
-	n := min(max(t-len(keep), 0), len(leave))
+	n := min(max(target-len(keep), 0), len(leave))
 	keep, leave = append(keep, leave[:n]...), leave[n:]
 	if g.IsMoving() && len(leave) > 0 && !p.remainingInSync(g, report, keep) {
 		return nil, false
@@ -130,7 +130,7 @@ func (p *planner) voters(g meta.Group, report GroupReport, leader meta.Dnode, t 
 		}
 		keep = append(keep, leave[i])
 	}
-	if len(keep)%2 == 1 || p.v.Arbitrator.EndPoint == "" {
+	if len(keep)%2 == 1 || p.view.Arbitrator.EndPoint == "" {
 		return keep, len(keep) > 0
 	}
 	w, ok := p.ensureWitness(g)
@@ -144,16 +144,16 @@ func (p *planner) voters(g meta.Group, report GroupReport, leader meta.Dnode, t 
 // may leave. leave starts with the members whose dnode is being dropped or has lost its directory,
 // ordered leader first and then reachable ones. Surplus voters follow. A joining member is in
 // neither list until it has caught up.
-func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta.Dnode, t int) (keep, leave []meta.Member) {
+func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta.Dnode, target int) (keep, leave []meta.Member) {
 	var joined []meta.Member
 	for _, m := range g.Data() {
 		switch {
-		case m.Joining && p.v.MustLeave(m):
+		case m.Joining && p.view.MustLeave(m):
 		case m.Joining:
 			if p.caughtUp(g, report, leader, m) {
 				joined = append(joined, m)
 			}
-		case p.v.MustLeave(m):
+		case p.view.MustLeave(m):
 			leave = append(leave, m)
 		default:
 			keep = append(keep, m)
@@ -162,7 +162,7 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 	slices.SortStableFunc(leave, func(a, b meta.Member) int {
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), -compareBool(p.reachable(a), p.reachable(b)))
 	})
-	if n := max(t-len(joined), 1); len(keep) > n {
+	if n := max(target-len(joined), 1); len(keep) > n {
 		var others []meta.Member
 		keep, others = p.trimVoters(g, keep, n, report, leader)
 		leave = append(leave, others...)
@@ -182,7 +182,7 @@ func (p *planner) trimVoters(g meta.Group, list []meta.Member, n int, report Gro
 			among[i].Rank = 2*among[i].Rank + compareBool(flaw, false)
 		}
 	}
-	group := p.f.balanceGroup(p.v, g)
+	group := p.facts.balanceGroup(p.view, g)
 	p.layout().Remove(group)
 	group.Hosts = nil
 	stay := p.layout().Place(group, n, among)
@@ -209,7 +209,7 @@ func compareBool(a, b bool) int {
 
 // reachable reports whether the directory of m has sent a fresh report.
 func (p *planner) reachable(m meta.Member) bool {
-	r, ok := p.f.Fresh(p.now, m.Dnode)
+	r, ok := p.facts.Fresh(p.now, m.Dnode)
 	return ok && r.UUID == m.UUID
 }
 
@@ -221,7 +221,7 @@ func inSync(report GroupReport, m meta.Member) bool {
 
 // successor returns a voter that can take over leadership.
 func (p *planner) successor(keep []meta.Member, report GroupReport) (meta.Member, bool) {
-	if i := slices.IndexFunc(keep, func(m meta.Member) bool { return inSync(report, m) && p.reachable(m) && !p.v.Drained(m.Dnode) }); i >= 0 {
+	if i := slices.IndexFunc(keep, func(m meta.Member) bool { return inSync(report, m) && p.reachable(m) && !p.view.Drained(m.Dnode) }); i >= 0 {
 		return keep[i], true
 	}
 	return meta.Member{}, false

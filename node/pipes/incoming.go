@@ -47,13 +47,13 @@ type handshake struct {
 // RecordHandshake records a greeting from an authorized stream of another cluster.
 func (s *Streams) RecordHandshake(h replication.Hello) {
 	h.Stream.Sink = s.host.Origin()
-	g := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
+	hs := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.mu.handshakes) >= maxHandshakes {
 		clear(s.mu.handshakes)
 	}
-	s.mu.handshakes[h.Stream] = g
+	s.mu.handshakes[h.Stream] = hs
 }
 
 func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (list []incomingCheckpoint) {
@@ -65,32 +65,32 @@ func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (li
 	return list
 }
 
-// sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
+// sources returns one row per incoming stream. It uses the stream's newest checkpoint, because cp
 // vgroup that received no rows in recent batches is updated later.
 func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
 	checkpoints, handshakes := map[vnode.StreamID]incomingCheckpoint{}, map[vnode.StreamID]handshake{}
 	for _, r := range s.reports {
-		for _, a := range r.Incoming {
-			if was := checkpoints[a.Stream]; cmp.Or(cmp.Compare(a.Index, was.Index), a.At.Compare(was.At)) > 0 {
-				checkpoints[a.Stream] = a
+		for _, cp := range r.Incoming {
+			if was := checkpoints[cp.Stream]; cmp.Or(cmp.Compare(cp.Index, was.Index), cp.At.Compare(was.At)) > 0 {
+				checkpoints[cp.Stream] = cp
 			}
 		}
-		for _, g := range r.Handshakes {
-			if g.At.After(handshakes[g.Stream].At) {
-				handshakes[g.Stream] = g
+		for _, hs := range r.Handshakes {
+			if hs.At.After(handshakes[hs.Stream].At) {
+				handshakes[hs.Stream] = hs
 			}
 		}
 	}
-	for stream, g := range handshakes { // a stream that waits for a dropped database has no checkpoint here
-		if _, exists := s.view.Database(g.Database); !exists && checkpoints[stream].Database == "" && now.Sub(g.At) < waitingTimeout {
-			checkpoints[stream] = incomingCheckpoint{Stream: stream, Database: g.Database}
+	for stream, hs := range handshakes { // cp stream that waits for cp dropped database has no checkpoint here
+		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[stream].Database == "" && now.Sub(hs.At) < waitingTimeout {
+			checkpoints[stream] = incomingCheckpoint{Stream: stream, Database: hs.Database}
 		}
 	}
-	for stream, a := range checkpoints {
-		g := handshakes[stream]
+	for stream, cp := range checkpoints {
+		hs := handshakes[stream]
 		list = append(list, client.PipeSource{
-			Pipe: g.Pipe, Cluster: clusterName(g.Cluster), From: g.From, Database: a.Database, Vgroup: uint32(stream.Group),
-			Current: uint64(a.Index), Delivered: a.At, Connected: now.Sub(g.At) < connectedTimeout,
+			Pipe: hs.Pipe, Cluster: clusterName(hs.Cluster), From: hs.From, Database: cp.Database, Vgroup: uint32(stream.Group),
+			Current: uint64(cp.Index), Delivered: cp.At, Connected: now.Sub(hs.At) < connectedTimeout,
 		})
 	}
 	slices.SortFunc(list, func(a, b client.PipeSource) int {

@@ -128,10 +128,10 @@ func (s *Streams) memoryReport(q reportRequest) report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := report{Pipes: map[uint64]progress{}, Handshakes: slices.Collect(maps.Values(s.mu.handshakes))}
-	for number, l := range s.mu.stats {
-		p := progress{Totals: l.last(time.Since(s.began), q.Window), Users: l.usersErr}
+	for number, stats := range s.mu.stats {
+		p := progress{Totals: stats.last(time.Since(s.began), q.Window), Users: stats.usersErr}
 		if q.Tasks {
-			p.Tasks = slices.Clone(l.tasks)
+			p.Tasks = slices.Clone(stats.tasks)
 		}
 		r.Pipes[number] = p
 	}
@@ -140,16 +140,16 @@ func (s *Streams) memoryReport(q reportRequest) report {
 
 func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (list []stream) {
 	for _, p := range view.PipesOf(database) {
-		d := s.jobKeyOf(view, database, v, p)
-		x := stream{Key: d.Key, Term: d.term, From: s.endPoint}
+		key := s.jobKeyOf(view, database, v, p)
+		x := stream{Key: key.Key, Term: key.term, From: s.endPoint}
 		// Ignore a sender that was started before the last change of its pipe.
-		if sender, runs := s.senders.Load(d); runs && p.Runs(database) {
+		if sender, runs := s.senders.Load(key); runs && p.Runs(database) {
 			x.Status = sender.(*replication.Sender).Status()
 		} else {
 			x.Status = replication.StatusOf(v, p.Number)
 		}
 		if x.Joined {
-			x.Budget = s.host.RetentionBudget(d.Group, max(x.Current, v.RetentionPin(p.Number).After))
+			x.Budget = s.host.RetentionBudget(key.Group, max(x.Current, v.RetentionPin(p.Number).After))
 		}
 		x.Failure.Text, x.Skip.Reason = sanitize(x.Failure.Text, maxReason), sanitize(x.Skip.Reason, maxReason)
 		list = append(list, x)

@@ -89,10 +89,10 @@ func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.D
 }
 
 // hasStream reports whether the View still has a stream.
-func (s *Streams) hasStream(d jobKey, database string) bool {
+func (s *Streams) hasStream(key jobKey, database string) bool {
 	view := s.host.View()
 	return slices.ContainsFunc(view.PipesOf(database), func(p mnode.Pipe) bool {
-		return p.Runs(database) && s.jobKeyOf(view, database, d.v, p) == d
+		return p.Runs(database) && s.jobKeyOf(view, database, key.vnode, p) == key
 	})
 }
 

@@ -82,7 +82,7 @@ type pipeStats struct {
 // vgroup's set of pipes. Without a vgroup, it replicates users. The zero key runs watch.
 type jobKey struct {
 	Key
-	v        *vnode.Vnode
+	vnode    *vnode.Vnode
 	term     id.Term
 	origin   id.Cluster
 	settings string // other settings whose change restarts the job
@@ -135,14 +135,14 @@ func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, w
 		return
 	}
 	if !pipesUpToDate(v, pipes) {
-		wanted[jobKey{v: v}] = func(ctx context.Context) { s.updatePipesLoop(ctx, v, db.Name) }
+		wanted[jobKey{vnode: v}] = func(ctx context.Context) { s.updatePipesLoop(ctx, v, db.Name) }
 	}
 	for _, p := range pipes {
 		if !p.Runs(db.Name) {
 			continue
 		}
-		d := s.jobKeyOf(view, db.Name, v, p)
-		wanted[d] = func(ctx context.Context) { s.runStream(ctx, d, view, db, p) }
+		key := s.jobKeyOf(view, db.Name, v, p)
+		wanted[key] = func(ctx context.Context) { s.runStream(ctx, key, view, db, p) }
 	}
 }
 
@@ -190,30 +190,30 @@ func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database stri
 	}
 }
 
-func (s *Streams) runStream(ctx context.Context, d jobKey, view *mnode.View, db mnode.Database, p mnode.Pipe) {
+func (s *Streams) runStream(ctx context.Context, key jobKey, view *mnode.View, db mnode.Database, p mnode.Pipe) {
 	client := s.clientOf(view, p)
 	defer client.Close()
 	sender := replication.NewSender(replication.Config{
 		Hello: replication.Hello{
 			Pipe: p.Name, Cluster: view.Cluster.ID, From: s.endPoint, Database: db.Name, Options: db.Options,
-			Stream: vnode.StreamID{Source: d.origin, Group: d.Group, Pipe: d.Pipe},
+			Stream: vnode.StreamID{Source: key.origin, Group: key.Group, Pipe: key.Pipe},
 		},
 		Pipe:  p,
-		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != d.Key }),
-		Vnode: d.v, Groups: db.Groups, Sink: streamSink{client, s, d}, Throttle: s.host.Throttle, Now: s.host.Now,
+		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != key.Key }),
+		Vnode: key.vnode, Groups: db.Groups, Sink: streamSink{client, s, key}, Throttle: s.host.Throttle, Now: s.host.Now,
 		ObserveClock: s.host.ObserveClock,
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {
-			return s.host.Committed(ctx, d.Group, after, bytes)
+			return s.host.Committed(ctx, key.Group, after, bytes)
 		},
 		Done: func(t replication.Task) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.statsLocked(p.Number).record(time.Since(s.began), db.Name, d.Group, t)
+			s.statsLocked(p.Number).record(time.Since(s.began), db.Name, key.Group, t)
 		},
-		Log: s.log.With("pipe", p.Name, "database", db.Name, "group", d.Group),
+		Log: s.log.With("pipe", p.Name, "database", db.Name, "group", key.Group),
 	})
-	s.senders.Store(d, sender)
-	defer s.senders.Delete(d)
+	s.senders.Store(key, sender)
+	defer s.senders.Delete(key)
 	sender.Run(ctx)
 }
 

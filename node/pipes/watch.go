@@ -61,8 +61,8 @@ func (s *Streams) watch(ctx context.Context) {
 // from when it was first raised.
 func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
 	for _, p := range s.view.Pipes {
-		add := func(code alarm.Code, what, next string) {
-			f := alarm.Finding{Code: code, Object: "pipe " + p.Name, Description: what, Action: next}
+		add := func(code alarm.Code, description, action string) {
+			f := alarm.Finding{Code: code, Object: "pipe " + p.Name, Description: description, Action: action}
 			same := func(o alarm.Finding) bool { return o.Code == code && o.Object == f.Object }
 			if i := slices.IndexFunc(before, same); i >= 0 && code == alarm.ClockSkew {
 				f = before[i]
@@ -81,7 +81,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 	return found
 }
 
-func (x *stream) addFindings(now time.Time, p mnode.Pipe, database string, add func(code alarm.Code, what, next string)) {
+func (x *stream) addFindings(now time.Time, p mnode.Pipe, database string, add func(code alarm.Code, description, action string)) {
 	switch {
 	case x.Stopped():
 		add(alarm.StreamStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))

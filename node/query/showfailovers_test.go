@@ -25,7 +25,7 @@ func TestFailoverColumns(t *testing.T) {
 		Detection: 600 * time.Millisecond, Vote: 70 * time.Millisecond, FirstWrite: 800 * time.Millisecond,
 	}
 	hung := killed
-	hung.Cause, hung.Stood = consensus.CauseDiskHung, 500*time.Millisecond
+	hung.Cause, hung.StalledFor = consensus.CauseDiskHung, 500*time.Millisecond
 	start := killed
 	start.From, start.Cause, start.Mode, start.FirstWrite = 0, consensus.CauseStart, consensus.ModeUnknown, 0
 	for _, c := range []struct {

@@ -35,9 +35,9 @@ type Loss struct {
 
 // witnesses maps each arbitrator that is a member of a local group to one addressed message for
 // each of its replicas.
-func (r *StoppedHost) witnesses() map[id.UUID][]peer.Message {
+func (h *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 	list := map[id.UUID][]peer.Message{}
-	for _, g := range r.groups {
+	for _, g := range h.groups {
 		for _, m := range g.Members {
 			if m.Witness && !m.UUID.IsZero() {
 				list[m.UUID] = append(list[m.UUID], peer.Message{Group: g.Group, To: m.Replica})
@@ -48,8 +48,8 @@ func (r *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 }
 
 // addressOf returns the last known endpoint of arbitrator u, or "".
-func (r *StoppedHost) addressOf(u id.UUID) string {
-	for _, a := range append([]mnode.Arbitrator{r.view.Arbitrator}, r.view.Former...) {
+func (h *StoppedHost) addressOf(u id.UUID) string {
+	for _, a := range append([]mnode.Arbitrator{h.view.Arbitrator}, h.view.Former...) {
 		if a.UUID == u {
 			return a.EndPoint
 		}
@@ -66,14 +66,14 @@ type witness struct {
 // queryWitnesses sends a message of the given kind to every arbitrator replica and returns the
 // responses. The accept function selects them, so that responses to earlier requests are ignored.
 // On timeout, it returns the responses so far and ErrNoArbitrator.
-func (r *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept func(peer.Message) bool) (map[witness]peer.Message, error) {
+func (h *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept func(peer.Message) bool) (map[witness]peer.Message, error) {
 	got := map[witness]peer.Message{}
 	want := 0
 	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
 	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
-	for u, replicas := range r.witnesses() {
+	for u, replicas := range h.witnesses() {
 		want += len(replicas)
 		for len(got) < want {
 			var pending []peer.Message
@@ -83,18 +83,18 @@ func (r *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept
 					pending = append(pending, m)
 				}
 			}
-			r.net.Send(u, peer.Beats, pending) // resent until it is answered
+			h.net.Send(u, peer.Beats, pending) // resent until it is answered
 			select {
 			case <-retry.C:
-			case f := <-r.frames:
-				r.responded[f.from] = true
+			case f := <-h.frames:
+				h.responded[f.from] = true
 				for _, m := range f.messages {
 					if accept(m) {
 						got[witness{m.Group, m.From}] = m
 					}
 				}
 			case <-ctx.Done():
-				return got, fmt.Errorf("%w at %s%s", ErrNoArbitrator, r.addressOf(u), r.linkError(u))
+				return got, fmt.Errorf("%w at %s%s", ErrNoArbitrator, h.addressOf(u), h.linkError(u))
 			}
 		}
 	}
@@ -103,18 +103,18 @@ func (r *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept
 
 // Losses returns a Loss for every group. If an arbitrator does not respond, it returns the list
 // together with an error.
-func (r *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
-	positions, err := r.queryWitnesses(ctx, peer.KindPosition, func(m peer.Message) bool {
+func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
+	positions, err := h.queryWitnesses(ctx, peer.KindPosition, func(m peer.Message) bool {
 		return m.Kind == peer.KindPosition || m.Kind == peer.KindRefusal
 	})
 	var list []Loss
-	for _, g := range r.groups {
-		known, _ := r.view.Group(g.Group)
-		l := Loss{Group: g.Group, Database: known.Database, Dropped: r.view.InTrash(g.Group), Kept: g.Last.Index}
+	for _, g := range h.groups {
+		known, _ := h.view.Group(g.Group)
+		l := Loss{Group: g.Group, Database: known.Database, Dropped: h.view.InTrash(g.Group), Kept: g.Last.Index}
 		l.count(g, positions)
 		list = append(list, l)
 	}
-	return addRemoteGroups(list, r.view, r.record.Identity().UUID), err
+	return addRemoteGroups(list, h.view, h.record.Identity().UUID), err
 }
 
 // addRemoteGroups adds and marks the groups that have no complete replica on this host, as happens

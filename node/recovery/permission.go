@@ -37,19 +37,19 @@ type arbitrator struct {
 //
 // All hosts ask in the same order, so that two hosts never each get permission from half of the
 // arbitrators.
-func (r *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
+func (h *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 	var list []arbitrator
 	add := func(a arbitrator) {
 		if !a.uuid.IsZero() && !slices.ContainsFunc(list, func(x arbitrator) bool { return x.uuid == a.uuid }) {
 			list = append(list, a)
 		}
 	}
-	for u := range r.witnesses() {
-		add(arbitrator{uuid: u, addr: r.addressOf(u), seats: r.seats(u)})
+	for u := range h.witnesses() {
+		add(arbitrator{uuid: u, addr: h.addressOf(u), seats: h.seats(u)})
 	}
-	add(arbitrator{uuid: r.view.Arbitrator.UUID, addr: r.view.Arbitrator.EndPoint})
+	add(arbitrator{uuid: h.view.Arbitrator.UUID, addr: h.view.Arbitrator.EndPoint})
 	for _, a := range slices.Clone(list) {
-		add(arbitrator{uuid: r.identifyArbitrator(ctx, a.addr), addr: a.addr, rank: 1})
+		add(arbitrator{uuid: h.identifyArbitrator(ctx, a.addr), addr: a.addr, rank: 1})
 	}
 	slices.SortFunc(list, func(a, b arbitrator) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), slices.Compare(a.uuid[:], b.uuid[:]))
@@ -58,14 +58,14 @@ func (r *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 }
 
 // identifyArbitrator returns the directory UUID of the arbitrator at addr, or zero if none answers.
-func (r *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UUID {
+func (h *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UUID {
 	if addr == "" {
 		return id.UUID{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
-	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // cannot fail for a map of strings
-	reply, err := r.net.CallAddr(ctx, addr, r.enrol, "cluster.lookup", body)
+	body, _ := json.Marshal(map[string]string{"end_point": h.config.EndPoint()}) // cannot fail for a map of strings
+	reply, err := h.net.CallAddr(ctx, addr, h.enrol, "cluster.lookup", body)
 	var response struct{ Witness string }
 	if err != nil || json.Unmarshal(reply, &response) != nil {
 		return id.UUID{}
@@ -74,13 +74,13 @@ func (r *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UU
 	if err != nil {
 		return id.UUID{} // a data host
 	}
-	r.responded[u] = true // it is alive, even if the operator declares it lost
+	h.responded[u] = true // it is alive, even if the operator declares it lost
 	return u
 }
 
 // seats returns an arbitrator's replicas in the groups that have been formed.
-func (r *StoppedHost) seats(witness id.UUID) (list []peer.Seat) {
-	for _, g := range r.groups {
+func (h *StoppedHost) seats(witness id.UUID) (list []peer.Seat) {
+	for _, g := range h.groups {
 		for _, m := range g.Members {
 			if g.Formed && m.Witness && m.UUID == witness {
 				list = append(list, peer.Seat{Group: g.Group, Replica: m.Replica})
@@ -98,15 +98,15 @@ type Overrides struct {
 
 // Fence obtains permission for the recovery from every arbitrator. It takes a few seconds, because
 // other hosts may be about to connect. The error wraps ErrSuperseded or ErrNoArbitrator if an
-// assertion in w could override it. Call Connect first.
-func (r *StoppedHost) Fence(ctx context.Context, w Overrides) error {
-	if why := r.record.StaleReason(); why != "" && !w.OthersLost { // a peer rejected it while it was running
+// assertion in o could override it. Call Connect first.
+func (h *StoppedHost) Fence(ctx context.Context, o Overrides) error {
+	if why := h.record.StaleReason(); why != "" && !o.OthersLost { // a peer rejected it while it was running
 		return fmt.Errorf("%w: this directory was %s", ErrSuperseded, why)
 	}
-	r.overrides = r.overrides || w.OthersLost
-	for _, a := range r.arbitrators {
-		err := r.askPermission(ctx, a, w.OthersLost)
-		if w.ArbitratorLost && errors.Is(err, ErrNoArbitrator) {
+	h.overrides = h.overrides || o.OthersLost
+	for _, a := range h.arbitrators {
+		err := h.askPermission(ctx, a, o.OthersLost)
+		if o.ArbitratorLost && errors.Is(err, ErrNoArbitrator) {
 			continue
 		}
 		if err != nil {
@@ -117,8 +117,8 @@ func (r *StoppedHost) Fence(ctx context.Context, w Overrides) error {
 }
 
 // askPermission polls one arbitrator until it grants or denies permission, or times out.
-func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLost bool) error {
-	identity := r.record.Identity()
+func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLost bool) error {
+	identity := h.record.Identity()
 	ask := peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{
 		Witness: a.uuid, Dnode: identity.Dnode, At: uint64(time.Now().Unix()), OthersLost: othersLost, Seats: a.seats,
 	}}
@@ -131,17 +131,17 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			// An arbitrator that predates this request closes the connection on receiving it.
 			// Ping first, to distinguish such an arbitrator from a dead one.
 			m := peer.Message{Kind: peer.KindPing}
-			if r.responded[a.uuid] {
+			if h.responded[a.uuid] {
 				m = ask
 			}
-			r.net.Send(a.uuid, peer.Beats, []peer.Message{m})
-		case f := <-r.frames:
-			r.responded[f.from] = true
+			h.net.Send(a.uuid, peer.Beats, []peer.Message{m})
+		case f := <-h.frames:
+			h.responded[f.from] = true
 			i := slices.IndexFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindSurvivor })
 			if i < 0 || f.from != a.uuid {
 				continue
 			}
-			switch err := r.permissionError(a, f.messages[i]); {
+			switch err := h.permissionError(a, f.messages[i]); {
 			case f.messages[i].Survivor.Permission == peer.RetryLater:
 				timeout.Reset(arbitratorTimeout)
 			case othersLost && errors.Is(err, ErrSuperseded): // a late response to an earlier request
@@ -149,10 +149,10 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 				return err
 			}
 		case <-timeout.C:
-			if r.responded[a.uuid] {
-				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: if it runs an older version than this program, upgrade it; otherwise check its log", a.addr, r.linkError(a.uuid))
+			if h.responded[a.uuid] {
+				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: if it runs an older version than this program, upgrade it; otherwise check its log", a.addr, h.linkError(a.uuid))
 			}
-			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, r.linkError(a.uuid))
+			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, h.linkError(a.uuid))
 		case <-ctx.Done():
 			return fmt.Errorf("ask the arbitrator at %s for permission: %w", a.addr, context.Cause(ctx))
 		}
@@ -160,8 +160,8 @@ func (r *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 }
 
 // linkError returns the connection error for u as a parenthesized suffix, or "" if there is none.
-func (r *StoppedHost) linkError(u id.UUID) string {
-	for _, l := range r.net.Links() {
+func (h *StoppedHost) linkError(u id.UUID) string {
+	for _, l := range h.net.Links() {
 		if l.Remote.UUID == u && l.Err != "" {
 			return " (" + l.Err + ")"
 		}
@@ -170,15 +170,15 @@ func (r *StoppedHost) linkError(u id.UUID) string {
 }
 
 // permissionError converts an arbitrator's response to an error. It returns nil if permission is granted.
-func (r *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
+func (h *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
 	s := m.Survivor
 	other := fmt.Sprintf("dnode %d", s.Dnode)
-	if s.Dnode == r.Dnode() {
+	if s.Dnode == h.Dnode() {
 		other += fmt.Sprintf(" with a different data directory (%s)", s.Directory.Short())
 	}
 	switch s.Permission {
 	case peer.Permitted:
-		r.overrides = r.overrides || !s.Directory.IsZero()
+		h.overrides = h.overrides || !s.Directory.IsZero()
 		return nil
 	case peer.OtherAlive:
 		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)

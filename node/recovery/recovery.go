@@ -44,12 +44,12 @@ import (
 type StoppedHost struct {
 	config conf.Config
 	record *host.Record
-	log    *wal.Log
+	wal    *wal.Log
 	view   *mnode.View // as of the end of the log
 	groups []consensus.RecoveryState
 	net    *peer.Net
 	frames chan frame
-	slog   *slog.Logger
+	log    *slog.Logger
 	enrol  peer.Secret // contents of the enrolKey file; zero if none is configured
 
 	arbitrators []arbitrator
@@ -68,66 +68,66 @@ type frame struct {
 var ErrNoArbitrator = errors.New("the arbitrator is unreachable")
 
 // Open locks and reads the data directory of a stopped host. enrol is the key in the enrolKey file.
-func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (r *StoppedHost, err error) {
-	r = &StoppedHost{config: config, enrol: enrol, slog: log, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
+func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (h *StoppedHost, err error) {
+	h = &StoppedHost{config: config, enrol: enrol, log: log, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, r.Close())
+			err = errors.Join(err, h.Close())
 		}
 	}()
 	if _, err = os.Stat(config.DataDir); errors.Is(err, fs.ErrNotExist) { // do not create it, especially as root
-		return r, fmt.Errorf("there is no data directory %s: this host has never been in a cluster", config.DataDir)
+		return h, fmt.Errorf("there is no data directory %s: this host has never been in a cluster", config.DataDir)
 	}
-	if r.record, err = host.OpenRecord(config.DataDir); err != nil {
-		return r, err
+	if h.record, err = host.OpenRecord(config.DataDir); err != nil {
+		return h, err
 	}
-	if err = r.record.CheckRecoverable(); err != nil {
-		return r, err
+	if err = h.record.CheckRecoverable(); err != nil {
+		return h, err
 	}
-	if r.record.Identity().Cluster == 0 {
-		return r, errors.New("this host has never been in a cluster: there is nothing to recover")
+	if h.record.Identity().Cluster == 0 {
+		return h, errors.New("this host has never been in a cluster: there is nothing to recover")
 	}
 	files, err := wal.DirFS(filepath.Join(config.DataDir, "wal"))
 	if err != nil {
-		return r, err
+		return h, err
 	}
-	if r.log, err = wal.Open(files, wal.OptionsFor(config.DataDir)); err != nil {
-		return r, fmt.Errorf("open WAL: %w", err)
+	if h.wal, err = wal.Open(files, wal.OptionsFor(config.DataDir)); err != nil {
+		return h, fmt.Errorf("open WAL: %w", err)
 	}
-	if err = r.record.Begin(r.log.StartSequence()); err != nil {
-		return r, err
+	if err = h.record.Begin(h.wal.StartSequence()); err != nil {
+		return h, err
 	}
-	if r.groups, err = consensus.ReadRecoveryStates(r.log); err != nil {
-		return r, err
+	if h.groups, err = consensus.ReadRecoveryStates(h.wal); err != nil {
+		return h, err
 	}
-	r.view, err = r.readView()
-	return r, err
+	h.view, err = h.readView()
+	return h, err
 }
 
 // Close closes the WAL and unlocks the data directory.
-func (r *StoppedHost) Close() error {
+func (h *StoppedHost) Close() error {
 	var errs []error
-	if r.log != nil {
-		errs = append(errs, r.log.Close())
+	if h.wal != nil {
+		errs = append(errs, h.wal.Close())
 	}
-	if r.record != nil {
-		errs = append(errs, r.record.Close())
+	if h.record != nil {
+		errs = append(errs, h.record.Close())
 	}
 	return errors.Join(errs...)
 }
 
 // readView returns the metadata after applying all mnode entries in the WAL.
-func (r *StoppedHost) readView() (*mnode.View, error) {
-	g, ok := r.remains(id.Mnode)
+func (h *StoppedHost) readView() (*mnode.View, error) {
+	g, ok := h.groupState(id.Mnode)
 	if !ok {
 		return nil, errors.New("this host has no replica of the metadata, so it cannot continue alone")
 	}
-	m, err := mnode.Open(filepath.Join(r.config.DataDir, "mnode"), g.Checkpoint)
+	m, err := mnode.Open(filepath.Join(h.config.DataDir, "mnode"), g.Checkpoint)
 	if err != nil {
 		return nil, err
 	}
 	for next := m.Applied() + 1; next <= g.Last.Index; {
-		stored, err := r.log.Entries(id.Mnode, max(next, g.Checkpoint+1), g.Last.Index+1, 1<<20)
+		stored, err := h.wal.Entries(id.Mnode, max(next, g.Checkpoint+1), g.Last.Index+1, 1<<20)
 		if err != nil {
 			return nil, fmt.Errorf("read metadata: %w", err)
 		}
@@ -144,60 +144,60 @@ func (r *StoppedHost) readView() (*mnode.View, error) {
 	return m.View(), nil
 }
 
-func (r *StoppedHost) remains(g id.Group) (consensus.RecoveryState, bool) {
-	i := slices.IndexFunc(r.groups, func(x consensus.RecoveryState) bool { return x.Group == g })
+func (h *StoppedHost) groupState(g id.Group) (consensus.RecoveryState, bool) {
+	i := slices.IndexFunc(h.groups, func(x consensus.RecoveryState) bool { return x.Group == g })
 	if i < 0 {
 		return consensus.RecoveryState{}, false
 	}
-	return r.groups[i], true
+	return h.groups[i], true
 }
 
 // Lost returns the data hosts that the recovery abandons.
-func (r *StoppedHost) Lost() []mnode.Dnode {
-	return slices.DeleteFunc(r.view.Live(), func(d mnode.Dnode) bool { return d.UUID == r.record.Identity().UUID })
+func (h *StoppedHost) Lost() []mnode.Dnode {
+	return slices.DeleteFunc(h.view.Live(), func(d mnode.Dnode) bool { return d.UUID == h.record.Identity().UUID })
 }
 
 // Dnode returns this host's dnode ID.
-func (r *StoppedHost) Dnode() id.Host { return r.record.Identity().Dnode }
+func (h *StoppedHost) Dnode() id.Host { return h.record.Identity().Dnode }
 
 // Connect connects to the arbitrators and stays connected until ctx ends. It returns an error if
 // another data host answers. If done is not nil, the caller must wait for it after ctx ends.
-func (r *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err error) {
-	identity := r.record.Identity()
-	seen := host.OpenLineages(r.config.DataDir, r.slog)
-	r.net = peer.NewNet(peer.Config{
-		Key: identity.Key, Addr: r.config.EndPoint(), Lineage: r.record.Lineage(),
+func (h *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err error) {
+	identity := h.record.Identity()
+	seen := host.OpenLineages(h.config.DataDir, h.log)
+	h.net = peer.NewNet(peer.Config{
+		Key: identity.Key, Addr: h.config.EndPoint(), Lineage: h.record.Lineage(),
 		// An arbitrator with a stale directory may have forgotten an earlier permission (R30).
 		Verify: seen.Verify, OnSequence: seen.ObserveSequence,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 			select {
-			case r.frames <- frame{from.UUID, msgs}:
+			case h.frames <- frame{from.UUID, msgs}:
 			case <-ctx.Done():
 			}
 		},
-	}, identity.Peer(), r.slog)
-	r.arbitrators = r.findArbitrators(ctx)
+	}, identity.Peer(), h.log)
+	h.arbitrators = h.findArbitrators(ctx)
 	var peers []peer.Peer
-	for _, a := range r.arbitrators {
+	for _, a := range h.arbitrators {
 		if a.addr != "" {
-			peers = append(peers, peer.Peer{UUID: a.uuid, Addrs: []string{a.addr}, Arbitrator: true, AdmissionKey: r.enrol})
+			peers = append(peers, peer.Peer{UUID: a.uuid, Addrs: []string{a.addr}, Arbitrator: true, AdmissionKey: h.enrol})
 		}
 	}
-	r.net.SetPeers(peers)
-	l, err := net.Listen("tcp", r.config.Listen(r.config.ServerPort))
+	h.net.SetPeers(peers)
+	l, err := net.Listen("tcp", h.config.Listen(h.config.ServerPort))
 	if err != nil {
 		return nil, fmt.Errorf("listen on this host's port (is tnode still running?): %w", err)
 	}
 	ended := make(chan struct{})
 	var running sync.WaitGroup
-	running.Go(func() { _ = r.net.Run(ctx, l) }) // both end with ctx
+	running.Go(func() { _ = h.net.Run(ctx, l) }) // both end with ctx
 	running.Go(func() { _ = seen.Run(ctx, func() uint64 { return 0 }, nil) })
 	go func() {
 		running.Wait()
 		close(ended)
 	}()
-	for _, d := range r.Lost() {
-		if r.isReachable(ctx, d) {
+	for _, d := range h.Lost() {
+		if h.isReachable(ctx, d) {
 			return ended, fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status", d.ID, d.EndPoint)
 		}
 	}
@@ -212,41 +212,41 @@ const hostTimeout, arbitratorTimeout = 3 * time.Second, 8 * time.Second
 const retryInterval = 300 * time.Millisecond
 
 // isReachable reports whether a process responds at d's endpoint.
-func (r *StoppedHost) isReachable(ctx context.Context, d mnode.Dnode) bool {
+func (h *StoppedHost) isReachable(ctx context.Context, d mnode.Dnode) bool {
 	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
-	body, _ := json.Marshal(map[string]string{"end_point": r.config.EndPoint()}) // cannot fail for a map of strings
-	_, err := r.net.CallAddr(ctx, d.EndPoint, peer.Secret{}, "cluster.lookup", body)
+	body, _ := json.Marshal(map[string]string{"end_point": h.config.EndPoint()}) // cannot fail for a map of strings
+	_, err := h.net.CallAddr(ctx, d.EndPoint, peer.Secret{}, "cluster.lookup", body)
 	return err == nil || errors.As(err, new(*peer.CallError))
 }
 
 // Rewrite makes this host the only member of its groups. If an earlier run was interrupted, it
 // completes that run's plan.
-func (r *StoppedHost) Rewrite(now time.Time) error {
-	plan, begun := r.record.Recovery()
+func (h *StoppedHost) Rewrite(now time.Time) error {
+	plan, begun := h.record.Recovery()
 	if !begun || plan.Done {
-		command, err := mnode.RecoverCommand(r.view, r.record.Identity().UUID)
+		cmd, err := mnode.RecoverCommand(h.view, h.record.Identity().UUID)
 		if err != nil {
 			return err
 		}
-		plan = host.Recovery{At: now.UTC(), On: r.config.EndPoint(), Survivor: command.Survivor, Replicas: command.Replicas, History: r.view.NextHistory()}
-		for _, d := range r.Lost() {
+		plan = host.Recovery{At: now.UTC(), On: h.config.EndPoint(), Survivor: cmd.Survivor, Replicas: cmd.Replicas, History: h.view.NextHistory()}
+		for _, d := range h.Lost() {
 			if !d.UUID.IsZero() {
 				plan.Abandoned = append(plan.Abandoned, d.UUID)
 			}
 		}
-		if err := r.record.BeginRecovery(plan); err != nil {
+		if err := h.record.BeginRecovery(plan); err != nil {
 			return err
 		}
 	}
-	if err := r.rewriteLog(plan); err != nil {
+	if err := h.rewriteLog(plan); err != nil {
 		return err
 	}
-	return r.record.EndRecovery(r.overrides)
+	return h.record.EndRecovery(h.overrides)
 }
 
 // rewriteLog applies plan to the WAL in one write. It is idempotent.
-func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
+func (h *StoppedHost) rewriteLog(plan host.Recovery) error {
 	last, err := mnode.Envelope{
 		At: plan.At, Command: mnode.Recover{Survivor: plan.Survivor, Replicas: plan.Replicas, History: plan.History},
 	}.Encode()
@@ -255,24 +255,24 @@ func (r *StoppedHost) rewriteLog(plan host.Recovery) error {
 	}
 	var ops []wal.Op
 	for _, n := range plan.Replicas {
-		g, ok := r.remains(n.Group)
+		g, ok := h.groupState(n.Group)
 		switch {
 		case !ok:
 			return fmt.Errorf("cannot recover group %d: its replica is missing from the WAL", n.Group)
 		case g.Replica == n.To:
 			continue // the interrupted run has already rewritten it
 		case n.Group == id.Mnode:
-			ops = append(ops, g.ForceSingleMember(n.To, r.record.Identity().UUID, last))
+			ops = append(ops, g.ForceSingleMember(n.To, h.record.Identity().UUID, last))
 		default:
-			ops = append(ops, g.ForceSingleMember(n.To, r.record.Identity().UUID))
+			ops = append(ops, g.ForceSingleMember(n.To, h.record.Identity().UUID))
 		}
 	}
-	err = r.log.Append(ops)
+	err = h.wal.Append(ops)
 	if err == nil {
-		err = r.log.Flush()
+		err = h.wal.Flush()
 	}
 	if err == nil {
-		err = r.log.Sync()
+		err = h.wal.Sync()
 	}
 	if err != nil {
 		return fmt.Errorf("rewrite the WAL: %w", err)

@@ -50,10 +50,10 @@ func (s *stoppedHost) open(use func(*StoppedHost)) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if r.log, err = wal.Open(fs, wal.Options{}); err != nil {
+	if r.wal, err = wal.Open(fs, wal.Options{}); err != nil {
 		s.t.Fatal(err)
 	}
-	if r.groups, err = consensus.ReadRecoveryStates(r.log); err != nil {
+	if r.groups, err = consensus.ReadRecoveryStates(r.wal); err != nil {
 		s.t.Fatal(err)
 	}
 	me, lost := r.record.Identity().UUID, id.UUID{0xa}
@@ -66,13 +66,13 @@ func (s *stoppedHost) open(use func(*StoppedHost)) {
 
 func (s *stoppedHost) write(r *StoppedHost, ops []wal.Op) {
 	s.t.Helper()
-	if err := r.log.Append(ops); err != nil {
+	if err := r.wal.Append(ops); err != nil {
 		s.t.Fatal(err)
 	}
-	if err := r.log.Flush(); err != nil {
+	if err := r.wal.Flush(); err != nil {
 		s.t.Fatal(err)
 	}
-	if err := r.log.Sync(); err != nil {
+	if err := r.wal.Sync(); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -131,7 +131,7 @@ func TestRecoveryBeginsAHistory(t *testing.T) {
 		if err := r.Rewrite(time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		last, err := r.log.Entries(id.Mnode, 16, 17, 0)
+		last, err := r.wal.Entries(id.Mnode, 16, 17, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

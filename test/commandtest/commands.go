@@ -45,7 +45,7 @@ func All() []command.Command {
 		command.NoteFailover{Failover: meta.Failover{
 			Name: consensus.Leadership{Group: 1, Term: 7}, Groups: 2, Ended: []consensus.Leadership{{Group: 1, Term: 6}}, From: 1, To: 2,
 			At: Start, LastContact: Start, Cause: consensus.CauseFrozen, Mode: consensus.ModeAsync,
-			Detection: 1, Vote: 2, FirstWrite: 3, Stood: 4, Boot: 5, OldLeaderReported: true,
+			Detection: 1, Vote: 2, FirstWrite: 3, StalledFor: 4, Boot: 5, OldLeaderReported: true,
 		}},
 		command.CreateDatabase{Name: "demo", Options: o, Hosts: slices.Repeat([][]id.Host{{1, 2}}, o.Vgroups), Owner: "u"},
 		command.PlaceGroup{Group: 2, Epoch: 10, Hosts: []id.Host{1}, Unarbitrated: true},

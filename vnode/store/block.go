@@ -37,7 +37,7 @@ type Block struct {
 	Data        []byte        // nil if still in a file; see Reader.Load
 	Decoded     DecodedSize   // set for Add; not stored in the index
 
-	in        *fileCursor
+	cursor    *fileCursor
 	offset    int64
 	sum       uint32
 	damage    *DamageError // set in a Reader's placeholder for a damaged range
@@ -109,9 +109,9 @@ type Catalog interface {
 	// given index.
 	Garbage(b *Block, after id.Index) (int, error)
 	// Pack is a Packer that omits garbage.
-	Pack(r *Reader, of Series, emit func(*Block) error) error
+	Pack(r *Reader, series Series, emit func(*Block) error) error
 }
 
 // A Packer reads a series and emits its rows in time order, in as few blocks as it can. The Data
 // of each block is set and is valid until emit returns.
-type Packer func(r *Reader, of Series, emit func(*Block) error) error
+type Packer func(r *Reader, series Series, emit func(*Block) error) error

@@ -49,16 +49,16 @@ func (s *Store) Compact(ctx context.Context) error {
 	d := s.cfg.Disk
 	for more := true; more; {
 		select {
-		case d.merging <- struct{}{}:
+		case d.compacting <- struct{}{}:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		p := newThrottle(ctx, d.lowSpace.Load)
-		repaired, failed := s.repairOne(p)
-		compacted, err := s.compactOnce(p)
+		t := newThrottle(ctx, d.lowSpace.Load)
+		repaired, failed := s.repairOne(t)
+		compacted, err := s.compactOnce(t)
 		more = repaired || compacted
-		err = errors.Join(failed, err, s.removeDead(ctx)) // the next step may need the disk space
-		<-d.merging
+		err = errors.Join(failed, err, s.removeObsolete(ctx)) // the next step may need the disk space
+		<-d.compacting
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (s *Store) Compact(ctx context.Context) error {
 
 // compactOnce performs the most urgent compaction step, if any. The caller holds the compaction
 // token, so no other goroutine removes files.
-func (s *Store) compactOnce(p *throttle) (did bool, err error) {
+func (s *Store) compactOnce(t *throttle) (did bool, err error) {
 	s.Lock()
 	files, saved := s.files, s.saved
 	s.Unlock()
@@ -87,30 +87,30 @@ func (s *Store) compactOnce(p *throttle) (did bool, err error) {
 		return true, s.replace(expired, &writer{}, nil)
 	}
 	if scanDue {
-		if err := s.garbageScan.run(files, catalog, saved.index, lowSpace, p); err != nil {
+		if err := s.garbageScan.run(files, catalog, saved.index, lowSpace, t); err != nil {
 			return false, fmt.Errorf("scan for garbage: %w", err)
 		}
 	}
-	files, release := s.choose(files, saved, lowSpace)
+	files, release := s.chooseCompaction(files, saved, lowSpace)
 	if files == nil {
 		return false, nil
 	}
 	defer release()
-	return true, s.merge(files, catalog, saved, p)
+	return true, s.merge(files, catalog, saved, t)
 }
 
 // merge rewrites the live rows of files into one file. The files must belong to one window and be
 // ordered oldest first.
-func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *throttle) error {
-	w := s.newWriter(fileInfo{window: files[0].window, firstNumber: files[0].firstNumber, swept: saved.index})
+func (s *Store) merge(files []*file, catalog Catalog, saved *generation, t *throttle) error {
+	w := s.newWriter(fileInfo{window: files[0].window, firstNumber: files[0].firstNumber, asOf: saved.index})
 	w.limit = math.MaxInt64 // must reduce the number of files, or merging would never end
 	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst)).skipping(saved.losses)
 	defer r.Close()
 	r.sequential = true
-	of, err := r.after(0)
-	for err == nil && of != 0 {
-		if err = catalog.Pack(r, of, func(b *Block) error { return cmp.Or(w.add(b), p.step()) }); err == nil {
-			of, err = r.after(of)
+	series, err := r.nextSeries(0)
+	for err == nil && series != 0 {
+		if err = catalog.Pack(r, series, func(b *Block) error { return cmp.Or(w.add(b), t.step()) }); err == nil {
+			series, err = r.nextSeries(series)
 		}
 	}
 	if err == nil {
@@ -122,20 +122,20 @@ func (s *Store) merge(files []*file, catalog Catalog, saved *generation, p *thro
 	return s.replace(files, w, nil)
 }
 
-// choose picks the most urgent sweep or merge that fits on the disk and reserves space for it.
-func (s *Store) choose(all []*file, saved *generation, lowSpace bool) (files []*file, release func()) {
+// chooseCompaction picks the most urgent rewrite or merge that fits on the disk and reserves space for it.
+func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) (files []*file, release func()) {
 	type job struct {
 		files          []*file
 		garbage, spare int64
 	}
 	d := s.cfg.Disk
 	headroom := 2*int64(d.Needed()) + mergeHeadroom
-	var sweep job
+	var rewrite job
 	if f := s.garbageScan.dirtiest(all, lowSpace); f != nil {
-		sweep = job{files: []*file{f}, garbage: s.garbageScan.garbage[f]}
+		rewrite = job{files: []*file{f}, garbage: s.garbageScan.garbage[f]}
 	}
 	jobs := []job{
-		sweep,
+		rewrite,
 		{files: chooseMerge(all, d.fileBytes(), s.number.Load()), spare: headroom},
 		{files: chooseMerge(all, min(d.fileBytes(), maxMergeFiles*smallFile), s.number.Load())}, // low disk space causes many small files
 	}
@@ -143,7 +143,7 @@ func (s *Store) choose(all []*file, saved *generation, lowSpace bool) (files []*
 		s.garbageScan.idle = saved
 	}
 	for _, j := range jobs {
-		if d.obsoleteInUse.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.users.Load() > 1 }) {
+		if d.obsoleteInUse.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.refs.Load() > 1 }) {
 			j.spare = headroom // a reader may hold the files for hours, and nothing is freed until then
 		}
 		if release, err := d.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
@@ -153,19 +153,19 @@ func (s *Store) choose(all []*file, saved *generation, lowSpace bool) (files []*
 	return nil, nil
 }
 
-func (v *garbageScan) isDue(saved *generation, lowSpace bool) bool {
-	switch sinceScan := time.Since(v.ended); {
-	case v.garbage == nil, lowSpace && !v.lowSpace:
+func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
+	switch sinceScan := time.Since(g.ended); {
+	case g.garbage == nil, lowSpace && !g.lowSpace:
 		return true
-	case saved.garbage > v.index:
-		return lowSpace || v.took < time.Second/scanPauseFactor || sinceScan >= scanPauseFactor*v.took
+	case saved.garbage > g.index:
+		return lowSpace || g.took < time.Second/scanPauseFactor || sinceScan >= scanPauseFactor*g.took
 	default:
-		return saved.index > v.index && (sinceScan >= scanInterval || lowSpace && sinceScan >= lowSpaceScanInterval)
+		return saved.index > g.index && (sinceScan >= scanInterval || lowSpace && sinceScan >= lowSpaceScanInterval)
 	}
 }
 
 // run scans the indexes of all files and estimates their garbage.
-func (v *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, p *throttle) error {
+func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, t *throttle) error {
 	found, began := map[*file]int64{}, time.Now()
 	oldest, width := catalog.Retention()
 	r := newReader(nil, files)
@@ -176,10 +176,10 @@ func (v *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 			expired.To = math.MinInt64
 		}
 		var all, dead float64
-		err := r.files[i].each(0, func(_ int, b *Block) error {
-			garbage, err := catalog.Garbage(b, f.swept)
+		err := r.files[i].eachBlock(0, func(_ int, b *Block) error {
+			garbage, err := catalog.Garbage(b, f.asOf)
 			all, dead = all+float64(b.Size), dead+float64(max(garbage, b.BytesIn(expired)))
-			return cmp.Or(err, p.step())
+			return cmp.Or(err, t.step())
 		})
 		if err != nil && !errors.Is(err, ErrDamaged) { // a damaged file is already marked; continue with the others
 			return err
@@ -188,15 +188,15 @@ func (v *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 			found[f] = int64(float64(f.size) * (dead / all))
 		}
 	}
-	*v = garbageScan{garbage: found, index: index, lowSpace: lowSpace, ended: time.Now(), took: time.Since(began)}
+	*g = garbageScan{garbage: found, index: index, lowSpace: lowSpace, ended: time.Now(), took: time.Since(began)}
 	return nil
 }
 
 // dirtiest returns the file with the largest share of garbage, or nil if none is worth sweeping.
-func (v *garbageScan) dirtiest(files []*file, lowSpace bool) (best *file) {
-	share := func(f *file) float64 { return float64(v.garbage[f]) / float64(f.size) }
+func (g *garbageScan) dirtiest(files []*file, lowSpace bool) (best *file) {
+	share := func(f *file) float64 { return float64(g.garbage[f]) / float64(f.size) }
 	for _, f := range files {
-		if worthSweeping(f.size, v.garbage[f], lowSpace) && !f.damaged.Load() && (best == nil || share(f) > share(best)) {
+		if worthRewriting(f.size, g.garbage[f], lowSpace) && !f.damaged.Load() && (best == nil || share(f) > share(best)) {
 			best = f
 		}
 	}

@@ -13,11 +13,11 @@ import (
 // fileCursor is a Reader's position in one file. All reads of row files go through it.
 type fileCursor struct {
 	*file
-	reader *Reader
-	lost   *loss  // damage to skip, or nil
-	fd     input  // opened on first use
-	ahead  []byte // read-ahead buffer; not yet verified
-	at     int64  // file offset of ahead
+	reader      *Reader
+	lost        *loss  // damage to skip, or nil
+	fd          input  // opened on first use
+	ahead       []byte // read-ahead buffer; not yet verified
+	aheadOffset int64  // file offset of ahead
 
 	list   []page
 	page   int     // current index in list
@@ -37,11 +37,11 @@ func (c *fileCursor) readAt(dst []byte, offset int64) (err error) {
 		}
 	}
 	end := offset + int64(len(dst))
-	if c.reader.sequential && len(dst) < readAhead/16 && (offset < c.at || end > c.at+int64(len(c.ahead))) {
+	if c.reader.sequential && len(dst) < readAhead/16 && (offset < c.aheadOffset || end > c.aheadOffset+int64(len(c.ahead))) {
 		c.fetch(offset, readAhead)
 	}
-	if offset >= c.at && end <= c.at+int64(len(c.ahead)) {
-		copy(dst, c.ahead[offset-c.at:])
+	if offset >= c.aheadOffset && end <= c.aheadOffset+int64(len(c.ahead)) {
+		copy(dst, c.ahead[offset-c.aheadOffset:])
 		return nil
 	}
 	_, err = c.fd.ReadAt(dst, offset)
@@ -50,7 +50,7 @@ func (c *fileCursor) readAt(dst []byte, offset int64) (err error) {
 
 // fetch fills the read-ahead buffer. It ignores errors, because readAt reads any missing bytes.
 func (c *fileCursor) fetch(offset int64, size int) {
-	c.ahead, c.at = slices.Grow(c.ahead[:0], size)[:size], offset
+	c.ahead, c.aheadOffset = slices.Grow(c.ahead[:0], size)[:size], offset
 	n, _ := c.fd.ReadAt(c.ahead, offset)
 	c.ahead = c.ahead[:n]
 }
@@ -59,10 +59,10 @@ func (c *fileCursor) fetch(offset int64, size int) {
 func (c *fileCursor) read(p part, memory []byte) ([]byte, error) {
 	memory = slices.Grow(memory[:0], p.size)[:p.size]
 	if err := c.readAt(memory, p.offset); err != nil {
-		return nil, c.failed(p, err)
+		return nil, c.readError(p, err)
 	}
 	if checksum(memory) != p.sum {
-		return nil, c.failed(p, errChecksum)
+		return nil, c.readError(p, errChecksum)
 	}
 	return memory, nil
 }
@@ -72,11 +72,11 @@ func (c *fileCursor) readList() ([]page, error) {
 	p := c.trailer()
 	var trailer [trailerBytes]byte
 	if err := c.readAt(trailer[:], p.offset); err != nil {
-		return nil, c.failed(p, err)
+		return nil, c.readError(p, err)
 	}
 	size := int64(binary.LittleEndian.Uint32(trailer[:]))
 	if size == 0 || size > p.offset { // an all-zero trailer would pass the checksum
-		return nil, c.failed(p, errChecksum)
+		return nil, c.readError(p, errChecksum)
 	}
 	p.offset, p.size, p.sum = p.offset-size, int(size), binary.LittleEndian.Uint32(trailer[4:])
 	list, err := c.read(p, nil)
@@ -87,7 +87,7 @@ func (c *fileCursor) readList() ([]page, error) {
 }
 
 // seek moves to the first page that may contain the given series or a later one.
-func (c *fileCursor) seek(of Series) error {
+func (c *fileCursor) seek(series Series) error {
 	if c.lost != nil && c.lost.all {
 		c.page = 0 // c.list is empty
 		return nil
@@ -100,7 +100,7 @@ func (c *fileCursor) seek(of Series) error {
 		c.pages.Store(&list)
 	}
 	c.list = *c.pages.Load()
-	c.page, c.next = sort.Search(len(c.list), func(i int) bool { return c.list[i].high >= of }), 0
+	c.page, c.next = sort.Search(len(c.list), func(i int) bool { return c.list[i].high >= series }), 0
 	return nil
 }
 
@@ -122,23 +122,23 @@ func (c *fileCursor) load() (err error) {
 		c.blocks = slices.DeleteFunc(c.blocks, func(b Block) bool { return c.lost.has(b.offset) })
 	}
 	for i := range c.blocks {
-		c.blocks[i].in = c
+		c.blocks[i].cursor = c
 	}
 	c.loaded = c.page
 	return err
 }
 
 // peek advances to the next block of the series that overlaps span and returns it, or nil.
-func (c *fileCursor) peek(of Series, span Span) (*Block, error) {
-	for ; c.page < len(c.list) && c.list[c.page].low <= of; c.page, c.next = c.page+1, 0 {
+func (c *fileCursor) peek(series Series, span Span) (*Block, error) {
+	for ; c.page < len(c.list) && c.list[c.page].low <= series; c.page, c.next = c.page+1, 0 {
 		if p := &c.list[c.page]; !span.overlaps(p.first, p.last) {
 			continue
 		}
 		if err := c.load(); err != nil {
 			return nil, err
 		}
-		for ; c.next < len(c.blocks) && c.blocks[c.next].Series <= of; c.next++ {
-			if b := &c.blocks[c.next]; b.Series == of && span.overlaps(b.First, b.Last) {
+		for ; c.next < len(c.blocks) && c.blocks[c.next].Series <= series; c.next++ {
+			if b := &c.blocks[c.next]; b.Series == series && span.overlaps(b.First, b.Last) {
 				return b, nil
 			}
 		}
@@ -147,19 +147,19 @@ func (c *fileCursor) peek(of Series, span Span) (*Block, error) {
 }
 
 // latest returns the last block of the series that overlaps span, or nil.
-func (c *fileCursor) latest(of Series, span Span) (*Block, error) {
-	if err := c.seek(of + 1); err != nil {
+func (c *fileCursor) latest(series Series, span Span) (*Block, error) {
+	if err := c.seek(series + 1); err != nil {
 		return nil, err
 	}
-	for c.page = min(c.page, len(c.list)-1); c.page >= 0 && c.list[c.page].high >= of; c.page-- {
-		if p := &c.list[c.page]; p.low > of || !span.overlaps(p.first, p.last) {
+	for c.page = min(c.page, len(c.list)-1); c.page >= 0 && c.list[c.page].high >= series; c.page-- {
+		if p := &c.list[c.page]; p.low > series || !span.overlaps(p.first, p.last) {
 			continue
 		}
 		if err := c.load(); err != nil {
 			return nil, err
 		}
 		for i := len(c.blocks) - 1; i >= 0; i-- {
-			if b := &c.blocks[i]; b.Series == of && span.overlaps(b.First, b.Last) {
+			if b := &c.blocks[i]; b.Series == series && span.overlaps(b.First, b.Last) {
 				return b, nil
 			}
 		}
@@ -167,9 +167,9 @@ func (c *fileCursor) latest(of Series, span Span) (*Block, error) {
 	return nil, nil
 }
 
-// after returns the first series in the file that is greater than of, or zero.
-func (c *fileCursor) after(of Series) (Series, error) {
-	if err := c.seek(of + 1); err != nil {
+// nextSeries returns the first series in the file that is greater than series, or zero.
+func (c *fileCursor) nextSeries(series Series) (Series, error) {
+	if err := c.seek(series + 1); err != nil {
 		return 0, err
 	}
 	for ; c.page < len(c.list); c.page++ {
@@ -177,7 +177,7 @@ func (c *fileCursor) after(of Series) (Series, error) {
 			return 0, err
 		}
 		for i := range c.blocks {
-			if c.blocks[i].Series > of {
+			if c.blocks[i].Series > series {
 				return c.blocks[i].Series, nil
 			}
 		}
@@ -185,8 +185,8 @@ func (c *fileCursor) after(of Series) (Series, error) {
 	return 0, nil
 }
 
-// each calls do for every block of the file, starting at block n. It does not load their data.
-func (c *fileCursor) each(n int, do func(n int, b *Block) error) error {
+// eachBlock calls do for every block of the file, starting at block n. It does not load their data.
+func (c *fileCursor) eachBlock(n int, do func(n int, b *Block) error) error {
 	if err := c.seek(0); err != nil {
 		return err
 	}

@@ -125,9 +125,9 @@ func (e *DamageError) Error() string { return e.text }
 
 func (e *DamageError) Unwrap() error { return ErrDamaged }
 
-func (f *file) rangeError(l *loss, g DamagedRange) *DamageError {
+func (f *file) rangeError(l *loss, dr DamagedRange) *DamageError {
 	reason, _ := f.finding()
-	return &DamageError{Range: g, file: f, known: l, text: reason}
+	return &DamageError{Range: dr, file: f, known: l, text: reason}
 }
 
 var errChecksum = errors.New("checksum mismatch")
@@ -144,8 +144,8 @@ func (f *file) trailer() part {
 	return part{high: math.MaxUint64, first: f.first, last: f.last, offset: f.size - trailerBytes, size: trailerBytes}
 }
 
-// failed returns the error for a failed read of p. If cause proves damage, it also marks the file.
-func (c *fileCursor) failed(p part, cause error) error {
+// readError returns the error for a failed read of p. If cause proves damage, it also marks the file.
+func (c *fileCursor) readError(p part, cause error) error {
 	if !provesDamage(cause) {
 		return cause
 	}
@@ -167,11 +167,11 @@ func (r *Reader) skipping(l losses) *Reader {
 
 // appendPlaceholders appends a placeholder block for each damaged range of the series that overlaps
 // span. Next returns an error when it reaches one.
-func (l losses) appendPlaceholders(list []Block, of Series, span Span) []Block {
+func (l losses) appendPlaceholders(list []Block, series Series, span Span) []Block {
 	for f, lost := range l {
-		for _, g := range rangesOf(lost.ranges, of) {
-			if span.overlaps(g.From, g.To-1) {
-				list = append(list, Block{Series: of, First: g.From, Last: g.To - 1, damage: f.rangeError(lost, g)})
+		for _, dr := range rangesOf(lost.ranges, series) {
+			if span.overlaps(dr.From, dr.To-1) {
+				list = append(list, Block{Series: series, First: dr.From, Last: dr.To - 1, damage: f.rangeError(lost, dr)})
 			}
 		}
 	}
@@ -200,22 +200,22 @@ type DamagedRange struct {
 
 // mergeRanges sorts ranges by series and time, and merges those that overlap or are adjacent.
 func mergeRanges(ranges []DamagedRange) (list []DamagedRange) {
-	for _, g := range slices.SortedFunc(slices.Values(ranges), func(a, b DamagedRange) int {
+	for _, dr := range slices.SortedFunc(slices.Values(ranges), func(a, b DamagedRange) int {
 		return cmp.Or(cmp.Compare(a.Series, b.Series), cmp.Compare(a.From, b.From))
 	}) {
-		if n := len(list) - 1; n >= 0 && list[n].Series == g.Series && g.From <= list[n].To {
-			list[n].To, list[n].HLCTime = max(list[n].To, g.To), max(list[n].HLCTime, g.HLCTime)
+		if n := len(list) - 1; n >= 0 && list[n].Series == dr.Series && dr.From <= list[n].To {
+			list[n].To, list[n].HLCTime = max(list[n].To, dr.To), max(list[n].HLCTime, dr.HLCTime)
 		} else {
-			list = append(list, g)
+			list = append(list, dr)
 		}
 	}
 	return list
 }
 
 // rangesOf returns the ranges of one series. ranges must be a result of mergeRanges.
-func rangesOf(ranges []DamagedRange, of Series) []DamagedRange {
-	ranges = ranges[sort.Search(len(ranges), func(i int) bool { return ranges[i].Series >= of }):]
-	return ranges[:sort.Search(len(ranges), func(i int) bool { return ranges[i].Series > of })]
+func rangesOf(ranges []DamagedRange, series Series) []DamagedRange {
+	ranges = ranges[sort.Search(len(ranges), func(i int) bool { return ranges[i].Series >= series }):]
+	return ranges[:sort.Search(len(ranges), func(i int) bool { return ranges[i].Series > series })]
 }
 
 // appendRanges appends the damaged ranges caused by the loss of p. series must be sorted.
@@ -229,9 +229,9 @@ func (p *part) appendRanges(ranges []DamagedRange, series []Series, newest hlc.T
 
 func encodeRanges(dst []byte, ranges []DamagedRange) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
-	for _, g := range ranges {
-		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(g.Series)), g.From), g.To)
-		dst = binary.AppendUvarint(dst, uint64(g.HLCTime))
+	for _, dr := range ranges {
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(dr.Series)), dr.From), dr.To)
+		dst = binary.AppendUvarint(dst, uint64(dr.HLCTime))
 	}
 	return dst
 }
@@ -239,8 +239,8 @@ func encodeRanges(dst []byte, ranges []DamagedRange) []byte {
 func decodeRanges(r *unpack.Reader) (ranges []DamagedRange) {
 	const minBytes = 4
 	for range r.Count(uint64(len(r.Rest())), minBytes) {
-		g := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
-		if ranges = append(ranges, g); g.Series == 0 || g.From >= g.To {
+		dr := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
+		if ranges = append(ranges, dr); dr.Series == 0 || dr.From >= dr.To {
 			r.Fail(ErrCorrupt)
 		}
 	}
@@ -262,7 +262,7 @@ func parseMarker(src []byte) (_ hlc.Timestamp, ok bool) {
 
 // createMarker creates an empty marker file for f unless one exists.
 func (s *Store) createMarker(f *file) error {
-	mark, err := os.OpenFile(numbered(s.cfg.Dir, f.number, markerSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
+	mark, err := os.OpenFile(numberedPath(s.cfg.Dir, f.number, markerSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
@@ -273,7 +273,7 @@ func (s *Store) createMarker(f *file) error {
 // a restart. A later HLC timestamp would also bound the lost rows, but it would reopen damaged
 // ranges that a DELETE has closed since.
 func (s *Store) firstDamageHLCTime(f *file, newest hlc.Timestamp) hlc.Timestamp {
-	path := numbered(s.cfg.Dir, f.number, markerSuffix)
+	path := numberedPath(s.cfg.Dir, f.number, markerSuffix)
 	if kept, err := checkfile.Read(path, markerMagic); err == nil {
 		if hlcTime, ok := parseMarker(kept); ok {
 			return hlcTime
@@ -289,7 +289,7 @@ func (s *Store) firstDamageHLCTime(f *file, newest hlc.Timestamp) hlc.Timestamp 
 // are examined.
 func (s *Store) loadMarkers() {
 	for _, f := range s.files {
-		_, err := os.Stat(numbered(s.cfg.Dir, f.number, markerSuffix))
+		_, err := os.Stat(numberedPath(s.cfg.Dir, f.number, markerSuffix))
 		info, statErr := os.Stat(f.path)
 		f.damaged.Store(err == nil || provesDamage(statErr) || statErr == nil && info.Size() < f.size)
 	}

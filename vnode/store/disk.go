@@ -16,8 +16,8 @@ import (
 // A Disk holds the resources shared by the stores of one host: disk space, the memory budget of
 // the heads, and the compaction token. It is safe for concurrent use.
 type Disk struct {
-	space   func() (free, size uint64)
-	merging chan struct{} // holds a token while a store compacts
+	space      func() (free, size uint64)
+	compacting chan struct{} // holds a token while a store compacts
 	// LogBytes, if not zero, limits the log that a store retains: above it, the store flushes
 	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
@@ -31,16 +31,16 @@ type Disk struct {
 	written       atomic.Int64 // total bytes written to files
 	obsoleteInUse atomic.Int64 // replaced files that views still reference
 	repaired      atomic.Int64 // number of repaired files
-	// clock is the total weight applied by all stores. Stores schedule flushes by this shared
+	// applied is the total weight applied by all stores. Stores schedule flushes by this shared
 	// counter, which bounds the host's memory, its replay time, and the log that an idle group
 	// retains.
-	clock atomic.Int64
+	applied atomic.Int64
 }
 
 // NewDisk returns a Disk. space returns the free and total bytes. If space is nil or returns a
 // size of zero, the disk is unlimited.
 func NewDisk(space func() (free, size uint64)) *Disk {
-	d := &Disk{space: space, merging: make(chan struct{}, 1)}
+	d := &Disk{space: space, compacting: make(chan struct{}, 1)}
 	d.free()
 	return d
 }

@@ -88,7 +88,7 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	}
 	files := d.reader.files
 	for ; run < len(files); run, n = run+1, 0 {
-		if err := files[run].each(n, func(n int, b *Block) error { return d.emit(run, n, files[run].window, b, do) }); err != nil {
+		if err := files[run].eachBlock(n, func(n int, b *Block) error { return d.emit(run, n, files[run].window, b, do) }); err != nil {
 			return err
 		}
 	}
@@ -108,8 +108,8 @@ func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []b
 		}
 		d.recent.tailsOnly = true
 	}
-	for p := newThrottle(ctx, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
-		if err := d.recent.packUntil(n+1, p); err != nil {
+	for t := newThrottle(ctx, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
+		if err := d.recent.packUntil(n+1, t); err != nil {
 			d.recent = nil
 			return err
 		}
@@ -213,9 +213,9 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 	if err := l.w.finishFile(); err != nil {
 		return err
 	}
-	p := newThrottle(ctx, l.disk.lowSpace.Load)
+	t := newThrottle(ctx, l.disk.lowSpace.Load)
 	for _, f := range l.w.done {
-		if err := f.findDamage(nil, p); err != nil {
+		if err := f.findDamage(nil, t); err != nil {
 			return err
 		}
 		if f.damaged.Load() {
@@ -223,7 +223,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 		}
 	}
 	m := manifest{index: index, records: l.w.number(), files: infos(l.w.done)}
-	if err := l.records.write(numbered(l.w.dir, m.records, recordsSuffix), p); err != nil {
+	if err := l.records.write(numberedPath(l.w.dir, m.records, recordsSuffix), t); err != nil {
 		return err
 	}
 	return m.write(l.w.dir)

@@ -39,27 +39,27 @@ type fileInfo struct {
 	size        int64
 	window      Span  // window in which the blocks end; zero if there are several
 	first, last int64 // timestamps
-	// swept is the log index as of which the file was written, or zero if unknown. The file has
+	// asOf is the log index as of which the file was written, or zero if unknown. The file has
 	// no rows deleted up to this index and no data from later entries.
-	swept id.Index
+	asOf id.Index
 }
 
 // file is a reference-counted row file. Views may still use it after the store has replaced it.
 type file struct {
 	fileInfo
 	path  string
-	users atomic.Int32           // references from the manifest and views; removed at zero
+	refs  atomic.Int32           // references from the manifest and views; removed at zero
 	pages atomic.Pointer[[]page] // nil until first read
 	health
 }
 
 func newFile(dir string, info fileInfo) *file {
-	f := &file{fileInfo: info, path: numbered(dir, info.number, rowsSuffix)}
-	f.users.Store(1)
+	f := &file{fileInfo: info, path: numberedPath(dir, info.number, rowsSuffix)}
+	f.refs.Store(1)
 	return f
 }
 
-func numbered(dir string, number uint64, suffix string) string {
+func numberedPath(dir string, number uint64, suffix string) string {
 	return filepath.Join(dir, fmt.Sprintf("%08d%s", number, suffix))
 }
 
@@ -182,7 +182,7 @@ func (w *writer) begin(b *Block) (err error) {
 	if w.info.firstNumber == 0 {
 		w.info.firstNumber = w.info.number
 	}
-	if w.out, err = create(numbered(w.dir, w.info.number, rowsSuffix)); err != nil {
+	if w.out, err = create(numberedPath(w.dir, w.info.number, rowsSuffix)); err != nil {
 		return err
 	}
 	return w.out.write([]byte(fileMagic))

@@ -109,7 +109,7 @@ func (o *output) write(b []byte) error {
 		if _, err := o.fd.Write(o.buffer); err != nil {
 			return err
 		}
-		if err := writeOut(o.fd, o.written, writebackBytes); err != nil {
+		if err := writeBack(o.fd, o.written, writebackBytes); err != nil {
 			return err
 		}
 		o.written, o.buffer = o.written+writebackBytes, o.buffer[:0]

@@ -13,9 +13,9 @@ const (
 	errBadStructure = unix.EUCLEAN
 )
 
-// writeOut writes back n bytes of f at offset at and waits for completion. This does not make
+// writeBack writes back n bytes of f at offset at and waits for completion. This does not make
 // them durable, but it keeps the later fsync short.
-func writeOut(f *os.File, at, n int) error {
+func writeBack(f *os.File, at, n int) error {
 	err := unix.SyncFileRange(int(f.Fd()), int64(at), int64(n),
 		unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
 	if err != nil {

@@ -55,7 +55,7 @@ func (s *Store) flushIsDue() bool {
 		return true
 	case p.weight == 0:
 		return false
-	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.clock.Load()-p.clock >= d.flushBytes():
+	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.applied.Load()-p.appliedAtStart >= d.flushBytes():
 		return true
 	case age >= garbageFlushDelay:
 		return p.garbage > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
@@ -76,17 +76,17 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 		return nil
 	}
 	d := s.cfg.Disk
-	began := d.clock.Load()
-	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.clock.Load()-began > d.flushBytes()/2 }))
+	began := d.applied.Load()
+	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.applied.Load()-began > d.flushBytes()/2 }))
 }
 
 // Flush makes all committed changes durable, without throttling.
 func (s *Store) Flush(ctx context.Context) error {
-	p := newThrottle(ctx, always)
-	if err := s.flush(p); err != nil { // may only finish an earlier, failed flush
+	t := newThrottle(ctx, always)
+	if err := s.flush(t); err != nil { // may only finish an earlier, failed flush
 		return err
 	}
-	return s.flush(p)
+	return s.flush(t)
 }
 
 // HeadFull reports whether the caller must Commit and Throttle before it applies another entry.
@@ -110,21 +110,21 @@ func (s *Store) Throttle() {
 }
 
 // flush writes one generation.
-func (s *Store) flush(p *throttle) error {
+func (s *Store) flush(t *throttle) error {
 	s.flushing <- struct{}{}
 	defer func() { <-s.flushing }()
 	g := s.freeze()
 	if g == nil {
 		return nil
 	}
-	err := s.save(g, p)
+	err := s.save(g, t)
 	if err != nil {
 		err = fmt.Errorf("flush up to entry %d: %w", g.index, err)
 	} else {
 		s.cfg.Disk.heads.Add(-g.weight)
-		s.mergeDue.Wake()
+		s.compactionDue.Wake()
 	}
-	if p.ctx.Err() == nil {
+	if t.ctx.Err() == nil {
 		s.Lock()
 		s.failed = err
 		s.Unlock()
@@ -137,7 +137,7 @@ func (s *Store) flush(p *throttle) error {
 func (s *Store) freeze() *generation {
 	s.Lock()
 	defer s.Unlock()
-	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.open {
+	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.uncommitted {
 		s.frozen = &generation{index: p.index, garbage: p.garbage, head: s.head, records: s.records.clone(), losses: s.losses, weight: p.weight}
 		s.head, p.weight, p.decoded, p.urgent = head{}, 0, 0, false
 	}
@@ -148,10 +148,10 @@ func (s *Store) freeze() *generation {
 // manifest and the file system's rounding.
 const overhead = 256 << 10
 
-func (s *Store) save(g *generation, p *throttle) error {
+func (s *Store) save(g *generation, t *throttle) error {
 	packed, err := s.beginPacking([]head{g.head}, g.records)
 	if err == nil {
-		err = packed.packUntil(math.MaxInt, p)
+		err = packed.packUntil(math.MaxInt, t)
 	}
 	if err != nil {
 		return err
@@ -166,15 +166,15 @@ func (s *Store) save(g *generation, p *throttle) error {
 		return err
 	}
 	defer release()
-	w := s.newWriter(fileInfo{swept: g.index})
+	w := s.newWriter(fileInfo{asOf: g.index})
 	for _, r := range runs {
-		if err := r.write(w, p); err != nil {
+		if err := r.write(w, t); err != nil {
 			return errors.Join(err, w.discard())
 		}
 	}
 	g.number = s.number.Add(1)
-	path := numbered(s.cfg.Dir, g.number, recordsSuffix)
-	if err := g.records.write(path, p); err != nil {
+	path := numberedPath(s.cfg.Dir, g.number, recordsSuffix)
+	if err := g.records.write(path, t); err != nil {
 		return errors.Join(err, w.discard())
 	}
 	s.cfg.Disk.written.Add(g.records.bytes)
@@ -191,10 +191,10 @@ type run struct {
 	bytes  int64 // including index entries
 }
 
-func (r *run) write(w *writer, p *throttle) error {
+func (r *run) write(w *writer, t *throttle) error {
 	w.template.window = r.window
 	for _, b := range r.blocks {
-		if err := cmp.Or(w.add(b), p.step()); err != nil {
+		if err := cmp.Or(w.add(b), t.step()); err != nil {
 			return err
 		}
 	}
@@ -225,36 +225,36 @@ func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 	return &packing{catalog: catalog, reader: newReader(heads, nil), left: slices.Compact(series)}, nil
 }
 
-// packUntil packs until there are at least n blocks or no series is left. After an error, k must not
+// packUntil packs until there are at least n blocks or no series is left. After an error, p must not
 // be used.
-func (k *packing) packUntil(n int, p *throttle) (err error) {
+func (p *packing) packUntil(n int, t *throttle) (err error) {
 	keep := func(b *Block) error {
 		own := b.clone()
-		k.blocks = append(k.blocks, &own)
-		return p.step()
+		p.blocks = append(p.blocks, &own)
+		return t.step()
 	}
-	for ; len(k.blocks) < n && len(k.left) > 0 && err == nil; k.left = k.left[1:] {
-		if k.tailsOnly {
-			err = k.packTails(k.left[0], keep)
+	for ; len(p.blocks) < n && len(p.left) > 0 && err == nil; p.left = p.left[1:] {
+		if p.tailsOnly {
+			err = p.packTails(p.left[0], keep)
 		} else {
-			err = k.catalog.Pack(k.reader, k.left[0], keep)
+			err = p.catalog.Pack(p.reader, p.left[0], keep)
 		}
 	}
 	return err
 }
 
-func (k *packing) packTails(of Series, keep func(*Block) error) error {
-	at := len(k.blocks)
+func (p *packing) packTails(series Series, keep func(*Block) error) error {
+	at := len(p.blocks)
 	var tails []head
-	for _, h := range k.reader.heads {
-		if x := h[of]; x != nil {
-			tails = append(tails, head{of: {tail: x.tail}})
+	for _, h := range p.reader.heads {
+		if x := h[series]; x != nil {
+			tails = append(tails, head{series: {tail: x.tail}})
 			for i := range x.blocks {
-				k.blocks = append(k.blocks, &x.blocks[i])
+				p.blocks = append(p.blocks, &x.blocks[i])
 			}
 		}
 	}
-	err := k.catalog.Pack(newReader(tails, nil), of, keep)
-	slices.SortStableFunc(k.blocks[at:], func(a, b *Block) int { return cmp.Compare(a.First, b.First) })
+	err := p.catalog.Pack(newReader(tails, nil), series, keep)
+	slices.SortStableFunc(p.blocks[at:], func(a, b *Block) int { return cmp.Compare(a.First, b.First) })
 	return err
 }

@@ -47,9 +47,9 @@ const (
 
 // firstTail returns the number of rows after which a series first packs its tail. It varies by
 // series; otherwise tables written at the same rate would all be packed in the same entry.
-func firstTail(of Series) int32 {
+func firstTail(series Series) int32 {
 	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio; spreads consecutive numbers
-	return tailRows/4 + int32(uint64(of)*golden>>32%tailRows)
+	return tailRows/4 + int32(uint64(series)*golden>>32%tailRows)
 }
 
 // ErrKeepTail is returned by the Packer of Add, before it has emitted a block, to leave the
@@ -59,7 +59,7 @@ var ErrKeepTail = errors.New("tail is not packed")
 // Add stores a copy of b. Periodically it calls pack to combine the short blocks of the series.
 // The caller holds the lock.
 func (s *Store) Add(b *Block, pack Packer) error {
-	s.pending.open = true
+	s.pending.uncommitted = true
 	s.pending.extra += blockWeight
 	x := s.head[b.Series]
 	if x == nil {
@@ -86,9 +86,9 @@ func (s *Store) addDecoded(bytes int64) {
 	s.pending.decoded += bytes
 }
 
-func (s *Store) packTail(of Series, x *memSeries, pack Packer) error {
-	s.tails.heads = append(s.tails.heads[:0], head{of: {tail: x.tail}})
-	err := pack(&s.tails, of, func(b *Block) error {
+func (s *Store) packTail(series Series, x *memSeries, pack Packer) error {
+	s.tails.heads = append(s.tails.heads[:0], head{series: {tail: x.tail}})
+	err := pack(&s.tails, series, func(b *Block) error {
 		s.addDecoded(x.add(b))
 		return nil
 	})
@@ -127,7 +127,7 @@ func (x *memSeries) add(b *Block) (weight int64) {
 func (b *Block) clone() Block {
 	own := *b
 	if !b.immutable {
-		own.Data, own.in, own.immutable = bytes.Clone(b.Data), nil, true
+		own.Data, own.cursor, own.immutable = bytes.Clone(b.Data), nil, true
 	}
 	return own
 }
@@ -209,11 +209,11 @@ func (t *tail) appendBlocks(list []Block, span Span) []Block {
 // SingleRows is a fast path for a Packer. If the reader has only single rows of one origin with
 // distinct timestamps for the series, it returns them in time order, with the origin. Otherwise it
 // returns no rows. The result is valid until the next call.
-func (r *Reader) SingleRows(of Series) ([]Row, id.Cluster) {
-	if len(r.files) > 0 || len(r.heads) != 1 || r.heads[0][of] == nil || len(r.heads[0][of].blocks) > 0 {
+func (r *Reader) SingleRows(series Series) ([]Row, id.Cluster) {
+	if len(r.files) > 0 || len(r.heads) != 1 || r.heads[0][series] == nil || len(r.heads[0][series].blocks) > 0 {
 		return nil, 0
 	}
-	t, rows := &r.heads[0][of].tail, r.rows[:0]
+	t, rows := &r.heads[0][series].tail, r.rows[:0]
 	for rest := t.bytes; len(rest) > 0; {
 		var row Row
 		row, rest = cutRow(rest)

@@ -39,7 +39,7 @@ type manifest struct {
 func (m *manifest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.records)
 	for _, f := range m.files {
-		for _, n := range [...]uint64{f.number, f.firstNumber, uint64(f.size), uint64(f.swept)} {
+		for _, n := range [...]uint64{f.number, f.firstNumber, uint64(f.size), uint64(f.asOf)} {
 			dst = binary.AppendUvarint(dst, n)
 		}
 		for _, ts := range [...]int64{f.window.From, f.window.To, f.first, f.last} {
@@ -54,7 +54,7 @@ func parseManifest(src []byte) (manifest, error) {
 	m := manifest{index: id.Index(r.Uvarint()), records: r.Uvarint()}
 	for len(r.Rest()) > 0 && r.Err() == nil {
 		m.files = append(m.files, fileInfo{
-			number: r.Uvarint(), firstNumber: r.Uvarint(), size: int64(r.Uvarint()), swept: id.Index(r.Uvarint()),
+			number: r.Uvarint(), firstNumber: r.Uvarint(), size: int64(r.Uvarint()), asOf: id.Index(r.Uvarint()),
 			window: Span{r.Varint(), r.Varint()}, first: r.Varint(), last: r.Varint(),
 		})
 	}
@@ -162,7 +162,7 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	}
 	s.Unlock()
 	if s.release(obsolete); now.number != was.number && was.number != 0 {
-		s.removeLater(numbered(s.cfg.Dir, was.number, recordsSuffix))
+		s.removeLater(numberedPath(s.cfg.Dir, was.number, recordsSuffix))
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 	return some
 }
 
-// worthSweeping reports whether a file has enough garbage to be rewritten.
-func worthSweeping(size, garbage int64, lowSpace bool) bool {
+// worthRewriting reports whether a file has enough garbage to be rewritten.
+func worthRewriting(size, garbage int64, lowSpace bool) bool {
 	return 4*garbage >= size || lowSpace && 100*garbage >= size
 }

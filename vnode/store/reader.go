@@ -32,18 +32,18 @@ func (s *Store) View(series []Series, span Span) *View {
 		n = min(n, len(series))
 	}
 	seen, copies := make(head, n), make([]memSeries, 0, n)
-	see := func(of Series, x *memSeries) {
+	see := func(key Series, x *memSeries) {
 		x.shared, copies = true, append(copies, *x)
-		seen[of] = &copies[len(copies)-1]
+		seen[key] = &copies[len(copies)-1]
 	}
 	if series == nil {
-		for of, x := range s.head {
-			see(of, x)
+		for key, x := range s.head {
+			see(key, x)
 		}
 	}
-	for _, of := range series {
-		if x := s.head[of]; x != nil {
-			see(of, x)
+	for _, key := range series {
+		if x := s.head[key]; x != nil {
+			see(key, x)
 		}
 	}
 	if v.heads = []head{seen}; s.frozen != nil {
@@ -51,7 +51,7 @@ func (s *Store) View(series []Series, span Span) *View {
 	}
 	for _, f := range s.files {
 		if span.overlaps(f.first, f.last) {
-			f.users.Add(1)
+			f.refs.Add(1)
 			v.files = append(v.files, f)
 		}
 	}
@@ -77,7 +77,7 @@ type Reader struct {
 	page       []byte // reused buffer
 	rows       []Row  // reused buffer
 
-	of       Series
+	series   Series
 	span     Span
 	recent   []Block       // blocks from the heads
 	returned int           // number of blocks in recent already returned
@@ -127,14 +127,14 @@ func (r *Reader) Close() {
 }
 
 // Begin positions r before the blocks of the series that overlap span.
-func (r *Reader) Begin(of Series, span Span) {
-	r.of, r.span, r.recent, r.returned, r.begun, r.active = of, span, r.recent[:0], 0, 0, r.active[:0]
+func (r *Reader) Begin(series Series, span Span) {
+	r.series, r.span, r.recent, r.returned, r.begun, r.active = series, span, r.recent[:0], 0, 0, r.active[:0]
 	for _, h := range slices.Backward(r.heads) { // older head first, because most blocks arrive in order
-		if x := h[of]; x != nil {
+		if x := h[series]; x != nil {
 			r.recent = x.appendBlocks(r.recent, span)
 		}
 	}
-	r.recent = r.ranges.appendPlaceholders(r.recent, of, span)
+	r.recent = r.ranges.appendPlaceholders(r.recent, series, span)
 	for i := 1; i < len(r.recent); i++ {
 		if r.recent[i].First < r.recent[i-1].First {
 			slices.SortFunc(r.recent, func(a, b Block) int { return cmp.Compare(a.First, b.First) })
@@ -160,7 +160,7 @@ func (r *Reader) Next() (next *Block, err error) {
 				break
 			}
 		}
-		b, err := r.active[i].peek(r.of, r.span)
+		b, err := r.active[i].peek(r.series, r.span)
 		switch {
 		case err != nil:
 			return nil, err
@@ -189,7 +189,7 @@ func (r *Reader) beginFile(next *Block) error {
 		c := &r.files[r.begun]
 		if r.begun++; r.span.overlaps(c.first, c.last) {
 			r.active = append(r.active, c)
-			return c.seek(r.of)
+			return c.seek(r.series)
 		}
 	}
 	return nil
@@ -199,7 +199,7 @@ func (r *Reader) beginFile(next *Block) error {
 // *DamageError if the data is damaged.
 func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 	if b.Data == nil {
-		*memory, err = b.in.read(b.part(), *memory)
+		*memory, err = b.cursor.read(b.part(), *memory)
 		b.Data = *memory
 	}
 	return err
@@ -207,14 +207,14 @@ func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 
 // Latest returns the first timestamp of the last block of the series that overlaps span. Begin must
 // be called again before Next.
-func (r *Reader) Latest(of Series, span Span) (first int64, ok bool, err error) {
+func (r *Reader) Latest(series Series, span Span) (first int64, ok bool, err error) {
 	first = math.MinInt64
-	if r.Begin(of, span); len(r.recent) > 0 {
+	if r.Begin(series, span); len(r.recent) > 0 {
 		first, ok = max(first, r.recent[len(r.recent)-1].First), true
 	}
 	for i := len(r.files) - 1; i >= 0; i-- {
 		if c := &r.files[i]; c.last >= first && span.overlaps(c.first, c.last) {
-			b, err := c.latest(of, span)
+			b, err := c.latest(series, span)
 			if err != nil {
 				return 0, false, err
 			}
@@ -226,10 +226,10 @@ func (r *Reader) Latest(of Series, span Span) (first int64, ok bool, err error) 
 	return first, ok, nil
 }
 
-// after returns the first series in the files that is greater than of, or zero.
-func (r *Reader) after(of Series) (next Series, err error) {
+// nextSeries returns the first series in the files that is greater than series, or zero.
+func (r *Reader) nextSeries(series Series) (next Series, err error) {
 	for i := range r.files {
-		x, err := r.files[i].after(of)
+		x, err := r.files[i].nextSeries(series)
 		if err != nil {
 			return 0, err
 		}

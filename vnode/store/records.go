@@ -29,8 +29,8 @@ type Records struct {
 
 // record is a key and its value in one allocation.
 type record struct {
-	both []byte
-	key  int
+	data   []byte
+	keyLen int
 }
 
 // recordBytes is the overhead of a record in an on-disk table.
@@ -38,7 +38,7 @@ const recordBytes = 24
 
 func newRecords() Records {
 	const degree = 16 // small, because a change copies one node per level while a view shares the tree
-	return Records{tree: btree.NewG(degree, func(a, b record) bool { return bytes.Compare(a.both[:a.key], b.both[:b.key]) < 0 })}
+	return Records{tree: btree.NewG(degree, func(a, b record) bool { return bytes.Compare(a.data[:a.keyLen], b.data[:b.keyLen]) < 0 })}
 }
 
 // clone returns a snapshot in constant time.
@@ -47,7 +47,7 @@ func (r Records) clone() Records { return Records{r.tree.Clone(), r.bytes} }
 // Get returns the value of key, or nil.
 func (r Records) Get(key []byte) []byte {
 	x, _ := r.tree.Get(record{key, len(key)})
-	return x.both[x.key:]
+	return x.data[x.keyLen:]
 }
 
 // Walk calls do for every key with the prefix, in order. It stops at the first error.
@@ -58,11 +58,11 @@ func (r Records) Walk(prefix []byte, do func(key, value []byte) error) error {
 // WalkFrom is like Walk but starts at the key from, which must have the prefix.
 func (r Records) WalkFrom(from, prefix []byte, do func(key, value []byte) error) (err error) {
 	r.tree.AscendGreaterOrEqual(record{from, len(from)}, func(x record) bool {
-		key := x.both[:x.key:x.key]
+		key := x.data[:x.keyLen:x.keyLen]
 		if !bytes.HasPrefix(key, prefix) {
 			return false
 		}
-		err = do(key, x.both[x.key:])
+		err = do(key, x.data[x.keyLen:])
 		return err == nil
 	})
 	return err
@@ -71,28 +71,28 @@ func (r Records) WalkFrom(from, prefix []byte, do func(key, value []byte) error)
 // set returns the new record and the replaced one, which is zero if the key is new.
 func (r *Records) set(key, value []byte) (x, old record) {
 	x = record{append(append(make([]byte, 0, len(key)+len(value)), key...), value...), len(key)}
-	r.bytes += int64(len(x.both)) + recordBytes
-	return x, r.forget(r.tree.ReplaceOrInsert(x))
+	r.bytes += int64(len(x.data)) + recordBytes
+	return x, r.subtractSize(r.tree.ReplaceOrInsert(x))
 }
 
-func (r *Records) forget(old record, was bool) record {
+func (r *Records) subtractSize(old record, was bool) record {
 	if was {
-		r.bytes -= int64(len(old.both)) + recordBytes
+		r.bytes -= int64(len(old.data)) + recordBytes
 	}
 	return old
 }
 
 // Set stores a copy of value under key. The caller holds the lock.
 func (s *Store) Set(key, value []byte) {
-	s.pending.open = true
+	s.pending.uncommitted = true
 	x, old := s.records.set(key, value)
 	s.addMemory(s.memoryOf(x) - s.memoryOf(old))
 }
 
 // Delete removes a key, if it is there. The caller holds the lock.
 func (s *Store) Delete(key []byte) {
-	s.pending.open = true
-	old := s.records.forget(s.records.tree.Delete(record{key, len(key)}))
+	s.pending.uncommitted = true
+	old := s.records.subtractSize(s.records.tree.Delete(record{key, len(key)}))
 	s.addMemory(-s.memoryOf(old))
 }
 
@@ -100,10 +100,10 @@ func (s *Store) Delete(key []byte) {
 func (s *Store) RecordMemory() int64 { return s.memory.Load() }
 
 func (s *Store) memoryOf(x record) int64 {
-	if x.key == 0 || s.cfg.RecordMemory == nil {
+	if x.keyLen == 0 || s.cfg.RecordMemory == nil {
 		return 0
 	}
-	return s.cfg.RecordMemory(x.both[:x.key], x.both[x.key:])
+	return s.cfg.RecordMemory(x.data[:x.keyLen], x.data[x.keyLen:])
 }
 
 func (s *Store) addMemory(bytes int64) {
@@ -129,7 +129,7 @@ var (
 )
 
 // write writes the records to a new file and syncs it. It does not sync the directory.
-func (r Records) write(path string, p *throttle) error {
+func (r Records) write(path string, t *throttle) error {
 	out, err := create(path)
 	if err != nil {
 		return err
@@ -137,7 +137,7 @@ func (r Records) write(path string, p *throttle) error {
 	for from, more := []byte(nil), r.bytes > 0; more && err == nil; more = from != nil {
 		var content []byte
 		content, from = r.table(from)
-		err = cmp.Or(out.write(checkfile.Encode(recordsMagic, content)), p.step())
+		err = cmp.Or(out.write(checkfile.Encode(recordsMagic, content)), t.step())
 	}
 	if err == nil {
 		err = out.finish(checkfile.Encode(recordsMagic, nil))
@@ -157,12 +157,12 @@ func (r Records) table(from []byte) (content, next []byte) {
 	size := 0
 	r.tree.AscendGreaterOrEqual(record{from, len(from)}, func(x record) bool {
 		if size >= tableBytes {
-			next = x.both[:x.key]
+			next = x.data[:x.keyLen]
 			return false
 		}
-		key = binary.BigEndian.AppendUint64(append(key[:0], x.both[:x.key]...), 0) // Badger's keys end in a version
-		b.Add(key, y.ValueStruct{Value: x.both[x.key:]}, 0)
-		size += len(x.both) + recordBytes
+		key = binary.BigEndian.AppendUint64(append(key[:0], x.data[:x.keyLen]...), 0) // Badger's keys end in a version
+		b.Add(key, y.ValueStruct{Value: x.data[x.keyLen:]}, 0)
+		size += len(x.data) + recordBytes
 		return true
 	})
 	return b.Finish(), next

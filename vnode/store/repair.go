@@ -57,7 +57,7 @@ func (s *Store) Damage() (list []Damage) {
 func (s *Store) lossOf(f *file) loss {
 	s.Lock()
 	defer s.Unlock()
-	return *cmp.Or(s.losses[f], &loss{minApplied: cmp.Or(f.swept, s.saved.index)})
+	return *cmp.Or(s.losses[f], &loss{minApplied: cmp.Or(f.asOf, s.saved.index)})
 }
 
 // setLossLocked records l as the damage of f. It does nothing if f has been replaced.
@@ -75,7 +75,7 @@ func (s *Store) setLossLocked(f *file, l loss) {
 // flushSoonLocked schedules a write of the records and the manifest, even without new entries.
 func (s *Store) flushSoonLocked() {
 	p := &s.pending
-	if p.urgent = true; !p.open {
+	if p.urgent = true; !p.uncommitted {
 		s.Commit(p.index, 1, p.oldest)
 	}
 	s.flushDue.Wake()
@@ -115,7 +115,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 	s.Lock()
 	defer s.Unlock()
 	p := &s.pending
-	if p.open {
+	if p.uncommitted {
 		return false, errors.New("this replica has not applied its log yet")
 	}
 	if len(blocks) > 0 && s.failed != nil && p.weight >= maxFlushBacklog*s.cfg.Disk.flushBytes() {
@@ -202,7 +202,7 @@ func (s *Store) Outdated(e *DamageError) bool {
 
 // repairOne examines one damaged file, or rewrites one that has no damaged ranges left. The caller
 // holds the compaction token.
-func (s *Store) repairOne(p *throttle) (did bool, err error) {
+func (s *Store) repairOne(t *throttle) (did bool, err error) {
 	s.Lock()
 	files, saved, known := s.files, s.saved, s.losses
 	s.Unlock()
@@ -211,13 +211,13 @@ func (s *Store) repairOne(p *throttle) (did bool, err error) {
 			continue
 		}
 		if !f.examined.Load() {
-			return true, s.examine(f, p)
+			return true, s.examine(f, t)
 		}
 		reason, more := f.finding()
 		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.ranges) > 0 {
 			continue
 		}
-		if err := s.rewrite(f, saved, p); IsShortage(err) {
+		if err := s.rewrite(f, saved, t); IsShortage(err) {
 			continue // a sweep may free disk space
 		} else if err != nil {
 			return false, fmt.Errorf("repair %s: %w", f.path, err)
@@ -229,7 +229,7 @@ func (s *Store) repairOne(p *throttle) (did bool, err error) {
 	return false, nil
 }
 
-func (s *Store) rewrite(f *file, saved *generation, p *throttle) error {
+func (s *Store) rewrite(f *file, saved *generation, t *throttle) error {
 	release, err := s.cfg.Disk.reserve(f.size+overhead, 0)
 	if err != nil {
 		return err
@@ -239,7 +239,7 @@ func (s *Store) rewrite(f *file, saved *generation, p *throttle) error {
 	if err != nil {
 		return err
 	}
-	return s.merge([]*file{f}, catalog, saved, p)
+	return s.merge([]*file{f}, catalog, saved, t)
 }
 
 // Examine searches the file in damage for other lost parts now, instead of waiting for Compact.
@@ -251,22 +251,22 @@ func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 }
 
 // examine finds all lost parts of f. Damage is rarely limited to one part.
-func (s *Store) examine(f *file, p *throttle) error {
+func (s *Store) examine(f *file, t *throttle) error {
 	reason, _ := f.finding()
 	s.cfg.Log.Warn("file is damaged", "detail", reason)
 	if err := s.createMarker(f); err != nil {
 		s.cfg.Log.Warn("writing damage marker failed: after a restart, a read or scrub must detect the damage again", "err", err)
 	}
 	known := s.lossOf(f)
-	err := f.findDamage(&known, p)
+	err := f.findDamage(&known, t)
 	f.examined.Store(err == nil)
 	return err
 }
 
 // findDamage reads the whole file and marks its lost parts. It skips those in known, which may be
 // nil. Damage is not an error.
-func (f *file) findDamage(known *loss, p *throttle) error {
+func (f *file) findDamage(known *loss, t *throttle) error {
 	r := newReader(nil, []*file{f}).skipping(losses{f: known})
 	defer r.Close()
-	return r.files[0].verify(func(int) error { return p.step() })
+	return r.files[0].verify(func(int) error { return t.step() })
 }

@@ -51,12 +51,12 @@ func ParseRepairRequest(src []byte) (RepairRequest, error) {
 	return q, nil
 }
 
-// Encode returns the wire encoding of p.
-func (p *RepairData) Encode() []byte {
-	dst := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 4), uint64(p.Applied)), uint64(p.Answered))
-	dst = encodeRanges(encodeRanges(dst, p.Lost), p.Rest)
-	for i := range p.Blocks {
-		dst = append(p.Blocks[i].appendEntry(dst, base{}), p.Blocks[i].Data...)
+// Encode returns the wire encoding of d.
+func (d *RepairData) Encode() []byte {
+	dst := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 4), uint64(d.Applied)), uint64(d.Answered))
+	dst = encodeRanges(encodeRanges(dst, d.Lost), d.Rest)
+	for i := range d.Blocks {
+		dst = append(d.Blocks[i].appendEntry(dst, base{}), d.Blocks[i].Data...)
 	}
 	binary.LittleEndian.PutUint32(dst, checksum(dst[4:]))
 	return dst
@@ -67,17 +67,17 @@ func (q RepairRequest) ParseResponse(src []byte) (*RepairData, error) {
 	r := unpack.From(src)
 	sum := r.Uint32()
 	ok := sum == checksum(r.Rest())
-	p := &RepairData{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Ranges)))), Lost: decodeRanges(&r), Rest: decodeRanges(&r)}
+	d := &RepairData{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Ranges)))), Lost: decodeRanges(&r), Rest: decodeRanges(&r)}
 	for ok && r.Err() == nil && len(r.Rest()) > 0 {
 		var b Block
 		ok = b.readEntry(&r, base{})
 		b.Data = r.Bytes(uint64(b.Size))
-		p.Blocks = append(p.Blocks, b)
+		d.Blocks = append(d.Blocks, b)
 	}
-	if !ok || r.Err() != nil || p.Answered == 0 {
+	if !ok || r.Err() != nil || d.Answered == 0 {
 		return nil, fmt.Errorf("%w: invalid repair data from another host", ErrCorrupt)
 	}
-	return p, nil
+	return d, nil
 }
 
 // ReadRepairData reads the blocks that overlap ranges, up to about maxRepairBytes. The caller sets
@@ -85,33 +85,33 @@ func (q RepairRequest) ParseResponse(src []byte) (*RepairData, error) {
 func (v *View) ReadRepairData(ranges []DamagedRange) (*RepairData, error) {
 	r := v.Reader()
 	defer r.Close()
-	p := &RepairData{}
-	for remaining := maxRepairBytes; p.Answered < len(ranges) && remaining > 0; p.Answered++ {
-		if err := p.add(r, ranges[p.Answered], &remaining); err != nil {
+	d := &RepairData{}
+	for remaining := maxRepairBytes; d.Answered < len(ranges) && remaining > 0; d.Answered++ {
+		if err := d.add(r, ranges[d.Answered], &remaining); err != nil {
 			return nil, err
 		}
 	}
-	return p, nil
+	return d, nil
 }
 
-func (p *RepairData) add(r *Reader, g DamagedRange, remaining *int) error {
-	for r.Begin(g.Series, g.Span); ; {
+func (d *RepairData) add(r *Reader, dr DamagedRange, remaining *int) error {
+	for r.Begin(dr.Series, dr.Span); ; {
 		next, err := r.Next()
 		if own, ok := errors.AsType[*DamageError](err); ok && own.Range.Series != 0 {
-			p.Lost = append(p.Lost, DamagedRange{g.Series, Span{max(g.From, own.Range.From), min(g.To, own.Range.To)}, g.HLCTime})
+			d.Lost = append(d.Lost, DamagedRange{dr.Series, Span{max(dr.From, own.Range.From), min(dr.To, own.Range.To)}, dr.HLCTime})
 			continue
 		}
 		if next == nil {
 			return err
 		}
-		if *remaining <= 0 && next.First > g.From { // split by time, because the next request may see different blocks
-			p.Rest = []DamagedRange{{g.Series, Span{next.First, g.To}, g.HLCTime}}
+		if *remaining <= 0 && next.First > dr.From { // split by time, because the next request may see different blocks
+			d.Rest = []DamagedRange{{dr.Series, Span{next.First, dr.To}, dr.HLCTime}}
 			return nil
 		}
 		b := *next
 		if err := r.Load(&b, new([]byte)); err != nil {
 			return err
 		}
-		p.Blocks, *remaining = append(p.Blocks, b), *remaining-b.Size-entryBytes
+		d.Blocks, *remaining = append(d.Blocks, b), *remaining-b.Size-entryBytes
 	}
 }

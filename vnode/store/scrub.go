@@ -28,7 +28,7 @@ func (s *Store) Scrub(pause func(bytes int) error) error {
 			return ended
 		}
 	}
-	return cmp.Or(s.scrubSaved(pause), failed)
+	return cmp.Or(s.scrubManifest(pause), failed)
 }
 
 // probeReader returns a reader of f that uses no cached state and does not record damage in f.
@@ -50,7 +50,7 @@ func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 	}
 	defer report()
 	err := c.verify(func(bytes int) error {
-		if report(); f.users.Load() == 0 {
+		if report(); f.refs.Load() == 0 {
 			return errFileReplaced
 		}
 		return pause(bytes)
@@ -121,8 +121,8 @@ func unlessDamage(err error) error {
 	return err
 }
 
-// scrubSaved verifies the manifest and the records file. Both are in memory, so a flush repairs them.
-func (s *Store) scrubSaved(pause func(bytes int) error) error {
+// scrubManifest verifies the manifest and the records file. Both are in memory, so a flush repairs them.
+func (s *Store) scrubManifest(pause func(bytes int) error) error {
 	s.Lock()
 	saved := s.saved
 	s.Unlock()
@@ -135,7 +135,7 @@ func (s *Store) scrubSaved(pause func(bytes int) error) error {
 		_, err = checkfile.Decode(manifestMagic, content)
 	}
 	if err == nil {
-		path = numbered(s.cfg.Dir, saved.number, recordsSuffix)
+		path = numberedPath(s.cfg.Dir, saved.number, recordsSuffix)
 		content, err = readUncached(path, pause)
 	}
 	for table := []byte{0}; err == nil && len(table) > 0; { // an empty frame ends the file

@@ -48,9 +48,9 @@ type Store struct {
 	flushing      chan struct{} // holds a token during a flush
 	manifestToken chan struct{} // holds a token while the manifest is replaced
 	flushDue      loop.Waker
-	mergeDue      loop.Waker
+	compactionDue loop.Waker
 	garbageScan   garbageScan // guarded by the Disk.merging token
-	dead          struct {
+	obsolete      struct {
 		sync.Mutex
 		paths []string // obsolete files waiting for removal
 	}
@@ -70,36 +70,36 @@ type contents struct {
 
 // pending describes the changes applied since the current head was created.
 type pending struct {
-	index   id.Index
-	oldest  int64    // oldest retained timestamp
-	garbage id.Index // last entry that created garbage
-	weight  int64    // in bytes; zero if there is nothing to flush
-	decoded int64    // part of weight that is memory for decoded blocks
-	clock   int64    // Disk.clock at the head's first Commit
-	since   time.Time
-	records int64 // record bytes already counted in Disk.records
-	urgent  bool  // a repair or an over-budget log is waiting for the flush
+	index          id.Index
+	oldest         int64    // oldest retained timestamp
+	garbage        id.Index // last entry that created garbage
+	weight         int64    // in bytes; zero if there is nothing to flush
+	decoded        int64    // part of weight that is memory for decoded blocks
+	appliedAtStart int64    // Disk.clock at the head's first Commit
+	since          time.Time
+	records        int64 // record bytes already counted in Disk.records
+	urgent         bool  // a repair or an over-budget log is waiting for the flush
 
 	// State since the last Commit:
-	open       bool // there are uncommitted changes
-	hasGarbage bool
-	extra      int64 // additional weight
+	uncommitted bool // there are uncommitted changes
+	hasGarbage  bool
+	extra       int64 // additional weight
 }
 
 // Open opens the store in cfg.Dir, or starts an empty one. It writes nothing and reads no rows.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		cfg: cfg, flushing: make(chan struct{}, 1), manifestToken: make(chan struct{}, 1),
-		flushDue: loop.NewWaker(), mergeDue: loop.NewWaker(), contents: contents{records: newRecords(), head: head{}},
+		flushDue: loop.NewWaker(), compactionDue: loop.NewWaker(), contents: contents{records: newRecords(), head: head{}},
 	}
 	m, err := readManifest(cfg.Dir)
 	if err == nil && m.records != 0 {
-		s.records, err = readRecords(numbered(cfg.Dir, m.records, recordsSuffix))
+		s.records, err = readRecords(numberedPath(cfg.Dir, m.records, recordsSuffix))
 		err = errors.Join(err, checkfile.SyncDir(cfg.Dir)) // the manifest's writer may have crashed before this sync
 	}
 	var highest uint64
 	if err == nil {
-		s.dead.paths, highest, err = m.orphans(cfg.Dir)
+		s.obsolete.paths, highest, err = m.orphans(cfg.Dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err) // err includes the path
@@ -126,7 +126,7 @@ func (s *Store) MarkGarbage() { s.pending.hasGarbage = true }
 func (s *Store) Commit(index id.Index, weight, oldest int64) {
 	p, d := &s.pending, s.cfg.Disk
 	if p.weight == 0 {
-		p.clock, p.since = d.clock.Load(), time.Now()
+		p.appliedAtStart, p.since = d.applied.Load(), time.Now()
 	}
 	if p.hasGarbage {
 		p.garbage = index
@@ -135,8 +135,8 @@ func (s *Store) Commit(index id.Index, weight, oldest int64) {
 	d.heads.Add(weight)
 	d.records.Add(s.records.bytes - p.records)
 	p.index, p.oldest, p.weight, p.records = index, oldest, p.weight+weight, s.records.bytes
-	p.open, p.hasGarbage, p.extra = false, false, 0
-	if d.clock.Add(weight)-p.clock >= d.flushBytes() && s.failed == nil {
+	p.uncommitted, p.hasGarbage, p.extra = false, false, 0
+	if d.applied.Add(weight)-p.appliedAtStart >= d.flushBytes() && s.failed == nil {
 		s.flushDue.Wake()
 	}
 }
@@ -170,17 +170,17 @@ func (s *Store) unflushedLocked() int64 {
 func (s *Store) Run(ctx context.Context) {
 	var both sync.WaitGroup
 	both.Go(func() { s.repeat(ctx, "flush", s.flushDue, s.flushIfDue) })
-	both.Go(func() { s.repeat(ctx, "compaction", s.mergeDue, s.Compact) })
+	both.Go(func() { s.repeat(ctx, "compaction", s.compactionDue, s.Compact) })
 	both.Wait()
 }
 
-// repeat calls work every second and whenever bell is woken. A failure loses no data, so the work
+// repeat calls work every second and whenever due is woken. A failure loses no data, so the work
 // is simply retried.
-func (s *Store) repeat(ctx context.Context, name string, bell loop.Waker, work func(context.Context) error) {
+func (s *Store) repeat(ctx context.Context, name string, due loop.Waker, work func(context.Context) error) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for failing := false; ; {
-		err := errors.Join(s.removeDead(ctx), work(ctx))
+		err := errors.Join(s.removeObsolete(ctx), work(ctx))
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -194,7 +194,7 @@ func (s *Store) repeat(ctx context.Context, name string, bell loop.Waker, work f
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-		case <-bell:
+		case <-due:
 		}
 	}
 }
@@ -216,11 +216,11 @@ func (s *Store) newWriter(template fileInfo) *writer {
 // release drops one reference to each file and schedules unreferenced files for removal.
 func (s *Store) release(files []*file) {
 	for _, f := range files {
-		if f.users.Add(-1) == 0 {
+		if f.refs.Add(-1) == 0 {
 			s.cfg.Disk.obsoleteInUse.Add(-1)
 			s.removeLater(f.path)
 			if f.damaged.Load() {
-				s.removeLater(numbered(s.cfg.Dir, f.number, markerSuffix))
+				s.removeLater(numberedPath(s.cfg.Dir, f.number, markerSuffix))
 			}
 		}
 	}
@@ -228,23 +228,23 @@ func (s *Store) release(files []*file) {
 
 // removeLater schedules a file for removal in the background.
 func (s *Store) removeLater(path string) {
-	s.dead.Lock()
-	defer s.dead.Unlock()
-	s.dead.paths = append(s.dead.paths, path)
+	s.obsolete.Lock()
+	defer s.obsolete.Unlock()
+	s.obsolete.paths = append(s.obsolete.paths, path)
 }
 
-// removeDead removes obsolete files. Any that it misses are removed after the next Open.
-func (s *Store) removeDead(ctx context.Context) (failed error) {
-	s.dead.Lock()
-	paths := s.dead.paths
-	s.dead.paths = nil
-	s.dead.Unlock()
-	p := newThrottle(ctx, s.cfg.Disk.lowSpace.Load)
+// removeObsolete removes obsolete files. Any that it misses are removed after the next Open.
+func (s *Store) removeObsolete(ctx context.Context) (failed error) {
+	s.obsolete.Lock()
+	paths := s.obsolete.paths
+	s.obsolete.paths = nil
+	s.obsolete.Unlock()
+	t := newThrottle(ctx, s.cfg.Disk.lowSpace.Load)
 	for _, path := range paths {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			failed = errors.Join(failed, err)
 		}
-		if err := p.step(); err != nil {
+		if err := t.step(); err != nil {
 			return err
 		}
 	}

@@ -29,15 +29,15 @@ func always() bool { return true }
 
 // step is called between small units of work and may sleep. It returns an error if the work is
 // cancelled.
-func (p *throttle) step() error {
-	worked := time.Since(p.since)
+func (t *throttle) step() error {
+	worked := time.Since(t.since)
 	if worked < workSlice {
 		return nil
 	}
-	if p.urgent() {
+	if t.urgent() {
 		worked = 0
 	}
-	err := loop.Pause(p.ctx, min(worked, 10*workSlice)) // any longer time was spent waiting, not working
-	p.since = time.Now()
+	err := loop.Pause(t.ctx, min(worked, 10*workSlice)) // any longer time was spent waiting, not working
+	t.since = time.Now()
 	return err
 }
