@@ -9,7 +9,7 @@
 // All three use the same measure. The load of a host is its share of the cluster's bytes, relative
 // to its disk size, plus its share of the write rate. See docs/internals/decisions/0014-balance.md.
 //
-// The package keeps these invariants; package mnode keeps the others:
+// The package keeps these invariants; package mnode/plan keeps the others:
 //
 //	M1  Two replicas of a group never share a host, nor a site or rack if that is avoidable.
 //	M4  After a plan has been executed, the next plan is empty, and nothing becomes due if the

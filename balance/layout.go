@@ -4,7 +4,8 @@ import "github.com/tarbitrator/tarbitrator/internal/id"
 
 // This file defines the input of the package and computes the load of each host. The weight of a
 // replica is the load that it adds to its host: one part for its bytes and one for its write rate.
-// Crowding is a penalty for replicas of one group that share a site or a rack.
+// Crowding is a penalty for replicas of one group that share a site or a rack (invariant M1 in
+// doc.go).
 
 // Cluster is the input to placement and balancing. Ties go to the earlier host, and in a plan to
 // the group with the lower ID.

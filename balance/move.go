@@ -23,6 +23,7 @@ type Move struct {
 // Change is a load before and after a move, as a multiple of the fair share.
 type Change struct{ Before, After float64 }
 
+// String formats both loads as percentages.
 func (c Change) String() string {
 	return fmt.Sprintf("%.0f%% -> %.0f%%", max(100*c.Before, 0), max(100*c.After, 0))
 }
@@ -36,6 +37,7 @@ const (
 	Replica             // the data is copied to another host
 )
 
+// String returns "leader" or "replica".
 func (k Kind) String() string { return [...]string{"leader", "replica"}[k] }
 
 // Reason is the cause of a move.
@@ -49,7 +51,7 @@ const (
 	Exchange                  // From received a heavier replica from To
 	EmptyHost                 // To holds nothing
 	FullDisk                  // the disk of From is full
-	Crowded                   // From shares a rack or site with another replica (M1)
+	Crowded                   // From shares a rack or site with another replica
 	DrainedHost               // From is drained
 )
 

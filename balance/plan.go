@@ -10,11 +10,13 @@ import (
 // This file plans moves with a greedy search. A planner applies each move to its own Layout, so
 // later moves see the effect of earlier ones. A mover looks for one kind of move: a leader
 // transfer, a replica move, or an exchange of one large replica for several small ones. A criterion
-// (useful, direct or robust) decides whether the gain in load justifies the move. Weight and
-// crowding are defined in layout.go.
+// (useful, direct or robust) decides whether the gain in load justifies the move. The weight of a
+// replica is the load that it adds to its host, and crowding is the penalty for replicas that share
+// a site or rack. A pinned replica is not moved for load. The invariants M1, M4 and M6 are in
+// doc.go.
 
-// MinHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all
-// groups (R44).
+// MinHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all groups
+// (R44 in docs/internals/quorum.md).
 const MinHosts = 3
 
 // Plan returns the moves that balance c, in execution order: leader transfers, which copy no data;
@@ -86,6 +88,7 @@ func (m moveLoads) robust() bool {
 	return loadFluctuation*(m.to+moveCostFraction*m.removed)+max(extra, loadFluctuation*extra) <= m.from-m.removed
 }
 
+// loads returns the change in the load of both hosts, relative to the fair share.
 func (m moveLoads) loads() (from, to Change) {
 	return Change{m.from / m.fair, (m.from - m.removed) / m.fair}, Change{m.to / m.fair, (m.to + m.added) / m.fair}
 }
@@ -112,6 +115,8 @@ type group struct {
 	order      float64   // sort key: the weight of a replica on the first host
 }
 
+// newPlanner returns a planner for c. With fewer than MinHosts it has no groups, so it plans
+// nothing.
 func newPlanner(c Cluster) *planner {
 	p := &planner{Layout: NewLayout(c), draining: slices.ContainsFunc(c.Hosts, func(h Host) bool { return h.Drained })}
 	if len(c.Hosts) < MinHosts {

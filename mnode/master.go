@@ -55,7 +55,8 @@ type MasterConfig struct {
 	// other hosts can take its replicas. Zero disables removal.
 	OfflineThreshold time.Duration
 	// Survivor is set if this host was recovered with tnode recover. It must then contact the
-	// arbitrator, even one that was wiped and that no group needs (R35).
+	// arbitrator, even one that was wiped and that no group needs (R35 in
+	// docs/internals/quorum.md).
 	Survivor        bool
 	BalanceInterval time.Duration // BalanceConfig.Interval
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
@@ -64,7 +65,7 @@ type MasterConfig struct {
 
 const (
 	retryDelay = 200 * time.Millisecond // delay before a failed action is retried
-	// repeatDelay is the delay before a successful action may run again if Plan still returns
+	// repeatDelay is the delay before a successful action may run again if plan.Next still returns
 	// it. It gives the effect time to appear in a report.
 	repeatDelay = 200 * time.Millisecond
 	// maxActions limits the number of concurrent actions. The rest wait for the next plan.
@@ -73,7 +74,7 @@ const (
 	pushKey       = "push view to "
 )
 
-// A Master collects host reports and executes the actions of Plan while this host leads the mnode
+// A Master collects host reports and executes the actions of plan.Next while this host leads the mnode
 // group. It resets its state at the start of every term that it leads.
 //
 // Lock order: Master.mu is held alone. Only methods of Facts and reported.Notify are called under
@@ -108,7 +109,7 @@ type Master struct {
 	wg         sync.WaitGroup
 }
 
-// NewMaster returns a Master for the replica replica. The caller must call Run.
+// NewMaster returns a Master for a metadata replica. The caller must call Run.
 func NewMaster(cfg MasterConfig, replica *Mnode, executor Executor, log *slog.Logger) *Master {
 	m := &Master{cfg: cfg, mnode: replica, executor: executor, log: log, placing: make(chan struct{}, 1), requiredLevel: command.RequiredLevel}
 	m.mu.outdated = map[string]bool{}
@@ -202,7 +203,7 @@ func (m *Master) beginTerm(term id.Term) {
 	m.reported.Notify()
 }
 
-// reconcile runs Plan and starts the actions that are not yet in progress. It returns the maximum
+// reconcile runs plan.Next and starts the actions that are not yet in progress. It returns the maximum
 // delay until the next call.
 func (m *Master) reconcile(ctx context.Context) time.Duration {
 	now := time.Now()
@@ -253,7 +254,7 @@ func (m *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.
 	}
 }
 
-// Facts returns a snapshot of the facts, for Plan and for the SHOW statements. It copies
+// Facts returns a snapshot of the facts, for plan.Next and for the SHOW statements. It copies
 // every map that the master changes in place.
 func (m *Master) Facts() plan.Facts {
 	m.mu.Lock()

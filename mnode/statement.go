@@ -91,7 +91,7 @@ func (m *Master) propose(ctx context.Context, request meta.Request, c command.Co
 }
 
 // proposalTime returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
-// clusters see. Other commands use the wall clock, because Plan compares their times with it.
+// clusters see. Other commands use the wall clock, because plan.Next compares their times with it.
 func (m *Master) proposalTime(c command.Command) time.Time {
 	if _, isDefine := c.(command.Define); isDefine && m.cfg.Now != nil {
 		return m.cfg.Now()

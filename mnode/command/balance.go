@@ -13,7 +13,8 @@ import (
 // transfers the replicas of one group to other hosts, and a round is a series of moves that evens
 // out the load. [meta.Move] and [meta.Balance] show their states and invariants.
 
-// TooFewHosts explains why a cluster of two hosts is not balanced (M6).
+// TooFewHosts explains why a cluster of two hosts is not balanced (invariant M6 of package
+// balance).
 const TooFewHosts = "there is nothing to balance with fewer than three data hosts: with two, one is master of all vgroups, so that it can continue alone if the link between them fails"
 
 // SetBalance sets the Switch and clears Balance.Stopped.

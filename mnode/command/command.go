@@ -26,7 +26,7 @@ type Command interface {
 
 const (
 	// maxRecentResults is the number of results cached to deduplicate retried requests. Metadata
-	// changes about once a second at most and a gateway retries for 20 s, so this is far more
+	// changes about once a second at most and a host retries for 20 s, so this is far more
 	// than R46 requires.
 	maxRecentResults = 256
 	maxUser          = 23
@@ -37,8 +37,9 @@ const (
 	firstVgroup      = id.Group(2)
 )
 
-// Apply applies the command to v, which must be unpublished. A retried request returns its cached
-// result.
+// Apply applies the log entry at index and term to v, which must be unpublished. A retried request
+// returns its cached result. ErrStalePlacement is not cached, because the master retries it with
+// the same Request.
 func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result {
 	v.Index, v.Term = index, term
 	if e.Request != (meta.Request{}) {
@@ -63,12 +64,15 @@ func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result 
 	return result
 }
 
+// Reject returns the Result of a command that is rejected with one of the meta.Code constants.
 func Reject(code uint16, format string, args ...any) meta.Result {
 	return meta.Result{Err: meta.Errorf(code, format, args...)}
 }
 
+// RejectWith returns the Result of a command that is rejected with err. An error that is not a
+// *meta.Error gets meta.CodeParameter.
 func RejectWith(err error) meta.Result {
-	if e, ok := err.(*meta.Error); ok { //nolint:errorlint // fail returns an unwrapped *Error
+	if e, ok := err.(*meta.Error); ok { //nolint:errorlint // meta.Errorf returns an unwrapped *Error
 		return meta.Result{Err: e}
 	}
 	return Reject(meta.CodeParameter, "%v", err)

@@ -75,12 +75,14 @@ func (c CreateDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{Number: uint64(db.Groups[0])}
 }
 
+// addDatabase inserts db, whose name must be free, into v.Databases.
 func addDatabase(v *meta.View, db meta.Database) {
 	setDroppedName(v, db.Name, false)
 	at, _ := slices.BinarySearchFunc(v.Databases, db.Name, func(d meta.Database, n string) int { return cmp.Compare(d.Name, n) })
 	v.Databases = slices.Insert(v.Databases, at, db)
 }
 
+// changeDatabase calls change with the named database, or rejects the command if there is none.
 func changeDatabase(v *meta.View, name string, change func(*meta.Database)) meta.Result {
 	db := mutableDatabase(v, name)
 	if db == nil {
@@ -90,7 +92,7 @@ func changeDatabase(v *meta.View, name string, change func(*meta.Database)) meta
 	return meta.Result{}
 }
 
-// AlterReplica sets the number of data replicas for every vgroup of a database. Plan then
+// AlterReplica sets the number of data replicas for every vgroup of a database. Package plan then
 // adds or removes replicas.
 type AlterReplica struct {
 	Name    string

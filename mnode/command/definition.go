@@ -20,8 +20,8 @@ const (
 	maxRefusedDefinitions = 64
 )
 
-// Define starts a super table statement on every vgroup of a database. See Definition for
-// the fields.
+// Define starts a super table statement on every vgroup of a database. See [meta.Definition] for
+// the fields. Its Result holds the number of the definition.
 type Define struct {
 	Database string
 	Table    string
@@ -44,13 +44,14 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	if !ok {
 		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
 	}
-	if db.Grown { // the gateway may have used the vgroup count from before a split
+	if db.Grown { // the requesting host may have used the vgroup count from before a split
 		c.First = meta.Shard(c.Table, len(db.Groups))
 	}
 	if c.First < 0 || c.First >= len(db.Groups) {
 		return Reject(meta.CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
 	size := len(c.Text) + len(c.Merge)
+	// Only the newest pending statement on the same table can be a duplicate.
 	for i := len(v.Definitions) - 1; i >= 0; i-- {
 		d := v.Definitions[i]
 		if size += len(d.Text) + len(d.Merge); d.Database != c.Database || d.Table != c.Table {

@@ -9,7 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file applies the commands about dnodes: first their life cycle, then labels and drains.
+// This file holds the commands about data hosts (dnodes): their life cycle, their location labels,
+// and drains, which take a machine out of service for maintenance.
 //
 //	CreateDnode ──▶ created ── AdmitDnode ──▶ joined ── DropDnode ──▶ dropping
 //	                                                                     │ RemoveDnode
@@ -328,6 +329,7 @@ func (c UndrainMachine) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{Number: uint64(c.Dnode)}
 }
 
+// undrain ends the drain of dnode n, or of the arbitrator if n is zero, if it is drained.
 func undrain(v *meta.View, n id.Host) {
 	if v.Drained(n) {
 		v.Drain = meta.Drain{}

@@ -35,8 +35,9 @@ func validPlacement(v *meta.View, places [][]id.Host, replicas int) bool {
 	})
 }
 
-// addGroup adds the initial record of a vgroup to v (R40). If arbitrated is set and the
-// cluster has an arbitrator, an even number of data replicas gets it as a further voter (R7).
+// addGroup adds the initial record of a vgroup to v (R40 in docs/internals/quorum.md). If
+// arbitrated is set and the cluster has an arbitrator, an even number of data replicas gets it as a
+// further voter (R7).
 func addGroup(v *meta.View, database string, hosts []id.Host, arbitrated bool, now time.Time) id.Group {
 	g := meta.Group{ID: v.NextGroup, Database: database, State: meta.Creating, Epoch: uint64(v.Index), NextReplica: 1}
 	v.NextGroup++

@@ -57,6 +57,7 @@ func changePipe(v *meta.View, name string, change func(*meta.Pipe)) meta.Result 
 	return meta.Result{}
 }
 
+// checkPipe returns an error if the settings of p exceed a limit or contradict each other.
 func checkPipe(p meta.Pipe) error {
 	s, invalid := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
 	switch {
@@ -341,7 +342,8 @@ func nextOwnerTerm(o meta.SchemaOwner, claimant id.Cluster) uint64 {
 	return (o.Term | 1) + 1
 }
 
-// EncryptPipePassword returns a command in which the password of a pipe is encrypted.
+// EncryptPipePassword returns cmd with the password of a pipe, if it has one, encrypted under the
+// secret of c. The master calls it before it proposes cmd.
 func EncryptPipePassword(c meta.Cluster, cmd Command) Command {
 	hide := func(change PipeChange) PipeChange {
 		if change.Password != "" {

@@ -14,9 +14,9 @@ import (
 // cluster has permanently lost its quorum. The survivor may lack the tail of every log, so the
 // command skips all replica IDs and definition numbers that the lost entries may have used.
 
-// Recover makes one dnode the sole survivor after an operator has abandoned all others (R35). It is
-// never proposed. `tnode recover` appends it to the log of the stopped survivor, together with the
-// matching membership change in each group.
+// Recover makes one dnode the sole survivor after an operator has abandoned all others (R35 in
+// docs/internals/quorum.md). It is never proposed. `tnode recover` appends it to the log of the
+// stopped survivor, together with the matching membership change in each group.
 type Recover struct {
 	Survivor id.Host
 	Replicas []Renumbered // the survivor's replicas, by group

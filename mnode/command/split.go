@@ -97,6 +97,8 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{}
 }
 
+// nextSplitRound moves a split to another phase. The new round number invalidates every StepSplit
+// that was planned before.
 func nextSplitRound(v *meta.View, db *meta.Database, to meta.SplitPhase, now time.Time) {
 	v.LastDefinition++
 	db.Split.Phase, db.Split.Round, db.Split.Since = to, v.LastDefinition, now

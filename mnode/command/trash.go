@@ -27,6 +27,7 @@ const (
 // lifetime returns the time between the creation of the database and its drop.
 func lifetime(t meta.Trashed) time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
 
+// isScratch reports whether a database lived so briefly that it was probably temporary.
 func isScratch(t meta.Trashed) bool { return lifetime(t) < time.Hour }
 
 // moveToTrash moves db to the trash. It returns g with Dropped made unique for the name.
@@ -104,6 +105,7 @@ func (c PurgeDatabase) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{}
 }
 
+// purge permanently removes v.Trash[i], with its vgroups and its saved grants.
 func purge(v *meta.View, i int) {
 	db := v.Trash[i].Database
 	dropGroups(v, db)

@@ -55,6 +55,7 @@ type Scope struct {
 	Group    id.Group `json:",omitzero"`  // move only the leader of this group
 }
 
+// Includes reports whether a round with this scope may move the leader of g.
 func (s Scope) Includes(g Group) bool {
 	return (s.Database == "" || s.Database == g.Database) && (s.Group == 0 || s.Group == g.ID)
 }

@@ -84,12 +84,13 @@ type SplitPhase uint8
 
 // The phases.
 const (
-	NoSplit SplitPhase = iota
-	Shipping
-	Sealed
-	Switched
+	NoSplit  SplitPhase = iota
+	Shipping            // the old vgroups serve clients and copy their data
+	Sealed              // clients are blocked while the last changes are copied
+	Switched            // the new vgroups serve clients
 )
 
+// String returns the name of the phase for logs.
 func (p SplitPhase) String() string { return [...]string{"over", "shipping", "sealed", "switched"}[p] }
 
 // Filling reports whether there are new vgroups that have not taken over.

@@ -75,7 +75,7 @@ func MissingDirectoryMessage(d id.Host, c id.Cluster, proof, otherHost string) s
 }
 
 // Labels give the location of a dnode, so that the replicas of a group can be placed in separate
-// failure domains (M1).
+// failure domains (invariant M1 of package balance).
 type Labels struct {
 	Site string `json:",omitempty"` // the label "dc"
 	Rack string `json:",omitempty"`

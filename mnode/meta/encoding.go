@@ -29,8 +29,8 @@ func EncodeView(v *View) ([]byte, error) {
 	return b, nil
 }
 
-// DecodeView decodes the output of EncodeView and validates the invariants that the rest of the
-// package relies on.
+// DecodeView decodes the output of EncodeView and validates the invariants that other code relies
+// on.
 func DecodeView(b []byte) (*View, error) {
 	v := new(View)
 	if err := DecodeStrict(b, v); err != nil {

@@ -25,9 +25,10 @@ type Failover struct {
 	LastContact time.Time `json:"Heard"` // last message from the former leader, by the same clock
 	Cause       consensus.Cause
 	Mode        consensus.Mode // mode at the time
-	// As in consensus.Failover and consensus.Deposition.
+	// The phases of the change, as in consensus.Failover.
 	Detection, Vote, FirstWrite time.Duration
-	StalledFor                  time.Duration `json:"Stood"`
+	// StalledFor is how long the former leader's process or disk was unresponsive.
+	StalledFor time.Duration `json:"Stood"`
 	// Boot is the Report.Boot of the former leader, or zero if unknown.
 	Boot uint64
 	// OldLeaderReported is set once the former leader has reported its observations.
@@ -37,6 +38,7 @@ type Failover struct {
 // MaxFailovers bounds View.Failovers. It covers years of normal operation plus a long outage.
 const MaxFailovers = 100
 
+// FailoverIndex returns the index of the record with this name in list, or -1.
 func FailoverIndex(list []Failover, name consensus.Leadership) int {
 	return slices.IndexFunc(list, func(f Failover) bool { return f.Name == name })
 }

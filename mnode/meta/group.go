@@ -12,7 +12,7 @@ import (
 // group. A "directory" is the UUID of a member's data directory. Group IDs, and the replica IDs of
 // a group, are never reused. mnode/command/group.go shows the life cycles.
 
-// GroupState is the stage of a group's life cycle (R40).
+// GroupState is the stage of a group's life cycle (R40 in docs/internals/quorum.md).
 type GroupState uint8
 
 // The states of a group. The zero value is the safe one.
@@ -22,6 +22,7 @@ const (
 	Dropping                   // members are removing their replicas
 )
 
+// String returns the name of the state that users see.
 func (s GroupState) String() string {
 	return [...]string{"creating", "ready", "dropping"}[s]
 }

@@ -15,6 +15,7 @@ import (
 // This file defines the options of CREATE DATABASE: their defaults, their valid ranges and their
 // SQL form. Options is a plain value, and no method modifies its receiver.
 
+// MinutesPerDay converts days to the unit of Options.KeepMinutes and Options.DurationMinutes.
 const MinutesPerDay = 24 * 60
 
 // The bounds of database options (SQL reference of the manual).
@@ -104,6 +105,8 @@ func (o Options) Canonical() Options {
 // reserved lists the system databases of the SQL dialect, where clients expect system tables.
 var reserved = []string{"information_schema", "performance_schema"}
 
+// CheckDatabaseName returns an *Error if name is reserved, empty or too long, or contains a
+// forbidden character.
 func CheckDatabaseName(name string) error {
 	if slices.ContainsFunc(reserved, func(r string) bool { return strings.EqualFold(r, name) }) {
 		return Errorf(CodeOptions, "Invalid database options: name %s is reserved", name)
@@ -167,7 +170,7 @@ func KeepOf(minutes int64) time.Duration {
 	return time.Duration(min(minutes, math.MaxInt64/int64(time.Minute))) * time.Minute
 }
 
-// OptionRetention is stored in Options.Others, as it was in versions without pipes.
+// OptionRetention is the name of WAL_RETENTION_SIZE in Options.Others. Its value is in KiB.
 const OptionRetention = "wal_retention_size"
 
 // The default WAL retention is the smaller of 8 GiB and a tenth of the disk. Beyond that, comparing

@@ -51,7 +51,7 @@ type PipeSink struct {
 	Password string `json:",omitempty"` // plain text: from View.SinkOf, the default, or from an old entry
 	CA       string `json:",omitempty"` // PEM, for https; empty: the system CA certificates
 
-	Encrypted []byte `json:",omitempty"` // the password as it is stored; see Cluster.encrypt
+	Encrypted []byte `json:",omitempty"` // the password as it is stored; see Cluster.EncryptPassword
 }
 
 // Secure reports whether any of the URLs uses https.
@@ -121,13 +121,12 @@ func (k KnownSink) Bounded() KnownSink {
 // SchemaOwner names the one cluster that accepts DROP and RENAME of columns and
 // tags in a database that pipes ship in both directions.
 //
-// A pipe's opening request, the greeting, carries the source's record. The sink keeps it if
-// it supersedes its own. Records only travel in the direction of a pipe, so a
-// cluster that only sends is never restricted. Until the greetings arrive, two
-// clusters can both act as the owner. That is safe, because the vgroups still
-// merge concurrent changes; ownership only keeps the results predictable.
+// A pipe's handshake carries the source's record. The sink keeps it if it supersedes its own.
+// Records only travel in the direction of a pipe, so a cluster that only sends is never restricted.
+// Until the handshakes arrive, two clusters can both act as the owner. That is safe, because the
+// vgroups still merge concurrent changes; ownership only keeps the results predictable.
 type SchemaOwner struct {
-	Term    uint64 // rises with each claim: see nextOwnerTerm
+	Term    uint64 // rises with each claim: see command.SetSchemaOwner
 	Created int64  // when the owner created the database, in Unix milliseconds
 	Cluster id.Cluster
 	Host    string // an end point of the owner, for messages
@@ -139,6 +138,7 @@ func (o SchemaOwner) Supersedes(old SchemaOwner) bool {
 	return o.Cluster != 0 && cmp.Or(cmp.Compare(o.Term, old.Term), cmp.Compare(old.Created, o.Created), cmp.Compare(o.Cluster, old.Cluster)) > 0
 }
 
+// String returns the owner's host and cluster ID, for messages.
 func (o SchemaOwner) String() string {
 	return fmt.Sprintf("%s (cluster %d)", o.Host, uint64(o.Cluster))
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 )
 
+// This file encrypts the password with which a pipe logs in to the cluster that it replicates to.
+//
 // The password of a pipe is encrypted with a key derived from the cluster's secret. The
 // master encrypts it before it proposes a command, so no log entry, snapshot or cached View
 // holds the plain text. The secret is stored in the same directory: this guards against
@@ -37,7 +39,7 @@ func (c Cluster) EncryptPassword(password string) []byte {
 	return passwordCipher(c.Secret).Seal(nonce, nonce, []byte(password), nil)
 }
 
-// DecryptPassword reverses encrypt. It also tries the former secret, for a command that was
+// DecryptPassword reverses EncryptPassword. It also tries the former secret, for a command that was
 // proposed while the secret changed. It returns "" if neither fits.
 func (c Cluster) DecryptPassword(encrypted []byte) string {
 	if len(encrypted) < nonceBytes {

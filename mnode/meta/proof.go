@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
+// This file formats and parses the proofs with which an operator admits a new host. It has no
+// state.
+//
 // A joining host receives the cluster secret and all password hashes, so an operator must identify
 // it. The new host prints the proof of its directory, and the operator passes that to CREATE DNODE.
 // A proof is a fingerprint: a prefix of the directory's UUID, which is the hash of a key

@@ -7,8 +7,8 @@ import (
 // This file defines the outcome of a metadata command and the errors that clients see. Recent
 // outcomes are stored in the View, so that any host can answer a retried request.
 
-// A Request identifies one request of one gateway, so that a retry returns the original result
-// instead of running again (R46). The zero Request is not deduplicated.
+// A Request identifies one request of one host, so that a retry returns the original result
+// instead of running again (R46 in docs/internals/quorum.md). The zero Request is not deduplicated.
 type Request struct {
 	Boot uint64
 	Seq  uint64
@@ -65,6 +65,7 @@ type Error struct {
 	Text string
 }
 
+// Error returns the message without the code.
 func (e *Error) Error() string { return e.Text }
 
 // Is makes errors.Is compare codes.
@@ -73,6 +74,7 @@ func (e *Error) Is(target error) bool {
 	return ok && t.Code == e.Code
 }
 
+// Errorf returns an Error with one of the Code constants and a formatted message.
 func Errorf(code uint16, format string, args ...any) *Error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
 }

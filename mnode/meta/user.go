@@ -144,6 +144,7 @@ func (g Grant) Within(w Grant) bool {
 	return w.Database == "" || w.Database == g.Database && (w.Table == "" || w.Table == g.Table || w.Table == g.Of)
 }
 
+// CompareGrants orders grants by database and then by table. It ignores their privileges.
 func CompareGrants(a, b Grant) int {
 	return cmp.Or(cmp.Compare(a.Database, b.Database), cmp.Compare(a.Table, b.Table))
 }
@@ -164,6 +165,7 @@ type SavedGrant struct {
 	Created      time.Time // of the database; unlike the name, it survives UNDROP ... AS
 }
 
+// In reports whether the grant belongs to db, and not to another database of the same name.
 func (s SavedGrant) In(db Database) bool { return s.Database == db.Name && s.Created.Equal(db.Created) }
 
 // EndedBy reports whether the grant was saved when this table or super table of db was dropped.

@@ -84,7 +84,8 @@ type Arbitrator struct {
 }
 
 // History identifies the period since the last tnode recover. A recovery may lose the tail of a log
-// that other clusters have already received, so later writes use a new origin ID (P1).
+// that other clusters have already received, so later writes use a new origin ID (P1 in
+// docs/internals/pipes.md).
 type History struct {
 	Number uint32     // counts the recoveries
 	Origin id.Cluster // below 2^63; zero: the cluster's ID
@@ -188,7 +189,8 @@ func search[T any](list []T, compare func(i int) int) (found T, ok bool) {
 	return found, false
 }
 
-// HasResult reports whether the result of request is cached, which makes it a retry (R46).
+// HasResult reports whether the result of request is cached, which makes it a retry (R46 in
+// docs/internals/quorum.md).
 func (v *View) HasResult(request Request) bool {
 	return slices.ContainsFunc(v.Recent, func(r Recent) bool { return r.Request == request })
 }

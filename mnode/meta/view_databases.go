@@ -26,6 +26,8 @@ func (v *View) Vgroups(database string) []Group {
 // InTrash reports whether a group belongs to a database in the trash.
 func (v *View) InTrash(g id.Group) bool { return v.TrashedWith(g) != nil }
 
+// TrashedWith returns the dropped database that vgroup g belongs to, or nil. The result points into
+// v and must not be modified.
 func (v *View) TrashedWith(g id.Group) *Trashed {
 	for i := range v.Trash {
 		if slices.Contains(v.Trash[i].Groups, g) {
@@ -86,6 +88,7 @@ func (v *View) Pipe(name string) (Pipe, error) {
 	return Pipe{}, Errorf(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists the outgoing pipes of this cluster", name)
 }
 
+// PipeIndex returns the index of the named pipe in v.Pipes, or its insertion point and false.
 func (v *View) PipeIndex(name string) (int, bool) {
 	return slices.BinarySearchFunc(v.Pipes, name, func(p Pipe, n string) int { return cmp.Compare(p.Name, n) })
 }
@@ -137,6 +140,7 @@ func (v *View) OwnsSchema(database string) bool {
 	return v.SchemaOwner(database).Cluster == v.Cluster.ID || len(v.PipesOf(database)) == 0
 }
 
+// LocalOwner returns the record that names this cluster as the schema owner of db in a term.
 func (v *View) LocalOwner(db Database, term uint64) SchemaOwner {
 	o := SchemaOwner{Term: term, Created: db.Created.UnixMilli(), Cluster: v.Cluster.ID}
 	if live := v.Live(); len(live) > 0 {

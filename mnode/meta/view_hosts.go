@@ -77,8 +77,8 @@ func (v *View) MustLeave(m Member) bool {
 	return !m.Witness && (d.Dropping || v.DirectoryLost(m))
 }
 
-// DesiredReplicas returns the desired number of data replicas of g. It returns zero for the mnode group; see
-// planner.targetReplicas.
+// DesiredReplicas returns the REPLICA option of the database of g. It returns zero for the mnode
+// group, whose size depends on the configuration and on the available hosts.
 func (v *View) DesiredReplicas(g Group) int {
 	db, _ := v.DatabaseOf(g)
 	return db.Options.Replica

@@ -23,7 +23,7 @@ type Action interface{ Key() string }
 // started longer ago is no longer running.
 const ActionTimeout = 5 * time.Second
 
-// The actions. Each is idempotent. Plan observes its effect in the View or in the Facts.
+// The actions. Each is idempotent. Next observes its effect in the View or in the Facts.
 type (
 	// Propose proposes a command.
 	Propose struct{ Command command.Command }
@@ -65,10 +65,12 @@ type (
 	ProbeArbitrator struct{ EndPoint string }
 )
 
+// Key includes all fields of the command, so different commands run concurrently.
 func (a Propose) Key() string {
 	return fmt.Sprintf("note %s %+v", strings.TrimPrefix(fmt.Sprintf("%T", a.Command), "command."), a.Command)
 }
 
+// Key identifies the witness and the operation.
 func (a Enroll) Key() string {
 	verb := "enroll"
 	if a.Retire {
@@ -77,16 +79,20 @@ func (a Enroll) Key() string {
 	return fmt.Sprintf("%s replica %d of group %d at arbitrator %s", verb, a.Replica, a.Group, a.Witness.Short())
 }
 
+// Key identifies only the group, so a group has one membership change at a time.
 func (a Change) Key() string { return fmt.Sprintf("change members of group %d", a.Group) }
 
+// Key identifies the group and the new leader.
 func (a Transfer) Key() string {
 	return fmt.Sprintf("transfer leadership of group %d to replica %d", a.Group, a.To)
 }
 
+// Key identifies the definition and the vgroup.
 func (a ApplyDefinition) Key() string {
 	return fmt.Sprintf("definition %d in vgroup %d", a.Request.Number, a.Group)
 }
 
+// Key identifies the end point.
 func (a ProbeArbitrator) Key() string { return "contact arbitrator at " + a.EndPoint }
 
 // A DefinitionRequest is the part of a Definition that is sent to a vgroup.

@@ -81,8 +81,9 @@ func (p *planner) arbitratorHasSecret() bool {
 	})
 }
 
-// updateArbitrator updates the end point and the UUID of the current arbitrator. If the arbitrator was
-// wiped or replaced, every even group replaces its witness (R41), starting with the mnode group.
+// updateArbitrator updates the end point and the UUID of the current arbitrator. If the arbitrator
+// was wiped or replaced, every even group replaces its witness (R41 in docs/internals/quorum.md),
+// starting with the mnode group.
 //
 // ALTER CLUSTER ARBITRATOR takes effect immediately. The configuration takes effect only when it
 // changes: all hosts must agree on a value that differs from the one last adopted.

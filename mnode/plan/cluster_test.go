@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// testCluster simulates the environment of Plan, without real time or disks. It has hosts that
+// testCluster simulates the environment of Next, without real time or disks. It has hosts that
 // reconcile their replicas with the View, arbitrators, and Raft groups that apply membership
 // changes immediately.
 type testCluster struct {

@@ -12,10 +12,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file is the part of Plan that concerns whole dnodes: address changes, restores, drops,
-// automatic removal after offlineThreshold, and drains. A drain moves only leaders off a dnode. An
-// evacuation moves the replicas off a dnode that is being dropped; this file sets its pace, and
-// reconcileMembers replaces the replicas.
+// This file plans changes to whole data hosts (dnodes): address changes, restores, drops, automatic
+// removal after offlineThreshold, and drains. A drain moves only leaders off a dnode. An evacuation
+// moves the replicas off a dnode that is being dropped; this file throttles it, and
+// reconcileMembers replaces the replicas. A "directory" is a host's identity, the UUID of its data
+// directory. The planner only reads the View and the Facts.
 
 // moveDnodes records address changes. A dnode is identified by its directory, not by its address
 // (R31). An address that another member still reports from is not reassigned.

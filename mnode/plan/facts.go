@@ -25,7 +25,7 @@ type ReceivedReport struct {
 	Unready
 }
 
-// Facts is the master's unreplicated state. With the View, it is the input to Plan.
+// Facts is the master's unreplicated state. With the View, it is the input to Next.
 type Facts struct {
 	NumOfMnodes int
 	Interval    time.Duration // status report interval

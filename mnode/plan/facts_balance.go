@@ -56,6 +56,8 @@ type leaderTransfer struct {
 	at   time.Time
 }
 
+// RecordTransfer records that the master has requested a, so that it is not planned again in the
+// same term during the cooldown.
 func (b *BalanceFacts) RecordTransfer(now time.Time, a BalanceLeader) {
 	all := map[id.Group]leaderTransfer{}
 	maps.Copy(all, b.transfers)
@@ -135,6 +137,8 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.
 		for _, n := range out.Hosts {
 			m, there := g.MemberOnDnode(n)
 			added := int(m.Replica) > len(g.Founders)
+			// Pin a replica that is still to be added, is in the trash, or was added during this
+			// round. An automatic round, which has a Reason, also pins recently added replicas.
 			if !there || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {
 				out.Pinned = append(out.Pinned, n)
 			}

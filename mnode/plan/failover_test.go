@@ -42,7 +42,7 @@ func (w *failoverFixture) report(n id.Host, boot uint64, h consensus.History) {
 	w.facts.Hosts[n] = ReceivedReport{Report: r, At: t0}
 }
 
-// plan applies the NoteFailover commands that Plan proposes and returns their number.
+// plan applies the NoteFailover commands that Next proposes and returns their number.
 func (w *failoverFixture) plan() (proposed int) {
 	actions, _ := Next(t0, w.v, &w.facts)
 	for _, a := range actions {

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/commandtest"
 )
 
-// FuzzReport checks that no report causes a panic when it is formatted or passed to Plan.
+// FuzzReport checks that no report causes a panic when it is formatted or passed to Next.
 func FuzzReport(f *testing.F) {
 	v := &meta.View{}
 	for i, c := range commandtest.All()[:3] {

@@ -10,16 +10,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file is the part of Plan that changes the members of a formed group, and that follows a
-// change of the arbitrator. A member is first added to the View as joining, then becomes a voter in
-// Raft, and is then recorded as a voter. A removal begins in Raft, and the View follows. The
-// parameter report is the status from the group's leader, and t is the target number of data
-// replicas. plan_voters.go chooses the voters.
+// This file plans changes to the members of a running Raft group: its data replicas, and the
+// witness, which is the arbitrator's membership. A member is first added to the View as joining,
+// then becomes a voter in Raft, and is then recorded as a voter. A removal begins in Raft, and the
+// View follows. The planner keeps no state: each call derives the next step from the View and the
+// Facts.
+//
+// The parameter report is the status from the group's leader, and target is the wanted number of
+// data replicas. voters.go chooses the voters.
 
-// reconcileMembers reconciles the voters of a formed group. They should be the data replicas in the View,
-// plus the witness if their number is even (R7). All differences are applied in one joint consensus
-// change (R22). It waits until learners have caught up (R23), the witness is enrolled (R39) and the
-// leader is a member that stays (R21).
+// reconcileMembers reconciles the voters of a formed group. They should be the data replicas in the
+// View, plus the witness if their number is even (R7 in docs/internals/quorum.md). All differences
+// are applied in one joint consensus change (R22). It waits until learners have caught up (R23),
+// the witness is enrolled (R39) and the leader is a member that stays (R21).
 func (p *planner) reconcileMembers(g meta.Group) {
 	report, host, led := p.facts.leader(p.now, p.view, g)
 	if !led {

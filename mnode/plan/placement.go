@@ -17,7 +17,8 @@ import (
 // space and memory limits that the hosts report, which are not replicated. They modify neither the
 // View nor the Facts.
 
-// PlaceDatabase chooses the hosts of all vgroups of a new database.
+// PlaceDatabase chooses the hosts of each vgroup of a new database among hosts, the result of
+// Facts.AvailableHosts. It fails if that would exceed supportVnodes.
 func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.Host) (places [][]id.Host, err error) {
 	p := f.placer(v, hosts)
 	places = make([][]id.Host, c.Options.Vgroups)
@@ -29,8 +30,9 @@ func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.
 	return places, nil
 }
 
-// PlaceSplit chooses the hosts as if the old vgroups were gone. It fails if a host is not ready or lacks
-// disk space or catalog memory.
+// PlaceSplit chooses the hosts of the new vgroups of a split, as if the old vgroups were gone. It
+// fails if a host is not ready or lacks disk space or catalog memory. During a split, the database
+// occupies twice its disk space.
 func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
 	db, _ := v.Database(c.Name)
 	why := sealRisk(v, db)
@@ -71,8 +73,6 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 	return places, f.checkSplitCatalog(db, places)
 }
 
-// During a split, the database occupies twice its disk space.
-
 // splitReserve returns the disk space that a split must leave free on a host with this number of
 // replicas. It exceeds the thresholds at which the host empties the trash and then rejects rows
 // (node/disk/monitor.go).
@@ -102,7 +102,7 @@ func (f *Facts) checkSplitCatalog(db meta.Database, places [][]id.Host) error {
 	return nil
 }
 
-// CheckMoveFeasible extends check with the master's facts, so that a move that would be cancelled
+// CheckMoveFeasible extends c.Check with the master's facts, so that a move that would be cancelled
 // later is rejected immediately.
 func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Facts) error {
 	if err := c.Check(v); err != nil {
@@ -161,6 +161,7 @@ func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
 
 func (f *Facts) quota(n id.Host) Quota { return f.Hosts[n].Report.Quota }
 
+// candidates returns hosts as candidates of equal rank.
 func candidates(hosts []id.Host) []balance.Candidate {
 	list := make([]balance.Candidate, len(hosts))
 	for i, n := range hosts {

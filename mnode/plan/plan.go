@@ -13,7 +13,7 @@ import (
 // View and the Facts. It appends actions, which the mnode master executes, and tasks, which SHOW
 // TRANSACTIONS displays.
 
-// planner accumulates the actions and tasks of one call to Plan.
+// planner accumulates the actions and tasks of one call to Next.
 type planner struct {
 	now     time.Time
 	view    *meta.View
@@ -63,6 +63,7 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 
 func (p *planner) addAction(a Action) { p.actions = append(p.actions, a) }
 
+// addTask adds a task about g. waiting is the format of the reason it is blocked, or empty.
 func (p *planner) addTask(g meta.Group, what, waiting string, args ...any) {
 	p.tasks = append(p.tasks, Task{Group: g.ID, What: what, Waiting: fmt.Sprintf(waiting, args...)})
 }

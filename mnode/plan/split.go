@@ -11,25 +11,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file is the part of Plan that advances a split; see Split for the phases. The leader of each
-// old vgroup copies its data to the new vgroups in repeated passes. Once a pass is short enough,
-// the planner seals the old vgroups, which blocks clients during a final pass. It then switches to
-// the new vgroups, or lifts the seal if the final pass exceeds sealTimeout.
+// This file plans a split, which reshards a database into more vgroups. [meta.Split] shows the
+// phases. The leader of each old vgroup copies its data to the new vgroups in repeated passes. Once
+// a pass is short enough, the planner seals the old vgroups, which blocks clients during a final
+// pass. It then switches to the new vgroups, or lifts the seal if the final pass exceeds
+// sealTimeout.
 
 const (
 	taskSplit = "split vgroups"
 
-	// sealTimeout is how long one switch attempt may block clients. It is less than defineTimeout.
+	// sealTimeout is how long one switch attempt may block clients. It is less than the time
+	// that the master waits for a super table statement.
 	sealTimeout = 3 * time.Second
 	// MaxLastPass is the maximum duration of each old vgroup's last pass that allows a seal.
 	MaxLastPass = sealTimeout / 3
 	// maxSealDoublings caps the exponential backoff after a failed switch at about 13 minutes.
 	maxSealDoublings = 8
 	// supersededRetention is how long the old vgroups are kept after the switch, to answer retried
-	// statements (R46) and to serve the remaining pages of queries.
+	// statements (R46 in docs/internals/quorum.md) and to serve the remaining pages of queries.
 	supersededRetention = time.Minute
 )
 
+// splits plans the next step of every split in progress.
 func (p *planner) splits() {
 	for _, db := range p.view.Databases {
 		if db.Split.Phase != meta.NoSplit {

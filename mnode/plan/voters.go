@@ -11,12 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file is the part of Plan that chooses the members of a group for reconcileMembers: the host
-// of a missing replica, the learners to promote and the voters to remove. A departing voter stays
-// until its replacement has caught up, and the leader is never removed. The parameter report is the
-// status from the group's leader, and t is the target number of data replicas.
+// This file chooses the members of a group for reconcileMembers: the host of a missing replica, the
+// learners to promote and the voters to remove. A departing voter stays until its replacement has
+// caught up, and the leader is never removed. The parameter report is the status from the group's
+// leader, and target is the wanted number of data replicas.
 
-// caughtUpEntries is the maximum lag, in entries, at which a learner is promoted (R23).
+// caughtUpEntries is the maximum lag, in entries, at which a learner is promoted (R23 in
+// docs/internals/quorum.md).
 const caughtUpEntries = 50
 
 // staying returns the data members that will remain in g, including joining ones.

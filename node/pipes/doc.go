@@ -1,4 +1,4 @@
 // Package pipes runs the replication streams of the vgroups that a host leads, connects them to
 // their sinks over HTTP, and reports their status to operators. It contains no replication logic:
-// package mnode defines the pipes, and package replication decides the actions of a stream.
+// package mnode/meta defines the pipes, and package replication decides the actions of a stream.
 package pipes

@@ -44,7 +44,7 @@ type handshake struct {
 	Database   string
 }
 
-// RecordHandshake records a greeting from an authorized stream of another cluster.
+// RecordHandshake records a handshake from an authorized stream of another cluster.
 func (s *Streams) RecordHandshake(h replication.Hello) {
 	h.Stream.Sink = s.host.Origin()
 	hs := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
@@ -65,7 +65,7 @@ func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (li
 	return list
 }
 
-// sources returns one row per incoming stream. It uses the stream's newest checkpoint, because cp
+// sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
 // vgroup that received no rows in recent batches is updated later.
 func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
 	checkpoints, handshakes := map[vnode.StreamID]incomingCheckpoint{}, map[vnode.StreamID]handshake{}
@@ -81,7 +81,7 @@ func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
 			}
 		}
 	}
-	for stream, hs := range handshakes { // cp stream that waits for cp dropped database has no checkpoint here
+	for stream, hs := range handshakes { // a stream that waits for a dropped database has no checkpoint here
 		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[stream].Database == "" && now.Sub(hs.At) < waitingTimeout {
 			checkpoints[stream] = incomingCheckpoint{Stream: stream, Database: hs.Database}
 		}

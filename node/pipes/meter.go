@@ -75,6 +75,7 @@ type bucket struct {
 	Totals
 }
 
+// after returns the buckets that end after t.
 func (b buckets) after(t time.Duration) buckets {
 	for len(b) > 0 && b[0].end <= t {
 		b = b[1:]
@@ -82,6 +83,7 @@ func (b buckets) after(t time.Duration) buckets {
 	return b
 }
 
+// with adds t to the bucket that contains now, and starts that bucket if necessary.
 func (b buckets) with(now, width time.Duration, t Totals) buckets {
 	if len(b) == 0 || b[len(b)-1].end <= now {
 		b = append(b, bucket{end: now.Truncate(width) + width})
@@ -90,6 +92,7 @@ func (b buckets) with(now, width time.Duration, t Totals) buckets {
 	return b
 }
 
+// record adds a finished task and discards the buckets that no window can reach.
 func (m *meter) record(now time.Duration, database string, g id.Group, task replication.Task) {
 	t := totalsOf(task)
 	m.all.add(t)
@@ -119,4 +122,5 @@ func (m *meter) last(now, window time.Duration) (sum Totals) {
 	return sum
 }
 
+// taskName returns the ID of a task that users see: its vgroup and its first log index.
 func taskName(g id.Group, first id.Index) string { return fmt.Sprintf("%d-%d", g, first) }

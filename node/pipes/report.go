@@ -92,6 +92,8 @@ func decode[T reportRequest | report](b []byte) (v T, _ error) {
 	return v, nil
 }
 
+// report builds this host's report. If q.View is set, it omits the vgroups whose leadership it
+// cannot confirm in time.
 func (s *Streams) report(ctx context.Context, q reportRequest) report {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
@@ -138,6 +140,7 @@ func (s *Streams) memoryReport(q reportRequest) report {
 	return r
 }
 
+// streamsAt returns the status of each outgoing pipe at a vgroup that this host leads.
 func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (list []stream) {
 	for _, p := range view.PipesOf(database) {
 		key := s.jobKeyOf(view, database, v, p)
@@ -198,20 +201,23 @@ func (s *Streams) fetchReport(ctx context.Context, host id.UUID, q reportRequest
 	return decode[report](body)
 }
 
-// Survey implements query.Pipes.
+// Survey returns the replication status of the whole cluster, with metrics for the given window, or
+// for all time if window is zero. It includes finished tasks if tasks is true.
 func (s *Streams) Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication {
 	view := s.host.View()
 	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
 }
 
-// Refused implements query.Pipes.
+// Refused returns the Skip that would unblock a stream whose sink rejects entries, or the zero
+// value if no Skip would help.
 func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip {
 	view := s.host.View()
 	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index})).streams[Key{pipe, g}].Skip
 }
 
-// Announce implements query.Pipes. It also updates each vgroup's set of pipes, which determines
-// whether the client's next DELETE or DROP is replicated.
+// Announce returns once all responsive hosts replicate according to this host's metadata. It also
+// updates each vgroup's set of pipes, which determines whether the client's next DELETE or DROP is
+// replicated.
 func (s *Streams) Announce(ctx context.Context) {
 	s.gather(ctx, reportRequest{View: s.host.View().Index, Update: true})
 }

@@ -60,8 +60,8 @@ type streamSink struct {
 	key     jobKey
 }
 
-// Greet adds the current schema owner and restore mark to the greeting. If the sink is the
-// owner but no longer ships the database, this cluster takes ownership.
+// Greet adds the current schema owner and restore mark to the handshake. If the sink is the owner
+// but no longer ships the database, this cluster takes ownership.
 func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
 	host := s.streams.host
 	db, _ := host.View().Database(h.Database)
@@ -70,7 +70,7 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 	if err == nil && w.OneWay && w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster {
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
-		_ = host.Exec(ctx, mnode.SetSchemaOwner{Database: h.Database}) // the next greeting retries
+		_ = host.Exec(ctx, mnode.SetSchemaOwner{Database: h.Database}) // the next handshake retries
 	}
 	return w, err
 }

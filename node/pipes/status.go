@@ -60,6 +60,7 @@ func (s clusterStatus) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
 	}
 }
 
+// replication returns the status of all outgoing pipes and incoming streams.
 func (s clusterStatus) replication(now time.Time) client.Replication {
 	all := client.Replication{Sources: s.sources(now)}
 	for _, p := range s.view.Pipes {
@@ -68,6 +69,7 @@ func (s clusterStatus) replication(now time.Time) client.Replication {
 	return all
 }
 
+// pipe returns the status of one outgoing pipe, with its streams and tasks.
 func (s clusterStatus) pipe(p mnode.Pipe) client.Pipe {
 	row := client.Pipe{Name: p.Name, Sink: p.Sink.URLs, SinkCluster: clusterName(p.Known.Cluster), Databases: p.Databases, Created: p.Created}
 	if p.All {
@@ -109,6 +111,8 @@ func (s clusterStatus) progress(p mnode.Pipe) (all progress) {
 // are.
 var severity = map[string]int{client.PipeRunning: 1, client.PipeResyncing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
 
+// worstHealth returns the health of a pipe: the state of its worst stream, the total backlog, and
+// the shortest time until a stream exceeds its WAL retention.
 func worstHealth(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 	switch {
 	case len(streams) == 0 && p.Stopped:
@@ -163,6 +167,7 @@ func startStatement(p mnode.Pipe, databases ...string) string {
 	return (&sql.SwitchPipe{Name: p.Name, Databases: databases}).String()
 }
 
+// row returns the stream's line in SHOW REPLICATION STREAMS.
 func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
 	row := client.PipeStream{
 		Database: database, Vgroup: uint32(x.Group), Task: taskName(x.Group, cmp.Or(x.Skip.First, x.Current+1)), Source: x.From,
@@ -179,6 +184,7 @@ func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
 	return row
 }
 
+// classify returns the state, status and note of the stream. The first matching case wins.
 func (x *stream) classify(p mnode.Pipe, database string) (state, status, note string) {
 	switch {
 	case !p.Runs(database):

@@ -146,8 +146,9 @@ func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, w
 	}
 }
 
+// jobKeyOf returns the key of the stream of p at vgroup v.
 func (s *Streams) jobKeyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) jobKey {
-	db, _ := view.Database(database) // after inheriting a restore mark, a stream must greet again before it delivers
+	db, _ := view.Database(database) // after inheriting a restore mark, a stream must repeat its handshake before it delivers
 	return jobKey{Key{p.Number, v.Group()}, v, v.LeaderTerm(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
 }
 
@@ -190,6 +191,7 @@ func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database stri
 	}
 }
 
+// runStream runs one stream until ctx ends, and registers its sender for status reports.
 func (s *Streams) runStream(ctx context.Context, key jobKey, view *mnode.View, db mnode.Database, p mnode.Pipe) {
 	client := s.clientOf(view, p)
 	defer client.Close()
@@ -217,6 +219,7 @@ func (s *Streams) runStream(ctx context.Context, key jobKey, view *mnode.View, d
 	sender.Run(ctx)
 }
 
+// statsLocked returns the statistics of a pipe, creating them if needed. The caller holds mu.
 func (s *Streams) statsLocked(pipe uint64) *pipeStats {
 	if s.mu.stats[pipe] == nil {
 		s.mu.stats[pipe] = &pipeStats{}

@@ -15,7 +15,8 @@ import (
 )
 
 // This file caches the replication status for metrics and tnode status, and derives the alarms of
-// pipes from it. Only the goroutine of watch replaces the cached status.
+// pipes from it. A pipe replicates databases to another cluster, the sink, with one stream per
+// vgroup. Only the goroutine of watch replaces the cached status.
 
 const (
 	// watchInterval is the refresh interval of the CachedStatus. A host with no incoming or
@@ -81,6 +82,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 	return found
 }
 
+// addFindings calls add for each alarm of the stream: delivery, clock skew and WAL retention.
 func (x *stream) addFindings(now time.Time, p mnode.Pipe, database string, add func(code alarm.Code, description, action string)) {
 	switch {
 	case x.Stopped():

@@ -28,6 +28,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
+// This file opens the data directory of a stopped host and rewrites it for tnode recover, so that
+// the host can continue without the others. StoppedHost lists the steps. One goroutine calls its
+// methods; the transport's goroutines only send to StoppedHost.frames.
+
 // A StoppedHost is a data host that can be made the only member of its cluster (R35). Writes that
 // the lost hosts accepted without it are lost. It locks the data directory from Open to Close.
 //
@@ -144,6 +148,7 @@ func (h *StoppedHost) readView() (*mnode.View, error) {
 	return m.View(), nil
 }
 
+// groupState returns the state of group g in this host's WAL.
 func (h *StoppedHost) groupState(g id.Group) (consensus.RecoveryState, bool) {
 	i := slices.IndexFunc(h.groups, func(x consensus.RecoveryState) bool { return x.Group == g })
 	if i < 0 {

@@ -1,11 +1,12 @@
 // Package dedup tracks the statement IDs in the last 30 seconds of a log, with their outcomes, so
-// that a retried statement is answered without being executed again (R46). It persists nothing:
-// the owner of a Window stores the added IDs and adds them again after a restart.
+// that a retried statement is answered without being executed again (R46 in
+// docs/internals/quorum.md). It persists nothing: the owner of a Window stores the added IDs and
+// adds them again after a restart.
 //
 // Deduplication must give the same result on every replica and in every replay. The leader
-// therefore records in each entry the first index whose IDs count ([Window.From]). A replay may
-// find stored IDs from later in the log, so an ID is a duplicate only of one at an earlier
-// position ([Window.Seen]).
+// therefore records in each entry the first index whose IDs count, that is, have not expired
+// ([Window.From]). A replay may find stored IDs from later in the log, so an ID is a duplicate only
+// of one at an earlier position ([Window.Seen]).
 package dedup
 
 import (

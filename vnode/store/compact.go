@@ -43,7 +43,7 @@ const (
 	mergeHeadroom = 64 << 20
 )
 
-// Compact rewrites damaged files, removes expired files, and sweeps and merges files until no
+// Compact replaces damaged files, removes expired files, reclaims garbage and merges files until no
 // worthwhile work is left. Run calls it. Only one store per host compacts at a time.
 func (s *Store) Compact(ctx context.Context) error {
 	d := s.cfg.Disk
@@ -153,6 +153,8 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 	return nil, nil
 }
 
+// isDue reports whether to scan again: at the start, when disk space becomes low, after a flush
+// that created garbage, and otherwise periodically for expired rows.
 func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
 	switch sinceScan := time.Since(g.ended); {
 	case g.garbage == nil, lowSpace && !g.lowSpace:
@@ -192,7 +194,7 @@ func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 	return nil
 }
 
-// dirtiest returns the file with the largest share of garbage, or nil if none is worth sweeping.
+// dirtiest returns the file with the largest share of garbage, or nil if none is worth rewriting.
 func (g *garbageScan) dirtiest(files []*file, lowSpace bool) (best *file) {
 	share := func(f *file) float64 { return float64(g.garbage[f]) / float64(f.size) }
 	for _, f := range files {

@@ -121,8 +121,10 @@ type DamageError struct {
 	text  string
 }
 
+// Error returns the path of the file and a description of the damage.
 func (e *DamageError) Error() string { return e.text }
 
+// Unwrap returns ErrDamaged.
 func (e *DamageError) Unwrap() error { return ErrDamaged }
 
 func (f *file) rangeError(l *loss, dr DamagedRange) *DamageError {
@@ -253,6 +255,7 @@ const markerSuffix = ".damaged"
 
 var markerMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
 
+// parseMarker decodes the content of a marker file; see firstDamageHLCTime.
 func parseMarker(src []byte) (_ hlc.Timestamp, ok bool) {
 	if len(src) != 8 {
 		return 0, false

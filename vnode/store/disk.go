@@ -45,6 +45,7 @@ func NewDisk(space func() (free, size uint64)) *Disk {
 	return d
 }
 
+// free returns the free bytes on the disk and updates d.size.
 func (d *Disk) free() int64 {
 	var free, size uint64
 	if d.space != nil {
@@ -61,7 +62,7 @@ func (d *Disk) free() int64 {
 // and takes a few seconds.
 func (d *Disk) fileBytes() int64 { return int64(min(d.size.Load()/64, 512<<20)) }
 
-// flushBytes returns how far clock advances before a head is flushed: about a second of replay.
+// flushBytes returns how far applied advances before a head is flushed: about a second of replay.
 func (d *Disk) flushBytes() int64 { return min(d.fileBytes(), 64<<20) }
 
 // Needed returns the number of bytes that must stay free so that all stores can flush and one

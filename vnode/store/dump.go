@@ -14,8 +14,8 @@ import (
 )
 
 // This file transfers a store to another replica: a Dump reads it, and a Loader rebuilds it. Both
-// can resume an interrupted transfer. A run is the blocks of one file, or of all heads; runs are
-// numbered from the oldest file on, and the heads come last.
+// can resume an interrupted transfer. A run is the blocks of one file, or of all heads (unflushed
+// rows); runs are numbered from the oldest file on, and the heads come last.
 //
 // A snapshot of a store is transferred as key-value pairs, in key order:
 //

@@ -135,7 +135,7 @@ type writer struct {
 	dir      string
 	number   func() uint64 // allocates the next file number
 	limit    int64         // size in bytes at which a file is finished
-	template fileInfo      // supplies window, swept and firstNumber (zero: the file's own number)
+	template fileInfo      // supplies window, asOf and firstNumber (zero: the file's own number)
 	done     []*file
 
 	// The current file:

@@ -28,6 +28,7 @@ type uncached struct {
 // alignment applies to the buffer, offset and length of a direct read. It suffices for any disk.
 const alignment = 4096
 
+// openInput opens a file for reading, with direct I/O if that is requested and supported.
 func openInput(path string, direct bool) (input, error) {
 	if direct {
 		if fd, err := os.OpenFile(path, os.O_RDONLY|directFlag, 0); err == nil {

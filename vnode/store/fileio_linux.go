@@ -6,6 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file holds the Linux system calls and constants for the I/O in fileio.go.
+
 const (
 	// directFlag is the open flag that bypasses the page cache.
 	directFlag = unix.O_DIRECT

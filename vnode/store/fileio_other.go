@@ -7,10 +7,13 @@ import (
 	"syscall"
 )
 
+// This file holds portable substitutes for fileio_linux.go. They are as durable, but cannot bypass
+// the page cache.
+
 const (
 	directFlag      = 0 // reads go through the cache
 	errBadStructure = syscall.EIO
 )
 
-// writeOut makes n written bytes of a file durable.
-func writeOut(f *os.File, _, _ int) error { return f.Sync() }
+// writeBack syncs the whole file, because only Linux can write back a range.
+func writeBack(f *os.File, _, _ int) error { return f.Sync() }

@@ -13,10 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file decides when to flush and performs the flush. It freezes the head under the store's
-// lock. Without the lock, it then packs the rows, that is, combines them into large blocks, and
-// writes the row files, the records and the manifest. head.go defines the weight that makes a flush
-// due.
+// This file decides when to flush and performs the flush. It freezes the head, which holds the
+// unflushed rows, under the store's lock. Without the lock, it then packs the rows, that is,
+// combines them into large blocks, and writes the row files, the records and the manifest. A flush
+// becomes due by age or by weight, which is the cost of the unflushed data in bytes.
 //
 // The Store.flushing token allows one flush at a time. It runs in Run, Flush or Throttle. Views
 // read the frozen head until the manifest is replaced. After a failure the head stays frozen, and
@@ -71,6 +71,8 @@ func (s *Store) FlushSoon() {
 	s.pending.urgent = s.pending.urgent || s.pending.weight > 0
 }
 
+// flushIfDue flushes if a flush is due. The throttle is lifted if disk space is low, or once half
+// of the next flush has accumulated.
 func (s *Store) flushIfDue(ctx context.Context) error {
 	if !s.flushIsDue() {
 		return nil
@@ -148,6 +150,7 @@ func (s *Store) freeze() *generation {
 // manifest and the file system's rounding.
 const overhead = 256 << 10
 
+// save writes the rows and records of g to new files and commits them to the manifest.
 func (s *Store) save(g *generation, t *throttle) error {
 	packed, err := s.beginPacking([]head{g.head}, g.records)
 	if err == nil {
@@ -243,6 +246,7 @@ func (p *packing) packUntil(n int, t *throttle) (err error) {
 	return err
 }
 
+// packTails packs the tails of a series, and adds its other blocks to the output unchanged.
 func (p *packing) packTails(series Series, keep func(*Block) error) error {
 	at := len(p.blocks)
 	var tails []head

@@ -86,6 +86,8 @@ func (s *Store) addDecoded(bytes int64) {
 	s.pending.decoded += bytes
 }
 
+// packTail combines the short blocks in the tail of x and empties the tail. It reuses the buffer
+// unless a view shares it.
 func (s *Store) packTail(series Series, x *memSeries, pack Packer) error {
 	s.tails.heads = append(s.tails.heads[:0], head{series: {tail: x.tail}})
 	err := pack(&s.tails, series, func(b *Block) error {

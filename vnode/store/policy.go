@@ -19,8 +19,8 @@ func windowOf(ts, width int64) Span {
 }
 
 // maxFilesPerFlush limits the number of files per flush, because each costs a sync. If a bulk load
-// spans more windows, the smaller ones share a file. KEEP then sweeps that file instead of
-// removing it.
+// spans more windows, the smaller ones share a file. When its rows expire, compaction rewrites that
+// file instead of removing it.
 const maxFilesPerFlush = 8
 
 // intoWindows groups blocks by the window of their last timestamp, preserving their order.
@@ -83,6 +83,7 @@ func chooseMerge(files []*file, limit int64, newest uint64) (best []*file) {
 	return best
 }
 
+// byAge orders files by the oldest flush whose rows they hold.
 func byAge(a, b *file) int {
 	return cmp.Or(cmp.Compare(a.firstNumber, b.firstNumber), cmp.Compare(a.number, b.number))
 }

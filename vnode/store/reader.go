@@ -8,8 +8,8 @@ import (
 )
 
 // This file implements reads. A View is taken under the store's lock and used without it. A Reader
-// merges the blocks of the view's heads and files by first timestamp. Blocks may overlap and may
-// contain deleted rows; the caller decodes them and resolves the versions.
+// merges the blocks of the view's heads (unflushed rows) and files by first timestamp. Blocks may
+// overlap and may contain deleted rows; the caller decodes them and resolves the versions.
 
 // A View is a snapshot of a store as of one log entry. It is safe for concurrent reads. Its files
 // stay on disk until it is closed.

@@ -16,9 +16,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// This file holds the records and their file format. The store's lock guards the current records.
-// Views and flushes use copy-on-write clones, which need no lock. Every flush writes all records to
-// a new file.
+// This file holds the records, which are the key-value half of the store, and their file format.
+// The store's lock guards the current records. Views and flushes use copy-on-write clones, which
+// need no lock. Every flush writes all records to a new file.
 
 // Records is an in-memory ordered map of small values: the catalog, statement IDs and range
 // tombstones. Every key begins with a letter. Returned keys and values must not be modified.
@@ -75,6 +75,7 @@ func (r *Records) set(key, value []byte) (x, old record) {
 	return x, r.subtractSize(r.tree.ReplaceOrInsert(x))
 }
 
+// subtractSize accounts for the removal of old, if it was in the tree, and returns old.
 func (r *Records) subtractSize(old record, was bool) record {
 	if was {
 		r.bytes -= int64(len(old.data)) + recordBytes
@@ -168,6 +169,8 @@ func (r Records) table(from []byte) (content, next []byte) {
 	return b.Finish(), next
 }
 
+// readRecords reads a records file. The error wraps ErrDamaged if it is missing or fails a
+// checksum.
 func readRecords(path string) (Records, error) {
 	r := newRecords()
 	rest, err := os.ReadFile(path)

@@ -214,11 +214,12 @@ func (s *Store) repairOne(t *throttle) (did bool, err error) {
 			return true, s.examine(f, t)
 		}
 		reason, more := f.finding()
+		// Wait until all lost parts are registered and their repair data has been flushed.
 		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.ranges) > 0 {
 			continue
 		}
 		if err := s.rewrite(f, saved, t); IsShortage(err) {
-			continue // a sweep may free disk space
+			continue // compaction may free disk space
 		} else if err != nil {
 			return false, fmt.Errorf("repair %s: %w", f.path, err)
 		}
@@ -229,6 +230,7 @@ func (s *Store) repairOne(t *throttle) (did bool, err error) {
 	return false, nil
 }
 
+// rewrite replaces a damaged file with one that omits its lost parts.
 func (s *Store) rewrite(f *file, saved *generation, t *throttle) error {
 	release, err := s.cfg.Disk.reserve(f.size+overhead, 0)
 	if err != nil {

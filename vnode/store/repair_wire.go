@@ -94,6 +94,7 @@ func (v *View) ReadRepairData(ranges []DamagedRange) (*RepairData, error) {
 	return d, nil
 }
 
+// add adds the blocks of one range and subtracts their size from *remaining.
 func (d *RepairData) add(r *Reader, dr DamagedRange, remaining *int) error {
 	for r.Begin(dr.Series, dr.Span); ; {
 		next, err := r.Next()

@@ -8,6 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
+// This file implements the scrub, which verifies every checksum on disk to find damage before a
+// query does. It runs in the caller's goroutine and reads without the store's lock. It only marks
+// damaged row files, and repair.go restores them. A part is a byte range with its own checksum.
+
 // errFileReplaced aborts the scrub of a replaced file, so that its disk space can be freed.
 var errFileReplaced = errors.New("the file was replaced")
 
@@ -114,6 +118,7 @@ func (c *fileCursor) verifyBlocks(upTo func(offset int64) error) (err error) {
 // scrubChunkBytes is the size of a scrub read. It limits the I/O that can be queued ahead of a WAL sync.
 const scrubChunkBytes = 256 << 10
 
+// unlessDamage returns nil for damage, which the cursor has already recorded, and otherwise err.
 func unlessDamage(err error) error {
 	if errors.Is(err, ErrDamaged) {
 		return nil

@@ -36,8 +36,8 @@ type Config struct {
 // the store's lock from the first change of a batch until Commit, so views and flushes never see
 // a partly applied entry.
 //
-// Lock order: flushing or Disk.merging, manifestToken, the embedded mutex, dead. No mutex is held
-// during I/O.
+// Lock order: flushing or Disk.compacting, manifestToken, the embedded mutex, obsolete. No mutex is
+// held during I/O.
 type Store struct {
 	sync.Mutex
 	contents // guarded by the embedded mutex
@@ -49,13 +49,14 @@ type Store struct {
 	manifestToken chan struct{} // holds a token while the manifest is replaced
 	flushDue      loop.Waker
 	compactionDue loop.Waker
-	garbageScan   garbageScan // guarded by the Disk.merging token
+	garbageScan   garbageScan // guarded by the Disk.compacting token
 	obsolete      struct {
 		sync.Mutex
 		paths []string // obsolete files waiting for removal
 	}
 }
 
+// contents is the part of a Store that its mutex guards.
 type contents struct {
 	records Records
 	head    head
@@ -75,7 +76,7 @@ type pending struct {
 	garbage        id.Index // last entry that created garbage
 	weight         int64    // in bytes; zero if there is nothing to flush
 	decoded        int64    // part of weight that is memory for decoded blocks
-	appliedAtStart int64    // Disk.clock at the head's first Commit
+	appliedAtStart int64    // Disk.applied at the head's first Commit
 	since          time.Time
 	records        int64 // record bytes already counted in Disk.records
 	urgent         bool  // a repair or an over-budget log is waiting for the flush
@@ -166,7 +167,7 @@ func (s *Store) unflushedLocked() int64 {
 	return s.pending.weight
 }
 
-// Run flushes, merges, sweeps and removes files until ctx ends.
+// Run flushes, compacts and removes files until ctx ends.
 func (s *Store) Run(ctx context.Context) {
 	var both sync.WaitGroup
 	both.Go(func() { s.repeat(ctx, "flush", s.flushDue, s.flushIfDue) })
