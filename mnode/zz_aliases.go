@@ -77,7 +77,6 @@ type View = meta.View
 var DecodeView = meta.DecodeView
 var DefaultOptions = meta.DefaultOptions
 var EncodeView = meta.EncodeView
-var ErrNewer = meta.ErrNewer
 var FormatMinutes = meta.FormatMinutes
 var HashPassword = meta.HashPassword
 var KeepOf = meta.KeepOf

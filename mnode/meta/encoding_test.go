@@ -98,3 +98,20 @@ func FuzzParseLabels(f *testing.F) {
 		}
 	})
 }
+
+// FuzzViewRoundTrip checks that the encoding of any decoded View is accepted again.
+func FuzzViewRoundTrip(f *testing.F) {
+	f.Add([]byte(`{"Dnodes":[{"ID":1}],"NextDnode":2,"Groups":[{"ID":1}],"NextGroup":2}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		v, err := DecodeView(b)
+		if err != nil {
+			return
+		}
+		if b, err = EncodeView(v); err != nil {
+			return // package time decodes some zone offsets that it cannot encode
+		}
+		if _, err := DecodeView(b); err != nil {
+			t.Errorf("%s: %v", b, err)
+		}
+	})
+}
