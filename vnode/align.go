@@ -3,6 +3,8 @@ package vnode
 import (
 	"maps"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file makes the super tables of a database equal in all its vgroups again. The caller
@@ -31,12 +33,12 @@ func (v *Vnode) StableStates() (states [][]byte) {
 
 // parseStableState decodes one of StableStates. It returns a drop record or a super table; the other result is zero.
 func parseStableState(src []byte) (r dropRecord, o object, err error) {
-	if d := newDecoder(src); len(src) > 0 && src[0] == keyTableTombstone {
-		r = d.dropRecord()
-		return r, o, d.end()
+	if d := unpack.Checked(src); len(src) > 0 && src[0] == keyTableTombstone {
+		r = decodeDropRecord(&d)
+		return r, o, d.End()
 	}
 	if o, err = parseObject(src); err == nil && o.kind != objectStable {
-		err = corruptf("record of %s is not a super table record", o.name)
+		err = unpack.Corruptf("record of %s is not a super table record", o.name)
 	}
 	return r, o, err
 }
@@ -106,7 +108,7 @@ type AlignStable struct {
 func (AlignStable) kind() opKind { return opAlignStable }
 
 func (op AlignStable) append(dst []byte) []byte {
-	return appendNumbered(appendGrace(appendBytes(dst, op.State), op.Grace), op.Numbered)
+	return appendNumbered(appendGrace(unpack.AppendPrefixed(dst, op.State), op.Grace), op.Numbered)
 }
 
 func (a *applier) alignStable(op AlignStable) outcome {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
@@ -65,10 +66,10 @@ var alterAndDeleteOps = []Op{
 func TestChangesGolden(t *testing.T) {
 	var list []byte
 	for _, op := range alterAndDeleteOps {
-		d := newDecoder(appendOp(nil, op))
-		list = fmt.Appendf(list, "kind %d: %x\n", op.kind(), d.rest())
-		if got := d.op(op.kind()); d.end() != nil || !reflect.DeepEqual(got, op) {
-			t.Errorf("got %+v, %v, want %+v", got, d.err(), op)
+		d := unpack.Checked(appendOp(nil, op))
+		list = fmt.Appendf(list, "kind %d: %x\n", op.kind(), d.Rest())
+		if got := decodeOp(&d, op.kind()); d.End() != nil || !reflect.DeepEqual(got, op) {
+			t.Errorf("got %+v, %v, want %+v", got, d.Err(), op)
 		}
 	}
 	v, _ := leader(t, testConfig(t.TempDir()))

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -114,10 +115,10 @@ func (a *applier) commit(weight int) {
 
 // entry applies one entry and returns the outcome of each of its statements.
 func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
-	d := newDecoder(e.Data)
-	a.header = d.entryHeader()
-	if d.err() != nil {
-		return nil, d.err()
+	d := unpack.Checked(e.Data)
+	a.header = decodeEntryHeader(&d)
+	if d.Err() != nil {
+		return nil, d.Err()
 	}
 	if a.header.skips != a.at.skips {
 		return nil, errSkipsDiffer
@@ -129,9 +130,9 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 	before, hasData := a.at.hlcTime, false
 	next := objectID(e.Index) << positionBits
 	for i := range outcomes {
-		kind, stmtID, body := d.statement()
-		if d.err() != nil {
-			return nil, d.err()
+		kind, stmtID, body := decodeStatement(&d)
+		if d.Err() != nil {
+			return nil, d.Err()
 		}
 		place := next
 		next += positionCount(kind, body)
@@ -156,7 +157,7 @@ func (a *applier) entry(e consensus.Entry) ([]outcome, error) {
 			a.recordOutcome(place, stmtID, out)
 		}
 	}
-	if err := d.end(); err != nil {
+	if err := d.End(); err != nil {
 		return nil, err
 	}
 	a.deleteOrphans()
@@ -180,8 +181,8 @@ func positionCount(kind opKind, body []byte) objectID {
 	if kind != opInsert {
 		return 1
 	}
-	d := newDecoder(body)
-	return 1 + objectID(d.count(3))
+	d := unpack.Checked(body)
+	return 1 + objectID(d.ListLen(3))
 }
 
 // recordOutcome adds a statement's outcome to the dedup record of its entry and to the dedup window.
@@ -201,10 +202,10 @@ const maxDedupDeletes = 256
 // statement applies one statement. If the statement is refused, the outcome has a fault. An
 // error is a failure of Apply itself, such as an entry that this version cannot decode.
 func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
-	d := newDecoder(body)
+	d := unpack.Checked(body)
 	switch {
 	case kind.barrier() && a.header.count > 1:
-		return outcome{}, corruptf("statement of kind %d is not alone in its entry", kind)
+		return outcome{}, unpack.Corruptf("statement of kind %d is not alone in its entry", kind)
 	case kind == opSeal:
 		return a.seal(&d)
 	case a.state.split.Load().sealed:
@@ -232,8 +233,8 @@ func (a *applier) statement(kind opKind, body []byte) (outcome, error) {
 	case kind == opDeliver:
 		return a.deliver(&d)
 	}
-	op := d.op(kind)
-	if err := d.end(); err != nil {
+	op := decodeOp(&d, kind)
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	return a.op(op), nil
@@ -322,11 +323,11 @@ func (p position) append(dst []byte) []byte {
 }
 
 func parsePosition(src []byte) (position, error) {
-	d := newDecoder(src)
-	p := position{index: id.Index(d.uint64()), hlcTime: hlc.Timestamp(d.uint64()), dedupFrom: id.Index(d.uint64())}
-	p.retentionTime = hlc.Timestamp(d.uint64())
-	p.horizon = d.horizon()
-	return p, d.end()
+	d := unpack.Checked(src)
+	p := position{index: id.Index(d.BigUint64()), hlcTime: hlc.Timestamp(d.BigUint64()), dedupFrom: id.Index(d.BigUint64())}
+	p.retentionTime = hlc.Timestamp(d.BigUint64())
+	p.horizon = decodeHorizon(&d)
+	return p, d.End()
 }
 
 // readPosition returns the applied position stored in records, or zero if there is none.

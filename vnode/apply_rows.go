@@ -6,6 +6,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -15,8 +16,8 @@ import (
 
 // insert stores all blocks of an insert or none, so the caller can retry a refused statement
 // unchanged.
-func (a *applier) insert(d *decoder) (outcome, error) {
-	n := d.count(3)
+func (a *applier) insert(d *unpack.Reader) (outcome, error) {
+	n := d.ListLen(3)
 	if rows := a.singleRows(*d, n); len(rows) > 0 {
 		return a.insertSingle(rows)
 	}
@@ -25,11 +26,11 @@ func (a *applier) insert(d *decoder) (outcome, error) {
 	}
 	var out outcome
 	for range n {
-		in := d.insertTable()
+		in := decodeInsertTable(d)
 		a.pos++
 		t := a.target(&in)
 		for range in.blocks {
-			rows, err := a.block(t, &in, d.bytes())
+			rows, err := a.block(t, &in, d.Prefixed())
 			if err != nil {
 				return out, err
 			}
@@ -41,20 +42,20 @@ func (a *applier) insert(d *decoder) (outcome, error) {
 
 // checkInsert decodes the n tables of an insert without changing anything. It returns the fault
 // of the first table that cannot take its rows, or an error if the statement is malformed.
-func (a *applier) checkInsert(d decoder, n int) (fault, error) {
+func (a *applier) checkInsert(d unpack.Reader, n int) (fault, error) {
 	for range n {
-		in := d.insertTable()
+		in := decodeInsertTable(&d)
 		for range in.blocks {
-			d.bytes()
+			d.Prefixed()
 		}
-		if d.err() != nil {
+		if d.Err() != nil {
 			break
 		}
 		if fault := a.checkTarget(&in); fault != faultNone {
 			return fault, nil
 		}
 	}
-	return faultNone, d.end()
+	return faultNone, d.End()
 }
 
 // checkTarget reports why a table cannot take the rows of an insert.
@@ -95,10 +96,10 @@ func (a *applier) block(t *Table, in *insertTable, block []byte) (rows int, err 
 		return 0, err
 	}
 	if h.hasRowVersions {
-		return 0, corruptf("compacted block in a log entry")
+		return 0, unpack.Corruptf("compacted block in a log entry")
 	}
 	if h.schema > t.Schema().Version {
-		return 0, corruptf("block has schema version %d, but table %d is at version %d", h.schema, t.id, t.Schema().Version)
+		return 0, unpack.Corruptf("block has schema version %d, but table %d is at version %d", h.schema, t.id, t.Schema().Version)
 	}
 	v := a.version
 	if in.foreign {
@@ -209,41 +210,41 @@ func (h *blockHeader) parse(block []byte) (err error) {
 
 // validPlainRow reports whether the body of a plainRow block has exactly one valid value per column.
 func validPlainRow(body []byte, columns []sql.Column) bool {
-	d := newDecoder(body)
+	d := unpack.Checked(body)
 	for i := range columns {
 		switch c := &columns[i]; c.Type.Storage() {
 		case sql.StoreInts:
-			if !c.Type.HoldsInt(d.varint()) {
+			if !c.Type.HoldsInt(d.Varint()) {
 				return false
 			}
 		case sql.StoreFloats:
-			if !c.Type.HoldsFloat(d.number()) {
+			if !c.Type.HoldsFloat(decodeNumber(&d)) {
 				return false
 			}
 		default:
-			if c.CheckText(d.bytes()) != nil {
+			if c.CheckText(d.Prefixed()) != nil {
 				return false
 			}
 		}
 	}
-	return d.err() == nil && len(d.rest()) == 0
+	return d.Err() == nil && len(d.Rest()) == 0
 }
 
 // singleRows decodes the n tables of an insert. It returns nil unless every table exists and
 // receives one plainRow block of its current schema version.
-func (a *applier) singleRows(d decoder, n int) (rows []singleRow) {
+func (a *applier) singleRows(d unpack.Reader, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
 	var head blockHeader
 	for range n {
-		table, block, rest := cutSingleBlock(d.rest())
+		table, block, rest := cutSingleBlock(d.Rest())
 		t := visible(a.state.catalog.byID[table]) // no lock: only Apply writes byID
 		if t == nil || block == nil || block[0] != plainRow || head.parse(block) != nil || head.schema != t.Schema().Version {
 			return nil
 		}
 		rows = append(rows, singleRow{t, head.first, block})
-		d.skipTo(rest)
+		d.SkipTo(rest)
 	}
-	if a.state.single = rows; d.end() != nil {
+	if a.state.single = rows; d.End() != nil {
 		return nil
 	}
 	return rows
@@ -269,23 +270,23 @@ func (a *applier) insertSingle(rows []singleRow) (outcome, error) {
 // version. Otherwise it leaves the builder empty and returns false.
 func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
 	for i := range rows {
-		d := newDecoder(rows[i].Data)
-		if d.byte() != plainRow || d.uvarint() != uint64(b.schema.Version) {
-			d.stop(errStop)
+		d := unpack.Checked(rows[i].Data)
+		if d.Byte() != plainRow || d.Uvarint() != uint64(b.schema.Version) {
+			d.Fail(errStop)
 		}
-		for d.byte() >= 0x80 { //nolint:revive // skip the timestamp; rows[i].Time has it
+		for d.Byte() >= 0x80 { //nolint:revive // skip the timestamp; rows[i].Time has it
 		}
 		for j := range b.rows.Columns {
 			switch c := &b.rows.Columns[j]; c.Type.Storage() {
 			case sql.StoreInts:
-				c.Ints = append(c.Ints, d.varint())
+				c.Ints = append(c.Ints, d.Varint())
 			case sql.StoreFloats:
-				c.Floats = append(c.Floats, d.number())
+				c.Floats = append(c.Floats, decodeNumber(&d))
 			default:
-				c.AppendBytes(d.bytes())
+				c.AppendBytes(d.Prefixed())
 			}
 		}
-		if d.err() != nil || len(d.rest()) > 0 {
+		if d.Err() != nil || len(d.Rest()) > 0 {
 			b.rows.Reset()
 			b.versions.reset()
 			return false

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file applies the statements that create and alter tables, under the store's lock (see
@@ -125,15 +126,15 @@ type Alter struct {
 func (Alter) kind() opKind { return opAlter }
 
 func (op Alter) append(dst []byte) []byte {
-	dst = appendNumbered(appendBool(appendBytes(dst, op.Name), op.Stable), op.Numbered)
-	return appendBytes(appendColumn(appendBool(append(dst, byte(op.Action)), op.Tag), op.Column), op.NewName)
+	dst = appendNumbered(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.Stable), op.Numbered)
+	return unpack.AppendPrefixed(appendColumn(unpack.AppendBool(append(dst, byte(op.Action)), op.Tag), op.Column), op.NewName)
 }
 
-func (d *decoder) alter() Alter {
-	op := Alter{Name: d.name(), Stable: d.byte() != 0, Numbered: d.numbered()}
-	op.Action, op.Tag, op.Column, op.NewName = sql.AlterAction(d.byte()), d.byte() != 0, d.column(), d.text()
+func decodeAlter(d *unpack.Reader) Alter {
+	op := Alter{Name: decodeName(d), Stable: d.Byte() != 0, Numbered: decodeNumbered(d)}
+	op.Action, op.Tag, op.Column, op.NewName = sql.AlterAction(d.Byte()), d.Byte() != 0, decodeColumn(d), d.PrefixedText()
 	if op.check() != nil {
-		d.fail("invalid ALTER statement")
+		d.Invalid("invalid ALTER statement")
 	}
 	return op
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // benchEntries returns entries of perEntry statements each. A statement inserts the given number of
@@ -26,7 +27,7 @@ func benchEntries(v *Vnode, from id.Index, at int64, entries, perEntry, tables, 
 			t := v.Table(fmt.Sprint("d", n%tables))
 			block := e.appendBlock(nil, sensorRows(rows, at+int64(n/tables*rows)*1000, 0), 0, rows, 1, nil)
 			body := appendInsertTable([]byte{1}, &insertTable{id: t.id, blocks: 1})
-			data = appendStatement(data, opInsert, StatementID{Boot: uint64(from), Seq: uint64(n)}, appendBytes(body, block))
+			data = appendStatement(data, opInsert, StatementID{Boot: uint64(from), Seq: uint64(n)}, unpack.AppendPrefixed(body, block))
 		}
 		list[i] = consensus.Entry{Index: from + id.Index(i), Term: 1, Data: data}
 	}

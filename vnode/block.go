@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -76,10 +77,10 @@ type blockHeader struct {
 
 // parseBlockHeader decodes and validates the header of a block. It does not read the body.
 func parseBlockHeader(src []byte) (blockHeader, error) {
-	d := newDecoder(src)
-	flags := d.byte()
-	if d.err() == nil && flags&versionMask != blockVersion {
-		if err := checkVersion("block", flags&versionMask, partialVersion); err != nil {
+	d := unpack.Checked(src)
+	flags := d.Byte()
+	if d.Err() == nil && flags&versionMask != blockVersion {
+		if err := unpack.CheckVersion("block", flags&versionMask, partialVersion); err != nil {
 			return blockHeader{}, err
 		}
 	}
@@ -91,31 +92,31 @@ func parseBlockHeader(src []byte) (blockHeader, error) {
 		nulls:          flags&flagNulls != 0,
 	}
 	if h.oneRow && h.hasRowVersions { // never written: the format has no field for the version
-		return blockHeader{}, corruptf("compacted block in the one-row format")
+		return blockHeader{}, unpack.Corruptf("compacted block in the one-row format")
 	}
-	schema := d.uvarint()
+	schema := d.Uvarint()
 	h.schema = uint32(schema)
 	if h.oneRow {
-		h.first = d.varint()
+		h.first = d.Varint()
 		h.last = h.first
 	} else {
-		rows := d.uvarint()
+		rows := d.Uvarint()
 		if rows == 0 || rows > maxBlockRows {
-			return blockHeader{}, corruptf("invalid block row count %d", rows)
+			return blockHeader{}, unpack.Corruptf("invalid block row count %d", rows)
 		}
 		h.rows = int(rows)
-		h.first = d.varint()
-		h.last = h.first + int64(d.uvarint())
-		h.timesBytes = d.size()
+		h.first = d.Varint()
+		h.last = h.first + int64(d.Uvarint())
+		h.timesBytes = decodeSize(&d)
 		if h.hasRowVersions {
-			h.versionsBytes = d.size()
+			h.versionsBytes = decodeSize(&d)
 		}
 	}
-	if d.err() == nil && (h.last < h.first || schema == 0 || schema > 1<<31) {
-		return blockHeader{}, corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.first, h.last)
+	if d.Err() == nil && (h.last < h.first || schema == 0 || schema > 1<<31) {
+		return blockHeader{}, unpack.Corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.first, h.last)
 	}
-	h.size, h.body = len(src), d.rest()
-	return h, d.err()
+	h.size, h.body = len(src), d.Rest()
+	return h, d.Err()
 }
 
 // columnHeader is the entry of one column in a block's directory.
@@ -145,9 +146,9 @@ type directory struct {
 // parse decodes the directory that follows h. columns are the columns of the block's schema
 // version.
 func (dir *directory) parse(h *blockHeader, columns []sql.Column) error {
-	d := newDecoder(h.body)
-	if n := d.uvarint(); n != uint64(len(columns)) {
-		return corruptf("block has %d columns, but its schema has %d", n, len(columns))
+	d := unpack.Checked(h.body)
+	if n := d.Uvarint(); n != uint64(len(columns)) {
+		return unpack.Corruptf("block has %d columns, but its schema has %d", n, len(columns))
 	}
 	if cap(dir.columns) < len(columns) {
 		dir.columns = make([]columnHeader, len(columns))
@@ -155,48 +156,48 @@ func (dir *directory) parse(h *blockHeader, columns []sql.Column) error {
 	dir.columns = dir.columns[:len(columns)]
 	for i := range dir.columns {
 		c := &dir.columns[i]
-		flags := d.byte()
-		*c = columnHeader{codec: flags & codecMask, hasAggregates: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: d.size()}
+		flags := d.Byte()
+		*c = columnHeader{codec: flags & codecMask, hasAggregates: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: decodeSize(&d)}
 		if flags&codecNulls != 0 {
-			c.nulls = int(min(d.uvarint(), maxBlockRows+1))
+			c.nulls = int(min(d.Uvarint(), maxBlockRows+1))
 			if c.nulls > h.rows {
-				d.fail("more NULLs than rows")
+				d.Invalid("more NULLs than rows")
 			}
 		}
 		if c.hasAggregates {
-			d.aggregate(c, columns[i].Type)
+			decodeAggregate(&d, c, columns[i].Type)
 		}
 	}
-	dir.rest = d.rest()
-	return d.err()
+	dir.rest = d.Rest()
+	return d.Err()
 }
 
 // find locates the timestamps, versions and column bodies of the block. Call parse first.
 func (dir *directory) find(h *blockHeader) error {
-	d := newDecoder(dir.rest)
-	dir.times = d.take(h.timesBytes)
-	dir.versions = d.take(h.versionsBytes)
+	d := unpack.Checked(dir.rest)
+	dir.times = d.Next(h.timesBytes)
+	dir.versions = d.Next(h.versionsBytes)
 	for i := range dir.columns {
-		dir.columns[i].body = d.take(dir.columns[i].size)
+		dir.columns[i].body = d.Next(dir.columns[i].size)
 	}
-	return d.end()
+	return d.End()
 }
 
-// aggregate decodes the output of appendIntAggregate or appendFloatAggregate.
-func (d *decoder) aggregate(c *columnHeader, t sql.Type) {
+// decodeAggregate decodes the output of appendIntAggregate or appendFloatAggregate.
+func decodeAggregate(d *unpack.Reader, c *columnHeader, t sql.Type) {
 	switch t.Storage() {
 	case sql.StoreInts:
-		c.min.int = d.varint()
-		c.max.int = c.min.int + int64(d.uvarint())
-		c.first.int = c.min.int + int64(d.uvarint())
-		c.lastValue.int = c.min.int + int64(d.uvarint())
-		c.sum.int = d.varint()
+		c.min.int = d.Varint()
+		c.max.int = c.min.int + int64(d.Uvarint())
+		c.first.int = c.min.int + int64(d.Uvarint())
+		c.lastValue.int = c.min.int + int64(d.Uvarint())
+		c.sum.int = d.Varint()
 	case sql.StoreFloats:
-		c.min.float, c.max.float = d.number(), d.number()
-		c.first.float, c.lastValue.float = d.number(), d.number()
-		c.sum.float = d.number()
+		c.min.float, c.max.float = decodeNumber(d), decodeNumber(d)
+		c.first.float, c.lastValue.float = decodeNumber(d), decodeNumber(d)
+		c.sum.float = decodeNumber(d)
 	default:
-		d.fail("unexpected aggregates for a text column")
+		d.Invalid("unexpected aggregates for a text column")
 	}
 }
 
@@ -256,7 +257,7 @@ func (s *Schema) columnsAt(version uint32) (columns []sql.Column, err error) {
 	case version == s.Version:
 		return s.Live(), nil
 	case version > s.Version:
-		return nil, corruptf("unknown schema version %d", version)
+		return nil, unpack.Corruptf("unknown schema version %d", version)
 	}
 	for c := range s.of(version) {
 		columns = append(columns, c.Column)
@@ -287,7 +288,7 @@ func (b *blockDecoder) measure(h *blockHeader, s *Schema) (size store.DecodedSiz
 		c := &b.dir.columns[i]
 		if c.cells || c.codec == codecAbsent {
 			if total += h.rows * decodedCellBytes; !h.partial {
-				return size, corruptf("absent values in a block of version %d", blockVersion)
+				return size, unpack.Corruptf("absent values in a block of version %d", blockVersion)
 			}
 		}
 		if c.codec == codecDictionary {
@@ -313,31 +314,31 @@ func plainSize(h *blockHeader, columns int) int { return h.size + h.rows*(1+colu
 // dictionaryBytes returns the total length of the texts of a dictionary column.
 func (b *blockDecoder) dictionaryBytes(c *columnHeader, rows int) (total int, err error) {
 	if rows < aggregateRows {
-		return 0, corruptf("dictionary in a block of %d rows", rows)
+		return 0, unpack.Corruptf("dictionary in a block of %d rows", rows)
 	}
-	d := newDecoder(c.body)
+	d := unpack.Checked(c.body)
 	if b.ints = resize(b.ints, rows); c.cells {
 		for range 3 { // see appendCells
-			d.ints(b.ints)
+			decodeInts(&d, b.ints)
 		}
 	}
 	if c.nulls > 0 {
-		d.take((rows + 7) / 8)
+		d.Next((rows + 7) / 8)
 	}
-	b.texts = resize(b.texts, d.count(1))
+	b.texts = resize(b.texts, d.ListLen(1))
 	for i := range b.texts {
-		b.texts[i] = d.bytes()
+		b.texts[i] = d.Prefixed()
 	}
 	numbers := b.ints[:rows-c.nulls]
-	d.ints(numbers)
+	decodeInts(&d, numbers)
 	for _, n := range numbers {
-		if d.err() != nil || uint64(n) >= uint64(len(b.texts)) {
-			d.fail("dictionary index out of range")
+		if d.Err() != nil || uint64(n) >= uint64(len(b.texts)) {
+			d.Invalid("dictionary index out of range")
 			break
 		}
 		total += len(b.texts[n])
 	}
-	return total, d.err()
+	return total, d.Err()
 }
 
 // sizeOf is like measure, for a block that was encoded locally or has passed the validator. It

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file decodes blocks into columns; blockwrite.go is its inverse, and block.go has the format.
@@ -73,7 +74,7 @@ func (b *blockDecoder) decode(dst *sql.Rows, versions *rowVersions, h *blockHead
 			continue
 		}
 		c := &b.dir.columns[place]
-		d := newDecoder(c.body)
+		d := unpack.Checked(c.body)
 		if c.cells {
 			b.cells(&d, versions.ensureCells(j, h.rows))
 		}
@@ -86,35 +87,35 @@ func (b *blockDecoder) decode(dst *sql.Rows, versions *rowVersions, h *blockHead
 
 // times fills dst with the timestamps of the block that was parsed last.
 func (b *blockDecoder) times(dst []int64, h *blockHeader) error {
-	d := newDecoder(b.dir.times)
-	d.deltas(dst, h.first)
+	d := unpack.Checked(b.dir.times)
+	decodeDeltas(&d, dst, h.first)
 	if len(dst) > 1 && dst[len(dst)-1] != h.last {
-		d.fail("last timestamp does not match the block header")
+		d.Invalid("last timestamp does not match the block header")
 	}
-	return d.end()
+	return d.End()
 }
 
 func (b *blockDecoder) decodeVersions(dst *rowVersions, rows int) error {
-	d := newDecoder(b.dir.versions)
+	d := unpack.Checked(b.dir.versions)
 	dst.hlcTimes, dst.origins = resize(dst.hlcTimes, rows), resize(dst.origins, rows)
-	d.deltas(dst.hlcTimes, d.varint())
+	decodeDeltas(&d, dst.hlcTimes, d.Varint())
 	b.ints = resize(b.ints, rows)
-	d.ints(b.ints)
+	decodeInts(&d, b.ints)
 	for i, low := range b.ints {
 		dst.hlcTimes[i] = dst.hlcTimes[i]<<hlcShift | low
 	}
-	d.ints(dst.origins)
-	return d.end()
+	decodeInts(&d, dst.origins)
+	return d.End()
 }
 
 // values appends one column of the block to v, which is empty.
-func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHeader, stored sql.Type, rows int) error {
+func (b *blockDecoder) values(v *sql.Values, d unpack.Reader, c *columnHeader, stored sql.Type, rows int) error {
 	if c.codec == codecAllNull {
 		v.AppendNulls(rows)
-		return d.end()
+		return d.End()
 	}
 	if c.nulls > 0 {
-		for i, octet := range d.take((rows + 7) / 8) {
+		for i, octet := range d.Next((rows + 7) / 8) {
 			if octet == 0 {
 				continue
 			}
@@ -124,19 +125,19 @@ func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHeader, stored 
 				}
 			}
 		}
-		if d.err() == nil && countNulls(v.Nulls, 0, rows) != c.nulls {
-			d.fail("NULL count does not match the column directory")
+		if d.Err() == nil && countNulls(v.Nulls, 0, rows) != c.nulls {
+			d.Invalid("NULL count does not match the column directory")
 		}
 	}
 	present := rows - c.nulls
-	if present == 0 || d.err() != nil {
-		d.fail("no values")
-		return d.err()
+	if present == 0 || d.Err() != nil {
+		d.Invalid("no values")
+		return d.Err()
 	}
 	switch stored.Storage() {
 	case sql.StoreInts:
 		v.Ints = resize(v.Ints, rows)
-		d.intColumn(v.Ints[:present], c.codec)
+		decodeIntColumn(&d, v.Ints[:present], c.codec)
 		spreadOverNulls(v.Ints, present, v.Nulls)
 	case sql.StoreFloats:
 		v.Floats = resize(v.Floats, rows)
@@ -145,48 +146,48 @@ func (b *blockDecoder) values(v *sql.Values, d decoder, c *columnHeader, stored 
 	default:
 		b.textColumn(&d, v, c.codec, rows, present)
 	}
-	return d.end()
+	return d.End()
 }
 
-func (d *decoder) intColumn(dst []int64, codec uint8) {
+func decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8) {
 	switch codec {
 	case codecInts:
-		d.ints(dst)
+		decodeInts(d, dst)
 	case codecDeltas:
-		d.deltas(dst, d.varint())
+		decodeDeltas(d, dst, d.Varint())
 	default:
-		d.fail("unknown integer codec")
+		d.Invalid("unknown integer codec")
 	}
 }
 
-func (b *blockDecoder) floatColumn(d *decoder, dst []float64, codec uint8, t sql.Type) {
+func (b *blockDecoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type) {
 	switch codec {
 	case codecDecimals:
 		b.decimals(d, dst, t == sql.TypeFloat)
 	case codecGorilla:
-		if err := decodeGorilla(dst, d.take(len(d.rest()))); err != nil {
-			d.fail(err.Error())
+		if err := decodeGorilla(dst, d.Next(len(d.Rest()))); err != nil {
+			d.Invalid(err.Error())
 		}
 	default:
-		d.fail("unknown floating-point codec")
+		d.Invalid("unknown floating-point codec")
 	}
 }
 
-func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
-	flags := d.byte()
+func (b *blockDecoder) decimals(d *unpack.Reader, dst []float64, single bool) {
+	flags := d.Byte()
 	digits := int(flags &^ (hasExceptions | decimalDeltas))
 	if digits >= len(powersOfTen) {
-		d.fail("bad decimal")
+		d.Invalid("bad decimal")
 		return
 	}
 	scaled := resize(b.ints, len(dst))
 	b.ints = scaled
 	if flags&decimalDeltas != 0 {
-		d.deltas(scaled, d.varint())
+		decodeDeltas(d, scaled, d.Varint())
 	} else {
-		d.ints(scaled)
+		decodeInts(d, scaled)
 	}
-	if d.err() != nil {
+	if d.Err() != nil {
 		return
 	}
 	p := powersOfTen[digits]
@@ -208,10 +209,10 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 		return
 	}
 	at := 0
-	for n := d.count(9); n > 0; n-- {
-		gap, value := d.uvarint(), d.uint64()
-		if d.err() != nil || gap >= uint64(len(dst)-at) {
-			d.fail("invalid floating-point exception value")
+	for n := d.ListLen(9); n > 0; n-- {
+		gap, value := d.Uvarint(), d.BigUint64()
+		if d.Err() != nil || gap >= uint64(len(dst)-at) {
+			d.Invalid("invalid floating-point exception value")
 			return
 		}
 		at += int(gap)
@@ -223,35 +224,35 @@ func (b *blockDecoder) decimals(d *decoder, dst []float64, single bool) {
 // against decompression bombs.
 const maxTextBytes = 64 << 20
 
-func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, present int) {
+func (b *blockDecoder) textColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
 	b.ints = resize(b.ints, present)
 	b.texts = b.texts[:0]
 	switch codec {
 	case codecTexts:
-		d.ints(b.ints)
+		decodeInts(d, b.ints)
 		for _, n := range b.ints {
-			if n < 0 || n > int64(len(d.rest())) {
-				d.fail("text length exceeds the remaining data")
+			if n < 0 || n > int64(len(d.Rest())) {
+				d.Invalid("text length exceeds the remaining data")
 				return
 			}
-			b.texts = append(b.texts, d.take(int(n)))
+			b.texts = append(b.texts, d.Next(int(n)))
 		}
 	case codecDictionary:
-		distinct := make([][]byte, d.count(1))
+		distinct := make([][]byte, d.ListLen(1))
 		for i := range distinct {
-			distinct[i] = d.bytes()
+			distinct[i] = d.Prefixed()
 		}
-		d.ints(b.ints)
+		decodeInts(d, b.ints)
 		for _, n := range b.ints {
 			if n < 0 || n >= int64(len(distinct)) || b.unpacked > maxTextBytes {
-				d.fail("dictionary index out of range, or decoded text too large")
+				d.Invalid("dictionary index out of range, or decoded text too large")
 				return
 			}
 			b.texts = append(b.texts, distinct[n])
 			b.unpacked += len(distinct[n])
 		}
 	default:
-		d.fail("unknown text codec")
+		d.Invalid("unknown text codec")
 		return
 	}
 	next := 0
@@ -268,14 +269,14 @@ func (b *blockDecoder) textColumn(d *decoder, v *sql.Values, codec uint8, rows, 
 // decodeOneRow appends the row of a single-row block to dst. If a wanted value may be absent,
 // versions must be non-nil and describe only this row.
 func decodeOneRow(dst *sql.Rows, versions *rowVersions, h *blockHeader, columns []sql.Column, want projection) error {
-	d := newDecoder(h.body)
+	d := unpack.Checked(h.body)
 	dst.Timestamps = append(dst.Timestamps, h.first)
 	var nulls, missing []byte
 	if h.partial {
-		missing = d.take((len(columns) + 7) / 8)
+		missing = d.Next((len(columns) + 7) / 8)
 	}
 	if h.nulls {
-		nulls = d.take((len(columns) + 7) / 8)
+		nulls = d.Next((len(columns) + 7) / 8)
 	}
 	for j, place := range want.from {
 		if place < 0 || hasBit(missing, place) {
@@ -296,20 +297,20 @@ func decodeOneRow(dst *sql.Rows, versions *rowVersions, h *blockHeader, columns 
 		}
 		switch c.Type.Storage() {
 		case sql.StoreInts:
-			if n := d.varint(); into >= 0 {
+			if n := d.Varint(); into >= 0 {
 				dst.Columns[into].Ints = append(dst.Columns[into].Ints, n)
 			}
 		case sql.StoreFloats:
-			if x := d.number(); into >= 0 {
+			if x := decodeNumber(&d); into >= 0 {
 				dst.Columns[into].Floats = append(dst.Columns[into].Floats, x)
 			}
 		default:
-			if text := d.bytes(); into >= 0 {
+			if text := d.Prefixed(); into >= 0 {
 				dst.Columns[into].AppendBytes(text)
 			}
 		}
 	}
-	return d.end()
+	return d.End()
 }
 
 func hasBit(set []byte, i int) bool { return i>>3 < len(set) && set[i>>3]&(1<<(i&7)) != 0 }
@@ -355,7 +356,7 @@ func (b *blockDecoder) aggregatesMatch(c *columnHeader, v *sql.Values) bool {
 		encoded, _ = appendFloatAggregate(scratch[:0], nonNullValues(&b.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
 	}
 	var want columnHeader
-	d := newDecoder(encoded)
-	d.aggregate(&want, v.Type)
-	return d.err() == nil && want.min == c.min && want.max == c.max && want.first == c.first && want.lastValue == c.lastValue && want.sum == c.sum
+	d := unpack.Checked(encoded)
+	decodeAggregate(&d, &want, v.Type)
+	return d.Err() == nil && want.min == c.min && want.max == c.max && want.first == c.first && want.lastValue == c.lastValue && want.sum == c.sum
 }

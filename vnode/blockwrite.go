@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file encodes rows into blocks (block.go), and chooses a codec for each column: packed values
@@ -357,7 +358,7 @@ func (e *encoder) appendDictionary(v *sql.Values, from, to int) bool {
 	e.deltas = codes
 	e.bodies = binary.AppendUvarint(e.bodies, uint64(len(distinct)))
 	for _, text := range distinct {
-		e.bodies = appendBytes(e.bodies, text)
+		e.bodies = unpack.AppendPrefixed(e.bodies, text)
 	}
 	e.bodies = appendInts(e.bodies, codes)
 	return true
@@ -392,7 +393,7 @@ func appendOneRow(dst []byte, p *sparseRows, columns, row int, schema uint32) []
 		case sql.StoreFloats:
 			dst = appendNumber(dst, c.Floats[row])
 		default:
-			dst = appendBytes(dst, c.Bytes(row))
+			dst = unpack.AppendPrefixed(dst, c.Bytes(row))
 		}
 	}
 	return dst

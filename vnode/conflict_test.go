@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // conflictLines returns the conflicts that the site has saved, one per line.
@@ -96,7 +97,7 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	to := a.sink(b)
 	batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	x := &translation{deliveryState: &deliveryState{state: b.current.Load(), pipeBatch: new(newDecoder(batch.Payloads[0][0].Bytes)).pipeBatch()}}
+	x := &translation{deliveryState: &deliveryState{state: b.current.Load(), pipeBatch: decodePipeBatch(new(unpack.Checked(batch.Payloads[0][0].Bytes)))}}
 	view, err := x.findTables()
 	b.must(err)
 	defer view.Close()

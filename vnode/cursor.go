@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -81,7 +82,7 @@ func (r *reader) planOf(version uint32) (*plan, error) {
 		}
 	}
 	if version > r.schema.Version {
-		return nil, corruptf("unknown schema version %d", version)
+		return nil, unpack.Corruptf("unknown schema version %d", version)
 	}
 	p, from := &plan{version: version}, slices.Repeat([]int{-1}, len(r.ids))
 	var ids []uint16 // ascending
@@ -195,7 +196,7 @@ func (r *reader) load(c *cursor) error {
 		c.header, err = parseBlockHeader(c.Data)
 	}
 	if err == nil && c.header.rows != c.Rows {
-		err = corruptf("block has %d rows, but the index lists %d", c.header.rows, c.Rows)
+		err = unpack.Corruptf("block has %d rows, but the index lists %d", c.header.rows, c.Rows)
 	}
 	if err == nil {
 		c.from, err = r.planOf(c.header.schema)
@@ -276,7 +277,7 @@ func (r *reader) decodeReceived(b *shippedBlock) (c *cursor, err error) {
 	}
 	for j, place := range c.from.want.from {
 		if place >= 0 && !r.dec.aggregatesMatch(&r.dec.dir.columns[place], &c.rows.Columns[j]) {
-			return c, corruptf("aggregates of column %s differ from its values", c.rows.Columns[j].Name)
+			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.rows.Columns[j].Name)
 		}
 	}
 	return c, nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -69,21 +70,21 @@ func appendFirstOutcome(dst []byte, before, stmtID StatementID, r firstOutcome) 
 
 // loadOutcomes adds the statements in the stored record of an entry to w.
 func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
-	d := newDecoder(record)
-	hlcTime := hlc.Timestamp(d.uint64())
+	d := unpack.Checked(record)
+	hlcTime := hlc.Timestamp(d.BigUint64())
 	var stmtID StatementID
-	for len(d.rest()) > 0 {
-		flags := d.byte()
+	for len(d.Rest()) > 0 {
+		flags := d.Byte()
 		if flags&1 != 0 {
-			stmtID.Boot = d.uint64()
+			stmtID.Boot = d.BigUint64()
 		}
-		stmtID.Seq += uint64(d.varint())
-		pos := d.uvarint()
-		rows := d.uvarint()
-		if d.err() == nil && (pos >= 1<<positionBits || rows > math.MaxUint32) {
-			d.fail("invalid statement outcome")
+		stmtID.Seq += uint64(d.Varint())
+		pos := d.Uvarint()
+		rows := d.Uvarint()
+		if d.Err() == nil && (pos >= 1<<positionBits || rows > math.MaxUint32) {
+			d.Invalid("invalid statement outcome")
 		}
-		if d.err() != nil {
+		if d.Err() != nil {
 			break
 		}
 		w.Add(hlcTime, stmtID, firstOutcome{
@@ -91,7 +92,7 @@ func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 			fault: fault(flags >> 2), existed: flags&2 != 0,
 		})
 	}
-	return d.end()
+	return d.End()
 }
 
 // Numbered marks a statement that every vgroup of a database executes exactly once, however often
@@ -118,15 +119,15 @@ const executedVersion = 1
 func (d *executed) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, executedVersion), d.Floor)
 	dst = binary.AppendUvarint(dst, uint64(d.pos))
-	return appendBool(append(dst, byte(d.fault)), d.result.Existed)
+	return unpack.AppendBool(append(dst, byte(d.fault)), d.result.Existed)
 }
 
 func parseExecuted(number uint64, src []byte) (executed, error) {
-	d := newDecoder(src)
-	d.stop(checkVersion("numbered statement record", d.byte(), executedVersion))
-	x := executed{Numbered: Numbered{Number: number, Floor: d.uvarint()}, pos: objectID(d.uvarint())}
-	x.fault, x.result.Existed = fault(d.byte()), d.byte() != 0
-	return x, d.end()
+	d := unpack.Checked(src)
+	d.Fail(unpack.CheckVersion("numbered statement record", d.Byte(), executedVersion))
+	x := executed{Numbered: Numbered{Number: number, Floor: d.Uvarint()}, pos: objectID(d.Uvarint())}
+	x.fault, x.result.Existed = fault(d.Byte()), d.Byte() != 0
+	return x, d.End()
 }
 
 func loadExecuted(records store.Records) (list []executed, err error) {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file implements DELETE, from the selection of tables to Apply. The leader evaluates the
@@ -128,10 +130,10 @@ func (c *catalog) named(name string, stable bool) ([]*Table, *Schema) {
 }
 
 func (op Delete) append(dst []byte) []byte {
-	dst = appendNumbered(appendBool(appendBytes(dst, op.Table), op.Stable), op.Numbered)
+	dst = appendNumbered(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Table), op.Stable), op.Numbered)
 	dst = binary.AppendVarint(binary.AppendVarint(dst, op.Range.From), op.Range.To)
-	dst = appendBool(binary.AppendUvarint(dst, uint64(op.Rows)), op.filtered)
-	dst = appendBool(dst, op.more)
+	dst = unpack.AppendBool(binary.AppendUvarint(dst, uint64(op.Rows)), op.filtered)
+	dst = unpack.AppendBool(dst, op.more)
 	dst = binary.AppendUvarint(dst, uint64(len(op.tableIDs)))
 	last := objectID(0)
 	for _, of := range op.tableIDs {
@@ -140,12 +142,12 @@ func (op Delete) append(dst []byte) []byte {
 	return dst
 }
 
-func (d *decoder) delete() Delete {
-	op := Delete{Table: d.name(), Stable: d.byte() != 0, Numbered: d.numbered(), Range: Range{From: d.varint(), To: d.varint()}}
-	op.Rows, op.filtered, op.more = int64(d.uvarint()&math.MaxInt64), d.byte() != 0, d.byte() != 0
+func decodeDelete(d *unpack.Reader) Delete {
+	op := Delete{Table: decodeName(d), Stable: d.Byte() != 0, Numbered: decodeNumbered(d), Range: Range{From: d.Varint(), To: d.Varint()}}
+	op.Rows, op.filtered, op.more = int64(d.Uvarint()&math.MaxInt64), d.Byte() != 0, d.Byte() != 0
 	last := objectID(0)
-	for range d.count(1) {
-		last += objectID(d.uvarint())
+	for range d.ListLen(1) {
+		last += objectID(d.Uvarint())
 		op.tableIDs = append(op.tableIDs, last)
 	}
 	return op

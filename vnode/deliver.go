@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file is the sink side of a pipe. Deliver runs on the leader, in the caller's goroutine, and
@@ -141,7 +142,7 @@ func (in *deliveryState) open(ctx context.Context) error {
 		return ErrStaleDelivery
 	}
 	if len(in.Omitted) > MaxClusters {
-		return corruptf("too many omitted origins: %d", len(in.Omitted))
+		return unpack.Corruptf("too many omitted origins: %d", len(in.Omitted))
 	}
 	if len(in.Payload) > 0 {
 		if err := in.unpack(); err != nil {
@@ -155,14 +156,14 @@ func (in *deliveryState) open(ctx context.Context) error {
 }
 
 func (in *deliveryState) unpack() error {
-	d, x := newDecoder(in.Payload), in.v.newValidator()
+	d, x := unpack.Checked(in.Payload), in.v.newValidator()
 	defer x.release()
-	if in.pipeBatch = x.pipeBatch(&d); d.end() != nil {
-		return d.err()
+	if in.pipeBatch = x.pipeBatch(&d); d.End() != nil {
+		return d.Err()
 	}
 	for i := range in.tables {
 		if !in.Owns(in.tables[i].name) {
-			return corruptf("table %s belongs to another vgroup", in.tables[i].name)
+			return unpack.Corruptf("table %s belongs to another vgroup", in.tables[i].name)
 		}
 	}
 	newest, now := in.newest(), in.v.now()

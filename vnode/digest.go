@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -51,7 +52,7 @@ func (v *Vnode) digest(ctx context.Context) (sum Digest, err error) {
 			if err != nil {
 				return fmt.Errorf("checksum of group %d: %w", v.cfg.Group, err)
 			}
-			hash.Write(appendBytes(rows.append(nil), appendDefinition(nil, t, t.Schema())))
+			hash.Write(unpack.AppendPrefixed(rows.append(nil), appendDefinition(nil, t, t.Schema())))
 			sum.Rows += int64(rows.rows)
 		}
 		sum.Applied, sum.Tables, sum.Sum = e.Index, len(e.Tables), [sha256.Size]byte(hash.Sum(nil))
@@ -62,9 +63,9 @@ func (v *Vnode) digest(ctx context.Context) (sum Digest, err error) {
 
 // appendDefinition appends the name, columns and tags of a table.
 func appendDefinition(dst []byte, t *Table, s *Schema) []byte {
-	dst = appendColumns(appendBytes(dst, t.Name), s.All())
+	dst = appendColumns(unpack.AppendPrefixed(dst, t.Name), s.All())
 	if t.Stable != nil {
-		dst = appendColumns(appendBytes(dst, t.Stable.Name), s.tags)
+		dst = appendColumns(unpack.AppendPrefixed(dst, t.Stable.Name), s.tags)
 		dst = appendValues(dst, t.Tags())
 	}
 	return dst

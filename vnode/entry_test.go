@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
@@ -34,21 +35,21 @@ func testEntry() []byte {
 		{name: "c", stable: "st", under: 4, tags: []sql.Value{{}, {Type: sql.TypeVarchar, Text: "x"}}, blocks: 1},
 		{id: 8, foreign: true, own: version{1 << 59, 3}, blocks: 1},
 	} {
-		body = appendBytes(appendInsertTable(body, &in), encode(sensorRows(1, 1_700_000_000_000, 0), nil))
+		body = unpack.AppendPrefixed(appendInsertTable(body, &in), encode(sensorRows(1, 1_700_000_000_000, 0), nil))
 	}
 	return appendStatement(data, opInsert, StatementID{}, body)
 }
 
 func TestEntryRoundTrip(t *testing.T) {
-	d := newDecoder(testEntry())
-	if h := d.entryHeader(); h.first != 1<<60 || h.origin != testCluster || h.dedupFrom != 5 || h.count != len(everyOp)+1 {
+	d := unpack.Checked(testEntry())
+	if h := decodeEntryHeader(&d); h.first != 1<<60 || h.origin != testCluster || h.dedupFrom != 5 || h.count != len(everyOp)+1 {
 		t.Errorf("got header %+v", h)
 	}
 	for i, want := range everyOp {
-		kind, stmtID, body := d.statement()
-		b := newDecoder(body)
-		if got := b.op(kind); b.end() != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("got %+v, %v, want %+v", got, b.err(), want)
+		kind, stmtID, body := decodeStatement(&d)
+		b := unpack.Checked(body)
+		if got := decodeOp(&b, kind); b.End() != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v, want %+v", got, b.Err(), want)
 		}
 		if want := (StatementID{uint64(i / 2), uint64(i)}); stmtID != want {
 			t.Errorf("got id %v, want %v", stmtID, want)
@@ -100,14 +101,14 @@ func TestRejectedEntry(t *testing.T) {
 func TestNewerFormatReturnsErrNewer(t *testing.T) {
 	entry := testEntry()
 	entry[0]++
-	d := newDecoder(entry)
-	d.entryHeader()
-	unknown := newDecoder(nil)
-	unknown.op(99)
+	d := unpack.Checked(entry)
+	decodeEntryHeader(&d)
+	unknown := unpack.Checked(nil)
+	decodeOp(&unknown, 99)
 	_, block := parseBlockHeader([]byte{partialVersion + 1, 1})
 	_, table := parseObject([]byte{trashedVersion + 1, objectPlain})
 	for what, err := range map[string]error{
-		"entry": d.err(), "statement": unknown.err(), "block": block, "table": table,
+		"entry": d.Err(), "statement": unknown.Err(), "block": block, "table": table,
 	} {
 		if !errors.Is(err, ErrNewer) || errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrNewer", what, err)
@@ -123,25 +124,25 @@ func FuzzEntry(f *testing.F) {
 		f.Add(appendStatement(appendEntryHeader(nil, entryHeader{count: 1}), op.kind(), StatementID{}, appendOp(nil, op)))
 	}
 	f.Fuzz(func(t *testing.T, src []byte) {
-		d := newDecoder(src)
-		h := d.entryHeader()
-		for i := 0; i < h.count && d.err() == nil; i++ {
-			kind, _, body := d.statement()
-			b := newDecoder(body)
+		d := unpack.Checked(src)
+		h := decodeEntryHeader(&d)
+		for i := 0; i < h.count && d.Err() == nil; i++ {
+			kind, _, body := decodeStatement(&d)
+			b := unpack.Checked(body)
 			if kind != opInsert {
-				op := b.op(kind)
-				if b.end() != nil {
+				op := decodeOp(&b, kind)
+				if b.End() != nil {
 					continue
 				}
-				again := newDecoder(appendOp(nil, op))
-				if got := again.op(kind); again.end() != nil {
-					t.Fatalf("%+v was read, %+v is written: %v", op, got, again.err())
+				again := unpack.Checked(appendOp(nil, op))
+				if got := decodeOp(&again, kind); again.End() != nil {
+					t.Fatalf("%+v was read, %+v is written: %v", op, got, again.Err())
 				}
 				continue
 			}
-			for n := b.count(3); n > 0 && b.err() == nil; n-- {
-				for in := b.insertTable(); in.blocks > 0 && b.err() == nil; in.blocks-- {
-					_, _ = parseBlockHeader(b.bytes())
+			for n := b.ListLen(3); n > 0 && b.Err() == nil; n-- {
+				for in := decodeInsertTable(&b); in.blocks > 0 && b.Err() == nil; in.blocks-- {
+					_, _ = parseBlockHeader(b.Prefixed())
 				}
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -74,7 +75,7 @@ var (
 	ErrDiskFailure = errors.New("a replica's file system is failing: see SHOW ALARMS")
 	// ErrNewer means that the data was written by a newer version in a format that this version
 	// cannot read. The replica stops, because skipping the data would make it diverge.
-	ErrNewer = errors.New("written by a newer version of tnode: upgrade this host")
+	ErrNewer = unpack.ErrNewer
 )
 
 // OtherStableError returns an ErrOtherStable that names the table and the super table of USING.
@@ -137,21 +138,4 @@ func (f fault) err() error {
 		return fmt.Errorf("%w (outcome %d)", ErrBadStatement, f)
 	}
 	return faultErrors[f]
-}
-
-// checkVersion returns nil if the format version got equals known. It returns an ErrNewer if got
-// is larger, and an ErrCorrupt if it is smaller.
-func checkVersion(what string, got, known byte) error {
-	switch {
-	case got == known:
-		return nil
-	case got > known:
-		return fmt.Errorf("%s has format version %d: %w", what, got, ErrNewer)
-	}
-	return corruptf("%s has unsupported format version %d", what, got)
-}
-
-// corruptf returns an error that wraps ErrCorrupt, with a formatted description.
-func corruptf(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
 }

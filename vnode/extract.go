@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -59,45 +60,45 @@ func (x *extraction) add(e consensus.Entry) error {
 	if len(e.Data) == 0 {
 		return nil
 	}
-	d := newDecoder(e.Data)
-	head, next := d.entryHeader(), objectID(e.Index)<<positionBits
-	for i := 0; i < head.count && d.err() == nil; i++ {
-		kind, _, body := d.statement()
-		if next += positionCount(kind, body); d.err() != nil || !hasPipeData(kind, body) {
+	d := unpack.Checked(e.Data)
+	head, next := decodeEntryHeader(&d), objectID(e.Index)<<positionBits
+	for i := 0; i < head.count && d.Err() == nil; i++ {
+		kind, _, body := decodeStatement(&d)
+		if next += positionCount(kind, body); d.Err() != nil || !hasPipeData(kind, body) {
 			continue
 		}
 		x.entry, x.Upto, x.Since = e.Index, Position{e.Index, head.first}, cmp.Or(x.Since, head.first)
 		if x.unstored != nil && x.unstored.Get(unstoredKey(e.Index, i)) != nil {
 			continue
 		}
-		statement := newDecoder(body)
+		statement := unpack.Checked(body)
 		switch kind {
 		case opInsert:
 			x.insert(&statement, version{head.first + hlc.Timestamp(i), head.origin}, next)
 		case opDeliver:
 			x.forward(&statement)
 		case opMergeTables:
-			statement.grace()
-			for _, t := range statement.pipeBatch().tables {
+			decodeGrace(&statement)
+			for _, t := range decodePipeBatch(&statement).tables {
 				x.addName(t.name)
 			}
 		case opAdoptTables, opAdoptRows, opAdoptTombstones, opAdoptDrops: // these arrived late and were refused
 		default:
-			x.op(statement.op(kind))
+			x.op(decodeOp(&statement, kind))
 		}
-		d.stop(statement.err())
+		d.Fail(statement.Err())
 	}
-	return d.end()
+	return d.End()
 }
 
 // insert adds the rows of an insert. end is the first log position after the statement.
-func (x *extraction) insert(d *decoder, own version, end objectID) {
+func (x *extraction) insert(d *unpack.Reader, own version, end objectID) {
 	row := pipedBlock{shippedBlock{newest: own}, x.own}
-	for n := d.count(3); n > 0 && d.err() == nil; n-- {
+	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
 		if x.Skips == nil && x.singleRow(d, &row) {
 			continue
 		}
-		in := d.insertTable()
+		in := decodeInsertTable(d)
 		t := x.state.catalog.tableOf(in.id)
 		if in.id == 0 {
 			x.addName(in.name)
@@ -105,9 +106,9 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 				t = nil
 			}
 		}
-		for ; in.blocks > 0 && d.err() == nil; in.blocks-- {
-			b := pipedBlock{shippedBlock{newest: cmp.Or(in.own, own), block: d.bytes()}, x.own}
-			d.stop(b.header.parse(b.block))
+		for ; in.blocks > 0 && d.Err() == nil; in.blocks-- {
+			b := pipedBlock{shippedBlock{newest: cmp.Or(in.own, own), block: d.Prefixed()}, x.own}
+			d.Fail(b.header.parse(b.block))
 			x.block(t, b)
 		}
 	}
@@ -115,8 +116,8 @@ func (x *extraction) insert(d *decoder, own version, end objectID) {
 
 // singleRow is the fast path for the next table of an insert, if the table is in the TableCache and
 // receives one row. It reports whether it has consumed the table.
-func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
-	table, block, rest := cutSingleBlock(d.rest())
+func (x *extraction) singleRow(d *unpack.Reader, row *pipedBlock) bool {
+	table, block, rest := cutSingleBlock(d.Rest())
 	if block == nil || block[0]&flagOneRow == 0 {
 		return false
 	}
@@ -133,7 +134,7 @@ func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 	}
 	row.block = block
 	p.addBlock(at.number, row)
-	d.skipTo(rest)
+	d.SkipTo(rest)
 	x.Rows++
 	return true
 }
@@ -141,12 +142,12 @@ func (x *extraction) singleRow(d *decoder, row *pipedBlock) bool {
 // forward adds rows that arrived through a pipe, unless the sink already has them or receives them
 // from their origin. A block's path grows with each hop and contains no cluster twice, so
 // forwarding terminates (P5).
-func (x *extraction) forward(d *decoder) {
-	d.deliveryHeader()
-	for read := (pipedBlock{}); d.pipedBlock(&read); {
+func (x *extraction) forward(d *unpack.Reader) {
+	decodeDeliveryHeader(d)
+	for read := (pipedBlock{}); decodePipedBlock(d, &read); {
 		b := read
 		if x.mayHaveLost(&b) {
-			d.stop(ErrGap) // the sink wrote these rows and may have lost them; only a resync returns them
+			d.Fail(ErrGap) // the sink wrote these rows and may have lost them; only a resync returns them
 			return
 		}
 		switch {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -95,15 +96,15 @@ func (i incarnation) append(dst []byte) []byte {
 	return binary.AppendUvarint(append(dst, flags|flagSpan), uint64(i.span))
 }
 
-func (d *decoder) incarnation() incarnation {
-	i := incarnation{generation: hlc.Timestamp(d.uvarint()), since: hlc.Timestamp(d.uvarint())}
-	flags := d.byte()
+func decodeIncarnation(d *unpack.Reader) incarnation {
+	i := incarnation{generation: hlc.Timestamp(d.Uvarint()), since: hlc.Timestamp(d.Uvarint())}
+	flags := d.Byte()
 	i.undropped = flags&flagUndropped != 0
 	if flags&flagSpan != 0 {
-		i.span = hlc.Timestamp(d.uvarint())
+		i.span = hlc.Timestamp(d.Uvarint())
 	}
 	if i.span > i.generation {
-		d.fail("invalid table generations")
+		d.Invalid("invalid table generations")
 	}
 	return i
 }
@@ -166,14 +167,14 @@ func (l tableTombstone) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(l.of)), uint64(l.at))
 }
 
-func (d *decoder) tableTombstone() (l tableTombstone) {
-	if rest, ok := bytes.CutPrefix(d.rest(), undropMarker); ok {
-		d.skipTo(rest)
-		l.undrop = d.incarnation()
+func decodeTableTombstone(d *unpack.Reader) (l tableTombstone) {
+	if rest, ok := bytes.CutPrefix(d.Rest(), undropMarker); ok {
+		d.SkipTo(rest)
+		l.undrop = decodeIncarnation(d)
 	}
-	l.of, l.at = hlc.Timestamp(d.uvarint()), hlc.Timestamp(d.uvarint())
+	l.of, l.at = hlc.Timestamp(d.Uvarint()), hlc.Timestamp(d.Uvarint())
 	if l.of > l.at || l.of == 0 && l.at != 0 || l.undrop.generation > l.undrop.since {
-		d.fail("invalid timestamps in a table tombstone")
+		d.Invalid("invalid timestamps in a table tombstone")
 	}
 	return l
 }
@@ -210,10 +211,10 @@ func (ident identity) kind() string {
 var allDrops = []byte{keyTableTombstone}
 
 // dropsOf returns the key prefix of the drop records of a name.
-func dropsOf(name string) []byte { return appendBytes([]byte{keyTableTombstone}, name) }
+func dropsOf(name string) []byte { return unpack.AppendPrefixed([]byte{keyTableTombstone}, name) }
 
 func (ident identity) key() []byte {
-	return appendBytes(appendBool(dropsOf(ident.name), ident.stable), ident.under)
+	return unpack.AppendPrefixed(unpack.AppendBool(dropsOf(ident.name), ident.stable), ident.under)
 }
 
 // dropRecord is a tableTombstone in the store. See docs/internals/format/pipe.md.
@@ -231,24 +232,24 @@ var retiredMarker = []byte{0, 2}
 
 func (r dropRecord) value() (dst []byte) {
 	if r.retired != "" {
-		dst = appendBytes(append(dst, retiredMarker...), r.retired)
+		dst = unpack.AppendPrefixed(append(dst, retiredMarker...), r.retired)
 	}
 	return binary.AppendUvarint(r.append(dst), uint64(r.index))
 }
 
-// dropRecord reads a key and its value.
-func (d *decoder) dropRecord() dropRecord {
-	d.byte()
-	return d.dropValue(identity{d.name(), d.byte() != 0, d.text()})
+// decodeDropRecord reads a key and its value.
+func decodeDropRecord(d *unpack.Reader) dropRecord {
+	d.Byte()
+	return decodeDropValue(d, identity{decodeName(d), d.Byte() != 0, d.PrefixedText()})
 }
 
-func (d *decoder) dropValue(ident identity) dropRecord {
+func decodeDropValue(d *unpack.Reader, ident identity) dropRecord {
 	var retired string
-	if rest, ok := bytes.CutPrefix(d.rest(), retiredMarker); ok {
-		d.skipTo(rest)
-		retired = string(d.bytes())
+	if rest, ok := bytes.CutPrefix(d.Rest(), retiredMarker); ok {
+		d.SkipTo(rest)
+		retired = string(d.Prefixed())
 	}
-	return dropRecord{ident, d.tableTombstone(), id.Index(d.uvarint()), retired}
+	return dropRecord{ident, decodeTableTombstone(d), id.Index(d.Uvarint()), retired}
 }
 
 // dropRecordOf returns the record of an identity. It is zero if there is none.
@@ -257,8 +258,8 @@ func dropRecordOf(records store.Records, ident identity) dropRecord {
 	if record == nil {
 		return dropRecord{}
 	}
-	d := newDecoder(record) // state.load has checked all records
-	return d.dropValue(ident)
+	d := unpack.Checked(record) // state.load has checked all records
+	return decodeDropValue(&d, ident)
 }
 
 // merge returns r with the drops and the retirements of o added.
@@ -289,8 +290,8 @@ type droppedRetirement struct {
 const maxDroppedRetirements = 64
 
 func parseRetired(retired string) (list []droppedRetirement) {
-	for d := newDecoder([]byte(retired)); len(d.rest()) > 0; {
-		if x := (droppedRetirement{d.incarnation(), d.retirement()}); d.err() == nil {
+	for d := unpack.Checked([]byte(retired)); len(d.Rest()) > 0; {
+		if x := (droppedRetirement{decodeIncarnation(&d), decodeRetirement(&d)}); d.Err() == nil {
 			list = append(list, x)
 		}
 	}
@@ -345,9 +346,9 @@ func walkDrops(records store.Records, from, prefix []byte, do func(dropRecord) e
 	var record []byte
 	return records.WalkFrom(from, prefix, func(key, value []byte) error {
 		record = append(append(record[:0], key...), value...)
-		d := newDecoder(record)
-		r := d.dropRecord()
-		if err := d.end(); err != nil {
+		d := unpack.Checked(record)
+		r := decodeDropRecord(&d)
+		if err := d.End(); err != nil {
 			return err
 		}
 		return do(r)
@@ -425,7 +426,7 @@ func (s *successor) shipTableTombstones(ctx context.Context, m *splitSnapshot) e
 		return r.index > s.dropsUpTo && (r.stable || s.route.Of(r.name) == s.number)
 	})
 	for more := m.pipes.used || len(list) > 0; more; more = len(list) > 0 {
-		request := appendBool(s.nextToken(m).append([]byte{byte(opAdoptDrops)}), m.pipes.on)
+		request := unpack.AppendBool(s.nextToken(m).append([]byte{byte(opAdoptDrops)}), m.pipes.on)
 		for ; len(list) > 0 && len(request) < splitBatchBytes; list = list[1:] {
 			request = append(append(request, list[0].key()...), list[0].value()...)
 		}
@@ -437,16 +438,16 @@ func (s *successor) shipTableTombstones(ctx context.Context, m *splitSnapshot) e
 	return nil
 }
 
-func (d *decoder) dropBatch() (t fencingToken, piped bool, list []dropRecord) {
-	for t, piped = d.fencingToken(), d.byte() != 0; len(d.rest()) > 0; {
-		list = append(list, d.dropRecord())
+func decodeDropBatch(d *unpack.Reader) (t fencingToken, piped bool, list []dropRecord) {
+	for t, piped = decodeFencingToken(d), d.Byte() != 0; len(d.Rest()) > 0; {
+		list = append(list, decodeDropRecord(d))
 	}
 	return t, piped, list
 }
 
-func (a *applier) adoptDrops(d *decoder) (outcome, error) {
-	token, piped, list := d.dropBatch()
-	if err := d.end(); err != nil {
+func (a *applier) adoptDrops(d *unpack.Reader) (outcome, error) {
+	token, piped, list := decodeDropBatch(d)
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	if !a.state.split.Load().admits(token) {

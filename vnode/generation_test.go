@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // sampleIncarnations returns all incarnations over a few generations and times.
@@ -36,13 +37,13 @@ func TestIncarnationsMergeInAnyOrder(t *testing.T) {
 
 func TestIncarnationEncoding(t *testing.T) {
 	for _, want := range sampleIncarnations() {
-		d := newDecoder(want.append(nil))
-		if got, err := d.incarnation(), d.end(); got != want || err != nil {
+		d := unpack.Checked(want.append(nil))
+		if got, err := decodeIncarnation(&d), d.End(); got != want || err != nil {
 			t.Errorf("decoded %v as %v, error %v", want, got, err)
 		}
 	}
-	d := newDecoder(incarnation{generation: 1, since: 3, span: 2}.append(nil))
-	if got := d.incarnation(); d.end() == nil {
+	d := unpack.Checked(incarnation{generation: 1, since: 3, span: 2}.append(nil))
+	if got := decodeIncarnation(&d); d.End() == nil {
 		t.Errorf("decoded %v, whose oldest generation is negative", got)
 	}
 }

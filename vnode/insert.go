@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file encodes an Insert as the body of a log statement; apply_rows.go applies it. For each
@@ -205,7 +206,7 @@ func (in *inserter) blocks(p *target, all *sparseRows, boundaries []int) error {
 		if len(in.block) > maxBlockBytes {
 			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), ErrTooLarge)
 		}
-		in.body = appendBytes(in.body, in.block)
+		in.body = unpack.AppendPrefixed(in.body, in.block)
 	}
 	return nil
 }

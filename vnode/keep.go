@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -48,10 +49,10 @@ func (op SetKeep) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.BigEndian.AppendUint64(dst, uint64(op.wall)), uint64(op.Grace))
 }
 
-func (d *decoder) setKeep() SetKeep {
-	op := SetKeep{Keep: time.Duration(d.uvarint()), Numbered: d.numbered(), wall: hlc.Timestamp(d.uint64()), Grace: time.Duration(d.uvarint())}
-	if d.err() == nil && (op.Keep <= 0 || op.Grace < 0) {
-		d.fail("bad KEEP")
+func decodeSetKeep(d *unpack.Reader) SetKeep {
+	op := SetKeep{Keep: time.Duration(d.Uvarint()), Numbered: decodeNumbered(d), wall: hlc.Timestamp(d.BigUint64()), Grace: time.Duration(d.Uvarint())}
+	if d.Err() == nil && (op.Keep <= 0 || op.Grace < 0) {
+		d.Invalid("bad KEEP")
 	}
 	return op
 }
@@ -90,26 +91,26 @@ func (h horizon) append(dst []byte) []byte {
 	for _, n := range [...]int64{int64(h.keep), int64(h.retain), int64(h.graceEnd), h.oldest, h.retained, h.first} {
 		dst = binary.AppendVarint(dst, n)
 	}
-	if dst = appendBool(dst, h.written); len(h.expired) > 0 {
+	if dst = unpack.AppendBool(dst, h.written); len(h.expired) > 0 {
 		dst = h.expired.append(dst)
 	}
 	return dst
 }
 
-// horizon decodes a horizon, which must be the last field of its record.
-func (d *decoder) horizon() (h horizon) {
-	if len(d.rest()) == 0 {
+// decodeHorizon decodes a horizon, which must be the last field of its record.
+func decodeHorizon(d *unpack.Reader) (h horizon) {
+	if len(d.Rest()) == 0 {
 		return h
 	}
 	h = horizon{
-		keep: time.Duration(d.varint()), retain: time.Duration(d.varint()), graceEnd: hlc.Timestamp(d.varint()),
-		oldest: d.varint(), retained: d.varint(), first: d.varint(), written: d.byte() != 0,
+		keep: time.Duration(d.Varint()), retain: time.Duration(d.Varint()), graceEnd: hlc.Timestamp(d.Varint()),
+		oldest: d.Varint(), retained: d.Varint(), first: d.Varint(), written: d.Byte() != 0,
 	}
-	if d.err() == nil && (h.keep < 0 || h.retain < h.keep || h.oldest < h.retained) {
-		d.fail("bad KEEP")
+	if d.Err() == nil && (h.keep < 0 || h.retain < h.keep || h.oldest < h.retained) {
+		d.Invalid("bad KEEP")
 	}
-	expired, err := parseRangeTombstones(d.take(len(d.rest())))
-	d.stop(err)
+	expired, err := parseRangeTombstones(d.Next(len(d.Rest())))
+	d.Fail(err)
 	h.expired = expired
 	return h
 }
@@ -211,9 +212,9 @@ func (a *applier) lowerRetentionTime() {
 }
 
 // age applies the time that Age proposed.
-func (a *applier) age(d *decoder) (outcome, error) {
-	now, mode := hlc.Timestamp(d.uint64()), d.byte()
-	if err := d.end(); err != nil {
+func (a *applier) age(d *unpack.Reader) (outcome, error) {
+	now, mode := hlc.Timestamp(d.BigUint64()), d.Byte()
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	keep, retain := a.state.cfg.keep(a.at), a.state.cfg.retain(a.at)

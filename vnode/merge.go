@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file merges the definitions that a pipe delivers into the local catalog. It has three parts:
@@ -276,9 +277,9 @@ func (t *tableState) setTags(schema *Schema, tags []tagState) (changed bool) {
 // mergeTables merges the table definitions of a delivery. It must be alone in its
 // log entry, because the tables that it creates use the object ids after its own.
 // It stops after maxMergeBytes of work; the leader proposes the rest again.
-func (a *applier) mergeTables(d *decoder) (outcome, error) {
-	grace, in := d.grace(), d.pipeBatch()
-	if err := d.end(); err != nil {
+func (a *applier) mergeTables(d *unpack.Reader) (outcome, error) {
+	grace, in := decodeGrace(d), decodePipeBatch(d)
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	a.state.pipes.used, a.at.hlcTime = true, max(a.at.hlcTime, in.newest())
@@ -397,15 +398,15 @@ type Dated struct {
 func (Dated) kind() opKind { return opDated }
 
 func (op Dated) append(dst []byte) []byte {
-	return appendOp(append(appendBool(binary.AppendUvarint(dst, uint64(op.HLCTime)), op.Piped), byte(op.Op.kind())), op.Op)
+	return appendOp(append(unpack.AppendBool(binary.AppendUvarint(dst, uint64(op.HLCTime)), op.Piped), byte(op.Op.kind())), op.Op)
 }
 
-func (d *decoder) dated() Dated {
-	op := Dated{Date: Date{hlc.Timestamp(d.uvarint()), d.byte() != 0}}
-	if kind := opKind(d.byte()); kind.datable() {
-		op.Op = d.op(kind)
+func decodeDated(d *unpack.Reader) Dated {
+	op := Dated{Date: Date{hlc.Timestamp(d.Uvarint()), d.Byte() != 0}}
+	if kind := opKind(d.Byte()); kind.datable() {
+		op.Op = decodeOp(d, kind)
 	} else {
-		d.fail("statement kind cannot carry an HLC timestamp")
+		d.Invalid("statement kind cannot carry an HLC timestamp")
 	}
 	return op
 }
@@ -441,20 +442,20 @@ type MergeStable struct {
 func (MergeStable) kind() opKind { return opMergeStable }
 
 func (op MergeStable) append(dst []byte) []byte {
-	return appendNumbered(appendGrace(appendBytes(dst, op.Definition), op.Grace), op.Numbered)
+	return appendNumbered(appendGrace(unpack.AppendPrefixed(dst, op.Definition), op.Grace), op.Numbered)
 }
 
-func (d *decoder) mergeStable() MergeStable {
-	op := MergeStable{d.bytes(), d.grace(), d.numbered()}
+func decodeMergeStable(d *unpack.Reader) MergeStable {
+	op := MergeStable{d.Prefixed(), decodeGrace(d), decodeNumbered(d)}
 	_, err := op.definition()
-	d.stop(err)
+	d.Fail(err)
 	return op
 }
 
 func (op MergeStable) definition() (*definition, error) {
-	d := newDecoder(op.Definition)
-	f := d.definition()
-	return f, cmp.Or(d.end(), checkName(f.name))
+	d := unpack.Checked(op.Definition)
+	f := decodeDefinition(&d)
+	return f, cmp.Or(d.End(), checkName(f.name))
 }
 
 // stablePlan is the next step in merging another cluster's state of a super table.

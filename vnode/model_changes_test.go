@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file adds DELETE, ALTER and KEEP to the model.
@@ -117,7 +118,7 @@ func (g *generator) deliverTombstone(tables []string, e rangeTombstone) {
 		x.describe(0, withCurrentSchema(g.v.Table(name)), math.MaxUint64)
 	}
 	var p pipeBatchWriter
-	for _, t := range new(newDecoder(x.writerFor(0).append(nil))).pipeBatch().tables {
+	for _, t := range decodePipeBatch(new(unpack.Checked(x.writerFor(0).append(nil)))).tables {
 		t.tombstones = rangeTombstones{e}
 		p.add(&t)
 	}

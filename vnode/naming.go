@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file tracks the names of columns and tags over time, so that clusters that are connected by
@@ -220,13 +221,13 @@ func (list retirements) withheld(f field) bool {
 }
 
 func (r retirement) append(dst []byte) []byte {
-	return r.next.append(appendBytes(r.incarnation.append(append(appendColumn(dst, r.Column), byte(r.role))), r.to))
+	return r.next.append(unpack.AppendPrefixed(r.incarnation.append(append(appendColumn(dst, r.Column), byte(r.role))), r.to))
 }
 
-func (d *decoder) retirement() retirement {
-	r := retirement{field{d.column(), role(d.byte()), d.incarnation()}, d.text(), d.incarnation()}
+func decodeRetirement(d *unpack.Reader) retirement {
+	r := retirement{field{decodeColumn(d), role(d.Byte()), decodeIncarnation(d)}, d.PrefixedText(), decodeIncarnation(d)}
 	if r.to != "" && checkColumnName(r.to) != nil || r.role == roleTime && r.to == "" || r.next.undropped {
-		d.fail("invalid record of a dropped or renamed column")
+		d.Invalid("invalid record of a dropped or renamed column")
 	}
 	return r
 }
@@ -243,15 +244,15 @@ func appendNaming(dst []byte, s *Schema) []byte {
 	return dst
 }
 
-// naming reads the naming of a schema whose columns and tags are complete.
-func (d *decoder) naming(s *Schema) {
-	n := naming{created: hlc.Timestamp(d.uvarint())}
+// decodeNaming reads the naming of a schema whose columns and tags are complete.
+func decodeNaming(d *unpack.Reader, s *Schema) {
+	n := naming{created: hlc.Timestamp(d.Uvarint())}
 	for _, f := range s.fields() {
-		n.set(f.Name, incarnation{generation: hlc.Timestamp(d.uvarint()), since: n.created + hlc.Timestamp(d.varint())})
+		n.set(f.Name, incarnation{generation: hlc.Timestamp(d.Uvarint()), since: n.created + hlc.Timestamp(d.Varint())})
 	}
-	n.retired = make(retirements, d.countUpTo(maxRetirements, columnBytes+3))
+	n.retired = make(retirements, d.Count(maxRetirements, columnBytes+3))
 	for i := range n.retired {
-		n.retired[i] = d.retirement()
+		n.retired[i] = decodeRetirement(d)
 	}
 	slices.SortFunc(n.retired, byRetirement)
 	n.retired = slices.Compact(n.retired)

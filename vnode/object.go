@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -34,8 +35,8 @@ func appendVersion(dst []byte, v version) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(v.hlcTime)), uint64(v.origin))
 }
 
-func (d *decoder) version() version {
-	return version{hlc.Timestamp(d.uvarint()), id.Cluster(d.uvarint())}
+func decodeVersion(d *unpack.Reader) version {
+	return version{hlc.Timestamp(d.Uvarint()), id.Cluster(d.Uvarint())}
 }
 
 func appendSchema(dst []byte, s *Schema) []byte {
@@ -56,27 +57,27 @@ func appendSchema(dst []byte, s *Schema) []byte {
 	return appendNaming(s.incarnation.append(dst), s)
 }
 
-func (d *decoder) schema() *Schema {
-	s := &Schema{Version: uint32(d.uvarint()), changed: objectID(d.uvarint()), Time: d.column()}
-	s.Columns = make([]Column, d.countUpTo(MaxColumns, columnBytes+3))
+func decodeSchema(d *unpack.Reader) *Schema {
+	s := &Schema{Version: uint32(d.Uvarint()), changed: objectID(d.Uvarint()), Time: decodeColumn(d)}
+	s.Columns = make([]Column, d.Count(MaxColumns, columnBytes+3))
 	for i := range s.Columns {
 		s.Columns[i] = Column{
-			Column: d.column(), ID: uint16(d.uvarint()),
-			Added: uint32(d.uvarint()), Dropped: uint32(d.uvarint()),
+			Column: decodeColumn(d), ID: uint16(d.Uvarint()),
+			Added: uint32(d.Uvarint()), Dropped: uint32(d.Uvarint()),
 		}
 	}
-	s.tags = d.columns(MaxTags)
-	for range d.countUpTo(maxTagSlots, 1) {
-		s.droppedSlots = append(s.droppedSlots, int(d.uvarint()%maxTagSlots))
+	s.tags = decodeColumns(d, MaxTags)
+	for range d.Count(maxTagSlots, 1) {
+		s.droppedSlots = append(s.droppedSlots, int(d.Uvarint()%maxTagSlots))
 	}
-	s.incarnation = d.incarnation()
-	d.naming(s.complete())
+	s.incarnation = decodeIncarnation(d)
+	decodeNaming(d, s.complete())
 	return s
 }
 
 func appendStable(dst []byte, s *Stable) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, objectStable), uint64(hlc.At(s.Created)))
-	dst = binary.AppendUvarint(appendSchema(appendBytes(dst, s.Name), s.Schema()), s.serial)
+	dst = binary.AppendUvarint(appendSchema(unpack.AppendPrefixed(dst, s.Name), s.Schema()), s.serial)
 	return binary.AppendUvarint(dst, s.Schema().revision)
 }
 
@@ -86,7 +87,7 @@ func appendTable(dst []byte, t *Table) []byte {
 		kind = objectChild
 	}
 	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, kind), uint64(hlc.At(t.Created)))
-	dst = t.incarnation.append(binary.AppendUvarint(appendBytes(dst, t.Name), uint64(t.origin)))
+	dst = t.incarnation.append(binary.AppendUvarint(unpack.AppendPrefixed(dst, t.Name), uint64(t.origin)))
 	if dst = binary.AppendUvarint(dst, uint64(t.seriesSince)); t.Stable == nil {
 		return appendSchema(dst, t.Schema())
 	}
@@ -113,34 +114,34 @@ type object struct {
 }
 
 func parseObject(src []byte) (object, error) {
-	d := newDecoder(src)
-	v := d.byte()
-	if d.err() == nil && v != objectVersion {
-		d.stop(checkVersion("table record", v, trashedVersion))
+	d := unpack.Checked(src)
+	v := d.Byte()
+	if d.Err() == nil && v != objectVersion {
+		d.Fail(unpack.CheckVersion("table record", v, trashedVersion))
 	}
-	o := object{kind: d.byte(), created: hlc.Timestamp(d.uint64()), name: d.name()}
+	o := object{kind: d.Byte(), created: hlc.Timestamp(d.BigUint64()), name: decodeName(&d)}
 	if o.kind != objectStable {
-		o.history = history{id.Cluster(d.uvarint()), d.incarnation(), hlc.Timestamp(d.uvarint())}
+		o.history = history{id.Cluster(d.Uvarint()), decodeIncarnation(&d), hlc.Timestamp(d.Uvarint())}
 	}
 	switch o.kind {
 	case objectStable:
-		o.schema = d.schema()
-		o.serial, o.schema.revision = d.uvarint(), d.uvarint()
+		o.schema = decodeSchema(&d)
+		o.serial, o.schema.revision = d.Uvarint(), d.Uvarint()
 	case objectPlain:
-		o.schema = d.schema()
+		o.schema = decodeSchema(&d)
 	case objectChild:
-		o.stable = objectID(d.uvarint())
-		o.values = tagValues{set: objectID(d.uvarint()), values: d.values(maxTagSlots)}
-		for range d.count(2) {
-			o.values.versions = append(o.values.versions, d.version())
+		o.stable = objectID(d.Uvarint())
+		o.values = tagValues{set: objectID(d.Uvarint()), values: decodeValues(&d, maxTagSlots)}
+		for range d.ListLen(2) {
+			o.values.versions = append(o.values.versions, decodeVersion(&d))
 		}
 	default:
-		d.fail("unknown table kind")
+		d.Invalid("unknown table kind")
 	}
 	if v == trashedVersion {
-		o.trashed = &Trashed{Name: o.name, pos: objectID(d.uvarint()), Grace: d.grace(), shared: hlc.Timestamp(d.uvarint())}
+		o.trashed = &Trashed{Name: o.name, pos: objectID(d.Uvarint()), Grace: decodeGrace(&d), shared: hlc.Timestamp(d.Uvarint())}
 	}
-	return o, d.end()
+	return o, d.End()
 }
 
 func newStable(of objectID, o *object) *Stable {
@@ -240,7 +241,7 @@ func objectKey(prefix byte, of objectID) []byte {
 func walkObjects(records store.Records, prefix []byte, do func(of objectID, value []byte) error) error {
 	return records.Walk(prefix, func(key, value []byte) error {
 		if len(key) != len(prefix)+8 {
-			return corruptf("invalid key %.40x", key)
+			return unpack.Corruptf("invalid key %.40x", key)
 		}
 		return do(objectID(binary.BigEndian.Uint64(key[len(prefix):])), value)
 	})

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"math"
 	"math/bits"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file has the numeric codecs of a block: packed integers and deltas, doubles as scaled
@@ -95,17 +97,17 @@ func bestWidth(values []int64, base int64, maxWidth int) (width, exceptions int)
 	return width, exceptions
 }
 
-// ints fills dst with packed integers.
-func (d *decoder) ints(dst []int64) {
-	flags := d.byte()
+// decodeInts fills dst with packed integers.
+func decodeInts(d *unpack.Reader, dst []int64) {
+	flags := d.Byte()
 	width := int(flags &^ hasExceptions)
-	base := d.varint()
+	base := d.Varint()
 	if width > maxPackedWidth && width != 64 {
-		d.fail("invalid bit width")
+		d.Invalid("invalid bit width")
 		return
 	}
-	packed := d.take(packedBytes(len(dst), width))
-	if d.err() != nil {
+	packed := d.Next(packedBytes(len(dst), width))
+	if d.Err() != nil {
 		return
 	}
 	unpackInts(dst, packed, base, width)
@@ -113,10 +115,10 @@ func (d *decoder) ints(dst []int64) {
 		return
 	}
 	at := 0
-	for n := d.count(2); n > 0; n-- {
-		gap, high := d.uvarint(), d.uvarint()
-		if d.err() != nil || gap >= uint64(len(dst)-at) || width == 64 {
-			d.fail("invalid exception in packed integers")
+	for n := d.ListLen(2); n > 0; n-- {
+		gap, high := d.Uvarint(), d.Uvarint()
+		if d.Err() != nil || gap >= uint64(len(dst)-at) || width == 64 {
+			d.Invalid("invalid exception in packed integers")
 			return
 		}
 		at += int(gap)
@@ -143,13 +145,13 @@ func (e *encoder) deltasOf(values []int64) []int64 {
 	return deltas
 }
 
-// deltas fills dst, which is not empty, with first and the values that appendDeltas has encoded.
-func (d *decoder) deltas(dst []int64, first int64) {
+// decodeDeltas fills dst, which is not empty, with first and the values that appendDeltas has encoded.
+func decodeDeltas(d *unpack.Reader, dst []int64, first int64) {
 	dst[0] = first
 	if len(dst) == 1 {
 		return
 	}
-	d.ints(dst[1:])
+	decodeInts(d, dst[1:])
 	at := first
 	for i, delta := range dst[1:] {
 		at += delta
@@ -198,17 +200,17 @@ func appendNumber(dst []byte, v float64) []byte {
 	return binary.BigEndian.AppendUint64(dst, math.Float64bits(v))
 }
 
-// number decodes the output of appendNumber.
-func (d *decoder) number() float64 {
-	digits := int(d.byte())
+// decodeNumber decodes the output of appendNumber.
+func decodeNumber(d *unpack.Reader) float64 {
+	digits := int(d.Byte())
 	switch {
 	case digits == rawNumber:
-		return math.Float64frombits(d.uint64())
+		return math.Float64frombits(d.BigUint64())
 	case digits >= len(powersOfTen):
-		d.fail("bad decimal")
+		d.Invalid("bad decimal")
 		return 0
 	}
-	return float64(d.varint()) / powersOfTen[digits]
+	return float64(d.Varint()) / powersOfTen[digits]
 }
 
 // maxPackedWidth is the widest value that is packed. An unaligned load of 8
@@ -372,7 +374,7 @@ func decodeGorilla(dst []float64, src []byte) error {
 				lead = int(r.get(5))
 				length := int(r.get(6)) + 1
 				if lead+length > 64 {
-					return corruptf("double %d has an invalid length of %d bits after %d leading zeros", i, length, lead)
+					return unpack.Corruptf("double %d has an invalid length of %d bits after %d leading zeros", i, length, lead)
 				}
 				trail = 64 - lead - length
 			}
@@ -381,7 +383,7 @@ func decodeGorilla(dst []float64, src []byte) error {
 		dst[i] = math.Float64frombits(before)
 	}
 	if r.short {
-		return corruptf("truncated column: %d doubles in %d bytes", len(dst), len(src))
+		return unpack.Corruptf("truncated column: %d doubles in %d bytes", len(dst), len(src))
 	}
 	return nil
 }

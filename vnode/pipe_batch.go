@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file defines the wire format of the payload that a pipe delivers. The source encodes it with
@@ -88,7 +89,7 @@ type rangeChecksum struct {
 }
 
 func (f *definition) append(dst []byte) []byte {
-	if dst = appendBool(f.tableTombstone.append(appendBytes(dst, f.name)), f.schema != nil); f.schema == nil {
+	if dst = unpack.AppendBool(f.tableTombstone.append(unpack.AppendPrefixed(dst, f.name)), f.schema != nil); f.schema == nil {
 		return dst
 	}
 	schema := *f.schema
@@ -96,13 +97,13 @@ func (f *definition) append(dst []byte) []byte {
 	return appendSchema(dst, &schema)
 }
 
-func (d *decoder) definition() *definition {
-	f := &definition{name: d.text(), tableTombstone: d.tableTombstone()}
-	if d.byte() != 0 {
-		f.schema = d.schema()
+func decodeDefinition(d *unpack.Reader) *definition {
+	f := &definition{name: d.PrefixedText(), tableTombstone: decodeTableTombstone(d)}
+	if d.Byte() != 0 {
+		f.schema = decodeSchema(d)
 	}
-	if d.err() == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.valid() || (f.name == "") != (len(f.schema.tags) == 0))) {
-		d.fail("invalid table definition")
+	if d.Err() == nil && (f.name != "" && checkName(f.name) != nil || f.schema != nil && (!f.schema.valid() || (f.name == "") != (len(f.schema.tags) == 0))) {
+		d.Invalid("invalid table definition")
 	}
 	return f
 }
@@ -124,76 +125,76 @@ func (s *Schema) valid() bool {
 
 // append encodes the table without its definition.
 func (t *tableState) append(dst []byte) []byte {
-	if dst = appendBool(t.tableTombstone.append(t.incarnation.append(appendBytes(dst, t.name))), t.described); !t.described {
+	if dst = unpack.AppendBool(t.tableTombstone.append(t.incarnation.append(unpack.AppendPrefixed(dst, t.name))), t.described); !t.described {
 		return dst
 	}
 	dst = appendVersion(dst, t.created)
 	for _, tag := range t.tags {
 		dst = appendVersion(appendValue(dst, tag.Value), tag.set)
 	}
-	return appendBytes(dst, t.tombstones.append(nil))
+	return unpack.AppendPrefixed(dst, t.tombstones.append(nil))
 }
 
-func (d *decoder) tableState(def *definition) tableState {
-	t := tableState{name: d.name(), def: def, incarnation: d.incarnation(), tableTombstone: d.tableTombstone(), described: d.byte() != 0}
+func decodeTableState(d *unpack.Reader, def *definition) tableState {
+	t := tableState{name: decodeName(d), def: def, incarnation: decodeIncarnation(d), tableTombstone: decodeTableTombstone(d), described: d.Byte() != 0}
 	if !t.described {
 		return t
 	}
-	d.stop(checkName(t.name))
-	t.created = d.version()
+	d.Fail(checkName(t.name))
+	t.created = decodeVersion(d)
 	if def.schema != nil {
 		for _, c := range def.schema.tags {
-			t.tags = append(t.tags, tagState{d.value(), d.version()})
-			d.stop(checkTag(c, t.tags[len(t.tags)-1].Value))
+			t.tags = append(t.tags, tagState{decodeValue(d), decodeVersion(d)})
+			d.Fail(checkTag(c, t.tags[len(t.tags)-1].Value))
 		}
 	}
 	var err error
-	t.tombstones, err = parseRangeTombstones(d.bytes())
-	d.stop(err)
+	t.tombstones, err = parseRangeTombstones(d.Prefixed())
+	d.Fail(err)
 	return t
 }
 
-// pipeBatch decodes a batch from the rest of the input. It validates everything except the contents
+// decodePipeBatch decodes a batch from the rest of the input. It validates everything except the contents
 // of the blocks.
-func (d *decoder) pipeBatch() *pipeBatch {
+func decodePipeBatch(d *unpack.Reader) *pipeBatch {
 	p := &pipeBatch{}
-	if v := d.byte(); d.err() == nil {
-		d.stop(checkVersion("batch", v, pipeBatchVersion))
+	if v := d.Byte(); d.Err() == nil {
+		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
 	}
 	below := func(n uint64, limit int) int {
 		if n >= uint64(limit) {
-			d.fail("count or index out of range in a batch")
+			d.Invalid("count or index out of range in a batch")
 			return 0
 		}
 		return int(n)
 	}
 	withRows := func(table uint64) int {
 		n := below(table, len(p.tables))
-		if d.err() == nil && p.tables[n].def.schema == nil {
-			d.fail("rows of a table without a schema")
+		if d.Err() == nil && p.tables[n].def.schema == nil {
+			d.Invalid("rows of a table without a schema")
 		}
 		return n
 	}
 	count := func(bytes int) {
 		p.decodedBytes += bytes
-		d.stop(checkDecoded(p.decodedBytes))
+		d.Fail(checkDecoded(p.decodedBytes))
 	}
-	for n := below(d.uvarint(), 2*maxPipeBatchItems); n > 0 && d.err() == nil; n-- {
-		p.definitions = append(p.definitions, d.definition())
+	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		p.definitions = append(p.definitions, decodeDefinition(d))
 		count(p.definitions[len(p.definitions)-1].schema.decodedBytes())
 	}
-	for n := below(d.uvarint(), 2*maxPipeBatchItems); n > 0 && d.err() == nil; n-- {
-		if def := below(d.uvarint(), len(p.definitions)); d.err() == nil {
-			p.tables = append(slices.Grow(p.tables, min(n, len(d.rest()))), d.tableState(p.definitions[def]))
+	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		if def := below(d.Uvarint(), len(p.definitions)); d.Err() == nil {
+			p.tables = append(slices.Grow(p.tables, min(n, len(d.Rest()))), decodeTableState(d, p.definitions[def]))
 			count(p.tables[len(p.tables)-1].decodedBytes())
 		}
 	}
-	for n := below(d.uvarint(), 2*maxPipeBatchItems); n > 0 && d.err() == nil; n-- {
-		p.checksums = append(p.checksums, rangeChecksum{withRows(d.uvarint()), Range{d.varint(), d.varint()}, rowSum{d.uvarint(), d.uint64()}})
+	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		p.checksums = append(p.checksums, rangeChecksum{withRows(d.Uvarint()), Range{d.Varint(), d.Varint()}, rowSum{d.Uvarint(), d.BigUint64()}})
 	}
-	p.blocks, p.oldest = d.rest(), math.MaxUint64
-	for b := (pipedBlock{}); d.pipedBytes(&b); {
-		if withRows(uint64(b.table)); d.err() == nil {
+	p.blocks, p.oldest = d.Rest(), math.MaxUint64
+	for b := (pipedBlock{}); decodePipedBytes(d, &b); {
+		if withRows(uint64(b.table)); d.Err() == nil {
 			p.newestRow, p.oldest = max(p.newestRow, b.newest.hlcTime), min(p.oldest, b.earliest())
 		}
 	}

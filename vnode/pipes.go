@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -61,7 +62,7 @@ func (p *pipeState) shares(entry id.Index) bool { return entry >= p.since }
 const pipeStateVersion = 2
 
 func (p *pipeState) append(dst []byte) []byte {
-	dst = appendBool(append(dst, pipeStateVersion), p.on)
+	dst = unpack.AppendBool(append(dst, pipeStateVersion), p.on)
 	for _, n := range [...]uint64{uint64(p.since), uint64(p.changed), uint64(p.resyncBefore), uint64(p.unstored), p.initialCount, uint64(p.lost)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
@@ -75,14 +76,14 @@ func parsePipeState(src []byte) (pipeState, error) {
 	if len(src) == 0 {
 		return pipeState{}, nil
 	}
-	d := newDecoder(src)
-	d.stop(checkVersion("pipe state record", d.byte(), pipeStateVersion))
-	p := pipeState{used: true, on: d.byte() != 0, since: id.Index(d.uvarint()), changed: id.Index(d.uvarint()), resyncBefore: id.Index(d.uvarint())}
-	p.unstored, p.initialCount, p.lost = int(d.uvarint()), d.uvarint(), hlc.Timestamp(d.uvarint())
-	for len(d.rest()) > 0 {
-		p.pins = append(p.pins, RetentionPin{Pipe: d.uvarint(), ResyncStart: d.position(), At: d.position(), After: id.Index(d.uvarint())})
+	d := unpack.Checked(src)
+	d.Fail(unpack.CheckVersion("pipe state record", d.Byte(), pipeStateVersion))
+	p := pipeState{used: true, on: d.Byte() != 0, since: id.Index(d.Uvarint()), changed: id.Index(d.Uvarint()), resyncBefore: id.Index(d.Uvarint())}
+	p.unstored, p.initialCount, p.lost = int(d.Uvarint()), d.Uvarint(), hlc.Timestamp(d.Uvarint())
+	for len(d.Rest()) > 0 {
+		p.pins = append(p.pins, RetentionPin{Pipe: d.Uvarint(), ResyncStart: decodePosition(&d), At: decodePosition(&d), After: id.Index(d.Uvarint())})
 	}
-	return p, d.end()
+	return p, d.End()
 }
 
 // loadPipeState loads the state of pipes, and checks the stream checkpoints and table tombstones.
@@ -151,13 +152,13 @@ const (
 	pipesResync = 3 // like pipesExist, and the outgoing streams resync
 )
 
-func (a *applier) setPipes(d *decoder) (outcome, error) {
-	what := d.byte()
+func (a *applier) setPipes(d *unpack.Reader) (outcome, error) {
+	what := d.Byte()
 	var pipes []uint64
-	for len(d.rest()) > 0 {
-		pipes = append(pipes, d.uvarint())
+	for len(d.Rest()) > 0 {
+		pipes = append(pipes, d.Uvarint())
 	}
-	if err := d.end(); err != nil {
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	if what == pipesSet {
@@ -218,9 +219,9 @@ func hasPipeData(kind opKind, body []byte) bool {
 	case opSetPipes, opPin, opAge, opSetKeep, opSeal, opPurge, opNewSeries:
 		return false
 	case opDeliver:
-		d := newDecoder(body)
-		d.deliveryHeader()
-		return len(d.rest()) > 0
+		d := unpack.Checked(body)
+		decodeDeliveryHeader(&d)
+		return len(d.Rest()) > 0
 	}
 	return true
 }
@@ -290,8 +291,8 @@ type Position struct {
 
 // PositionOf returns the position of an entry, or zero if the entry has no statements.
 func PositionOf(e consensus.Entry) Position {
-	d := newDecoder(e.Data)
-	if head := d.entryHeader(); d.err() == nil {
+	d := unpack.Checked(e.Data)
+	if head := decodeEntryHeader(&d); d.Err() == nil {
 		return Position{e.Index, head.first}
 	}
 	return Position{}
@@ -301,8 +302,8 @@ func (p Position) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.Index)), uint64(p.HLCTime))
 }
 
-func (d *decoder) position() Position {
-	return Position{id.Index(d.uvarint()), hlc.Timestamp(d.uvarint())}
+func decodePosition(d *unpack.Reader) Position {
+	return Position{id.Index(d.Uvarint()), hlc.Timestamp(d.Uvarint())}
 }
 
 // RetentionPin keeps the log entries that an outgoing pipe still needs. It is replicated, so every
@@ -373,14 +374,14 @@ func (v *Vnode) AdvancePin(ctx context.Context, pipe uint64, to Position, note [
 }
 
 func appendPin(pipe uint64, at Position, mayHaveLost bool, note []byte) []byte {
-	return appendBytes(appendBool(at.append(binary.AppendUvarint(nil, pipe)), mayHaveLost), note)
+	return unpack.AppendPrefixed(unpack.AppendBool(at.append(binary.AppendUvarint(nil, pipe)), mayHaveLost), note)
 }
 
 // pin applies StartResync and AdvancePin. It is a barrier, so its HLC timestamp is larger than that
 // of every earlier statement.
-func (a *applier) pin(d *decoder) (outcome, error) {
-	pipe, at, mayHaveLost, note := d.uvarint(), d.position(), d.byte() != 0, d.bytes()
-	if err := d.end(); err != nil {
+func (a *applier) pin(d *unpack.Reader) (outcome, error) {
+	pipe, at, mayHaveLost, note := d.Uvarint(), decodePosition(d), d.Byte() != 0, d.Prefixed()
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	p := &a.state.pipes

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/powercut"
 )
 
@@ -57,7 +58,7 @@ func cutEntry(index id.Index) consensus.Entry {
 			}
 			table := objectID(2+rng.IntN(cutTables)) << positionBits
 			body := appendInsertTable([]byte{1}, &insertTable{id: table, blocks: 1})
-			add(opInsert, appendBytes(body, new(encoder).appendBlock(nil, batch, 0, rows, 1, nil)))
+			add(opInsert, unpack.AppendPrefixed(body, new(encoder).appendBlock(nil, batch, 0, rows, 1, nil)))
 		}
 	}
 	return consensus.Entry{Index: index, Term: 1, Data: append(appendEntryHeader(nil, h), data...)}

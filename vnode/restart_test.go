@@ -7,6 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // applyCuts applies entries first to last of the log of cutEntry.
@@ -41,7 +42,7 @@ func TestInsertAfterDrop(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	create := CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)}
 	insert := appendInsertTable([]byte{1}, &insertTable{id: 1 << positionBits, blocks: 1})
-	insert = appendBytes(insert, new(encoder).appendBlock(nil, noisyRows(1), 0, 1, 1, nil))
+	insert = unpack.AppendPrefixed(insert, new(encoder).appendBlock(nil, noisyRows(1), 0, 1, 1, nil))
 	drop := Trash{Name: "t"}
 	statements := []struct {
 		kind opKind

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -46,17 +47,17 @@ const splitVersion = 1
 
 // append encodes the record. See docs/internals/format/vnode.md.
 func (s *splitState) append(dst []byte) []byte {
-	dst = appendBool(binary.AppendUvarint(append(dst, splitVersion), s.round), s.sealed)
+	dst = unpack.AppendBool(binary.AppendUvarint(append(dst, splitVersion), s.round), s.sealed)
 	return binary.AppendUvarint(binary.AppendUvarint(s.last.append(dst), uint64(s.pos)), s.closed)
 }
 
 func loadSplit(records store.Records) (*splitState, error) {
 	s := &splitState{}
 	return s, records.Walk([]byte{keySplit}, func(_, record []byte) error {
-		d := newDecoder(record)
-		d.stop(checkVersion("split record", d.byte(), splitVersion))
-		*s = splitState{round: d.uvarint(), sealed: d.byte() != 0, last: d.fencingToken(), pos: objectID(d.uvarint()), closed: d.uvarint()}
-		return d.end()
+		d := unpack.Checked(record)
+		d.Fail(unpack.CheckVersion("split record", d.Byte(), splitVersion))
+		*s = splitState{round: d.Uvarint(), sealed: d.Byte() != 0, last: decodeFencingToken(&d), pos: objectID(d.Uvarint()), closed: d.Uvarint()}
+		return d.End()
 	})
 }
 
@@ -66,10 +67,10 @@ func (a *applier) putSplit(s splitState) {
 }
 
 // seal applies Seal and Unseal, which may be repeated or reordered.
-func (a *applier) seal(d *decoder) (outcome, error) {
-	round, sealed := d.uvarint(), d.byte() != 0
+func (a *applier) seal(d *unpack.Reader) (outcome, error) {
+	round, sealed := d.Uvarint(), d.Byte() != 0
 	s := *a.state.split.Load()
-	if err := d.end(); err != nil || round < s.round || round == s.round && sealed {
+	if err := d.End(); err != nil || round < s.round || round == s.round && sealed {
 		return outcome{}, err
 	}
 	s.round, s.sealed = round, sealed
@@ -79,13 +80,13 @@ func (a *applier) seal(d *decoder) (outcome, error) {
 
 // Seal blocks reads and writes for a round of a split. It has no effect if that round has ended.
 func (v *Vnode) Seal(ctx context.Context, round uint64) error {
-	_, err := v.propose(ctx, opSeal, appendBool(binary.AppendUvarint(nil, round), true))
+	_, err := v.propose(ctx, opSeal, unpack.AppendBool(binary.AppendUvarint(nil, round), true))
 	return err
 }
 
 // Unseal ends a round. The caller must be sure that the successors will not take over in it.
 func (v *Vnode) Unseal(ctx context.Context, round uint64) error {
-	_, err := v.propose(ctx, opSeal, appendBool(binary.AppendUvarint(nil, round), false))
+	_, err := v.propose(ctx, opSeal, unpack.AppendBool(binary.AppendUvarint(nil, round), false))
 	return err
 }
 
@@ -199,9 +200,9 @@ func (s *splitState) admits(t fencingToken) bool { return t.round > s.closed && 
 
 // adoptTables applies a catalogBatch. It is a barrier: the added objects take the ids that
 // follow its own log position, which it returns in the outcome.
-func (a *applier) adoptTables(d *decoder) (outcome, error) {
-	in, added := d.catalogBatch()
-	if err := d.end(); err != nil {
+func (a *applier) adoptTables(d *unpack.Reader) (outcome, error) {
+	in, added := decodeCatalogBatch(d)
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	s := *a.state.split.Load()
@@ -286,9 +287,9 @@ func (c *catalog) stablesByID() map[objectID]*Stable {
 }
 
 // adoptRows stores shipped blocks. The rows keep their versions, so it is idempotent.
-func (a *applier) adoptRows(d *decoder) (out outcome, err error) {
-	token, blocks := d.rowBatch()
-	if err := d.end(); err != nil {
+func (a *applier) adoptRows(d *unpack.Reader) (out outcome, err error) {
+	token, blocks := decodeRowBatch(d)
+	if err := d.End(); err != nil {
 		return out, err
 	}
 	if !a.state.split.Load().admits(token) {

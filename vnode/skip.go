@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -100,9 +101,9 @@ func (a *applier) skip(index id.Index) {
 
 // readSkips returns the checksum of the skipped entries, or zero if there are none.
 func readSkips(records store.Records) (uint64, error) {
-	d := newDecoder(records.Get([]byte{keySkips}))
-	if len(d.rest()) == 0 {
+	d := unpack.Checked(records.Get([]byte{keySkips}))
+	if len(d.Rest()) == 0 {
 		return 0, nil
 	}
-	return d.uint64(), d.end()
+	return d.BigUint64(), d.End()
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -158,25 +159,25 @@ func (n *snapshot) Close() error {
 const chunkBytes = 64 << 10
 
 func appendRecord(dst, key, value []byte) []byte {
-	return appendBytes(appendBytes(dst, key), value)
+	return unpack.AppendPrefixed(unpack.AppendPrefixed(dst, key), value)
 }
 
 // eachRecord calls do with every pair of a chunk and its encoded bytes. Keys must be greater than
 // after, and strictly ascending.
 func eachRecord(chunk, after []byte, do func(key, value, whole []byte) error) error {
 	for len(chunk) > 0 {
-		d := newDecoder(chunk)
-		key, value := d.bytes(), d.bytes()
+		d := unpack.Checked(chunk)
+		key, value := d.Prefixed(), d.Prefixed()
 		switch {
-		case d.err() != nil:
-			return d.err()
+		case d.Err() != nil:
+			return d.Err()
 		case bytes.Compare(key, after) <= 0:
-			return corruptf("snapshot keys out of order: %.40x follows %.40x", key, after)
+			return unpack.Corruptf("snapshot keys out of order: %.40x follows %.40x", key, after)
 		}
-		if err := do(key, value, chunk[:len(chunk)-len(d.rest())]); err != nil {
+		if err := do(key, value, chunk[:len(chunk)-len(d.Rest())]); err != nil {
 			return err
 		}
-		chunk, after = d.rest(), key
+		chunk, after = d.Rest(), key
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -46,20 +47,20 @@ func (p snapshotProgress) append(dst []byte) []byte {
 	dst = append(dst, p.snapshot[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.image.Index))
 	dst = binary.AppendUvarint(dst, uint64(p.image.Term))
-	dst = appendBytes(dst, p.image.Record)
-	dst = appendBytes(appendBytes(dst, p.files), p.hashed)
-	return appendBytes(dst, p.after)
+	dst = unpack.AppendPrefixed(dst, p.image.Record)
+	dst = unpack.AppendPrefixed(unpack.AppendPrefixed(dst, p.files), p.hashed)
+	return unpack.AppendPrefixed(dst, p.after)
 }
 
 func parseProgress(src []byte) (snapshotProgress, error) {
-	d := newDecoder(src)
+	d := unpack.Checked(src)
 	var p snapshotProgress
-	copy(p.snapshot[:], d.take(len(p.snapshot)))
-	p.image.Index, p.image.Term = id.Index(d.uint64()), id.Term(d.uvarint())
-	p.image.Record = bytes.Clone(d.bytes())
-	p.files, p.hashed = bytes.Clone(d.bytes()), bytes.Clone(d.bytes())
-	p.after = bytes.Clone(d.bytes())
-	return p, d.end()
+	copy(p.snapshot[:], d.Next(len(p.snapshot)))
+	p.image.Index, p.image.Term = id.Index(d.BigUint64()), id.Term(d.Uvarint())
+	p.image.Record = bytes.Clone(d.Prefixed())
+	p.files, p.hashed = bytes.Clone(d.Prefixed()), bytes.Clone(d.Prefixed())
+	p.after = bytes.Clone(d.Prefixed())
+	return p, d.End()
 }
 
 // readProgress returns the progress of the incoming snapshot in dir. It returns errNoPartialSnapshot if
@@ -220,7 +221,7 @@ func (c *snapshotReceiver) Finish(ctx context.Context, digest []byte) error {
 // as finished.
 func (c *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 	if got := c.hash.Sum(nil); !bytes.Equal(got, digest) {
-		return corruptf("snapshot checksum mismatch: got %x, want %x", got, digest)
+		return unpack.Corruptf("snapshot checksum mismatch: got %x, want %x", got, digest)
 	}
 	if err := c.sync(); err != nil { // the progress file identifies a finished snapshot too
 		return err
@@ -230,7 +231,7 @@ func (c *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 		err = c.check()
 	}
 	if errors.Is(err, ErrDamaged) {
-		return corruptf("verify received snapshot: %v", err)
+		return unpack.Corruptf("verify received snapshot: %v", err)
 	} else if err != nil {
 		return err
 	}
@@ -246,7 +247,7 @@ func (c *snapshotReceiver) check() error {
 	}
 	defer s.close()
 	if at := s.position().index; at > c.image.Index {
-		return corruptf("snapshot at entry %d contains entry %d", c.image.Index, at)
+		return unpack.Corruptf("snapshot at entry %d contains entry %d", c.image.Index, at)
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -245,23 +246,23 @@ func (it item) frozen() *Table { return tableWithSchema{it.table, it.schema}.fro
 
 // Adopt handles a request from a Shipper on the successor's leader. It is idempotent.
 func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
-	d := newDecoder(request)
-	kind := opKind(d.byte())
+	d := unpack.Checked(request)
+	kind := opKind(d.Byte())
 	switch kind {
 	case queryObjects, queryRows:
 		return v.handleSplitQuery(ctx, kind, &d)
 	case opAdoptTables, opAdoptRows, opAdoptTombstones, opAdoptDrops:
 	default:
-		return nil, corruptf("unknown split request")
+		return nil, unpack.Corruptf("unknown split request")
 	}
 	if err := v.batcher.notLeader(); err != nil { // the validator needs the leader's catalog
 		return nil, err
 	}
-	out, err := v.propose(ctx, kind, d.rest())
+	out, err := v.propose(ctx, kind, d.Rest())
 	return binary.AppendUvarint(nil, uint64(out.pos)), err
 }
 
-func (v *Vnode) handleSplitQuery(ctx context.Context, query opKind, d *decoder) ([]byte, error) {
+func (v *Vnode) handleSplitQuery(ctx context.Context, query opKind, d *unpack.Reader) ([]byte, error) {
 	if err := v.ReadIgnoringSeal(ctx); err != nil {
 		return nil, err
 	}
@@ -271,7 +272,7 @@ func (v *Vnode) handleSplitQuery(ctx context.Context, query opKind, d *decoder) 
 	}
 	defer s.leave()
 	if query == queryObjects {
-		return s.listItems(objectID(d.uvarint())), d.end()
+		return s.listItems(objectID(d.Uvarint())), d.End()
 	}
 	return s.compareRows(ctx, d)
 }
@@ -295,21 +296,21 @@ func (s *state) listItems(after objectID) (response []byte) {
 
 // compareRows returns one byte for each range in the request: 1 if this replica has the same
 // row checksum for it.
-func (s *state) compareRows(ctx context.Context, d *decoder) (response []byte, err error) {
+func (s *state) compareRows(ctx context.Context, d *unpack.Reader) (response []byte, err error) {
 	view := s.view()
 	defer view.Close()
 	e := &Export{r: newReader(view)}
 	defer e.close()
-	for len(d.rest()) > 0 {
-		t, span, want := s.catalog.stored(objectID(d.uvarint())), Range{From: d.varint(), To: d.varint()}, rowSum{d.uvarint(), d.uint64()}
-		if d.err() != nil || t == nil {
-			return nil, cmp.Or(d.err(), ErrNoTable)
+	for len(d.Rest()) > 0 {
+		t, span, want := s.catalog.stored(objectID(d.Uvarint())), Range{From: d.Varint(), To: d.Varint()}, rowSum{d.Uvarint(), d.BigUint64()}
+		if d.Err() != nil || t == nil {
+			return nil, cmp.Or(d.Err(), ErrNoTable)
 		}
 		got, err := e.checksum(ctx, t, span)
 		if err != nil {
 			return nil, err
 		}
-		response = appendBool(response, got == want)
+		response = unpack.AppendBool(response, got == want)
 	}
 	return response, nil
 }
@@ -345,8 +346,8 @@ func (t fencingToken) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, t.round), uint64(t.term)), t.sequence)
 }
 
-func (d *decoder) fencingToken() fencingToken {
-	return fencingToken{round: d.uvarint(), term: id.Term(d.uvarint()), sequence: d.uvarint()}
+func decodeFencingToken(d *unpack.Reader) fencingToken {
+	return fencingToken{round: d.Uvarint(), term: id.Term(d.Uvarint()), sequence: d.Uvarint()}
 }
 
 // catalogBatch is a batch of changes to a successor's catalog. All ids in it are the successor's.
@@ -361,30 +362,30 @@ type catalogBatch struct {
 
 func (s *catalogBatch) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(s.fencingToken.append(dst), uint64(s.hlcTime))
-	dst = appendBool(binary.BigEndian.AppendUint64(dst, uint64(s.retentionTime)), s.closes)
+	dst = unpack.AppendBool(binary.BigEndian.AppendUint64(dst, uint64(s.retentionTime)), s.closes)
 	dst = binary.AppendUvarint(dst, uint64(len(s.remove)))
 	for _, of := range s.remove {
 		dst = binary.AppendUvarint(dst, uint64(of))
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(s.add)))
 	for _, record := range s.add {
-		dst = appendBytes(dst, record)
+		dst = unpack.AppendPrefixed(dst, record)
 	}
 	return s.horizon.append(dst)
 }
 
-// catalogBatch decodes a batch of catalog changes, and the objects that it adds.
-func (d *decoder) catalogBatch() (s catalogBatch, added []object) {
-	s = catalogBatch{fencingToken: d.fencingToken(), hlcTime: hlc.Timestamp(d.uint64()), retentionTime: hlc.Timestamp(d.uint64()), closes: d.byte() != 0}
-	for range d.count(1) {
-		s.remove = append(s.remove, objectID(d.uvarint()))
+// decodeCatalogBatch decodes a batch of catalog changes, and the objects that it adds.
+func decodeCatalogBatch(d *unpack.Reader) (s catalogBatch, added []object) {
+	s = catalogBatch{fencingToken: decodeFencingToken(d), hlcTime: hlc.Timestamp(d.BigUint64()), retentionTime: hlc.Timestamp(d.BigUint64()), closes: d.Byte() != 0}
+	for range d.ListLen(1) {
+		s.remove = append(s.remove, objectID(d.Uvarint()))
 	}
-	for n := d.count(2); n > 0 && d.err() == nil; n-- {
-		o, err := parseObject(d.bytes())
-		d.stop(err)
+	for n := d.ListLen(2); n > 0 && d.Err() == nil; n-- {
+		o, err := parseObject(d.Prefixed())
+		d.Fail(err)
 		added = append(added, o)
 	}
-	s.horizon = d.horizon()
+	s.horizon = decodeHorizon(d)
 	return s, added
 }
 
@@ -398,13 +399,13 @@ type shippedBlock struct {
 
 func (b *shippedBlock) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, uint64(b.table)), uint64(b.newest.hlcTime))
-	return appendBytes(binary.BigEndian.AppendUint64(dst, uint64(b.newest.origin)), b.block)
+	return unpack.AppendPrefixed(binary.BigEndian.AppendUint64(dst, uint64(b.newest.origin)), b.block)
 }
 
-func (d *decoder) rowBatch() (t fencingToken, blocks []shippedBlock) {
-	for t = d.fencingToken(); len(d.rest()) > 0 && d.err() == nil; {
-		b := shippedBlock{table: objectID(d.uvarint()), newest: version{hlc.Timestamp(d.uint64()), id.Cluster(d.uint64())}, block: d.bytes()}
-		d.stop(b.header.parse(b.block))
+func decodeRowBatch(d *unpack.Reader) (t fencingToken, blocks []shippedBlock) {
+	for t = decodeFencingToken(d); len(d.Rest()) > 0 && d.Err() == nil; {
+		b := shippedBlock{table: objectID(d.Uvarint()), newest: version{hlc.Timestamp(d.BigUint64()), id.Cluster(d.BigUint64())}, block: d.Prefixed()}
+		d.Fail(b.header.parse(b.block))
 		blocks = append(blocks, b)
 	}
 	return t, blocks

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -106,11 +107,11 @@ func (s *successor) handshake(ctx context.Context, m *splitSnapshot, items []ite
 		if err != nil {
 			return nil, err
 		}
-		for d := newDecoder(response); len(d.rest()) > 0; {
-			last = objectID(d.uvarint())
-			sum := d.take(len(fingerprint{}))
-			if d.err() != nil {
-				return nil, d.err()
+		for d := unpack.Checked(response); len(d.Rest()) > 0; {
+			last = objectID(d.Uvarint())
+			sum := d.Next(len(fingerprint{}))
+			if d.Err() != nil {
+				return nil, d.Err()
 			}
 			remote[fingerprint(sum)] = last
 		}
@@ -178,8 +179,8 @@ func (s *successor) sendCatalogBatch(ctx context.Context, m *splitSnapshot, out 
 	if err != nil {
 		return 0, err
 	}
-	d := newDecoder(response)
-	return objectID(d.uvarint()), d.end()
+	d := unpack.Checked(response)
+	return objectID(d.Uvarint()), d.End()
 }
 
 // nextToken returns a new fencing token.
@@ -335,7 +336,7 @@ func (x *comparison) send(ctx context.Context) error {
 		return err
 	}
 	if len(same) != len(x.spans) {
-		return corruptf("got %d results for %d row ranges", len(same), len(x.spans))
+		return unpack.Corruptf("got %d results for %d row ranges", len(same), len(x.spans))
 	}
 	for i, span := range x.spans {
 		if same[i] == 0 {
@@ -367,15 +368,15 @@ func (s *tombstoneBatch) append(dst []byte) []byte {
 	dst = s.fencingToken.append(dst)
 	for _, e := range s.tombstones {
 		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(e.table)), e.From), e.To)
-		dst = appendBool(appendVersion(dst, e.upTo), e.shared)
+		dst = unpack.AppendBool(appendVersion(dst, e.upTo), e.shared)
 	}
 	return dst
 }
 
-func (d *decoder) tombstoneBatch() tombstoneBatch {
-	s := tombstoneBatch{fencingToken: d.fencingToken()}
-	for len(d.rest()) > 0 {
-		s.tombstones = append(s.tombstones, shippedTombstone{objectID(d.uvarint()), Range{d.varint(), d.varint()}, d.version(), d.byte() != 0})
+func decodeTombstoneBatch(d *unpack.Reader) tombstoneBatch {
+	s := tombstoneBatch{fencingToken: decodeFencingToken(d)}
+	for len(d.Rest()) > 0 {
+		s.tombstones = append(s.tombstones, shippedTombstone{objectID(d.Uvarint()), Range{d.Varint(), d.Varint()}, decodeVersion(d), d.Byte() != 0})
 	}
 	return s
 }
@@ -412,9 +413,9 @@ func (s *successor) sendTombstones(ctx context.Context, m *splitSnapshot, out to
 	return err
 }
 
-func (a *applier) adoptTombstones(d *decoder) (outcome, error) {
-	in := d.tombstoneBatch()
-	if err := d.end(); err != nil {
+func (a *applier) adoptTombstones(d *unpack.Reader) (outcome, error) {
+	in := decodeTombstoneBatch(d)
+	if err := d.End(); err != nil {
 		return outcome{}, err
 	}
 	if !a.state.split.Load().admits(in.fencingToken) {

@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file declares the statements that Write accepts, and defines the format of a log entry (see
@@ -244,29 +245,29 @@ func appendEntryHeader(dst []byte, h entryHeader) []byte {
 	return binary.AppendUvarint(dst, uint64(h.count))
 }
 
-// entryHeader decodes the header of an entry, and leaves d at the first statement.
-func (d *decoder) entryHeader() entryHeader {
+// decodeEntryHeader decodes the header of an entry, and leaves d at the first statement.
+func decodeEntryHeader(d *unpack.Reader) entryHeader {
 	var skips uint64
-	if v := d.byte(); v == entryVersion|hasSkips {
-		skips = d.uint64()
-	} else if d.err() == nil {
-		d.stop(checkVersion("entry", v, entryVersion))
+	if v := d.Byte(); v == entryVersion|hasSkips {
+		skips = d.BigUint64()
+	} else if d.Err() == nil {
+		d.Fail(unpack.CheckVersion("entry", v, entryVersion))
 	}
-	h := entryHeader{skips: skips, first: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64()), dedupFrom: id.Index(d.uvarint())}
-	h.count = d.count(2)
-	if d.err() == nil && (h.count == 0 || h.count > maxEntryStatements || h.first > math.MaxUint64-maxEntryStatements) {
-		d.fail("entry has no statements, or too many")
+	h := entryHeader{skips: skips, first: hlc.Timestamp(d.BigUint64()), origin: id.Cluster(d.BigUint64()), dedupFrom: id.Index(d.Uvarint())}
+	h.count = d.ListLen(2)
+	if d.Err() == nil && (h.count == 0 || h.count > maxEntryStatements || h.first > math.MaxUint64-maxEntryStatements) {
+		d.Invalid("entry has no statements, or too many")
 	}
 	return h
 }
 
-// statement reads one statement of an entry, without decoding its body.
-func (d *decoder) statement() (kind opKind, stmtID StatementID, body []byte) {
-	flags := d.byte()
+// decodeStatement reads one statement of an entry, without decoding its body.
+func decodeStatement(d *unpack.Reader) (kind opKind, stmtID StatementID, body []byte) {
+	flags := d.Byte()
 	if flags&hasID != 0 {
-		stmtID = StatementID{Boot: d.uint64(), Seq: d.uvarint()}
+		stmtID = StatementID{Boot: d.BigUint64(), Seq: d.Uvarint()}
 	}
-	return opKind(flags &^ hasID), stmtID, d.bytes()
+	return opKind(flags &^ hasID), stmtID, d.Prefixed()
 }
 
 // appendStatement appends the header and the body of a statement.
@@ -278,7 +279,7 @@ func appendStatement(dst []byte, kind opKind, stmtID StatementID, body []byte) [
 		dst = binary.BigEndian.AppendUint64(dst, stmtID.Boot)
 		dst = binary.AppendUvarint(dst, stmtID.Seq)
 	}
-	return appendBytes(dst, body)
+	return unpack.AppendPrefixed(dst, body)
 }
 
 // An insert refers to a table by id (refID) or by name and USING clause (refUsing). The flag
@@ -313,8 +314,8 @@ func appendInsertTable(dst []byte, t *insertTable) []byte {
 	if t.id != 0 {
 		dst = binary.AppendUvarint(dst, uint64(t.id))
 	} else {
-		dst = appendBytes(dst, t.name)
-		dst = appendBytes(dst, t.stable)
+		dst = unpack.AppendPrefixed(dst, t.name)
+		dst = unpack.AppendPrefixed(dst, t.stable)
 		dst = binary.AppendUvarint(dst, uint64(t.under))
 		dst = appendValues(dst, t.tags)
 	}
@@ -325,72 +326,67 @@ func appendInsertTable(dst []byte, t *insertTable) []byte {
 	return binary.AppendUvarint(dst, uint64(t.blocks))
 }
 
-func (d *decoder) insertTable() insertTable {
+func decodeInsertTable(d *unpack.Reader) insertTable {
 	var t insertTable
-	ref := d.byte()
+	ref := d.Byte()
 	switch ref &^ refForeign {
 	case refID:
-		if t.id = objectID(d.uvarint()); t.id == 0 {
-			d.fail("invalid table ID 0")
+		if t.id = objectID(d.Uvarint()); t.id == 0 {
+			d.Invalid("invalid table ID 0")
 		}
 	case refUsing:
-		t.name, t.stable, t.under, t.tags = d.name(), d.name(), objectID(d.uvarint()), d.values(maxTagSlots)
+		t.name, t.stable, t.under, t.tags = decodeName(d), decodeName(d), objectID(d.Uvarint()), decodeValues(d, maxTagSlots)
 	default:
-		d.fail("invalid table reference")
+		d.Invalid("invalid table reference")
 	}
 	if ref&refForeign != 0 {
 		t.foreign = true
-		t.own = version{hlcTime: hlc.Timestamp(d.uint64()), origin: id.Cluster(d.uint64())}
+		t.own = version{hlcTime: hlc.Timestamp(d.BigUint64()), origin: id.Cluster(d.BigUint64())}
 	}
-	t.blocks = d.count(2)
+	t.blocks = d.ListLen(2)
 	return t
 }
 
-// name decodes a string and checks that its length is valid for a name.
-func (d *decoder) name() string {
-	s := d.text()
-	if d.err() == nil && (len(s) == 0 || len(s) > MaxNameBytes) {
-		d.fail("bad name")
+// decodeName decodes a string and checks that its length is valid for a name.
+func decodeName(d *unpack.Reader) string {
+	s := d.PrefixedText()
+	if d.Err() == nil && (len(s) == 0 || len(s) > MaxNameBytes) {
+		d.Invalid("bad name")
 	}
 	return s
-}
-
-func appendBool(dst []byte, b bool) []byte {
-	if b {
-		return append(dst, 1)
-	}
-	return append(dst, 0)
 }
 
 func appendNumbered(dst []byte, n Numbered) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, n.Number), n.Floor)
 }
 
-func (d *decoder) numbered() Numbered { return Numbered{Number: d.uvarint(), Floor: d.uvarint()} }
+func decodeNumbered(d *unpack.Reader) Numbered {
+	return Numbered{Number: d.Uvarint(), Floor: d.Uvarint()}
+}
 
 // appendOp appends the body of any Op except Insert, which prepareInsert encodes.
 func appendOp(dst []byte, op Op) []byte {
 	switch op := op.(type) {
 	case CreateStable:
-		dst = appendNumbered(appendBool(appendBytes(dst, op.Name), op.IfNotExists), op.Numbered)
+		dst = appendNumbered(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.IfNotExists), op.Numbered)
 		return appendColumns(appendColumns(dst, op.Columns), op.Tags)
 	case CreateTable:
-		return appendColumns(appendBool(appendBytes(dst, op.Name), op.IfNotExists), op.Columns)
+		return appendColumns(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.IfNotExists), op.Columns)
 	case CreateChild:
-		dst = appendBool(appendBytes(dst, op.Name), op.IfNotExists)
-		dst = binary.AppendUvarint(appendBytes(dst, op.Using.Stable), uint64(op.under))
+		dst = unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.IfNotExists)
+		dst = binary.AppendUvarint(unpack.AppendPrefixed(dst, op.Using.Stable), uint64(op.under))
 		return appendValues(dst, op.Using.Tags)
 	case Trash:
-		dst = appendBool(appendBool(appendBytes(dst, op.Name), op.Stable), op.IfExists)
+		dst = unpack.AppendBool(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.Stable), op.IfExists)
 		return appendNumbered(appendGrace(dst, op.Grace), op.Numbered)
 	case Undrop:
-		return appendNumbered(binary.AppendVarint(appendBytes(dst, op.Name), op.Dropped), op.Numbered)
+		return appendNumbered(binary.AppendVarint(unpack.AppendPrefixed(dst, op.Name), op.Dropped), op.Numbered)
 	case Purge:
 		return appendOp(dst, Undrop(op))
 	case SetTags:
-		dst = binary.AppendUvarint(appendBytes(dst, op.Table), uint64(len(op.Names)))
+		dst = binary.AppendUvarint(unpack.AppendPrefixed(dst, op.Table), uint64(len(op.Names)))
 		for _, name := range op.Names {
-			dst = appendBytes(dst, name)
+			dst = unpack.AppendPrefixed(dst, name)
 		}
 		return appendValues(dst, op.Tags)
 	case interface{ append([]byte) []byte }:
@@ -399,56 +395,56 @@ func appendOp(dst []byte, op Op) []byte {
 	panic("vnode: unknown statement kind")
 }
 
-// op decodes the output of appendOp, and checks the conditions that Apply relies on.
-func (d *decoder) op(kind opKind) Op {
+// decodeOp decodes the output of appendOp, and checks the conditions that Apply relies on.
+func decodeOp(d *unpack.Reader, kind opKind) Op {
 	switch kind {
 	case opCreateStable:
-		op := CreateStable{Name: d.name(), IfNotExists: d.byte() != 0, Numbered: d.numbered()}
-		op.Columns, op.Tags = d.tableColumns(), d.columns(MaxTags)
+		op := CreateStable{Name: decodeName(d), IfNotExists: d.Byte() != 0, Numbered: decodeNumbered(d)}
+		op.Columns, op.Tags = decodeTableColumns(d), decodeColumns(d, MaxTags)
 		return op
 	case opCreateTable:
-		return CreateTable{Name: d.name(), IfNotExists: d.byte() != 0, Columns: d.tableColumns()}
+		return CreateTable{Name: decodeName(d), IfNotExists: d.Byte() != 0, Columns: decodeTableColumns(d)}
 	case opCreateChild:
-		op := CreateChild{Name: d.name(), IfNotExists: d.byte() != 0}
-		op.Using.Stable, op.under, op.Using.Tags = d.name(), objectID(d.uvarint()), d.values(maxTagSlots)
+		op := CreateChild{Name: decodeName(d), IfNotExists: d.Byte() != 0}
+		op.Using.Stable, op.under, op.Using.Tags = decodeName(d), objectID(d.Uvarint()), decodeValues(d, maxTagSlots)
 		return op
 	case opTrash:
-		return Trash{Name: d.name(), Stable: d.byte() != 0, IfExists: d.byte() != 0, Grace: d.grace(), Numbered: d.numbered()}
+		return Trash{Name: decodeName(d), Stable: d.Byte() != 0, IfExists: d.Byte() != 0, Grace: decodeGrace(d), Numbered: decodeNumbered(d)}
 	case opUndrop:
-		return Undrop{Name: d.name(), Dropped: d.varint(), Numbered: d.numbered()}
+		return Undrop{Name: decodeName(d), Dropped: d.Varint(), Numbered: decodeNumbered(d)}
 	case opPurge:
-		return Purge{Name: d.name(), Dropped: d.varint(), Numbered: d.numbered()}
+		return Purge{Name: decodeName(d), Dropped: d.Varint(), Numbered: decodeNumbered(d)}
 	case opAlter:
-		return d.alter()
+		return decodeAlter(d)
 	case opDelete:
-		return d.delete()
+		return decodeDelete(d)
 	case opDated:
-		return d.dated()
+		return decodeDated(d)
 	case opMergeStable:
-		return d.mergeStable()
+		return decodeMergeStable(d)
 	case opAlignStable:
-		return AlignStable{d.bytes(), d.grace(), d.numbered()}
+		return AlignStable{d.Prefixed(), decodeGrace(d), decodeNumbered(d)}
 	case opSetTags:
-		op := SetTags{Table: d.name()}
-		for n := d.count(2); n > 0 && d.err() == nil; n-- {
-			op.Names = append(op.Names, d.name())
+		op := SetTags{Table: decodeName(d)}
+		for n := d.ListLen(2); n > 0 && d.Err() == nil; n-- {
+			op.Names = append(op.Names, decodeName(d))
 		}
-		if op.Tags = d.values(MaxTags); len(op.Tags) != len(op.Names) {
-			d.fail("tag count does not match the number of tag names")
+		if op.Tags = decodeValues(d, MaxTags); len(op.Tags) != len(op.Names) {
+			d.Invalid("tag count does not match the number of tag names")
 		}
 		return op
 	case opSetKeep:
-		return d.setKeep()
+		return decodeSetKeep(d)
 	}
-	d.stop(fmt.Errorf("statement of kind %d: %w", kind, ErrNewer))
+	d.Fail(fmt.Errorf("statement of kind %d: %w", kind, ErrNewer))
 	return nil
 }
 
-// tableColumns decodes the columns of a table, and checks that the first is a timestamp.
-func (d *decoder) tableColumns() []sql.Column {
-	columns := d.columns(MaxColumns)
-	if d.err() == nil && (len(columns) == 0 || columns[0].Type != sql.TypeTimestamp) {
-		d.fail("table without a timestamp")
+// decodeTableColumns decodes the columns of a table, and checks that the first is a timestamp.
+func decodeTableColumns(d *unpack.Reader) []sql.Column {
+	columns := decodeColumns(d, MaxColumns)
+	if d.Err() == nil && (len(columns) == 0 || columns[0].Type != sql.TypeTimestamp) {
+		d.Invalid("table without a timestamp")
 	}
 	return columns
 }

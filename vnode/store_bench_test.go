@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -15,7 +16,7 @@ import (
 func wideEntry(index id.Index, tables []*Table, block []byte) []consensus.Entry {
 	body := binary.AppendUvarint(make([]byte, 0, len(tables)*(len(block)+12)), uint64(len(tables)))
 	for _, t := range tables {
-		body = appendBytes(appendInsertTable(body, &insertTable{id: t.id, blocks: 1}), block)
+		body = unpack.AppendPrefixed(appendInsertTable(body, &insertTable{id: t.id, blocks: 1}), block)
 	}
 	data := appendEntryHeader(nil, entryHeader{first: hlc.At(testNow) + hlc.Timestamp(index)<<hlcShift, origin: testCluster, count: 1})
 	return []consensus.Entry{{Index: index, Term: 1, Data: appendStatement(data, opInsert, StatementID{}, body)}}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -72,15 +73,15 @@ func (r *StreamCheckpoint) append(dst []byte) []byte {
 	return binary.AppendUvarint(appendClusters(r.Horizon.append(r.Position.append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.LastDelivery))
 }
 
-// deliveryHeader decodes a stream's key followed by its checkpoint. Both a stored record and the
+// decodeDeliveryHeader decodes a stream's key followed by its checkpoint. Both a stored record and the
 // start of opDeliver have this form.
-func (d *decoder) deliveryHeader() (StreamID, StreamCheckpoint) {
-	d.byte()
-	return StreamID{id.Cluster(d.uvarint()), id.Cluster(d.uvarint()), id.Group(d.uvarint()), d.uvarint()}, d.streamCheckpoint()
+func decodeDeliveryHeader(d *unpack.Reader) (StreamID, StreamCheckpoint) {
+	d.Byte()
+	return StreamID{id.Cluster(d.Uvarint()), id.Cluster(d.Uvarint()), id.Group(d.Uvarint()), d.Uvarint()}, decodeStreamCheckpoint(d)
 }
 
-func (d *decoder) streamCheckpoint() StreamCheckpoint {
-	return StreamCheckpoint{d.uvarint(), d.position(), d.position(), d.clusters(), hlc.Timestamp(d.uvarint())}
+func decodeStreamCheckpoint(d *unpack.Reader) StreamCheckpoint {
+	return StreamCheckpoint{d.Uvarint(), decodePosition(d), decodePosition(d), decodeClusters(d), hlc.Timestamp(d.Uvarint())}
 }
 
 func appendClusters(dst []byte, list []id.Cluster) []byte {
@@ -91,14 +92,14 @@ func appendClusters(dst []byte, list []id.Cluster) []byte {
 	return dst
 }
 
-func (d *decoder) clusters() (list []id.Cluster) {
-	n := d.count(1)
+func decodeClusters(d *unpack.Reader) (list []id.Cluster) {
+	n := d.ListLen(1)
 	if n > MaxClusters {
-		d.fail("too many clusters")
+		d.Invalid("too many clusters")
 		return nil
 	}
 	for range n {
-		list = append(list, id.Cluster(d.uvarint()))
+		list = append(list, id.Cluster(d.Uvarint()))
 	}
 	return list
 }
@@ -106,10 +107,10 @@ func (d *decoder) clusters() (list []id.Cluster) {
 func readStreamCheckpoints(records store.Records) (map[StreamID]StreamCheckpoint, error) {
 	all := map[StreamID]StreamCheckpoint{}
 	return all, records.Walk([]byte{keyStreamCheckpoint}, func(key, value []byte) error {
-		d := newDecoder(slices.Concat(key, value))
-		stream, r := d.deliveryHeader()
+		d := unpack.Checked(slices.Concat(key, value))
+		stream, r := decodeDeliveryHeader(&d)
 		all[stream] = r
-		return d.end()
+		return d.End()
 	})
 }
 
@@ -132,8 +133,8 @@ func (v *Vnode) StreamCheckpoint(of StreamID) StreamCheckpoint {
 
 func (s *state) streamCheckpointLocked(of StreamID) StreamCheckpoint {
 	if record := s.store.Records().Get(of.key()); record != nil {
-		d := newDecoder(record)
-		return d.streamCheckpoint() // state.load has validated it
+		d := unpack.Checked(record)
+		return decodeStreamCheckpoint(&d) // state.load has validated it
 	}
 	return StreamCheckpoint{Count: s.pipes.initialCount}
 }
@@ -151,8 +152,8 @@ func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 		case bytes.HasPrefix(key, exceptPrefix):
 			continue
 		default:
-			d := newDecoder(s.Records().Get(key)) // state.load has validated it
-			reset := StreamCheckpoint{Count: uint64(a.version.hlcTime), Horizon: d.streamCheckpoint().Furthest()}
+			d := unpack.Checked(s.Records().Get(key)) // state.load has validated it
+			reset := StreamCheckpoint{Count: uint64(a.version.hlcTime), Horizon: decodeStreamCheckpoint(&d).Furthest()}
 			s.Set(key, reset.append(nil))
 		}
 		a.state.pipes.initialCount = uint64(a.version.hlcTime)
@@ -160,27 +161,27 @@ func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 }
 
 // deliver atomically stores the rows of a delivery and the stream's new checkpoint.
-func (a *applier) deliver(d *decoder) (outcome, error) {
-	stream, next := d.deliveryHeader()
+func (a *applier) deliver(d *unpack.Reader) (outcome, error) {
+	stream, next := decodeDeliveryHeader(d)
 	blocks, last := *d, a.state.streamCheckpointLocked(stream)
 	stale := next.Count != last.Count+1
 	var tables []*Table // one for each block
-	for b := (pipedBlock{}); d.pipedBytes(&b); {
+	for b := (pipedBlock{}); decodePipedBytes(d, &b); {
 		t := visible(a.state.catalog.byID[b.table]) // only Apply changes the catalog
 		schema, _ := schemaOf(b.block)
 		stale = stale || t == nil || schema > uint64(t.Schema().Version)
 		tables = append(tables, t)
 	}
-	if err := d.end(); err != nil || stale {
+	if err := d.End(); err != nil || stale {
 		return outcome{fault: faultStaleDelivery}, err
 	}
-	for b := (pipedBlock{}); blocks.pipedBlock(&b); tables = tables[1:] {
+	for b := (pipedBlock{}); decodePipedBlock(&blocks, &b); tables = tables[1:] {
 		if err := a.putPiped(tables[0], &b); err != nil {
 			return outcome{}, err
 		}
 	}
-	if blocks.err() != nil {
-		return outcome{}, blocks.err()
+	if blocks.Err() != nil {
+		return outcome{}, blocks.Err()
 	}
 	// Other clusters omit the rows of an origin that has its own stream. A new stream may lack rows
 	// that its source has shipped to them and removed since, so they must compare theirs.
@@ -230,35 +231,35 @@ type blockChain struct {
 
 func (c *blockChain) append(dst []byte, table objectID, newest version, path []id.Cluster, block []byte) []byte {
 	same := newest == c.newest && slices.Equal(path, c.path)
-	if dst = appendBool(dst, same); !same {
+	if dst = unpack.AppendBool(dst, same); !same {
 		dst, c.newest, c.path = appendClusters(appendVersion(dst, newest), path), newest, path
 	}
 	dst, c.table = binary.AppendVarint(dst, int64(table-c.table)), table
-	return appendBytes(dst, block)
+	return unpack.AppendPrefixed(dst, block)
 }
 
-// pipedBlock decodes the next block into b, which must hold the previous block. It reports whether
+// decodePipedBlock decodes the next block into b, which must hold the previous block. It reports whether
 // there was one.
-func (d *decoder) pipedBlock(b *pipedBlock) bool {
-	if !d.pipedBytes(b) {
+func decodePipedBlock(d *unpack.Reader, b *pipedBlock) bool {
+	if !decodePipedBytes(d, b) {
 		return false
 	}
-	d.stop(b.header.parse(b.block))
-	return d.err() == nil
+	d.Fail(b.header.parse(b.block))
+	return d.Err() == nil
 }
 
-// pipedBytes is like pipedBlock but does not parse the block header, which is most of the work for
+// decodePipedBytes is like pipedBlock but does not parse the block header, which is most of the work for
 // a single row.
-func (d *decoder) pipedBytes(b *pipedBlock) bool {
-	if len(d.rest()) == 0 {
+func decodePipedBytes(d *unpack.Reader, b *pipedBlock) bool {
+	if len(d.Rest()) == 0 {
 		return false
 	}
-	if d.byte() == 0 {
-		b.newest, b.path = d.version(), d.clusters()
+	if d.Byte() == 0 {
+		b.newest, b.path = decodeVersion(d), decodeClusters(d)
 	}
-	b.table += objectID(d.varint())
-	if b.block = d.bytes(); len(b.block) == 0 || len(b.path) == 0 {
-		d.fail("block without bytes or path")
+	b.table += objectID(d.Varint())
+	if b.block = d.Prefixed(); len(b.block) == 0 || len(b.path) == 0 {
+		d.Invalid("block without bytes or path")
 	}
-	return d.err() == nil
+	return d.Err() == nil
 }

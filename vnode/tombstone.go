@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -45,18 +46,18 @@ func (list rangeTombstones) append(dst []byte) []byte {
 }
 
 func parseRangeTombstones(src []byte) (list rangeTombstones, err error) {
-	d := newDecoder(src)
+	d := unpack.Checked(src)
 	if len(src) > 0 {
-		d.stop(checkVersion("range tombstone record", d.byte(), rangeTombstonesVersion))
+		d.Fail(unpack.CheckVersion("range tombstone record", d.Byte(), rangeTombstonesVersion))
 	}
-	for len(d.rest()) > 0 {
-		e := rangeTombstone{Range{d.varint(), d.varint()}, version{hlc.Timestamp(d.uint64()), id.Cluster(d.uint64())}, id.Index(d.uvarint())}
+	for len(d.Rest()) > 0 {
+		e := rangeTombstone{Range{d.Varint(), d.Varint()}, version{hlc.Timestamp(d.BigUint64()), id.Cluster(d.BigUint64())}, id.Index(d.Uvarint())}
 		if e.From >= e.To || len(list) > 0 && e.From < list[len(list)-1].To {
-			d.fail("range tombstones out of order")
+			d.Invalid("range tombstones out of order")
 		}
 		list = append(list, e)
 	}
-	return list, d.end()
+	return list, d.End()
 }
 
 func rangeTombstonesOf(records store.Records, of store.Series) rangeTombstones {
@@ -189,9 +190,9 @@ func seriesKey(table, series objectID) []byte {
 // walkSeries calls do for the records of additional series whose keys have a prefix, oldest first.
 func walkSeries(records store.Records, prefix []byte, do func(table objectID, series store.Series)) error {
 	return records.Walk(prefix, func(key, _ []byte) error {
-		d := newDecoder(key[1:])
-		do(objectID(d.uint64()), store.Series(d.uint64()))
-		return d.end()
+		d := unpack.Checked(key[1:])
+		do(objectID(d.BigUint64()), store.Series(d.BigUint64()))
+		return d.End()
 	})
 }
 
@@ -219,8 +220,8 @@ func appendSeries(list []store.Series, records store.Records, table objectID) []
 func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
 	local := in.localRangeTombstones()
 	var tables []byte
-	d := newDecoder(in.blocks)
-	for b := (pipedBlock{}); len(local) > 0 && d.pipedBlock(&b); {
+	d := unpack.Checked(in.blocks)
+	for b := (pipedBlock{}); len(local) > 0 && decodePipedBlock(&d, &b); {
 		t := local[int(b.table)]
 		if t.tombstones.overlapping(b.header.first, b.header.last).mayCover(&store.Block{Oldest: b.earliest()}) {
 			tables = binary.AppendUvarint(tables, uint64(t.id))
@@ -228,7 +229,7 @@ func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
 		}
 	}
 	if len(tables) == 0 {
-		return d.err()
+		return d.Err()
 	}
 	return in.propose(ctx, opNewSeries, tables)
 }
@@ -263,9 +264,9 @@ func (in *deliveryState) localRangeTombstones() map[int]tableWithTombstones {
 }
 
 // newSeries applies opNewSeries. It is a barrier, because each new series uses the next log position as its id.
-func (a *applier) newSeries(d *decoder) (outcome, error) {
-	for s := a.state.store; len(d.rest()) > 0; {
-		t := a.state.catalog.tableOf(objectID(d.uvarint()))
+func (a *applier) newSeries(d *unpack.Reader) (outcome, error) {
+	for s := a.state.store; len(d.Rest()) > 0; {
+		t := a.state.catalog.tableOf(objectID(d.Uvarint()))
 		if t == nil {
 			continue
 		}
@@ -279,5 +280,5 @@ func (a *applier) newSeries(d *decoder) (outcome, error) {
 		}
 		a.putTable(t)
 	}
-	return outcome{}, d.end()
+	return outcome{}, d.End()
 }

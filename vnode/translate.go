@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -83,14 +84,14 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 		}
 		x.local.cut = 0 // a newer local row makes an older delivered row unnecessary
 	}
-	d := newDecoder(in.blocks)
-	for b := (pipedBlock{}); d.pipedBlock(&b); {
+	d := unpack.Checked(in.blocks)
+	for b := (pipedBlock{}); decodePipedBlock(&d, &b); {
 		if err := x.block(ctx, &b); err != nil {
 			return nil, fmt.Errorf("table %s: %w", in.tables[b.table].name, err)
 		}
 	}
-	if d.err() != nil {
-		return nil, d.err()
+	if d.Err() != nil {
+		return nil, d.Err()
 	}
 	return x, x.flushConflicts()
 }

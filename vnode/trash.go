@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -37,7 +38,7 @@ func appendGrace(dst []byte, g Grace) []byte {
 	return binary.AppendVarint(binary.AppendVarint(dst, g.Dropped), g.Until)
 }
 
-func (d *decoder) grace() Grace { return Grace{Dropped: d.varint(), Until: d.varint()} }
+func decodeGrace(d *unpack.Reader) Grace { return Grace{Dropped: d.Varint(), Until: d.Varint()} }
 
 // Trashed is a table or super table in the trash: either Table or Stable is set.
 type Trashed struct {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
@@ -268,9 +269,9 @@ func TestTrashFormats(t *testing.T) {
 		"undrop": Undrop{Name: "s", Dropped: grace.Dropped, Numbered: number},
 		"purge":  Purge{Name: "t", Dropped: grace.Dropped},
 	} {
-		d := newDecoder(golden.CheckFormat(t, name+".golden", appendOp([]byte{byte(op.kind())}, op)))
-		if got := d.op(opKind(d.byte())); got != op || d.end() != nil {
-			t.Errorf("got %+v, %v, want %+v", got, d.err(), op)
+		d := unpack.Checked(golden.CheckFormat(t, name+".golden", appendOp([]byte{byte(op.kind())}, op)))
+		if got := decodeOp(&d, opKind(d.Byte())); got != op || d.End() != nil {
+			t.Errorf("got %+v, %v, want %+v", got, d.Err(), op)
 		}
 	}
 	table := newTable(7, &object{name: "t", schema: newSchema(tableColumns(sensorColumns...), nil, 7, 0)}, nil)

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // The validator checks statements before they reach the log. An entry that Apply or a flush cannot
@@ -104,7 +105,7 @@ func (x *validator) addBlock(h *blockHeader, s *Schema) error {
 
 // statement checks the body of a statement.
 func (x *validator) statement(kind opKind, body []byte) error {
-	d := new(newDecoder(body))
+	d := new(unpack.Checked(body))
 	switch kind {
 	case opSeal, opAge, opSetPipes, opPin, opNewSeries:
 		return nil // numbers that this package has encoded
@@ -113,35 +114,35 @@ func (x *validator) statement(kind opKind, body []byte) error {
 	case opDeliver:
 		x.delivery(d)
 	case opMergeTables:
-		d.grace()
+		decodeGrace(d)
 		x.pipeBatch(d)
-		return d.err()
+		return d.Err()
 	case opAdoptTables:
 		x.shippedTables(d)
 	case opAdoptRows:
 		x.shippedRows(d)
 	case opAdoptTombstones:
-		d.tombstoneBatch()
+		decodeTombstoneBatch(d)
 	case opAdoptDrops:
-		d.dropBatch()
+		decodeDropBatch(d)
 	default:
-		op := d.op(kind)
-		if err := d.end(); err != nil {
+		op := decodeOp(d, kind)
+		if err := d.End(); err != nil {
 			return fmt.Errorf("%w: %v", ErrBadStatement, err) //nolint:errorlint // no stored data is corrupt
 		}
 		return checkOp(op)
 	}
-	return d.end()
+	return d.End()
 }
 
 // insert sums the decoded sizes of the blocks that the inserter has encoded.
-func (x *validator) insert(d *decoder) {
-	for n := d.count(3); n > 0 && d.err() == nil; n-- {
-		if _, block, rest := cutSingleBlock(d.rest()); block != nil && block[0]&flagOneRow != 0 {
-			d.skipTo(rest)
+func (x *validator) insert(d *unpack.Reader) {
+	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
+		if _, block, rest := cutSingleBlock(d.Rest()); block != nil && block[0]&flagOneRow != 0 {
+			d.SkipTo(rest)
 			continue
 		}
-		in := d.insertTable()
+		in := decodeInsertTable(d)
 		var schema *Schema // nil if the table is gone: Apply refuses the statement
 		if t := x.catalog.tableOf(in.id); t != nil {
 			schema = t.Schema()
@@ -149,7 +150,7 @@ func (x *validator) insert(d *decoder) {
 			schema = s.Schema()
 		}
 		for range in.blocks {
-			if block := d.bytes(); schema != nil {
+			if block := d.Prefixed(); schema != nil {
 				x.decodedBytes += x.dec.sizeOf(block, schema).Bytes
 			}
 		}
@@ -157,27 +158,27 @@ func (x *validator) insert(d *decoder) {
 }
 
 // delivery sums the decoded sizes of the blocks that a translation has checked.
-func (x *validator) delivery(d *decoder) {
-	d.deliveryHeader()
-	for b := (pipedBlock{}); d.pipedBytes(&b); {
+func (x *validator) delivery(d *unpack.Reader) {
+	decodeDeliveryHeader(d)
+	for b := (pipedBlock{}); decodePipedBytes(d, &b); {
 		if b.block[0]&flagOneRow != 0 {
 			continue
 		}
 		if t := x.catalog.tableOf(b.table); t != nil { // otherwise Apply refuses the statement
-			d.stop(x.add(x.dec.sizeOf(b.block, t.Schema()).Bytes))
+			d.Fail(x.add(x.dec.sizeOf(b.block, t.Schema()).Bytes))
 		}
 	}
 }
 
 // pipeBatch decodes a batch from another cluster, and bounds its decoded size.
-func (x *validator) pipeBatch(d *decoder) *pipeBatch {
-	p := d.pipeBatch()
-	d.stop(x.add(p.decodedBytes))
-	blocks := newDecoder(p.blocks)
-	for b := (pipedBlock{}); d.err() == nil && blocks.pipedBytes(&b); {
+func (x *validator) pipeBatch(d *unpack.Reader) *pipeBatch {
+	p := decodePipeBatch(d)
+	d.Fail(x.add(p.decodedBytes))
+	blocks := unpack.Checked(p.blocks)
+	for b := (pipedBlock{}); d.Err() == nil && decodePipedBytes(&blocks, &b); {
 		if b.block[0]&flagOneRow == 0 {
-			if d.stop(b.header.parse(b.block)); d.err() == nil {
-				d.stop(x.addBlock(&b.header, p.tables[b.table].def.schema))
+			if d.Fail(b.header.parse(b.block)); d.Err() == nil {
+				d.Fail(x.addBlock(&b.header, p.tables[b.table].def.schema))
 			}
 		}
 	}
@@ -206,17 +207,17 @@ func (t *tableState) decodedBytes() int {
 }
 
 // shippedTables checks the tables that a split adds to a successor.
-func (x *validator) shippedTables(d *decoder) {
-	_, added := d.catalogBatch()
+func (x *validator) shippedTables(d *unpack.Reader) {
+	_, added := decodeCatalogBatch(d)
 	stables, visible := x.catalog.stablesByID(), map[string]bool{}
-	for i := 0; i < len(added) && d.err() == nil; i++ {
+	for i := 0; i < len(added) && d.Err() == nil; i++ {
 		o := &added[i]
 		parent := stables[o.stable]
-		if d.stop(checkObject(o, parent)); o.trashed != nil || parent != nil && parent.dropped.Load() {
+		if d.Fail(checkObject(o, parent)); o.trashed != nil || parent != nil && parent.dropped.Load() {
 			continue
 		}
 		if visible[o.name] {
-			d.stop(corruptf("duplicate table %s", o.name))
+			d.Fail(unpack.Corruptf("duplicate table %s", o.name))
 		}
 		visible[o.name] = true
 	}
@@ -226,7 +227,7 @@ func (x *validator) shippedTables(d *decoder) {
 func checkObject(o *object, parent *Stable) error {
 	switch {
 	case o.kind != objectChild && !o.schema.valid():
-		return corruptf("invalid definition of %s", o.name)
+		return unpack.Corruptf("invalid definition of %s", o.name)
 	case o.kind == objectChild && parent != nil: // otherwise Apply refuses the statement
 		s := parent.Schema()
 		for i, c := range s.tags {
@@ -241,14 +242,14 @@ func checkObject(o *object, parent *Stable) error {
 }
 
 // shippedRows decodes and checks the blocks that a split adds to a successor.
-func (x *validator) shippedRows(d *decoder) {
-	token, blocks := d.rowBatch()
+func (x *validator) shippedRows(d *unpack.Reader) {
+	token, blocks := decodeRowBatch(d)
 	if !x.split.admits(token) {
-		d.stop(errStaleBatch)
+		d.Fail(errStaleBatch)
 	}
 	var r reader
-	for i := 0; i < len(blocks) && d.err() == nil; i++ {
-		d.stop(x.shippedBlock(&r, &blocks[i]))
+	for i := 0; i < len(blocks) && d.Err() == nil; i++ {
+		d.Fail(x.shippedBlock(&r, &blocks[i]))
 	}
 }
 
@@ -284,18 +285,18 @@ func checkRows(c *cursor, maxTimestamp int64) error {
 	times, newest := c.rows.Timestamps, versionOf(&c.Block)
 	for row, ts := range times {
 		if ts > maxTimestamp || row > 0 && ts <= times[row-1] || c.version(row).newerThan(newest) {
-			return corruptf("row with timestamp %d is out of order, out of range, or newer than its block", ts)
+			return unpack.Corruptf("row with timestamp %d is out of order, out of range, or newer than its block", ts)
 		}
 	}
 	for _, cells := range c.versions.cells {
 		for row, v := range cells {
 			if v.newerThan(c.version(row)) {
-				return corruptf("value is newer than its row")
+				return unpack.Corruptf("value is newer than its row")
 			}
 		}
 	}
 	if times[len(times)-1] != c.header.last {
-		return corruptf("last timestamp does not match the block header")
+		return unpack.Corruptf("last timestamp does not match the block header")
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -176,12 +177,12 @@ func (e *encoder) appendCells(dst []byte, s *rowVersions, j int) []byte {
 
 // cells decodes the output of appendCells. It replaces the row versions in own with those of the
 // values.
-func (b *blockDecoder) cells(d *decoder, own []version) {
+func (b *blockDecoder) cells(d *unpack.Reader, own []version) {
 	b.ints = resize(b.ints, 3*len(own))
 	ages, counts, origins := thirds(b.ints)
-	d.ints(ages)
-	d.ints(counts)
-	d.ints(origins)
+	decodeInts(d, ages)
+	decodeInts(d, counts)
+	decodeInts(d, origins)
 	for row, of := range own {
 		if own[row] = absent; ages[row] != 0 {
 			hlcTime := of.hlcTime - hlc.Timestamp(ages[row]-1)<<hlcShift

@@ -123,7 +123,7 @@ var (
 	// ErrDamaged means that the disk did not return the data that was written to it.
 	ErrDamaged = errors.New("data on disk is damaged")
 	// ErrCorrupt means that stored or received bytes are not in this version's format.
-	ErrCorrupt = errors.New("corrupt data")
+	ErrCorrupt = unpack.ErrCorrupt
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
