@@ -90,7 +90,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 		return e, &Failure{Cause: Unavailable, Text: fmt.Sprintf("the log has no entry after %d yet", after)}
 	}
 	t.sink.Cache = &s.tables
-	b, err := v.Extract(after, entries, t.sink)
+	b, err := vnode.Extract(v, after, entries, t.sink)
 	if err != nil {
 		return e, err
 	}
@@ -131,13 +131,13 @@ func (t *transfer) setHorizon(ctx context.Context, b *vnode.Batch) error {
 func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, resyncStart := s.newTransfer(), s.cfg.Vnode, s.stream.ResyncStart
 	t.cut, e.Cursor, s.batch = resyncStart.HLCTime, s.stream.Resync.Cursor, Task{Action: Compare, First: resyncStart.Index, Upto: resyncStart}
-	b, read, err := v.ResyncStep(ctx, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
+	b, read, err := vnode.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
 	}
 	differ, err := t.deliver(ctx, b)
 	if err == nil && len(differ) > 0 {
-		if b, err = v.Fetch(ctx, differ, resyncStart, t.sink); err == nil {
+		if b, err = vnode.Fetch(ctx, v, differ, resyncStart, t.sink); err == nil {
 			_, err = t.deliver(ctx, b)
 		}
 	}

@@ -179,7 +179,7 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vno
 	if r.Audit != nil {
 		audit = func(action string, tables []string) { r.Audit(req.Client, db.Name, action, tables) }
 	}
-	return v.Deliver(ctx, req.Delivery, vnode.DeliverOptions{
+	return vnode.Deliver(ctx, v, req.Delivery, vnode.DeliverOptions{
 		SaveConflicts: saveConflicts,
 		Audit:         audit,
 		Piped:         view.Piped(db.Name),

@@ -38,26 +38,32 @@ const tablesPerTask = 16
 // aggregates in its header where possible. Otherwise it decodes the rows. Like Scan, it reads
 // the state that this replica has applied.
 func (v *Vnode) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
+	return v.aggregate(ctx, req, false)
+}
+
+// aggregate implements Aggregate. skipDamage omits the rows that are permanently lost.
+func (v *Vnode) aggregate(ctx context.Context, req AggregateRequest, skipDamage bool) ([]Group, error) {
 	if req.Columns == nil {
 		req.Columns = []string{}
 	}
 	var groups []Group
-	err := v.readWithRepair(ctx, func(ctx context.Context, s *state) (err error) {
-		groups, err = s.aggregate(ctx, req)
+	err := v.WithRepair(ctx, func(ctx context.Context, s *View) error {
+		in, err := s.read(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
+		if err != nil {
+			return err
+		}
+		defer in.view.Close()
+		if skipDamage {
+			in.view.SkipDamage()
+		}
+		groups, err = in.aggregate(ctx, req)
 		return err
 	})
 	return groups, err
 }
 
-func (s *state) aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
-	in, err := s.read(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
-	if err != nil {
-		return nil, err
-	}
-	defer in.view.Close()
-	if req.ignoreDamage {
-		in.view.SkipDamage()
-	}
+// aggregate computes the aggregates of the request for which in was opened. Groups are sorted by key.
+func (in *querySnapshot) aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
 	work := make(chan []*Table, len(in.tables)/tablesPerTask+1)
 	for tables := range slices.Chunk(in.tables, tablesPerTask) {
 		work <- tables
@@ -225,15 +231,15 @@ func (a *aggregation) addFromHeader(c *cursor) (done bool, err error) {
 	if err := a.r.load(c); err != nil || c.header.oneRow {
 		return false, err
 	}
-	dir := &a.r.dec.dir
-	if err := dir.parse(&c.header, c.from.columns); err != nil {
+	columns, err := a.r.dec.parseDirectory(&c.header, c.from.columns)
+	if err != nil {
 		return false, c.failed(err)
 	}
 	for j, place := range c.from.want.from {
-		if place < 0 || dir.columns[place].nulls == c.Rows {
+		if place < 0 || columns[place].nulls == c.Rows {
 			continue
 		}
-		h := &dir.columns[place]
+		h := &columns[place]
 		// If the column has NULLs, the timestamps of its first and last values are unknown.
 		if !h.hasAggregates || h.nulls > 0 {
 			return false, nil
@@ -244,10 +250,10 @@ func (a *aggregation) addFromHeader(c *cursor) (done bool, err error) {
 	}
 	a.current.add(int64(c.Rows), c.First, c.Last)
 	for j, place := range c.from.want.from {
-		if place < 0 || dir.columns[place].nulls == c.Rows {
+		if place < 0 || columns[place].nulls == c.Rows {
 			continue
 		}
-		h := &dir.columns[place]
+		h := &columns[place]
 		over, _ := sumHighBits(a.r.wanted[j].Type, int64(c.Rows), h.min.int, h.max.int, h.sum.int)
 		more := Aggregate{
 			Type: a.r.wanted[j].Type, Count: int64(c.Rows),

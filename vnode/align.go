@@ -18,15 +18,14 @@ import (
 // revision as it is. A statement that left no record, such as PURGE, counts as lost.
 
 // StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
-func (v *Vnode) StableStates() (states [][]byte) {
-	s := v.current.Load()
+func (s *View) StableStates() (states [][]byte) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	for _, r := range s.pipes.sharedDrops(s.store.Records(), allDrops, func(r dropRecord) bool { return r.stable }) {
 		states = append(states, append(r.key(), r.value()...))
 	}
-	for of, t := range s.catalog.stablesByID() {
-		states = append(states, item{stable: t, schema: t.Schema(), under: s.catalog.trash[of]}.record(0))
+	for _, it := range s.catalog.stableItems() {
+		states = append(states, it.record(0))
 	}
 	return states
 }
@@ -157,7 +156,10 @@ func (a *applier) adoptStable(own *Stable, o *object) {
 	if o.trashed != nil {
 		o.trashed.Stable = own
 		a.hide(o.trashed)
-	} else if t := a.state.catalog.trash[own.id]; t != nil {
+	} else if t := a.state.editor.trashedByID(own.id); t != nil {
 		a.undropStable(t, o.schema.incarnation)
 	}
 }
+
+// StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
+func (v *Vnode) StableStates() (states [][]byte) { return v.current.Load().StableStates() }

@@ -26,7 +26,7 @@ func TestInsertAcrossAlters(t *testing.T) {
 	body, err := v.prepare(pump(1, 2, 3))
 	writeEach(t, v, alterPumps(sql.AlterDrop, true, "x"), alterPumps(sql.AlterAdd, true, "x"),
 		alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v"))
-	if _, late := v.propose(t.Context(), opInsert, body); err != nil || late != nil {
+	if _, late := v.Propose(t.Context(), opInsert, body); err != nil || late != nil {
 		t.Fatal(err, late)
 	}
 	wantLines(t, scanText(t, v, ScanRequest{Table: "p"}), "p 1 3 "+valueText(sql.Value{}))

@@ -32,7 +32,7 @@ type outcome struct {
 
 // applier holds the state of one call of applyBatch.
 type applier struct {
-	state          *state
+	state          *machine
 	at             position
 	header         entryHeader
 	pos            objectID // log position of the current statement
@@ -51,7 +51,8 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	results := make([]any, len(entries))
 	for done := 0; done < len(entries); {
 		s.store.Throttle()
-		n, err := v.applyBatch(s, entries[done:], results[done:])
+		n, bytes, err := s.applyBatch(entries[done:], results[done:], v.mustSkip)
+		v.appliedBytes.Add(bytes)
 		if done += n; err != nil {
 			return nil, v.saveFailed(entries[done], err)
 		}
@@ -59,13 +60,15 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	return results, nil
 }
 
-// applyBatch applies entries until the store's head is full, and returns how many it consumed.
-func (v *Vnode) applyBatch(s *state, entries []consensus.Entry, results []any) (n int, err error) {
+// applyBatch applies entries until the store's head is full, and returns how many it consumed and the
+// size of those that it applied. It stores a []Outcome for each entry in results. An entry for which
+// skip returns true counts as empty. After an error, entries[n] has failed and the replica must stop.
+func (s *machine) applyBatch(entries []consensus.Entry, results []any, skip func(id.Index) bool) (n int, bytes uint64, err error) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	defer func() {
 		if p := recover(); p != nil {
-			v.log.Error("apply panicked", "panic", p, "stack", string(debug.Stack()))
+			s.log.Error("apply panicked", "panic", p, "stack", string(debug.Stack()))
 			n, err = min(n, len(entries)-1), fmt.Errorf("panic: %v", p)
 		}
 	}()
@@ -75,18 +78,18 @@ func (v *Vnode) applyBatch(s *state, entries []consensus.Entry, results []any) (
 		if e.Index <= s.openedAt { // replayed and already in the store; no caller waits for it
 			continue
 		}
-		if v.skips[e.Index] {
+		if skip(e.Index) {
 			a.skip(e.Index)
 		} else if results[n], err = a.entry(e); err != nil {
-			return n, err
+			return n, bytes, err
 		}
 		weight += len(e.Data) + entryWeight
-		v.appliedBytes.Add(uint64(len(e.Data)))
+		bytes += uint64(len(e.Data))
 	}
 	if weight > 0 {
 		a.commit(weight)
 	}
-	return n, nil
+	return n, bytes, nil
 }
 
 // index returns the index of the current entry.

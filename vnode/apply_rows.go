@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"encoding/binary"
+	"errors"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -117,7 +118,7 @@ func (a *applier) putRows(t *Table, v version, oldest hlc.Timestamp, block []byt
 	b := store.Block{
 		Series: t.series, First: h.first, Last: h.last, Rows: h.rows,
 		HLCTime: v.hlcTime, Origin: v.origin, Oldest: oldest, Size: len(block), Data: block,
-		Decoded: a.state.tails.b.dec.sizeOf(block, t.Schema()),
+		Decoded: a.state.sizer.sizeOf(block, t.Schema()),
 	}
 	a.noteWrite(t, v)
 	a.noteRow(h.first)
@@ -131,8 +132,7 @@ func (a *applier) packTail(r *store.Reader, of store.Series, emit func(*store.Bl
 	if err := checkTailWidth(r, of, schema); err != nil {
 		return err
 	}
-	s.tails.b.width = s.cfg.window(a.at)
-	return s.tails.pack(seriesFeed{source: r, of: of}, schema, Range{}.whole(), emit)
+	return s.tails.packAll(r, of, schema, s.cfg.window(a.at), emit)
 }
 
 // maxTailWidening is the number of columns that packing may add to the rows of a tail.
@@ -237,8 +237,8 @@ func (a *applier) singleRows(d unpack.Reader, n int) (rows []singleRow) {
 	var head blockHeader
 	for range n {
 		table, block, rest := cutSingleBlock(d.Rest())
-		t := visible(a.state.catalog.byID[table]) // no lock: only Apply writes byID
-		if t == nil || block == nil || block[0] != plainRow || head.parse(block) != nil || head.schema != t.Schema().Version {
+		t := a.state.editor.lookup(table)
+		if t == nil || block == nil || !isPlainRow(block) || head.parse(block) != nil || head.schema != t.Schema().Version {
 			return nil
 		}
 		rows = append(rows, singleRow{t, head.first, block})
@@ -266,18 +266,18 @@ func (a *applier) insertSingle(rows []singleRow) (outcome, error) {
 	return outcome{result: Result{Rows: int64(len(rows))}}, nil
 }
 
-// addSingle adds rows to an empty builder, if all are plainRow blocks of the builder's schema
-// version. Otherwise it leaves the builder empty and returns false.
-func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
+// decodePlainRows appends rows to dst and versions, which are empty, if all are plain rows of the
+// given schema version. Otherwise it leaves both empty and returns false.
+func decodePlainRows(dst *sql.Rows, versions *rowVersions, rows []store.Row, schema uint32, origin id.Cluster) (ok bool) {
 	for i := range rows {
 		d := unpack.Checked(rows[i].Data)
-		if d.Byte() != plainRow || d.Uvarint() != uint64(b.schema.Version) {
-			d.Fail(errStop)
+		if d.Byte() != plainRow || d.Uvarint() != uint64(schema) {
+			d.Fail(errNotPlain)
 		}
 		for d.Byte() >= 0x80 { //nolint:revive // skip the timestamp; rows[i].Time has it
 		}
-		for j := range b.rows.Columns {
-			switch c := &b.rows.Columns[j]; c.Type.Storage() {
+		for j := range dst.Columns {
+			switch c := &dst.Columns[j]; c.Type.Storage() {
 			case sql.StoreInts:
 				c.Ints = append(c.Ints, d.Varint())
 			case sql.StoreFloats:
@@ -287,12 +287,14 @@ func (b *builder) addSingle(rows []store.Row, origin id.Cluster) (ok bool) {
 			}
 		}
 		if d.Err() != nil || len(d.Rest()) > 0 {
-			b.rows.Reset()
-			b.versions.reset()
+			dst.Reset()
+			versions.reset()
 			return false
 		}
-		b.rows.Timestamps = append(b.rows.Timestamps, rows[i].Time)
-		b.versions.add(version{rows[i].HLCTime, origin})
+		dst.Timestamps = append(dst.Timestamps, rows[i].Time)
+		versions.add(version{rows[i].HLCTime, origin})
 	}
 	return true
 }
+
+var errNotPlain = errors.New("not a plain row")

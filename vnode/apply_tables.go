@@ -48,7 +48,7 @@ func (a *applier) putObject(of objectID, record []byte) {
 
 // putTable stores a table that is new, has changed, or leaves the trash.
 func (a *applier) putTable(t *Table) {
-	a.state.catalog.putTable(t)
+	a.state.editor.putTable(t)
 	a.putObject(t.id, appendTable(nil, t))
 }
 
@@ -69,14 +69,14 @@ func (a *applier) createStable(op CreateStable) outcome {
 func (a *applier) newStable(name string, schema *Schema) {
 	s := newStable(a.pos, &object{created: a.version.hlcTime, name: name, serial: a.number})
 	a.putStable(s, schema)
-	a.state.catalog.addStable(s)
+	a.state.editor.addStable(s)
 }
 
 // putStable stores a super table with a copy of schema, as the revision of the current statement.
 func (a *applier) putStable(s *Stable, schema *Schema) {
 	next := *schema
 	next.revision = a.number
-	s.schema.Store(&next)
+	s.setSchema(&next)
 	a.putObject(s.id, appendStable(nil, s))
 }
 
@@ -109,7 +109,7 @@ func (a *applier) newTable(o *object, stable *Stable) *Table {
 }
 
 // creation returns the version of the statement that created a table.
-func (s *state) creation(t *Table) version {
+func (s *View) creation(t *Table) version {
 	return version{hlc.At(t.Created), cmp.Or(t.origin, s.cfg.Cluster)}
 }
 
@@ -170,14 +170,15 @@ func (a *applier) alter(op Alter) outcome {
 	if fault != faultNone {
 		return outcome{fault: fault}
 	}
-	next.naming, next.changed = current.namingAfter(op.Alteration, a.now()), a.pos
+	now := a.now()
+	next.naming, next.changed = current.namingAfter(op.Alteration, now.HLCTime, now.Piped), a.pos
 	if len(next.naming.retired) > maxRetirements {
 		return outcome{fault: faultTableLimit}
 	}
 	if op.Stable {
 		a.putStable(s, next)
 	} else {
-		t.schema.Store(next)
+		t.setSchema(next)
 		a.putObject(t.id, appendTable(nil, t))
 	}
 	return outcome{}

@@ -50,14 +50,14 @@ func (a *applier) hide(t *Trashed) {
 }
 
 func (a *applier) putTrashed(t *Trashed) {
-	a.state.catalog.addTrashed(t)
+	a.state.editor.addTrashed(t)
 	a.putObject(t.id(), t.record())
 }
 
 // putChanged stores the record of a changed table or super table. If it is in the trash, its
 // trash record is stored instead.
 func (a *applier) putChanged(of objectID, record []byte) {
-	if t := a.state.catalog.trash[of]; t != nil {
+	if t := a.state.editor.trashedByID(of); t != nil {
 		record = t.record()
 	}
 	a.putObject(of, record)
@@ -75,7 +75,7 @@ func (a *applier) purge(op Purge) outcome {
 // purgeTrashed removes a table or super table permanently. The records of a super table's
 // children become orphans, which later entries delete.
 func (a *applier) purgeTrashed(t *Trashed) {
-	a.state.catalog.purge(t)
+	a.state.editor.purge(t)
 	a.deleteRecords(t.id())
 	a.catalogChanged = true
 	a.state.store.MarkGarbage()
@@ -87,7 +87,7 @@ func (a *applier) purgeTrashed(t *Trashed) {
 const orphansPerEntry = 64
 
 func (a *applier) deleteOrphans() {
-	for _, table := range a.state.catalog.takeOrphans(orphansPerEntry) {
+	for _, table := range a.state.editor.takeOrphans(orphansPerEntry) {
 		a.deleteRecords(table)
 	}
 }
@@ -193,7 +193,7 @@ func (a *applier) showTable(t *Table, as incarnation) {
 // names other tables have taken meanwhile; the caller moves them to the trash.
 func (a *applier) showStable(s *Stable, as incarnation) (displaced []*Table) {
 	a.setIncarnation(s, as)
-	return a.state.catalog.addStable(s)
+	return a.state.editor.addStable(s)
 }
 
 // setIncarnation gives a super table the incarnation of an UNDROP, and forces a full resync.

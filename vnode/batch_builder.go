@@ -3,6 +3,7 @@ package vnode
 import (
 	"cmp"
 	"slices"
+	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -67,14 +68,14 @@ type Payload struct {
 type batchBuilder struct {
 	Sink
 	Batch
-	state *state
+	state *View
 	entry id.Index // the current entry; during a resync, the resync start
 	// tombstonesAfter excludes range tombstones up to this index, which earlier batches have sent.
 	tombstonesAfter id.Index
 	isResync        bool
 	omittedRows     bool // the rows of a dropped table were omitted
 
-	open        []*pipeBatchWriter // by vgroup
+	open        []*payloadWriter // by vgroup
 	definitions map[*Schema]*definition
 	added       map[string]bool
 	dec         blockDecoder
@@ -96,12 +97,12 @@ func (t tableWithSchema) frozen() *Table {
 	return frozen
 }
 
-func (s *state) newBatchBuilder(to Sink) *batchBuilder {
+func newBatchBuilder(s *View, to Sink) *batchBuilder {
 	to.Cache = cmp.Or(to.Cache, &TableCache{})
 	to.Cache.begin(s.catalog, len(to.Applied))
 	return &batchBuilder{
 		Sink: to, Batch: Batch{Payloads: make([][]Payload, len(to.Applied))}, state: s,
-		open: make([]*pipeBatchWriter, len(to.Applied)), definitions: map[*Schema]*definition{}, added: map[string]bool{},
+		open: make([]*payloadWriter, len(to.Applied)), definitions: map[*Schema]*definition{}, added: map[string]bool{},
 	}
 }
 
@@ -117,16 +118,16 @@ func (x *batchBuilder) skips(ident identity) bool {
 
 // writerFor returns a writer for the vgroup with space for one more item. It starts a new payload if
 // the current one is full.
-func (x *batchBuilder) writerFor(vgroup int) *pipeBatchWriter {
+func (x *batchBuilder) writerFor(vgroup int) *payloadWriter {
 	p := x.open[vgroup]
 	if p != nil && !p.full() {
 		return p
 	}
 	x.finishPayload(vgroup)
 	x.Cache.payloads++
-	x.open[vgroup] = newPipeBatchWriter(x.Cache.payloads)
+	x.open[vgroup] = newPayloadWriter(x.Cache.payloads)
 	if p == nil && x.Describe { // a child of a dropped super table may block a new table of its name
-		for _, r := range x.state.pipesView.Load().sharedDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
+		for _, r := range x.state.Pipes().sharedDrops(x.state.records(), allDrops, func(r dropRecord) bool { return r.stable && !x.skips(r.identity) }) {
 			x.writerFor(vgroup).define(&definition{name: r.name, tableTombstone: r.tableTombstone})
 		}
 	}
@@ -147,25 +148,25 @@ func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 	for vgroup := range x.open {
 		x.finishPayload(vgroup)
 	}
-	x.state.store.Lock()
-	defer x.state.store.Unlock()
-	if p := &x.state.pipes; after < p.resyncBefore || p.pinOf(x.Stream.Pipe) == nil {
+	last, ok := x.state.canShip(x.Stream.Pipe, after)
+	if !ok {
 		return nil, ErrGap
 	}
 	if x.omittedRows {
-		x.Horizon = x.state.pipes.changed
+		x.Horizon = last
 	}
 	return &x.Batch, nil
 }
 
 func (x *batchBuilder) stableDefinition(s *Stable, schema *Schema) *definition {
 	if x.definitions[schema] == nil {
-		x.state.store.Lock()
-		defer x.state.store.Unlock()
-		x.definitions[schema] = &definition{name: s.Name, tableTombstone: x.state.tableTombstoneLocked(s.identity()), schema: schema}
+		x.definitions[schema] = &definition{name: s.Name, tableTombstone: x.state.tableTombstone(s.identity()), schema: schema}
 	}
 	return x.definitions[schema]
 }
+
+// tombstonesPerState limits the range tombstones in one state of a table. A table with more is described repeatedly.
+const tombstonesPerState = 2048
 
 // describe adds the state of a table to the payload for its vgroup, including the range
 // tombstones written after the entry tombstonesAfter.
@@ -176,12 +177,10 @@ func (x *batchBuilder) describe(vgroup int, t tableWithSchema, tombstonesAfter i
 	} else {
 		def = &definition{schema: t.schema}
 	}
-	x.state.store.Lock()
-	state := x.state.stateLocked(t.Table, def)
-	x.state.store.Unlock()
+	state := x.state.tableState(t.Table, def)
 	left := slices.DeleteFunc(state.tombstones, func(e rangeTombstone) bool { return e.index <= tombstonesAfter })
 	for more := true; more; more = len(left) > 0 {
-		p, n := x.writerFor(vgroup), min(len(left), splitBatchItems)
+		p, n := x.writerFor(vgroup), min(len(left), tombstonesPerState)
 		state.tombstones, left = left[:n], left[n:]
 		at := x.Cache.findOrAdd(x.state, t.Table, vgroup)
 		at.payload, at.number, at.schema = p.serial, p.add(&state), t.schema
@@ -190,7 +189,7 @@ func (x *batchBuilder) describe(vgroup int, t tableWithSchema, tombstonesAfter i
 
 // writerForTable returns the writer for the rows of a table, and the table's number in that payload. It
 // adds the table to the payload if necessary.
-func (x *batchBuilder) writerForTable(vgroup int, t tableWithSchema) (*pipeBatchWriter, int) {
+func (x *batchBuilder) writerForTable(vgroup int, t tableWithSchema) (*payloadWriter, int) {
 	p, at := x.writerFor(vgroup), x.Cache.findOrAdd(x.state, t.Table, vgroup)
 	switch {
 	case at.payload == p.serial && at.schema == t.schema:
@@ -205,11 +204,11 @@ func (x *batchBuilder) writerForTable(vgroup int, t tableWithSchema) (*pipeBatch
 }
 
 // addChildByName adds a child table to a payload by name, without its full state.
-func (x *batchBuilder) addChildByName(p *pipeBatchWriter, child *cachedTable, schema *Schema) {
+func (x *batchBuilder) addChildByName(p *payloadWriter, child *cachedTable, schema *Schema) {
 	if p.child.schema != schema {
 		p.child.schema, p.child.definition = schema, p.define(x.stableDefinition(child.stable, schema))
 	}
-	child.payload, child.number, child.schema = p.serial, p.addName(p.child.definition, child), schema
+	child.payload, child.number, child.schema = p.serial, p.addName(p.child.definition, child.name, child.incarnation, child.tombstone), schema
 }
 
 func (x *batchBuilder) addBlock(vgroup int, t tableWithSchema, b pipedBlock) {
@@ -227,11 +226,9 @@ func (x *batchBuilder) addName(name string) {
 		return
 	}
 	x.added[name] = true
-	x.state.store.Lock()
-	drops := x.state.pipes.sharedDrops(x.state.store.Records(), dropsOf(name), func(r dropRecord) bool {
+	drops := x.state.sharedDropsOf(name, func(r dropRecord) bool {
 		return (t == nil || r.identity != t.identity()) && (s == nil || !r.stable)
 	})
-	x.state.store.Unlock()
 	for _, r := range drops {
 		if r.stable {
 			x.writerFor(vgroup).define(&definition{name: name, tableTombstone: r.tableTombstone})
@@ -278,14 +275,14 @@ type cachedTable struct {
 	incarnation incarnation
 	tombstone   tableTombstone
 
-	payload uint64 // see pipeBatchWriter.serial
+	payload uint64 // see payloadWriter.serial
 	number  int
 	schema  *Schema
 }
 
 // begin clears the cache if it is stale. It must be called before a batch reads the catalog.
 func (r *TableCache) begin(c *catalog, vgroups int) {
-	if key := (tableCacheKey{c, c.removals.Load(), vgroups}); key != r.validFor {
+	if key := (tableCacheKey{c, c.removalCount(), vgroups}); key != r.validFor {
 		clear(r.entries)
 		*r = TableCache{validFor: key, entries: r.entries[:0], indexes: make(map[objectID]int, len(r.entries))}
 	}
@@ -305,14 +302,39 @@ func (r *TableCache) find(table objectID) *cachedTable {
 }
 
 // findOrAdd is like find, but adds the table if it is not cached.
-func (r *TableCache) findOrAdd(in *state, t *Table, vgroup int) *cachedTable {
+func (r *TableCache) findOrAdd(in *View, t *Table, vgroup int) *cachedTable {
 	if s := r.find(t.id); s != nil {
 		return s
 	}
-	in.store.Lock()
-	last := in.tableTombstoneLocked(t.identity())
-	in.store.Unlock()
+	last := in.tableTombstone(t.identity())
 	r.indexes[t.id] = len(r.entries)
 	r.entries = append(r.entries, cachedTable{table: t.id, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.incarnation, tombstone: last})
 	return &r.entries[len(r.entries)-1]
+}
+
+// payloadWriter builds one Payload.
+type payloadWriter struct {
+	pipeBatchWriter
+	ranges []RowRange
+	serial uint64   // unique among the writers of a TableCache
+	child  struct { // cache for the last child that was added by name only
+		schema     *Schema
+		definition int
+	}
+}
+
+// payloadWriterPool pools empty writers for their buffers.
+var payloadWriterPool = sync.Pool{New: func() any { return &payloadWriter{} }}
+
+func newPayloadWriter(serial uint64) *payloadWriter {
+	p := payloadWriterPool.Get().(*payloadWriter)
+	p.serial = serial
+	return p
+}
+
+// release returns p to the pool. The caller must not use p afterwards.
+func (p *payloadWriter) release() {
+	p.reset()
+	*p = payloadWriter{pipeBatchWriter: p.pipeBatchWriter}
+	payloadWriterPool.Put(p)
 }

@@ -204,7 +204,7 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 		dedupFrom: at.dedupFrom,
 		skips:     at.skips,
 	}
-	head.dedupFrom = max(head.dedupFrom, b.v.current.Load().dedup.From(head.first))
+	head.dedupFrom = max(head.dedupFrom, b.v.current.Load().dedupFrom(head.first))
 	b.clock.Next(0, head.first+hlc.Timestamp(len(waiters)-1))
 	size := entryHeaderBytes
 	for _, w := range waiters {

@@ -251,8 +251,8 @@ const (
 	decodedCellBytes  = 16 // the version of a value that differs from that of its row
 )
 
-// columnsAt returns the columns of the blocks of a schema version. The result must not be changed.
-func (s *Schema) columnsAt(version uint32) (columns []sql.Column, err error) {
+// ColumnsAt returns the columns of the blocks of a schema version. The result must not be changed.
+func (s *Schema) ColumnsAt(version uint32) (columns []sql.Column, err error) {
 	switch {
 	case version == s.Version:
 		return s.Live(), nil
@@ -268,11 +268,11 @@ func (s *Schema) columnsAt(version uint32) (columns []sql.Column, err error) {
 // measure returns the decoded size of an untrusted block. It returns ErrTooLarge for a block
 // that is more than twice as large as blockBoundaries allows. A block of the one-row form has the
 // size zero: it does not repeat anything.
-func (b *blockDecoder) measure(h *blockHeader, s *Schema) (size store.DecodedSize, err error) {
+func (b *blockDecoder) measure(h *blockHeader, s blockSchema) (size store.DecodedSize, err error) {
 	if h.oneRow {
 		return size, nil
 	}
-	columns, err := s.columnsAt(h.schema)
+	columns, err := s.ColumnsAt(h.schema)
 	if err != nil {
 		return size, err
 	}
@@ -343,8 +343,8 @@ func (b *blockDecoder) dictionaryBytes(c *columnHeader, rows int) (total int, er
 
 // sizeOf is like measure, for a block that was encoded locally or has passed the validator. It
 // reads the directory only if the block can have dictionaries or absent values.
-func (b *blockDecoder) sizeOf(block []byte, s *Schema) store.DecodedSize {
-	if len(block) == 0 || block[0]&flagOneRow != 0 {
+func (b *blockDecoder) sizeOf(block []byte, s blockSchema) store.DecodedSize {
+	if len(block) == 0 || isOneRow(block) {
 		return store.DecodedSize{}
 	}
 	h, err := parseBlockHeader(block)
@@ -352,9 +352,42 @@ func (b *blockDecoder) sizeOf(block []byte, s *Schema) store.DecodedSize {
 		return store.DecodedSize{}
 	}
 	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
-	if h.schema == s.Version && !h.partial && (h.rows < aggregateRows || !slices.ContainsFunc(s.Live(), isText)) {
-		return store.DecodedSize{Bytes: plainSize(&h, len(s.Live()))}
+	if latest, live := s.Latest(); h.schema == latest && !h.partial && (h.rows < aggregateRows || !slices.ContainsFunc(live, isText)) {
+		return store.DecodedSize{Bytes: plainSize(&h, len(live))}
 	}
 	size, _ := b.measure(&h, s) // a reader of the block reports the error
 	return size
 }
+
+// isOneRow reports whether a non-empty block has the one-row form.
+func isOneRow(block []byte) bool { return block[0]&flagOneRow != 0 }
+
+// isPlainRow reports whether a non-empty block is one row without NULL or absent values.
+func isPlainRow(block []byte) bool { return block[0] == plainRow }
+
+// hasRowVersions reports whether a non-empty block stores a version for each row.
+func hasRowVersions(block []byte) bool { return block[0]&flagRowVersions != 0 }
+
+// isPartial reports whether a non-empty block may have absent values, or values older than their row.
+func isPartial(block []byte) bool { return block[0]&versionMask == partialVersion }
+
+// blockSchema supplies the columns of a table, without the timestamp.
+type blockSchema interface {
+	// Latest returns the newest schema version and its columns.
+	Latest() (version uint32, columns []sql.Column)
+	// ColumnsAt returns the columns of a schema version.
+	ColumnsAt(version uint32) ([]sql.Column, error)
+}
+
+// Latest returns s.Version and s.Live(). It implements block.Schema.
+func (s *Schema) Latest() (version uint32, columns []sql.Column) { return s.Version, s.Live() }
+
+// parseDirectory decodes the directory of a block that is not in the one-row form. columns are those of
+// its schema version. The result is valid until b is used again.
+func (b *blockDecoder) parseDirectory(h *blockHeader, columns []sql.Column) ([]columnHeader, error) {
+	err := b.dir.parse(h, columns)
+	return b.dir.columns, err
+}
+
+// expandedBytes returns the length of the texts that the dictionaries of the last decoded block expanded to.
+func (b *blockDecoder) expandedBytes() int { return b.unpacked }

@@ -336,9 +336,10 @@ func resize[T any](s []T, n int) []T {
 	return s[:n]
 }
 
-// aggregatesMatch reports whether a directory entry has the aggregates of the decoded column, or
-// none. Queries use either, depending on how a replica has merged its blocks.
-func (b *blockDecoder) aggregatesMatch(c *columnHeader, v *sql.Values) bool {
+// aggregatesMatch reports whether column i of the last decoded block stores the aggregates of v,
+// or none. Queries use either, depending on how a replica has merged its blocks.
+func (b *blockDecoder) aggregatesMatch(i int, v *sql.Values) bool {
+	c := &b.dir.columns[i]
 	if !c.hasAggregates {
 		return true
 	}

@@ -22,7 +22,6 @@ type encoder struct {
 	floats    []float64
 	directory []byte
 	bodies    []byte
-	block     []byte           // buffer for callers that split rows into several blocks
 	dictIndex map[string]int64 // dictionary index of each text
 }
 

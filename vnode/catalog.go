@@ -99,7 +99,7 @@ func (c *catalog) stable(name string) *Stable {
 
 // addStable adds a new super table, or restores one from the trash. It returns the children whose
 // names are now in use, sorted by id. The caller moves them to the trash.
-func (c *catalog) addStable(s *Stable) (displaced []*Table) {
+func (c catalogEditor) addStable(s *Stable) (displaced []*Table) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.trash, s.id)
@@ -126,8 +126,7 @@ func (c *catalog) inUseLocked(name string) bool {
 }
 
 // NamesInUse returns how many children of a super table in the trash have a name that is in use again.
-func (v *Vnode) NamesInUse(s *Stable) (n int) {
-	c := v.current.Load().catalog
+func (c *catalog) NamesInUse(s *Stable) (n int) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, of := range s.unnamed {
@@ -147,7 +146,7 @@ func (c *catalog) claimLocked(name string) {
 }
 
 // putTable adds a table, replaces the table with the same id, or restores it from the trash.
-func (c *catalog) putTable(t *Table) {
+func (c catalogEditor) putTable(t *Table) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.trash, t.id)
@@ -229,8 +228,7 @@ func (v *Vnode) Children(s *Stable) []*Table {
 }
 
 // Stables returns all super tables, sorted by name.
-func (v *Vnode) Stables() []*Stable {
-	c := v.current.Load().catalog
+func (c *catalog) Stables() []*Stable {
 	c.mu.RLock()
 	list := slices.Collect(maps.Values(c.stables))
 	c.mu.RUnlock()
@@ -239,8 +237,7 @@ func (v *Vnode) Stables() []*Stable {
 }
 
 // Counts returns the number of tables and of super tables, excluding the trash.
-func (v *Vnode) Counts() (tables, stables int) {
-	c := v.current.Load().catalog
+func (c *catalog) Counts() (tables, stables int) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, s := range c.stables {
@@ -248,3 +245,45 @@ func (v *Vnode) Counts() (tables, stables int) {
 	}
 	return tables + c.plain, len(c.stables)
 }
+
+// catalogEditor is a Catalog with the methods that change it. Only Apply uses one.
+type catalogEditor struct{ *catalog }
+
+// lookup is like tableOf, but takes no lock, because no other goroutine changes the catalog.
+func (c catalogEditor) lookup(of objectID) *Table { return visible(c.byID[of]) }
+
+// trashedByID returns the trash entry of a table or super table, or nil.
+func (c catalogEditor) trashedByID(of objectID) *Trashed { return c.trash[of] }
+
+// noteRemoval advances removalCount, which invalidates the caches of tables.
+func (c catalogEditor) noteRemoval() { c.removals.Add(1) }
+
+// removalCount changes whenever a table is hidden or replaced, or a drop record changes.
+func (c *catalog) removalCount() uint64 { return c.removals.Load() }
+
+// stableItems lists the super tables, live or in the trash. The caller holds the store's lock.
+func (c *catalog) stableItems() (list []item) {
+	for of, s := range c.stablesByID() {
+		list = append(list, item{stable: s, schema: s.Schema(), under: c.trash[of]})
+	}
+	return list
+}
+
+// hasOrphans reports whether a child of a purged super table still has records. The caller holds the store's lock.
+func (c *catalog) hasOrphans() bool {
+	return slices.ContainsFunc(c.orphans, func(set map[objectID]*Table) bool { return len(set) > 0 })
+}
+
+// storedChildren returns the children of s, even if s is in the trash. The caller holds the store's lock.
+func (c *catalog) storedChildren(s *Stable) []*Table {
+	return slices.Collect(maps.Values(c.children[s.id]))
+}
+
+// NamesInUse returns how many children of a super table in the trash have a name that is in use again.
+func (v *Vnode) NamesInUse(s *Stable) (n int) { return v.current.Load().catalog.NamesInUse(s) }
+
+// Stables returns all super tables, sorted by name.
+func (v *Vnode) Stables() []*Stable { return v.current.Load().catalog.Stables() }
+
+// Counts returns the number of tables and of super tables, excluding the trash.
+func (v *Vnode) Counts() (tables, stables int) { return v.current.Load().catalog.Counts() }

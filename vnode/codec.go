@@ -103,3 +103,15 @@ func decodeValues(d *unpack.Reader, limit int) []sql.Value {
 	}
 	return values
 }
+
+// The limits of a table.
+const (
+	// MaxColumns limits the columns of a table, including the timestamp.
+	MaxColumns = 4096
+	// MaxTags bounds the tags of a super table.
+	MaxTags = 128
+	// MaxNameBytes bounds every name.
+	MaxNameBytes = 192
+	// maxTagBytes limits the total size of the tag values of one table.
+	maxTagBytes = 16 << 10
+)

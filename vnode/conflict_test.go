@@ -95,13 +95,12 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	a.run(pump(2, 2, 2), partial, insertInto("own", 2, 2, 2))
 	b.run(insertInto("own", 3, 3, 3))
 	to := a.sink(b)
-	batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
+	batch, err := Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	x := &translation{deliveryState: &deliveryState{state: b.current.Load(), pipeBatch: decodePipeBatch(new(unpack.Checked(batch.Payloads[0][0].Bytes)))}}
-	view, err := x.findTables()
+	targets, view, err := b.current.Load().findDestinations(decodePipeBatch(new(unpack.Checked(batch.Payloads[0][0].Bytes))), false, true)
 	b.must(err)
 	defer view.Close()
-	for _, to := range x.targets {
+	for _, to := range targets {
 		if read := to.written != 0; read != (to.table.Name == "own") {
 			t.Errorf("table %s is read: %t", to.table.Name, read)
 		}
@@ -131,7 +130,7 @@ func TestBatchWithUnquotableNameIsRejected(t *testing.T) {
 		a.run(CreateStable{Name: "super", Columns: tableColumns(intColumn("column"), intColumn("v")), Tags: createPumps.Tags}, createSensor("table"),
 			Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: "v"}, NewName: "renamed"}})
 		to := a.sink(b)
-		batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
+		batch, err := Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 		a.must(err)
 		payload := &batch.Payloads[0][0].Bytes
 		(*payload)[bytes.LastIndex(*payload, []byte(name))] = '`'

@@ -266,17 +266,17 @@ func (r *reader) decodeRun(x run, take func(run) error) error {
 
 // decodeReceived decodes a block that is not in the store. The caller has measured it, and
 // releases the cursor, also after an error.
-func (r *reader) decodeReceived(b *shippedBlock) (c *cursor, err error) {
+func (r *reader) decodeReceived(h *blockHeader, newest version) (c *cursor, err error) {
 	c = r.acquire()
-	c.Block, c.header = store.Block{First: b.header.first, HLCTime: b.newest.hlcTime, Origin: b.newest.origin}, b.header
-	if c.from, err = r.planOf(b.header.schema); err != nil {
+	c.Block, c.header = store.Block{First: h.first, HLCTime: newest.hlcTime, Origin: newest.origin}, *h
+	if c.from, err = r.planOf(h.schema); err != nil {
 		return c, err
 	}
-	if err := r.decodeAs(c, c.from.want); err != nil || b.header.oneRow {
+	if err := r.decodeAs(c, c.from.want); err != nil || h.oneRow {
 		return c, err
 	}
 	for j, place := range c.from.want.from {
-		if place >= 0 && !r.dec.aggregatesMatch(&r.dec.dir.columns[place], &c.rows.Columns[j]) {
+		if place >= 0 && !r.dec.aggregatesMatch(place, &c.rows.Columns[j]) {
 			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.rows.Columns[j].Name)
 		}
 	}
@@ -333,3 +333,18 @@ func (r *reader) combine(c, newest *cursor, sources []*cursor, deletedUpTo versi
 		}
 	}
 }
+
+// receivedValues estimates the memory, in values, that the last decodeReceived has used. c is its
+// result, and size is the length of the block.
+func (r *reader) receivedValues(c *cursor, size int) int {
+	return r.values(c) + (r.dec.expandedBytes()+size)/8 + 16*len(c.from.columns)
+}
+
+// plain reports whether the blocks of a schema version have exactly the wanted columns, in their order.
+func (r *reader) plain(schema uint32) bool {
+	p, err := r.planOf(schema)
+	return err == nil && p.plain()
+}
+
+// plain reports whether a result of decodeReceived was encoded with exactly the wanted columns, in their order.
+func (c *cursor) plain() bool { return c.from.plain() }

@@ -43,7 +43,12 @@ func (r firstOutcome) Place() dedup.Position { return dedup.Position(r.pos) }
 // Outcome returns the result of a statement that this replica has recently applied (R46). It
 // returns false if the statement is not in the dedup window or was refused.
 func (v *Vnode) Outcome(stmtID StatementID) (Result, bool) {
-	r, ok := v.current.Load().dedup.Seen(stmtID, math.MaxUint64, 0)
+	return v.current.Load().firstResult(stmtID)
+}
+
+// firstResult returns the result of a statement in the dedup window, unless it was refused.
+func (s *View) firstResult(stmtID StatementID) (Result, bool) {
+	r, ok := s.dedup.Seen(stmtID, math.MaxUint64, 0)
 	return r.result(), ok && r.fault == faultNone
 }
 

@@ -49,8 +49,7 @@ func (v *Vnode) Count(ctx context.Context, op Delete) (rows int64, err error) {
 	req := AggregateRequest{Table: op.Table, Tables: op.Tables, Range: op.Range}
 	groups, err := v.Aggregate(ctx, req)
 	if errors.Is(err, ErrDamaged) { // DELETE must work on damaged ranges: it is how they are cleared
-		req.ignoreDamage = true
-		groups, err = v.Aggregate(ctx, req)
+		groups, err = v.aggregate(ctx, req, true)
 	}
 	for _, g := range groups {
 		for _, w := range g.Windows {
@@ -97,7 +96,7 @@ func (v *Vnode) deleteInParts(ctx context.Context, op Delete) (rest Delete, err 
 	for ; len(op.tableIDs) > deleteTablesPerEntry && err == nil; op.tableIDs = op.tableIDs[deleteTablesPerEntry:] {
 		part := op
 		part.tableIDs, part.more = op.tableIDs[:deleteTablesPerEntry], true
-		_, err = v.propose(ctx, opDelete, part.append(nil))
+		_, err = v.Propose(ctx, opDelete, part.append(nil))
 	}
 	return op, err
 }

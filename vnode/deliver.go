@@ -102,30 +102,21 @@ func (c changedTables) report(audit func(action string, tables []string)) {
 // changed definitions, and then stores the rows together with the stream checkpoint. It is safe
 // to retry. In addition to the errors of Write, it returns ErrStaleDelivery, ErrUndescribed,
 // ErrAhead, ErrCatalogFull and *ConflictError.
-func (v *Vnode) Deliver(ctx context.Context, d Delivery, r DeliverOptions) (DeliveryResult, error) {
-	if err := v.batcher.notLeader(); err != nil {
+func Deliver(ctx context.Context, v Leader, d Delivery, r DeliverOptions) (DeliveryResult, error) {
+	if err := v.CheckLeader(); err != nil {
 		return DeliveryResult{}, err
 	}
-	s, err := v.enter()
-	if err != nil {
+	in := &deliveryState{v: v, Delivery: d, DeliverOptions: r, pipeBatch: &pipeBatch{}}
+	if err := v.WithView(ctx, in.run); err != nil {
 		return DeliveryResult{}, err
-	}
-	defer s.leave()
-	ctx, done := s.withLifetime(ctx)
-	defer done()
-	in := &deliveryState{v: v, state: s, Delivery: d, DeliverOptions: r, pipeBatch: &pipeBatch{}}
-	for _, step := range []func(context.Context) error{in.open, in.stables, in.mergeTables, in.bypassLocalDeletes, in.rows} {
-		if err := step(ctx); err != nil {
-			return DeliveryResult{}, err
-		}
 	}
 	return in.done, nil
 }
 
 // deliveryState is the state of one call of Deliver.
 type deliveryState struct {
-	v     *Vnode
-	state *state
+	v     Leader
+	state *View
 	Delivery
 	DeliverOptions
 	*pipeBatch
@@ -133,19 +124,30 @@ type deliveryState struct {
 	done     DeliveryResult
 }
 
+// run performs the steps of the delivery in order.
+func (in *deliveryState) run(ctx context.Context, view *View) error {
+	in.state = view
+	for _, step := range []func(context.Context) error{in.open, in.stables, in.mergeTables, in.bypassLocalDeletes, in.rows} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // open validates the delivery, and updates the group's pipe state for it.
-func (in *deliveryState) open(ctx context.Context) error {
-	if in.v.superseded.Load() {
+func (in *deliveryState) open(ctx context.Context) (err error) {
+	if in.v.Superseded() {
 		return ErrStaleDelivery
 	}
-	if in.done.Checkpoint = in.v.StreamCheckpoint(in.Stream); in.done.Checkpoint.Count != in.Count {
+	if in.done.Checkpoint = in.state.StreamCheckpoint(in.Stream); in.done.Checkpoint.Count != in.Count {
 		return ErrStaleDelivery
 	}
 	if len(in.Omitted) > MaxClusters {
 		return unpack.Corruptf("too many omitted origins: %d", len(in.Omitted))
 	}
 	if len(in.Payload) > 0 {
-		if err := in.unpack(); err != nil {
+		if in.pipeBatch, err = in.v.AdmitBatch(in.Payload, in.Owns); err != nil {
 			return err
 		}
 	}
@@ -155,23 +157,27 @@ func (in *deliveryState) open(ctx context.Context) error {
 	return in.v.ShareRemovals(ctx, in.Piped) // a DROP of a table that arrives now must be shared
 }
 
-func (in *deliveryState) unpack() error {
-	d, x := unpack.Checked(in.Payload), in.v.newValidator()
+// AdmitBatch decodes and validates the payload of a delivery. owns reports whether a table belongs
+// to this vgroup. All later statements of this leader get larger HLC timestamps than the batch has,
+// so AdmitBatch returns ErrAhead if those are too far in the future.
+func (v *Vnode) AdmitBatch(payload []byte, owns func(table string) bool) (*pipeBatch, error) {
+	d, x := unpack.Checked(payload), v.newValidator()
 	defer x.release()
-	if in.pipeBatch = x.pipeBatch(&d); d.End() != nil {
-		return d.Err()
+	in := x.pipeBatch(&d)
+	if err := d.End(); err != nil {
+		return nil, err
 	}
 	for i := range in.tables {
-		if !in.Owns(in.tables[i].name) {
-			return unpack.Corruptf("table %s belongs to another vgroup", in.tables[i].name)
+		if !owns(in.tables[i].name) {
+			return nil, unpack.Corruptf("table %s belongs to another vgroup", in.tables[i].name)
 		}
 	}
-	newest, now := in.newest(), in.v.now()
-	if newest > in.v.Newest() && newest.Ahead(now.UnixNano()) > maxAhead {
-		return fmt.Errorf("%w: %s at the source, %s at the sink", ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+	newest, now := in.newest(), v.now()
+	if newest > v.Newest() && newest.Ahead(now.UnixNano()) > maxAhead {
+		return nil, fmt.Errorf("%w: %s at the source, %s at the sink", ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
-	in.v.batcher.raiseFloor(newest)
-	return nil
+	v.batcher.raiseFloor(newest)
+	return in, nil
 }
 
 // stables asks the mnode to apply changed definitions of super tables in all vgroups.
@@ -180,7 +186,7 @@ func (in *deliveryState) stables(ctx context.Context) error {
 		if f.name == "" {
 			continue
 		}
-		p, err := in.planStable(f)
+		p, err := in.state.planStable(f)
 		if err == nil && p.step != stepNone {
 			switch err = in.define(ctx, f, p); {
 			case errors.Is(err, ErrTableExists): // in another vgroup
@@ -188,7 +194,7 @@ func (in *deliveryState) stables(ctx context.Context) error {
 			case err != nil:
 				return err
 			default:
-				_, err = in.planStable(f) // a later step may be a conflict
+				_, err = in.state.planStable(f) // a later step may be a conflict
 			}
 		}
 		in.conflict = cmp.Or(in.conflict, err)
@@ -199,7 +205,7 @@ func (in *deliveryState) stables(ctx context.Context) error {
 // define reserves catalog memory for a super table in all vgroups, and asks the mnode to apply
 // its definition.
 func (in *deliveryState) define(ctx context.Context, f *definition, p stablePlan) error {
-	release, err := in.v.reserve(p.growth(f), true)
+	release, err := in.v.ReserveCatalog(p.growth(f), true)
 	if err != nil {
 		return err
 	}
@@ -208,12 +214,6 @@ func (in *deliveryState) define(ctx context.Context, f *definition, p stablePlan
 	changed.add(f.name, p.step, true)
 	changed.report(in.Audit)
 	return in.Define(ctx, f.name, f.append(nil))
-}
-
-func (in *deliveryState) planStable(f *definition) (stablePlan, error) {
-	in.state.store.Lock()
-	defer in.state.store.Unlock()
-	return in.state.planStableLocked(f)
 }
 
 // maxMergeRounds bounds how often the tables of a delivery are proposed. One round is enough unless
@@ -245,7 +245,7 @@ func (in *deliveryState) mergeTables(ctx context.Context) error {
 				}
 			}
 		}
-		if changes.tables.count == 0 {
+		if changes.tableCount() == 0 {
 			return conflict
 		}
 		if err := in.proposeTables(ctx, changes, growth, changed); err != nil {
@@ -257,7 +257,7 @@ func (in *deliveryState) mergeTables(ctx context.Context) error {
 
 // proposeTables reserves the growth of the catalog, and proposes the states of tables.
 func (in *deliveryState) proposeTables(ctx context.Context, changes *pipeBatchWriter, growth int64, changed changedTables) error {
-	release, err := in.v.reserve(growth, false)
+	release, err := in.v.ReserveCatalog(growth, false)
 	if err != nil {
 		return err
 	}
@@ -268,17 +268,15 @@ func (in *deliveryState) proposeTables(ctx context.Context, changes *pipeBatchWr
 
 // plan returns the next step for a table.
 func (in *deliveryState) plan(t *tableState) (tablePlan, error) {
-	in.state.store.Lock()
-	p, err := in.state.planTableLocked(t, in.state.position())
-	in.state.store.Unlock()
+	p, err := in.state.planTable(t)
 	if p.step == stepCreate {
-		err = in.v.checkSpace(CreateTable{})
+		err = in.v.CheckSpace(CreateTable{})
 	}
 	return p, err
 }
 
 func (in *deliveryState) propose(ctx context.Context, kind opKind, body []byte) error {
-	_, err := in.v.propose(ctx, kind, body)
+	_, err := in.v.Propose(ctx, kind, body)
 	return err
 }
 
@@ -286,12 +284,15 @@ func (in *deliveryState) propose(ctx context.Context, kind opKind, body []byte) 
 // statement. Otherwise a failure may leave some rows stored, and the source sends them again.
 func (in *deliveryState) rows(ctx context.Context) error {
 	var x *translation
-	err := in.state.retryAfterRepair(ctx, func() (err error) {
+	err := in.v.WithRepair(ctx, func(ctx context.Context, view *View) (err error) {
+		if view != in.state { // the earlier steps have read another state
+			return ErrReplaced
+		}
 		x, err = in.translate(ctx)
 		return err
 	})
 	if err == nil && x.Stored > 0 {
-		err = in.v.checkSpace(Insert{})
+		err = in.v.CheckSpace(Insert{})
 	}
 	if err != nil {
 		return err
@@ -299,7 +300,7 @@ func (in *deliveryState) rows(ctx context.Context) error {
 	in.done.RowCounts, in.done.Differ = x.RowCounts, x.differ
 	for i, blocks := range x.statements {
 		r := &in.done.Checkpoint
-		if r.Count, r.LastDelivery = r.Count+1, hlc.At(in.v.now()); i == len(x.statements)-1 {
+		if r.Count, r.LastDelivery = r.Count+1, hlc.At(in.v.Now()); i == len(x.statements)-1 {
 			r.Position, r.Horizon, r.Omitted = in.Position, in.Horizon, in.Omitted
 		}
 		if err := in.propose(ctx, opDeliver, append(r.append(in.Stream.key()), blocks...)); err != nil {
@@ -331,12 +332,11 @@ type conflictBuffer struct {
 	bytes int // approximate memory use
 }
 
-const (
-	// maxConflictBufferBytes is the size at which a conflictBuffer is flushed.
-	maxConflictBufferBytes = 1 << 20
-	// valueBytes is the memory of a value and its name, without text.
-	valueBytes = 64
-)
+// maxConflictBufferBytes is the size at which a conflictBuffer is flushed.
+const maxConflictBufferBytes = 1 << 20
+
+// valueBytes is the memory of a value and its name, without text.
+const valueBytes = 64
 
 // noteWrite updates t.written for a row or range tombstone with the version v.
 func (a *applier) noteWrite(t *Table, v version) {
@@ -344,7 +344,7 @@ func (a *applier) noteWrite(t *Table, v version) {
 }
 
 // writtenUpTo initializes Table.written for all tables of a newly loaded catalog.
-func (c *catalog) writtenUpTo(newest hlc.Timestamp) {
+func (c catalogEditor) writtenUpTo(newest hlc.Timestamp) {
 	for t := range c.storedLocked {
 		t.written = newest
 	}
@@ -352,7 +352,7 @@ func (c *catalog) writtenUpTo(newest hlc.Timestamp) {
 
 // countConflicts counts the conflicts among the rows of a decoded block that x.take selects.
 func (x *translation) countConflicts(ctx context.Context, c *cursor, to *destination) error {
-	times, tombstones := c.rows.Timestamps, rangeTombstonesOf(x.local.r.view.Records, to.table.series)
+	times, tombstones := c.rows.Timestamps, rangeTombstonesOf(x.records, to.table.series)
 	next := 0 // the first row that has not been checked
 	// checkUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
 	// as the last of them.
@@ -420,7 +420,7 @@ func (x *translation) flushConflicts() error {
 	if x.conflicts = (conflictBuffer{}); len(rows) == 0 {
 		return nil
 	}
-	if err := x.v.checkSpace(Insert{}); err != nil { // otherwise every refused retry would save them again
+	if err := x.v.CheckSpace(Insert{}); err != nil { // otherwise every refused retry would save them again
 		return err
 	}
 	return x.SaveConflicts(rows)

@@ -44,21 +44,27 @@ func (v *Vnode) Digest(ctx context.Context) (Digest, error) {
 }
 
 func (v *Vnode) digest(ctx context.Context) (sum Digest, err error) {
-	err = v.Export(ctx, func(ctx context.Context, e *Export) error {
-		hash := sha256.New()
-		slices.SortFunc(e.Tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
-		for _, t := range e.Tables {
-			rows, err := e.checksum(ctx, t, e.span)
-			if err != nil {
-				return fmt.Errorf("checksum of group %d: %w", v.cfg.Group, err)
-			}
-			hash.Write(unpack.AppendPrefixed(rows.append(nil), appendDefinition(nil, t, t.Schema())))
-			sum.Rows += int64(rows.rows)
-		}
-		sum.Applied, sum.Tables, sum.Sum = e.Index, len(e.Tables), [sha256.Size]byte(hash.Sum(nil))
-		return nil
+	err = v.Export(ctx, func(ctx context.Context, e *Export) (err error) {
+		sum, err = e.digest(ctx)
+		return err
 	})
 	return sum, err
+}
+
+// digest hashes the name, columns, tags and row checksum of each table. It sorts e.Tables by name.
+func (e *Export) digest(ctx context.Context) (sum Digest, _ error) {
+	hash := sha256.New()
+	slices.SortFunc(e.Tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
+	for _, t := range e.Tables {
+		rows, err := e.r.checksum(ctx, t, e.span)
+		if err != nil {
+			return sum, fmt.Errorf("checksum of group %d: %w", e.group, err)
+		}
+		hash.Write(unpack.AppendPrefixed(rows.append(nil), appendDefinition(nil, t, t.Schema())))
+		sum.Rows += int64(rows.rows)
+	}
+	sum.Applied, sum.Tables, sum.Sum = e.Index, len(e.Tables), [sha256.Size]byte(hash.Sum(nil))
+	return sum, nil
 }
 
 // appendDefinition appends the name, columns and tags of a table.
@@ -88,8 +94,8 @@ func (s *Summary) Add(o Summary) {
 // Summarize returns the summary of the next rows in a range of time. It reads about the given
 // number of bytes and advances the cursor, which starts as the zero value. Every vgroup has
 // every super table, so it counts only those for which owns returns true.
-func (v *Vnode) Summarize(ctx context.Context, at *Cursor, span Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
-	err = v.readWithRepair(ctx, func(ctx context.Context, s *state) error {
+func Summarize(ctx context.Context, v Source, at *Cursor, span Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, s *View) error {
 		sum = Summary{}
 		w := catalogScan{Cursor: *at, state: s, span: span, resyncStart: Position{math.MaxUint64, math.MaxUint64}, budget: bytes}
 		w.stable = func(s *Stable) {
@@ -110,13 +116,18 @@ func (v *Vnode) Summarize(ctx context.Context, at *Cursor, span Range, bytes int
 
 // summaryOf returns the summary of a definition. For a super table, t is nil.
 func summaryOf(ident identity, s *Schema, t *Table) Summary {
-	sum := Summary{Tables: 1}
+	return Summary{Tables: 1, Definitions: s.definitionSum(ident, t)}
+}
+
+// definitionSum returns a checksum of the identity, columns and tags of a table, which does not depend
+// on their order. It includes the tag values of t, unless that is nil.
+func (s *Schema) definitionSum(ident identity, t *Table) (sum uint64) {
 	for i, f := range s.fields() {
 		text := append(appendColumn(ident.key(), f.Column), byte(f.role))
 		if f.role == roleTag && t != nil {
 			text = appendValue(text, s.Tag(t, i-len(s.all)))
 		}
-		sum.Definitions += xxhash.Sum64(text)
+		sum += xxhash.Sum64(text)
 	}
 	return sum
 }
@@ -143,13 +154,23 @@ type rowHasher struct {
 const allVersions hlc.Timestamp = math.MaxUint64
 
 // checksum returns the row checksum of a table in a range.
-func (e *Export) checksum(ctx context.Context, t *Table, span Range) (rowSum, error) {
-	t = withCurrentSchema(t).frozen() // the hasher and the reader need the same schema
-	s := newRowHasher(t.Name, t.Schema(), allVersions)
-	err := e.runs(ctx, t, span, func(r run) error {
-		s.add(r)
+func (r *reader) checksum(ctx context.Context, t *Table, span Range) (rowSum, error) {
+	return r.checksumUpTo(ctx, withCurrentSchema(t), span, allVersions, math.MaxUint64)
+}
+
+// checksumUpTo is like Checksum, but excludes the versions after cut. It stops early once it has
+// counted more than maxRows rows.
+func (r *reader) checksumUpTo(ctx context.Context, t tableWithSchema, span Range, cut hlc.Timestamp, maxRows uint64) (rowSum, error) {
+	s := newRowHasher(t.Name, t.schema, cut)
+	err := r.runs(ctx, t.frozen(), span, func(x run) error {
+		if s.add(x); s.rows > maxRows {
+			return errStop
+		}
 		return nil
 	})
+	if errors.Is(err, errStop) {
+		err = nil
+	}
 	return s.rowSum, err
 }
 
@@ -165,17 +186,19 @@ func (x *rowHasher) add(r run) {
 	for row, versions := r.lo, &r.block.versions; row < r.hi; row++ {
 		place := mix(x.table + uint64(r.block.rows.Timestamps[row]))
 		if v := versions.at(row); v.hlcTime <= x.cut {
-			x.rows, x.sum = x.rows+1, x.sum+v.hash(place)
+			x.rows, x.sum = x.rows+1, x.sum+hashVersion(v, place)
 		}
 		for j, column := range x.columns {
 			if v := versions.cell(j, row); v != absent && v.hlcTime <= x.cut {
-				x.sum += v.hash(place + column + r.block.value(j, row))
+				x.sum += hashVersion(v, place+column+r.block.value(j, row))
 			}
 		}
 	}
 }
 
-func (v version) hash(of uint64) uint64 { return mix(mix(of+uint64(v.hlcTime)) + uint64(v.origin)) }
+func hashVersion(v version, of uint64) uint64 {
+	return mix(mix(of+uint64(v.hlcTime)) + uint64(v.origin))
+}
 
 // mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014; constants by Stafford).
 func mix(x uint64) uint64 {

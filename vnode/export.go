@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"hash"
-	"maps"
 	"slices"
 	"time"
 
@@ -34,10 +33,9 @@ type Export struct {
 	r     *reader
 	local id.Cluster
 	group id.Group
-	day   int64         // the length of a day, in the database's precision
-	span  Range         // the time range within KEEP
-	spans []Range       // the time range with rows for each of Tables; set by Days
-	cut   hlc.Timestamp // if set, runs may skip blocks that are entirely newer
+	day   int64   // the length of a day, in the database's precision
+	span  Range   // the time range within KEEP
+	spans []Range // the time range with rows for each of Tables; set by Days
 }
 
 // Export calls read with an Export that is valid until read returns. The context passed to read is
@@ -56,19 +54,9 @@ func (s *state) export(ctx context.Context, read func(context.Context, *Export) 
 	}
 	view := s.view()
 	defer view.Close()
-	at, err := readPosition(view.Records)
+	e, err := newExport(view, s.cfg.Cluster, s.cfg.Group, s.cfg.retention())
 	if err != nil {
 		return err
-	}
-	// Load the tables from the view. Those in memory may have been altered or dropped since.
-	tables, err := loadCatalog(view.Records)
-	if err != nil {
-		return err
-	}
-	e := &Export{
-		Index: at.index, HLCTime: at.hlcTime, Tables: tables.all(),
-		Stables: slices.SortedFunc(maps.Values(tables.stables), func(a, b *Stable) int { return cmp.Compare(a.Name, b.Name) }),
-		r:       newReader(view), local: s.cfg.Cluster, group: s.cfg.Group, day: int64(24 * time.Hour / s.cfg.Precision.Unit()), span: s.cfg.visibleRange(at, Range{}),
 	}
 	defer e.close()
 	err = read(ctx, e)
@@ -78,16 +66,33 @@ func (s *state) export(ctx context.Context, read func(context.Context, *Export) 
 	return err
 }
 
+// newExport returns an Export of a view that has all series of a replica. The caller closes both.
+func newExport(view *store.View, cluster id.Cluster, group id.Group, keep retention) (*Export, error) {
+	at, err := readPosition(view.Records)
+	if err != nil {
+		return nil, err
+	}
+	// Load the tables from the view. Those in memory may have been altered or dropped since.
+	tables, err := loadCatalog(view.Records)
+	if err != nil {
+		return nil, err
+	}
+	return &Export{
+		Index: at.index, HLCTime: at.hlcTime, Tables: tables.all(), Stables: tables.Stables(),
+		r: newReader(view), local: cluster, group: group, day: int64(24 * time.Hour / keep.Precision.Unit()), span: keep.visibleRange(at, Range{}),
+	}, nil
+}
+
 func (e *Export) close() { e.r.close() }
 
 // runs passes the rows of a table in a range to take, decoded and with all live columns.
-func (e *Export) runs(ctx context.Context, t *Table, span Range, take func(run) error) error {
-	e.r.wantAll(t.Schema())
-	return e.r.readTable(ctx, t, span, func(r run) error {
-		if r.whole && e.cut != 0 && r.block.Oldest > e.cut {
+func (r *reader) runs(ctx context.Context, t *Table, span Range, take func(run) error) error {
+	r.wantAll(t.Schema())
+	return r.readTable(ctx, t, span, func(x run) error {
+		if x.whole && r.cut != 0 && x.block.Oldest > r.cut {
 			return nil
 		}
-		return e.r.decodeRun(r, take)
+		return r.decodeRun(x, take)
 	})
 }
 
@@ -108,7 +113,7 @@ func (e *Export) Rows(ctx context.Context, day int64, take func(*Table, *Version
 			continue
 		}
 		b.begin(t)
-		err := e.runs(ctx, t, span, b.add)
+		err := e.r.runs(ctx, t, span, b.add)
 		if err == nil {
 			err = b.flush()
 		}
@@ -182,7 +187,7 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 	e.spans = make([]Range, len(e.Tables))
 	for i, t := range e.Tables {
 		s.begin(t, &e.spans[i])
-		err := e.runs(ctx, t, e.span, func(r run) error {
+		err := e.r.runs(ctx, t, e.span, func(r run) error {
 			s.add(r)
 			return read(readCost(r))
 		})

@@ -24,26 +24,26 @@ import (
 // this replica must have applied them. Rows are copied without decoding. Rows of a table that has
 // since been dropped are omitted; the DROP follows them in the log. Extract returns ErrGap if the
 // log does not record all changes since after.
-func (v *Vnode) Extract(after id.Index, entries []consensus.Entry, to Sink) (*Batch, error) {
-	s, err := v.enter()
+func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Batch, error) {
+	s, release, err := v.View()
 	if err != nil {
 		return nil, err
 	}
-	defer s.leave()
-	if after < s.pipesView.Load().resyncBefore { // check first: Apply may have skipped one of the entries
+	defer release()
+	if after < s.Pipes().resyncBefore { // check first: Apply may have skipped one of the entries
 		return nil, ErrGap
 	}
-	x := &extraction{batchBuilder: s.newBatchBuilder(to), own: []id.Cluster{to.Stream.Source}}
+	x := &extraction{batchBuilder: newBatchBuilder(s, to), own: []id.Cluster{to.Stream.Source}}
 	if !to.Describe {
 		x.tombstonesAfter = after
 	}
-	if s.pipesView.Load().unstored > 0 {
+	if s.Pipes().unstored > 0 {
 		records := s.records()
 		x.unstored = &records
 	}
 	for _, e := range entries {
 		if err := x.add(e); err != nil {
-			return nil, fmt.Errorf("read entry %d of group %d: %w", e.Index, v.cfg.Group, err)
+			return nil, fmt.Errorf("read entry %d of group %d: %w", e.Index, s.cfg.Group, err)
 		}
 	}
 	return x.end(after)
@@ -118,7 +118,7 @@ func (x *extraction) insert(d *unpack.Reader, own version, end objectID) {
 // receives one row. It reports whether it has consumed the table.
 func (x *extraction) singleRow(d *unpack.Reader, row *pipedBlock) bool {
 	table, block, rest := cutSingleBlock(d.Rest())
-	if block == nil || block[0]&flagOneRow == 0 {
+	if block == nil || !isOneRow(block) {
 		return false
 	}
 	at := x.Cache.find(table)

@@ -329,7 +329,7 @@ func (a *applier) withRetirements(ident identity, schema *Schema, undrop incarna
 }
 
 // dropRecordLocked returns the record of the shared drops of an identity, or zero.
-func (s *state) dropRecordLocked(ident identity) dropRecord {
+func (s *View) dropRecordLocked(ident identity) dropRecord {
 	if r := dropRecordOf(s.store.Records(), ident); s.pipes.shares(r.index) {
 		return r
 	}
@@ -337,7 +337,7 @@ func (s *state) dropRecordLocked(ident identity) dropRecord {
 }
 
 // tableTombstoneLocked returns the shared drops of an identity.
-func (s *state) tableTombstoneLocked(ident identity) tableTombstone {
+func (s *View) tableTombstoneLocked(ident identity) tableTombstone {
 	return s.dropRecordLocked(ident).tableTombstone
 }
 
@@ -372,7 +372,7 @@ func (a *applier) mergeDrop(ident identity, l tableTombstone) {
 }
 
 func (a *applier) mergeDropRecord(r dropRecord) {
-	a.state.catalog.removals.Add(1) // a TableCache holds a copy of the record
+	a.state.editor.noteRemoval() // a TableCache holds a copy of the record
 	r.index = a.index()
 	a.state.store.Set(r.key(), a.state.dropRecordLocked(r.identity).merge(r).value())
 }

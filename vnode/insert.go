@@ -39,6 +39,7 @@ type arrangement struct {
 type insertBuffers struct {
 	encoder
 	body     []byte
+	block    []byte
 	newest   map[string]int // index of the latest mention of each table name
 	mentions []mention
 	own      sql.Rows // scratch copy for a table that shares its Rows with others
@@ -58,7 +59,7 @@ func (v *Vnode) newInserter(tables []TableRows) inserter {
 	memory.body = memory.body[:0]
 	return inserter{
 		v: v, tables: tables, insertBuffers: memory,
-		oldest: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.window(v.position()),
+		oldest: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.retention().window(v.position()),
 	}
 }
 
@@ -154,7 +155,7 @@ func (in *inserter) multipleMentions(p *target, first int) error {
 		from, to := t.Span()
 		list = append(list, rows.slice(from, to, &sql.Rows{}))
 	}
-	all, err := concatRows(list, p.schema)
+	all, err := concatRows(list, p.schema.Live())
 	if err != nil {
 		return err
 	}
@@ -168,23 +169,20 @@ func (in *inserter) arrange(s *Schema, t *TableRows) (*sparseRows, error) {
 		return nil, ErrSchemaChanged
 	}
 	if in.last.of != t.Rows || in.last.by != s {
-		rows, err := arrangeRows(s, t.Rows)
+		rows, err := arrangeRows(s.Live(), t.Rows)
 		if err != nil {
 			return nil, err
 		}
 		in.last = arrangement{t.Rows, s, rows}
 	}
 	from, to := t.Span()
-	return &in.last.sparseRows, in.last.checkValues(s, from, to)
+	return &in.last.sparseRows, in.last.checkValues(s.Live(), from, to)
 }
 
 // rows sorts the rows of a table and appends them.
 func (in *inserter) rows(p *target, all sparseRows) error {
 	if p.skipNulls {
-		all.omitted = make([]sql.Bitmap, len(all.rows.Columns))
-		for i := range all.omitted {
-			all.omitted[i] = all.rows.Columns[i].Nulls
-		}
+		all.omitNulls()
 	}
 	all.sortByTime()
 	return in.blocks(p, &all, blockBoundaries(all.rows, len(p.schema.Live()), in.window))

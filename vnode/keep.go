@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -116,14 +117,14 @@ func decodeHorizon(d *unpack.Reader) (h horizon) {
 }
 
 // keep returns how long rows are visible at a log position.
-func (c *Config) keep(at position) time.Duration { return cmp.Or(at.horizon.keep, c.Keep) }
+func (c retention) keep(at position) time.Duration { return cmp.Or(at.horizon.keep, c.InitialKeep) }
 
 // retain returns how long rows stay on disk at a log position.
-func (c *Config) retain(at position) time.Duration { return cmp.Or(at.horizon.retain, c.Keep) }
+func (c retention) retain(at position) time.Duration { return cmp.Or(at.horizon.retain, c.InitialKeep) }
 
 // oldest returns the smallest timestamp that is visible at a log position, whether or not older
 // rows are still in the store.
-func (*Config) oldest(at position) int64 {
+func (retention) oldest(at position) int64 {
 	if at.horizon.keep == 0 {
 		return math.MinInt64
 	}
@@ -144,7 +145,7 @@ func (p position) retained() Range {
 // in. It is the later of horizon.oldest and the trusted time, plus in, minus KEEP.
 func (v *Vnode) Oldest(in time.Duration) int64 {
 	at := v.position()
-	return max(v.cfg.Precision.Of(v.trustedTime().Add(in-v.cfg.keep(at))), v.cfg.oldest(at))
+	return max(v.cfg.Precision.Of(v.trustedTime().Add(in-v.cfg.retention().keep(at))), v.cfg.retention().oldest(at))
 }
 
 // noteRow records that a row with timestamp ts is stored.
@@ -295,7 +296,7 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 		return nil
 	}
 	c.proposed = now
-	_, err := v.propose(ctx, opAge, appendAge(now, mode))
+	_, err := v.Propose(ctx, opAge, appendAge(now, mode))
 	return err
 }
 
@@ -354,9 +355,9 @@ func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hl
 func (v *Vnode) newestAllowed() int64 {
 	p := v.cfg.Precision
 	if v.cfg.MaxFuture == 0 {
-		return maxTimestamps[p]
+		return maxTimestamp(p)
 	}
-	return min(maxTimestamps[p], p.Of(v.now().Add(v.cfg.MaxFuture)))
+	return min(maxTimestamp(p), p.Of(v.now().Add(v.cfg.MaxFuture)))
 }
 
 // outOfRange returns the error for rows from first to last, of which some are too old or too new.
@@ -367,8 +368,16 @@ func (in *inserter) outOfRange(first, last int64) error {
 		return fmt.Errorf("%w: %d (%s) is older than KEEP allows; the oldest accepted time is %s", ErrOutOfRange, first, date(first), date(in.oldest))
 	}
 	limit := "the database supports"
-	if in.newestAllowed < maxTimestamps[cfg.Precision] {
+	if in.newestAllowed < maxTimestamp(cfg.Precision) {
 		limit = "maxFutureTime allows"
 	}
 	return fmt.Errorf("%w: %d (%s) is later than %s; the latest accepted time is %s", ErrOutOfRange, last, date(last), limit, date(in.newestAllowed))
 }
+
+// retention holds the fixed settings that, together with a log position, determine which rows have expired.
+type retention struct {
+	Precision   sql.Precision
+	InitialKeep time.Duration // the KEEP until the log sets one
+}
+
+func (c *Config) retention() retention { return retention{Precision: c.Precision, InitialKeep: c.Keep} }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // agingLeader is a leader whose clock the test controls. newAgingLeader gives it one row for each
@@ -51,7 +52,7 @@ func (a *agingLeader) advance(d time.Duration) {
 // ageTo writes a time to the log, as Age does.
 func ageTo(t *testing.T, v *Vnode, now time.Time) {
 	t.Helper()
-	_, err := v.propose(t.Context(), opAge, appendAge(hlc.At(now), ageSteady))
+	_, err := v.Propose(t.Context(), opAge, appendAge(hlc.At(now), ageSteady))
 	must(t, err)
 }
 
@@ -255,11 +256,11 @@ func TestLongerKeepAfterExpiry(t *testing.T) {
 	wantSame(t, a.Vnode, eager)
 	view := a.current.Load().view()
 	defer view.Close()
-	e := &Export{r: newReader(view)}
-	defer e.close()
-	e.r.expired = nil
-	if stored, err := e.checksum(t.Context(), a.Table("x"), Range{}.whole()); stored.rows != 11 || err != nil {
-		t.Errorf("the files have %d rows, want 11: %v", stored.rows, err)
+	source, table, stored := view.Reader(), a.Table("x"), 0
+	defer source.Close()
+	count := func(b *store.Block) error { stored += b.Rows; return nil }
+	if err := new(packer).packAll(source, table.series, table.Schema(), 1<<40, count); stored != 11 || err != nil {
+		t.Errorf("the files have %d rows, want 11: %v", stored, err)
 	}
 }
 
@@ -317,7 +318,7 @@ func TestCorrectedClockAtSink(t *testing.T) {
 	a.must(exchange(a, b))
 	ahead := 20 * 365 * 24 * time.Hour
 	b.now = func() time.Time { return b.clock.Add(ahead) }
-	_, err := b.propose(t.Context(), opAge, appendAge(hlc.At(b.now()), ageJump))
+	_, err := b.Propose(t.Context(), opAge, appendAge(hlc.At(b.now()), ageJump))
 	must(t, err)
 	a.run(pump(1, 2, 2))
 	a.must(exchange(a, b))

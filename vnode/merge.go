@@ -190,14 +190,14 @@ type tablePlan struct {
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
 // returns true for the definition of a plain table.
-func (s *state) hasStableLocked(f *definition) bool {
+func (s *View) hasStableLocked(f *definition) bool {
 	own := s.catalog.stable(f.name)
 	return f.name == "" || own != nil && f.live(s.tableTombstoneLocked(f.identity()), own)
 }
 
 // liveLocked reports whether a delivered table should be visible here: it exists at the source,
 // last admits it, and its super table is visible. own is the local table, or nil.
-func (s *state) liveLocked(in *tableState, last tableTombstone, own *Table) bool {
+func (s *View) liveLocked(in *tableState, last tableTombstone, own *Table) bool {
 	var here incarnation
 	if own != nil {
 		here = own.incarnation
@@ -207,7 +207,7 @@ func (s *state) liveLocked(in *tableState, last tableTombstone, own *Table) bool
 
 // planTableLocked returns the next step for merging in. It returns a *ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
-func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) {
+func (s *View) planTableLocked(in *tableState, at position) (tablePlan, error) {
 	known, sameName := s.tableTombstoneLocked(in.identity()), s.catalog.table(in.name)
 	p := tablePlan{last: known.merge(in.tableTombstone), work: in.decodedBytes()}
 	if sameName != nil && sameName.identity() == in.identity() {
@@ -234,7 +234,7 @@ func (s *state) planTableLocked(in *tableState, at position) (tablePlan, error) 
 	return p, nil
 }
 
-func (s *state) planMergeLocked(p tablePlan, in *tableState, at position) (_ tablePlan, err error) {
+func (s *View) planMergeLocked(p tablePlan, in *tableState, at position) (_ tablePlan, err error) {
 	if schema := p.own.Schema(); p.own.Stable == nil {
 		if p.schemaMerge, err = schema.merge(in.name, in.def.schema); err != nil {
 			return p, err
@@ -354,7 +354,7 @@ func (a *applier) storeTags(t *Table, tags []tagState) {
 	for i, tag := range tags {
 		next.values[s.slot(i)], next.versions[s.slot(i)] = tag.Value, tag.set
 	}
-	t.tags.Store(next)
+	t.setTags(next)
 }
 
 // applyMerge applies a plan with stepMerge.
@@ -364,7 +364,7 @@ func (a *applier) applyMerge(in *tableState, p tablePlan) {
 		t = t.clone()
 		if t.incarnation = merged; p.next != nil {
 			p.next.changed = a.pos
-			t.schema.Store(p.next)
+			t.setSchema(p.next)
 		}
 		if p.tags != nil {
 			a.storeTags(t, p.tags)
@@ -478,7 +478,7 @@ func (f *definition) live(last tableTombstone, own *Stable) bool {
 
 // planStableLocked returns the next step for merging in. It returns a *ConflictError if the name
 // belongs to a table or the schemas conflict.
-func (s *state) planStableLocked(in *definition) (p stablePlan, err error) {
+func (s *View) planStableLocked(in *definition) (p stablePlan, err error) {
 	known := s.tableTombstoneLocked(in.identity())
 	p.own, p.last = s.catalog.stable(in.name), known.merge(in.tableTombstone)
 	switch t := s.catalog.table(in.name); {
@@ -564,4 +564,10 @@ func (a *applier) createRemoteStable(in *definition, grace Grace) {
 		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.tableTombstoneLocked(child.identity()).at)
 	}
 	a.showUndroppedChildren(drops)
+}
+
+// hasDroppedColumnOf reports whether s has dropped a column that another cluster's schema still has.
+func (s *Schema) hasDroppedColumnOf(remote *Schema) bool {
+	dropped := func(f field) bool { return f.role == roleColumn && f.Name == "" }
+	return len(s.naming.retired) > 0 && slices.ContainsFunc(s.naming.retired.resolve(remote.fields()), dropped)
 }

@@ -4,14 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file adds DELETE, ALTER and KEEP to the model.
@@ -113,16 +110,19 @@ func (g *generator) delete() {
 
 // deliverTombstone simulates a pipe that delivers an older DELETE of some tables.
 func (g *generator) deliverTombstone(tables []string, e rangeTombstone) {
-	x := g.v.current.Load().newBatchBuilder(Sink{Applied: []id.Index{0}})
-	for _, name := range tables {
-		x.describe(0, withCurrentSchema(g.v.Table(name)), math.MaxUint64)
-	}
+	s := g.v.current.Load()
 	var p pipeBatchWriter
-	for _, t := range decodePipeBatch(new(unpack.Checked(x.writerFor(0).append(nil)))).tables {
+	for _, name := range tables {
+		table := g.v.Table(name)
+		def := &definition{schema: table.Schema()}
+		if table.Stable != nil {
+			def.name, def.tableTombstone = table.Stable.Name, s.tableTombstone(table.Stable.identity())
+		}
+		t := s.tableState(table, def)
 		t.tombstones = rangeTombstones{e}
 		p.add(&t)
 	}
-	if _, err := g.v.propose(g.t.Context(), opMergeTables, p.append(appendGrace(nil, Grace{}))); err != nil {
+	if _, err := g.v.Propose(g.t.Context(), opMergeTables, p.append(appendGrace(nil, Grace{}))); err != nil {
 		g.t.Fatal(err)
 	}
 }
@@ -217,7 +217,7 @@ func (g *generator) age() {
 	}
 	g.aged = max(g.aged, 30*time.Second) + time.Duration(g.rng.IntN(3000))*time.Millisecond
 	write(g.t, g.v, SetKeep{Keep: keep})
-	_, err := g.v.propose(g.t.Context(), opAge, appendAge(hlc.At(testNow.Add(g.aged)), ageSteady))
+	_, err := g.v.Propose(g.t.Context(), opAge, appendAge(hlc.At(testNow.Add(g.aged)), ageSteady))
 	must(g.t, err)
 	g.oldest = testNow.Add(g.aged - keep).UnixMilli()
 	g.expired = max(g.expired, g.oldest)

@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -352,6 +353,17 @@ func firstDifference(got, want []string) int {
 	return -1
 }
 
+// minMaxFirstLast returns those four aggregates of values, or NULLs if there are no values.
+func minMaxFirstLast(values []sql.Value) [4]sql.Value {
+	if len(values) == 0 {
+		return [4]sql.Value{}
+	}
+	order := func(a, b sql.Value) int {
+		return cmp.Or(cmp.Compare(a.Int, b.Int), cmp.Compare(a.Float, b.Float), cmp.Compare(a.Text, b.Text))
+	}
+	return [4]sql.Value{slices.MinFunc(values, order), slices.MaxFunc(values, order), values[0], values[len(values)-1]}
+}
+
 func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 	g.t.Helper()
 	columns := g.columnsOf(name)
@@ -376,7 +388,7 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 	if request.GroupRows != nil {
 		groups = g.mergeRowGroups(groups)
 	}
-	want := map[int64]*Window{}
+	want, values := map[int64]*Window{}, map[*Aggregate][]sql.Value{}
 	for _, ts := range slices.Sorted(maps.Keys(g.tables[name])) {
 		if ts < span.From || ts >= span.To {
 			continue
@@ -384,18 +396,18 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 		start, end := window(ts)
 		w := want[start]
 		if w == nil {
-			w = &Window{Start: start, End: end, Columns: make([]Aggregate, len(columns))}
+			w = &Window{Start: start, End: end, First: ts, Columns: make([]Aggregate, len(columns))}
 			want[start] = w
 		}
-		w.add(1, ts, ts)
+		w.Rows, w.Last = w.Rows+1, ts
 		for j, c := range columns {
 			x := g.tables[name][ts].values[c.Name]
 			if x.IsNull() {
 				continue
 			}
-			one := Aggregate{Type: c.Type, Count: 1, FirstTime: ts, LastTime: ts, SumInt: x.Int, SumFloat: x.Float, min: scalar{x.Int, x.Float, x.Text}}
-			one.max, one.first, one.last = one.min, one.min, one.min
-			w.Columns[j].Merge(&one)
+			a := &w.Columns[j]
+			a.Count, a.SumInt, a.SumFloat = a.Count+1, a.SumInt+x.Int, a.SumFloat+x.Float
+			values[a] = append(values[a], sql.Value{Type: c.Type, Int: x.Int, Float: x.Float, Text: x.Text})
 		}
 	}
 	got := 0
@@ -408,9 +420,9 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 			}
 			for j := range columns {
 				a, b := &w.Columns[j], &o.Columns[j]
-				if a.Count != b.Count || a.Min() != b.Min() || a.Max() != b.Max() || a.First() != b.First() || a.Last() != b.Last() ||
+				if a.Count != b.Count || [4]sql.Value{a.Min(), a.Max(), a.First(), a.Last()} != minMaxFirstLast(values[b]) ||
 					columns[j].Type == sql.TypeBigInt && a.SumInt != b.SumInt || math.Abs(a.SumFloat-b.SumFloat) > 1e-6 {
-					g.t.Fatalf("table %s window %d column %s: got %+v, want %+v", name, w.Start, columns[j].Name, *a, *b)
+					g.t.Fatalf("table %s window %d column %s: got %+v, want the aggregate of %v", name, w.Start, columns[j].Name, *a, values[b])
 				}
 			}
 		}

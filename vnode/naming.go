@@ -104,8 +104,9 @@ func (n *naming) set(name string, i incarnation) {
 	n.later[name] = i
 }
 
-// namingAfter returns the naming of a schema after a valid alteration.
-func (s *Schema) namingAfter(x sql.Alteration, when Date) naming {
+// namingAfter returns the naming of a schema after a valid alteration at the time now. If shared is
+// true, a DROP or RENAME leaves a retirement.
+func (s *Schema) namingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) naming {
 	if x.Action == sql.AlterModify {
 		return s.naming
 	}
@@ -113,7 +114,7 @@ func (s *Schema) namingAfter(x sql.Alteration, when Date) naming {
 	if x.Action == sql.AlterAdd {
 		newName = x.Column.Name
 	}
-	next := incarnation{since: max(when.HLCTime, s.naming.newest()+1)}
+	next := incarnation{since: max(now, s.naming.newest()+1)}
 	for _, r := range n.retired {
 		if r.Name == newName {
 			next.generation = r.next.since
@@ -122,7 +123,7 @@ func (s *Schema) namingAfter(x sql.Alteration, when Date) naming {
 	for _, f := range s.fields() {
 		if f.Name != x.Column.Name {
 			n.set(f.Name, f.incarnation)
-		} else if when.Piped {
+		} else if shared {
 			n.retired = append(slices.Clone(n.retired), retirement{f, newName, next})
 		}
 	}
@@ -258,3 +259,6 @@ func decodeNaming(d *unpack.Reader, s *Schema) {
 	n.retired = slices.Compact(n.retired)
 	s.naming = n
 }
+
+// MaxClusters limits the clusters that pipes connect, and so every list of clusters in a delivery.
+const MaxClusters = 256

@@ -48,7 +48,7 @@ func TestNumbered(t *testing.T) {
 		if _, err := checkpoint(v); err != nil {
 			t.Fatal(err)
 		}
-		write(t, v, stable("other", 4+n, 4+n).ifNotExists())
+		write(t, v, ifNotExists(stable("other", 4+n, 4+n)))
 	}
 	if n := countKeys(t, v, keyExecuted); n > 3 {
 		t.Errorf("got %d records of numbered statements, want at most 3", n)
@@ -70,7 +70,7 @@ func TestNumbered(t *testing.T) {
 	}
 }
 
-func (c CreateStable) ifNotExists() CreateStable {
+func ifNotExists(c CreateStable) CreateStable {
 	c.IfNotExists = true
 	return c
 }

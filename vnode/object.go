@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -162,7 +163,7 @@ func newTable(of objectID, o *object, stable *Stable) *Table {
 
 // addObject adds the table or super table of a record to the catalog and returns it. under is
 // the super table of a child.
-func (c *catalog) addObject(of objectID, o *object, under *Stable) (s *Stable, t *Table) {
+func (c catalogEditor) addObject(of objectID, o *object, under *Stable) (s *Stable, t *Table) {
 	if o.kind == objectStable {
 		s = newStable(of, o)
 	} else {
@@ -181,8 +182,8 @@ func (c *catalog) addObject(of objectID, o *object, under *Stable) (s *Stable, t
 }
 
 // loadCatalog builds the catalog from the records of a store.
-func loadCatalog(records store.Records) (*catalog, error) {
-	c, stables := newCatalog(), map[objectID]*Stable{}
+func loadCatalog(records store.Records) (catalogEditor, error) {
+	c, stables := catalogEditor{newCatalog()}, map[objectID]*Stable{}
 	c.orphans = []map[objectID]*Table{{}}
 	err := walkObjects(records, []byte{keyObject}, func(of objectID, value []byte) error {
 		o, err := parseObject(value)
@@ -200,7 +201,7 @@ func loadCatalog(records store.Records) (*catalog, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return catalogEditor{}, err
 	}
 	return c, walkSeries(records, []byte{keySeries}, func(table objectID, series store.Series) {
 		if t := c.stored(table); t != nil {
@@ -247,7 +248,9 @@ func walkObjects(records store.Records, prefix []byte, do func(of objectID, valu
 	})
 }
 
+var errFound = errors.New("record found")
+
 // hasAny reports whether any record has the given key prefix.
 func hasAny(records store.Records, prefix byte) bool {
-	return records.Walk([]byte{prefix}, func(_, _ []byte) error { return errStop }) != nil
+	return records.Walk([]byte{prefix}, func(_, _ []byte) error { return errFound }) != nil
 }

@@ -25,6 +25,7 @@ type builder struct {
 	rows     *sql.Rows
 	versions rowVersions
 	enc      encoder
+	encoded  []byte       // the last block that enc has encoded
 	dec      blockDecoder // measures the blocks
 }
 
@@ -86,9 +87,9 @@ func (b *builder) flush() error {
 	for i, hi := range at[1:] {
 		lo := at[i]
 		own, oldest := b.versions.slice(lo, hi)
-		b.enc.block = b.enc.appendBlock(b.enc.block[:0], b.rows, lo, hi, b.schema.Version, &own)
+		b.encoded = b.enc.appendBlock(b.encoded[:0], b.rows, lo, hi, b.schema.Version, &own)
 		var err error
-		if hi-lo == 1 && len(b.enc.block) > maxBlockBytes {
+		if hi-lo == 1 && len(b.encoded) > maxBlockBytes {
 			err = b.emitSplitRow(lo)
 		} else {
 			err = b.emitBlock(lo, hi, own.all, oldest)
@@ -104,8 +105,8 @@ func (b *builder) flush() error {
 func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Timestamp) error {
 	b.block = store.Block{
 		Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
-		HLCTime: newest.hlcTime, Origin: newest.origin, Oldest: oldest, Size: len(b.enc.block), Data: b.enc.block,
-		Decoded: b.dec.sizeOf(b.enc.block, b.schema),
+		HLCTime: newest.hlcTime, Origin: newest.origin, Oldest: oldest, Size: len(b.encoded), Data: b.encoded,
+		Decoded: b.dec.sizeOf(b.encoded, b.schema),
 	}
 	return b.emit(&b.block)
 }
@@ -115,7 +116,7 @@ func (b *builder) emitBlock(lo, hi int, newest version, oldest hlc.Timestamp) er
 func (b *builder) emitSplitRow(row int) error {
 	emit := func(columns []sql.Values, place int, v version) error {
 		p := sparseRows{rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, indexes: []int{place}}
-		b.enc.block = appendOneRow(b.enc.block[:0], &p, len(b.rows.Columns), row, b.schema.Version)
+		b.encoded = appendOneRow(b.encoded[:0], &p, len(b.rows.Columns), row, b.schema.Version)
 		return b.emitBlock(row, row+1, v, v.hlcTime)
 	}
 	err := emit(nil, 0, b.versions.at(row))
@@ -139,7 +140,7 @@ func (p *packer) pack(from seriesFeed, schema *Schema, span Range, emit func(*st
 	p.b.begin(from.of, schema, emit)
 	single, origin := from.source.SingleRows(from.of)
 	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
-		len(from.tombstones.overlapping(single[0].Time, single[n-1].Time)) == 0 && p.b.addSingle(single, origin) {
+		len(from.tombstones.overlapping(single[0].Time, single[n-1].Time)) == 0 && decodePlainRows(p.b.rows, &p.b.versions, single, schema.Version, origin) {
 		return p.b.flush()
 	}
 	if err := p.r.readSeries(from, span, p.add); err != nil {
@@ -187,7 +188,8 @@ type storeCatalog struct {
 	tombstones rangeTombstones
 }
 
-func (c *Config) storeCatalog(records store.Records) (store.Catalog, error) {
+// newStoreCatalog returns the store.Catalog for a flush or compaction of the given records.
+func newStoreCatalog(c retention, records store.Records) (store.Catalog, error) {
 	at, err := readPosition(records)
 	if err != nil {
 		return nil, err
@@ -247,4 +249,10 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 		return err
 	}
 	return s.pack(seriesFeed{source: r, of: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
+}
+
+// packAll emits all rows that r has of a series, in blocks that span at most width. It ignores tombstones.
+func (p *packer) packAll(r *store.Reader, of store.Series, schema *Schema, width int64, emit func(*store.Block) error) error {
+	p.b.width = width
+	return p.pack(seriesFeed{source: r, of: of}, schema, Range{}.whole(), emit)
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
-	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -81,11 +80,19 @@ func (t tagState) newerThan(o tagState) bool {
 	return t.set.newerThan(o.set) || t.set == o.set && t.Value != o.Value && bytes.Compare(appendValue(nil, t.Value), appendValue(nil, o.Value)) > 0
 }
 
-// rangeChecksum is the row checksum of a time range of a table.
+// rangeChecksum is the row checksum of a time range of a table. Resyncs and splits send it for comparison.
 type rangeChecksum struct {
-	table int
+	table uint64 // in a pipe, an index into the batch's tables; in a split, the ID in the successor
 	Range
 	rowSum
+}
+
+func (c rangeChecksum) append(dst []byte) []byte {
+	return c.rowSum.append(binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, c.table), c.From), c.To))
+}
+
+func decodeRangeChecksum(d *unpack.Reader) rangeChecksum {
+	return rangeChecksum{d.Uvarint(), Range{d.Varint(), d.Varint()}, rowSum{d.Uvarint(), d.BigUint64()}}
 }
 
 func (f *definition) append(dst []byte) []byte {
@@ -168,12 +175,11 @@ func decodePipeBatch(d *unpack.Reader) *pipeBatch {
 		}
 		return int(n)
 	}
-	withRows := func(table uint64) int {
+	checkHasSchema := func(table uint64) {
 		n := below(table, len(p.tables))
 		if d.Err() == nil && p.tables[n].def.schema == nil {
 			d.Invalid("rows of a table without a schema")
 		}
-		return n
 	}
 	count := func(bytes int) {
 		p.decodedBytes += bytes
@@ -190,11 +196,13 @@ func decodePipeBatch(d *unpack.Reader) *pipeBatch {
 		}
 	}
 	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		p.checksums = append(p.checksums, rangeChecksum{withRows(d.Uvarint()), Range{d.Varint(), d.Varint()}, rowSum{d.Uvarint(), d.BigUint64()}})
+		c := decodeRangeChecksum(d)
+		checkHasSchema(c.table)
+		p.checksums = append(p.checksums, c)
 	}
 	p.blocks, p.oldest = d.Rest(), math.MaxUint64
 	for b := (pipedBlock{}); decodePipedBytes(d, &b); {
-		if withRows(uint64(b.table)); d.Err() == nil {
+		if checkHasSchema(uint64(b.table)); d.Err() == nil {
 			p.newestRow, p.oldest = max(p.newestRow, b.newest.hlcTime), min(p.oldest, b.earliest())
 		}
 	}
@@ -219,9 +227,11 @@ func (p *pipeBatch) newest() hlc.Timestamp {
 	return newest
 }
 
-// stateLocked returns the state that a pipe ships for t, with all its shared range tombstones.
+// tableState returns the state that a pipe ships for t, with all its shared range tombstones.
 // def holds the schema of t.
-func (s *state) stateLocked(t *Table, def *definition) tableState {
+func (s *View) tableState(t *Table, def *definition) tableState {
+	s.store.Lock()
+	defer s.store.Unlock()
 	records := s.store.Records()
 	return tableState{
 		name: t.Name, def: def, incarnation: t.incarnation, described: true, tableTombstone: s.tableTombstoneLocked(t.identity()),
@@ -230,10 +240,10 @@ func (s *state) stateLocked(t *Table, def *definition) tableState {
 }
 
 // tagStates returns the values of a table's tags with their versions, in the order of a schema.
-func (s *state) tagStates(t *Table, schema *Schema) (tags []tagState) {
+func (s *View) tagStates(t *Table, schema *Schema) (tags []tagState) {
 	for i := range schema.tags {
 		tag := tagState{Value: schema.Tag(t, i)}
-		if versions, slot := t.tags.Load().versions, schema.slot(i); slot < len(versions) {
+		if versions, slot := t.tagValues().versions, schema.slot(i); slot < len(versions) {
 			tag.set = versions[slot]
 		}
 		if tag.set == absent && !tag.IsNull() {
@@ -249,31 +259,18 @@ type pipeBatchWriter struct {
 	definitions, tables, checksums, blocks section
 
 	numbers      map[*definition]int
-	ranges       []RowRange
 	last         blockChain
 	decodedBytes int // as counted by the sink's validator
 
-	serial uint64   // unique among the writers of a TableCache
-	child  struct { // cache for the last child that was added by name only
-		schema     *Schema
-		definition int
-	}
 }
 
-// pipeBatchWriterPool pools empty writers for their buffers.
-var pipeBatchWriterPool = sync.Pool{New: func() any { return &pipeBatchWriter{} }}
-
-func newPipeBatchWriter(serial uint64) *pipeBatchWriter {
-	p := pipeBatchWriterPool.Get().(*pipeBatchWriter)
-	p.serial = serial
-	return p
-}
-
-// release returns p to the pool. The caller must not use p afterwards.
-func (p *pipeBatchWriter) release() {
+// reset empties the writer, and keeps its largest buffers.
+func (p *pipeBatchWriter) reset() {
 	*p = pipeBatchWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
-	pipeBatchWriterPool.Put(p)
 }
+
+// tableCount returns the number of tables that were added.
+func (p *pipeBatchWriter) tableCount() int { return p.tables.count }
 
 // section is one encoded list of a pipeBatch.
 type section struct {
@@ -327,15 +324,13 @@ func (p *pipeBatchWriter) add(t *tableState) int {
 }
 
 // addName is like add for a child table that is not described. See tableState.described.
-func (p *pipeBatchWriter) addName(definition int, child *cachedTable) int {
-	t := tableState{name: child.name, incarnation: child.incarnation, tableTombstone: child.tombstone}
+func (p *pipeBatchWriter) addName(definition int, name string, i incarnation, last tableTombstone) int {
+	t := tableState{name: name, incarnation: i, tableTombstone: last}
 	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.name)), uint64(definition))))
 }
 
-func (p *pipeBatchWriter) addChecksum(table int, s RowRange, sum rowSum) {
-	dst := binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(p.checksums.bytes, uint64(table)), s.From), s.To)
-	p.checksums.added(binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, sum.rows), sum.sum))
-	p.ranges = append(p.ranges, s)
+func (p *pipeBatchWriter) addChecksum(c rangeChecksum) {
+	p.checksums.added(c.append(p.checksums.bytes))
 }
 
 func (p *pipeBatchWriter) addBlock(table int, b *pipedBlock) {

@@ -42,7 +42,7 @@ func benchmarkPipe(b *testing.B, both bool) {
 		}
 		target, began := from.sink(to), time.Now()
 		target.Describe, target.Cache = false, &cache
-		batch, err := from.Extract(id.Index(after), from.log.entries[after:], target)
+		batch, err := Extract(from, id.Index(after), from.log.entries[after:], target)
 		from.must(err)
 		extracted := time.Now()
 		_, err = from.send(to, batch, 0)

@@ -77,7 +77,7 @@ func (s *site) deliver(d Delivery) (DeliveryResult, error) {
 		s.conflicts = append(s.conflicts, rows...)
 		return nil
 	}
-	done, err := s.Deliver(s.t.Context(), d, DeliverOptions{Grace: grace, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
+	done, err := Deliver(s.t.Context(), s, d, DeliverOptions{Grace: grace, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
 		_, err := s.Write(ctx, Statement{Op: MergeStable{Definition: definition, Grace: grace}})
 		return err
 	}})
@@ -111,7 +111,7 @@ func (s *site) send(to *site, b *Batch, cut hlc.Timestamp) (differ []RowRange, _
 // ship sends another site the changes that it lacks, from the log if possible or else by a resync.
 func (s *site) ship(to *site) error {
 	ctx, after := s.t.Context(), s.sink(to).Applied[0]
-	b, err := s.Extract(after, s.log.entries[after:], s.sink(to))
+	b, err := Extract(s, after, s.log.entries[after:], s.sink(to))
 	if err == nil {
 		_, err = s.send(to, b, 0)
 		return err
@@ -120,11 +120,11 @@ func (s *site) ship(to *site) error {
 	s.must(err)
 	_, err = s.send(to, &Batch{Payloads: make([][]Payload, 1), Upto: pin.At}, 0)
 	for at := (Cursor{}); !at.End && err == nil; {
-		b, _, err = s.ResyncStep(ctx, &at, pin.At, 1, s.sink(to))
+		b, _, err = ResyncStep(ctx, s, &at, pin.At, 1, s.sink(to))
 		s.must(err)
 		var differ []RowRange
 		if differ, err = s.send(to, b, pin.At.HLCTime); err == nil {
-			b, err = s.Fetch(ctx, differ, pin.At, s.sink(to))
+			b, err = Fetch(ctx, s, differ, pin.At, s.sink(to))
 			s.must(err)
 			_, err = s.send(to, b, pin.At.HLCTime)
 		}
@@ -142,7 +142,7 @@ func exchange(a, b *site) (err error) {
 
 func (s *site) summary() (sum Summary) {
 	for at := (Cursor{}); !at.End; {
-		part, err := s.Summarize(s.t.Context(), &at, Range{}.whole(), 1, ownsAll)
+		part, err := Summarize(s.t.Context(), s, &at, Range{}.whole(), 1, ownsAll)
 		s.must(err)
 		sum.Add(part)
 	}
@@ -290,7 +290,7 @@ func firstDelivery(t testing.TB) (a, b *site, d Delivery) {
 	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"), Delete{Table: "p", Range: Range{0, testNow.UnixMilli() + 2}},
 		CreateTable{Name: "d", Columns: createPumps.Columns}, Trash{Name: "d"}, CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
 	to := a.sink(b)
-	batch, err := a.Extract(to.Applied[0], a.log.entries[to.Applied[0]:], to)
+	batch, err := Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
 	return a, b, Delivery{Stream: to.Stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Upto}, Payload: batch.Payloads[0][0].Bytes}
 }
@@ -495,7 +495,7 @@ func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
 		a.run(c.source...)
 		b.run(c.sink...)
 		sink := a.sink(b)
-		batch, err := a.Extract(sink.Applied[0], a.log.entries[sink.Applied[0]:], sink)
+		batch, err := Extract(a, sink.Applied[0], a.log.entries[sink.Applied[0]:], sink)
 		a.must(err)
 		done, err := b.deliver(Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Payload: batch.Payloads[0][0].Bytes})
 		if err != nil || done.RowCounts != c.want {

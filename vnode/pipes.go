@@ -87,7 +87,7 @@ func parsePipeState(src []byte) (pipeState, error) {
 }
 
 // loadPipeState loads the state of pipes, and checks the stream checkpoints and table tombstones.
-func (s *state) loadPipeState(records store.Records) (err error) {
+func (s *machine) loadPipeState(records store.Records) (err error) {
 	s.pipes, err = parsePipeState(records.Get([]byte{keyPipeState}))
 	s.publishPipeState()
 	_, unread := readStreamCheckpoints(records)
@@ -100,7 +100,7 @@ type pipeStateView struct {
 	outdated chan struct{} // closed when a newer view is published
 }
 
-func (s *state) publishPipeState() {
+func (s *machine) publishPipeState() {
 	next := &pipeStateView{s.pipes, make(chan struct{})}
 	next.pins = slices.Clone(next.pins)
 	if old := s.pipesView.Swap(next); old != nil {
@@ -111,14 +111,14 @@ func (s *state) publishPipeState() {
 // LastPipeEntry returns the index of the last entry that may have data for a pipe. The channel is closed
 // when that index may have changed.
 func (v *Vnode) LastPipeEntry() (id.Index, <-chan struct{}) {
-	p := v.current.Load().pipesView.Load()
+	p := v.current.Load().Pipes()
 	return p.changed, p.outdated
 }
 
 // Piped reports whether the database has outgoing pipes according to the log, and returns the
 // pipes that have a retention pin.
 func (v *Vnode) Piped() (on bool, pipes []uint64) {
-	p := v.current.Load().pipesView.Load()
+	p := v.current.Load().Pipes()
 	for _, h := range p.pins {
 		pipes = append(pipes, h.Pipe)
 	}
@@ -132,7 +132,7 @@ func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 	for _, n := range pipes {
 		body = binary.AppendUvarint(body, n)
 	}
-	_, err := v.propose(ctx, opSetPipes, body)
+	_, err := v.Propose(ctx, opSetPipes, body)
 	return err
 }
 
@@ -140,7 +140,7 @@ func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 // an outgoing pipe. A new leader may get a removal before SetPipes has been called on it.
 func (v *Vnode) ShareRemovals(ctx context.Context, piped bool) (err error) {
 	if on, _ := v.Piped(); piped && !on {
-		_, err = v.propose(ctx, opSetPipes, []byte{pipesExist})
+		_, err = v.Propose(ctx, opSetPipes, []byte{pipesExist})
 	}
 	return err
 }
@@ -182,12 +182,12 @@ func (a *applier) setPiped(on bool) {
 	p.on, p.since = on, a.index()
 	a.forceResync()
 	for _, s := range c.stablesByID() {
-		if clearRetirements(&s.schema) {
+		if s.clearRetirements() {
 			a.putChanged(s.id, appendStable(nil, s))
 		}
 	}
 	for t := range c.storedLocked { // only Apply changes the catalog
-		if clearRetirements(&t.schema) {
+		if t.clearRetirements() {
 			a.putChanged(t.id, appendTable(nil, t))
 		}
 	}
@@ -318,8 +318,7 @@ type RetentionPin struct {
 }
 
 // RetentionPin returns the retention pin of a pipe, or the zero value if it has none.
-func (v *Vnode) RetentionPin(pipe uint64) RetentionPin {
-	s := v.current.Load()
+func (s *View) RetentionPin(pipe uint64) RetentionPin {
 	s.store.Lock()
 	defer s.store.Unlock()
 	h := s.pipes.pinOf(pipe)
@@ -343,7 +342,7 @@ var _ consensus.Retainer = (*Vnode)(nil)
 // Retained reports whether any pipe pins the log, and returns the index after which entries must
 // be kept. It never blocks.
 func (v *Vnode) Retained() (after id.Index, pinned bool) {
-	p := v.current.Load().pipesView.Load()
+	p := v.current.Load().Pipes()
 	return p.retained(), len(p.pins) > 0
 }
 
@@ -358,18 +357,18 @@ func (p *pipeState) retained() id.Index {
 // StartResync proposes a new entry and pins the log for a pipe from that entry on. Set mayHaveLost
 // if this vgroup may have lost entries; its incoming streams then resync too.
 func (v *Vnode) StartResync(ctx context.Context, pipe uint64, mayHaveLost bool) (RetentionPin, error) {
-	_, err := v.propose(ctx, opPin, appendPin(pipe, Position{}, mayHaveLost, nil))
+	_, err := v.Propose(ctx, opPin, appendPin(pipe, Position{}, mayHaveLost, nil))
 	return v.RetentionPin(pipe), err
 }
 
 // LostBefore returns the HLC timestamp of the last StartResync with mayHaveLost set. Rows that were
 // written in this vgroup before that time may be missing from it.
-func (v *Vnode) LostBefore() hlc.Timestamp { return v.current.Load().pipesView.Load().lost }
+func (v *Vnode) LostBefore() hlc.Timestamp { return v.current.Load().Pipes().lost }
 
 // AdvancePin moves the retention pin of a pipe forward and stores note with it. It has no effect if
 // the pipe has no pin or the pin is already past to.
 func (v *Vnode) AdvancePin(ctx context.Context, pipe uint64, to Position, note []byte) error {
-	_, err := v.propose(ctx, opPin, appendPin(pipe, to, false, note))
+	_, err := v.Propose(ctx, opPin, appendPin(pipe, to, false, note))
 	return err
 }
 
@@ -413,3 +412,6 @@ func (a *applier) releasePins(keep []uint64) {
 	})
 	a.deleteUnstored(p.retained())
 }
+
+// RetentionPin returns the retention pin of a pipe, or the zero value if it has none.
+func (v *Vnode) RetentionPin(pipe uint64) RetentionPin { return v.current.Load().RetentionPin(pipe) }

@@ -166,10 +166,11 @@ func replayAfterCut(t *testing.T, volume *powercut.Volume, at id.Index, referenc
 			t.Error(err)
 		}
 	}()
-	if v.current.Load().openedAt < at {
-		t.Errorf("checkpoint %d was reached, but the store has only entry %d", at, v.current.Load().openedAt)
+	openedAt := v.current.Load().lastEntry()
+	if openedAt < at {
+		t.Errorf("checkpoint %d was reached, but the store has only entry %d", at, openedAt)
 	}
-	end := max(v.current.Load().openedAt, at) + 20
+	end := max(openedAt, at) + 20
 	for index := at + 1; index <= end; index++ {
 		if _, err := v.Apply([]consensus.Entry{cutEntry(index)}); err != nil {
 			t.Fatal(err)
@@ -193,5 +194,5 @@ func replayAfterCut(t *testing.T, volume *powercut.Volume, at id.Index, referenc
 	if want := mustDigest(t, reference); got != want {
 		t.Errorf("replayed from %d to %d: %+v, want %+v", at, end, got, want)
 	}
-	t.Logf("checkpoint %d, applied %d, compared at %d: %d rows", at, v.current.Load().openedAt, end, got.Rows)
+	t.Logf("checkpoint %d, applied %d, compared at %d: %d rows", at, openedAt, end, got.Rows)
 }

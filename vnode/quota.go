@@ -106,9 +106,9 @@ func recordMemory(key, value []byte) int64 {
 // trash, range tombstones and the records of shared drops.
 func (v *Vnode) CatalogBytes() int64 { return v.current.Load().store.RecordMemory() }
 
-// reserve calls Config.ReserveCatalog if bytes is positive. release is never nil. allGroups
+// ReserveCatalog calls Config.ReserveCatalog if bytes is positive. release is never nil. allGroups
 // reserves bytes in every vgroup of the database, because each has a copy of a super table.
-func (v *Vnode) reserve(bytes int64, allGroups bool) (release func(), err error) {
+func (v *Vnode) ReserveCatalog(bytes int64, allGroups bool) (release func(), err error) {
 	if bytes > 0 && v.cfg.ReserveCatalog != nil {
 		if release, err = v.cfg.ReserveCatalog(bytes, allGroups); err == nil {
 			return release, nil
@@ -164,7 +164,7 @@ func (v *Vnode) tagGrowth(op SetTags) int64 {
 		return 0
 	}
 	s := t.Schema()
-	bytes := tagBytes(s.slots()-len(t.tags.Load().values), nil)
+	bytes := tagBytes(s.slots()-len(t.tagValues().values), nil)
 	for i, name := range op.Names {
 		if at := indexOf(s.tags, name); at >= 0 {
 			bytes += textBytes(max(0, len(op.Tags[i].Text)-len(s.Tag(t, at).Text)))
@@ -210,7 +210,7 @@ func (v *Vnode) CheckDelete(op Delete) error {
 	}
 	defer s.leave()
 	tables, _ := op.targets(s.catalog)
-	release, refusal := v.reserve(int64(len(tables))*tombstoneBytes, false)
+	release, refusal := v.ReserveCatalog(int64(len(tables))*tombstoneBytes, false)
 	if release(); refusal == nil {
 		return nil
 	}
@@ -235,7 +235,7 @@ func (p tablePlan) growth(in *tableState, stable *Stable) (bytes int64) {
 			bytes += max(0, p.next.bytes()-p.own.Schema().bytes())
 		}
 		if p.tags != nil {
-			old := p.own.tags.Load().values
+			old := p.own.tagValues().values
 			bytes += max(0, tagStateBytes(p.own.Schema().slots(), p.tags)-tagBytes(len(old), old))
 		}
 	case in.def.schema == nil && p.own == nil: // only the record of a drop
@@ -276,15 +276,15 @@ func (p stablePlan) growth(in *definition) int64 {
 // DeleteOrphans proposes empty ones until no orphan is left or ctx ends.
 func (v *Vnode) DeleteOrphans(ctx context.Context) error {
 	for v.LeaderTerm() != 0 && v.Sealed() == 0 && v.current.Load().hasOrphans() {
-		if _, err := v.propose(ctx, opNewSeries, nil); err != nil { // without tables it has no effect
+		if _, err := v.Propose(ctx, opNewSeries, nil); err != nil { // without tables it has no effect
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *state) hasOrphans() bool {
+func (s *View) hasOrphans() bool {
 	s.store.Lock()
 	defer s.store.Unlock()
-	return slices.ContainsFunc(s.catalog.orphans, func(set map[objectID]*Table) bool { return len(set) > 0 })
+	return s.catalog.hasOrphans()
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -30,6 +31,9 @@ type reader struct {
 	noTombstones bool            // the view has no range tombstones and no table with several series
 	expired      rangeTombstones // see horizon
 	sources      []*store.Reader // readers of the view, one for each feed
+
+	// cut, if not zero, lets ReadRows skip blocks in which every value is newer than it.
+	cut hlc.Timestamp
 
 	// The current table:
 	span   Range
@@ -262,6 +266,9 @@ const (
 	foldValues = 1 << 18
 )
 
+// HeldBlocks returns the number of decoded blocks that the reader is merging, which fold bounds.
+func (r *reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
+
 // values returns the size of a decoded block, in values. Each column has an overhead of eight.
 func (r *reader) values(c *cursor) int { return (c.rows.Len() + 8) * (1 + c.width()) }
 
@@ -365,7 +372,7 @@ type querySnapshot struct {
 
 // read opens a table, or the children of a super table for which pick returns true. Nil columns
 // selects all columns. The caller closes the view.
-func (s *state) read(name string, schemaHash SchemaHash, pick func(*Table) bool, columns []string, span Range) (*querySnapshot, error) {
+func (s *View) read(name string, schemaHash SchemaHash, pick func(*Table) bool, columns []string, span Range) (*querySnapshot, error) {
 	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
 	// meantime, all children are opened and pick runs again.
 	r, before := &querySnapshot{}, s.catalogChanges.Load()
@@ -449,10 +456,10 @@ func seriesOf(records store.Records, tables []*Table) []store.Series {
 }
 
 // view opens all series as of one entry. The caller closes the view.
-func (s *state) view() *store.View { return s.viewOf(nil, store.Always) }
+func (s *View) view() *store.View { return s.viewOf(nil, store.Always) }
 
 // viewOf is store.View for a caller that does not hold the store's lock.
-func (s *state) viewOf(series []store.Series, span store.Span) *store.View {
+func (s *View) viewOf(series []store.Series, span store.Span) *store.View {
 	s.store.Lock()
 	defer s.store.Unlock()
 	return s.store.View(series, span)

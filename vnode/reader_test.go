@@ -65,14 +65,14 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 			view, table := v.current.Load().view(), v.Table("t")
 			defer view.Close()
 			check("export", func(sample func(int64) error) error {
-				e := &Export{r: newReader(view)}
+				e := newReader(view)
 				defer e.close()
 				return e.runs(t.Context(), table, Range{}.whole(), func(r run) error { return sample(r.block.rows.Timestamps[r.hi-1]) })
 			})
 			check("flush", func(sample func(int64) error) error {
-				p, source := &packer{b: builder{width: 1 << 40}}, view.Reader()
+				source := view.Reader()
 				defer source.Close()
-				return p.pack(seriesFeed{source: source, of: table.series}, table.Schema(), Range{}.whole(), func(b *store.Block) error { return sample(b.Last) })
+				return new(packer).packAll(source, table.series, table.Schema(), 1<<40, func(b *store.Block) error { return sample(b.Last) })
 			})
 		})
 	}

@@ -25,7 +25,7 @@ func recordedStore(t *testing.T) *Vnode {
 	insert("d0", onlyColumn(1, numbers(2, 0, 22, 4, 0, 44)))
 	flushAndCompact(t, v)
 	deleteUpTo(t, v, "d0", Range{testNow.UnixMilli() + 3, testNow.UnixMilli() + 4}, version{v.Newest(), testCluster})
-	_, err := v.propose(t.Context(), opNewSeries, binary.AppendUvarint(nil, uint64(v.Table("d0").id)))
+	_, err := v.Propose(t.Context(), opNewSeries, binary.AppendUvarint(nil, uint64(v.Table("d0").id)))
 	must(t, err)
 	insert("d0", onlyColumn(0, numbers(4, 4.5, 0)))
 	flushAndCompact(t, v)

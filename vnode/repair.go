@@ -73,14 +73,14 @@ func (s *state) describe(g store.DamagedRange) LostRows {
 }
 
 // records returns the records as of the last applied entry.
-func (s *state) records() store.Records {
+func (s *View) records() store.Records {
 	view := s.viewOf([]store.Series{}, store.Span{})
 	defer view.Close()
 	return view.Records
 }
 
 // checkComplete returns an error if rows are known to be missing.
-func (s *state) checkComplete() error {
+func (s *View) checkComplete() error {
 	view := s.viewOf([]store.Series{}, store.Always)
 	defer view.Close()
 	return view.Complete()
@@ -343,7 +343,7 @@ func (s *state) requestRepairData(ctx context.Context, peer Peer, q store.Repair
 // lastEntry returns the index of the last entry that was passed to Apply. It can be below the
 // index of a snapshot, which may be that of an election entry. Other replicas never report such
 // an entry as applied.
-func (s *state) lastEntry() id.Index {
+func (s *View) lastEntry() id.Index {
 	at, _ := readPosition(s.records()) // state.load has read it, or Apply has written it
 	return at.index
 }

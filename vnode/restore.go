@@ -73,7 +73,7 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (
 	for j := range rows.Columns {
 		names = append(names, rows.Columns[j].Name)
 	}
-	err = v.readWithRepair(ctx, func(ctx context.Context, st *state) error {
+	err = v.WithRepair(ctx, func(ctx context.Context, st *View) error {
 		in, err := st.read(table, 0, nil, names, Range{From: times[0], To: times[len(times)-1] + 1})
 		if err != nil {
 			return err

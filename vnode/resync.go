@@ -3,16 +3,13 @@ package vnode
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -45,9 +42,9 @@ type RowRange struct {
 // ResyncStep returns the batch for the next step of a resync, and advances the cursor. It stops after
 // reading approximately the given number of bytes, and returns the amount read. It returns ErrGap
 // if the resync must restart.
-func (v *Vnode) ResyncStep(ctx context.Context, at *Cursor, resyncStart Position, bytes int, to Sink) (b *Batch, read int, err error) {
-	err = v.readWithRepair(ctx, func(ctx context.Context, s *state) (err error) {
-		x := s.newBatchBuilder(to)
+func ResyncStep(ctx context.Context, v Source, at *Cursor, resyncStart Position, bytes int, to Sink) (b *Batch, read int, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, s *View) (err error) {
+		x := newBatchBuilder(s, to)
 		x.isResync, x.entry = true, resyncStart.Index
 		w := catalogScan{Cursor: *at, state: s, span: Range{to.Oldest, math.MaxInt64}, resyncStart: resyncStart, budget: bytes, rowRange: x.addRangeChecksum}
 		w.stable = func(s *Stable) { x.addName(s.Name) }
@@ -71,25 +68,24 @@ func (x *batchBuilder) addRangeChecksum(t tableWithSchema, span Range, sum rowSu
 		return
 	}
 	p, n := x.writerForTable(x.VgroupOf(t.Name), t)
-	p.addChecksum(n, RowRange{t.id, span}, sum)
+	p.addChecksum(rangeChecksum{uint64(n), span, sum})
+	p.ranges = append(p.ranges, RowRange{t.id, span})
 }
 
 // Fetch returns a batch with the rows in the given ranges, as of resyncStart. It returns ErrGap if
 // the resync must restart.
-func (v *Vnode) Fetch(ctx context.Context, ranges []RowRange, resyncStart Position, to Sink) (b *Batch, err error) {
-	err = v.readWithRepair(ctx, func(ctx context.Context, s *state) (err error) {
-		x, tables := s.newBatchBuilder(to), map[objectID]*Table{}
+func Fetch(ctx context.Context, v Source, ranges []RowRange, resyncStart Position, to Sink) (b *Batch, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, s *View) (err error) {
+		x := newBatchBuilder(s, to)
 		x.isResync, x.entry, x.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
-		s.store.Lock()
-		for _, rowRange := range ranges {
-			if t := s.catalog.tableOf(rowRange.table); t != nil {
-				tables[t.id] = t
-			}
+		ids := make([]objectID, len(ranges))
+		for i := range ranges {
+			ids[i] = ranges[i].table
 		}
-		view := s.store.View(seriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), store.Always)
-		s.store.Unlock()
+		tables, view := s.openTables(ids)
 		defer view.Close()
-		from, build := &Export{r: newReader(view), cut: resyncStart.HLCTime}, &builder{width: s.cfg.window(s.position())}
+		from, build := newReader(view), &builder{width: s.cfg.window(s.position())}
+		from.cut = resyncStart.HLCTime
 		defer from.close()
 		for _, rowRange := range ranges {
 			if t := tables[rowRange.table]; t != nil {
@@ -106,7 +102,7 @@ func (v *Vnode) Fetch(ctx context.Context, ranges []RowRange, resyncStart Positi
 
 // fetch adds the rows in span that have a version at or before cut. Newer rows are shipped from
 // the log.
-func (x *batchBuilder) fetch(ctx context.Context, from *Export, build *builder, t tableWithSchema, span Range, cut hlc.Timestamp) error {
+func (x *batchBuilder) fetch(ctx context.Context, from *reader, build *builder, t tableWithSchema, span Range, cut hlc.Timestamp) error {
 	path := []id.Cluster{resyncPathFlag | id.Cluster(x.state.position().hlcTime), x.Stream.Source}
 	build.begin(store.Series(t.id), t.schema, func(b *store.Block) error {
 		x.addBlock(x.VgroupOf(t.Name), t, pipedBlock{shippedBlock{newest: versionOf(b), block: b.Data, header: blockHeader{rows: b.Rows}}, path})
@@ -127,7 +123,7 @@ func (s *rowVersions) allNewerThan(row int, cut hlc.Timestamp) bool {
 // catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
 type catalogScan struct {
 	Cursor
-	state       *state
+	state       *View
 	span        Range
 	resyncStart Position
 	budget      int // remaining budget in bytes
@@ -163,32 +159,18 @@ func (w *catalogScan) drops(addName func(name string)) bool {
 // step resumes the scan of the tables.
 func (w *catalogScan) step(ctx context.Context) error {
 	s, stables := w.state, w.state.catalog.stablesByID()
-	var ids []objectID
-	tables := map[objectID]*Table{}
-	s.store.Lock()
-	_ = s.store.Records().WalkFrom(objectKey(keyObject, objectID(w.Table)), []byte{keyObject}, func(key, _ []byte) error { // the only error is errStop
-		of := objectID(binary.BigEndian.Uint64(key[1:]))
-		if len(ids) == maxTablesPerStep || dedup.Position(of).Index() > w.resyncStart.Index {
-			return errStop
-		}
-		if ids = append(ids, of); s.catalog.tableOf(of) != nil {
-			tables[of] = s.catalog.tableOf(of)
-		}
-		return nil
-	})
-	span := s.cfg.visibleRange(s.position(), w.span)
-	view := s.store.View(seriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), store.Span(span))
-	s.store.Unlock()
-	defer view.Close()
-	from := &Export{r: newReader(view), cut: w.resyncStart.HLCTime}
+	page := s.openPage(objectID(w.Table), maxTablesPerStep, w.resyncStart.Index, w.span)
+	defer page.Rows.Close()
+	from := newReader(page.Rows)
+	from.cut = w.resyncStart.HLCTime
 	defer from.close()
 
-	for _, of := range ids {
+	for _, of := range page.IDs {
 		if w.Drop, w.Table, w.Begun = nil, uint64(of), w.Begun && w.Table == uint64(of); w.budget <= 0 {
 			return nil
 		}
-		if t := tables[of]; t != nil {
-			if err := w.rows(ctx, from, withCurrentSchema(t), span); err != nil || w.Begun {
+		if t := page.Tables[of]; t != nil {
+			if err := w.rows(ctx, from, withCurrentSchema(t), page.Span); err != nil || w.Begun {
 				return err
 			}
 			if w.Tables++; t.Stable == nil {
@@ -199,12 +181,12 @@ func (w *catalogScan) step(ctx context.Context) error {
 		}
 		w.Table, w.Begun, w.budget = w.Table+1, false, w.budget-tableCost
 	}
-	w.End = len(ids) < maxTablesPerStep
+	w.End = len(page.IDs) < maxTablesPerStep
 	return nil
 }
 
 // rows resumes the scan of one table. It leaves w.Begun set if rows remain.
-func (w *catalogScan) rows(ctx context.Context, from *Export, t tableWithSchema, span Range) error {
+func (w *catalogScan) rows(ctx context.Context, from *reader, t tableWithSchema, span Range) error {
 	if w.Begun {
 		span.From = max(span.From, w.Time)
 	} else {

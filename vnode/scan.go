@@ -21,19 +21,25 @@ var errStop = errors.New("enough rows")
 // Scan passes the requested rows to yield. It reads the state that this replica has applied; call
 // Read first for a linearizable read. Its memory use does not grow with the number of rows.
 func (v *Vnode) Scan(ctx context.Context, req ScanRequest, yield Yield) error {
-	s := &scan{req: &req, yield: yield}
-	return v.readWithRepair(ctx, s.run)
+	scanner := newScanner(&req, yield)
+	return v.WithRepair(ctx, func(ctx context.Context, s *View) error {
+		in, err := s.read(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
+		if err != nil {
+			return err
+		}
+		defer in.view.Close()
+		return scanner.run(ctx, in)
+	})
 }
 
-// run opens a view and yields its rows. When it is called again after a repair, it resumes after
+// newScanner returns a Scanner that passes the requested rows to yield. Run sets req.SchemaHash, so that
+// a later snapshot for req has the same schema.
+func newScanner(req *ScanRequest, yield Yield) *scan { return &scan{req: req, yield: yield} }
+
+// run yields the rows of a snapshot. When it is called again after a repair, it resumes after
 // the last row that it yielded.
-func (s *scan) run(ctx context.Context, st *state) error {
+func (s *scan) run(ctx context.Context, in *querySnapshot) (err error) {
 	req := s.req
-	in, err := st.read(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
-	if err != nil {
-		return err
-	}
-	defer in.view.Close()
 	slices.SortFunc(in.tables, func(a, b *Table) int { return cmp.Compare(a.Name, b.Name) })
 	s.r, req.SchemaHash = in.reader(), in.schema.Hash()
 	defer s.r.close()
@@ -353,8 +359,6 @@ type AggregateRequest struct {
 	// GroupRows, if set, replaces Group and stores the group key of each row in keys. Like
 	// Filter, it sees the columns in Columns and forces every block to be read.
 	GroupRows func(t *Table, rows *sql.Rows, keys []string)
-
-	ignoreDamage bool // omit rows that are permanently lost
 }
 
 // Group holds the non-empty windows of one group, in ascending time order.

@@ -280,7 +280,7 @@ func (a *applier) setTags(op SetTags) outcome {
 	if t == nil || t.Stable == nil {
 		return outcome{fault: faultNoTable}
 	}
-	s, old := t.Schema(), t.tags.Load()
+	s, old := t.Schema(), t.tagValues()
 	next := &tagValues{values: make([]sql.Value, s.slots()), versions: make([]version, s.slots()), set: a.pos}
 	copy(next.values, old.values)
 	copy(next.versions, old.versions)
@@ -294,7 +294,28 @@ func (a *applier) setTags(op SetTags) outcome {
 		}
 	}
 	t = t.clone() // a running query that selected the table by its tags keeps the old values
-	t.tags.Store(next)
+	t.setTags(next)
 	a.putTable(t)
 	return outcome{}
 }
+
+// setSchema publishes a new schema. Only Apply may call it.
+func (s *Stable) setSchema(next *Schema) { s.schema.Store(next) }
+
+// isDropped reports whether the super table is in the trash, or purged.
+func (s *Stable) isDropped() bool { return s.dropped.Load() }
+
+// clearRetirements removes the retirements of the schema, and reports whether it had any. Only Apply may call it.
+func (s *Stable) clearRetirements() bool { return clearRetirements(&s.schema) }
+
+// setSchema publishes a new schema of a plain table. Only Apply may call it.
+func (t *Table) setSchema(next *Schema) { t.schema.Store(next) }
+
+// tagValues returns the tag values of a child table, or nil for a plain table.
+func (t *Table) tagValues() *tagValues { return t.tags.Load() }
+
+// setTags sets the tag values of a child table that is not in the catalog yet.
+func (t *Table) setTags(next *tagValues) { t.tags.Store(next) }
+
+// clearRetirements is like that of Stable. It has no effect on a child table.
+func (t *Table) clearRetirements() bool { return clearRetirements(&t.schema) }

@@ -80,25 +80,30 @@ func (a *applier) seal(d *unpack.Reader) (outcome, error) {
 
 // Seal blocks reads and writes for a round of a split. It has no effect if that round has ended.
 func (v *Vnode) Seal(ctx context.Context, round uint64) error {
-	_, err := v.propose(ctx, opSeal, unpack.AppendBool(binary.AppendUvarint(nil, round), true))
+	_, err := v.Propose(ctx, opSeal, unpack.AppendBool(binary.AppendUvarint(nil, round), true))
 	return err
 }
 
 // Unseal ends a round. The caller must be sure that the successors will not take over in it.
 func (v *Vnode) Unseal(ctx context.Context, round uint64) error {
-	_, err := v.propose(ctx, opSeal, unpack.AppendBool(binary.AppendUvarint(nil, round), false))
+	_, err := v.Propose(ctx, opSeal, unpack.AppendBool(binary.AppendUvarint(nil, round), false))
 	return err
 }
 
-// propose submits an internal statement, which has no Op type and no id.
-func (v *Vnode) propose(ctx context.Context, kind opKind, body []byte) (outcome, error) {
+// Propose submits an internal statement, which has no Op type and no id.
+func (v *Vnode) Propose(ctx context.Context, kind opKind, body []byte) (outcome, error) {
 	return v.submit(ctx, kind, StatementID{}, body)
 }
 
 // Sealed returns the round for which this replica is sealed, or zero if it is not sealed.
 func (v *Vnode) Sealed() uint64 {
-	if s := v.current.Load().split.Load(); s.sealed {
-		return s.round
+	return v.current.Load().sealed()
+}
+
+// sealed returns the round for which the vgroup is sealed, or zero.
+func (s *View) sealed() uint64 {
+	if split := s.split.Load(); split.sealed {
+		return split.round
 	}
 	return 0
 }
@@ -260,7 +265,7 @@ func (a *applier) adopt(as objectID, o *object, under *Stable) {
 	if o.trashed != nil {
 		o.trashed.pos = as
 	}
-	switch s, t := a.state.catalog.addObject(as, o, under); {
+	switch s, t := a.state.editor.addObject(as, o, under); {
 	case o.trashed != nil:
 		a.putObject(as, o.trashed.record())
 	case s != nil:

@@ -90,7 +90,6 @@ func (v *Vnode) saveFailed(e consensus.Entry, cause error) error {
 // skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.
 func (a *applier) skip(index id.Index) {
 	s := a.state
-	s.log.Warn("log entry skipped", "index", index, "file", savedEntryPath(s.cfg.Dir, skippedPrefix, index))
 	a.at.index, a.at.skips = max(a.at.index, index), mix(a.at.skips+uint64(index))
 	s.store.Set([]byte{keySkips}, binary.BigEndian.AppendUint64(nil, a.at.skips))
 	if s.pipes.used {
@@ -106,4 +105,13 @@ func readSkips(records store.Records) (uint64, error) {
 		return 0, nil
 	}
 	return d.BigUint64(), d.End()
+}
+
+// mustSkip reports whether an operator has asked to skip an entry, and logs it if so.
+func (v *Vnode) mustSkip(index id.Index) bool {
+	if !v.skips[index] {
+		return false
+	}
+	v.log.Warn("log entry skipped", "index", index, "file", savedEntryPath(v.cfg.Dir, skippedPrefix, index))
+	return true
 }

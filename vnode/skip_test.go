@@ -58,7 +58,7 @@ func TestSkipEntry(t *testing.T) {
 	a.run(insertInto("d", 2, 2, 2))
 	a.restart()
 	a.run(insertInto("d", 3, 3, 3))
-	if _, err := a.Extract(bad.Index-1, a.log.entries[bad.Index-1:], a.sink(b)); !errors.Is(err, ErrGap) {
+	if _, err := Extract(a, bad.Index-1, a.log.entries[bad.Index-1:], a.sink(b)); !errors.Is(err, ErrGap) {
 		t.Errorf("a pipe got %v, want %v", err, ErrGap)
 	}
 	a.must(a.ship(b))
@@ -96,7 +96,7 @@ func TestPanicInApplyNamesTheEntry(t *testing.T) {
 	follower := openTest(t, testConfig(t.TempDir()), nil)
 	_, err := follower.Apply(a.log.entries[:1])
 	a.must(err)
-	follower.Table("d").schema.Store(nil)
+	follower.Table("d").setSchema(nil)
 	_, err = follower.Apply(a.log.entries[1:])
 	wantApplyError(t, err, 2)
 	_, err = SkipEntry(follower.cfg.Dir, 2)

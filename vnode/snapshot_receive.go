@@ -202,7 +202,7 @@ func (c *snapshotReceiver) sync() (err error) {
 		return err
 	}
 	c.syncedKey = bytes.Clone(c.after)
-	return checkfile.Write(filepath.Join(c.dir, progressName), progressMagic, c.append(nil))
+	return c.save(c.dir)
 }
 
 // Finish implements consensus.IncomingSnapshot.
@@ -270,4 +270,9 @@ func (c *snapshotReceiver) end() (err error) {
 		err, c.load = c.load.Close(), nil
 	}
 	return err
+}
+
+// save atomically replaces the progress file in dir.
+func (p snapshotProgress) save(dir string) error {
+	return checkfile.Write(filepath.Join(dir, progressName), progressMagic, p.append(nil))
 }

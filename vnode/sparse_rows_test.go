@@ -57,7 +57,7 @@ func TestSparseRowsKeepTheirValues(t *testing.T) {
 	s := newSchema(columns, nil, 1, 0)
 	for range 2000 {
 		first := randomSparseRows(r, s, 0, 1+r.IntN(20))
-		p, err := arrangeRows(s, first)
+		p, err := arrangeRows(s.Live(), first)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,11 +65,11 @@ func TestSparseRowsKeepTheirValues(t *testing.T) {
 		appendWithNulls(full, first)
 		if r.IntN(2) == 0 {
 			second := randomSparseRows(r, s, 1000, 1+r.IntN(20))
-			o, err := arrangeRows(s, second)
+			o, err := arrangeRows(s.Live(), second)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if p, err = concatRows([]sparseRows{p, o}, s); err != nil {
+			if p, err = concatRows([]sparseRows{p, o}, s.Live()); err != nil {
 				t.Fatal(err)
 			}
 			appendWithNulls(full, second)
@@ -95,16 +95,16 @@ func TestNullPaddingIsBounded(t *testing.T) {
 	var all []sparseRows
 	for i := range 4000 {
 		rows := &sql.Rows{Timestamps: []int64{int64(i)}, Columns: []sql.Values{{Column: s.Live()[i], Ints: []int64{1}}}}
-		p, err := arrangeRows(s, rows)
+		p, err := arrangeRows(s.Live(), rows)
 		if err != nil {
 			t.Fatal(err)
 		}
 		all = append(all, p)
 	}
-	if _, err := concatRows(all, s); !errors.Is(err, ErrTooLarge) {
+	if _, err := concatRows(all, s.Live()); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("16 million NULLs for 4,000 values: got %v, want ErrTooLarge", err)
 	}
-	if _, err := concatRows(all[:200], s); err != nil {
+	if _, err := concatRows(all[:200], s.Live()); err != nil {
 		t.Errorf("200 rows: %v", err)
 	}
 }

@@ -42,8 +42,8 @@ type Route struct {
 //
 // A replica can have only one Shipper at a time. A Shipper must not be used after an error.
 type Shipper struct {
-	v          *Vnode
-	state      *state
+	v          splitSource
+	state      *View // the state whose changes are tracked; nil if the replica was closed
 	term       id.Term
 	route      Route
 	successors []successor
@@ -53,8 +53,12 @@ type Shipper struct {
 }
 
 // NewShipper returns a Shipper for the current term. The caller must close it.
-func (v *Vnode) NewShipper(route Route) *Shipper {
-	s := &Shipper{v: v, state: v.current.Load(), term: v.LeaderTerm(), route: route}
+func NewShipper(v splitSource, route Route) *Shipper {
+	s := &Shipper{v: v, route: route}
+	if view, release, err := v.View(); err == nil { // otherwise Pass fails
+		s.state, s.term = view, v.LeaderTerm()
+		release() // Pass opens the state again
+	}
 	for i := range route.Successors {
 		s.successors = append(s.successors, successor{Shipper: s, number: i})
 	}
@@ -63,9 +67,9 @@ func (v *Vnode) NewShipper(route Route) *Shipper {
 
 // Close stops the tracking of changes.
 func (s *Shipper) Close() {
-	s.state.store.Lock()
-	defer s.state.store.Unlock()
-	s.state.changes = nil
+	if s.state != nil {
+		s.state.stopTracking()
+	}
 }
 
 // Progress returns the finished and total tables of the current pass, and the bytes of rows that
@@ -86,7 +90,7 @@ type splitSnapshot struct {
 }
 
 // splitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes the view.
-func (s *state) splitSnapshot(round uint64) *splitSnapshot {
+func (s *View) splitSnapshot(round uint64) *splitSnapshot {
 	s.store.Lock()
 	defer s.store.Unlock()
 	split := s.split.Load()
@@ -107,12 +111,21 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	if err := s.v.ReadIgnoringSeal(ctx); err != nil {
 		return false, err
 	}
-	if s.term == 0 || s.v.LeaderTerm() != s.term || !s.state.enter() {
-		return false, &consensus.NotLeaderError{Group: s.v.cfg.Group}
+	started := false
+	err = s.v.WithView(ctx, func(ctx context.Context, view *View) (err error) {
+		if started = s.term != 0 && s.v.LeaderTerm() == s.term && view == s.state; started {
+			final, err = s.shipSnapshot(ctx, round)
+		}
+		return err
+	})
+	if !started { // the term has ended, or the state was closed or replaced
+		return false, &consensus.NotLeaderError{Group: s.v.Group()}
 	}
-	defer s.state.leave()
-	ctx, done := s.state.withLifetime(ctx)
-	defer done()
+	return final, err
+}
+
+// shipSnapshot takes a snapshot, and brings all successors up to date with it.
+func (s *Shipper) shipSnapshot(ctx context.Context, round uint64) (final bool, err error) {
 	m := s.state.splitSnapshot(round)
 	defer m.view.Close()
 	stables, tables := s.partition(m.items)
@@ -159,13 +172,10 @@ type item struct {
 
 // items lists the catalog in no particular order. The caller holds the store's lock.
 func (c *catalog) items() []item {
-	stables := c.stablesByID()
+	list := c.stableItems()
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	list := make([]item, 0, len(stables)+len(c.byID)+len(c.trash))
-	for of, s := range stables {
-		list = append(list, item{stable: s, schema: s.Schema(), under: c.trash[of]})
-	}
+	list = slices.Grow(list, len(c.byID)+len(c.trash))
 	for t := range c.storedLocked {
 		list = append(list, item{t, t.Stable, t.Schema(), t.tags.Load(), c.trash[t.id], c.trash[t.under()]})
 	}
@@ -245,47 +255,44 @@ func (it item) fingerprint() fingerprint {
 func (it item) frozen() *Table { return tableWithSchema{it.table, it.schema}.frozen() }
 
 // Adopt handles a request from a Shipper on the successor's leader. It is idempotent.
-func (v *Vnode) Adopt(ctx context.Context, request []byte) ([]byte, error) {
+func Adopt(ctx context.Context, v splitTarget, request []byte) ([]byte, error) {
 	d := unpack.Checked(request)
 	kind := opKind(d.Byte())
 	switch kind {
 	case queryObjects, queryRows:
-		return v.handleSplitQuery(ctx, kind, &d)
+		return handleSplitQuery(ctx, v, kind, &d)
 	case opAdoptTables, opAdoptRows, opAdoptTombstones, opAdoptDrops:
 	default:
 		return nil, unpack.Corruptf("unknown split request")
 	}
-	if err := v.batcher.notLeader(); err != nil { // the validator needs the leader's catalog
+	if err := v.CheckLeader(); err != nil { // the validator needs the leader's catalog
 		return nil, err
 	}
-	out, err := v.propose(ctx, kind, d.Rest())
+	out, err := v.Propose(ctx, kind, d.Rest())
 	return binary.AppendUvarint(nil, uint64(out.pos)), err
 }
 
-func (v *Vnode) handleSplitQuery(ctx context.Context, query opKind, d *unpack.Reader) ([]byte, error) {
+func handleSplitQuery(ctx context.Context, v splitTarget, query opKind, d *unpack.Reader) ([]byte, error) {
 	if err := v.ReadIgnoringSeal(ctx); err != nil {
 		return nil, err
 	}
-	s, err := v.enter()
+	s, release, err := v.View()
 	if err != nil {
 		return nil, err
 	}
-	defer s.leave()
+	defer release()
 	if query == queryObjects {
-		return s.listItems(objectID(d.Uvarint())), d.End()
+		return listItems(s, objectID(d.Uvarint())), d.End()
 	}
-	return s.compareRows(ctx, d)
+	return compareRows(ctx, s, d)
 }
 
 // maxListedItems limits one response to queryObjects to about 1.5 MB.
 const maxListedItems = 1 << 16
 
 // listItems returns the IDs and fingerprints of the items whose ID is greater than after.
-func (s *state) listItems(after objectID) (response []byte) {
-	s.store.Lock()
-	list := s.catalog.items()
-	s.store.Unlock()
-	list = slices.DeleteFunc(list, func(it item) bool { return it.id() <= after })
+func listItems(s *View, after objectID) (response []byte) {
+	list := slices.DeleteFunc(s.items(), func(it item) bool { return it.id() <= after })
 	slices.SortFunc(list, func(a, b item) int { return cmp.Compare(a.id(), b.id()) })
 	for _, it := range list[:min(len(list), maxListedItems)] {
 		sum := it.fingerprint()
@@ -296,21 +303,22 @@ func (s *state) listItems(after objectID) (response []byte) {
 
 // compareRows returns one byte for each range in the request: 1 if this replica has the same
 // row checksum for it.
-func (s *state) compareRows(ctx context.Context, d *unpack.Reader) (response []byte, err error) {
+func compareRows(ctx context.Context, s *View, d *unpack.Reader) (response []byte, err error) {
 	view := s.view()
 	defer view.Close()
-	e := &Export{r: newReader(view)}
-	defer e.close()
+	r := newReader(view)
+	defer r.close()
 	for len(d.Rest()) > 0 {
-		t, span, want := s.catalog.stored(objectID(d.Uvarint())), Range{From: d.Varint(), To: d.Varint()}, rowSum{d.Uvarint(), d.BigUint64()}
+		want := decodeRangeChecksum(d)
+		t := s.catalog.stored(objectID(want.table))
 		if d.Err() != nil || t == nil {
 			return nil, cmp.Or(d.Err(), ErrNoTable)
 		}
-		got, err := e.checksum(ctx, t, span)
+		got, err := r.checksum(ctx, t, want.Range)
 		if err != nil {
 			return nil, err
 		}
-		response = unpack.AppendBool(response, got == want)
+		response = unpack.AppendBool(response, got == want.rowSum)
 	}
 	return response, nil
 }

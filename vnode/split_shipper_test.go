@@ -22,6 +22,8 @@ type testSplit struct {
 	next []*Vnode
 	logs []*testLog
 
+	throttleErr error // the result of Route.Throttle
+
 	mu        sync.Mutex
 	requests  [][][]byte // by successor, including lost requests
 	failAfter int        // decremented by each request; the one that makes it zero is lost
@@ -42,7 +44,7 @@ func newTestSplit(t testing.TB, successors int) *testSplit {
 func (s *testSplit) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
 
 func (s *testSplit) shipper() *Shipper {
-	return s.old.NewShipper(Route{Successors: len(s.next), Of: s.of, Send: s.send, Throttle: func(context.Context, int) error { return nil }})
+	return NewShipper(s.old, Route{Successors: len(s.next), Of: s.of, Send: s.send, Throttle: func(context.Context, int) error { return s.throttleErr }})
 }
 
 func (s *testSplit) send(ctx context.Context, to int, request []byte) ([]byte, error) {
@@ -53,17 +55,17 @@ func (s *testSplit) send(ctx context.Context, to int, request []byte) ([]byte, e
 		return nil, errNetwork
 	}
 	ctx = context.WithoutCancel(ctx)
-	if _, err := s.next[to].Adopt(ctx, request); err != nil {
+	if _, err := Adopt(ctx, s.next[to], request); err != nil {
 		return nil, err
 	}
-	return s.next[to].Adopt(ctx, request)
+	return Adopt(ctx, s.next[to], request)
 }
 
 // redeliver sends a random earlier request to each successor again.
 func (s *testSplit) redeliver(ctx context.Context, rng *rand.Rand) {
 	for to, list := range s.requests {
 		if len(list) > 0 {
-			_, _ = s.next[to].Adopt(ctx, list[rng.IntN(len(list))])
+			_, _ = Adopt(ctx, s.next[to], list[rng.IntN(len(list))])
 		}
 	}
 }
@@ -86,7 +88,7 @@ func contents(t *testing.T, replicas ...*Vnode) map[string]string {
 	for _, v := range replicas {
 		s := v.current.Load()
 		view := s.view()
-		e := &Export{r: newReader(view)}
+		e := newReader(view)
 		for _, it := range s.catalog.items() {
 			name, rows := fmt.Sprintf("%q", it.record(0)), []byte{}
 			if it.table != nil {
@@ -187,12 +189,12 @@ func TestShippingResumes(t *testing.T) {
 	if _, err := second.Pass(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
-	if before, after := first.bytes.Load(), second.bytes.Load(); after == 0 || after > before/2 {
+	if before, after := sentBytes(first), sentBytes(second); after == 0 || after > before/2 {
 		t.Errorf("%d bytes were sent before the interruption, and %d after it", before, after)
 	}
 	write(t, s.old, insertInto("t", 0, 1, 2))
 	write(t, s.old, insertInto("t", 1e6, 1, 2))
-	second.route.Throttle = func(context.Context, int) error { return errors.New("it reads old rows") }
+	s.throttleErr = errors.New("it reads old rows")
 	s.finish(t, second, 2)
 	if got, want := mustDigest(t, s.next[0]), mustDigest(t, s.old); got.Sum != want.Sum {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -212,7 +214,7 @@ func TestSuccessorTakesOver(t *testing.T) {
 		write(t, s.old, op)
 	}
 	s.finish(t, s.shipper(), 1)
-	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().split.Load().append(nil)))
+	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().records().Get([]byte{keySplit})))
 	wantLines(t, scanText(t, next, ScanRequest{Table: "t"}), "t 1 3 3", "t 4 4 4")
 	writeEach(t, next, Trash{Name: "t"}, Undrop{Name: "t", Dropped: 1})
 	write(t, next, insertInto("t", 1, 5, 5))
@@ -283,7 +285,7 @@ func FuzzAdopt(f *testing.F) {
 		f.Add(request)
 	}
 	f.Fuzz(func(t *testing.T, request []byte) {
-		if _, err := s.next[0].Adopt(t.Context(), request); int(s.next[0].Applied()) != len(s.logs[0].entries) {
+		if _, err := Adopt(t.Context(), s.next[0], request); int(s.next[0].Applied()) != len(s.logs[0].entries) {
 			t.Fatalf("an entry is in the log and cannot be applied: %v", err)
 		}
 	})
@@ -314,4 +316,9 @@ func BenchmarkSealedPass(b *testing.B) {
 		thousand(0, float64(round))
 		s.finish(b, x, round)
 	}
+}
+
+func sentBytes(s *Shipper) int64 {
+	_, _, bytes := s.Progress()
+	return bytes
 }

@@ -185,14 +185,14 @@ func (s *successor) sendCatalogBatch(ctx context.Context, m *splitSnapshot, out 
 
 // nextToken returns a new fencing token.
 func (s *successor) nextToken(m *splitSnapshot) fencingToken {
-	return fencingToken{round: m.round, term: s.term, sequence: s.v.splitSequence.Add(1)}
+	return fencingToken{round: m.round, term: s.term, sequence: s.v.NextSplitSequence()}
 }
 
 // rowSender batches and sends the rows of one pass to one successor.
 type rowSender struct {
 	to           *successor
 	snapshot     *splitSnapshot
-	from         *Export
+	from         *reader
 	batch        builder
 	blocks       []byte // the encoded blocks of the next batch
 	count        int    // number of blocks
@@ -206,14 +206,14 @@ const (
 	// shippedCost is the cost of shipping a byte, relative to reading it. A shipped byte is
 	// encoded again and passes through a log.
 	shippedCost = 2
-	// checksumRows is the approximate number of rows per checksum. All of them are sent again if
-	// one is missing.
-	checksumRows = blockRows
 )
 
+// checksumRows is the approximate number of rows per checksum. All of them are sent again if
+// one is missing.
+const checksumRows = blockRows
+
 func (s *successor) newRowSender(m *splitSnapshot) *rowSender {
-	from := &Export{r: newReader(m.view), span: m.retained()}
-	return &rowSender{to: s, snapshot: m, from: from, batch: builder{width: s.v.cfg.window(m.position)}}
+	return &rowSender{to: s, snapshot: m, from: newReader(m.view), batch: builder{width: s.state.cfg.window(m.position)}}
 }
 
 // throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client
@@ -231,7 +231,7 @@ func (c *rowSender) load(ctx context.Context, it item, x *changed) error {
 	t := it.frozen()
 	c.batch.begin(store.Series(c.to.ids[it]), it.schema, func(b *store.Block) error { return c.pack(ctx, b) })
 	for _, span := range x.spans {
-		if span.From = max(span.From, c.from.span.From); span.From >= span.To {
+		if span.From = max(span.From, c.snapshot.retained().From); span.From >= span.To {
 			continue
 		}
 		err := c.from.runs(ctx, t, span, func(r run) error {
@@ -295,7 +295,7 @@ func (c *rowSender) findMissingRows(ctx context.Context, tables []item) (changes
 			continue
 		}
 		s, span := newRowHasher(it.table.Name, it.schema, allVersions), Range{}
-		err := c.from.runs(ctx, it.frozen(), c.from.span, func(r run) error {
+		err := c.from.runs(ctx, it.frozen(), c.snapshot.retained(), func(r run) error {
 			if s.rows >= checksumRows {
 				if err := x.add(ctx, it, span, s); err != nil {
 					return err
@@ -321,8 +321,7 @@ func (c *rowSender) findMissingRows(ctx context.Context, tables []item) (changes
 // add appends the checksum of a range to the next request, and resets s.
 func (x *comparison) add(ctx context.Context, it item, span Range, s *rowHasher) error {
 	x.tables, x.spans, x.rows = append(x.tables, it.id()), append(x.spans, span), x.rows+int(s.rows)
-	x.body = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(x.body, uint64(x.to.ids[it])), span.From), span.To)
-	x.body, s.rowSum = s.rowSum.append(x.body), rowSum{}
+	x.body, s.rowSum = rangeChecksum{uint64(x.to.ids[it]), span, s.rowSum}.append(x.body), rowSum{}
 	if len(x.spans) < splitBatchItems && x.rows < maxComparedRows {
 		return nil
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -19,29 +18,12 @@ import (
 // A state is reference counted by enter and leave. After end, enter fails and the contexts of its
 // users are cancelled. The state is closed after its last user has left.
 type state struct {
+	*machine
 	cfg   Config
 	log   *slog.Logger
 	dir   string
-	start id.Index // index of the snapshot that it was created from; zero if it began empty
-	// store is locked by Apply, and briefly by readers that need the catalog and the store as of
-	// the same entry.
-	store *store.Store
-
-	catalog        *catalog                   // written by Apply
-	catalogChanges atomic.Uint64              // counts the calls of Apply that have changed the catalog
-	dedup          *dedupWindow               // written by Apply
-	executed       []executed                 // owned by Apply
-	tails          packer                     // owned by Apply
-	single         []singleRow                // scratch buffer; owned by Apply
-	changes        changes                    // guarded by the store's lock
-	split          atomic.Pointer[splitState] // written by Apply
-	applied        atomic.Pointer[position]   // written by Apply
-
-	pipes     pipeState // guarded by the store's lock
-	owners    seriesOwners
-	pipesView atomic.Pointer[pipeStateView] // written by Apply
-
-	openedAt id.Index // last entry that the store held when it was opened; Apply skips entries up to it
+	start id.Index     // index of the snapshot that it was created from; zero if it began empty
+	store *store.Store // Run flushes, compacts and repairs it; the embedded State reads and writes it
 
 	repairs repairs
 
@@ -59,13 +41,15 @@ type state struct {
 // openState opens the state in dir. start is the index of the snapshot that the
 // state was created from, or zero if it began empty.
 func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
-	s := &state{cfg: v.cfg, log: v.log, dir: dir, start: start, dedup: newDedupWindow(), idle: make(chan struct{})}
+	s := &state{cfg: v.cfg, log: v.log, dir: dir, start: start, idle: make(chan struct{})}
 	s.repairs.sem = make(chan struct{}, 1)
 	s.use.snapshots = make(map[*snapshot]struct{})
-	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: s.cfg.storeCatalog, Log: s.log, RecordMemory: recordMemory}); err != nil {
+	keep := s.cfg.retention()
+	storeCatalog := func(records store.Records) (store.Catalog, error) { return newStoreCatalog(keep, records) }
+	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: storeCatalog, Log: s.log, RecordMemory: recordMemory}); err != nil {
 		return nil, err
 	}
-	if err := s.load(s.store.Records()); err != nil {
+	if s.machine, err = loadMachine(machineConfig{s.cfg.Group, s.cfg.Cluster, keep}, s.store, start, s.log); err != nil {
 		s.close()
 		return nil, fmt.Errorf("open state in %s: %w", dir, err)
 	}
@@ -74,12 +58,12 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 }
 
 // load builds the in-memory state from the records, and checks that the other records decode.
-func (s *state) load(records store.Records) error {
+func (s *machine) load(records store.Records, start id.Index) error {
 	p, err := readPosition(records)
 	if err != nil {
 		return err
 	}
-	if durable, err := s.store.Durable(); err != nil || durable < s.start {
+	if durable, err := s.store.Durable(); err != nil || durable < start {
 		return cmp.Or(err, fmt.Errorf("%w: the manifest is missing", ErrDamaged))
 	}
 	if p.skips, err = readSkips(records); err != nil {
@@ -87,17 +71,18 @@ func (s *state) load(records store.Records) error {
 	}
 	s.openedAt = p.index
 	// The snapshot's index may be that of a later entry without data for the state machine.
-	p.index = max(p.index, s.start)
+	p.index = max(p.index, start)
 	s.setPosition(p)
 	split, err := loadSplit(records)
 	if err != nil {
 		return err
 	}
 	s.split.Store(split)
-	if s.catalog, err = loadCatalog(records); err != nil {
+	if s.editor, err = loadCatalog(records); err != nil {
 		return err
 	}
-	s.catalog.writtenUpTo(p.hlcTime)
+	s.catalog = s.editor.catalog
+	s.editor.writtenUpTo(p.hlcTime)
 	if s.executed, err = loadExecuted(records); err != nil {
 		return err
 	}
@@ -141,10 +126,10 @@ func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state)
 	return use(ctx, s)
 }
 
-// readWithRepair is like withState, but if read encounters damage, it repairs it and calls read again.
-func (v *Vnode) readWithRepair(ctx context.Context, read func(context.Context, *state) error) error {
+// WithRepair is like WithView, but if read encounters damage, it repairs it and calls read again.
+func (v *Vnode) WithRepair(ctx context.Context, read func(context.Context, *View) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
-		return s.retryAfterRepair(ctx, func() error { return read(ctx, s) })
+		return s.retryAfterRepair(ctx, func() error { return read(ctx, &s.View) })
 	})
 }
 
@@ -202,9 +187,9 @@ func (s *state) close() {
 }
 
 // position returns the applied log position.
-func (s *state) position() position { return *s.applied.Load() }
+func (s *View) position() position { return *s.applied.Load() }
 
-func (s *state) setPosition(p position) { s.applied.Store(&p) }
+func (s *machine) setPosition(p position) { s.applied.Store(&p) }
 
 // Size returns the approximate disk size in bytes of the rows once they are flushed, and the bytes
 // of entries that were applied since Open.

@@ -16,20 +16,9 @@ import (
 // that applies them. The opKind numbers and the encodings are stored in the log, so they must not
 // change. R46 is a rule in docs/internals/quorum.md.
 
-// The limits of a statement.
-const (
-	// MaxStatementBytes limits one encoded statement. SQL text is at most 1 MiB, and a block is
-	// never larger than its source text, except for a few bytes per table.
-	MaxStatementBytes = 2 << 20
-	// MaxColumns limits the columns of a table, including the timestamp.
-	MaxColumns = 4096
-	// MaxTags bounds the tags of a super table.
-	MaxTags = 128
-	// MaxNameBytes bounds every name.
-	MaxNameBytes = 192
-	// maxTagBytes limits the total size of the tag values of one table.
-	maxTagBytes = 16 << 10
-)
+// MaxStatementBytes limits one encoded statement. SQL text is at most 1 MiB, and a block is
+// never larger than its source text, except for a few bytes per table.
+const MaxStatementBytes = 2 << 20
 
 // StatementID identifies a statement by the boot of its gateway host and a sequence number. A
 // statement that is proposed twice with the same id within DedupTTL takes effect once (R46). The

@@ -52,15 +52,6 @@ func (r StreamCheckpoint) Furthest() Position {
 	return r.Position
 }
 
-const (
-	// maxStreamCheckpoints limits the stream checkpoints of a vgroup. At the limit all are deleted, and
-	// the streams that still exist resync. It allows four sources of 1,024 vgroups, the most that
-	// a database can have, and limits the checkpoints to 10 MB.
-	maxStreamCheckpoints = 1 << 12
-	// MaxClusters limits the length of a block's path and of StreamCheckpoint.Omitted.
-	MaxClusters = 256
-)
-
 func (s StreamID) key() []byte {
 	key := []byte{keyStreamCheckpoint}
 	for _, n := range [...]uint64{uint64(s.Source), uint64(s.Sink), uint64(s.Group), s.Pipe} {
@@ -115,8 +106,7 @@ func readStreamCheckpoints(records store.Records) (map[StreamID]StreamCheckpoint
 }
 
 // StreamCheckpoints returns the checkpoints of all incoming streams of this vgroup.
-func (v *Vnode) StreamCheckpoints() map[StreamID]StreamCheckpoint {
-	s := v.current.Load()
+func (s *View) StreamCheckpoints() map[StreamID]StreamCheckpoint {
 	s.store.Lock()
 	defer s.store.Unlock()
 	all, _ := readStreamCheckpoints(s.store.Records()) // state.load has validated them
@@ -124,14 +114,13 @@ func (v *Vnode) StreamCheckpoints() map[StreamID]StreamCheckpoint {
 }
 
 // StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only Count is set.
-func (v *Vnode) StreamCheckpoint(of StreamID) StreamCheckpoint {
-	s := v.current.Load()
+func (s *View) StreamCheckpoint(of StreamID) StreamCheckpoint {
 	s.store.Lock()
 	defer s.store.Unlock()
 	return s.streamCheckpointLocked(of)
 }
 
-func (s *state) streamCheckpointLocked(of StreamID) StreamCheckpoint {
+func (s *View) streamCheckpointLocked(of StreamID) StreamCheckpoint {
 	if record := s.store.Records().Get(of.key()); record != nil {
 		d := unpack.Checked(record)
 		return decodeStreamCheckpoint(&d) // state.load has validated it
@@ -167,7 +156,7 @@ func (a *applier) deliver(d *unpack.Reader) (outcome, error) {
 	stale := next.Count != last.Count+1
 	var tables []*Table // one for each block
 	for b := (pipedBlock{}); decodePipedBytes(d, &b); {
-		t := visible(a.state.catalog.byID[b.table]) // only Apply changes the catalog
+		t := a.state.editor.lookup(b.table)
 		schema, _ := schemaOf(b.block)
 		stale = stale || t == nil || schema > uint64(t.Schema().Version)
 		tables = append(tables, t)
@@ -210,8 +199,8 @@ type pipedBlock struct {
 
 // earliest returns a lower bound of the HLC timestamps in the block. It does not need b.header.
 func (b *pipedBlock) earliest() hlc.Timestamp {
-	flags, merged := b.block[0], b.path[0] >= resyncPathFlag
-	if flags&flagRowVersions != 0 || merged && flags&versionMask == partialVersion {
+	merged := b.path[0] >= resyncPathFlag
+	if hasRowVersions(b.block) || merged && isPartial(b.block) {
 		return 0
 	}
 	return b.newest.hlcTime
@@ -263,3 +252,18 @@ func decodePipedBytes(d *unpack.Reader, b *pipedBlock) bool {
 	}
 	return d.Err() == nil
 }
+
+// StreamCheckpoints returns the checkpoints of all incoming streams of this vgroup.
+func (v *Vnode) StreamCheckpoints() map[StreamID]StreamCheckpoint {
+	return v.current.Load().StreamCheckpoints()
+}
+
+// StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only Count is set.
+func (v *Vnode) StreamCheckpoint(of StreamID) StreamCheckpoint {
+	return v.current.Load().StreamCheckpoint(of)
+}
+
+// maxStreamCheckpoints limits the stream checkpoints of a vgroup. At the limit all are deleted, and
+// the streams that still exist resync. It allows four sources of 1,024 vgroups, the most that
+// a database can have, and limits the checkpoints to 10 MB.
+const maxStreamCheckpoints = 1 << 12

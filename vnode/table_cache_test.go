@@ -42,9 +42,9 @@ func TestTableCacheDoesNotChangeBatches(t *testing.T) {
 		to.VgroupOf = func(name string) int { return int(name[len(name)-1]) % len(to.Applied) }
 		uncached := to
 		to.Cache, uncached.Skips = &cache, func(string, id.Index) bool { return false }
-		got, err := a.Extract(after, a.log.entries[after:], to)
+		got, err := Extract(a, after, a.log.entries[after:], to)
 		a.must(err)
-		if want, err := a.Extract(after, a.log.entries[after:], uncached); err != nil || !reflect.DeepEqual(got, want) {
+		if want, err := Extract(a, after, a.log.entries[after:], uncached); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("round %d: got %v, want %v, %v", round, got, want, err)
 		}
 	}

@@ -218,7 +218,7 @@ func appendSeries(list []store.Series, records store.Records, table objectID) []
 
 // bypassLocalDeletes starts a new series for each table in which a local DELETE would hide rows of the delivery.
 func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
-	local := in.localRangeTombstones()
+	local := in.state.localRangeTombstones(in.pipeBatch)
 	var tables []byte
 	d := unpack.Checked(in.blocks)
 	for b := (pipedBlock{}); len(local) > 0 && decodePipedBlock(&d, &b); {
@@ -241,8 +241,7 @@ type tableWithTombstones struct {
 }
 
 // localRangeTombstones returns the local range tombstones of the delivery's tables, by their numbers in the delivery.
-func (in *deliveryState) localRangeTombstones() map[int]tableWithTombstones {
-	s := in.state
+func (s *View) localRangeTombstones(in *pipeBatch) map[int]tableWithTombstones {
 	s.store.Lock()
 	defer s.store.Unlock()
 	records, expired, local := s.store.Records(), s.position().horizon.expired, map[int]tableWithTombstones{}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -30,7 +29,8 @@ type translation struct {
 	differ     []int
 
 	targets   []destination // indexed like pipeBatch.tables
-	local     *Export       // local rows, for a resync or for conflict detection
+	local     *reader       // local rows, for a resync or for conflict detection
+	records   store.Records // as of local
 	conflicts conflictBuffer
 	accepted  Range
 	build     builder
@@ -69,15 +69,17 @@ type conversion struct {
 }
 
 func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
-	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.blocks)*5/4)}, accepted: Range{in.v.Oldest(0), maxTimestamps[in.v.cfg.Precision] + 1}}
-	x.build.width = in.v.cfg.window(in.v.position())
-	view, err := x.findTables()
+	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.blocks)*5/4)}, accepted: Range{in.v.Oldest(0), maxTimestamp(in.state.cfg.Precision) + 1}}
+	x.build.width = in.state.cfg.window(in.state.position())
+	targets, view, err := in.state.findDestinations(in.pipeBatch, in.Cut != 0, !in.LaterPass)
 	if err != nil {
 		return nil, err
 	}
+	x.targets = targets
 	if view != nil {
 		defer view.Close()
-		x.local = &Export{r: newReader(view), cut: in.Cut}
+		x.local = newReader(view)
+		x.local.cut, x.records = in.Cut, view.Records
 		defer x.local.close()
 		if err := x.compare(ctx); err != nil {
 			return nil, err
@@ -94,72 +96,6 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 		return nil, d.Err()
 	}
 	return x, x.flushConflicts()
-}
-
-// findTables fills x.targets. It returns a view of the tables whose local rows must be read, or
-// nil if no view is needed.
-func (x *translation) findTables() (*store.View, error) {
-	s := x.state
-	s.store.Lock()
-	defer s.store.Unlock()
-	x.targets = make([]destination, len(x.tables))
-	var found []*Table
-	anyDrops := hasAny(s.store.Records(), keyTableTombstone)
-	readers, dropUnseen := map[*definition]*conversion{}, map[*definition]bool{}
-	for _, f := range x.definitions {
-		if f.name == "" {
-			continue
-		}
-		if p, err := s.planStableLocked(f); err != nil || p.step != stepNone { // a client has changed the super table since the merge
-			return nil, ErrStaleDelivery
-		}
-		if s.hasStableLocked(f) {
-			readers[f] = &conversion{remote: f.schema, local: s.catalog.stable(f.name).Schema()}
-			if f.tableTombstone != s.tableTombstoneLocked(f.identity()) {
-				dropUnseen[f] = true
-			}
-		}
-	}
-	for i := range x.tables {
-		in := &x.tables[i]
-		t, from := s.catalog.table(in.name), readers[in.def]
-		if in.def.schema == nil || in.def.name != "" && from == nil {
-			continue
-		}
-		if t == nil || t.identity() != in.identity() {
-			t = nil
-		}
-		var last tableTombstone
-		if anyDrops {
-			last = s.tableTombstoneLocked(in.identity())
-		}
-		if t == nil || t.incarnation != in.incarnation {
-			if !s.liveLocked(in, last, t) {
-				continue
-			}
-			if t == nil || t.incarnation.merge(in.incarnation) != t.incarnation {
-				return nil, ErrUndescribed
-			}
-		}
-		if from == nil {
-			if p, err := s.planTableLocked(in, s.position()); err != nil || p.step != stepNone {
-				return nil, ErrStaleDelivery
-			}
-			from = &conversion{remote: in.def.schema, local: t.Schema()}
-		}
-		to := &x.targets[i]
-		*to = destination{table: t, schema: t.Schema(), from: from, dropUnseen: dropUnseen[in.def] || last.merge(in.tableTombstone) != in.tableTombstone}
-		if written := cmp.Or(t.written, math.MaxUint64); written >= x.oldest && !x.LaterPass {
-			to.written = written
-		}
-		if to.written != 0 || x.Cut != 0 {
-			found = append(found, t)
-		}
-	}
-	if len(found) == 0 && x.Cut == 0 {
-		return nil, nil
-	}
-	return s.store.View(seriesOf(s.store.Records(), found), store.Always), nil
 }
 
 // readerOf returns a reader that decodes blocks of the remote schema into the columns of own.
@@ -182,8 +118,7 @@ func (x *translation) reader(c *conversion) *reader {
 	}
 	if c.reader == nil {
 		c.reader = readerOf(c.remote, c.local)
-		dropped := func(f field) bool { return f.role == roleColumn && f.Name == "" }
-		c.partial = len(c.local.naming.retired) > 0 && slices.ContainsFunc(c.local.naming.retired.resolve(c.remote.fields()), dropped)
+		c.partial = c.local.hasDroppedColumnOf(c.remote)
 		x.decoded += 16 * len(c.local.all) // a reader's memory for a column, in values
 	}
 	return c.reader
@@ -198,17 +133,11 @@ func (x *translation) compare(ctx context.Context) error {
 		if to.table == nil {
 			continue
 		}
-		own := newRowHasher(to.table.Name, to.schema, x.Cut)
-		err := x.local.runs(ctx, to.frozen(), remote.Range, func(r run) error {
-			if own.add(r); own.rows > remote.rows {
-				return errStop
-			}
-			return nil
-		})
-		if err != nil && !errors.Is(err, errStop) {
+		own, err := x.local.checksumUpTo(ctx, tableWithSchema{to.table, to.schema}, remote.Range, x.Cut, remote.rows)
+		if err != nil {
 			return err
 		}
-		if own.rowSum != remote.rowSum {
+		if own != remote.rowSum {
 			x.differ = append(x.differ, i)
 		}
 	}
@@ -240,12 +169,12 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 		return nil
 	}
 	r := x.reader(to.from)
-	c, err := r.decodeReceived(&b.shippedBlock)
+	c, err := r.decodeReceived(&b.header, b.newest)
 	defer r.release(c)
 	if err != nil {
 		return err
 	}
-	x.decoded += r.values(c) + (r.dec.unpacked+len(b.block))/8 + 16*len(c.from.columns)
+	x.decoded += r.receivedValues(c, len(b.block))
 	if err := checkBlock(c, to.schema, x.accepted.To-1); err != nil {
 		return err
 	}
@@ -257,7 +186,7 @@ func (x *translation) block(ctx context.Context, b *pipedBlock) error {
 func (x *translation) inChunks(ctx context.Context, b *pipedBlock, remote *Schema, rows int) error {
 	var r reader
 	r.want(remote, slices.Collect(remote.of(b.header.schema)))
-	c, err := r.decodeReceived(&b.shippedBlock)
+	c, err := r.decodeReceived(&b.header, b.newest)
 	if err == nil {
 		err = checkRows(c, x.accepted.To-1)
 	}
@@ -295,7 +224,7 @@ func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path 
 			return err
 		}
 	}
-	if slices.Contains(x.take, false) || !c.from.plain() || b.header.last-b.header.first > x.build.width {
+	if slices.Contains(x.take, false) || !c.plain() || b.header.last-b.header.first > x.build.width {
 		return x.rebuild(c, to, path)
 	}
 	x.emit(to, path, b.newest, withSchema(b.block, to.schema.Version), b.header.rows)
@@ -304,11 +233,10 @@ func (x *translation) store(ctx context.Context, b *pipedBlock, c *cursor, path 
 
 // singleRow is a fast path. It reports whether a block is one plain row that needs no conversion.
 func (x *translation) singleRow(b *pipedBlock, to *destination) bool {
-	if b.block[0] != plainRow || x.Cut != 0 || b.header.first < x.accepted.From || b.header.first >= x.accepted.To {
+	if !isPlainRow(b.block) || x.Cut != 0 || b.header.first < x.accepted.From || b.header.first >= x.accepted.To {
 		return false
 	}
-	from, err := x.reader(to.from).planOf(b.header.schema)
-	return err == nil && from.plain() && validPlainRow(b.header.body, to.schema.Live())
+	return x.reader(to.from).plain(b.header.schema) && validPlainRow(b.header.body, to.schema.Live())
 }
 
 // freeReaders drops all readers to free their buffers.
@@ -344,7 +272,7 @@ func withSchema(block []byte, version uint32) []byte {
 // skipKnownRows clears x.take for the rows that add nothing. A row is kept only if it has a version at
 // or before the cut that wins over the local value and the local range tombstones.
 func (x *translation) skipKnownRows(ctx context.Context, c *cursor, to *destination) error {
-	times, tombstones := c.rows.Timestamps, rangeTombstonesOf(x.local.r.view.Records, to.table.series)
+	times, tombstones := c.rows.Timestamps, rangeTombstonesOf(x.records, to.table.series)
 	checkRow := func(row int, own *cursor, at int) {
 		floor := tombstones.overlapping(times[row], times[row]).newest()
 		lacks := func(v, here version) bool { return v.hlcTime <= x.Cut && v.newerThan(here.max(floor)) }
@@ -396,4 +324,71 @@ func (x *translation) emit(to *destination, path []id.Cluster, newest version, b
 	if to.from.partial {
 		x.Partial += int64(rows)
 	}
+}
+
+// findDestinations returns the local table for each table of a batch, whose definitions must have been
+// merged. It also opens the local rows that the caller must read: all in a resync, and those that may
+// conflict if detectConflicts is set. The caller closes that view, which is nil if none is needed.
+// The errors are ErrStaleDelivery and ErrUndescribed.
+func (s *View) findDestinations(batch *pipeBatch, resync, detectConflicts bool) ([]destination, *store.View, error) {
+	s.store.Lock()
+	defer s.store.Unlock()
+	targets := make([]destination, len(batch.tables))
+	var found []*Table
+	anyDrops := hasAny(s.store.Records(), keyTableTombstone)
+	conversions, dropUnseen := map[*definition]*conversion{}, map[*definition]bool{}
+	for _, f := range batch.definitions {
+		if f.name == "" {
+			continue
+		}
+		if p, err := s.planStableLocked(f); err != nil || p.step != stepNone { // a client has changed the super table since the merge
+			return nil, nil, ErrStaleDelivery
+		}
+		if s.hasStableLocked(f) {
+			conversions[f] = &conversion{remote: f.schema, local: s.catalog.stable(f.name).Schema()}
+			if f.tableTombstone != s.tableTombstoneLocked(f.identity()) {
+				dropUnseen[f] = true
+			}
+		}
+	}
+	for i := range batch.tables {
+		in := &batch.tables[i]
+		t, from := s.catalog.table(in.name), conversions[in.def]
+		if in.def.schema == nil || in.def.name != "" && from == nil {
+			continue
+		}
+		if t == nil || t.identity() != in.identity() {
+			t = nil
+		}
+		var last tableTombstone
+		if anyDrops {
+			last = s.tableTombstoneLocked(in.identity())
+		}
+		if t == nil || t.incarnation != in.incarnation {
+			if !s.liveLocked(in, last, t) {
+				continue
+			}
+			if t == nil || t.incarnation.merge(in.incarnation) != t.incarnation {
+				return nil, nil, ErrUndescribed
+			}
+		}
+		if from == nil {
+			if p, err := s.planTableLocked(in, s.position()); err != nil || p.step != stepNone {
+				return nil, nil, ErrStaleDelivery
+			}
+			from = &conversion{remote: in.def.schema, local: t.Schema()}
+		}
+		to := &targets[i]
+		*to = destination{table: t, schema: t.Schema(), from: from, dropUnseen: dropUnseen[in.def] || last.merge(in.tableTombstone) != in.tableTombstone}
+		if written := cmp.Or(t.written, math.MaxUint64); written >= batch.oldest && detectConflicts {
+			to.written = written
+		}
+		if to.written != 0 || resync {
+			found = append(found, t)
+		}
+	}
+	if len(found) == 0 && !resync {
+		return targets, nil, nil
+	}
+	return targets, s.store.View(seriesOf(s.store.Records(), found), store.Always), nil
 }

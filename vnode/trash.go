@@ -78,8 +78,7 @@ func (t *Trashed) record() (record []byte) {
 }
 
 // Trashed lists the trash in the order of the drops.
-func (v *Vnode) Trashed() []*Trashed {
-	c := v.current.Load().catalog
+func (c *catalog) Trashed() []*Trashed {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return slices.SortedFunc(maps.Values(c.trash), byDrop)
@@ -124,7 +123,7 @@ func (c *catalog) lastTrashed(matches func(*Trashed) bool) (found *Trashed) {
 }
 
 // addTrashed moves a table or super table into the trash, and releases its name.
-func (c *catalog) addTrashed(t *Trashed) {
+func (c catalogEditor) addTrashed(t *Trashed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.trash[t.id()] = t
@@ -140,7 +139,7 @@ func (c *catalog) addTrashed(t *Trashed) {
 }
 
 // purge removes a table or super table from the trash. A super table's children become orphans.
-func (c *catalog) purge(t *Trashed) {
+func (c catalogEditor) purge(t *Trashed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if delete(c.trash, t.id()); t.Stable == nil {
@@ -159,7 +158,7 @@ func (c *catalog) purge(t *Trashed) {
 
 // takeOrphans removes up to n orphans from the catalog and returns their ids. The order may
 // differ among replicas, which is harmless: nothing reads the records of an orphan.
-func (c *catalog) takeOrphans(n int) (taken []objectID) {
+func (c catalogEditor) takeOrphans(n int) (taken []objectID) {
 	for ; len(c.orphans) > 0; c.orphans = slices.Delete(c.orphans, 0, 1) {
 		for of := range c.orphans[0] {
 			if len(taken) == n {
@@ -187,32 +186,39 @@ type TrashedRows struct {
 // child table. A batch has at most BatchRows rows and about 2 MiB. Like Scan, it reads the state
 // that this replica has applied. It returns ErrNotInTrash or ErrStableInTrash as Undrop does.
 func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
-	err = v.readWithRepair(ctx, func(ctx context.Context, st *state) error {
+	err = v.WithRepair(ctx, func(ctx context.Context, st *View) error {
 		in, err := st.openTrashed(name, dropped, Range{From: from, To: math.MaxInt64})
 		if err != nil {
 			return err
 		}
 		defer in.view.Close()
-		source := in.reader()
-		defer source.close()
-		out = TrashedRows{Table: in.tables[0], Schema: in.schema, Rows: sql.NewRows(source.wanted, 0)}
-		limit := batchRows(source.wanted)
-		return source.readDecoded(ctx, out.Table, in.span, func(r run) error {
-			out.Rows.Append(r.block.rows, r.lo, min(r.hi, r.lo+limit-out.Rows.Len()))
-			if out.More = out.Rows.Len() == limit; out.More {
-				return errStop
-			}
-			return nil
-		})
+		out = TrashedRows{Table: in.tables[0], Schema: in.schema}
+		out.Rows, out.More, err = in.firstBatch(ctx)
+		return err
 	})
-	if errors.Is(err, errStop) {
-		err = nil
-	}
 	return out, err
 }
 
+// firstBatch returns the first batch of rows of the snapshot's only table, and whether more may follow.
+func (in *querySnapshot) firstBatch(ctx context.Context) (rows *sql.Rows, more bool, err error) {
+	source := in.reader()
+	defer source.close()
+	rows, limit := sql.NewRows(source.wanted, 0), batchRows(source.wanted)
+	err = source.readDecoded(ctx, in.tables[0], in.span, func(r run) error {
+		rows.Append(r.block.rows, r.lo, min(r.hi, r.lo+limit-rows.Len()))
+		if rows.Len() == limit {
+			return errStop
+		}
+		return nil
+	})
+	if errors.Is(err, errStop) {
+		return rows, true, nil
+	}
+	return rows, false, err
+}
+
 // openTrashed is state.read for a table in the trash. The caller closes the view.
-func (s *state) openTrashed(name string, dropped int64, span Range) (*querySnapshot, error) {
+func (s *View) openTrashed(name string, dropped int64, span Range) (*querySnapshot, error) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	t := s.catalog.findTrashed(name, dropped)
@@ -261,13 +267,16 @@ func (v *Vnode) HidesNewerRows(t *Trashed, margin time.Duration) (bool, error) {
 
 // viewWrittenAfter opens the series of t that may have an HLC timestamp above limit. The caller
 // closes the view.
-func (s *state) viewWrittenAfter(t *Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
+func (s *View) viewWrittenAfter(t *Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
 	s.store.Lock()
 	defer s.store.Unlock()
 	tables := []*Table{t.Table}
 	if t.Stable != nil {
-		tables = slices.Collect(maps.Values(s.catalog.children[t.Stable.id]))
+		tables = s.catalog.storedChildren(t.Stable)
 	}
 	series := seriesOf(s.store.Records(), slices.DeleteFunc(tables, func(t *Table) bool { return t.written != 0 && t.written <= limit }))
 	return s.store.View(series, store.Always), series
 }
+
+// Trashed lists the trash in the order of the drops.
+func (v *Vnode) Trashed() []*Trashed { return v.current.Load().catalog.Trashed() }

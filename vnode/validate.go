@@ -37,6 +37,9 @@ const (
 	// fullDecodedBytes is the decoded size at which a sender ends a batch. One more block
 	// of the largest size stays below maxDecodedBytes.
 	fullDecodedBytes = maxDecodedBytes / 2
+)
+
+const (
 	// maxMergeBytes bounds the work of merging a delivery's tables in one entry. See
 	// tablePlan.work.
 	maxMergeBytes = 4 << 20
@@ -63,7 +66,7 @@ func (v *Vnode) newWaiter(ctx context.Context, kind opKind, id StatementID, body
 // The goroutine that calls newValidator owns the result, and must call release when it is done.
 type validator struct {
 	catalog      *catalog
-	split        *splitState
+	view         *View
 	maxTimestamp int64 // the largest timestamp that is accepted
 	decodedBytes int   // so far
 	dec          blockDecoder
@@ -74,13 +77,13 @@ var validatorPool = sync.Pool{New: func() any { return &validator{} }}
 func (v *Vnode) newValidator() *validator {
 	x, _ := validatorPool.Get().(*validator)
 	s := v.current.Load()
-	x.catalog, x.split, x.maxTimestamp, x.decodedBytes = s.catalog, s.split.Load(), maxTimestamps[v.cfg.Precision], 0
+	x.catalog, x.view, x.maxTimestamp, x.decodedBytes = s.catalog, &s.View, maxTimestamp(v.cfg.Precision), 0
 	return x
 }
 
 // release returns x to the pool. The caller must not use x afterwards.
 func (x *validator) release() {
-	x.catalog = nil
+	x.catalog, x.view = nil, nil
 	validatorPool.Put(x)
 }
 
@@ -108,7 +111,7 @@ func (x *validator) statement(kind opKind, body []byte) error {
 	d := new(unpack.Checked(body))
 	switch kind {
 	case opSeal, opAge, opSetPipes, opPin, opNewSeries:
-		return nil // numbers that this package has encoded
+		return nil // only numbers, which this process has encoded
 	case opInsert:
 		x.insert(d)
 	case opDeliver:
@@ -138,7 +141,7 @@ func (x *validator) statement(kind opKind, body []byte) error {
 // insert sums the decoded sizes of the blocks that the inserter has encoded.
 func (x *validator) insert(d *unpack.Reader) {
 	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
-		if _, block, rest := cutSingleBlock(d.Rest()); block != nil && block[0]&flagOneRow != 0 {
+		if _, block, rest := cutSingleBlock(d.Rest()); block != nil && isOneRow(block) {
 			d.SkipTo(rest)
 			continue
 		}
@@ -161,7 +164,7 @@ func (x *validator) insert(d *unpack.Reader) {
 func (x *validator) delivery(d *unpack.Reader) {
 	decodeDeliveryHeader(d)
 	for b := (pipedBlock{}); decodePipedBytes(d, &b); {
-		if b.block[0]&flagOneRow != 0 {
+		if isOneRow(b.block) {
 			continue
 		}
 		if t := x.catalog.tableOf(b.table); t != nil { // otherwise Apply refuses the statement
@@ -176,7 +179,7 @@ func (x *validator) pipeBatch(d *unpack.Reader) *pipeBatch {
 	d.Fail(x.add(p.decodedBytes))
 	blocks := unpack.Checked(p.blocks)
 	for b := (pipedBlock{}); d.Err() == nil && decodePipedBytes(&blocks, &b); {
-		if b.block[0]&flagOneRow == 0 {
+		if !isOneRow(b.block) {
 			if d.Fail(b.header.parse(b.block)); d.Err() == nil {
 				d.Fail(x.addBlock(&b.header, p.tables[b.table].def.schema))
 			}
@@ -213,7 +216,7 @@ func (x *validator) shippedTables(d *unpack.Reader) {
 	for i := 0; i < len(added) && d.Err() == nil; i++ {
 		o := &added[i]
 		parent := stables[o.stable]
-		if d.Fail(checkObject(o, parent)); o.trashed != nil || parent != nil && parent.dropped.Load() {
+		if d.Fail(checkObject(o, parent)); o.trashed != nil || parent != nil && parent.isDropped() {
 			continue
 		}
 		if visible[o.name] {
@@ -244,7 +247,7 @@ func checkObject(o *object, parent *Stable) error {
 // shippedRows decodes and checks the blocks that a split adds to a successor.
 func (x *validator) shippedRows(d *unpack.Reader) {
 	token, blocks := decodeRowBatch(d)
-	if !x.split.admits(token) {
+	if !x.view.admitsSplitBatch(token) {
 		d.Fail(errStaleBatch)
 	}
 	var r reader
@@ -263,7 +266,7 @@ func (x *validator) shippedBlock(r *reader, b *shippedBlock) error {
 		return err
 	}
 	r.wantAll(s)
-	c, err := r.decodeReceived(b)
+	c, err := r.decodeReceived(&b.header, b.newest)
 	defer r.release(c)
 	if err != nil {
 		return err
@@ -277,7 +280,7 @@ func checkBlock(c *cursor, s *Schema, maxTimestamp int64) error {
 	if err := checkRows(c, maxTimestamp); err != nil {
 		return err
 	}
-	return (&sparseRows{rows: c.rows}).checkValues(s, 0, c.rows.Len())
+	return (&sparseRows{rows: c.rows}).checkValues(s.Live(), 0, c.rows.Len())
 }
 
 // checkRows checks the timestamps and versions of a decoded block.
@@ -302,8 +305,7 @@ func checkRows(c *cursor, maxTimestamp int64) error {
 }
 
 // checkValues refuses values in rows [from, to) that do not fit their columns.
-func (p *sparseRows) checkValues(s *Schema, from, to int) error {
-	live := s.Live()
+func (p *sparseRows) checkValues(live []sql.Column, from, to int) error {
 	for i := range p.rows.Columns {
 		c := &live[p.schemaIndex(i)]
 		if row, err := c.CheckValues(&p.rows.Columns[i], from, to); err != nil {

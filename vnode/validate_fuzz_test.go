@@ -101,7 +101,7 @@ func (s *site) deliverFrom(source uint8, input []byte) (err error) {
 	case fromResync:
 		_, err = s.deliver(Delivery{Payload: input, Cut: math.MaxUint64})
 	case fromSplit:
-		_, err = s.Adopt(s.t.Context(), input)
+		_, err = Adopt(s.t.Context(), s, input)
 	default:
 		err = restoreFrame(s, input, source%fuzzSources == fromOverwrite)
 	}

@@ -26,13 +26,13 @@ func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error 
 	in, p := v.newInserter(nil), target{}
 	defer in.release()
 	must(t, v.findTarget(&p, &TableRows{Table: table}))
-	rows, err := arrangeRows(p.schema, row)
+	rows, err := arrangeRows(p.schema.Live(), row)
 	must(t, err)
 	in.body = append(in.body, 1)
 	if err := in.rows(&p, rows); err != nil {
 		return err
 	}
-	_, err = v.propose(t.Context(), opInsert, in.body)
+	_, err = v.Propose(t.Context(), opInsert, in.body)
 	return err
 }
 
@@ -119,7 +119,7 @@ func wantBlocksRefused(t *testing.T, columns []sql.Column, blocks ...[]byte) (si
 		return err
 	})
 	wantRefused(t, sink, "split", func() error {
-		_, err := sink.Adopt(t.Context(), craftedSplitRequest(sink.Vnode, blocks...))
+		_, err := Adopt(t.Context(), sink, craftedSplitRequest(sink.Vnode, blocks...))
 		return err
 	})
 	return sink
@@ -186,7 +186,7 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 		wantRefused(t, s, name+": pipe", func() error { _, err := s.deliver(craftedDelivery(columns, []string{name})); return err })
 		wantRefused(t, s, name+": split", func() error {
 			record := appendTable(nil, newTable(1, &object{name: name, schema: newSchema(columns, nil, 0, 1)}, nil))
-			_, err := s.Adopt(t.Context(), (&catalogBatch{fencingToken: fencingToken{round: 1}, add: [][]byte{record}}).append([]byte{byte(opAdoptTables)}))
+			_, err := Adopt(t.Context(), s, (&catalogBatch{fencingToken: fencingToken{round: 1}, add: [][]byte{record}}).append([]byte{byte(opAdoptTables)}))
 			return err
 		})
 	}
@@ -224,7 +224,7 @@ func TestMalformedBlocksAreRefused(t *testing.T) {
 	good := blockOf(repeated(c, sql.Value{}, 3, 0, 1), 1)
 	for name, block := range map[string][]byte{
 		"unsorted":  blockOf(unsorted, 1),
-		"year 3000": blockOf(repeated(c, sql.Value{}, 1, maxTimestamps[sql.Millisecond], 1), 1),
+		"year 3000": blockOf(repeated(c, sql.Value{}, 1, maxTimestamp(sql.Millisecond), 1), 1),
 		"wrong sum": wrongSum,
 		"truncated": good[:len(good)-1],
 	} {
@@ -369,7 +369,7 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	width := func() int { return len(sink.Table("t").Schema().Columns) }
 	before := width()
 
-	_, err = sink.propose(t.Context(), opMergeTables, append(appendGrace(nil, Grace{}), describedAs(narrow...)...))
+	_, err = sink.Propose(t.Context(), opMergeTables, append(appendGrace(nil, Grace{}), describedAs(narrow...)...))
 	if merged := width() - before; err != nil || merged == 0 || merged > mentions/4 {
 		t.Errorf("one entry merged %d of %d definitions: %v", merged, mentions, err)
 	}
@@ -391,7 +391,7 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 	audit := func(action string, tables []string) { actions = append(actions, fmt.Sprint(action, tables)) }
 	_, err := sink.deliver(craftedDelivery(widestColumns()[:2], []string{"t"}))
 	must(t, err)
-	_, err = sink.Deliver(t.Context(), Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Payload: p.append(nil)}, DeliverOptions{Owns: ownsAll, Audit: audit})
+	_, err = Deliver(t.Context(), sink, Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Payload: p.append(nil)}, DeliverOptions{Owns: ownsAll, Audit: audit})
 	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
 		t.Errorf("got %q, %v, want the DELETE", actions, err)
 	}

@@ -208,8 +208,7 @@ type sparseRows struct {
 
 // arrangeRows sorts the columns of rows into schema order, and checks their types and lengths. If
 // rows already has all columns in order, it is used unchanged.
-func arrangeRows(s *Schema, rows *sql.Rows) (sparseRows, error) {
-	want := s.Live()
+func arrangeRows(want []sql.Column, rows *sql.Rows) (sparseRows, error) {
 	same := len(want) == len(rows.Columns)
 	for i := range rows.Columns {
 		same = same && rows.Columns[i].Name == want[i].Name && rows.Columns[i].Len() == rows.Len()
@@ -385,11 +384,11 @@ const (
 
 // concatRows concatenates the rows of list, using the union of their columns. It returns ErrTooLarge
 // if that needs too many NULLs.
-func concatRows(list []sparseRows, s *Schema) (sparseRows, error) {
+func concatRows(list []sparseRows, live []sql.Column) (sparseRows, error) {
 	if len(list) == 1 {
 		return list[0], nil
 	}
-	named := make([]bool, len(s.Live()))
+	named := make([]bool, len(live))
 	rows, values := 0, 0
 	for i := range list {
 		for c := range list[i].rows.Columns {
@@ -402,7 +401,7 @@ func concatRows(list []sparseRows, s *Schema) (sparseRows, error) {
 	var columns []sql.Column
 	for at, is := range named {
 		if is {
-			places, columns = append(places, at), append(columns, s.Live()[at])
+			places, columns = append(places, at), append(columns, live[at])
 		}
 	}
 	if nulls := rows*len(places) - values; nulls > freeNulls+nullsPerValue*values {
@@ -425,4 +424,12 @@ func concatRows(list []sparseRows, s *Schema) (sparseRows, error) {
 		}
 	}
 	return sparseRows{rows: all, indexes: places, omitted: omitted}, nil
+}
+
+// omitNulls makes every NULL absent, so that it overwrites nothing.
+func (p *sparseRows) omitNulls() {
+	p.omitted = make([]sql.Bitmap, len(p.rows.Columns))
+	for i := range p.omitted {
+		p.omitted[i] = p.rows.Columns[i].Nulls
+	}
 }

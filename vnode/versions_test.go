@@ -2,7 +2,6 @@ package vnode
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -16,15 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
-// deleteUpTo adds a range tombstone with the given version to a table, as a log entry would.
+// deleteUpTo adds a range tombstone with the given version to a table, as a split would.
 func deleteUpTo(t *testing.T, v *Vnode, table string, span Range, upTo version) {
-	write(t, v, noChange)
-	s := v.current.Load()
-	s.store.Lock()
-	defer s.store.Unlock()
-	a := applier{state: s, at: s.position(), pos: objectID(v.Applied()) << positionBits}
-	a.addRangeTombstones(v.Table(table), rangeTombstones{{Range: span.whole(), upTo: upTo}}, false)
-	a.commit(entryWeight)
+	batch := tombstoneBatch{fencingToken{round: 1}, []shippedTombstone{{table: v.Table(table).id, Range: span.whole(), upTo: upTo}}}
+	_, err := v.Propose(t.Context(), opAdoptTombstones, batch.append(nil))
+	must(t, err)
 }
 
 // onlyColumn returns rows with only the given column.
@@ -177,13 +172,15 @@ func TestManyPartsInLittleMemory(t *testing.T) {
 		}
 		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows}}})
 	}
-	must(t, v.Export(t.Context(), func(ctx context.Context, e *Export) error {
-		return e.runs(ctx, e.Tables[0], e.span, func(run) error {
-			if held := len(e.r.active) + len(e.r.taken); held > 32 {
-				return fmt.Errorf("the reader holds %d blocks", held)
-			}
-			return nil
-		})
+	view := v.current.Load().view()
+	defer view.Close()
+	r := newReader(view)
+	defer r.close()
+	must(t, r.runs(t.Context(), v.Table("d"), Range{}.whole(), func(run) error {
+		if held := r.HeldBlocks(); held > 32 {
+			return fmt.Errorf("the reader holds %d blocks", held)
+		}
+		return nil
 	}))
 	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
 }

@@ -308,7 +308,7 @@ func (v *Vnode) Close() error {
 func (v *Vnode) Abandon() { v.abandoned.Store(true) }
 
 // visibleRange returns r without the timestamps that have expired at a log position.
-func (c *Config) visibleRange(at position, r Range) Range {
+func (c retention) visibleRange(at position, r Range) Range {
 	r = r.whole()
 	r.From = max(r.From, c.oldest(at))
 	return r
@@ -317,6 +317,6 @@ func (c *Config) visibleRange(at position, r Range) Range {
 // window returns the time span of one file, in timestamp units. Files expire as a whole, so the
 // disk holds up to a sixteenth more than KEEP requires. A query over a year reads a few dozen
 // windows.
-func (c *Config) window(at position) int64 {
+func (c retention) window(at position) int64 {
 	return max(1, int64(min(c.retain(at)/16, 10*24*time.Hour)/c.Precision.Unit()))
 }

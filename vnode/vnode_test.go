@@ -348,7 +348,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 		}
 	}
 	write(t, v, noChange)
-	if n := v.current.Load().dedup.Len(); n != more {
+	if n := v.current.Load().DedupLen(); n != more {
 		t.Errorf("got %d ids in memory, want %d", n, more)
 	}
 }

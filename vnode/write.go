@@ -48,7 +48,7 @@ func (v *Vnode) write(ctx context.Context, s Statement) (out outcome, err error)
 	if err != nil {
 		return out, err
 	}
-	release, err := v.reserve(v.growth(s.Op), false)
+	release, err := v.ReserveCatalog(v.growth(s.Op), false)
 	if err != nil {
 		return v.resultAtCatalogLimit(ctx, s, err)
 	}
@@ -72,8 +72,8 @@ func (v *Vnode) submit(ctx context.Context, kind opKind, id StatementID, body []
 	return out, out.fault.err()
 }
 
-// checkSpace rejects statements that add rows or tables if the disk is full.
-func (v *Vnode) checkSpace(op Op) error {
+// CheckSpace rejects statements that add rows or tables if the disk is full.
+func (v *Vnode) CheckSpace(op Op) error {
 	switch op.(type) {
 	case Insert, CreateTable, CreateChild:
 		if v.cfg.CheckWriteSpace != nil {
@@ -112,7 +112,7 @@ func (v *Vnode) selectAndPrepare(ctx context.Context, op Op) (body []byte, err e
 // prepare checks an Op against this replica's state, and encodes its body. Apply checks again
 // whether the tables exist.
 func (v *Vnode) prepare(op Op) ([]byte, error) {
-	if err := v.checkSpace(op); err != nil {
+	if err := v.CheckSpace(op); err != nil {
 		return nil, err
 	}
 	switch op := op.(type) {
@@ -246,7 +246,7 @@ func blockBoundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
 // them. The remaining statements were not proposed.
 func (v *Vnode) WriteMany(ctx context.Context, statements []Statement) []error {
 	waiters, growth := v.prepareMany(ctx, statements)
-	release, err := v.reserve(growth, false)
+	release, err := v.ReserveCatalog(growth, false)
 	if err != nil { // some may still fit, or name existing tables
 		return v.writeEach(ctx, statements[:len(waiters)])
 	}
@@ -300,3 +300,6 @@ func (v *Vnode) prepareMany(ctx context.Context, statements []Statement) (waiter
 	}
 	return waiters, growth
 }
+
+// maxTimestamp returns the largest timestamp that a database of the given precision accepts.
+func maxTimestamp(p sql.Precision) int64 { return maxTimestamps[p] }

@@ -103,7 +103,7 @@ func (b *Service) handleSummary(ctx context.Context, _ id.UUID, g id.Group, body
 	}
 	page := SummaryPage{Next: r.From}
 	owns := func(stable string) bool { return route.ShardOf(stable, groups) == g }
-	page.Summary, err = v.Summarize(ctx, &page.Next.Cursor, r.Span, summaryPageBytes, owns)
+	page.Summary, err = vnode.Summarize(ctx, v, &page.Next.Cursor, r.Span, summaryPageBytes, owns)
 	if err == nil && !page.Next.Cursor.End && b.config.Throttle != nil {
 		err = b.config.Throttle(ctx, summaryPageBytes)
 	}

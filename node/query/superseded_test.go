@@ -63,9 +63,9 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 	}
 	return h, run, func() {
 		old := l.groups[2].v
-		x := old.NewShipper(vnode.Route{
+		x := vnode.NewShipper(old, vnode.Route{
 			Successors: 1, Of: func(string) int { return 0 },
-			Send: func(ctx context.Context, _ int, b []byte) ([]byte, error) { return l.groups[3].v.Adopt(ctx, b) },
+			Send: func(ctx context.Context, _ int, b []byte) ([]byte, error) { return vnode.Adopt(ctx, l.groups[3].v, b) },
 		})
 		sealed := old.Seal(t.Context(), 1)
 		if final, err := x.Pass(t.Context(), 1); !final {

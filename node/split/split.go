@@ -70,7 +70,7 @@ func (s *Splitter) Adopt(ctx context.Context, _ id.UUID, g id.Group, body []byte
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	return v.Adopt(ctx, body)
+	return vnode.Adopt(ctx, v, body)
 }
 
 // Run starts and stops jobs to match the View until ctx ends.
@@ -187,7 +187,7 @@ func (s *copyJob) split() mnode.Split {
 
 // runPasses runs copy passes until one fails or ctx ends. It always returns an error.
 func (s *copyJob) runPasses(ctx context.Context) error {
-	shipper := s.v.NewShipper(s.route())
+	shipper := vnode.NewShipper(s.v, s.route())
 	defer shipper.Close()
 	s.progress = mnode.Shipped{}
 	var ended time.Time

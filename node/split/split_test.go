@@ -35,7 +35,7 @@ func (h *testHost) Forward(ctx context.Context, g id.Group, _ string, body []byt
 	for h.cut.Load() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	return h.replicas[g].Adopt(ctx, body)
+	return vnode.Adopt(ctx, h.replicas[g], body)
 }
 
 func (h *testHost) Propose(_ context.Context, g id.Group, data []byte) (any, error) {

@@ -146,11 +146,11 @@ func (c *cluster) split() {
 	for i, g := range c.groups {
 		round := c.w.nextSerial()
 		check(g.master.Seal(ctx, round))
-		shipper := g.master.NewShipper(vnode.Route{
+		shipper := vnode.NewShipper(g.master, vnode.Route{
 			Successors: 2, Throttle: noThrottle,
 			Of: func(table string) int { return mnode.Shard(table, 2*n) / n },
 			Send: func(ctx context.Context, to int, request []byte) ([]byte, error) {
-				return next[i+to*n].master.Adopt(ctx, request)
+				return vnode.Adopt(ctx, next[i+to*n].master, request)
 			},
 		})
 		must(shipper.Pass(ctx, round))
