@@ -12,7 +12,7 @@ import (
 // concurrently.
 var ports = func() *atomic.Uint32 {
 	var n atomic.Uint32
-	n.Store(uint32(os.Getpid()) * 97)
+	n.Store(uint32(os.Getpid()) * 194) // even, so that pairs of ports never overlap
 	return &n
 }()
 
@@ -23,12 +23,23 @@ func FreePort(t *testing.T) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + int(ports.Add(2)%20_000)
-		if isFree(port) && isFree(port+1) {
+		if reserve(t, port) && isFree(port) && isFree(port+1) {
 			return port
 		}
 	}
 	t.Fatal("no port is free")
 	return 0
+}
+
+// reserve keeps other test processes from choosing port until t ends, also while the program
+// that uses the port is down. The lock is an abstract unix socket, which leaves no file behind.
+func reserve(t *testing.T, port int) bool {
+	lock, err := net.Listen("unix", "@tnode-test-port-"+strconv.Itoa(port))
+	if err != nil {
+		return false
+	}
+	t.Cleanup(func() { lock.Close() })
+	return true
 }
 
 func isFree(port int) bool {
