@@ -7,9 +7,11 @@ BUILD  := $(shell git describe --always --tags --dirty --abbrev=12 2>/dev/null)
 
 # One set of flags, so that tests, programs and linter share what is compiled, in any clone.
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+# The packages ship static programs, so the tests use the same. Only the race detector needs cgo.
+export CGO_ENABLED := 0
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test e2e replace upgrade faults failovers doctors
+WITH_PROGRAMS := test e2e upgrade faults failovers doctors
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
@@ -28,12 +30,13 @@ demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, 
 demo-pair: build ## two pairs joined by pipes, both take writes, one is killed; half a minute: SINGLE=1 for two single hosts
 	bin/tnode demo --pair $(if $(SINGLE),--single)
 
+# The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the tree's checks, one real failover; no root
-	$(GO) test -short -parallel 4 -skip PowerCut $(PRODUCT) ./test/lint
-	$(GO) test ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
+	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(PRODUCT) ./test/lint
+	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 e2e: ## all tests that need no root, with real processes and whole loops; about seven minutes on two cores
-	$(GO) test -parallel 4 -skip PowerCut ./...
+	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./...
 
 # Tests of whole clusters mostly wait. Targets that only compute, and have no deadline, use the
 # idle time. Tests that measure durations have the machine to themselves.
@@ -42,11 +45,11 @@ check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) -j1 $(addprefix timed-,race powercut faults doctors chaos chaos-grow chaos-pair stale)
 
 check-waiting:
-	$(MAKE) -j1 $(addprefix timed-,test e2e demo demo-pair replace upgrade test-packages)
+	$(MAKE) -j1 $(addprefix timed-,test e2e demo demo-pair upgrade test-packages)
 
 check-computing:
 	nice -n 19 $(MAKE) -j1 timed-lint timed-sim
-	nice -n 19 $(GO) list -race -test -export $(PRODUCT) >/dev/null # compiles for "race"
+	CGO_ENABLED=1 nice -n 19 $(GO) list -race -test -export $(PRODUCT) >/dev/null # compiles for "race"
 
 timed-%:
 	@start=$$(date +%s); $(MAKE) $* && echo "make $*: $$(($$(date +%s) - start)) s"
@@ -58,7 +61,7 @@ AS_ROOT = @[ "$$(id -u)" = 0 ] || { echo "$@: skipped, it needs root"; [ -z "$$C
 PRODUCT = $$($(GO) list ./... | grep -v /test/)
 
 race: ## the unit tests of "make test" under the race detector
-	$(GO) test -race -short -vet=off -skip PowerCut $(PRODUCT)
+	CGO_ENABLED=1 $(GO) test -race -short -vet=off -skip PowerCut $(PRODUCT)
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
@@ -102,9 +105,6 @@ faults: ## every row of docs/reference/faults.md on real programs (root)
 doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
 	$(GO) test -count=1 ./test/doctor -rig -parallel 4
 
-replace: ## hosts, disks, arbitrators and replicas replaced, on real programs
-	$(GO) test -count=1 ./test/e2e -run "Restore(Dnode|An|With|From)|Recover|ThreeLost|Replace|Replica|Threshold|Wiped|Fire|(Three|Four)Hosts|Absence|HalfOpen|FarArbitrator|ElectionTimeouts" -long -parallel 3
-
 upgrade: ## a pair and its arbitrator from the version before to this one, under load
 	$(GO) test -count=1 ./test/upgrade -long
 
@@ -147,5 +147,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors replace upgrade record-version failovers chaos chaos-grow chaos-pair chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-space stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

@@ -77,7 +77,7 @@ func (cl *cluster) checkNoMoves() {
 // that the plan shows the moves beforehand, and that nothing moves with balance 0.
 // The replicas of a dropped host move to the remaining ones.
 func TestPairGrowsToFourHosts(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	cl := startCluster(t, 2, "balanceInterval 1", "balance 0")
 	cl.Client = dialLongTimeout(t, cl.Hosts...)
 	query(t, cl.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
@@ -109,7 +109,7 @@ func TestPairGrowsToFourHosts(t *testing.T) {
 // TestOneOfThreeHostsIsHot checks that replicas move off a host that has far more data than the
 // others, but not with balance 0.
 func TestOneOfThreeHostsIsHot(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	cl := startCluster(t, 3, "balanceInterval 1")
 	cl.Client = dialLongTimeout(t, cl.Hosts...)
 	query(t, cl.Client, "ALTER CLUSTER BALANCE 0")
@@ -149,7 +149,7 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 
 // TestThreeHostsManualBalance checks the statements for manual balancing, with balance 0.
 func TestThreeHostsManualBalance(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	cl := startCluster(t, 3, "balance 0")
 	cl.Client = dialLongTimeout(t, cl.Hosts...)
 	query(t, cl.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 2") // on dnodes 1 and 2, and on dnodes 3 and 1

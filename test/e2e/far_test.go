@@ -80,7 +80,7 @@ func (s *delayProxy) forward(from, to net.Conn) {
 // bootstrap and survive the loss of any one of the three processes. With a longer round trip, the
 // cluster must not rely on the arbitrator.
 func TestFarArbitrator(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, at := newArbitrator(t).Start(), programs.LocalAddr(programs.FreePort(t))
 	far := newDelayProxy(t, at, arb.Peer)
 	far.delay.Store(int64(500 * time.Millisecond))
@@ -137,7 +137,7 @@ func TestElectionTimeouts(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []string{"1500ms", "1m"} {
 		t.Run(timeout, func(t *testing.T) {
-			takesLong(t)
+			t.Parallel()
 			_, a, b, c := startPairWithTable(t, "electionTimeout "+timeout)
 			await(t, "any one may fail", func() bool { return anyMayFail(t, a) && anyMayFail(t, b) })
 			for n := range 10 {

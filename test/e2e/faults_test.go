@@ -39,7 +39,7 @@ func newFaultCluster(t *testing.T, hosts int) *faultCluster {
 	if n == 0 {
 		n = rand.Uint64N(1_000_000) + 1
 	}
-	t.Logf("replay: go test ./test/e2e -long -run '^%s$' -rounds %d -seed %d", t.Name(), *rounds, n)
+	t.Logf("replay: go test ./test/e2e -run '^%s$' -rounds %d -seed %d", t.Name(), *rounds, n)
 	f := &faultCluster{cluster: startCluster(t, hosts, fastMoveConfig...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}, seenActions: map[string]bool{}}
 	for i, h := range f.Hosts {
 		f.dnodes[h] = fmt.Sprint(i + 1)
@@ -251,7 +251,7 @@ func (f *faultCluster) checkIntact() {
 // while each kind of process is killed and frozen at a random point of the change. Every change
 // must complete without intervention and lose no row.
 func TestReplicaChangesUnderFire(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	f := newFaultCluster(t, 3)
 	n := 2
 	for range *rounds {
@@ -268,7 +268,7 @@ func TestReplicaChangesUnderFire(t *testing.T) {
 // metadata grows from two hosts to three, moves from one host to another and shrinks to two again.
 // The arbitrator votes while that number is even. The database moves off the dropped hosts.
 func TestMembersUnderFire(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	f := newFaultCluster(t, 2)
 	for range *rounds {
 		list := f.shuffledFaults()

@@ -122,7 +122,7 @@ func behindFirewall(t *testing.T, h *process, address string) *firewall {
 // does. It then also kills a host, whose peers get no reset, and restarts it. All processes must
 // detect the silence and reconnect, and no acknowledged row may be lost.
 func TestHalfOpenConnections(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb := newArbitrator(t)
 	outer := programs.LocalAddr(programs.FreePort(t))
 	a := newHost(t, "", outer)

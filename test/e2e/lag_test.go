@@ -15,7 +15,7 @@ import (
 // TestSnapshotAfterLongAbsence keeps a host offline for longer than the WAL is retained, and kills
 // it again during the snapshot transfer. It must catch up and then serve without the other host.
 func TestSnapshotAfterLongAbsence(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	_, a, b, c := startPairWithShortWAL(t)
 	load := newRandomWriter(t, c)
 	awaitInSync(t, c)
@@ -43,7 +43,7 @@ func TestSnapshotAfterLongAbsence(t *testing.T) {
 // after it committed a write with the arbitrator's acknowledgement. The arbitrator stays down, so
 // nothing can be committed until the snapshot is installed.
 func TestBothReturnAfterALongAbsence(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPairWithShortWAL(t)
 	load := newRandomWriter(t, c)
 	awaitInSync(t, c)
@@ -70,7 +70,7 @@ func TestBothReturnAfterALongAbsence(t *testing.T) {
 // The host needs a snapshot when it returns. Once the cluster reports that it is in sync, it must
 // be able to serve without the other host.
 func TestAbsenceBeforeFirstCheckpoint(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	_, a, b, c := startPairWithShortWAL(t)
 	load := newRandomWriter(t, c)
 	b.StopWith(syscall.SIGTERM)

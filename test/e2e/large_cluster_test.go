@@ -128,12 +128,12 @@ func (g *largeCluster) checkSurvivesEachKill() {
 }
 
 func TestThreeHosts(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	newLargeCluster(t, 3).checkSurvivesEachKill()
 }
 
 func TestFourHosts(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	g := newLargeCluster(t, 4)
 	checkRejected(t, g.Client, "CREATE DATABASE r5 REPLICA 5", 0x2619, "1 to 4")
 	g.checkSurvivesEachKill()

@@ -60,7 +60,7 @@ func rowsByOrigin(t *testing.T, h *process) []int {
 // is lost and lets it continue alone (R35). When the lost host reappears, it gets no vote and is
 // rejected with an explanation. It then rejoins with an empty directory.
 func TestTwoOfThreeLost(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
@@ -144,7 +144,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 // TestRecoverRefuses checks that tnode recover fails if the other host is reachable, if the host
 // was never in a cluster, or if there is no configuration.
 func TestRecoverRefuses(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	_, a, b, _ := startPair(t)
 	b.StopWith(syscall.SIGTERM)
 	if code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, fmt.Sprintf("is reachable at %s", a.Peer)) {

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,20 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// long enables the tests that take more than a few seconds. "make replace" sets it.
-var long = flag.Bool("long", false, "run the long tests")
-
-// takesLong skips the test unless -long is set, and otherwise marks it as parallel.
-func takesLong(t *testing.T) {
-	t.Helper()
-	if !*long {
-		t.Skip("long: make replace runs it")
-	}
-	t.Parallel()
-}
-
-// TestRestoreDnode wipes the data directory of the first host and, with -long, that of the second
-// host before it. Each host restarts empty, logs the RESTORE DNODE statement and becomes a full
+// TestRestoreDnode wipes the data directory of the second host and then that of the first
+// host. Each host restarts empty, logs the RESTORE DNODE statement and becomes a full
 // member again. It must then serve alone all rows acknowledged before and during its absence.
 func TestRestoreDnode(t *testing.T) {
 	t.Parallel()
@@ -37,10 +24,7 @@ func TestRestoreDnode(t *testing.T) {
 		host, other *process
 		dnode       string
 	}
-	losses := []loss{{a, b, "1"}}
-	if *long {
-		losses = []loss{{b, a, "2"}, {a, b, "1"}}
-	}
+	losses := []loss{{b, a, "2"}, {a, b, "1"}}
 	rows := 0
 	for _, x := range losses {
 		insertRows(t, c, rows, rows+10)
@@ -82,7 +66,7 @@ func TestRestoreDnode(t *testing.T) {
 // TestArbitratorReplaced replaces the arbitrator in three ways: with ALTER CLUSTER ARBITRATOR,
 // automatically after its directory is wiped, and by changing the configuration of both hosts.
 func TestArbitratorReplaced(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPairWithTable(t)
 	votes := func(p *process, n int) func() bool {
 		return func() bool {
@@ -137,7 +121,7 @@ func TestArbitratorReplaced(t *testing.T) {
 // TestReplicaCount adds a third host and changes a database from two replicas to three, two, one
 // and two again. It then drops a host, whose replicas must move away.
 func TestReplicaCount(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPairWithTable(t, fastMoveConfig...)
 	third := newHost(t, a.Peer, arb.Peer, fastMoveConfig...).Start()
 	query(t, c, "CREATE DNODE '"+third.Peer+"'")
@@ -176,7 +160,7 @@ func TestReplicaCount(t *testing.T) {
 // TestRestoreDnodeWithStaleDirectory reverts the data directory of a host to an old copy. The host
 // is rejected until it restarts empty and is restored (R42).
 func TestRestoreDnodeWithStaleDirectory(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	_, a, b, c := startPairWithTable(t)
 	b.StopWith(syscall.SIGTERM)
 	revert := saveDataDir(t, b)
@@ -201,7 +185,7 @@ func TestRestoreDnodeWithStaleDirectory(t *testing.T) {
 // TestRestoreWithCrashes kills each process in turn while a host is being restored. The restore
 // must complete and lose nothing.
 func TestRestoreWithCrashes(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 4")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
@@ -243,7 +227,7 @@ func isDnodeReady(t *testing.T, c *client.Client, dnode string) bool {
 // TestOfflineThreshold checks that a host that stays offline is removed only if its replicas can
 // move elsewhere, and that a removed host does not rejoin automatically.
 func TestOfflineThreshold(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPairWithTable(t, "offlineThreshold 5s")
 	b.StopWith(syscall.SIGKILL)
 	await(t, "the removal is blocked", func() bool {
@@ -294,7 +278,7 @@ func TestOfflineThreshold(t *testing.T) {
 // TestArbitratorWipedWithAHostDown wipes the arbitrator's directory while a host is down. The other
 // host cannot commit alone and raises alarms. It resumes as soon as the host is back (R41).
 func TestArbitratorWipedWithAHostDown(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPairWithTable(t)
 	b.StopWith(syscall.SIGKILL)
 	onA := dial(t, a)
@@ -342,7 +326,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 // TestRestoreFromSnapshot restores a host after the WAL has been compacted, so that its new
 // replicas need snapshots.
 func TestRestoreFromSnapshot(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	_, a, b, c := startPairWithShortWAL(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT, s VARCHAR(1000))")

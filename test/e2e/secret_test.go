@@ -60,7 +60,7 @@ func TestSecretOfIdleArbitrator(t *testing.T) {
 // TestAllReplacedInAbsence restarts a host after every other host has been restored with a new data
 // directory.
 func TestAllReplacedInAbsence(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b, c := startPairWithTable(t)
 	absent := newHost(t, a.Peer, arb.Peer).Start()
 	query(t, c, "CREATE DNODE '"+absent.Peer+"'")
@@ -89,7 +89,7 @@ func TestAllReplacedInAbsence(t *testing.T) {
 // TestSecretUnderFire repeatedly rotates the secret while each kind of process is killed and frozen
 // at a random point of the rotation. All processes must reconnect without intervention.
 func TestSecretUnderFire(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	f := newFaultCluster(t, 2)
 	alter := func() {
 		await(t, "the secret is changed", func() bool {

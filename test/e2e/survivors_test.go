@@ -34,7 +34,7 @@ func runRecover(t *testing.T, h *process, more ...string) (code int, out string)
 // each other. Only one may continue alone (R35). If the operator declares that one lost too, the
 // other may continue. If it then reappears, there must still be only one master.
 func TestBothRecover(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	_, a, b := startPartitionedPair(t)
 	a.StopWith(syscall.SIGKILL)
 	if code, out := runRecover(t, a); code != 1 || !strings.Contains(out, "dnode 2") {
@@ -79,7 +79,7 @@ func TestBothRecover(t *testing.T) {
 // TestBothRecoverArbitratorWiped also wipes the arbitrator's directory, so its record of the voters
 // is lost. The empty arbitrator must still let only one host recover.
 func TestBothRecoverArbitratorWiped(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	arb, a, b := startPartitionedPair(t)
 	a.StopWith(syscall.SIGKILL)
 	b.StopWith(syscall.SIGKILL)

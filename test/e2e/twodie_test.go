@@ -173,7 +173,7 @@ func (cl *multiDBCluster) checkIntact() {
 // TestTwoOfThreeHostsDie kills two of three data hosts, one after the other. Vgroups that still
 // have a majority must keep serving, although the metadata has lost its own.
 func TestTwoOfThreeHostsDie(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	cl := newMultiDBCluster(t, 3)
 	cl.killAndRestart(0, 1)
 	cl.killAndRestart(2, 0)
@@ -182,7 +182,7 @@ func TestTwoOfThreeHostsDie(t *testing.T) {
 // TestTwoOfFourHostsDie is like TestTwoOfThreeHostsDie with four hosts, three of which store the
 // metadata.
 func TestTwoOfFourHostsDie(t *testing.T) {
-	takesLong(t)
+	t.Parallel()
 	cl := newMultiDBCluster(t, 4)
 	cl.killAndRestart(0, 1)
 	cl.killAndRestart(3, 2)
