@@ -56,7 +56,13 @@ func Like(s, pattern string, cancelled func() bool) bool {
 		if retryAt < 0 || retryAt >= len(s) {
 			return false
 		}
-		retryAt++ // % consumes one more byte, then skips to the next possible match
+		// % consumes more text, then skips to the next possible match. A literal cannot match
+		// inside a character, but _ could, so before _ it must consume a whole character.
+		size := 1
+		if pattern[retryFrom] == '_' {
+			_, size = utf8.DecodeRuneInString(s[retryAt:])
+		}
+		retryAt += size
 		if b := pattern[retryFrom]; b != '_' && b != '\\' {
 			skip := strings.IndexByte(s[retryAt:], b)
 			if skip < 0 {

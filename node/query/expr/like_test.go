@@ -1,6 +1,7 @@
 package expr
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -26,4 +27,32 @@ func TestLike(t *testing.T) {
 	}
 	never := func() bool { return false }
 	Like(strings.Repeat("a", 10_000), strings.Repeat("%a", 1000)+"b", never)
+}
+
+// Like must agree with a regular expression for every short text and pattern. The texts have
+// characters of one to four bytes: '中' LIKE '%__' was once true, because % took half a character.
+func TestLikeAgreesWithRegexp(t *testing.T) {
+	toRegexp := strings.NewReplacer(`\%`, "%", `\_`, "_", `\中`, "中", "%", ".*", "_", ".")
+	texts := allStrings([]string{"a", "é", "中", "😀", "%", "_"}, 3)
+	for _, pattern := range allStrings([]string{"%", "_", "a", "中", `\%`, `\_`, `\中`}, 4) {
+		oracle := regexp.MustCompile("^" + toRegexp.Replace(pattern) + "$")
+		for _, s := range texts {
+			if got, want := Like(s, pattern, nil), oracle.MatchString(s); got != want {
+				t.Fatalf("%q LIKE %q: got %v, want %v", s, pattern, got, want)
+			}
+		}
+	}
+}
+
+// allStrings returns every concatenation of at most n elements.
+func allStrings(elements []string, n int) []string {
+	all := []string{""}
+	if n > 0 {
+		for _, rest := range allStrings(elements, n-1) {
+			for _, first := range elements {
+				all = append(all, first+rest)
+			}
+		}
+	}
+	return all
 }
