@@ -2,6 +2,7 @@ package ingest
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -11,22 +12,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file runs INSERT. The coordinator parses the rows into one batch for each vgroup, and writes
-// the batches in parallel. An INSERT is not atomic across vgroups: a retry skips the tables that
-// are already stored, and a failure reports them in a PartialError. The state of the statement is
-// an insertion (insertion.go).
+// This file has the steps that SQL and typed rows share: it authorizes each table, finds its vgroup
+// and schema, and retries the write if either was stale. A write is not atomic across vgroups: a
+// retry skips the tables that are already stored, and a failure reports them in a PartialError. The
+// state of a write is an insertion, which belongs to the calling goroutine.
 
-// Insert runs an INSERT. It parses all rows before it writes any, then sends each vgroup its
-// batch. The locally known schema of a table may be stale. If the rows do not match it, or a
-// leader rejects them because of it, insert fetches the schema from the leader and parses the
-// statement again.
-func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
-	var reserve tableReserve
-	defer reserve.release()
+// run calls read to fill the batches of an insertion, stores them, and returns the number of rows.
+// The locally known schema of a table may be stale. If the rows do not match it, or a leader
+// rejects them because of it, run fetches the schema from the leader and calls read again. read
+// must yield the same tables in the same order each time.
+func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion) error) (int64, error) {
 	work := w.inserts.get()
 	for tries := 1; ; tries++ {
 		view := w.cluster.View()
-		err := w.readAll(ctx, s, q, m, work, &reserve)
+		err := read(work)
 		if err == nil {
 			err = w.writeAll(ctx, work)
 		}
@@ -45,36 +44,19 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 		if err != nil || tries == route.MaxAttempts {
 			return 0, work.partialError(err)
 		}
-		parsed, err := sql.Parse(q.String())
-		if err != nil {
-			return 0, err
-		}
-		q, _ = parsed.(*sql.Insert)
 	}
 }
 
-// readAll parses the rows of all tables in the statement.
-func (w *Writer) readAll(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion, reserve *tableReserve) error {
-	for n := 0; q.Next(); n++ {
-		if n == len(work.tableRefs) {
-			work.tableRefs = append(work.tableRefs, tableRef{target: *q.Target()})
-		}
-		if err := w.readTable(ctx, s, q, m, work, n); err != nil {
-			return err
-		}
-		if err := reserve.cover(ctx, w.memory, s, work, len(q.String())); err != nil {
-			return err
-		}
+// resolve authorizes the nth table of a write, finds its database and vgroup, and stores its schema
+// in work.tableRefs[n]. request describes the write in a permission error.
+func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion, n int) (*destination, *vgroupRoute, error) {
+	if n == len(work.tableRefs) {
+		work.tableRefs = append(work.tableRefs, tableRef{target: *target})
 	}
-	return q.Err()
-}
-
-// readTable parses the rows of the statement's current table, which has index n.
-func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion, n int) error {
-	p, target := &work.tableRefs[n], q.Target()
-	to, err := w.destinationOf(ctx, s, q, work)
+	p := &work.tableRefs[n]
+	to, err := w.destinationOf(ctx, s, request, target, work)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	r := w.routeOf(work, to, target.Table.Name)
 	if p.group = r.group; !p.fetched && !p.shared && !p.stored {
@@ -83,32 +65,14 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 			err = w.replaceSchema(ctx, s, work, p, notStale)
 		}
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
 	}
-	p.stale = rowMismatch // cleared once the rows are parsed
-	t := vnode.TableRows{Table: target.Table.Name, SchemaHash: p.schema.Hash}
-	if t.Rows, t.From, err = q.Read(p.schema.Columns, m, to.precision, &work.rows); err != nil {
-		return err
-	}
-	t.To = t.Rows.Len()
-	if u := target.Using; u != nil {
-		if u.Table.Database != "" && u.Table.Database != to.db.Name {
-			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is not in the same database as " + target.Table.String()}
-		}
-		first := len(work.tags)
-		if work.tags, err = m.AppendTagValues(work.tags, u, p.schema.Tags, to.precision); err != nil {
-			return err
-		}
-		t.Using = work.using(u.Table.Name, first)
-	}
-	if p.stale = notStale; !p.stored {
-		work.add(r, t, n)
-	}
-	return nil
+	p.stale = rowMismatch // cleared by insertion.add
+	return to, r, nil
 }
 
-// destination is a database that an INSERT writes to. It is resolved once per attempt, so
+// destination is a database that receives rows. It is resolved once per attempt, so
 // that a table named twice goes to one vgroup even during a split.
 type destination struct {
 	db        mnode.Database
@@ -126,10 +90,10 @@ type vgroupRoute struct {
 
 const noBatch = -1
 
-// destinationOf checks that the session may write to the statement's current table, and
+// destinationOf checks that the session may write to the target table, and
 // returns the table's database. The pointer is valid until the next call.
-func (w *Writer) destinationOf(ctx context.Context, s access.Session, q *sql.Insert, work *insertion) (*destination, error) {
-	name := s.DatabaseOf(q.Target().Table)
+func (w *Writer) destinationOf(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion) (*destination, error) {
+	name := s.DatabaseOf(target.Table)
 	var to *destination
 	for i := range work.destinations {
 		if work.destinations[i].db.Name == name {
@@ -137,8 +101,8 @@ func (w *Writer) destinationOf(ctx context.Context, s access.Session, q *sql.Ins
 		}
 	}
 	if to == nil || !to.allowed {
-		work.needs[0] = q.Target().Permission()
-		if err := w.access.Allow(ctx, s, q, work.needs[:]...); err != nil {
+		work.needs[0] = target.Permission()
+		if err := w.access.Allow(ctx, s, request, work.needs[:]...); err != nil {
 			return nil, err
 		}
 	}

@@ -116,8 +116,13 @@ func resetSlice[T any](list []T) []T {
 	return list[:0]
 }
 
-// add puts the rows of the nth table of the statement into the batch of its route.
+// add records that the rows of the nth table match its schema. It puts them into the batch of its
+// route, unless an earlier attempt has stored them.
 func (i *insertion) add(r *vgroupRoute, t vnode.TableRows, n int) {
+	p := &i.tableRefs[n]
+	if p.stale = notStale; p.stored {
+		return
+	}
 	if r.batch == noBatch {
 		r.batch = len(i.batches)
 		i.batches = slices.Grow(i.batches, 1)[:r.batch+1] // reuses the buffers of a pooled batch

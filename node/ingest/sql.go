@@ -1,0 +1,73 @@
+package ingest
+
+import (
+	"context"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file reads the rows of an SQL INSERT. The text is parsed one table at a time, directly into
+// columns, because the table's schema determines the type of each value. No row is written until
+// the whole statement has been parsed. All state belongs to the calling goroutine.
+
+// Insert runs an INSERT that has not been read yet, and returns the number of rows stored. It
+// evaluates times at m. The caller must have admitted the statement at its InsertCost, and ctx must
+// bound the wait for leaders. If only some tables were stored, the error is a *PartialError.
+func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
+	var reserve tableReserve
+	defer reserve.release()
+	consumed := false // an Insert can be read only once
+	return w.run(ctx, s, func(work *insertion) error {
+		if consumed {
+			parsed, err := sql.Parse(q.String())
+			if err != nil {
+				return err
+			}
+			q, _ = parsed.(*sql.Insert)
+		}
+		consumed = true
+		return w.readAll(ctx, s, q, m, work, &reserve)
+	})
+}
+
+// readAll parses the rows of all tables in the statement.
+func (w *Writer) readAll(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion, reserve *tableReserve) error {
+	for n := 0; q.Next(); n++ {
+		if err := w.readTable(ctx, s, q, m, work, n); err != nil {
+			return err
+		}
+		if err := reserve.cover(ctx, w.memory, s, work, len(q.String())); err != nil {
+			return err
+		}
+	}
+	return q.Err()
+}
+
+// readTable parses the rows of the statement's current table, which has index n.
+func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion, n int) error {
+	target := q.Target()
+	to, r, err := w.resolve(ctx, s, q, target, work, n)
+	if err != nil {
+		return err
+	}
+	p := &work.tableRefs[n]
+	t := vnode.TableRows{Table: target.Table.Name, SchemaHash: p.schema.Hash}
+	if t.Rows, t.From, err = q.Read(p.schema.Columns, m, to.precision, &work.rows); err != nil {
+		return err
+	}
+	t.To = t.Rows.Len()
+	if u := target.Using; u != nil {
+		if u.Table.Database != "" && u.Table.Database != to.db.Name {
+			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is not in the same database as " + target.Table.String()}
+		}
+		first := len(work.tags)
+		if work.tags, err = m.AppendTagValues(work.tags, u, p.schema.Tags, to.precision); err != nil {
+			return err
+		}
+		t.Using = work.using(u.Table.Name, first)
+	}
+	work.add(r, t, n)
+	return nil
+}
