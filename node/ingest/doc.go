@@ -1,4 +1,5 @@
-// Package ingest writes rows to tables, and creates child tables on demand.
+// Package ingest writes rows to tables, and creates child tables on demand. Writer.Insert takes an
+// SQL INSERT, and Writer.Write takes typed rows from any other protocol.
 //
 // The host that receives the rows checks the account's rights, validates every row against its
 // table's schema, and collects one batch for each vgroup (shard). Only then does it send the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -31,14 +32,19 @@ type Config struct {
 	Router  *route.Router
 	Access  *access.Controller
 	Memory  *memory.Budget
+
+	Statements *memory.Gate  // admits a Write, in bytes, together with SQL statements
+	MaxWait    time.Duration // bounds a Write
 }
 
 // Writer writes rows. It is safe for concurrent use.
 type Writer struct {
-	cluster Cluster
-	router  *route.Router
-	access  *access.Controller
-	memory  *memory.Budget
+	cluster    Cluster
+	router     *route.Router
+	access     *access.Controller
+	memory     *memory.Budget
+	statements *memory.Gate
+	maxWait    time.Duration
 
 	inserts insertionPool
 	schemas schemaCache
@@ -46,7 +52,7 @@ type Writer struct {
 
 // New returns a Writer. The caller must serve MethodInsert with its HandleInsert.
 func New(c Config) *Writer {
-	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory}
+	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory, statements: c.Statements, maxWait: c.MaxWait}
 }
 
 // MethodInsert is the RPC method that carries the rows for one vgroup to its leader.

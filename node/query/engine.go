@@ -111,7 +111,7 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
 		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
 	}
-	e.writer = ingest.New(ingest.Config{Cluster: cluster, Router: router, Access: e.access, Memory: e.memory})
+	e.writer = ingest.New(ingest.Config{Cluster: cluster, Router: router, Access: e.access, Memory: e.memory, Statements: e.statements, MaxWait: config.MaxWait})
 	limits := backup.Config{MaxWait: config.MaxWait, Memory: e.memory, MaxFrameBytes: config.Memory / 2, Throttle: config.Throttle}
 	e.backups = backup.New(limits, cluster, router, e.access, log)
 	return e
@@ -119,6 +119,9 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 
 // Access returns the controller that authorizes statements, for use by other endpoints.
 func (e *Engine) Access() *access.Controller { return e.access }
+
+// Writer returns the writer that runs INSERT, for use by protocols other than SQL.
+func (e *Engine) Writer() *ingest.Writer { return e.writer }
 
 // Backups returns the service for backups, restores and checksums.
 func (e *Engine) Backups() *backup.Service { return e.backups }

@@ -1,0 +1,157 @@
+package ingest
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file writes typed rows, for protocols that are not SQL. It differs from an INSERT only in
+// how it reads its input: admission, rights, routing, retries and deduplication are the same. The
+// input belongs to the caller, and its values are copied before they are sent.
+
+// TableRows holds rows for one table. Names are used as given, like names in backticks in SQL.
+//
+// A value must be NULL or have exactly the type of its column or tag. A FLOAT must be rounded to
+// 32 bits, and a TIMESTAMP must be in the precision of the database.
+type TableRows struct {
+	Table string
+
+	// If SuperTable is set, a missing table is created as its child. It gets TagValues[i] for the
+	// tag TagNames[i], and NULL for all other tags. An existing table must be a child of
+	// SuperTable, and keeps its tags.
+	SuperTable string
+	TagNames   []string
+	TagValues  []sql.Value
+
+	// Columns names the values of a row, and must include the timestamp column. If it is empty,
+	// a row has all columns in table order.
+	Columns []string
+	// Values holds one or more rows, one after another.
+	Values []sql.Value
+}
+
+// MaxWriteBytes bounds the sum of TableRows.Bytes in one Write. It is the limit of an SQL statement.
+const MaxWriteBytes = sql.MaxStatement
+
+// Bytes returns the size of t, which is close to its length in an INSERT.
+func (t *TableRows) Bytes() int {
+	const valueBytes = 8
+	n := len(t.Table) + len(t.SuperTable)
+	for _, names := range [][]string{t.TagNames, t.Columns} {
+		for _, name := range names {
+			n += len(name) + len(",")
+		}
+	}
+	for _, values := range [][]sql.Value{t.TagValues, t.Values} {
+		for i := range values {
+			n += valueBytes + len(values[i].Text)
+		}
+	}
+	return n
+}
+
+// Write stores rows in tables of a database, and returns the number of rows. A table may appear
+// more than once. Write creates no super table and adds no column. It does not modify tables, and
+// the caller may reuse the slices after it returns.
+//
+// Write waits for memory and for leaders for up to Config.MaxWait. Its errors have the codes of the
+// equivalent INSERT. If a right is missing or a value does not fit its column, nothing is stored.
+// A leader may still refuse its batch, for example for a timestamp beyond KEEP. If other batches
+// were stored, the error is a *PartialError. outcome.MayBeDone reports an unknown outcome.
+func (w *Writer) Write(ctx context.Context, s access.Session, database string, tables []TableRows) (int64, error) {
+	bytes, err := checkRequest(database, tables)
+	if err != nil {
+		return 0, err
+	}
+	s.Database = database
+	ctx, cancel := context.WithTimeoutCause(ctx, w.maxWait, outcome.ErrWaitTimeout)
+	defer cancel()
+	leave, err := access.Enter(ctx, w.statements, s, InsertCost(bytes), "statements (statementMemory)")
+	if err != nil {
+		return 0, err
+	}
+	defer leave()
+	var reserve tableReserve
+	defer reserve.release()
+	return w.run(ctx, s, func(work *insertion) error {
+		var target typedTarget
+		for n := range tables {
+			target.set(&tables[n])
+			if err := w.copyTable(ctx, s, &target, &tables[n], work, n); err != nil {
+				return err
+			}
+			if err := reserve.cover(ctx, w.memory, s, work, bytes); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// checkRequest checks the names and the size of a Write, as the parser does for an INSERT, and
+// returns the size. Table names must be valid before they reach a leader or the audit log.
+func checkRequest(database string, tables []TableRows) (bytes int, err error) {
+	if err := sql.CheckDatabaseName(database); err != nil {
+		return 0, err
+	}
+	for i := range tables {
+		t := &tables[i]
+		err := sql.CheckTableName(t.Table)
+		if err == nil && (t.SuperTable != "" || len(t.TagNames)+len(t.TagValues) > 0) { // tags need a super table
+			err = sql.CheckTableName(t.SuperTable)
+		}
+		if err != nil {
+			return 0, err
+		}
+		if bytes += t.Bytes(); bytes > MaxWriteBytes {
+			return 0, fmt.Errorf("%w: the rows exceed %d KiB: send them in several requests", vnode.ErrTooLarge, MaxWriteBytes>>10)
+		}
+	}
+	return bytes, nil
+}
+
+// typedTarget is the current table of a Write, in the form that an INSERT has.
+type typedTarget struct{ sql.Target }
+
+// String describes the write in a permission error and in the audit log.
+func (t *typedTarget) String() string { return "write into " + t.Table.String() }
+
+// set advances to the table of rows. It replaces Using instead of modifying it, because the
+// tableRefs of earlier tables point to it.
+func (t *typedTarget) set(rows *TableRows) {
+	t.Table.Name = rows.Table
+	switch {
+	case rows.SuperTable == "":
+		t.Using = nil
+	case t.Using == nil || t.Using.Table.Name != rows.SuperTable:
+		t.Using = &sql.Using{Table: sql.TableName{Name: rows.SuperTable}}
+	}
+}
+
+// copyTable validates the nth table of a Write, and copies its rows into their batch.
+func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedTarget, from *TableRows, work *insertion, n int) error {
+	_, r, err := w.resolve(ctx, s, target, &target.Target, work, n)
+	if err != nil {
+		return err
+	}
+	schema := &work.tableRefs[n].schema
+	t := vnode.TableRows{Table: from.Table, SchemaHash: schema.Hash}
+	if t.Rows, t.From, err = work.rows.AppendTyped(schema.Columns, from.Columns, from.Values); err != nil {
+		return err
+	}
+	t.To = t.Rows.Len()
+	if from.SuperTable != "" {
+		first := len(work.tags)
+		if work.tags, err = sql.AppendTypedTags(work.tags, schema.Tags, from.TagNames, from.TagValues); err != nil {
+			return err
+		}
+		t.Using = work.using(from.SuperTable, first)
+	}
+	work.add(r, t, n)
+	return nil
+}

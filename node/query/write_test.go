@@ -1,0 +1,207 @@
+package query
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+)
+
+// These tests cover ingest.Writer.Write. They need an Engine to define tables and to read them.
+
+const meters = "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(3), f FLOAT) TAGS (k INT, site NCHAR(3))"
+
+func intValue(n int64) sql.Value { return sql.Value{Type: sql.TypeInt, Int: n} }
+
+// meterRow returns one row for a child of m, with n as both its value v and its tag k.
+func meterRow(table string, n int64) ingest.TableRows {
+	return ingest.TableRows{
+		Table: table, SuperTable: "m", TagNames: []string{"k"}, TagValues: []sql.Value{intValue(n)},
+		Columns: []string{"ts", "v"}, Values: []sql.Value{timestampValue(start), intValue(n)},
+	}
+}
+
+func (l *testHost) write(user string, tables ...ingest.TableRows) (int64, error) {
+	return l.engine.Writer().Write(context.Background(), access.Session{User: user}, "d", tables)
+}
+
+func TestWriteCreatesChildTables(t *testing.T) {
+	for _, forwarded := range []bool{false, true} {
+		leader := newTestHost(t, nil)
+		leader.mustRun(t, meters+"; CREATE TABLE p (ts TIMESTAMP, s VARCHAR(4))")
+		coordinator := leader
+		if forwarded {
+			coordinator = newTestHost(t, leader)
+		}
+		plain := ingest.TableRows{Table: "p", Values: []sql.Value{timestampValue(start + 1), text(`'\x`), timestampValue(start), {}}}
+		if n, err := coordinator.write("root", meterRow("t", 1), plain, meterRow("w", 2)); n != 4 || err != nil {
+			t.Fatalf("forwarded=%v: got %d rows, %v, want 4", forwarded, n, err)
+		}
+		if _, err := coordinator.write("root", meterRow("w", 3)); err != nil {
+			t.Fatal(err)
+		}
+		leader.script(t, `
+			SELECT tbname, k, v FROM m WHERE site IS NULL AND s IS NULL ORDER BY k => t 1 1, w 2 3
+			SELECT s IS NULL, s FROM p => 1 0, 0 '\x`)
+	}
+}
+
+func TestWriteChecksRights(t *testing.T) {
+	leader := newTestHost(t, nil)
+	leader.mustRun(t, meters+"; CREATE TABLE t USING m TAGS (1, 'a')")
+	l := newTestHost(t, leader)
+	var log bytes.Buffer
+	l.engine = New(l.engine.config, caughtUp{l}, slog.New(slog.NewTextHandler(&log, nil)))
+	l.view.Users = append(l.view.Users,
+		mnode.User{Name: "u1"},
+		mnode.User{Name: "u2", Grants: []mnode.Grant{{Database: "d", Read: true}}},
+		mnode.User{Name: "u3", Grants: []mnode.Grant{{Database: "d", Table: "t", Of: "m", Write: true}}},
+		mnode.User{Name: "u4", Grants: []mnode.Grant{{Database: "d", Table: "m", Write: true}}})
+	for _, user := range []string{"unknown", "u1", "u2", "u3"} {
+		_, err := l.write(user, meterRow("t", 1), meterRow("w", 2))
+		if code(err) != access.CodeDenied || !strings.Contains(log.String(), `"permission denied" user=`+user) {
+			t.Errorf("%s: got %v, want a denial that is logged in:\n%s", user, err, &log)
+		}
+	}
+	leader.script(t, "SHOW TABLES => t\nSELECT COUNT(*) FROM m => 0")
+	for user, table := range map[string]string{"u3": "t", "u4": "w"} {
+		if _, err := l.write(user, meterRow(table, 1)); err != nil {
+			t.Errorf("%s: %v", user, err)
+		}
+	}
+	l.view.Databases[0].ReadOnly = true
+	if _, err := l.write("root", meterRow("t", 1)); code(err) != access.CodeDenied {
+		t.Errorf("read-only database: got %v, want a denial", err)
+	}
+}
+
+// Bad input gets the code of the equivalent INSERT, and valid rows for another vgroup are not stored.
+func TestWriteRejectsBadInput(t *testing.T) {
+	type rows = ingest.TableRows
+	cell := func(name string, v sql.Value) func(*rows) {
+		return func(r *rows) { r.Columns[1], r.Values[1] = name, v }
+	}
+	tag := func(name string, v sql.Value) func(*rows) {
+		return func(r *rows) { r.TagNames, r.TagValues = append(r.TagNames, name), append(r.TagValues, v) }
+	}
+	leader := newTestHost(t, nil)
+	leader.mustRun(t, meters)
+	hosts := []*testHost{leader, newTestHost(t, leader)}
+	const using, values = "w USING m (k) TAGS (1) ", " (ts, v) VALUES (NOW, 1)"
+	for _, c := range []struct {
+		insert string
+		spoil  func(*rows)
+	}{
+		{using + "(ts, v) VALUES (NOW, 4294967296)", cell("v", intValue(1<<32))},
+		{using + "(ts, v) VALUES (NOW, 'x')", cell("v", text("x"))},
+		{using + "(ts, v) VALUES (NOW, TRUE)", cell("v", sql.Value{Type: 200})},
+		{using + "(ts, s) VALUES (NOW, 'long')", cell("s", text("long"))},
+		{using + "(ts, f) VALUES (NOW, 'NaN')", cell("f", sql.Value{Type: sql.TypeFloat, Float: math.NaN()})},
+		{using + "(ts, f) VALUES (NOW, 1e300)", cell("f", sql.Value{Type: sql.TypeFloat, Float: 1e300})},
+		{using + "(ts, x) VALUES (NOW, 1)", cell("x", intValue(1))},
+		{using + "(ts, ts) VALUES (NOW, 1)", cell("ts", timestampValue(1))},
+		{using + "(ts, s) VALUES (NOW, '" + strings.Repeat("x", 1<<20) + "')", cell("s", text(strings.Repeat("x", 1<<20)))},
+		{using + "(ts, v) VALUES (NULL, 1)", func(r *rows) { r.Values[0] = sql.Value{} }},
+		{using + "(ts, v) VALUES (NOW)", func(r *rows) { r.Values = r.Values[:1] }},
+		{using + "(ts, v) VALUES (NOW)", func(r *rows) { r.Values = nil }},
+		{using + "(v) VALUES (1)", func(r *rows) { r.Columns, r.Values = r.Columns[1:], r.Values[1:] }},
+		{"w USING m (site) TAGS ('\xff')" + values, tag("site", sql.Value{Type: sql.TypeNChar, Text: "\xff"})},
+		{"w USING m (x) TAGS (1)" + values, tag("x", intValue(1))},
+		{"w USING m (k, k) TAGS (1, 1)" + values, tag("k", intValue(1))},
+		{"w USING m TAGS (1)" + values, func(r *rows) { r.TagValues = nil }},
+		{"w USING nosuch TAGS (1)" + values, func(r *rows) { r.SuperTable = "nosuch" }},
+		{"w USING `a.b` TAGS (1)" + values, func(r *rows) { r.SuperTable = "a.b" }},
+		{"`a.b`" + values, func(r *rows) { r.Table = "a.b" }},
+		{"w" + values, func(r *rows) { r.SuperTable, r.TagNames, r.TagValues = "", nil, nil }},
+	} {
+		bad := meterRow("w", 1)
+		c.spoil(&bad)
+		for _, l := range hosts {
+			_, want := l.run("INSERT INTO " + c.insert)
+			_, got := l.write("root", meterRow("t", 1), bad)
+			if got == nil || want == nil || outcome.Coded(got).Code != outcome.Coded(want).Code {
+				t.Errorf("%.60s: got %v, want the code of %v", c.insert, got, want)
+			}
+		}
+	}
+	leader.script(t, "SELECT COUNT(*) FROM information_schema.ins_tables => 0")
+}
+
+func TestWriteReportsStoredTables(t *testing.T) {
+	l := newTestHost(t, nil)
+	l.mustRun(t, meters)
+	expired := meterRow("w", 1)
+	expired.Values[0] = timestampValue(1)
+	_, err := l.write("root", meterRow("t", 1), expired)
+	if p, ok := errors.AsType[*ingest.PartialError](err); !ok || p.Rows != 1 || !slices.Equal(p.Tables, []string{"t"}) {
+		t.Errorf("got %v, want a partial error with the row of t stored", err)
+	}
+}
+
+// With the column v, the leader finds the schema stale. With the new column, the coordinator does.
+func TestWriteRefreshesStaleSchema(t *testing.T) {
+	leader := newTestHost(t, nil)
+	behind := newTestHost(t, leader)
+	leader.mustRun(t, meters)
+	behind.catchUp(t)
+	leader.mustRun(t, "ALTER STABLE m ADD COLUMN added INT")
+	for _, name := range []string{"v", "added"} {
+		row := meterRow("t", 7)
+		row.Columns[1] = name
+		if n, err := behind.write("root", row); n != 1 || err != nil {
+			t.Errorf("%s: got %d rows, %v, want 1", name, n, err)
+		}
+	}
+	leader.script(t, "SELECT v, added FROM t => 7 7")
+}
+
+// A Write that is resent after its response was lost must not undo a later one.
+func TestResentWriteIsAppliedOnce(t *testing.T) {
+	leader := newTestHost(t, nil)
+	leader.mustRun(t, meters)
+	l := newTestHost(t, leader)
+	l.catchUp(t)
+	l.engine = withCluster(l.engine, &lostResponseHost{testHost: l, beforeRetry: func() {
+		leader.mustRun(t, fmt.Sprintf("INSERT INTO t (ts, v) VALUES (%d, 2)", start))
+	}})
+	if n, err := l.write("root", meterRow("t", 1)); n != 1 || err != nil {
+		t.Errorf("got %d rows, %v, want 1", n, err)
+	}
+	leader.script(t, "SELECT v FROM t => 2")
+}
+
+func TestWriteSharesStatementMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestHost(t, nil)
+		l.mustRun(t, meters)
+		l.engine = New(Config{Boot: 9, Memory: 4 << 20}, l, l.engine.log)
+		leave, err := l.engine.statements.Enter(t.Context(), "root", math.MaxInt64)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := l.write("root", meterRow("t", 1)); code(err) != memory.CodeBusy {
+			t.Errorf("behind other statements: got %v, want a stall", err)
+		}
+		leave()
+		many := slices.Repeat([]ingest.TableRows{meterRow("t", 1)}, 20_000)
+		if _, err := l.write("root", many...); !isNoMemory(err) {
+			t.Errorf("20,000 tables: got %v, want an out-of-memory error", err)
+		}
+		if _, err := l.write("root", many[:1000]...); err != nil {
+			t.Errorf("after the refusals: %v", err)
+		}
+	})
+}
