@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file encodes and decodes the payloads of KindStable and KindTables frames. A KindTables
@@ -71,14 +72,10 @@ const (
 	maxUncompressedBytes = 4 << 20 // decompressed size of a frame
 )
 
-func appendText(dst []byte, s string) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
-}
-
 func appendColumns(dst []byte, list []sql.Column) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(list)))
 	for _, c := range list {
-		dst = append(appendText(dst, c.Name), byte(c.Type))
+		dst = append(unpack.AppendText(dst, c.Name), byte(c.Type))
 		dst = binary.AppendUvarint(dst, uint64(c.Length))
 		dst = binary.AppendUvarint(dst, uint64(c.Scale))
 	}
@@ -101,7 +98,7 @@ func (r *payloadReader) columns() (list []sql.Column) {
 }
 
 func (s *Stable) append(dst []byte) []byte {
-	return appendColumns(appendColumns(appendText(dst, s.Name), s.Columns), s.Tags)
+	return appendColumns(appendColumns(unpack.AppendText(dst, s.Name), s.Columns), s.Tags)
 }
 
 // Stable decodes a KindStable frame.
@@ -123,7 +120,7 @@ func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
 	if continued {
 		dst[len(dst)-1] = 1
 	}
-	dst = appendText(appendText(dst, t.Name), t.Stable)
+	dst = unpack.AppendText(unpack.AppendText(dst, t.Name), t.Stable)
 	dst = appendColumns(dst, t.Tags)
 	for i, c := range t.Tags {
 		tag := sql.Values{Column: c}

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -130,7 +131,7 @@ func (b *Service) restoreGroup(ctx context.Context, g id.Group, r *RestoreReques
 //
 //	version:1 database overwrite:1 frame
 func (r *RestoreRequest) encode() []byte {
-	b := route.AppendText([]byte{route.RequestVersion}, r.Database)
+	b := unpack.AppendText([]byte{route.RequestVersion}, r.Database)
 	b = append(b, route.Flag(r.Overwrite, 1))
 	return append(b, r.Frame...)
 }

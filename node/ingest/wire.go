@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -32,14 +33,14 @@ func encodeInsert(stmtID vnode.StatementID, b *batch) []byte {
 }
 
 func appendTable(out []byte, t *vnode.TableRows, scratch *sql.Values) []byte {
-	out = route.AppendText(out, t.Table)
+	out = unpack.AppendText(out, t.Table)
 	out = binary.AppendUvarint(out, uint64(t.SchemaHash))
 	var stable string
 	var tags []sql.Value
 	if t.Using != nil {
 		stable, tags = t.Using.Stable, t.Using.Tags
 	}
-	out = route.AppendText(out, stable)
+	out = unpack.AppendText(out, stable)
 	out = binary.AppendUvarint(out, uint64(len(tags)))
 	for _, v := range tags {
 		scratch.Reset()

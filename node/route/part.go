@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -81,7 +82,7 @@ func (p *Part) Encode() []byte {
 }
 
 func (p *ScanPosition) append(b []byte) []byte {
-	b = AppendText(b, p.Table)
+	b = unpack.AppendText(b, p.Table)
 	b = binary.LittleEndian.AppendUint64(b, uint64(p.Time))
 	return binary.AppendUvarint(b, p.Returned)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -46,10 +47,10 @@ func (r *Request) Encode() []byte {
 	b := make([]byte, 0, 64+len(r.Text)+len(r.Database))
 	b = append(b, RequestVersion)
 	b = AppendID(b, r.ID)
-	b = AppendText(b, r.Database)
+	b = unpack.AppendText(b, r.Database)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Time.Now.UnixNano()))
-	b = AppendText(b, r.Time.Zone.String())
-	b = AppendText(b, r.Text)
+	b = unpack.AppendText(b, r.Time.Zone.String())
+	b = unpack.AppendText(b, r.Text)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Grace.Dropped))
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Grace.Until))
 	b = appendRange(b, r.Slice.span)

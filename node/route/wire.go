@@ -53,10 +53,6 @@ func Flag(b bool, bit byte) byte {
 	return 0
 }
 
-func AppendText(b []byte, s string) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
-}
-
 func AppendID(b []byte, i vnode.StatementID) []byte {
 	b = binary.LittleEndian.AppendUint64(b, i.Boot)
 	return binary.LittleEndian.AppendUint64(b, i.Seq)
@@ -76,7 +72,7 @@ func (r *Reader) span() vnode.Range {
 }
 
 func AppendColumn(b []byte, v *sql.Values) []byte {
-	b = AppendText(b, v.Name)
+	b = unpack.AppendText(b, v.Name)
 	b = append(b, byte(v.Type))
 	b = binary.AppendUvarint(b, uint64(v.Length))
 	b = binary.AppendUvarint(b, uint64(v.Scale))
