@@ -2,8 +2,6 @@ package query
 
 import (
 	"context"
-	"encoding/binary"
-	"math"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -370,20 +368,4 @@ func (p *aggregatePlan) add(to *route.Part, keys []sql.Value, w *vnode.Window) {
 		put(timestampValue(a.LastTime))
 	}
 	to.Rows++
-}
-
-// keyOf encodes values as a map key. Different values have different keys.
-func keyOf(values []sql.Value) string {
-	var b []byte
-	for _, v := range values {
-		if v.Type == sql.TypeJSON {
-			v = expr.CanonicalJSON(v)
-		}
-		b = append(b, byte(v.Type))
-		b = binary.LittleEndian.AppendUint64(b, uint64(v.Int))
-		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(v.Float))
-		b = binary.AppendUvarint(b, uint64(len(v.Text)))
-		b = append(b, v.Text...)
-	}
-	return string(b)
 }

@@ -1,7 +1,6 @@
 package query
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -154,61 +152,4 @@ func opForOrder(o mnode.DefinitionRequest, parsed sql.Statement) (vnode.Op, erro
 		}
 	}
 	return nil, sql.Unsupported("order " + string(o.Text))
-}
-
-// MethodAlign is the RPC method for one step in aligning the super tables of a vgroup.
-const MethodAlign = "query.align"
-
-// alignRequest is the request of MethodAlign.
-type alignRequest struct {
-	Date vnode.Date
-	Op   vnode.AlignStable
-}
-
-// alignStables makes the vgroups of o.Align agree about their super tables after tnode
-// recover; see vnode.PlanAlignment. The mnode repeats the order until it succeeds, and holds
-// back all other definitions of the database until then.
-func (e *Engine) alignStables(ctx context.Context, o mnode.DefinitionRequest) error {
-	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
-	grace := vnode.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until} // the same trash id in every attempt
-	states := make([][][]byte, len(o.Align))
-	send := func(state []byte) error {
-		op := vnode.AlignStable{State: state, Grace: grace, Numbered: vnode.Numbered{Number: o.Number, Floor: o.Floor}}
-		body, _ := json.Marshal(alignRequest{vnode.Date(o.Date), op}) // numbers and bytes always encode
-		for i, g := range o.Align {
-			reply, err := e.cluster.Forward(ctx, g, MethodAlign, body)
-			if err == nil && state == nil {
-				err = json.Unmarshal(reply, &states[i])
-			}
-			if err != nil { // not wrapped: a refusal would end the definition
-				return fmt.Errorf("%w: align the super tables of vgroup %d: %s", outcome.ErrNotRun, g, err.Error())
-			}
-		}
-		return nil
-	}
-	if err := send(nil); err != nil {
-		return err
-	}
-	plan, err := vnode.PlanAlignment(states, grace)
-	for ; err == nil && len(plan) > 0; plan = plan[1:] {
-		err = send(plan[0])
-	}
-	return err
-}
-
-// handleAlign applies an alignment to a group that this host leads. It answers one without a
-// state with vnode.StableStates, as JSON.
-func (e *Engine) handleAlign(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var a alignRequest
-	if err := json.Unmarshal(body, &a); err != nil {
-		return nil, fmt.Errorf("read alignment: %w", err)
-	}
-	v, ok := e.cluster.Vnode(g)
-	if !ok {
-		return nil, consensus.ErrNoGroup
-	}
-	if _, err := v.Write(ctx, vnode.Statement{Op: a.Date.On(a.Op)}); err != nil || a.Op.State != nil {
-		return nil, err
-	}
-	return json.Marshal(v.StableStates())
 }

@@ -23,9 +23,9 @@ import (
 )
 
 // This file defines the Engine, of which a host has one, and the path that every statement takes:
-// Run admits it (reserve.go), parses it, authorizes it (rights.go), dispatches it by type (run) and
-// logs it (audit.go). The Engine has no lock of its own. Each mutable field is atomic or
-// synchronizes itself, and the state of a statement is not shared with other statements.
+// Run admits it (reserve.go), parses it, authorizes it, dispatches it by type (run) and writes its
+// audit record. The Engine has no lock of its own. Each mutable field synchronizes itself, and the
+// state of a statement is not shared with other statements.
 
 // Cluster is the query layer's interface to its host. *host.Host implements all methods
 // except Vnode, which depends on the host's concrete shard type.

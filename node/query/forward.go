@@ -14,14 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
-// This file sends requests from the coordinator to vgroup leaders, and registers the handlers that
-// serve them. Engine.part tries the local replica, and forwards the request if another host leads
-// the vgroup or the outcome is unknown. A request carries the SQL text, which the leader parses
-// again.
+// This file sends a statement from the coordinator, the host that received it, to the leaders of
+// vgroups, and serves it there. Each leader returns its share of the result, called a part.
+// Engine.part tries the local replica, and forwards the request if another host leads the vgroup or
+// the outcome is unknown.
 //
 // A write keeps its statement ID when it is resent, so it is applied at most once. If any attempt
-// may have taken effect, the error must not report that the statement was not run (see forward and
-// UnknownIfPartial).
+// may have taken effect, the error must not report that the statement was not run.
 
 // Handlers returns the handlers for RPCs from other hosts, by method name. Each call addresses
 // a vgroup that this host leads.

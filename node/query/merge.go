@@ -13,51 +13,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
-// This file is the coordinator's side of an aggregate query, which starts at Engine.aggregate. It
-// fetches the parts of all vgroups, merges them (group.go), and applies HAVING, the select list,
-// ORDER BY, DISTINCT and the limits. A part that is too large for one message is requested again in
-// smaller pieces, called slices. Other queries share the helpers for DISTINCT, LIMIT and the select
-// list.
+// This file runs an aggregate query on the coordinator, the host that received the statement. It
+// starts at Engine.aggregate, fetches the partial results (parts) of all vgroups, merges them
+// (group.go), and applies HAVING, the select list, ORDER BY, DISTINCT and the limits. A part that
+// is too large for one message is requested again in smaller subsets, called slices. All state
+// belongs to the goroutine of the statement.
 
 // errAltered reports that a super table was altered while a query was running.
 var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
-
-// distinct removes duplicate rows, keeping the first of each.
-func distinct(p *route.Part) { distinctFrom(p, make(map[string]bool, p.Rows)) }
-
-// distinctFrom removes the rows that are in seen or are duplicates, and adds the rest to seen.
-// It returns the approximate number of bytes by which seen has grown.
-func distinctFrom(p *route.Part, seen map[string]bool) (added int64) {
-	const entry = 48 // bytes per map entry, excluding the key
-	var kept []int
-	for i, row := range p.AllRows() {
-		if key := keyOf(row); !seen[key] {
-			seen[key] = true
-			added += int64(len(key)) + entry
-			kept = append(kept, i)
-		}
-	}
-	if len(kept) < p.Rows {
-		p.Pick(kept)
-	}
-	return added
-}
-
-func limitPart(p *route.Part, l *sql.Limit) {
-	from, to := bounds(l, p.Rows)
-	if from > 0 || to < p.Rows {
-		sliceRows(p, from, to)
-	}
-}
-
-// bounds returns the range of n rows that l selects.
-func bounds(l *sql.Limit, n int) (from, to int) {
-	if l == nil {
-		return 0, n
-	}
-	from = int(min(l.Offset, uint64(n)))
-	return from, from + int(min(l.Count, uint64(n-from)))
-}
 
 // finishAggregates merges the parts of a query with aggregates and evaluates
 // its select list over the groups. It calls reserve for the bytes of the result.

@@ -148,3 +148,19 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 	}
 	return result, nil
 }
+
+// withCompileGate runs compile, which evaluates the constants of a query that needs no grant. One
+// account gets half of the cores for that. compile must not wait for anything, so the gate cannot deadlock.
+func (e *Engine) withCompileGate(ctx context.Context, s access.Session, compile func() error) error {
+	return withGate(ctx, e.compiling, s, "queries", compile)
+}
+
+// withGate calls run while it holds one unit of g. what is as for enter.
+func withGate(ctx context.Context, g *memory.Gate, s access.Session, what string, run func() error) error {
+	leave, err := access.Enter(ctx, g, s, 1, what)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	return run()
+}

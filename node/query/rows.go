@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -16,8 +17,7 @@ import (
 
 // This file is the vgroup leader's side of a non-aggregate SELECT: it compiles a rowPlan and scans
 // one page of rows. The leader keeps no state between pages. Each request compiles the plan again
-// and resumes after a ScanPosition, so tables must be scanned in name order. The end of the file
-// sorts and trims parts, which the coordinator also does.
+// and resumes after a ScanPosition, so tables must be scanned in name order.
 
 // pageBytes is the approximate size of one page of rows from a vgroup.
 const pageBytes = 1 << 20
@@ -49,11 +49,6 @@ const (
 	copyTime  = -1
 	copyNever = -2
 )
-
-type sortKey struct {
-	column int
-	order  sql.Order
-}
 
 // planRows compiles a non-aggregate query.
 func (k *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
@@ -335,53 +330,33 @@ func (p *rowPlan) collect(result *route.Part, t *vnode.Table, rows *sql.Rows, fr
 	result.Rows += to - from
 }
 
-// sortPart sorts the rows of r. The sort is stable.
-func sortPart(r *route.Part, keys []sortKey) {
-	order := make([]int, r.Rows)
-	for i := range order {
-		order[i] = i
+// checkTags rejects a SELECT TAGS that refers to columns or timestamps.
+func (p *rowPlan) checkTags() error {
+	if p.scope.perRow || len(p.scope.columns)+len(p.where.rows) > 0 || p.where.span != (vnode.Range{From: math.MinInt64, To: math.MaxInt64}) {
+		return wrongTableError("SELECT TAGS takes tags and tbname only: to select columns, omit TAGS")
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return compareRows(r, keys, a, b) })
-	r.Pick(order)
+	return nil
 }
 
-// compareRows compares rows a and b by keys.
-func compareRows(p *route.Part, keys []sortKey, a, b int) int {
-	for _, k := range keys {
-		v := &p.Columns[k.column]
-		if c := compareOrdered(v.Value(a), v.Value(b), k.order); c != 0 {
-			return c
+// scan calls Vnode.Scan. For SELECT TAGS it instead yields one row per table, at time zero.
+func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r vnode.ScanRequest, take vnode.Yield) error {
+	if !p.tags {
+		return v.Scan(ctx, r, take)
+	}
+	if r.Range.From > 0 || r.Range.To <= 0 { // the previous page already returned this table's row
+		return nil
+	}
+	tables, row := []*vnode.Table{p.src.table}, &sql.Rows{Timestamps: []int64{0}}
+	if p.src.table == nil {
+		tables = v.Children(p.src.stable)
+	}
+	for _, t := range tables {
+		if ctx.Err() != nil || r.Tables != nil && !r.Tables(t) {
+			continue
+		}
+		if err := take(t, row); err != nil {
+			return err
 		}
 	}
-	return 0
-}
-
-// compareOrdered compares for ORDER BY. Without NULLS FIRST or LAST a NULL
-// counts as the smallest value.
-func compareOrdered(a, b sql.Value, o sql.Order) int {
-	if a.IsNull() || b.IsNull() {
-		if a.IsNull() && b.IsNull() {
-			return 0
-		}
-		first := o.Nulls == sql.NullsFirst || (o.Nulls == sql.NullsDefault && !o.Desc)
-		if a.IsNull() == first {
-			return -1
-		}
-		return 1
-	}
-	c := expr.Compare(a, b)
-	if o.Desc {
-		return -c
-	}
-	return c
-}
-
-// sliceRows keeps rows [from, to).
-func sliceRows(r *route.Part, from, to int) {
-	for i := range r.Columns {
-		cut := sql.Values{Column: r.Columns[i].Column}
-		cut.Append(&r.Columns[i], from, to)
-		r.Columns[i] = cut
-	}
-	r.Rows = to - from
+	return causeOr(ctx, nil)
 }

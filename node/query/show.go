@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -19,10 +18,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file dispatches SHOW, and answers the statements about databases, users, variables and
-// tables. Those about the cluster's state are in showcluster.go, and those about pipes in
-// showpipes.go. Lists of databases, users and tables omit the rows that the account may not see.
-// The end of the file implements SELECT TAGS.
+// This file dispatches SHOW, and lists databases, users, variables and tables. Statements about the
+// cluster's state are in showcluster.go, those about pipes in showpipes.go, and those about one
+// table in showtable.go. SHOW changes nothing. Lists of databases, users and tables omit the rows
+// that the account may not see.
 
 // show runs SHOW. Cluster information mostly comes from this host's own state, without
 // waiting for a leader. Table information comes from the vgroup leaders.
@@ -75,13 +74,6 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showCreateDatabase(ctx, q)
 	}
 	return nil, sql.Unsupported(q.String())
-}
-
-func milliseconds(t time.Time) sql.Value {
-	if t.IsZero() {
-		return sql.Value{}
-	}
-	return timestampValue(sql.Millisecond.Of(t))
 }
 
 // databasesOf returns the databases that the user may see.
@@ -147,8 +139,6 @@ func (e *Engine) showUsers(s access.Session) *Result {
 	}
 	return resultOf(t)
 }
-
-func zeroOrOne(b bool) sql.Value { return integer(sql.Bool(b).Int) }
 
 func (e *Engine) showCluster() *Result {
 	v := e.cluster.View()
@@ -248,115 +238,4 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 		}
 	}
 	return t, causeOr(ctx, retainPart(ctx, &reservation, t))
-}
-
-// Table metadata statements follow: SHOW CREATE TABLE, SHOW TAGS and SELECT TAGS.
-
-// showTable runs a SHOW about one table in that table's vgroup.
-func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
-	leave, err := access.Enter(ctx, e.describing, s, 1, "table metadata queries")
-	if err != nil {
-		return nil, err
-	}
-	defer leave()
-	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
-	if err != nil {
-		return nil, err
-	}
-	q.Table.Database = db.Name
-	p, err := e.part(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
-	if err != nil {
-		return nil, err
-	}
-	return resultOf(p), nil
-}
-
-func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
-	src, err := sourceOf(v, &sql.Source{Table: q.Table})
-	var t *route.Part
-	switch {
-	case err != nil:
-		return nil, err
-	case q.Kind == sql.ShowCreateStable && src.table != nil:
-		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.name)
-	case q.Kind != sql.ShowTags:
-		statement := createStatement(src)
-		t = route.NewPart(varchar("Table", vnode.MaxNameBytes), varchar("Create Table", len(statement)))
-		t.AddRow(text(src.name), text(statement))
-	case src.table == nil:
-		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
-	default:
-		t = route.NewPart(catalogs["ins_tags"].columns...)
-		listTags(catalogEntry{source: src, database: q.Table.Database}, t.AddRow)
-	}
-	return t, nil
-}
-
-// createStatement returns the CREATE statement for a table, formatted as TDengine tools expect.
-func createStatement(src *source) string {
-	declared := func(columns []sql.Column) string {
-		var list []string
-		for _, c := range columns {
-			list = append(list, "`"+c.Name+"` "+c.Declaration())
-		}
-		return strings.Join(list, ", ")
-	}
-	switch {
-	case src.table == nil:
-		return fmt.Sprintf("CREATE STABLE `%s` (%s) TAGS (%s)", src.name, declared(src.schema.All()), declared(src.tags()))
-	case src.stable == nil:
-		return fmt.Sprintf("CREATE TABLE `%s` (%s)", src.name, declared(src.schema.All()))
-	}
-	var names, values []string
-	for i, tag := range src.tags() {
-		v := src.schema.Tag(src.table, i)
-		value := tagText(v)
-		if v.Type.Storage() == sql.StoreBytes {
-			value = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(value) + `"`
-		}
-		names, values = append(names, "`"+tag.Name+"`"), append(values, value)
-	}
-	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)", src.name, src.stable.Name, strings.Join(names, ", "), strings.Join(values, ", "))
-}
-
-// tagText formats v as an SQL literal without quotes.
-func tagText(v sql.Value) string {
-	switch {
-	case v.Type == sql.TypeVarBinary:
-		return fmt.Sprintf(`\x%x`, v.Text)
-	case v.Type.Storage() == sql.StoreBytes:
-		return v.Text
-	}
-	return v.SQL()
-}
-
-// checkTags rejects a SELECT TAGS that refers to columns or timestamps.
-func (p *rowPlan) checkTags() error {
-	if p.scope.perRow || len(p.scope.columns)+len(p.where.rows) > 0 || p.where.span != (vnode.Range{From: math.MinInt64, To: math.MaxInt64}) {
-		return wrongTableError("SELECT TAGS takes tags and tbname only: to select columns, omit TAGS")
-	}
-	return nil
-}
-
-// scan calls Vnode.Scan. For SELECT TAGS it instead yields one row per table, at time zero.
-func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r vnode.ScanRequest, take vnode.Yield) error {
-	if !p.tags {
-		return v.Scan(ctx, r, take)
-	}
-	if r.Range.From > 0 || r.Range.To <= 0 { // the previous page already returned this table's row
-		return nil
-	}
-	tables, row := []*vnode.Table{p.src.table}, &sql.Rows{Timestamps: []int64{0}}
-	if p.src.table == nil {
-		tables = v.Children(p.src.stable)
-	}
-	for _, t := range tables {
-		if ctx.Err() != nil || r.Tables != nil && !r.Tables(t) {
-			continue
-		}
-		if err := take(t, row); err != nil {
-			return err
-		}
-	}
-	return causeOr(ctx, nil)
 }

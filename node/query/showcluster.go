@@ -219,14 +219,6 @@ func (e *Engine) showBalancePlan(ctx context.Context, s access.Session) (*Result
 	return resultOf(t), nil
 }
 
-// idOrNull returns an id as a value, or NULL for the zero id.
-func idOrNull[N id.Group | id.Host | uint64](n N) sql.Value {
-	if n == 0 {
-		return sql.Value{}
-	}
-	return integer(int64(n))
-}
-
 // effectiveVariables returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
 func effectiveVariables(list []conf.Variable, s mnode.Switch) []conf.Variable {
 	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })

@@ -4,10 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -19,18 +17,6 @@ import (
 // stream is the part of a pipe for one vgroup. A task is a range of a stream's log entries, named
 // by the vgroup and the first index.
 
-// Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
-type Pipes interface {
-	// Survey returns the replication status, with metrics for the given window, or for all time
-	// if window is zero. It includes finished tasks if tasks is true.
-	Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication
-	// Announce returns once all responsive hosts replicate according to this host's metadata.
-	Announce(ctx context.Context)
-	// Refused returns the Skip that would unblock a stream whose sink rejects entries, or the
-	// zero value if no Skip would help.
-	Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip
-}
-
 var (
 	pipeColumn     = varchar("pipe", sql.MaxPipeName)
 	vgroupColumn   = column("vgroup_id", sql.TypeInt)
@@ -41,17 +27,6 @@ var (
 	refusalsColumn = varchar("refusals", 5)
 	noteColumn     = varchar("note", 4096)
 )
-
-func bigint(name string) sql.Column { return column(name, sql.TypeBigInt) }
-
-func doubleValue(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
-
-func integerOrNull(n *int64) sql.Value {
-	if n == nil {
-		return sql.Value{}
-	}
-	return integer(*n)
-}
 
 // showReplication answers SHOW PIPES and SHOW REPLICATION, without the rows about databases that the
 // account may not see.

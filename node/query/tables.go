@@ -18,7 +18,7 @@ import (
 // The ID of each operation derives from the table's position in the statement, so a resent request
 // repeats no operation. A statement with several tables is not atomic.
 //
-// The end of the file reroutes statements of all kinds after a split has replaced their vgroups.
+// If a split has replaced the vgroup, its leader passes the remaining tables on to the new vgroups.
 
 // tables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
 // to. A super table lives in every vgroup of its database; see define.
@@ -324,19 +324,6 @@ func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error 
 		statements = statements[len(errs):]
 	}
 	return nil
-}
-
-// runRouted calls run, and retries if the statement's vgroups have been replaced.
-func (e *Engine) runRouted(ctx context.Context, s access.Session, parsed sql.Statement, text string) (result *Result, err error) {
-	switch parsed.(type) {
-	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves
-		return e.run(ctx, s, parsed, text)
-	}
-	err = e.router.RetryOnReroute(ctx, func() (err error) {
-		result, err = e.run(ctx, s, parsed, text)
-		return err
-	})
-	return result, err
 }
 
 // forwardToSuccessors sends the operations that a superseded vgroup has not executed to its successors.

@@ -4,25 +4,22 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file implements UNDROP, PURGE and SHOW DROPPED. The mnode keeps dropped databases, and
-// each vgroup keeps its dropped tables. A super table is dropped, undropped or purged in all
-// vgroups or in none.
+// This file implements UNDROP, PURGE and SHOW DROPPED. A dropped object stays in the trash for a
+// grace period, and its drop time is its id there. To "untrash" it is to take it out, by either
+// UNDROP or PURGE.
+//
+// The mnode keeps dropped databases, and each vgroup keeps its dropped tables. A super table is
+// dropped, undropped or purged in all vgroups or in none.
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
 func (e *Engine) Grace() mnode.Grace {
@@ -237,91 +234,4 @@ func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
 	defer cancel()
 	return e.untrash(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
-}
-
-// UNDROP TABLE ... AS copies a dropped table, because the new name may hash to another vgroup.
-// The coordinator reads one batch at a time and writes it as a restore does,
-// so every step can be retried and no live value is overwritten. The dropped table is not changed.
-
-var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of a super table does not take AS. " +
-	"To keep the rows of both, follow the steps in docs/guides/undo.md"}
-
-// undropAs copies the dropped table with the id u.ID to the new table u.As.
-func (e *Engine) undropAs(ctx context.Context, s access.Session, db mnode.Database, u sql.UndropOrPurge) error {
-	for after, begun := (*route.ScanPosition)(nil), false; ; {
-		p, err := e.nextBatch(ctx, db.Name, u, after)
-		if err == nil {
-			_, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
-			// At the catalog limit, the first batch creates nothing.
-			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
-		}
-		if err != nil && begun {
-			return unfinishedError(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
-				"If the table is too large to copy, DROP the table that has its name, and UNDROP it without AS", u.As))
-		}
-		if err != nil || p.More == nil {
-			return err
-		}
-		after = p.More
-	}
-}
-
-// nextBatch checks that the copy may continue, and returns a backup frame with the rows that follow after.
-func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrPurge, after *route.ScanPosition) (p *route.Part, err error) {
-	// On a fuller disk, the host would purge the table that is being copied.
-	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
-		return nil, fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
-			"Do not DROP a table meanwhile, because a full disk empties the trash", d)
-	}
-	switch _, exists, err := e.router.CurrentSuperTable(ctx, database, u.As); {
-	case err != nil:
-		return nil, err
-	case exists && after == nil:
-		return nil, fmt.Errorf("%w: %s: choose another name, or DROP it if an interrupted UNDROP ... AS created it", vnode.ErrTableExists, u.As)
-	case !exists && after != nil:
-		return nil, route.NoTableError(u.As)
-	}
-	err = e.router.RetryOnReroute(ctx, func() error {
-		db, err := e.router.Database(ctx, database)
-		if err == nil {
-			r := e.trashRequest(db, u)
-			r.After = after
-			p, err = e.part(ctx, r)
-		}
-		return err
-	})
-	if err == nil && (p.Rows != 1 || len(p.Columns) != 1) {
-		err = route.ErrBadResponse
-	}
-	return p, err
-}
-
-// batchPart answers nextBatch in the vgroup of the dropped table.
-func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *route.ScanPosition) (*route.Part, error) {
-	from := int64(math.MinInt64)
-	if after != nil {
-		from = after.Time + 1
-	}
-	batch, err := v.ReadTrashed(ctx, u.Object.Name, u.ID, from)
-	if err != nil {
-		return nil, err
-	}
-	n := batch.Rows.Len()
-	t := format.Table{
-		Name: u.As, Stable: route.SuperTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
-		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
-	}
-	for i := range t.Tags {
-		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))
-	}
-	frame, err := format.Pack([]format.Table{t})
-	if err != nil {
-		return nil, err
-	}
-	p := route.NewPart(varchar("frame", 0))
-	p.AddRow(text(string(frame.Append(nil))))
-	if batch.More {
-		p.More = &route.ScanPosition{Time: batch.Rows.Timestamps[n-1]}
-	}
-	return p, nil
 }

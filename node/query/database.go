@@ -1,0 +1,101 @@
+package query
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
+)
+
+// This file runs CREATE DATABASE and ALTER DATABASE. It converts their options into commands for
+// the mnode, the replicated metadata service, which owns that state. Engine.Run has already
+// authorized the statements.
+
+// createDatabase runs CREATE DATABASE and waits until the database is usable. With IF NOT
+// EXISTS it also waits if another client has just created it.
+func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.CreateDatabase) error {
+	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.HasOption("duration") {
+		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
+			"Invalid database option: KEEP is only %d minutes (m is minutes, not months); if that is intended, add DURATION 1m", keep)}
+	}
+	all, err := sql.Apply(sql.DefaultOptions(), slices.Concat(e.config.DatabaseDefaults, q.Given))
+	if err != nil {
+		return err
+	}
+	err = e.cluster.Exec(ctx, mnode.CreateDatabase{Name: q.Name, Options: databaseOptions(q, all), Owner: s.User, NoReplicate: q.NoReplicate, Restored: q.Restored})
+	if q.IfNotExists && errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
+		_, err = e.router.Database(ctx, q.Name)
+	}
+	return err
+}
+
+// databaseOptions converts the options of a new database. all is q's options with the
+// defaults filled in. Of those without effect, only the ones that q gives are stored.
+func databaseOptions(q *sql.CreateDatabase, all sql.DatabaseOptions) mnode.Options {
+	o := mnode.DefaultOptions()
+	o.Replica = int(all.Replica)
+	o.ImplicitReplica = o.Replica == 1 && !q.HasOption("replica")
+	o.Vgroups = int(all.VGroups)
+	o.KeepMinutes = all.KeepMinutes[2]
+	o.DurationMinutes = all.DurationMinutes
+	o.Precision = all.Precision.String()
+	o.Strict = all.Strict != "off"
+	for _, s := range q.Given {
+		switch s.Option {
+		case "replica", "vgroups", "keep", "duration", "precision", "strict":
+			continue
+		}
+		o.Others = append(o.Others, mnode.Option{Name: s.Option, Value: settingText(s)})
+	}
+	return o
+}
+
+// settingText returns the value of an option other than KEEP, which may have several.
+func settingText(s sql.Setting) string {
+	if len(s.Ints) == 0 {
+		return s.Text
+	}
+	return strconv.FormatInt(s.Ints[0], 10)
+}
+
+// CheckOptions returns an error unless CREATE DATABASE can give o, whatever its number of
+// replicas. A backup stores options as SQL, so no others could be restored.
+func CheckOptions(o mnode.Options) error {
+	o.Replica, o.ImplicitReplica = mnode.MaxReplica, false
+	parsed, err := sql.Parse("CREATE DATABASE d " + backup.OptionsText(o))
+	if err != nil {
+		return fmt.Errorf("options of the database: %w", err)
+	}
+	if q, ok := parsed.(*sql.CreateDatabase); ok {
+		if back := databaseOptions(q, q.Options); back.String() == o.String() && slices.Equal(back.Others, o.Others) {
+			return nil
+		}
+	}
+	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot set these options"}
+}
+
+func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error {
+	if len(q.Given) == 1 && q.Given[0].Option == "replica" {
+		return e.cluster.Exec(ctx, mnode.AlterReplica{Name: q.Name, Replica: int(q.Given[0].Ints[0])})
+	}
+	if len(q.Given) == 1 && q.Given[0].Option == "wal_retention_size" {
+		return e.cluster.Exec(ctx, mnode.AlterRetention{Name: q.Name, KiB: q.Given[0].Ints[0]})
+	}
+	if len(q.Given) == 1 && q.Given[0].Option == "vgroups" {
+		return e.cluster.Exec(ctx, mnode.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
+	}
+	if q.KeepMinutes() == 0 {
+		return sql.Unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
+	}
+	db, err := e.router.Database(ctx, q.Name)
+	if err != nil {
+		return err
+	}
+	return e.define(ctx, db, mnode.Define{Text: mnode.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
+}

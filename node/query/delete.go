@@ -1,0 +1,203 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file compiles a DELETE into a time range and a set of tables, on each vgroup's leader. The
+// statement starts at runChange. For a super table, the mnode sends every vgroup a numbered
+// request, called an order, and repeats it until it succeeds. The only shared state is
+// deletePlanCache.
+//
+// DELETE counts its rows before it deletes them, because Apply reads no rows. Rows written
+// between the two steps are deleted but not counted.
+
+// deleteInAll completes a DELETE on a super table after the first vgroup has counted its rows.
+// Nothing is deleted unless all other vgroups also return a count.
+func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string, r route.Request, rows int64) (*Result, error) {
+	r.ID = vnode.StatementID{} // counting needs no statement id
+	others, err := e.parts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range others {
+		rows += p.Affected
+	}
+	at := mnode.Moment{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
+	return &Result{Affected: rows}, e.define(ctx, db, mnode.Define{Table: name, Delete: at, Text: mnode.SQL(r.Text)})
+}
+
+// compileDelete compiles a DELETE into the operation for one vgroup.
+func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request, p sql.Precision) (vnode.Delete, error) {
+	if err := checkDeleteCondition(q.Where); err != nil {
+		return vnode.Delete{}, err
+	}
+	scope := newRowScope(src)
+	k := &planner{expr.Compiler{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), Scope: scope}}
+	if err := k.checkBoolean(q.Where); err != nil {
+		return vnode.Delete{}, err
+	}
+	w, err := k.where(scope, q.Where)
+	if err != nil {
+		return vnode.Delete{}, err
+	}
+	if len(w.rows) > 0 {
+		return vnode.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
+			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
+				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}
+	}
+	op := vnode.Delete{Table: src.name, Stable: src.table == nil, SchemaHash: src.schema.Hash(), Range: w.span}
+	if !w.anyTable() {
+		op.Tables = w.table
+	}
+	return op, nil
+}
+
+// checkBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
+// is boolean. SELECT treats a nonzero number as true, so "hall = 3 OR 4" matches every table.
+func (k *planner) checkBoolean(where sql.Expr) error {
+	if where == nil {
+		return nil
+	}
+	conditions := []sql.Expr{where}
+	sql.Walk(where, func(e sql.Expr) bool {
+		conditions = append(conditions, logicalOperands(e)...)
+		return true
+	})
+	for _, e := range conditions {
+		if b, ok := e.(*sql.Binary); ok && expr.IsComparison(b.Op) || logicalOperands(e) != nil {
+			continue // always boolean; compiling each of them would take quadratic time
+		}
+		o, err := k.Compile(e)
+		if err != nil {
+			return err
+		}
+		if o.Coerce(sql.TypeBool).Column.Type != sql.TypeBool {
+			return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE: " + sql.Brief(e) +
+				" is not a boolean condition: write a comparison on each side of AND and OR, or use IN (a, b)"}
+		}
+	}
+	return nil
+}
+
+// logicalOperands returns the operands of e if it is an AND, OR or NOT, and nil otherwise.
+func logicalOperands(e sql.Expr) []sql.Expr {
+	if b, ok := e.(*sql.Binary); ok && (b.Op == sql.OpAnd || b.Op == sql.OpOr) {
+		return []sql.Expr{b.X, b.Y}
+	}
+	if u, ok := e.(*sql.Unary); ok && u.Op == sql.OpNot {
+		return []sql.Expr{u.X}
+	}
+	return nil
+}
+
+// checkDeleteCondition rejects DELETE conditions that could match every table by mistake: those that
+// use a string literal without any column or tag, and those that call CURRENT_USER().
+func checkDeleteCondition(e sql.Expr) error {
+	if b, ok := e.(*sql.Binary); ok && (b.Op == sql.OpAnd || b.Op == sql.OpOr) {
+		return cmp.Or(checkDeleteCondition(b.X), checkDeleteCondition(b.Y))
+	}
+	if u, ok := e.(*sql.Unary); ok {
+		return checkDeleteCondition(u.X)
+	}
+	var name, text, user bool
+	sql.Walk(e, func(e sql.Expr) bool {
+		switch e := e.(type) {
+		case *sql.Ref:
+			name = true
+		case *sql.Literal:
+			text = text || e.Value.Type == sql.TypeVarchar
+		case *sql.Call:
+			user = user || e.Name == "current_user" || e.Name == "user"
+		}
+		return true
+	})
+	switch {
+	case user: // the request to a vgroup leader does not include the user
+		return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the user name instead"}
+	case text && !name:
+		return &sql.Error{Code: sql.CodeDeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes enclose a string; write a name unquoted or in backticks"}
+	}
+	return nil
+}
+
+// compileAndCountDelete compiles and validates a DELETE, and counts the rows that it matches.
+func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request) (vnode.Op, int64, error) {
+	op, err := compileDelete(ctx, src, q, r, v.Precision())
+	if err == nil {
+		op, err = v.SelectTables(ctx, op)
+	}
+	if err == nil {
+		err = v.CheckDelete(op)
+	}
+	if err == nil {
+		op.Rows, err = v.Count(ctx, op)
+	}
+	return op, op.Rows, causeOr(ctx, err)
+}
+
+// deletePlanCache caches each vgroup's part of a DELETE on a super table.
+//
+// The mnode retries an order until it succeeds, and gives each attempt a few seconds. A condition
+// may take longer to evaluate. So the first attempt evaluates it to the end regardless of its
+// deadline, and the retries use the result. The work is bounded: the same evaluation has
+// finished within the statement's deadline when the rows were counted.
+type deletePlanCache struct {
+	plans sync.Map // mnode.DefinitionStep to func() (vnode.Delete, error)
+}
+
+// get calls plan unless an earlier call for the same step has succeeded or is still running.
+// It forgets the plans of orders below floor, which have ended.
+func (p *deletePlanCache) get(step mnode.DefinitionStep, floor uint64, plan func() (vnode.Delete, error)) (vnode.Delete, error) {
+	for key := range p.plans.Range {
+		if key.(mnode.DefinitionStep).Number < floor {
+			p.plans.Delete(key)
+		}
+	}
+	once, _ := p.plans.LoadOrStore(step, sync.OnceValues(plan))
+	op, err := once.(func() (vnode.Delete, error))()
+	if err != nil {
+		p.plans.Delete(step)
+	}
+	return op, err
+}
+
+// deleteOpForOrder returns the operation for one vgroup of a DELETE on a super table.
+// See define.go for orders.
+func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o mnode.DefinitionRequest, q *sql.Delete) (vnode.Op, error) {
+	zone, err := time.LoadLocation(o.Moment.Zone)
+	if err != nil {
+		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
+	}
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	src, err := sourceOf(v, &sql.Source{Table: q.Table})
+	if err != nil {
+		return nil, err
+	}
+	g, _ := e.cluster.View().Group(v.Group())
+	r := &route.Request{Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, o.Moment.Now), Zone: e.router.SenderZone(zone)}}
+	ctx = context.WithoutCancel(ctx)
+	return e.deletePlans.get(mnode.DefinitionStep{Number: o.Number, Group: v.Group()}, o.Floor, func() (vnode.Delete, error) {
+		op, err := compileDelete(ctx, src, q, r, v.Precision())
+		if err != nil {
+			return op, err
+		}
+		op.Stable, op.Numbered = true, vnode.Numbered{Number: o.Number, Floor: o.Floor}
+		return v.SelectTables(ctx, op)
+	})
+}

@@ -1,0 +1,136 @@
+package query
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file runs GRANT, REVOKE and SHOW GRANTS, and keeps grants in step with DROP TABLE, UNDROP
+// and PURGE. The mnode owns the grants, and node/access enforces them. Grants refer to tables by
+// name, so they must not outlive the table (see dropGrants).
+
+// grant runs GRANT. The table must exist; otherwise a mistyped name would grant access to
+// a table that is created later.
+func (e *Engine) grant(ctx context.Context, q *sql.Grant) error {
+	g, exists, err := e.grantOn(ctx, q.On, q.Privilege)
+	if err != nil {
+		return err
+	}
+	if !exists {
+		return route.NoTableError(q.On.Table)
+	}
+	return e.cluster.Exec(ctx, mnode.GrantRights{User: q.User, Grant: g})
+}
+
+// revoke runs REVOKE. The table need not exist.
+func (e *Engine) revoke(ctx context.Context, q *sql.Revoke) error {
+	g, _, err := e.grantOn(ctx, q.On, q.Privilege)
+	if err != nil {
+		return err
+	}
+	return e.cluster.Exec(ctx, mnode.RevokeRights{User: q.User, Grant: g})
+}
+
+// grantOn converts a scope and privilege to a Grant, and looks up the table's super table.
+func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g mnode.Grant, exists bool, err error) {
+	g = mnode.Grant{Database: on.Database, Table: on.Table}.With(p)
+	if on.Table == "" {
+		return g, true, nil
+	}
+	g.Of, exists, err = e.router.LookupSuperTable(ctx, on.Database, on.Table)
+	return g, exists, err
+}
+
+// dropGrants removes the grants on the tables of db that a DROP TABLE names, so that they do not
+// apply to a later table with the same name. It runs before the drop: a crash between the two
+// steps then leaves rights missing, never extra. It runs again afterwards, for a concurrent GRANT.
+func (e *Engine) dropGrants(ctx context.Context, db mnode.Database, q *sql.DropTable, grace mnode.Grace) error {
+	var granted []string
+	for _, t := range q.Tables {
+		name := t.Table.Name
+		if cmp.Or(t.Table.Database, db.Name) != db.Name || !e.cluster.View().Granted(db.Name, []string{name}) {
+			continue
+		}
+		// A drop that is going to fail for lack of a master must leave the grants alone.
+		if _, _, err := e.router.CurrentSuperTable(ctx, db.Name, name); err != nil {
+			return err
+		}
+		granted = append(granted, name)
+	}
+	if len(granted) == 0 {
+		return nil
+	}
+	return e.cluster.Exec(ctx, mnode.ForgetTables{Database: db.Name, Tables: granted, Grace: grace})
+}
+
+// RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
+func (e *Engine) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
+	db, _ := e.cluster.View().Database(database)
+	return e.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: table}, ID: dropped}})
+}
+
+// releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
+func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.UndropOrPurge) error {
+	c := mnode.ReleaseGrants{Database: db.Name, Table: u.Object.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
+	found := false
+	for _, s := range e.cluster.View().SavedGrants {
+		if !s.EndedBy(db, c.Table, c.Dropped) {
+			continue
+		}
+		if found = true; u.Purge || s.Table == c.Table {
+			continue
+		}
+		// A child table stays in the trash if another table has its name.
+		stable, _, err := e.router.CurrentSuperTable(ctx, db.Name, s.Table)
+		if err != nil {
+			return err
+		}
+		if stable != c.Table {
+			c.Except = append(c.Except, s.Table)
+		}
+	}
+	if !found {
+		return nil
+	}
+	return e.cluster.Exec(ctx, c)
+}
+
+// showGrants returns one row per privilege. A super user sees all accounts, and any other
+// user only their own.
+func (e *Engine) showGrants(s access.Session) *Result {
+	t := route.NewPart(varchar("user_name", 24), varchar("privilege", 10), varchar("db_name", 64), varchar("table_name", 192))
+	for _, u := range e.visibleUsers(s) {
+		if u.Super {
+			t.AddRow(text(u.Name), text("all"), text("*"), text(""))
+		}
+		for _, g := range u.Grants {
+			for _, p := range []struct {
+				has  bool
+				name string
+			}{{g.Read, "read"}, {g.Write, "write"}, {g.Replicate, "replicate"}} {
+				if p.has {
+					t.AddRow(text(u.Name), text(p.name), text(cmp.Or(g.Database, "*")), text(g.Table))
+				}
+			}
+		}
+	}
+	return resultOf(t)
+}
+
+// visibleUsers returns all accounts for a super user, and otherwise the session's own account.
+func (e *Engine) visibleUsers(s access.Session) []mnode.User {
+	v := e.cluster.View()
+	u, ok := v.User(s.User)
+	switch {
+	case u.Super:
+		return v.Users
+	case ok:
+		return []mnode.User{u}
+	}
+	return nil
+}

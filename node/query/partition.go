@@ -1,0 +1,111 @@
+package query
+
+import (
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file applies LIMIT and SLIMIT to the rows of a query with PARTITION BY. Each vgroup drops
+// only rows that cannot be in the result; the exact limits are applied once all rows are merged.
+//
+// With PARTITION BY, SLIMIT selects partitions in key order. LIMIT applies to each partition,
+// or to the whole result if there is an ORDER BY. If such a limit needs them, the rows of a
+// non-aggregate query carry their partition keys in hidden columns after the selected ones.
+
+// limitsPerPartition reports whether LIMIT applies to each partition.
+func limitsPerPartition(q *sql.Select) bool { return len(q.PartitionBy) > 0 && len(q.OrderBy) == 0 }
+
+// hasPartitionColumns reports whether the rows of a non-aggregate query carry partition keys.
+func hasPartitionColumns(q *sql.Select) bool {
+	return len(q.PartitionBy) > 0 && (q.SLimit != nil || q.Limit != nil && limitsPerPartition(q))
+}
+
+// partitionLimits drops rows that LIMIT and SLIMIT exclude regardless of later rows. Both the
+// vgroups and the coordinator use it.
+type partitionLimits struct {
+	from, keys  int       // index and number of the partition key columns
+	rows, count sql.Limit // upper bounds on rows per partition and on partitions
+}
+
+// newPartitionLimits returns the limits of q for rows whose partition keys start at column from.
+func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
+	c := &partitionLimits{from: from, keys: len(q.PartitionBy), rows: pushdownLimit(nil), count: pushdownLimit(q.SLimit)}
+	if limitsPerPartition(q) && !q.Distinct {
+		c.rows = pushdownLimit(q.Limit)
+	}
+	return c
+}
+
+// pushdownLimit returns the limit to push down to a vgroup: count plus offset, because the rows
+// that the offset skips may be in any vgroup.
+func pushdownLimit(l *sql.Limit) sql.Limit {
+	const all = 1 << 62
+	if l == nil || l.Count > all || l.Offset > all {
+		return sql.Limit{Count: all}
+	}
+	return sql.Limit{Count: l.Count + l.Offset}
+}
+
+// limitPartitions adds the keys of q's partitions to the output.
+func (k *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
+	c := newPartitionLimits(q, len(p.out))
+	p.scope.perRow = false
+	for _, e := range q.PartitionBy {
+		key, err := k.Compile(e)
+		if err != nil {
+			return err
+		}
+		p.out = append(p.out, output{Operand: key, copyFrom: copyNever})
+	}
+	if !p.scope.perRow && c.rows.Count < 1<<30 { // each table belongs to a single partition
+		p.perTableLimit = int(c.rows.Count)
+	}
+	p.partitions, p.limit = c, -1
+	if c.rows.Count == 0 || c.count.Count == 0 {
+		p.limit = 0
+	}
+	return nil
+}
+
+// prune drops the rows that cannot be in the final result.
+func (l *partitionLimits) prune(p *route.Part) {
+	applyPartitionLimits(p, l.from, l.keys, &l.rows, &l.count)
+}
+
+// finish applies the limits of q to the complete result and removes the partition keys.
+func (l *partitionLimits) finish(q *sql.Select, p *route.Part) {
+	rows := q.Limit
+	if !limitsPerPartition(q) {
+		rows = nil
+	}
+	applyPartitionLimits(p, l.from, l.keys, rows, q.SLimit)
+	p.Columns = append(p.Columns[:l.from:l.from], p.Columns[l.from+l.keys:]...)
+}
+
+// applyPartitionLimits sorts p by partition, then applies the limit partitions to the partitions and
+// the limit rows within each. The keys are in columns [from, from+keys).
+func applyPartitionLimits(p *route.Part, from, keys int, rows, partitions *sql.Limit) {
+	by := make([]sortKey, keys)
+	for i := range by {
+		by[i].column = from + i
+	}
+	sortPart(p, by)
+	var starts []int
+	for i := range p.Rows {
+		if i == 0 || compareRows(p, by, i-1, i) != 0 {
+			starts = append(starts, i)
+		}
+	}
+	first, last := bounds(partitions, len(starts))
+	starts = append(starts, p.Rows)
+	var kept []int
+	for i := first; i < last; i++ {
+		lo, hi := bounds(rows, starts[i+1]-starts[i])
+		for row := starts[i] + lo; row < starts[i]+hi; row++ {
+			kept = append(kept, row)
+		}
+	}
+	if len(kept) < p.Rows {
+		p.Pick(kept)
+	}
+}

@@ -1,0 +1,77 @@
+package query
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+)
+
+// This file supports the statements that change a pipe, which replicates databases to another
+// cluster, the sink. A stream is the part of a pipe for one vgroup, and a task is a range of its
+// log entries. The mnode owns the settings of pipes, and node/pipes runs them. No state is kept
+// here.
+
+// Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
+type Pipes interface {
+	// Survey returns the replication status, with metrics for the given window, or for all time
+	// if window is zero. It includes finished tasks if tasks is true.
+	Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication
+	// Announce returns once all responsive hosts replicate according to this host's metadata.
+	Announce(ctx context.Context)
+	// Refused returns the Skip that would unblock a stream whose sink rejects entries, or the
+	// zero value if no Skip would help.
+	Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip
+}
+
+// execEverywhere runs a command that changes replication or write access. It returns once
+// all reachable hosts have applied it.
+func (e *Engine) execEverywhere(ctx context.Context, c mnode.Command) error {
+	if err := e.cluster.Exec(ctx, c); err != nil {
+		return err
+	}
+	e.config.Pipes.Announce(ctx)
+	return nil
+}
+
+func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, error) {
+	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
+		return mnode.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
+	}
+	return mnode.PipeChange{
+		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
+		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA,
+	}, nil
+}
+
+// skipPipeTask skips the entries of a task only if the sink currently rejects them. A mistyped or
+// already delivered task therefore loses no rows.
+func (e *Engine) skipPipeTask(ctx context.Context, s access.Session, q *sql.SkipPipe) error {
+	view, err := e.cluster.Refresh(ctx)
+	if err != nil {
+		return err
+	}
+	p, err := view.Pipe(q.Name)
+	if err != nil {
+		return err
+	}
+	matchesTask := func(k mnode.Skip) bool {
+		return k.Number == p.Number && uint64(k.Group) == q.Vgroup && uint64(k.First) == q.Index
+	}
+	switch k := e.config.Pipes.Refused(ctx, p.Number, id.Group(q.Vgroup)); {
+	case matchesTask(k):
+		k.User = s.User
+		return e.cluster.Exec(ctx, mnode.SkipEntries{Skip: k})
+	case slices.ContainsFunc(view.Skips, matchesTask):
+		return nil
+	}
+	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
+		"Invalid parameters: task '%d-%d' of pipe %s has not failed, or skipping would not help: see SHOW REPLICATION TASKS for the statement to run", q.Vgroup, q.Index, p.Name)}
+}

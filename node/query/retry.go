@@ -1,0 +1,53 @@
+package query
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file retries a statement that has raced with an ALTER of its table, or with a split that
+// gave its database new vgroups. The retries run in the goroutine of the statement. Retries after a
+// change of leader happen at a lower level, in Cluster.Forward.
+
+// alterBackoff is the initial backoff while a query waits for all vgroups to have the same
+// schema. It doubles with each retry, for a total of more than a second.
+const alterBackoff = 10 * time.Millisecond
+
+// retryOnAlter runs a query, and retries it while an ALTER has reached only some vgroups.
+func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, error) {
+	for try := 0; ; try++ {
+		result, err := run()
+		if !errors.Is(err, errAltered) || try == route.MaxAttempts-1 || loop.Pause(ctx, alterBackoff<<try) != nil {
+			return result, err
+		}
+	}
+}
+
+// retryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
+func retryOnSchemaChange(run func() (*route.Part, error)) (*route.Part, error) {
+	for try := 1; ; try++ {
+		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == route.MaxAttempts {
+			return p, err
+		}
+	}
+}
+
+// runRouted calls run, and retries if the statement's vgroups have been replaced.
+func (e *Engine) runRouted(ctx context.Context, s access.Session, parsed sql.Statement, text string) (result *Result, err error) {
+	switch parsed.(type) {
+	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves
+		return e.run(ctx, s, parsed, text)
+	}
+	err = e.router.RetryOnReroute(ctx, func() (err error) {
+		result, err = e.run(ctx, s, parsed, text)
+		return err
+	})
+	return result, err
+}

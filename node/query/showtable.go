@@ -1,0 +1,119 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file answers the statements about the definition of one table: DESCRIBE, SHOW CREATE TABLE
+// and SHOW TAGS. The answer always comes from the leader of the table's vgroup, so it is never
+// stale. A definition can take 2 MiB, so Engine.describing limits how many are built at once.
+
+// describe answers DESCRIBE.
+func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe) (*Result, error) {
+	leave, err := access.Enter(ctx, e.describing, s, 1, "table metadata queries")
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
+	if err != nil {
+		return nil, err
+	}
+	schema, err := e.router.FetchSchema(ctx, db, route.ShardOf(q.Table.Name, db.Groups), q.Table.Name)
+	if err != nil {
+		return nil, err
+	}
+	t := route.NewPart(varchar("field", 64), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
+	for _, c := range schema.Columns {
+		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text(""))
+	}
+	for _, c := range schema.Tags {
+		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text("TAG"))
+	}
+	return resultOf(t), nil
+}
+
+// showTable runs a SHOW about one table in that table's vgroup.
+func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
+	leave, err := access.Enter(ctx, e.describing, s, 1, "table metadata queries")
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
+	if err != nil {
+		return nil, err
+	}
+	q.Table.Database = db.Name
+	p, err := e.part(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
+	if err != nil {
+		return nil, err
+	}
+	return resultOf(p), nil
+}
+
+func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
+	src, err := sourceOf(v, &sql.Source{Table: q.Table})
+	var t *route.Part
+	switch {
+	case err != nil:
+		return nil, err
+	case q.Kind == sql.ShowCreateStable && src.table != nil:
+		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.name)
+	case q.Kind != sql.ShowTags:
+		statement := createStatement(src)
+		t = route.NewPart(varchar("Table", vnode.MaxNameBytes), varchar("Create Table", len(statement)))
+		t.AddRow(text(src.name), text(statement))
+	case src.table == nil:
+		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
+	default:
+		t = route.NewPart(catalogs["ins_tags"].columns...)
+		listTags(catalogEntry{source: src, database: q.Table.Database}, t.AddRow)
+	}
+	return t, nil
+}
+
+// createStatement returns the CREATE statement for a table, formatted as TDengine tools expect.
+func createStatement(src *source) string {
+	declared := func(columns []sql.Column) string {
+		var list []string
+		for _, c := range columns {
+			list = append(list, "`"+c.Name+"` "+c.Declaration())
+		}
+		return strings.Join(list, ", ")
+	}
+	switch {
+	case src.table == nil:
+		return fmt.Sprintf("CREATE STABLE `%s` (%s) TAGS (%s)", src.name, declared(src.schema.All()), declared(src.tags()))
+	case src.stable == nil:
+		return fmt.Sprintf("CREATE TABLE `%s` (%s)", src.name, declared(src.schema.All()))
+	}
+	var names, values []string
+	for i, tag := range src.tags() {
+		v := src.schema.Tag(src.table, i)
+		value := tagText(v)
+		if v.Type.Storage() == sql.StoreBytes {
+			value = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(value) + `"`
+		}
+		names, values = append(names, "`"+tag.Name+"`"), append(values, value)
+	}
+	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)", src.name, src.stable.Name, strings.Join(names, ", "), strings.Join(values, ", "))
+}
+
+// tagText formats v as an SQL literal without quotes.
+func tagText(v sql.Value) string {
+	switch {
+	case v.Type == sql.TypeVarBinary:
+		return fmt.Sprintf(`\x%x`, v.Text)
+	case v.Type.Storage() == sql.StoreBytes:
+		return v.Text
+	}
+	return v.SQL()
+}
