@@ -1,13 +1,10 @@
 package api
 
 import (
-	"bytes"
 	"context"
-	"crypto/des"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/subtle"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -17,20 +14,17 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
-	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// This file authenticates clients by password, by token, or by their use of the Unix socket.
-// Package query checks their rights. The file has three parts: the Authenticator, which caches the
-// results of slow password hashing; tokens, which are signed and not stored; and loginThrottle,
-// which slows down guessing. All state is in memory and local to this host.
+// This file authenticates clients by password, by token (token.go), or by their use of the Unix
+// socket. Package access checks their rights. Password hashing is slow, so its results are cached.
+// The caches are in memory, local to this host, and guarded by Authenticator.mu.
 
 // Authentication errors. The first four report a missing or malformed Authorization header.
 var (
@@ -343,245 +337,4 @@ func (a *Authenticator) fingerprint(user, password, hash string) (id fingerprint
 	clear(f.input[:cap(f.input)])
 	a.macs.Put(f)
 	return id
-}
-
-// tokenOverhead is the length of a token without the user name. The layout is: expiry
-// (8 bytes, Unix seconds), nonce (8), user, MAC (16). The MAC also covers the stored hash,
-// so changing a password invalidates all of the user's tokens.
-const tokenOverhead = 8 + 8 + 16
-
-// Token issues a token for a user whose password has just been checked.
-func (a *Authenticator) Token(ctx context.Context, user string) (string, error) {
-	hash, ok := a.users.PasswordHash(user)
-	if !ok {
-		return "", ErrAuthFailed
-	}
-	a.log.Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)))
-	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(tokenLifetime).Unix()))
-	var nonce [8]byte
-	rand.Read(nonce[:])
-	b = append(append(b, nonce[:]...), user...)
-	return base64.RawURLEncoding.EncodeToString(append(b, a.tokenMAC(b, hash)...)), nil
-}
-
-func (a *Authenticator) tokenMAC(body []byte, hash string) []byte {
-	mac := hmac.New(sha256.New, a.secret())
-	mac.Write([]byte("login token"))
-	mac.Write(body)
-	mac.Write([]byte(hash))
-	return mac.Sum(nil)[:16]
-}
-
-func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.Session, err error) {
-	var account string // the claimed user, if enabled; no other bytes of a token are logged
-	b, err := base64.RawURLEncoding.DecodeString(token)
-	if err == nil && len(b) > tokenOverhead {
-		body, sum := b[:len(b)-16], b[len(b)-16:]
-		user := string(body[16:])
-		hash, ok := a.users.PasswordHash(user)
-		if ok {
-			account = user
-		}
-		if ok && subtle.ConstantTimeCompare(sum, a.tokenMAC(body, hash)) == 1 {
-			if time.Now().Unix() >= int64(binary.BigEndian.Uint64(body)) {
-				a.logRefusedToken(ctx, user, "expired")
-				return s, ErrAuthFailed
-			}
-			return query.Session{User: user, Token: true}, a.checkDefaultPassword(ctx, user)
-		}
-	}
-	if user, password, ok := decodeTDengineToken(token); ok {
-		return query.Session{User: user}, a.Check(ctx, user, password)
-	}
-	a.logRefusedToken(ctx, account, "invalid or revoked")
-	if err != nil {
-		return s, ErrAuthTaosd
-	}
-	return s, ErrAuthFailed
-}
-
-func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string) {
-	a.log.Warn("token refused", "user", user, "from", formatAddress(clientAddress(ctx)), "reason", reason)
-}
-
-// tdengineTokenKey is the published DES key of TDengine's tokens. Such a token is only an
-// obfuscated password, so it is accepted but never issued.
-var tdengineTokenKey = []byte{64, 182, 122, 48, 86, 115, 253, 68}
-
-// decodeTDengineToken decodes a TDengine token, which existing scripts may have stored. It is the
-// base64 of the DES-ECB encryption of the user, padded to 24 bytes, and the password,
-// padded to 24 bytes or the next multiple of 8.
-func decodeTDengineToken(token string) (user, password string, ok bool) {
-	b, err := base64.StdEncoding.DecodeString(token)
-	if err != nil || len(b) < 48 || len(b)%8 != 0 || len(b) > 24+256 {
-		return "", "", false
-	}
-	block, err := des.NewCipher(tdengineTokenKey)
-	if err != nil {
-		return "", "", false
-	}
-	for chunk := range slices.Chunk(b, des.BlockSize) {
-		block.Decrypt(chunk, chunk)
-	}
-	user, password = untilZero(b[:24]), untilZero(b[24:])
-	return user, password, user != "" && password != ""
-}
-
-func untilZero(b []byte) string {
-	b, _, _ = bytes.Cut(b, []byte{0})
-	return string(b)
-}
-
-const (
-	// The wrong passwords that an address may send before it must wait.
-	freeFailuresPerAccount = 5   // for one account
-	freeFailuresPerAddress = 100 // for all accounts together; one address may be a site with many devices
-
-	initialBackoff = time.Second // doubles with each further wrong password
-	maxBackoff     = time.Minute
-	resetAfter     = 10 * time.Minute // without a counted attempt, a count starts again at zero
-	maxCounts      = 1 << 16          // one more evicts a random count
-	maxNameBytes   = 64               // a user name is untrusted, and is cut to this length
-)
-
-// loginThrottle makes an address wait after too many wrong passwords. Every count belongs to
-// one address, so an attacker cannot lock an account out elsewhere. Each host counts separately.
-//
-// For an attempt, the Authenticator calls in this order:
-//
-//  1. throttled, and refuses the attempt if the address must wait;
-//  2. count, which assumes that the password is wrong;
-//  3. succeeded or failed, once the password has been compared.
-//
-// It holds its own lock across steps 1 and 2. Parallel attempts therefore gain nothing: each
-// sees the counts of the earlier ones, even if their comparisons have not finished. An attempt
-// that reuses the comparison of another address is counted only once it is known to be wrong.
-//
-// A loginThrottle is safe for concurrent use.
-type loginThrottle struct {
-	log *slog.Logger
-
-	mu              sync.Mutex
-	counts          map[throttleKey]*failureCount
-	failures        uint64 // calls of failed since the process started
-	throttledLogins uint64 // attempts that throttled has refused since then
-}
-
-// throttleKey is an address and the account that it tries. An empty user stands for all accounts.
-type throttleKey struct {
-	from netip.Prefix
-	user string
-}
-
-func throttleKeyOf(user string, from netip.Prefix) throttleKey {
-	return throttleKey{from, user[:min(len(user), maxNameBytes)]}
-}
-
-// failureCount is the state of one throttleKey.
-type failureCount struct {
-	tries int       // attempts that were wrong or are still being compared
-	last  time.Time // when the latest attempt was counted
-	next  time.Time // attempts before this time are refused
-}
-
-// TooManyGuessesError refuses an attempt whose password was not compared.
-type TooManyGuessesError struct {
-	From netip.Prefix
-	Wait time.Duration
-}
-
-func (e *TooManyGuessesError) Error() string {
-	wait := (e.Wait + time.Second - 1).Truncate(time.Second) // rounded up
-	return fmt.Sprintf("%v: too many wrong passwords from %s; try again in %v", ErrAuthFailed, formatAddress(e.From), wait)
-}
-
-func (e *TooManyGuessesError) Unwrap() error { return ErrAuthFailed }
-
-// formatAddress formats an address for logs and errors.
-func formatAddress(from netip.Prefix) string {
-	if !from.IsValid() {
-		return "this machine"
-	}
-	return from.Addr().String()
-}
-
-// throttled returns a *TooManyGuessesError if the address must wait before it tries the account.
-func (t *loginThrottle) throttled(user string, from netip.Prefix) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, key := range []throttleKey{throttleKeyOf(user, from), {from: from}} {
-		if c := t.counts[key]; c != nil && time.Now().Before(c.next) {
-			t.throttledLogins++
-			return &TooManyGuessesError{from, time.Until(c.next)}
-		}
-	}
-	return nil
-}
-
-// count counts an attempt as wrong before its result is known, so that parallel attempts gain nothing.
-func (t *loginThrottle) count(user string, from netip.Prefix) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.countLocked(throttleKeyOf(user, from), freeFailuresPerAccount)
-	t.countLocked(throttleKey{from: from}, freeFailuresPerAddress)
-}
-
-func (t *loginThrottle) countLocked(key throttleKey, free int) {
-	now, c := time.Now(), t.counts[key]
-	if c == nil || now.Sub(c.last) > resetAfter {
-		c, key.user = &failureCount{}, strings.Clone(key.user) // a substring would keep the whole header alive
-		putBounded(t.counts, maxCounts, key, c)
-	}
-	c.tries++
-	c.last = now
-	if over := c.tries - free; over >= 0 {
-		c.next = now.Add(rate.Backoff{Min: initialBackoff, Max: maxBackoff}.Delay(over))
-		if over == 0 {
-			t.log.Warn("too many wrong passwords, address rate limited", "user", key.user, "from", formatAddress(key.from))
-		}
-	}
-}
-
-// failed logs that a counted attempt was refused. enabled is whether the account may log in at all.
-func (t *loginThrottle) failed(user string, from netip.Prefix, enabled bool) {
-	reason := "wrong password"
-	if !enabled {
-		reason = "account is disabled or does not exist"
-	}
-	t.log.Warn(msgLoginRefused, "user", throttleKeyOf(user, from).user, "from", formatAddress(from), "reason", reason)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.failures++
-}
-
-// succeeded undoes the count of a correct password, and resets the count of the account at that address.
-func (t *loginThrottle) succeeded(user string, from netip.Prefix) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.counts, throttleKeyOf(user, from))
-	if c := t.counts[throttleKey{from: from}]; c != nil && c.tries > 0 {
-		c.tries--
-	}
-}
-
-func (t *loginThrottle) collect(text *Scrape) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	text.Counter("tnode_wrong_passwords_total", "Client passwords that were checked and found wrong.").Sample(float64(t.failures))
-	text.Counter("tnode_rate_limited_logins_total", "Logins refused without a password check after too many wrong passwords.").Sample(float64(t.throttledLogins))
-}
-
-// clientAddress returns the address of a request, or the zero Prefix if it did not come over a network.
-func clientAddress(ctx context.Context) netip.Prefix {
-	conn, _ := ctx.Value(connKey{}).(*clientConn)
-	if conn == nil {
-		return netip.Prefix{}
-	}
-	return conn.from
-}
-
-// isLocalRequest reports whether a request comes from this machine.
-func isLocalRequest(ctx context.Context) bool {
-	conn, _ := ctx.Value(connKey{}).(*clientConn)
-	return conn == nil || conn.local // conn is nil if no client sent the request
 }

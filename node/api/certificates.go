@@ -14,6 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file loads and reloads the TLS certificate of the client port. One goroutine, started by
+// Server.Run, polls the files. Handshakes read the result through an atomic pointer, which always
+// holds a certificate that has loaded successfully.
+
 // Certificates holds the TLS certificate of the client port and reloads it when its files
 // change. If the files are invalid, for example while they are being replaced, the previous
 // certificate stays in use. If they remain invalid, an alarm is raised.

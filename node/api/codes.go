@@ -9,6 +9,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
+// This file maps an error to the code, text and HTTP status that a client receives. The codes are
+// TDengine's, and clients act on them, so they must not change. The tables are read-only.
+
 // Failure is an error as a client sees it.
 type Failure struct {
 	Code         uint16

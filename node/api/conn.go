@@ -2,27 +2,19 @@ package api
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"sync/atomic"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 )
 
 // This file manages client connections: their limit, their write deadlines, and each account's
 // share of the requests in progress. At the limit, a new connection evicts one that is waiting,
-// never a busy one. The connlimit.Limiter owns these states. The end of the file implements the
-// host's Unix socket.
+// never a busy one. The connlimit.Limiter owns these states.
 
 // The states of a waiting connection, in eviction order. A connection whose request is
 // being served is busy.
@@ -201,87 +193,17 @@ func (l limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// A host also serves clients on a Unix socket in its data directory. Only the directory's
-// owner and root can open it. Both could read the cluster secret anyway, so a client on the
-// socket is authenticated as root without a password.
-
-const (
-	socketName = "tnode.sock"
-	// maxSocketConns is the socket's connection limit. It is separate from the port's limit,
-	// so that an operator can connect regardless of the number of clients.
-	maxSocketConns = 64
-	// maxSocketPath is the longest path that fits in sockaddr_un with its terminating NUL.
-	maxSocketPath = 107
-	superUser     = "root" // exists in every cluster and cannot be dropped
-)
-
-// Socket listens on the Unix socket in a data directory. Close does not unlink the file,
-// because a hung disk must not delay closing the connections of clients.
-type Socket struct {
-	net.Listener
-	path string
-}
-
-// Remove unlinks the socket file, so that tools that cannot handle sockets can copy the
-// directory of a stopped host.
-func (s *Socket) Remove() error { return os.Remove(s.path) }
-
-// ListenSocket listens on the socket in dataDir. The caller must hold the directory's lock,
-// because an existing socket file is assumed to be stale and is removed.
-func ListenSocket(dataDir string) (*Socket, error) {
-	path := filepath.Join(dataDir, socketName)
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("remove the socket of an earlier process: %w", err)
-	}
-	// Linux creates the file with the mode of the socket, so setting the mode before bind
-	// leaves no window in which other users could connect.
-	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		var failed error
-		err := c.Control(func(fd uintptr) { failed = unix.Fchmod(int(fd), 0o600) })
-		return errors.Join(err, failed)
-	}}
-	var l net.Listener
-	err := withSocketPath(dataDir, func(path string) (err error) {
-		l, err = private.Listen(context.Background(), "unix", path)
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("listen on %s: %w", path, err)
-	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false)
-	return &Socket{l, path}, nil
-}
-
-// DialSocket connects to the socket of the host that runs in dataDir.
-func DialSocket(ctx context.Context, dataDir string) (conn net.Conn, err error) {
-	err = withSocketPath(dataDir, func(path string) error {
-		conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
-		return err
-	})
-	return conn, err
-}
-
-// withSocketPath calls use with a path to the socket that fits in sockaddr_un. If the real path is
-// too long, it opens the directory and uses /proc/self/fd.
-func withSocketPath(dataDir string, use func(path string) error) error {
-	path := filepath.Join(dataDir, socketName)
-	if len(path) <= maxSocketPath {
-		return use(path)
-	}
-	dir, err := os.Open(dataDir)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), socketName))
-}
-
-// overSocket reports whether the request of ctx arrived on the Unix socket.
-func overSocket(ctx context.Context) bool {
+// clientAddress returns the address of a request, or the zero Prefix if it did not come over a network.
+func clientAddress(ctx context.Context) netip.Prefix {
 	conn, _ := ctx.Value(connKey{}).(*clientConn)
 	if conn == nil {
-		return false
+		return netip.Prefix{}
 	}
-	_, isUnix := conn.Conn.(*net.UnixConn)
-	return isUnix
+	return conn.from
+}
+
+// isLocalRequest reports whether a request comes from this machine.
+func isLocalRequest(ctx context.Context) bool {
+	conn, _ := ctx.Value(connKey{}).(*clientConn)
+	return conn == nil || conn.local // conn is nil if no client sent the request
 }

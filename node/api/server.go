@@ -20,6 +20,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// This file defines the HTTP server that all client endpoints share: its limits, its routing and
+// the wait until the host is ready. A Server is configured before Run, and afterwards only its
+// limiter and budgets change; each has its own lock. Every request runs in a goroutine of net/http.
+
 // Config holds the limits of the HTTP server. It is immutable after New.
 type Config struct {
 	MaxConnections int   // at the limit, a new connection evicts a waiting one; default 10,000

@@ -7,6 +7,10 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
+// This file limits concurrent work whose cost is known in advance, such as parsing a statement.
+// Unlike a Budget, a Gate never aborts work. Enter acquires the semaphore of the account before the
+// shared one, so work that waits for its own account occupies no shared capacity.
+
 // Gate admits work of a known cost, in order of arrival, while the costs fit into its
 // capacity. One account may take half of the capacity, and its further work waits in a
 // queue of its own, so one account alone cannot fill the gate.

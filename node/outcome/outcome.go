@@ -7,11 +7,8 @@ package outcome
 
 import (
 	"cmp"
-	"encoding/binary"
-	"errors"
 	"fmt"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -107,70 +104,3 @@ func (e *NoMasterError) Error() string {
 }
 
 func (e *NoMasterError) Unwrap() error { return e.Err }
-
-// reply is the first byte of a response between hosts (docs/internals/format/host.md). A cluster may run two
-// versions at once, so a value never changes its meaning, and an unrecognized value is treated as an
-// unknown outcome.
-type reply uint8
-
-const (
-	replyDone      reply = 0 // the body follows
-	replyNotLeader reply = 1 // the leader's UUID follows
-	replyLost      reply = 2 // a text follows this one and all below
-	replyUnknown   reply = 3
-	replyBusy      reply = 4
-	replyNotRun    reply = 5
-	replyCoded     reply = 6 // a code comes before the text
-	replyText      reply = 7 // an error without a code
-	replyFull      reply = 8
-)
-
-// sentinels maps each reply that carries only a text to the error that Decode wraps.
-var sentinels = map[reply]error{
-	replyLost:    consensus.ErrLost,
-	replyUnknown: consensus.ErrUnknownOutcome,
-	replyBusy:    consensus.ErrBusy,
-	replyNotRun:  ErrNotRun,
-	replyFull:    consensus.ErrDiskFull,
-}
-
-// Encode encodes a handler's result as the response to a call.
-func Encode(body []byte, err error) []byte {
-	if err == nil {
-		return append([]byte{byte(replyDone)}, body...)
-	}
-	r, found := find(err)
-	switch {
-	case r.reply == replyNotLeader:
-		leader := found.(*consensus.NotLeaderError).Leader //nolint:errorlint,forcetypeassert // the row finds no other
-		return append([]byte{byte(replyNotLeader)}, leader[:]...)
-	case r.reply != 0:
-		return append([]byte{byte(r.reply)}, err.Error()...)
-	case r.code == 0:
-		return append([]byte{byte(replyText)}, err.Error()...)
-	}
-	e := Coded(err)
-	return append(binary.LittleEndian.AppendUint16([]byte{byte(replyCoded)}, e.Code), e.Text...)
-}
-
-// Decode decodes a response that Encode produced for a call to group g. A malformed response yields
-// consensus.ErrUnknownOutcome.
-func Decode(g id.Group, answer []byte) ([]byte, error) {
-	if len(answer) == 0 {
-		return nil, fmt.Errorf("%w: empty reply", consensus.ErrUnknownOutcome)
-	}
-	kind, rest := reply(answer[0]), answer[1:]
-	switch {
-	case kind == replyDone:
-		return rest, nil
-	case kind == replyNotLeader && len(rest) == len(id.UUID{}):
-		return nil, &consensus.NotLeaderError{Group: g, Leader: id.UUID(rest)}
-	case kind == replyCoded && len(rest) >= 2:
-		return nil, &CodedError{Code: binary.LittleEndian.Uint16(rest), Text: string(rest[2:])}
-	case kind == replyText:
-		return nil, errors.New(string(rest))
-	case sentinels[kind] != nil:
-		return nil, fmt.Errorf("%w (%s)", sentinels[kind], rest)
-	}
-	return nil, fmt.Errorf("%w: reply is damaged or from a newer version: kind %d", consensus.ErrUnknownOutcome, kind)
-}

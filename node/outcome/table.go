@@ -15,6 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file holds the table that classifies every error: whether the request may have taken effect
+// (its Outcome), how the error travels between hosts, and the TDengine code and text that a client
+// receives. The table is read-only. test/lint checks that no exported error is missing from it.
+
 // Sentinel errors.
 var (
 	// ErrNotRun means that a host rejected a request before starting it. A retry may succeed.

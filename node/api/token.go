@@ -1,0 +1,108 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"crypto/des"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/base64"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/node/query"
+)
+
+// This file issues and checks login tokens. A token is signed with the cluster secret and is not
+// stored, so every host accepts it. It ends when it expires, or when the secret or the user's
+// password changes.
+
+// tokenOverhead is the length of a token without the user name. The layout is: expiry
+// (8 bytes, Unix seconds), nonce (8), user, MAC (16). The MAC also covers the stored hash,
+// so changing a password invalidates all of the user's tokens.
+const tokenOverhead = 8 + 8 + 16
+
+// Token issues a token for a user whose password has just been checked.
+func (a *Authenticator) Token(ctx context.Context, user string) (string, error) {
+	hash, ok := a.users.PasswordHash(user)
+	if !ok {
+		return "", ErrAuthFailed
+	}
+	a.log.Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)))
+	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(tokenLifetime).Unix()))
+	var nonce [8]byte
+	rand.Read(nonce[:])
+	b = append(append(b, nonce[:]...), user...)
+	return base64.RawURLEncoding.EncodeToString(append(b, a.tokenMAC(b, hash)...)), nil
+}
+
+func (a *Authenticator) tokenMAC(body []byte, hash string) []byte {
+	mac := hmac.New(sha256.New, a.secret())
+	mac.Write([]byte("login token"))
+	mac.Write(body)
+	mac.Write([]byte(hash))
+	return mac.Sum(nil)[:16]
+}
+
+func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.Session, err error) {
+	var account string // the claimed user, if enabled; no other bytes of a token are logged
+	b, err := base64.RawURLEncoding.DecodeString(token)
+	if err == nil && len(b) > tokenOverhead {
+		body, sum := b[:len(b)-16], b[len(b)-16:]
+		user := string(body[16:])
+		hash, ok := a.users.PasswordHash(user)
+		if ok {
+			account = user
+		}
+		if ok && subtle.ConstantTimeCompare(sum, a.tokenMAC(body, hash)) == 1 {
+			if time.Now().Unix() >= int64(binary.BigEndian.Uint64(body)) {
+				a.logRefusedToken(ctx, user, "expired")
+				return s, ErrAuthFailed
+			}
+			return query.Session{User: user, Token: true}, a.checkDefaultPassword(ctx, user)
+		}
+	}
+	if user, password, ok := decodeTDengineToken(token); ok {
+		return query.Session{User: user}, a.Check(ctx, user, password)
+	}
+	a.logRefusedToken(ctx, account, "invalid or revoked")
+	if err != nil {
+		return s, ErrAuthTaosd
+	}
+	return s, ErrAuthFailed
+}
+
+func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string) {
+	a.log.Warn("token refused", "user", user, "from", formatAddress(clientAddress(ctx)), "reason", reason)
+}
+
+// tdengineTokenKey is the published DES key of TDengine's tokens. Such a token is only an
+// obfuscated password, so it is accepted but never issued.
+var tdengineTokenKey = []byte{64, 182, 122, 48, 86, 115, 253, 68}
+
+// decodeTDengineToken decodes a TDengine token, which existing scripts may have stored. It is the
+// base64 of the DES-ECB encryption of the user, padded to 24 bytes, and the password,
+// padded to 24 bytes or the next multiple of 8.
+func decodeTDengineToken(token string) (user, password string, ok bool) {
+	b, err := base64.StdEncoding.DecodeString(token)
+	if err != nil || len(b) < 48 || len(b)%8 != 0 || len(b) > 24+256 {
+		return "", "", false
+	}
+	block, err := des.NewCipher(tdengineTokenKey)
+	if err != nil {
+		return "", "", false
+	}
+	for chunk := range slices.Chunk(b, des.BlockSize) {
+		block.Decrypt(chunk, chunk)
+	}
+	user, password = untilZero(b[:24]), untilZero(b[24:])
+	return user, password, user != "" && password != ""
+}
+
+func untilZero(b []byte) string {
+	b, _, _ = bytes.Cut(b, []byte{0})
+	return string(b)
+}
