@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -22,14 +23,14 @@ import (
 
 // backupService serves backups and restores. It keeps a restore from filling a disk.
 type backupService struct {
-	*query.Service
+	*backup.Service
 	overview func() status.Overview
 }
 
 // Restore refuses rows once a host of the database has raised DISK_NEARLY_FULL. That is well
 // before the host purges its trash or refuses ordinary writes. The error is not temporary,
 // so the tool stops.
-func (b backupService) Restore(ctx context.Context, s query.Session, r query.RestoreRequest) (int64, error) {
+func (b backupService) Restore(ctx context.Context, s query.Session, r backup.RestoreRequest) (int64, error) {
 	if d := b.overview().ShortOfSpace(r.Database); d != 0 {
 		return 0, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -24,7 +25,7 @@ func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
 				{Database: "behind", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2}}},
 			},
 		}
-		_, err := backupService{overview: func() status.Overview { return o }}.Restore(t.Context(), query.Session{}, query.RestoreRequest{Database: "both"})
+		_, err := backupService{overview: func() status.Overview { return o }}.Restore(t.Context(), query.Session{}, backup.RestoreRequest{Database: "both"})
 		f := api.Describe(err)
 		if !strings.Contains(f.Text, "dnode 2 is nearly full") || (&client.Error{Code: int(f.Code)}).Temporary() {
 			t.Errorf("%s: got %+v, want a final refusal that names dnode 2", code, f)

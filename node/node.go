@@ -366,7 +366,7 @@ func (n *Node) newHTTP() (err error) {
 	api.Safe(n.server, auth, n.engine.Access(), statusSource{n})
 	api.Backups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
-	api.Summaries(n.server, auth, n.engine.Backups())
+	api.Checksums(n.server, auth, n.engine.Backups())
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil
 }

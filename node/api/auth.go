@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
-	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
 // This file authenticates clients by password, by token (token.go), or by their use of the Unix
@@ -139,10 +139,10 @@ func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger
 
 // Authenticate verifies the credentials of r and returns its session. A request without
 // credentials on the host's Unix socket is authenticated as root.
-func (a *Authenticator) Authenticate(r *http.Request) (query.Session, error) {
+func (a *Authenticator) Authenticate(r *http.Request) (access.Session, error) {
 	s, err := a.authenticate(r.Context(), r.Header.Get("Authorization"))
 	if s.Address, _, _ = net.SplitHostPort(r.RemoteAddr); s.Address == "" {
-		s.Address = query.SocketAddress
+		s.Address = access.SocketAddress
 	}
 	if err == nil {
 		err = beginRequest(r, s.User)
@@ -150,9 +150,9 @@ func (a *Authenticator) Authenticate(r *http.Request) (query.Session, error) {
 	return s, err
 }
 
-func (a *Authenticator) authenticate(ctx context.Context, header string) (s query.Session, err error) {
+func (a *Authenticator) authenticate(ctx context.Context, header string) (s access.Session, err error) {
 	if header == "" && overSocket(ctx) {
-		return query.Session{User: superUser}, nil
+		return access.Session{User: superUser}, nil
 	}
 	if header == "" {
 		return s, ErrNoAuth
@@ -169,7 +169,7 @@ func (a *Authenticator) authenticate(ctx context.Context, header string) (s quer
 		if !ok || user == "" || password == "" {
 			return s, ErrAuthBasic
 		}
-		return query.Session{User: user}, a.Check(ctx, user, password)
+		return access.Session{User: user}, a.Check(ctx, user, password)
 	case strings.EqualFold(scheme, "Taosd"):
 		return a.checkToken(ctx, rest)
 	}

@@ -8,31 +8,32 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
 // This file serves the HTTP endpoints for backup and restore. The handlers keep no state, and only
 // authenticate, decode and encode. node/backup checks the rights and does the work.
 
-// Archiver creates and restores backups. *query.Engine implements it.
+// Archiver creates and restores backups. *backup.Service implements it.
 type Archiver interface {
-	Shards(ctx context.Context, s query.Session, databases []string) ([]backup.Shard, error)
-	Users(s query.Session) []backup.User
-	AdmitList(ctx context.Context, s query.Session) (leave func(), err error)
-	RestoreUser(ctx context.Context, s query.Session, u backup.User) error
-	NoteBackup(ctx context.Context, s query.Session, databases []string) error
-	Backup(ctx context.Context, s query.Session, g id.Group, known backup.DigestSet, to io.Writer, interrupt func()) error
-	Restore(ctx context.Context, s query.Session, r query.RestoreRequest) (rows int64, err error)
+	Shards(ctx context.Context, s access.Session, databases []string) ([]format.Shard, error)
+	Users(s access.Session) []format.User
+	AdmitList(ctx context.Context, s access.Session) (leave func(), err error)
+	RestoreUser(ctx context.Context, s access.Session, u format.User) error
+	NoteBackup(ctx context.Context, s access.Session, databases []string) error
+	Backup(ctx context.Context, s access.Session, g id.Group, known format.DigestSet, to io.Writer, interrupt func()) error
+	Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (rows int64, err error)
 }
 
 // backupHandler serves the paths of tnode backup and tnode restore.
 type backupHandler struct {
 	server   *Server
 	archiver Archiver
-	disk     func() backup.Disk
+	disk     func() format.Disk
 }
 
 // Backups registers the backup and restore endpoints on server:
@@ -42,18 +43,18 @@ type backupHandler struct {
 //	GET  /api/v1/backup?database=a&database=b   lists the vgroups to back up, as JSON
 //	POST /api/v1/backup/7                       exports a vgroup, skipping the day digests in the body
 //	POST /api/v1/restore/a[?overwrite]          restores one frame of tables
-func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func() backup.Disk) {
-	k := &backupHandler{server, archiver, disk}
-	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, k.shards))
-	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, k.withAck(k.recordBackup)))
-	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, k.exportVgroup))
-	server.Handle("/api/v1/restore-user", auth.guard(http.MethodPost, k.withAck(k.restoreUser)))
-	server.Handle("/api/v1/restore/", auth.guard(http.MethodPost, k.restore))
+func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func() format.Disk) {
+	h := &backupHandler{server, archiver, disk}
+	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, h.shards))
+	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, h.withAck(h.recordBackup)))
+	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, h.exportVgroup))
+	server.Handle("/api/v1/restore-user", auth.guard(http.MethodPost, h.withAck(h.restoreUser)))
+	server.Handle("/api/v1/restore/", auth.guard(http.MethodPost, h.restore))
 }
 
 // guard returns a handler that checks the method, authenticates the request and calls serve.
 // It sends errors as JSON with their code.
-func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *http.Request, query.Session) error) http.Handler {
+func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *http.Request, access.Session) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != method {
 			w.Header().Set("Allow", method)
@@ -75,28 +76,28 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 	})
 }
 
-func (k *backupHandler) shards(w http.ResponseWriter, r *http.Request, s query.Session) error {
-	shards, err := k.archiver.Shards(r.Context(), s, r.URL.Query()["database"])
+func (h *backupHandler) shards(w http.ResponseWriter, r *http.Request, s access.Session) error {
+	shards, err := h.archiver.Shards(r.Context(), s, r.URL.Query()["database"])
 	if err != nil {
 		return err
 	}
-	plan := backup.Plan{Shards: shards, Disk: k.disk()}
+	plan := format.Plan{Shards: shards, Disk: h.disk()}
 	if !r.URL.Query().Has("database") { // a backup of one database may be handed to others
-		plan.Users = k.archiver.Users(s)
+		plan.Users = h.archiver.Users(s)
 	}
 	writeJSON(w, plan)
 	return nil
 }
 
 // withAck serves a request that has a body and no result.
-func (k *backupHandler) withAck(do func(context.Context, query.Session, []byte) error) func(http.ResponseWriter, *http.Request, query.Session) error {
-	return func(w http.ResponseWriter, r *http.Request, s query.Session) error {
-		body, err := k.server.ReadBody(r, s.User)
+func (h *backupHandler) withAck(do func(context.Context, access.Session, []byte) error) func(http.ResponseWriter, *http.Request, access.Session) error {
+	return func(w http.ResponseWriter, r *http.Request, s access.Session) error {
+		body, err := h.server.ReadBody(r, s.User)
 		if err != nil {
 			return err
 		}
 		defer body.Release()
-		leave, err := k.archiver.AdmitList(r.Context(), s)
+		leave, err := h.archiver.AdmitList(r.Context(), s)
 		if err != nil {
 			return err
 		}
@@ -110,16 +111,16 @@ func (k *backupHandler) withAck(do func(context.Context, query.Session, []byte) 
 	}
 }
 
-func (k *backupHandler) recordBackup(ctx context.Context, s query.Session, body []byte) error {
-	return k.archiver.NoteBackup(ctx, s, strings.Split(string(body), "\n"))
+func (h *backupHandler) recordBackup(ctx context.Context, s access.Session, body []byte) error {
+	return h.archiver.NoteBackup(ctx, s, strings.Split(string(body), "\n"))
 }
 
-func (k *backupHandler) restoreUser(ctx context.Context, s query.Session, body []byte) error {
-	u, err := backup.DecodeUser(body)
+func (h *backupHandler) restoreUser(ctx context.Context, s access.Session, body []byte) error {
+	u, err := format.DecodeUser(body)
 	if err != nil {
 		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
 	}
-	return k.archiver.RestoreUser(ctx, s, u)
+	return h.archiver.RestoreUser(ctx, s, u)
 }
 
 // flushWriter is a ResponseWriter that flushes every write and records that the response has begun.
@@ -128,13 +129,13 @@ type flushWriter struct {
 	started bool
 }
 
-func (a *flushWriter) Write(b []byte) (int, error) {
-	a.started = true
-	n, err := a.ResponseWriter.Write(b)
+func (w *flushWriter) Write(b []byte) (int, error) {
+	w.started = true
+	n, err := w.ResponseWriter.Write(b)
 	if err != nil {
 		return n, err
 	}
-	return n, http.NewResponseController(a.ResponseWriter).Flush()
+	return n, http.NewResponseController(w.ResponseWriter).Flush()
 }
 
 // parseUint parses an unsigned integer from a path or query parameter.
@@ -146,17 +147,17 @@ func parseUint(text string, bits int) (uint64, error) {
 	return n, nil
 }
 
-func (k *backupHandler) exportVgroup(w http.ResponseWriter, r *http.Request, s query.Session) error {
+func (h *backupHandler) exportVgroup(w http.ResponseWriter, r *http.Request, s access.Session) error {
 	g, err := parseUint(strings.TrimPrefix(r.URL.Path, "/api/v1/backup/"), 32)
 	if err != nil {
 		return err
 	}
-	body, err := k.server.ReadBody(r, s.User)
+	body, err := h.server.ReadBody(r, s.User)
 	if err != nil {
 		return err
 	}
 	defer body.Release() // held until the end to account for the memory of known
-	known, err := backup.DecodeDigestSet(body.Bytes())
+	known, err := format.DecodeDigestSet(body.Bytes())
 	if err != nil {
 		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
 	}
@@ -164,7 +165,7 @@ func (k *backupHandler) exportVgroup(w http.ResponseWriter, r *http.Request, s q
 	to, control := &flushWriter{ResponseWriter: w}, http.NewResponseController(w)
 	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
 	interrupt := func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) }
-	if err := k.archiver.Backup(r.Context(), s, id.Group(g), known, to, interrupt); err != nil {
+	if err := h.archiver.Backup(r.Context(), s, id.Group(g), known, to, interrupt); err != nil {
 		if to.started {
 			panic(http.ErrAbortHandler) // the client discards the truncated part and retries
 		}
@@ -173,15 +174,15 @@ func (k *backupHandler) exportVgroup(w http.ResponseWriter, r *http.Request, s q
 	return nil
 }
 
-func (k *backupHandler) restore(w http.ResponseWriter, r *http.Request, s query.Session) error {
-	body, err := k.server.ReadBody(r, s.User)
+func (h *backupHandler) restore(w http.ResponseWriter, r *http.Request, s access.Session) error {
+	body, err := h.server.ReadBody(r, s.User)
 	if err != nil {
 		return err
 	}
 	defer body.Release()
-	to := query.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
+	to := backup.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
 	to.Overwrite = r.URL.Query().Has("overwrite")
-	rows, err := k.archiver.Restore(r.Context(), s, to)
+	rows, err := h.archiver.Restore(r.Context(), s, to)
 	if err != nil {
 		return err
 	}

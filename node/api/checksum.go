@@ -10,32 +10,33 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
 // This file serves the checksum of a database, which the URL calls a summary. The handler only
 // authenticates, decodes and encodes; node/backup checks the rights and does the work. The client
 // carries the position from page to page, so the server keeps no state.
 
-// Summarizer computes the checksums of a database. *query.Engine implements it.
-type Summarizer interface {
-	Summary(ctx context.Context, s query.Session, r query.SummaryRequest) (query.SummaryPage, error)
+// ChecksumSource computes the checksums of a database. *backup.Service implements it.
+type ChecksumSource interface {
+	Checksum(ctx context.Context, s access.Session, r backup.ChecksumRequest) (backup.ChecksumPage, error)
 }
 
-// Summaries registers the checksum endpoint, which is used to compare two clusters:
+// Checksums registers the checksum endpoint, which is used to compare two clusters:
 //
 //	GET /api/v1/summary?database=a&oldest=1700000000000&before=1800000000000&from=TOKEN
 //
 // Each response is one page and, unless it is the last, has the token of the next page.
 // The totals are the sums over all pages, modulo 2^64.
-func Summaries(server *Server, auth *Authenticator, source Summarizer) {
-	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s query.Session) error {
-		request, err := summaryRequest(r.URL.Query())
+func Checksums(server *Server, auth *Authenticator, source ChecksumSource) {
+	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s access.Session) error {
+		request, err := checksumRequest(r.URL.Query())
 		if err != nil {
 			return &outcome.CodedError{Code: CodeUnreadable, Text: "oldest and before must be numeric timestamps, and from must be the next token of the previous page: " + err.Error()}
 		}
-		page, err := source.Summary(r.Context(), s, request)
+		page, err := source.Checksum(r.Context(), s, request)
 		if err != nil {
 			return err
 		}
@@ -52,7 +53,7 @@ func Summaries(server *Server, auth *Authenticator, source Summarizer) {
 	}))
 }
 
-func summaryRequest(params url.Values) (r query.SummaryRequest, err error) {
+func checksumRequest(params url.Values) (r backup.ChecksumRequest, err error) {
 	r.Database, r.Span.From, r.Span.To = params.Get("database"), math.MinInt64, math.MaxInt64
 	if params.Has("oldest") {
 		r.Span.From, err = strconv.ParseInt(params.Get("oldest"), 10, 64)

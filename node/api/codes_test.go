@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
 // Whatever the cause of a partial INSERT, the error text lists the stored tables exactly once.
@@ -21,7 +21,7 @@ func TestDescribePartialInsert(t *testing.T) {
 		errors.New("something else"),
 	} {
 		alone := Describe(reason)
-		partly := Describe(&query.PartialError{Tables: []string{"d1", "d2"}, Rows: 5, Err: reason})
+		partly := Describe(&ingest.PartialError{Tables: []string{"d1", "d2"}, Rows: 5, Err: reason})
 		if partly.Code != alone.Code || strings.Count(partly.Text, "5 rows of this statement were stored, in d1, d2") != 1 {
 			t.Errorf("%v: got 0x%04X %q", reason, partly.Code, partly.Text)
 		}

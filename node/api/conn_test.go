@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
-	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
 // startServer runs a server with a connection limit, and returns it and its address.
@@ -213,7 +213,7 @@ func TestOneAccountCannotOccupyAllConnections(t *testing.T) {
 	auth := NewAuthenticator(users, secret, discardLog)
 	begun, finish := make(chan struct{}, limit), make(chan struct{})
 	s := newTestServer(t, func(c *Config) { c.MaxConnections = limit })
-	s.Handle("/", auth.guard(http.MethodGet, func(_ http.ResponseWriter, r *http.Request, _ query.Session) error {
+	s.Handle("/", auth.guard(http.MethodGet, func(_ http.ResponseWriter, r *http.Request, _ access.Session) error {
 		if r.URL.Path == "/slow" {
 			begun <- struct{}{}
 			<-finish

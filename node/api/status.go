@@ -9,8 +9,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
-	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
 // This file serves the monitoring endpoints (see Status) and the check whether a machine can be
@@ -33,9 +33,9 @@ type StatusSource interface {
 	Cluster(user string) client.Status
 }
 
-// Rights authorizes requests. *query.Engine implements it.
+// Rights authorizes requests. *access.Controller implements it.
 type Rights interface {
-	Allow(ctx context.Context, s query.Session, description fmt.Stringer, needs ...sql.Permission) error
+	Allow(ctx context.Context, s access.Session, description fmt.Stringer, needs ...sql.Permission) error
 }
 
 // statusRequest describes a status request in a permission error.

@@ -9,7 +9,7 @@ import (
 func FuzzSummaryRequest(f *testing.F) {
 	f.Add("eyJHcm91cCI6MywiQ3Vyc29yIjp7fX0")
 	f.Fuzz(func(t *testing.T, token string) {
-		r, err := summaryRequest(url.Values{"database": {"d"}, "oldest": {"-5"}, "before": {"7"}, "from": {token}})
+		r, err := checksumRequest(url.Values{"database": {"d"}, "oldest": {"-5"}, "before": {"7"}, "from": {token}})
 		if err == nil && (r.Database != "d" || r.Span.From != -5 || r.Span.To != 7) {
 			t.Errorf("got %+v", r)
 		}

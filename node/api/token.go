@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
 // This file issues and checks login tokens. A token is signed with the cluster secret and is not
@@ -47,7 +47,7 @@ func (a *Authenticator) tokenMAC(body []byte, hash string) []byte {
 	return mac.Sum(nil)[:16]
 }
 
-func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.Session, err error) {
+func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.Session, err error) {
 	var account string // the claimed user, if enabled; no other bytes of a token are logged
 	b, err := base64.RawURLEncoding.DecodeString(token)
 	if err == nil && len(b) > tokenOverhead {
@@ -62,11 +62,11 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s query.S
 				a.logRefusedToken(ctx, user, "expired")
 				return s, ErrAuthFailed
 			}
-			return query.Session{User: user, Token: true}, a.checkDefaultPassword(ctx, user)
+			return access.Session{User: user, Token: true}, a.checkDefaultPassword(ctx, user)
 		}
 	}
 	if user, password, ok := decodeTDengineToken(token); ok {
-		return query.Session{User: user}, a.Check(ctx, user, password)
+		return access.Session{User: user}, a.Check(ctx, user, password)
 	}
 	a.logRefusedToken(ctx, account, "invalid or revoked")
 	if err != nil {

@@ -175,7 +175,7 @@ func (b *Service) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	if err == nil || !route.Forwardable(err) {
 		return err
 	}
-	p, err := b.router.Forward(ctx, v.Group(), MethodNewest, nil, err)
+	p, err := b.router.Forward(ctx, v.Group(), methodNewest, nil, err)
 	if err != nil {
 		return err
 	}

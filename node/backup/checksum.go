@@ -20,31 +20,31 @@ import (
 // in pages, one vgroup after another, each page from the current leader. No state is kept between
 // pages, so the result is consistent only if there are no concurrent writes.
 
-// summaryPageBytes is the approximate number of bytes read for one page.
-const summaryPageBytes = 1 << 20
+// checksumPageBytes is the approximate number of bytes read for one page.
+const checksumPageBytes = 1 << 20
 
-// SummaryPosition is the position at which a page begins. The zero value requests the first
-// page, and in SummaryPage.Next it marks the last.
-type SummaryPosition struct {
+// ChecksumPosition is the position at which a page begins. The zero value requests the first
+// page, and in ChecksumPage.Next it marks the last.
+type ChecksumPosition struct {
 	Group  id.Group
 	Cursor vnode.Cursor
 }
 
-// SummaryRequest requests one page of checksums for a time range of a database.
-type SummaryRequest struct {
+// ChecksumRequest requests one page of checksums for a time range of a database.
+type ChecksumRequest struct {
 	Database string
 	Span     vnode.Range
-	From     SummaryPosition
+	From     ChecksumPosition
 }
 
-// SummaryPage is one page of a summary. The summary is the sum of all pages.
-type SummaryPage struct {
+// ChecksumPage is one page of a summary. The summary is the sum of all pages.
+type ChecksumPage struct {
 	vnode.Summary
-	Next SummaryPosition
+	Next ChecksumPosition
 }
 
-// Summary returns one page. It covers all writes that were acknowledged before the call.
-func (b *Service) Summary(ctx context.Context, s access.Session, r SummaryRequest) (page SummaryPage, _ error) {
+// Checksum returns one page. It covers all writes that were acknowledged before the call.
+func (b *Service) Checksum(ctx context.Context, s access.Session, r ChecksumRequest) (page ChecksumPage, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: r.Database}}
@@ -67,7 +67,7 @@ func (b *Service) Summary(ctx context.Context, s access.Session, r SummaryReques
 	}
 	body, err := json.Marshal(r)
 	if err == nil {
-		body, err = b.cluster.Forward(ctx, r.From.Group, MethodSummary, body)
+		body, err = b.cluster.Forward(ctx, r.From.Group, methodChecksum, body)
 	}
 	if err != nil {
 		return page, err
@@ -76,18 +76,18 @@ func (b *Service) Summary(ctx context.Context, s access.Session, r SummaryReques
 		return page, fmt.Errorf("read the checksum of vgroup %d: %w", r.From.Group, err)
 	}
 	if page.Next.Cursor.End {
-		if page.Next = (SummaryPosition{}); groupIndex+1 < len(db.Groups) {
+		if page.Next = (ChecksumPosition{}); groupIndex+1 < len(db.Groups) {
 			page.Next.Group = db.Groups[groupIndex+1]
 		}
 	}
 	return page, nil
 }
 
-// handleSummary reads a page of a group that this host leads.
-func (b *Service) handleSummary(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var r SummaryRequest
+// handleChecksum reads a page of a group that this host leads.
+func (b *Service) handleChecksum(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	var r ChecksumRequest
 	if err := json.Unmarshal(body, &r); err != nil {
-		return nil, fmt.Errorf("read %s: %w", MethodSummary, err)
+		return nil, fmt.Errorf("read %s: %w", methodChecksum, err)
 	}
 	v, ok := b.cluster.Vnode(g)
 	if !ok {
@@ -101,11 +101,11 @@ func (b *Service) handleSummary(ctx context.Context, _ id.UUID, g id.Group, body
 	if err != nil {
 		return nil, err
 	}
-	page := SummaryPage{Next: r.From}
+	page := ChecksumPage{Next: r.From}
 	owns := func(stable string) bool { return route.ShardOf(stable, groups) == g }
-	page.Summary, err = vnode.Summarize(ctx, v, &page.Next.Cursor, r.Span, summaryPageBytes, owns)
+	page.Summary, err = vnode.Summarize(ctx, v, &page.Next.Cursor, r.Span, checksumPageBytes, owns)
 	if err == nil && !page.Next.Cursor.End && b.config.Throttle != nil {
-		err = b.config.Throttle(ctx, summaryPageBytes)
+		err = b.config.Throttle(ctx, checksumPageBytes)
 	}
 	if err != nil {
 		return nil, err

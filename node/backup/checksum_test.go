@@ -8,17 +8,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
-// FuzzSummary checks that a page has no more rows than its vgroup, for any start position.
-func FuzzSummary(f *testing.F) {
+// FuzzChecksum checks that a page has no more rows than its vgroup, for any start position.
+func FuzzChecksum(f *testing.F) {
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		_, e := newService(t, 3)
-		_, _ = e.handleSummary(t.Context(), id.UUID{}, 2, body)
-		var r SummaryRequest
+		_, _ = e.handleChecksum(t.Context(), id.UUID{}, 2, body)
+		var r ChecksumRequest
 		if json.Unmarshal(body, &r) != nil {
 			return
 		}
-		if page, err := e.Summary(t.Context(), access.Session{User: "root"}, r); err == nil && page.Rows > 3 {
+		if page, err := e.Checksum(t.Context(), access.Session{User: "root"}, r); err == nil && page.Rows > 3 {
 			t.Errorf("got %+v, want 3 rows at most", page)
 		}
 	})

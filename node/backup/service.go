@@ -55,18 +55,18 @@ func New(config Config, cluster Cluster, router *route.Router, rights *access.Co
 
 // The RPC methods between hosts. Their names are part of the wire protocol.
 const (
-	MethodNewest  = "query.newest"  // the latest HLC timestamp of a group
-	MethodRelay   = "query.relay"   // a chunk of a group's backup
-	MethodRestore = "query.restore" // tables of a backup, for one group
-	MethodSummary = "query.summary" // a page of the summary of a group
+	methodNewest   = "query.newest"  // the latest HLC timestamp of a group
+	MethodRelay    = "query.relay"   // a chunk of a group's backup
+	MethodRestore  = "query.restore" // tables of a backup, for one group
+	methodChecksum = "query.summary" // a page of the summary of a group
 )
 
 // Handlers returns the handlers for RPCs from other hosts, by method name.
 func (b *Service) Handlers() map[string]host.Handler {
 	return map[string]host.Handler{
-		MethodNewest:  route.PartHandler(b.handleNewest),
-		MethodRelay:   b.handleRelay,
-		MethodRestore: route.PartHandler(b.handleRestore),
-		MethodSummary: b.handleSummary,
+		methodNewest:   route.PartHandler(b.handleNewest),
+		MethodRelay:    b.handleRelay,
+		MethodRestore:  route.PartHandler(b.handleRestore),
+		methodChecksum: b.handleChecksum,
 	}
 }

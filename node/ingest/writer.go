@@ -58,9 +58,9 @@ func New(c Config) *Writer {
 // MethodInsert is the RPC method that carries the rows for one vgroup to its leader.
 const MethodInsert = "query.insert"
 
-// write stores one vgroup's batch, locally if this host is the leader and otherwise by
+// writeBatch stores one vgroup's batch, locally if this host is the leader and otherwise by
 // forwarding it. It retries under the same id until the outcome is known or ctx is done.
-func (w *Writer) write(ctx context.Context, b *batch) (int64, error) {
+func (w *Writer) writeBatch(ctx context.Context, b *batch) (int64, error) {
 	stmtID := w.router.AllocateIDs(1)
 	var first error
 	if v, ok := w.cluster.Vnode(b.group); ok {
@@ -99,11 +99,11 @@ func (w *Writer) HandleInsert(ctx context.Context, g id.Group, body []byte) (*ro
 func (w *Writer) writeAll(ctx context.Context, work *insertion) error {
 	if len(work.batches) == 1 {
 		b := &work.batches[0]
-		b.stored, b.err = w.write(ctx, b)
+		b.stored, b.err = w.writeBatch(ctx, b)
 	} else {
 		route.FanOut(len(work.batches), func(i int) {
 			b := &work.batches[i]
-			b.stored, b.err = w.write(ctx, b)
+			b.stored, b.err = w.writeBatch(ctx, b)
 		})
 	}
 	retryable := true

@@ -327,45 +327,45 @@ type Reservation struct {
 }
 
 // Need grows the reservation to at least total bytes.
-func (a *Reservation) Need(ctx context.Context, total int64) error {
-	if a.Share == nil || total <= a.held {
+func (r *Reservation) Need(ctx context.Context, total int64) error {
+	if r.Share == nil || total <= r.held {
 		return nil
 	}
-	more := max(total-a.held, minGrowBytes)
-	if err := a.Share.Grow(ctx, more); err != nil {
+	more := max(total-r.held, minGrowBytes)
+	if err := r.Share.Grow(ctx, more); err != nil {
 		return err
 	}
-	a.held += more
+	r.held += more
 	return nil
 }
 
 // More returns a function that is like Need, but takes increments instead of a total. The function
 // is safe for concurrent use.
-func (a *Reservation) More(ctx context.Context) func(bytes int64) error {
+func (r *Reservation) More(ctx context.Context) func(bytes int64) error {
 	var mu sync.Mutex
 	var used int64
 	return func(bytes int64) error {
 		mu.Lock()
 		defer mu.Unlock()
 		used += bytes
-		return a.Need(ctx, used)
+		return r.Need(ctx, used)
 	}
 }
 
 // Held returns the number of reserved bytes.
-func (a *Reservation) Held() int64 { return a.held }
+func (r *Reservation) Held() int64 { return r.held }
 
 // Keep transfers up to the given bytes to the Share, which holds them until it is released, and
 // releases the rest. The reservation is empty afterwards.
-func (a *Reservation) Keep(bytes int64) {
-	a.held -= min(a.held, bytes)
-	a.Release()
+func (r *Reservation) Keep(bytes int64) {
+	r.held -= min(r.held, bytes)
+	r.Release()
 }
 
 // Release returns all reserved memory to the Budget.
-func (a *Reservation) Release() {
-	if a.Share != nil && a.held > 0 {
-		a.Share.shrink(a.held)
-		a.held = 0
+func (r *Reservation) Release() {
+	if r.Share != nil && r.held > 0 {
+		r.Share.shrink(r.held)
+		r.held = 0
 	}
 }

@@ -21,18 +21,18 @@ type Gate struct {
 	perAccount int64
 
 	mu       sync.Mutex
-	accounts map[string]*lane // only those with work that runs or waits
+	accounts map[string]*accountQueue // only those with work that runs or waits
 }
 
-// lane is the queue of one account.
-type lane struct {
+// accountQueue is the queue of one account.
+type accountQueue struct {
 	*semaphore.Weighted
 	refs int // calls of Enter that wait or have not left; guarded by Gate.mu
 }
 
 // NewGate returns a gate with a capacity of at least 2, in any unit.
 func NewGate(capacity int64) *Gate {
-	return &Gate{all: semaphore.NewWeighted(capacity), perAccount: capacity / 2, accounts: map[string]*lane{}}
+	return &Gate{all: semaphore.NewWeighted(capacity), perAccount: capacity / 2, accounts: map[string]*accountQueue{}}
 }
 
 // Enter waits until the work is admitted. The caller must call leave once when it is done.
@@ -58,12 +58,12 @@ func (g *Gate) Enter(ctx context.Context, account string, cost int64) (leave fun
 }
 
 // ref returns the lane of an account, and creates it if necessary.
-func (g *Gate) ref(account string) *lane {
+func (g *Gate) ref(account string) *accountQueue {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	own := g.accounts[account]
 	if own == nil {
-		own = &lane{Weighted: semaphore.NewWeighted(g.perAccount)}
+		own = &accountQueue{Weighted: semaphore.NewWeighted(g.perAccount)}
 		g.accounts[account] = own
 	}
 	own.refs++
@@ -71,7 +71,7 @@ func (g *Gate) ref(account string) *lane {
 }
 
 // unref undoes ref. The last reference removes the lane.
-func (g *Gate) unref(account string, own *lane) {
+func (g *Gate) unref(account string, own *accountQueue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if own.refs--; own.refs == 0 {

@@ -130,9 +130,9 @@ type aggregatePlan struct {
 }
 
 // planAggregates compiles an aggregate query.
-func (k *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, error) {
+func (pl *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, error) {
 	scope := newRowScope(src)
-	k.Scope = scope
+	pl.Scope = scope
 	p := &aggregatePlan{src: src, scope: scope}
 	refs, err := aggregatedRefs(q)
 	if err != nil {
@@ -154,12 +154,12 @@ func (k *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, er
 		}
 		p.columns = append(p.columns, o.Column)
 	}
-	if p.where, err = k.where(scope, q.Where); err != nil {
+	if p.where, err = pl.where(scope, q.Where); err != nil {
 		return nil, err
 	}
 	scope.perRow = false
 	for _, e := range partitionKeys(q) {
-		key, err := k.Compile(e)
+		key, err := pl.Compile(e)
 		if err != nil {
 			return nil, err
 		}
@@ -169,7 +169,7 @@ func (k *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, er
 		p.keys = append(p.keys, key)
 	}
 	p.perRow = scope.perRow
-	p.window, err = k.windows(q.Window)
+	p.window, err = pl.windows(q.Window)
 	return p, err
 }
 

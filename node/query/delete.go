@@ -46,11 +46,11 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 		return vnode.Delete{}, err
 	}
 	scope := newRowScope(src)
-	k := &planner{expr.Compiler{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), Scope: scope}}
-	if err := k.checkBoolean(q.Where); err != nil {
+	pl := &planner{expr.Compiler{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), Scope: scope}}
+	if err := pl.checkBoolean(q.Where); err != nil {
 		return vnode.Delete{}, err
 	}
-	w, err := k.where(scope, q.Where)
+	w, err := pl.where(scope, q.Where)
 	if err != nil {
 		return vnode.Delete{}, err
 	}
@@ -68,7 +68,7 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 
 // checkBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
 // is boolean. SELECT treats a nonzero number as true, so "hall = 3 OR 4" matches every table.
-func (k *planner) checkBoolean(where sql.Expr) error {
+func (pl *planner) checkBoolean(where sql.Expr) error {
 	if where == nil {
 		return nil
 	}
@@ -81,7 +81,7 @@ func (k *planner) checkBoolean(where sql.Expr) error {
 		if b, ok := e.(*sql.Binary); ok && expr.IsComparison(b.Op) || logicalOperands(e) != nil {
 			continue // always boolean; compiling each of them would take quadratic time
 		}
-		o, err := k.Compile(e)
+		o, err := pl.Compile(e)
 		if err != nil {
 			return err
 		}

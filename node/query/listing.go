@@ -21,11 +21,11 @@ var showKinds = map[string]sql.ShowKind{
 }
 
 // selectList runs a SELECT from information_schema.
-func (e *Engine) selectList(ctx context.Context, s access.Session, k *planner, q *sql.Select, text string) (*Result, error) {
+func (e *Engine) selectList(ctx context.Context, s access.Session, pl *planner, q *sql.Select, text string) (*Result, error) {
 	return e.withWork(ctx, s, len(text), func(ctx context.Context, w *memory.Work) (_ *Result, err error) {
-		l := &listing{planner: k, session: s, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.Share}}}
-		if c, ok := catalogs[q.From.Table.Name]; ok {
-			err = e.listCatalog(ctx, c, route.Request{Time: k.Time, Text: text, Parsed: q}, l)
+		l := &listing{planner: pl, session: s, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.Share}}}
+		if c, ok := systemTables[q.From.Table.Name]; ok {
+			err = e.listCatalog(ctx, c, route.Request{Time: pl.Time, Text: text, Parsed: q}, l)
 		} else {
 			err = e.listFromShow(ctx, l)
 		}
@@ -55,7 +55,7 @@ func (e *Engine) listFromShow(ctx context.Context, l *listing) error {
 	return l.add(ctx, &route.Part{Columns: r.Columns, Rows: r.Rows}, func([]sql.Value) bool { return true })
 }
 
-func (e *Engine) listCatalog(ctx context.Context, c catalog, r route.Request, l *listing) error {
+func (e *Engine) listCatalog(ctx context.Context, c systemTable, r route.Request, l *listing) error {
 	var dbFilter *listRow
 	if err := e.withCompileGate(ctx, l.session, func() error {
 		err := l.plan(c.columns)
@@ -107,11 +107,11 @@ func (l *listRow) passes(values ...sql.Value) bool {
 
 // pushdownFilter returns a filter with the conjuncts of q's WHERE clause that use only the given
 // columns. It omits function calls, which may depend on the session.
-func (k *planner) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow {
-	row := &listRow{columns: columns, noCalls: true, at: expr.Cursor{Cancelled: k.Cancelled}}
-	k.Scope = row
+func (pl *planner) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow {
+	row := &listRow{columns: columns, noCalls: true, at: expr.Cursor{Cancelled: pl.Cancelled}}
+	pl.Scope = row
 	for _, c := range conjuncts(q.Where, nil) {
-		if o, err := k.Compile(c); err == nil {
+		if o, err := pl.Compile(c); err == nil {
 			row.conditions = append(row.conditions, o)
 		}
 	}

@@ -24,7 +24,7 @@ var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered 
 
 // finishAggregates merges the parts of a query with aggregates and evaluates
 // its select list over the groups. It calls reserve for the bytes of the result.
-func (k *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve func(bytes int64) error) (*Result, error) {
+func (pl *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve func(bytes int64) error) (*Result, error) {
 	keys := partitionKeys(q)
 	for _, p := range parts {
 		n := len(p.Columns) - len(keys) - partFixed
@@ -32,31 +32,31 @@ func (k *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve f
 			return nil, errAltered
 		}
 	}
-	k.Precision = parts[0].Precision
+	pl.Precision = parts[0].Precision
 	calls := aggregateCalls(q)
 	scope := &groupScope{keys: keys, calls: calls, columns: parts[0].Columns, windowed: q.Window != nil}
-	k.Scope = scope
+	pl.Scope = scope
 	counts := slices.ContainsFunc(calls, func(c *sql.Call) bool { return c.Name == "count" })
 	groups := mergeGroups(parts, len(keys), counts && len(keys) == 0 && q.Window == nil)
 	if q.Having != nil {
-		having, err := k.Compile(q.Having)
+		having, err := pl.Compile(q.Having)
 		if err != nil {
 			return nil, err
 		}
 		groups = slices.DeleteFunc(groups, func(g *group) bool {
 			scope.current = g
-			return k.IsCancelled() || !expr.AllTrue([]expr.Operand{having}, &expr.Cursor{Cancelled: k.Cancelled})
+			return pl.IsCancelled() || !expr.AllTrue([]expr.Operand{having}, &expr.Cursor{Cancelled: pl.Cancelled})
 		})
 	}
 	groups = limitGroups(groups, q)
 
-	out, order, err := k.outputs(q.Items, q.OrderBy)
+	out, order, err := pl.outputs(q.Items, q.OrderBy)
 	if err != nil {
 		return nil, err
 	}
 	p := tableFor(out)
-	p.Precision = k.Precision
-	if err := cmp.Or(k.evalGroups(p, out, scope, groups, reserve), scope.err); err != nil {
+	p.Precision = pl.Precision
+	if err := cmp.Or(pl.evalGroups(p, out, scope, groups, reserve), scope.err); err != nil {
 		return nil, err
 	}
 	if len(order) > 0 {
@@ -73,18 +73,18 @@ func (k *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve f
 }
 
 // evalGroups adds a row to t for each group.
-func (k *planner) evalGroups(t *route.Part, out []expr.Operand, scope *groupScope, groups []*group, reserve func(bytes int64) error) error {
+func (pl *planner) evalGroups(t *route.Part, out []expr.Operand, scope *groupScope, groups []*group, reserve func(bytes int64) error) error {
 	if _, err := rowWidth(t.Columns); err != nil {
 		return err
 	}
 	row, unreserved := make([]sql.Value, len(out)), 0
 	for _, g := range groups {
-		if k.IsCancelled() {
+		if pl.IsCancelled() {
 			break
 		}
 		scope.current = g
 		for i := range out {
-			row[i] = convertStorage(out[i].Eval(&expr.Cursor{Cancelled: k.Cancelled}), t.Columns[i].Type)
+			row[i] = convertStorage(out[i].Eval(&expr.Cursor{Cancelled: pl.Cancelled}), t.Columns[i].Type)
 			unreserved += 8 + len(row[i].Text)
 		}
 		if unreserved >= memory.FirstShare/4 {
@@ -100,10 +100,10 @@ func (k *planner) evalGroups(t *route.Part, out []expr.Operand, scope *groupScop
 
 // outputs compiles a select list and its sort keys. A key that is not selected becomes
 // an extra column after the selected ones.
-func (k *planner) outputs(items []sql.Item, orderBy []sql.Order) (out []expr.Operand, order []sortKey, err error) {
+func (pl *planner) outputs(items []sql.Item, orderBy []sql.Order) (out []expr.Operand, order []sortKey, err error) {
 	names := make([]string, 0, len(items))
 	for _, item := range items {
-		o, err := k.Compile(item.Expr)
+		o, err := pl.Compile(item.Expr)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -111,9 +111,9 @@ func (k *planner) outputs(items []sql.Item, orderBy []sql.Order) (out []expr.Ope
 		out, names = append(out, o), append(names, o.Column.Name)
 	}
 	for _, o := range orderBy {
-		at := k.outputIndex(o.Expr, names)
+		at := pl.outputIndex(o.Expr, names)
 		if at < 0 {
-			key, err := k.Compile(o.Expr)
+			key, err := pl.Compile(o.Expr)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -179,7 +179,7 @@ func limitGroups(groups []*group, q *sql.Select) []*group {
 }
 
 // aggregate runs a query with aggregates.
-func (e *Engine) aggregate(ctx context.Context, k *planner, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
+func (e *Engine) aggregate(ctx context.Context, pl *planner, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
 	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
@@ -202,8 +202,8 @@ func (e *Engine) aggregate(ctx context.Context, k *planner, q *sql.Select, r *ro
 			return nil, err
 		}
 	}
-	k.Cancelled = cancelCheck(ctx)
-	result, err := k.finishAggregates(q, complete, (&memory.Reservation{Share: r.Share}).More(ctx))
+	pl.Cancelled = cancelCheck(ctx)
+	result, err := pl.finishAggregates(q, complete, (&memory.Reservation{Share: r.Share}).More(ctx))
 	return result, causeOr(ctx, err)
 }
 

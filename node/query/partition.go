@@ -47,11 +47,11 @@ func pushdownLimit(l *sql.Limit) sql.Limit {
 }
 
 // limitPartitions adds the keys of q's partitions to the output.
-func (k *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
+func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	c := newPartitionLimits(q, len(p.out))
 	p.scope.perRow = false
 	for _, e := range q.PartitionBy {
-		key, err := k.Compile(e)
+		key, err := pl.Compile(e)
 		if err != nil {
 			return err
 		}

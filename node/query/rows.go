@@ -51,17 +51,17 @@ const (
 )
 
 // planRows compiles a non-aggregate query.
-func (k *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
+func (pl *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	scope := newRowScope(src)
-	k.Scope = scope
-	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tags: q.Tags, cancelled: k.Cancelled}
+	pl.Scope = scope
+	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tags: q.Tags, cancelled: pl.Cancelled}
 	var err error
-	if p.where, err = k.where(scope, q.Where); err != nil {
+	if p.where, err = pl.where(scope, q.Where); err != nil {
 		return nil, err
 	}
 	names := make([]string, 0, len(q.Items))
 	for _, item := range q.Items {
-		if err := k.output(p, item, &names); err != nil {
+		if err := pl.output(p, item, &names); err != nil {
 			return nil, err
 		}
 		if len(p.out) > sql.MaxColumns+vnode.MaxTags { // the most that SELECT * from a super table can yield
@@ -69,11 +69,11 @@ func (k *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 		}
 	}
 	if hasPartitionColumns(q) {
-		if err := k.limitPartitions(p, q); err != nil {
+		if err := pl.limitPartitions(p, q); err != nil {
 			return nil, err
 		}
 	}
-	if err := k.orderRows(p, q, names); err != nil || !p.tags {
+	if err := pl.orderRows(p, q, names); err != nil || !p.tags {
 		return p, err
 	}
 	return p, p.checkTags()
@@ -89,7 +89,7 @@ func pushdownRowLimit(q *sql.Select) int {
 }
 
 // output compiles one item of the select list, expanding * to all columns.
-func (k *planner) output(p *rowPlan, item sql.Item, names *[]string) error {
+func (pl *planner) output(p *rowPlan, item sql.Item, names *[]string) error {
 	if star, ok := item.Expr.(*sql.Star); ok {
 		if !p.src.matchesQualifier(star.Table) {
 			return noColumnError(&sql.Ref{Name: star.Table + ".*"})
@@ -103,13 +103,13 @@ func (k *planner) output(p *rowPlan, item sql.Item, names *[]string) error {
 		}
 		for _, c := range all {
 			one := sql.Item{Expr: &sql.Ref{Name: c.Name}, Text: c.Name}
-			if err := k.output(p, one, names); err != nil {
+			if err := pl.output(p, one, names); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	o, err := k.Compile(item.Expr)
+	o, err := pl.Compile(item.Expr)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (k *planner) output(p *rowPlan, item sql.Item, names *[]string) error {
 
 // orderRows plans ORDER BY. A single table ordered by time needs no sort, because the scan
 // returns that order. Otherwise the sort keys become hidden columns.
-func (k *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
+func (pl *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	if len(q.OrderBy) > 0 {
 		r, ok := q.OrderBy[0].Expr.(*sql.Ref)
 		if ok && p.src.isTime(r) {
@@ -144,9 +144,9 @@ func (k *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 		return nil
 	}
 	for _, o := range q.OrderBy {
-		at := k.outputIndex(o.Expr, names)
+		at := pl.outputIndex(o.Expr, names)
 		if at < 0 {
-			key, err := k.Compile(o.Expr)
+			key, err := pl.Compile(o.Expr)
 			if err != nil {
 				return err
 			}
@@ -160,7 +160,7 @@ func (k *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 }
 
 // outputIndex returns the index of the output that e names by alias, text or position, or -1.
-func (k *planner) outputIndex(e sql.Expr, names []string) int {
+func (pl *planner) outputIndex(e sql.Expr, names []string) int {
 	if l, ok := e.(*sql.Literal); ok && l.Value.Type == sql.TypeBigInt && l.Value.Int >= 1 && l.Value.Int <= int64(len(names)) {
 		return int(l.Value.Int) - 1
 	}

@@ -21,10 +21,10 @@ type planner struct{ expr.Compiler }
 
 // query runs a SELECT.
 func (e *Engine) query(ctx context.Context, s access.Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
-	k := &planner{expr.Compiler{Time: m, User: s.User, Database: s.Database, Cancelled: cancelCheck(ctx)}}
+	pl := &planner{expr.Compiler{Time: m, User: s.User, Database: s.Database, Cancelled: cancelCheck(ctx)}}
 	if q.From == nil {
 		var r *Result
-		err := e.withCompileGate(ctx, s, func() (err error) { r, err = k.selectConstants(q); return err })
+		err := e.withCompileGate(ctx, s, func() (err error) { r, err = pl.selectConstants(q); return err })
 		return r, causeOr(ctx, err)
 	}
 	if q.From.Query != nil {
@@ -35,7 +35,7 @@ func (e *Engine) query(ctx context.Context, s access.Session, q *sql.Select, m s
 		return nil, sql.Unsupported("SELECT TAGS with aggregates")
 	}
 	if q.From.Table.Database == sql.InformationSchema {
-		return e.selectList(ctx, s, k, q, text)
+		return e.selectList(ctx, s, pl, q, text)
 	}
 	if name == sql.InformationSchema || name == "performance_schema" {
 		return nil, sql.Unsupported("database " + name)
@@ -49,7 +49,7 @@ func (e *Engine) query(ctx context.Context, s access.Session, q *sql.Select, m s
 		// super table, the other groups are asked too.
 		r := &route.Request{Group: route.ShardOf(q.From.Table.Name, db.Groups), Database: name, Time: m, Text: text, Parsed: q, Share: w.Share}
 		if isAggregateQuery(q) {
-			return e.aggregate(ctx, k, q, r, db.Groups)
+			return e.aggregate(ctx, pl, q, r, db.Groups)
 		}
 		return e.rows(ctx, w, q, r, db.Groups)
 	}
@@ -88,7 +88,7 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 	if err != nil {
 		return nil, err
 	}
-	k := &planner{expr.Compiler{Time: r.Time, Precision: db.Options.TimeUnit(), Database: r.Database, Cancelled: cancelCheck(ctx)}}
+	pl := &planner{expr.Compiler{Time: r.Time, Precision: db.Options.TimeUnit(), Database: r.Database, Cancelled: cancelCheck(ctx)}}
 	var p *route.Part
 	reservation := &memory.Reservation{Share: r.Share}
 	defer reservation.Release()
@@ -100,7 +100,7 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 		}
 	}
 	if isAggregateQuery(q) {
-		plan, err := k.planAggregates(src, q)
+		plan, err := pl.planAggregates(src, q)
 		if err != nil {
 			return nil, err
 		}
@@ -109,7 +109,7 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 			return nil, err
 		}
 	} else {
-		plan, err := k.planRows(src, q)
+		plan, err := pl.planRows(src, q)
 		if err != nil {
 			return nil, err
 		}
@@ -117,17 +117,17 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 			return nil, err
 		}
 	}
-	p.Precision = k.Precision
+	p.Precision = pl.Precision
 	return p, retainPart(ctx, reservation, p)
 }
 
 // selectConstants answers a SELECT without FROM: one row.
-func (k *planner) selectConstants(q *sql.Select) (*Result, error) {
-	k.Scope = &listRow{} // a row without columns
+func (pl *planner) selectConstants(q *sql.Select) (*Result, error) {
+	pl.Scope = &listRow{} // a row without columns
 	if q.Where != nil || q.Window != nil || len(q.GroupBy)+len(q.PartitionBy)+len(q.OrderBy) > 0 {
 		return nil, &sql.Error{Code: sql.CodeSyntax, Text: "syntax error near \"SELECT\": FROM is missing"}
 	}
-	out, _, err := k.outputs(q.Items, nil)
+	out, _, err := pl.outputs(q.Items, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -74,7 +74,7 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
 	case src.table == nil:
 		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
 	default:
-		t = route.NewPart(catalogs["ins_tags"].columns...)
+		t = route.NewPart(systemTables["ins_tags"].columns...)
 		listTags(catalogEntry{source: src, database: q.Table.Database}, t.AddRow)
 	}
 	return t, nil

@@ -19,9 +19,9 @@ import (
 // name order, and keeps no state between pages. A leader does not know the user, so readCatalog
 // must remove the rows that the account may not see.
 
-// catalog is an information_schema table whose rows come from the vgroups. The vgroups filter
+// systemTable is an information_schema table whose rows come from the vgroups. The vgroups filter
 // by the WHERE clause and return pages; the coordinator filters by the user's permissions.
-type catalog struct {
+type systemTable struct {
 	columns []sql.Column
 	right   sql.Right // required on the table that a row describes
 	rows    func(of catalogEntry, add func(...sql.Value))
@@ -41,7 +41,7 @@ var (
 	createTime   = column("create_time", sql.TypeTimestamp)
 )
 
-var catalogs = map[string]catalog{
+var systemTables = map[string]systemTable{
 	"ins_stables": {[]sql.Column{
 		stableName, databaseName, createTime, column("columns", sql.TypeInt), column("tags", sql.TypeInt),
 	}, sql.RightDescribe, listStable},
@@ -115,12 +115,12 @@ func sourcesAfter(v *vnode.Vnode, name string) (list []source) {
 // catalogPart returns one page of a vgroup's catalog rows. An extra last column holds the name
 // of the super table, for the permission check.
 func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.Select) (*route.Part, error) {
-	c, ok := catalogs[q.From.Table.Name]
+	c, ok := systemTables[q.From.Table.Name]
 	if !ok {
 		return nil, sql.Unsupported(q.From.Table.String())
 	}
-	k := &planner{expr.Compiler{Time: r.Time, Cancelled: cancelCheck(ctx)}}
-	row, found := k.pushdownFilter(q, c.columns), route.NewPart(append(slices.Clone(c.columns), stableName)...)
+	pl := &planner{expr.Compiler{Time: r.Time, Cancelled: cancelCheck(ctx)}}
+	row, found := pl.pushdownFilter(q, c.columns), route.NewPart(append(slices.Clone(c.columns), stableName)...)
 	for _, src := range sourcesAfter(v, cmp.Or(r.After, &route.ScanPosition{}).Table) {
 		t := catalogEntry{&src, r.Database, v.Group()}
 		c.rows(t, func(values ...sql.Value) {
@@ -137,7 +137,7 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.S
 }
 
 // readCatalog adds to a listing the catalog rows of db that the user may see.
-func (e *Engine) readCatalog(ctx context.Context, c catalog, db mnode.Database, r route.Request, to *listing) error {
+func (e *Engine) readCatalog(ctx context.Context, c systemTable, db mnode.Database, r route.Request, to *listing) error {
 	u := e.access.UserOf(to.session)
 	r.Database = db.Name
 	for groups := db.Groups; len(groups) > 0; {

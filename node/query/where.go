@@ -48,10 +48,10 @@ func (w *where) keep(t *vnode.Table, rows *sql.Rows, keep []bool) {
 }
 
 // where compiles and splits a WHERE clause. It adds the columns of per-row conditions to s.
-func (k *planner) where(s *rowScope, e sql.Expr) (*where, error) {
-	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: k.Cancelled}
+func (pl *planner) where(s *rowScope, e sql.Expr) (*where, error) {
+	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: pl.Cancelled}
 	for _, c := range conjuncts(e, nil) {
-		bounded, err := k.narrowRange(s.src, c, &w.span)
+		bounded, err := pl.narrowRange(s.src, c, &w.span)
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +59,7 @@ func (k *planner) where(s *rowScope, e sql.Expr) (*where, error) {
 			continue
 		}
 		s.perRow = false
-		o, err := k.Compile(c)
+		o, err := pl.Compile(c)
 		if err != nil {
 			return nil, err
 		}
@@ -92,7 +92,7 @@ var mirrored = map[sql.Op]sql.Op{
 }
 
 // narrowRange narrows span if e compares the timestamp with a constant time.
-func (k *planner) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool, error) {
+func (pl *planner) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool, error) {
 	b, ok := e.(*sql.Binary)
 	if !ok || mirrored[b.Op] == 0 {
 		return false, nil
@@ -105,7 +105,7 @@ func (k *planner) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool,
 			return false, nil
 		}
 	}
-	ts, err := k.Time.Time(limit, k.Precision)
+	ts, err := pl.Time.Time(limit, pl.Precision)
 	if err != nil {
 		if _, quoted := limit.(*sql.Literal); quoted {
 			return false, err // the literal is not a valid time

@@ -14,7 +14,7 @@ import (
 // windows returns a function that maps a timestamp to its window, or nil without INTERVAL.
 // Windows start at multiples of their width since the Unix epoch, plus the offset. Windows
 // in days or larger units start at midnight in the session's time zone.
-func (k *planner) windows(w *sql.Window) (func(ts int64) (start, end int64), error) {
+func (pl *planner) windows(w *sql.Window) (func(ts int64) (start, end int64), error) {
 	if w == nil {
 		return nil, nil
 	}
@@ -27,19 +27,19 @@ func (k *planner) windows(w *sql.Window) (func(ts int64) (start, end int64), err
 	var offset int64
 	if !w.Offset.IsZero() {
 		var ok bool
-		if offset, ok = w.Offset.Ticks(k.Precision); !ok {
+		if offset, ok = w.Offset.Ticks(pl.Precision); !ok {
 			return nil, sql.Unsupported("an offset of months or years")
 		}
 	}
 	if months, ok := w.Width.Months(); ok {
-		return k.monthWindows(months, offset)
+		return pl.monthWindows(months, offset)
 	}
-	width, _ := w.Width.Ticks(k.Precision)
+	width, _ := w.Width.Ticks(pl.Precision)
 	if width <= 0 {
 		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL of " + w.Width.String() + " is finer than the database's precision"}
 	}
 	if w.Width.Unit == 'd' || w.Width.Unit == 'w' {
-		return k.dayWindows(width, offset), nil
+		return pl.dayWindows(width, offset), nil
 	}
 	return func(ts int64) (int64, int64) {
 		start := floor(ts-offset, width) + offset
@@ -57,10 +57,10 @@ func floor(n, width int64) int64 {
 }
 
 // dayWindows aligns windows to local days, which need not be 24 hours long.
-func (k *planner) dayWindows(width, offset int64) func(int64) (int64, int64) {
+func (pl *planner) dayWindows(width, offset int64) func(int64) (int64, int64) {
 	return func(ts int64) (int64, int64) {
-		return localWindow(ts, floor(ts-offset+k.zoneShift(ts), width), width, func(wall int64) int64 {
-			return k.Precision.Of(sql.FirstInstant(k.Precision.Time(wall+offset), k.Time.Zone))
+		return localWindow(ts, floor(ts-offset+pl.zoneShift(ts), width), width, func(wall int64) int64 {
+			return pl.Precision.Of(sql.FirstInstant(pl.Precision.Time(wall+offset), pl.Time.Zone))
 		})
 	}
 }
@@ -76,20 +76,20 @@ func localWindow(ts, n, step int64, boundary func(int64) int64) (start, end int6
 }
 
 // zoneShift returns the zone's UTC offset at ts, in the database's precision.
-func (k *planner) zoneShift(ts int64) int64 {
-	_, seconds := k.Precision.Time(ts).In(k.Time.Zone).Zone()
-	return int64(time.Duration(seconds) * time.Second / k.Precision.Unit())
+func (pl *planner) zoneShift(ts int64) int64 {
+	_, seconds := pl.Precision.Time(ts).In(pl.Time.Zone).Zone()
+	return int64(time.Duration(seconds) * time.Second / pl.Precision.Unit())
 }
 
-func (k *planner) monthWindows(months, offset int64) (func(int64) (int64, int64), error) {
+func (pl *planner) monthWindows(months, offset int64) (func(int64) (int64, int64), error) {
 	if months <= 0 {
 		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL must be at least one month"}
 	}
 	start := func(month int64) int64 {
-		return k.Precision.Of(sql.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), k.Time.Zone)) + offset
+		return pl.Precision.Of(sql.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), pl.Time.Zone)) + offset
 	}
 	return func(ts int64) (int64, int64) {
-		at := k.Precision.Time(ts - offset).In(k.Time.Zone)
+		at := pl.Precision.Time(ts - offset).In(pl.Time.Zone)
 		month := floor(int64(at.Year()-1970)*12+int64(at.Month())-1, months)
 		return localWindow(ts, month, months, start)
 	}, nil

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
@@ -41,12 +42,12 @@ type Host interface {
 	RecordHandshake(replication.Hello)
 }
 
-// Rights admits and authorizes the requests of an account, and logs its changes. *query.Engine implements it.
+// Rights admits and authorizes the requests of an account, and logs its changes. *access.Controller implements it.
 type Rights interface {
-	AdmitPipe(ctx context.Context, s query.Session) (release func(), err error)
-	AdmitList(ctx context.Context, s query.Session) (release func(), err error)
-	AuditChange(s query.Session, action string, objects ...string)
-	Allow(ctx context.Context, s query.Session, what fmt.Stringer, needs ...sql.Permission) error
+	AdmitPipe(ctx context.Context, s access.Session) (release func(), err error)
+	AdmitList(ctx context.Context, s access.Session) (release func(), err error)
+	AuditChange(s access.Session, action string, objects ...string)
+	Allow(ctx context.Context, s access.Session, what fmt.Stringer, needs ...sql.Permission) error
 }
 
 type handler struct {
@@ -66,7 +67,7 @@ func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host
 }
 
 // method handles an authenticated, decompressed request and returns the response value.
-type method func(ctx context.Context, s query.Session, body []byte) (any, error)
+type method func(ctx context.Context, s access.Session, body []byte) (any, error)
 
 func (h *handler) endpoint(run method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -118,7 +119,7 @@ type pipeRequest string
 
 func (database pipeRequest) String() string { return "a pipe into " + string(database) }
 
-func (h *handler) checkReplicate(ctx context.Context, s query.Session, database string) error {
+func (h *handler) checkReplicate(ctx context.Context, s access.Session, database string) error {
 	if err := h.rights.Allow(ctx, s, pipeRequest(database), sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: database}}); err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func (h *handler) checkReplicate(ctx context.Context, s query.Session, database 
 const handshakeTimeout = 4 * time.Second
 
 // greet handles the handshake of a stream. It creates the database if it is missing.
-func (h *handler) greet(ctx context.Context, s query.Session, body []byte) (any, error) {
+func (h *handler) greet(ctx context.Context, s access.Session, body []byte) (any, error) {
 	hello, err := replication.DecodeHello(body)
 	if err != nil {
 		return nil, err
@@ -173,7 +174,7 @@ const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]
 
 // checkRestored refuses a source whose restore mark does not match that of the sink. An empty,
 // unmarked sink first inherits the mark. A marked one does not: a restore may be about to fill it.
-func (h *handler) checkRestored(ctx context.Context, s query.Session, hello replication.Hello, empty bool) error {
+func (h *handler) checkRestored(ctx context.Context, s access.Session, hello replication.Hello, empty bool) error {
 	db, _ := h.host.View().Database(hello.Database)
 	if empty && !db.Restored && !db.Matches(hello.Mark) {
 		if err := h.host.Exec(ctx, mnode.InheritRestoreMark{Database: hello.Database, RestoreID: hello.Mark.RestoreID}); err != nil {
@@ -195,7 +196,7 @@ func (h *handler) checkRestored(ctx context.Context, s query.Session, hello repl
 
 // recordSchemaOwner records a newer schema owner. Replication must continue while the mnode has
 // no leader, so a failure is only logged, and the next handshake retries.
-func (h *handler) recordSchemaOwner(ctx context.Context, s query.Session, database string, owner mnode.SchemaOwner) {
+func (h *handler) recordSchemaOwner(ctx context.Context, s access.Session, database string, owner mnode.SchemaOwner) {
 	if !owner.Supersedes(h.host.View().SchemaOwner(database)) {
 		return
 	}
@@ -219,7 +220,7 @@ func (h *handler) checkClusterID(to id.Cluster) error {
 
 // createDatabase creates the source's database, with the replica count adapted to this cluster.
 // An account without REPLICATE and CREATEDB gets the same error as for an existing database.
-func (h *handler) createDatabase(ctx context.Context, s query.Session, hello *replication.Hello) error {
+func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *replication.Hello) error {
 	name, o := hello.Database, hello.Options
 	view := h.host.View()
 	account, _ := view.User(s.User)
@@ -264,7 +265,7 @@ func (h *handler) createDatabase(ctx context.Context, s query.Session, hello *re
 	return err
 }
 
-func (h *handler) deliver(ctx context.Context, s query.Session, body []byte) (any, error) {
+func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (any, error) {
 	r, err := replication.DecodeRequest(body)
 	if err == nil {
 		err = h.checkReplicate(ctx, s, r.Database)
@@ -278,7 +279,7 @@ func (h *handler) deliver(ctx context.Context, s query.Session, body []byte) (an
 
 // importUsers creates those users and grants of a source that this cluster lacks. It ignores
 // grants that go beyond the databases that the pipe's own account may replicate.
-func (h *handler) importUsers(ctx context.Context, s query.Session, body []byte) (any, error) {
+func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte) (any, error) {
 	if err := h.rights.Allow(ctx, s, pipeRequest("the list of users"), sql.Permission{Right: sql.RightImportUsers}); err != nil {
 		return nil, err
 	}

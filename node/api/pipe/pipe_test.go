@@ -14,10 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -49,11 +49,11 @@ func (s *fakeSink) CreateDatabase(_ context.Context, _ string, o mnode.Options, 
 	return nil
 }
 
-func (*fakeSink) AuditChange(query.Session, string, ...string)             {}
-func (*fakeSink) AdmitPipe(context.Context, query.Session) (func(), error) { return func() {}, nil }
-func (*fakeSink) AdmitList(context.Context, query.Session) (func(), error) { return func() {}, nil }
+func (*fakeSink) AuditChange(access.Session, string, ...string)             {}
+func (*fakeSink) AdmitPipe(context.Context, access.Session) (func(), error) { return func() {}, nil }
+func (*fakeSink) AdmitList(context.Context, access.Session) (func(), error) { return func() {}, nil }
 
-func (*fakeSink) Allow(_ context.Context, s query.Session, _ fmt.Stringer, _ ...sql.Permission) error {
+func (*fakeSink) Allow(_ context.Context, s access.Session, _ fmt.Stringer, _ ...sql.Permission) error {
 	if s.User != "root" {
 		return errors.New("denied")
 	}
@@ -112,7 +112,7 @@ func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	s := newSink()
 	h := &handler{rights: s, host: s, log: discardLog}
 	for _, run := range []method{h.greet, h.importUsers} {
-		_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
+		_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
 		if err == nil || replication.FailureOf(err).Cause != replication.Unavailable || s.created != nil {
 			t.Errorf("got %v and databases %v, want Unavailable and none", err, s.created)
 		}
@@ -125,7 +125,7 @@ func TestRequestsRejectedForRoot(t *testing.T) {
 	h := &handler{rights: s, host: s, log: discardLog}
 	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "JSON header has": 64 << 10} {
 		for _, run := range []method{h.greet, h.deliver} {
-			_, err := run(t.Context(), query.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
+			_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
@@ -142,7 +142,7 @@ func FuzzBodies(f *testing.F) {
 		s := newSink()
 		h := &handler{rights: s, host: s, log: discardLog}
 		for _, run := range []method{h.greet, h.deliver, h.importUsers} {
-			if _, err := run(t.Context(), query.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.checkClusterID(9).Error() || s.created != nil {
+			if _, err := run(t.Context(), access.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.checkClusterID(9).Error() || s.created != nil {
 				t.Errorf("got %v", err)
 			}
 		}
@@ -172,7 +172,7 @@ func TestCheckRestored(t *testing.T) {
 	} {
 		s := newSink()
 		s.view.Databases[0].RestoreMark = c.sink
-		err := (&handler{rights: s, host: s}).checkRestored(t.Context(), query.Session{}, replication.Hello{Database: "d", Mark: c.source}, c.empty)
+		err := (&handler{rights: s, host: s}).checkRestored(t.Context(), access.Session{}, replication.Hello{Database: "d", Mark: c.source}, c.empty)
 		if (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), "from a backup "+c.refusal) {
 			t.Errorf("%s: got %v, want refusal %q", name, err, c.refusal)
 		}
@@ -189,7 +189,7 @@ func (s *fakeSink) Exec(_ context.Context, c mnode.Command) error {
 func TestInvalidNamesAreRejected(t *testing.T) {
 	s := newSink()
 	h := &handler{rights: s, host: s, log: discardLog}
-	root := query.Session{User: "root"}
+	root := access.Session{User: "root"}
 	if err := h.createDatabase(t.Context(), root, &replication.Hello{Database: "a\nb", Options: mnode.DefaultOptions()}); err == nil {
 		t.Error("a database with a newline in its name was created")
 	}
@@ -216,7 +216,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	} {
 		s, hello := newSink(), replication.Hello{Database: "new", Options: mnode.DefaultOptions()}
 		c.change(&hello.Options)
-		err := (&handler{rights: s, host: s}).createDatabase(t.Context(), query.Session{User: "root"}, &hello)
+		err := (&handler{rights: s, host: s}).createDatabase(t.Context(), access.Session{User: "root"}, &hello)
 		if (err == nil) != c.valid || (s.created != nil) != c.valid {
 			t.Errorf("%s: got %v and databases %v", name, err, s.created)
 		}

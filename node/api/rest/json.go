@@ -29,9 +29,9 @@ const chunkBytes = 64 << 10
 
 // appendAffected appends the response to a statement that returns only an affected row count.
 // appendTail must follow.
-func (a *encoder) appendAffected(b []byte, affected int64) []byte {
+func (e *encoder) appendAffected(b []byte, affected int64) []byte {
 	b = append(b, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[`...)
-	if a.asMaps {
+	if e.asMaps {
 		b = append(b, `{"affected_rows":`...)
 		b = strconv.AppendInt(b, affected, 10)
 		b = append(b, '}')
@@ -71,18 +71,18 @@ func typeName(c *sql.Column) string {
 
 // appendAll appends the rows of all pages of r and returns their number. Whenever b reaches
 // chunkBytes it calls flush, which writes the buffer and returns it emptied.
-func (a *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error)) (_ []byte, rows int, err error) {
-	keys := a.keys(r.Columns)
-	times := timeFormatter{zone: a.zone, precision: r.Precision}
+func (e *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error)) (_ []byte, rows int, err error) {
+	keys := e.keys(r.Columns)
+	times := timeFormatter{zone: e.zone, precision: r.Precision}
 	for {
 		count := r.Rows
-		if a.rowLimit >= 0 {
-			count = min(count, a.rowLimit-rows)
+		if e.rowLimit >= 0 {
+			count = min(count, e.rowLimit-rows)
 		}
-		if b, err = a.appendRows(b, r, rows == 0, count, keys, &times, flush); err != nil {
+		if b, err = e.appendRows(b, r, rows == 0, count, keys, &times, flush); err != nil {
 			return b, rows, err
 		}
-		if rows += count; rows == a.rowLimit {
+		if rows += count; rows == e.rowLimit {
 			return b, rows, nil
 		}
 		more, err := r.Next(ctx)
@@ -96,9 +96,9 @@ func (a *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flus
 }
 
 // appendRows appends the first count rows of the current page.
-func (a *encoder) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error)) ([]byte, error) {
+func (e *encoder) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error)) ([]byte, error) {
 	opening, closing := byte('['), byte(']')
-	if a.asMaps {
+	if e.asMaps {
 		opening, closing = '{', '}'
 	}
 	for row := range count {
@@ -110,7 +110,7 @@ func (a *encoder) appendRows(b []byte, r *query.Result, first bool, count int, k
 			if i > 0 {
 				b = append(b, ',')
 			}
-			if a.asMaps {
+			if e.asMaps {
 				b = append(b, keys[i]...)
 			}
 			if b = appendCell(b, &r.Columns[i], row, times); len(b) >= chunkBytes {
@@ -126,8 +126,8 @@ func (a *encoder) appendRows(b []byte, r *query.Result, first bool, count int, k
 }
 
 // keys returns the encoded object key of each column, or nil if rows are arrays.
-func (a *encoder) keys(columns []sql.Values) [][]byte {
-	if !a.asMaps {
+func (e *encoder) keys(columns []sql.Values) [][]byte {
+	if !e.asMaps {
 		return nil
 	}
 	keys := make([][]byte, len(columns))

@@ -25,7 +25,7 @@ const maxPooledBytes = 2 * chunkBytes
 
 // write sends a result. It stops silently if a write to the connection fails. If a later
 // page cannot be fetched, it appends the error and aborts the connection.
-func (a *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Result, timing bool, start time.Time) {
+func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Result, timing bool, start time.Time) {
 	w.Header()["Content-Type"] = jsonType
 	pooled := buffers.Get().(*[]byte)
 	b := (*pooled)[:0]
@@ -36,7 +36,7 @@ func (a *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 		}
 	}()
 	if result.Changed() {
-		b = a.appendAffected(b, result.Affected)
+		b = e.appendAffected(b, result.Affected)
 		b = appendTail(b, -1, timing, time.Since(start))
 		w.Write(b) //nolint:errcheck // the client has disconnected
 		return
@@ -52,7 +52,7 @@ func (a *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 		return chunk[:0], err
 	}
 	b = appendHead(b, result.Columns)
-	b, rows, err := a.appendAll(r.Context(), b, result, flush)
+	b, rows, err := e.appendAll(r.Context(), b, result, flush)
 	if truncated, ok := errors.AsType[*truncatedError](err); ok {
 		stopOnEnd()
 		_ = control.SetWriteDeadline(time.Time{})
@@ -89,7 +89,7 @@ func appendTail(b []byte, rows int, timing bool, took time.Duration) []byte {
 // truncatedError reports that a later page of a result could not be fetched.
 type truncatedError struct{ err error }
 
-func (b *truncatedError) Error() string { return "the response is incomplete: " + b.err.Error() }
+func (e *truncatedError) Error() string { return "the response is incomplete: " + e.err.Error() }
 
 // appendTruncationError terminates a response that has been partly sent with status 200. To keep
 // clients from treating it as complete, the body is left as invalid JSON and the caller aborts

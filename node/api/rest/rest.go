@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
@@ -21,7 +22,7 @@ import (
 // Runner executes statements. For a long result, Run returns the first page. Later pages are
 // fetched while the response is written, and fetching them can fail.
 type Runner interface {
-	Run(ctx context.Context, s query.Session, statement []byte) (*query.Result, error)
+	Run(ctx context.Context, s access.Session, statement []byte) (*query.Result, error)
 }
 
 // Config holds the handler's options. It is immutable after New.
@@ -97,8 +98,8 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer result.Close()
-	a := encoder{zone: p.outputZone, asMaps: p.asMaps, rowLimit: h.config.RowLimit}
-	a.write(w, r, result, p.timing, start)
+	e := encoder{zone: p.outputZone, asMaps: p.asMaps, rowLimit: h.config.RowLimit}
+	e.write(w, r, result, p.timing, start)
 }
 
 // login serves GET /rest/login/{user}/{password}. Both segments are URL-escaped.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
@@ -34,11 +35,11 @@ func (users) VerifyPassword(user, password string) bool {
 type runner struct {
 	result    *query.Result
 	err       error
-	session   query.Session
+	session   access.Session
 	statement string
 }
 
-func (r *runner) Run(_ context.Context, s query.Session, statement []byte) (*query.Result, error) {
+func (r *runner) Run(_ context.Context, s access.Session, statement []byte) (*query.Result, error) {
 	r.session, r.statement = s, string(statement)
 	return r.result, r.err
 }
@@ -268,7 +269,7 @@ func TestLogin(t *testing.T) {
 // hungRunner blocks every statement until its context is cancelled.
 type hungRunner struct{ begun chan struct{} }
 
-func (h hungRunner) Run(ctx context.Context, _ query.Session, _ []byte) (*query.Result, error) {
+func (h hungRunner) Run(ctx context.Context, _ access.Session, _ []byte) (*query.Result, error) {
 	close(h.begun)
 	<-ctx.Done()
 	return nil, ctx.Err()

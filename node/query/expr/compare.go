@@ -26,12 +26,12 @@ var comparisons = map[sql.Op]func(order int) bool{
 
 // compileTest compiles the comparison of x with y, whose source expressions are ex and ey.
 // A string constant that is compared with a timestamp or number is converted to that type.
-func (k *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y Operand) (compareFunc, error) {
-	as, err := k.convertConstant(ex, x, y.Column.Type)
+func (comp *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y Operand) (compareFunc, error) {
+	as, err := comp.convertConstant(ex, x, y.Column.Type)
 	if err != nil {
 		return nil, err
 	}
-	if y, err = k.convertConstant(ey, y, as.Column.Type); err != nil {
+	if y, err = comp.convertConstant(ey, y, as.Column.Type); err != nil {
 		return nil, err
 	}
 	predicate := comparisons[op]
@@ -48,31 +48,31 @@ func (k *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y
 }
 
 // comparison compiles x op y.
-func (k *Compiler) comparison(e *sql.Binary, x, y Operand) (Operand, error) {
-	compare, err := k.compileTest(e.Op, e.X, x, e.Y, y)
+func (comp *Compiler) comparison(e *sql.Binary, x, y Operand) (Operand, error) {
+	compare, err := comp.compileTest(e.Op, e.X, x, e.Y, y)
 	return boolean(func(c *Cursor) (bool, bool) { return compare(x.Eval(c), c) }, x.isConstant && y.isConstant), err
 }
 
 // between compiles BETWEEN. It evaluates X only once, because X may contain another BETWEEN.
-func (k *Compiler) between(e *sql.Between) (Operand, error) {
-	x, err := k.Compile(e.X)
+func (comp *Compiler) between(e *sql.Between) (Operand, error) {
+	x, err := comp.Compile(e.X)
 	if err != nil {
 		return Operand{}, err
 	}
-	low, err := k.Compile(e.Low)
+	low, err := comp.Compile(e.Low)
 	if err != nil {
 		return Operand{}, err
 	}
-	high, err := k.Compile(e.High)
+	high, err := comp.Compile(e.High)
 	if err != nil {
 		return Operand{}, err
 	}
 	x = x.Coerce(low.Column.Type)
-	above, err := k.compileTest(sql.OpGe, e.X, x, e.Low, low)
+	above, err := comp.compileTest(sql.OpGe, e.X, x, e.Low, low)
 	if err != nil {
 		return Operand{}, err
 	}
-	below, err := k.compileTest(sql.OpLe, e.X, x, e.High, high)
+	below, err := comp.compileTest(sql.OpLe, e.X, x, e.High, high)
 	return boolean(func(c *Cursor) (is, known bool) {
 		v := x.Eval(c)
 		is, known = above(v, c)
@@ -85,11 +85,11 @@ func (k *Compiler) between(e *sql.Between) (Operand, error) {
 }
 
 // convertConstant converts a constant that is to be compared with a value of type other.
-func (k *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Operand, error) {
+func (comp *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Operand, error) {
 	isText := x.Column.Type.Storage() == sql.StoreBytes
 	switch {
 	case other == sql.TypeFloat && x.isConstant && !isText:
-		if f, ok := Number(k.value(x)); ok {
+		if f, ok := Number(comp.value(x)); ok {
 			return double(adjustForFloat(f)), nil
 		}
 		return x, nil
@@ -98,7 +98,7 @@ func (k *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Opera
 	case !x.isConstant:
 		return Operand{}, wrongTypeError(e, "cannot compare text with "+other.String())
 	}
-	v := k.value(x)
+	v := comp.value(x)
 	if v.IsNull() {
 		return x, nil
 	}
@@ -106,7 +106,7 @@ func (k *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Opera
 		return Operand{}, wrongTypeError(e, "too long for a number or a time")
 	}
 	if other == sql.TypeTimestamp {
-		ts, err := sql.ParseTime(v.Text, k.Time.Zone, k.Precision)
+		ts, err := sql.ParseTime(v.Text, comp.Time.Zone, comp.Precision)
 		return constant(timestampValue(ts), fixedType(sql.TypeTimestamp)), err
 	}
 	if n, err := strconv.ParseInt(v.Text, 10, 64); err == nil && other != sql.TypeFloat {

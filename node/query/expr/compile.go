@@ -60,10 +60,10 @@ type Compiler struct {
 }
 
 // IsCancelled reports whether the query was cancelled.
-func (k *Compiler) IsCancelled() bool { return k.Cancelled != nil && k.Cancelled() }
+func (comp *Compiler) IsCancelled() bool { return comp.Cancelled != nil && comp.Cancelled() }
 
 // value evaluates a constant operand.
-func (k *Compiler) value(o Operand) sql.Value { return o.Eval(&Cursor{Cancelled: k.Cancelled}) }
+func (comp *Compiler) value(o Operand) sql.Value { return o.Eval(&Cursor{Cancelled: comp.Cancelled}) }
 
 func wrongTypeError(e sql.Expr, reason string) error {
 	return &sql.Error{Code: sql.CodeValueType, Text: "Invalid value type: " + sql.Brief(e) + ": " + reason}
@@ -84,33 +84,33 @@ func boolean(f func(*Cursor) (is, known bool), isConstant bool) Operand {
 }
 
 // Compile compiles e in time linear in its length, and folds constants.
-func (k *Compiler) Compile(e sql.Expr) (Operand, error) {
+func (comp *Compiler) Compile(e sql.Expr) (Operand, error) {
 	if l, ok := e.(*sql.Literal); ok {
 		return constant(l.Value, literalColumn(l.Value)), nil
 	}
-	o, err := k.operator(e)
+	o, err := comp.operator(e)
 	if err == nil && o.isConstant {
-		o = constant(k.value(o), o.Column)
+		o = constant(comp.value(o), o.Column)
 	}
 	return o, err
 }
 
-func (k *Compiler) operator(e sql.Expr) (Operand, error) {
+func (comp *Compiler) operator(e sql.Expr) (Operand, error) {
 	switch e := e.(type) {
 	case *sql.Ref:
-		return k.Scope.Ref(e)
+		return comp.Scope.Ref(e)
 	case *sql.Call:
-		return k.call(e)
+		return comp.call(e)
 	case *sql.Unary:
-		return k.unary(e)
+		return comp.unary(e)
 	case *sql.Binary:
-		return k.binary(e)
+		return comp.binary(e)
 	case *sql.Between:
-		return k.between(e)
+		return comp.between(e)
 	case *sql.In:
-		return k.in(e)
+		return comp.in(e)
 	case *sql.IsNull:
-		x, err := k.Compile(e.X)
+		x, err := comp.Compile(e.X)
 		return boolean(func(c *Cursor) (bool, bool) { return x.Eval(c).IsNull() != e.Not, true }, x.isConstant), err
 	}
 	return Operand{}, sql.Unsupported("expression " + sql.Brief(e))
@@ -124,8 +124,8 @@ func literalColumn(v sql.Value) sql.Column {
 	return c
 }
 
-func (k *Compiler) unary(e *sql.Unary) (Operand, error) {
-	x, err := k.Compile(e.X)
+func (comp *Compiler) unary(e *sql.Unary) (Operand, error) {
+	x, err := comp.Compile(e.X)
 	if err != nil {
 		return Operand{}, err
 	}
@@ -139,22 +139,22 @@ func (k *Compiler) unary(e *sql.Unary) (Operand, error) {
 	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x.Coerce(sql.TypeDouble), constant(integer(0), fixedType(sql.TypeBigInt))), nil
 }
 
-func (k *Compiler) binary(e *sql.Binary) (Operand, error) {
+func (comp *Compiler) binary(e *sql.Binary) (Operand, error) {
 	if e.Op == sql.OpAdd || e.Op == sql.OpSub {
 		if d, ok := e.Y.(sql.Duration); ok {
-			return k.addDuration(e, d)
+			return comp.addDuration(e, d)
 		}
 	}
-	if members, ok := k.Scope.(MemberScope); ok && e.Op == sql.OpKey {
+	if members, ok := comp.Scope.(MemberScope); ok && e.Op == sql.OpKey {
 		if key, ok := members.JSONMember(e); ok {
 			return key, nil
 		}
 	}
-	x, err := k.Compile(e.X)
+	x, err := comp.Compile(e.X)
 	if err != nil {
 		return Operand{}, err
 	}
-	y, err := k.Compile(e.Y)
+	y, err := comp.Compile(e.Y)
 	if err != nil {
 		return Operand{}, err
 	}
@@ -166,7 +166,7 @@ func (k *Compiler) binary(e *sql.Binary) (Operand, error) {
 	case sql.OpAnd, sql.OpOr:
 		return boolean(func(c *Cursor) (bool, bool) { return logical(e.Op == sql.OpOr, x, y, c) }, isConstant), nil
 	case sql.OpEq, sql.OpNe, sql.OpLt, sql.OpLe, sql.OpGt, sql.OpGe:
-		return k.comparison(e, x, y)
+		return comp.comparison(e, x, y)
 	case sql.OpLike, sql.OpNotLike:
 		return compileLike(e, x, y)
 	case sql.OpAdd, sql.OpSub, sql.OpMul, sql.OpDiv, sql.OpMod:
@@ -180,15 +180,15 @@ func (k *Compiler) binary(e *sql.Binary) (Operand, error) {
 
 // addDuration compiles a timestamp plus or minus a duration. A numeric or string literal on the
 // left is converted to a timestamp.
-func (k *Compiler) addDuration(e *sql.Binary, d sql.Duration) (Operand, error) {
+func (comp *Compiler) addDuration(e *sql.Binary, d sql.Duration) (Operand, error) {
 	var x Operand
 	var err error
 	if l, ok := e.X.(*sql.Literal); ok {
 		var ts int64
-		ts, err = k.Time.Time(l, k.Precision)
+		ts, err = comp.Time.Time(l, comp.Precision)
 		x = constant(timestampValue(ts), fixedType(sql.TypeTimestamp))
 	} else {
-		x, err = k.Compile(e.X)
+		x, err = comp.Compile(e.X)
 	}
 	if err != nil {
 		return Operand{}, err
@@ -196,9 +196,9 @@ func (k *Compiler) addDuration(e *sql.Binary, d sql.Duration) (Operand, error) {
 	if x.Column.Type != sql.TypeTimestamp {
 		return Operand{}, wrongTypeError(e, "a duration can only be added to or subtracted from a time")
 	}
-	minus, m, p := e.Op == sql.OpSub, k.Time, k.Precision
+	minus, m, p := e.Op == sql.OpSub, comp.Time, comp.Precision
 	if x.isConstant {
-		_, err = m.Add(k.value(x).Int, d, minus, p)
+		_, err = m.Add(comp.value(x).Int, d, minus, p)
 	}
 	return Operand{Column: x.Column, isConstant: x.isConstant, Eval: func(c *Cursor) sql.Value {
 		v := x.Eval(c)

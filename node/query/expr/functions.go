@@ -15,24 +15,24 @@ import (
 const ServerVersion = "3.3.6.0-tarbitrator"
 
 // call resolves a function call, first in the scope and then among the global functions.
-func (k *Compiler) call(e *sql.Call) (Operand, error) {
-	if o, ok, err := k.Scope.Call(e); ok || err != nil {
+func (comp *Compiler) call(e *sql.Call) (Operand, error) {
+	if o, ok, err := comp.Scope.Call(e); ok || err != nil {
 		return o, err
 	}
 	if len(e.Args) == 0 {
 		switch e.Name {
 		case "now", "today":
-			ts, err := k.Time.Time(e, k.Precision)
+			ts, err := comp.Time.Time(e, comp.Precision)
 			return constant(timestampValue(ts), fixedType(sql.TypeTimestamp)), err
 		case "server_version", "client_version":
 			return constant(text(ServerVersion), varcharType(len(ServerVersion))), nil
 		case "server_status":
 			return constant(integer(1), fixedType(sql.TypeInt)), nil
 		case "current_user", "user":
-			return constant(text(k.User), varcharType(len(k.User))), nil
+			return constant(text(comp.User), varcharType(len(comp.User))), nil
 		case "database":
-			v := text(k.Database)
-			if k.Database == "" {
+			v := text(comp.Database)
+			if comp.Database == "" {
 				v = sql.Value{}
 			}
 			return constant(v, varcharType(64)), nil

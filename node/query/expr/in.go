@@ -7,8 +7,8 @@ import "github.com/tarbitrator/tarbitrator/internal/sql"
 
 // in compiles X [NOT] IN (list). Constant items go into a hash set, because a list may have
 // hundreds of thousands of items and is evaluated for every row.
-func (k *Compiler) in(e *sql.In) (Operand, error) {
-	x, err := k.Compile(e.X)
+func (comp *Compiler) in(e *sql.In) (Operand, error) {
+	x, err := comp.Compile(e.X)
 	if err != nil {
 		return Operand{}, err
 	}
@@ -19,18 +19,18 @@ func (k *Compiler) in(e *sql.In) (Operand, error) {
 	var rest []compareFunc // X = item, for the items that are not in the set
 	isConstant := x.isConstant
 	for _, item := range e.List {
-		y, err := k.Compile(item)
+		y, err := comp.Compile(item)
 		if err != nil {
 			return Operand{}, err
 		}
-		if y, err = k.convertConstant(item, y, x.Column.Type); err != nil {
+		if y, err = comp.convertConstant(item, y, x.Column.Type); err != nil {
 			return Operand{}, err
 		}
 		if y.isConstant && sameKind(x.Column.Type, y.Column.Type) {
-			set.add(k.value(y))
+			set.add(comp.value(y))
 			continue
 		}
-		equal, err := k.compileTest(sql.OpEq, e.X, x, item, y)
+		equal, err := comp.compileTest(sql.OpEq, e.X, x, item, y)
 		if err != nil {
 			return Operand{}, err
 		}
