@@ -68,12 +68,12 @@ func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement
 	}, nil
 }
 
-// Enter is Gate.Enter with the error that a client gets. what names the work of the gate.
-// The text starts with "Sync write stall" even for a query, because that is TDengine's text for
-// memory.CodeBusy. The code means that nothing was run and that the client may retry.
-func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, what string) (leave func(), err error) {
+// Enter is Gate.Enter with the error that a client gets. description names the work of the gate, in
+// the plural. The text starts with "Sync write stall" even for a query, because that is TDengine's
+// text for memory.CodeBusy. The code means that nothing was run and that the client may retry.
+func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, description string) (leave func(), err error) {
 	if leave, err = g.Enter(ctx, s.Account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
-		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + what + " in progress: try again"}
+		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + description + " in progress: try again"}
 	}
 	return leave, err
 }

@@ -199,4 +199,5 @@ func quoteRequest(description fmt.Stringer) string { return ": " + shorten(descr
 // RequestName describes a request in a permission error.
 type RequestName string
 
+// String returns the description.
 func (n RequestName) String() string { return string(n) }

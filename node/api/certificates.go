@@ -150,12 +150,12 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 	}
 	until := c.current.Load().expires
 	if left := time.Until(until); left < expiryWarningPeriod {
-		what := "its certificate expires on " + until.UTC().Format(time.DateOnly) + ": clients will then reject it"
+		description := "its certificate expires on " + until.UTC().Format(time.DateOnly) + ": clients will then reject it"
 		if left < 0 {
-			what = "its certificate expired on " + until.UTC().Format(time.DateOnly) + ": clients reject it"
+			description = "its certificate expired on " + until.UTC().Format(time.DateOnly) + ": clients reject it"
 		}
 		found = append(found, alarm.Finding{
-			Code: alarm.CertificateExpires, Object: host, Description: what,
+			Code: alarm.CertificateExpires, Object: host, Description: description,
 			Action: "write a new certificate to " + c.files.cert + " and its key to " + c.files.key + ": they are reloaded automatically",
 		})
 	}

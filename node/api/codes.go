@@ -72,13 +72,13 @@ func Describe(err error) Failure {
 // strictStatus returns the HTTP status for an SQL error code if httpCodeServerError is set.
 func strictStatus(code uint16) int {
 	switch {
-	case code == 0x0216 || code == 0x021B || code == 0x2600 || code == 0x060B || code == 0x0224 || code == 0x263B:
+	case code == 0x0216 || code == 0x021B || code == 0x2600 || code == 0x060B || code == 0x0224 || code == 0x263B: // invalid statement or value
 		return http.StatusBadRequest
-	case code >= 0x0350 && code <= 0x0357:
+	case code >= 0x0350 && code <= 0x0357: // user and authentication errors
 		return http.StatusUnauthorized
-	case code == 0x0020:
+	case code == CodeOutOfService:
 		return http.StatusForbidden
-	case code == 0x000B:
+	case code == 0x000B: // this host is cut off
 		return http.StatusBadGateway
 	}
 	return http.StatusInternalServerError

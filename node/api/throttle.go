@@ -72,11 +72,13 @@ type TooManyGuessesError struct {
 	Wait time.Duration
 }
 
+// Error names the address and the time that it must wait.
 func (e *TooManyGuessesError) Error() string {
 	wait := (e.Wait + time.Second - 1).Truncate(time.Second) // rounded up
 	return fmt.Sprintf("%v: too many wrong passwords from %s; try again in %v", ErrAuthFailed, formatAddress(e.From), wait)
 }
 
+// Unwrap returns ErrAuthFailed.
 func (e *TooManyGuessesError) Unwrap() error { return ErrAuthFailed }
 
 // formatAddress formats an address for logs and errors.

@@ -189,7 +189,7 @@ func (b *Service) catchUp(ctx context.Context, v *vnode.Vnode) error {
 
 var errBehind = noVgroupError("the replica on this host is behind; try another host")
 
-// handleNewest returns the latest HLC timestamp of g in part.affected. This host must lead g.
+// handleNewest returns the latest HLC timestamp of g in Part.Affected. This host must lead g.
 func (b *Service) handleNewest(ctx context.Context, g id.Group, _ []byte) (*route.Part, error) {
 	v, ok := b.cluster.Vnode(g)
 	if !ok {

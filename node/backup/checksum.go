@@ -37,7 +37,7 @@ type ChecksumRequest struct {
 	From     ChecksumPosition
 }
 
-// ChecksumPage is one page of a summary. The summary is the sum of all pages.
+// ChecksumPage is one page of a checksum. The checksum is the sum of all pages.
 type ChecksumPage struct {
 	vnode.Summary
 	Next ChecksumPosition

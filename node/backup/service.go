@@ -45,7 +45,7 @@ type Service struct {
 	log     *slog.Logger
 
 	relays    sync.Map     // exports that other hosts read: the reader's random key to *relayedExport
-	transfers *memory.Gate // in requests of backups, restores and summaries
+	transfers *memory.Gate // in requests of backups, restores and checksums
 }
 
 // New returns a Service. The caller must register its Handlers.
@@ -58,7 +58,7 @@ const (
 	methodNewest   = "query.newest"  // the latest HLC timestamp of a group
 	MethodRelay    = "query.relay"   // a chunk of a group's backup
 	MethodRestore  = "query.restore" // tables of a backup, for one group
-	methodChecksum = "query.summary" // a page of the summary of a group
+	methodChecksum = "query.summary" // a page of the checksum of a group
 )
 
 // Handlers returns the handlers for RPCs from other hosts, by method name.

@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file finds the schema of a table on the coordinator, mainly to parse the rows of an INSERT.
+// This file finds the schema of a table on the coordinator, to parse or validate the rows of a write.
 // It comes from the local replica, a cache or the vgroup's leader. The first two may be stale. That
 // is safe, because rows carry the hash of their schema and the leader rejects a mismatch; the
 // INSERT is then retried (see refreshSchemas).

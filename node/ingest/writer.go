@@ -136,6 +136,7 @@ type PartialError struct {
 // maxListedTables bounds the number of tables listed in the error text.
 const maxListedTables = 20
 
+// Error returns the text of Err, followed by Stored.
 func (p *PartialError) Error() string { return p.Err.Error() + "; " + p.Stored() }
 
 // Stored describes the stored rows. Every error text sent to a client includes it.
@@ -147,4 +148,5 @@ func (p *PartialError) Stored() string {
 	return fmt.Sprintf("%d rows of this statement were stored, in %s%s", p.Rows, strings.Join(names, ", "), more)
 }
 
+// Unwrap returns Err.
 func (p *PartialError) Unwrap() error { return p.Err }

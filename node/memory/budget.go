@@ -110,6 +110,8 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	case s.held+want > b.total:
 		b.mu.Unlock()
 		return b.noMemoryError(fmt.Sprintf("this one needs more than %d MiB", b.total>>20))
+	// The holder of the turn and light accounts skip the queues. Any other request must not
+	// overtake one of the same or a higher priority.
 	case (b.turn == s || b.isLightLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.canGrowLocked(s, want):
 		b.grantLocked(s, want)
 		b.mu.Unlock()
@@ -207,8 +209,9 @@ func (b *Budget) canGrowLocked(s *Share, want int64) bool {
 		return false
 	case b.isLightLocked(s, want):
 		return true
-	case b.free-want < b.headroom && b.held[s.account] > s.held:
+	case b.free-want < b.headroom && b.held[s.account] > s.held: // the account has other statements
 		return false
+		// The turn is needed only by a large, abortable share that reaches into the second half.
 	case s.abort == nil || s.held+want <= FirstShare || b.free-want >= b.total/2+b.headroom || b.turn == s:
 		return true
 	case b.turn == nil:

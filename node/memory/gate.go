@@ -57,7 +57,7 @@ func (g *Gate) Enter(ctx context.Context, account string, cost int64) (leave fun
 	}, nil
 }
 
-// ref returns the lane of an account, and creates it if necessary.
+// ref returns the queue of an account, and creates it if necessary.
 func (g *Gate) ref(account string) *accountQueue {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -70,7 +70,7 @@ func (g *Gate) ref(account string) *accountQueue {
 	return own
 }
 
-// unref undoes ref. The last reference removes the lane.
+// unref undoes ref. The last reference removes the queue.
 func (g *Gate) unref(account string, own *accountQueue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -37,6 +37,7 @@ const (
 
 var names = map[Outcome]string{Unknown: "unknown", Elsewhere: "elsewhere", Later: "later", Refused: "refused"}
 
+// String returns the name of o in lower case.
 func (o Outcome) String() string {
 	return cmp.Or(names[o], fmt.Sprintf("outcome %d", uint8(o)))
 }
@@ -67,6 +68,7 @@ func Coded(err error) *CodedError {
 	return &CodedError{Code: code, Text: text}
 }
 
+// Error returns Text.
 func (e *CodedError) Error() string { return e.Text }
 
 // SQLCode returns the client-visible error code.
@@ -93,6 +95,7 @@ type NoMasterError struct {
 	Err        error  // the error of the last attempt
 }
 
+// Error names the group and, if they are known, the machines that it is waiting for.
 func (e *NoMasterError) Error() string {
 	if e.CutOff {
 		return fmt.Sprintf("group %d has no master that this host can reach; this host is cut off and is waiting for %s: %v", e.Group, e.WaitingFor, e.Err)
@@ -103,4 +106,5 @@ func (e *NoMasterError) Error() string {
 	return fmt.Sprintf("group %d has no master: %v", e.Group, e.Err)
 }
 
+// Unwrap returns the error of the last attempt.
 func (e *NoMasterError) Unwrap() error { return e.Err }

@@ -13,7 +13,9 @@ import (
 
 // An aggregate query runs in two phases. Each vgroup returns one row of partial aggregates
 // per window and partition. The coordinator merges these rows and evaluates the select list.
-// This file implements the first phase; the second is in merge.go and group.go.
+// This file implements the first phase, on a vgroup's leader; the second is in merge.go and
+// group.go. The rows of one vgroup are called a part. Tables are aggregated in parallel, so a
+// compiled plan is read-only.
 //
 //	columns of a part: partition keys | start end rows first last | per aggregated column:
 //	count sum sum_over min max first first_time last last_time

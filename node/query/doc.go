@@ -3,7 +3,7 @@
 //
 // The host that receives a statement from a client is its coordinator. It checks permissions,
 // reserves memory and sends a request to the leader of each vgroup involved. The leader returns
-// a partial result, called a part. Functions such as selectPart and HandleInsert run on the leader.
+// a partial result, called a part. Functions such as selectPart and tablesPart run on the leader.
 //
 // The Engine creates the components that it shares with other endpoints: node/route reaches the
 // leaders, node/access checks rights, node/ingest runs INSERT, and node/backup serves backups.

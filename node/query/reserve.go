@@ -18,7 +18,7 @@ import (
 //     statement leaves the gate when Run returns.
 //  2. Memory that depends on the data comes from Engine.memory, a budget of statementMemory bytes
 //     for all statements of the host. A statement reserves width times rows before it reads a
-//     batch, and the actual size of what it accumulates.
+//     batch, and the actual size of the rows that it accumulates.
 //
 // A share is the number of bytes that one statement has reserved in either step. A statement
 // never waits at the first step while it holds memory of the second.
@@ -30,7 +30,7 @@ import (
 const (
 	// parseFactor: the item "1," of a list becomes a Literal and an element of a growing slice.
 	parseFactor = 64
-	// planFactor: the same item becomes an entry in the two maps of a valueSet.
+	// planFactor: the same item becomes an entry in the two maps of the set of an IN.
 	planFactor = 16
 )
 
@@ -155,9 +155,9 @@ func (e *Engine) withCompileGate(ctx context.Context, s access.Session, compile 
 	return withGate(ctx, e.compiling, s, "queries", compile)
 }
 
-// withGate calls run while it holds one unit of g. what is as for enter.
-func withGate(ctx context.Context, g *memory.Gate, s access.Session, what string, run func() error) error {
-	leave, err := access.Enter(ctx, g, s, 1, what)
+// withGate calls run while it holds one unit of g. description is as for access.Enter.
+func withGate(ctx context.Context, g *memory.Gate, s access.Session, description string, run func() error) error {
+	leave, err := access.Enter(ctx, g, s, 1, description)
 	if err != nil {
 		return err
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
-// This file formats the results of SHOW PIPES and SHOW REPLICATION, and keeps no state. Settings
-// and skipped entries come from the metadata, and progress comes from a survey of all hosts. A
-// stream is the part of a pipe for one vgroup. A task is a range of a stream's log entries, named
-// by the vgroup and the first index.
+// This file formats the results of SHOW PIPES and SHOW REPLICATION, and keeps no state. A pipe
+// replicates databases to another cluster, the sink. Settings and skipped entries come from the
+// metadata, and progress comes from a survey of all hosts. A stream is the part of a pipe for one
+// vgroup. A task is a range of a stream's log entries, named by the vgroup and the first index.
 
 var (
 	pipeColumn     = varchar("pipe", sql.MaxPipeName)

@@ -107,7 +107,7 @@ func (s *rowScope) Ref(r *sql.Ref) (expr.Operand, error) {
 	return expr.Operand{}, noColumnError(r)
 }
 
-// typeOf returns the type of r, or false if the name is unknown. Unlike ref, it does not add
+// typeOf returns the type of r, or false if the name is unknown. Unlike Ref, it does not add
 // the column to the scan.
 func (s *rowScope) typeOf(r *sql.Ref) (sql.Type, bool) {
 	if s.src.isTime(r) {

@@ -10,7 +10,7 @@ import (
 // This file has shorthands for the values and columns of results that are built row by row, such as
 // those of SHOW. The zero sql.Value is NULL.
 
-// text returns a VARCHAR value. It and the following helpers build results such as those of SHOW.
+// text returns a VARCHAR value.
 func text(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
 
 func integer(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
@@ -19,6 +19,7 @@ func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimesta
 
 func doubleValue(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
 
+// milliseconds returns t as a TIMESTAMP in milliseconds, or NULL for the zero time.
 func milliseconds(t time.Time) sql.Value {
 	if t.IsZero() {
 		return sql.Value{}

@@ -39,6 +39,7 @@ func FirstError(errs []error) error {
 	return first
 }
 
+// MoreSevere is FirstError for two errors, either of which may be nil.
 func MoreSevere(first, next error) error {
 	if first == nil || outcome.MayBeDone(next) && !outcome.MayBeDone(first) {
 		return next

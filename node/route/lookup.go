@@ -51,7 +51,7 @@ func schemaOfPart(p *Part) (Schema, error) {
 	return Schema{Hash: p.schemaHash, Columns: Declarations(p.Columns[:firstTag]), Tags: Declarations(p.Columns[firstTag:])}, nil
 }
 
-// DescribePart returns a table's schema as a part without rows. The last part.affected columns
+// DescribePart returns a table's schema as a part without rows. The last Part.Affected columns
 // are tags.
 func DescribePart(ctx context.Context, v *vnode.Vnode, name string) (*Part, error) {
 	if err := v.Read(ctx); err != nil {

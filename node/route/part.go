@@ -17,9 +17,9 @@ import (
 // partVersion is the version of the wire format of a part. Parts are only exchanged between
 // hosts of one cluster and never stored; the version exists for upgrades.
 //
-//	part     = version:1 flags:1 affected:uvarint schema:uvarint precision:1 [position] [SplitAt:8] keys:uvarint rows:uvarint columns:uvarint column*
+//	part     = version:1 flags:1 affected:uvarint schema:uvarint precision:1 [position] [splitAt:8] keys:uvarint rows:uvarint columns:uvarint column*
 //	position = name time:8 returned:uvarint (flag 2)
-//	SplitAt  = time at which to split       (flag 4)
+//	splitAt  = time at which to split       (flag 4)
 //	column   = name type:1 length:uvarint scale:uvarint nulls values
 //	name     = length:uvarint bytes
 //	nulls    = words:uvarint word:8*
@@ -39,8 +39,8 @@ const maxPartColumns = (1+9)*4096 + 64
 
 // Part is the partial result of a statement from one vgroup.
 type Part struct {
-	Super      bool // the table is a super table, so the other vgroups also hold data
-	Affected   int64
+	Super      bool             // the table is a super table, so the other vgroups also hold data
+	Affected   int64            // rows written or deleted; some requests return another number here
 	schemaHash vnode.SchemaHash // schema version of the described table
 	Precision  sql.Precision
 	Columns    []sql.Values
@@ -60,6 +60,7 @@ type ScanPosition struct {
 	Returned uint64 // number of rows returned so far
 }
 
+// Encode returns the wire format of p.
 func (p *Part) Encode() []byte {
 	b := make([]byte, 0, 64+p.Bytes())
 	b = append(b, partVersion, Flag(p.Super, flagSuper)|Flag(p.More != nil, flagMore)|Flag(p.SplitAt != nil, flagSplit))
@@ -101,6 +102,7 @@ func (p *Part) Bytes() int {
 	return n
 }
 
+// DecodePart decodes the output of Part.Encode. Its errors wrap ErrBadResponse.
 func DecodePart(b []byte) (*Part, error) {
 	r := NewReader(b, partVersion)
 	flags := r.Flags(3)

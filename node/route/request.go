@@ -38,6 +38,7 @@ type Request struct {
 	Parsed sql.Statement
 }
 
+// RequestVersion is the first byte of an encoded Request, and of forwarded inserts and restores.
 const RequestVersion = 2
 
 // Encode returns the wire format of r:
@@ -62,6 +63,7 @@ func (r *Request) Encode() []byte {
 	return b
 }
 
+// DecodeRequest decodes the output of Request.Encode, which omits Group, Share and Parsed.
 func DecodeRequest(b []byte) (*Request, error) {
 	r := NewReader(b, RequestVersion)
 	q := &Request{ID: r.StatementID(), Database: r.Text(MaxNameBytes)}

@@ -54,7 +54,7 @@ func (s Slice) Split(splitAt int64) (a, b Slice, ok bool) {
 	return a, b, s.Depth < maxDepth
 }
 
-// noSplitTime is the value of part.SplitAt if there is only one window, so tables must be split instead.
+// noSplitTime is the value of Part.SplitAt if there is only one window, so tables must be split instead.
 const noSplitTime = math.MinInt64
 
 // splitRequest returns the response that replaces an oversized aggregate part. It has no rows, only

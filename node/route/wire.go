@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file encodes and decodes the elements that the messages between hosts share: strings,
+// This file encodes and decodes the elements that the messages between hosts share:
 // statement IDs, time ranges and uncompressed columns. Decoding checks every length before it
 // allocates. A Reader remembers its first error, so a decoder must end by calling Finish.
 
@@ -22,6 +22,8 @@ const (
 	maxStatementBytes = 2 << 20
 )
 
+// ErrBadResponse reports a message from another host that cannot be decoded or has an unexpected
+// form.
 var ErrBadResponse = errors.New("response from another host is damaged or from a newer version")
 
 // Reader decodes a message from another host.
@@ -36,7 +38,8 @@ func NewReader(b []byte, version byte) Reader {
 	return r
 }
 
-func (r *Reader) Reject(what string) { r.Fail(errors.New(what)) }
+// Reject records that the message is invalid for the given reason.
+func (r *Reader) Reject(reason string) { r.Fail(errors.New(reason)) }
 
 // Finish returns the first decoding error, or an error if there are trailing bytes.
 func (r *Reader) Finish() error {
@@ -46,6 +49,7 @@ func (r *Reader) Finish() error {
 	return nil
 }
 
+// Flag returns bit if b is true, and otherwise zero.
 func Flag(b bool, bit byte) byte {
 	if b {
 		return bit
@@ -53,11 +57,13 @@ func Flag(b bool, bit byte) byte {
 	return 0
 }
 
+// AppendID appends a statement ID as 16 bytes.
 func AppendID(b []byte, i vnode.StatementID) []byte {
 	b = binary.LittleEndian.AppendUint64(b, i.Boot)
 	return binary.LittleEndian.AppendUint64(b, i.Seq)
 }
 
+// StatementID decodes the output of AppendID.
 func (r *Reader) StatementID() vnode.StatementID {
 	return vnode.StatementID{Boot: r.Uint64(), Seq: r.Uint64()}
 }
@@ -71,6 +77,9 @@ func (r *Reader) span() vnode.Range {
 	return vnode.Range{From: int64(r.Uint64()), To: int64(r.Uint64())}
 }
 
+// AppendColumn appends the declaration and the values of a column, but not their number. See
+// partVersion for the layout. Unlike blocks and backups, it does not compress: a message is decoded
+// once and never stored.
 func AppendColumn(b []byte, v *sql.Values) []byte {
 	b = unpack.AppendText(b, v.Name)
 	b = append(b, byte(v.Type))

@@ -47,7 +47,7 @@ type Rights interface {
 	AdmitPipe(ctx context.Context, s access.Session) (release func(), err error)
 	AdmitList(ctx context.Context, s access.Session) (release func(), err error)
 	AuditChange(s access.Session, action string, objects ...string)
-	Allow(ctx context.Context, s access.Session, what fmt.Stringer, needs ...sql.Permission) error
+	Allow(ctx context.Context, s access.Session, description fmt.Stringer, needs ...sql.Permission) error
 }
 
 type handler struct {
@@ -225,6 +225,8 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *r
 	view := h.host.View()
 	account, _ := view.User(s.User)
 	dropped := slices.Contains(view.DroppedNames, name)
+	// Only an account that could replicate the dropped database, or that may create a new one,
+	// learns that the database is missing.
 	if mayKnow := dropped && view.LostReplicate(s.User, name) || !dropped && account.CreateDB; !mayKnow {
 		if err := h.checkReplicate(ctx, s, name); err != nil {
 			return err

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// FuzzSummaryRequest checks that a page token cannot change the database or the time range.
-func FuzzSummaryRequest(f *testing.F) {
+// FuzzChecksumRequest checks that a page token cannot change the database or the time range.
+func FuzzChecksumRequest(f *testing.F) {
 	f.Add("eyJHcm91cCI6MywiQ3Vyc29yIjp7fX0")
 	f.Fuzz(func(t *testing.T, token string) {
 		r, err := checksumRequest(url.Values{"database": {"d"}, "oldest": {"-5"}, "before": {"7"}, "from": {token}})
